@@ -36,12 +36,12 @@ type attempt struct {
 	body        io.ReadCloser
 
 	mu           sync.Mutex
-	timer        *time.Timer // runs check; nil if there is no other node, and once the attempt has ended
+	timer        *time.Timer // runs check; nil unless the session may leave the node, and once the attempt has ended
 	isOverdue    bool        // it counts in node.overdue
 	waitingSince time.Time   // for the node, in a watch; zero while its caller is busy
 }
 
-// sendAndRead is send, and reads the whole response.
+// sendAndRead sends the request, and reads the whole response.
 func (a *attempt) sendAndRead() (body []byte, header http.Header, err error) {
 	idle := idleTimer{time.AfterFunc(a.timeout, func() { a.abort(errIdle) }), a.abort}
 	defer idle.Stop()
@@ -160,8 +160,8 @@ func (a *attempt) hasGivenUp() bool { return a.ctx.Err() != nil && context.Cause
 // judgeFailure suspects a node that has not responded, unless it has answered others in the second half of the wait.
 func (a *attempt) judgeFailure(err error, waited time.Duration) {
 	a.overtaken = a.hasGivenUp() && a.node.hasAnsweredWithin(min(waited/2, stallInterval))
-	_, isOfConnection := errors.AsType[*wrongConnection](err)
-	if len(a.cluster.nodes()) < 2 || a.overtaken || isOfConnection {
+	_, isWrongConnection := errors.AsType[*wrongConnection](err)
+	if len(a.cluster.nodes()) < 2 || a.overtaken || isWrongConnection {
 		return
 	}
 

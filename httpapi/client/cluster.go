@@ -28,7 +28,7 @@ type cluster struct {
 	id         atomic.Pointer[string]    // nil until it is known
 	layout     atomic.Pointer[layout]    // nil until a call has needed the ring
 	reading    chan struct{}             // held while a write reads the ring; a mutex that it can give up on
-	keyRefused atomic.Pointer[time.Time] // when the cluster last refused an idempotency key: see fetchOnce
+	keyRefused atomic.Pointer[time.Time] // when the cluster last refused an idempotency key: see fetchTryingKey
 
 	hedges    chan struct{} // see maxHedgedCalls
 	firstCall atomic.Pointer[time.Time]

@@ -123,8 +123,8 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 	})
 
 	err = r.run(ctx, f)
-	isOnlyOfCopy := errors.Is(err, errTooLate) || statusOf(err) == http.StatusTooManyRequests // which is a proxy's limit
-	if isTransient(err) || isOnlyOfCopy {
+	concernsOnlyHedge := errors.Is(err, errTooLate) || statusOf(err) == http.StatusTooManyRequests // only proxies send that
+	if isTransient(err) || concernsOnlyHedge {
 		return false, nil
 	}
 	a.abort(errIdle)

@@ -94,9 +94,9 @@ func (s session) fetchInKnownCluster(ctx context.Context, write call) (body []by
 	return body, h, err
 }
 
-// fetchOnce is fetch for a renewal or a lock's request, with its idempotency key if the cluster honours that. Below
+// fetchTryingKey is fetch for a renewal or a lock's request, with its idempotency key if the cluster honours that. Below
 // partition.RenewalLevel a node refuses the key at once, so there is no need to ask for the level first.
-func (s session) fetchOnce(ctx context.Context, write call) (body []byte, h http.Header, err error) {
+func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h http.Header, err error) {
 	refused := s.cluster.keyRefused.Load()
 	needsLevel := write.isLongPoll() || write.method == http.MethodPatch
 	triesKey := !needsLevel || refused == nil || time.Since(*refused) > levelTTL

@@ -197,7 +197,7 @@ func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condi
 	renewal := renewalCall(key, ttl, condition)
 	if renewal.idempotent {
 		renewal.idempotencyKey = rand.Text()
-		_, _, err = c.session().fetchOnce(ctx, renewal)
+		_, _, err = c.session().fetchTryingKey(ctx, renewal)
 	} else {
 		_, err = c.session().write(ctx, renewal, condition)
 	}

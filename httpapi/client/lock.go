@@ -147,7 +147,8 @@ func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.
 	}
 }
 
-// request asks for the lock. It repeats an unanswered request, or a late copy of that could take the lock after its release.
+// request asks for the lock. It reuses the idempotency key of an unanswered request, because a late copy of that could
+// otherwise take the lock after its release.
 func (l *Lock) request(ctx context.Context, owner string, wait time.Duration) (Version, error) {
 	s := l.session
 	s.toleratesDoubt = true
@@ -159,7 +160,7 @@ func (l *Lock) request(ctx context.Context, owner string, wait time.Duration) (V
 	if !s.level(ctx).needsUpgrade() { // such old nodes would ignore the key, and let a retry wait for its own lock
 		put.idempotencyKey = cmp.Or(l.unanswered, rand.Text())
 	}
-	_, h, err := s.fetchOnce(ctx, put)
+	_, h, err := s.fetchTryingKey(ctx, put)
 
 	if err == nil || errors.Is(err, ErrCondition) {
 		l.unanswered = ""

@@ -37,7 +37,8 @@ import (
 type policy uint8
 
 const (
-	// ownNode uses only the session's node, or else the first. It retries only a write with an idempotency key that is in doubt.
+	// ownNode uses only the session's node, or else the first. Apart from hedges, it retries only a write with an
+	// idempotency key that is in doubt.
 	ownNode policy = iota + 1
 	// anyNode starts at the key's primary, and then rotates through the addresses for retryTimeout.
 	anyNode
@@ -159,7 +160,7 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 	return result
 }
 
-// pickNode gives an attempt its session.
+// pickNode chooses the node of an attempt, and gives the attempt a session for that node.
 func (r *retrier) pickNode(ctx context.Context, a *attempt) error {
 	s, c := r.session, r.session.cluster
 	isFirst := r.failures == 0
@@ -194,9 +195,9 @@ func (r *retrier) pickNode(ctx context.Context, a *attempt) error {
 // blame makes later attempts and other calls avoid a node that has failed. So has one at which a caller has given up
 // waiting, except in a long poll, which normally ends that way.
 func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
-	_, isOfConnection := errors.AsType[*wrongConnection](err)
+	_, isWrongConnection := errors.AsType[*wrongConnection](err)
 	hasFailed := r.policy == oneRound || (isTransient(err) && (ctx.Err() == nil || !r.call.isLongPoll()))
-	if r.policy == ownNode || !hasFailed || isOfConnection || context.Cause(ctx) == errAnswered {
+	if r.policy == ownNode || !hasFailed || isWrongConnection || context.Cause(ctx) == errAnswered {
 		return
 	}
 
