@@ -227,3 +227,45 @@ func TestHedgesDoNotUseUpTheTimeForRetries(t *testing.T) {
 		mustSucceed(t, callAdd(t.Context(), m.network.Client(m.a.address)))
 	})
 }
+
+func TestHedgeIsNotSentWhileResponseArrives(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			for range 10 {
+				serveKeys(w, r)
+				http.NewResponseController(w).Flush()
+				time.Sleep(300 * time.Millisecond)
+			}
+		}})
+
+		m.read(m.network.Client(m.a.address), 1)
+
+		m.a.expect(t, "/db", 1)
+	})
+}
+
+func TestHedgedCallMakesRoomForTheNext(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.network.Client(m.a.address)
+		for range 10 {
+			m.a.set(silentAtFirst(1))
+			mustSucceed(t, callGet(m.within(noticed), c))
+		}
+	})
+}
+
+func TestCallerMayReuseItsValueAfterHedging(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		c.RetryAllWrites = true
+		m.a.set(ailment{work: time.Second})
+		value := make([]byte, 100<<10)
+
+		_, err := c.Put(m.deadline(time.Second), "k", value, client.PutOptions{})
+		value[0]++ // for the race detector
+
+		mustSucceed(t, err)
+		m.a.expect(t, "/db", 1)
+		m.b.expect(t, "/db", 1)
+	})
+}

@@ -226,3 +226,39 @@ func TestTryLockReleasesWhatSilentNodeHasGranted(t *testing.T) {
 		}
 	})
 }
+
+func TestLockIsRenewedIfRepeatedRequestGetsOldGrant(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		answersAt := time.Now().Add(2 * time.Minute) // soon after the first request has run out of retries
+		var renewals atomic.Int32
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			if time.Now().Before(answersAt) {
+				panic(http.ErrAbortHandler)
+			}
+			if r.Method == http.MethodPatch {
+				renewals.Add(1)
+			}
+			serveKeys(w, r)
+		}})
+
+		_, err := m.network.Client(m.a.address).Lock(t.Context(), "k", 3*time.Minute)
+
+		if err != nil || renewals.Load() != 1 {
+			t.Errorf("got %v after %d renewals: the TTL may have begun with the first request", err, renewals.Load())
+		}
+	})
+}
+
+func TestRepeatedRequestForLockWaitsOnlyForTheRest(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(inTurn(answerAfter(8*time.Second, http.StatusBadGateway), func(w http.ResponseWriter, r *http.Request) {
+			var seconds time.Duration
+			fmt.Sscanf(r.Header.Get("Prefer"), "wait=%d", &seconds)
+			answerAfter(seconds*time.Second, http.StatusPreconditionFailed)(w, r)
+		}))
+
+		_, err := m.network.Client(m.a.address).TryLock(t.Context(), "k", time.Minute, 10*time.Second)
+
+		expectKind(t, "lock", err, client.ErrCondition)
+	})
+}
