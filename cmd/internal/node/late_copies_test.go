@@ -2,6 +2,7 @@ package node
 
 import (
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -90,4 +91,31 @@ func TestRenewalAndWaitHonourOnlyRequiredKeysAtTheirLevel(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A request that is woken, but finds the key taken again, must leave no receipt of that refusal.
+func TestWriteThatIsOvertakenWaitsAgain(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		c.startCluster("a", "b")
+		c.net.slow(20 * time.Millisecond)
+
+		for via, other := range map[string]string{"a": "b", "b": "a"} { // the one at the primary is faster
+			c.put("a", "lock", "holder")
+			var others sync.WaitGroup
+			others.Go(func() {
+				time.Sleep(time.Second)
+				c.del(other, "lock")
+				c.put(other, "lock", "next")
+				time.Sleep(time.Second)
+				c.del("a", "lock")
+			})
+
+			resp, err := c.client(via).Do("PUT", "/db/lock", []byte(via), required(via, "If-None-Match", "*", "Prefer", "wait=9")...)
+			if resp.Status != 200 {
+				t.Errorf("the waiter at %s got %d, %v", via, resp.Status, err)
+			}
+			others.Wait()
+		}
+	})
 }
