@@ -16,22 +16,27 @@ func TestClientsSpreadOverNearNodesOfTheirCluster(t *testing.T) {
 				const clients = 40
 				m.c.set(third)
 
+				moved := 0
 				for range clients {
 					c := m.network.Client(m.a.address, m.b.address, m.c.address)
 					mustSucceed(t, callGet(m.within(time.Millisecond), c))
 					time.Sleep(client.SpreadAfter)
 					mustSucceed(t, callGet(m.within(time.Millisecond), c))
 					time.Sleep(2 * noticed)
+					m.b.set(ailment{}) // the call that starts the spreading may go to either node
+
 					m.read(c, 1)
 					mustSucceed(t, firstError(c.Watch(t.Context(), client.Watching{})))
 					mustSucceed(t, c.Leave(t.Context()))
+
+					reads := m.b.count("/db/k")
+					m.b.expect(t, "/db", 2*reads) // the watch has moved, too
+					moved += reads
 				}
 
-				moved := m.b.count("/db/k")
 				if moved == 0 || moved == clients {
 					t.Errorf("%d of %d clients have moved to the second node", moved, clients)
 				}
-				m.b.expect(t, "/db", 2*moved) // with their watches
 				m.c.expect(t, "/db", 0)
 				m.a.expect(t, "/dht/leave", clients)
 			})
