@@ -4,15 +4,12 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"pipelinedht/cmd/internal/english"
-	"pipelinedht/httpapi"
 )
 
-// This file has what JSON objects and the rows of a table share: finding a field, and making a key or a TTL of it.
+// This file has what JSON objects and the rows of a table share: finding a field, and making a key of it.
 
 const jsonType = "application/json"
 
@@ -50,8 +47,8 @@ func keyAdvice(names []string) string {
 
 func flagAdvice(names []string) string {
 	var ttlFlag string
-	if findName(names, "ttl") >= 0 {
-		ttlFlag = " --ttl-field ttl"
+	if i := slices.IndexFunc(names, ttlName.MatchString); i >= 0 {
+		ttlFlag = " --ttl-field " + names[i]
 	}
 	if findName(names, "key") >= 0 && findName(names, "value") >= 0 {
 		return fmt.Sprintf("to store the values and leave out the other fields, add --key key --value value%s; "+
@@ -64,32 +61,6 @@ func flagAdvice(names []string) string {
 		advice += ", such as --key " + names[id] + ttlFlag
 	}
 	return advice
-}
-
-// reportUnusedTTL warns if one of the fields that are not stored may be meant as the TTL.
-func reportUnusedTTL(unused []string, o *Options) {
-	if o.TTL == "" && findName(unused, "ttl") >= 0 {
-		o.warnf(`the field "ttl" is left out, so the values never expire: if they should, add --ttl-field ttl`)
-	}
-}
-
-// parseTTL parses seconds or a duration. It rounds up to whole seconds, which is what a record can say.
-func parseTTL(text string, o *Options) (time.Duration, error) {
-	seconds, err := strconv.ParseFloat(text, 64)
-	if text == "" || (err == nil && seconds == 0) {
-		return 0, nil
-	}
-
-	ttl, err := httpapi.ParseTTL(text)
-	if err != nil {
-		return 0, fmt.Errorf("invalid ttl %.80s: %w", text, err)
-	}
-
-	rounded := (ttl + time.Second - 1).Truncate(time.Second)
-	if rounded != ttl {
-		o.change(unitTTL)
-	}
-	return rounded, nil
 }
 
 // roundedNumber is how spreadsheets and jq write an ID that is too long for a float.

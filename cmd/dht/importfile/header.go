@@ -16,11 +16,13 @@ import (
 // A table's header and separator are found together, by one rule: the header is the first row that can be one. A row
 // can be one if, split by some separator, it has the key's column, and most rows below it have as many cells. It is only
 // a title if the next row does not fit it, and can be the header itself, or if tabs give a wider header below it.
+// A row that has the key's name only by chance, among data that does not fit its header, cannot be one.
 // Any text is a table of one column, so such rows come last.
 // If no row fits its data, the first with the key's column is taken, and the rows that do not fit it fail.
 
 var (
 	separators = []byte(",;\t|")
+	digits     = regexp.MustCompile(`^\d+$`)
 	// separatorLine is a first line such as sep=;, which Excel obeys. So does an import without --separator.
 	separatorLine = regexp.MustCompile(`^"?[sS][eE][pP]=([\t -~])"?$`)
 	// ruleLine is the line below the header of a table that is drawn in text, such as |---|:--| or ----+----.
@@ -40,6 +42,7 @@ type header struct {
 	names     []string // the cells, trimmed, and without the empty ones at the end
 	fitsData  bool     // most rows below it fit it
 	fitsNext  bool     // the next row fits it
+	previous  *header  // the row above it, or nil
 	nextLine  int      // of the next row, or 0
 }
 
@@ -71,7 +74,10 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 		return nil, nil, errNoKeyColumn(likely, o)
 	}
 
-	found = firstThatFits(keyed)
+	isRaggedData := func(r *header) bool {
+		return slices.ContainsFunc(keyed, func(above *header) bool { return r.isRaggedDataOf(above, key) })
+	}
+	found = firstThatFits(slices.DeleteFunc(slices.Clone(keyed), isRaggedData))
 	switch {
 	case len(found.names) == 1 && len(likely.names) > 1 && strings.IndexByte(o.Key, likely.separator) >= 0:
 		// By another separator the whole header would be one column of this name.
@@ -105,12 +111,33 @@ func (h *header) isTitleOf(below *header) bool {
 	return below.line == h.nextLine && !h.fitsNext
 }
 
-// isDataOf reports whether h is an ordinary row below found, with a cell that only resembles the key's name: neither the
-// user nor found spells it that way. Idaho's "ID" below the header "id" is such a cell.
+// isDataOf reports whether h is an ordinary row below found, with a cell that only resembles the key's name.
 func (h *header) isDataOf(found *header, key string) bool {
-	isRow := h.line > found.line && h.separator == found.separator && found.fitsData && found.fits(h.cells)
+	return h.isBelow(found) && found.fitsData && found.fits(h.cells) && h.onlyResembles(key, found)
+}
+
+// isRaggedDataOf reports whether h is data of the header above, whatever their widths. Since that header could also be a
+// title, it takes more evidence than isDataOf: a number in the key's column, or a row of the same width before h.
+func (h *header) isRaggedDataOf(above *header, key string) bool {
+	if !h.isBelow(above) || len(above.names) == 1 {
+		return false
+	}
+
+	column := findName(above.names, key)
+	hasNumberAsKey := column < len(h.names) && digits.MatchString(h.names[column])
+	continuesRows := h.previous != above && len(h.previous.names) == len(h.names)
+	return hasNumberAsKey || (continuesRows && h.onlyResembles(key, above))
+}
+
+func (h *header) isBelow(other *header) bool {
+	return h.line > other.line && h.separator == other.separator
+}
+
+// onlyResembles reports whether neither the user nor the header above spells the key's name as h does. Idaho's "ID" below
+// the header "id" is such a cell.
+func (h *header) onlyResembles(key string, above *header) bool {
 	cell := h.names[findName(h.names, key)]
-	return isRow && cell != key && !slices.Contains(found.names, cell)
+	return cell != key && !slices.Contains(above.names, cell)
 }
 
 // isRivalOf reports whether h, which has the key's column too, is a second reading of the table.
@@ -200,6 +227,7 @@ func (h *header) checkAgainst(below []*header) {
 			fitting++
 		}
 		if i == 0 {
+			row.previous = h
 			h.nextLine = row.line
 			h.fitsNext = fits
 		}

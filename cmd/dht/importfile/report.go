@@ -32,6 +32,8 @@ type report struct {
 	tally  Tally
 	note   func(text string)
 	warned map[string]bool // by format string
+
+	lastUnused []string // most rows leave out the same fields, whose names need only one look
 }
 
 func newReport(tally Tally, note func(string)) *report {

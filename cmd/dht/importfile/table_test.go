@@ -202,3 +202,14 @@ func TestCellThatResemblesKeyNameIsNoHeader(t *testing.T) {
 		"the key itself": {"id,state\nWA,Washington\nID,Idaho\n", states, "WA=Washington\nID=Idaho"},
 	})
 }
+
+func TestRaggedDataIsNoHeader(t *testing.T) {
+	const allFail = "note: …--header…\nfailed: line 2: …\nfailed: line 3: …\nfailed: line 4: …"
+	check(t, map[string]example{
+		"short rows":    {"id,name,state,note\n1,Ann,CA\n2,Bob,ID\n3,Cy,TX\n", byID, allFail},
+		"long rows":     {"id,name\n1,Ann,CA\n2,Bob,ID\n3,Cy,TX\n", byID, allFail},
+		"the first row": {"id,name,language,note\n1,Ann,id\n2,Bob,en\n3,Cy,fr\n", byID, allFail},
+		"keys of text":  {"id,name,state,note\na,Ann,CA\nb,Bob,ID\nc,Cy,TX\n", byID, allFail},
+		"a wide title":  {"Sorted by,id,name\nID,n\n1,a\n", byID, "note: …\nnote: the header is line 2…\n1=…"},
+	})
+}
