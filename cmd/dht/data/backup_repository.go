@@ -14,6 +14,7 @@ import (
 	"pipelinedht/cmd/dht/objstore"
 	"pipelinedht/cmd/dht/repository"
 	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi/client"
 )
 
@@ -37,7 +38,9 @@ type repositoryBackup struct {
 	location string
 	writer   *repository.Writer
 
-	points     int // added so far
+	points     int       // added so far
+	isRecorded bool      // the cluster knows of a point
+	nextPoint  time.Time // with --every
 	nextExpiry time.Time
 	filled     <-chan error // nil unless pieces are being added in the background
 }
@@ -54,17 +57,22 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 	defer store.Close()
 
 	writer, err := repository.NewWriter(ctx, store)
+	if errors.Is(err, objstore.ErrLocked) && b.full {
+		return fmt.Errorf("%w: stop it, run this command, and start it again. "+
+			"After damage it is enough to restart a backup that has --every, which then verifies the last chain", err)
+	}
 	if err != nil {
 		return err
 	}
 	defer writer.Close() // a lock that is not released runs out
+	writer.Warn = func(err error) { b.Warnf("warning: %s", err) }
 
 	r := &repositoryBackup{backup: b, client: c, location: store.String(), writer: writer}
 	if b.every == 0 {
 		return r.addPoint(ctx)
 	}
 
-	writer.MaxVerifyWait = r.pieceTime()
+	writer.ReadsBack = true
 	ctx, stop := context.WithCancel(ctx)
 	defer func() {
 		stop()
@@ -78,7 +86,7 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 // repeat adds points until a signal comes, or another attempt cannot help.
 func (r *repositoryBackup) repeat(ctx context.Context) error {
 	for ctx.Err() == nil {
-		due := time.After(r.every)
+		r.nextPoint = time.Now().Add(r.every)
 		before := r.points
 		err := r.addPoint(ctx)
 		isMisconfigured := errors.Is(err, repository.ErrMismatch) && r.points == 0 // later it may be one stray node
@@ -91,11 +99,11 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 		default:
 			delay := min(r.every, maxRetryDelay)
 			r.Warnf("this point has failed, trying again in %v: %s", delay, cli.DescribeError(err, false))
-			due = time.After(delay)
+			r.nextPoint = time.Now().Add(delay)
 		}
 
 		select {
-		case <-due:
+		case <-time.After(time.Until(r.nextPoint)):
 		case err := <-r.filled:
 			r.filled = nil
 			if errors.Is(err, objstore.ErrLockLost) {
@@ -105,6 +113,10 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 		}
 	}
 
+	if r.isRecorded {
+		r.Warnf("the cluster expects more points in this repository, and will report them as overdue. "+
+			"If it gets no more, run: dht status --clear-backup %s", shell.Quote(cli.RepositoryName(r.location)))
+	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return errors.New("--timeout has passed, so no more points are added")
 	}
@@ -220,7 +232,10 @@ func (r *repositoryBackup) record(ctx context.Context, added repository.Added) {
 	}
 	limited, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	if err := r.client.RecordBackupOf(limited, cli.RepositoryName(r.location), added.Time, r.every); err != nil && ctx.Err() == nil {
+
+	err := r.client.RecordBackupOf(limited, cli.RepositoryName(r.location), added.Time, r.every)
+	r.isRecorded = r.isRecorded || err == nil
+	if err != nil && ctx.Err() == nil {
 		r.Warnf("warning: the point is saved, but 'dht status' may not show it: %s", cli.DescribeError(err, false))
 	}
 }
@@ -229,8 +244,17 @@ func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
 	if r.keep == 0 || time.Now().Before(r.nextExpiry) {
 		return 0, nil
 	}
+
+	var timeout <-chan time.Time
+	if r.every != 0 { // a chain that is being read back must not delay the next point, nor this one's line for long
+		timeout = time.After(min(time.Until(r.nextPoint), r.pieceTime()))
+	}
+	points, err = r.writer.Expire(ctx, r.keep, timeout)
 	r.nextExpiry = time.Now().Add(r.keep / expiriesPerKeep)
-	points, err = r.writer.Expire(ctx, r.keep)
+
+	if errors.Is(err, repository.ErrUnverified) {
+		return 0, nil
+	}
 	if err != nil {
 		err = fmt.Errorf("the point is saved, but --keep has failed: %w", err)
 	}

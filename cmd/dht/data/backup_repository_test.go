@@ -2,7 +2,9 @@ package data
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -100,7 +102,7 @@ func TestRepeatedBackupOutlivesFailureAndEndsWithItsLock(t *testing.T) {
 			t.Error(err)
 		}
 		kinds += point.Kind + " "
-		if second := n.Run(t, "", "backup", dir); !strings.Contains(second.Stderr, "another backup is writing") {
+		if second := n.Run(t, "", "backup", dir, "--full"); !strings.Contains(second.Stderr, "writing to this repository: stop it") {
 			t.Errorf("a second writer: %+v", second)
 		}
 
@@ -135,4 +137,37 @@ func TestRepeatedBackupOutlivesFailureAndEndsWithItsLock(t *testing.T) {
 	if got := n.Run(t, "", "backup", dir, "--full", "--keep", "1ms"); !strings.HasSuffix(got.Stdout, "; deleted 2 old points\n") {
 		t.Errorf("--keep: %+v", got)
 	}
+}
+
+func TestServiceReplacesADamagedChainAndSaysHowToEndItsAlert(t *testing.T) {
+	t.Parallel()
+	n, dir := dht.StartNode(t, nil), t.TempDir()
+	for i := range 30 { // so that the chain does not end by its size
+		runAll(t, n, fmt.Sprintf("put k%d %s", i, rand.Text()))
+	}
+	runAll(t, n, "backup "+dir)
+
+	full, _ := filepath.Glob(filepath.Join(dir, "*", "*.zst"))
+	data, err := os.ReadFile(full[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	data[len(data)/2] ^= 1
+	if err := os.WriteFile(full[0], data, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	onPoint := func(line []byte) {
+		if strings.Contains(string(line), " full: ") {
+			stop()
+		}
+	}
+	var messages clitest.Buffer
+	p := &cli.Program{Commands: dht, Stdout: lineWriter(onPoint), Stderr: &messages, LookupEnv: clitest.FakeEnv(nil)}
+	status := p.Run(ctx, []string{"backup", dir, "--every", "1s", "--addr", n.Address})
+
+	expectMessages(t, clitest.Result{Status: status, Stderr: messages.String()}, cli.ExitOK, "is damaged", "--clear-backup "+dir)
+	runAll(t, n, "restore --check --at 0s "+dir)
 }

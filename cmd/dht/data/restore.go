@@ -63,7 +63,7 @@ func Restore(p *cli.Program) *cobra.Command {
 	f.BoolVar(&r.exact, "exact", false, "also replace newer values, and delete the keys that the backup lacks")
 	f.BoolVar(&r.options.DryRun, "dry-run", false, "only report what would be changed")
 	f.BoolVar(&r.list, "list", false, "only list the points of a repository; this needs no node")
-	f.BoolVar(&r.check, "check", false, "only verify and describe the backup; this needs no node")
+	f.BoolVar(&r.check, "check", false, "only verify the backup, or the point of --at; this needs no node")
 	r.format = f.OutputFlag()
 	r.confirm = p.NewConfirmation(f, "with --overwrite or --exact: do not ask")
 
@@ -80,11 +80,12 @@ dht restore backups/ --at 10m --prefix users/ --exact`,
 	cli.AddFlagGroups(r.cmd, f, r.node.Flags(0))
 	p.RegisterCompletion(r.cmd, &r.node)
 
-	for _, other := range []string{"prefix", "key", "overwrite", "dry-run", "exact", "at"} {
+	for _, other := range []string{"prefix", "key", "overwrite", "dry-run", "exact"} {
 		r.cmd.MarkFlagsMutuallyExclusive("check", other)
 		r.cmd.MarkFlagsMutuallyExclusive("list", other)
 	}
 	r.cmd.MarkFlagsMutuallyExclusive("check", "list")
+	r.cmd.MarkFlagsMutuallyExclusive("list", "at")
 	r.cmd.MarkFlagsMutuallyExclusive("key", "prefix")
 
 	r.cmd.RunE = p.RunE(func(_ *cobra.Command, args []string) (err error) {

@@ -181,9 +181,7 @@ func (r *restore) listPoints(ctx context.Context, store objstore.Store) error {
 
 // checkPoints is --check. An empty repository fails it, because nothing can be restored from there.
 func (r *restore) checkPoints(ctx context.Context, store objstore.Store) error {
-	count := r.NewKeyCounter()
-	points, damage, err := repository.Check(ctx, store, showVerified(count))
-	count.Progress.Clear()
+	points, damage, err := r.findDamage(ctx, store)
 	if err != nil {
 		return err
 	}
@@ -203,6 +201,21 @@ func (r *restore) checkPoints(ctx context.Context, store objstore.Store) error {
 		return cli.ExitStatus(cli.ExitError)
 	}
 	return err
+}
+
+// findDamage reads the whole repository, or with --at only what that point needs.
+func (r *restore) findDamage(ctx context.Context, store objstore.Store) (points []repository.Point, damage []error, err error) {
+	count := r.NewKeyCounter()
+	defer count.Progress.Clear()
+	if r.at.IsZero() {
+		return repository.Check(ctx, store, showVerified(count))
+	}
+
+	point, err := r.selectPoint(ctx, store)
+	if err != nil {
+		return nil, nil, err
+	}
+	return repository.CheckPoint(ctx, store, point, showVerified(count))
 }
 
 // describeRestorable returns a line for each run of points that are all whole, or all damaged.

@@ -56,6 +56,8 @@ func TestRestoreFromARepository(t *testing.T) {
 	}
 	expectState(t, n, first)
 	eachDamage(t, objects[3], func() {
+		restore("--check --at "+early).Expect(t, "--check --at", cli.ExitOK, "1 point can be restored: "+early+"\n")
+		expectMessages(t, restore("--check --at 0s"), cli.ExitError, "CANNOT be restored: "+late)
 		restore("--check").Expect(t, "--check", cli.ExitError, "1 point can be restored: "+early+"\n1 point CANNOT be restored: "+late+"\n")
 	})
 }

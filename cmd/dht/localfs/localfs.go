@@ -1,4 +1,4 @@
-// Package localfs locks files and syncs directories, which each operating system does in its own way.
+// Package localfs locks files, syncs directories and drops caches, which each operating system does in its own way.
 package localfs
 
 import "errors"

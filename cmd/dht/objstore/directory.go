@@ -26,7 +26,10 @@ const (
 )
 
 // directory is a Store with a file for each object. Its os.Root follows no symbolic link to the outside.
-type directory struct{ root *os.Root }
+type directory struct {
+	root   *os.Root
+	notify func(message string) // may be nil
+}
 
 func openDirectory(name string, o Options) (Store, error) {
 	if o.Create {
@@ -38,7 +41,7 @@ func openDirectory(name string, o Options) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return directory{root}, nil
+	return directory{root, o.Notify}, nil
 }
 
 // createDurably is os.MkdirAll with a sync of each parent that it changes.
@@ -129,12 +132,13 @@ func (d directory) Lock(context.Context) (Writer, error) {
 	if errors.Is(err, localfs.ErrLocked) {
 		err = ErrLocked
 	}
-	if err == nil {
-		err = d.root.RemoveAll(partialDir)
-	}
 	if err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("lock %s: %w", d, err)
+	}
+
+	if err := d.root.RemoveAll(partialDir); err != nil && d.notify != nil {
+		d.notify(fmt.Sprintf("an unfinished file still takes space in %s: %v", d, err))
 	}
 	return &directoryWriter{root: d.root, lock: lock}, nil
 }
@@ -211,6 +215,7 @@ func (w *directoryWriter) writeFile(name string, content io.Reader) error {
 	if err == nil {
 		err = f.Sync()
 	}
+	localfs.DropCache(f) // the cache would hide a bad write from whoever verifies the file
 	return errors.Join(err, f.Close())
 }
 

@@ -41,7 +41,7 @@ var (
 
 // Store is a set of named objects.
 type Store interface {
-	// Get opens an object. The error for a missing one is fs.ErrNotExist.
+	// Get opens an object. The error for a missing one is fs.ErrNotExist, and for a forbidden or archived one fs.ErrPermission.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
 	// List returns all objects whose names start with prefix, sorted by name.
 	List(ctx context.Context, prefix string) ([]Object, error)

@@ -93,6 +93,11 @@ var remedies = map[string]string{
 	"InvalidObjectState":           "restore the object from its archive class first",
 }
 
+// deniedError is an fs.ErrPermission with a message of its own.
+type deniedError struct{ error }
+
+func (deniedError) Unwrap() error { return fs.ErrPermission }
+
 // explain rewords an error of the library. It keeps a server's code and drops its text, since servers and proxies
 // quote the request's credentials there.
 func explain(err error) error {
@@ -111,6 +116,8 @@ func explain(err error) error {
 		return errors.New(err.Error())
 	case response.Code == minio.NoSuchKey:
 		return fs.ErrNotExist
+	case response.Code == "AccessDenied", response.Code == "InvalidObjectState":
+		return deniedError{fmt.Errorf("S3 answers %s: %s", response.Code, remedies[response.Code])}
 	case remedies[response.Code] != "":
 		return fmt.Errorf("S3 answers %s: %s", response.Code, remedies[response.Code])
 	}

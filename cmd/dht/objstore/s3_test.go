@@ -1,8 +1,10 @@
 package objstore
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"net/http"
 	"strings"
@@ -289,4 +291,17 @@ func TestPartsHaveOneSize(t *testing.T) {
 
 		must(t, put(t, w, "a", 1004*testPartSize))
 	})
+}
+
+func TestOnlyLastingRefusalToReadIsErrPermission(t *testing.T) {
+	for code, want := range map[string]bool{"AccessDenied": true, "InvalidObjectState": true, "RequestTimeTooSkewed": false} {
+		withS3(t, func(t *testing.T, f *fakeS3) {
+			c := f.open()
+			c.set(answer(http.StatusForbidden, code))
+
+			if _, err := c.Get(t.Context(), "a"); errors.Is(err, fs.ErrPermission) != want {
+				t.Errorf("%s: got %v", code, err)
+			}
+		})
+	}
 }

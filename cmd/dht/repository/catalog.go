@@ -3,7 +3,6 @@ package repository
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -23,6 +22,7 @@ const (
 	manifestExt = ".json"
 	pendingExt  = ".pending"
 	expiredExt  = ".expired"
+	verifiedExt = ".verified"
 )
 
 const (
@@ -36,7 +36,7 @@ const (
 
 // namePattern matches an ID with its chain, index and time, and then the extension.
 var namePattern = regexp.MustCompile(`^(chain-(\d{6}|[1-9]\d{6,8})/(?:pieces/)?(\d{4}|[1-9]\d{4,8})-([\dT.]{19}Z)-[0-9a-f]{8})` +
-	`(\.zst|\.json|\.pending|\.expired|\.given-up|\.rolled-back|\.replaced)$`)
+	`(\.zst|\.json|\.pending|\.expired|\.verified|\.given-up|\.rolled-back|\.replaced)$`)
 
 // Point is a restore point. Within this package it may also be a piece.
 type Point struct {
@@ -92,9 +92,10 @@ func (p Point) has(ext string) bool {
 	return ok
 }
 
-// isUnfinished reports whether a point's objects are garbage. An older release that deletes a point leaves its Loss.
+// isUnfinished reports whether a point's objects are garbage. An older release that deletes a point leaves the markers
+// that it does not know.
 func (p Point) isUnfinished() bool {
-	isStrayMarker := p.markedLoss() != "" && len(p.sizes) == 1
+	isStrayMarker := len(p.names(p.markedLoss().ext(), verifiedExt)) == len(p.sizes)
 	return isStrayMarker || (p.has(pendingExt) && !p.has(manifestExt))
 }
 
@@ -126,6 +127,8 @@ func (p Point) names(exts ...string) (names []string) {
 type chain []Point
 
 func (c chain) last() Point { return c[len(c)-1] }
+
+func (c chain) number() int { return c[0].chain }
 
 // size leaves out the pieces of a full point.
 func (c chain) size() (size int64) {
@@ -159,13 +162,13 @@ func (c chain) findMissing() {
 
 // catalog is what the names and sizes of a repository's objects tell.
 type catalog struct {
-	chains    []chain // oldest first
-	lastChain int     // the highest number in use, garbage included
-	trash     trash
+	chains    []chain  // oldest first
+	lastChain int      // the highest number in use, garbage included
+	trash     []*trash // of each chain
 
 	// The pieces of lastChain, if it has no point yet. Their trash is apart, because Fill may be writing one of them.
 	pieces     chain
-	pieceTrash trash
+	pieceTrash *trash
 }
 
 // trash is what the writer deletes: first the garbage, and then the markers that tell it from damage.
@@ -177,7 +180,7 @@ func (t *trash) sift(points []Point, isDead bool) (kept chain) {
 		p.Loss = p.markedLoss()
 		t.markers = append(t.markers, p.names(pendingExt, expiredExt)...)
 		if isDead || p.isUnfinished() {
-			t.garbage = append(t.garbage, p.names(manifestExt, dataExt, p.Loss.ext())...)
+			t.garbage = append(t.garbage, p.names(manifestExt, dataExt, verifiedExt, p.Loss.ext())...)
 		} else {
 			kept = append(kept, p)
 		}
@@ -192,7 +195,7 @@ func readCatalog(ctx context.Context, store objstore.Store, prefix string) (*cat
 		return nil, err
 	}
 
-	c := new(catalog)
+	c := &catalog{pieceTrash: new(trash)}
 	byChain := make(map[int][]Point)
 	for _, p := range pointsOf(objects) {
 		byChain[p.chain] = append(byChain[p.chain], p)
@@ -235,15 +238,18 @@ func (c *catalog) addChain(all []Point) {
 		}
 	}
 
+	unwanted := new(trash)
+	c.trash = append(c.trash, unwanted)
+
 	isExpired := slices.ContainsFunc(points, Point.isBeingDeleted)
-	points = c.trash.sift(points, isExpired)
+	points = unwanted.sift(points, isExpired)
 	if isFilling := points == nil && !isExpired && all[0].chain == c.lastChain; isFilling {
 		c.pieces = c.pieceTrash.sift(pieces, false)
 		c.pieces.findMissing()
 		return
 	}
 
-	pieces = c.trash.sift(pieces, points == nil)
+	pieces = unwanted.sift(pieces, points == nil)
 	if points == nil {
 		return
 	}
@@ -252,37 +258,4 @@ func (c *catalog) addChain(all []Point) {
 	points[0].Size += pieces.size()
 	points.findMissing()
 	c.chains = append(c.chains, points)
-}
-
-// List returns the points, oldest first. It reads no object, so it finds missing objects but not damaged ones.
-func List(ctx context.Context, store objstore.Store) ([]Point, error) {
-	c, err := readCatalog(ctx, store, chainPrefix)
-	if err == nil && slices.ContainsFunc(c.chains, func(c chain) bool { return c.last().Err != nil }) {
-		// A listing is not atomic. It may have missed both the manifest and the marker of a point that was being committed.
-		c, err = readCatalog(ctx, store, chainPrefix)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return slices.Concat(c.chains...), nil
-}
-
-// Find returns the last point at or before a time, or for the zero time the last of all. It does not pass over a damaged
-// point: only the user can tell whether an older one will do.
-func Find(points []Point, at time.Time) (Point, error) {
-	if len(points) == 0 {
-		return Point{}, errors.New("the repository has no restore point")
-	}
-	if at.IsZero() {
-		return points[len(points)-1], nil
-	}
-
-	byTime := slices.SortedStableFunc(slices.Values(points), func(a, b Point) int { return a.Time.Compare(b.Time) }) // clocks step back
-	for _, p := range slices.Backward(byTime) {
-		if !p.Time.After(at) {
-			return p, nil
-		}
-	}
-	return Point{}, fmt.Errorf("there is no restore point at or before %s: the first is of %s",
-		at.UTC().Format(TimeFormat), byTime[0].Time.Format(TimeFormat))
 }

@@ -16,7 +16,20 @@ func Check(ctx context.Context, store objstore.Store, progress func(done, total 
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := verify(ctx, store, points, progress); err != nil {
+	return check(ctx, store, points, progress)
+}
+
+// CheckPoint is Check for one point, and those that it builds on.
+func CheckPoint(ctx context.Context, store objstore.Store, p Point, progress func(done, total int64)) (points []Point, damage []error, err error) {
+	points, err = listUpTo(ctx, store, p)
+	if err != nil {
+		return nil, nil, err
+	}
+	return check(ctx, store, points, progress)
+}
+
+func check(ctx context.Context, store objstore.Store, points []Point, progress func(done, total int64)) (_ []Point, damage []error, err error) {
+	if err := verify(ctx, store, points, 0, progress); err != nil {
 		return nil, nil, err
 	}
 
@@ -25,7 +38,7 @@ func Check(ctx context.Context, store objstore.Store, progress func(done, total 
 		return nil, nil, err
 	}
 	points = slices.DeleteFunc(points, func(p Point) bool { // what has expired meanwhile is not damaged
-		return !slices.ContainsFunc(now.chains, func(c chain) bool { return c.last().chain == p.chain })
+		return !slices.ContainsFunc(now.chains, func(c chain) bool { return c.number() == p.chain })
 	})
 
 	for _, p := range points {
@@ -37,9 +50,11 @@ func Check(ctx context.Context, store objstore.Store, progress func(done, total 
 }
 
 // verify reads whole chains. It sets the Err of each point to the damage of its own objects, or else to that of its parent.
-func verify(ctx context.Context, store objstore.Store, points []Point, progress func(done, total int64)) error {
-	stored := withPieces(points)
-	all, err := readManifests(ctx, store, stored)
+// It skips the first points, which are known to be whole.
+func verify(ctx context.Context, store objstore.Store, points []Point, known int, progress func(done, total int64)) error {
+	stored := withPieces(points[known:])
+	lastKnown := points[max(known-1, 0):known] // the next point is compared with its manifest
+	all, err := readManifests(ctx, store, slices.Concat(lastKnown, stored))
 	if err != nil {
 		return err
 	}

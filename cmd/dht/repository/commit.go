@@ -54,7 +54,7 @@ func (w *Writer) commit(ctx context.Context, p *Point, m *manifest, write writeF
 	if err := w.lock.Put(ctx, m.ID+manifestExt, bytes.NewReader(text)); err != nil {
 		return err
 	}
-	return w.lock.Delete(ctx, m.ID+pendingExt)
+	return w.tolerate(ctx, w.lock.Delete(ctx, m.ID+pendingExt))
 }
 
 func (w *Writer) putMarker(ctx context.Context, name string) error {
@@ -73,39 +73,5 @@ func (w *Writer) putStream(ctx context.Context, name string, write writeFunc) er
 		}
 		return out.Close()
 	})
-	return group.Wait()
-}
-
-// sweep lists the objects with a prefix, and deletes unfinished points, abandoned pieces and expired chains.
-func (w *Writer) sweep(ctx context.Context, prefix string) (*catalog, error) {
-	c, err := readCatalog(ctx, w.store, prefix)
-	if err != nil {
-		return nil, err
-	}
-	return c, w.empty(ctx, c.trash)
-}
-
-// sweepPieces is sweep for Fill, which deletes only its own unfinished pieces.
-func (w *Writer) sweepPieces(ctx context.Context, prefix string) (*catalog, error) {
-	c, err := readCatalog(ctx, w.store, prefix)
-	if err != nil {
-		return nil, err
-	}
-	return c, w.empty(ctx, c.pieceTrash)
-}
-
-func (w *Writer) empty(ctx context.Context, t trash) error {
-	if err := w.deleteAll(ctx, t.garbage); err != nil {
-		return err
-	}
-	return w.deleteAll(ctx, t.markers)
-}
-
-func (w *Writer) deleteAll(ctx context.Context, names []string) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxRequests)
-	for _, name := range names {
-		group.Go(func() error { return w.lock.Delete(ctx, name) })
-	}
 	return group.Wait()
 }

@@ -11,6 +11,7 @@
 //	chain-000007/0001-20261226T140500.018Z-e2407b13.given-up empty: this point follows a Loss
 //	chain-000007/0002-20261226T140600.020Z-90d3f6c8.pending  empty: this point is being written
 //	chain-000006/0000-20261225T212400.019Z-77ab01fe.expired  empty: this chain is being deleted
+//	chain-000007/0000-20261226T140400.021Z-5c1e09aa.verified empty: read back for a deletion that then failed
 //	pin-chain-000007-20261226T151000.000Z-3fa07c21           empty: a restore reads this chain (pin.go)
 //
 // A name without its extension is a point's ID: the chain, the index in it, the time of the cut, and a random number. So

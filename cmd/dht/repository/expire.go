@@ -1,7 +1,9 @@
 package repository
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,127 +13,136 @@ import (
 // has jumped by a year looks just like backups that had stopped, and neither should wipe out the history.
 const longestPause = time.Hour
 
+// ErrUnverified means that Expire has deleted nothing, because a chain is still being read back. A later call goes on.
+var ErrUnverified = errors.New("no chain that stays has been read back yet")
+
 // Expire deletes the chains whose points are all more than keep older than the latest one, and returns the number of
 // their points. It leaves the chains of other clusters, and deletes nothing unless a whole chain stays.
-func (w *Writer) Expire(ctx context.Context, keep time.Duration) (points int, err error) {
+//
+// To know that, it may have to read a chain back. If the timeout, which may be nil, comes first, it returns ErrUnverified.
+func (w *Writer) Expire(ctx context.Context, keep time.Duration, timeout <-chan time.Time) (points int, err error) {
 	c, err := readCatalog(ctx, w.store, chainPrefix)
 	if err != nil {
 		return 0, err
 	}
-	expired, err := w.findExpired(ctx, c.chains, keep)
+	expired, kept, err := w.findExpired(ctx, c.chains, keep)
 	if err != nil || len(expired) == 0 {
 		return 0, err
 	}
-	expired, err = w.withoutPinned(ctx, expired) // only now, because the search may have taken hours
+
+	newest := c.chains[len(c.chains)-1]
+	if err := w.ensureWholeChainStays(ctx, kept, newest, timeout); err != nil {
+		return 0, err
+	}
+	expired, err = w.withoutPinned(ctx, expired) // again, because the read may have taken hours
 	if err != nil {
 		return 0, err
 	}
 
-	w.growing = 0 // so that the next point finishes this, if it fails
-	for _, old := range expired {
-		if err := w.putMarker(ctx, old[0].ID+expiredExt); err != nil {
-			return points, err
-		}
-		if err := w.lock.Delete(ctx, old[0].ID+manifestExt); err != nil { // see Point.isBeingDeleted
-			return points, err
-		}
-		points += len(old)
+	points, err = w.deleteChains(ctx, expired)
+	if err != nil && w.verdictOn(newest).wholePoints > 0 {
+		// A legal hold may last for months. Without this marker, each run from cron would read the chain back again.
+		_ = w.putMarker(ctx, newest[0].ID+verifiedExt)
 	}
-
-	_, err = w.sweep(ctx, chainPrefix)
 	return points, err
 }
 
-func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Duration) (expired []chain, err error) {
+// findExpired returns the chains to delete, and those within keep that have no known damage.
+func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Duration) (expired, kept []chain, err error) {
 	old := countOld(chains, keep)
 	if old == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 
 	cluster := ""
-	keptWhole := 0
 	for i, c := range slices.Backward(chains) {
 		m, err := w.lastReadable(ctx, c)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if m != nil && i == len(chains)-1 {
 			cluster = m.Cluster
 		}
+		if m == nil || m.Cluster != cluster {
+			continue
+		}
 
-		switch {
-		case m == nil || m.Cluster != cluster:
-		case i < old:
+		if i < old {
 			expired = append(expired, c)
-		case c.checkSizes(m) == nil:
-			keptWhole++
+		} else if c.checkSizes(m) == nil && w.verdictOn(c).damage == nil {
+			kept = append(kept, c)
 		}
 	}
 
-	// Reading a chain back takes as long as a full backup, so it is done only if everything will depend on that one.
-	if len(expired) > 0 && keptWhole < 2 {
-		if isWhole, err := w.verifyNewest(ctx, chains[len(chains)-1]); !isWhole {
-			return nil, err
+	expired, err = w.withoutPinned(ctx, expired)
+	return expired, kept, err
+}
+
+// ensureWholeChainStays returns nil if one of the kept chains has been read back.
+func (w *Writer) ensureWholeChainStays(ctx context.Context, kept []chain, newest chain, timeout <-chan time.Time) error {
+	hasSpare := len(kept) > 1
+	if hasSpare && slices.ContainsFunc(kept, w.isVerified) {
+		return nil
+	}
+
+	// If everything will depend on one chain, a verdict that may be a week old is not enough.
+	if !hasSpare && w.rereading != newest.number() && w.verdictOn(newest).damage == nil {
+		w.forgetVerdict(newest)
+		w.rereading = newest.number()
+	}
+	if w.verdictOn(newest).wholePoints == 0 {
+		w.startReadBack(ctx, newest)
+		if !w.awaitReadBack(timeout) {
+			return ErrUnverified
 		}
 	}
-	return expired, nil
+	w.rereading = 0
+
+	v := w.verdictOn(newest)
+	switch {
+	case v.damage != nil:
+		return fmt.Errorf("%w; the older chains stay until there is a new one, as with --full", v.damage)
+	case v.wholePoints > 0:
+		return nil
+	case v.isDenied() && hasSpare: // this writer will never know more than the sizes, and must not fill the store
+		return nil
+	}
+	return cmp.Or(v.err, ErrUnverified)
 }
 
-// verification reads a chain back in the background, so that points go on meanwhile.
-type verification struct {
-	number int // of the chain
-	stop   context.CancelFunc
-	done   chan struct{} // closed when the results are set
-
-	damage, err error
+func (w *Writer) isVerified(c chain) bool {
+	return w.verdictOn(c).wholePoints > 0 || c[0].has(verifiedExt)
 }
 
-// verifyNewest returns false without an error if the result is not known within MaxVerifyWait.
-func (w *Writer) verifyNewest(ctx context.Context, newest chain) (isWhole bool, err error) {
-	if w.verifying == nil || w.verifying.number != newest.last().chain {
-		w.stopVerifying()
-		w.startVerifying(ctx, newest)
-	}
-	v := w.verifying
-
-	var timeout <-chan time.Time
-	if w.MaxVerifyWait != 0 {
-		timeout = time.After(w.MaxVerifyWait)
-	}
-	select {
-	case <-timeout:
-		return false, nil
-	case <-v.done:
-		w.stopVerifying()
+// deleteChains deletes what it can, and returns the number of points that are gone, and the first error.
+func (w *Writer) deleteChains(ctx context.Context, chains []chain) (points int, first error) {
+	w.growing = 0 // so that the next point finishes this, if it fails
+	for _, old := range chains {
+		err := w.beginDeletion(ctx, old)
+		if err == nil {
+			points += len(old)
+		}
+		first = cmp.Or(first, err)
 	}
 
-	if v.err != nil {
-		return false, v.err
+	c, err := readCatalog(ctx, w.store, chainPrefix)
+	if err == nil {
+		err = w.empty(ctx, c.trash...)
 	}
-	w.damage = v.damage
-	if w.damage != nil {
-		return false, fmt.Errorf("%w; the older chains stay until there is a new one, as with --full", w.damage)
-	}
-	return true, nil
+	return points, cmp.Or(first, err)
 }
 
-func (w *Writer) startVerifying(ctx context.Context, c chain) {
-	ctx, stop := context.WithCancel(ctx)
-	v := &verification{number: c.last().chain, stop: stop, done: make(chan struct{})}
-	w.verifying = v
-	go func() {
-		defer close(v.done)
-		v.err = verify(ctx, w.store, c, nil)
-		v.damage = c.last().Err
-	}()
-}
-
-func (w *Writer) stopVerifying() {
-	if w.verifying != nil {
-		w.verifying.stop()
-		<-w.verifying.done
-		w.verifying = nil
+// beginDeletion turns a chain into garbage: see Point.isBeingDeleted.
+func (w *Writer) beginDeletion(ctx context.Context, c chain) error {
+	if w.reading != nil && w.reading.chain == c.number() {
+		w.stopReadBack() // it would report the deletion as damage
 	}
+	delete(w.verdicts, c.number())
+
+	if err := w.putMarker(ctx, c[0].ID+expiredExt); err != nil {
+		return err
+	}
+	return w.lock.Delete(ctx, c[0].ID+manifestExt)
 }
 
 // countOld returns how many chains at the start have no point within keep. The newest is never among them. Ages add up

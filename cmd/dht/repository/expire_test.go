@@ -29,7 +29,7 @@ func TestKeepLeavesTheLastWholeChain(t *testing.T) {
 	w := newWorld(t)
 	old := w.grow("f")
 	w.flip(w.grow("F").ID + dataExt)
-	_, err := w.writer.Expire(t.Context(), time.Second)
+	_, err := w.writer.Expire(t.Context(), time.Second, nil)
 	expectError(t, err, "the older chains stay")
 	w.expectRestores(old.Point, "")
 	w.grow("f")
@@ -95,24 +95,56 @@ func TestPointsGoOnWhileKeepReadsChainBack(t *testing.T) {
 		return object
 	}}
 
-	w.writer.MaxVerifyWait = time.Nanosecond
-	w.expectExpires(time.Second, 0)
+	w.writer.ReadsBack = true
+	_, err := w.writer.Expire(t.Context(), time.Second, time.After(0))
+	expectError(t, err, ErrUnverified.Error())
 	w.grow("i")
 
 	close(resume)
-	w.writer.MaxVerifyWait = 0
 	w.expectExpires(time.Second, 1)
 }
 
 func TestKeepDoesNotTrustTheReadBackOfAnEarlierChain(t *testing.T) {
 	w := newWorld(t)
 	verified := w.grow("fF")
-	w.writer.startVerifying(t.Context(), chain{w.expectWhole()[1]})
-	<-w.writer.verifying.done
+	w.writer.startReadBack(t.Context(), chain{w.expectWhole()[1]})
+	w.writer.awaitReadBack(nil)
 	w.flip(w.grow("F").ID + dataExt)
 
-	_, err := w.writer.Expire(t.Context(), time.Second)
+	_, err := w.writer.Expire(t.Context(), time.Second, nil)
 
 	expectError(t, err, "the older chains stay")
 	w.expectRestores(verified.Point, "")
+}
+
+func TestKeepDoesNotTrustTwoUnreadChains(t *testing.T) {
+	w := newWorld(t)
+	old := w.grow("f")
+	w.flip(w.grow("F").ID + dataExt)
+	w.flip(w.grow("F").ID + dataExt)
+
+	_, err := w.writer.Expire(t.Context(), time.Minute, nil)
+
+	expectError(t, err, "the older chains stay")
+	w.expectRestores(old.Point, "")
+}
+
+func TestKeepReadsAnOnlyChainAgain(t *testing.T) {
+	w := newWorld(t)
+	w.flip(w.serve("fF").ID + dataExt)
+
+	_, err := w.writer.Expire(t.Context(), time.Second, nil)
+
+	expectError(t, err, "the older chains stay")
+}
+
+func TestKeepSparesAChainThatIsPinnedDuringTheReadBack(t *testing.T) {
+	w := newWorld(t)
+	w.grow("fF")
+	w.onData(func(string) error {
+		_, err := putPin(t.Context(), w.store, 1)
+		return err
+	})
+
+	w.expectExpires(time.Second, 0)
 }

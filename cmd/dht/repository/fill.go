@@ -3,6 +3,7 @@ package repository
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 
@@ -59,6 +60,10 @@ func (w *Writer) tryFill(ctx context.Context, open openFunc, o AddOptions) (piec
 	if err := w.planPieces(ctx, next); err != nil {
 		return 0, err
 	}
+	if err := w.verifyResumedPieces(ctx, next); err != nil {
+		return 0, err
+	}
+	w.trustedPieces = next.nextChain
 
 	for ; !next.hasAllPieces(); pieces++ {
 		if err := w.addPiece(ctx, open, next); err != nil {
@@ -66,6 +71,24 @@ func (w *Writer) tryFill(ctx context.Context, open openFunc, o AddOptions) (piec
 		}
 	}
 	return pieces, nil
+}
+
+// verifyResumedPieces reads the pieces of an earlier run back, since they may have been lying there for days.
+func (w *Writer) verifyResumedPieces(ctx context.Context, next *plan) error {
+	if next.lastPiece == nil || next.nextChain == w.trustedPieces {
+		return nil
+	}
+
+	v := w.judge(ctx, next.pieces, 0)
+	if v.damage != nil {
+		w.voidPiece = next.lastPiece.ID
+		return fmt.Errorf("%w, because %w", errVoidPieces, v.damage)
+	}
+	if v.isDenied() {
+		w.warnOf(v, next.nextChain)
+		return nil
+	}
+	return v.err
 }
 
 // addPiece adds a piece to the repository and to the plan.

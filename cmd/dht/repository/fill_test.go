@@ -43,7 +43,7 @@ func (w *world) pieceObjects() []string {
 }
 
 func TestKillAtEachStepCostsOnePiece(t *testing.T) {
-	const steps = 5 * 4 // the requests of four pieces and their point
+	const steps = 5*4 - 1 // the requests of four pieces and their point, up to its manifest
 	for step := range steps {
 		w := newWorld(t)
 		requests := 0
@@ -121,6 +121,7 @@ func TestWhichPiecesAreResumed(t *testing.T) {
 		"--full later":    {second: forced},
 		"a rollback":      {meanwhile: func(w *world) { w.voidBefore = len(w.history) }},
 		"a week":          {meanwhile: func(w *world) { w.cut.Time = w.cut.Time.Add(maxChainAge) }},
+		"a flipped bit":   {meanwhile: func(w *world) { w.flip(w.pieceObjects()[1]) }},
 		"a lost object":   {meanwhile: func(w *world) { delete(w.store.objects, w.pieceObjects()[1]) }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -230,4 +231,39 @@ func TestPiecesOfAnotherPrefixAreNotResumed(t *testing.T) {
 	w.grow("f")
 
 	w.expectWhole()
+}
+
+func TestCompletePiecesOfAnEarlierRunAreReadBack(t *testing.T) {
+	w := newWorld(t)
+	must(t, w.fill(AddOptions{}))
+	w.restart()
+	w.flip(w.pieceObjects()[1])
+
+	_, err := w.add(AddOptions{})
+
+	expectError(t, err, ErrNeedsPieces.Error())
+	w.growInPieces()
+	w.expectWhole()
+}
+
+// The writer sees this by the PiecesSize that each increment hands on.
+func TestLossOfTheLastPiecesShowsWithoutReadingData(t *testing.T) {
+	whole := newWorld(t)
+	whole.growInPieces()
+	whole.grow("ii")
+	for _, piecesLeft := range []int{3, 0} {
+		w := whole.clone(t)
+		for _, name := range w.pieceObjects()[2*piecesLeft:] {
+			delete(w.store.objects, name)
+		}
+
+		points, err := List(t.Context(), w.store)
+		must(t, err)
+		for _, p := range points {
+			expectError(t, p.Err, "pieces/0003-")
+		}
+		if why := w.grow("f").WhyFull; !strings.Contains(why, "a piece is missing") {
+			t.Errorf("the next point is full because %q", why)
+		}
+	}
 }

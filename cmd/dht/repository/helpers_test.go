@@ -134,7 +134,7 @@ func (w *world) clone(t testing.TB) *world {
 }
 
 func (w *world) restart() {
-	w.writer = &Writer{store: w.store, lock: w.store, now: func() time.Time { return w.cut.Time }}
+	w.writer = &Writer{store: w.store, lock: w.store, now: func() time.Time { return w.cut.Time }, verdicts: make(map[int]verdict)}
 }
 
 func (w *world) noise(size int) string {
@@ -228,7 +228,7 @@ func (w *world) expectWhole() []Point {
 
 func (w *world) expectExpires(keep time.Duration, want int) {
 	w.t.Helper()
-	if got, err := w.writer.Expire(w.t.Context(), keep); got != want || err != nil {
+	if got, err := w.writer.Expire(w.t.Context(), keep, nil); got != want || err != nil {
 		w.t.Fatalf("keeping %v deletes %d points, %v, want %d", keep, got, err, want)
 	}
 }

@@ -99,6 +99,6 @@ func (w *Writer) withoutPinned(ctx context.Context, chains []chain) ([]chain, er
 		}
 	}
 
-	chains = slices.DeleteFunc(chains, func(c chain) bool { return isPinned[chainName(c.last().chain)] })
-	return chains, w.deleteAll(ctx, ended)
+	chains = slices.DeleteFunc(chains, func(c chain) bool { return isPinned[chainName(c.number())] })
+	return chains, w.tolerate(ctx, w.deleteAll(ctx, ended))
 }

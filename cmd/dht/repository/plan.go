@@ -71,7 +71,7 @@ func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, only
 	}
 
 	if next.newest != nil {
-		next.damage = cmp.Or(w.damage, next.newest.checkSizes(next.latest))
+		next.damage = cmp.Or(w.verdictOn(next.newest).damage, next.newest.checkSizes(next.latest))
 		isStale := w.now().Sub(next.newest.last().Time) >= maxChainAge // without journals, an increment would have all keys
 		if !o.Full && !isStale && next.damage == nil {
 			next.since = next.latest.Position
@@ -84,7 +84,7 @@ func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, only
 
 	w.mayHavePieces = next.pieces != nil
 	next.isFullDue = next.isFullDue || w.mayHavePieces || next.newest.hasEnded(w.now())
-	if err := w.empty(ctx, c.pieceTrash); err != nil {
+	if err := w.tolerate(ctx, w.empty(ctx, c.pieceTrash)); err != nil {
 		return nil, err
 	}
 	return next, w.planPieces(ctx, next)
@@ -199,6 +199,7 @@ func (p *plan) pointFor(cut client.Cut) (Added, *manifest) {
 		m.Parent = p.lastPiece.ID
 		m.PiecesSize = p.pieces.size()
 		point.Size = m.PiecesSize
+		point.pieces = p.pieces
 		cut.WhyFull = p.lastPiece.Fill.WhyFull
 	case !p.isFullDue && cut.WhyFull == "":
 		parent := p.newest.last()
@@ -223,4 +224,12 @@ func (p *plan) pointFor(cut client.Cut) (Added, *manifest) {
 		added.Previous = p.newest.last().Time
 	}
 	return added, m
+}
+
+// chainWith returns the chain that a new point ends.
+func (p *plan) chainWith(added Point) chain {
+	if added.Full {
+		return chain{added}
+	}
+	return append(p.newest, added)
 }

@@ -78,11 +78,10 @@ func open(ctx context.Context, store objstore.Store, p Point, o OpenOptions, cop
 
 // readLineage returns the manifests from the start of its chain up to p.
 func readLineage(ctx context.Context, store objstore.Store, p Point) (lineage []*manifest, err error) {
-	c, err := readCatalog(ctx, store, chainName(p.chain)+"/")
+	points, err := listUpTo(ctx, store, p)
 	if err != nil {
 		return nil, err
 	}
-	points := slices.DeleteFunc(slices.Concat(c.chains...), func(other Point) bool { return other.index > p.index })
 	all, err := readManifests(ctx, store, withPieces(points))
 	if err != nil {
 		return nil, err

@@ -79,7 +79,7 @@ func (s *simulation) disturb(c *modelCut) error {
 	if c.piece != nil && s.random.IntN(2) == 0 {
 		_, err := s.addIncrement()
 		s.checkNewPoints(err)
-		_, err = s.writer.Expire(s.t.Context(), time.Minute)
+		_, err = s.writer.Expire(s.t.Context(), time.Minute, nil)
 		s.checkNewPoints(err)
 	}
 	if c.piece != nil && s.bug != nil {

@@ -21,20 +21,24 @@ const (
 
 // Writer adds and expires points. It holds the repository's lock. After objstore.ErrLockLost all its calls fail.
 type Writer struct {
-	// MaxVerifyWait, if not 0, is how long Expire waits while a chain is read back. A later call gets the result.
-	MaxVerifyWait time.Duration
+	// ReadsBack makes each new point start a read of its chain in the background (readback.go).
+	ReadsBack bool
+	// Warn, if not nil, is told of the problems that fail no call. Any goroutine may call it.
+	Warn func(error)
 
 	store objstore.Store
 	lock  objstore.Writer
 	now   func() time.Time
 
-	growing   int           // the chain of the last point, if no other chain can have garbage; otherwise 0
-	damage    error         // what Expire has found in the newest chain
-	verifying *verification // nil if there is none
+	growing   int             // the chain of the last point, if no other chain can have garbage; otherwise 0
+	verdicts  map[int]verdict // by chain
+	reading   *readBack       // nil if there is none
+	rereading int             // the chain whose new verdict Expire waits for, or 0
 
 	// Add and Fill share these. AddIncrement and Expire must not use them, since they may run beside Fill.
 	mayHavePieces   bool   // that no point builds on
-	voidPiece       string // the ID of a piece whose position the cluster has rejected
+	voidPiece       string // the ID of a piece that is of no use, by damage or because the cluster rejects its position
+	trustedPieces   int    // the chain whose pieces this Writer has written or read back
 	mustTakeOneStep bool   // for the next full point
 }
 
@@ -44,13 +48,19 @@ func NewWriter(ctx context.Context, store objstore.Store) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{store: store, lock: lock, now: time.Now}, nil
+	return &Writer{store: store, lock: lock, now: time.Now, verdicts: make(map[int]verdict)}, nil
 }
 
 // Close releases the lock.
 func (w *Writer) Close() error {
-	w.stopVerifying()
+	w.stopReadBack()
 	return w.lock.Unlock()
+}
+
+func (w *Writer) warn(err error) {
+	if w.Warn != nil {
+		w.Warn(err)
+	}
 }
 
 // AddOptions configures Add and Fill.
@@ -143,8 +153,8 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 	defer data.Close()
 
 	added, m := next.pointFor(*cut)
-	lacksPieces := next.lastPiece != nil && !next.hasAllPieces()
-	if lacksPieces || (onlyIncrement && added.Full) {
+	needsFill := next.lastPiece != nil && (!next.hasAllPieces() || next.nextChain != w.trustedPieces)
+	if needsFill || (onlyIncrement && added.Full) {
 		return Added{}, ErrNeedsPieces
 	}
 
@@ -165,7 +175,9 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 	}
 
 	w.growing = added.chain
-	w.damage = nil
+	if w.ReadsBack {
+		w.startReadBack(ctx, next.chainWith(added.Point))
+	}
 	return added, nil
 }
 

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -34,16 +36,19 @@ func atEachStep(t *testing.T, fault func(isFirst bool, apply func()) error, afte
 				return nil
 			}
 
+			hasWarned := false
+			w.writer.Warn = func(error) { hasWarned = true }
+
 			kept := []Point{full}
 			added, err := w.add(AddOptions{})
 			if err == nil {
 				kept = append(kept, added.Point)
-				_, err = w.writer.Expire(t.Context(), time.Second)
+				_, err = w.writer.Expire(t.Context(), time.Second, nil)
 			}
 			if err == nil {
 				_, err = w.add(AddOptions{Full: true})
 			}
-			if isReached != (err != nil) {
+			if isReached != (err != nil || hasWarned) {
 				t.Fatalf("after %d requests the backup ends with %v", requests, err)
 			}
 
@@ -62,6 +67,7 @@ func expectRecovers(w *world, kept []Point) {
 		}
 	}
 	w.expectRestores(w.grow("i").Point, "")
+	maps.DeleteFunc(w.store.objects, func(name string, _ []byte) bool { return strings.HasSuffix(name, verifiedExt) })
 	if len(w.store.objects) != 2*(len(points)+1) {
 		w.t.Errorf("%d points have %d objects", len(points)+1, len(w.store.objects))
 	}

@@ -1,0 +1,83 @@
+package repository
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"pipelinedht/cmd/dht/objstore"
+)
+
+// List returns the points, oldest first. It reads no data, so it finds missing objects but not damaged ones.
+func List(ctx context.Context, store objstore.Store) ([]Point, error) {
+	c, err := readCatalog(ctx, store, chainPrefix)
+	if err == nil && slices.ContainsFunc(c.chains, func(c chain) bool { return c.last().Err != nil }) {
+		// A listing is not atomic. It may have missed both the manifest and the marker of a point that was being committed.
+		c, err = readCatalog(ctx, store, chainPrefix)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	var group errgroup.Group
+	group.SetLimit(maxRequests)
+	for _, points := range c.chains {
+		group.Go(func() error {
+			points.findMissingLastPiece(ctx, store)
+			return ctx.Err()
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	return slices.Concat(c.chains...), nil
+}
+
+// findMissingLastPiece sets Err for all points if the piece that they build on is gone. That leaves no gap in the names,
+// so only the first manifest tells. If it cannot be read, the names have to do: a user may be allowed only to list.
+func (c chain) findMissingLastPiece(ctx context.Context, store objstore.Store) {
+	m, err := readManifest(ctx, store, c[0])
+	if err != nil || !m.followsPieces() {
+		return
+	}
+	if slices.ContainsFunc(c[0].pieces, func(p Point) bool { return p.ID == m.Parent }) {
+		return
+	}
+
+	for i := range c {
+		c[i].Err = missing(m.Parent + manifestExt)
+	}
+}
+
+// listUpTo returns the points from the start of its chain up to p.
+func listUpTo(ctx context.Context, store objstore.Store, p Point) ([]Point, error) {
+	c, err := readCatalog(ctx, store, chainName(p.chain)+"/")
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(slices.Concat(c.chains...), func(other Point) bool { return other.index > p.index }), nil
+}
+
+// Find returns the last point at or before a time, or for the zero time the last of all. It does not pass over a damaged
+// point: only the user can tell whether an older one will do.
+func Find(points []Point, at time.Time) (Point, error) {
+	if len(points) == 0 {
+		return Point{}, errors.New("the repository has no restore point")
+	}
+	if at.IsZero() {
+		return points[len(points)-1], nil
+	}
+
+	byTime := slices.SortedStableFunc(slices.Values(points), func(a, b Point) int { return a.Time.Compare(b.Time) }) // clocks step back
+	for _, p := range slices.Backward(byTime) {
+		if !p.Time.After(at) {
+			return p, nil
+		}
+	}
+	return Point{}, fmt.Errorf("there is no restore point at or before %s: the first is of %s",
+		at.UTC().Format(TimeFormat), byTime[0].Time.Format(TimeFormat))
+}

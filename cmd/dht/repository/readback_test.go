@@ -1,0 +1,124 @@
+package repository
+
+import (
+	"io"
+	"io/fs"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/iotest"
+	"time"
+)
+
+// serve is grow for a service whose reads end before its next point.
+func (w *world) serve(kinds string) (last Added) {
+	w.t.Helper()
+	w.writer.ReadsBack = true
+	for _, kind := range kinds {
+		last = w.grow(string(kind))
+		w.writer.awaitReadBack(nil)
+	}
+	return last
+}
+
+// onData calls read, one at a time, whenever the writer reads the data of a point or piece. An error fails that read.
+func (w *world) onData(read func(name string) error) {
+	var mu sync.Mutex
+	w.writer.store = watchedStore{w.store, func(name string, object io.Reader) io.Reader {
+		if !strings.HasSuffix(name, dataExt) {
+			return object
+		}
+
+		mu.Lock()
+		defer mu.Unlock()
+		if err := read(name); err != nil {
+			return iotest.ErrReader(err)
+		}
+		return object
+	}}
+}
+
+func TestServiceReadsEachObjectBackOnce(t *testing.T) {
+	w := newWorld(t)
+	w.writer.Warn = func(err error) { t.Error(err) }
+	reads := 0
+	w.onData(func(string) error {
+		reads++
+		return nil
+	})
+
+	must(t, w.fill(AddOptions{}))
+	w.serve("fiiFiF")
+	w.expectExpires(time.Minute, 3)
+
+	if reads != 4+6 {
+		t.Errorf("four pieces and six points took %d reads", reads)
+	}
+}
+
+func TestDamageThatIsReadBackEndsTheChain(t *testing.T) {
+	whole := newWorld(t)
+	whole.growInPieces()
+	whole.grow("i")
+	for name := range whole.store.objects {
+		if !strings.HasSuffix(name, dataExt) {
+			continue
+		}
+		w := whole.clone(t)
+		w.flip(name)
+
+		if why := w.serve("if").WhyFull; !strings.Contains(why, name) {
+			t.Errorf("after damage to %s, the point is full because %q", name, why)
+		}
+		w.expectRestores(w.serve("i").Point, "")
+	}
+}
+
+func TestBadSectorInAnIncrementEndsTheChain(t *testing.T) {
+	w := newWorld(t)
+	w.serve("fi")
+	w.onData(func(string) error { return syscall.EIO })
+
+	w.serve("if")
+}
+
+func TestOutageDuringTheReadBackDelaysOnlyDeletion(t *testing.T) {
+	w := newWorld(t)
+	w.onData(func(string) error { return errKilled })
+	w.serve("fiFF")
+
+	_, err := w.writer.Expire(t.Context(), time.Minute, nil)
+	expectError(t, err, "killed")
+
+	w.writer.store = w.store
+	w.expectExpires(time.Minute, 2)
+}
+
+func TestWriterThatMayNotReadDataGoesOn(t *testing.T) {
+	w := newWorld(t)
+	w.fillHalf(AddOptions{})
+	w.onData(func(string) error { return fs.ErrPermission })
+	warnings := 0
+	w.writer.Warn = func(error) { warnings++ }
+
+	must(t, w.fill(AddOptions{}))
+	w.serve("fiiFF")
+	w.expectExpires(time.Minute, 3)
+
+	if warnings != 1+3 {
+		t.Errorf("resumed pieces and three chains gave %d warnings", warnings)
+	}
+	_, err := w.writer.Expire(t.Context(), time.Second, nil)
+	expectError(t, err, "permission denied") // the sizes do not vouch for an only chain
+}
+
+func TestListNeedsNoPermissionToRead(t *testing.T) {
+	w := newWorld(t)
+	w.growInPieces()
+	store := watchedStore{w.store, func(string, io.Reader) io.Reader { return iotest.ErrReader(fs.ErrPermission) }}
+
+	if points, err := List(t.Context(), store); err != nil || len(points) != 1 || points[0].Err != nil {
+		t.Errorf("got %v, %v", points, err)
+	}
+}
