@@ -2,6 +2,7 @@ package record
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -38,6 +39,7 @@ func unmarshal(text []byte, into any) error {
 
 	err := json.Unmarshal(text, into)
 	var typeErr *json.UnmarshalTypeError
+	_, isBadBase64 := errors.AsType[base64.CorruptInputError](err) // from Go 1.27 on, that is within a type error
 	switch {
 	case err == nil:
 		if surrogate := unpairedSurrogate(text); surrogate != "" {
@@ -45,7 +47,7 @@ func unmarshal(text []byte, into any) error {
 				"put the bytes of this key or value in key64 or value64, in base64", surrogate)
 		}
 		return nil
-	case !errors.As(err, &typeErr) || typeErr.Field == "":
+	case isBadBase64 || !errors.As(err, &typeErr) || typeErr.Field == "":
 		return diagnose(text, err)
 	}
 

@@ -155,7 +155,12 @@ func (t *ttlOrKeep) UnmarshalJSON(text []byte) error {
 	if t.keep {
 		return nil
 	}
-	return json.Unmarshal(text, &t.seconds)
+
+	err := json.Unmarshal(text, &t.seconds)
+	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		typeErr.Field = "ttl" // from Go 1.27 on, encoding/json does not add the name to an Unmarshaler's error
+	}
+	return err
 }
 
 // HasETag reports whether a line has the member "etag", whatever its value. Operation.Version does not tell, since
