@@ -111,7 +111,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The next restore point is overdue. Read the log of dht backup. dht status names the repository, and says what to do if you have ended it on purpose"
+          summary: "The next restore point is overdue. Read the log of dht backup. dht status names the repository. If you have ended that backup or moved it to another folder, run dht status --clear-backup REPOSITORY"
       - alert: DHTDiskDamages
         expr: increase(dht_copies_found_damaged_total[1d]) > 0
         labels: {severity: warning}
