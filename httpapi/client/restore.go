@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/httpapi/client/private"
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
 )
@@ -38,8 +39,8 @@ var errStop = errors.New("stopped")
 // savedRecord is a record of a backup.
 type savedRecord struct {
 	record.Record
-	saved     time.Time // its TTL counts from here
-	isPresent bool      // the cluster is known to have this version
+	saved   time.Time // its TTL counts from here
+	current *keyState // in the cluster; nil if it is not known
 }
 
 // result returns a result for a record that is not sent.
@@ -100,6 +101,9 @@ func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error 
 //   - 412 if the key has a later version, which is kept.
 //   - 304, only in a dry run, if the key has the same version as in the backup.
 //
+// Without Overwrite, a key that has the saved version keeps its expiry, because nothing tells which of two renewals was
+// the later one. With Parallel, its result has a Detail if the backup has another expiry.
+//
 // If a node fails, Restore continues through another one. An error ends the sequence. Keys that were restored by
 // then stay, and it is safe to call Restore again.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
@@ -114,8 +118,11 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 			return err
 		}
 
-		hasSamePartitions := len(plan.primaries) == b.source.Summary().Partitions
-		job := restoreJob{prefix: opts.Prefix, restoreBatch: opts.merge, comparesVersions: hasSamePartitions && !opts.Overwrite}
+		job := restoreJob{prefix: opts.Prefix, restoreBatch: opts.merge}
+		if !opts.Overwrite && hasKeysToCompare(ctx, plan.newStream(nil), cmp.Or(opts.Key, opts.Prefix, b.Prefix)) {
+			job.listsVersions = len(plan.primaries) == b.source.Summary().Partitions
+			job.restoreBatch = opts.compareAndMerge
+		}
 		return plan.restoreInParallel(ctx, b, job, report)
 	})
 }
@@ -180,6 +187,14 @@ func (s session) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Resto
 	return send()
 }
 
+// compareAndMerge is merge for a cluster that may have some of the records.
+func (opts *Restoring) compareAndMerge(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
+	if err := readStates(ctx, stream, records); err != nil {
+		return nil, err
+	}
+	return opts.merge(ctx, stream, records)
+}
+
 // merge is the restoreFunc of Restore.
 func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
 	results := make([]record.Answer, 0, len(records))
@@ -190,10 +205,8 @@ func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []sav
 		case !isLive && opts.ReportExpired:
 			results = append(results, s.result(http.StatusGone))
 		case !isLive:
-		case s.isPresent && opts.DryRun:
-			results = append(results, s.result(http.StatusNotModified))
-		case s.isPresent:
-			results = append(results, s.result(http.StatusOK))
+		case s.isPresent():
+			results = append(results, opts.resultOfPresent(&s))
 		default:
 			writes = append(writes, o)
 		}
@@ -211,6 +224,18 @@ func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []sav
 		results = append(results, opts.interpret(attempt, &writes[i], a))
 	})
 	return results, err
+}
+
+// resultOfPresent returns the result for a record whose version the cluster has.
+func (opts *Restoring) resultOfPresent(s *savedRecord) record.Answer {
+	a := s.result(http.StatusOK)
+	if opts.DryRun {
+		a.Status = http.StatusNotModified
+	}
+	if !s.hasSameExpiry() {
+		a.Detail = private.OtherExpiry
+	}
+	return a
 }
 
 // interpret turns a node's result into the one that Restore yields.

@@ -40,10 +40,6 @@ type ExactOptions struct {
 	Progress func(listed int)
 }
 
-// ttlTolerance is by how much two expiries may differ and count as equal. A backup, a write and a read each round a
-// TTL by up to half a second, and a snapshot's time lacks up to a second.
-const ttlTolerance = 3 * time.Second
-
 // RestoreExactly makes the cluster's keys what they were in the backup. It touches only keys that have both opts.Prefix
 // and the backup's Prefix. It yields a result for each of them, in any order, whose Status is:
 //
@@ -199,11 +195,12 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 	var changes []record.Operation
 	err := executeBatch(ctx, stream, reads, func(attempt *batchAttempt, i int, current record.Answer) {
 		s := &records[i]
+		s.current = stateOf(&current.Record, attempt.start)
 		put, isLive := s.operation("put")
 		switch {
 		case current.Status != http.StatusOK && !current.Missing:
 			results = append(results, current)
-		case !current.Missing && s.equals(&current.Record, attempt.start):
+		case !current.Missing && s.hasSameContent(&current.Record) && s.hasSameExpiry():
 			current.Status = http.StatusNotModified
 			current.Value = nil
 			results = append(results, current)
@@ -223,19 +220,8 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 	return append(results, applied...), err
 }
 
-// equals reports whether current has the saved value, media type and expiry. It was read between requested and now.
-func (s *savedRecord) equals(current *record.Record, requested time.Time) bool {
-	if current.Type != s.Type || !bytes.Equal(current.Value, s.Value) {
-		return false
-	}
-	if s.TTL == 0 || current.TTL == 0 {
-		return s.TTL == current.TTL
-	}
-
-	expiry := s.saved.Add(s.TTL)
-	earliest := requested.Add(current.TTL - ttlTolerance)
-	latest := time.Now().Add(current.TTL + ttlTolerance)
-	return expiry.After(earliest) && expiry.Before(latest)
+func (s *savedRecord) hasSameContent(other *record.Record) bool {
+	return other.Type == s.Type && bytes.Equal(other.Value, s.Value)
 }
 
 // apply executes puts and deletes, unless this is a dry run. It returns their results; after an error, only some.

@@ -23,9 +23,9 @@ type restoreFunc func(ctx context.Context, stream *retrier, records []savedRecor
 
 // restoreJob says what the workers of a restore do.
 type restoreJob struct {
-	prefix           string
-	restoreBatch     restoreFunc
-	comparesVersions bool // they set savedRecord.isPresent
+	prefix        string
+	restoreBatch  restoreFunc
+	listsVersions bool // they set savedRecord.current where a listing tells it
 }
 
 // restoreInParallel restores the keys of a job. One goroutine splits the file into segments, and workers send
@@ -194,11 +194,11 @@ func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) 
 	}
 
 	saved := savedRecord{Record: parsed, saved: *snapshot.Time}
-	if r.comparesVersions {
+	if r.listsVersions {
 		if r.versions == nil || r.versions.partition != *snapshot.Partition {
 			r.versions = &versionCursor{partition: *snapshot.Partition, prefix: r.prefix}
 		}
-		saved.isPresent = r.versions.has(ctx, stream.retrier, &parsed)
+		saved.current = r.versions.find(ctx, stream.retrier, &parsed)
 	}
 
 	stream.pending = append(stream.pending, saved)

@@ -10,6 +10,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/client/private"
 	"pipelinedht/httpapi/record"
 )
 
@@ -47,6 +48,9 @@ type mergeCounts struct {
 	unchanged int // keys that already equal the backup; only a dry run finds them
 	newer     int // keys written after the backup
 	expired   int // keys whose TTL in the backup has run out
+
+	otherTTL    int    // keys that have the saved value, and another expiry
+	otherTTLKey string // one of them
 }
 
 // tally counts the results by outcome.
@@ -57,6 +61,12 @@ func (r *restore) tally(c *mergeCounts, results iter.Seq2[record.Answer, error])
 		}
 
 		c.Add()
+		if result.Detail == private.OtherExpiry {
+			c.otherTTL++
+			c.otherTTLKey = result.Key
+			continue
+		}
+
 		r.preview(c.KeyCounter, &result)
 		switch result.Status {
 		case http.StatusOK:
@@ -74,7 +84,7 @@ func (r *restore) tally(c *mergeCounts, results iter.Seq2[record.Answer, error])
 }
 
 func (r *restore) printMergeCounts(c *mergeCounts) error {
-	done := c.Keys - c.unchanged - c.newer - c.expired - c.Failed
+	done := c.Keys - c.unchanged - c.newer - c.expired - c.otherTTL - c.Failed
 	counts := map[string]any{"restored": done, "later": c.newer, "failed": c.Failed}
 	newer := english.Count(c.newer, "has", "have")
 	text := fmt.Sprintf("%s as in the backup, %s a later value, %d failed", english.Count(done, "key is now", "keys are now"), newer, c.Failed)
@@ -82,6 +92,13 @@ func (r *restore) printMergeCounts(c *mergeCounts) error {
 		counts = map[string]any{"to_restore": done, "there": c.unchanged, "later": c.newer, "failed": c.Failed}
 		text = fmt.Sprintf("%s would be written; of the others %s as in the backup, %s a later value, %d failed",
 			cli.FormatKeyCount(done), english.Count(c.unchanged, "is", "are"), newer, c.Failed)
+	}
+
+	if c.otherTTL > 0 {
+		counts["other_ttl"] = c.otherTTL
+		text += fmt.Sprintf("; %d left with another TTL", c.otherTTL)
+		r.Warnf("warning: the expiry of %s, such as %q, is not that in the backup. It stays, because the renewal in the cluster "+
+			"may be the later one. To take the backup's, restore with --overwrite or --exact", cli.FormatKeyCount(c.otherTTL), cli.Truncate(c.otherTTLKey))
 	}
 	return r.printResult(counts, c.expired, text)
 }

@@ -217,3 +217,26 @@ func TestRestoreReplacesTheValuesOfAnEarlierPoint(t *testing.T) {
 
 	expectMessages(t, spare.Run(t, "", "get", "k"), cli.ExitOK, "new")
 }
+
+func TestRestoreKeepsRenewalsAndWarnsOfThem(t *testing.T) {
+	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
+	spare := dht.StartNode(t, nil, "--partitions", "1")
+	runAll(t, n, "put m "+strings.Repeat("v", 32<<10)) // the keys before it are read, and those after it are listed
+	for _, p := range []string{"a/", "z/"} {
+		runAll(t, n, "put "+p+"longer v --ttl 1h", "put "+p+"permanent v --ttl 1h", "put "+p+"expiring v", "put "+p+"same v")
+	}
+	runAll(t, n, "backup "+dir)
+	runAll(t, spare, "restore "+dir)
+
+	for _, p := range []string{"a/", "z/"} {
+		runAll(t, n, "expire "+p+"longer 2h", "expire "+p+"permanent none", "expire "+p+"expiring 1h")
+	}
+	runAll(t, n, "backup "+dir)
+	restore := func(flags string) clitest.Result {
+		return spare.Run(t, "", clitest.SplitArgs("restore "+dir+" "+flags)...)
+	}
+
+	expectMessages(t, restore(""), cli.ExitOK, "3 keys are now as in the backup", "6 left with another TTL", "--overwrite or --exact")
+	expectMessages(t, restore("--dry-run -o json"), cli.ExitOK, `"other_ttl": 6`, `"there": 3`, `"to_restore": 0`)
+	expectMessages(t, restore("--exact --yes"), cli.ExitOK, "6 keys written")
+}
