@@ -229,7 +229,7 @@ func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-cha
 			return err
 		})
 		if err != nil {
-			return err
+			return b.blameView(ctx, p, err)
 		}
 
 		stream.recordProgress(ctx)
@@ -280,6 +280,9 @@ func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *attemp
 		}
 		defer resp.close()
 		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(resp.head), resp))
+		if errors.Is(err, errIdle) { // so does this one, or a partition that always stalls would be retried for an hour
+			stream.start = stream.start.Add(-idleTimeout)
+		}
 		return resp.keys, err
 	})
 }

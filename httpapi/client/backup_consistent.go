@@ -7,8 +7,8 @@ import (
 	"io"
 )
 
-// ErrViewLost means that a consistent backup could not be finished, because a node has failed or run low on space while
-// it was read. What has been written is not a complete backup, and OpenBackup refuses it. A new backup may succeed.
+// ErrViewLost means that a consistent backup could not be finished, because a node has failed, run low on space or found
+// damage meanwhile. What has been written is not a complete backup, and OpenBackup refuses it. A new backup may succeed.
 var ErrViewLost = errors.New("the consistent backup is incomplete")
 
 // maxBackupAttempts is how often a consistent backup begins, if its output can be rewound.
@@ -36,4 +36,16 @@ func (c *Client) tryConsistently(ctx context.Context, w io.Writer, options Backu
 	}
 	defer cut.Close()
 	return cut.Backup(ctx, w, options)
+}
+
+// blameView returns ErrViewLost if a partition's view has kept stalling although the cluster responds, and otherwise err.
+// An older node does not give up a view that it cannot read, while a new cut would use a sound replica.
+func (b *backup) blameView(ctx context.Context, p int, err error) error {
+	if b.views == nil || !errors.Is(err, errIdle) {
+		return err
+	}
+	if _, silent := b.plan.session.discover(ctx); silent != nil {
+		return err
+	}
+	return fmt.Errorf("%w: the cluster responds, but cannot read partition %d: see dht status, and the nodes' logs", ErrViewLost, p)
 }

@@ -2,13 +2,17 @@ package client_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"pipelinedht/httpapi/client"
 )
@@ -109,5 +113,42 @@ func TestPlainBackupReportsOnlyTransactionsSinceItsStart(t *testing.T) {
 		if err != nil || saw != want || node.opened > 0 {
 			t.Errorf("last transaction %q: got %t, %v, and %d cuts", lastTxn, saw, err, node.opened)
 		}
+	}
+}
+
+func TestConsistentBackupLeavesADamagedView(t *testing.T) {
+	const head = `{"event":"snapshot","partition":1,"cluster":"c","time":"2026-01-01T00:00:00Z"}` + "\n"
+	for name, c := range map[string]struct {
+		stalls bool // as an older node does; otherwise the response breaks off, and the view is dropped
+		bytes  int  // before the damage
+		within time.Duration
+	}{
+		"dropped":                         {within: time.Second},
+		"stalled":                         {stalls: true, within: 2 * time.Minute},
+		"stalled, and too large to spool": {stalls: true, bytes: 5 << 20, within: 2 * time.Minute},
+	} {
+		simulated(t, func(t *testing.T) {
+			node := &viewsNode{level: 5, loses: 1}
+			var isDropped atomic.Bool
+			cluster := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.FormValue("view") != "1-1" || isDropped.Swap(!c.stalls) {
+					node.serve(w, r)
+					return
+				}
+				io.WriteString(w, head+strings.Repeat("x", c.bytes))
+				w.(http.Flusher).Flush()
+				if c.stalls {
+					<-r.Context().Done()
+				}
+				panic(http.ErrAbortHandler)
+			})
+
+			ctx, cancel := context.WithTimeout(t.Context(), c.within)
+			defer cancel()
+			options := client.BackupOptions{Consistent: true, TempDir: os.DevNull, Rewind: func(error) error { return nil }}
+			if keys, err := cluster.BackupWith(ctx, io.Discard, options); keys != 2 || err != nil {
+				t.Errorf("%s: got %d keys, %v", name, keys, err)
+			}
+		})
 	}
 }
