@@ -45,3 +45,13 @@ func TestClearBackupNamesItsEffectIfStatusIsRefused(t *testing.T) {
 
 	expectMessages(t, r, cli.ExitError, "--clear-backup is done", "it needs metrics")
 }
+
+func TestServiceInANewFolderSaysHowToEndTheAlertOfTheOld(t *testing.T) {
+	t.Parallel()
+	n, january, february := dht.StartNode(t, nil), t.TempDir(), t.TempDir()
+	if got := serveUntilFullPoint(t, n, january); got.Stderr != "" {
+		t.Errorf("the first repository: got %+v", got)
+	}
+
+	expectMessages(t, serveUntilFullPoint(t, n, february), cli.ExitOK, "dht status --clear-backup "+january)
+}

@@ -14,7 +14,6 @@ import (
 	"pipelinedht/cmd/dht/objstore"
 	"pipelinedht/cmd/dht/repository"
 	"pipelinedht/cmd/internal/english"
-	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi/client"
 )
 
@@ -22,8 +21,6 @@ const (
 	minInterval = time.Second
 	// maxRetryDelay keeps one failure from costing a daily backup a whole day.
 	maxRetryDelay = time.Minute
-	// recordTimeout keeps a cluster without a quorum from holding up the next point.
-	recordTimeout = 10 * time.Second
 	// expiriesPerKeep is how often old points are looked for within the time of --keep. Each look lists the whole repository.
 	expiriesPerKeep = 100
 	// uploadGCPercent keeps garbage from doubling the memory of a long backup to S3. Its heap is mostly the buffers of
@@ -39,7 +36,6 @@ type repositoryBackup struct {
 	writer   *repository.Writer
 
 	points     int       // added so far
-	isRecorded bool      // the cluster knows of a point
 	nextPoint  time.Time // with --every
 	nextExpiry time.Time
 	filled     <-chan error // nil unless pieces are being added in the background
@@ -113,10 +109,6 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 		}
 	}
 
-	if r.isRecorded {
-		r.Warnf("the cluster expects more points in this repository, and will report them as overdue. "+
-			"If it gets no more, run: dht status --clear-backup %s", shell.Quote(cli.RepositoryName(r.location)))
-	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return errors.New("--timeout has passed, so no more points are added")
 	}
@@ -222,21 +214,6 @@ func (r *repositoryBackup) warnAbout(added repository.Added) {
 	}
 	if added.Full && added.Keys == 0 {
 		r.HintGlob(r.prefix, "backup DIR")
-	}
-}
-
-// record tells the cluster of the point. The backup of a prefix does not, or it would hide that the others have stopped.
-func (r *repositoryBackup) record(ctx context.Context, added repository.Added) {
-	if added.HasOlderNode || r.prefix != "" {
-		return
-	}
-	limited, cancel := context.WithTimeout(ctx, recordTimeout)
-	defer cancel()
-
-	err := r.client.RecordBackupOf(limited, cli.RepositoryName(r.location), added.Time, r.every)
-	r.isRecorded = r.isRecorded || err == nil
-	if err != nil && ctx.Err() == nil {
-		r.Warnf("warning: the point is saved, but 'dht status' may not show it: %s", cli.DescribeError(err, false))
 	}
 }
 

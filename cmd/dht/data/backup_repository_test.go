@@ -139,7 +139,7 @@ func TestRepeatedBackupOutlivesFailureAndEndsWithItsLock(t *testing.T) {
 	}
 }
 
-func TestServiceReplacesADamagedChainAndSaysHowToEndItsAlert(t *testing.T) {
+func TestServiceReplacesADamagedChain(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil), t.TempDir()
 	for i := range 30 { // so that the chain does not end by its size
@@ -157,6 +157,12 @@ func TestServiceReplacesADamagedChainAndSaysHowToEndItsAlert(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	expectMessages(t, serveUntilFullPoint(t, n, dir), cli.ExitOK, "is damaged")
+	runAll(t, n, "restore --check --at 0s "+dir)
+}
+
+// serveUntilFullPoint runs dht backup --every, and returns its exit status and messages.
+func serveUntilFullPoint(t *testing.T, n *clitest.Node, dir string) clitest.Result {
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	onPoint := func(line []byte) {
@@ -168,6 +174,5 @@ func TestServiceReplacesADamagedChainAndSaysHowToEndItsAlert(t *testing.T) {
 	p := &cli.Program{Commands: dht, Stdout: lineWriter(onPoint), Stderr: &messages, LookupEnv: clitest.FakeEnv(nil)}
 	status := p.Run(ctx, []string{"backup", dir, "--every", "1s", "--addr", n.Address})
 
-	expectMessages(t, clitest.Result{Status: status, Stderr: messages.String()}, cli.ExitOK, "is damaged", "--clear-backup "+dir)
-	runAll(t, n, "restore --check --at 0s "+dir)
+	return clitest.Result{Status: status, Stderr: messages.String()}
 }
