@@ -5,6 +5,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -131,11 +132,33 @@ func TestKeepDoesNotTrustTwoUnreadChains(t *testing.T) {
 
 func TestKeepReadsAnOnlyChainAgain(t *testing.T) {
 	w := newWorld(t)
-	w.flip(w.serve("fF").ID + dataExt)
+	w.flip(w.grow("fF").ID + dataExt) // a damaged chain is no spare
+	w.flip(w.serve("if").ID + dataExt)
 
-	_, err := w.writer.Expire(t.Context(), time.Second, nil)
+	_, err := w.writer.Expire(t.Context(), time.Minute, nil)
 
 	expectError(t, err, "the older chains stay")
+}
+
+func TestSlowReadOfAnOnlyChainAllowsOneDeletion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.serve("fFF")
+		w.slowDownReads(time.Second)
+		unpin, err := Pin(t.Context(), w.store, Point{chain: 1})
+		must(t, err)
+
+		for range 2 {
+			_, err := w.writer.Expire(t.Context(), time.Second, time.After(0))
+			expectError(t, err, ErrUnverified.Error())
+
+			time.Sleep(time.Minute)
+			if points, err := w.writer.Expire(t.Context(), time.Second, time.After(0)); points != 1 {
+				t.Errorf("after the read, %d points are deleted: %v", points, err)
+			}
+			unpin()
+		}
+	})
 }
 
 func TestKeepSparesAChainThatIsPinnedDuringTheReadBack(t *testing.T) {

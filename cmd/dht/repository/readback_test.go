@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 )
 
@@ -121,4 +122,30 @@ func TestListNeedsNoPermissionToRead(t *testing.T) {
 	if points, err := List(t.Context(), store); err != nil || len(points) != 1 || points[0].Err != nil {
 		t.Errorf("got %v, %v", points, err)
 	}
+}
+
+func (w *world) slowDownReads(delay time.Duration) {
+	w.writer.store = watchedStore{w.store, func(name string, object io.Reader) io.Reader {
+		if strings.HasSuffix(name, dataExt) {
+			time.Sleep(delay)
+		}
+		return object
+	}}
+}
+
+func TestDeletionOfAChainEndsItsReadBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		old := w.grow("f")
+		w.serve("FF")
+		w.slowDownReads(time.Second)
+		w.writer.startReadBack(t.Context(), chain{old.Point})
+		defer w.writer.Close()
+
+		w.expectExpires(time.Minute, 1)
+
+		if w.writer.reading != nil {
+			t.Error("the read goes on, and would take the deletion for damage")
+		}
+	})
 }

@@ -83,3 +83,18 @@ func TestMarkersThatAnOlderReleaseLeavesAreGarbage(t *testing.T) {
 		t.Errorf("one point has %d objects", len(w.store.objects))
 	}
 }
+
+func TestLostLockIsNoFailureToTidyUp(t *testing.T) {
+	w := newWorld(t)
+	w.store.intercept = func(apply func()) error {
+		if len(w.store.objects) == 3 { // only the marker's delete is left
+			return objstore.ErrLockLost
+		}
+		apply()
+		return nil
+	}
+
+	_, err := w.add(AddOptions{})
+
+	expectError(t, err, objstore.ErrLockLost.Error())
+}
