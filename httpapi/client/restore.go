@@ -104,8 +104,10 @@ func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error 
 // Without Overwrite, a key that has the saved version keeps its expiry, because nothing tells which of two renewals was
 // the later one. With Parallel, its result has a Detail if the backup has another expiry.
 //
-// If a node fails, Restore continues through another one. An error ends the sequence. Keys that were restored by
-// then stay, and it is safe to call Restore again.
+// If a node fails, Restore continues through another one. Restart a node that has frozen meanwhile: when it thaws, it may
+// bring back keys that were deleted since, or with Overwrite revert one that others kept writing during the restore.
+//
+// An error ends the sequence. Keys that were restored by then stay, and it is safe to call Restore again.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
 	b = b.only(opts.Key)
 	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, s session, report reportFunc) error {
@@ -118,13 +120,30 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 			return err
 		}
 
-		job := restoreJob{prefix: opts.Prefix, restoreBatch: opts.merge}
-		if !opts.Overwrite && hasKeysToCompare(ctx, plan.newStream(nil), cmp.Or(opts.Key, opts.Prefix, b.Prefix)) {
-			job.listsVersions = len(plan.primaries) == b.source.Summary().Partitions
-			job.restoreBatch = opts.compareAndMerge
-		}
+		job := opts.chooseJob(ctx, plan.newStream(nil), b)
+		hasSamePartitions := len(plan.primaries) == b.source.Summary().Partitions
+		job.listsVersions = job.listsVersions && hasSamePartitions
 		return plan.restoreInParallel(ctx, b, job, report)
 	})
+}
+
+// chooseJob decides how the records are written, and what is looked up first (restore_compare.go).
+func (opts *Restoring) chooseJob(ctx context.Context, stream *retrier, b *OpenedBackup) restoreJob {
+	job := restoreJob{prefix: opts.Prefix, restoreBatch: opts.merge}
+	replaces := opts.Overwrite && !opts.DryRun
+	compares := !opts.Overwrite && opts.Parallel
+	if !replaces && !compares {
+		return job
+	}
+
+	hasKeys := hasKeysToCompare(ctx, stream, cmp.Or(opts.Key, opts.Prefix, b.Prefix))
+	job.listsVersions = hasKeys
+	if replaces {
+		job.restoreBatch = opts.overwriter(hasKeys)
+	} else if hasKeys {
+		job.restoreBatch = opts.compareAndMerge
+	}
+	return job
 }
 
 // reportFunc passes results on to the caller of a restore. Its error stops the restore.
@@ -164,10 +183,11 @@ func (s session) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Resto
 	}
 
 	stream := forked.longRetrier()
+	job := opts.chooseJob(ctx, stream, b)
 	var pending []savedRecord
 	size := 0
 	send := func() error {
-		results, err := opts.merge(ctx, stream, pending)
+		results, err := job.restoreBatch(ctx, stream, pending)
 		pending = nil
 		size = 0
 		return cmp.Or(report(results), err)
@@ -195,16 +215,15 @@ func (opts *Restoring) compareAndMerge(ctx context.Context, stream *retrier, rec
 	return opts.merge(ctx, stream, records)
 }
 
-// merge is the restoreFunc of Restore.
+// merge is the restoreFunc that keeps later values, and that of every dry run.
 func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
 	results := make([]record.Answer, 0, len(records))
 	writes := make([]record.Operation, 0, len(records))
 	for _, s := range records {
 		o, isLive := s.operation(opts.op())
 		switch {
-		case !isLive && opts.ReportExpired:
-			results = append(results, s.result(http.StatusGone))
 		case !isLive:
+			results = opts.appendExpired(results, &s)
 		case s.isPresent():
 			results = append(results, opts.resultOfPresent(&s))
 		default:
@@ -224,6 +243,13 @@ func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []sav
 		results = append(results, opts.interpret(attempt, &writes[i], a))
 	})
 	return results, err
+}
+
+func (opts *Restoring) appendExpired(results []record.Answer, s *savedRecord) []record.Answer {
+	if !opts.ReportExpired {
+		return results
+	}
+	return append(results, s.result(http.StatusGone))
 }
 
 // resultOfPresent returns the result for a record whose version the cluster has.

@@ -13,7 +13,8 @@ import (
 
 // A primary does not write a version that it has already. But a restore that runs again would still send every value,
 // at the pace of background work. Nor would it learn that a key expires at another time, since a renewal keeps the
-// version. So a restore looks up what the cluster has, in the cheapest way that works:
+// version. And to replace a value safely, it needs that value's version (restore_replace.go). So a restore looks up what
+// the cluster has, in the cheapest way that works:
 //
 //  1. Not at all, if the cluster had no keys at the start.
 //  2. By listing a partition beside the backup's, which is in the same order.

@@ -102,14 +102,14 @@ func (opts *ExactOptions) deleteExtraKeys(ctx context.Context, stream *retrier, 
 	}
 
 	for listed := 0; len(page) > 0; {
-		var deletes []record.Operation
-		for _, key := range page {
-			isSaved, err := saved.contains(key)
+		var deletes []replacement
+		for _, r := range page {
+			isSaved, err := saved.contains(r.Key)
 			if err != nil {
 				return err
 			}
 			if !isSaved {
-				deletes = append(deletes, keyOperation("delete", key))
+				deletes = append(deletes, replacement{keyOperation("delete", r.Key), r.Version})
 			}
 		}
 
@@ -120,7 +120,7 @@ func (opts *ExactOptions) deleteExtraKeys(ctx context.Context, stream *retrier, 
 
 		listed += len(page)
 		opts.Progress(listed)
-		if page, err = opts.listCandidates(ctx, stream, page[len(page)-1]); err != nil {
+		if page, err = opts.listCandidates(ctx, stream, page[len(page)-1].Key); err != nil {
 			return err
 		}
 	}
@@ -148,17 +148,17 @@ func (opts *ExactOptions) collectKeys(ctx context.Context, b *OpenedBackup, into
 }
 
 // listCandidates is listKeys for the keys that the restore may touch.
-func (opts *ExactOptions) listCandidates(ctx context.Context, stream *retrier, after string) ([]string, error) {
+func (opts *ExactOptions) listCandidates(ctx context.Context, stream *retrier, after string) ([]record.Record, error) {
 	page, err := listKeys(ctx, stream, opts.Prefix, after)
 	if opts.Key != "" {
-		page = slices.DeleteFunc(page, func(key string) bool { return key != opts.Key })
+		page = slices.DeleteFunc(page, func(r record.Record) bool { return r.Key != opts.Key })
 	}
 	return page, err
 }
 
 // listKeys returns a page of the cluster's keys, which is empty at the end. These keys may be deleted, so it does not
 // trust the node, or a proxy, to have honoured prefix and after.
-func listKeys(ctx context.Context, stream *retrier, prefix, after string) (page []string, err error) {
+func listKeys(ctx context.Context, stream *retrier, prefix, after string) (page []record.Record, err error) {
 	err = stream.run(ctx, func(ctx context.Context, node *attempt) error {
 		ctx, idle := withIdleTimeout(ctx, retryTimeout/2)
 		defer idle.stop()
@@ -171,7 +171,7 @@ func listKeys(ctx context.Context, stream *retrier, prefix, after string) (page 
 				return fmt.Errorf("the listing of the prefix %.80q is wrong: it has %.80q after %.80q", prefix, r.Key, after)
 			}
 
-			page = append(page, r.Key)
+			page = append(page, r)
 			after = r.Key
 			if len(page) == listPageSize {
 				break
@@ -192,7 +192,7 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 	}
 
 	var results []record.Answer
-	var changes []record.Operation
+	var changes []replacement
 	err := executeBatch(ctx, stream, reads, func(attempt *batchAttempt, i int, current record.Answer) {
 		s := &records[i]
 		s.current = stateOf(&current.Record, attempt.start)
@@ -205,9 +205,9 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 			current.Value = nil
 			results = append(results, current)
 		case isLive:
-			changes = append(changes, put)
+			changes = append(changes, replacement{put, current.Version})
 		case !current.Missing:
-			changes = append(changes, keyOperation("delete", s.Key))
+			changes = append(changes, replacement{keyOperation("delete", s.Key), current.Version})
 		case opts.ReportExpired:
 			results = append(results, s.result(http.StatusGone))
 		}
@@ -225,23 +225,23 @@ func (s *savedRecord) hasSameContent(other *record.Record) bool {
 }
 
 // apply executes puts and deletes, unless this is a dry run. It returns their results; after an error, only some.
-func (opts *ExactOptions) apply(ctx context.Context, stream *retrier, changes []record.Operation) (results []record.Answer, err error) {
-	done := func(_ *batchAttempt, i int, a record.Answer) {
+func (opts *ExactOptions) apply(ctx context.Context, stream *retrier, changes []replacement) (results []record.Answer, err error) {
+	done := func(change *replacement, a record.Answer) {
 		isGone := a.Status == http.StatusOK || a.Missing
-		if changes[i].Op == "delete" && isGone {
+		if change.Op == "delete" && isGone {
 			a = record.Answer{Status: http.StatusNoContent}
 		}
-		a.Key = changes[i].Key
+		a.Key = change.Key
 		results = append(results, a)
 	}
 
 	if opts.DryRun {
 		for i := range changes {
-			done(nil, i, record.Answer{Status: http.StatusOK})
+			done(&changes[i], record.Answer{Status: http.StatusOK})
 		}
 		return results, nil
 	}
 
-	err = executeBatch(ctx, stream, changes, done)
+	err = replaceAll(ctx, stream, changes, done)
 	return results, err
 }

@@ -150,14 +150,6 @@ func (r *restore) warnIfLeft(b *client.OpenedBackup) {
 	}
 }
 
-// retryReporter returns the Client.Waits of a pass.
-func (r *restore) retryReporter(count *cli.KeyCounter) func(error) {
-	return func(err error) {
-		count.Progress.Clear()
-		r.Warnf("retrying for up to %d minutes: %s", restoreRetryMinutes, cli.DescribeError(err, false))
-	}
-}
-
 // rerunAdvice says how to finish a restore that has failed. The same command line might select a later point by then.
 func (r *restore) rerunAdvice() string {
 	if r.point == "" {

@@ -79,7 +79,8 @@ func (e *exactRestore) question() string {
 func (e *exactRestore) pass(ctx context.Context, dryRun bool) (*exactCounts, error) {
 	count := &exactCounts{KeyCounter: e.newCounter(e.backup)}
 	defer count.Progress.Clear()
-	e.client.Waits = e.retryReporter(count.KeyCounter)
+	ctx, finish := e.observe(ctx, e.client, count.KeyCounter)
+	defer finish()
 
 	search := e.NewKeyCounter() // without a bar, because the number of the cluster's keys is unknown
 	search.Progress = count.Progress

@@ -25,7 +25,8 @@ func (r *restore) merge(b verifiedBackup) error {
 
 	count := &mergeCounts{KeyCounter: r.newCounter(b)}
 	err := r.Connect(r.cmd, &r.node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
-		c.Waits = r.retryReporter(count.KeyCounter)
+		ctx, finish := r.observe(ctx, c, count.KeyCounter)
+		defer finish()
 		return r.tally(count, c.Restore(ctx, b.OpenedBackup, r.options))
 	})
 	count.Progress.Clear()

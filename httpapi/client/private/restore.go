@@ -1,4 +1,37 @@
 package private
 
+import "context"
+
 // OtherExpiry is the Detail of a restore's result for a key that has the saved value, but has been renewed on one side.
 const OtherExpiry = "the key keeps its expiry, which is not that in the backup"
+
+// LateHarm is what a write of a restore could do if it arrived after the restore has ended. A higher one is worse.
+type LateHarm int
+
+// The kinds of harm.
+const (
+	Harmless   LateHarm = iota
+	Resurrects          // it brings back a key that has been deleted since
+	Overwrites          // it undoes any later write of its key
+)
+
+// RestoreObserver is told what a restore's results do not show. Its methods are called concurrently, and often.
+type RestoreObserver interface {
+	// Abandoned reports a write whose outcome at the node with that address is unknown.
+	Abandoned(address string, harm LateHarm)
+	// AwaitsSpace reports a write that will be retried, because the cluster is full.
+	AwaitsSpace(cause error)
+}
+
+type observerKey struct{}
+
+// WithRestoreObserver returns a context whose restores report to o.
+func WithRestoreObserver(ctx context.Context, o RestoreObserver) context.Context {
+	return context.WithValue(ctx, observerKey{}, o)
+}
+
+// RestoreObserverOf returns the observer of a context, or nil.
+func RestoreObserverOf(ctx context.Context) RestoreObserver {
+	o, _ := ctx.Value(observerKey{}).(RestoreObserver)
+	return o
+}
