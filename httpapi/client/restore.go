@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/httpapi/client/private"
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
 )
@@ -38,8 +39,8 @@ var errStop = errors.New("stopped")
 // savedRecord is a record of a backup.
 type savedRecord struct {
 	record.Record
-	saved     time.Time // its TTL counts from here
-	isPresent bool      // the cluster is known to have this version
+	saved   time.Time // its TTL counts from here
+	current *keyState // in the cluster; nil if it is not known
 }
 
 // result returns a result for a record that is not sent.
@@ -100,8 +101,13 @@ func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error 
 //   - 412 if the key has a later version, which is kept.
 //   - 304, only in a dry run, if the key has the same version as in the backup.
 //
-// If a node fails, Restore continues through another one. An error ends the sequence. Keys that were restored by
-// then stay, and it is safe to call Restore again.
+// Without Overwrite, a key that has the saved version keeps its expiry, because nothing tells which of two renewals was
+// the later one. With Parallel, its result has a Detail if the backup has another expiry.
+//
+// If a node fails, Restore continues through another one. Restart a node that has frozen meanwhile: when it thaws, it may
+// bring back keys that were deleted since, or with Overwrite revert one that others kept writing during the restore.
+//
+// An error ends the sequence. Keys that were restored by then stay, and it is safe to call Restore again.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
 	b = b.only(opts.Key)
 	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, s session, report reportFunc) error {
@@ -114,10 +120,30 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 			return err
 		}
 
+		job := opts.chooseJob(ctx, plan.newStream(nil), b)
 		hasSamePartitions := len(plan.primaries) == b.source.Summary().Partitions
-		job := restoreJob{prefix: opts.Prefix, restoreBatch: opts.merge, comparesVersions: hasSamePartitions && !opts.Overwrite}
+		job.listsVersions = job.listsVersions && hasSamePartitions
 		return plan.restoreInParallel(ctx, b, job, report)
 	})
+}
+
+// chooseJob decides how the records are written, and what is looked up first (restore_compare.go).
+func (opts *Restoring) chooseJob(ctx context.Context, stream *retrier, b *OpenedBackup) restoreJob {
+	job := restoreJob{prefix: opts.Prefix, restoreBatch: opts.merge}
+	replaces := opts.Overwrite && !opts.DryRun
+	compares := !opts.Overwrite && opts.Parallel
+	if !replaces && !compares {
+		return job
+	}
+
+	hasKeys := hasKeysToCompare(ctx, stream, cmp.Or(opts.Key, opts.Prefix, b.Prefix))
+	job.listsVersions = hasKeys
+	if replaces {
+		job.restoreBatch = opts.overwriter(hasKeys)
+	} else if hasKeys {
+		job.restoreBatch = opts.compareAndMerge
+	}
+	return job
 }
 
 // reportFunc passes results on to the caller of a restore. Its error stops the restore.
@@ -157,10 +183,11 @@ func (s session) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Resto
 	}
 
 	stream := forked.longRetrier()
+	job := opts.chooseJob(ctx, stream, b)
 	var pending []savedRecord
 	size := 0
 	send := func() error {
-		results, err := opts.merge(ctx, stream, pending)
+		results, err := job.restoreBatch(ctx, stream, pending)
 		pending = nil
 		size = 0
 		return cmp.Or(report(results), err)
@@ -180,20 +207,25 @@ func (s session) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Resto
 	return send()
 }
 
-// merge is the restoreFunc of Restore.
+// compareAndMerge is merge for a cluster that may have some of the records.
+func (opts *Restoring) compareAndMerge(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
+	if err := readStates(ctx, stream, records); err != nil {
+		return nil, err
+	}
+	return opts.merge(ctx, stream, records)
+}
+
+// merge is the restoreFunc that keeps later values, and that of every dry run.
 func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
 	results := make([]record.Answer, 0, len(records))
 	writes := make([]record.Operation, 0, len(records))
 	for _, s := range records {
 		o, isLive := s.operation(opts.op())
 		switch {
-		case !isLive && opts.ReportExpired:
-			results = append(results, s.result(http.StatusGone))
 		case !isLive:
-		case s.isPresent && opts.DryRun:
-			results = append(results, s.result(http.StatusNotModified))
-		case s.isPresent:
-			results = append(results, s.result(http.StatusOK))
+			results = opts.appendExpired(results, &s)
+		case s.isPresent():
+			results = append(results, opts.resultOfPresent(&s))
 		default:
 			writes = append(writes, o)
 		}
@@ -211,6 +243,25 @@ func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []sav
 		results = append(results, opts.interpret(attempt, &writes[i], a))
 	})
 	return results, err
+}
+
+func (opts *Restoring) appendExpired(results []record.Answer, s *savedRecord) []record.Answer {
+	if !opts.ReportExpired {
+		return results
+	}
+	return append(results, s.result(http.StatusGone))
+}
+
+// resultOfPresent returns the result for a record whose version the cluster has.
+func (opts *Restoring) resultOfPresent(s *savedRecord) record.Answer {
+	a := s.result(http.StatusOK)
+	if opts.DryRun {
+		a.Status = http.StatusNotModified
+	}
+	if !s.hasSameExpiry() {
+		a.Detail = private.OtherExpiry
+	}
+	return a
 }
 
 // interpret turns a node's result into the one that Restore yields.
