@@ -45,13 +45,13 @@ func (c *Client) recordBackup(ctx context.Context, query url.Values, at time.Tim
 
 // ForgetBackup tells the cluster to expect no more backups. It needs the permission membership.
 func (c *Client) ForgetBackup(ctx context.Context) error {
-	_, _, err := c.session().fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath, idempotent: true})
+	_, _, err := c.session().fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath})
 	return explainOlderRelease(err)
 }
 
 // ForgetBackupOf is ForgetBackup for one repository.
 func (c *Client) ForgetBackupOf(ctx context.Context, repository string) error {
 	query := url.Values{"repository": {repository}}
-	_, _, err := c.session().fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath, query: query.Encode(), idempotent: true})
+	_, _, err := c.session().fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath, query: query.Encode()})
 	return explainOlderRelease(err)
 }

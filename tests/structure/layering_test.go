@@ -161,7 +161,7 @@ var forAll = []string{"partition/excerpt", "partition/failpoint", "partition/lat
 // forTests is what the tests of any layer may import.
 var forTests = []string{
 	"partition/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
-	"tests/clients/crowd", "tests/soak",
+	"tests/clients/crowd", "tests/soak", "httpapi/client", "httpapi/client/private",
 }
 
 // library is a dependency that only some packages may import.

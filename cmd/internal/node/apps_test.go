@@ -13,8 +13,8 @@ var appScripts = map[failpoint.Rule]struct {
 	traits []string
 	run    func(*apps)
 }{
-	failpoint.RepeatWithoutKey: {nil, func(a *apps) {
-		a.start((*apps).makeKeysPermanent, (*apps).releaseLocks, (*apps).holdLock)
+	failpoint.RepeatWithoutKey: {[]string{"restores"}, func(a *apps) {
+		a.start((*apps).makeKeysPermanent, (*apps).releaseLocks, (*apps).holdLock, (*apps).restoreKeys)
 		for _, node := range a.addresses(0, 6) {
 			time.Sleep(3 * time.Second)
 			release := a.load.c.net.hold(appAddress, node)

@@ -107,7 +107,7 @@ func TestPlantedFaultsInPauseDetectionAreCaught(t *testing.T) {
 
 func TestPlantedFaultsInTheClientAreCaught(t *testing.T) {
 	const maxRuns = 5
-	for rule := range appScripts {
+	for _, rule := range []failpoint.Rule{failpoint.RepeatWithoutKey, failpoint.CutAttempts, failpoint.OneWindow} {
 		t.Run(string(rule), func(t *testing.T) {
 			failpoint.Set(t, rule)
 			for range maxRuns {

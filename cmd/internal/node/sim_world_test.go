@@ -34,6 +34,7 @@ type world struct {
 
 	apps         bool          // programs use the Go client
 	appRoundTrip time.Duration // between them and each node
+	restores     bool          // one of them restores keys, over connections that deliver late
 	hotKey       bool          // one of them queues transactions at one key, for a while
 
 	faults           []fault
@@ -78,6 +79,7 @@ var everyTrait = []trait{
 	{"heavy load", 0.2, hasPlainLoad, func(w *world) { w.loadRate, w.length = 5e6, 80*time.Second }},
 	{"applications", 0.6, hasPlainLoad, func(w *world) { w.apps = true }},
 	{"far applications", 0.2, hasApps, func(w *world) { w.appRoundTrip = 400 * time.Millisecond }},
+	{"restores", 0.4, hasApps, func(w *world) { w.restores = true }},
 	{"a hot key", 0.2, hasApps, func(w *world) { w.hotKey, w.jitter = true, 15*time.Millisecond }},
 	{"late faults", 0.4, nil, func(w *world) { w.calm, w.length = time.Minute, w.length+30*time.Second }},
 	{"long faults", 0.6, nil, func(w *world) { w.longestFault = time.Minute }},
