@@ -21,7 +21,8 @@ const (
 	// maxCopies is how many attempts of a call may be in flight. That is enough to get past a frozen zone.
 	maxCopies = 5
 	// maxHedgedCalls is how many calls may be hedged at a time while their nodes may just be busy, or their keys locked.
-	// Where a hedge helps it soon makes room for the next, and where it does not, these are all that it adds to the load.
+	// A hedge that helps makes room for the next at once. One that does not keeps its slot for probeAfter, since the node
+	// may still be working on it.
 	maxHedgedCalls = 4
 )
 
@@ -86,7 +87,7 @@ func (r *retrier) armHedge(ctx context.Context, a *attempt, f attemptFunc) *hedg
 // runBeside continues the loop as soon as that feeds no overload, and reports whether it has got a final result.
 func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration, f attemptFunc) (hasWon bool, err error) {
 	isExempt := r.call.isUrgent || r.call.isLongPoll()
-	for waited := delay; a.isReceiving.Swap(false) || !(isExempt || r.isWorthHedging(waited)); waited += delay {
+	for waited := delay; a.isReceiving.Swap(false) || !(isExempt || r.isWorthHedging(a, waited)); waited += delay {
 		if !notify.Sleep(a.ctx, delay) {
 			return false, nil
 		}
@@ -106,7 +107,7 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 		select {
 		case a.cluster.hedges <- struct{}{}:
 			r.hasHedgeSlot = true
-			defer r.releaseHedgeSlot()
+			defer func() { r.releaseHedgeSlot(hasWon) }()
 		case <-a.ctx.Done():
 		}
 	}
@@ -131,15 +132,22 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 	return true, err
 }
 
-// isWorthHedging rules out a node that is overloaded, and the handshake of a new connection before the old one is silent.
-func (r *retrier) isWorthHedging(waited time.Duration) bool {
+// isWorthHedging rules out a node that is overloaded, a second place in the queue for a hot key, and the handshake of a
+// new connection before the old one is silent.
+func (r *retrier) isWorthHedging(a *attempt, waited time.Duration) bool {
 	n := r.otherNode()
-	return !n.window.isOverloaded() && (!r.awaits(n) || waited >= probeAfter)
+	isQueued := a.node.hotKeys.windowFor(a.call.txnKeys) != nil && a.node.hasAnsweredWithin(waited/2)
+	return !n.window.isOverloaded() && !isQueued && (!r.awaits(n) || waited >= probeAfter)
 }
 
-func (r *retrier) releaseHedgeSlot() {
-	<-r.session.cluster.hedges
+func (r *retrier) releaseHedgeSlot(hasWon bool) {
 	r.hasHedgeSlot = false
+	slots := r.session.cluster.hedges
+	if hasWon {
+		<-slots
+	} else {
+		time.AfterFunc(probeAfter, func() { <-slots })
+	}
 }
 
 // joinHedge waits for the hedge of an attempt that has ended with err, and returns the better of their results.

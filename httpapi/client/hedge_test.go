@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
 	"pipelinedht/partition/notify"
 )
 
@@ -268,4 +269,33 @@ func TestCallerMayReuseItsValueAfterHedging(t *testing.T) {
 		m.a.expect(t, "/db", 1)
 		m.b.expect(t, "/db", 1)
 	})
+}
+
+// Like a real node, this one executes a queued transaction even if its sender has gone.
+func TestHedgesHardlyLengthenTheQueueForAKey(t *testing.T) {
+	const calls = 60
+	for disableMerging, maxCopies := range map[bool]int{false: 0, true: 12} {
+		withMachines(t, func(t *testing.T, m *machines) {
+			turn := make(chan struct{}, 1)
+			m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+				turn <- struct{}{}
+				time.Sleep(40 * time.Millisecond)
+				<-turn
+				serveKeys(w, r)
+			}})
+			c := m.network.Client(m.a.address)
+			c.DisableMerging = disableMerging
+
+			var callers sync.WaitGroup
+			for range calls {
+				callers.Go(func() { mustSucceed(t, errorOf(c.Atomic(t.Context(), []record.Operation{{Op: "delete"}}))) })
+				time.Sleep(time.Millisecond)
+			}
+			callers.Wait()
+
+			if copies := m.a.count("/db") - calls; copies > maxCopies {
+				t.Errorf("got %d copies, want at most %d", copies, maxCopies)
+			}
+		})
+	}
 }
