@@ -57,14 +57,14 @@ func commonDismissalStatus(a, b int) int {
 	return http.StatusServiceUnavailable // released clients take 408 for final
 }
 
-// isFromOwnClient recognizes our clients, also released ones. They pin their cluster, except in the health checks by
-// which they find it. Those have the header Prefer, which a monitor has no reason to send.
+// isFromOwnClient recognizes our clients, also released ones. They all prefer lenient handling, and pin their cluster
+// except in the health checks by which they find it. The pin alone says nothing, since the manual advises it to everyone.
 func isFromOwnClient(r *http.Request) bool {
-	if r.Header["Dht-Cluster"] != nil {
-		return true
-	}
 	isHealthCheck := r.URL.Path == "/readyz" || r.URL.Path == "/healthz"
-	return isHealthCheck && r.Header["Prefer"] != nil
+	if r.Header["Dht-Cluster"] == nil && !isHealthCheck {
+		return false
+	}
+	return preference(r.Header, "handling") == "lenient"
 }
 
 // beginRequest reports whether a request may be executed. If so, the connection is not dismissed before the response.

@@ -9,7 +9,11 @@ import (
 	"pipelinedht/httpapi"
 )
 
-const pinsCluster = "DHT-Cluster: *\r\n"
+const (
+	pinsCluster = "DHT-Cluster: *\r\n"
+	lenient     = "Prefer: handling=lenient\r\n"
+	ownClient   = pinsCluster + lenient
+)
 
 // bothPaths has the header lines that send a request down each path of the server.
 var bothPaths = map[string]string{"fast path": "", "net/http": viaNetHTTP}
@@ -33,7 +37,7 @@ func TestWriteThatCrossesCloseOfIdleConnectionIsRefused(t *testing.T) {
 		for path, header := range bothPaths {
 			t.Run(cause+" on "+path, func(t *testing.T) {
 				simulated(t, httpapi.Limits{Connections: 1}, func(t *testing.T, f *fixture) {
-					c := f.idle(t, "/db/k", pinsCluster+header)
+					c := f.idle(t, "/db/k", ownClient+header)
 
 					closeIdle(t, f)
 					time.Sleep(50 * time.Millisecond)
@@ -54,11 +58,14 @@ func TestWriteThatCrossesCloseOfIdleConnectionIsRefused(t *testing.T) {
 }
 
 func TestDismissalSuitsItsClient(t *testing.T) {
-	const lenient = "Prefer: handling=lenient\r\n"
 	for _, test := range []struct{ path, headers, want string }{
 		{"/db/k", lenient, ""},
-		{"/db/k", pinsCluster, "HTTP/1.1 503"},
-		{"/db/k", pinsCluster + "User-Agent: Go-http-client/1.1\r\n", ""},
+		{"/db/k", pinsCluster, ""},
+		{"/db/k", pinsCluster + "Prefer: wait=0\r\n", ""},
+		{"/readyz", pinsCluster + "Prefer: handling=strict\r\n", ""},
+		{"/db/k", pinsCluster + "Prefer: handling=lenient, wait=0\r\n", "HTTP/1.1 503"},
+		{"/db/k", ownClient, "HTTP/1.1 503"},
+		{"/db/k", ownClient + "User-Agent: Go-http-client/1.1\r\n", ""},
 		{"/db/k", "User-Agent: dht-go\r\n", "HTTP/1.1 408"},
 		{"/readyz", "", ""},
 		{"/readyz", lenient, "HTTP/1.1 503"},
@@ -80,8 +87,8 @@ func TestDismissalSuitsItsClient(t *testing.T) {
 func TestDismissalSuitsAllClientsOfSharedConnection(t *testing.T) {
 	const goClient = "User-Agent: dht-go\r\n"
 	for _, test := range []struct{ first, later, want string }{
-		{"", pinsCluster, ""},
-		{pinsCluster, goClient, "HTTP/1.1 503"},
+		{"", ownClient, ""},
+		{ownClient, goClient, "HTTP/1.1 503"},
 		{goClient, goClient, "HTTP/1.1 408"},
 	} {
 		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
@@ -103,7 +110,7 @@ func TestDismissalSuitsAllClientsOfSharedConnection(t *testing.T) {
 
 func TestShutdownDoesNotWaitForDismissalToBeRead(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
-		f.idle(t, "/db/k", pinsCluster)
+		f.idle(t, "/db/k", ownClient)
 
 		started := time.Now()
 		err := f.server.Shutdown(t.Context())
