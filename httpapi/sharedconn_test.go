@@ -140,6 +140,18 @@ func TestMergedRequestsStallAndAreCancelledAlone(t *testing.T) {
 	})
 }
 
+// The connections take turns with one idle worker.
+func TestMergedRequestIsAnsweredOnItsOwnConnection(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		f.table.set("k", "v", 5)
+		first, second := f.dialShared(t), f.dialShared(t)
+
+		for _, c := range []*sharedClient{first, second, first} {
+			c.expect(frame.Response, c.request("GET /db/k", "")).expect(t, 200, "v")
+		}
+	})
+}
+
 func TestSharedConnectionDeclinesWhatNeedsAConnection(t *testing.T) {
 	simulated(t, httpapi.Limits{Connections: 4}, func(t *testing.T, f *fixture) {
 		f.table.set("large", strings.Repeat("v", frame.MaxBody+1), 5)
