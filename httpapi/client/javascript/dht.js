@@ -77,6 +77,11 @@ export class CheckFailed extends ConditionFailed {
 	version
 }
 
+// A minifier renames classes, and errors take their names from them.
+for (const [value, type] of Object.entries({ TableError, Unknown, ConditionFailed, CheckFailed })) {
+	Object.defineProperty(type, "name", { value })
+}
+
 /** Another client may have the lock. */
 export class LockLost extends Error {
 	name = "LockLost"
@@ -211,6 +216,7 @@ export class Table {
 			const begun = now()
 			try {
 				const attempt = { ...request, wait: secondsUntil(until, longestFetch) }
+				if (this.#nodes.isOfLock) return (await this.#nodes.askForLock(attempt, key)).version
 				const isRetried = absent || version !== undefined || idempotencyKey || this.#retryAllWrites
 				return (await (isRetried ? this.#nodes.askIdempotent(attempt, key) : this.#nodes.ask(attempt))).version
 			} catch (error) {
@@ -270,6 +276,7 @@ export class Table {
 		if (idempotencyKey) return (await this.#nodes.askIdempotent({ ...plain(), idempotencyKey }, key)).found
 
 		const isRetried = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
+		if (isRetried) await this.#nodes.awaitCluster(signal)
 		const isIdempotent = isRetried && hasIdempotency(await this.#nodes.level(key, signal)) // A batch cannot be.
 		try {
 			return (await (isIdempotent ? this.#nodes.askIdempotent(plain(), key) : this.#nodes.ask(batch))).found
@@ -292,7 +299,11 @@ export class Table {
 	async renew(key, ttl, options = {}) {
 		const { version, timeout, signal } = checked(rules.renew, options)
 		const headers = { "If-Match": version ?? "*", "DHT-TTL": ttl === "none" ? ttl : String(secondsOf(ttl, "ttl")) }
-		await this.#nodes.ask({ method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, timeout, signal })
+		const request = { method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, timeout, signal }
+
+		const needsReceipt = request.idempotent && !this.#nodes.isOfLock
+		const getsReceipt = needsReceipt && (await this.#nodes.hasLeaseReceipts(signal, timeout))
+		await this.#nodes.ask({ ...request, idempotencyKey: getsReceipt ? newIdempotencyKey() : undefined })
 	}
 
 	/**
@@ -345,6 +356,7 @@ export class Table {
 
 		const table = new Table("localhost", { token: "" }) // Another client may have the lock in another cluster.
 		table.#nodes = this.#nodes.forLock()
+		nodesOfLocks.set(table, table.#nodes)
 		const lock = new Lock(table, key, ttl)
 		await lock.take(now() + wait, signal)
 
@@ -528,6 +540,9 @@ export class Table {
 	}
 }
 
+/** @type {WeakMap<Table, Nodes>} */
+const nodesOfLocks = new WeakMap() // This keeps Nodes out of the exported constructor of Lock.
+
 /**
  * A lock that this client has while a task runs. It is renewed all the while.
  *
@@ -537,6 +552,7 @@ export class Table {
 export class Lock {
 	token = 0
 	#table
+	#nodes
 	#key
 	#ttl
 	#age = () => Infinity // seconds since the last successful request was sent
@@ -552,6 +568,7 @@ export class Lock {
 	 */
 	constructor(table, key, ttl) {
 		this.#table = table
+		this.#nodes = nodesOfLocks.get(table)
 		this.#key = key
 		this.#ttl = ttl
 	}
@@ -581,6 +598,7 @@ export class Lock {
 			while (!this.held) await this.#attempt(owner, until, signal)
 		} catch (error) {
 			if (signal?.aborted) void this.#abandon(owner).catch(() => {}) // Otherwise it expires.
+			else if (this.#nodes?.inDoubt) await this.#abandon(owner).catch(() => {})
 			throw error
 		}
 
@@ -614,12 +632,13 @@ export class Lock {
 		const begun = now()
 		const age = stopwatch()
 		const wait = secondsUntil(until)
+		const isRepeat = Boolean(this.#nodes?.inDoubt)
 
 		try {
 			this.token = await this.#table.put(this.#key, owner, { ttl: this.#ttl, absent: true, wait, signal })
 			if (!this.token) throw new Unknown(`${this.#key}: a proxy removes the ETag, which a lock needs as its token`)
-			// The node may have waited, or not. So the lock may have nearly expired.
-			if (age() < this.#ttl / 4) this.#hold(age)
+			// The lock was granted at some time since the first request, so it may have expired.
+			if (age() < this.#ttl / 4 && !isRepeat) this.#hold(age)
 			else await this.#renew(this.#ttl, signal)
 		} catch (error) {
 			// ConditionFailed, too: a browser may have sent the write twice.
@@ -630,6 +649,7 @@ export class Lock {
 				throw error instanceof Unknown || wait === 0 ? error : failure
 			})
 			if (found?.version) {
+				if (this.#nodes) this.#nodes.inDoubt = undefined
 				this.token = found.version
 				return await this.#renew(this.#ttl, signal)
 			}
@@ -658,7 +678,9 @@ export class Lock {
 	 * @param {string} owner
 	 */
 	async #abandon(owner) {
-		const signal = AbortSignal.timeout(5000)
+		await this.#nodes?.revokeAcquisition()
+
+		const signal = AbortSignal.timeout(cleanupTimeout * 1000)
 		const found = await this.#find(owner, signal)
 		if (found) await this.#table.delete(this.#key, { version: found.version, signal })
 	}
@@ -1038,7 +1060,7 @@ class Watch {
  *     onWait?: (error: TableError) => void,
  * }} Request
  * method is a method of HTTP, or the operation of a batch. wait is how long the node may wait before it
- * answers. An idempotent write has the same effect if it is sent twice. With stream, the caller reads the
+ * answers. idempotent marks a renewal by version, which may be sent twice. With stream, the caller reads the
  * answer line by line. deletes is the path of the key, for a batch of one delete. operations are those of a body
  * whose lines succeed or fail together. cluster is the only one that knows the idempotencyKey. needsUpgrade says
  * that the cluster's feature level is too low, so an older node's 503 will last. With onWait, retries outlast a lost
@@ -1282,13 +1304,17 @@ class Nodes {
 	#balancer // Copies share it.
 	#token
 	#cluster // its ID; an answer to "*" tells it
-	#isOfLock = false // Requests stay in one cluster, and after Unknown the caller finds out whether its write took effect.
+	isOfLock = false // Requests stay in one cluster, and after Unknown the caller finds out whether its write took effect.
 	/** @type {Promise<Answer | undefined> | undefined} */
 	#looking // for the cluster
 	/** @type {Map<string, Level & {age: () => number}>} */
 	#levels = new Map() // by cluster; copies share them
 	/** @type {Promise<Level> | undefined} */
 	#readingLevel
+	/** @type {Map<string, {lookup: Promise<boolean>, age: () => number}>} */
+	#leaseReceipts = new Map() // by cluster; copies share them
+	/** @type {Request & {idempotencyKey: string} | undefined} */
+	inDoubt // a lock's acquisition that has no definite answer yet
 
 	/**
 	 * @param {Balancer} balancer
@@ -1308,7 +1334,8 @@ class Nodes {
 		const nodes = new Nodes(this.#balancer, this.#token, this.timeout)
 		nodes.#cluster = this.#cluster
 		nodes.#levels = this.#levels
-		nodes.#isOfLock = true
+		nodes.#leaseReceipts = this.#leaseReceipts
+		nodes.isOfLock = true
 		return nodes
 	}
 
@@ -1317,13 +1344,41 @@ class Nodes {
 	 * @param {Request} request
 	 */
 	async ask(request) {
+		const begun = now()
+		const hedge = new Hedge()
+		const answer = await this.#retry(request, hedge).finally(() => hedge.close())
+
+		if (!request.idempotent && this.#balancer.isDueToSpread(this.#cluster)) {
+			await this.#balancer.spread(this.#cluster, now() - begun, request.signal)
+		}
+		return answer
+	}
+
+	/**
+	 * Makes the attempts of a call.
+	 *
+	 * An attempt that was given up may arrive at any later time. So only these writes are sent again when they may have been
+	 * sent before:
+	 *
+	 * - A write with an idempotency key. The cluster answers a late copy from its receipt. From feature level 9, that includes
+	 *   renewals by version, and the acquisitions that Lock repeats.
+	 * - A lock's own renewal. Each asks for the same TTL, and its version ends with the lock.
+	 *
+	 * Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions where level 9 is not known to be reached.
+	 * A late copy then sets an earlier TTL, or takes a free lock for one TTL.
+	 * @param {Request} request
+	 * @param {Hedge} hedge
+	 */
+	async #retry(request, hedge) {
 		const { wait = 0, timeout = this.timeout } = request
 		let until = now() + timeout + wait
 		let minAttempts = request.onWait ? this.#balancer.size : 1
 		/** @type {Map<string, string>} */
 		const others = new Map() // nodes that are in other clusters
 		const age = stopwatch()
-		this.#balancer.spreadIfDue(this.#cluster)
+		// A node or a connection may hang, so others get a turn. But a large value may take long to send.
+		const isQuick = mayRepeat(request) && (request.body?.length ?? 0) < 1 << 20
+		const turn = wait + timeout / (isQuick ? 4 : 1)
 
 		for (let attempts = 1, repeated = false; ; attempts++) {
 			/** @type {Answer | undefined} */
@@ -1331,12 +1386,15 @@ class Nodes {
 			request.signal?.throwIfAborted()
 			if (!this.#cluster) answer = await this.#awaitLookup(this.#lookForCluster(), request.signal)
 			if (!answer || isRead(request)) { // Any node may have the value, also if none is ready.
+				if (attempts > 1 || !request.idempotent) await this.#balancer.recheck(age(), request.signal)
 				/** @type {string} */
 				const node = answer ? this.#balancer.current : this.#balancer.pick(attempts > 1)
 				answer = request.cluster ? await this.#confirmCluster(node, request, until, repeated) : undefined
-				answer ??= await this.#attempt(node, request, until, repeated)
+				answer ??= await hedge.run(turn, hedged => this.#attempt(node, request, until, repeated, hedged))
 			}
 
+			// A proxy in front of a cluster of one has no other node that could have got the write before.
+			if (answer.status === elsewhere && request.cluster && this.#knownLevel?.isStandalone) answer.sent = false
 			repeated ||= mayRepeat(request) ? !answer.hadNoEffect : answer.sent
 			if (answer.isSuccess) {
 				if (this.#cluster === "*") this.#cluster = answer.cluster
@@ -1368,6 +1426,77 @@ class Nodes {
 	}
 
 	/**
+	 * Sends a lock's acquisition. It keeps its idempotency key until it has a definite answer.
+	 * @param {Request} request
+	 * @param {string} key
+	 */
+	async askForLock(request, key) {
+		const earlier = this.inDoubt
+		if (!earlier && !(await this.hasLeaseReceipts(request.signal))) return this.askIdempotent(request, key)
+		this.inDoubt = { ...request, idempotencyKey: earlier?.idempotencyKey ?? newIdempotencyKey() }
+
+		// The lock repeats a long poll itself, with what is left of its wait.
+		const headers = { ...request.headers, "Idempotency-Key": this.inDoubt.idempotencyKey, "DHT-Idempotency": "required" }
+		try {
+			const answer = await this.ask(request.wait ? { ...request, headers } : this.inDoubt)
+			this.inDoubt = undefined
+			return answer
+		} catch (error) {
+			const hadNoEffect = !earlier && !(error instanceof Unknown)
+			if (error instanceof TableError && (hadNoEffect || error.status === 412)) this.inDoubt = undefined
+			throw error
+		}
+	}
+
+	/** Uses up the idempotency key of an acquisition in doubt, so that no late copy can take the lock. */
+	async revokeAcquisition() {
+		if (!this.inDoubt) return
+		const { path, idempotencyKey } = this.inDoubt
+		const never = conditionOf(ifMatchOf(0))
+		// It gets 412, or 422 if the acquisition came first.
+		await this.ask({ method: "DELETE", path, headers: never, idempotencyKey, timeout: cleanupTimeout }).catch(() => {})
+	}
+
+	/**
+	 * Reports whether the cluster is known to honour idempotency keys on renewals and waiting writes.
+	 * @param {AbortSignal} [signal]
+	 */
+	async hasLeaseReceipts(signal, timeout = this.timeout) {
+		await this.awaitCluster(signal, timeout)
+		if ((this.#levels.get(this.#cluster)?.level ?? 0) >= leaseReceiptsLevel) return true
+
+		let known = this.#leaseReceipts.get(this.#cluster)
+		if (!known || known.age() > levelTTL) {
+			known = { lookup: this.#lookUpLeaseReceipts(this.#cluster, timeout), age: stopwatch() }
+			this.#leaseReceipts.set(this.#cluster, known)
+		}
+		return this.#awaitLookup(known.lookup, signal)
+	}
+
+	/**
+	 * @param {string} cluster
+	 * @param {number} timeout
+	 */
+	async #lookUpLeaseReceipts(cluster, timeout) {
+		// The call works without the level, too. So there is only the time to get past one silent node.
+		const limit = Math.min(timeout / 4, probeAfter)
+		const until = now() + 2 * limit
+		const nodes = this.#balancer.inOrder().filter(node => !isCrossOrigin(node))
+
+		for (const node of nodes) {
+			const shown = await this.#ringAt(node, now() + limit)
+			if (shown.cluster && [shown.cluster, "*"].includes(cluster)) {
+				this.#levels.set(shown.cluster, { ...shown, age: stopwatch() })
+				return (shown.level ?? 0) >= leaseReceiptsLevel
+			}
+			if (shown.failure?.isRefusal || now() > until) return false
+		}
+
+		if (nodes.every(node => this.#balancer.endpoints[node].state === "down")) this.#leaseReceipts.delete(cluster)
+		return false
+	}
+
+	/**
 	 * Sends a write with an idempotency key, so that it can be retried, if the cluster honours those. Older releases
 	 * ignore it, and would apply the write twice. A write that waits cannot have one. A request that has the caller's
 	 * idempotency key is never sent without it.
@@ -1391,6 +1520,7 @@ class Nodes {
 	 */
 	async #askAtLevel(request, key) {
 		const { idempotencyKey, signal } = request
+		if (!isRead(request)) await this.awaitCluster(signal)
 		const level = await (idempotencyKey ? this.#requiredLevel(key, signal) : this.level(key, signal))
 		const isPlainRead = isRead(request) && !idempotencyKey
 		if (isPlainRead || !hasIdempotency(level)) return this.ask({ ...request, needsUpgrade: request.path === atomicPath && isTooLow(level) })
@@ -1450,7 +1580,9 @@ class Nodes {
 
 	get #knownLevel() {
 		const known = this.#levels.get(this.#cluster)
-		return known && (hasIdempotency(known) || known.age() < 10) ? known : undefined // It never falls, but rises with an upgrade.
+		// A level never falls, but it rises with an upgrade. And a cluster of one may grow.
+		const lasts = known && hasIdempotency(known) && !known.isStandalone
+		return known && (lasts || known.age() < levelTTL) ? known : undefined
 	}
 
 	/** @param {string} key */
@@ -1474,7 +1606,8 @@ class Nodes {
 		}
 
 		this.#follow(others)
-		return this.#knownLevel ?? { failure }
+		const earlier = this.#levels.get(this.#cluster)
+		return this.#knownLevel ?? (earlier && hasIdempotency(earlier) ? earlier : { failure })
 	}
 
 	/**
@@ -1492,7 +1625,15 @@ class Nodes {
 			if (![200, 412].includes(answer.status)) return { failure: answer }
 			return answer.cluster === "*" ? {} : { cluster: answer.cluster, level: idempotencyLevel }
 		}
+		return this.#ringAt(node, until)
+	}
 
+	/**
+	 * @param {string} node
+	 * @param {number} until
+	 * @returns {Promise<Level>}
+	 */
+	async #ringAt(node, until) {
 		const answer = await this.#attempt(node, getRing, until, false)
 		const { cluster, level, peers } = answer.json ?? {}
 		return answer.isSuccess && cluster ? { cluster, level, isStandalone: peers?.length === 1 } : { failure: answer }
@@ -1509,26 +1650,59 @@ class Nodes {
 		if (pause) await backOff(signal)
 	}
 
+	/**
+	 * Waits for the cluster as a write would. Without it, the write could get no idempotency key.
+	 * @param {AbortSignal} [signal]
+	 */
+	async awaitCluster(signal, timeout = this.timeout) {
+		const until = now() + timeout
+		for (;;) {
+			signal?.throwIfAborted()
+			const failure = this.#cluster ? undefined : await this.#awaitLookup(this.#lookForCluster(), signal)
+			if (!failure) return
+			if (!this.#balancer.hasConnected || now() > until) throw failure.error
+			await backOff(signal)
+		}
+	}
+
 	/** Runs findCluster once for all who need it now. */
 	#lookForCluster() {
-		return (this.#looking ??= this.#findCluster().finally(() => (this.#looking = undefined)))
+		const hedge = new Hedge()
+		this.#looking ??= this.#findCluster(hedge).finally(() => {
+			hedge.close()
+			this.#looking = undefined
+		})
+		return this.#looking
+	}
+
+	/**
+	 * Yields what each node says of its readiness within a second. If none responds, the first gets the time of an only address.
+	 * @param {Hedge} hedge
+	 */
+	async *#readiness(hedge) {
+		const turn = Math.min(this.timeout / 4, probeAfter)
+		for (const node of this.#balancer.inOrder()) {
+			const until = now() + Math.min(this.timeout, dialTimeout)
+			yield hedge.run(turn, hedged => this.#attempt(node, getReady, until, false, hedged))
+		}
+		if (hedge.overdue && !this.#balancer.isAnyUp) yield hedge.overdue
 	}
 
 	/**
 	 * Learns the cluster from a node that is ready. If none is, the answer of one says why. A node that has left
 	 * its cluster is not ready, and a read that goes on regardless must skip it.
+	 * @param {Hedge} hedge
 	 */
-	async #findCluster() {
+	async #findCluster(hedge) {
 		const clusters = new Set()
 		/** @type {string[]} */
 		const members = [] // the nodes that do not say that they have left
 		let answer
-		for (const node of this.#balancer.inOrder()) {
-			answer = await this.#attempt(node, getReady, now() + 1, false)
+		for await (answer of this.#readiness(hedge)) {
 			if (this.#cluster) return undefined // Another lookup was faster.
 			if (answer.isSuccess || answer.isRefusal) { // A proxy may refuse this path.
 				this.#cluster = answer.cluster
-				this.#balancer.current = node
+				this.#balancer.current = answer.node
 				return
 			}
 
@@ -1552,7 +1726,7 @@ class Nodes {
 	#follow(others) {
 		if (others.size < this.#balancer.size) return
 		const clusters = new Set(others.values())
-		if (clusters.size > 1 || this.#isOfLock) {
+		if (clusters.size > 1 || this.isOfLock) {
 			const reason = "no given node is in the cluster of your earlier requests: give other addresses"
 			throw new TableError(reason, elsewhere, "wrong_cluster")
 		}
@@ -1572,11 +1746,11 @@ class Nodes {
 	 */
 	async #confirmCluster(node, request, until, repeated) {
 		const endpoint = this.#balancer.endpoints[node]
-		const restart = this.#knownLevel?.isStandalone ? quickestRestart.node : quickestRestart.cluster
-		const mayHaveRestarted = endpoint.state !== "up" || endpoint.hasClosed || now() - endpoint.heardAt > restart
+		const mayHaveRestarted = endpoint.state !== "up" || endpoint.hasClosed || now() - endpoint.heardAt > quickestRestart
 		if (!mayHaveRestarted || isCrossOrigin(node)) return undefined
 
-		const ready = await this.#attempt(node, { ...getReady, signal: request.signal }, Math.min(until, now() + 5), false)
+		const limit = Math.min(until - now(), this.timeout / 4, 5)
+		const ready = await this.#attempt(node, { ...getReady, signal: request.signal }, now() + limit, false)
 		const unsent = { sent: false, repeated }
 		if (ready.cluster !== request.cluster && ready.cluster !== "*") {
 			endpoint.state = "down"
@@ -1607,16 +1781,16 @@ class Nodes {
 	 * @param {Request} request
 	 * @param {number} until when the last attempt has to end
 	 * @param {boolean} repeated
+	 * @param {Hedged} [hedged]
 	 * @returns {Promise<Answer>}
 	 */
-	async #attempt(node, request, until, repeated) {
-		const { method, path, body, wait = 0, timeout = this.timeout, signal } = request
-		// If a node hangs, there must be time for the others. But a large value may take long to send.
-		const isQuick = mayRepeat(request) && (body?.length ?? 0) < 1 << 20
-		const limit = Math.max(request.onWait ? resumeTimeout : 0.1, Math.min(until - now(), wait + timeout / (isQuick ? 4 : 1)))
+	async #attempt(node, request, until, repeated, hedged) {
+		const { method, path, body, wait = 0, signal } = request
+		const limit = Math.max(request.onWait ? resumeTimeout : 0.1, until - now())
+		const turn = Math.max(request.onWait ? resumeTimeout : 0.1, Math.min(limit, hedged?.turn ?? limit))
 		const sent = this.#headersOf(request)
 
-		const control = new AbortController()
+		const control = hedged?.control ?? new AbortController()
 		signal?.throwIfAborted()
 		signal?.addEventListener("abort", () => control.abort(signal.reason), { signal: control.signal })
 		const isWatch = request.stream === true && method === "GET"
@@ -1625,9 +1799,15 @@ class Nodes {
 		if (wait > 0 && !isBrief) sent.append("Prefer", `wait=${Math.ceil(wait)}`)
 
 		const endpoint = this.#balancer.endpoints[node]
-		const mayLeave = mayRepeat(request) || (this.#isOfLock && wait > 0)
+		const mayLeave = mayRepeat(request) || (this.isOfLock && wait > 0)
 		const watchdog = new Watchdog(this.#balancer, endpoint, control, { mayLeave, isWatch })
 		if (globalThis.location) countUntil(inFlight, node, control.signal)
+
+		const endTurn = () => {
+			endpoint.suspect()
+			hedged?.onOverdue(new Answer(request, node, 0, bytesOf(`no response: timed out after ${turn.toFixed(1)} s`), { repeated }))
+		}
+		const turnTimer = turn < limit ? after(turn, endTurn) : undefined
 
 		try {
 			const response = await watchdog.within(limit, fetch(node + path, {
@@ -1635,6 +1815,7 @@ class Nodes {
 				cache: "no-store", redirect: "manual", // A page to log in is no success.
 				...(!mayRepeat(request) && withoutResend(body)),
 			}))
+			clearTimeout(turnTimer)
 			endpoint.noteResponse(response)
 
 			const status = statusOf(response)
@@ -1649,7 +1830,7 @@ class Nodes {
 
 			const chunks = []
 			let size = 0
-			for await (const chunk of watchdog.chunksOf(response, limit)) {
+			for await (const chunk of watchdog.chunksOf(response, turn)) {
 				size += chunk.length
 				if (size > maxBytes) throw new Error(tooLong.detail)
 				chunks.push(chunk)
@@ -1659,6 +1840,7 @@ class Nodes {
 			if (request.operations && (response.ok || status === 412 || status === 409)) return answer.withLines(request.operations)
 			return request.deletes && response.ok ? answer.onlyLine : answer
 		} catch (error) {
+			clearTimeout(turnTimer)
 			control.abort()
 			if (signal?.aborted) this.#balancer.abandon(endpoint, wait > 0)
 			signal?.throwIfAborted()
@@ -1672,11 +1854,71 @@ class Nodes {
 			}
 
 			if (watchdog.hasFired || unreachable.test(cause.code)) endpoint.suspect()
-			else endpoint.state = "down"
+			else if (control.signal.reason !== superseded) endpoint.state = "down"
 			const hint = untrusted.test(cause.code) ? ": for a private CA, start Node with NODE_EXTRA_CA_CERTS=FILE" : ""
 			const reason = bytesOf(`no response: ${cause.message || cause.code || cause}${hint}`)
 			return new Answer(request, node, 0, reason, { sent: !isOfConnecting(cause, request), repeated })
 		}
+	}
+}
+
+/**
+ * An attempt that calls onOverdue if no response has begun after `turn` seconds, and goes on until control aborts.
+ * @typedef {{turn: number, control: AbortController, onOverdue: (timeout: Answer) => void}} Hedged
+ */
+
+/**
+ * The attempts of one call. The first that is overdue stays open, and its answer still counts. At most two are open, so that
+ * a call does not feed an overload.
+ */
+class Hedge {
+	/** @type {Promise<Answer> | undefined} */
+	overdue
+	/** @type {AbortController | undefined} */
+	#control // of the overdue attempt
+
+	/**
+	 * Starts an attempt, and returns its answer, its timeout, or the answer to the overdue one.
+	 * @param {number} turn
+	 * @param {(hedged: Hedged) => Promise<Answer>} start
+	 * @returns {Promise<Answer>}
+	 */
+	run(turn, start) {
+		return new Promise((resolve, reject) => {
+			const control = new AbortController()
+			/** @param {Answer} timeout */
+			const onOverdue = timeout => {
+				if (this.overdue) control.abort(superseded)
+				else this.#keep(attempt, control)
+				resolve(timeout)
+			}
+			let hasEnded = false
+			const attempt = start({ turn, control, onOverdue })
+			attempt.then(answer => {
+				hasEnded = true
+				resolve(answer)
+			}, reject)
+
+			this.overdue?.then(answer => {
+				if (hasEnded || !(answer.isSuccess || answer.isRefusal)) return
+				control.abort(superseded)
+				this.#control = undefined // The caller may go on to read its stream.
+				resolve(Object.assign(answer, { repeated: true }))
+			}, reject)
+		})
+	}
+
+	/**
+	 * @param {Promise<Answer>} attempt
+	 * @param {AbortController} control
+	 */
+	#keep(attempt, control) {
+		this.overdue = attempt
+		this.#control = control
+	}
+
+	close() {
+		this.#control?.abort(superseded)
 	}
 }
 
@@ -1689,7 +1931,8 @@ class Endpoint {
 	 */
 	state = "up"
 	heardAt = -Infinity
-	probedAt = -Infinity
+	// A brief probe cannot find the node silent, so it must not take the turn of a full one.
+	probedAt = { brief: -Infinity, full: -Infinity }
 	hasClosed = false // its connection, after the last response
 	#avoidedUntil = -Infinity
 	#sickUntil = -Infinity
@@ -1706,6 +1949,10 @@ class Endpoint {
 
 	get isWell() {
 		return this.state === "up" && now() > this.#avoidedUntil
+	}
+
+	get showsLife() {
+		return this.state === "up" && now() - this.heardAt < probeAfter
 	}
 
 	/** It is lower for a node that is likelier to serve a request. */
@@ -1735,16 +1982,21 @@ class Endpoint {
 	 * Sends a probe, notes what it shows, and returns the response if there was one in time.
 	 * @param {string} path
 	 * @param {number} seconds
+	 * @param {AbortSignal} [done] aborts when the call that needs the probe has ended
 	 */
-	async get(path, seconds) {
+	async get(path, seconds, done) {
+		if (done?.aborted) return undefined
 		const begun = now()
 		const mayQueue = countOf(inFlight, this.node) >= browserConnections
 		const control = new AbortController()
+		const abort = () => control.abort()
+		done?.addEventListener("abort", abort)
 		// The time is counted in steps, so that a pause or a busy event loop cannot use it all up.
 		let steps = 8
-		const timer = setInterval(() => --steps === 0 && control.abort(), (seconds / steps) * 1000)
+		const timer = setInterval(() => --steps === 0 && abort(), (seconds / steps) * 1000)
 
 		try {
+			if (seconds < probeTimeout && !this.showsLife) await awaitReachable(this.node, control.signal)
 			const method = path === clientPath ? "HEAD" : "GET"
 			// Prefer marks the connection as a client's, so that the node gives notice before it closes it. From another
 			// origin it would cost a preflight.
@@ -1755,12 +2007,12 @@ class Endpoint {
 			await response.body?.pipeTo(new WritableStream()) // Then the connection can be used again.
 			return response
 		} catch (error) {
-			if (this.heardAt >= begun) return undefined
+			if (this.heardAt >= begun || done?.aborted) return undefined
 			const isUnanswered = control.signal.aborted || unreachable.test(/** @type {any} */ (error).cause?.code)
 			if (!isUnanswered) {
 				this.state = "down"
 			} else if (mayQueue || seconds < probeTimeout) {
-				this.suspect()
+				if (!this.showsLife) this.suspect()
 			} else {
 				this.state = "silent"
 				this.avoid(avoidSick) // It may flap.
@@ -1768,19 +2020,23 @@ class Endpoint {
 			return undefined
 		} finally {
 			clearInterval(timer)
+			done?.removeEventListener("abort", abort)
 		}
 	}
 
 	/**
 	 * Returns the best of three round trips, or Infinity unless the node is a well and ready member of the cluster.
 	 * @param {string} cluster
+	 * @param {number} until
+	 * @param {AbortSignal} [signal]
 	 */
-	async roundTrip(cluster) {
+	async roundTrip(cluster, until, signal) {
 		let best = Infinity
-		for (let i = 0; i < 3; i++) {
+		for (let i = 0; i < 3 && now() < until; i++) {
 			const begun = now()
-			const ready = await this.get(getReady.path, spreadTimeout)
-			if (!ready?.ok || ready.headers.get("DHT-Cluster") !== cluster || !this.isWell) return Infinity
+			const ready = await this.get(getReady.path, until - begun, signal)
+			if (!ready) break
+			if (!ready.ok || ready.headers.get("DHT-Cluster") !== cluster || !this.isWell) return Infinity
 			best = Math.min(best, now() - begun)
 		}
 		return best
@@ -1790,8 +2046,8 @@ class Endpoint {
 /**
  * Picks the node for each attempt. It keeps to one for as long as that one is well.
  *
- * A request cannot tell a frozen machine from a slow operation, but a probe on another connection can. Only calls start
- * probes, so an idle table has no timer.
+ * A request cannot tell a frozen machine from a slow operation, but a probe on another connection can. A probe ends with
+ * the call that has started it, so an idle table has no timer or request that could hold up an exit.
  */
 class Balancer {
 	hasConnected = false
@@ -1799,6 +2055,7 @@ class Balancer {
 	/** @type {number | undefined} */
 	#spreadAt
 	#hasSpread = false
+	#calls = 0
 
 	/** @param {string[]} urls */
 	constructor(urls) {
@@ -1817,7 +2074,6 @@ class Balancer {
 		if (isWell || (isRetry && ["up", "down"].includes(state))) return this.current
 
 		this.current = this.inOrder()[0]
-		this.#probeFailed()
 		return this.current
 	}
 
@@ -1839,14 +2095,22 @@ class Balancer {
 	}
 
 	/**
-	 * Notes that a caller has stopped waiting for a response. For a long poll, that proves nothing.
+	 * Notes that a caller has stopped waiting for a response.
 	 * @param {Endpoint} endpoint
 	 * @param {boolean} wasLongPoll
 	 */
 	abandon(endpoint, wasLongPoll) {
-		if (wasLongPoll) return this.probe(endpoint)
-		endpoint.suspect()
-		this.leave(endpoint.node)
+		if (!wasLongPoll) {
+			endpoint.suspect()
+			this.leave(endpoint.node)
+		} else if (this.size > 1 && !endpoint.showsLife) {
+			endpoint.suspect()
+			endpoint.probedAt.brief = -Infinity // A quiet long poll proves nothing, so the next call rechecks.
+		}
+	}
+
+	get isAnyUp() {
+		return Object.values(this.endpoints).some(({ state }) => state === "up")
 	}
 
 	/**
@@ -1854,10 +2118,7 @@ class Balancer {
 	 * @param {Endpoint} endpoint
 	 */
 	shouldLeave(endpoint) {
-		if (endpoint.state !== "silent") return false
-		if (Object.values(this.endpoints).some(({ state }) => state === "up")) return true
-		this.#probeFailed()
-		return false
+		return endpoint.state === "silent" && this.isAnyUp
 	}
 
 	/**
@@ -1871,42 +2132,65 @@ class Balancer {
 	}
 
 	/**
-	 * Starts to find out whether a node responds, unless that is known or being found out.
+	 * Starts to find out whether the node of a quiet request responds, or else whether another one does.
 	 * @param {Endpoint} endpoint
+	 * @param {AbortSignal} done aborts when the request has ended
 	 */
-	probe(endpoint) {
-		const showsLife = endpoint.state === "up" && now() - endpoint.heardAt < probeAfter
-		if (this.size === 1 || showsLife || now() - endpoint.probedAt < probeInterval) return
-		endpoint.probedAt = now()
-		void endpoint.get(isCrossOrigin(endpoint.node) ? clientPath : "/healthz", probeTimeout)
-	}
-
-	#probeFailed() {
-		for (const endpoint of Object.values(this.endpoints)) {
-			if (endpoint.state !== "up") this.probe(endpoint)
-		}
+	probeFor(endpoint, done) {
+		const endpoints = endpoint.state === "silent" && !this.isAnyUp ? Object.values(this.endpoints) : [endpoint]
+		for (const one of endpoints) void this.#probe(one, probeTimeout, done)
 	}
 
 	/**
-	 * Starts to spread once the table has been in use for a while. A short program is spared that, since a fetch would keep
-	 * it alive. A page cannot look whether the nodes are ready.
+	 * Looks whether the failed nodes are back, if the current one is unwell. That delays the call, so it gets a tenth of the time
+	 * that the call has taken already.
+	 * @param {number} elapsed
+	 * @param {AbortSignal} [signal]
+	 */
+	async recheck(elapsed, signal) {
+		if (this.endpoints[this.current].isWell) return
+		const seconds = Math.min(Math.max(elapsed, 1) / 10, probeTimeout)
+		const failed = Object.values(this.endpoints).filter(({ state }) => state !== "up")
+		await Promise.all(failed.map(endpoint => this.#probe(endpoint, seconds, signal)))
+	}
+
+	/**
+	 * Probes a node, unless its state is known or being found out.
+	 * @param {Endpoint} endpoint
+	 * @param {number} seconds
+	 * @param {AbortSignal} [done]
+	 */
+	async #probe(endpoint, seconds, done) {
+		const kind = seconds < probeTimeout ? "brief" : "full"
+		if (this.size === 1 || endpoint.showsLife || now() - endpoint.probedAt[kind] < probeInterval) return
+		endpoint.probedAt[kind] = now()
+		await endpoint.get(isCrossOrigin(endpoint.node) ? clientPath : "/healthz", seconds, done)
+	}
+
+	/**
+	 * Counts a call. A table spreads once it has made many, so a short program talks to one node. A page cannot look whether the
+	 * nodes are ready.
 	 * @param {string} cluster
 	 */
-	spreadIfDue(cluster) {
-		if (this.size === 1 || globalThis.location) return
+	isDueToSpread(cluster) {
+		this.#calls++
+		if (this.#calls % spreadCalls !== 0 || this.size === 1 || globalThis.location) return false
 		this.#spreadAt ??= now() + spreadAfter
-		if (now() < this.#spreadAt || ["", "*"].includes(cluster)) return
-		this.#spreadAt = Infinity
-		void this.#spread(cluster)
+		return now() > this.#spreadAt && !["", "*"].includes(cluster)
 	}
 
 	/**
 	 * Moves to a random one of the nearest nodes. After the first time, it only leaves a far one.
 	 * @param {string} cluster
+	 * @param {number} elapsed the time of the call that does this, which is at least one round trip
+	 * @param {AbortSignal} [signal]
 	 */
-	async #spread(cluster) {
+	async spread(cluster, elapsed, signal) {
+		this.#spreadAt = Infinity
 		const before = this.current
-		const roundTrips = await Promise.all(this.#urls.map(node => this.endpoints[node].roundTrip(cluster)))
+		// The call does not wait for a node that cannot be near. Two dials and three requests take up to nine round trips.
+		const until = now() + Math.min(9 * elapsed + spreadSlack, spreadTimeout)
+		const roundTrips = await Promise.all(this.#urls.map(node => this.endpoints[node].roundTrip(cluster, until, signal)))
 
 		const limit = 2 * Math.min(...roundTrips) + 0.002
 		const near = this.#urls.filter((_, i) => roundTrips[i] < limit)
@@ -1955,7 +2239,7 @@ class Watchdog {
 		const check = () => {
 			if (this.#mayLeave && this.#balancer.shouldLeave(this.#endpoint)) return this.#fire("the node is silent")
 			if (this.#isWatch && this.#balancer.shouldMoveWatch(this.#endpoint)) return this.#fire("the node is sick")
-			this.#balancer.probe(this.#endpoint)
+			this.#balancer.probeFor(this.#endpoint, this.#control.signal)
 			timer = schedule(probeAfter / 2)
 		}
 
@@ -1998,9 +2282,14 @@ const probeTimeout = 2 // seconds after which a node that has not answered a pro
 const probeInterval = 2.4 // least seconds from one probe of a node to the next
 const avoidFailed = 10 // seconds for which new calls prefer other nodes to one that has failed a request
 const avoidSick = 60 // the same for one that was silent, or has said that the cluster bypasses it
-const spreadAfter = 1 // seconds from a table's first call until it picks a node at random
-const spreadTimeout = 0.5 // seconds; a node that takes longer is not near
-const quickestRestart = { node: 0.02, cluster: 4 } // seconds; after 4, Node needs a new connection anyway
+const spreadCalls = 10 // One in so many calls looks whether it is time to pick a node at random.
+const spreadAfter = 1 // seconds from a table's first look until then
+const spreadTimeout = 0.5 // most seconds that this call spends on measuring round trips
+const spreadSlack = 0.1 // seconds for the handshakes with all nodes, beyond the round trips
+const dialTimeout = 10 // seconds after which Node gives up a dial
+const cleanupTimeout = 5 // seconds for each step of giving up a lock
+const quickestRestart = 4 // seconds, of a whole cluster; after these, Node needs a new connection anyway
+const superseded = new Error("another attempt has taken its place")
 const browserConnections = 6 // to one server; further requests queue
 const clientPath = "/client/dht.js" // Pages of other origins may read it without a token, unlike /healthz.
 const getReady = { method: "GET", path: "/readyz" }
@@ -2011,6 +2300,8 @@ const elsewhere = 421 // status of a node that is in another cluster, and has do
 const atomicPath = "/db?atomic"
 const getRing = { method: "GET", path: "/dht/ring", headers: { Accept: "application/json" } }
 const idempotencyLevel = 5 // the feature level that brings transactions and idempotency keys
+const leaseReceiptsLevel = 9 // the one that extends idempotency keys to renewals and waiting writes
+const levelTTL = 10 // seconds for which a level that is too low is believed
 const needsUpgrade = `needs feature level ${idempotencyLevel}: upgrade all nodes`
 const maxRetryAge = 120 // seconds; the cluster forgets an idempotency key after 300
 const silence = 45 // seconds that a feed may be silent; a node sends a line every 15
@@ -2106,6 +2397,27 @@ function isOfConnecting(error, request) {
 	const isOfDeno = /client error \(Connect\)/.test(error.message) && request.body !== undefined
 	if ((isOfBun || isOfDeno) && !mayRepeat(request)) return true
 	return syscall === "connect" || syscall === "getaddrinfo" || handshake.test(code) || untrusted.test(code) || isBlocked
+}
+
+/**
+ * Waits until a node accepts or refuses a connection, or the signal aborts. Node's fetch goes on dialling after an abort, which
+ * holds up the program's exit. So a brief probe first tries a socket that it can close, and sends nothing on it.
+ * @param {string} node
+ * @param {AbortSignal} signal
+ */
+async function awaitReachable(node, signal) {
+	if (globalThis.location || "Bun" in globalThis || "Deno" in globalThis) return
+	const { protocol, hostname, port } = new URL(node)
+	const [library, usualPort] = protocol === "https:" ? ["node:tls", 443] : ["node:net", 80]
+	const sockets = /** @type {any} */ (globalThis).process?.getBuiltinModule?.(library) // from Node 20.16
+	if (!sockets) return
+
+	const socket = sockets.connect({ host: hostname.replace(/^\[|\]$/g, ""), port: Number(port || usualPort) })
+	await new Promise(resolve => {
+		socket.on(socket.encrypted ? "secureConnect" : "connect", resolve).on("error", resolve)
+		signal.addEventListener("abort", resolve)
+	})
+	socket.destroy()
 }
 
 /** @type {Map<string, number>} */

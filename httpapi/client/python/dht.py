@@ -62,8 +62,9 @@ import threading
 import time
 import traceback
 import warnings
+import weakref
 from collections.abc import (AsyncGenerator, Awaitable, Callable, Coroutine, Hashable, Iterable, Iterator,
-                             Mapping, Sequence)
+                             Mapping, MutableMapping, Sequence)
 from datetime import timedelta
 from http import HTTPStatus
 from typing import Any, Literal, NamedTuple, Optional, TypeVar, Union, cast, overload
@@ -74,6 +75,7 @@ __version__ = "0.20.0"
 _T = TypeVar("_T")
 _Self = TypeVar("_Self", bound="Union[Table, AsyncTable]")
 _Call = Coroutine[Any, Any, _T]
+_Limits = Callable[[], Mapping[str, int]]
 _Time = Union[float, timedelta]
 _Bytes = Union[bytes, memoryview]
 _Value = Union[bytes, bytearray, memoryview, str]
@@ -395,7 +397,6 @@ class AsyncTable:
 
     async def close(self) -> None:
         """Closes the idle connections. The table remains usable."""
-        self._nodes.balancer.close()
         await self._nodes.network.close()
 
     # One key
@@ -440,6 +441,8 @@ class AsyncTable:
 
         # POST does the same as PUT here, but proxies do not send it a second time.
         request = _Request("POST", _path(put.key), headers, put.value, idempotency_key=idempotency_key)
+        if self._nodes.is_of_lock and put.absent and not idempotency_key:
+            ask = self._nodes.ask_for_lock
         if not wait:
             return (await ask(request)).version()
 
@@ -483,7 +486,10 @@ class AsyncTable:
             return (await self._nodes.ask_idempotent(second)).found()
 
         ask = self._nodes.ask
-        if (delete.if_match or self._retry_all_writes) and (await self._nodes.level()).has_idempotency():
+        is_retried = delete.if_match or self._retry_all_writes
+        if is_retried:
+            await self._nodes.await_cluster(self._nodes.timeout)
+        if is_retried and (await self._nodes.level()).has_idempotency():
             # A batch cannot have an idempotency key.
             ask = self._nodes.ask_idempotent
             first, second = second, first
@@ -503,8 +509,13 @@ class AsyncTable:
         """See Table.renew."""
         text = "none" if ttl in (None, "none") else f"{_seconds('ttl', ttl):f}"
         headers = {"If-Match": _if_match(version) or "*", "DHT-TTL": text}
-        await self._nodes.ask(_Request("PATCH", _path(key), headers, timeout=_wait("timeout", timeout),
-                                       idempotent=version is not None))
+        request = _Request("PATCH", _path(key), headers, timeout=_wait("timeout", timeout),
+                           idempotent=version is not None)
+
+        needs_receipt = request.idempotent and not self._nodes.is_of_lock
+        if needs_receipt and await self._nodes.has_lease_receipts(request.timeout):
+            request = request._replace(idempotency_key=_new_idempotency_key())
+        await self._nodes.ask(request)
 
     async def wait(self, key: str, seen: Optional[Record] = None, *,
                    timeout: Optional[_Time] = None) -> Optional[Record]:
@@ -797,7 +808,11 @@ class _Lease:
         try:
             while not self.held():
                 await self._attempt()
-        except (TableError, GeneratorExit):
+        except GeneratorExit:
+            raise
+        except TableError:
+            if self._nodes.in_doubt:
+                await self._nodes.network.shield(self._abandon())
             raise
         except BaseException:  # Ctrl-C or a cancellation. The node may have granted the lock just then.
             await self._nodes.network.shield(self._abandon())
@@ -807,6 +822,7 @@ class _Lease:
         """Releases the lock after an interruption, if this lease has it. If that fails, the lock expires."""
         self._nodes.hurry()
         with contextlib.suppress(Exception):
+            await self._nodes.revoke_acquisition()
             if not token:
                 found = await self._find()
                 token = found.version if found else 0
@@ -817,14 +833,15 @@ class _Lease:
         begun = time.monotonic()
         sent = _Stopwatch()
         wait = _seconds_until(self._until)
+        is_repeat = self._nodes.in_doubt is not None
 
         try:
             self.token = await self._put(wait)
             if not self.token:
                 raise Unknown(f"{self._key}: a proxy removes the ETag, which a lock needs as its token")
-            if sent.elapsed() < self._ttl / 4:
+            if sent.elapsed() < self._ttl / 4 and not is_repeat:
                 self._renewed = sent
-            else:  # The node may have waited, or not. So the lock may have nearly expired.
+            else:  # The lock was granted at some time since the first request, so it may have expired.
                 await self._renew(self._ttl)
             return
         except ConditionFailed:
@@ -837,6 +854,7 @@ class _Lease:
                 raise unknown from error
 
             if found and found.version:
+                self._nodes.in_doubt = None
                 self.token = found.version
                 return await self._renew(self._ttl)
             if found or wait == 0:
@@ -857,6 +875,8 @@ class _Lease:
             with contextlib.suppress(TypeError, AttributeError):
                 return await put(owner)
 
+        warnings.warn(f"a lock bypasses {type(self._table).__name__}.put, and so any prefix that it adds to "
+                      "keys: let it take bytes or str, and pass on **options")
         self._table = object.__new__(AsyncTable)
         self._table._nodes = self._nodes
         self._table._retry_all_writes = False
@@ -1241,7 +1261,7 @@ class _Request(NamedTuple):
     body: bytes = b""
     wait: float = 0  # how long the node may wait before it responds
     timeout: float = 0  # for all attempts; 0: that of the table
-    idempotent: bool = False  # Sent twice, this write has the same effect as once.
+    idempotent: bool = False  # It is a renewal by version, which may be sent twice.
     stream: bool = False  # The caller reads the response line by line.
     deletes: str = ""  # path of the key, for a batch of one delete
     operations: Sequence[_Operation] = ()  # of a body whose lines succeed or fail together
@@ -1258,6 +1278,16 @@ class _Request(NamedTuple):
     def may_repeat(self) -> bool:
         """Reports whether it may be sent again although it may have taken effect."""
         return self.is_read() or self.idempotent or bool(self.idempotency_key)
+
+    def limits(self) -> dict[str, int]:
+        """Returns the limits on concurrent requests that it counts towards, in an order without deadlocks.
+
+        It queues for its keys first, so that the backlog of a hot key holds up no call on another one.
+        """
+        paths = [self.deletes or self.path.partition("?")[0]]
+        if self.path == _ATOMIC:
+            paths = sorted(_path(operation.key) for operation in self.operations)
+        return {**dict.fromkeys(paths, _MAX_REQUESTS_PER_KEY), "all": _MAX_REQUESTS}
 
 
 class _Answer(NamedTuple):
@@ -1428,21 +1458,24 @@ class _Nodes:
         self._addresses = list(dict.fromkeys(url.partition("://")[2].rstrip("/") for url in urls))
         self._token = token
 
-        self.balancer = _Balancer(self._addresses, self.network.for_probes())  # Copies share it.
+        self.balancer = _Balancer(self._addresses, self.network)  # Copies share it.
         self.is_of_lock = False  # After Unknown, the caller finds out whether its write took effect.
         self._is_hurried = False
         # The ID of the cluster. A response to "*" has it. But the first one of several nodes may have left.
         self._cluster = "" if len(self._addresses) > 1 else "*"
         self._may_move = True  # If all nodes are in another cluster, requests go there.
         self._levels: dict[str, tuple[_Level, _Stopwatch]] = {}  # by cluster; copies share them
+        self._lease_receipts: dict[str, tuple[bool, _Stopwatch]] = {}  # likewise
+        self.in_doubt: Optional[_Request] = None  # a lock's acquisition that has no definite answer yet
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state)
+        vars(self).update({"_lease_receipts": {}, "in_doubt": None, **state})  # Older pickles lack these.
         if "balancer" not in state:  # It was pickled by 0.15.0 or earlier.
-            self.balancer = _Balancer(self._addresses, self.network.for_probes())
+            self.balancer = _Balancer(self._addresses, self.network)
             self.balancer.has_connected = state["_reached"]
             self.is_of_lock = False
             self._is_hurried = False
+        self.balancer.network = self.network
 
     def __str__(self) -> str:
         scheme = "https" if self.network.tls else "http"
@@ -1467,8 +1500,75 @@ class _Nodes:
         """Sends a request to one node after another until one of them has run or refused it."""
         # A long poll would hold its slot for long, and the renewal of a lock must not queue.
         if request.wait or request.idempotent:
-            return self._retry(request)
-        return self.network.in_slot(self._retry, request)
+            return self._call(request)
+        return self.network.in_slot(request.limits, self._call, request)
+
+    async def ask_for_lock(self, request: _Request) -> _Answer:
+        """Sends a lock's acquisition. It keeps its idempotency key until it has a definite answer."""
+        earlier = self.in_doubt
+        if earlier:
+            request = earlier._replace(wait=request.wait)
+        elif await self.has_lease_receipts():
+            request = self.in_doubt = request._replace(idempotency_key=_new_idempotency_key())
+        else:
+            return await self.ask_idempotent(request)
+
+        if request.wait:  # The lock repeats a long poll itself, with what is left of its wait.
+            headers = {"Idempotency-Key": request.idempotency_key, "DHT-Idempotency": "required"}
+            request = request._replace(headers={**request.headers, **headers}, idempotency_key="")
+
+        try:
+            answer = await self.ask(request)
+        except TableError as error:
+            had_no_effect = not earlier and not isinstance(error, Unknown)
+            if had_no_effect or error.status == HTTPStatus.PRECONDITION_FAILED:
+                self.in_doubt = None
+            raise
+        self.in_doubt = None
+        return answer
+
+    async def revoke_acquisition(self) -> None:
+        """Uses up the idempotency key of an acquisition in doubt, so that no late copy can take the lock."""
+        if not self.in_doubt:
+            return
+        never = {"If-Match": _if_match(0)}
+        request = _Request("DELETE", self.in_doubt.path, never, idempotency_key=self.in_doubt.idempotency_key)
+        with contextlib.suppress(TableError):  # It gets 412, or 422 if the acquisition came first.
+            await self._call(request)
+
+    async def has_lease_receipts(self, timeout: float = 0) -> bool:
+        """Reports whether the cluster is known to honour idempotency keys on renewals and waiting writes."""
+        timeout = timeout or self.timeout
+        await self.await_cluster(timeout)
+        one_at_a_time = {"lease receipts": 1}
+        return await self.network.in_slot(lambda: one_at_a_time, self._look_up_lease_receipts, timeout)
+
+    async def _look_up_lease_receipts(self, timeout: float) -> bool:
+        cluster = self._cluster
+        level = self._known_level() or _Level()
+        if level.number >= _LEASE_RECEIPTS_LEVEL:
+            return True
+        has_them, age = self._lease_receipts.get(cluster, (False, None))
+        if age and age.elapsed() < _LEVEL_TTL:
+            return has_them
+
+        # The call works without the level, too. So there is only the time to get past one silent node.
+        limit = min(timeout / 4, _PROBE_AFTER)
+        until = time.monotonic() + 2 * limit
+        for node in self.balancer.in_order():
+            answer = await self._attempt(node, _GET_RING, limit)
+            shown = answer.level()
+            if shown.cluster and cluster in (shown.cluster, "*"):
+                level = shown
+                self._levels[level.cluster] = level, _Stopwatch()
+                break
+            if answer.is_refusal() or time.monotonic() > until:
+                break
+
+        has_them = level.number >= _LEASE_RECEIPTS_LEVEL
+        if self.balancer.endpoints[node].state != "down":
+            self._lease_receipts[cluster] = has_them, _Stopwatch()
+        return has_them
 
     async def ask_idempotent(self, request: _Request) -> _Answer:
         """Sends a write with an idempotency key, so that it can be retried, if the cluster honours those.
@@ -1487,12 +1587,14 @@ class _Nodes:
         return await self._ask_at_level(request)
 
     async def _ask_at_level(self, request: _Request) -> _Answer:
+        if not request.is_read():
+            await self.await_cluster(self.timeout)
         level = await (self._required_level() if request.idempotency_key else self.level())
         is_plain_read = request.is_read() and not request.idempotency_key
         if is_plain_read or not level.has_idempotency():
             needs_upgrade = request.path == _ATOMIC and level.is_too_low()
             return await self.ask(request._replace(needs_upgrade=needs_upgrade))
-        idempotency_key = request.idempotency_key or os.urandom(16).hex()
+        idempotency_key = request.idempotency_key or _new_idempotency_key()
         return await self.ask(request._replace(idempotency_key=idempotency_key, cluster=level.cluster))
 
     async def _required_level(self) -> _Level:
@@ -1515,12 +1617,12 @@ class _Nodes:
         known = self._known_level()
         if known:
             return known
-        return await self.network.in_slot(self._read_level)
+        return await self.network.in_slot(_GET_RING.limits, self._read_level)
 
     def _known_level(self) -> Optional[_Level]:
         level, age = self._levels.get(self._cluster, (None, None))
         # A level never falls, but it rises with an upgrade.
-        return level if level and age and (level.has_idempotency() or age.elapsed() < 10) else None
+        return level if level and age and (level.has_idempotency() or age.elapsed() < _LEVEL_TTL) else None
 
     async def _read_level(self) -> _Level:
         answer = None if self._cluster else await self._find_cluster()
@@ -1547,10 +1649,35 @@ class _Nodes:
         self._follow(elsewhere)
         return self._known_level() or _Level(failure=answer)
 
-    async def _retry(self, request: _Request) -> _Answer:
+    async def _call(self, request: _Request) -> _Answer:
+        if not request.idempotent and self.balancer.is_due_to_spread(self._cluster):
+            await self.balancer.spread(self._cluster)
+
+        overdue: list[_Response] = []
+        try:
+            return await self._retry(request, overdue)
+        finally:
+            for response in overdue:
+                response.close()
+
+    async def _retry(self, request: _Request, overdue: list[_Response]) -> _Answer:
+        """Makes the attempts of a call. The first that is overdue stays open, and its answer still counts.
+
+        An attempt that was given up may arrive at any later time. So only these writes are sent again when
+        they may have been sent before:
+
+        - A write with an idempotency key. The cluster answers a late copy from its receipt. From feature
+          level 9, that includes renewals by version, and the acquisitions that _Lease repeats.
+        - A lock's own renewal. Each asks for the same TTL, and its version ends with the lock.
+        - A lock's release, which _Lease repeats after an interruption. Its version never comes back.
+
+        Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions where level 9 is not
+        known to be reached. A late copy then sets an earlier TTL, or takes a free lock for one TTL.
+        """
         timeout = request.timeout or self.timeout
-        until = time.monotonic() + timeout + request.wait
-        # If a node hangs, there must be time for the others. But a large value may take long to send.
+        begun = time.monotonic()
+        until = begun + timeout + request.wait
+        # A node or a connection may hang, so others get a turn. But a large value may take long to send.
         is_quick = request.may_repeat() and len(request.body) < 1 << 20
         per_attempt = request.wait + (timeout / 4 if is_quick else timeout)
 
@@ -1558,15 +1685,19 @@ class _Nodes:
         age = _Stopwatch() if request.idempotency_key else None
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
         min_attempts = len(self._addresses) if request.on_wait else 1
-        self.balancer.spread_if_due(self._cluster)
 
         for attempts in itertools.count(1):
             answer = None if self._cluster else await self._find_cluster()
             if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
-                left = until - time.monotonic()
-                limit = max(_RESUME_TIMEOUT if request.on_wait else 0.1, min(per_attempt, left, _MAX_TIMEOUT))
+                if attempts > 1 or not request.idempotent:
+                    await self.balancer.recheck(time.monotonic() - begun)
                 node = self.balancer.current if answer else self.balancer.pick(is_retry=attempts > 1)
-                answer = await self._attempt(node, request, limit)
+                limit = min(max(per_attempt, 2 * self.balancer.quickest_dial), until - time.monotonic())
+                limit = max(_RESUME_TIMEOUT if request.on_wait else 0.1, min(limit, _MAX_TIMEOUT))
+                answer = await self._attempt(node, request, limit, overdue if is_quick else None)
+
+            if overdue and not (answer.is_success() or answer.is_refusal()) and await overdue[0].has_input():
+                answer = await self._exchange(overdue.pop(0), request, min(per_attempt, _MAX_TIMEOUT))
             if answer.is_success():
                 if self._cluster == "*":
                     self._cluster = answer.cluster()
@@ -1615,6 +1746,14 @@ class _Nodes:
         """Keeps a loop from spinning if a proxy responds at once instead of letting the request wait."""
         await self.network.sleep(max(0, begun + 0.2 - time.monotonic()))
 
+    async def await_cluster(self, timeout: float) -> None:
+        """Waits for the cluster as a write would. Without it, the write could get no idempotency key."""
+        until = time.monotonic() + timeout
+        while not self._cluster and (failure := await self._find_cluster()):
+            if not self._is_worth_waiting() or time.monotonic() > until:
+                raise failure.error(_GET_READY)
+            await self._back_off()
+
     async def _find_cluster(self) -> Optional[_Answer]:
         """Learns the cluster from a node that is ready. If none is, the answer of one says why.
 
@@ -1622,8 +1761,8 @@ class _Nodes:
         """
         clusters = set()
         members: list[str] = []  # the nodes that do not say that they have left
-        for node in self.balancer.in_order():
-            answer = await self._attempt(node, _GET_READY, 1)
+        for node, limit in self._lookups():
+            answer = await self._attempt(node, _GET_READY, limit)
             if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
                 self._cluster = answer.cluster()
                 self.balancer.current = node
@@ -1641,6 +1780,17 @@ class _Nodes:
         self._cluster = clusters.pop()
         return None
 
+    def _lookups(self) -> Iterator[tuple[str, float]]:
+        """Yields each node with a second to respond. If none has, one gets the time of an only address."""
+        until = time.monotonic() + self.timeout
+        for node in self.balancer.in_order():
+            yield node, 1
+
+        best = self.balancer.in_order()[0]
+        left = until - time.monotonic()
+        if self.balancer.endpoints[best].state == "suspect" and left > 1:
+            yield best, min(left, _DIAL_TIMEOUT)
+
     def _follow(self, elsewhere: Mapping[str, str]) -> None:
         """Goes on in another cluster if all nodes are there."""
         if len(elsewhere) < len(self._addresses):
@@ -1651,8 +1801,9 @@ class _Nodes:
             raise TableError(reason, _ELSEWHERE, "wrong_cluster")
         self._cluster = clusters.pop()
 
-    async def _attempt(self, node: str, request: _Request, timeout: float) -> _Answer:
-        """Sends a request to one node."""
+    async def _attempt(self, node: str, request: _Request, timeout: float,
+                       overdue: Optional[list[_Response]] = None) -> _Answer:
+        """Sends a request to one node. If no response begins in time, it may stay open in overdue."""
         endpoint = self.balancer.endpoints[node]
         pool = self.network.pool(endpoint.host)
         try:
@@ -1667,15 +1818,19 @@ class _Nodes:
                 timeout = max(0.1, until - time.monotonic())
                 connection = await self.network.take(pool)
 
+            # If the first dial to an only address fails, so does the call. No time is saved for another.
+            is_only_chance = not self.balancer.has_connected and len(self._addresses) == 1
+            dial_timeout = max(timeout, request.timeout or self.timeout) if is_only_chance else timeout
             try:
-                connection = connection or await self._connect(endpoint, timeout)
+                connection = connection or await self._connect(endpoint, dial_timeout)
             except OSError as error:
                 _raise_if_from_signal(error)
                 endpoint.note_failure(error)
                 return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
 
-            response = _Response(connection, pool, endpoint, lambda: self._check_silence(endpoint, request))
-            return await self._exchange(response, request, timeout)
+            on_quiet = functools.partial(self._check_silence, request, overdue)
+            response = _Response(connection, pool, endpoint, on_quiet)
+            return await self._exchange(response, request, timeout, overdue)
         except BaseException as error:
             if not isinstance(error, GeneratorExit):  # a cancellation, an alarm, or a timeout of gevent
                 self.balancer.abandon(endpoint, was_long_poll=request.wait > 0)
@@ -1683,9 +1838,10 @@ class _Nodes:
 
     async def _connect(self, endpoint: _Endpoint, timeout: float) -> _Connection:
         # A probe could do no better than this dial, so the dial gets only the time of both.
-        limit = _PROBE_AFTER + _PROBE_TIMEOUT if self.balancer.is_any_up(but=endpoint) else 5
+        limit = _PROBE_AFTER + _PROBE_TIMEOUT if self.balancer.is_any_up(but=endpoint) else _DIAL_TIMEOUT
+        begun = time.monotonic()
         connection = await self.network.connect(endpoint.host, min(timeout, limit))
-        self.balancer.has_connected = True
+        self.balancer.note_dial(time.monotonic() - begun)
         return connection
 
     async def _confirm_cluster(self, endpoint: _Endpoint, cluster: str, timeout: float) -> Optional[_Answer]:
@@ -1702,37 +1858,52 @@ class _Nodes:
             return _Answer(endpoint.node, 0, ready.body, sent=False)
         return None
 
-    def _check_silence(self, endpoint: _Endpoint, request: _Request) -> None:
+    async def _check_silence(self, request: _Request, overdue: Optional[list[_Response]], response: _Response,
+                             left: float) -> None:
         """Runs while a request hears nothing. It raises socket.timeout if the request should go elsewhere."""
+        if overdue and await overdue[0].has_input():
+            raise socket.timeout("an earlier attempt has a response")
+
+        endpoint = response.endpoint
+        await self.balancer.probe_for(response, min(left, _PROBE_TIMEOUT))
+        if await response.has_input():
+            return
+
         if self.balancer.should_leave(endpoint):
             if request.may_repeat() or (self.is_of_lock and request.wait):
                 raise socket.timeout("the node is silent")
             self.network.free_slot()  # This write has to wait, but the calls behind it can use another node.
         if request.stream and request.method == "GET" and self.balancer.should_move_watch(endpoint):
             raise socket.timeout("the node is sick")
-        self.balancer.probe(endpoint)
 
-    async def _exchange(self, response: _Response, request: _Request, timeout: float) -> _Answer:
-        """Sends a request on the connection of a response, and reads that response."""
+    async def _exchange(self, response: _Response, request: _Request, timeout: float,
+                        overdue: Optional[list[_Response]] = None) -> _Answer:
+        """Sends a request on the connection of a response, unless that is done, and reads the response."""
         node = response.endpoint.node
-        is_streaming = False
+        stays_open = False
         try:
-            response.send_request(self._head(node, request), request.body, timeout)
+            if not response.is_requested:
+                await response.send_request(self._head(node, request), request.body, timeout)
             await response.read_head(request.method, timeout)
             if response.is_misleading() and request.path not in (_GET_READY.path, _GET_RING.path):
                 return _Answer(node, 0, _FROM_PROXY)
 
-            is_streaming = request.stream and response.status < 300
-            if is_streaming:
+            stays_open = request.stream and response.status < 300
+            if stays_open:
                 return _Answer(node, response.status, headers=response.headers, stream=response)
             answer = _Answer(node, response.status, await response.read_all(timeout), response.headers)
         except (OSError, ValueError) as error:
             _raise_if_from_signal(error)
             response.endpoint.note_failure(error)
+            is_overdue = isinstance(error, socket.timeout) and response.is_requested and not response.status
+            # A call has at most two attempts open, so that it does not feed an overload.
+            if is_overdue and overdue is not None and (not overdue or await overdue[0].has_input()):
+                overdue.append(response)
+                stays_open = True
             return _Answer(node, 0, f"no response: {error}".encode())
         finally:
             # Also after Ctrl-C or a cancellation: a node drops a waiting write when its connection closes.
-            if not is_streaming:
+            if not stays_open:
                 response.close()
 
         if request.operations and (answer.is_success() or answer.status in _ABORTED):
@@ -1769,7 +1940,8 @@ class _Endpoint:
         # down fails requests at once, so a retry there costs little.
         self.state: Literal["up", "suspect", "silent", "down"] = "up"
         self.heard_at = -math.inf
-        self.probed_at = -math.inf
+        # A brief probe cannot find the node silent, so it must not take the turn of a full one.
+        self.probed_at = {"brief": -math.inf, "full": -math.inf}
         self._avoided_until = -math.inf
         self._sick_until = -math.inf
 
@@ -1779,6 +1951,9 @@ class _Endpoint:
 
     def is_well(self) -> bool:
         return self.state == "up" and time.monotonic() > self._avoided_until
+
+    def shows_life(self) -> bool:
+        return self.state == "up" and time.monotonic() - self.heard_at < _PROBE_AFTER
 
     def rank(self) -> tuple[bool, bool, bool]:
         """Is lower for a node that is likelier to serve a request."""
@@ -1815,27 +1990,29 @@ class _Balancer:
     """Picks the node for each attempt. It keeps to one for as long as that one is well.
 
     A request cannot tell a frozen machine from a slow operation, but a probe on another connection can.
-    Probes run in short-lived daemon threads, also for asyncio, so they outlive a cancelled call and do not
-    mind a busy event loop. There is no mutex that a fork could copy: a race costs a probe or an attempt.
+    The calls themselves send the probes, so there is no thread or mutex that a fork could catch at work.
+    A race costs a probe or an attempt.
     """
 
     def __init__(self, addresses: list[str], network: _Network) -> None:
         self.endpoints = {node: _Endpoint(node) for node in addresses}
         self.current = addresses[0]
         self.has_connected = False
+        self.quickest_dial = 0.0  # in seconds; no response can be expected much sooner
+        self.network = network
         self._addresses = addresses
-        self._network = network
         self._pid = 0  # of the process that has made the last call
-        self._check_at = -math.inf  # Calls until then are spared the system call for the pid.
+        self._calls = 0
         self._spread_at = math.inf
         self._has_spread = False
 
     def __reduce__(self) -> tuple[object, ...]:
         # Another machine has another monotonic clock.
-        return _Balancer, (self._addresses, self._network), {"has_connected": self.has_connected}
+        return _Balancer, (self._addresses, self.network), {"has_connected": self.has_connected}
 
-    def close(self) -> None:
-        self._network.close_idle(os.getpid())
+    def note_dial(self, seconds: float) -> None:
+        self.has_connected = True
+        self.quickest_dial = min(self.quickest_dial or seconds, seconds)
 
     def pick(self, is_retry: bool) -> str:
         """Returns the best node for a new call. Retries go round all nodes but those that may hang."""
@@ -1844,7 +2021,6 @@ class _Balancer:
             return endpoint.node
 
         node = self.current = self.in_order()[0]
-        self._probe_failed()
         return node
 
     def in_order(self) -> list[str]:
@@ -1860,24 +2036,20 @@ class _Balancer:
             self._spread_at = min(self._spread_at, time.monotonic() + _AVOID_SICK)  # The next may be far.
 
     def abandon(self, endpoint: _Endpoint, was_long_poll: bool) -> None:
-        """Notes that a caller has stopped waiting for a response. For a long poll, that proves nothing."""
-        if was_long_poll:
-            self.probe(endpoint)
-        else:
+        """Notes that a caller has stopped waiting for a response."""
+        if not was_long_poll:
             endpoint.suspect()
             self.leave(endpoint.node)
+        elif len(self._addresses) > 1 and not endpoint.shows_life():
+            endpoint.suspect()  # A quiet long poll proves nothing, so the next call rechecks the node.
+            endpoint.probed_at["brief"] = -math.inf
 
     def is_any_up(self, but: Optional[_Endpoint] = None) -> bool:
         return any(other.state == "up" for other in self.endpoints.values() if other is not but)
 
     def should_leave(self, endpoint: _Endpoint) -> bool:
         """Reports whether a node is silent while another one is up."""
-        if endpoint.state != "silent":
-            return False
-        if self.is_any_up(but=endpoint):
-            return True
-        self._probe_failed()
-        return False
+        return endpoint.state == "silent" and self.is_any_up(but=endpoint)
 
     def should_move_watch(self, endpoint: _Endpoint) -> bool:
         """Reports whether the node of a quiet watch is sick, while another one is up and is not.
@@ -1888,97 +2060,137 @@ class _Balancer:
         others = self.endpoints.values()
         return endpoint.is_sick() and any(other.state == "up" and not other.is_sick() for other in others)
 
-    def probe(self, endpoint: _Endpoint) -> None:
-        """Starts to find out whether a node responds, unless that is known or being found out."""
-        now = time.monotonic()
-        shows_life = endpoint.state == "up" and now - endpoint.heard_at < _PROBE_AFTER
-        if len(self._addresses) > 1 and not shows_life and now - endpoint.probed_at >= _PROBE_INTERVAL:
-            endpoint.probed_at = now
-            _in_background(lambda: self._get(endpoint, "/healthz"))
+    async def probe_for(self, waiting: _Response, timeout: float) -> None:
+        """Finds out whether the node of a quiet request responds, or else whether another one does."""
+        if waiting.endpoint.state != "silent":
+            await self._probe_one([waiting.endpoint], timeout, waiting)
+        elif not self.is_any_up():
+            await self._probe_one(self._failed(), timeout, waiting)
 
-    def _probe_failed(self) -> None:
-        for endpoint in self.endpoints.values():
-            if endpoint.state != "up":
-                self.probe(endpoint)
+    async def recheck(self, elapsed: float) -> None:
+        """Looks whether a failed node is back, if the current one is unwell.
 
-    def spread_if_due(self, cluster: str) -> None:
-        """Starts to spread once a process has used the table for a while. A short program is spared that."""
-        now = time.monotonic()
-        if now < self._check_at or len(self._addresses) == 1:
+        That delays the call, so it gets a tenth of the time that the call has taken already.
+        """
+        if not self.endpoints[self.current].is_well():
+            await self._probe_one(self._failed(), min(max(elapsed, 1) / 10, _PROBE_TIMEOUT))
+
+    def _failed(self) -> list[_Endpoint]:
+        return [self.endpoints[node] for node in self.in_order() if self.endpoints[node].state != "up"]
+
+    async def _probe_one(self, endpoints: list[_Endpoint], timeout: float,
+                         waiting: Optional[_Response] = None) -> None:
+        """Probes the node whose turn it is, unless its state is known or being found out."""
+        if not endpoints or len(self._addresses) == 1:
+            return
+        kind = "brief" if timeout < _PROBE_TIMEOUT else "full"
+        endpoint = min(endpoints, key=lambda one: one.probed_at[kind])
+        begun = time.monotonic()
+        if endpoint.shows_life() or begun - endpoint.probed_at[kind] < _PROBE_INTERVAL:
             return
 
-        self._check_at = now + _SPREAD_AFTER
+        endpoint.probed_at[kind] = begun
+        try:
+            await self._send_probe(endpoint, "/healthz", timeout, waiting)
+        except (OSError, ValueError) as error:
+            _raise_if_from_signal(error)
+            if endpoint.heard_at >= begun or (waiting and await waiting.has_input()):
+                return
+            if not _is_silence(error):
+                endpoint.state = "down"
+            elif kind == "full":
+                endpoint.state = "silent"
+                endpoint.avoid(_AVOID_SICK)  # It may flap.
+
+    def is_due_to_spread(self, cluster: str) -> bool:
+        """Counts a call. A process spreads once it has made many, so a short program needs one connection."""
+        self._calls += 1
+        if self._calls % _SPREAD_CALLS or len(self._addresses) == 1:
+            return False
+
         if self._pid != os.getpid():  # Each forked worker makes its own choice.
             self._pid = os.getpid()
             self._has_spread = False
-            self._spread_at = now
-        elif now > self._spread_at and cluster not in ("", "*"):
-            self._spread_at = math.inf
-            _in_background(lambda: self._spread(cluster))
+            self._spread_at = time.monotonic() + _SPREAD_AFTER
+        return time.monotonic() > self._spread_at and cluster not in ("", "*")
 
-    async def _spread(self, cluster: str) -> None:
+    async def spread(self, cluster: str) -> None:
         """Moves to a random one of the nearest nodes. After the first time, it only leaves a far one."""
+        self._spread_at = math.inf
         before = self.current
-        round_trips = {node: await self._round_trip(self.endpoints[node], cluster) for node in self.endpoints}
-        self.close()
+        round_trips = await self._round_trips(cluster)
 
-        limit = 2 * min(round_trips.values()) + 0.002
+        limit = 2 * min(round_trips.values(), default=0) + 0.002
         near = [node for node, seconds in round_trips.items() if seconds < limit]
         stays = self._has_spread and before in near
         if near and not stays and self.current == before:
-            self.current = random.SystemRandom().choice(near)  # All instances may have seeded random alike.
+            self.current = _RANDOM.choice(near)
         self._has_spread = True
 
-    async def _round_trip(self, endpoint: _Endpoint, cluster: str) -> float:
-        """Returns the best of three round trips, or infinity unless the node is a well and ready member."""
-        best = math.inf
-        for _ in range(3):
-            begun = time.monotonic()
-            ready = await self._get(endpoint, _GET_READY.path)
-            if not (ready.is_success() and ready.cluster() == cluster and endpoint.is_well()):
-                return math.inf
-            best = min(best, time.monotonic() - begun)
+        for endpoint in self.endpoints.values():
+            if endpoint.node != self.current:
+                _close_all(self.network.pool(endpoint.host))
+
+    async def _round_trips(self, cluster: str) -> dict[str, float]:
+        """Returns the best of three round trips to each well and ready member, as far as there is time."""
+        until = time.monotonic() + _SPREAD_TIMEOUT
+        first, *others = self.in_order()
+        _RANDOM.shuffle(others)
+        best: dict[str, float] = {}
+        failed = set()
+
+        for node in 3 * [first, *others]:
+            left = until - time.monotonic()
+            if node in failed or left <= 2 * best.get(node, 0):
+                continue
+
+            # The call does not wait for a node that cannot be near. A dial takes up to three round trips.
+            timeout = min(left, 6 * min(best.values(), default=left) + _SPREAD_SLACK)
+            seconds = await self._round_trip(self.endpoints[node], cluster, timeout)
+            if seconds is None:
+                failed.add(node)
+            else:
+                best[node] = min(seconds, best.get(node, seconds))
         return best
 
-    async def _get(self, endpoint: _Endpoint, path: str) -> _Answer:
-        """Sends a probe, and notes what it shows."""
-        begun = time.monotonic()
+    async def _round_trip(self, endpoint: _Endpoint, cluster: str, timeout: float) -> Optional[float]:
         try:
-            return await self._send_probe(endpoint, path)
+            ready, seconds = await self._send_probe(endpoint, _GET_READY.path, timeout)
         except (OSError, ValueError) as error:
-            is_unheard = endpoint.heard_at < begun
-            if is_unheard and _is_silence(error):
-                endpoint.state = "silent"
-                endpoint.avoid(_AVOID_SICK)  # It may flap.
-            elif is_unheard:
-                endpoint.state = "down"
-            return _Answer(endpoint.node, 0)
+            _raise_if_from_signal(error)
+            endpoint.note_failure(error)
+            return None
+        return seconds if ready.is_success() and ready.cluster() == cluster and endpoint.is_well() else None
 
-    async def _send_probe(self, endpoint: _Endpoint, path: str) -> _Answer:
-        """Waits for each step in two halves, so that a pause of this process cannot use up all the time."""
-        async def in_halves(step: Callable[[float], Awaitable[_T]]) -> _T:
-            with contextlib.suppress(socket.timeout):
-                return await step(_PROBE_TIMEOUT / 2)
-            return await step(_PROBE_TIMEOUT / 2)
+    async def _send_probe(self, endpoint: _Endpoint, path: str, timeout: float,
+                          waiting: Optional[_Response] = None) -> tuple[_Answer, float]:
+        """Returns the answer and its round trip. It gives up when the waiting request hears something."""
+        async def in_steps(wait: Callable[[float], Awaitable[_T]], step: float) -> _T:
+            # The steps are counted, so that a pause of this process cannot use up all the time.
+            steps = max(1, round(timeout / step))
+            for _ in range(steps - 1):
+                try:
+                    return await wait(timeout / steps)
+                except socket.timeout as error:
+                    _raise_if_from_signal(error)
+                    if waiting and await waiting.has_input():
+                        raise
+            return await wait(timeout / steps)
 
-        pool = self._network.pool(endpoint.host)
-        connect = functools.partial(self._network.connect, endpoint.host)
-        connection = await self._network.take(pool)
+        pool = self.network.pool(endpoint.host)
+        connection = await self.network.take(pool)
         if not connection:
-            connection = await in_halves(connect)
+            connection = await in_steps(functools.partial(self.network.connect, endpoint.host), 1)
 
         folder, host = _target(endpoint.node)
         # Prefer marks the connection as a client's, so that the node gives notice before it closes it.
         head = f"GET {folder}{path} HTTP/1.1\r\nHost: {host}\r\nPrefer: handling=lenient\r\n\r\n"
+        begun = time.monotonic()
         with contextlib.closing(_Response(connection, pool, endpoint)) as response:
-            response.send_request(head.encode(), b"", _PROBE_TIMEOUT)
-            await in_halves(functools.partial(response.read_head, "GET"))
-            return _Answer(endpoint.node, response.status, await response.read_all(1), response.headers)
-
-
-def _in_background(work: Callable[[], _Call[object]]) -> None:
-    with contextlib.suppress(RuntimeError):  # Where no thread can start, the timeouts remain.
-        threading.Thread(target=lambda: _run(work()), name="dht probe", daemon=True).start()
+            await response.send_request(head.encode(), b"", timeout)
+            await in_steps(functools.partial(response.read_head, "GET"), 0.05)
+            body = await response.read_all(timeout)
+        return _Answer(endpoint.node, response.status, body, response.headers), time.monotonic() - begun
 
 
 @functools.lru_cache
@@ -2003,9 +2215,11 @@ class _Response:
     """Reads a response of HTTP/1.1 (RFC 9112). A truncated one raises OSError, a malformed one ValueError."""
 
     def __init__(self, connection: _Connection, pool: list[_Connection], endpoint: _Endpoint,
-                 on_quiet: Callable[[], None] = lambda: None) -> None:
+                 on_quiet: Optional[Callable[[_Response, float], Awaitable[None]]] = None) -> None:
         self.endpoint = endpoint
-        self._on_quiet = on_quiet  # is called while nothing moves, and may raise to end the wait
+        self._on_quiet = on_quiet  # gets the time left while nothing moves, and may raise to end the wait
+        self.is_requested = False
+        self._input: Union[bytes, OSError, None] = None  # what has_input has received
         self.status = 0
         self.headers: dict[str, str] = {}
         self.ended = False  # lines has nothing more
@@ -2025,7 +2239,7 @@ class _Response:
         else:
             self._connection.close()
 
-    def send_request(self, head: bytes, body: bytes, timeout: float) -> None:
+    async def send_request(self, head: bytes, body: bytes, timeout: float) -> None:
         until = time.monotonic() + timeout
         step = timeout if timeout < _PROBE_AFTER else _PROBE_AFTER
 
@@ -2036,34 +2250,50 @@ class _Response:
                 try:
                     rest = rest[self._connection.send(rest, step):]
                 except socket.timeout as error:
-                    step = self._next_step(error, until)
+                    step = await self._next_step(error, until)
                 except (BrokenPipeError, ConnectionResetError):
                     return  # If the node refuses a large value before it has all of it, it has responded.
                 if rest and time.monotonic() > until:
                     raise socket.timeout("timed out")
+        self.is_requested = True
+
+    async def has_input(self) -> bool:
+        """Reports whether a read would return at once."""
+        if self._input is None:
+            try:
+                self._input = await self._connection.receive(0)
+            except OSError as error:
+                _raise_if_from_signal(error)
+                if error.errno or not isinstance(error, socket.timeout):
+                    self._input = error
+        return self._input is not None
 
     async def _receive(self, timeout: float) -> bytes:
         until = time.monotonic() + timeout
         step = timeout if timeout < _PROBE_AFTER else _PROBE_AFTER
         while True:
+            data, self._input = self._input, None
+            if isinstance(data, OSError):
+                raise data
             try:
-                data = await self._connection.receive(step)
+                data = data or await self._connection.receive(step)
             except socket.timeout as error:
-                step = self._next_step(error, until)
+                step = await self._next_step(error, until)
                 continue
             if data:
                 self.endpoint.heard_at = time.monotonic()
             return data
 
-    def _next_step(self, error: OSError, until: float) -> float:
+    async def _next_step(self, error: OSError, until: float) -> float:
         """Returns how long to wait after a step of a wait has timed out, or raises if the wait is over."""
         _raise_if_from_signal(error)
         left = until - time.monotonic()
         if left <= 0 or error.errno:  # With an errno, the kernel has given the connection up.
             raise error
         error.__traceback__ = None  # With TLS, gevent raises one object each time, whose traceback grows.
-        self._on_quiet()
-        return min(left, _PROBE_AFTER / 2)
+        if self._on_quiet:
+            await self._on_quiet(self, left)
+        return min(max(until - time.monotonic(), 0.001), _PROBE_AFTER / 2)
 
     async def read_head(self, method: str, timeout: float) -> None:
         self._buffer += await self._receive(timeout)
@@ -2225,13 +2455,6 @@ class _Network(abc.ABC):
     def __reduce__(self) -> tuple[type[_Network], tuple[bool, str]]:
         return type(self), (self.tls, self._ca)  # Sockets and TLS contexts cannot be pickled.
 
-    def for_probes(self) -> _Network:
-        """Returns a blocking network with the same TLS, and connections of its own."""
-        network = _BlockingNetwork(False, self._ca)
-        network.tls = self.tls
-        network._contexts = self._contexts  # Loading the CAs takes long.
-        return network
-
     def _tls_context(self) -> Optional[ssl.SSLContext]:
         # gevent may replace the class after the table was made, and an older context fails on its sockets.
         if self.tls and ssl.SSLContext not in self._contexts:
@@ -2273,9 +2496,7 @@ class _Network(abc.ABC):
 
     def close_idle(self, owner: Hashable) -> None:
         for idle in list(self._idle.get(owner, {}).values()):
-            with contextlib.suppress(IndexError):
-                while True:
-                    idle.pop().close()
+            _close_all(idle)
 
     @abc.abstractmethod
     def _owner(self) -> Hashable:
@@ -2287,16 +2508,22 @@ class _Network(abc.ABC):
     @abc.abstractmethod
     async def sleep(self, seconds: float) -> None: ...
 
-    def in_slot(self, send: Callable[..., _Call[_T]], *arguments: object) -> _Call[_T]:
-        """Sends requests within the limit on concurrent ones, if there is one."""
+    def in_slot(self, limits: _Limits, send: Callable[..., _Call[_T]], *arguments: object) -> _Call[_T]:
+        """Sends requests within the limits on concurrent ones. Threads have none."""
         return send(*arguments)
 
     def free_slot(self) -> None:
-        """Stops counting the caller's request towards that limit."""
+        """Stops counting the caller's request towards those limits."""
 
     def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
         """Runs a cleanup to its end, even if the caller is cancelled again."""
         return cleanup
+
+
+def _close_all(pool: list[_Connection]) -> None:
+    with contextlib.suppress(IndexError):  # Another thread may take the last one.
+        while True:
+            pool.pop().close()
 
 
 def _keep_alive(connected: socket.socket) -> None:
@@ -2378,8 +2605,9 @@ class _BlockingConnection(_Connection):
 class _AsyncNetwork(_Network):
     def __init__(self, tls: bool, ca: str) -> None:
         super().__init__(tls, ca)
-        self._slots: dict[asyncio.AbstractEventLoop, asyncio.Semaphore] = {}
-        self._holders: set[object] = set()  # the tasks that have a slot
+        # There is one for each event loop and limit, for as long as a task holds it or waits for it.
+        self._semaphores: MutableMapping[Hashable, asyncio.Semaphore] = weakref.WeakValueDictionary()
+        self._held: dict[object, list[asyncio.Semaphore]] = {}  # by task
         self._cleanups: set[asyncio.Future[None]] = set()  # An event loop refers to its tasks only weakly.
 
     def _owner(self) -> Hashable:
@@ -2397,31 +2625,28 @@ class _AsyncNetwork(_Network):
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def in_slot(self, send: Callable[..., _Call[_T]], *arguments: object) -> _T:
+    async def in_slot(self, limits: _Limits, send: Callable[..., _Call[_T]], *arguments: object) -> _T:
         # Without a limit, gather() of ten thousand calls would open as many connections.
         loop = asyncio.get_running_loop()
-        if loop not in self._slots:
-            for closed in [other for other in list(self._slots) if other.is_closed()]:
-                self._slots.pop(closed, None)
-            self._slots[loop] = asyncio.Semaphore(64)
-
-        slots = self._slots[loop]
         task = asyncio.current_task(loop)
-        await slots.acquire()
-        self._holders.add(task)
+        held = self._held[task] = []
         try:
+            for name, limit in limits().items():
+                semaphore = self._semaphores.get((loop, name))
+                if semaphore is None:
+                    semaphore = self._semaphores[loop, name] = asyncio.Semaphore(limit)
+                await semaphore.acquire()
+                held.append(semaphore)
             return await send(*arguments)
         finally:
-            self._release(slots, task)
+            self._release(task)
 
     def free_slot(self) -> None:
-        if slots := self._slots.get(asyncio.get_running_loop()):
-            self._release(slots, asyncio.current_task())
+        self._release(asyncio.current_task())
 
-    def _release(self, slots: asyncio.Semaphore, task: object) -> None:
-        if task in self._holders:
-            self._holders.remove(task)
-            slots.release()
+    def _release(self, task: object) -> None:
+        for semaphore in self._held.pop(task, ()):
+            semaphore.release()
 
     def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
         task = asyncio.ensure_future(cleanup)
@@ -2509,6 +2734,8 @@ _DISMISSED = 408  # stands for 503 when a node closes a Go client's connection, 
 _NO_QUORUM = "nodes_missing"  # the code by which a node says so
 _ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
 _IDEMPOTENCY_LEVEL = 5  # the feature level that brings transactions and idempotency keys
+_LEASE_RECEIPTS_LEVEL = 9  # the one that extends idempotency keys to renewals and waiting writes
+_LEVEL_TTL = 10  # seconds for which a level that is too low is believed
 _NEEDS_UPGRADE = f"needs feature level {_IDEMPOTENCY_LEVEL}: upgrade all nodes"
 _MAX_RETRY_AGE = 120  # seconds; the cluster forgets an idempotency key after 300
 _LONG_POLL = 50  # seconds; many proxies end a request after 60
@@ -2516,12 +2743,19 @@ _NODE_MAX_WAIT = 3600  # seconds; a node lets no request wait longer
 _MAX_TIMEOUT = 24 * 3600  # seconds; a socket takes 24 days at most
 _SILENCE = 45  # seconds that a stream may be silent; a watch gets a line every 15
 _RESUME_TIMEOUT = 15  # least seconds for a node to resume a watch, or to find that the quorum is lost
+_MAX_REQUESTS = 64  # that an AsyncTable sends at once
+_MAX_REQUESTS_PER_KEY = 48  # The rest is left for other keys.
+_DIAL_TIMEOUT = 5  # seconds
 _PROBE_AFTER = 1  # seconds that a request hears nothing before its node is probed
 _PROBE_TIMEOUT = 2  # seconds after which a node that has not answered a probe is silent
 _PROBE_INTERVAL = 2.4  # least seconds from one probe of a node to the next
 _AVOID_FAILED = 10  # seconds for which new calls prefer other nodes to one that has failed a request
 _AVOID_SICK = 60  # the same for one that was silent, or has said that the cluster bypasses it
-_SPREAD_AFTER = 1  # seconds from a process's first call until it picks a node at random
+_SPREAD_CALLS = 10  # One in so many calls looks whether it is time to pick a node at random.
+_SPREAD_AFTER = 1  # seconds from a process's first look until then
+_SPREAD_TIMEOUT = 0.5  # most seconds that this call spends on measuring round trips
+_SPREAD_SLACK = 0.03  # seconds that a near node may need for a handshake, beyond the round trips
+_RANDOM = random.SystemRandom()  # All instances of a service may have seeded random alike.
 _PART_LINES = 1000  # most operations of a batch in one request
 _PART_BYTES = 512 << 10  # a request of a batch that is larger takes no further operation
 _MAX_BYTES = 193 << 20  # of a line or a whole body; no node sends more
@@ -2699,6 +2933,10 @@ def _idempotency_key(key: Optional[str]) -> str:
     if key is not None and not (isinstance(key, str) and re.fullmatch(r"[!-~]([ -~]{0,253}[!-~])?", key)):
         raise ValueError("idempotency_key: give a str of 1 to 255 printable ASCII characters, such as a UUID")
     return key or ""
+
+
+def _new_idempotency_key() -> str:
+    return os.urandom(16).hex()
 
 
 def _trimmed(text: str) -> str:

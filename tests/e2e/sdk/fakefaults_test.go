@@ -15,6 +15,10 @@ type faults struct {
 	probes      int    // requests for /healthz
 	wasted      int    // requests for keys that have come to a node when it was already frozen
 	atNextWrite func()
+
+	hidesRing    bool // requests for the ring hang
+	lags         bool // /readyz takes lateDelay
+	missesLookup bool // the next request for /readyz breaks
 }
 
 // slowDelay is longer than a client takes to find a node silent.
@@ -36,10 +40,20 @@ func (f *fakeCluster) suffer(name string, w http.ResponseWriter, r *http.Request
 	if strings.Contains(f.sick, name) {
 		w.Header().Set("DHT-Sick", "pauses")
 	}
+	before := f.faults
+	isLookup := r.URL.Path == "/readyz"
+	if isLookup {
+		f.missesLookup = false
+	}
 	f.mu.Unlock()
 
-	if isFrozen {
+	switch {
+	case isFrozen, before.hidesRing && r.URL.Path == "/dht/ring":
 		f.respond(w, r, "HANGBREAK")
+	case isLookup && before.missesLookup:
+		f.respond(w, r, "BREAK")
+	case isLookup && before.lags:
+		time.Sleep(lateDelay)
 	}
 }
 

@@ -277,6 +277,15 @@ func TestSDKNoticesUpgrade(t *testing.T) {
 		nodes.setLevel(5)
 		d.expect(t, nodes.target(), "sleep", args{"seconds": 11}, "")
 		d.expect(t, nodes.target(), "add", add, "42")
+
+		nodes = newFakeClusterAt(t, 8, "200")
+		d.expect(t, nodes.target(), "renew", outageCalls["renew"], "null")
+		nodes.setLevel(9)
+		d.expect(t, nodes.target(), "sleep", args{"seconds": 11}, "")
+		d.expect(t, nodes.target(), "renew", outageCalls["renew"], "null")
+		if got, want := nodes.attempts(), "a a1"; got != want {
+			t.Errorf("got the renewals %s, want %s", got, want)
+		}
 	})
 }
 

@@ -34,6 +34,7 @@ type outageRule struct {
 	clients string  // to which it applies; "": everyClient. A command remembers nothing for the next one.
 	alone   bool    // the client has only the address of a
 	timeout float64 // the client's, in seconds
+	level   int     // the cluster's feature level; 0: the first with idempotency keys
 	script  string  // separated by "|"
 	steps   string  // separated by ", "; see outage.step
 
@@ -52,6 +53,30 @@ var outageRules = []outageRule{
 	{name: "lock request leaves", script: "FREEZEHANG|200 WRITTEN", steps: "lock shows 7, probed", attempts: "a( b1?)+"},
 	{name: "first call skips", script: "200", steps: "freeze a, put, spared", attempts: "b"},
 	{name: "first call skips in time", clients: "cli", timeout: 1.2, script: "200", steps: "freeze a, put", attempts: "b"},
+
+	// What is sent twice can be recognized. See also lateCopyRules.
+	{name: "renewal has its own key", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew, renew", attempts: "a1 b1 b2"},
+	{name: "renewal has no key at older nodes", clients: allLanguages, level: 8, script: "BREAK|200", steps: "renew", attempts: "a b"},
+	{name: "renewal needs no ring", clients: allLanguages, level: 9, script: "200", steps: "hide ring, renew", attempts: "[ab]"},
+	{name: "blind renewal is sent once", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew/blind fails Unknown", attempts: "a"},
+	{name: "waiting write is sent once", clients: allLanguages, level: 9, script: "BREAK|200", steps: "put/waiting fails Unknown", attempts: "a"},
+	{name: "lock keeps its key in doubt", clients: allLanguages, level: 9, script: "BREAK|200", steps: "lock shows 7", attempts: "a1( b)? b1( b)?"},
+	{name: "lock renews what may be a replay", clients: scriptLanguages, level: 9, script: "BREAK|200", steps: "lock shows 7", attempts: "a1 b b1 b"},
+	{name: "lock has a key for each poll", clients: allLanguages, level: 9, script: "412|200", steps: "lock shows 7", attempts: "a1( a)? a2"},
+	{
+		name: "failed lock uses up its key", clients: scriptLanguages, level: 9, script: "BREAK|200|401|412|200",
+		steps: "lock fails TableError", attempts: "a1 b b1 b1 b",
+	},
+
+	// No attempt is cancelled to save time for another.
+	{name: "overdue attempt counts", clients: allLanguages, timeout: 12, script: "SLOW200 new|HANG", steps: "get shows new", attempts: "a( [ab])*"},
+	{
+		name: "overdue attempt counts at only address", clients: allLanguages, alone: true, timeout: 12, script: "SLOW200 42|HANG",
+		steps: "add shows 42", attempts: "a1( a1)*",
+	},
+	{name: "silent connection is left", clients: allLanguages, alone: true, timeout: 12, script: "HANG|200", steps: "renew", attempts: "a a"},
+	{name: "slow first contact is waited for", clients: allLanguages, script: "200 42", steps: "lag, add shows 42", attempts: "[ab]1"},
+	{name: "write keeps its key after failed lookup", clients: allLanguages, script: "200 42", steps: "miss, add shows 42", attempts: "[ab]1"},
 
 	// A node that loses only large packets answers probes.
 	{name: "watch leaves sick node", script: "SICKEN" + oldState + "HANG|" + newState, steps: "follow shows new, probed", attempts: "a b"},
@@ -113,6 +138,7 @@ var outageCalls = map[string]args{
 	"keys":   {"prefix": ""},
 	"follow": {"prefix": ""},
 
+	"renew/blind": {"key": "k", "ttl": 60},
 	"put/waiting": {"key": "k", "value": "v", "absent": true, "wait": 30},
 }
 
@@ -133,7 +159,7 @@ func TestSDKOutlivesMachine(t *testing.T) {
 }
 
 func (r *outageRule) check(t *testing.T, d *driver) {
-	nodes := newFakeClusterAt(t, 5, strings.Split(r.script, "|")...)
+	nodes := newFakeClusterAt(t, cmp.Or(r.level, 5), strings.Split(r.script, "|")...)
 	o := outage{t, d, nodes, target{Nodes: nodes.nodes, Timeout: r.timeout}}
 	if r.alone {
 		o.dst.Nodes = nodes.nodes[:1]
@@ -165,6 +191,9 @@ type outage struct {
 //	freeze NODES      they respond to nothing
 //	sicken NODES      they say that they are bypassed
 //	restart NODES     they are a new cluster
+//	hide ring         requests for the ring get no response
+//	lag               the nodes take lateDelay to say whether they are ready
+//	miss              the first request for that breaks at a, and finds b not ready
 //	stop              a refuses connections
 //	probed            the client has sent a probe
 //	spared            it has sent no call to a node that was already frozen
@@ -183,6 +212,12 @@ func (o *outage) step(step string) {
 	case "restart":
 		o.nodes.move(rest, "c2")
 		time.Sleep(slowDelay) // JavaScript cannot see connections, and goes by the time since the last response
+	case "hide":
+		o.nodes.locked(func() { o.nodes.hidesRing = true })
+	case "lag":
+		o.nodes.locked(func() { o.nodes.lags = true })
+	case "miss":
+		o.nodes.locked(func() { o.nodes.missesLookup, o.nodes.foundA = true, true })
 	case "stop":
 		o.nodes.servers[0].Close()
 		o.nodes.locked(func() { o.nodes.foundA = false })

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict"
 import { once } from "node:events"
+import { readFileSync } from "node:fs"
 import { createServer } from "node:http"
 import { test } from "node:test"
 
@@ -110,4 +111,70 @@ test("says once per outage that a watch waits", patience, async t => {
 	}
 
 	assert.deepEqual(codes, ["nodes_missing", "nodes_missing"])
+})
+
+test("talks to one node in a short program", patience, async t => {
+	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+	const table = new Table([first.address, second.address])
+	await table.get("k")
+	const fetches = t.mock.method(globalThis, "fetch").mock
+
+	await new Promise(resolve => setTimeout(resolve, 1100))
+	await table.put("k", "v")
+
+	assert.equal(fetches.callCount(), 1)
+})
+
+test("leaves no dial behind when it spreads", { ...patience, skip: !process.getBuiltinModule }, async t => {
+	const [first, off] = [await startNode(t, 1), await startNode(t, 2)]
+	const net = process.getBuiltinModule("node:net")
+	const { connect } = net
+	const dials = []
+	t.mock.method(net, "connect", options => {
+		if (!off.address.endsWith(`:${options.port}`)) return connect(options)
+		dials.push(new net.Socket()) // It never connects.
+		return dials.at(-1)
+	})
+	const table = new Table([first.address, off.address])
+
+	while (dials.length === 0) await table.get("k", { signal: t.signal })
+
+	assert.ok(dials.every(socket => socket.destroyed))
+})
+
+test("ends its probe and its overdue attempt with the call", patience, async t => {
+	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+	const table = new Table([first.address, second.address], { timeout: 6 })
+	await table.get("k")
+	first.serve = () => {}
+	const fetches = t.mock.method(globalThis, "fetch").mock
+
+	await table.get("k")
+
+	const unanswered = fetches.calls.map(call => call.arguments).filter(([url]) => url.includes(first.address))
+	for (const [url, { signal }] of unanswered) assert.ok(signal.aborted, url)
+})
+
+test("sends only the add to a cluster of one", patience, async t => {
+	const node = await startNode(t, 1)
+	const paths = []
+	node.serve = ({ url }, response) => {
+		paths.push(url)
+		response.setHeader("Connection", "keep-alive").end(url === "/dht/ring" ? '{"cluster":"c","level":5,"peers":[{}]}' : "1")
+	}
+	const table = new Table(node.address)
+
+	await table.add("k")
+	await new Promise(resolve => setTimeout(resolve, 50))
+	await table.add("k")
+
+	assert.deepEqual(paths, ["/dht/ring", "/db/k?add=1", "/db/k?add=1"])
+})
+
+test("keeps the names of its errors when it is minified", async () => {
+	const renamed = readFileSync(process.argv[2], "utf8").replace("export class Unknown", "export const Unknown = class u")
+	const { Unknown } = await import("data:text/javascript," + encodeURIComponent(renamed))
+	class Own extends Unknown {}
+
+	assert.deepEqual([new Unknown("").name, new Own("").name], ["Unknown", "Own"])
 })

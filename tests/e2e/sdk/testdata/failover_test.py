@@ -29,6 +29,8 @@ class Node(http.server.ThreadingHTTPServer):
         self.address = f"127.0.0.1:{self.server_port}"
         self.is_ready = number == 1  # So clients do not spread.
         self.is_frozen = False
+        self.is_sick = False
+        self.connections = 0
         self.ended = threading.Event()
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
 
@@ -43,12 +45,13 @@ class Handler(http.server.BaseHTTPRequestHandler):
     server: Node
 
     def handle(self) -> None:
+        self.server.connections += 1
         with contextlib.suppress(ConnectionError):
             super().handle()
 
     def do_GET(self) -> None:
         node = self.server
-        if node.is_frozen:
+        if node.is_frozen or self.path in ("/db/hot", "/db?atomic"):
             node.ended.wait()
             raise ConnectionError
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -58,8 +61,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
             "/dht/ring": '{"cluster": "c", "level": 5}',
             "/db": f'{{"status": 200, "value": "", "etag": "{node.number}"}}\n',
         }.get(self.path, str(node.number))
+        sick = "DHT-Sick: disk\r\n" if node.is_sick else ""
         self.wfile.write(f'HTTP/1.1 {status}\r\nDHT-Cluster: c\r\nDHT-Served-By: a\r\nETag: {node.number}\r\n'
-                         f"Content-Length: {len(body)}\r\n\r\n{body}".encode())
+                         f"{sick}Content-Length: {len(body)}\r\n\r\n{body}".encode())
 
     do_POST = do_PATCH = do_DELETE = do_GET
 
@@ -125,6 +129,51 @@ class FailoverTest(unittest.TestCase):
             with table, table.lock("k") as lock:
                 self.assertEqual(lock.token, 1)
 
+    def test_hot_key_holds_up_no_other_key(self) -> None:
+        async def main() -> None:
+            async with dht.AsyncTable(self.first.address, timeout=NEVER) as table:
+                await table.add("k")
+                calls = [asyncio.create_task(table.get("hot")) for _ in range(70)]
+                for i in range(70):
+                    calls.append(asyncio.create_task(table.atomic([dht.Add(f"a{i}"), dht.Add("hot")])))
+                await asyncio.sleep(0)
+
+                self.assertEqual(await table.get("k"), b"1")
+        asyncio.run(main())
+
+    def test_short_program_opens_one_connection(self) -> None:
+        with mock.patch("dht._SPREAD_AFTER", 0):
+            for _ in range(5):
+                self.table.add("k")
+
+        self.assertEqual((self.first.connections, self.second.connections), (1, 0))
+
+    def test_starts_no_thread_that_a_fork_could_catch(self) -> None:
+        def start(thread: threading.Thread) -> None:
+            self.assertIsNot(threading.current_thread(), threading.main_thread())
+            real_start(thread)
+
+        real_start = threading.Thread.start
+        with mock.patch.object(threading.Thread, "start", start), mock.patch("dht._SPREAD_AFTER", 0):
+            while self.second.connections == 0:
+                self.table.get("k")
+            self.first.is_frozen = True
+
+            self.assertEqual(self.table.get("k"), b"2")
+
+    @mock.patch("dht._SPREAD_AFTER", NEVER)
+    @mock.patch("dht._AVOID_FAILED", 0)
+    def test_leaves_a_sick_node_for_one_that_is_back(self) -> None:
+        with mock.patch("socket.create_connection", wraps=socket.create_connection) as connect:
+            connect.side_effect = [ConnectionRefusedError] + 9 * [mock.DEFAULT]
+            self.second.is_ready = self.second.is_sick = True
+            self.table.get("k")
+
+        while self.table.get("k") != b"1":
+            time.sleep(0.01)
+
+    @mock.patch("dht._SPREAD_SLACK", PATIENCE)
+    @mock.patch("dht._SPREAD_TIMEOUT", PATIENCE)
     def test_forked_worker_picks_its_own_node(self) -> None:
         def await_node(number: bytes) -> None:
             while self.table.get("k") != number:

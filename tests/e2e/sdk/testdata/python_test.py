@@ -201,10 +201,13 @@ class TableTest(unittest.TestCase):
                 raise dht.Unknown("lost")
 
         for kind, key in (Shop, self.key + "@shop"), (WithoutOptions, self.key), (LosesResponse, self.key):
-            with self.subTest(kind.__name__), kind() as table:
+            with self.subTest(kind.__name__), kind() as table, warnings.catch_warnings(record=True) as warned:
+                warnings.simplefilter("always", UserWarning)
                 with table.lock(self.key, wait=0) as lock:
                     self.assertEqual(self.table.read(key).version, lock.token)
                 self.assertNotIn(key, self.table)
+                is_bypassed = any("bypasses" in str(warning.message) for warning in warned)
+                self.assertEqual(is_bypassed, kind is WithoutOptions)
 
     def test_fills_a_transaction_with_text(self):
         texts = ["x" * 1_000_000, "я" * 500_000, '"' * 780_000, "\ufeff\x85\0\n" + "x" * 99]
@@ -279,6 +282,8 @@ class TableTest(unittest.TestCase):
             rest = []
 
             def node():
+                with listener.accept()[0] as for_ring:
+                    for_ring.recv(1 << 16)
                 with listener.accept()[0] as connection:
                     listener.close()
                     connection.recv(1 << 16)

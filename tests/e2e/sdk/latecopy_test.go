@@ -1,0 +1,129 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/tests/harness"
+)
+
+// lateCopyRules are the rules of an outage that need a real node: a write that was given up arrives after the caller has
+// gone on, and must change nothing.
+var lateCopyRules = []struct {
+	name    string
+	clients string
+	alone   bool // the client has only the address of a balancer
+	calls   func(*lateCopy)
+}{
+	{"renewal", allLanguages, false, (*lateCopy).makePermanent},
+	{"renewal at only address", allLanguages, true, (*lateCopy).makePermanent},
+	{"released lock", allLanguages, false, (*lateCopy).lockAndRelease},
+	{"cancelled lock", cancellingClients, true, (*lateCopy).cancelLock},
+	{"deleted value", allLanguages, false, (*lateCopy).createAndDelete},
+}
+
+func TestSDKLateCopyChangesNothing(t *testing.T) {
+	t.Parallel()
+	node := harness.Start(t, "peer1", "--partitions", "4").Address()
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		var running sync.WaitGroup
+		for _, rule := range lateCopyRules {
+			if slices.Contains(strings.Fields(rule.clients), d.language) {
+				running.Go(func() {
+					t.Run(rule.name, func(t *testing.T) { newLateCopy(t, d, node, rule.alone).check(rule.calls) })
+				})
+			}
+		}
+		running.Wait()
+	})
+}
+
+// lateCopy is one client under one rule, with a key of its own.
+type lateCopy struct {
+	*relay
+	driver *driver
+	dst    target
+	key    string
+	direct *client.Client
+}
+
+func newLateCopy(t *testing.T, d *driver, node string, alone bool) *lateCopy {
+	c := &lateCopy{relay: newRelay(t, node), driver: d, key: t.Name(), direct: client.New(node)}
+	t.Cleanup(c.direct.Close)
+	c.dst = target{Nodes: []string{c.listen(alone)}, Timeout: 20}
+	if !alone {
+		c.dst.Nodes = append(c.dst.Nodes, c.listen(alone))
+	}
+	return c
+}
+
+// check expects that the calls leave the key missing or permanent. Each held write has a TTL.
+func (c *lateCopy) check(calls func(*lateCopy)) {
+	calls(c)
+	c.deliver()
+
+	value, err := c.direct.Get(c.t.Context(), c.key)
+	must(c.t, err)
+	if value.TTL != 0 {
+		c.t.Errorf("the late copy has taken effect: the key has %q for %v", value.Bytes, value.TTL)
+	}
+}
+
+func (c *lateCopy) succeed(method string, with args) {
+	c.t.Helper()
+	with["key"] = c.key
+	if _, end := c.driver.do(c.t, c.dst, method, with); end != "" {
+		c.t.Fatalf("%s: %s", method, end)
+	}
+}
+
+func (c *lateCopy) makePermanent() {
+	version, err := c.direct.Put(c.t.Context(), c.key, []byte("v"), client.PutOptions{})
+	must(c.t, err)
+
+	c.hold("PATCH")
+	c.succeed("renew", args{"ttl": 600, "version": uint64(version)})
+	c.succeed("renew", args{"ttl": "none", "version": uint64(version)})
+}
+
+func (c *lateCopy) createAndDelete() {
+	c.hold("POST")
+	c.succeed("put", args{"value": "v", "ttl": 600, "absent": true})
+	c.succeed("delete", args{})
+}
+
+func (c *lateCopy) startLock() *call {
+	c.hold("POST")
+	return c.driver.start(c.t, c.dst, "lock", args{"key": c.key, "ttl": 600})
+}
+
+func (c *lateCopy) lockAndRelease() {
+	lock := c.startLock()
+	if _, end := lock.next(c.t); end != "" {
+		c.t.Fatalf("lock: %s", end)
+	}
+	heldLock{lock, c.dst}.release(c.t, "")
+}
+
+func (c *lateCopy) cancelLock() {
+	lock := c.startLock()
+	c.awaitRequest("POST")
+	c.driver.expect(c.t, c.dst, "cancel", args{"id": lock.id}, "")
+	c.awaitRequest("GET") // the last step of the cleanup, which may outlast the call
+}
+
+func (c *lateCopy) awaitRequest(method string) {
+	harness.Await(c.t, time.Minute, "the client sends a "+method, func() error {
+		if !c.hasSeen(method + " /db/") {
+			return errors.New("it has not")
+		}
+		return nil
+	})
+}

@@ -1,0 +1,119 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+)
+
+// relay gives a node several addresses. It can hold a request, and deliver it after its sender has closed the connection.
+type relay struct {
+	t    *testing.T
+	node string
+	held chan []byte // gets the held request when its sender has closed
+
+	mu     sync.Mutex
+	seen   []byte       // all that clients have sent
+	method string       // of the next request to hold; "": none
+	silent net.Listener // has held a request, and forwards no more
+}
+
+func newRelay(t *testing.T, node string) *relay {
+	return &relay{t: t, node: node, held: make(chan []byte, 1)}
+}
+
+// listen returns a new address. If that is a balancer's, a hold affects only one connection.
+func (r *relay) listen(isBalancer bool) string {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	must(r.t, err)
+	r.t.Cleanup(func() { ln.Close() })
+
+	go func() {
+		for {
+			in, err := ln.Accept()
+			if err != nil {
+				return
+			}
+			go r.forward(ln, in, isBalancer)
+		}
+	}()
+	return ln.Addr().String()
+}
+
+func (r *relay) forward(ln net.Listener, in net.Conn, isBalancer bool) {
+	defer in.Close()
+	out, err := net.Dial("tcp", r.node)
+	if err != nil {
+		return
+	}
+	defer out.Close()
+	go func() { _, _ = io.Copy(in, out) }()
+
+	packet := make([]byte, 32<<10)
+	for {
+		n, err := in.Read(packet)
+		if err != nil {
+			return
+		}
+
+		holds, isSilent := r.inspect(ln, packet[:n])
+		if holds {
+			rest, _ := io.ReadAll(in)
+			r.held <- append(packet[:n], rest...)
+			return
+		}
+		if !isSilent || isBalancer {
+			_, _ = out.Write(packet[:n])
+		}
+	}
+}
+
+func (r *relay) inspect(ln net.Listener, packet []byte) (holds, isSilent bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.seen = append(r.seen, packet...)
+	holds = r.method != "" && bytes.HasPrefix(packet, []byte(r.method+" "))
+	if holds {
+		r.method = ""
+		r.silent = ln
+	}
+	return holds, r.silent == ln
+}
+
+// hold makes the relay hold the next request with this method.
+func (r *relay) hold(method string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.method = method
+}
+
+func (r *relay) hasSeen(text string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return bytes.Contains(r.seen, []byte(text))
+}
+
+// deliver waits until the client has given up the held request, and then until the node has answered it.
+func (r *relay) deliver() {
+	r.t.Helper()
+	var request []byte
+	select {
+	case request = <-r.held:
+	case <-time.After(time.Minute):
+		r.t.Fatal("the client has closed no connection with a held request")
+	}
+
+	out, err := net.Dial("tcp", r.node)
+	must(r.t, err)
+	defer out.Close()
+	must(r.t, out.SetDeadline(time.Now().Add(time.Minute)))
+	_, err = out.Write(request)
+	must(r.t, err)
+	_, err = out.Read(make([]byte, 1))
+	must(r.t, err)
+}
