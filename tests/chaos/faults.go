@@ -20,7 +20,7 @@ type fault struct {
 func possibleFaults(c *cluster, nameFilter string) []fault {
 	all := slices.Concat(
 		processFaults, zoneFaults, networkFaults, minorityFaults, replicationFaults, membershipFaults, listingFaults, clockFaults,
-		pauseFaults, settingFaults, identityFaults, sizeFaults, grayFaults[:])
+		pauseFaults, settingFaults, identityFaults, sizeFaults, lateFaults, grayFaults[:])
 	if !c.brief {
 		all = slices.Concat(all, sickFaults(), diskFaults)
 	}

@@ -62,6 +62,14 @@ func (m *member) newClient() *harness.Client {
 	return client
 }
 
+// addressViaProxy returns the address at which network faults affect a client, if the cluster has them.
+func (m *member) addressViaProxy() string {
+	if m.proxy == nil {
+		return *m.listenAddr.Load()
+	}
+	return m.proxy.address
+}
+
 // launch starts the node's process and does not wait for it.
 func (m *member) launch(port int, flags ...string) error {
 	m.Launch(port, flags...)

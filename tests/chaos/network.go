@@ -35,6 +35,8 @@ type rule struct {
 	// dropLarge is an MTU black hole, as in a tunnel where path MTU discovery fails. A packet above pathMTU is lost
 	// on every retransmission, so nothing that follows it on the same connection arrives either.
 	dropLarge bool
+	// holdClose delivers data, but not the end of a connection. So a node executes a request whose sender has gone.
+	holdClose bool
 	filter    connFilter
 }
 

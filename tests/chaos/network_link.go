@@ -107,7 +107,7 @@ const pathMTU = 1280
 func (l *link) awaitDelivery(rt route, c chunk) bool {
 	for {
 		rule, changed := l.network.rule(rt, l.kind)
-		held := rule.hold || (rule.dropLarge && len(c.data) > pathMTU)
+		held := rule.hold || (rule.dropLarge && len(c.data) > pathMTU) || (rule.holdClose && c.data == nil)
 		wait := time.Until(c.at.Add(rule.delay))
 		if !held && wait <= 0 {
 			return true

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"pipelinedht/httpapi/frame"
 )
 
 // proxy is the TCP proxy in front of one node. It keeps its address across the node's restarts.
@@ -94,6 +96,9 @@ func (l *link) identify() (head []byte, err error) {
 	}
 
 	head, r, err := readRequest(l.in)
+	if bytes.HasPrefix(head, []byte(frame.Preface)) {
+		return head, nil // a Go client's shared connection is not HTTP
+	}
 	if err != nil {
 		return nil, err
 	}

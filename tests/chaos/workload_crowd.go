@@ -55,7 +55,7 @@ func (w *workload) withOpenMembers(ctx context.Context, f func(ctx context.Conte
 		}
 		defer done()
 		defer context.AfterFunc(m.allowed, cancel)()
-		addresses = append(addresses, *m.listenAddr.Load())
+		addresses = append(addresses, m.addressViaProxy())
 	}
 	f(ctx, addresses)
 }

@@ -116,9 +116,6 @@ func (c *Crowd) call(ctx context.Context, shared *client.Client, id int, rng *ra
 	if !errors.Is(err, client.ErrNotDone) {
 		c.History.Record(firstCaller+id, in, out, called)
 	}
-	if in.Kind == lincheck.Renew && out.Refused { // an earlier attempt may have set the TTL: see Client.Renew
-		c.History.Record(firstCaller+id, in, lincheck.Output{Unknown: true}, called)
-	}
 	return out
 }
 

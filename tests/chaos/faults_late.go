@@ -1,0 +1,107 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"pipelinedht/httpapi/client"
+)
+
+// lateFaults hold the connections of Go clients for longer than they wait for a silent node.
+var lateFaults = []fault{
+	{"deliver clients' requests late", hasProxies, deliverLate},
+}
+
+const (
+	// lateKeys is so many that every node is likely to be the primary of some.
+	lateKeys = 32
+	// lateTTL outlasts the fault, so that a late renewal shows as a TTL.
+	lateTTL = time.Hour
+	// lateCallTimeout ends the calls that do not fail over, which would wait for the end of the hold.
+	lateCallTimeout = 8 * time.Second
+)
+
+// deliverLate holds what clients send to one node, and delivers it when they have gone on elsewhere. That hits the crowd.
+// But the crowd soon overwrites a version that it has renewed, which hides most late renewals. So the fault also makes
+// keys of its own permanent, and they must stay so.
+func deliverLate(s *scene) {
+	victim := s.randomMember()
+	var others []string
+	for _, m := range s.healthy(victim) {
+		others = append(others, m.addressViaProxy())
+	}
+	c := client.New(victim.addressViaProxy(), others...)
+	defer c.Close()
+
+	keys := make([]lateKey, lateKeys)
+	for i := range keys {
+		keys[i] = lateKey{client: c, name: fmt.Sprint("late-", s.rng.Uint64())}
+	}
+	eachLateKey(keys, (*lateKey).create)
+
+	defer markFaulty(victim)()
+	requests := route{outsiders, victim.Name}
+	s.net.set(rule{hold: true}, requests)
+	shortestHold := time.After(s.randDuration(4*time.Second, 7*time.Second))
+	eachLateKey(keys, (*lateKey).makePermanent)
+	<-shortestHold
+
+	s.net.set(rule{holdClose: true}, requests)
+	s.sleep(time.Second, 2*time.Second)
+	s.net.heal()
+
+	eachLateKey(keys, (*lateKey).read)
+	checked := 0
+	for _, key := range keys {
+		if key.err != nil {
+			continue
+		}
+		checked++
+		if key.value.TTL != 0 {
+			s.must(fmt.Errorf("%s was made permanent, but a late renewal has given it a TTL of %v", key.name, key.value.TTL))
+		}
+	}
+	s.log("%d of %d keys were made permanent, and have stayed so", checked, len(keys))
+}
+
+// lateKey is a key that is renewed during a hold.
+type lateKey struct {
+	client *client.Client
+	name   string
+	value  client.Value
+	err    error // of the first call that has failed, after which nothing is promised about the key
+}
+
+// eachLateKey takes a step with all keys at once, except those that have failed one.
+func eachLateKey(keys []lateKey, step func(*lateKey, context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.Background(), lateCallTimeout)
+	defer cancel()
+
+	var running sync.WaitGroup
+	for i := range keys {
+		if key := &keys[i]; key.err == nil {
+			running.Go(func() { key.err = step(key, ctx) })
+		}
+	}
+	running.Wait()
+}
+
+func (k *lateKey) create(ctx context.Context) (err error) {
+	k.value.Version, err = k.client.Put(ctx, k.name, []byte("v"), client.PutOptions{})
+	return err
+}
+
+func (k *lateKey) makePermanent(ctx context.Context) error {
+	unchanged := client.Condition{IfVersion: k.value.Version}
+	if err := k.client.Renew(ctx, k.name, lateTTL, unchanged); err != nil {
+		return err
+	}
+	return k.client.Renew(ctx, k.name, 0, unchanged)
+}
+
+func (k *lateKey) read(ctx context.Context) (err error) {
+	k.value, err = k.client.Get(ctx, k.name)
+	return err
+}
