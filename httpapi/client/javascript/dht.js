@@ -1417,7 +1417,8 @@ class Nodes {
 			}
 
 			const askedAll = attempts % this.#balancer.size === 0
-			const areWrong = askedAll && !this.#balancer.hasConnected // the addresses
+			const mayStillConnect = hedge.overdue && age() < dialTimeout
+			const areWrong = askedAll && !this.#balancer.hasConnected && !mayStillConnect // the addresses
 			const isLate = now() > until && attempts >= minAttempts
 			const isLast = areWrong || isLate || !answer.allowsAnother
 			await this.leave(answer.node, askedAll && !isLast, request.signal)

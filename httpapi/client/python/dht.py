@@ -1553,7 +1553,7 @@ class _Nodes:
             return has_them
 
         # The call works without the level, too. So there is only the time to get past one silent node.
-        limit = min(timeout / 4, _PROBE_AFTER)
+        limit = max(0.1, min(timeout / 4, _PROBE_AFTER))
         until = time.monotonic() + 2 * limit
         for node in self.balancer.in_order():
             answer = await self._attempt(node, _GET_RING, limit)
@@ -1657,8 +1657,8 @@ class _Nodes:
         try:
             return await self._retry(request, overdue)
         finally:
-            for response in overdue:
-                response.close()
+            while overdue:  # The stream of a watch goes on to look at this list.
+                overdue.pop().close()
 
     async def _retry(self, request: _Request, overdue: list[_Response]) -> _Answer:
         """Makes the attempts of a call. The first that is overdue stays open, and its answer still counts.

@@ -71,8 +71,12 @@ var outageRules = []outageRule{
 	// No attempt is cancelled to save time for another.
 	{name: "overdue attempt counts", clients: allLanguages, timeout: 12, script: "SLOW200 new|HANG", steps: "get shows new", attempts: "a( [ab])*"},
 	{
-		name: "overdue attempt counts at only address", clients: allLanguages, alone: true, timeout: 12, script: "SLOW200 42|HANG",
-		steps: "add shows 42", attempts: "a1( a1)*",
+		name: "overdue attempt counts at only address", clients: allLanguages, alone: true, timeout: 12, script: "SLOW200 new|HANG",
+		steps: "get shows new", attempts: "a( a)*",
+	},
+	{
+		name: "watch outlives overdue attempt", clients: scriptLanguages, alone: true, timeout: 12, script: "HANG|" + newState,
+		steps: "follow shows new, idle", attempts: "a a",
 	},
 	{name: "silent connection is left", clients: allLanguages, alone: true, timeout: 12, script: "HANG|200", steps: "renew", attempts: "a a"},
 	{name: "slow first contact is waited for", clients: allLanguages, script: "200 42", steps: "lag, add shows 42", attempts: "[ab]1"},
@@ -191,6 +195,7 @@ type outage struct {
 //	freeze NODES      they respond to nothing
 //	sicken NODES      they say that they are bypassed
 //	restart NODES     they are a new cluster
+//	idle              nothing happens for slowDelay
 //	hide ring         requests for the ring get no response
 //	lag               the nodes take lateDelay to say whether they are ready
 //	miss              the first request for that breaks at a, and finds b not ready
@@ -212,6 +217,8 @@ func (o *outage) step(step string) {
 	case "restart":
 		o.nodes.move(rest, "c2")
 		time.Sleep(slowDelay) // JavaScript cannot see connections, and goes by the time since the last response
+	case "idle":
+		time.Sleep(slowDelay)
 	case "hide":
 		o.nodes.locked(func() { o.nodes.hidesRing = true })
 	case "lag":

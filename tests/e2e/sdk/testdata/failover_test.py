@@ -113,7 +113,7 @@ class FailoverTest(unittest.TestCase):
             async with dht.AsyncTable(*self.addresses, timeout=NEVER) as table:
                 await table.get("k")
                 self.first.is_frozen = True
-                writes = [asyncio.create_task(table.put("k", "v")) for _ in range(64)]
+                writes = [asyncio.create_task(table.put(f"k{i}", "v")) for i in range(64)]
                 await asyncio.sleep(0)
 
                 self.assertEqual(await table.put("k", "v"), 2)
