@@ -1417,7 +1417,8 @@ class Nodes {
 			}
 
 			const askedAll = attempts % this.#balancer.size === 0
-			const mayStillConnect = hedge.overdue && age() < dialTimeout
+			// fetch does not tell whether it has connected. The dial may be slow, or only this connection silent.
+			const mayStillConnect = hedge.overdue && (attempts === 1 || age() < dialTimeout)
 			const areWrong = askedAll && !this.#balancer.hasConnected && !mayStillConnect // the addresses
 			const isLate = now() > until && attempts >= minAttempts
 			const isLast = areWrong || isLate || !answer.allowsAnother

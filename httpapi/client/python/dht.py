@@ -62,9 +62,9 @@ import threading
 import time
 import traceback
 import warnings
-import weakref
+from collections import deque
 from collections.abc import (AsyncGenerator, Awaitable, Callable, Coroutine, Hashable, Iterable, Iterator,
-                             Mapping, MutableMapping, Sequence)
+                             Mapping, Sequence)
 from datetime import timedelta
 from http import HTTPStatus
 from typing import Any, Literal, NamedTuple, Optional, TypeVar, Union, cast, overload
@@ -1284,9 +1284,9 @@ class _Request(NamedTuple):
 
         It queues for its keys first, so that the backlog of a hot key holds up no call on another one.
         """
-        paths = [self.deletes or self.path.partition("?")[0]]
-        if self.path == _ATOMIC:
-            paths = sorted(_path(operation.key) for operation in self.operations)
+        if self.path != _ATOMIC:
+            return {self.deletes or self.path.partition("?")[0]: _MAX_REQUESTS_PER_KEY, "all": _MAX_REQUESTS}
+        paths = sorted(_path(operation.key) for operation in self.operations)
         return {**dict.fromkeys(paths, _MAX_REQUESTS_PER_KEY), "all": _MAX_REQUESTS}
 
 
@@ -2605,9 +2605,8 @@ class _BlockingConnection(_Connection):
 class _AsyncNetwork(_Network):
     def __init__(self, tls: bool, ca: str) -> None:
         super().__init__(tls, ca)
-        # There is one for each event loop and limit, for as long as a task holds it or waits for it.
-        self._semaphores: MutableMapping[Hashable, asyncio.Semaphore] = weakref.WeakValueDictionary()
-        self._held: dict[object, list[asyncio.Semaphore]] = {}  # by task
+        self._semaphores = _Semaphores()  # by event loop and name of the limit
+        self._held: dict[object, list[Hashable]] = {}  # by task
         self._cleanups: set[asyncio.Future[None]] = set()  # An event loop refers to its tasks only weakly.
 
     def _owner(self) -> Hashable:
@@ -2632,11 +2631,8 @@ class _AsyncNetwork(_Network):
         held = self._held[task] = []
         try:
             for name, limit in limits().items():
-                semaphore = self._semaphores.get((loop, name))
-                if semaphore is None:
-                    semaphore = self._semaphores[loop, name] = asyncio.Semaphore(limit)
-                await semaphore.acquire()
-                held.append(semaphore)
+                await self._semaphores.acquire((loop, name), limit)
+                held.append((loop, name))
             return await send(*arguments)
         finally:
             self._release(task)
@@ -2645,14 +2641,49 @@ class _AsyncNetwork(_Network):
         self._release(asyncio.current_task())
 
     def _release(self, task: object) -> None:
-        for semaphore in self._held.pop(task, ()):
-            semaphore.release()
+        for name in self._held.pop(task, ()):
+            self._semaphores.release(name)
 
     def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
         task = asyncio.ensure_future(cleanup)
         self._cleanups.add(task)
         task.add_done_callback(self._cleanups.discard)
         return asyncio.shield(task)
+
+
+class _Semaphores:
+    """Semaphores by name, which exist only while held. An asyncio.Semaphore for each call costs too much."""
+
+    def __init__(self) -> None:
+        self._holders: dict[Hashable, int] = {}
+        self._waiters: dict[Hashable, deque[asyncio.Future[None]]] = {}
+
+    async def acquire(self, name: Hashable, limit: int) -> None:
+        holders = self._holders.get(name, 0)
+        if holders < limit:
+            self._holders[name] = holders + 1
+            return
+
+        turn = asyncio.get_running_loop().create_future()
+        self._waiters.setdefault(name, deque()).append(turn)
+        try:
+            await turn
+        except asyncio.CancelledError:
+            if not turn.cancelled():  # The turn has come together with the cancellation.
+                self.release(name)
+            raise
+
+    def release(self, name: Hashable) -> None:
+        while waiters := self._waiters.get(name):
+            turn = waiters.popleft()
+            if not turn.cancelled():
+                turn.set_result(None)
+                return
+
+        self._holders[name] -= 1
+        if not self._holders[name]:
+            del self._holders[name]
+            self._waiters.pop(name, None)
 
 
 class _AsyncConnection(_Connection, asyncio.Protocol):

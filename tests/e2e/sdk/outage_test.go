@@ -99,6 +99,7 @@ var outageRules = []outageRule{
 	// Later calls go elsewhere.
 	{name: "after cancelled read", clients: cancellingClients, script: "FREEZEHANG|200", steps: "cancel get, put, spared", attempts: "a b"},
 	{name: "after cancelled write", clients: cancellingClients, script: "FREEZEHANG|200", steps: "cancel put, put, spared", attempts: "a b"},
+	{name: "after cancelled long poll", clients: "asyncio node", script: "FREEZEHANG|200", steps: "outwait, put, spared", attempts: "a b"},
 	{name: "after timeout", timeout: 2.5, script: "FREEZEHANG|200", steps: "put fails Unknown, put, spared", attempts: "a b"},
 	{name: "retries skip", clients: allLanguages, script: "FREEZEHANG|200 v|503|503|200", steps: "get, put, spared", attempts: "a b b b b"},
 	{name: "sick node is left", clients: allLanguages, script: "200", steps: "put, sicken a, put, put, put", attempts: "a [ab] b b"},
@@ -192,6 +193,7 @@ type outage struct {
 //	CALL shows TEXT   it has a result with that text
 //	CALL fails KIND   it ends with that kind of error
 //	cancel CALL       the caller ends it when a has got it
+//	outwait           it ends a long poll after lateDelay, before a probe has a verdict
 //	freeze NODES      they respond to nothing
 //	sicken NODES      they say that they are bypassed
 //	restart NODES     they are a new cluster
@@ -209,7 +211,9 @@ func (o *outage) step(step string) {
 
 	switch verb, rest, _ := strings.Cut(step, " "); verb {
 	case "cancel":
-		o.cancel(rest)
+		o.cancel(rest, 0)
+	case "outwait":
+		o.cancel("wait", lateDelay)
 	case "freeze":
 		o.nodes.locked(func() { o.nodes.frozen = rest })
 	case "sicken":
@@ -259,9 +263,10 @@ func (o *outage) call(name, outcome string) {
 	}
 }
 
-func (o *outage) cancel(name string) {
+func (o *outage) cancel(name string, after time.Duration) {
 	c := o.driver.start(o.t, o.dst, name, outageCalls[name])
 	o.nodes.awaitAttempt(o.t, "a")
+	time.Sleep(after)
 	o.driver.expect(o.t, o.dst, "cancel", args{"id": c.id}, "")
 	if result, end := c.next(o.t); end == "" {
 		o.t.Fatalf("a cancelled %s has returned %s", name, result)

@@ -39,7 +39,7 @@ async function* run(table, id, call, args, tell) {
 	} else if (call === "renew") yield await table.renew(key, ttl, options)
 	else if (call === "wait") {
 		const record = seen && { ...seen, text: seen.value, bytes: new TextEncoder().encode(seen.value) }
-		yield await table.wait(key, record, options)
+		yield await table.wait(key, record, { signal, ...options })
 	} else if (call === "keys" || call === "records") yield await all(table[call](prefix, options))
 	else if (call === "count") yield await table.count(prefix)
 	else if (call === "batch") yield (await table.batch(operations, { ttl, ...options })).map(shown)

@@ -141,6 +141,22 @@ class FailoverTest(unittest.TestCase):
                 self.assertEqual(await table.get("k"), b"1")
         asyncio.run(main())
 
+    def test_cancelled_waiters_pass_their_turn_on(self) -> None:
+        async def main() -> None:
+            semaphores = dht._Semaphores()
+            await semaphores.acquire("k", 1)
+            early, late, last = [asyncio.create_task(semaphores.acquire("k", 1)) for _ in range(3)]
+            await asyncio.sleep(0)
+
+            early.cancel()
+            semaphores.release("k")
+            late.cancel()
+            await last
+            semaphores.release("k")
+
+            self.assertFalse(any(vars(semaphores).values()))
+        asyncio.run(main())
+
     def test_short_program_opens_one_connection(self) -> None:
         with mock.patch("dht._SPREAD_AFTER", 0):
             for _ in range(5):
