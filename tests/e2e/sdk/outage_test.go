@@ -64,6 +64,10 @@ var outageRules = []outageRule{
 	{name: "lock renews what may be a replay", clients: scriptLanguages, level: 9, script: "BREAK|200", steps: "lock shows 7", attempts: "a1 b b1 b"},
 	{name: "lock has a key for each poll", clients: allLanguages, level: 9, script: "412|200", steps: "lock shows 7", attempts: "a1( a)? a2"},
 	{
+		name: "refusal ends a lock's doubt", clients: scriptLanguages, level: 9, script: "BREAK|200 other|412|200",
+		steps: "lock shows 7", attempts: "a1 b b1 b2( b)?",
+	},
+	{
 		name: "failed lock uses up its key", clients: scriptLanguages, level: 9, script: "BREAK|200|401|412|200",
 		steps: "lock fails TableError", attempts: "a1 b b1 b1 b",
 	},
@@ -103,6 +107,14 @@ var outageRules = []outageRule{
 	{name: "after timeout", timeout: 2.5, script: "FREEZEHANG|200", steps: "put fails Unknown, put, spared", attempts: "a b"},
 	{name: "retries skip", clients: allLanguages, script: "FREEZEHANG|200 v|503|503|200", steps: "get, put, spared", attempts: "a b b b b"},
 	{name: "sick node is left", clients: allLanguages, script: "200", steps: "put, sicken a, put, put, put", attempts: "a [ab] b b"},
+	{
+		name: "silent node is left for one that is back", clients: scriptLanguages, timeout: 3600, script: "BREAK|FREEZEHANG|200 new",
+		steps: "get shows new", attempts: "a b a",
+	},
+	{
+		name: "failing node is left for one that is back", clients: scriptLanguages, script: "FREEZEHANG|200 v|LATE503|LATE503|LATE503|LATE503|200 v",
+		steps: "get, thaw, get", attempts: "a( b)+ a.*",
+	},
 	{name: "only sick node serves", alone: true, script: "200", steps: "sicken a, put, put", attempts: "a a"},
 	{name: "clients spread", clients: allLanguages, script: "200 v", steps: "spread", attempts: "a.* b.*"},
 
@@ -195,6 +207,7 @@ type outage struct {
 //	cancel CALL       the caller ends it when a has got it
 //	outwait           it ends a long poll after lateDelay, before a probe has a verdict
 //	freeze NODES      they respond to nothing
+//	thaw              they respond again
 //	sicken NODES      they say that they are bypassed
 //	restart NODES     they are a new cluster
 //	idle              nothing happens for slowDelay
@@ -216,6 +229,8 @@ func (o *outage) step(step string) {
 		o.cancel("wait", lateDelay)
 	case "freeze":
 		o.nodes.locked(func() { o.nodes.frozen = rest })
+	case "thaw":
+		o.nodes.locked(func() { o.nodes.frozen = "" })
 	case "sicken":
 		o.nodes.locked(func() { o.nodes.sick = rest })
 	case "restart":

@@ -314,6 +314,16 @@ class AsyncTableTest(unittest.TestCase):
             self.assertLessEqual(len(os.listdir("/dev/fd")), files)
         asyncio.run(main())
 
+    def test_transactions_queue_for_their_keys_without_deadlock(self) -> None:
+        async def main() -> None:
+            adds = [dht.Add(self.id() + "a"), dht.Add(self.id() + "b")]
+            async with dht.AsyncTable() as table:
+                await table.atomic(adds)
+                await asyncio.gather(*(table.atomic(order) for order in [adds, adds, adds[::-1]]))
+
+        with mock.patch("dht._MAX_REQUESTS_PER_KEY", 1):
+            asyncio.run(asyncio.wait_for(main(), 30))
+
     def test_lock_excludes_tasks_that_share_it(self):
         async def increment(table, lock):
             async with lock:
