@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/tests/harness"
 )
 
 // lateFaults hold the connections of Go clients for longer than they wait for a silent node.
@@ -64,6 +65,10 @@ func deliverLate(s *scene) {
 		}
 	}
 	s.log("%d of %d keys were made permanent, and have stayed so", checked, len(keys))
+
+	for _, key := range keys { // The final check accepts no key that it does not know.
+		s.must(harness.PollEvery(retryInterval, failoverTimeout, key.remove))
+	}
 }
 
 // lateKey is a key that is renewed during a hold.
@@ -103,5 +108,10 @@ func (k *lateKey) makePermanent(ctx context.Context) error {
 
 func (k *lateKey) read(ctx context.Context) (err error) {
 	k.value, err = k.client.Get(ctx, k.name)
+	return err
+}
+
+func (k *lateKey) remove() error {
+	_, err := k.client.Delete(context.Background(), k.name, client.Condition{})
 	return err
 }
