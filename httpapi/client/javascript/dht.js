@@ -301,9 +301,8 @@ export class Table {
 		const headers = { "If-Match": version ?? "*", "DHT-TTL": ttl === "none" ? ttl : String(secondsOf(ttl, "ttl")) }
 		const request = { method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, timeout, signal }
 
-		const needsReceipt = request.idempotent && !this.#nodes.isOfLock
-		const getsReceipt = needsReceipt && (await this.#nodes.hasLeaseReceipts(signal, timeout))
-		await this.#nodes.ask({ ...request, idempotencyKey: getsReceipt ? newIdempotencyKey() : undefined })
+		if (request.idempotent && !this.#nodes.isOfLock) await this.#nodes.askOnce(request, newIdempotencyKey())
+		else await this.#nodes.ask(request)
 	}
 
 	/**
@@ -1311,8 +1310,6 @@ class Nodes {
 	#levels = new Map() // by cluster; copies share them
 	/** @type {Promise<Level> | undefined} */
 	#readingLevel
-	/** @type {Map<string, {lookup: Promise<boolean>, age: () => number}>} */
-	#leaseReceipts = new Map() // by cluster; copies share them
 	/** @type {Request & {idempotencyKey: string} | undefined} */
 	inDoubt // a lock's acquisition that has no definite answer yet
 
@@ -1334,7 +1331,6 @@ class Nodes {
 		const nodes = new Nodes(this.#balancer, this.#token, this.timeout)
 		nodes.#cluster = this.#cluster
 		nodes.#levels = this.#levels
-		nodes.#leaseReceipts = this.#leaseReceipts
 		nodes.isOfLock = true
 		return nodes
 	}
@@ -1364,7 +1360,7 @@ class Nodes {
 	 *   renewals by version, and the acquisitions that Lock repeats.
 	 * - A lock's own renewal. Each asks for the same TTL, and its version ends with the lock.
 	 *
-	 * Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions where level 9 is not known to be reached.
+	 * Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions that askOnce sends without a key.
 	 * A late copy then sets an earlier TTL, or takes a free lock for one TTL.
 	 * @param {Request} request
 	 * @param {Hedge} hedge
@@ -1434,13 +1430,17 @@ class Nodes {
 	 */
 	async askForLock(request, key) {
 		const earlier = this.inDoubt
-		if (!earlier && !(await this.hasLeaseReceipts(request.signal))) return this.askIdempotent(request, key)
-		this.inDoubt = { ...request, idempotencyKey: earlier?.idempotencyKey ?? newIdempotencyKey() }
+		const isSingle = !earlier && !request.wait
+		if (isSingle) {
+			await this.awaitCluster(request.signal)
+			if (!hasIdempotency(await this.level(key, request.signal))) return this.ask(request)
+		}
 
-		// The lock repeats a long poll itself, with what is left of its wait.
-		const headers = { ...request.headers, "Idempotency-Key": this.inDoubt.idempotencyKey, "DHT-Idempotency": "required" }
+		const idempotencyKey = earlier?.idempotencyKey ?? newIdempotencyKey()
+		this.inDoubt = { ...request, idempotencyKey }
 		try {
-			const answer = await this.ask(request.wait ? { ...request, headers } : this.inDoubt)
+			// The lock repeats a long poll itself, with what is left of its wait.
+			const answer = await (isSingle ? this.askIdempotent(this.inDoubt, key) : this.askOnce(request, idempotencyKey))
 			this.inDoubt = undefined
 			return answer
 		} catch (error) {
@@ -1460,42 +1460,31 @@ class Nodes {
 	}
 
 	/**
-	 * Reports whether the cluster is known to honour idempotency keys on renewals and waiting writes.
-	 * @param {AbortSignal} [signal]
+	 * Sends a renewal or a waiting write with an idempotency key, unless the cluster refuses that. Below feature level 9 it does
+	 * so at once, so the level need not be read first. But the oldest releases ignore the key, so it allows no retry that the
+	 * request would not get without it.
+	 * @param {Request} request
+	 * @param {string} idempotencyKey
 	 */
-	async hasLeaseReceipts(signal, timeout = this.timeout) {
-		await this.awaitCluster(signal, timeout)
-		if ((this.#levels.get(this.#cluster)?.level ?? 0) >= leaseReceiptsLevel) return true
-
-		let known = this.#leaseReceipts.get(this.#cluster)
-		if (!known || known.age() > levelTTL) {
-			known = { lookup: this.#lookUpLeaseReceipts(this.#cluster, timeout), age: stopwatch() }
-			this.#leaseReceipts.set(this.#cluster, known)
-		}
-		return this.#awaitLookup(known.lookup, signal)
-	}
-
-	/**
-	 * @param {string} cluster
-	 * @param {number} timeout
-	 */
-	async #lookUpLeaseReceipts(cluster, timeout) {
-		// The call works without the level, too. So there is only the time to get past one silent node.
-		const limit = Math.min(timeout / 4, probeAfter)
-		const until = now() + 2 * limit
-		const nodes = this.#balancer.inOrder().filter(node => !isCrossOrigin(node))
-
-		for (const node of nodes) {
-			const shown = await this.#ringAt(node, now() + limit)
-			if (shown.cluster && [shown.cluster, "*"].includes(cluster)) {
-				this.#levels.set(shown.cluster, { ...shown, age: stopwatch() })
-				return (shown.level ?? 0) >= leaseReceiptsLevel
+	async askOnce(request, idempotencyKey) {
+		let sinceRefused = this.#balancer.sinceKeyRefused
+		// Those releases do not let a page of another origin send the headers.
+		const mayFailPreflight = isCrossOrigin(this.#balancer.current) && ![...this.#levels.values()].some(hasIdempotency)
+		if (sinceRefused() > levelTTL && !mayFailPreflight) {
+			const headers = { ...request.headers, "Idempotency-Key": idempotencyKey, "DHT-Idempotency": "required" }
+			try {
+				return await this.ask({ ...request, headers })
+			} catch (error) {
+				const isRefused = error instanceof TableError && (error.status === 400 || error.code === "unsupported")
+				if (!isRefused) throw error
 			}
-			if (shown.failure?.isRefusal || now() > until) return false
+			sinceRefused = stopwatch()
 		}
 
-		if (nodes.every(node => this.#balancer.endpoints[node].state === "down")) this.#leaseReceipts.delete(cluster)
-		return false
+		this.inDoubt = undefined // Without a key, there is nothing to keep or to revoke.
+		const answer = await this.ask(request)
+		this.#balancer.sinceKeyRefused = sinceRefused // Nothing else was wrong with the request.
+		return answer
 	}
 
 	/**
@@ -1627,15 +1616,7 @@ class Nodes {
 			if (![200, 412].includes(answer.status)) return { failure: answer }
 			return answer.cluster === "*" ? {} : { cluster: answer.cluster, level: idempotencyLevel }
 		}
-		return this.#ringAt(node, until)
-	}
 
-	/**
-	 * @param {string} node
-	 * @param {number} until
-	 * @returns {Promise<Level>}
-	 */
-	async #ringAt(node, until) {
 		const answer = await this.#attempt(node, getRing, until, false)
 		const { cluster, level, peers } = answer.json ?? {}
 		return answer.isSuccess && cluster ? { cluster, level, isStandalone: peers?.length === 1 } : { failure: answer }
@@ -1656,8 +1637,8 @@ class Nodes {
 	 * Waits for the cluster as a write would. Without it, the write could get no idempotency key.
 	 * @param {AbortSignal} [signal]
 	 */
-	async awaitCluster(signal, timeout = this.timeout) {
-		const until = now() + timeout
+	async awaitCluster(signal) {
+		const until = now() + this.timeout
 		for (;;) {
 			signal?.throwIfAborted()
 			const failure = this.#cluster ? undefined : await this.#awaitLookup(this.#lookForCluster(), signal)
@@ -2053,6 +2034,7 @@ class Endpoint {
  */
 class Balancer {
 	hasConnected = false
+	sinceKeyRefused = () => Infinity // seconds since the nodes were too old for Nodes.askOnce
 	#urls
 	/** @type {number | undefined} */
 	#spreadAt
@@ -2302,7 +2284,6 @@ const elsewhere = 421 // status of a node that is in another cluster, and has do
 const atomicPath = "/db?atomic"
 const getRing = { method: "GET", path: "/dht/ring", headers: { Accept: "application/json" } }
 const idempotencyLevel = 5 // the feature level that brings transactions and idempotency keys
-const leaseReceiptsLevel = 9 // the one that extends idempotency keys to renewals and waiting writes
 const levelTTL = 10 // seconds for which a level that is too low is believed
 const needsUpgrade = `needs feature level ${idempotencyLevel}: upgrade all nodes`
 const maxRetryAge = 120 // seconds; the cluster forgets an idempotency key after 300

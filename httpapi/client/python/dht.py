@@ -75,7 +75,6 @@ __version__ = "0.20.0"
 _T = TypeVar("_T")
 _Self = TypeVar("_Self", bound="Union[Table, AsyncTable]")
 _Call = Coroutine[Any, Any, _T]
-_Limits = Callable[[], Mapping[str, int]]
 _Time = Union[float, timedelta]
 _Bytes = Union[bytes, memoryview]
 _Value = Union[bytes, bytearray, memoryview, str]
@@ -488,7 +487,7 @@ class AsyncTable:
         ask = self._nodes.ask
         is_retried = delete.if_match or self._retry_all_writes
         if is_retried:
-            await self._nodes.await_cluster(self._nodes.timeout)
+            await self._nodes.await_cluster()
         if is_retried and (await self._nodes.level()).has_idempotency():
             # A batch cannot have an idempotency key.
             ask = self._nodes.ask_idempotent
@@ -512,10 +511,10 @@ class AsyncTable:
         request = _Request("PATCH", _path(key), headers, timeout=_wait("timeout", timeout),
                            idempotent=version is not None)
 
-        needs_receipt = request.idempotent and not self._nodes.is_of_lock
-        if needs_receipt and await self._nodes.has_lease_receipts(request.timeout):
-            request = request._replace(idempotency_key=_new_idempotency_key())
-        await self._nodes.ask(request)
+        if request.idempotent and not self._nodes.is_of_lock:
+            await self._nodes.ask_once(request, _new_idempotency_key())
+        else:
+            await self._nodes.ask(request)
 
     async def wait(self, key: str, seen: Optional[Record] = None, *,
                    timeout: Optional[_Time] = None) -> Optional[Record]:
@@ -1465,11 +1464,11 @@ class _Nodes:
         self._cluster = "" if len(self._addresses) > 1 else "*"
         self._may_move = True  # If all nodes are in another cluster, requests go there.
         self._levels: dict[str, tuple[_Level, _Stopwatch]] = {}  # by cluster; copies share them
-        self._lease_receipts: dict[str, tuple[bool, _Stopwatch]] = {}  # likewise
         self.in_doubt: Optional[_Request] = None  # a lock's acquisition that has no definite answer yet
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update({"_lease_receipts": {}, "in_doubt": None, **state})  # Older pickles lack these.
+        self.in_doubt = None  # Older pickles lack it.
+        vars(self).update(state)
         if "balancer" not in state:  # It was pickled by 0.15.0 or earlier.
             self.balancer = _Balancer(self._addresses, self.network)
             self.balancer.has_connected = state["_reached"]
@@ -1501,24 +1500,24 @@ class _Nodes:
         # A long poll would hold its slot for long, and the renewal of a lock must not queue.
         if request.wait or request.idempotent:
             return self._call(request)
-        return self.network.in_slot(request.limits, self._call, request)
+        return self.network.in_slot(request, self._call, request)
 
     async def ask_for_lock(self, request: _Request) -> _Answer:
         """Sends a lock's acquisition. It keeps its idempotency key until it has a definite answer."""
         earlier = self.in_doubt
-        if earlier:
-            request = earlier._replace(wait=request.wait)
-        elif await self.has_lease_receipts():
-            request = self.in_doubt = request._replace(idempotency_key=_new_idempotency_key())
-        else:
-            return await self.ask_idempotent(request)
+        is_single = not earlier and not request.wait
+        if is_single:
+            await self.await_cluster()
+            if not (await self.level()).has_idempotency():
+                return await self.ask(request)
 
-        if request.wait:  # The lock repeats a long poll itself, with what is left of its wait.
-            headers = {"Idempotency-Key": request.idempotency_key, "DHT-Idempotency": "required"}
-            request = request._replace(headers={**request.headers, **headers}, idempotency_key="")
-
+        keyed = self.in_doubt = earlier or request._replace(idempotency_key=_new_idempotency_key())
         try:
-            answer = await self.ask(request)
+            if is_single:
+                answer = await self.ask_idempotent(keyed)
+            else:  # The lock repeats a long poll itself, with what is left of its wait.
+                poll = keyed._replace(wait=request.wait, idempotency_key="")
+                answer = await self.ask_once(poll, keyed.idempotency_key)
         except TableError as error:
             had_no_effect = not earlier and not isinstance(error, Unknown)
             if had_no_effect or error.status == HTTPStatus.PRECONDITION_FAILED:
@@ -1536,39 +1535,26 @@ class _Nodes:
         with contextlib.suppress(TableError):  # It gets 412, or 422 if the acquisition came first.
             await self._call(request)
 
-    async def has_lease_receipts(self, timeout: float = 0) -> bool:
-        """Reports whether the cluster is known to honour idempotency keys on renewals and waiting writes."""
-        timeout = timeout or self.timeout
-        await self.await_cluster(timeout)
-        one_at_a_time = {"lease receipts": 1}
-        return await self.network.in_slot(lambda: one_at_a_time, self._look_up_lease_receipts, timeout)
+    async def ask_once(self, request: _Request, idempotency_key: str) -> _Answer:
+        """Sends a renewal or a waiting write with an idempotency key, unless the cluster refuses that.
 
-    async def _look_up_lease_receipts(self, timeout: float) -> bool:
-        cluster = self._cluster
-        level = self._known_level() or _Level()
-        if level.number >= _LEASE_RECEIPTS_LEVEL:
-            return True
-        has_them, age = self._lease_receipts.get(cluster, (False, None))
-        if age and age.elapsed() < _LEVEL_TTL:
-            return has_them
+        Below feature level 9 it does so at once, so the level need not be read first. But the oldest releases
+        ignore the key, so it allows no retry that the request would not get without it.
+        """
+        refused = self.balancer.key_refused
+        if not refused or refused.elapsed() > _LEVEL_TTL:
+            headers = {**request.headers, "Idempotency-Key": idempotency_key, "DHT-Idempotency": "required"}
+            try:
+                return await self.ask(request._replace(headers=headers))
+            except TableError as error:
+                if error.status != HTTPStatus.BAD_REQUEST and error.code != "unsupported":
+                    raise
+            refused = _Stopwatch()
 
-        # The call works without the level, too. So there is only the time to get past one silent node.
-        limit = max(0.1, min(timeout / 4, _PROBE_AFTER))
-        until = time.monotonic() + 2 * limit
-        for node in self.balancer.in_order():
-            answer = await self._attempt(node, _GET_RING, limit)
-            shown = answer.level()
-            if shown.cluster and cluster in (shown.cluster, "*"):
-                level = shown
-                self._levels[level.cluster] = level, _Stopwatch()
-                break
-            if answer.is_refusal() or time.monotonic() > until:
-                break
-
-        has_them = level.number >= _LEASE_RECEIPTS_LEVEL
-        if self.balancer.endpoints[node].state != "down":
-            self._lease_receipts[cluster] = has_them, _Stopwatch()
-        return has_them
+        self.in_doubt = None  # Without a key, there is nothing to keep or to revoke.
+        answer = await self.ask(request)
+        self.balancer.key_refused = refused  # Nothing else was wrong with the request.
+        return answer
 
     async def ask_idempotent(self, request: _Request) -> _Answer:
         """Sends a write with an idempotency key, so that it can be retried, if the cluster honours those.
@@ -1588,7 +1574,7 @@ class _Nodes:
 
     async def _ask_at_level(self, request: _Request) -> _Answer:
         if not request.is_read():
-            await self.await_cluster(self.timeout)
+            await self.await_cluster()
         level = await (self._required_level() if request.idempotency_key else self.level())
         is_plain_read = request.is_read() and not request.idempotency_key
         if is_plain_read or not level.has_idempotency():
@@ -1617,7 +1603,7 @@ class _Nodes:
         known = self._known_level()
         if known:
             return known
-        return await self.network.in_slot(_GET_RING.limits, self._read_level)
+        return await self.network.in_slot(_GET_RING, self._read_level)
 
     def _known_level(self) -> Optional[_Level]:
         level, age = self._levels.get(self._cluster, (None, None))
@@ -1671,8 +1657,8 @@ class _Nodes:
         - A lock's own renewal. Each asks for the same TTL, and its version ends with the lock.
         - A lock's release, which _Lease repeats after an interruption. Its version never comes back.
 
-        Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions where level 9 is not
-        known to be reached. A late copy then sets an earlier TTL, or takes a free lock for one TTL.
+        Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions below level 9.
+        A late copy then sets an earlier TTL, or takes a free lock for one TTL.
         """
         timeout = request.timeout or self.timeout
         begun = time.monotonic()
@@ -1746,9 +1732,9 @@ class _Nodes:
         """Keeps a loop from spinning if a proxy responds at once instead of letting the request wait."""
         await self.network.sleep(max(0, begun + 0.2 - time.monotonic()))
 
-    async def await_cluster(self, timeout: float) -> None:
+    async def await_cluster(self) -> None:
         """Waits for the cluster as a write would. Without it, the write could get no idempotency key."""
-        until = time.monotonic() + timeout
+        until = time.monotonic() + self.timeout
         while not self._cluster and (failure := await self._find_cluster()):
             if not self._is_worth_waiting() or time.monotonic() > until:
                 raise failure.error(_GET_READY)
@@ -1999,6 +1985,7 @@ class _Balancer:
         self.current = addresses[0]
         self.has_connected = False
         self.quickest_dial = 0.0  # in seconds; no response can be expected much sooner
+        self.key_refused: Optional[_Stopwatch] = None  # since the nodes were too old for _Nodes.ask_once
         self.network = network
         self._addresses = addresses
         self._pid = 0  # of the process that has made the last call
@@ -2508,7 +2495,7 @@ class _Network(abc.ABC):
     @abc.abstractmethod
     async def sleep(self, seconds: float) -> None: ...
 
-    def in_slot(self, limits: _Limits, send: Callable[..., _Call[_T]], *arguments: object) -> _Call[_T]:
+    def in_slot(self, request: _Request, send: Callable[..., _Call[_T]], *arguments: object) -> _Call[_T]:
         """Sends requests within the limits on concurrent ones. Threads have none."""
         return send(*arguments)
 
@@ -2624,13 +2611,13 @@ class _AsyncNetwork(_Network):
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def in_slot(self, limits: _Limits, send: Callable[..., _Call[_T]], *arguments: object) -> _T:
+    async def in_slot(self, request: _Request, send: Callable[..., _Call[_T]], *arguments: object) -> _T:
         # Without a limit, gather() of ten thousand calls would open as many connections.
         loop = asyncio.get_running_loop()
         task = asyncio.current_task(loop)
         held = self._held[task] = []
         try:
-            for name, limit in limits().items():
+            for name, limit in request.limits().items():
                 await self._semaphores.acquire((loop, name), limit)
                 held.append((loop, name))
             return await send(*arguments)
@@ -2765,7 +2752,6 @@ _DISMISSED = 408  # stands for 503 when a node closes a Go client's connection, 
 _NO_QUORUM = "nodes_missing"  # the code by which a node says so
 _ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
 _IDEMPOTENCY_LEVEL = 5  # the feature level that brings transactions and idempotency keys
-_LEASE_RECEIPTS_LEVEL = 9  # the one that extends idempotency keys to renewals and waiting writes
 _LEVEL_TTL = 10  # seconds for which a level that is too low is believed
 _NEEDS_UPGRADE = f"needs feature level {_IDEMPOTENCY_LEVEL}: upgrade all nodes"
 _MAX_RETRY_AGE = 120  # seconds; the cluster forgets an idempotency key after 300

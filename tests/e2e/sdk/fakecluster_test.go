@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
 
@@ -76,10 +77,20 @@ func (f *fakeCluster) serve(name string, w http.ResponseWriter, r *http.Request)
 		f.serveRing(w, own)
 	case wanted != "" && wanted != "*" && wanted != own:
 		w.WriteHeader(http.StatusMisdirectedRequest)
+	case f.refusesKey(r):
+		w.WriteHeader(http.StatusBadRequest)
 	default:
 		line := f.next(name, r, string(body))
 		f.respond(w, r, f.actOn(name, line))
 	}
+}
+
+// refusesKey reports whether a request requires an idempotency key that only a higher feature level honours.
+func (f *fakeCluster) refusesKey(r *http.Request) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	needsLevel := r.Method == http.MethodPatch || strings.Contains(strings.Join(r.Header["Prefer"], ","), "wait=")
+	return needsLevel && f.level < int(partition.RenewalLevel) && r.Header.Get("DHT-Idempotency") == "required"
 }
 
 // keepOrder returns a node's status at /readyz. Scripts rely on a client staying at a until that fails. So b is not ready

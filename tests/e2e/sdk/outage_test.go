@@ -57,7 +57,12 @@ var outageRules = []outageRule{
 	// What is sent twice can be recognized. See also lateCopyRules.
 	{name: "renewal has its own key", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew, renew", attempts: "a1 b1 b2"},
 	{name: "renewal has no key at older nodes", clients: allLanguages, level: 8, script: "BREAK|200", steps: "renew", attempts: "a b"},
-	{name: "renewal needs no ring", clients: allLanguages, level: 9, script: "200", steps: "hide ring, renew", attempts: "[ab]"},
+	{name: "renewal needs no ring", clients: allLanguages, level: 9, script: "200", steps: "hide ring, renew", attempts: "a1"},
+	{name: "renewal outlasts an upgrade", clients: allLanguages, level: 9, script: "503:unsupported|200", steps: "renew, renew", attempts: "a1 [ab] [ab]"},
+	{
+		name: "bad renewal costs no later key", clients: allLanguages, level: 9, script: "400|400|200",
+		steps: "renew fails TableError, renew", attempts: "a1 a a2",
+	},
 	{name: "blind renewal is sent once", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew/blind fails Unknown", attempts: "a"},
 	{name: "waiting write is sent once", clients: allLanguages, level: 9, script: "BREAK|200", steps: "put/waiting fails Unknown", attempts: "a"},
 	{name: "lock keeps its key in doubt", clients: allLanguages, level: 9, script: "BREAK|200", steps: "lock shows 7", attempts: "a1( b)? b1( b)?"},

@@ -282,8 +282,6 @@ class TableTest(unittest.TestCase):
             rest = []
 
             def node():
-                with listener.accept()[0] as for_ring:
-                    for_ring.recv(1 << 16)
                 with listener.accept()[0] as connection:
                     listener.close()
                     connection.recv(1 << 16)
