@@ -11,8 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"pipelinedht/httpapi/frame"
 )
 
 // proxy is the TCP proxy in front of one node. It keeps its address across the node's restarts.
@@ -96,7 +94,8 @@ func (l *link) identify() (head []byte, err error) {
 	}
 
 	head, r, err := readRequest(l.in)
-	if bytes.HasPrefix(head, []byte(frame.Preface)) {
+	const sharedPreface = "\x00dht-merge\r\n"
+	if bytes.HasPrefix(head, []byte(sharedPreface)) {
 		return head, nil // a Go client's shared connection is not HTTP
 	}
 	if err != nil {

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/errcode"
-	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
 
@@ -89,8 +88,9 @@ func (f *fakeCluster) serve(name string, w http.ResponseWriter, r *http.Request)
 func (f *fakeCluster) refusesKey(r *http.Request) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	const renewalLevel = 9
 	needsLevel := r.Method == http.MethodPatch || strings.Contains(strings.Join(r.Header["Prefer"], ","), "wait=")
-	return needsLevel && f.level < int(partition.RenewalLevel) && r.Header.Get("DHT-Idempotency") == "required"
+	return needsLevel && f.level < renewalLevel && r.Header.Get("DHT-Idempotency") == "required"
 }
 
 // keepOrder returns a node's status at /readyz. Scripts rely on a client staying at a until that fails. So b is not ready
