@@ -184,6 +184,7 @@ func TestSDKReadsRingForOwnIdempotencyKey(t *testing.T) {
 		d.expect(t, starting.target(), "add", add, "42")
 
 		guarded := newFakeClusterAt(t, 5, "200 42")
+		guarded.nodes = guarded.nodes[:1] // a client may ask a second node
 		guarded.failRing(401)
 		expectError(guarded.target(), "401")
 		d.expect(t, guarded.target(), "add", add, "42") // the node has got the token meanwhile
