@@ -62,10 +62,11 @@ func (c *cluster) spreadIfDue(id string) {
 	}
 }
 
-// spread moves to a random node that is well and ready in the cluster, and about as near as the nearest of those.
+// spread moves to a random node that is well and ready in the cluster, and about as near as the nearest of those. It
+// leaves out the addresses before the current one, which have already failed.
 func (c *cluster) spread(ctx context.Context, id string) {
 	from := c.turn.Load()
-	nodes := slices.Clone(c.nodes())
+	nodes := slices.Clone(c.nodes()[int(from)%len(c.nodes()):])
 	var probes sync.WaitGroup
 	for i, n := range nodes {
 		probes.Go(func() {
@@ -86,7 +87,7 @@ func (c *cluster) spread(ctx context.Context, id string) {
 	}
 	for _, i := range rand.Perm(len(nodes)) {
 		if nodes[i] != nil && nodes[i].roundTrip.get() <= nearFactor*nearest+nearSlack {
-			c.turn.CompareAndSwap(from, uint32(i)) // unless a failure has moved the Client meanwhile
+			c.turn.CompareAndSwap(from, from+uint32(i)) // unless a failure has moved the Client meanwhile
 			return
 		}
 	}

@@ -25,6 +25,10 @@ func (s session) delete(ctx context.Context, key string, condition Condition) (e
 		return s.deleteByMethod(ctx, key, condition)
 	}
 
+	if err := s.awaitCluster(ctx); err != nil {
+		return false, err
+	}
+
 	first, second := s.deleteByPost, s.deleteByMethod
 	if s.needsIdempotencyKey(ctx, condition) && condition.Wait < time.Second && s.level(ctx).hasTransactions() {
 		first, second = second, first

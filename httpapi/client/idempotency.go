@@ -71,7 +71,12 @@ func (s session) fetchInKnownCluster(ctx context.Context, write call) (body []by
 		}
 	case write.isLongPoll():
 		return s.fetch(ctx, write)
+	case !write.isWrite():
+		l = s.level(ctx)
 	default:
+		if err := s.awaitCluster(ctx); err != nil {
+			return nil, nil, err
+		}
 		l = s.level(ctx)
 		idempotencyKey = rand.Text()
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"pipelinedht/httpapi/errcode"
@@ -48,6 +49,14 @@ func (s session) level(ctx context.Context) *layout {
 		s.cluster.adopt(&layout{read: time.Now()}) // a proxy may refuse this path, and will do so again
 	}
 	return cmp.Or(l, new(layout))
+}
+
+// awaitCluster retries until the cluster is known, as a write would. One that went ahead would lack its idempotency key.
+func (s session) awaitCluster(ctx context.Context) error {
+	if s.knowsCluster() {
+		return nil
+	}
+	return s.newRetrier(&call{method: http.MethodPost, policy: anyNode}).run(ctx, func(context.Context, *attempt) error { return nil })
 }
 
 // requireLevel is level for a write that must not go without its idempotency key. It retries as the write itself

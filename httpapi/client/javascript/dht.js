@@ -1120,6 +1120,8 @@ class Answer {
 	get allowsAnother() {
 		const lasts = this.code ? this.code === "unsupported" : this.request.needsUpgrade
 		if (lasts && this.status === 503 && !this.request.idempotencyKey) return false
+		// There may be space for a renewal without its receipt.
+		if (this.isFull && this.request.method === "PATCH" && this.request.headers?.["Idempotency-Key"]) return false
 		return !this.isRefusal && (this.hadNoEffect || mayRepeat(this.request))
 	}
 
@@ -1475,6 +1477,8 @@ class Nodes {
 			try {
 				return await this.ask({ ...request, headers })
 			} catch (error) {
+				const lacksSpace = error instanceof TableError && error.code === "no_space" && !(error instanceof Unknown)
+				if (lacksSpace && request.method === "PATCH") return this.ask(request)
 				const isRefused = error instanceof TableError && (error.status === 400 || error.code === "unsupported")
 				if (!isRefused) throw error
 			}

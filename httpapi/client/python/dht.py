@@ -1322,6 +1322,8 @@ class _Answer(NamedTuple):
         needs_upgrade = self.code() == "unsupported" if self.code() else request.needs_upgrade
         if needs_upgrade and self.status == HTTPStatus.SERVICE_UNAVAILABLE and not request.idempotency_key:
             return False
+        if self.is_full() and request.method == "PATCH" and "Idempotency-Key" in request.headers:
+            return False  # There may be space for the renewal without its receipt.
         return not self.is_refusal() and (self.had_no_effect(request) or request.may_repeat())
 
     def error(self, request: _Request) -> TableError:
@@ -1547,6 +1549,8 @@ class _Nodes:
             try:
                 return await self.ask(request._replace(headers=headers))
             except TableError as error:
+                if error.code == "no_space" and request.method == "PATCH" and not isinstance(error, Unknown):
+                    return await self.ask(request)
                 if error.status != HTTPStatus.BAD_REQUEST and error.code != "unsupported":
                     raise
             refused = _Stopwatch()
