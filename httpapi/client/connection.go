@@ -40,6 +40,15 @@ type wrongConnection struct {
 
 func (e *wrongConnection) Error() string { return e.reason }
 
+// wrongConnectionOf returns nil for any other error, and if a proxy may have delivered the request all the same.
+func wrongConnectionOf(err error) *wrongConnection {
+	if errors.Is(err, ErrUnknown) {
+		return nil
+	}
+	wrong, _ := errors.AsType[*wrongConnection](err)
+	return wrong
+}
+
 var (
 	errNotMerged       = &wrongConnection{"the request was not merged", ownConnection}
 	errNeedsConnection = &wrongConnection{"there is no idle connection", ownConnection}

@@ -106,8 +106,8 @@ func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 		}
 
 		// This says nothing about the node. Each such failure uses up a connection, which limits their number.
-		wrong, ok := errors.AsType[*wrongConnection](err)
-		if ok && ctx.Err() == nil && r.reconnects < idleConnections && !errors.Is(err, ErrUnknown) {
+		wrong := wrongConnectionOf(err)
+		if wrong != nil && ctx.Err() == nil && r.reconnects < idleConnections {
 			r.reconnects++
 			r.via = wrong.next
 			continue
@@ -195,9 +195,8 @@ func (r *retrier) pickNode(ctx context.Context, a *attempt) error {
 // blame makes later attempts and other calls avoid a node that has failed. So has one at which a caller has given up
 // waiting, except in a long poll, which normally ends that way.
 func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
-	_, isWrongConnection := errors.AsType[*wrongConnection](err)
 	hasFailed := r.policy == oneRound || (isTransient(err) && (ctx.Err() == nil || !r.call.isLongPoll()))
-	if r.policy == ownNode || !hasFailed || isWrongConnection || context.Cause(ctx) == errAnswered {
+	if r.policy == ownNode || !hasFailed || wrongConnectionOf(err) != nil || context.Cause(ctx) == errAnswered {
 		return
 	}
 
