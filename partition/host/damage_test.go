@@ -14,6 +14,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/txn"
+	"pipelinedht/tests/harness"
 )
 
 // incompressibleValue returns a value that takes a block of its own.
@@ -309,4 +310,55 @@ func TestBackupThroughRepairFailsAtOnceAndTheNextIsWhole(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSourceFindsItsOwnDamageBeforeItReplacesACopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := worldWithTables(t, 1, 2)
+		defer w.close()
+		flipBitAt(t, w.node(1).disk, 8, 10)
+		follower := w.node(2).replicas
+		slot := follower.slot(0)
+
+		follower.reportDamage(0, slot, errInDamagedTable)
+		w.wait(scrubDelay/2, "the transfer has failed", func() bool { return w.node(1).Status().Damaged > 0 })
+		time.Sleep(time.Second)
+
+		if follower.slot(0) != slot {
+			t.Error("the follower has given up its copy")
+		}
+	})
+}
+
+func TestOnlyReplicaRefusesWritesThatDamageWouldHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		files := vfs.NewMem()
+		disk := &slowCompactions{FS: files} // for its small memtables
+		h, closeAll := openOn(t, disk, nil)
+		put := func(i, copies int) error {
+			value := strings.Repeat(incompressibleValue(i), copies)
+			_, _, err := h.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte(tableKey(i)), Value: []byte(value)})
+			return err
+		}
+		for i := range 40 {
+			harness.Must(t, put(i, 1))
+		}
+		closeAll()
+		flipBit(t, files)
+		h, closeAll = openOn(t, disk, nil)
+		defer closeAll()
+
+		var err error
+		for i := 0; err == nil && i < 500 && h.cfg.Store.CompactionDebt() < 0.9; i++ {
+			err = put(0, 100)
+			time.Sleep(tickInterval)
+		}
+
+		if !errors.Is(err, partition.ErrNoSpace) || !h.Status().Damage.BlocksWrites {
+			t.Errorf("got %v, and %+v", err, h.Status().Damage)
+		}
+		res, err := h.Get(t.Context(), []byte(tableKey(1)), 64<<10)
+		harness.Must(t, err)
+		res.Close()
+	})
 }

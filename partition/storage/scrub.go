@@ -49,12 +49,11 @@ func (s *Store) Scrub(pace PaceFunc) error {
 	}
 
 	state := s.loadScrubState()
-	tablesErr := s.scrubTables(d, &state, pace)
-	if err := pace(0); err != nil {
-		return err
+	err := errors.Join(s.scrubTables(d, &state, pace), d.scrubManifest(pace), d.scrubWAL(pace))
+	if stopErr := pace(0); stopErr != nil {
+		return stopErr
 	}
 
-	err := errors.Join(tablesErr, d.scrubManifest(pace), d.scrubWAL(pace))
 	if err == nil {
 		state.Ended = time.Now()
 	}
@@ -213,7 +212,10 @@ func (s *Store) saveScrubState(d *diskEngine, state scrubState) error {
 		return err
 	}
 
+	// Behind a commit that hangs, wait here and not at Pebble's mutex, which would stop simulated time.
+	s.indexMu.Lock()
+	defer s.indexMu.Unlock()
 	b := s.NewBatch()
 	b.putMeta(map[string][]byte{scrubMeta: text})
-	return b.commit(false)
+	return b.apply(false)
 }

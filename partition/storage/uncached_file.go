@@ -17,7 +17,8 @@ const (
 
 var errKnownBad = errors.New("the block is known to be bad")
 
-// PaceFunc is called after each read from the disk, with its size. It may wait. An error ends the work.
+// PaceFunc is called after each read from the disk, with its size, and at times with 0. It may wait. To end the work, it
+// returns an error from then on.
 type PaceFunc func(bytes int) error
 
 // uncachedFile reads a file in large windows, where possible past the system's page cache. That cache would hide damage,

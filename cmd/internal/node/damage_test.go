@@ -1,11 +1,15 @@
 package node
 
 import (
+	"bytes"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -25,15 +29,7 @@ func (c *cluster) startDamaged(name string, keys, valueBytes int, places ...floa
 	files := vfs.NewMem()
 	disk := c.diskOf(files)
 	dir := datadir.StoreDir(c.start(name, disk).cfg.DataDir)
-
-	values := make(map[string]string)
-	value := make([]byte, valueBytes)
-	random := rand.NewChaCha8([32]byte{}) // so that the values take most of the table
-	for _, key := range numbered("key", keys) {
-		random.Read(value)
-		values[key] = string(value)
-		c.put(name, key, values[key])
-	}
+	values := c.putIncompressible(name, keys, valueBytes)
 
 	c.stop(name)
 	table := largestTable(c.t, files, dir)
@@ -51,6 +47,19 @@ func (c *cluster) startDamaged(name string, keys, valueBytes int, places ...floa
 	}
 	if len(values) == keys || len(values) < keys/2 {
 		c.t.Fatalf("%d of %d keys are readable, want most", len(values), keys)
+	}
+	return values
+}
+
+// putIncompressible writes keys through a node, and returns them with their values.
+func (c *cluster) putIncompressible(name string, keys, valueBytes int) map[string]string {
+	values := make(map[string]string)
+	value := make([]byte, valueBytes)
+	random := rand.NewChaCha8([32]byte{}) // so that the values take most of the table
+	for _, key := range numbered("key", keys) {
+		random.Read(value)
+		values[key] = string(value)
+		c.put(name, key, values[key])
 	}
 	return values
 }
@@ -184,4 +193,60 @@ func TestNodeThatCannotHealServesUntilOthersCan(t *testing.T) {
 		c.kill("a")
 		c.expect("k", "v", "b", "c")
 	})
+}
+
+// The steps are those of recovery.md.
+func TestSalvageOfThreeDamagedReplicasFindsEveryKey(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		c.partitions = 1
+		names := []string{"a", "b", "c"}
+		onDisk := func(cfg *Config) { cfg.DataDir = filepath.Join(dir, cfg.Name) }
+		for _, name := range names {
+			c.start(name, onDisk)
+		}
+		c.joinFirst(names)
+		values := c.putIncompressible("a", 200, 4000)
+
+		for i, name := range names {
+			errIs(t, c.node(name).store.Reclaim(c.ctx, true), nil)
+			synctest.Wait()
+			flipBitInValue(t, filepath.Join(dir, name), values[fmt.Sprint("key", 30+20*i)])
+		}
+		time.Sleep(time.Minute)
+		if s := c.status("a"); s.Health != status.Failing {
+			t.Errorf("the status says: %s", s.Summary)
+		}
+
+		for _, name := range names {
+			raft := datadir.RaftDir(filepath.Join(dir, name), c.node(name).membership().Record.Generation)
+			c.stop(name)
+			errIs(t, os.RemoveAll(raft), nil)
+			_, err := RecoverDirectory(filepath.Join(dir, name), c.log)
+			errIs(t, err, nil)
+		}
+		c.start("new")
+		for _, name := range names {
+			c.start(name, onDisk)
+			c.join(name, "new")
+		}
+
+		for key, value := range values {
+			c.expect(key, value, "new")
+		}
+	})
+}
+
+// flipBitInValue damages an incompressible value in the tables of a data directory.
+func flipBitInValue(t *testing.T, dataDir, value string) {
+	t.Helper()
+	tables, err := filepath.Glob(filepath.Join(datadir.StoreDir(dataDir), "*.sst"))
+	errIs(t, err, nil)
+	for _, table := range tables {
+		content, _ := os.ReadFile(table) // an obsolete one may be gone
+		if at := bytes.Index(content, []byte(value[100:120])); at >= 0 {
+			content[at] ^= 1
+			errIs(t, os.WriteFile(table, content, 0o600), nil)
+		}
+	}
 }

@@ -3,6 +3,7 @@
 package cluster_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -27,11 +28,11 @@ func TestBitRotInSSTablesLosesNoData(t *testing.T) {
 	rotten.Restart() // flushes the WAL into SSTables
 	for range 3 {
 		harness.AwaitSettled(t, nodes)
-		rotten.Kill()
-		flipBits(t, rng, filepath.Join(rotten.DataDir, "store/*.sst"))
+		must(t, rotten.Stop())
+		tables := flipBits(t, rng, filepath.Join(rotten.DataDir, "store/*.sst"))
 		rotten.Launch(rotten.Port)
-		if err := rotten.WaitReady(20 * time.Second); err != nil {
-			must(t, rotten.WaitExit(20*time.Second))
+		awaitRepairOrExit(t, rotten, tables)
+		if !rotten.Running() {
 			rotten.AwaitLog("start the node under its name")
 			must(t, os.RemoveAll(rotten.DataDir))
 			rotten.Restart()
@@ -42,8 +43,24 @@ func TestBitRotInSSTablesLosesNoData(t *testing.T) {
 	harness.CheckCluster(t, pairs, nodes...)
 }
 
-// flipBits flips three bits in each file that matches.
-func flipBits(t *testing.T, rng *rand.Rand, pattern string) {
+// awaitRepairOrExit waits until the damaged tables are gone, or the node is.
+func awaitRepairOrExit(t *testing.T, n *harness.Node, tables []string) {
+	t.Helper()
+	must(t, harness.PollEvery(100*time.Millisecond, 2*time.Minute, func() error {
+		for _, table := range tables {
+			if _, err := os.Stat(table); err == nil && n.Running() {
+				return fmt.Errorf("%s still has %s", n.Name, table)
+			}
+		}
+		if !n.Running() {
+			return nil
+		}
+		return n.WaitReady(time.Second)
+	}))
+}
+
+// flipBits flips three bits in each file that matches, and returns their names.
+func flipBits(t *testing.T, rng *rand.Rand, pattern string) []string {
 	t.Helper()
 	names, err := filepath.Glob(pattern)
 	must(t, err)
@@ -58,4 +75,5 @@ func flipBits(t *testing.T, rng *rand.Rand, pattern string) {
 		}
 		must(t, os.WriteFile(name, content, 0o600))
 	}
+	return names
 }
