@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -92,7 +91,7 @@ func (f readFile) ReadAt(p []byte, off int64) (int, error) {
 // blockReadError makes corruption of an unreadable sector, and of a file that ends too early. That is no failure of the
 // store, because the affected replicas can be replaced from other nodes.
 func blockReadError(off int64, length int, err error) error {
-	if errors.Is(err, syscall.EIO) || errors.Is(err, io.EOF) {
+	if isBadSector(err) || errors.Is(err, io.EOF) {
 		return badBlockError(off, length, err)
 	}
 	return err

@@ -1,6 +1,8 @@
 package storage
 
 import (
+	"errors"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
 )
@@ -19,4 +21,10 @@ func bypassPageCache(file vfs.File) {
 	if _, err := unix.Pread(int(fd), alignedBuffer(sectorBytes), 0); err == unix.EINVAL {
 		_, _ = unix.FcntlInt(fd, unix.F_SETFL, 0) // if this fails, the next read says so
 	}
+}
+
+// isBadSector reports whether a read has failed at the medium. The page cache makes EIO of all such errors, but direct I/O
+// passes on the block layer's own: ENODATA for an unreadable sector, and EILSEQ for one that fails an integrity check.
+func isBadSector(err error) bool {
+	return errors.Is(err, unix.EIO) || errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EILSEQ)
 }
