@@ -100,6 +100,7 @@ func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error 
 //   - 200 if the key now has the saved value or, in a dry run, would be written.
 //   - 412 if the key has a later version, which is kept.
 //   - 304, only in a dry run, if the key has the same version as in the backup.
+//   - 503 if the key is damaged in its only replica. Overwrite replaces such a key.
 //
 // Without Overwrite, a key that has the saved version keeps its expiry, because nothing tells which of two renewals was
 // the later one. With Parallel, its result has a Detail if the backup has another expiry.

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 	"time"
 
 	"pipelinedht/httpapi/client/private"
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
 )
 
 // A restore fails over, so a node that it has left may execute a batch much later, as when it thaws. Receipts would
@@ -17,7 +19,7 @@ import (
 //	line                                      its late copy
 //	a put or delete of a certain version      Fails, because the restore has replaced that version.
 //	"restore", or a put of an absent key      Loses to any later value, but brings back a key that was deleted since.
-//	a put or delete without a condition       Undoes later writes. This is the last resort for a key that keeps changing.
+//	a put or delete without a condition       Undoes later writes. The last resort, for a key that is damaged or keeps changing.
 //
 // The command line warns of the last two.
 
@@ -67,7 +69,8 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 				break
 			}
 
-			if a.Status >= http.StatusInternalServerError || a.Status == http.StatusMisdirectedRequest {
+			hasFailed := a.Status >= http.StatusInternalServerError || a.Status == http.StatusMisdirectedRequest
+			if hasFailed && !isUnreadable(&a) {
 				lastErr = lineError("POST /db", &a)
 				attempt.observeFailure(&operations[pending[received]], lastErr)
 				retries = append(retries, pending[received])
@@ -83,6 +86,12 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 		pending = append(retries, pending[received:]...)
 		return lastErr
 	})
+}
+
+// isUnreadable reports whether a line has failed at damage that no replica could make up for. A retry would only hold up
+// the other keys. It has no error code of its own.
+func isUnreadable(a *record.Answer) bool {
+	return a.Status == http.StatusServiceUnavailable && strings.Contains(a.Detail, partition.ErrDamaged.Error())
 }
 
 // observeFailure tells the restore's observer, if there is one, of an operation that has got no result.

@@ -31,17 +31,18 @@ func (r *replacement) guarded() record.Operation {
 }
 
 // replaceAll calls done with the result of each replacement, in their order; after an error, only of some. A failed
-// condition names the key's version, with which the next round tries again.
+// condition names the key's version, with which the next round tries again. A damaged key has no version to tell, so only
+// a blind write can replace it.
 func replaceAll(ctx context.Context, stream *retrier, all []replacement, done func(*replacement, record.Answer)) (err error) {
 	results := make([]record.Answer, len(all))
 	pending := indexes(len(all))
+	isBlind := make([]bool, len(all))
 	start := time.Now()
 	for round := 1; len(pending) > 0 && err == nil; round++ {
-		isConditional := round <= maxConditionalRounds
 		operations := make([]record.Operation, len(pending))
 		for line, i := range pending {
 			operations[line] = all[i].Operation
-			if isConditional {
+			if !isBlind[i] {
 				operations[line] = all[i].guarded()
 			}
 			operations[line].TTL = ageTTL(all[i].TTL, start)
@@ -50,12 +51,15 @@ func replaceAll(ctx context.Context, stream *retrier, all []replacement, done fu
 		var failed []int
 		err = executeBatch(ctx, stream, operations, func(_ *batchAttempt, line int, a record.Answer) {
 			i := pending[line]
-			if isConditional && a.Status == http.StatusPreconditionFailed {
-				all[i].replaces = a.Version
-				failed = append(failed, i)
-			} else {
+			failsAtCondition := a.Status == http.StatusPreconditionFailed || isUnreadable(&a)
+			if isBlind[i] || !failsAtCondition {
 				results[i] = a
+				return
 			}
+
+			all[i].replaces = a.Version
+			isBlind[i] = round == maxConditionalRounds || isUnreadable(&a)
+			failed = append(failed, i)
 		})
 		pending = failed
 	}
