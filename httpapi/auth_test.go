@@ -118,6 +118,8 @@ var routeCases = []struct{ route, method, path, body, good string }{
 	{"/db", "GET", "/db?prefix=a/&sizes", "", "reader"},
 	{"/db", "GET", "/db?prefix=a&sizes", "", ""},
 	{"/db", "GET", "/db?sizes", "", ""},
+	{"/db", "GET", "/db?prefix=a/&before=z&reverse", "", "reader"},
+	{"/db", "GET", "/db?after=a/&before=a0", "", ""},
 	{"/db", "GET", "/db?prefix=a", "", ""},
 	{"/db", "GET", "/db?after=a/&limit=1", "", ""},
 	{"/db", "GET", "/db?partition=1", "", ""},

@@ -6,13 +6,23 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"strings"
+
+	"pipelinedht/partition"
 )
 
-// The pagination cursor, which is the parameter after, is usually the last key itself. But JSON cannot hold a key
+// The pagination cursor is usually the last key itself. But JSON cannot hold a key
 // that is not UTF-8. Such a cursor is cursorMark, followed by the base64 of the key and its checksum. Thanks to the
 // checksum, a key that happens to start with the mark is still taken literally. (U+FDD0 is a Unicode noncharacter,
 // so such keys are rare.)
 const cursorMark = "\uFDD0"
+
+// cursorParameter returns the name of the bound that moves from page to page.
+func cursorParameter(l *partition.Listing) string {
+	if l.Reverse {
+		return "before"
+	}
+	return "after"
+}
 
 func encodeCursor(key []byte) string {
 	sum := binary.BigEndian.AppendUint32(bytes.Clone(key), crc32.ChecksumIEEE(key))

@@ -215,6 +215,8 @@ func (f *fakeTable) Await(ctx context.Context, w *partition.Wait) error {
 	}
 }
 
+func (f *fakeTable) ListsRanges() {}
+
 func (f *fakeTable) List(ctx context.Context, l partition.Listing) (page partition.Page, err error) {
 	if err := f.wait(ctx); err != nil {
 		return page, err
@@ -226,8 +228,13 @@ func (f *fakeTable) List(ctx context.Context, l partition.Listing) (page partiti
 
 	from, ok := l.Start(l.After)
 	size, common := 0, ""
-	for _, key := range slices.Sorted(maps.Keys(f.records)) {
-		if !ok || key < string(from) || !strings.HasPrefix(key, string(l.Prefix)) || common != "" && strings.HasPrefix(key, common) {
+	keys := slices.Sorted(maps.Keys(f.records))
+	if l.Reverse {
+		slices.Reverse(keys)
+	}
+	end := l.End()
+	for _, key := range keys {
+		if !ok || key < string(from) || end != nil && key >= string(end) || common != "" && strings.HasPrefix(key, common) {
 			continue
 		}
 		if len(page.Items) == l.Limit && l.Limit > 0 || size >= l.Bytes {

@@ -81,13 +81,13 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 	out.loader = scan.Loader
 	out.client.holdBytes = kv.EncodedPageFactor * scan.PageBytes()
 	if paged {
-		return servePage(w, r, scan, &out)
+		return servePage(w, r, scan, &out, cursorParameter(&l))
 	}
 	return serveWhole(w, r, scan, &out)
 }
 
 // servePage responds with one page. The header Link leads to the next page.
-func servePage(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listingWriter) error {
+func servePage(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listingWriter, cursorName string) error {
 	page, err := scan.Next(r.Context())
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func servePage(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listi
 	w.Header().Set("Content-Type", out.contentType())
 	if page.Next != nil {
 		next := r.URL.Query()
-		next.Set("after", cursorFor(page.Next))
+		next.Set(cursorName, cursorFor(page.Next))
 		// Relative, because a proxy may have this node below a path of its own.
 		w.Header().Set("Link", fmt.Sprintf(`<?%s>; rel="next"`, next.Encode()))
 	}

@@ -44,7 +44,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			return l, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", excerpt.Of(name), len(given[name]))
 		}
 		if given.Has("count") && slices.Contains(notWithCount, name) && !(name == "values" && isOff(text)) {
-			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after and partition", name)
+			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after, before and partition", name)
 		}
 
 		ok := true
@@ -53,6 +53,10 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			l.Prefix = []byte(text)
 		case "after":
 			l.After = parseCursor(text)
+		case "before":
+			l.Before = parseCursor(text)
+		case "reverse":
+			l.Reverse, ok = parseSwitch(text)
 		case "delimiter":
 			l.Delimiter = []byte(text)
 		case "values":
@@ -84,8 +88,8 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 		case atomicQuery:
 			return l, httpErrorf(http.StatusBadRequest, "a transaction needs POST, with one operation per line in its body")
 		default:
-			return l, httpErrorf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, limit, delimiter, values, "+
-				"partition, count, sizes and snapshot; a watch also takes watch and since", excerpt.Of(name))
+			return l, httpErrorf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, before, reverse, limit, "+
+				"delimiter, values, partition, count, sizes and snapshot; a watch also takes watch and since", excerpt.Of(name))
 		}
 		if !ok {
 			return l, httpErrorf(http.StatusBadRequest, "%s=%s: %s", name, excerpt.Of(text), listingHelp[name])
@@ -108,7 +112,7 @@ func hasOnly(given url.Values, names ...string) bool {
 }
 
 // modeSwitches are the parameters that turn a listing into something else.
-var modeSwitches = []string{"count", "sizes", "snapshot", watchQuery}
+var modeSwitches = []string{"reverse", "count", "sizes", "snapshot", watchQuery}
 
 // parseSwitch parses a boolean parameter whose name alone means true.
 func parseSwitch(text string) (on, ok bool) {
@@ -134,10 +138,12 @@ func isWatch(r *http.Request) bool {
 }
 
 // listParameters are the parameters that the header Link of a page may have, and those of watches and snapshots.
-var listParameters = []string{"prefix", "after", "delimiter", "values", "limit", "partition", "snapshot", watchQuery, "since"}
+var listParameters = []string{
+	"prefix", "after", "before", "reverse", "delimiter", "values", "limit", "partition", "snapshot", watchQuery, "since",
+}
 
 // notWithCount are the parameters that a count refuses, because a client would expect them to have an effect.
-var notWithCount = []string{"delimiter", "values", "limit", "snapshot", watchQuery, "since"}
+var notWithCount = []string{"reverse", "delimiter", "values", "limit", "snapshot", watchQuery, "since"}
 
 // isListingAtRoot reports whether a request for "/" means a listing. Release 0.2.0 sent Link as </db?after=...>,
 // so pagers written for it put only the host in front. With today's <?after=...> they request "/". Health checks
@@ -161,6 +167,7 @@ func isListingAtRoot(r *http.Request) bool {
 // listingHelp says which values a parameter may have.
 var listingHelp = map[string]string{
 	"values":    "write &values to include values, or leave it out",
+	"reverse":   "write &reverse to list from the highest key down, or leave it out",
 	"limit":     "give an integer of at least 1",
 	"partition": "give the number of a partition; /dht/ring lists them, from 0",
 	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix and a view",

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Listing is a paginated scan of keys in byte order. The caller passes the cursor back in After, so no node keeps
-// state between pages.
+// Listing is a paginated scan of keys in byte order. The caller passes the cursor back in After, or with Reverse in
+// Before, so no node keeps state between pages.
 type Listing struct {
 	Partitions []ID // ascending; nil: all, or all of Own
 	Own        bool // only the partitions of which the receiving node is primary
@@ -27,6 +27,10 @@ type Listing struct {
 	// Sizes asks for the length of each value, in Record.LeftOut. It excludes Values and KeysOnly, needs feature level 8,
 	// and makes the listing background work.
 	Sizes bool
+	// Before, unless it is empty, is the exclusive upper bound. It needs feature level 9, as does Reverse.
+	Before []byte
+	// Reverse lists the same keys and common prefixes in descending order.
+	Reverse bool
 }
 
 // Listed is a key with its record, or a common prefix.
@@ -81,11 +85,18 @@ func (l *Listing) Start(after []byte) (from []byte, ok bool) {
 	if bytes.Compare(from, l.Prefix) < 0 {
 		from = l.Prefix
 	}
-	return from, bytes.HasPrefix(from, l.Prefix)
+	hasCrossed := len(l.Before) > 0 && bytes.Compare(from, l.Before) >= 0
+	return from, bytes.HasPrefix(from, l.Prefix) && !hasCrossed
 }
 
 // End returns the exclusive upper bound of the scan; nil if there is none.
-func (l *Listing) End() []byte { return prefixEnd(l.Prefix) }
+func (l *Listing) End() []byte {
+	end := prefixEnd(l.Prefix)
+	if len(l.Before) > 0 && (end == nil || bytes.Compare(l.Before, end) < 0) {
+		return l.Before
+	}
+	return end
+}
 
 // prefixEnd returns the smallest key above all keys with the prefix: a/b/ gives a/b0, since '0' follows '/'. It
 // returns nil if there is no such key.

@@ -19,7 +19,10 @@ const (
 // count counts keys in partitions of which this node is primary. It reads them as a listing does, so it counts exactly
 // those that would be listed. It returns an error only if it has made no progress.
 func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Count) error {
-	l := partition.Listing{Partitions: req.Partitions, Prefix: req.Prefix, After: req.After, Bytes: countReadBytes, KeysOnly: true}
+	l := partition.Listing{
+		Partitions: req.Partitions, Prefix: req.Prefix, After: req.After, Before: req.Before,
+		Bytes: countReadBytes, KeysOnly: true,
+	}
 	r, err := ls.newPageReader(caller, routes, &l, req.LedAt)
 	if err != nil {
 		return err

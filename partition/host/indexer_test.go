@@ -24,7 +24,7 @@ func (w *world) awaitIndexEntries(on id, want int) {
 	w.wait(time.Minute, fmt.Sprintf("the index of node %d has %d entries", on, want), func() bool {
 		n := w.node(on)
 		entries := 0
-		err := n.cfg.Store.IndexedKeys(n.cfg.Generation, nil, nil, func([]byte, storage.Slot, bool) bool {
+		err := n.cfg.Store.IndexedKeys(n.cfg.Generation, nil, nil, storage.Ascending, func([]byte, storage.Slot, bool) bool {
 			entries++
 			return true
 		})

@@ -156,17 +156,31 @@ func (ls *listings) newPageReader(
 		return nil, err
 	}
 
-	from, ok := l.Start(l.After)
+	keys, ok := rangeAfter(l, merge.Cursor(l))
 	if !ok {
 		return nil, nil
 	}
 
 	r := &pageReader{
 		listings: ls, caller: caller, routes: routes, listing: l,
-		keys: keyRange{from, l.End()}, hasAllLed: ledAt != 0 || slices.Equal(l.Partitions, led),
+		keys: keys, hasAllLed: ledAt != 0 || slices.Equal(l.Partitions, led),
 	}
 	r.findLocked()
 	return r, nil
+}
+
+// rangeAfter returns the range from a cursor to the end of a listing. ok is false if it is empty.
+func rangeAfter(l *partition.Listing, cursor []byte) (keys keyRange, ok bool) {
+	rest := merge.Rest(l, cursor)
+	from, ok := rest.Start(rest.After)
+	return keyRange{from, rest.End()}, ok
+}
+
+func orderOf(l *partition.Listing) storage.Order {
+	if l.Reverse {
+		return storage.Descending
+	}
+	return storage.Ascending
 }
 
 func (r *pageReader) close() {
@@ -297,12 +311,19 @@ func (r *pageReader) readListed(item *partition.Listed) bool {
 type rangeRead struct {
 	items   []partition.Listed
 	expired [][]byte // keys whose values have expired, and may be gone by now
-	from    []byte   // the start of the range
-	last    []byte   // its last key; nil: the range reaches the end of the listing
+	rest    keyRange // from the start of the range to the end of the listing
+	last    []byte   // the last key of the range; nil: it reaches the end of the listing
 }
 
-func (read *rangeRead) covers(key []byte) bool {
-	return bytes.Compare(read.from, key) <= 0 && (read.last == nil || bytes.Compare(key, read.last) <= 0)
+// covered returns the range that has been read.
+func (read *rangeRead) covered(l *partition.Listing) keyRange {
+	if read.last == nil {
+		return read.rest
+	}
+	if l.Reverse {
+		return keyRange{read.last, read.rest.to}
+	}
+	return keyRange{read.rest.from, storage.KeyAfter(read.last)}
 }
 
 func (read *rangeRead) putInto(s *merge.Stream) {
@@ -313,9 +334,9 @@ func (read *rangeRead) putInto(s *merge.Stream) {
 
 // passFolderKey keeps the range from ending at a key such as "a/", which as a cursor would skip the whole folder, even
 // if the key turns out not to exist. It extends the range to the next possible key, and then returns true. The caller
-// must read that key.
+// must read that key. In reverse such a key is the last of its folder, so nothing is skipped.
 func (read *rangeRead) passFolderKey(l *partition.Listing) bool {
-	if read.last == nil || !bytes.Equal(l.CommonPrefix(read.last), read.last) {
+	if l.Reverse || read.last == nil || !bytes.Equal(l.CommonPrefix(read.last), read.last) {
 		return false
 	}
 	read.last = storage.KeyAfter(read.last)
@@ -323,9 +344,9 @@ func (read *rangeRead) passFolderKey(l *partition.Listing) bool {
 }
 
 // reread reads a key of the range as a single read does, which waits for its intent and its pending write. That may
-// add an item, or remove one. Keys beyond the listing's prefix are ignored.
+// add an item, or remove one. Keys beyond the listing's end are ignored.
 func (r *pageReader) reread(read *rangeRead, key []byte) error {
-	if !bytes.HasPrefix(key, r.listing.Prefix) {
+	if !r.keys.contains(key) {
 		return nil
 	}
 
@@ -341,7 +362,7 @@ func (r *pageReader) reread(read *rangeRead, key []byte) error {
 		return err
 	}
 
-	i, listed := merge.Search(read.items, key)
+	i, listed := merge.Search(r.listing, read.items, key)
 	switch {
 	case listed && !res.Found:
 		read.items = slices.Delete(read.items, i, i+1)

@@ -41,8 +41,8 @@ type indexReader struct {
 // candidates is a range of the index.
 type candidates struct {
 	keys    []candidate // those of the page's partitions
-	from    []byte      // the start of the range
-	last    []byte      // its last key, of any partition; nil: the range reaches the end of the listing
+	rest    keyRange    // from the start of the range to the end of the listing
+	last    []byte      // the last key of the range, of any partition; nil: it reaches the end of the listing
 	lookups int         // candidates that need one
 	tooMany bool        // it ends at the limit on entries, although the page needs more
 }
@@ -58,7 +58,7 @@ type candidate struct {
 // if this node has no index, or if it is cheaper to read the partitions.
 func (r *pageReader) openIndex() (*indexReader, error) {
 	ir := &indexReader{pageReader: r}
-	found, err := ir.findCandidates(r.keys.from)
+	found, err := ir.findCandidates(r.keys)
 	if errors.Is(err, storage.ErrNoIndex) || found.tooMany || found.lookups == maxLookups {
 		return nil, nil
 	}
@@ -84,13 +84,13 @@ func (r *pageReader) openIndex() (*indexReader, error) {
 // readMore reads the next keys into the stream. The page has keys of all partitions by now, so it must end if one
 // of them fails.
 func (ir *indexReader) readMore(s *merge.Stream) error {
-	from, ok := ir.listing.Start(s.After)
+	rest, ok := rangeAfter(ir.listing, s.After)
 	if !ok {
 		s.Done = true
 		return nil
 	}
 
-	found, err := ir.findCandidates(from)
+	found, err := ir.findCandidates(rest)
 	if err != nil {
 		return err
 	}
@@ -112,10 +112,10 @@ func (ir *indexReader) yield(read rangeRead) {
 }
 
 // findCandidates is scanIndex, which it starts again with a worker if it turns out to be long.
-func (ir *indexReader) findCandidates(from []byte) (candidates, error) {
+func (ir *indexReader) findCandidates(rest keyRange) (candidates, error) {
 	maxEntries := entriesPerSeek * len(ir.listing.Partitions)
 	if !ir.hasWorker && ir.scanned < unthrottledWork {
-		found, err := ir.scanIndex(from, min(maxEntries, unthrottledWork))
+		found, err := ir.scanIndex(rest, min(maxEntries, unthrottledWork))
 		if !found.tooMany || maxEntries <= unthrottledWork {
 			return found, err
 		}
@@ -123,22 +123,23 @@ func (ir *indexReader) findCandidates(from []byte) (candidates, error) {
 	if err := ir.acquireWorker(); err != nil {
 		return candidates{}, err
 	}
-	return ir.scanIndex(from, maxEntries)
+	return ir.scanIndex(rest, maxEntries)
 }
 
-// scanIndex reads the index from a key on. It stops when the page would be full, with one key to spare, which
+// scanIndex reads the start of a range. It stops when the page would be full, with one key to spare, which
 // tells the merge that another page follows. It also stops within a folder, whose rest the merge will skip. After a
 // read with misses it takes more, so that a run of deleted or expired keys needs few reads.
-func (ir *indexReader) scanIndex(from []byte, maxEntries int) (candidates, error) {
+func (ir *indexReader) scanIndex(rest keyRange, maxEntries int) (candidates, error) {
 	l := ir.listing
 	extra := 2 * ir.misses
 
-	found := candidates{from: from}
+	found := candidates{rest: rest}
 	var folder []byte // the common prefix of the last candidate
 	var entries, inFolder, spare int
 	size := ir.bytes
 	stopped := false
-	err := ir.store.IndexedKeys(ir.core.cfg.Generation, from, ir.keys.to, func(key []byte, slot storage.Slot, mayExpire bool) bool {
+	generation := ir.core.cfg.Generation
+	err := ir.store.IndexedKeys(generation, rest.from, rest.to, orderOf(l), func(key []byte, slot storage.Slot, mayExpire bool) bool {
 		if folder == nil || !bytes.HasPrefix(key, folder) {
 			inFolder = 0
 		}
@@ -196,23 +197,24 @@ func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionE
 	}
 
 	unsure := read.expired
+	covered := read.covered(ir.listing)
 	now := ir.core.clock()
 	for _, p := range ir.contended(now) {
 		if ir.refused[p] == nil {
-			pending, err := ir.core.pending(ir.routes, p, read.from, read.last, now)
+			pending, err := ir.core.pending(ir.routes, p, covered, now)
 			failed.add(p, err)
 			unsure = append(unsure, pending...)
 		}
 	}
 
 	for p := range ir.locked {
-		unsure = ir.appendLocked(unsure, p, &read)
+		unsure = ir.appendLocked(unsure, p, covered)
 	}
 	if read.passFolderKey(ir.listing) {
 		unsure = append(unsure, read.last)
 	}
 
-	slices.SortFunc(unsure, bytes.Compare)
+	merge.Sort(ir.listing, unsure)
 	for _, key := range unsure {
 		p := ir.routes.PartitionOf(key)
 		if ir.wants(p) && failed[p] == nil {
@@ -225,7 +227,7 @@ func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionE
 // lookUp reads the records of candidates. It ends the range early if their values fill the page.
 func (ir *indexReader) lookUp(found candidates) (read rangeRead, failed partitionErrors) {
 	l := ir.listing
-	read = rangeRead{from: found.from, last: found.last, items: make([]partition.Listed, 0, len(found.keys))}
+	read = rangeRead{rest: found.rest, last: found.last, items: make([]partition.Listed, 0, len(found.keys))}
 	ir.misses = 0
 	size := ir.bytes
 

@@ -359,6 +359,7 @@ func TestListingIgnoresEntriesOfDroppedReplica(t *testing.T) {
 func TestListingsAndCountsNeverShowUncommittedKey(t *testing.T) {
 	for name, l := range map[string]partition.Listing{
 		"first read": {Own: true, KeysOnly: true, Bytes: 1 << 20},
+		"reverse":    {Own: true, KeysOnly: true, Bytes: 1 << 20, Reverse: true, Limit: 1},
 		"later read": {Own: true, KeysOnly: true, Bytes: 1 << 20, Delimiter: []byte("/")},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -37,7 +37,7 @@ func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
 	reads := make([]partitionRead, len(l.Partitions))
 	var expired [][]byte
 	for i, p := range l.Partitions {
-		streams[i] = merge.Stream{Partition: p, After: l.After, ReadAhead: first}
+		streams[i] = merge.Stream{Partition: p, After: merge.Cursor(l), ReadAhead: first}
 		reads[i] = r.readKeys(l, &streams[i], l.Bytes/len(l.Partitions))
 		expired = append(expired, reads[i].expired...)
 	}
@@ -110,11 +110,12 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 		return fmt.Errorf("%w: %v", partition.ErrUnavailable, read.err)
 	}
 
-	unsure, err := r.core.pending(r.routes, s.Partition, read.from, read.last, now)
+	covered := read.covered(r.listing)
+	unsure, err := r.core.pending(r.routes, s.Partition, covered, now)
 	if err != nil {
 		return err
 	}
-	unsure = r.appendLocked(unsure, s.Partition, &read.rangeRead)
+	unsure = r.appendLocked(unsure, s.Partition, covered)
 	if read.passFolderKey(r.listing) && r.routes.PartitionOf(read.last) == s.Partition {
 		unsure = append(unsure, read.last)
 	}
@@ -132,12 +133,12 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 // readKeys reads the next keys that have a value in this node's replica, up to about budget bytes.
 func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) partitionRead {
 	slot := ls.replicas.slot(s.Partition)
-	from, ok := l.Start(s.After)
+	rest, ok := rangeAfter(l, s.After)
 	if slot == noSlot || !ok {
-		return partitionRead{rangeRead: rangeRead{from: from}, exhausted: !ok}
+		return partitionRead{rangeRead: rangeRead{rest: rest}, exhausted: !ok}
 	}
 
-	read := partitionRead{rangeRead: rangeRead{from: from}}
+	read := partitionRead{rangeRead: rangeRead{rest: rest}}
 	maxValue := eagerValueLimit(l)
 	var folder []byte // the common prefix of the last key
 	take := func(r cachedRecord) (more bool) {
@@ -168,7 +169,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) 
 	}
 
 	done, err := ls.replicas.states[s.Partition].readAhead.read(&scan{
-		keyRange: keyRange{from, l.End()}, store: ls.store, slot: slot, partitions: len(ls.replicas.states),
+		keyRange: rest, order: orderOf(l), store: ls.store, slot: slot, partitions: len(ls.replicas.states),
 		maxValue: max(maxValue, 0), take: take,
 	})
 	ls.replicas.reportDamage(s.Partition, slot, err)

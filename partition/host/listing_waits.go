@@ -1,12 +1,12 @@
 package host
 
 import (
-	"bytes"
 	"errors"
 	"slices"
 	"sync"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/merge"
 	"pipelinedht/partition/replica"
 )
 
@@ -61,9 +61,9 @@ func (r *pageReader) wasLocked(key []byte) bool {
 }
 
 // appendLocked appends the keys of a partition that lie in a range, and were locked when the page began.
-func (r *pageReader) appendLocked(keys [][]byte, p partition.ID, read *rangeRead) [][]byte {
+func (r *pageReader) appendLocked(keys [][]byte, p partition.ID, within keyRange) [][]byte {
 	for _, key := range r.locked[p] {
-		if read.covers(key) {
+		if within.contains(key) {
 			keys = append(keys, key)
 		}
 	}
@@ -93,7 +93,7 @@ func (r *pageReader) enqueueAtBarriers(first []byte) error {
 			keys = append(keys, []byte(key))
 		}
 	}
-	keys = nextToEnqueue(keys, first)
+	keys = r.nextToEnqueue(keys, first)
 
 	return r.core.query(func(core *replica.Node) error {
 		for _, key := range keys {
@@ -166,7 +166,7 @@ func (r *pageReader) enqueueForWrites(first []byte) {
 	if r.writes == nil {
 		r.writes = make(map[string]*inflightOp)
 	}
-	keys = nextToEnqueue(keys, first)
+	keys = r.nextToEnqueue(keys, first)
 	_ = r.core.query(func(core *replica.Node) error {
 		for _, key := range keys {
 			p := r.routes.PartitionOf(key)
@@ -186,11 +186,11 @@ func (r *pageReader) hasPassedBarrierLocked(key []byte) bool {
 	return !wasLocked || (w != nil && w.finished && w.completion.Err == nil)
 }
 
-// nextToEnqueue returns up to maxEnqueued keys, from first on. Lower keys come last, since a page needs them only if
+// nextToEnqueue returns up to maxEnqueued keys, from first on. Earlier keys come last, since a page needs them only if
 // it reads partition by partition.
-func nextToEnqueue(keys [][]byte, first []byte) [][]byte {
-	slices.SortFunc(keys, bytes.Compare)
-	i, _ := slices.BinarySearchFunc(keys, first, bytes.Compare)
+func (r *pageReader) nextToEnqueue(keys [][]byte, first []byte) [][]byte {
+	merge.Sort(r.listing, keys)
+	i, _ := slices.BinarySearchFunc(keys, first, func(a, b []byte) int { return merge.Compare(r.listing, a, b) })
 	return slices.Concat(keys[i:], keys[:i])[:min(len(keys), maxEnqueued)]
 }
 

@@ -2,6 +2,7 @@ package host
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -199,18 +200,18 @@ func (c *lockedCore) checkRead(routes *router.Routes, p partition.ID, key []byte
 	return c.node.CheckRead(p, routes.Table[p].Term, key, now)
 }
 
-// pending is checkRead for the keys in [from, last]. It returns those that have a pending write. The others may be
+// pending is checkRead for the keys of a range. It returns those that have a pending write. The others may be
 // served as they were read before now, unless there is an error.
-func (c *lockedCore) pending(routes *router.Routes, p partition.ID, from, last []byte, now health.Instant) (keys [][]byte, err error) {
+func (c *lockedCore) pending(routes *router.Routes, p partition.ID, within keyRange, now health.Instant) (keys [][]byte, err error) {
 	err = c.query(func(core *replica.Node) error {
 		// Check only term and leases. No key is empty, so the empty key has no pending write.
 		if err := core.CheckRead(p, routes.Table[p].Term, nil, now); err != nil {
 			return err
 		}
-		keys = core.Pending(p, from, last)
+		keys = core.Pending(p, within.from, within.to) // which includes its upper bound
 		return nil
 	})
-	return keys, err
+	return slices.DeleteFunc(keys, func(key []byte) bool { return !within.contains(key) }), err
 }
 
 // awaitRead returns an operation that finishes with the result of a key's pending write.

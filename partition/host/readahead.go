@@ -95,14 +95,16 @@ type scan struct {
 	slot       storage.Slot
 	partitions int // of the cluster; they share readAheadBytes
 	maxValue   int // larger values that come from the store are left out
-	// take gets the records in ascending order, until it returns false. It may keep them.
+	order      storage.Order
+	// take gets the records in that order, until it returns false. It may keep them.
 	take func(cachedRecord) (more bool)
 }
 
 // read executes a scan. It may stop before take returns false, but not before the first record. done means that take
 // has received all records of the range.
 func (ra *readAhead) read(s *scan) (done bool, err error) {
-	if s.store.InMemory() { // where a seek is as fast as the cache
+	// In memory a seek is as fast as the cache. Cached ranges grow only upwards, as exports and queues read them.
+	if s.store.InMemory() || s.order == storage.Descending {
 		_, done, err = s.readStore(s.from, 0)
 		return done, err
 	}
@@ -162,7 +164,7 @@ func (s *scan) readStore(from []byte, ahead int) (read cachedRange, done bool, e
 	wanted := true
 	budget := s.rangeBytes() / 2
 
-	err = s.store.KeysBetween(s.slot, from, s.to, func(key []byte, rec partition.Record) bool {
+	err = s.store.KeysInOrder(s.slot, from, s.to, s.order, func(key []byte, rec partition.Record) bool {
 		if len(rec.Value) > s.maxValue {
 			rec.Value, rec.LeftOut = nil, len(rec.Value)
 		}

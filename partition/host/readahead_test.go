@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/merge"
 )
 
 // page returns a page through node 1.
@@ -25,7 +26,7 @@ func (w *world) pages(l partition.Listing) (items []partition.Listed) {
 	for {
 		page := w.page(l)
 		items = append(items, page.Items...)
-		if l.After = page.Next; page.Next == nil {
+		if l = merge.Rest(&l, page.Next); page.Next == nil {
 			return items
 		}
 	}

@@ -103,7 +103,7 @@ func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.
 	v := &openView{replicaView: ss.replicas.view(p), idleBudget: viewGracePeriod}
 	v.from, v.to = keys.from, keys.to
 
-	pending, err := ss.core.pending(routes, p, nil, nil, ss.core.clock())
+	pending, err := ss.core.pending(routes, p, keyRange{}, ss.core.clock())
 	if err == nil {
 		err = ss.awaitCommits(caller, routes, p, pending)
 	}

@@ -223,7 +223,7 @@ func (cs *cuts) openViews(caller rpc.Caller, id txn.CutID) error {
 	pending := make([][][]byte, len(s.partitions))
 	now := cs.core.clock()
 	for i, p := range s.partitions { // all at once, so that they commit while the first is waited for
-		pending[i], err = cs.core.pending(s.routes, p, nil, nil, now)
+		pending[i], err = cs.core.pending(s.routes, p, keyRange{}, now)
 		if err != nil {
 			return err
 		}

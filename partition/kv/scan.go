@@ -46,13 +46,27 @@ type Scan struct {
 
 // Scan starts a listing, and chooses l.Bytes. The caller closes the Scan.
 func (s *Service) Scan(ctx context.Context, c Caller, l partition.Listing) (*Scan, error) {
-	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
+	if err := s.checkListing(c, &l); err != nil {
 		return nil, err
 	}
 	sc := s.newScan(ctx, l)
 	sc.listing.Limit = min(l.Limit, MaxPageKeys)
 	sc.listing.Bytes = max(sc.pageBytes/EncodedPageFactor, SmallValue)
 	return sc, nil
+}
+
+// checkListing refuses a listing that the caller may not read, or that the Table would take for another. The bounds
+// need no permission, because they only narrow the prefix.
+func (s *Service) checkListing(c Caller, l *partition.Listing) error {
+	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
+		return err
+	}
+
+	_, listsRanges := s.table.(RangeLister)
+	if !listsRanges && (len(l.Before) > 0 || l.Reverse) {
+		return errorf(Unsupported, "this server cannot list with before or reverse: leave them out")
+	}
+	return nil
 }
 
 // newScan returns a Scan with large pages if there are not too many of those.
@@ -81,7 +95,11 @@ func (sc *Scan) Next(ctx context.Context) (partition.Page, error) {
 
 	sc.started = true
 	sc.cluster = page.Cluster
-	sc.listing.After = page.Next
+	if sc.listing.Reverse {
+		sc.listing.Before = page.Next
+	} else {
+		sc.listing.After = page.Next
+	}
 	sc.listing.Bytes = sc.pageBytes
 	return page, nil
 }
@@ -104,7 +122,7 @@ func (s *Service) readPage(ctx context.Context, l partition.Listing, started boo
 
 // Count counts the keys of a listing, and passes each partial count to add, one call at a time.
 func (s *Service) Count(ctx context.Context, c Caller, l partition.Listing, add func(keys int) error) error {
-	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
+	if err := s.checkListing(c, &l); err != nil {
 		return err
 	}
 

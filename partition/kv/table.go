@@ -64,6 +64,13 @@ type KeyCounter interface {
 	Count(ctx context.Context, l partition.Listing, add func(keys int) error) error
 }
 
+// RangeLister is a Table that honours Listing.Before and Listing.Reverse. One that was written before they existed
+// would ignore them.
+type RangeLister interface {
+	// ListsRanges is only a marker.
+	ListsRanges()
+}
+
 // Transactor is a Table that has transactions.
 type Transactor interface {
 	// Transact executes a transaction. Its errors are those of Table.Write, and the refusals of package txn. If the

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// Page merges streams into one page, in byte order. All streams must start at listing.After.
+// Page merges streams into one page, in the listing's order. All streams must start at its Cursor.
 //
 // When a stream runs out of buffered items, no key beyond its After can be emitted until refill has read more
 // into it. If refill fails or is nil, the page ends there. So a page has no gaps, and a single key, Page.Next,
@@ -50,7 +50,7 @@ type Stream struct {
 	ReadAhead int // how many keys the next refill reads
 }
 
-// position is a lower bound on the keys that the stream can still yield.
+// position is the earliest key that the stream can still yield.
 func (s *Stream) position() []byte {
 	if len(s.Items) > 0 {
 		return s.Items[0].Key
@@ -58,15 +58,24 @@ func (s *Stream) position() []byte {
 	return s.After
 }
 
+// startsWithFolderOf reports whether the stream's next item is the common prefix of a key.
+func (s *Stream) startsWithFolderOf(key []byte) bool {
+	return len(s.Items) > 0 && s.Items[0].IsPrefix && bytes.HasPrefix(key, s.Items[0].Key)
+}
+
 func (m *merger) Len() int      { return len(m.streams) }
 func (m *merger) Swap(i, j int) { m.streams[i], m.streams[j] = m.streams[j], m.streams[i] }
 func (m *merger) Push(s any)    { m.streams = append(m.streams, s.(*Stream)) }
 
 // Less breaks ties in favor of a stream that has the key. Another stream may have been read up to that key without
-// owning it. If the page ended there first, the cursor would skip the key.
+// owning it. If the page ended there first, the cursor would skip the key. For the same reason a common prefix ties with
+// all keys under it, which in reverse would come before it.
 func (m *merger) Less(i, j int) bool {
 	a, b := m.streams[i], m.streams[j]
-	order := bytes.Compare(a.position(), b.position())
+	order := Compare(m.listing, a.position(), b.position())
+	if a.startsWithFolderOf(b.position()) || b.startsWithFolderOf(a.position()) {
+		order = 0
+	}
 	return order < 0 || (order == 0 && len(a.Items) > 0 && len(b.Items) == 0)
 }
 
@@ -101,7 +110,8 @@ func IsFull(l *partition.Listing, items, size int) bool {
 
 func (m *merger) page() (page partition.Page) {
 	heap.Init(m)
-	if common := m.listing.CommonPrefix(m.listing.After); len(common) == len(m.listing.After) {
+	cursor := Cursor(m.listing)
+	if common := m.listing.CommonPrefix(cursor); len(common) == len(cursor) {
 		m.skipPrefix = common
 	}
 
@@ -137,7 +147,7 @@ func (m *merger) expectedItems() (items int) {
 	return min(items, cmp.Or(m.listing.Limit, items), m.listing.Bytes/ItemBytes+1)
 }
 
-// next pops the smallest item. It returns false if the first stream needs a refill, or no stream is left.
+// next pops the earliest item. It returns false if the first stream needs a refill, or no stream is left.
 func (m *merger) next() (item partition.Listed, ok bool) {
 	for len(m.streams) > 0 {
 		s := m.streams[0]

@@ -14,15 +14,17 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// model holds the sorted keys of each partition.
+// model holds the keys of each partition, in the listing's order.
 type model [][]string
 
 // read refills a stream from its partition, as a primary does.
 func (m model) read(l *partition.Listing, s *Stream) {
-	from, ok := l.Start(s.After)
+	rest := Rest(l, s.After)
+	from, ok := rest.Start(rest.After)
+	end := rest.End()
 	s.Items, s.Done = nil, true
 	for _, key := range m[s.Partition] {
-		if !ok || key < string(from) || !strings.HasPrefix(key, string(l.Prefix)) {
+		if !ok || key < string(from) || (end != nil && key >= string(end)) {
 			continue
 		}
 		if len(s.Items) == s.ReadAhead {
@@ -43,7 +45,7 @@ func (m model) passForeignKey(l *partition.Listing, s *Stream, next string) {
 	}
 	for _, key := range m[s.Partition-1] {
 		isFolderName := string(l.CommonPrefix([]byte(key))) == key
-		if key > string(s.After) && key < next && !isFolderName {
+		if Compare(l, s.After, []byte(key)) < 0 && Compare(l, []byte(key), []byte(next)) < 0 && !isFolderName {
 			s.After = []byte(key)
 			return
 		}
@@ -61,7 +63,7 @@ func (m model) scan(l *partition.Listing, ahead, maxRefills int) *Stream {
 		return nil
 	}
 	for _, p := range l.Partitions {
-		s := &Stream{Partition: p, After: l.After, ReadAhead: ahead}
+		s := &Stream{Partition: p, After: Cursor(l), ReadAhead: ahead}
 		m.read(l, s)
 		streams = append(streams, s)
 	}
@@ -77,7 +79,8 @@ func (m model) list(l partition.Listing) []string {
 			after := string(l.After)
 			common := string(l.CommonPrefix([]byte(key)))
 			passed := after != "" && common == after
-			if strings.HasPrefix(key, string(l.Prefix)) && key > after && !passed {
+			isBefore := len(l.Before) == 0 || key < string(l.Before)
+			if strings.HasPrefix(key, string(l.Prefix)) && key > after && isBefore && !passed {
 				if common != "" {
 					key = common
 				}
@@ -106,11 +109,19 @@ func TestPagesCoverWholeListing(t *testing.T) {
 		l := partition.Listing{
 			Prefix:    []byte(bound.Draw(t, "prefix")),
 			After:     []byte(bound.Draw(t, "after")),
+			Before:    []byte(bound.Draw(t, "before")),
+			Reverse:   rapid.Bool().Draw(t, "reverse"),
 			Delimiter: []byte(rapid.SampledFrom([]string{"", "/", "a", "ÿ", "/a"}).Draw(t, "delimiter")),
 			Limit:     rapid.IntRange(0, 5).Draw(t, "limit"),
 			Bytes:     rapid.SampledFrom([]int{1, 300, 1 << 20}).Draw(t, "bytes"),
 		}
 		want := keys.list(l)
+		if l.Reverse {
+			slices.Reverse(want)
+			for p := range keys {
+				slices.Reverse(keys[p])
+			}
+		}
 
 		var got []string
 		for pages := 0; ; pages++ {
@@ -141,10 +152,10 @@ func TestPagesCoverWholeListing(t *testing.T) {
 			if page.Next == nil {
 				break
 			}
-			if bytes.Equal(page.Next, l.After) || pages > 200 {
+			if bytes.Equal(page.Next, Cursor(&l)) || pages > 200 {
 				t.Fatalf("page %d ends at %q, where it began", pages, page.Next)
 			}
-			l.After = page.Next
+			l = Rest(&l, page.Next)
 		}
 
 		if !slices.Equal(got, want) {
@@ -172,5 +183,16 @@ func TestPageEndsAtFailedRefill(t *testing.T) {
 	}
 	if !slices.Equal(got, []string{"a", "b", "c", "d", "e"}) || string(page.Next) != "e" {
 		t.Errorf("got %q up to %q, want a b c d e up to e", got, page.Next)
+	}
+}
+
+// One primary has the folder for its key a/z. The other has stopped at a/m, below which the folder has no key.
+func TestReversePageKeepsFolderInWhichAnotherStreamHasStopped(t *testing.T) {
+	page := Page(&partition.Listing{Reverse: true, Delimiter: []byte("/"), Bytes: 1 << 20}, []*Stream{
+		{After: []byte("a/m")},
+		{Items: []partition.Listed{{Key: []byte("a/"), IsPrefix: true}}, Done: true},
+	}, nil, nil)
+	if len(page.Items) != 1 || string(page.Next) != "a/" {
+		t.Errorf("got %+v up to %q, want the folder a/", page.Items, page.Next)
 	}
 }

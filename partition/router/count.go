@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Count counts the keys selected by l.Partitions, l.Prefix and l.After. All primaries count in parallel, in steps,
+// Count counts the keys selected by l.Partitions, l.Prefix and the bounds. All primaries count in parallel, in steps,
 // and add receives the result of each step. Calls of add do not overlap. Config.Timeout limits each step; only ctx
 // limits the whole count.
 //
@@ -26,6 +26,9 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	if routes.Level < rpc.CountLevel {
 		return errors.ErrUnsupported
 	}
+	if err := routes.CheckLevel(levelOf(&l)); err != nil {
+		return err
+	}
 	wanted, err := r.sharesOf(routes, &l)
 	if err != nil {
 		return err
@@ -35,7 +38,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	group, ctx := errgroup.WithContext(ctx)
 	for _, partitions := range wanted.byPrimary {
 		group.Go(func() error {
-			req := rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After}
+			req := rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After, HasBefore: len(l.Before) > 0, Before: l.Before}
 			for len(req.Partitions) > 0 {
 				resp, err := r.countStep(ctx, req)
 				if err == nil {

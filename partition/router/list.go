@@ -21,7 +21,7 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 	retry := r.newRetrier(ctx)
 	divide := len(l.Delimiter) == 0 // every primary may have the same common prefixes
 	for {
-		page, err := r.listPage(&retry, &l, divide)
+		page, err := r.listFreshPage(&retry, &l, divide)
 		switch {
 		case err != nil:
 			return partition.Page{}, err
@@ -57,15 +57,50 @@ func (r *Router) awaitReadable(retry *retrier, key []byte) error {
 // mergedPage is a page, and the reasons why it may have to be read again.
 type mergedPage struct {
 	partition.Page
-	missing [][]byte // skipped keys that could change it
-	isShort bool     // it is not full, because a primary had more keys than its share of the limit
+	missing   [][]byte // skipped keys that could change it
+	isShort   bool     // it is not full, because a primary had more keys than its share of the limit
+	hasWaited bool     // some partitions were read only after a retry
 }
 
-// listPage merges a page from those of the primaries. With divide, each gets only its share of the limit.
+// maxRereads limits how often a page is read afresh. While partitions move, each read may have to wait for another one.
+const maxRereads = 3
+
+// listFreshPage is listPage, which it repeats if it had to wait for a partition. The primaries that responded before a
+// failover lack what was written during it, while the others have it. The cursor of a reader that follows a log would
+// pass those keys for good.
+func (r *Router) listFreshPage(retry *retrier, l *partition.Listing, divide bool) (mergedPage, error) {
+	page, err := r.listPage(retry, l, divide)
+	if err != nil {
+		return page, err
+	}
+
+	for i := 0; page.hasWaited && i < maxRereads; i++ {
+		fresh, err := r.listPage(retry, l, divide)
+		if err != nil {
+			break // the older page still has every key that has existed throughout
+		}
+		page = fresh
+	}
+	return page, nil
+}
+
+// levelOf returns the feature level that a listing needs.
+func levelOf(l *partition.Listing) partition.Level {
+	if len(l.Before) > 0 || l.Reverse {
+		return rpc.RangeLevel
+	}
+	if l.Sizes {
+		return rpc.SizesLevel
+	}
+	return 0
+}
+
+// listPage merges a page from those of the primaries. With divide, each gets only its share of the limit. It retries
+// only the partitions that were refused, so that waiting pages do not load the other primaries.
 func (r *Router) listPage(retry *retrier, l *partition.Listing, divide bool) (page mergedPage, err error) {
 	routes, err := retry.routes()
-	if err == nil && l.Sizes {
-		err = routes.CheckLevel(rpc.SizesLevel)
+	if err == nil {
+		err = routes.CheckLevel(levelOf(l))
 	}
 	if err != nil {
 		return page, err
@@ -77,6 +112,7 @@ func (r *Router) listPage(retry *retrier, l *partition.Listing, divide bool) (pa
 
 	l.KeysOnly = l.KeysOnly && routes.Level >= partition.IndexLevel
 	var responses []*rpc.List
+	hasWaited := false
 	for {
 		var refused []partition.ID
 		var lastErr error
@@ -98,10 +134,12 @@ func (r *Router) listPage(retry *retrier, l *partition.Listing, divide bool) (pa
 			return page, err
 		}
 		wanted = shares{byPrimary: routes.byPrimary(refused), total: wanted.total}
+		hasWaited = true
 	}
 
 	page = mergeResponses(l, responses)
 	page.Cluster = routes.Cluster
+	page.hasWaited = hasWaited
 	return page, nil
 }
 

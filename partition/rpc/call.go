@@ -56,6 +56,8 @@ func newCall(opcode byte) Call {
 		return new(List)
 	case 'c':
 		return new(Count)
+	case 'n':
+		return &Count{HasBefore: true}
 	case 'b':
 		return new(Batch)
 	case 's':

@@ -17,6 +17,9 @@ type Count struct {
 	LedAt      partition.Version // as in List
 	Prefix     []byte
 	After      []byte // only keys above it count
+	// With HasBefore, only keys below Before count. It selects another opcode, because the request has no flags.
+	HasBefore bool
+	Before    []byte
 	// Resume is the last key counted in the first unfinished partition, or empty if there is none. The response
 	// advances it.
 	Resume []byte
@@ -26,17 +29,25 @@ type Count struct {
 	Finished int // how many of Partitions were counted completely
 }
 
-func (q *Count) opcode() byte { return 'c' }
+func (q *Count) opcode() byte {
+	if q.HasBefore {
+		return 'n'
+	}
+	return 'c'
+}
 
 // Lane implements Call.
 func (q *Count) Lane() (lane partition.Lane, longPoll bool) {
-	return laneFor(len(q.Prefix) + len(q.After) + len(q.Resume)), false
+	return laneFor(len(q.Prefix) + len(q.After) + len(q.Before) + len(q.Resume)), false
 }
 
 func (q *Count) request(c *wire.Coder) {
 	codeShare(c, &q.Partitions, &q.LedAt)
 	c.Bytes(&q.Prefix)
 	c.Bytes(&q.After)
+	if q.HasBefore {
+		c.Bytes(&q.Before)
+	}
 	c.Rest(&q.Resume)
 }
 

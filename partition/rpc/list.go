@@ -13,6 +13,9 @@ const SkipLevel partition.Level = 8
 // SizesLevel introduces partition.Listing.Sizes.
 const SizesLevel partition.Level = 8
 
+// RangeLevel introduces partition.Listing.Before and Reverse, and Count.Before.
+const RangeLevel partition.Level = 9
+
 // List fetches one primary's share of a page of a listing.
 type List struct {
 	partition.Listing
@@ -38,13 +41,18 @@ func (q *List) opcode() byte { return 'l' }
 func (q *List) Lane() (lane partition.Lane, longPoll bool) { return laneFor(q.Bytes), false }
 
 func (q *List) request(c *wire.Coder) {
-	c.Flags(&q.Values, &q.KeysOnly, &q.MaySkip, &q.Sizes) // the second needs partition.IndexLevel
+	// An older node would ignore an unknown flag, but it refuses a further field. So Reverse never goes without Before.
+	hasBefore := len(q.Before) > 0 || q.Reverse
+	c.Flags(&q.Values, &q.KeysOnly, &q.MaySkip, &q.Sizes, &hasBefore, &q.Reverse) // the second needs partition.IndexLevel
 	wire.Number(c, &q.Limit)
 	wire.Number(c, &q.Bytes)
 	codeShare(c, &q.Partitions, &q.LedAt)
 	c.Bytes(&q.Prefix)
 	c.Bytes(&q.After)
 	c.Bytes(&q.Delimiter)
+	if hasBefore {
+		c.Bytes(&q.Before)
+	}
 }
 
 // codeShare codes a list of partitions, or else an empty list and ledAt.

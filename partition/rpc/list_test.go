@@ -19,6 +19,10 @@ func TestLedAtReplacesPartitionsOnTheWire(t *testing.T) {
 		{&List{Listing: partition.Listing{Partitions: led, Sizes: true}, LedAt: 9, MaySkip: true},
 			&List{Listing: partition.Listing{Sizes: true}, LedAt: 9, MaySkip: true}, "6c0c00000009000000"},
 		{&Count{Partitions: led, LedAt: 9}, &Count{LedAt: 9}, "6300090000"},
+		{&List{Listing: partition.Listing{Partitions: led, Reverse: true}, LedAt: 9},
+			&List{Listing: partition.Listing{Reverse: true}, LedAt: 9}, "6c300000000900000000"},
+		{&Count{Partitions: led, LedAt: 9, HasBefore: true, Before: []byte("k")},
+			&Count{LedAt: 9, HasBefore: true, Before: []byte("k")}, "6e00090000016b"},
 	} {
 		body := join(EncodeRequest(c.sent))
 		got, err := DecodeRequest(body)

@@ -32,11 +32,20 @@ type engine interface {
 type source interface {
 	// get returns the value of a key, valid until closer is closed. closer is never nil.
 	get(key []byte) (val []byte, closer io.Closer, found bool, err error)
-	// scan calls f with the keys in [lower, upper) and their values, ascending, until f returns false. It sees a
+	// scan calls f with the keys in [lower, upper) and their values, in order, until f returns false. It sees a
 	// snapshot as of the call, except in the key index. The range must lie within one slot.
 	// k and v are valid only during the call of f.
-	scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error
+	scan(lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error)) error
 }
+
+// Order is the direction of a scan.
+type Order uint8
+
+// The directions, in byte order.
+const (
+	Ascending Order = iota
+	Descending
+)
 
 type noCloser struct{}
 

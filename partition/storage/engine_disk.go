@@ -190,11 +190,11 @@ func (d *diskEngine) getCached(key []byte) (val []byte, closer io.Closer, found 
 	return val, closer, found, err
 }
 
-func (d *diskEngine) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
+func (d *diskEngine) scan(lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error)) error {
 	if isIndexEntry(lower) {
-		return d.scanIndex(lower, upper, f)
+		return d.scanIndex(lower, upper, order, f)
 	}
-	return d.pebbleSource.scan(lower, upper, f)
+	return d.pebbleSource.scan(lower, upper, order, f)
 }
 
 func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
@@ -327,7 +327,7 @@ func (p pebbleSource) get(key []byte) (val []byte, closer io.Closer, found bool,
 	return val, closer, true, nil
 }
 
-func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) (err error) {
+func (p pebbleSource) scan(lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error)) (err error) {
 	it, err := p.from.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return readError(slotOf(lower), lower, err)
@@ -341,7 +341,12 @@ func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, 
 	if err := p.failure.checkAfterRead(slotOf(lower)); err != nil { // the iterator keeps the tables that it has now
 		return err
 	}
-	for ok := it.First(); ok; ok = it.Next() {
+
+	first, next := it.First, it.Next
+	if order == Descending {
+		first, next = it.Last, it.Prev
+	}
+	for ok := first(); ok; ok = next() {
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return readError(slotOf(lower), it.Key(), err)

@@ -59,13 +59,13 @@ func (e *memoryEngine) get(key []byte) (val []byte, closer io.Closer, found bool
 	return nil, noCloser{}, false, nil
 }
 
-func (e *memoryEngine) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
+func (e *memoryEngine) scan(lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error)) error {
 	if isIndexEntry(lower) {
-		return scanMap(e.index.Ascend, lower, upper, f)
+		return scanMap(e.index, lower, upper, order, f)
 	}
 	from, closer := e.view(slotOf(lower))
 	defer closer.Close()
-	return from.scan(lower, upper, f)
+	return from.scan(lower, upper, order, f)
 }
 
 func (e *memoryEngine) view(s Slot) (source, io.Closer) {
@@ -240,23 +240,31 @@ func (s slotSnapshot) get(key []byte) (val []byte, closer io.Closer, found bool,
 	return val, noCloser{}, found, nil
 }
 
-func (s slotSnapshot) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
+func (s slotSnapshot) scan(lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error)) error {
 	if slotOf(lower) != s.slot {
 		return nil
 	}
-	return scanMap(s.snap.Ascend, lower, upper, f)
+	return scanMap(s.snap, lower, upper, order, f)
 }
 
-// ascendFunc is the method Ascend of a map or a snapshot.
-type ascendFunc func(lower, upper []byte, f func(k, v []byte) bool)
+// orderedMap is a map or a snapshot.
+type orderedMap interface {
+	Ascend(lower, upper []byte, f func(k, v []byte) bool)
+	Descend(lower, upper []byte, f func(k, v []byte) bool)
+}
 
 // scanMap implements source.scan. It restores the slot prefix that a map's keys omit.
-func scanMap(ascend ascendFunc, lower, upper []byte, f func(k, v []byte) (more bool, err error)) (err error) {
+func scanMap(m orderedMap, lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error)) (err error) {
 	key := append([]byte(nil), lower[:slotLen]...)
 	if upper != nil {
 		upper = upper[slotLen:]
 	}
-	ascend(lower[slotLen:], upper, func(k, v []byte) (more bool) {
+
+	walk := m.Ascend
+	if order == Descending {
+		walk = m.Descend
+	}
+	walk(lower[slotLen:], upper, func(k, v []byte) (more bool) {
 		key = append(key[:slotLen], k...)
 		more, err = f(key, v)
 		return more && err == nil

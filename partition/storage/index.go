@@ -215,18 +215,18 @@ func (i IndexInfo) covers(g Generation) bool {
 // HasIndex reports whether IndexedKeys can list a generation.
 func (s *Store) HasIndex(g Generation) bool { return s.Index().covers(g) }
 
-// IndexedKeys calls f with the keys in [from, to) that have a value in any replica of a generation, ascending, until f
+// IndexedKeys calls f with the keys in [from, to) that have a value in any replica of a generation, in order, until f
 // returns false. A nil to means no bound. It may or may not see the commits that overlap the call. For a while after a
 // replica was dropped, f still gets its keys, with its slot. Unless mayExpire is set, the value has no expiry, so a listing
 // of names need not read its record. key is valid only during the call of f.
 //
 // ErrNoIndex may come after calls of f, which may then have skipped keys.
-func (s *Store) IndexedKeys(g Generation, from, to []byte, f func(key []byte, slot Slot, mayExpire bool) (more bool)) error {
+func (s *Store) IndexedKeys(g Generation, from, to []byte, order Order, f func(key []byte, slot Slot, mayExpire bool) (more bool)) error {
 	x := s.index.Load()
 	if !x.info().covers(g) {
 		return ErrNoIndex
 	}
-	err := s.scanIndex(x, from, to, f)
+	err := s.scanIndex(x, from, to, order, f)
 	if s.index.Load() != x {
 		return ErrNoIndex
 	}
@@ -234,8 +234,8 @@ func (s *Store) IndexedKeys(g Generation, from, to []byte, f func(key []byte, sl
 }
 
 // scanIndex reads entries. It returns ErrNoIndex in place of ErrCorrupt, because no replica is to blame.
-func (s *Store) scanIndex(x *keyIndex, from, to []byte, f func(key []byte, slot Slot, mayExpire bool) (more bool)) error {
-	err := s.scanKind(x.slot, kindIndexEntry, from, to, func(key, v []byte) (bool, error) {
+func (s *Store) scanIndex(x *keyIndex, from, to []byte, order Order, f func(key []byte, slot Slot, mayExpire bool) (more bool)) error {
+	err := s.scanKindInOrder(x.slot, kindIndexEntry, from, to, order, func(key, v []byte) (bool, error) {
 		number, n := binary.Uvarint(v)
 		value := indexValue(number)
 		if value.slot() == 0 || n != len(v) {

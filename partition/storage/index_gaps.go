@@ -40,14 +40,14 @@ const (
 )
 
 // scanIndex is scan for the key index.
-func (d *diskEngine) scanIndex(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
-	run, err := d.scanAroundGaps(lower, upper, f)
+func (d *diskEngine) scanIndex(lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error)) error {
+	run, err := d.scanAroundGaps(lower, upper, order, f)
 	if err != nil || !d.gaps.propose(run) {
 		return err
 	}
 
 	emptyUpTo := run.end
-	_, err = d.scanAroundGaps(run.start, run.end, func(k, _ []byte) (bool, error) {
+	_, err = d.scanAroundGaps(run.start, run.end, Ascending, func(k, _ []byte) (bool, error) {
 		emptyUpTo = bytes.Clone(k)
 		return false, nil
 	})
@@ -60,8 +60,11 @@ func (d *diskEngine) scanIndex(lower, upper []byte, f func(k, v []byte) (more bo
 
 // scanAroundGaps scans what lies between the gaps. It returns the range between two entries in which it has stepped over
 // the most deleted keys, if they are at least minGapKeys.
-func (d *diskEngine) scanAroundGaps(lower, upper []byte, f func(k, v []byte) (more bool, err error)) (longest indexGap, err error) {
-	from, to := d.gaps.nextStretch(lower, upper)
+func (d *diskEngine) scanAroundGaps(
+	lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error),
+) (longest indexGap, err error) {
+	rest := stretches{gaps: &d.gaps, lower: lower, upper: upper, order: order}
+	from, to := rest.next()
 	if from == nil {
 		return longest, nil
 	}
@@ -77,10 +80,15 @@ func (d *diskEngine) scanAroundGaps(lower, upper []byte, f func(k, v []byte) (mo
 		}
 	}()
 
-	runs := deletedRuns{start: bytes.Clone(lower)}
+	// Unlike Next, NextPrefix seeks past the old versions of a key that is deleted and written again and again.
+	first, next := it.First, it.NextPrefix
+	if order == Descending {
+		first, next = it.Last, it.Prev
+	}
+
+	runs := deletedRuns{order: order, start: bytes.Clone(lower), end: bytes.Clone(upper)}
 	for {
-		// Unlike Next, NextPrefix seeks past the old versions of a key that is deleted and written again and again.
-		for ok := it.First(); ok; ok = it.NextPrefix() {
+		for ok := first(); ok; ok = next() {
 			runs.endAt(it.Key(), it)
 			v, err := it.ValueAndErr()
 			if err != nil {
@@ -95,31 +103,60 @@ func (d *diskEngine) scanAroundGaps(lower, upper []byte, f func(k, v []byte) (mo
 			return longest, readError(slotOf(lower), from, err)
 		}
 
-		from, to = d.gaps.nextStretch(to, upper)
+		from, to = rest.next()
 		if from == nil {
-			runs.endAt(upper, it)
+			runs.measure(runs.start, runs.end, it)
 			return runs.longest, nil
 		}
 		it.SetBounds(from, to)
 	}
 }
 
-// deletedRuns finds the longest run of deleted keys that an iterator steps over.
-type deletedRuns struct {
-	start   []byte // of the current run
-	steps   uint64 // of the iterator, before the current run
-	longest indexGap
+// stretches yields the parts of [lower, upper) that no gap covers.
+type stretches struct {
+	gaps         *indexGaps
+	lower, upper []byte // of what is left
+	order        Order
 }
 
-// endAt ends the current run at a key, and begins the next one after it.
+// next returns nil after the last part.
+func (s *stretches) next() (from, to []byte) {
+	if s.order == Descending {
+		from, to = s.gaps.lastStretch(s.lower, s.upper)
+		s.upper = from
+	} else {
+		from, to = s.gaps.firstStretch(s.lower, s.upper)
+		s.lower = to
+	}
+	return from, to
+}
+
+// deletedRuns finds the longest run of deleted keys that an iterator steps over.
+type deletedRuns struct {
+	order      Order
+	start, end []byte // of the range that follows the latest entry
+	steps      uint64 // of the iterator, before the current run
+	longest    indexGap
+}
+
+// endAt ends the current run at an entry, and begins the next one beyond it.
 func (r *deletedRuns) endAt(key []byte, it *pebble.Iterator) {
+	if r.order == Descending {
+		r.measure(KeyAfter(key), r.end, it)
+		r.end = append(r.end[:0], key...)
+	} else {
+		r.measure(r.start, key, it)
+		r.start = append(append(r.start[:0], key...), 0)
+	}
+}
+
+// measure attributes the iterator's latest steps to the run [start, end).
+func (r *deletedRuns) measure(start, end []byte, it *pebble.Iterator) {
 	steps := it.Stats().InternalStats.PointCount
 	deleted := steps - r.steps
 	if deleted >= max(minGapKeys, r.longest.deleted) {
-		r.longest = indexGap{start: bytes.Clone(r.start), end: bytes.Clone(key), deleted: deleted}
+		r.longest = indexGap{start: bytes.Clone(start), end: bytes.Clone(end), deleted: deleted}
 	}
-
-	r.start = append(append(r.start[:0], key...), 0)
 	r.steps = steps
 }
 
@@ -131,8 +168,8 @@ func (gap *indexGap) isWorthKeeping() bool {
 	return gap.deleted >= minGapKeys && bytes.Compare(gap.start, gap.end) < 0 && len(gap.start)+len(gap.end) <= maxGapBytes
 }
 
-// nextStretch returns the first part of [lower, upper) that no gap covers, or nil.
-func (g *indexGaps) nextStretch(lower, upper []byte) (from, to []byte) {
+// firstStretch returns the first part of [lower, upper) that no gap covers, or nil.
+func (g *indexGaps) firstStretch(lower, upper []byte) (from, to []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
@@ -149,6 +186,29 @@ func (g *indexGaps) nextStretch(lower, upper []byte) (from, to []byte) {
 		g.clock++
 		gap.lastUsed = g.clock
 		from = gap.end
+	}
+	return nil, nil
+}
+
+// lastStretch returns the last part of [lower, upper) that no gap covers, or nil.
+func (g *indexGaps) lastStretch(lower, upper []byte) (from, to []byte) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	to = upper
+	firstAbove := sort.Search(len(g.gaps), func(i int) bool { return bytes.Compare(g.gaps[i].start, upper) >= 0 })
+	for i := firstAbove - 1; bytes.Compare(lower, to) < 0; i-- {
+		if i < 0 || bytes.Compare(g.gaps[i].end, lower) <= 0 {
+			return lower, to
+		}
+		gap := &g.gaps[i]
+		if bytes.Compare(gap.end, to) < 0 {
+			return gap.end, to
+		}
+
+		g.clock++
+		gap.lastUsed = g.clock
+		to = gap.start
 	}
 	return nil, nil
 }

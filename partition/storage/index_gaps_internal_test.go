@@ -18,7 +18,7 @@ func TestGapNeverCoversConcurrentEntry(t *testing.T) {
 		g.propose(run) // a second scan must not lengthen the proposal again
 		g.confirm([]byte("x"))
 
-		start, _ := g.nextStretch(run.start, run.end)
+		start, _ := g.firstStretch(run.start, run.end)
 		if string(start) != want {
 			t.Errorf("after a write of %q, a scan starts at %q, want %q", written, start, want)
 		}
@@ -32,7 +32,7 @@ func TestGapInUseOutlastsOthers(t *testing.T) {
 		g.propose(run)
 		g.confirm(run.end)
 
-		start, _ := g.nextStretch([]byte("0a"), []byte("z"))
+		start, _ := g.firstStretch([]byte("0a"), []byte("z"))
 		if string(start) != "0b" || len(g.gaps) > maxIndexGaps {
 			t.Fatalf("with %d gaps, a scan starts at %q", len(g.gaps), start)
 		}

@@ -14,7 +14,8 @@ type queue struct {
 	*storage.Store
 	t      *testing.T
 	slot   storage.Slot
-	exists []bool // by job
+	order  storage.Order // of its scans
+	exists []bool        // by job
 }
 
 func newQueue(t *testing.T, jobs int) *queue {
@@ -37,14 +38,18 @@ func (q *queue) set(from, to int, exists bool) {
 func (q *queue) scan(from, to, limit int) (steps uint64) {
 	q.t.Helper()
 	var got, want []string
-	for i := from; i < min(to, len(q.exists)) && len(want) < limit; i++ {
+	for i := from; i < min(to, len(q.exists)); i++ {
 		if q.exists[i] {
 			want = append(want, string(nthKey("q/", i)))
 		}
 	}
+	if q.order == storage.Descending {
+		slices.Reverse(want)
+	}
+	want = want[:min(limit, len(want))]
 
 	before := q.IndexSteps()
-	must(q.t, q.IndexedKeys(1, nthKey("q/", from), nthKey("q/", to), func(key []byte, _ storage.Slot, _ bool) bool {
+	must(q.t, q.IndexedKeys(1, nthKey("q/", from), nthKey("q/", to), q.order, func(key []byte, _ storage.Slot, _ bool) bool {
 		got = append(got, string(key))
 		return len(got) < limit
 	}))
@@ -105,8 +110,22 @@ func TestScansAroundGapsMatchModel(t *testing.T) {
 			must(t, q.Flush())
 		}
 
+		q.order = storage.Order(r.IntN(2))
 		from = r.IntN(jobs)
 		q.scan(from, from+1+r.IntN(jobs), 1+r.IntN(10))
 		q.scan(0, jobs, jobs)
+	}
+}
+
+func TestDescendingScanSkipsDeletedKeys(t *testing.T) {
+	const jobs, maxSteps = 3000, 50
+	q := newQueue(t, jobs)
+	q.order = storage.Descending
+	q.set(0, jobs, true)
+	q.set(100, jobs-2, false)
+
+	q.scan(0, jobs, 20)
+	if steps := q.scan(0, jobs, 20); steps > maxSteps {
+		t.Errorf("the second scan takes %d steps, want at most %d", steps, maxSteps)
 	}
 }

@@ -107,7 +107,7 @@ func (w *indexWorkload) loseIndex() {
 func (w *indexWorkload) check(s *storage.Store, from string, to []byte) {
 	w.t.Helper()
 	var got, want []string
-	err := s.IndexedKeys(w.generation, []byte(from), to, func(key []byte, slot storage.Slot, mayExpire bool) bool {
+	err := s.IndexedKeys(w.generation, []byte(from), to, storage.Ascending, func(key []byte, slot storage.Slot, mayExpire bool) bool {
 		if slices.Contains(w.slots[:], slot) || !s.Index().NeedsSweep {
 			got = append(got, fmt.Sprintf("%q in %d %t", key, slot, mayExpire))
 		}

@@ -32,7 +32,7 @@ func finishIndex(t testing.TB, s *storage.Store) (total int) {
 
 // indexed returns the first keys in the index of generation 1.
 func indexed(s *storage.Store, limit int) (keys []string, err error) {
-	err = s.IndexedKeys(1, nil, nil, func(key []byte, _ storage.Slot, _ bool) bool {
+	err = s.IndexedKeys(1, nil, nil, storage.Ascending, func(key []byte, _ storage.Slot, _ bool) bool {
 		keys = append(keys, string(key))
 		return len(keys) < limit
 	})
@@ -99,7 +99,7 @@ func TestIndexReplacedDuringScanOrStepIsNotUsed(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		load(t, s, createSlots(t, s, 2), "k/", 40, 1)
 		buildIndex(t, s)
-		err := s.IndexedKeys(1, nil, nil, func([]byte, storage.Slot, bool) bool {
+		err := s.IndexedKeys(1, nil, nil, storage.Ascending, func([]byte, storage.Slot, bool) bool {
 			must(t, s.CreateIndex(1))
 			return true
 		})
@@ -227,7 +227,7 @@ func TestIndexBuildLeavesCorruptRecordToItsReader(t *testing.T) {
 	s = open(t, fs)
 	buildIndex(t, s)
 	mustBeRead := false
-	must(t, s.IndexedKeys(1, nil, nil, func(_ []byte, _ storage.Slot, mayExpire bool) bool {
+	must(t, s.IndexedKeys(1, nil, nil, storage.Ascending, func(_ []byte, _ storage.Slot, mayExpire bool) bool {
 		mustBeRead = mayExpire
 		return true
 	}))

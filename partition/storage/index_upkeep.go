@@ -125,7 +125,7 @@ func (step *indexStep) readOldRecords(s *Store) error {
 func (step *indexStep) readStaleEntries(s *Store) error {
 	from := step.key
 	step.key = nil
-	return s.scanIndex(step.index, from, nil, func(key []byte, slot Slot, _ bool) bool {
+	return s.scanIndex(step.index, from, nil, Ascending, func(key []byte, slot Slot, _ bool) bool {
 		if _, ok := slices.BinarySearch(step.replicas, slot); !ok {
 			step.entries = append(step.entries, indexEntry{key: bytes.Clone(key)})
 		}

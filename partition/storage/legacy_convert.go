@@ -106,7 +106,7 @@ func (c *converter) run() (damaged []DamagedReplica, err error) {
 }
 
 func (c *converter) convertSlot(s Slot) error {
-	return c.src.scan(appendPrefix(nil, s, 0), appendPrefix(nil, s+1, 0), func(k, v []byte) (bool, error) {
+	return c.src.scan(appendPrefix(nil, s, 0), appendPrefix(nil, s+1, 0), Ascending, func(k, v []byte) (bool, error) {
 		if err := c.convertKey(k, v); err != nil {
 			return false, fmt.Errorf("convert the key %q: %w", k, err)
 		}

@@ -34,12 +34,12 @@ func (r reader) nodeValue(key []byte) ([]byte, bool, error) {
 	return append([]byte{}, v...), true, nil
 }
 
-// scan is source.scan, unless the store has failed.
+// scan is an ascending source.scan, unless the store has failed.
 func (r reader) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
 	if err := r.failure.err(); err != nil {
 		return err
 	}
-	return r.from.scan(lower, upper, f)
+	return r.from.scan(lower, upper, Ascending, f)
 }
 
 // Get reads the record of key, live or tombstone. A value longer than maxValueLen may be left out (Record.LeftOut), and
@@ -117,7 +117,12 @@ func (r reader) Keys(s Slot, from []byte, f func(key []byte, rec partition.Recor
 // KeysBetween is Keys for the range [from, to); a nil to means no bound. That is cheaper than stopping in f: to find
 // the first key beyond the range, Pebble would step over all deleted keys before it, and read its block.
 func (r reader) KeysBetween(s Slot, from, to []byte, f func(key []byte, rec partition.Record) bool) error {
-	return r.scanKind(s, kindData, from, to, func(key, v []byte) (bool, error) {
+	return r.KeysInOrder(s, from, to, Ascending, f)
+}
+
+// KeysInOrder is KeysBetween in either direction.
+func (r reader) KeysInOrder(s Slot, from, to []byte, order Order, f func(key []byte, rec partition.Record) bool) error {
+	return r.scanKindInOrder(s, kindData, from, to, order, func(key, v []byte) (bool, error) {
 		rec, err := decodeData(v, 0)
 		if err != nil {
 			return false, readError(s, key, err)
@@ -136,11 +141,19 @@ func KeyAfter(key []byte) []byte {
 
 // scanKind calls f with the entries of one kind in [from, to), without their prefix. A nil to means no bound.
 func (r reader) scanKind(s Slot, kind byte, from, to []byte, f func(key, v []byte) (more bool, err error)) error {
+	return r.scanKindInOrder(s, kind, from, to, Ascending, f)
+}
+
+func (r reader) scanKindInOrder(s Slot, kind byte, from, to []byte, order Order, f func(key, v []byte) (more bool, err error)) error {
+	if err := r.failure.err(); err != nil {
+		return err
+	}
+
 	upper := appendPrefix(nil, s, kind+1)
 	if to != nil {
 		upper = appendKey(upper[:0], s, kind, to)
 	}
-	return r.scan(appendKey(nil, s, kind, from), upper, func(k, v []byte) (bool, error) {
+	return r.from.scan(appendKey(nil, s, kind, from), upper, order, func(k, v []byte) (bool, error) {
 		return f(k[prefixLen:], v)
 	})
 }

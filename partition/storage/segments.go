@@ -65,7 +65,7 @@ func (p *segmentedKeys) has(group uint32) bool { return p.bits[group/64].Load()&
 
 // load reads the stored bits.
 func (p *segmentedKeys) load(from source) error {
-	return from.scan(appendPrefix(nil, nodeSlot, p.kind), appendPrefix(nil, nodeSlot, p.kind+1), func(k, _ []byte) (bool, error) {
+	return from.scan(appendPrefix(nil, nodeSlot, p.kind), appendPrefix(nil, nodeSlot, p.kind+1), Ascending, func(k, _ []byte) (bool, error) {
 		group := k[prefixLen:]
 		if len(group) != 4 || binary.BigEndian.Uint32(group) >= 1<<keyGroupBits {
 			return false, corruptStoreError("a group of keys with large values is %x", group)

@@ -59,7 +59,7 @@ func (d *diskEngine) usage(s Slot) usage {
 	}
 
 	var u usage
-	err := d.scan(appendPrefix(nil, s, kindData), appendPrefix(nil, s, kindData+1), func(k, v []byte) (bool, error) {
+	err := d.scan(appendPrefix(nil, s, kindData), appendPrefix(nil, s, kindData+1), Ascending, func(k, v []byte) (bool, error) {
 		rec, err := decodeData(v, 0)
 		if !rec.Tombstone {
 			u.keys++

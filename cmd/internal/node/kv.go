@@ -128,6 +128,9 @@ func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, 
 	return mbr.Host().List(ctx, l)
 }
 
+// ListsRanges implements kv.RangeLister.
+func (t *table) ListsRanges() {}
+
 // Count may take minutes, so a join or leave does not wait for it.
 func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
 	mbr, err := t.enterMerged(ctx)

@@ -137,6 +137,35 @@ func (t *tree) ascend(n *node, lower, upper []byte, f func(ref) bool) bool {
 	return true
 }
 
+// descend is ascend from the highest key down.
+func (t *tree) descend(n *node, lower, upper []byte, f func(ref) bool) bool {
+	if n == nil {
+		return true
+	}
+	end := len(n.refs)
+	if upper != nil {
+		end, _ = n.search(t.arena, upper)
+	}
+
+	if n.children == nil {
+		first, _ := n.search(t.arena, lower)
+		for i := end - 1; i >= first; i-- {
+			if !f(n.refs[i]) {
+				return false
+			}
+		}
+		return true
+	}
+
+	first := n.searchChild(t.arena, lower)
+	for i := end - 1; i >= first; i-- {
+		if !t.descend(n.children[i], lower, upper, f) {
+			return false
+		}
+	}
+	return true
+}
+
 // mutable returns n if no snapshot shares it, else a copy.
 func (t *tree) mutable(n *node) *node {
 	if n.version == t.version {

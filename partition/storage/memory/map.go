@@ -85,6 +85,16 @@ func (s *shards) ascend(lower, upper []byte, f func(ref) bool) {
 	}
 }
 
+// descend is ascend from the highest key down.
+func (s *shards) descend(lower, upper []byte, f func(ref) bool) {
+	trees := s.between(lower, upper)
+	for i := range slices.Backward(trees) {
+		if !trees[i].descend(trees[i].root, lower, upper, f) {
+			return
+		}
+	}
+}
+
 // Lock starts a series of changes, and blocks readers until Unlock.
 func (m *Map) Lock() { m.mu.Lock() }
 
@@ -197,19 +207,27 @@ func (m *Map) Get(key []byte) (val []byte, closer io.Closer) {
 	return m.arena.lend(r)
 }
 
-// ascendBatch is how many records Ascend copies at a time.
-const ascendBatch = 32
+// scanBatch is how many records Ascend and Descend copy at a time.
+const scanBatch = 32
 
 // Ascend is Snapshot.Ascend without a snapshot, for frequent short scans of small records: after each snapshot, writers
 // have to copy tree nodes. It may or may not see concurrent changes. f runs without the lock, and its arguments are valid
 // only during its call.
 func (m *Map) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
+	m.scan(lower, upper, false, f)
+}
+
+// Descend is Ascend from the highest key down.
+func (m *Map) Descend(lower, upper []byte, f func(key, val []byte) bool) {
+	m.scan(lower, upper, true, f)
+}
+
+func (m *Map) scan(lower, upper []byte, descending bool, f func(key, val []byte) bool) {
 	buf := make([]byte, 0, 1<<10)
 	for {
-		var batch [ascendBatch]struct{ key, val []byte }
+		var batch [scanBatch]struct{ key, val []byte }
 		n := 0
-		m.mu.RLock()
-		m.shards.ascend(lower, upper, func(r ref) bool {
+		add := func(r ref) bool {
 			key, val := m.arena.record(r)
 			start := len(buf)
 			buf = append(append(buf, key...), val...)
@@ -217,7 +235,14 @@ func (m *Map) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 			batch[n].val = buf[start+len(key):]
 			n++
 			return n < len(batch)
-		})
+		}
+
+		m.mu.RLock()
+		if descending {
+			m.shards.descend(lower, upper, add)
+		} else {
+			m.shards.ascend(lower, upper, add)
+		}
 		m.mu.RUnlock()
 
 		for _, record := range batch[:n] {
@@ -229,7 +254,12 @@ func (m *Map) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 		if n < len(batch) {
 			return
 		}
-		lower = append(slices.Clone(batch[n-1].key), 0)
+		last := slices.Clone(batch[n-1].key)
+		if descending {
+			upper = last
+		} else {
+			lower = append(last, 0)
+		}
 		buf = buf[:0]
 	}
 }

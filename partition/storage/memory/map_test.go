@@ -169,7 +169,13 @@ func (s modelSnapshot) check(r *rapid.T, lower, upper []byte) {
 			want = append(want, k)
 		}
 	}
-	s.Ascend(lower, upper, func(key, val []byte) bool {
+
+	walk := s.Ascend
+	if rapid.Bool().Draw(r, "descending") {
+		walk = s.Descend
+		slices.Reverse(want)
+	}
+	walk(lower, upper, func(key, val []byte) bool {
 		if len(want) == 0 || string(key) != want[0] || string(val) != s.model[want[0]] {
 			r.Fatalf("from %q to %q: %q has %d bytes, want of %.3q", lower, upper, key, len(val), want)
 		}
@@ -224,4 +230,29 @@ func (t *tree) check(r *rapid.T, n *node) int {
 		}
 	}
 	return depth + 1
+}
+
+func TestDescendContinuesFromBatchToBatch(t *testing.T) {
+	var arena Arena
+	defer arena.Close()
+	m := New(&arena)
+	m.Lock()
+	for i := range byte(250) {
+		if err := m.Set([]byte{i}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.Unlock()
+
+	last := byte(200)
+	m.Descend([]byte{3}, []byte{last}, func(key, _ []byte) bool {
+		last--
+		if key[0] != last {
+			t.Fatalf("got the key %d, want %d", key[0], last)
+		}
+		return true
+	})
+	if last != 3 {
+		t.Errorf("the last key is %d, want 3", last)
+	}
 }

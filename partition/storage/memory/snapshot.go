@@ -38,6 +38,11 @@ func (s *Snapshot) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 	s.shards.ascend(lower, upper, func(r ref) bool { return f(s.m.arena.record(r)) })
 }
 
+// Descend is Ascend from the highest key down.
+func (s *Snapshot) Descend(lower, upper []byte, f func(key, val []byte) bool) {
+	s.shards.descend(lower, upper, func(r ref) bool { return f(s.m.arena.record(r)) })
+}
+
 // Close releases the snapshot. It panics if called twice.
 func (s *Snapshot) Close() {
 	m := s.m
