@@ -29,7 +29,7 @@ func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, er
 	if s.Kind == txn.Decide || s.Kind == txn.Abort {
 		lookups.Receipt = n.lookup(s.Partition, s.Attempt.Receipt.ReceiptKey())
 	}
-	if (s.Kind == txn.Prepare || s.Kind == txn.Decide) && (op.NeedsRecord() || op.TTL != 0) {
+	if (s.Kind == txn.Prepare || s.Kind == txn.Check || s.Kind == txn.Decide) && (op.NeedsRecord() || op.TTL != 0) {
 		if lookups.Key = n.lookup(s.Partition, op.Key); !s.Line.Get && op.Kind != partition.OpAdd {
 			lookups.Key.Record.Value = nil
 		}

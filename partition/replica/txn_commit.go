@@ -49,7 +49,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	}
 
 	var write partition.Entry
-	reply := &txn.Reply{}
+	reply := &txn.Reply{Result: s.Receipt.Anchor}
 	if s.Receipt.Committed {
 		write, reply, err = p.evaluateLine(s, &lookups.Key, wall)
 		if err != nil {

@@ -46,7 +46,7 @@ type queuedWrite struct {
 
 // StepLookups are the records that a step depends on.
 type StepLookups struct {
-	Key     Lookup // for Prepare and Decide; with the value for a get or an add
+	Key     Lookup // for Prepare, Check and Decide; with the value for a get or an add
 	Receipt Lookup // for Decide, Abort and Rescue; with the value
 }
 
@@ -89,6 +89,8 @@ func (p *primary) step(t Ticket, s *txn.Step, lookups StepLookups, wall partitio
 	switch s.Kind {
 	case txn.Prepare:
 		return p.prepare(t, s, lookups, wall)
+	case txn.Check:
+		return p.checkLine(t, s, lookups, wall)
 	case txn.Resolve:
 		return p.resolve(t, s, wall)
 	case txn.Decide:
@@ -141,6 +143,26 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 	p.lock(string(key), l)
 	p.accept(waiter{ticket: t, reply: reply}, hiddenEntry(partition.EntryPut, txn.IntentKey(key), l.stamp, l.Value()))
 	return nil
+}
+
+// checkLine evaluates a line of an attempt that is refused anyway. A locked key has no known value, because its intent
+// may be committed.
+func (p *primary) checkLine(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
+	key := s.Line.Op.Key
+	if p.locks[string(key)] != nil {
+		p.node.out.complete(Completion{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
+		return nil
+	}
+
+	after, err := p.refresh(key, &lookups.Key, true)
+	if err != nil {
+		return err
+	}
+	_, reply, err := p.evaluateLine(s, &lookups.Key, wall)
+	if err != nil {
+		return err
+	}
+	return p.replyAfter(after, t, reply)
 }
 
 // startsTTL reports whether the entry of an operation has the operation's TTL, and not the expiry of the old value.

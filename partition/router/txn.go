@@ -138,7 +138,7 @@ func (s *Session) send(steps []*txn.Step) {
 		step.Err = nil
 	}
 
-	err := s.r.call(s.caller, s.routes, steps[0].Partition, &rpc.Steps{Steps: steps})
+	err := s.call(steps)
 	for _, step := range steps {
 		if err != nil {
 			step.Err = err
@@ -147,6 +147,22 @@ func (s *Session) send(steps []*txn.Step) {
 			step.Err = fmt.Errorf("%w: %w", partition.ErrUnknown, step.Err)
 		}
 	}
+}
+
+// call sends steps of one kind to their primary. Checks only explain a refusal, so they do not wait for a silent one.
+func (s *Session) call(steps []*txn.Step) error {
+	p := steps[0].Partition
+	caller := s.caller
+	if steps[0].Kind == txn.Check {
+		if s.r.isSuspect(s.routes.Table[p].Primary) {
+			return partition.ErrUnavailable
+		}
+
+		ctx, cancel := context.WithTimeout(caller.Context, txn.CheckTimeout)
+		defer cancel()
+		caller.Context = ctx
+	}
+	return s.r.call(caller, s.routes, p, &rpc.Steps{Steps: steps})
 }
 
 // IsRunning reports whether this node is at work on an attempt.

@@ -23,12 +23,6 @@ func (co *coordinator) commitStep() *Step {
 	return s
 }
 
-// refusalStep returns the Decide that only records that a line has failed.
-func (co *coordinator) refusalStep() *Step {
-	dropSuccesses(co.results)
-	return co.decideStep(Line{Op: partition.Op{Key: co.keyOf(co.anchor)}})
-}
-
 func (co *coordinator) decideStep(line Line) *Step {
 	s := co.step(Decide, line)
 	s.Receipt = Receipt{Attempt: co.attempt.ID, Fingerprint: co.fingerprint}

@@ -168,20 +168,17 @@ func (co *coordinator) reachDecision() (Receipt, error) {
 	}
 
 	err := co.prepare()
-	isRefused := co.hasFailedLine()
-	if err == nil && !isRefused {
+	if co.hasFailedLine() {
+		return co.refuse()
+	}
+	if err == nil {
 		return co.decide(co.commitStep())
 	}
 
 	// This attempt cannot commit. But with an idempotency key, the cause may be the effect of an earlier send, whose
 	// response then counts. Only the anchor's primary knows.
 	co.releaseAll()
-	switch {
-	case isRefused && co.hasIdempotencyKey():
-		return co.decide(co.refusalStep())
-	case isRefused:
-		return Receipt{Attempt: co.attempt.ID}, nil // no retry will ask for it, so it is not stored
-	case isFinal(err) && co.hasIdempotencyKey():
+	if isFinal(err) && co.hasIdempotencyKey() {
 		return co.earlierReceiptOr(err)
 	}
 	return Receipt{}, err

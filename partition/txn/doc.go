@@ -55,6 +55,7 @@
 //	coordinator.go    executes a request; finish.go finishes one whose coordinator is gone
 //	prepare.go        its first phase, which locks the keys
 //	commit.go         its second phase, which decides and resolves; response.go: the results for the client
+//	refusal.go        what takes its place if a line has failed
 //	identity.go       the name and the fingerprint of a request's receipt, also while the feature level rises
 //	arrival.go        refuses a request that has waited through a long pause of its node
 //	rescue.go         stores a receipt again that a disk rollback has lost

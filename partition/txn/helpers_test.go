@@ -105,7 +105,7 @@ func (c *script) Send(steps ...*Step) {
 
 // describe names a step by what it does, its key, and the number of its attempt.
 func describe(s *Step) string {
-	verb := map[StepKind]string{Prepare: "try", Decide: "refuse", Resolve: "release", Abort: "abort"}[s.Kind]
+	verb := map[StepKind]string{Prepare: "try", Decide: "refuse", Resolve: "release", Abort: "abort", Check: "check"}[s.Kind]
 	switch {
 	case s.Wait:
 		verb = "lock"

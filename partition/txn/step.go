@@ -20,6 +20,8 @@ const (
 	Abort
 	// Rescue stores Receipt under the attempt's name, unless there is one. It needs partition.ReceiptLevel.
 	Rescue
+	// Check evaluates Line and stores nothing. It responds Busy if the key is locked. It needs CheckLevel.
+	Check
 )
 
 // Step is a message to a primary, with its response.
@@ -34,8 +36,8 @@ type Step struct {
 	MaxBytes int
 
 	Wait bool // Prepare: queue for a locked key, instead of responding Busy
-	// Receipt is for Decide, which fills in Anchor. If it is not Committed, Line is not evaluated. An Abort has only the
-	// Fingerprint.
+	// Receipt is for Decide, which fills in Anchor. If it is not Committed, Line is not evaluated, and Anchor stays.
+	// An Abort has only the Fingerprint.
 	Receipt Receipt
 	Commit  bool // Resolve: execute the intent's write
 	// DecidedAt is that of the receipt, in a Resolve that commits.
@@ -63,7 +65,7 @@ func abortStep(a Attempt) *Step { return &Step{Kind: Abort, Partition: a.Home, A
 type Status uint8
 
 const (
-	Done     Status = iota // Prepare and Decide have a Result
+	Done     Status = iota // Prepare, Check and Decide have a Result
 	Busy                   // the key is locked
 	TooLarge               // the value of a get exceeds MaxBytes
 	Found                  // there is a Receipt already, of this attempt or another
@@ -83,6 +85,9 @@ type Reply struct {
 
 // HasKey reports whether the step has a Line. Otherwise it is about a receipt alone.
 func (s *Step) HasKey() bool { return s.Kind != Abort && s.Kind != Rescue }
+
+// HasReceipt reports whether the step has a Receipt, and depends on the stored one.
+func (s *Step) HasReceipt() bool { return s.Kind == Decide || !s.HasKey() }
 
 // Size estimates the encoded size of the request.
 func (s *Step) Size() int {
@@ -109,10 +114,10 @@ func (s *Step) Code(c *wire.Coder) {
 	s.Line.codeHead(c)
 	c.Bytes(&s.Line.Op.Value)
 
-	if s.Kind != Prepare && s.Kind != Resolve {
+	if s.HasReceipt() {
 		s.Receipt.code(c)
 	}
-	c.Check(s.Kind >= Prepare && s.Kind <= Rescue && s.Term != 0)
+	c.Check(s.Kind >= Prepare && s.Kind <= Check && s.Term != 0)
 }
 
 // Code codes the response.

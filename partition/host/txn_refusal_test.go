@@ -1,0 +1,58 @@
+package host
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+func TestRefusalNamesLowestKeyUnlessItWouldWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 2, replicas: 1, nodes: 2})
+		defer w.close()
+		w.shared.place(func(p int) []id { return []id{id(1 + p)} })
+		w.waitUntilPlaced(10 * time.Second)
+
+		createExisting := func(key string, p partition.ID) txn.Line {
+			for partition.Of([]byte(key), 2) != p {
+				key += "+"
+			}
+			w.put(1, key, "old")
+			line := putLine(key, "new")
+			line.Op.Condition.IfAbsent = true
+			return line
+		}
+		lines := []txn.Line{createExisting("a", 1), createExisting("b", 0)}
+		lowest := string(lines[0].Op.Key)
+
+		expect := func(when, idempotencyKey string, isNamed bool, within time.Duration) {
+			t.Helper()
+			start := time.Now()
+			resp, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: lines, IdempotencyKey: idempotencyKey})
+			took := time.Since(start)
+			if err != nil || resp.Results[0].Failed != isNamed || !resp.Results[1].Failed || took > within {
+				t.Errorf("%s: got %+v, %v after %v", when, resp.Results, err, took)
+			}
+		}
+		const atOnce = 50 * time.Millisecond
+		expect("plain", "", true, atOnce)
+		expect("with an idempotency key", "k", true, atOnce)
+
+		release := w.lock(1, putLine(lowest, "locked"))
+		expect("locked", "", false, atOnce)
+		release()
+
+		w.del(1, lowest)
+		expect("its condition holds", "", false, atOnce)
+		expect("repeated", "k", true, atOnce)
+
+		w.put(1, lowest, "old")
+		w.net.edit(func() { w.net.delay = 10 * time.Second })
+		expect("just fallen silent", "", false, txn.CheckTimeout+atOnce)
+		time.Sleep(2 * time.Second)
+		expect("suspected", "", false, atOnce)
+	})
+}
