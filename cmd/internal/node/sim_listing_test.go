@@ -1,6 +1,8 @@
 package node
 
 import (
+	"cmp"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -57,10 +59,10 @@ func startTree(w *workload, seed uint64, size int) *tree {
 	return t
 }
 
-// randomPath returns a path whose parts may be empty, so that some keys have the name of a folder.
+// randomPath returns a binary path whose parts may be empty, so that some keys have the name of a folder.
 func randomPath(r *rand.Rand, length int) (path string) {
 	for range length {
-		path += string("ab/"[r.IntN(3)])
+		path += []string{"a", "\xff", "/"}[r.IntN(3)]
 	}
 	return path
 }
@@ -97,26 +99,34 @@ func (t *tree) create(r *rand.Rand, count int) {
 		}
 		t.used[key] = true
 		keys = append(keys, key)
-		batch = fmt.Appendf(batch, `{"key":%q,"value":"v"}`+"\n", key)
+		batch = fmt.Appendf(batch, `{"key64":%q,"value":"v"}`+"\n", base64.StdEncoding.EncodeToString([]byte(key)))
+	}
+
+	path := "/db"
+	if count == 2 { // so that listings meet locked keys
+		path += "?atomic"
 	}
 	t.advance(absent, creating, keys...)
-	results, ok := t.send(r, "POST", "/db", batch, "Content-Type", "application/x-ndjson")
+	results, ok := t.send(r, "POST", path, batch, "Content-Type", "application/x-ndjson")
 	if ok && strings.Count(results, `"etag"`) == count {
 		t.advance(creating, present, keys...)
 	}
 }
 
-// change creates or deletes a key. It also repeats deletes whose outcome is unknown.
+// change creates keys, deletes one or lets it expire. It also repeats deletes whose outcome is unknown.
 func (t *tree) change(r *rand.Rand) {
 	states := t.snapshot()
 	maps.DeleteFunc(states, func(_ string, s keyState) bool { return s != present && s != deleting })
 	if len(states) < t.size {
-		t.create(r, 1)
+		t.create(r, 1+r.IntN(2))
 		return
 	}
 	key := slices.Sorted(maps.Keys(states))[r.IntN(len(states))]
 	t.advance(present, deleting, key)
-	if _, ok := t.send(r, "DELETE", "/db/"+key, nil); ok {
+	path := "/db/" + url.PathEscape(key)
+	if r.IntN(4) == 0 {
+		t.send(r, "PATCH", path+"?ttl=1", nil)
+	} else if _, ok := t.send(r, "DELETE", path, nil); ok {
 		t.advance(deleting, deleted, key)
 	}
 }
@@ -129,24 +139,33 @@ func (t *tree) snapshot() map[string]keyState {
 
 // treeQuery is a page or a count.
 type treeQuery struct {
-	prefix, after, delimiter string
-	limit                    int // 0: a count
+	prefix, after, before, delimiter string
+	reverse                          bool
+	limit                            int // 0: a count
 }
 
 func (q treeQuery) path() string {
-	query := url.Values{"prefix": {q.prefix}, "after": {q.after}}
+	query := url.Values{"prefix": {q.prefix}, "after": {q.after}, "before": {q.before}}
 	if q.limit == 0 {
 		return "/db?count&" + query.Encode()
 	}
 	query.Set("limit", strconv.Itoa(q.limit))
+	query.Set("reverse", strconv.FormatBool(q.reverse))
 	query.Set("delimiter", q.delimiter)
 	return "/db?" + query.Encode()
+}
+
+func (q treeQuery) compare(a, b string) int {
+	if q.reverse {
+		return strings.Compare(b, a)
+	}
+	return strings.Compare(a, b)
 }
 
 // itemOf returns the key or folder as which a key is listed, or "" if the query does not select it.
 func (q treeQuery) itemOf(key string) string {
 	rest, ok := strings.CutPrefix(key, q.prefix)
-	if !ok || key <= q.after {
+	if !ok || key <= q.after || (q.before != "" && key >= q.before) {
 		return ""
 	}
 	name, _, isInFolder := strings.Cut(rest, "/")
@@ -166,6 +185,10 @@ func (t *tree) list(r *rand.Rand) {
 	if r.IntN(2) == 0 {
 		q.after = q.prefix + randomPath(r, r.IntN(4))
 	}
+	if r.IntN(3) == 0 {
+		q.before = treeRoot + randomPath(r, r.IntN(6))
+	}
+	q.reverse = q.limit > 0 && r.IntN(2) == 0
 	if q.limit > 0 && r.IntN(2) == 0 {
 		q.delimiter = "/"
 	}
@@ -214,20 +237,46 @@ func checkCount(body string, allowed map[string]bool) error {
 	return nil
 }
 
+// listedNames is an array of keys or folders in a page, each as text or in base64.
+type listedNames []string
+
+func (names *listedNames) UnmarshalJSON(array []byte) error {
+	var elements []json.RawMessage
+	if err := json.Unmarshal(array, &elements); err != nil {
+		return err
+	}
+
+	for _, element := range elements {
+		var text string
+		var binary struct{ Key64 []byte }
+		if json.Unmarshal(element, &binary) == nil {
+			text = string(binary.Key64)
+		} else if err := json.Unmarshal(element, &text); err != nil {
+			return err
+		}
+		*names = append(*names, text)
+	}
+	return nil
+}
+
 // checkPageLocked checks a page, and records what it shows of open writes, which no later listing may take back.
 func (t *tree) checkPageLocked(q treeQuery, body string, allowed map[string]bool, before map[string]keyState) error {
 	var page struct {
-		Keys, Prefixes []string
+		Keys, Prefixes listedNames
+		Next64         []byte
 		Next           string
 	}
 	if err := json.Unmarshal([]byte(body), &page); err != nil {
 		return err
 	}
-	if !slices.IsSorted(page.Keys) || !slices.IsSorted(page.Prefixes) || len(page.Keys)+len(page.Prefixes) > q.limit {
+	page.Next = cmp.Or(string(page.Next64), page.Next)
+
+	isSorted := slices.IsSortedFunc(page.Keys, q.compare) && slices.IsSortedFunc(page.Prefixes, q.compare)
+	if !isSorted || len(page.Keys)+len(page.Prefixes) > q.limit {
 		return fmt.Errorf("want at most %d items, in order", q.limit)
 	}
 
-	isCovered := func(item string) bool { return page.Next == "" || item <= page.Next }
+	isCovered := func(item string) bool { return page.Next == "" || q.compare(item, page.Next) <= 0 }
 	for _, item := range slices.Concat(page.Keys, page.Prefixes) {
 		if _, ok := allowed[item]; !ok || !isCovered(item) {
 			return fmt.Errorf("it must not have %q", item)
