@@ -32,6 +32,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"list":     {`the first page of 1,000 keys +\d`, `all keys with values +\d`},
 		"prefix":   {`on disk, 1000 keys`, `that has listed / GET: \d`, `listing of ten keys / GET: \d`},
 		"queue":    {`stuck first job / a fresh one: \d`},
+		"ranges":   {`deletes / the first 20: \d`, `limit=20: 2\d{4} bytes`, `before=\S+: 2\d{4} bytes`},
 		"du":       {`dht du, 100 folders +\d`, `dht du, 1000 folders +\d`},
 		"backup":   {`saved in \d`, `during the backup +[1-9]`, `while it is restored +[1-9]`},
 		"join":     {`a fourth node joins +\d.* s`, `during the leave +[1-9]`},

@@ -74,7 +74,7 @@ func parseFlags(args []string) (s settings, err error) {
 	flags.DurationVar(&s.roundTime, "time", time.Second, "length of one round of one row")
 	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request in flight")
 	flags.IntVar(&s.keys, "keys", 100_000, "keys in a cluster for requests")
-	flags.IntVar(&s.listKeys, "list-keys", 1_000_000, "keys in a cluster for list, and in the larger nodes of prefix")
+	flags.IntVar(&s.listKeys, "list-keys", 1_000_000, "keys in a cluster for list and ranges, and in the larger nodes of prefix")
 	flags.IntVar(&s.joinKeys, "join-keys", 300_000, "keys in a cluster for join")
 	flags.IntVar(&s.valueBytes, "value", 100, "bytes of a value, at least 8")
 	flags.IntVar(&s.failovers, "failovers", 3, "times that a node is killed, and as many that one is stopped")

@@ -15,14 +15,15 @@ const keysPerPrefix = 10
 // listProtocol lists the keys that differ from the chosen one only in the last digit, without their values.
 type listProtocol struct {
 	request func(prefix string) []byte
+	keys    int    // in a response
 	marker  []byte // occurs in a response once for each key
 }
 
-var ourListing = listProtocol{marker: []byte("\n"), request: func(prefix string) []byte {
+var ourListing = listProtocol{keys: keysPerPrefix, marker: []byte("\n"), request: func(prefix string) []byte {
 	return []byte("GET /db?prefix=" + prefix + " HTTP/1.1\r\nHost: load\r\n\r\n")
 }}
 
-var etcdListing = listProtocol{marker: []byte(`"key"`), request: func(prefix string) []byte {
+var etcdListing = listProtocol{keys: keysPerPrefix, marker: []byte(`"key"`), request: func(prefix string) []byte {
 	first := base64.StdEncoding.EncodeToString([]byte(prefix))
 	end := base64.StdEncoding.EncodeToString([]byte(prefix + "\xff"))
 	return etcdTemplate("range", `{"key":"`+first+`","range_end":"`+end+`","keys_only":true}`).bytes
@@ -46,8 +47,8 @@ func (c *listCodec) Response(r *bufio.Reader) (int, error) {
 	c.body.Reset()
 	status, err := loadgen.ReadBody(r, &c.body)
 	count := bytes.Count(c.body.Bytes(), c.marker)
-	if status == loadgen.StatusOK && err == nil && count != keysPerPrefix {
-		err = fmt.Errorf("a listing has %d keys, want %d: %.200q", count, keysPerPrefix, c.body.Bytes())
+	if status == loadgen.StatusOK && err == nil && count != c.keys {
+		err = fmt.Errorf("a listing has %d keys, want %d: %.200q", count, c.keys, c.body.Bytes())
 	}
 	return status, err
 }

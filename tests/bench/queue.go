@@ -32,14 +32,24 @@ func measureQueue(b *bench) {
 func (b *bench) queueRow(name, prefix string, node []server, stuck, done int) *row {
 	jobs := loadgen.Numbered(prefix, done+keysPerPrefix)
 	b.preload(jobs, node...)
-	b.forEachBatch(done, func(_, from, end int) error {
+	b.deleteKeys(jobs, stuck, done, node[0])
+	return b.listRow(name, prefix, keysPerPrefix, node)
+}
+
+// deleteKeys deletes count keys, from the one with the index first on.
+func (b *bench) deleteKeys(keys loadgen.Keys, first, count int, node server) {
+	b.forEachBatch(count, func(_, from, end int) error {
 		var lines bytes.Buffer
 		for i := from; i < end; i++ {
-			fmt.Fprintf(&lines, `{"op":"delete","key":"%s"}`+"\n", jobs.Append(nil, stuck+i))
+			fmt.Fprintf(&lines, `{"op":"delete","key":"%s"}`+"\n", keys.Append(nil, first+i))
 		}
-		return b.postBatch(node[0], lines.Bytes())
+		return b.postBatch(node, lines.Bytes())
 	})
+}
 
-	request := ourListing.request(fmt.Sprint(prefix, "&limit=", keysPerPrefix))
-	return b.readRow(name, listProtocol{marker: ourListing.marker, request: func(string) []byte { return request }}, node)
+// listRow returns a row that lists the same page again and again. Further parameters may follow the prefix.
+func (b *bench) listRow(name, prefix string, limit int, nodes []server) *row {
+	request := ourListing.request(fmt.Sprint(prefix, "&limit=", limit))
+	protocol := listProtocol{keys: limit, marker: ourListing.marker, request: func(string) []byte { return request }}
+	return b.readRow(name, protocol, nodes)
 }
