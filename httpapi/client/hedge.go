@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -49,9 +50,19 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 		delay = probeAfter // there is no probe to wait for
 	}
 
-	left := patienceOf(a.ctx, noTimeout)
-	share := left / time.Duration(max(len(a.cluster.nodes()), 2))
-	return max(min(delay, share), min(2*a.node.roundTrip.get(), left/2), time.Millisecond) + a.call.wait
+	share := a.cluster.shareOfDeadline(a.ctx)
+	if !r.session.failsOver() && !a.call.isUrgent {
+		share = max(share, probeAfter) // a new connection is not worth its handshake any sooner
+	}
+
+	needed := min(2*a.node.roundTrip.get(), patienceOf(a.ctx, noTimeout)/2)
+	return max(min(delay, share), needed) + a.call.wait
+}
+
+// shareOfDeadline returns how long each node may take if all, and at least two, are to be asked in time.
+func (c *cluster) shareOfDeadline(ctx context.Context) time.Duration {
+	shares := max(len(c.nodes()), 2)
+	return max(patienceOf(ctx, noTimeout)/time.Duration(shares), time.Millisecond)
 }
 
 // armHedge returns nil if the attempt is not to be hedged. Otherwise the hedge owns the retrier until joinHedge.
@@ -110,7 +121,10 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 			cancel(errAnswered)
 		}
 	})
-	if err = r.run(ctx, f); isTransient(err) {
+
+	err = r.run(ctx, f)
+	concernsOnlyHedge := errors.Is(err, errTooLate) || statusOf(err) == http.StatusTooManyRequests // only proxies send that
+	if isTransient(err) || concernsOnlyHedge {
 		return false, nil
 	}
 	a.abort(errIdle)
@@ -135,6 +149,9 @@ func (r *retrier) joinHedge(h *hedge, err error) error {
 	}
 
 	h.running.Wait()
+	if h.hasWon && h.err == nil {
+		return nil // whatever this attempt was told, the call has taken effect
+	}
 	if !h.hasWon || !isTransient(err) {
 		return err
 	}
@@ -147,8 +164,9 @@ func (r *retrier) isAwaiting() bool {
 	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.ctx.Err() == nil })
 }
 
+// awaits reports whether an earlier attempt is still in flight at a node.
 func (r *retrier) awaits(n *node) bool {
-	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.node == n })
+	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.node == n && a.ctx.Err() == nil })
 }
 
 // otherNode returns the node for a hedge, which is one without an attempt if there is any. Each failure moves it on.

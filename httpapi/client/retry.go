@@ -22,7 +22,7 @@ import (
 //	write                                      why a late copy is harmless
 //	transaction, add, conditional put or       The cluster has a receipt for its idempotency key, for 5 minutes.
 //	  delete; any with RetryAllWrites
-//	renewal by version; request for a lock     Likewise, but only from partition.RenewalLevel on.
+//	renewal by version; request for a lock     Likewise, from partition.RenewalLevel on, if the disk has space for it.
 //	a lock's own renewal                       It asks for the same TTL as all others, and for the holder's version.
 //	opening, renewing or releasing a cut       It changes no key, and views that nobody renews are closed.
 //	the record of a backup                     The cluster keeps the later time.
@@ -37,7 +37,8 @@ import (
 type policy uint8
 
 const (
-	// ownNode uses only the session's node, or else the first. It retries only a write with an idempotency key that is in doubt.
+	// ownNode uses only the session's node, or else the first. Apart from hedges, it retries only a write with an
+	// idempotency key that is in doubt.
 	ownNode policy = iota + 1
 	// anyNode starts at the key's primary, and then rotates through the addresses for retryTimeout.
 	anyNode
@@ -74,7 +75,7 @@ type retrier struct {
 	via            connectionKind // of the next attempt
 	awaited        []*attempt     // those that have been hedged
 	hasHedgeSlot   bool           // see maxHedgedCalls
-	misdirected    map[*node]bool // the nodes that are in another cluster
+	misdirected    []*node        // the nodes that are in another cluster
 	mayHaveArrived bool           // an earlier attempt has got a response, so it may have reached a node
 	uncertain      bool           // an earlier attempt has had an unknown outcome
 	lastReached    error          // the last failure that was not one of connecting
@@ -98,6 +99,7 @@ func (s session) newRetrier(call *call) *retrier {
 // run calls f until it succeeds, or a retry is ruled out.
 func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 	for {
+		isFirst := r.failures == 0
 		err := r.try(ctx, f)
 		if err == nil {
 			return nil
@@ -111,6 +113,9 @@ func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 			continue
 		}
 
+		if (isFirst || r.failures == 0) && r.policy != anyNode {
+			r.start = time.Now() // the first attempt, or one that has made progress, has had no time limit
+		}
 		r.recordFailure(err)
 		if !r.mayRetry(ctx, err) || !r.backOff(ctx, err) {
 			return r.finalError(ctx, err)
@@ -133,10 +138,13 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 	}
 
 	hadTime := ctx.Err() == nil // otherwise a failure says nothing about the node
+	takesAnyResponse := r.policy == ownNode && r.call.idempotencyKey == "" && !r.isAwaiting()
 	a.ctx, a.abort = context.WithCancelCause(ctx)
 	h := r.armHedge(ctx, a, f)
 	err := f(a.ctx, a)
-	if isTransient(err) {
+
+	isAnswered := !isTransient(err) || (takesAnyResponse && statusOf(err) != 0)
+	if !isAnswered {
 		a.abort(nil)
 	} else if !r.call.isStream {
 		a.abort(errAnswered)
@@ -147,15 +155,12 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 
 	result := r.joinHedge(h, err)
 	if hasCode(err, errcode.WrongCluster) {
-		if r.misdirected == nil {
-			r.misdirected = make(map[*node]bool)
-		}
-		r.misdirected[a.node] = true
+		r.misdirected = append(r.misdirected, a.node)
 	}
 	return result
 }
 
-// pickNode gives an attempt its session.
+// pickNode chooses the node of an attempt, and gives the attempt a session for that node.
 func (r *retrier) pickNode(ctx context.Context, a *attempt) error {
 	s, c := r.session, r.session.cluster
 	isFirst := r.failures == 0
@@ -190,9 +195,9 @@ func (r *retrier) pickNode(ctx context.Context, a *attempt) error {
 // blame makes later attempts and other calls avoid a node that has failed. So has one at which a caller has given up
 // waiting, except in a long poll, which normally ends that way.
 func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
-	_, isOfConnection := errors.AsType[*wrongConnection](err)
+	_, isWrongConnection := errors.AsType[*wrongConnection](err)
 	hasFailed := r.policy == oneRound || (isTransient(err) && (ctx.Err() == nil || !r.call.isLongPoll()))
-	if r.policy == ownNode || !hasFailed || isOfConnection || context.Cause(ctx) == errAnswered {
+	if r.policy == ownNode || !hasFailed || isWrongConnection || context.Cause(ctx) == errAnswered {
 		return
 	}
 
@@ -208,14 +213,15 @@ func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
 // ensureCluster finds the cluster in which to execute the call, if that is unknown or every node has rejected it.
 func (r *retrier) ensureCluster(ctx context.Context) error {
 	s := r.session
-	if s.knowsCluster() && slices.ContainsFunc(s.cluster.nodes(), func(n *node) bool { return !r.misdirected[n] }) {
+	mayBeMember := func(n *node) bool { return !slices.Contains(r.misdirected, n) }
+	if s.knowsCluster() && slices.ContainsFunc(s.cluster.nodes(), mayBeMember) {
 		return nil
 	}
 	if s.clusterID != "" {
 		return wrongClusterError(r.call.name())
 	}
 
-	clear(r.misdirected)
+	r.misdirected = nil
 	err := s.findCluster(ctx)
 	if r.policy == longRunning {
 		return nil // a node in another cluster will reject the request itself
@@ -227,9 +233,6 @@ func (r *retrier) ensureCluster(ctx context.Context) error {
 }
 
 func (r *retrier) recordFailure(err error) {
-	if r.failures == 0 && r.policy != anyNode {
-		r.start = time.Now() // the first attempt has had no time limit, so it does not count
-	}
 	r.failures++
 	r.via = anyConnection
 	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
@@ -261,6 +264,8 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 	case r.call.needsUpgrade && statusOf(err) == http.StatusServiceUnavailable: // older nodes send no code
 		return false
 	case r.call.layout == nil && (r.call.isAtomic() || r.call.idempotencyKey != "") && hasCode(err, errcode.Unsupported):
+		return false
+	case r.call.lacksSpaceForReceipt(err):
 		return false
 	}
 	return isTransient(err) && time.Since(r.start) <= retryTimeout+r.call.wait
@@ -316,10 +321,15 @@ const noTimeout = time.Duration(math.MaxInt64)
 
 // attemptTimeout returns the idle timeout of the next attempt.
 func (r *retrier) attemptTimeout() time.Duration {
-	if r.policy == ownNode && r.failures == 0 {
-		return cmp.Or(r.call.timeout, noTimeout)
+	switch {
+	case r.call.timeout != 0:
+		return r.call.timeout
+	case r.policy == ownNode && r.isAwaiting(): // no probe would end a hedge on a silent connection
+		return idleTimeout + r.call.wait
+	case r.policy == ownNode && r.failures == 0:
+		return noTimeout
 	}
-	return cmp.Or(r.call.timeout, retryTimeout+r.call.wait)
+	return retryTimeout + r.call.wait
 }
 
 // isTransient reports whether another node, or a later attempt, may do better than err.
