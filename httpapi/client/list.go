@@ -3,11 +3,13 @@ package client
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -25,6 +27,11 @@ type Listing struct {
 	// after Prefix are yielded as one common prefix (record.Record.IsPrefix).
 	Delimiter string
 	Values    bool // include the values
+
+	// Before and Reverse need feature level 9. After and Before are exclusive bounds in byte order, whatever the direction.
+	Before  string // if not empty, only keys below this one, which need not exist
+	Reverse bool   // from the highest key down
+	Limit   int    // yield at most this many, and fetch no more; 0: all
 }
 
 // listPageSize is how many keys List requests at a time.
@@ -32,7 +39,7 @@ const listPageSize = 10_000
 
 // List yields the keys of the whole cluster in byte order, with their versions. A listing is not a snapshot, but a
 // key that exists throughout is yielded exactly once. An error ends the sequence; to resume, list again with After
-// set to the last key.
+// set to the last key, or in reverse with Before.
 //
 // List paginates by itself. It reads a whole page before it yields from it, so the caller may be slow.
 func (c *Client) List(ctx context.Context, l Listing) iter.Seq2[record.Record, error] {
@@ -40,9 +47,16 @@ func (c *Client) List(ctx context.Context, l Listing) iter.Seq2[record.Record, e
 }
 
 func (s session) list(ctx context.Context, l Listing) iter.Seq2[record.Record, error] {
+	whole := l // l has the cursor, so a loop that is entered again goes on, unless the listing has ended
 	return func(yield func(record.Record, error) bool) {
-		for more := true; more; {
-			page := l.call()
+		left := cmp.Or(l.Limit, math.MaxInt)
+		for more := true; more && left > 0; {
+			page := l.call(min(left, listPageSize))
+			if l.Limit < 0 {
+				yield(record.Record{}, page.fail(fmt.Errorf("the Limit is %d: give 0 for all keys", l.Limit), false))
+				return
+			}
+
 			body, header, err := s.fetch(ctx, page)
 			if err != nil {
 				yield(record.Record{}, err)
@@ -55,23 +69,32 @@ func (s session) list(ctx context.Context, l Listing) iter.Seq2[record.Record, e
 					yield(r, page.fail(fmt.Errorf("read the listing: %w", err), false))
 					return
 				}
+				left--
 				if !yield(r, nil) {
 					return
 				}
 			}
 
-			l.After, more = nextPage(header)
+			if l.Reverse {
+				l.Before, more = nextPage(header, "before")
+			} else {
+				l.After, more = nextPage(header, "after")
+			}
 		}
+		l = whole
 	}
 }
 
 // call returns the request for the next page.
-func (l *Listing) call() call {
-	query := url.Values{"limit": {strconv.Itoa(listPageSize)}}
-	for name, text := range map[string]string{"prefix": l.Prefix, "after": l.After, "delimiter": l.Delimiter} {
+func (l *Listing) call(pageSize int) call {
+	query := url.Values{"limit": {strconv.Itoa(pageSize)}}
+	for name, text := range map[string]string{"prefix": l.Prefix, "after": l.After, "before": l.Before, "delimiter": l.Delimiter} {
 		if text != "" {
 			query.Set(name, text)
 		}
+	}
+	if l.Reverse {
+		query.Set("reverse", "true")
 	}
 	if l.Values {
 		query.Set("values", "true")
@@ -81,14 +104,14 @@ func (l *Listing) call() call {
 }
 
 // nextPage returns the cursor of the next page from the Link header, or false on the last page.
-func nextPage(h http.Header) (after string, more bool) {
+func nextPage(h http.Header, parameter string) (cursor string, more bool) {
 	_, target, _ := strings.Cut(h.Get("Link"), "<")
 	target, _, more = strings.Cut(target, ">")
 	u, err := url.Parse(target)
 	if err != nil || !more {
 		return "", false
 	}
-	return u.Query().Get("after"), true
+	return u.Query().Get(parameter), true
 }
 
 // Keys yields, in byte order, only the keys for which this node is the primary. List covers the whole cluster.

@@ -88,3 +88,25 @@ func TestListPagination(t *testing.T) {
 		t.Errorf("from a node that cannot read: got %s, %v", got, err)
 	}
 }
+
+func TestListInReverseFetchesOnlyItsLimit(t *testing.T) {
+	var queries []string
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+		queries = append(queries, r.URL.RawQuery)
+		w.Header().Set("Link", `<?after=a&before=k&reverse=true>; rel="next"`)
+		io.WriteString(w, `{"key":"k"}`+"\n")
+	})
+	for _, err := range c.List(t.Context(), client.Listing{After: "a", Before: "z", Reverse: true, Limit: 2}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if err := firstError(c.List(t.Context(), client.Listing{Limit: -1})); !errors.Is(err, client.ErrNotDone) {
+		t.Errorf("a negative limit: got %v", err)
+	}
+	want := []string{"after=a&before=z&limit=2&reverse=true", "after=a&before=k&limit=1&reverse=true"}
+	if !slices.Equal(queries, want) {
+		t.Errorf("got the queries %q, want %q", queries, want)
+	}
+}

@@ -62,7 +62,7 @@ func (v *versionCursor) isWorthListing() bool {
 func (v *versionCursor) list(ctx context.Context, node session) {
 	ctx, idle := withIdleTimeout(ctx, idleTimeout)
 	defer idle.stop()
-	request := (&Listing{Prefix: v.prefix, After: v.previous}).call()
+	request := (&Listing{Prefix: v.prefix, After: v.previous}).call(listPageSize)
 	request.query += "&partition=" + strconv.Itoa(v.partition)
 	body, header, err := node.fetch(ctx, request)
 	if err != nil {
@@ -75,7 +75,7 @@ func (v *versionCursor) list(ctx context.Context, node session) {
 			v.page = append(v.page, r)
 		}
 	}
-	_, hasMore := nextPage(header)
+	_, hasMore := nextPage(header, "after")
 	v.hasEnded = !hasMore
 	v.listed += len(v.page)
 }

@@ -17,6 +17,8 @@ import (
 type Listing struct {
 	Command string // its name, for hints
 	Prefix  string
+	Range   Range       // as it was typed
+	Encoded EncodedFlag // for Range
 	Values  bool
 	Limit   int // 0: none
 	Format  OutputFormat
@@ -24,8 +26,18 @@ type Listing struct {
 
 // List prints the keys of the cluster that l selects.
 func (p *Program) List(ctx context.Context, c *client.Client, l Listing) error {
-	printed, err := p.PrintRecords(l, c.List(ctx, client.Listing{Prefix: l.Prefix, Values: l.Values}))
-	if err == nil && printed == 0 {
+	keys, err := l.Range.decode(l.Encoded)
+	if err != nil {
+		return err
+	}
+
+	printed, err := p.PrintRecords(l, c.List(ctx, client.Listing{
+		Prefix: l.Prefix, After: keys.After, Before: keys.Before, Reverse: keys.Reverse, Values: l.Values, Limit: l.Limit,
+	}))
+	isEmpty := err == nil && printed == 0
+	if isEmpty && (keys.After != "" || keys.Before != "") {
+		p.Noticef("no key is in this range; --after is its lower bound and --before its upper, and both include the prefix")
+	} else if isEmpty {
 		p.Noticef("no key starts with %q", Truncate(l.Prefix))
 		p.HintGlob(l.Prefix, l.Command)
 	}

@@ -14,7 +14,9 @@ func Export(p *cli.Program) *cobra.Command {
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")
 	prefixFlag := f.PrefixFlag(cli.PrefixOperandUsage)
-	encoded.AddTo(f, "PREFIX")
+	var keys cli.Range
+	keys.AddTo(f)
+	encoded.AddTo(f, "PREFIX or KEY")
 	return p.ClientCommand(&cobra.Command{
 		Use:   "export [PREFIX]",
 		Short: "Print all keys with their values, for dht import",
@@ -31,6 +33,8 @@ dht import users.ndjson --addr other:9876`,
 		if err != nil {
 			return err
 		}
-		return p.List(ctx, c, cli.Listing{Command: "export", Prefix: prefix, Values: true, Format: cli.OutputJSON})
+		return p.List(ctx, c, cli.Listing{
+			Command: "export", Prefix: prefix, Range: keys, Encoded: encoded, Values: true, Format: cli.OutputJSON,
+		})
 	}, f)
 }

@@ -24,6 +24,7 @@ type get struct {
 	prefix       *cli.PrefixFlag
 	recursive    bool
 	limit        *limitFlag
+	keyRange     cli.Range
 	separator    separatorFlag
 	wait         time.Duration
 	format       *cli.OutputFormat
@@ -39,6 +40,7 @@ func Get(p *cli.Program) *cobra.Command {
 	g.prefix = g.flags.PrefixFlag("print all keys that start with `PREFIX`, and their values")
 	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "take each KEY as a prefix")
 	g.limit = addLimitFlag(g.flags.FlagGroup, "`N` print only the first N keys of a prefix")
+	g.keyRange.AddTo(g.flags.FlagGroup)
 	g.format = g.flags.OutputFlag()
 
 	cmd := &cobra.Command{
@@ -82,7 +84,10 @@ func (g *get) printPrefixes(cmd *cobra.Command, args []string) error {
 		for _, arg := range args {
 			prefix, err := g.flags.encoded.Decode(arg)
 			if err == nil {
-				err = g.List(ctx, c, cli.Listing{Command: "get", Prefix: prefix, Values: true, Limit: int(*g.limit), Format: *g.format})
+				err = g.List(ctx, c, cli.Listing{
+					Command: "get", Prefix: prefix, Range: g.keyRange, Encoded: g.flags.encoded,
+					Values: true, Limit: int(*g.limit), Format: *g.format,
+				})
 			}
 			if err != nil {
 				return err
@@ -102,6 +107,8 @@ func (g *get) printKeys(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("%w: --file takes the value of one key", cli.ErrUsage)
 	case *g.limit != 0:
 		return cli.FlagErrorf("%w: --limit needs --prefix", cli.ErrUsage)
+	case g.keyRange.IsSet():
+		return cli.FlagErrorf("%w: --after, --before and --reverse need --prefix", cli.ErrUsage)
 	case g.separator != "" && *g.format == cli.OutputJSON:
 		return cli.FlagErrorf("%w: with -o json each value has a line: leave --separator out", cli.ErrUsage)
 	}

@@ -16,7 +16,9 @@ func Keys(p *cli.Program) *cobra.Command {
 	f := cli.NewFlagGroup("Flags")
 	prefixFlag := f.PrefixFlag(cli.PrefixOperandUsage)
 	limit := addLimitFlag(f, "`N` list only the first N keys")
-	encoded.AddTo(f, "PREFIX")
+	var keys cli.Range
+	keys.AddTo(f)
+	encoded.AddTo(f, "PREFIX or KEY")
 	local := f.Bool("local", false, "list only the keys for which this node is primary")
 	outFormat := f.OutputFlag()
 	var node cli.Remote
@@ -28,10 +30,14 @@ func Keys(p *cli.Program) *cobra.Command {
 		Long: `List the keys that start with PREFIX, or all keys of the cluster. Each line has one key, in byte
 order. Control characters and '%' are percent-encoded. To use such a key, add --encoded to the other command.`,
 		Example: `dht keys --prefix users/
-dht keys users/ --limit 10 -o json`,
+dht keys users/ --limit 10 -o json
+dht keys log/ --reverse --limit 20`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if *local && len(prefixFlag.OrOperands(args)) > 0 {
 				return cli.FlagErrorf("--local lists all keys of the node: leave PREFIX out")
+			}
+			if *local && keys.IsSet() {
+				return cli.FlagErrorf("--local lists all keys of the node: leave --after, --before and --reverse out")
 			}
 			return prefixFlag.InsteadOf("PREFIX", cli.Operands(0, 1))(cmd, args)
 		},
@@ -51,7 +57,7 @@ dht keys users/ --limit 10 -o json`,
 				return err
 			}
 
-			l := cli.Listing{Command: "keys", Prefix: prefix, Limit: int(*limit), Format: *outFormat}
+			l := cli.Listing{Command: "keys", Prefix: prefix, Range: keys, Encoded: encoded, Limit: int(*limit), Format: *outFormat}
 			if !*local {
 				return p.List(ctx, c, l)
 			}

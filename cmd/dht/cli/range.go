@@ -1,0 +1,27 @@
+package cli
+
+// Range has the flags that narrow a listing, and choose its direction.
+type Range struct {
+	After, Before string
+	Reverse       bool
+}
+
+// AddTo adds --after, --before and --reverse to a group.
+func (r *Range) AddTo(g FlagGroup) {
+	g.StringVar(&r.After, "after", "", "`KEY` only keys above this one, which need not exist")
+	g.StringVar(&r.Before, "before", "", "`KEY` only keys below this one")
+	g.BoolVar(&r.Reverse, "reverse", false, "go from the highest key down")
+}
+
+// IsSet reports whether any of the flags was given.
+func (r *Range) IsSet() bool { return *r != Range{} }
+
+// decode returns the range with the keys that its bounds stand for.
+func (r *Range) decode(encoded EncodedFlag) (Range, error) {
+	after, err := encoded.Decode(r.After)
+	if err != nil {
+		return Range{}, err
+	}
+	before, err := encoded.Decode(r.Before)
+	return Range{After: after, Before: before, Reverse: r.Reverse}, err
+}

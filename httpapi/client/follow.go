@@ -1,0 +1,123 @@
+package client
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"sync"
+
+	"pipelinedht/httpapi/record"
+)
+
+// Follow yields all keys that start with prefix, with their records: first at once, and then after changes. Each turn
+// has all changes that have arrived, so a slow loop skips states and does not fall behind. It is the same map each time:
+// do not change it, and copy it if you want to keep it.
+//
+// It resumes and ends as Watch does.
+func (c *Client) Follow(ctx context.Context, prefix string) iter.Seq2[map[string]record.Record, error] {
+	return func(yield func(map[string]record.Record, error) bool) {
+		var watching sync.WaitGroup
+		defer watching.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+
+		f := newFollower()
+		watching.Go(func() { f.run(c.Watch(ctx, Watching{Prefix: prefix})) })
+
+		records := make(map[string]record.Record)
+		isFirst := true
+		for changes := range f.unread {
+			hasChanged := changes.applyTo(records)
+			if (hasChanged || isFirst) && !yield(records, nil) {
+				return
+			}
+			isFirst = false
+		}
+		yield(nil, f.err)
+	}
+}
+
+// changeSet has the latest record of each changed key, or nil if the key was deleted.
+type changeSet map[string]*record.Record
+
+// applyTo reports whether it has made a difference. A watch that resumes repeats some events.
+func (changes changeSet) applyTo(records map[string]record.Record) (hasChanged bool) {
+	for key, latest := range changes {
+		old, existed := records[key]
+		if latest == nil {
+			delete(records, key)
+			hasChanged = hasChanged || existed
+		} else {
+			records[key] = *latest
+			hasChanged = hasChanged || !existed || old.Version != latest.Version
+		}
+	}
+	return hasChanged
+}
+
+// follower turns the events of a watch into sets of changes, each of which leads to a complete state.
+type follower struct {
+	unread chan changeSet // holds at most one set, into which later ones are merged
+	err    error          // why unread was closed
+
+	staged     changeSet      // held back while keys are missing
+	partitions map[string]int // of the keys that exist
+	isComplete bool           // there was an EventSynced, and no EventReset since
+}
+
+func newFollower() *follower {
+	return &follower{unread: make(chan changeSet, 1), staged: make(changeSet), partitions: make(map[string]int)}
+}
+
+func (f *follower) run(events iter.Seq2[record.Event, error]) {
+	defer close(f.unread)
+	for e, err := range events {
+		if err != nil {
+			f.err = err
+			return
+		}
+
+		f.stage(&e)
+		if f.isComplete {
+			f.publish()
+		}
+	}
+}
+
+func (f *follower) stage(e *record.Event) {
+	switch e.Kind {
+	case record.EventPut:
+		f.staged[e.Key] = &e.Record
+		f.partitions[e.Key] = e.Partition
+	case record.EventDelete:
+		f.stageDelete(e.Key)
+	case record.EventReset: // the keys that still exist come again before the next EventSynced
+		f.isComplete = false
+		for key, p := range f.partitions {
+			if e.Partition < 0 || e.Partition == p {
+				f.stageDelete(key)
+			}
+		}
+	case record.EventSynced:
+		f.isComplete = true
+	}
+}
+
+func (f *follower) stageDelete(key string) {
+	f.staged[key] = nil
+	delete(f.partitions, key)
+}
+
+// publish hands the staged changes over. It never blocks, because it is the only sender and first empties the channel.
+func (f *follower) publish() {
+	var changes changeSet
+	select {
+	case changes = <-f.unread:
+		maps.Copy(changes, f.staged)
+	default:
+		changes = f.staged
+	}
+
+	f.unread <- changes
+	f.staged = make(changeSet)
+}

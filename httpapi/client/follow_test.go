@@ -1,0 +1,66 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestFollowYieldsOnlyCompleteAndNewStates(t *testing.T) {
+	put := func(partition int, key string) string {
+		return fmt.Sprintf(`{"event":"put","partition":%d,"key":%q,"value":"v","etag":"7"}`, partition, key)
+	}
+	const synced = `{"event":"synced","id":"c1-7"}`
+	events := []string{
+		synced, put(1, "a"), put(1, "b"), put(2, "c"), put(2, "c"), synced,
+		`{"event":"reset","partition":1}`, put(1, "b"), synced,
+		`{"event":"delete","partition":2,"key":"c"}`,
+		`{"event":"reset"}`, put(2, "d"), synced, put(2, "e"),
+	}
+
+	for turnTime, want := range map[time.Duration][]string{
+		0:           {"", "a", "ab", "abc", "bc", "b", "d", "de"},
+		time.Second: {"", "de"},
+	} {
+		simulated(t, func(t *testing.T) {
+			c := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != "/db" {
+					fmt.Fprint(w, `{}`)
+					return
+				}
+				for _, event := range events {
+					fmt.Fprintln(w, event)
+					w.(http.Flusher).Flush()
+					time.Sleep(10 * time.Millisecond)
+				}
+				<-r.Context().Done()
+			})
+
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+			var got []string
+			var last error
+			for records, err := range c.Follow(ctx, "") {
+				last = err
+				if err == nil {
+					got = append(got, strings.Join(slices.Sorted(maps.Keys(records)), ""))
+					time.Sleep(turnTime)
+				}
+			}
+			if !slices.Equal(got, want) || !errors.Is(last, context.DeadlineExceeded) {
+				t.Errorf("turns of %v: got %q, %v, want %q", turnTime, got, last, want)
+			}
+
+			for range c.Follow(t.Context(), "") {
+				break // the simulation fails if this leaves a goroutine behind
+			}
+			time.Sleep(time.Second)
+		})
+	}
+}
