@@ -52,7 +52,9 @@ func TestRefusalNamesLowestKeyUnlessItWouldWait(t *testing.T) {
 		w.put(1, lowest, "old")
 		w.net.edit(func() { w.net.delay = 10 * time.Second })
 		expect("just fallen silent", "", false, txn.CheckTimeout+atOnce)
-		time.Sleep(2 * time.Second)
-		expect("suspected", "", false, atOnce)
+		w.node(2).raft.cut(true)
+		w.shared.markDown(2)
+		time.Sleep(time.Second)
+		expect("marked down", "", false, atOnce)
 	})
 }

@@ -154,7 +154,8 @@ func (s *Session) call(steps []*txn.Step) error {
 	p := steps[0].Partition
 	caller := s.caller
 	if steps[0].Kind == txn.Check {
-		if s.r.isSuspect(s.routes.Table[p].Primary) {
+		primary := s.routes.Table[p].Primary
+		if s.r.isSuspect(primary) || s.routes.IsSilent(primary) {
 			return partition.ErrUnavailable
 		}
 

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/rpc"
@@ -27,4 +28,25 @@ func TestFinishNamesKeysWhoseDecisionMayBeLost(t *testing.T) {
 			t.Errorf("an attempt of term %d: got %v, %v, and the log %q", term, finished, err, log.String())
 		}
 	}
+}
+
+func TestCheckIsNotSentToSuspect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := mapWithPrimary(1, 2)
+		m.Level = txn.CheckLevel
+		net := &scriptedNet{replies: []reply{hang}}
+		r, stop := startRouter(net, m)
+		defer stop()
+		s, err := r.NewSession(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		s.Send(&txn.Step{Kind: txn.Check})
+		r.SetSuspects([]partition.NodeID{2})
+		s.Send(&txn.Step{Kind: txn.Check})
+		if len(net.sent) != 1 {
+			t.Errorf("%d checks were sent, want only the first", len(net.sent))
+		}
+	})
 }
