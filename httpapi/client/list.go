@@ -49,14 +49,15 @@ func (c *Client) List(ctx context.Context, l Listing) iter.Seq2[record.Record, e
 func (s session) list(ctx context.Context, l Listing) iter.Seq2[record.Record, error] {
 	whole := l // l has the cursor, so a loop that is entered again goes on, unless the listing has ended
 	return func(yield func(record.Record, error) bool) {
+		if l.Limit < 0 {
+			refused := l.call(l.Limit)
+			yield(record.Record{}, refused.fail(fmt.Errorf("the Limit is %d: give 0 for all keys", l.Limit), false))
+			return
+		}
+
 		left := cmp.Or(l.Limit, math.MaxInt)
 		for more := true; more && left > 0; {
 			page := l.call(min(left, listPageSize))
-			if l.Limit < 0 {
-				yield(record.Record{}, page.fail(fmt.Errorf("the Limit is %d: give 0 for all keys", l.Limit), false))
-				return
-			}
-
 			body, header, err := s.fetch(ctx, page)
 			if err != nil {
 				yield(record.Record{}, err)
