@@ -146,6 +146,16 @@ export class Record {
  * @property {number | bigint} [max]
  */
 
+/**
+ * What Table.watch yields.
+ * @typedef {object} WatchEvent
+ * @property {"put" | "delete" | "reset" | "synced"} kind
+ * @property {string} key of a put or delete
+ * @property {Record} [record] of a put
+ * @property {number} [partition] of the key, or of a reset, where undefined means all
+ * @property {string} id of "synced": where a later watch can resume
+ */
+
 /** @typedef {Record | number | bigint | boolean | null | TableError} Result */
 
 /**
@@ -365,10 +375,11 @@ export class Table {
 	/**
 	 * Yields the keys that begin with prefix, in the order of their bytes.
 	 *
-	 * For pages, give a limit, and the last key of one page as `after` for the next. Keys with the delimiter
-	 * behind the prefix come as one text that ends with it, as directories do.
+	 * `after` and `before` are the exclusive lower and upper bounds, also in reverse. For pages, give a limit, and the
+	 * last key of one page as `after` for the next, or in reverse as `before`. Keys with the delimiter behind the prefix
+	 * come as one text that ends with it, as directories do.
 	 * @param {string} [prefix]
-	 * @param {{after?: string, delimiter?: string, limit?: number, signal?: AbortSignal}} [options]
+	 * @param {{after?: string, before?: string, reverse?: boolean, delimiter?: string, limit?: number, signal?: AbortSignal}} [options]
 	 * @returns {AsyncGenerator<string, void, void>}
 	 */
 	async *keys(prefix = "", options = {}) {
@@ -381,7 +392,7 @@ export class Table {
 	/**
 	 * Yields the same keys together with what they hold.
 	 * @param {string} [prefix]
-	 * @param {{after?: string, limit?: number, signal?: AbortSignal}} [options]
+	 * @param {{after?: string, before?: string, reverse?: boolean, limit?: number, signal?: AbortSignal}} [options]
 	 * @returns {AsyncGenerator<Record, void, void>}
 	 */
 	async *records(prefix = "", options = {}) {
@@ -519,11 +530,36 @@ export class Table {
 	 */
 	async *follow(prefix = "", options = {}) {
 		const { onWait, signal } = checked(rules.follow, options)
-		const watch = new Watch(this.#nodes, prefixOf(prefix), onWait, signal)
+		const watch = new Watch(new Feed(this.#nodes, prefixOf(prefix), "", onWait, signal))
 		try {
 			for (;;) yield await watch.nextState()
 		} finally {
 			watch.close()
+		}
+	}
+
+	/**
+	 * Yields a "put" for each key that begins with prefix, then "synced", and then the changes.
+	 *
+	 * since is the id of a "synced" to resume from, or "now". A key's latest state comes at least once, but others may be
+	 * skipped. After a "reset", the keys of its partition come again: those that have not by the next "synced" are gone.
+	 * It survives failures as follow does.
+	 * @param {string} [prefix]
+	 * @param {{since?: string, onWait?: (error: TableError) => void, signal?: AbortSignal}} [options]
+	 * @returns {AsyncGenerator<WatchEvent, never, void>}
+	 */
+	async *watch(prefix = "", options = {}) {
+		const { since = "", onWait, signal } = checked(rules.watch, options)
+		const feed = new Feed(this.#nodes, prefixOf(prefix), since, onWait, signal)
+		try {
+			for (;;) {
+				for (const event of await feed.nextEvents()) {
+					signal?.throwIfAborted()
+					yield event
+				}
+			}
+		} finally {
+			feed.close()
 		}
 	}
 }
@@ -906,90 +942,84 @@ class Batch {
 /** @param {string} reason */
 const skipped = reason => new TableError(`not tried: ${reason}`, 424, "skipped")
 
-/** A local copy of all keys with a prefix. docs/guides/watch.md has the rules. */
-class Watch {
+/** The events of a watch, across its connections. docs/guides/watch.md has the rules. */
+class Feed {
 	#nodes
 	#prefix
 	#onWait
 	#signal
 	/** @type {Answer | undefined} */
-	#feed
-	#id = "" // where the next feed resumes
-	#polled = -Infinity // when the last feed was closed to free its connection
-	/** @type {Map<string, Record>} */
-	#records = new Map()
-	/** @type {Map<string, number>} */
-	#partitions = new Map() // of the keys
-	/** @type {Set<string>} */
-	#marked = new Set() // keys that are gone if the feed does not name them before "synced"
-	#isComplete = false // No key is marked or missing.
-	#hasChanged = true // since the caller last got the records
+	#answer
+	#polled = -Infinity // when the last connection was closed to free it
 	#hasBegun = false // An event has arrived.
 	#isWaiting = false // A node has said that the quorum is lost, and no event has arrived since.
 
 	/**
 	 * @param {Nodes} nodes
 	 * @param {string} prefix
+	 * @param {string} since where the next connection resumes; if empty, it begins with all keys
 	 * @param {Function} [onWait]
 	 * @param {AbortSignal} [signal]
 	 */
-	constructor(nodes, prefix, onWait, signal) {
+	constructor(nodes, prefix, since, onWait, signal) {
 		this.#nodes = nodes
 		this.#prefix = prefix
+		this.since = since
 		this.#onWait = onWait
 		this.#signal = signal
 	}
 
-	async nextState() {
-		while (!(this.#isComplete && this.#hasChanged)) {
-			this.#feed ??= await this.#open()
-			await this.#receive(this.#feed, true)
-			const until = now() + 1 // A feed that never pauses must not starve the caller.
-			while (this.#feed && now() < until && (await this.#receive(this.#feed, Boolean(this.#feed.isBrief))));
+	/** Opens and receives for a caller who does not learn where a connection ends. */
+	async nextEvents() {
+		if (!this.isOpen) {
+			await this.open()
+			if (this.#hasBegun && !this.since) return [eventOf({ event: "reset" })] // Keys that the caller has seen may be gone.
 		}
-		this.#hasChanged = false
-		return this.#records
+
+		const events = (await this.receive(true)) ?? []
+		for (const { kind, id } of events) {
+			if (kind === "synced") this.since = id
+			if (kind === "reset") this.since = "" // If the connection breaks now, only starting over brings the other keys.
+		}
+		return events
+	}
+
+	get isOpen() {
+		return this.#answer !== undefined
+	}
+
+	async open() {
+		if (now() < this.#polled + 1) await sleep(this.#polled + 1 - now(), this.#signal)
+		const path = "/db" + queryOf({ watch: "true", prefix: this.#prefix, since: this.since })
+		const onWait = this.#hasBegun ? this.#reportWait.bind(this) : undefined
+		this.#answer = await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, stream: true, onWait, signal: this.#signal })
 	}
 
 	close() {
-		this.#feed?.stream?.close()
-		this.#feed = undefined
-	}
-
-	async #open() {
-		if (now() < this.#polled + 1) await sleep(this.#polled + 1 - now(), this.#signal)
-		// With an id, the feed has all changes since then. Without one, it begins with all keys.
-		this.#marked = new Set(this.#id ? [] : this.#records.keys())
-		const path = "/db" + queryOf({ watch: "true", prefix: this.#prefix, since: this.#id })
-		const onWait = this.#hasBegun ? this.#reportWait.bind(this) : undefined
-		return this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, stream: true, onWait, signal: this.#signal })
-	}
-
-	/** @param {TableError} error */
-	#reportWait(error) {
-		if (!this.#isWaiting) this.#onWait?.(error)
-		this.#isWaiting = true
+		this.#answer?.stream?.close()
+		this.#answer = undefined
 	}
 
 	/**
-	 * Applies the next events, and reports whether anything has arrived.
-	 * @param {Answer} feed
+	 * Returns the next events, or undefined if nothing has arrived. A brief connection always blocks, so that it ends soon.
 	 * @param {boolean} blocks
 	 */
-	async #receive({ node, stream, isBrief }, blocks) {
-		const events = await stream?.next(blocks)
-		for (const event of events ?? []) {
-			if (event === tooLong) throw new TableError(`watch at ${node}: ${event.detail}`)
-			if (event.code === noQuorum) this.#reportWait(new TableError(`watch at ${node}: ${event.detail}`, event.status, event.code))
-			if (!event.event) continue
+	async receive(blocks) {
+		const { node, stream, isBrief } = /** @type {Answer} */ (this.#answer)
+		const lines = await stream?.next(blocks || Boolean(isBrief))
+		const events = []
+		for (const line of lines ?? []) {
+			if (line === tooLong) throw new TableError(`watch at ${node}: ${line.detail}`)
+			if (line.code === noQuorum) this.#reportWait(new TableError(`watch at ${node}: ${line.detail}`, line.status, line.code))
+			if (!line.event) continue
 
 			this.#hasBegun = true
 			this.#isWaiting = false
-			this.#apply(event)
-			if (isBrief && event.event === "synced") {
+			events.push(eventOf(line))
+			if (isBrief && line.event === "synced") {
 				this.close()
 				this.#polled = now()
-				return true
+				return events
 			}
 		}
 
@@ -997,29 +1027,80 @@ class Watch {
 			this.close()
 			await this.#nodes.leave(node, true, this.#signal)
 		}
+		return lines && events
+	}
+
+	/** @param {TableError} error */
+	#reportWait(error) {
+		if (!this.#isWaiting) this.#onWait?.(error)
+		this.#isWaiting = true
+	}
+}
+
+/** A local copy of all keys with a prefix. */
+class Watch {
+	#feed
+	/** @type {Map<string, Record>} */
+	#records = new Map()
+	/** @type {Map<string, number | undefined>} */
+	#partitions = new Map() // of the keys
+	/** @type {Set<string>} */
+	#marked = new Set() // keys that are gone if the feed does not name them before "synced"
+	#isComplete = false // No key is marked or missing.
+	#hasChanged = true // since the caller last got the records
+
+	/** @param {Feed} feed */
+	constructor(feed) {
+		this.#feed = feed
+	}
+
+	async nextState() {
+		while (!(this.#isComplete && this.#hasChanged)) {
+			if (!this.#feed.isOpen) {
+				this.#marked = new Set(this.#feed.since ? [] : this.#records.keys())
+				await this.#feed.open()
+			}
+			await this.#receive(true)
+			const until = now() + 1 // A feed that never pauses must not starve the caller.
+			while (this.#feed.isOpen && now() < until && (await this.#receive(false)));
+		}
+		this.#hasChanged = false
+		return this.#records
+	}
+
+	close() {
+		this.#feed.close()
+	}
+
+	/**
+	 * Applies the next events, and reports whether anything has arrived.
+	 * @param {boolean} blocks
+	 */
+	async #receive(blocks) {
+		const events = await this.#feed.receive(blocks)
+		events?.forEach(event => this.#apply(event))
 		return events !== undefined
 	}
 
-	/** @param {any} event */
+	/** @param {WatchEvent} event */
 	#apply(event) {
-		if (event.event === "put") {
-			const record = recordOf(event)
-			this.#hasChanged ||= this.#records.get(record.key)?.version !== record.version
-			this.#records.set(record.key, record)
-			this.#partitions.set(record.key, event.partition)
-			this.#marked.delete(record.key)
-		} else if (event.event === "delete") {
-			this.#remove(textOf(event, "key"))
-		} else if (event.event === "reset") {
+		if (event.record) {
+			this.#hasChanged ||= this.#records.get(event.key)?.version !== event.record.version
+			this.#records.set(event.key, event.record)
+			this.#partitions.set(event.key, event.partition)
+			this.#marked.delete(event.key)
+		} else if (event.kind === "delete") {
+			this.#remove(event.key)
+		} else if (event.kind === "reset") {
 			for (const [key, partition] of this.#partitions) {
 				if (event.partition === undefined || event.partition === partition) this.#marked.add(key)
 			}
 			this.#isComplete = false
-		} else if (event.event === "synced") {
+		} else if (event.kind === "synced") {
 			this.#marked.forEach(key => this.#remove(key))
 			this.#marked.clear()
 			this.#isComplete = true
-			this.#id = event.id
+			this.#feed.since = event.id
 		}
 	}
 
@@ -2237,10 +2318,11 @@ const rules = {
 	renew: { version: ifMatchOf, timeout: timeoutOf, signal: signalOf },
 	wait: { timeout: longWaitOf, signal: signalOf },
 	lock: { ttl: lockTTLOf, wait: longWaitOf, signal: signalOf },
-	keys: { after: boundaryOf, delimiter: boundaryOf, limit: limitOf, signal: signalOf },
-	records: { after: boundaryOf, limit: limitOf, signal: signalOf },
+	keys: { after: boundaryOf, before: boundaryOf, reverse: switchOf, delimiter: boundaryOf, limit: limitOf, signal: signalOf },
+	records: { after: boundaryOf, before: boundaryOf, reverse: switchOf, limit: limitOf, signal: signalOf },
 	atomic: { idempotencyKey: idempotencyKeyOf, signal: signalOf },
 	follow: { onWait: callbackOf, signal: signalOf },
+	watch: { since: sinceOf, onWait: callbackOf, signal: signalOf },
 	abortable: { signal: signalOf },
 	// What a value and a ttl may be depends on op, so operationOf checks them.
 	operation: { op: String, key: keyOf, value: asIs, ttl: asIs, version: ifMatchOf, absent: Boolean, mediaType: headerOf, by: integerOf, min: boundOf, max: boundOf },
@@ -2564,7 +2646,18 @@ function prefixOf(prefix) {
 	return prefix === null || prefix === false ? "" : keyOf(prefix)
 }
 
-/** @param {unknown} text a delimiter, or the key after which a listing begins */
+/** @param {unknown} isOn */
+function switchOf(isOn) {
+	return isOn ? "true" : ""
+}
+
+/** @param {unknown} since */
+function sinceOf(since) {
+	if (since === null || typeof since === "string") return since ?? ""
+	throw new TypeError(`since is ${shown(since)}: give the id of a "synced" event, or "now"`)
+}
+
+/** @param {unknown} text a delimiter, or a bound of a listing */
 function boundaryOf(text) {
 	return keyOf(text || "")
 }
@@ -2661,6 +2754,16 @@ function textOf(line, name) {
 function recordOf(line) {
 	const value = "value" in line ? bytesOf(line.value) : bytesOfLatin1(atob(line.value64))
 	return new Record(textOf(line, "key"), value, Number(line.etag), line.ttl, line.type ?? bytesType)
+}
+
+/**
+ * @param {any} line
+ * @returns {WatchEvent}
+ */
+function eventOf(line) {
+	const { event: kind, partition, id = "" } = line
+	const key = kind === "put" || kind === "delete" ? textOf(line, "key") : ""
+	return { kind, key, record: kind === "put" ? recordOf(line) : undefined, partition, id }
 }
 
 /**

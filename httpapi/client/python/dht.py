@@ -125,6 +125,16 @@ class Record(NamedTuple):
         return self.value.decode()
 
 
+class Event(NamedTuple):
+    """What Table.watch yields."""
+
+    kind: Literal["put", "delete", "reset", "synced"]
+    key: str = ""  # of a put or delete
+    record: Optional[Record] = None  # of a put
+    partition: Optional[int] = None  # of the key, or of a reset, where None means all
+    id: str = ""  # of "synced": where a later watch can resume
+
+
 class Counter(NamedTuple):
     """The state of a counter after an add."""
 
@@ -294,20 +304,24 @@ class Table:
 
     # Many keys
 
-    def keys(self, prefix: str = "", *, after: str = "", delimiter: str = "",
-             limit: Optional[int] = None) -> Iterator[str]:
+    def keys(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
+             delimiter: str = "", limit: Optional[int] = None) -> Iterator[str]:
         """Yields the keys that begin with prefix, in the order of their bytes.
 
-        For pages, give a limit, and the last key of one page as `after` for the next. Keys with the delimiter
-        behind the prefix come as one text that ends with it, as directories do.
+        `after` and `before` are the exclusive lower and upper bounds, also in reverse. For pages, give a
+        limit, and the last key of one page as `after` for the next, or in reverse as `before`. Keys with the
+        delimiter behind the prefix come as one text that ends with it, as directories do.
         """
-        listing = _Listing(self._core._nodes, limit, prefix=prefix, after=after, delimiter=delimiter)
+        listing = _Listing(self._core._nodes, limit, reverse,
+                           prefix=prefix, after=after, before=before, delimiter=delimiter)
         while listing.has_more():
             yield from map(_key_or_prefix, _run(listing.next_page()))
 
-    def records(self, prefix: str = "", *, after: str = "", limit: Optional[int] = None) -> Iterator[Record]:
+    def records(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
+                limit: Optional[int] = None) -> Iterator[Record]:
         """Yields the same keys together with what they hold."""
-        listing = _Listing(self._core._nodes, limit, prefix=prefix, after=after, values="true")
+        listing = _Listing(self._core._nodes, limit, reverse,
+                           prefix=prefix, after=after, before=before, values="true")
         while listing.has_more():
             yield from map(_record, _run(listing.next_page()))
 
@@ -357,6 +371,17 @@ class Table:
         with contextlib.closing(_Watch(self._core._nodes, prefix)) as watch:
             while True:
                 yield _run(watch.next_state())
+
+    def watch(self, prefix: str = "", *, since: str = "") -> Iterator[Event]:
+        """Yields a "put" for each key that begins with prefix, then "synced", and then the changes.
+
+        since is the id of a "synced" to resume from, or "now". A key's latest state comes at least once, but
+        others may be skipped. After a "reset", the keys of its partition come again: those that have not by
+        the next "synced" are gone. It survives failures as follow does.
+        """
+        with contextlib.closing(_Feed(self._core._nodes, prefix, since)) as feed:
+            while True:
+                yield from _run(feed.next_events())
 
 
 class AsyncTable:
@@ -541,18 +566,20 @@ class AsyncTable:
 
     # Many keys
 
-    async def keys(self, prefix: str = "", *, after: str = "", delimiter: str = "",
-                   limit: Optional[int] = None) -> AsyncGenerator[str, None]:
+    async def keys(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
+                   delimiter: str = "", limit: Optional[int] = None) -> AsyncGenerator[str, None]:
         """See Table.keys."""
-        listing = _Listing(self._nodes, limit, prefix=prefix, after=after, delimiter=delimiter)
+        listing = _Listing(self._nodes, limit, reverse,
+                           prefix=prefix, after=after, before=before, delimiter=delimiter)
         while listing.has_more():
             for line in await listing.next_page():
                 yield _key_or_prefix(line)
 
-    async def records(self, prefix: str = "", *, after: str = "",
+    async def records(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
                       limit: Optional[int] = None) -> AsyncGenerator[Record, None]:
         """See Table.records."""
-        listing = _Listing(self._nodes, limit, prefix=prefix, after=after, values="true")
+        listing = _Listing(self._nodes, limit, reverse,
+                           prefix=prefix, after=after, before=before, values="true")
         while listing.has_more():
             for line in await listing.next_page():
                 yield _record(line)
@@ -593,6 +620,13 @@ class AsyncTable:
         with contextlib.closing(_Watch(self._nodes, prefix)) as watch:
             while True:
                 yield await watch.next_state()
+
+    async def watch(self, prefix: str = "", *, since: str = "") -> AsyncGenerator[Event, None]:
+        """See Table.watch."""
+        with contextlib.closing(_Feed(self._nodes, prefix, since)) as feed:
+            while True:
+                for event in await feed.next_events():
+                    yield event
 
 
 class _BlockingTable(AsyncTable):
@@ -1123,10 +1157,11 @@ def _skipped(reason: str) -> TableError:
 class _Listing:
     """The pages of a listing."""
 
-    def __init__(self, nodes: _Nodes, limit: Optional[int], **query: str) -> None:
+    def __init__(self, nodes: _Nodes, limit: Optional[int], reverse: bool, **query: str) -> None:
         self._nodes = nodes
         self._left = _limit(limit)
-        self._path = "/db?" + _query(limit=str(min(self._left, 1000)), **query)
+        page_size = min(self._left, 1000)
+        self._path = "/db?" + _query(limit=page_size, reverse="true" if reverse else "", **query)
 
     def has_more(self) -> bool:
         return bool(self._path) and self._left > 0
@@ -1141,44 +1176,66 @@ class _Listing:
         return map(json.loads, lines)
 
 
-class _Watch:
-    """A local copy of all keys with a prefix. docs/guides/watch.md has the rules."""
+class _Feed:
+    """The events of a watch, across its connections. docs/guides/watch.md has the rules."""
 
-    def __init__(self, nodes: _Nodes, prefix: str) -> None:
+    def __init__(self, nodes: _Nodes, prefix: str, since: str = "") -> None:
+        self.since = since  # where the next connection resumes; if empty, it begins with all keys
         self._nodes = nodes
         self._prefix = prefix
-        self._feed: Optional[_Answer] = None
-        self._id = ""  # where the next feed resumes
-        self._values: dict[str, bytes] = {}
-        self._partitions: dict[str, int] = {}  # of the keys
-        self._marked: set[str] = set()  # keys that are gone if the feed does not name them before "synced"
-        self._is_complete = False  # no key is marked or missing
-        self._has_changed = True  # since the caller last got the values
+        self._answer: Optional[_Answer] = None
         self._has_begun = False  # An event has arrived.
         self._is_waiting = False  # A node has said that the quorum is lost, and no event has arrived since.
 
-    async def next_state(self) -> dict[str, bytes]:
-        while not self._has_news():
-            if self._feed is None:
-                self._feed = await self._open()
-            await self._receive(self._feed, _SILENCE)
-            until = time.monotonic() + 1  # A feed that never pauses must not starve the caller.
-            while self._feed and time.monotonic() < until and await self._receive(self._feed, 0):
-                pass
-        self._has_changed = False
-        return self._values
+    async def next_events(self) -> list[Event]:
+        """Opens and receives for a caller who does not learn where a connection ends."""
+        if not self.is_open():
+            await self.open()
+            if self._has_begun and not self.since:
+                return [Event("reset")]  # Some of the keys that the caller has seen may be gone.
+
+        events = await self.receive(_SILENCE) or []
+        for event in events:
+            if event.kind == "synced":
+                self.since = event.id
+            elif event.kind == "reset":
+                self.since = ""  # If the connection breaks now, only starting over brings the other keys.
+        return events
+
+    def is_open(self) -> bool:
+        return self._answer is not None
+
+    async def open(self) -> None:
+        path = "/db?" + _query(watch="true", prefix=self._prefix, since=self.since)
+        on_wait = self._report_wait if self._has_begun else None
+        request = _Request("GET", path, {"Accept": _NDJSON}, stream=True, on_wait=on_wait)
+        self._answer = await self._nodes.ask(request)
 
     def close(self) -> None:
-        if self._feed and self._feed.stream:
-            self._feed.stream.close()
-        self._feed = None
+        if self._answer and self._answer.stream:
+            self._answer.stream.close()
+        self._answer = None
 
-    async def _open(self) -> _Answer:
-        # With an id, the feed has all changes since then. Without one, it begins with all keys.
-        self._marked = set() if self._id else set(self._values)
-        path = "/db?" + _query(watch="true", prefix=self._prefix, since=self._id)
-        on_wait = self._report_wait if self._has_begun else None
-        return await self._nodes.ask(_Request("GET", path, {"Accept": _NDJSON}, stream=True, on_wait=on_wait))
+    async def receive(self, timeout: float) -> Optional[list[Event]]:
+        """Returns the next events, or None if nothing has arrived."""
+        answer = self._answer
+        assert answer is not None and answer.stream is not None
+        lines = await answer.stream.lines(timeout)
+        events = []
+        for line in lines or []:
+            if line is _TOO_LONG:
+                raise TableError(f"watch at {answer.node}: {line['detail']}")
+            if "event" in line:
+                self._has_begun = True
+                self._is_waiting = False
+                events.append(_event(line))
+            elif line.get("code") == _NO_QUORUM:
+                self._report_wait(answer.of_line(line))
+
+        if answer.stream.ended:
+            self.close()
+            await self._nodes.leave(answer.node)
+        return None if lines is None else events
 
     def _report_wait(self, answer: _Answer) -> None:
         if not self._is_waiting:
@@ -1186,47 +1243,59 @@ class _Watch:
             logging.getLogger("dht").warning("waiting for a quorum: %s", error)
         self._is_waiting = True
 
+
+class _Watch:
+    """A local copy of all keys with a prefix."""
+
+    def __init__(self, nodes: _Nodes, prefix: str) -> None:
+        self._feed = _Feed(nodes, prefix)
+        self._values: dict[str, bytes] = {}
+        self._partitions: dict[str, Optional[int]] = {}  # of the keys
+        self._marked: set[str] = set()  # keys that are gone if the feed does not name them before "synced"
+        self._is_complete = False  # no key is marked or missing
+        self._has_changed = True  # since the caller last got the values
+
+    async def next_state(self) -> dict[str, bytes]:
+        while not self._has_news():
+            if not self._feed.is_open():
+                self._marked = set() if self._feed.since else set(self._values)
+                await self._feed.open()
+            await self._receive(_SILENCE)
+            until = time.monotonic() + 1  # A feed that never pauses must not starve the caller.
+            while self._feed.is_open() and time.monotonic() < until and await self._receive(0):
+                pass
+        self._has_changed = False
+        return self._values
+
+    def close(self) -> None:
+        self._feed.close()
+
     def _has_news(self) -> bool:
         return self._is_complete and self._has_changed
 
-    async def _receive(self, feed: _Answer, timeout: float) -> bool:
+    async def _receive(self, timeout: float) -> bool:
         """Applies the next events, and reports whether anything has arrived."""
-        assert feed.stream is not None
-        events = await feed.stream.lines(timeout)
+        events = await self._feed.receive(timeout)
         for event in events or []:
-            if event is _TOO_LONG:
-                raise TableError(f"watch at {feed.node}: {event['detail']}")
-            if "event" in event:
-                self._has_begun = True
-                self._is_waiting = False
-                self._apply(event)
-            elif event.get("code") == _NO_QUORUM:
-                self._report_wait(feed.of_line(event))
-
-        if feed.stream.ended:
-            self.close()
-            await self._nodes.leave(feed.node)
+            self._apply(event)
         return events is not None
 
-    def _apply(self, event: Mapping[str, Any]) -> None:
-        kind = event.get("event")
-        if kind == "put":
-            record = _record(event)
-            self._has_changed = self._has_changed or self._values.get(record.key) != record.value
-            self._values[record.key] = record.value
-            self._partitions[record.key] = event["partition"]
-            self._marked.discard(record.key)
-        elif kind == "delete":
-            self._remove(_text(event, "key"))
-        elif kind == "reset":
-            of = event.get("partition")
-            self._marked.update(key for key in self._values if of in (None, self._partitions[key]))
+    def _apply(self, event: Event) -> None:
+        if event.record:
+            self._has_changed = self._has_changed or self._values.get(event.key) != event.record.value
+            self._values[event.key] = event.record.value
+            self._partitions[event.key] = event.partition
+            self._marked.discard(event.key)
+        elif event.kind == "delete":
+            self._remove(event.key)
+        elif event.kind == "reset":
+            self._marked.update(key for key, of in self._partitions.items() if event.partition in (None, of))
             self._is_complete = False
-        elif kind == "synced":
+        elif event.kind == "synced":
             for key in self._marked:
                 self._remove(key)
             self._marked.clear()
-            self._id = event["id"]
+            self._feed.since = event.id
             self._is_complete = True
 
     def _remove(self, key: str) -> None:
@@ -2760,6 +2829,13 @@ def _record(line: Mapping[str, Any], key: Optional[str] = None) -> Record:
     value = line["value"].encode() if "value" in line else base64.b64decode(line["value64"])
     media_type = line.get("type", "application/octet-stream")
     return Record(key, value, int(line["etag"]), line.get("ttl"), media_type)
+
+
+def _event(line: Mapping[str, Any]) -> Event:
+    kind = line["event"]
+    key = _text(line, "key") if kind in ("put", "delete") else ""
+    record = _record(line, key) if kind == "put" else None
+    return Event(kind, key, record, line.get("partition"), line.get("id", ""))
 
 
 def _parse_lines(lines: list[bytes]) -> list[dict[str, Any]]:

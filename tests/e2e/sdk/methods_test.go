@@ -250,3 +250,23 @@ func TestTypeScriptAcceptsUpdatesWithBranches(t *testing.T) {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
+
+func TestSDKsListRangesAndWatchAlike(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	for _, key := range []string{"a", "b", "c", "d"} {
+		must(t, n.Put(key, "v"))
+	}
+
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: []string{n.Address()}}
+		d.expect(t, dst, "keys", args{"before": "c", "reverse": false}, `["a","b"]`)
+		d.expect(t, dst, "keys", args{"reverse": true, "limit": 2}, `["d","c"]`)
+		d.expect(t, dst, "keys", args{"after": "a", "before": "d", "reverse": true}, `["c","b"]`)
+		d.expect(t, dst, "keys", args{"after": "d", "before": "a"}, `[]`)
+
+		d.start(t, dst, "follow", args{"prefix": "a"}).await(t, `{"a":"v"}`)
+		d.start(t, dst, "watch", args{"prefix": "a"}).await(t, `"put:a:v"`)
+		d.expect(t, dst, "watch", args{"since": "yesterday"}, "TableError")
+	})
+}

@@ -46,6 +46,26 @@ func TestSDKWatchKeepsKeysAfterInterruptedReset(t *testing.T) {
 	})
 }
 
+// The caller of watch cannot tell that a reset was cut short, so the client must start over, and say so.
+func TestSDKWatchYieldsEventsAcrossConnections(t *testing.T) {
+	t.Parallel()
+	const put = `{"event":"put","partition":1,"key":"a","value":"v","etag":"7"}` + "\n"
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		const stops = `{"status":503,"detail":"the node stops"}` + "\n"
+		nodes := newFakeCluster(t,
+			`200 {"event":"delete","partition":1,"key":"b"}`+"\n"+`{"event":"synced","id":"X-2"}`+"\n"+stops,
+			`200 {"event":"reset","partition":1}`+"\n"+stops,
+			"200 "+put+"HANG")
+		watch := d.start(t, target{Nodes: nodes.nodes}, "watch", args{"since": "X-1"})
+		for _, want := range []string{`"delete:b:"`, `"synced:X-2:"`, `"reset::"`, `"reset::"`, `"put:a:v"`} {
+			expectStates(t, watch, []string{want})
+		}
+		if want := "a GET /db?watch=true&since=X-1, b GET /db?watch=true&since=X-2, a GET /db?watch=true"; nodes.requests() != want {
+			t.Errorf("got the requests %s, want %s", nodes.requests(), want)
+		}
+	})
+}
+
 // expectStates expects some of these states in order, and at least the last one.
 func expectStates(t *testing.T, watch *call, states []string) {
 	t.Helper()

@@ -43,6 +43,9 @@ type arguments struct {
 	By                                    int64
 	Min, Max                              *int64
 	IdempotencyKey                        string
+	After, Before, Since                  string
+	Reverse                               bool
+	Limit                                 int
 	Operations                            []arguments
 }
 
@@ -190,12 +193,14 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 		err = c.Renew(ctx, a.Key, a.ttl(), condition)
 	case "keys":
 		keys := []string{}
-		for one, failure := range c.List(ctx, client.Listing{Prefix: a.Prefix}) {
+		for one, failure := range c.List(ctx, client.Listing{Prefix: a.Prefix, After: a.After, Before: a.Before, Reverse: a.Reverse, Limit: a.Limit}) {
 			keys, err = append(keys, one.Key), failure
 		}
 		result = keys
 	case "count":
 		result, err = c.Count(ctx, a.Prefix)
+	case "watch":
+		return watch(ctx, c, r)
 	case "follow":
 		return follow(ctx, c, r)
 	case "lock", "held", "unlock", "cancel":
@@ -283,15 +288,28 @@ func batch(ctx context.Context, c *client.Client, all []arguments) (results []an
 	return results, nil
 }
 
-// follow reports each state of a prefix that has one key.
+// follow reports each state of a prefix.
 func follow(ctx context.Context, c *client.Client, r *request) error {
-	for event, err := range c.Watch(ctx, client.Watching{Prefix: r.Args.Prefix}) {
+	for records, err := range c.Follow(ctx, r.Args.Prefix) {
 		if err != nil {
 			return err
 		}
-		if event.Kind == record.EventPut {
-			report(r.ID, "value", map[string]string{event.Key: string(event.Value)})
+		values := make(map[string]string)
+		for key, one := range records {
+			values[key] = string(one.Value)
 		}
+		report(r.ID, "value", values)
+	}
+	return nil
+}
+
+// watch reports each event of a prefix.
+func watch(ctx context.Context, c *client.Client, r *request) error {
+	for e, err := range c.Watch(ctx, client.Watching{Prefix: r.Args.Prefix, Since: r.Args.Since}) {
+		if err != nil {
+			return err
+		}
+		report(r.ID, "value", fmt.Sprintf("%s:%s%s:%s", e.Kind, e.Key, e.ID, e.Value))
 	}
 	return nil
 }

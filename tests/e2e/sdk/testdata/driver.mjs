@@ -51,6 +51,8 @@ async function* run(table, id, call, args, tell) {
 		for await (const records of table.follow(prefix)) {
 			yield Object.fromEntries([...records].map(([key, record]) => [key, record.text]))
 		}
+	} else if (call === "watch") {
+		for await (const event of table.watch(prefix, options)) yield `${event.kind}:${event.key}${event.id}:${event.record?.text ?? ""}`
 	} else if (call === "lock") {
 		await table.lock(key, lock => new Promise(unlock => {
 			locks[id] = { lock, unlock }

@@ -122,6 +122,9 @@ def run(table, id, call, args):
     elif call == "follow":
         for values in table.follow(**args):
             yield {key: value.decode() for key, value in values.items()}
+    elif call == "watch":
+        for event in table.watch(**args):
+            yield f"{event.kind}:{event.key}{event.id}:{event.record.text if event.record else ''}"
     elif call == "lock":
         with table.lock(**args) as lock:
             locks[id] = lock, threading.Event()
