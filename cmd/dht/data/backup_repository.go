@@ -21,8 +21,6 @@ const (
 	minInterval = time.Second
 	// maxRetryDelay keeps one failure from costing a daily backup a whole day.
 	maxRetryDelay = time.Minute
-	// recordTimeout keeps a cluster without a quorum from holding up the next point.
-	recordTimeout = 10 * time.Second
 	// expiriesPerKeep is how often old points are looked for within the time of --keep. Each look lists the whole repository.
 	expiriesPerKeep = 100
 	// uploadGCPercent keeps garbage from doubling the memory of a long backup to S3. Its heap is mostly the buffers of
@@ -37,7 +35,8 @@ type repositoryBackup struct {
 	location string
 	writer   *repository.Writer
 
-	points     int // added so far
+	points     int       // added so far
+	nextPoint  time.Time // with --every
 	nextExpiry time.Time
 	filled     <-chan error // nil unless pieces are being added in the background
 }
@@ -54,17 +53,22 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 	defer store.Close()
 
 	writer, err := repository.NewWriter(ctx, store)
+	if errors.Is(err, objstore.ErrLocked) && b.full {
+		return fmt.Errorf("%w: stop it, run this command, and start it again. "+
+			"After damage it is enough to restart a backup that has --every, which then verifies the last chain", err)
+	}
 	if err != nil {
 		return err
 	}
 	defer writer.Close() // a lock that is not released runs out
+	writer.Warn = func(err error) { b.Warnf("warning: %s", err) }
 
 	r := &repositoryBackup{backup: b, client: c, location: store.String(), writer: writer}
 	if b.every == 0 {
 		return r.addPoint(ctx)
 	}
 
-	writer.MaxVerifyWait = r.pieceTime()
+	writer.ReadsBack = true
 	ctx, stop := context.WithCancel(ctx)
 	defer func() {
 		stop()
@@ -78,7 +82,7 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 // repeat adds points until a signal comes, or another attempt cannot help.
 func (r *repositoryBackup) repeat(ctx context.Context) error {
 	for ctx.Err() == nil {
-		due := time.After(r.every)
+		r.nextPoint = time.Now().Add(r.every)
 		before := r.points
 		err := r.addPoint(ctx)
 		isMisconfigured := errors.Is(err, repository.ErrMismatch) && r.points == 0 // later it may be one stray node
@@ -91,11 +95,11 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 		default:
 			delay := min(r.every, maxRetryDelay)
 			r.Warnf("this point has failed, trying again in %v: %s", delay, cli.DescribeError(err, false))
-			due = time.After(delay)
+			r.nextPoint = time.Now().Add(delay)
 		}
 
 		select {
-		case <-due:
+		case <-time.After(time.Until(r.nextPoint)):
 		case err := <-r.filled:
 			r.filled = nil
 			if errors.Is(err, objstore.ErrLockLost) {
@@ -213,24 +217,21 @@ func (r *repositoryBackup) warnAbout(added repository.Added) {
 	}
 }
 
-// record tells the cluster of the point. The backup of a prefix does not, or it would hide that the others have stopped.
-func (r *repositoryBackup) record(ctx context.Context, added repository.Added) {
-	if added.HasOlderNode || r.prefix != "" {
-		return
-	}
-	limited, cancel := context.WithTimeout(ctx, recordTimeout)
-	defer cancel()
-	if err := r.client.RecordBackupOf(limited, cli.RepositoryName(r.location), added.Time, r.every); err != nil && ctx.Err() == nil {
-		r.Warnf("warning: the point is saved, but 'dht status' may not show it: %s", cli.DescribeError(err, false))
-	}
-}
-
 func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
 	if r.keep == 0 || time.Now().Before(r.nextExpiry) {
 		return 0, nil
 	}
+
+	var timeout <-chan time.Time
+	if r.every != 0 { // a chain that is being read back must not delay the next point, nor this one's line for long
+		timeout = time.After(min(time.Until(r.nextPoint), r.pieceTime()))
+	}
+	points, err = r.writer.Expire(ctx, r.keep, timeout)
 	r.nextExpiry = time.Now().Add(r.keep / expiriesPerKeep)
-	points, err = r.writer.Expire(ctx, r.keep)
+
+	if errors.Is(err, repository.ErrUnverified) {
+		return 0, nil
+	}
 	if err != nil {
 		err = fmt.Errorf("the point is saved, but --keep has failed: %w", err)
 	}
