@@ -4,6 +4,7 @@ package compat_test
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -89,6 +90,9 @@ func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep, 
 		if from < txnLevel {
 			checkNoTransactions(t, nodes, isOld)
 		}
+		if from < rangeLevel {
+			checkNoRanges(t, nodes, isOld)
+		}
 		isOld[step.node] = step.program != ""
 		nodes[step.node].SetProgram(step.program)
 		w.Restart(nodes[step.node])
@@ -96,6 +100,26 @@ func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep, 
 	awaitLevel(t, to, nodes)
 	w.Verify()
 	checkTransactions()
+}
+
+// rangeLevel is the feature level that has introduced before and reverse.
+const rangeLevel = 9
+
+// checkNoRanges checks that each node of a mixed cluster refuses a range, and does not list something else.
+func checkNoRanges(t *testing.T, nodes []*harness.Node, isOld []bool) {
+	t.Helper()
+	for i, n := range nodes {
+		for _, query := range []string{"reverse", "before=k", "before=k&count"} {
+			resp, err := n.Do("GET", "/db?"+query, nil, "Accept", "application/json")
+			isRefused := resp.Status == http.StatusServiceUnavailable && strings.Contains(resp.Body, `"unsupported"`)
+			if isOld[i] {
+				isRefused = resp.Status == http.StatusBadRequest
+			}
+			if !isRefused {
+				t.Errorf("%s at %s: got %d, %v; want a refusal", query, n.Name, resp.Status, err)
+			}
+		}
+	}
 }
 
 // checkNoDowngrade checks that a cluster whose level has risen refuses the old release, and that the attempt does no harm.
