@@ -439,3 +439,33 @@ func TestPaginationAcceptsAnyKeyAsCursor(t *testing.T) {
 	}
 	f.do(t, "GET", "/db?after="+url.QueryEscape("\uFDD0YQ"), "").expect(t, 200, "\uFDD0YR\r\n")
 }
+
+// A Table that was written against an earlier release would list something else.
+func TestRangeIsRefusedIfTableDoesNotKnowIt(t *testing.T) {
+	for _, query := range []string{"reverse", "before=k&count"} {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fixture{table: newFakeTable(), served: make(chan error, 1)}
+			f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: struct{ httpapi.Table }{f.table}, Cluster: newFakeCluster()})
+
+			body, err := io.ReadAll(f.serveAndGet(t, "/db?"+query).Body)
+			if !strings.Contains(string(body), "before or reverse") || len(f.table.listings) > 0 {
+				t.Errorf("%s: got %q, %v", query, body, err)
+			}
+		})
+	}
+}
+
+func TestReverseListingIsStreamedPageByPage(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	var want strings.Builder
+	for i := 999; i >= 700; i-- {
+		key := fmt.Sprint(i, strings.Repeat("k", 4000))
+		f.table.set(key, "v", 1)
+		want.WriteString(key + "\r\n")
+	}
+
+	got := f.do(t, "GET", "/db?reverse", "").body
+	if got != want.String() || len(f.table.listings) < 2 {
+		t.Errorf("got %d bytes in %d pages, want %d in several", len(got), len(f.table.listings), want.Len())
+	}
+}

@@ -138,3 +138,15 @@ func TestPageHasWhatWasWrittenWhileItWaited(t *testing.T) {
 		}
 	})
 }
+
+// A key outside that range would be listed without a look at its pending write or its lock.
+func TestReadCoversItsLastKeyInBothDirections(t *testing.T) {
+	read := rangeRead{rest: keyRange{[]byte("b"), []byte("e")}, last: []byte("c")}
+	for reverse, want := range map[bool]string{false: "bc", true: "cd"} {
+		covered := read.covered(&partition.Listing{Reverse: reverse})
+		got := slices.DeleteFunc([]byte("abcde"), func(key byte) bool { return !covered.contains([]byte{key}) })
+		if string(got) != want {
+			t.Errorf("reverse %t: it covers %s, want %s", reverse, got, want)
+		}
+	}
+}
