@@ -94,6 +94,10 @@ func (l *link) identify() (head []byte, err error) {
 	}
 
 	head, r, err := readRequest(l.in)
+	const sharedPreface = "\x00dht-merge\r\n"
+	if bytes.HasPrefix(head, []byte(sharedPreface)) {
+		return head, nil // a Go client's shared connection is not HTTP
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -34,6 +34,7 @@ type outageRule struct {
 	clients string  // to which it applies; "": everyClient. A command remembers nothing for the next one.
 	alone   bool    // the client has only the address of a
 	timeout float64 // the client's, in seconds
+	level   int     // the cluster's feature level; 0: the first with idempotency keys
 	script  string  // separated by "|"
 	steps   string  // separated by ", "; see outage.step
 
@@ -53,6 +54,44 @@ var outageRules = []outageRule{
 	{name: "first call skips", script: "200", steps: "freeze a, put, spared", attempts: "b"},
 	{name: "first call skips in time", clients: "cli", timeout: 1.2, script: "200", steps: "freeze a, put", attempts: "b"},
 
+	// What is sent twice can be recognized. See also lateCopyRules.
+	{name: "renewal has its own key", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew, renew", attempts: "a1 b1 b2"},
+	{name: "renewal has no key at older nodes", clients: allLanguages, level: 8, script: "BREAK|200", steps: "renew", attempts: "a b"},
+	{name: "renewal needs no space", clients: allLanguages, level: 9, script: "503:no_space|200", steps: "renew, renew", attempts: "a1 [ab] [ab]2"},
+	{name: "renewal needs no ring", clients: allLanguages, level: 9, script: "200", steps: "hide ring, renew", attempts: "a1"},
+	{name: "renewal outlasts an upgrade", clients: allLanguages, level: 9, script: "503:unsupported|200", steps: "renew, renew", attempts: "a1 [ab] [ab]"},
+	{
+		name: "bad renewal costs no later key", clients: allLanguages, level: 9, script: "400|400|200",
+		steps: "renew fails TableError, renew", attempts: "a1 a a2",
+	},
+	{name: "blind renewal is sent once", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew/blind fails Unknown", attempts: "a"},
+	{name: "waiting write is sent once", clients: allLanguages, level: 9, script: "BREAK|200", steps: "put/waiting fails Unknown", attempts: "a"},
+	{name: "lock keeps its key in doubt", clients: allLanguages, level: 9, script: "BREAK|200", steps: "lock shows 7", attempts: "a1( b)? b1( b)?"},
+	{name: "lock renews what may be a replay", clients: scriptLanguages, level: 9, script: "BREAK|200", steps: "lock shows 7", attempts: "a1 b b1 b"},
+	{name: "lock has a key for each poll", clients: allLanguages, level: 9, script: "412|200", steps: "lock shows 7", attempts: "a1( a)? a2"},
+	{
+		name: "refusal ends a lock's doubt", clients: scriptLanguages, level: 9, script: "BREAK|200 other|412|200",
+		steps: "lock shows 7", attempts: "a1 b b1 b2( b)?",
+	},
+	{
+		name: "failed lock uses up its key", clients: scriptLanguages, level: 9, script: "BREAK|200|401|412|200",
+		steps: "lock fails TableError", attempts: "a1 b b1 b1 b",
+	},
+
+	// No attempt is cancelled to save time for another.
+	{name: "overdue attempt counts", clients: allLanguages, timeout: 12, script: "SLOW200 new|HANG", steps: "get shows new", attempts: "a( [ab])*"},
+	{
+		name: "overdue attempt counts at only address", clients: allLanguages, alone: true, timeout: 12, script: "SLOW200 new|HANG",
+		steps: "get shows new", attempts: "a( a)*",
+	},
+	{
+		name: "watch outlives overdue attempt", clients: scriptLanguages, alone: true, timeout: 12, script: "HANG|" + newState,
+		steps: "follow shows new, idle", attempts: "a a",
+	},
+	{name: "silent connection is left", clients: allLanguages, alone: true, timeout: 12, script: "HANG|200", steps: "renew", attempts: "a a"},
+	{name: "slow first contact is waited for", clients: allLanguages, script: "200 42", steps: "lag, add shows 42", attempts: "[ab]1"},
+	{name: "write keeps its key after failed lookup", clients: allLanguages, script: "200 42", steps: "miss, add shows 42", attempts: "[ab]1"},
+
 	// A node that loses only large packets answers probes.
 	{name: "watch leaves sick node", script: "SICKEN" + oldState + "HANG|" + newState, steps: "follow shows new, probed", attempts: "a b"},
 	{
@@ -70,9 +109,18 @@ var outageRules = []outageRule{
 	// Later calls go elsewhere.
 	{name: "after cancelled read", clients: cancellingClients, script: "FREEZEHANG|200", steps: "cancel get, put, spared", attempts: "a b"},
 	{name: "after cancelled write", clients: cancellingClients, script: "FREEZEHANG|200", steps: "cancel put, put, spared", attempts: "a b"},
+	{name: "after cancelled long poll", clients: "asyncio node", script: "FREEZEHANG|200", steps: "outwait, put, spared", attempts: "a b"},
 	{name: "after timeout", timeout: 2.5, script: "FREEZEHANG|200", steps: "put fails Unknown, put, spared", attempts: "a b"},
 	{name: "retries skip", clients: allLanguages, script: "FREEZEHANG|200 v|503|503|200", steps: "get, put, spared", attempts: "a b b b b"},
 	{name: "sick node is left", clients: allLanguages, script: "200", steps: "put, sicken a, put, put, put", attempts: "a [ab] b b"},
+	{
+		name: "silent node is left for one that is back", clients: scriptLanguages, timeout: 3600, script: "BREAK|FREEZEHANG|200 new",
+		steps: "get shows new", attempts: "a b a",
+	},
+	{
+		name: "failing node is left for one that is back", clients: scriptLanguages, script: "FREEZEHANG|200 v|LATE503|LATE503|LATE503|LATE503|200 v",
+		steps: "get, thaw, get", attempts: "a( b)+ a.*",
+	},
 	{name: "only sick node serves", alone: true, script: "200", steps: "sicken a, put, put", attempts: "a a"},
 	{name: "clients spread", clients: allLanguages, script: "200 v", steps: "spread", attempts: "a.* b.*"},
 
@@ -113,6 +161,7 @@ var outageCalls = map[string]args{
 	"keys":   {"prefix": ""},
 	"follow": {"prefix": ""},
 
+	"renew/blind": {"key": "k", "ttl": 60},
 	"put/waiting": {"key": "k", "value": "v", "absent": true, "wait": 30},
 }
 
@@ -133,7 +182,7 @@ func TestSDKOutlivesMachine(t *testing.T) {
 }
 
 func (r *outageRule) check(t *testing.T, d *driver) {
-	nodes := newFakeClusterAt(t, 5, strings.Split(r.script, "|")...)
+	nodes := newFakeClusterAt(t, cmp.Or(r.level, 5), strings.Split(r.script, "|")...)
 	o := outage{t, d, nodes, target{Nodes: nodes.nodes, Timeout: r.timeout}}
 	if r.alone {
 		o.dst.Nodes = nodes.nodes[:1]
@@ -162,9 +211,15 @@ type outage struct {
 //	CALL shows TEXT   it has a result with that text
 //	CALL fails KIND   it ends with that kind of error
 //	cancel CALL       the caller ends it when a has got it
+//	outwait           it ends a long poll after lateDelay, before a probe has a verdict
 //	freeze NODES      they respond to nothing
+//	thaw              they respond again
 //	sicken NODES      they say that they are bypassed
 //	restart NODES     they are a new cluster
+//	idle              nothing happens for slowDelay
+//	hide ring         requests for the ring get no response
+//	lag               the nodes take lateDelay to say whether they are ready
+//	miss              the first request for that breaks at a, and finds b not ready
 //	stop              a refuses connections
 //	probed            the client has sent a probe
 //	spared            it has sent no call to a node that was already frozen
@@ -175,14 +230,26 @@ func (o *outage) step(step string) {
 
 	switch verb, rest, _ := strings.Cut(step, " "); verb {
 	case "cancel":
-		o.cancel(rest)
+		o.cancel(rest, 0)
+	case "outwait":
+		o.cancel("wait", lateDelay)
 	case "freeze":
 		o.nodes.locked(func() { o.nodes.frozen = rest })
+	case "thaw":
+		o.nodes.locked(func() { o.nodes.frozen = "" })
 	case "sicken":
 		o.nodes.locked(func() { o.nodes.sick = rest })
 	case "restart":
 		o.nodes.move(rest, "c2")
 		time.Sleep(slowDelay) // JavaScript cannot see connections, and goes by the time since the last response
+	case "idle":
+		time.Sleep(slowDelay)
+	case "hide":
+		o.nodes.locked(func() { o.nodes.hidesRing = true })
+	case "lag":
+		o.nodes.locked(func() { o.nodes.lags = true })
+	case "miss":
+		o.nodes.locked(func() { o.nodes.missesLookup, o.nodes.foundA = true, true })
 	case "stop":
 		o.nodes.servers[0].Close()
 		o.nodes.locked(func() { o.nodes.foundA = false })
@@ -217,9 +284,10 @@ func (o *outage) call(name, outcome string) {
 	}
 }
 
-func (o *outage) cancel(name string) {
+func (o *outage) cancel(name string, after time.Duration) {
 	c := o.driver.start(o.t, o.dst, name, outageCalls[name])
 	o.nodes.awaitAttempt(o.t, "a")
+	time.Sleep(after)
 	o.driver.expect(o.t, o.dst, "cancel", args{"id": c.id}, "")
 	if result, end := c.next(o.t); end == "" {
 		o.t.Fatalf("a cancelled %s has returned %s", name, result)
