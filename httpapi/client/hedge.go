@@ -72,9 +72,13 @@ func (r *retrier) armHedge(ctx context.Context, a *attempt, f attemptFunc) *hedg
 		return nil
 	}
 
+	delay := r.hedgeDelay(a)
+	if delay >= patienceOf(ctx, noTimeout) { // in an overload, each call that times out would start a goroutine in vain
+		return nil
+	}
+
 	h := new(hedge)
 	h.running.Add(1)
-	delay := r.hedgeDelay(a)
 	h.timer = time.AfterFunc(delay, func() {
 		defer h.running.Done()
 		r.awaited = append(r.awaited, a)
