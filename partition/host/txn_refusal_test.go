@@ -58,3 +58,34 @@ func TestRefusalNamesLowestKeyUnlessItWouldWait(t *testing.T) {
 		expect("marked down", "", false, atOnce)
 	})
 }
+
+// The coordinator is the primary here, so no call over the network times out.
+func TestRefusalDoesNotAwaitStalledWriteOfLocalKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})
+		defer w.close()
+		w.shared.place(func(int) []id { return []id{1, 2} })
+		w.waitUntilPlaced(10 * time.Second)
+		w.put(1, "b", "old")
+
+		w.net.edit(func() { w.net.delay = 10 * time.Second })
+		go w.node(1).Write(t.Context(), putLine("a", "stalled").Op)
+		synctest.Wait()
+
+		expect := func(when string, condition partition.Condition, within time.Duration) {
+			t.Helper()
+			lines := []txn.Line{putLine("a", "new"), putLine("b", "new")}
+			lines[0].Op.Condition = condition
+			lines[1].Op.Condition.IfAbsent = true
+
+			start := time.Now()
+			resp, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: lines})
+			took := time.Since(start)
+			if err != nil || resp.Results[0].Failed || !resp.Results[1].Failed || took > within {
+				t.Errorf("%s: got %+v, %v after %v", when, resp.Results, err, took)
+			}
+		}
+		expect("its condition holds", partition.Condition{IfPresent: true}, 0)
+		expect("it fails only if the write commits", partition.Condition{IfAbsent: true}, 2*txn.CheckTimeout)
+	})
+}

@@ -162,6 +162,11 @@ func (p *primary) checkLine(t Ticket, s *txn.Step, lookups StepLookups, wall par
 	if err != nil {
 		return err
 	}
+
+	// The client is told only of a failure, so only that must wait until the write that it reveals is committed.
+	if !reply.Result.Failed {
+		after = 0
+	}
 	return p.replyAfter(after, t, reply)
 }
 
