@@ -97,6 +97,10 @@ func servePage(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listi
 	if page.Next != nil {
 		next := r.URL.Query()
 		next.Set(cursorName, cursorFor(page.Next))
+		if next.Has("reverse") && next.Get("reverse") == "" {
+			next.Set("reverse", "true") // Some URL parsers drop an empty parameter, which would turn the listing round.
+		}
+
 		// Relative, because a proxy may have this node below a path of its own.
 		w.Header().Set("Link", fmt.Sprintf(`<?%s>; rel="next"`, next.Encode()))
 	}

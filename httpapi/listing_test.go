@@ -41,7 +41,7 @@ func TestListingFormatFollowsAccept(t *testing.T) {
 		{"prefix=a/&delimiter=/", "", "text/plain; charset=utf-8", "a/b/\r\na/c\r\n", ""},
 		{"after=a/b/1&limit=2", "", "text/plain; charset=utf-8", "a/b/2\r\na/c\r\n", "after=a%2Fc&limit=2"},
 		{"after=a/b/1&before=b%25", "", "text/plain; charset=utf-8", "a/b/2\r\na/c\r\n", ""},
-		{"after=a&reverse&limit=1", "", "text/plain; charset=utf-8", "\xff\r\n", "after=a&before=%FF&limit=1&reverse="},
+		{"after=a&reverse&limit=1", "", "text/plain; charset=utf-8", "\xff\r\n", "after=a&before=%FF&limit=1&reverse=true"},
 		{"after=b&before=a&reverse", "", "text/plain; charset=utf-8", "", ""},
 		{"before=a/c&count&reverse=false", "", "text/plain; charset=utf-8", "2\n", ""},
 		{"limit=9", "", "text/plain; charset=utf-8", "a/b/1\r\na/b/2\r\na/c\r\nb%25\r\n\xff\r\n", ""},
