@@ -40,6 +40,10 @@ func TestListingFormatFollowsAccept(t *testing.T) {
 		{"prefix=", "", "text/plain; charset=utf-8", "a/b/1\r\na/b/2\r\na/c\r\nb%25\r\n\xff\r\n", ""},
 		{"prefix=a/&delimiter=/", "", "text/plain; charset=utf-8", "a/b/\r\na/c\r\n", ""},
 		{"after=a/b/1&limit=2", "", "text/plain; charset=utf-8", "a/b/2\r\na/c\r\n", "after=a%2Fc&limit=2"},
+		{"after=a/b/1&before=b%25", "", "text/plain; charset=utf-8", "a/b/2\r\na/c\r\n", ""},
+		{"after=a&reverse&limit=1", "", "text/plain; charset=utf-8", "\xff\r\n", "after=a&before=%FF&limit=1&reverse=true"},
+		{"after=b&before=a&reverse", "", "text/plain; charset=utf-8", "", ""},
+		{"before=a/c&count&reverse=false", "", "text/plain; charset=utf-8", "2\n", ""},
 		{"limit=9", "", "text/plain; charset=utf-8", "a/b/1\r\na/b/2\r\na/c\r\nb%25\r\n\xff\r\n", ""},
 		{"prefix=nobody", "", "text/plain; charset=utf-8", "", ""},
 		{"prefix=a/c&values", "", "application/x-ndjson",
@@ -101,6 +105,11 @@ func TestListingErrorsNameTheBadParameter(t *testing.T) {
 		"watch&since":                  {"since=", "now"},
 		"watch&since=yesterday":        {"since=yesterday", `"id"`},
 		"watch&limit=5":                {"a watch takes", "limit"},
+		"watch&before=a":               {"a watch takes", "before"},
+		"watch&reverse":                {"a watch takes", "reverse"},
+		"count&reverse":                {"a count takes no reverse"},
+		"sizes&before=a":               {"sizes", "nothing else"},
+		"reverse=down":                 {"reverse=down", "&reverse"},
 		"prefix=%zz":                   {"query", "%zz"},
 		"a;b":                          {"query"},
 	} {
@@ -429,4 +438,34 @@ func TestPaginationAcceptsAnyKeyAsCursor(t *testing.T) {
 		f.table.set(key, "v", 1)
 	}
 	f.do(t, "GET", "/db?after="+url.QueryEscape("\uFDD0YQ"), "").expect(t, 200, "\uFDD0YR\r\n")
+}
+
+// A Table that was written against an earlier release would list something else.
+func TestRangeIsRefusedIfTableDoesNotKnowIt(t *testing.T) {
+	for _, query := range []string{"reverse", "before=k&count"} {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fixture{table: newFakeTable(), served: make(chan error, 1)}
+			f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: struct{ httpapi.Table }{f.table}, Cluster: newFakeCluster()})
+
+			body, err := io.ReadAll(f.serveAndGet(t, "/db?"+query).Body)
+			if !strings.Contains(string(body), "before or reverse") || len(f.table.listings) > 0 {
+				t.Errorf("%s: got %q, %v", query, body, err)
+			}
+		})
+	}
+}
+
+func TestReverseListingIsStreamedPageByPage(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	var want strings.Builder
+	for i := 999; i >= 700; i-- {
+		key := fmt.Sprint(i, strings.Repeat("k", 4000))
+		f.table.set(key, "v", 1)
+		want.WriteString(key + "\r\n")
+	}
+
+	got := f.do(t, "GET", "/db?reverse", "").body
+	if got != want.String() || len(f.table.listings) < 2 {
+		t.Errorf("got %d bytes in %d pages, want %d in several", len(got), len(f.table.listings), want.Len())
+	}
 }

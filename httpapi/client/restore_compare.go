@@ -74,7 +74,7 @@ func hasKeysToCompare(ctx context.Context, stream *retrier, prefix string) bool 
 	if err != nil {
 		return !isRefusal(err)
 	}
-	_, hasMore := nextPage(header)
+	_, hasMore := nextPage(header, "after")
 	return len(body) > 0 || hasMore
 }
 
@@ -149,7 +149,7 @@ func (v *versionCursor) list(ctx context.Context, node session) {
 	ctx, idle := withIdleTimeout(ctx, idleTimeout)
 	defer idle.stop()
 	requested := time.Now()
-	request := (&Listing{Prefix: v.prefix, After: v.previous}).call()
+	request := (&Listing{Prefix: v.prefix, After: v.previous}).call(listPageSize)
 	request.query += "&partition=" + strconv.Itoa(v.partition)
 	body, header, err := node.fetch(ctx, request)
 	if err != nil {
@@ -162,7 +162,7 @@ func (v *versionCursor) list(ctx context.Context, node session) {
 			v.page = append(v.page, listedKey{r.Key, stateOf(&r, requested)})
 		}
 	}
-	_, hasMore := nextPage(header)
+	_, hasMore := nextPage(header, "after")
 	v.isLastPage = !hasMore
 	v.listed += len(v.page)
 }
