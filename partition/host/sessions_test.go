@@ -1,0 +1,219 @@
+package host
+
+import (
+	"flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+	"pipelinedht/partition/storage/storagetest"
+)
+
+var sessionsFlag = flag.Int("sessions", 0, "how many keys TestSessionsOnColdDisk measures with")
+
+// TestSessionsOnColdDisk is the part of make bench-size for sessions. It runs in simulated time, so its rates are those
+// that the disk allows, whatever the CPU.
+func TestSessionsOnColdDisk(t *testing.T) {
+	if *sessionsFlag == 0 {
+		t.Skip("it is a measurement: give -sessions")
+	}
+
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		set := sessionSet{sessions: *sessionsFlag, partitions: min(1+*sessionsFlag/19_000, 1024), ttl: 12 * time.Hour}
+		n := startColdNode(t, set, vfs.Default, dir)
+		defer n.close()
+		fmt.Printf("%d sessions in %d partitions, with a block cache of %d MB\n", n.sessions, n.partitions, n.cacheBytes/1e6)
+		fmt.Printf("%-36s%12s%12s%12s%10s\n", "", "keys/s", "/ disk's", "reads/key", "p99 ms")
+
+		const length = 2 * time.Second
+		n.load(64, time.Duration(n.sessions)*2*time.Microsecond, n.getSession) // fills the cache
+		n.load(64, length, n.getSession).print("GET")
+		n.load(1, length, n.getSession).print("GET, one client")
+		n.load(64, length, n.renewSession).print("renewal")
+		n.load(64, length, n.putNew(1, n.ttl)).print("PUT with a TTL")
+		n.load(1, length, n.listFrom(partition.Listing{})).print("listing")
+		n.load(4, length, n.putNew(1000, n.ttl)).print("import with TTLs")
+		n.load(32, length, n.putNew(1, 0)).print("PUT")
+
+		n.restartAfter(func() { time.Sleep(time.Until(n.firstExpiry) + 20*time.Minute) })
+		fmt.Printf("a dead holder's lock passes %v late\n", n.lockLateness().Round(time.Millisecond))
+		n.expiry(time.Duration(n.sessions) * 2 * time.Microsecond).print("expiry, 20 min behind; p99 of GETs")
+
+		n.restartAfter(func() { markLargeValues(t, vfs.Default, dir) })
+		n.load(32, 2*length, n.putNew(1, 0)).print("PUT after large values, at first")
+		n.load(32, length, n.putNew(1, 0)).print("PUT after large values")
+	})
+}
+
+// coldNode is a standalone node with sessions on a cloud disk, of which it caches a twelfth.
+type coldNode struct {
+	*world
+	sessionSet
+	disk       *storagetest.ColdFS
+	cacheBytes int64
+}
+
+// startColdNode starts a node whose sessions begin to expire in an hour.
+func startColdNode(t *testing.T, set sessionSet, fs vfs.FS, dir string) *coldNode {
+	set.firstExpiry = time.Now().Add(time.Hour)
+	n := &coldNode{sessionSet: set, disk: &storagetest.ColdFS{FS: fs}, cacheBytes: set.build(t, fs, dir) / 12}
+	n.world = &world{t: t, net: newNetwork(7), nodes: make(map[id]*node)}
+	n.edit = func(c *Config) {
+		succeed(t, c.Store.Close())
+		store, err := storage.Open(storage.Options{
+			Dir: dir, FS: n.disk, CacheBytes: n.cacheBytes, Memory: min(max(n.cacheBytes, 3<<20), 96<<20), Logger: slog.New(slog.DiscardHandler),
+			AwaitSync: func() error { time.Sleep(2 * time.Millisecond); return nil },
+		})
+		succeed(t, err)
+		c.Store = store
+	}
+	n.open()
+	return n
+}
+
+func (n *coldNode) open() {
+	n.shared = newSharedMap(shape{partitions: n.partitions, replicas: 1, nodes: 1})
+	n.start(1, nil, 1)
+	n.put(1, "ready", "")
+	n.disk.IsCold.Store(true)
+}
+
+// close first lets the reads end, because Pebble waits for them under a mutex.
+func (n *coldNode) close() {
+	n.disk.IsCold.Store(false)
+	time.Sleep(100 * time.Millisecond)
+	n.world.close()
+}
+
+func (n *coldNode) restartAfter(meanwhile func()) {
+	n.close()
+	meanwhile()
+	n.net = newNetwork(7)
+	n.open()
+}
+
+// coldRate is the result of a load on a coldNode.
+type coldRate struct {
+	keys, reads int64
+	took, p99   time.Duration
+}
+
+// ofDisk returns the keys a second, relative to the disk's reads a second.
+func (r coldRate) ofDisk() float64 {
+	return float64(r.keys) / r.took.Seconds() / storagetest.ReadsPerSecond
+}
+
+func (r coldRate) print(name string) {
+	keys := float64(r.keys)
+	fmt.Printf("%-36s%12.0f%12.2f%12.2f%10.1f\n", name, keys/r.took.Seconds(), r.ofDisk(), float64(r.reads)/keys, 1000*r.p99.Seconds())
+}
+
+// load has clients repeat a call, which returns how many keys it has handled.
+func (n *coldNode) load(clients int, length time.Duration, call func() int) coldRate {
+	start, reads := time.Now(), n.disk.Reads.Load()
+	latencies := make([][]time.Duration, clients)
+	var keys atomic.Int64
+	var running sync.WaitGroup
+	for i := range clients {
+		running.Go(func() {
+			for time.Since(start) < length {
+				began := time.Now()
+				keys.Add(int64(call()))
+				latencies[i] = append(latencies[i], time.Since(began))
+				time.Sleep(5 * time.Millisecond)
+			}
+		})
+	}
+	running.Wait()
+
+	all := slices.Concat(latencies...)
+	slices.Sort(all)
+	return coldRate{keys.Load(), n.disk.Reads.Load() - reads, time.Since(start), all[len(all)*99/100]}
+}
+
+// liveKey returns a random session from the half that expires last.
+func (n *coldNode) liveKey() []byte {
+	for {
+		i := rand.IntN(n.sessions)
+		if n.expiresAt(i) > uint64(n.firstExpiry.Add(n.ttl/2).UnixMicro()) {
+			return n.key(i)
+		}
+	}
+}
+
+func (n *coldNode) getSession() int {
+	if _, found := n.get(1, string(n.liveKey())); !found {
+		n.t.Error("a session has expired early")
+	}
+	return 1
+}
+
+func (n *coldNode) renewSession() int {
+	n.write(1, partition.Op{Kind: partition.OpRenew, Key: n.liveKey(), TTL: n.ttl})
+	return 1
+}
+
+// putNew returns a call that writes a batch of new keys.
+func (n *coldNode) putNew(count int, ttl time.Duration) func() int {
+	return func() int {
+		requests := make([]*partition.Request, count)
+		for i := range requests {
+			key := fmt.Appendf(nil, "ses/%016x%016x", rand.Uint64(), rand.Uint64())
+			requests[i] = &partition.Request{Op: partition.Op{Kind: partition.OpPut, Key: key, Value: make([]byte, sessionBytes), TTL: ttl}}
+		}
+		n.batch(1, requests...)
+		return count
+	}
+}
+
+// listFrom returns a call that lists a page from a random key on.
+func (n *coldNode) listFrom(l partition.Listing) func() int {
+	return func() int {
+		l.After, l.Limit, l.Bytes = n.key(rand.IntN(n.sessions/2)), 1000, 1<<20
+		page, err := n.node(1).List(n.t.Context(), l)
+		if err != nil {
+			n.t.Error(err)
+		}
+		return len(page.Items)
+	}
+}
+
+// expiry measures the expirer, and the latency of one client's GETs meanwhile.
+func (n *coldNode) expiry(length time.Duration) coldRate {
+	before := n.entries()
+	rate := n.load(1, length, n.getSession)
+	rate.keys = n.entries() - before
+	return rate
+}
+
+// entries counts the writes so far.
+func (n *coldNode) entries() (count int64) {
+	h := n.node(1)
+	for p := range n.partitions {
+		position, _ := h.cfg.Store.Position(h.replicas.slot(partition.ID(p)))
+		count += int64(position.Last.Seq)
+	}
+	return count
+}
+
+// lockLateness returns how long after its expiry a lock's waiter is woken, up to a minute.
+func (n *coldNode) lockLateness() time.Duration {
+	n.putWithTTL(1, "lock", "mine", time.Second)
+	expiry := time.Now().Add(time.Second)
+	select {
+	case <-n.await(n.t.Context(), 1, partition.Wait{Key: []byte("lock"), Absent: true, Writes: true}):
+	case <-time.After(time.Minute):
+	}
+	return time.Since(expiry)
+}

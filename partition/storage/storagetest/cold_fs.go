@@ -1,0 +1,70 @@
+package storagetest
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// An ordinary cloud disk.
+const (
+	ReadLatency    = time.Millisecond
+	ReadsPerSecond = 3000
+)
+
+// readAheadBytes is how much Linux fetches at a time for a reader that goes through a file in order.
+const readAheadBytes = 128 << 10
+
+// ColdFS reads a store's tables as a cloud disk without a page cache would.
+type ColdFS struct {
+	vfs.FS
+	IsCold atomic.Bool  // until it is set, reads are free
+	Reads  atomic.Int64 // that have reached the disk
+
+	mu       sync.Mutex
+	nextTurn time.Time
+}
+
+// Open implements vfs.FS.
+func (c *ColdFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
+	file, err := c.FS.Open(name, o...)
+	if err != nil || !isTable(name) {
+		return file, err
+	}
+	return &coldFile{File: file, disk: c}, nil
+}
+
+// enqueue returns how long a read takes that begins now.
+func (c *ColdFS) enqueue() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	queued := max(time.Until(c.nextTurn), 0)
+	c.nextTurn = time.Now().Add(queued + time.Second/ReadsPerSecond)
+	c.Reads.Add(1)
+	return queued + ReadLatency
+}
+
+type coldFile struct {
+	vfs.File
+	disk     *ColdFS
+	lastEnd  atomic.Int64 // of the previous read
+	aheadEnd atomic.Int64 // of what has been read ahead
+}
+
+func (f *coldFile) ReadAt(p []byte, off int64) (int, error) {
+	end := off + int64(len(p))
+	isSequential := f.lastEnd.Swap(end) == off
+	aheadEnd := f.aheadEnd.Load()
+	wasReadAhead := aheadEnd-readAheadBytes <= off && end <= aheadEnd
+
+	if !wasReadAhead && f.disk.IsCold.Load() {
+		time.Sleep(f.disk.enqueue())
+		if isSequential {
+			f.aheadEnd.Store(off + readAheadBytes)
+		}
+	}
+	return f.File.ReadAt(p, off)
+}
