@@ -2,6 +2,7 @@ package host
 
 import (
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"sync"
 
@@ -21,8 +22,8 @@ import (
 // pass through the core as a second group, so that they do not delay the others. A renewal may wait for memory, so it
 // runs singly.
 
-// batchReadConcurrency is how many reads of a batch wait for the disk at the same time.
-const batchReadConcurrency = 8
+// expirySample is how many of a batch's puts with a TTL are read to tell whether its keys are new: see readRecords.
+const expirySample = 16
 
 // batch makes one attempt at operations for which this node is the primary.
 func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.Batch) {
@@ -47,7 +48,7 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 			reads = append(reads, req)
 		case req.Read, req.Op.Kind == partition.OpRenew:
 			runSingly(req)
-		case !inMemory && req.Op.NeedsRecord():
+		case !inMemory && (req.Op.NeedsRecord() || req.Op.TTL != 0):
 			afterReading = append(afterReading, req)
 		default:
 			writes = append(writes, req)
@@ -57,13 +58,13 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 	if inMemory {
 		ex.readBatch(routes, reads, budget, runSingly)
 	} else {
-		for group := range slices.Chunk(reads, 1+len(reads)/batchReadConcurrency) {
+		for group := range slices.Chunk(reads, 1+len(reads)/readConcurrency) {
 			running.Go(func() { ex.readBatch(routes, group, budget, runSingly) })
 		}
 	}
 
 	if len(afterReading) > 0 {
-		running.Go(func() { ex.writeBatch(caller, routes, afterReading, batchReadConcurrency, runSingly) })
+		running.Go(func() { ex.writeBatch(caller, routes, afterReading, readConcurrency, runSingly) })
 	}
 	ex.writeBatch(caller, routes, writes, 1, runSingly)
 	running.Wait()
@@ -113,25 +114,7 @@ func (ex *executor) writeBatch(
 		return
 	}
 
-	seen := make([]replica.Lookup, len(writes))
-	read := func(first int) {
-		for i := first; i < len(writes); i += readers {
-			req := writes[i]
-			p := routes.PartitionOf(req.Op.Key)
-			req.Err = ex.checkServed(p)
-			if req.Err == nil && (req.Op.NeedsRecord() || req.Op.TTL != 0) { // see write
-				seen[i], req.Err = ex.readForWrite(p, &req.Op)
-			}
-		}
-	}
-
-	var reading sync.WaitGroup
-	for first := 1; first < min(readers, len(writes)); first++ {
-		reading.Go(func() { read(first) })
-	}
-	read(0)
-	reading.Wait()
-
+	seen := ex.readRecords(routes, writes, readers)
 	var done sync.WaitGroup
 	waiters := ex.core.proposeAll(caller, routes, writes, seen, &done)
 
@@ -148,4 +131,43 @@ func (ex *executor) writeBatch(
 			req.Outcome, req.Err = w.completion.Outcome, w.completion.Err
 		}
 	}
+}
+
+// readRecords reads what the core needs to evaluate writes, and sets the errors of those that cannot go on.
+//
+// A put with a TTL reads only to remove the old value's entry from the expiry index, so an import of new keys would read
+// the disk for nothing. If a random sample of such puts finds no expiry, the others are not read. With a share s of
+// overwrites, that leaves stale entries for s(1-s)^16 of the puts, at most 2.3 %, which pruneIndex removes.
+func (ex *executor) readRecords(routes *router.Routes, writes []*partition.Request, readers int) []replica.Lookup {
+	var needed, optional []int
+	for i, req := range writes {
+		req.Err = ex.checkServed(routes.PartitionOf(req.Op.Key))
+		if req.Err != nil {
+			continue
+		}
+		if req.Op.NeedsRecord() {
+			needed = append(needed, i)
+		} else if req.Op.TTL != 0 {
+			optional = append(optional, i)
+		}
+	}
+
+	seen := make([]replica.Lookup, len(writes))
+	read := func(indexes []int) {
+		readConcurrently(len(indexes), readers, func(i int) {
+			req := writes[indexes[i]]
+			seen[indexes[i]], req.Err = ex.readForWrite(routes.PartitionOf(req.Op.Key), &req.Op)
+		})
+	}
+
+	rand.Shuffle(len(optional), func(i, j int) { optional[i], optional[j] = optional[j], optional[i] })
+	sample := optional[:min(len(optional), expirySample)]
+	read(sample)
+	hasOverwrites := slices.ContainsFunc(sample, func(i int) bool { return seen[i].Record.Expires != 0 })
+	if hasOverwrites || ex.store.InMemory() {
+		read(optional[len(sample):])
+	}
+
+	read(needed) // These come last, because a commit in their partition outdates them.
+	return seen
 }

@@ -56,6 +56,8 @@ const (
 	// maxBatchBytes is the size at which a batch is committed before more is added. A replica with a large backlog
 	// stores and acknowledges it in steps, so that the other nodes see progress.
 	maxBatchBytes = 8 << 20
+	// committerReaders is above readConcurrency, because all writes of the node wait for these reads.
+	committerReaders = 32
 	// probeInterval is how often the disk is written to even without clients. Reads from memory would not reveal a
 	// hung disk.
 	probeInterval = 5 * time.Second
@@ -134,7 +136,10 @@ func (c *committer) storeAll(ctx context.Context) error {
 
 // round stores the core's writes, as many as fit in one batch.
 func (c *committer) round() error {
-	c.queue = append(c.queue, c.core.writes()...)
+	writes := c.core.writes()
+	c.prefetch(writes)
+	c.queue = append(c.queue, writes...)
+
 	n := 0
 	for n < len(c.queue) && (n == 0 || c.batch.Size() < maxBatchBytes) {
 		if err := c.add(&c.queue[n]); err != nil {
@@ -158,6 +163,31 @@ func (c *committer) round() error {
 		c.queue = nil
 	}
 	return nil
+}
+
+// prefetch does concurrently the few reads that add would do in turn.
+func (c *committer) prefetch(writes []replica.Write) {
+	var reads []func()
+	for i := range writes {
+		w := &writes[i]
+		slot := c.replicas.slot(w.Partition)
+		if slot == noSlot {
+			continue
+		}
+
+		if w.Chunk != nil {
+			for _, s := range w.Chunk.Values {
+				reads = c.store.AppendReads(reads, slot, s)
+			}
+		}
+		for j := range w.Entries {
+			reads = c.store.AppendReads(reads, slot, w.Entries[j].State())
+		}
+	}
+
+	if len(reads) > 1 {
+		readConcurrently(len(reads), committerReaders, func(i int) { reads[i]() })
+	}
 }
 
 // commit makes the batch durable.
@@ -229,12 +259,16 @@ type batchedExpiry struct {
 
 // addExpiry records the expiry of a value in the batch; 0: never.
 func (c *committer) addExpiry(state *replicaState, key []byte, expiry partition.Time) {
+	if state.rewritten != nil && txn.IsHidden(key) {
+		state.rewritten[string(key)] = true
+	}
+
 	switch {
 	case expiry == 0:
 	case txn.IsHidden(key):
 		c.expiries = append(c.expiries, batchedExpiry{&state.nextReceipt, expiry})
 	default:
-		c.expiries = append(c.expiries, batchedExpiry{&state.nextExpiry, expiry})
+		c.expiries = append(c.expiries, batchedExpiry{&state.nextExpiry, expiry}, batchedExpiry{&state.nextStale, expiry})
 	}
 }
 

@@ -99,7 +99,7 @@ func Open(cfg Config) (*Host, error) {
 
 	h.expirer = &expirer{
 		self: cfg.Self, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
-		routes: h.router.Routes, writeNow: h.router.WriteNow, logger: cfg.Logger,
+		routes: h.router.Routes, writeNow: h.router.WriteNow, batchNow: h.router.BatchNow, logger: cfg.Logger,
 	}
 	h.sweeper = &sweeper{
 		self: cfg.Self, maxPeers: cfg.KeepTombstonesUpTo, store: cfg.Store, replicas: h.replicas,
@@ -189,14 +189,16 @@ func (h *Host) start() {
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.admission.run,
 		h.logOwnHealth, h.logDrops, h.finisher.run, h.indexer.supervise, h.indexer.run, h.scrubber.run,
 		every(tickInterval, h.tick),
+		every(ttlSaveInterval, h.ttlClock.save),
 		every(pruneInterval, h.expirer.pruneIndex),
 		every(sweepInterval, h.sweeper.sweep),
-		every(receiptSweepInterval, h.receipts.sweep),
+		every(receiptSweepInterval/receiptSweepTurns, h.receipts.sweep),
 		every(cutSweepInterval, h.cuts.sweep),
 		every(journalBoundInterval, h.boundJournals),
 		every(repairInterval, h.replicas.repair),
 		every(tickInterval, h.stepAsideIfDamaged),
 		every(storeUpkeepInterval, h.replicas.keepUpStore),
+		every(storeUpkeepInterval, h.replicas.refreshSegmentFilter),
 	} {
 		h.wg.Go(func() { run(h.ctx) })
 	}

@@ -29,6 +29,9 @@ import (
 // turnTimeout is how long a woken writer has to write before the next one is woken. Its client may be gone.
 const turnTimeout = time.Second
 
+// expiryGrace is how long a waiter leaves an expired value to the expirer, and the time between its own attempts.
+const expiryGrace = 150 * time.Millisecond
+
 // keyWaits lets clients wait for keys of which this node is the primary.
 type keyWaits struct {
 	executor     *executor
@@ -50,19 +53,24 @@ func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition
 	if !known {
 		caller.Start = time.Now() // the client may have waited elsewhere for hours
 		res, err := kw.executor.readCommitted(caller, routes, p, w.Key, 0)
-		stamp := res.Record.Stamp
+		stamp, expires := res.Record.Stamp, res.Record.Expires
 		res.Close()
 		if err != nil {
 			return err
 		}
-		kw.recordRead(pw, waiter, stamp)
+		kw.recordRead(pw, waiter, stamp, expires)
 	}
 
-	select {
-	case err := <-waiter.woken:
-		return err
-	case <-caller.Context.Done():
-		return caller.Context.Err()
+	for {
+		select {
+		case err := <-waiter.woken:
+			return err
+		case <-caller.Context.Done():
+			return caller.Context.Err()
+		case <-waiter.key.overdue.C:
+			_ = kw.executor.expirer.remove(caller.Context, w.Key) // after a failure the timer fires again
+			kw.core.withWatchers(func() { pw.setExpiry(waiter.key, waiter.key.expires) })
+		}
 	}
 }
 
@@ -79,11 +87,17 @@ type awaitedKey struct {
 	stamp   partition.Stamp // 0: no value
 	waiters []*keyWaiter    // by queue position
 	turn    *time.Timer     // runs while a woken writer has not written yet; otherwise nil
+
+	expires partition.Time // of the value; 0: never
+	// overdue fires if the value outlives its expiry, as behind a backlog. The one waiter that receives from it deletes
+	// the value.
+	overdue *time.Timer
 }
 
 type keyWaiter struct {
 	wait  *partition.Wait
-	woken chan error // capacity 1, so the sender never blocks
+	key   *awaitedKey // set by join
+	woken chan error  // capacity 1, so the sender never blocks
 }
 
 // join adds w to the queue for its key. If known is false, the caller must read the key and call recordRead.
@@ -104,9 +118,11 @@ func (kw *keyWaits) joinLocked(routes *router.Routes, p partition.ID, w *keyWait
 
 	k := pw.keys[string(w.wait.Key)]
 	if k == nil {
-		k = &awaitedKey{}
+		k = &awaitedKey{overdue: time.NewTimer(expiryGrace)}
+		k.overdue.Stop()
 		pw.keys[string(w.wait.Key)] = k
 	}
+	w.key = k
 
 	if w.wait.Place == 0 {
 		kw.lastPosition++
@@ -139,12 +155,13 @@ func (kw *keyWaits) leave(pw *partitionWaiters, w *keyWaiter) {
 
 // recordRead records the version that w has read after it joined the queue. It ignores a read that may be stale: if a
 // write has committed since, or if such a write has already woken w, and the queue now belongs to later waiters.
-func (kw *keyWaits) recordRead(pw *partitionWaiters, w *keyWaiter, stamp partition.Stamp) {
+func (kw *keyWaits) recordRead(pw *partitionWaiters, w *keyWaiter, stamp partition.Stamp, expires partition.Time) {
 	pw.core.withWatchers(func() {
 		k := pw.keys[string(w.wait.Key)]
 		if k != nil && !k.known && slices.Contains(k.waiters, w) {
 			k.known = true
 			k.stamp = stamp
+			pw.setExpiry(k, expires)
 			pw.wake(k)
 		}
 	})
@@ -171,6 +188,7 @@ func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 		return
 	}
 
+	pw.setExpiry(k, e.Expires)
 	stamp := e.Stamp
 	if e.Kind != partition.EntryPut {
 		stamp = 0
@@ -186,6 +204,18 @@ func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 		pw.wake(k)
 	}
 	pw.deleteIfUnused(string(e.Key))
+}
+
+// setExpiry records when a key's value expires, and sets its timer.
+func (pw *partitionWaiters) setExpiry(k *awaitedKey, expires partition.Time) {
+	k.expires = expires
+	if expires == 0 {
+		k.overdue.Stop()
+		return
+	}
+
+	now := cmp.Or(pw.core.node.Time(pw.core.clock()), expires) // without the TTL clock, it looks again soon
+	k.overdue.Reset(max(now.Until(expires), 0) + expiryGrace)
 }
 
 // termEnded implements watcher. All waiters then retry at the next primary.

@@ -234,7 +234,7 @@ func TestKeyWaitIgnoresStaleRead(t *testing.T) {
 		// It reads the old version here.
 		w.put(1, "key", "new")
 		join(partition.Wait{Key: []byte("key"), Absent: true})
-		h.keyWaits.recordRead(line, slow, old)
+		h.keyWaits.recordRead(line, slow, old, 0)
 		changed := w.await(t.Context(), 1, partition.Wait{Key: []byte("key"), Not: []partition.Stamp{old}})
 		expectSoon(t, "a change that was there before", changed, time.Second)
 	})

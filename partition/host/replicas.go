@@ -33,9 +33,14 @@ type replicas struct {
 type replicaState struct {
 	slot        atomic.Uint64 // storage.Slot; 0: no replica. After init only the committer changes it
 	nextExpiry  nextExpiry
-	nextReceipt nextExpiry // the same for receipts
-	clearTerm   clearTerm
-	readAhead   readAhead
+	expiryScan  *expiryScan // unfinished, or nil; only expirer.run uses it
+	nextStale   nextExpiry  // like nextExpiry, for entries of the expiry index that may be stale
+	nextReceipt nextExpiry  // the same for receipts
+	// rewritten has the hidden keys that were written during a step of the receipts' sweep, and is otherwise nil. Only
+	// the committer's goroutine uses it.
+	rewritten map[string]bool
+	clearTerm clearTerm
+	readAhead readAhead
 }
 
 // init creates the states, once the first map has revealed the number of partitions.
@@ -71,6 +76,15 @@ func (rs *replicas) get(p partition.ID, key []byte, maxBytes int) (partition.Res
 	return res, nil
 }
 
+// warm brings a key's record into the cache. The read that follows reports any error.
+func (rs *replicas) warm(p partition.ID, key []byte) {
+	slot := rs.slot(p)
+	if slot != noSlot {
+		_, _, closer, _ := rs.store.Get(slot, key, 0)
+		closer.Close()
+	}
+}
+
 // resultOf converts a record to the result of a read. A tombstone reads as not found.
 func resultOf(found bool, rec partition.Record) partition.Result {
 	if !found || rec.Tombstone {
@@ -100,6 +114,11 @@ const storeUpkeepInterval = 2 * time.Second
 func (rs *replicas) keepUpStore(ctx context.Context) {
 	rs.store.BoundCompacted()
 	_ = rs.store.RefreshReceiptFilter(ctx) // lookups then go to the disk, and report the damage that they meet
+}
+
+// refreshSegmentFilter may take minutes, so it is no part of keepUpStore.
+func (rs *replicas) refreshSegmentFilter(ctx context.Context) {
+	_ = rs.store.RefreshSegmentFilter(ctx) // the old filter is only slower, and the scrub reports damage
 }
 
 // Usage estimates the live keys of this node's replica of a partition, and the bytes of these keys and their

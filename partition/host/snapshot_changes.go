@@ -97,7 +97,9 @@ func (c *changeCursor) next(fits func(size, value int) bool) (states []partition
 	}
 
 	size := 0
+	var prefetch prefetcher
 	for len(c.keys) > 0 {
+		prefetch.step(len(c.keys), func(ahead int) { c.view.warm(c.keys[ahead]) })
 		state, err := c.view.state(c.keys[0], 0)
 		if err != nil || !fits(size, len(state.Value)+state.LeftOut) {
 			return states, false, err

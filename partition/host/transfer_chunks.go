@@ -187,11 +187,15 @@ func (t *transferReader) nextKey() (key []byte, err error) {
 // nextDeltaValues reads the current state of a delta's next keys. last means that no more follow.
 func (t *transferReader) nextDeltaValues(limit int) (values []partition.KeyState, last bool, err error) {
 	size := 0
+	var prefetchLogged, prefetchCompacted prefetcher
 	for {
 		key, err := t.nextKey()
 		if err != nil || key == nil || size >= limit {
 			return values, key == nil, err
 		}
+
+		prefetchLogged.step(len(t.logged), func(ahead int) { t.view.warm(t.logged[ahead]) })
+		prefetchCompacted.step(len(t.compacted), func(ahead int) { t.view.warm(t.compacted[ahead]) })
 
 		t.after = key
 		state, err := t.view.state(key, math.MaxInt)

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"context"
 	"fmt"
 	"strconv"
 	"time"
@@ -17,6 +18,7 @@ const (
 	ttlOffsetKey = "time"
 	// ttlOffsetTolerance is how many microseconds the stored offset may be off before it is rewritten.
 	ttlOffsetTolerance = 100_000
+	ttlSaveInterval    = 500 * time.Millisecond
 )
 
 // ttlClock reads the TTL clock, by which values expire. The core keeps that clock in step with the other nodes.
@@ -75,7 +77,12 @@ func loadTTLOffset(s *storage.Store) (int64, error) {
 
 // save stores the current offset if it has drifted. But if the wall clock was corrected forward, the stored offset may
 // be the right one. If the core accepts that, it moves the TTL clock instead.
-func (c *ttlClock) save(now partition.Time) {
+func (c *ttlClock) save(context.Context) {
+	now, err := c.now()
+	if err != nil {
+		return
+	}
+
 	wall := c.trustedWall().UnixMicro()
 	offset := int64(now) - wall
 	if max(offset-c.savedOffset, c.savedOffset-offset) <= ttlOffsetTolerance {

@@ -1,17 +1,12 @@
 package host
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/router"
@@ -22,21 +17,11 @@ const (
 	// maxExpiryInterval is the longest time between two passes over the partitions.
 	maxExpiryInterval = 500 * time.Millisecond
 	// minExpiryInterval is the shortest, so that values which expire at about the same time are deleted together.
-	minExpiryInterval  = 20 * time.Millisecond
-	maxExpiriesPerScan = 1024 // keys deleted from one partition in one pass
-	expiryConcurrency  = 64   // deletes in flight
-	// expiryPassTimeout limits one pass. The next one starts at another partition, so partitions that cannot be
-	// written do not starve the rest.
-	expiryPassTimeout = time.Second
-
-	// expiryHorizon is how far ahead a scan looks for the next expiry. Without a limit, each scan would step over the
-	// index entries of all deleted values that were to expire later, until a compaction drops them.
-	expiryHorizon = time.Minute
-
-	pruneInterval = time.Minute
-	// maxWriteDelay is longer than a write can take from the core to the store. So an index entry that expired this
-	// long ago, and has no value in the store, will never get one.
-	maxWriteDelay = time.Minute
+	minExpiryInterval = 20 * time.Millisecond
+	expiryConcurrency = 64 // deletes in flight for a request that has met expired values
+	// expiryTimeout limits the wait for a batch of deletes, so that partitions that cannot be written do not stop the
+	// rest. It begins when the batch's records have been read.
+	expiryTimeout = 5 * time.Second
 )
 
 // expirer deletes values whose TTL has expired.
@@ -44,17 +29,24 @@ const (
 // Expiry is a replicated delete: a value is gone when that delete is committed, and not before. So it cannot reappear
 // after a failover. There are two ways to it:
 //
-//   - active: run scans the store's expiry index, and wakes up for the next expiry, so a lock that is not renewed is
-//     free at once.
-//   - lazy: a request that finds an expired value calls remove, and waits for it.
+//   - active: run scans the store's expiry index, and wakes up for the next expiry.
+//   - lazy: a request that finds an expired value calls remove, and waits for it. So does a client that waits for the
+//     key, which is why no backlog delays a lock.
+//
+// An entry of the index may be stale, because a plain put does not learn which expiry it replaces. So each due key
+// costs a read of its record, and on a large store the disk sets the rate (P18).
 type expirer struct {
 	self     partition.NodeID
 	store    *storage.Store
 	replicas *replicas
 	ttlClock *ttlClock
 	routes   func() *router.Routes
-	writeNow func(context.Context, partition.Op) error // one attempt, without retries
+	writeNow func(context.Context, partition.Op) error   // one attempt, without retries
+	batchNow func(context.Context, []*partition.Request) // likewise
 	logger   *slog.Logger
+
+	pace expiryPace   // only run uses it
+	lag  atomic.Int64 // Status.ExpiryLag
 }
 
 // remove makes one attempt to delete an expired value. The delete is replicated like any write. The caller retries.
@@ -70,31 +62,7 @@ func (e *expirer) removeAll(ctx context.Context, keys [][]byte) error {
 	return forEachParallel(ctx, expiryConcurrency, keys, e.remove)
 }
 
-// nextExpiry is a lower bound on the expiries in one replica: all values that expire earlier have been deleted. It
-// starts at 0, so the first pass scans the index from its start.
-type nextExpiry struct{ at atomic.Uint64 }
-
-// never is later than every expiry.
-const never = ^partition.Time(0)
-
-func (n *nextExpiry) load() partition.Time { return partition.Time(n.at.Load()) }
-
-// lower lowers the bound to expiry. Call it once a value with that expiry is in the store.
-func (n *nextExpiry) lower(expiry partition.Time) {
-	for {
-		first := n.at.Load()
-		if first <= uint64(expiry) || n.at.CompareAndSwap(first, uint64(expiry)) {
-			return
-		}
-	}
-}
-
-// take returns the bound and resets it to never. The caller then scans from there, and calls lower for the values that
-// remain.
-func (n *nextExpiry) take() partition.Time { return partition.Time(n.at.Swap(uint64(never))) }
-
-// run deletes the expired values of which this node is the primary, each a moment after its expiry. It also saves the
-// TTL clock.
+// run deletes the expired values of which this node is the primary, each a moment after its expiry.
 func (e *expirer) run(ctx context.Context) {
 	timer := time.NewTimer(maxExpiryInterval)
 	defer timer.Stop()
@@ -106,144 +74,157 @@ func (e *expirer) run(ctx context.Context) {
 		case <-timer.C:
 		}
 
-		delay := maxExpiryInterval
-		if now, err := e.ttlClock.now(); err == nil {
-			e.ttlClock.save(now)
-			delay = e.removeExpired(ctx, e.routes(), now)
-		}
-		timer.Reset(delay)
+		timer.Reset(e.removeExpired(ctx))
 	}
 }
 
-// removeExpired makes one pass over the partitions of which this node is the primary, and returns the delay until the
-// next pass.
-func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now partition.Time) time.Duration {
-	if !routes.Up {
+// removeExpired makes one pass over the partitions that have due keys, and returns the delay until the next pass. It
+// takes up to a batch from each. The keys of one partition share blocks, so a backlog takes fewer reads for each key.
+func (e *expirer) removeExpired(ctx context.Context) time.Duration {
+	due, _ := e.duePartitions()
+	pass := expiryPass{expirer: e, partitions: len(due), batchStart: time.Now()}
+	for _, p := range due {
+		if ctx.Err() != nil {
+			return maxExpiryInterval
+		}
+		pass.scan(p)
+		if pass.batch.isFull(e.pace.batchKeys()) {
+			pass.flush(ctx)
+		}
+	}
+	pass.flush(ctx)
+	e.lag.Store(int64(pass.lateness))
+
+	if pass.err != nil {
+		e.logger.Debug("cannot remove all keys that have expired: trying again", "error", pass.err)
+	}
+	switch {
+	case pass.err != nil && !pass.hasRemoved:
 		return maxExpiryInterval
+	case pass.hasMore:
+		return 0
+	}
+	_, delay := e.duePartitions()
+	return max(delay, minExpiryInterval)
+}
+
+// duePartitions returns the partitions that may have keys to delete now, and the delay until any has.
+func (e *expirer) duePartitions() (due []partition.ID, delay time.Duration) {
+	routes := e.routes()
+	now, err := e.ttlClock.now()
+	if err != nil || !routes.Up {
+		return nil, maxExpiryInterval
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, expiryPassTimeout)
-	defer cancel()
-	var deletes errgroup.Group
-	deletes.SetLimit(expiryConcurrency)
-
-	next := never
-	offset := rand.IntN(len(routes.Table))
-	for i := range routes.Table {
-		p := partition.ID((offset + i) % len(routes.Table))
-		row := &routes.Table[p]
-		first := &e.replicas.states[p].nextExpiry
-		// Below the minimum in-sync set, each delete would wait in vain and delay others.
-		if row.Primary != e.self || row.IsShort() {
+	next := now.After(maxExpiryInterval)
+	for p := range routes.Table {
+		if !e.isInCharge(&routes.Table[p]) {
 			continue
 		}
 
-		if first.load() <= now && ctx.Err() == nil {
-			e.removeFrom(ctx, p, now, &deletes)
+		first := e.replicas.states[p].firstDue()
+		if first <= now {
+			due = append(due, partition.ID(p))
 		}
-		next = min(next, first.load())
+		next = min(next, max(first, now))
 	}
-
-	err := deletes.Wait()
-	switch {
-	case ctx.Err() != nil:
-		return minExpiryInterval
-	case err != nil:
-		e.logger.Debug("cannot remove all keys that have expired: trying again", "error", err)
-		return maxExpiryInterval
-	}
-
-	now, err = e.ttlClock.now()
-	if err != nil || next > now.After(maxExpiryInterval) {
-		return maxExpiryInterval
-	}
-	return max(now.Until(next), minExpiryInterval)
+	return due, now.Until(next)
 }
 
-// removeFrom starts the deletes for one partition. Failed ones are retried in a later pass.
-func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.Time, deletes *errgroup.Group) {
-	next := &e.replicas.states[p].nextExpiry
-	first := next.take()
-	slot := e.replicas.slot(p) // after take, so that a replica created from now on lowers the bound again
-	if slot == noSlot {
+// isInCharge reports whether this node deletes a partition's expired values. Below the minimum in-sync set nobody does,
+// because each delete would be refused.
+func (e *expirer) isInCharge(row *partition.Row) bool { return row.Primary == e.self && !row.IsShort() }
+
+// expiryPass is the state of one call of removeExpired.
+type expiryPass struct {
+	*expirer
+	partitions int // that it visits
+
+	batch      dueKeys
+	batchStart time.Time
+	progress   time.Duration // by which the batch advances the average partition on the TTL clock
+
+	lateness   time.Duration // of the oldest expired value so far
+	hasMore    bool          // a partition had more than a batch
+	hasRemoved bool
+	err        error // the last one
+}
+
+// scan adds a partition's next due keys to the batch.
+func (ep *expiryPass) scan(p partition.ID) {
+	now, err := ep.ttlClock.now()
+	if err != nil || !ep.isInCharge(&ep.routes().Table[p]) {
 		return
 	}
 
-	var expired [][]byte
-	horizon := now.After(expiryHorizon)
-	next.lower(horizon)
-	err := e.store.Expiries(slot, min(first, now), horizon, func(expiry partition.Time, key []byte) (more bool, err error) {
-		if expiry > now || len(expired) == maxExpiriesPerScan {
-			next.lower(expiry)
-			return false, nil
-		}
-
-		current, err := e.expiresAt(slot, key, expiry)
-		if errors.Is(err, storage.ErrCorrupt) { // if this is the only replica, its other values must still expire
-			e.replicas.reportDamage(p, slot, err)
-			return true, nil
-		}
-		if current {
-			expired = append(expired, bytes.Clone(key))
-		}
-		return true, err
-	})
+	due, err := ep.replicas.nextDue(p, now, ep.pace.batchKeys())
 	if err != nil {
-		next.lower(first)
-		e.replicas.reportDamage(p, slot, err)
-		deletes.Go(func() error { return fmt.Errorf("partition %d: %w", p, err) })
+		ep.err = fmt.Errorf("partition %d: %w", p, err)
 	}
-
-	for _, key := range expired {
-		deletes.Go(func() error {
-			err := ctx.Err()
-			if err == nil {
-				err = e.remove(ctx, key)
-			}
-			if err != nil {
-				next.lower(first)
-			}
-			return err
-		})
-	}
-}
-
-// expiresAt reports whether a key's value still has that expiry. It may have been replaced or renewed.
-func (e *expirer) expiresAt(slot storage.Slot, key []byte, expiry partition.Time) (bool, error) {
-	rec, _, closer, err := e.store.Get(slot, key, 0)
-	return rec.Expires == expiry, errors.Join(err, closer.Close())
-}
-
-// pruneIndex removes the stale entries that replaced or renewed values have left in the expiry index.
-func (e *expirer) pruneIndex(ctx context.Context) {
-	now, err := e.ttlClock.now()
-	if err != nil {
+	if len(due.keys) == 0 {
 		return
 	}
-	stale := e.store.NewBatch()
-	e.replicas.forEach(ctx, func(slot storage.Slot) error { return e.pruneReplicaIndex(slot, now, stale) })
-	_ = stale.Commit() // a failed store stops the process anyway
+
+	reached := now
+	if rest := ep.replicas.states[p].expiryScan; rest != nil {
+		reached = rest.from.At
+		ep.hasMore = true
+	}
+	ep.progress += due.keys[0].At.Until(reached) / time.Duration(ep.partitions)
+	for _, k := range due.keys {
+		ep.batch.add(k)
+	}
 }
 
-// pruneReplicaIndex is pruneIndex for one replica.
-func (e *expirer) pruneReplicaIndex(slot storage.Slot, now partition.Time, stale *storage.Batch) error {
-	var damage error
-	err := e.store.Expiries(slot, 0, now-min(now, partition.Time(0).After(maxWriteDelay)), func(expiry partition.Time, key []byte) (more bool, err error) {
-		current, err := e.expiresAt(slot, key, expiry)
-		if errors.Is(err, storage.ErrCorrupt) {
-			damage = err
-			return true, nil
-		}
-		if err != nil || current {
-			return true, err
-		}
+// flush deletes the batch's expired values, and adjusts the pace.
+//
+// The deletes read their records again, by then from a cache. They cannot do the slow reads themselves, because the
+// core refuses a read that is older than the partition's last commit.
+func (ep *expiryPass) flush(ctx context.Context) {
+	ep.replicas.checkDue(ctx, ep.batch.keys, ep.pace.readers())
+	behind := ep.ageOfOldest(ep.batch.keys)
+	expired := slices.DeleteFunc(ep.batch.keys, func(k dueKey) bool { return k.state != isCurrent })
 
-		stale.DeleteExpiry(slot, expiry, key)
-		if stale.Size() > maxBatchBytes {
-			err = stale.Commit()
-			stale.Reset()
+	// The lag rises at once, but only a whole pass can show that it has fallen.
+	ep.lateness = max(ep.lateness, ep.ageOfOldest(expired))
+	ep.lag.Store(max(ep.lag.Load(), int64(ep.lateness)))
+
+	if len(expired) > 0 && ctx.Err() == nil {
+		ep.removeBatch(ctx, expired)
+	}
+	ep.pace.adjust(behind, ep.progress, time.Since(ep.batchStart))
+
+	ep.batch = dueKeys{}
+	ep.batchStart = time.Now()
+	ep.progress = 0
+}
+
+// ageOfOldest returns for how long the oldest of some keys has been due.
+func (e *expirer) ageOfOldest(keys []dueKey) (age time.Duration) {
+	now, _ := e.ttlClock.now() // without the clock, no age is positive
+	for _, k := range keys {
+		age = max(age, k.At.Until(now))
+	}
+	return age
+}
+
+// removeBatch makes one attempt at each delete. A later scan finds the keys that fail, such as locked ones.
+func (ep *expiryPass) removeBatch(ctx context.Context, expired []dueKey) {
+	deletes := make([]*partition.Request, len(expired))
+	for i, k := range expired {
+		deletes[i] = &partition.Request{Op: partition.Op{Kind: partition.OpExpire, Key: k.Key}}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+	defer cancel()
+	ep.batchNow(ctx, deletes)
+
+	for i, k := range expired {
+		if err := deletes[i].Err; err != nil {
+			ep.replicas.states[k.partition].nextExpiry.lower(k.At)
+			ep.err = err
+		} else {
+			ep.hasRemoved = true
 		}
-		return true, err
-	})
-	return cmp.Or(err, damage)
+	}
 }

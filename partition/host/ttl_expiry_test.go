@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
 )
 
 func (w *world) putWithTTL(through id, key, value string, ttl time.Duration) {
@@ -19,7 +20,7 @@ func (w *world) putWithTTL(through id, key, value string, ttl time.Duration) {
 func (w *world) indexedExpiries(on id) (count int) {
 	w.t.Helper()
 	for _, c := range w.replicas(on) {
-		err := w.node(on).cfg.Store.Expiries(c.Slot, 0, never, func(partition.Time, []byte) (bool, error) { count++; return true, nil })
+		err := w.node(on).cfg.Store.Expiries(c.Slot, storage.Expiry{}, never, func(partition.Time, []byte) (bool, error) { count++; return true, nil })
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -32,7 +33,7 @@ func TestTTLExpiresValuesOnTime(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 
-		for i := range 2 * maxExpiriesPerScan { // never read, so only the expirer finds them
+		for i := range 2 * minExpiryReaders * expiriesPerReader { // never read, so only the expirer finds them
 			w.putWithTTL(1, fmt.Sprint("many", i), "v", 10*time.Second)
 		}
 		w.putWithTTL(1, "short", "v", 10*time.Second)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	"pipelinedht/partition"
@@ -18,7 +19,9 @@ const (
 	// receiptSweepInterval is how often expired receipts are deleted. Each pass reads all receipts of a replica that has
 	// an expired one, so a shorter interval would save space and cost CPU.
 	receiptSweepInterval = time.Minute
-	// receiptsPerStep is how many receipts are read at a time. Commits wait meanwhile.
+	// receiptSweepTurns spreads the replicas over that interval, so that clients see an even load.
+	receiptSweepTurns = 20
+	// receiptsPerStep is how many receipts are deleted at a time. Commits wait meanwhile.
 	receiptsPerStep = 512
 )
 
@@ -29,17 +32,19 @@ const (
 // was away for days may still have an intent that needs it (T6 in package txn). So the sweeper first asks all primaries
 // for their oldest intents.
 type receiptSweeper struct {
-	store         *storage.Store
-	replicas      *replicas
-	ttlClock      *ttlClock
-	routes        func() *router.Routes
-	oldestIntents func(context.Context) []partition.Time
-	// betweenCommits runs a step while nothing else changes the store. Otherwise the step could delete a new receipt that
-	// has replaced the expired one since it was read.
-	betweenCommits func(context.Context, func()) bool
+	store          *storage.Store
+	replicas       *replicas
+	ttlClock       *ttlClock
+	routes         func() *router.Routes
+	oldestIntents  func(context.Context) []partition.Time
+	betweenCommits func(context.Context, func()) bool // committer.betweenCommits
+
+	turn int // only sweep uses it
 }
 
+// sweep sweeps the replicas whose turn it is.
 func (rs *receiptSweeper) sweep(ctx context.Context) {
+	rs.turn = (rs.turn + 1) % receiptSweepTurns
 	routes := rs.routes()
 	if !routes.Up || routes.Level < partition.TxnLevel {
 		return
@@ -50,7 +55,7 @@ func (rs *receiptSweeper) sweep(ctx context.Context) {
 	}
 
 	var oldest []partition.Time
-	for i := range rs.replicas.states {
+	for i := rs.turn; i < len(rs.replicas.states); i += receiptSweepTurns {
 		p := partition.ID(i)
 		next := &rs.replicas.states[i].nextReceipt
 		if next.load() > now || ctx.Err() != nil {
@@ -62,10 +67,8 @@ func (rs *receiptSweeper) sweep(ctx context.Context) {
 		}
 		next.take()
 		pass := receiptPass{receiptSweeper: rs, p: p, now: now, oldest: oldest, from: []byte(txn.ReceiptPrefix)}
-		for pass.from != nil {
-			if !rs.betweenCommits(ctx, pass.step) {
-				return
-			}
+		for pass.from != nil && ctx.Err() == nil {
+			pass.step(ctx)
 		}
 	}
 }
@@ -79,21 +82,40 @@ type receiptPass struct {
 	from   []byte           // the next key; nil at the end
 }
 
-func (rp *receiptPass) step() {
+// step deletes the next expired receipts. Commits go on while it looks for them, so a new receipt may replace one that
+// it has found. The committer notes such keys, and they are spared.
+func (rp *receiptPass) step(ctx context.Context) {
+	state := &rp.replicas.states[rp.p]
 	slot := rp.replicas.slot(rp.p)
-	next := &rp.replicas.states[rp.p].nextReceipt
-	from := rp.from
-	rp.from = nil
-	if slot == noSlot {
+	if slot == noSlot || !rp.betweenCommits(ctx, func() { state.rewritten = make(map[string]bool) }) {
+		rp.from = nil
 		return
 	}
 
-	var garbage [][]byte
+	garbage, err := rp.findGarbage(slot)
+	rp.betweenCommits(ctx, func() {
+		garbage = slices.DeleteFunc(garbage, func(key []byte) bool { return state.rewritten[string(key)] })
+		state.rewritten = nil
+		if rp.replicas.slot(rp.p) == slot {
+			err = errors.Join(err, rp.store.DeleteHidden(slot, garbage))
+		}
+	})
+
+	if err != nil {
+		state.nextReceipt.lower(0)
+		rp.replicas.reportDamage(rp.p, slot, err)
+	}
+}
+
+// findGarbage returns the keys of the next receipts that can be deleted, and moves rp.from past them.
+func (rp *receiptPass) findGarbage(slot storage.Slot) (garbage [][]byte, err error) {
+	next := &rp.replicas.states[rp.p].nextReceipt
+	from := rp.from
+	rp.from = nil
+
 	var readErr error
-	count := 0
-	err := rp.store.Hidden(slot, from, nil, func(key []byte, rec partition.Record) bool {
-		count++
-		if count > receiptsPerStep {
+	err = rp.store.Hidden(slot, from, nil, func(key []byte, rec partition.Record) bool {
+		if len(garbage) == receiptsPerStep {
 			rp.from = bytes.Clone(key)
 			return false
 		}
@@ -109,12 +131,7 @@ func (rp *receiptPass) step() {
 		}
 		return readErr == nil
 	})
-
-	err = errors.Join(err, readErr, rp.store.DeleteHidden(slot, garbage))
-	if err != nil {
-		next.lower(0)
-		rp.replicas.reportDamage(rp.p, slot, err)
-	}
+	return garbage, errors.Join(err, readErr)
 }
 
 // isObsolete reports whether no intent needs an expired receipt.

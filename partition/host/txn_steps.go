@@ -27,7 +27,9 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 	var done sync.WaitGroup
 	waiters := make([]*inflightOp, len(steps))
 	budget := steps[0].MaxBytes
+	var prefetch prefetcher
 	for i, s := range steps {
+		prefetch.step(len(steps)-i, func(ahead int) { ex.replicas.warm(steps[i+ahead].Partition, steps[i+ahead].Line.Op.Key) })
 		waiters[i], s.Err = ex.startStep(caller, s, &budget, &done)
 	}
 	done.Wait()

@@ -77,6 +77,9 @@ func (v *replicaView) state(key []byte, maxBytes int) (partition.KeyState, error
 	return partition.KeyState{Key: key, Found: found, Record: rec}, errors.Join(err, closer.Close())
 }
 
+// warm brings a key's record into the cache. The read that follows reports any error.
+func (v *replicaView) warm(key []byte) { _, _ = v.state(key, 0) }
+
 // logAfter returns the log records after a sequence.
 func (v *replicaView) logAfter(after partition.Seq) ([]partition.LogRecord, error) {
 	if v.slot == noSlot {

@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 
@@ -56,8 +57,29 @@ func (r *Router) executeOne(retry retrier, req *partition.Request, budget *rpc.V
 	budget.Keep(&req.Result)
 }
 
-// attemptBatch sends operations that share a primary in one RPC. Those that fail are retried one by one.
-func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partition.Request, budget *rpc.ValueBudget) {
+// BatchNow is WriteNow for writes of distinct keys of which this node is the primary.
+func (r *Router) BatchNow(ctx context.Context, writes []*partition.Request) {
+	routes := r.routes.Load()
+	var own []*partition.Request
+	for _, req := range writes {
+		if routes.Table[routes.PartitionOf(req.Op.Key)].Primary == r.cfg.Self {
+			own = append(own, req)
+		} else {
+			req.Err = partition.ErrNotPrimary
+		}
+	}
+
+	for len(own) > 0 {
+		r.sendBatch(rpc.NewCaller(ctx), routes, own)
+		own = slices.DeleteFunc(own, func(req *partition.Request) bool { return !errors.Is(req.Err, partition.ErrOldID) })
+		for _, req := range own {
+			req.Op.ID = partition.OpID{}
+		}
+	}
+}
+
+// sendBatch sends operations that share a primary in one RPC.
+func (r *Router) sendBatch(caller rpc.Caller, routes *Routes, requests []*partition.Request) {
 	for _, req := range requests {
 		if !req.Read {
 			p := routes.PartitionOf(req.Op.Key)
@@ -68,18 +90,26 @@ func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partiti
 	}
 
 	first := partition.Of(requests[0].Op.Key, len(routes.Table))
-	if err := r.call(retry.Caller, routes, first, &rpc.Batch{Requests: requests}); err != nil {
+	if err := r.call(caller, routes, first, &rpc.Batch{Requests: requests}); err != nil {
 		for _, req := range requests {
 			req.Err = err
 		}
 	}
 
-	var retries sync.WaitGroup
 	for _, req := range requests {
 		if !req.Read {
 			p := routes.PartitionOf(req.Op.Key)
 			routes.learnFrom(p, &req.Outcome, req.Err)
 		}
+	}
+}
+
+// attemptBatch is sendBatch, and retries the operations that fail one by one.
+func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partition.Request, budget *rpc.ValueBudget) {
+	r.sendBatch(retry.Caller, routes, requests)
+
+	var retries sync.WaitGroup
+	for _, req := range requests {
 		if req.Err != nil {
 			retries.Go(func() { r.retryOne(retry, routes, req, budget) })
 		}

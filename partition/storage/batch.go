@@ -24,7 +24,8 @@ type Batch struct {
 	staged []stagedReplica
 	bySlot map[Slot]int // index in staged
 
-	segmentedLens map[string]int // segmentedLen of the values that this batch has written, by segment key prefix
+	segmentedLens map[string]int       // segmentedLen of the values that this batch has written, by segment key prefix
+	marks         map[segmentMark]bool // of those that have segments
 
 	// large holds the large values for the memory engine by reference, which saves a copy. Each belongs to a merge
 	// operation in b, in order. The merge carries the record without the value.
@@ -55,7 +56,10 @@ const (
 
 // NewBatch returns an empty batch.
 func (s *Store) NewBatch() *Batch {
-	return &Batch{store: s, b: s.engine.newBatch(), bySlot: make(map[Slot]int), segmentedLens: make(map[string]int)}
+	return &Batch{
+		store: s, b: s.engine.newBatch(), bySlot: make(map[Slot]int),
+		segmentedLens: make(map[string]int), marks: make(map[segmentMark]bool),
+	}
 }
 
 // Empty reports whether the batch has nothing to commit.
@@ -78,6 +82,7 @@ func (b *Batch) Reset() {
 	b.staged = b.staged[:0]
 	clear(b.bySlot)
 	clear(b.segmentedLens)
+	clear(b.marks)
 	clear(b.large)
 	b.large = b.large[:0]
 	b.largeBytes = 0
@@ -120,6 +125,9 @@ func (b *Batch) apply(durable bool) error {
 	}
 
 	s.positions.set(b.staged)
+	for mark := range b.marks {
+		s.segmented.add(mark)
+	}
 	return nil
 }
 

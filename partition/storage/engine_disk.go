@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"math"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"syscall"
 
@@ -45,7 +44,7 @@ type diskEngine struct {
 	filters       filterBudget
 	readerOptions sstable.ReaderOptions
 	tablesChanged atomic.Int64 // counts flushes and compactions
-	inventoryMu   sync.Mutex   // guards lastInventory
+	inventoryMu   fairMutex    // guards lastInventory
 	lastInventory *inventory
 }
 
@@ -60,6 +59,7 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 	d.failure = f
 	d.scheduler = newCompactionScheduler()
 	d.repairMu = newFairMutex()
+	d.inventoryMu = newFairMutex()
 	d.awaitSync = o.AwaitSync
 	if d.awaitSync == nil {
 		d.awaitSync = func() error { return nil }

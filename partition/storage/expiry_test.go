@@ -21,7 +21,7 @@ func TestExpiryIndexHasOnlyTheCurrentExpiry(t *testing.T) {
 			commit(t, s, func(b *storage.Batch) { b.Append(slot, e, 0) })
 
 			var indexed []partition.Time
-			must(t, s.Expiries(slot, 0, 1000, func(at partition.Time, _ []byte) (bool, error) {
+			must(t, s.Expiries(slot, storage.Expiry{}, 1000, func(at partition.Time, _ []byte) (bool, error) {
 				indexed = append(indexed, at)
 				return true, nil
 			}))

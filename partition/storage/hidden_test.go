@@ -42,7 +42,7 @@ func TestHiddenRecordsAreApartFromUsersKeys(t *testing.T) {
 		expect("Keys", s.Keys(slot, nil, add), users...)
 		_, err := s.Scan(1, storage.Cursor{}, func(at storage.Cursor, _ partition.Origin, r partition.Record) bool { return add(at.Key, r) })
 		expect("Scan", err, users...)
-		err = s.Expiries(slot, 0, 2, func(_ partition.Time, key []byte) (bool, error) { return add(key, partition.Record{}), nil })
+		err = s.Expiries(slot, storage.Expiry{}, 2, func(_ partition.Time, key []byte) (bool, error) { return add(key, partition.Record{}), nil })
 		expect("Expiries", err, users...)
 		if keys, _ := s.Usage(slot); keys != int64(len(users)) {
 			t.Errorf("Usage: %d keys, want %d", keys, len(users))

@@ -46,6 +46,8 @@ const (
 // goroutine fills the batch while all writes wait, and in a large store a read goes to disk.
 const sizeSampling = 16
 
+func isSampled(key []byte) bool { return xxhash.Sum64(key)%sizeSampling == 0 }
+
 // deleteSized deletes a key whose value has the given size. Pebble and reclaim use the size only to decide what is
 // worth compacting, so it may be wrong.
 func (b *Batch) deleteSized(key []byte, size int) {
@@ -56,7 +58,7 @@ func (b *Batch) deleteSized(key []byte, size int) {
 // so that the sum over many is right.
 func (b *Batch) deleteSampled(key []byte) {
 	size := 0
-	if xxhash.Sum64(key)%sizeSampling == 0 && !b.store.InMemory() {
+	if isSampled(key) && !b.store.InMemory() {
 		value, closer, _, _ := b.store.from.get(key) // ignore the error: a corrupt value must be deleted too
 		size = len(value) * sizeSampling
 		closer.Close()

@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
-	"sync/atomic"
-
-	"github.com/cespare/xxhash/v2"
 
 	"pipelinedht/partition"
 )
@@ -36,44 +33,12 @@ func decodeSegment(buf []byte, want partition.Stamp) ([]byte, error) {
 	return buf[segmentHeaderLen:], nil
 }
 
-// segmentedKeys is a filter for the keys that may have segments. A write must delete the segments of the value that it
-// replaces, but most writes replace small values and must not pay for that.
-//
-// Keys are hashed into a million groups. A group's bit is set if one of its keys has, or ever had, segments. With
-// 10,000 large values, for example, one in a hundred writes of other keys is a false positive.
-//
-// On a hit for large values, the write reads the old record to learn the number of segments. A store may have so many
-// medium values that all their bits are set, so their single segment is deleted blindly.
-type segmentedKeys struct {
-	kind byte // under which the set bits are stored in nodeSlot
-	bits [1 << keyGroupBits / 64]atomic.Uint64
-}
-
 const (
-	keyGroupBits = 20
 	// segmentOverhead bounds the bytes that a segment takes in a batch beyond its data and key.
 	segmentOverhead = 64
 	// maxValueBytes is longer than any value.
 	maxValueBytes = 64 << 20
 )
-
-func keyGroup(key []byte) uint32 { return uint32(xxhash.Sum64(key) >> (64 - keyGroupBits)) }
-
-func (p *segmentedKeys) add(group uint32) { p.bits[group/64].Or(1 << (group % 64)) }
-
-func (p *segmentedKeys) has(group uint32) bool { return p.bits[group/64].Load()&(1<<(group%64)) != 0 }
-
-// load reads the stored bits.
-func (p *segmentedKeys) load(from source) error {
-	return from.scan(appendPrefix(nil, nodeSlot, p.kind), appendPrefix(nil, nodeSlot, p.kind+1), func(k, _ []byte) (bool, error) {
-		group := k[prefixLen:]
-		if len(group) != 4 || binary.BigEndian.Uint32(group) >= 1<<keyGroupBits {
-			return false, corruptStoreError("a group of keys with large values is %x", group)
-		}
-		p.add(binary.BigEndian.Uint32(group))
-		return true, nil
-	})
-}
 
 // putSegments writes a record's value in segments, unless it is small, and deletes the old value's segments that are
 // not overwritten.
@@ -86,7 +51,7 @@ func (b *Batch) putSegments(s Slot, key []byte, rec *partition.Record) {
 
 	// The old value may be large.
 	oldLen := 0
-	if b.store.large.has(group) {
+	if b.mayHave(segmentMark{kindLarge, group}) {
 		id := string(appendKey(b.key[:0], s, kindSegments, key))
 		oldLen = b.segmentedLen(s, key, id)
 		for i := written; i < b.store.numSegments(oldLen); i++ {
@@ -101,24 +66,27 @@ func (b *Batch) putSegments(s Slot, key []byte, rec *partition.Record) {
 	}
 
 	// Or it may be medium, with a segment that is neither overwritten nor deleted yet.
-	if written == 0 && oldLen == 0 && b.store.medium.has(group) {
+	if written == 0 && oldLen == 0 && b.mayHave(segmentMark{kindMedium, group}) {
+		b.store.segmented.waste.Add(blindDeleteWaste)
 		b.deleteSampled(appendSegmentKey(b.key[:0], s, key, 0))
 	}
 }
 
+// mayHave asks the filter, which learns of the batch's own segments only at the commit.
+func (b *Batch) mayHave(m segmentMark) bool { return b.store.segmented.has(m) || b.marks[m] }
+
 // writeSegments writes a medium or large value, marks the key's group, and returns the number of segments.
 func (b *Batch) writeSegments(s Slot, key []byte, group uint32, rec *partition.Record) int {
 	size := b.store.segmentBytes
-	keys := &b.store.medium
+	mark := segmentMark{kindMedium, group}
 	if len(rec.Value) > size {
 		const spareEntries = 8 // for the record and what follows
-		keys = &b.store.large
+		mark.kind = kindLarge
 		b.grow(len(rec.Value) + (len(rec.Value)/size+spareEntries)*(len(key)+segmentOverhead))
 	}
 
-	// Store the bit even if it is set in memory: the batch that set it may never have been committed.
-	b.set(binary.BigEndian.AppendUint32(appendPrefix(b.key[:0], nodeSlot, keys.kind), group), nil)
-	keys.add(group)
+	b.set(binary.BigEndian.AppendUint32(appendPrefix(b.key[:0], nodeSlot, mark.kind), group), nil)
+	b.marks[mark] = true
 
 	index := 0
 	for segment := range slices.Chunk(rec.Value, size) {
@@ -144,6 +112,10 @@ func (b *Batch) segmentedLen(s Slot, key []byte, id string) int {
 		return maxValueBytes
 	}
 	b.recordErr(err)
+
+	if rec.LeftOut <= b.store.segmentBytes {
+		b.store.segmented.waste.Add(lookupWaste)
+	}
 	return rec.LeftOut
 }
 

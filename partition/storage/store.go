@@ -57,10 +57,9 @@ type Store struct {
 	reader
 	engine         engine
 	positions      positionCache
-	segmentBytes   int // math.MaxInt in memory, where values are never segmented
-	maxInlineBytes int // the longest value that is stored in its record
-	// large and medium filter the keys with several segments, and with one. They are empty in memory.
-	large, medium segmentedKeys
+	segmentBytes   int           // math.MaxInt in memory, where values are never segmented
+	maxInlineBytes int           // the longest value that is stored in its record
+	segmented      segmentFilter // empty in memory
 
 	// catalogMu is held from reading the catalog until the write that depends on it is done. It guards nextSlot.
 	catalogMu fairMutex
@@ -80,8 +79,7 @@ func Open(o Options) (*Store, error) {
 
 	s := &Store{segmentBytes: cmp.Or(o.SegmentBytes, SegmentBytes), catalogMu: newFairMutex(), indexMu: newFairMutex()}
 	s.maxInlineBytes = s.segmentBytes / inlineDivisor
-	s.large.kind = kindLarge
-	s.medium.kind = kindMedium
+	s.segmented.current.Store(new(segmentMarks))
 	s.failure = &failure{log: o.Logger, location: o.Dir}
 
 	var err error
@@ -159,7 +157,7 @@ func (s *Store) attach(e engine) (created bool, err error) {
 		return false, err
 	}
 	s.nextSlot = Slot(next)
-	return false, errors.Join(s.large.load(e), s.medium.load(e), s.loadIndex())
+	return false, errors.Join(s.loadSegmentMarks(kindLarge), s.loadSegmentMarks(kindMedium), s.loadIndex())
 }
 
 // decodeNumber decodes one of the node's counters.

@@ -79,6 +79,7 @@ func (n *Node) report() *status.NodeReport {
 	if h := n.membership().Host(); h != nil {
 		replicas := h.Status()
 		r.SlowFor = replicas.SlowFor
+		r.ExpiryLag = replicas.ExpiryLag.Truncate(time.Second)
 		r.Index = string(replicas.Index)
 		r.Transfers = make([]status.Transfer, len(replicas.Transfers))
 		for i, transfer := range replicas.Transfers {

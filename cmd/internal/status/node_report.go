@@ -44,6 +44,7 @@ type NodeReport struct {
 	DiskDelay   time.Duration             `json:"disk_delay_ns,omitempty"` // by which its disk has typically delayed requests in the last 30 s
 	DiskStall   time.Duration             `json:"disk_stall_ns,omitempty"` // for how long its disk has hung, if it does
 	SlowFor     time.Duration             `json:"slow_for_ns,omitempty"`   // for how long it has been slow without a break, if it is
+	ExpiryLag   time.Duration             `json:"expiry_lag_ns,omitempty"` // how late it deletes expired keys, if by a second or more
 	ScrubbedAt  *time.Time                `json:"scrubbed_at,omitempty"`   // when it last finished reading all its files; absent: never
 	FileDamage  string                    `json:"file_damage,omitempty"`   // damage that it cannot heal, while the others cannot do without it
 

@@ -92,6 +92,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.noteMergeConflicts()
 	s.noteRollbacks()
 	s.noteIndexes()
+	s.noteExpiryLag()
 	s.noteAcceptedComments()
 	return s.Status
 }

@@ -1,0 +1,28 @@
+package diagnosis
+
+import (
+	"fmt"
+	"time"
+
+	"pipelinedht/cmd/internal/status"
+)
+
+// noteExpiryLagAbove is longer than the backlog that a failover or a restart leaves.
+const noteExpiryLagAbove = time.Minute
+
+// noteExpiryLag notes the nodes that are behind with deleting expired keys.
+func (s *evaluation) noteExpiryLag() {
+	var behind []status.NodeStatus
+	var longest time.Duration
+	for _, node := range s.Nodes {
+		if node.Answers && node.ExpiryLag > noteExpiryLagAbove {
+			behind = append(behind, node)
+			longest = max(longest, node.ExpiryLag)
+		}
+	}
+
+	if len(behind) > 0 {
+		s.Notes = append(s.Notes, fmt.Sprintf("expired keys are deleted up to %v late on %s, and take space until then; "+
+			"if that grows, add memory, faster disks or nodes", longest, formatNames(behind)))
+	}
+}

@@ -1,0 +1,161 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+// This file finds the due keys in the store's expiry index. No scan starts at the index's beginning, except after a
+// restart: it would step over the entries of all deleted values, until a compaction drops them.
+
+const (
+	// expiryHorizon is how far ahead a scan looks for the next expiry. Deleted entries lie ahead, too.
+	expiryHorizon = time.Minute
+	// maxDueKeyBytes bounds the memory of a batch of long keys.
+	maxDueKeyBytes = 1 << 20
+)
+
+// nextExpiry is a lower bound on the expiries in one replica: all that expires earlier has been dealt with. It
+// starts at 0, so the first pass scans the index from its start.
+type nextExpiry struct{ at atomic.Uint64 }
+
+// never is later than every expiry.
+const never = ^partition.Time(0)
+
+func (n *nextExpiry) load() partition.Time { return partition.Time(n.at.Load()) }
+
+// lower lowers the bound to expiry. Call it once a value with that expiry is in the store.
+func (n *nextExpiry) lower(expiry partition.Time) {
+	for {
+		first := n.at.Load()
+		if first <= uint64(expiry) || n.at.CompareAndSwap(first, uint64(expiry)) {
+			return
+		}
+	}
+}
+
+// take returns the bound and resets it to never. The caller then scans from there, and calls lower for the values that
+// remain.
+func (n *nextExpiry) take() partition.Time { return partition.Time(n.at.Swap(uint64(never))) }
+
+// dueKey is an entry of the expiry index whose time has come.
+type dueKey struct {
+	storage.Expiry
+	partition partition.ID
+	slot      storage.Slot
+	state     dueState
+}
+
+// dueState is what a key's record says about an entry of the index.
+type dueState uint8
+
+const (
+	isUnread  dueState = iota
+	isCurrent          // the value has that expiry
+	isStale            // the value was replaced, renewed or deleted
+)
+
+// dueKeys is a batch of them.
+type dueKeys struct {
+	keys  []dueKey
+	bytes int
+}
+
+func (d *dueKeys) add(k dueKey) {
+	d.keys = append(d.keys, k)
+	d.bytes += len(k.Key)
+}
+
+func (d *dueKeys) isFull(limit int) bool { return len(d.keys) >= limit || d.bytes >= maxDueKeyBytes }
+
+// expiryScan is a scan of one replica's index, in batches. It goes on to its end even if nextExpiry falls meanwhile, so
+// keys that cannot be deleted do not hide those behind them.
+type expiryScan struct {
+	from  storage.Expiry
+	until partition.Time // the last expiry that it takes
+}
+
+// firstDue returns a lower bound on what nextDue has yet to return.
+func (s *replicaState) firstDue() partition.Time {
+	if s.expiryScan != nil {
+		return s.expiryScan.from.At
+	}
+	return s.nextExpiry.load()
+}
+
+// nextDue returns a partition's next due keys. It returns each only once, unless the caller lowers nextExpiry to it.
+func (rs *replicas) nextDue(p partition.ID, now partition.Time, limit int) (dueKeys, error) {
+	state := &rs.states[p]
+	if state.expiryScan == nil {
+		state.expiryScan = &expiryScan{from: storage.Expiry{At: min(state.nextExpiry.take(), now)}, until: now}
+	}
+
+	scan := state.expiryScan
+	due, err := rs.advance(p, scan, limit)
+	if err != nil || scan.isDone() {
+		state.nextExpiry.lower(scan.from.At)
+		state.expiryScan = nil
+	}
+	return due, err
+}
+
+func (s *expiryScan) isDone() bool { return s.from.At > s.until }
+
+// advance reads the next batch of a scan. Afterwards scan.from is a lower bound on the entries that follow.
+func (rs *replicas) advance(p partition.ID, scan *expiryScan, limit int) (due dueKeys, err error) {
+	slot := rs.slot(p)
+	if slot == noSlot { // the values of a new replica will lower the bounds again
+		scan.from = storage.Expiry{At: never}
+		return due, nil
+	}
+
+	next := storage.Expiry{At: scan.until.After(expiryHorizon)}
+	err = rs.store.Expiries(slot, scan.from, next.At, func(at partition.Time, key []byte) (more bool, err error) {
+		entry := storage.Expiry{At: at, Key: bytes.Clone(key)}
+		if at > scan.until || due.isFull(limit) {
+			next = entry
+			return false, nil
+		}
+		due.add(dueKey{Expiry: entry, partition: p, slot: slot})
+		return true, nil
+	})
+	if err != nil {
+		rs.reportDamage(p, slot, err)
+		return due, err
+	}
+
+	scan.from = next
+	return due, nil
+}
+
+// checkDue sets the state of each key from its record, with that many reads in flight.
+func (rs *replicas) checkDue(ctx context.Context, keys []dueKey, readers int) {
+	readConcurrently(len(keys), readers, func(i int) {
+		if ctx.Err() == nil {
+			keys[i].state = rs.stateOf(&keys[i])
+		}
+	})
+}
+
+func (rs *replicas) stateOf(k *dueKey) dueState {
+	rec, _, closer, err := rs.store.Get(k.slot, k.Key, 0)
+	defer closer.Close()
+
+	switch {
+	case errors.Is(err, storage.ErrCorrupt): // if this is the only replica, its other values must still expire
+		rs.reportDamage(k.partition, k.slot, err)
+		return isUnread
+	case err != nil:
+		rs.states[k.partition].nextExpiry.lower(k.At)
+		return isUnread
+	case rec.Expires == k.At:
+		return isCurrent
+	}
+	return isStale
+}

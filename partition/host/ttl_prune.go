@@ -1,0 +1,66 @@
+package host
+
+import (
+	"context"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+const (
+	pruneInterval = time.Minute
+	// maxWriteDelay is longer than a write can take from the core to the store. So an index entry that expired this
+	// long ago, and has no value in the store, will never get one.
+	maxWriteDelay = time.Minute
+	maxPruneBatch = 1024
+)
+
+// pruneIndex removes the stale entries that replaced or renewed values have left in the expiry index. Each replica does
+// that by itself.
+func (e *expirer) pruneIndex(ctx context.Context) {
+	now, err := e.ttlClock.now()
+	if err != nil || e.replicas.currentMap() == nil {
+		return
+	}
+
+	until := now - min(now, partition.Time(0).After(maxWriteDelay))
+	stale := e.store.NewBatch()
+	for p := range e.replicas.states {
+		bound := &e.replicas.states[p].nextStale
+		if bound.load() <= until {
+			scan := expiryScan{from: storage.Expiry{At: bound.take()}, until: until}
+			bound.lower(e.pruneReplica(ctx, partition.ID(p), &scan, stale))
+		}
+	}
+	_ = stale.Commit() // a failed store stops the process anyway
+}
+
+// pruneReplica is pruneIndex for one replica, and returns where to go on next time.
+//
+// It stops at the first value that is still there. What follows is the primary's backlog, which would otherwise be read
+// on every replica once a minute. For the same reason its batches start with a single key.
+func (e *expirer) pruneReplica(ctx context.Context, p partition.ID, scan *expiryScan, stale *storage.Batch) partition.Time {
+	for limit := 1; !scan.isDone() && ctx.Err() == nil; limit = min(2*limit, maxPruneBatch) {
+		due, err := e.replicas.advance(p, scan, limit)
+		if err != nil {
+			break
+		}
+
+		e.replicas.checkDue(ctx, due.keys, readConcurrency)
+		for _, k := range due.keys {
+			switch k.state {
+			case isCurrent:
+				return k.At
+			case isStale:
+				stale.DeleteExpiry(k.slot, k.At, k.Key)
+			}
+		}
+
+		if stale.Size() > maxBatchBytes {
+			_ = stale.Commit() // as in pruneIndex
+			stale.Reset()
+		}
+	}
+	return scan.from.At
+}
