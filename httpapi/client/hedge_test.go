@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/partition/notify"
 )
 
 func callRenew(ctx context.Context, c *client.Client) error {
@@ -101,5 +102,170 @@ func TestFewCallsAreHedgedAtANodeThatIsOnlySlow(t *testing.T) {
 
 		m.a.expect(t, "/db", calls+4)
 		callers.Wait()
+	})
+}
+
+// inTurn serves the first requests for keys with one handler each, and all later ones with the last.
+func inTurn(handlers ...http.HandlerFunc) ailment {
+	var seen atomic.Int32
+	return ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		handlers[min(int(seen.Add(1)), len(handlers))-1](w, r)
+	}}
+}
+
+func TestSuccessOfHedgeOutranksRefusalOfFirstAttempt(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		refuseSlowly := func(w http.ResponseWriter, r *http.Request) {
+			w.WriteHeader(http.StatusForbidden)
+			http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}
+		m.a.set(inTurn(refuseSlowly, serveKeys))
+
+		mustSucceed(t, callAdd(m.within(time.Minute), m.network.Client(m.a.address)))
+	})
+}
+
+func answerAfter(d time.Duration, status int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		time.Sleep(d)
+		w.Header().Set("DHT-Served-By", "c")
+		w.WriteHeader(status)
+		w.Write([]byte("1"))
+	}
+}
+
+func TestFailedHedgeLetsFirstAttemptFinish(t *testing.T) {
+	for _, status := range []int{http.StatusTooManyRequests, http.StatusServiceUnavailable} {
+		forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+			m.a.set(inTurn(answerAfter(2*time.Second, http.StatusOK), answerAfter(0, status)))
+
+			mustSucceed(t, call(t.Context(), m.network.Client(m.a.address)))
+		})
+	}
+}
+
+func TestWritesWaitOutLongPauseOfOnlyNode(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.network.Client(m.a.address)
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			notify.Sleep(r.Context(), 3*time.Minute)
+			serveKeys(w, r)
+		}})
+
+		var callers sync.WaitGroup
+		for range 10 {
+			callers.Go(func() { mustSucceed(t, callAdd(t.Context(), c)) })
+			time.Sleep(time.Millisecond)
+		}
+		callers.Wait()
+	})
+}
+
+func TestHedgesDoNotDelayErrorOfOnlyNode(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(ailment{keys: answerAfter(5*time.Second, http.StatusServiceUnavailable)})
+		start := time.Now()
+
+		expectKind(t, "get", callGet(t.Context(), m.network.Client(m.a.address)), client.ErrNotDone)
+
+		if took := time.Since(start); took != 5*time.Second {
+			t.Errorf("the node has answered after 5s, and the call after %v", took)
+		}
+	})
+}
+
+func TestCallReturnsToItsNodeIfHedgeIsSilent(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.a.set(inTurn(answerAfter(time.Second, http.StatusServiceUnavailable), serveKeys))
+		m.b.set(ailment{frozen: true})
+
+		mustSucceed(t, callGet(m.deadline(1900*time.Millisecond), c))
+	})
+}
+
+func TestSilentConnectionIsLeftBeforeShortDeadline(t *testing.T) {
+	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+		m.a.set(inTurn(silentAtFirst(1).keys, answerAfter(time.Millisecond, http.StatusOK)))
+
+		mustSucceed(t, call(m.deadline(1900*time.Millisecond), m.network.Client(m.a.address)))
+	})
+}
+
+func TestFirstCallWithShortDeadlineOutlivesFrozenNode(t *testing.T) {
+	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+		m.a.set(ailment{frozen: true})
+
+		mustSucceed(t, call(m.deadline(600*time.Millisecond), m.network.Client(m.a.address, m.b.address, m.c.address)))
+	})
+}
+
+func TestLockOutlivesSilenceOfAllCopiesOfRenewal(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		lock, err := m.network.Client(m.a.address).Lock(t.Context(), "k", time.Minute)
+		mustSucceed(t, err)
+
+		m.a.set(silentAtFirst(5))
+		time.Sleep(2 * time.Minute)
+
+		mustSucceed(t, context.Cause(lock.Context()))
+	})
+}
+
+func TestHedgesDoNotUseUpTheTimeForRetries(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		restart := time.Now().Add(100 * time.Second)
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			if time.Now().Before(restart) {
+				time.Sleep(time.Until(restart))
+				panic(http.ErrAbortHandler)
+			}
+			serveKeys(w, r)
+		}})
+
+		mustSucceed(t, callAdd(t.Context(), m.network.Client(m.a.address)))
+	})
+}
+
+func TestHedgeIsNotSentWhileResponseArrives(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			for range 10 {
+				serveKeys(w, r)
+				http.NewResponseController(w).Flush()
+				time.Sleep(300 * time.Millisecond)
+			}
+		}})
+
+		m.read(m.network.Client(m.a.address), 1)
+
+		m.a.expect(t, "/db", 1)
+	})
+}
+
+func TestHedgedCallMakesRoomForTheNext(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.network.Client(m.a.address)
+		for range 10 {
+			m.a.set(silentAtFirst(1))
+			mustSucceed(t, callGet(m.within(noticed), c))
+		}
+	})
+}
+
+func TestCallerMayReuseItsValueAfterHedging(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		c.RetryAllWrites = true
+		m.a.set(ailment{work: time.Second})
+		value := make([]byte, 100<<10)
+
+		_, err := c.Put(m.deadline(time.Second), "k", value, client.PutOptions{})
+		value[0]++ // for the race detector
+
+		mustSucceed(t, err)
+		m.a.expect(t, "/db", 1)
+		m.b.expect(t, "/db", 1)
 	})
 }

@@ -94,14 +94,18 @@ func (s session) fetchInKnownCluster(ctx context.Context, write call) (body []by
 	return body, h, err
 }
 
-// fetchOnce is fetch for a renewal or a lock's request, with its idempotency key if the cluster honours that. Below
+// fetchTryingKey is fetch for a renewal or a lock's request, with its idempotency key if the cluster honours that. Below
 // partition.RenewalLevel a node refuses the key at once, so there is no need to ask for the level first.
-func (s session) fetchOnce(ctx context.Context, write call) (body []byte, h http.Header, err error) {
+func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h http.Header, err error) {
 	refused := s.cluster.keyRefused.Load()
 	needsLevel := write.isLongPoll() || write.method == http.MethodPatch
 	triesKey := !needsLevel || refused == nil || time.Since(*refused) > levelTTL
 	if triesKey && !failpoint.On(failpoint.RepeatWithoutKey) {
 		body, h, err = s.fetch(ctx, write)
+		if write.lacksSpaceForReceipt(err) && errors.Is(err, ErrNotDone) {
+			write.idempotencyKey = ""
+			return s.fetch(ctx, write)
+		}
 		if statusOf(err) != http.StatusBadRequest && !hasCode(err, errcode.Unsupported) {
 			return body, h, err
 		}
@@ -113,6 +117,11 @@ func (s session) fetchOnce(ctx context.Context, write call) (body []byte, h http
 		s.cluster.keyRefused.Store(new(time.Now()))
 	}
 	return body, h, err
+}
+
+// lacksSpaceForReceipt reports whether a full node has refused a renewal that it may take without its idempotency key.
+func (c *call) lacksSpaceForReceipt(err error) bool {
+	return c.method == http.MethodPatch && c.idempotencyKey != "" && hasCode(err, errcode.NoSpace)
 }
 
 // confirmCluster precedes the first attempt of a write with an idempotency key, and fails if the node is in another cluster.
