@@ -194,6 +194,12 @@ bench-clients: build
 # etcd and NATS take part if make bench-peers has installed them.
 bench-size: build
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) run ./tests/bench size -other $(LAST_RELEASE) $(FLAGS)
+	$(if $(FLAGS),,$(MAKE) bench-sessions)
+
+# The part of bench-size that needs a simulated disk, and so cannot start the binary.
+SESSIONS ?= 20000000
+bench-sessions:
+	$(GO) -C partition/host test -vet=off -run '^TestSessionsOnColdDisk$$' -timeout 0 -sessions $(SESSIONS)
 
 # etcd takes part if make bench-peers has installed it. In the package's own directory, go test prints each row at once.
 bench-faults: build

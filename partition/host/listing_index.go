@@ -231,7 +231,12 @@ func (ir *indexReader) lookUp(found candidates) (read rangeRead, failed partitio
 	ir.misses = 0
 	size := ir.bytes
 
-	for _, c := range found.keys {
+	var prefetch prefetcher
+	for i, c := range found.keys {
+		if c.needsLookup {
+			prefetch.step(len(found.keys)-i, func(ahead int) { ir.warm(found.keys[i+ahead]) })
+		}
+
 		isSpare := merge.IsFull(l, ir.items+len(read.items), size)
 		item, exists, err := ir.itemOf(c)
 		if errors.Is(err, replica.ErrExpired) {
@@ -252,6 +257,12 @@ func (ir *indexReader) lookUp(found candidates) (read rangeRead, failed partitio
 		}
 	}
 	return read, failed
+}
+
+func (ir *indexReader) warm(c candidate) {
+	if c.needsLookup {
+		ir.replicas.warm(ir.routes.PartitionOf(c.key), c.key)
+	}
 }
 
 // itemOf returns a candidate as an item. Among the errors is replica.ErrExpired.

@@ -35,10 +35,13 @@ func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
 
 	streams := make([]merge.Stream, len(l.Partitions))
 	reads := make([]partitionRead, len(l.Partitions))
-	var expired [][]byte
-	for i, p := range l.Partitions {
-		streams[i] = merge.Stream{Partition: p, After: merge.Cursor(l), ReadAhead: first}
+	readAll(len(l.Partitions), func(i int) {
+		streams[i] = merge.Stream{Partition: l.Partitions[i], After: merge.Cursor(l), ReadAhead: first}
 		reads[i] = r.readKeys(l, &streams[i], l.Bytes/len(l.Partitions))
+	})
+
+	var expired [][]byte
+	for i := range reads {
 		expired = append(expired, reads[i].expired...)
 	}
 	if err := r.deleteExpired(expired); err != nil {

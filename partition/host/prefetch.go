@@ -35,6 +35,22 @@ func readConcurrently(n, readers int, read func(i int)) {
 	others.Wait()
 }
 
+// readAll calls read for 0 to n-1: in turn while a cache serves them, which takes only one core, and otherwise
+// concurrently.
+func readAll(n int, read func(i int)) {
+	for next := 0; next < n; {
+		start := time.Now()
+		read(next)
+		next++
+
+		if time.Since(start) >= coldStep {
+			count := min(n-next, prefetchSteps)
+			readConcurrently(count, readConcurrency, func(i int) { read(next + i) })
+			next += count
+		}
+	}
+}
+
 // prefetcher reads ahead for a loop that must take its keys in order, or may end early. It acts only after a step has
 // waited, so a loop over cached keys pays nothing but a reading of the clock.
 type prefetcher struct {

@@ -36,23 +36,25 @@ func TestSessionsOnColdDisk(t *testing.T) {
 		fmt.Printf("%d sessions in %d partitions, with a block cache of %d MB\n", n.sessions, n.partitions, n.cacheBytes/1e6)
 		fmt.Printf("%-36s%12s%12s%12s%10s\n", "", "keys/s", "/ disk's", "reads/key", "p99 ms")
 
-		const length = 2 * time.Second
-		n.load(64, time.Duration(n.sessions)*2*time.Microsecond, n.getSession) // fills the cache
+		const length = time.Second
+		warmUp := time.Duration(n.sessions) * 2 * time.Microsecond // fills the cache
+		n.load(8, warmUp, n.getSession)
 		n.load(64, length, n.getSession).print("GET")
-		n.load(1, length, n.getSession).print("GET, one client")
+		n.load(1, 5*length, n.getSession).print("GET, one client")
+		n.load(1, length, n.listPages(partition.Listing{Limit: 1000})).print("listing")
+		n.load(1, 3*length, n.listPages(partition.Listing{Sizes: true})).print("listing of sizes")
 		n.load(64, length, n.renewSession).print("renewal")
 		n.load(64, length, n.putNew(1, n.ttl)).print("PUT with a TTL")
-		n.load(1, length, n.listFrom(partition.Listing{})).print("listing")
-		n.load(4, length, n.putNew(1000, n.ttl)).print("import with TTLs")
 		n.load(32, length, n.putNew(1, 0)).print("PUT")
+
+		n.restartAfter(func() { markLargeValues(t, vfs.Default, dir) })
+		n.load(32, 5*length, n.putNew(1, 0)).print("PUT after large values, first 5 s")
+		n.load(32, length, n.putNew(1, 0)).print("PUT after large values")
 
 		n.restartAfter(func() { time.Sleep(time.Until(n.firstExpiry) + 20*time.Minute) })
 		fmt.Printf("a dead holder's lock passes %v late\n", n.lockLateness().Round(time.Millisecond))
-		n.expiry(time.Duration(n.sessions) * 2 * time.Microsecond).print("expiry, 20 min behind; p99 of GETs")
-
-		n.restartAfter(func() { markLargeValues(t, vfs.Default, dir) })
-		n.load(32, 2*length, n.putNew(1, 0)).print("PUT after large values, at first")
-		n.load(32, length, n.putNew(1, 0)).print("PUT after large values")
+		n.expiry(2 * warmUp).print("expiry, 20 min behind; p99 of GETs")
+		n.load(4, warmUp/10, n.putNew(1000, n.ttl)).print("import with TTLs, meanwhile")
 	})
 }
 
@@ -62,18 +64,20 @@ type coldNode struct {
 	sessionSet
 	disk       *storagetest.ColdFS
 	cacheBytes int64
+	fsyncTime  atomic.Int64
 }
 
 // startColdNode starts a node whose sessions begin to expire in an hour.
 func startColdNode(t *testing.T, set sessionSet, fs vfs.FS, dir string) *coldNode {
 	set.firstExpiry = time.Now().Add(time.Hour)
 	n := &coldNode{sessionSet: set, disk: &storagetest.ColdFS{FS: fs}, cacheBytes: set.build(t, fs, dir) / 12}
+	n.fsyncTime.Store(int64(2 * time.Millisecond))
 	n.world = &world{t: t, net: newNetwork(7), nodes: make(map[id]*node)}
 	n.edit = func(c *Config) {
 		succeed(t, c.Store.Close())
 		store, err := storage.Open(storage.Options{
 			Dir: dir, FS: n.disk, CacheBytes: n.cacheBytes, Memory: min(max(n.cacheBytes, 3<<20), 96<<20), Logger: slog.New(slog.DiscardHandler),
-			AwaitSync: func() error { time.Sleep(2 * time.Millisecond); return nil },
+			AwaitSync: func() error { time.Sleep(time.Duration(n.fsyncTime.Load())); return nil },
 		})
 		succeed(t, err)
 		c.Store = store
@@ -119,7 +123,8 @@ func (r coldRate) print(name string) {
 	fmt.Printf("%-36s%12.0f%12.2f%12.2f%10.1f\n", name, keys/r.took.Seconds(), r.ofDisk(), float64(r.reads)/keys, 1000*r.p99.Seconds())
 }
 
-// load has clients repeat a call, which returns how many keys it has handled.
+// load has clients repeat a call, which returns how many keys it has handled. A single client pauses in between,
+// and so leaves the disk nearly idle.
 func (n *coldNode) load(clients int, length time.Duration, call func() int) coldRate {
 	start, reads := time.Now(), n.disk.Reads.Load()
 	latencies := make([][]time.Duration, clients)
@@ -131,7 +136,9 @@ func (n *coldNode) load(clients int, length time.Duration, call func() int) cold
 				began := time.Now()
 				keys.Add(int64(call()))
 				latencies[i] = append(latencies[i], time.Since(began))
-				time.Sleep(5 * time.Millisecond)
+				if clients == 1 {
+					time.Sleep(5 * time.Millisecond)
+				}
 			}
 		})
 	}
@@ -177,14 +184,16 @@ func (n *coldNode) putNew(count int, ttl time.Duration) func() int {
 	}
 }
 
-// listFrom returns a call that lists a page from a random key on.
-func (n *coldNode) listFrom(l partition.Listing) func() int {
+// listPages returns a call that lists the next page.
+func (n *coldNode) listPages(l partition.Listing) func() int {
+	l.After = n.key(rand.IntN(n.sessions / 2))
+	l.Bytes = 1 << 20
 	return func() int {
-		l.After, l.Limit, l.Bytes = n.key(rand.IntN(n.sessions/2)), 1000, 1<<20
 		page, err := n.node(1).List(n.t.Context(), l)
 		if err != nil {
 			n.t.Error(err)
 		}
+		l.After = page.Next
 		return len(page.Items)
 	}
 }

@@ -87,3 +87,14 @@ func (s *Store) BlockCacheUse() (blocks, lookups int64) {
 func (s *Store) FailedCompactions() int64 {
 	return s.engine.(*diskEngine).db.Metrics().Compact.FailedCount
 }
+
+// RebuildSegmentFilter rebuilds it from the records or the segments, and calls afterScan for each replica.
+func (s *Store) RebuildSegmentFilter(ctx context.Context, fromRecords bool, afterScan func()) error {
+	return s.rebuildSegmentFilter(ctx, func(ctx context.Context, slot Slot, marks *segmentMarks) error {
+		defer afterScan()
+		if fromRecords {
+			return s.markFromRecords(ctx, slot, marks)
+		}
+		return s.markFromSegments(ctx, slot, marks)
+	})
+}

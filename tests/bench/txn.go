@@ -94,7 +94,7 @@ func (b *bench) checkBalance(n *harness.Node) {
 // measureReceipts writes with idempotency keys at full rate, for longer than their receipts are kept. Memory and disk
 // should then stay level.
 func measureReceipts(b *bench) {
-	const memoryLimit, samples = "GOMEMLIMIT=256MiB", 10
+	const memoryLimit, samples = "GOMEMLIMIT=256MiB", 30
 	var nodes []*harness.Node
 	for i := range 3 {
 		spec := harness.Spec{Name: "peer" + strconv.Itoa(i+1), Durable: true, Env: []string{memoryLimit}, Args: b.nodeFlags()}

@@ -31,6 +31,7 @@ type apps struct {
 
 var everyApp = []func(*apps){
 	(*apps).useRegisters, (*apps).makeKeysPermanent, (*apps).releaseLocks, (*apps).holdLock, (*apps).compareSettings,
+	(*apps).expireSessions,
 }
 
 const (

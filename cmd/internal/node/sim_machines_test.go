@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/partition/storage/storagetest"
 )
 
 // machines are nodes with simulated disks. They can be stopped, killed or powered off, and restarted.
@@ -22,6 +23,7 @@ type machines struct {
 	dir   string // of Raft's directories, which are on this machine's disk
 
 	replaceAfter time.Duration // of all nodes; 0: the default
+	coldReads    bool          // as in world
 
 	mu    sync.Mutex
 	disks map[string]*disk
@@ -45,11 +47,15 @@ func memoryDir(t *testing.T) string {
 // startMachines starts nodes with empty disks.
 func startMachines(c *cluster, dir string, names ...string) *machines {
 	m := newMachines(c, dir, names...)
-	for _, name := range names {
-		m.open(name)
-		c.awaitReady(c.node(name))
-	}
+	m.openAll()
 	return m
+}
+
+func (m *machines) openAll() {
+	for _, name := range m.names {
+		m.open(name)
+		m.c.awaitReady(m.c.node(name))
+	}
 }
 
 func newMachines(c *cluster, dir string, names ...string) *machines {
@@ -88,9 +94,15 @@ func (m *machines) open(name string, options ...func(*Config)) {
 
 func (m *machines) tryOpen(name string, options ...func(*Config)) error {
 	d := m.disk(name)
+	cold := &storagetest.ColdFS{FS: d.fs()}
+	defer cold.IsCold.Store(true) // only afterwards, because Pebble reads under a mutex while it opens
+
 	disk := func(cfg *Config) {
 		cfg.DataDir, cfg.FS, cfg.ReplaceAfter = filepath.Join(m.dir, name), d.fs(), m.replaceAfter
 		cfg.AwaitSync, cfg.WrapRaftCommit = d.syncWALs, d.commitRaft
+		if m.coldReads {
+			cfg.FS, cfg.StoreMemory = cold, 3<<20
+		}
 	}
 	_, err := m.c.tryOpen(name, append(options, disk)...)
 	return err

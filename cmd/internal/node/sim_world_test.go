@@ -22,6 +22,7 @@ type world struct {
 	nodes, onDisk int // the first onDisk nodes have disks
 	zones         bool
 	bursts        bool // each disk is at burstFsync for burstLength, about every burstInterval
+	coldReads     bool // the caches are small, and reads take the time of a cloud disk
 	wrongClocks   bool
 
 	jitter          time.Duration // on each way
@@ -34,6 +35,7 @@ type world struct {
 
 	apps         bool          // programs use the Go client
 	appRoundTrip time.Duration // between them and each node
+	sessions     bool          // one of them lets thousands of keys expire at once
 	hotKey       bool          // one of them queues transactions at one key, for a while
 
 	faults           []fault
@@ -79,6 +81,8 @@ var everyTrait = []trait{
 	{"applications", 0.6, hasPlainLoad, func(w *world) { w.apps = true }},
 	{"far applications", 0.2, hasApps, func(w *world) { w.appRoundTrip = 400 * time.Millisecond }},
 	{"a hot key", 0.2, hasApps, func(w *world) { w.hotKey, w.jitter = true, 15*time.Millisecond }},
+	{"sessions", 0.25, hasApps, func(w *world) { w.sessions = true }},
+	{"cold reads", 0.7, hasSessionsAloneOnDisks, func(w *world) { w.coldReads = true }},
 	{"late faults", 0.4, nil, func(w *world) { w.calm, w.length = time.Minute, w.length+30*time.Second }},
 	{"long faults", 0.6, nil, func(w *world) { w.longestFault = time.Minute }},
 	{"overlapping faults", 0.4, nil, func(w *world) { w.concurrentFaults = maxConcurrentFaults }},
@@ -90,6 +94,9 @@ func hasZones(w *world) bool     { return w.zones }
 func hasApps(w *world) bool      { return w.apps }
 func hasChurn(w *world) bool     { return w.churn }
 func hasPlainLoad(w *world) bool { return !w.churn && !w.idle }
+
+// hasSessionsAloneOnDisks excludes a heavy load, for which the memtables of a small cache are too small.
+func hasSessionsAloneOnDisks(w *world) bool { return w.sessions && hasDisks(w) && w.loadRate == 0 }
 
 // addChurn lets seven nodes join and leave, some of them in memory, under every fault that passes.
 func (w *world) addChurn() {
@@ -185,7 +192,9 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 		}
 	}
 
-	m = startMachines(c, dir, names[:w.onDisk]...)
+	m = newMachines(c, dir, names[:w.onDisk]...)
+	m.coldReads = w.coldReads
+	m.openAll()
 	c.startAll(names[w.onDisk:]...)
 	for _, name := range m.names {
 		device := m.disk(name).device

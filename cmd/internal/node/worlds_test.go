@@ -57,6 +57,13 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	runWorld(t, w, nil)
 }
 
+func TestSessionsExpireOnColdDisks(t *testing.T) {
+	t.Parallel()
+	w := worldWith(soak.Seed(t), "applications", "sessions", "cold reads")
+	w.length = sessionTTL + 20*time.Second
+	runWorld(t, w, nil)
+}
+
 // runWorld runs a world, and checks it. If there is a script, the faults last until that returns.
 func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 	dir := memoryDir(t)

@@ -38,6 +38,7 @@ type Manager struct {
 // New returns a Manager, which Watch keeps up to date. repairReserve is in bytes; 0 stands for the default.
 func New(store *storage.Store, disk *limits.Disk, repairReserve int64, log *slog.Logger) *Manager {
 	mgr := &Manager{store: store, disk: disk, log: log, configuredReserve: repairReserve}
+	mgr.sizes.turn = make(chan struct{}, 1)
 	mgr.warnIfReserveCapped(disk.Space())
 	return mgr
 }

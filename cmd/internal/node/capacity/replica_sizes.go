@@ -3,7 +3,6 @@ package capacity
 import (
 	"math"
 	"slices"
-	"sync"
 	"time"
 
 	"pipelinedht/cmd/internal/member"
@@ -30,7 +29,7 @@ func (s replicaSize) footprint() int64 { return s.bytes + s.keys*keyOverhead }
 
 // sizeCache has the sizes of a node's replicas. It reads them on demand, so a node pays nothing while nobody asks.
 type sizeCache struct {
-	mu     sync.Mutex
+	turn   chan struct{} // of capacity 1; a lock that is held across reads of the disk, so that simulated time passes
 	host   *host.Host
 	sizes  []replicaSize // by partition; never edited in place
 	next   int           // the partition to read first
@@ -38,9 +37,9 @@ type sizeCache struct {
 }
 
 // get returns the sizes by partition. h must have a map.
-func (c *sizeCache) get(h *host.Host) []replicaSize {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (c *sizeCache) get(h *host.Host, self partition.NodeID) []replicaSize {
+	c.turn <- struct{}{}
+	defer func() { <-c.turn }()
 
 	if c.host != h {
 		c.host = h
@@ -55,6 +54,9 @@ func (c *sizeCache) get(h *host.Host) []replicaSize {
 	c.sizes = slices.Clone(c.sizes)
 	for start := time.Now(); c.next < len(c.sizes); c.next++ {
 		if time.Since(start) > sizesTimeout {
+			if c.readAt.IsZero() {
+				extrapolate(c.sizes, c.next, h.Map().Table, self)
+			}
 			return c.sizes
 		}
 		c.sizes[c.next].keys, c.sizes[c.next].bytes = h.Usage(partition.ID(c.next))
@@ -63,6 +65,26 @@ func (c *sizeCache) get(h *host.Host) []replicaSize {
 	c.next = 0
 	c.readAt = time.Now()
 	return c.sizes
+}
+
+// extrapolate gives the node's replicas from unread on the mean size of those before. Keys are spread by hash, so that
+// is close.
+func extrapolate(sizes []replicaSize, unread int, table []partition.Row, self partition.NodeID) {
+	var sum replicaSize
+	var count int64
+	for p := range sizes {
+		if !table[p].HasData(self) {
+			continue
+		}
+
+		if p < unread {
+			sum.keys += sizes[p].keys
+			sum.bytes += sizes[p].bytes
+			count++
+		} else if count > 0 {
+			sizes[p] = replicaSize{sum.keys / count, sum.bytes / count}
+		}
+	}
 }
 
 // replicaUsage counts a node's replicas, and the bytes that they take in its store.
@@ -83,7 +105,7 @@ type replicaUsage struct {
 // measureReplicas measures the replicas of a host, which must have a map.
 func (mgr *Manager) measureReplicas(h *host.Host, m *partition.Map, self partition.NodeID) (usage replicaUsage) {
 	var all, inSync, placed, largest int64
-	for p, size := range mgr.sizes.get(h) {
+	for p, size := range mgr.sizes.get(h, self) {
 		row := &m.Table[p]
 		bytes := size.footprint()
 		all += bytes

@@ -1,0 +1,115 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+const (
+	sessionTTL = 20 * time.Second
+	// unreadSessions is the prefix of keys that no client touches again, so only the expirer can delete them.
+	unreadSessions = "unread/"
+)
+
+// expireSessions checks P18. Thousands of keys fall due at once, while others are extended at the last moment.
+func (a *apps) expireSessions() {
+	if !a.world.sessions {
+		return
+	}
+
+	c := a.newClient(a.addresses(0, a.world.nodes)...)
+	a.load.spawn(func() {
+		for a.load.sleep(time.Second) {
+			a.leaveSessions(c)
+			a.load.sleep(sessionTTL)
+		}
+	})
+	a.repeat("sliding", time.Second, a.extendAtLastMoment)
+
+	a.promise(func() error {
+		time.Sleep(2 * sessionTTL)
+		return a.checkNoSessionsStored()
+	})
+}
+
+// leaveSessions writes sessions, and checks that they are gone soon after their expiry.
+func (a *apps) leaveSessions(c *client.Client) {
+	const grace = 5 * time.Second // for the deletes, and for a clock that runs slow
+
+	value := bytes.Repeat([]byte("s"), 1000)
+	var puts []record.Operation
+	for _, key := range numbered(unreadSessions, soak.Size(2000, 4000)) {
+		puts = append(puts, record.Operation{Op: "put", Record: record.Record{Key: key, Value: value, TTL: sessionTTL}})
+	}
+	for _, err := range c.Batch(a.load.ctx, slices.Values(puts)) {
+		if err != nil {
+			return
+		}
+	}
+
+	if !a.load.sleep(sessionTTL + grace) {
+		return
+	}
+	if len(a.world.faults) == 0 {
+		err := a.checkNoSessionsStored()
+		a.promise(func() error { return err })
+	}
+}
+
+// checkNoSessionsStored looks into the stores, because a request would itself delete what has expired. So no node may
+// stop meanwhile.
+func (a *apps) checkNoSessionsStored() error {
+	c := a.load.c
+	for _, name := range a.world.names() {
+		left := 0
+		for _, r := range c.storedReplicas(name) {
+			harness.Must(c.t, c.node(name).store.Keys(r.Slot, []byte(unreadSessions), func(key []byte, rec partition.Record) bool {
+				isSession := bytes.HasPrefix(key, []byte(unreadSessions))
+				if isSession && !rec.Tombstone {
+					left++
+				}
+				return isSession
+			}))
+		}
+		if left > 0 {
+			return fmt.Errorf("%s still stores %d expired sessions at %v", name, left, a.timeline.now())
+		}
+	}
+	return nil
+}
+
+// extendAtLastMoment races the expirer with a renewal or a transaction. The key must stay if that wins, and must not come
+// back if it loses.
+func (a *apps) extendAtLastMoment(ctx context.Context, c *client.Client, key string) {
+	const ttl = 2 * time.Second
+	r := a.world.random(key)
+	if _, err := c.Put(ctx, key, []byte("v"), client.PutOptions{TTL: ttl, Condition: client.Condition{IfAbsent: true}}); err != nil {
+		return
+	}
+	time.Sleep(between(r, ttl-100*time.Millisecond, ttl+20*time.Millisecond))
+
+	var err error
+	if r.IntN(2) == 0 {
+		err = c.Renew(ctx, key, 0, client.Condition{})
+	} else {
+		_, err = c.Atomic(ctx, []record.Operation{
+			{Op: "delete", Record: record.Record{Key: "other/" + key}},
+			{Op: "put", IfMatch: "*", Record: record.Record{Key: key, Value: []byte("v")}},
+		})
+	}
+
+	if err == nil {
+		a.promiseKey(key, "v", "extended in time")
+	} else if value, err := c.Get(ctx, key); err == nil && !value.Found {
+		a.promiseKey(key, "", "seen to have expired")
+	}
+}

@@ -1,0 +1,143 @@
+package host
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+)
+
+// nodeWithBacklog starts a cold node whose sessions have all expired ten minutes ago or more.
+func nodeWithBacklog(t *testing.T, sessions int, ttl time.Duration) *coldNode {
+	n := startColdNode(t, sessionSet{sessions: sessions, partitions: 2, ttl: ttl}, vfs.NewMem(), "data")
+	n.restartAfter(func() { time.Sleep(time.Until(n.firstExpiry) + ttl + 10*time.Minute) })
+	return n
+}
+
+func TestBacklogExpiresAtTheDisksRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := nodeWithBacklog(t, 30_000, time.Hour)
+		defer n.close()
+
+		began := time.Now().Add(maxExpiryInterval)
+		if late := n.lockLateness(); late > 500*time.Millisecond {
+			t.Errorf("a lock has passed %v late", late)
+		}
+		if rate := (coldRate{keys: n.entries(), took: time.Since(began)}); rate.ofDisk() < 0.7 {
+			t.Errorf("%d keys have expired in %v", rate.keys, rate.took)
+		}
+		if lag := n.node(1).Status().ExpiryLag; lag < 10*time.Minute {
+			t.Errorf("the lag is %v", lag)
+		}
+
+		start := time.Now()
+		n.node(1).expirer.pruneIndex(t.Context())
+		if took := time.Since(start); took > 100*time.Millisecond {
+			t.Errorf("pruning has read the backlog for %v", took)
+		}
+	})
+}
+
+// More than a batch of stale entries come first, and all entries have the same time.
+func TestBacklogEndsBehindStaleEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const sessions, replaced = 3000, 1500
+		n := startColdNode(t, sessionSet{sessions: sessions, partitions: 1, ttl: time.Microsecond}, vfs.NewMem(), "data")
+		defer n.close()
+		n.writeAll(replaced, func(i int) partition.Op { return partition.Op{Kind: partition.OpPut, Key: n.key(i)} })
+		n.restartAfter(func() { time.Sleep(2 * time.Hour) })
+		n.del(1, "ready")
+
+		time.Sleep(5 * time.Second)
+		if left, lag := len(n.records(1, 0)), n.node(1).Status().ExpiryLag; left != replaced || lag != 0 {
+			t.Errorf("%d keys are left, and the lag is %v", left, lag)
+		}
+		time.Sleep(pruneInterval)
+		if left := n.indexedExpiries(1); left != 0 {
+			t.Errorf("%d stale entries are left", left)
+		}
+	})
+}
+
+func TestWaiterExpiresLockThatWasShortened(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := meteredNode(t, 1)
+		defer w.close()
+		w.putWithTTL(1, "lock", "mine", time.Hour)
+		free := w.await(t.Context(), 1, partition.Wait{Key: []byte("lock"), Absent: true, Writes: true})
+		time.Sleep(1100 * time.Millisecond)
+
+		w.write(1, partition.Op{Kind: partition.OpRenew, Key: []byte("lock"), TTL: time.Second})
+		w.node(1).replicas.states[0].nextExpiry.take() // so that the expirer leaves it to the waiter
+		expectSoon(t, "the expiry of a lock", free, time.Second+2*expiryGrace)
+	})
+}
+
+func TestFailedExpiryIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var isRefusing atomic.Bool
+		h, closeAll := openTest(t, func(c *Config) {
+			c.UnservedErr = func(partition.ID, time.Duration) error {
+				if isRefusing.Load() {
+					return errBroken
+				}
+				return nil
+			}
+		})
+		defer closeAll()
+		_, _, err := h.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k"), TTL: time.Second})
+		succeed(t, err)
+
+		isRefusing.Store(true)
+		time.Sleep(maxWriteDelay + 2*pruneInterval)
+		isRefusing.Store(false)
+		time.Sleep(time.Second)
+
+		res, err := h.replicas.get(0, []byte("k"), 0)
+		defer res.Close()
+		if res.Found || err != nil {
+			t.Errorf("the value is still stored: %v", err)
+		}
+	})
+}
+
+func TestExpiryTakesOnlyWhatItNeedsToKeepUp(t *testing.T) {
+	var pace expiryPace
+	for _, tt := range []struct {
+		name             string
+		behind, progress time.Duration
+		want             int
+	}{
+		{"on time", minExpiryInterval, 0, minExpiryReaders},
+		{"not gaining", time.Minute, time.Second, maxExpiryReaders},
+		{"gaining", time.Hour, 2 * time.Second, minExpiryReaders},
+	} {
+		for range 20 {
+			pace.adjust(tt.behind, tt.progress, time.Second)
+		}
+		if pace.readers() != tt.want {
+			t.Errorf("%s: %d readers, want %d", tt.name, pace.readers(), tt.want)
+		}
+	}
+}
+
+// Each commit takes 500 puts, so it must take as many deletes.
+func TestExpiryKeepsUpWithBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startColdNode(t, sessionSet{partitions: 2}, vfs.NewMem(), "data")
+		defer n.close()
+		n.fsyncTime.Store(int64(200 * time.Millisecond))
+		for start := time.Now(); time.Since(start) < 3*time.Second; {
+			n.putNew(500, time.Second)()
+		}
+
+		time.Sleep(2500 * time.Millisecond)
+		if left := n.indexedExpiries(1); left > 0 {
+			t.Errorf("%d keys are left", left)
+		}
+	})
+}

@@ -1,0 +1,49 @@
+package host
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/txn"
+)
+
+func TestSweepSparesReceiptThatIsReplacedMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, closeAll := openTest(t, nil)
+		defer closeAll()
+		succeed(t, write(h, "k"))
+		store := func(name txn.Name, expires partition.Time) {
+			receipt := partition.KeyState{Key: name.ReceiptKey(), Found: true, Record: partition.Record{Stamp: 1, Expires: expires}}
+			h.committer.betweenCommits(t.Context(), func() {
+				succeed(t, h.committer.add(&replica.Write{Chunk: &replica.Chunk{Values: []partition.KeyState{receipt}}}))
+				succeed(t, h.committer.commit())
+			})
+		}
+		expired, replaced := txn.Name{1}, txn.Name{2}
+		store(expired, 1)
+		store(replaced, 1)
+
+		sweeper := *h.receipts
+		hasScanned := false
+		sweeper.betweenCommits = func(ctx context.Context, f func()) bool {
+			if hasScanned {
+				store(replaced, never)
+			}
+			hasScanned = true
+			return h.committer.betweenCommits(ctx, f)
+		}
+		pass := receiptPass{receiptSweeper: &sweeper, now: 2, from: []byte(txn.ReceiptPrefix)}
+		pass.step(t.Context())
+
+		for name, want := range map[txn.Name]bool{expired: false, replaced: true} {
+			res, err := h.replicas.get(0, name.ReceiptKey(), 0)
+			if res.Found != want || err != nil {
+				t.Errorf("receipt %d: found %t, %v", name[0], res.Found, err)
+			}
+			res.Close()
+		}
+	})
+}
