@@ -32,6 +32,7 @@ type apps struct {
 var everyApp = []func(*apps){
 	(*apps).useRegisters, (*apps).makeKeysPermanent, (*apps).releaseLocks, (*apps).holdLock, (*apps).compareSettings,
 	(*apps).expireSessions,
+	(*apps).restoreKeys,
 }
 
 const (
