@@ -16,6 +16,7 @@
 # make bench-peers   the same beside etcd, NATS and Redis, which it installs first (Redis: Debian, as root)
 # make bench-clients our Go client beside those of etcd and NATS, and of the last release: FLAGS=… (-h lists them)
 # make bench-size    nodes with far more data than memory, and an operator's run; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
+# make bench-sessions its last part alone: sessions on a simulated cloud disk; it needs 6 GB in TMPDIR: SESSIONS=…
 # make bench-faults  what applications feel of a sick machine, beside etcd: FLAGS=… (tests/chaos/README.md lists them)
 
 GO ?= go
@@ -44,7 +45,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos rehearsal bench bench-peers bench-clients bench-size bench-faults
+.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos rehearsal bench bench-peers bench-clients bench-size bench-sessions bench-faults
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')

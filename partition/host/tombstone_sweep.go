@@ -71,7 +71,7 @@ func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
 	var after []byte
 	for {
 		var keys [][]byte
-		err := s.store.Tombstones(slot, after, func(key []byte) bool {
+		err := s.store.IndexedTombstones(slot, after, func(key []byte) bool {
 			keys = append(keys, bytes.Clone(key))
 			return len(keys) < sweepPageSize
 		})
@@ -80,7 +80,13 @@ func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
 		}
 
 		err = forEachParallel(ctx, sweepConcurrency, keys, func(ctx context.Context, key []byte) error {
-			_, _, err := s.write(ctx, partition.Op{Kind: partition.OpSweep, Key: key})
+			rec, _, closer, err := s.store.Get(slot, key, 0)
+			closer.Close()
+			if err != nil || !rec.Tombstone {
+				return err
+			}
+
+			_, _, err = s.write(ctx, partition.Op{Kind: partition.OpSweep, Key: key})
 			return err
 		})
 		if err != nil {

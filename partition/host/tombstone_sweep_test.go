@@ -24,7 +24,12 @@ func (w *world) importing(id id, on bool) {
 func (w *world) tombstones(on id) (count int) {
 	w.t.Helper()
 	for _, c := range w.replicas(on) {
-		err := w.node(on).cfg.Store.Tombstones(c.Slot, nil, func([]byte) bool { count++; return true })
+		err := w.node(on).cfg.Store.Keys(c.Slot, nil, func(_ []byte, rec partition.Record) bool {
+			if rec.Tombstone {
+				count++
+			}
+			return true
+		})
 		if err != nil {
 			w.t.Fatal(err)
 		}

@@ -188,7 +188,7 @@ func TestExpiryScanSkipsDeletedValues(t *testing.T) {
 		view := w.node(1).cfg.Store.View(w.node(1).replicas.slot(0)) // so that no compaction drops the deleted entries
 		defer view.Close()
 		w.writeAll(sessions, func(i int) partition.Op { return partition.Op{Kind: partition.OpDelete, Key: session(i)} })
-		time.Sleep(10 * time.Second) // for the compactions that the deletes cause
+		time.Sleep(2 * scrubDelay) // for the scrub, and the compactions that the deletes cause
 		read := disk.cost(func() {
 			for range 5 {
 				w.putWithTTL(1, "lock", "v", time.Second)

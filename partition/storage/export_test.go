@@ -98,3 +98,14 @@ func (s *Store) RebuildSegmentFilter(ctx context.Context, fromRecords bool, afte
 		return s.markFromSegments(ctx, slot, marks)
 	})
 }
+
+// Tombstones is IndexedTombstones without the stale entries.
+func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error {
+	var readErr error
+	err := r.IndexedTombstones(s, after, func(key []byte) bool {
+		rec, _, closer, err := r.Get(s, key, 0)
+		readErr = errors.Join(err, closer.Close())
+		return readErr == nil && (!rec.Tombstone || f(key))
+	})
+	return errors.Join(err, readErr)
+}

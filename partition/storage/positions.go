@@ -17,7 +17,7 @@ type positionCache struct {
 	hasTombstones sync.Map // Slot to bool: see mayHaveTombstones
 	journals      journalSizes
 
-	mu       sync.Mutex
+	mu       fairMutex
 	bySlot   map[Slot]partition.Position
 	measured map[Slot]measurement // see BoundCompacted
 }

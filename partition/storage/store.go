@@ -128,7 +128,7 @@ func (s *Store) openDisk(o Options) error {
 func (s *Store) attach(e engine) (created bool, err error) {
 	s.engine = e
 	s.from = e
-	s.positions = positionCache{reader: s.reader, bySlot: make(map[Slot]partition.Position)}
+	s.positions = positionCache{reader: s.reader, mu: newFairMutex(), bySlot: make(map[Slot]partition.Position)}
 
 	v, found, err := s.nodeValue(appendPrefix(nil, nodeSlot, kindFormat))
 	if err != nil {

@@ -1,16 +1,9 @@
 package storage
 
-// Tombstones calls f with the keys above after (all, if after is empty) whose record is a tombstone, ascending, until
-// f returns false. It uses the tombstone index and skips stale entries. key is valid only during the call of f.
-func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error {
-	return r.scanKind(s, kindTombstones, KeyAfter(after), nil, func(key, _ []byte) (bool, error) {
-		rec, found, closer, err := r.Get(s, key, 0)
-		if err != nil {
-			return false, err
-		}
-		more := !found || !rec.Tombstone || f(key)
-		return more, closer.Close()
-	})
+// IndexedTombstones calls f with the keys above after (all, if after is empty) in the tombstone index, ascending, until
+// f returns false. Some may have a value again. key is valid only during the call of f.
+func (r reader) IndexedTombstones(s Slot, after []byte, f func(key []byte) bool) error {
+	return r.scanKind(s, kindTombstones, KeyAfter(after), nil, func(key, _ []byte) (bool, error) { return f(key), nil })
 }
 
 // mayHaveTombstones reports whether a replica's tombstone index may have entries. Most never have any, and then a
