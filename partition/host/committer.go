@@ -257,7 +257,7 @@ type batchedExpiry struct {
 	expiry partition.Time
 }
 
-// addExpiry records the expiry of a value in the batch; 0: never.
+// addExpiry records the expiry of a value in the batch; 0: never. It also tells a sweep that a receipt is new.
 func (c *committer) addExpiry(state *replicaState, key []byte, expiry partition.Time) {
 	if state.rewritten != nil && txn.IsHidden(key) {
 		state.rewritten[string(key)] = true

@@ -53,7 +53,8 @@ func TestSessionsOnColdDisk(t *testing.T) {
 
 		n.restartAfter(func() { time.Sleep(time.Until(n.firstExpiry) + 20*time.Minute) })
 		fmt.Printf("a dead holder's lock passes %v late\n", n.lockLateness().Round(time.Millisecond))
-		n.expiry(2 * warmUp).print("expiry, 20 min behind; p99 of GETs")
+		n.expiry(warmUp).print("expiry, 20 min behind; p99 of GETs")
+		n.expiry(warmUp).print("the same, once the cache is full")
 		n.load(4, warmUp/10, n.putNew(1000, n.ttl)).print("import with TTLs, meanwhile")
 	})
 }

@@ -11,8 +11,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// This file finds the due keys in the store's expiry index. No scan starts at the index's beginning, except after a
-// restart: it would step over the entries of all deleted values, until a compaction drops them.
+// This file finds the due keys in the store's expiry index. Each scan starts where the last has ended. From the
+// beginning it would step over the entries of all deleted values, until a compaction drops them.
 
 const (
 	// expiryHorizon is how far ahead a scan looks for the next expiry. Deleted entries lie ahead, too.

@@ -4,7 +4,7 @@ import "time"
 
 const (
 	// minExpiryReaders just fill a disk of 1 ms and 3,000 reads a second, so a client's read hardly queues behind them.
-	minExpiryReaders = 4
+	minExpiryReaders = 3
 	// maxExpiryReaders get a fair share of a disk that clients saturate.
 	maxExpiryReaders = 64
 	// expiriesPerReader makes a batch's reads take far longer than its commit, during which the disk idles.

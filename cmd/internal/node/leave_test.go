@@ -183,7 +183,7 @@ func TestLeaverDropsTombstonesOnceJoined(t *testing.T) {
 		n := c.node("b")
 		replicas, err := n.store.Replicas(n.membership().Record.Generation)
 		for _, r := range replicas {
-			err = errors.Join(err, n.store.Tombstones(r.Slot, nil, func(key []byte) bool {
+			err = errors.Join(err, n.store.IndexedTombstones(r.Slot, nil, func(key []byte) bool {
 				t.Errorf("b still remembers that %s was deleted", key)
 				return true
 			}))
