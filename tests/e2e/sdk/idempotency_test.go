@@ -184,6 +184,7 @@ func TestSDKReadsRingForOwnIdempotencyKey(t *testing.T) {
 		d.expect(t, starting.target(), "add", add, "42")
 
 		guarded := newFakeClusterAt(t, 5, "200 42")
+		guarded.nodes = guarded.nodes[:1] // a client may ask a second node
 		guarded.failRing(401)
 		expectError(guarded.target(), "401")
 		d.expect(t, guarded.target(), "add", add, "42") // the node has got the token meanwhile
@@ -277,6 +278,15 @@ func TestSDKNoticesUpgrade(t *testing.T) {
 		nodes.setLevel(5)
 		d.expect(t, nodes.target(), "sleep", args{"seconds": 11}, "")
 		d.expect(t, nodes.target(), "add", add, "42")
+
+		nodes = newFakeClusterAt(t, 8, "200")
+		d.expect(t, nodes.target(), "renew", outageCalls["renew"], "null")
+		nodes.setLevel(9)
+		d.expect(t, nodes.target(), "sleep", args{"seconds": 11}, "")
+		d.expect(t, nodes.target(), "renew", outageCalls["renew"], "null")
+		if got, want := nodes.attempts(), "a a1"; got != want {
+			t.Errorf("got the renewals %s, want %s", got, want)
+		}
 	})
 }
 

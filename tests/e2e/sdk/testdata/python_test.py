@@ -201,10 +201,13 @@ class TableTest(unittest.TestCase):
                 raise dht.Unknown("lost")
 
         for kind, key in (Shop, self.key + "@shop"), (WithoutOptions, self.key), (LosesResponse, self.key):
-            with self.subTest(kind.__name__), kind() as table:
+            with self.subTest(kind.__name__), kind() as table, warnings.catch_warnings(record=True) as warned:
+                warnings.simplefilter("always", UserWarning)
                 with table.lock(self.key, wait=0) as lock:
                     self.assertEqual(self.table.read(key).version, lock.token)
                 self.assertNotIn(key, self.table)
+                is_bypassed = any("bypasses" in str(warning.message) for warning in warned)
+                self.assertEqual(is_bypassed, kind is WithoutOptions)
 
     def test_fills_a_transaction_with_text(self):
         texts = ["x" * 1_000_000, "я" * 500_000, '"' * 780_000, "\ufeff\x85\0\n" + "x" * 99]
@@ -308,6 +311,16 @@ class AsyncTableTest(unittest.TestCase):
                 self.assertEqual(sorted(sums), list(range(1, 301)))
             self.assertLessEqual(len(os.listdir("/dev/fd")), files)
         asyncio.run(main())
+
+    def test_transactions_queue_for_their_keys_without_deadlock(self) -> None:
+        async def main() -> None:
+            adds = [dht.Add(self.id() + "a"), dht.Add(self.id() + "b")]
+            async with dht.AsyncTable() as table:
+                await table.atomic(adds)
+                await asyncio.gather(*(table.atomic(order) for order in [adds, adds, adds[::-1]]))
+
+        with mock.patch("dht._MAX_REQUESTS_PER_KEY", 1):
+            asyncio.run(asyncio.wait_for(main(), 30))
 
     def test_lock_excludes_tasks_that_share_it(self):
         async def increment(table, lock):
