@@ -114,6 +114,7 @@ func TestAbandonedWritesDoNotPileUpBehindHungDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 
+		time.Sleep(2 * scrubDelay) // the scrub's write would wait for a mutex, which stops simulated time
 		d.delay.Store(int64(30 * time.Second))
 		for i := range 20 {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
