@@ -98,9 +98,10 @@ func TestFailedExpiryIsRetried(t *testing.T) {
 		time.Sleep(time.Second)
 
 		res, err := h.replicas.get(0, []byte("k"), 0)
+		succeed(t, err)
 		defer res.Close()
-		if res.Found || err != nil {
-			t.Errorf("the value is still stored: %v", err)
+		if res.Found {
+			t.Error("the value is still stored")
 		}
 	})
 }
