@@ -87,3 +87,25 @@ func (s *Store) BlockCacheUse() (blocks, lookups int64) {
 func (s *Store) FailedCompactions() int64 {
 	return s.engine.(*diskEngine).db.Metrics().Compact.FailedCount
 }
+
+// RebuildSegmentFilter rebuilds it from the records or the segments, and calls afterScan for each replica.
+func (s *Store) RebuildSegmentFilter(ctx context.Context, fromRecords bool, afterScan func()) error {
+	return s.rebuildSegmentFilter(ctx, func(ctx context.Context, slot Slot, marks *segmentMarks) error {
+		defer afterScan()
+		if fromRecords {
+			return s.markFromRecords(ctx, slot, marks)
+		}
+		return s.markFromSegments(ctx, slot, marks)
+	})
+}
+
+// Tombstones is IndexedTombstones without the stale entries.
+func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error {
+	var readErr error
+	err := r.IndexedTombstones(s, after, func(key []byte) bool {
+		rec, _, closer, err := r.Get(s, key, 0)
+		readErr = errors.Join(err, closer.Close())
+		return readErr == nil && (!rec.Tombstone || f(key))
+	})
+	return errors.Join(err, readErr)
+}
