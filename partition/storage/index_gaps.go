@@ -79,6 +79,9 @@ func (d *diskEngine) scanAroundGaps(
 			err = readError(slotOf(lower), lower, closeErr)
 		}
 	}()
+	if err := d.failure.checkAfterRead(slotOf(lower)); err != nil {
+		return longest, err
+	}
 
 	// Unlike Next, NextPrefix seeks past the old versions of a key that is deleted and written again and again.
 	first, next := it.First, it.NextPrefix
