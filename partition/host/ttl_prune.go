@@ -6,6 +6,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
 )
 
 const (
@@ -40,6 +41,8 @@ func (e *expirer) pruneIndex(ctx context.Context) {
 //
 // It stops at the first value that is still there. What follows is the primary's backlog, which would otherwise be read
 // on every replica once a minute. For the same reason its batches start with a single key.
+//
+// It passes a locked key, though. That can stay for hours, and each attempt to delete it reads the entries that follow.
 func (e *expirer) pruneReplica(ctx context.Context, p partition.ID, scan *expiryScan, stale *storage.Batch) partition.Time {
 	for limit := 1; !scan.isDone() && ctx.Err() == nil; limit = min(2*limit, maxPruneBatch) {
 		due, err := e.replicas.advance(p, scan, limit)
@@ -51,7 +54,10 @@ func (e *expirer) pruneReplica(ctx context.Context, p partition.ID, scan *expiry
 		for _, k := range due.keys {
 			switch k.state {
 			case isCurrent:
-				return k.At
+				if !e.isLocked(&k) {
+					return k.At
+				}
+				e.replicas.states[p].nextStale.lower(k.At) // the transaction may yet make the entry stale
 			case isStale:
 				stale.DeleteExpiry(k.slot, k.At, k.Key)
 			}
@@ -63,4 +69,11 @@ func (e *expirer) pruneReplica(ctx context.Context, p partition.ID, scan *expiry
 		}
 	}
 	return scan.from.At
+}
+
+// isLocked reports whether a transaction has locked a key. It asks the store, because only a primary's core knows locks.
+func (e *expirer) isLocked(k *dueKey) bool {
+	_, found, closer, _ := e.store.Get(k.slot, txn.IntentKey(k.Key), 0) // after an error, pruning only stops early
+	closer.Close()
+	return found
 }
