@@ -12,7 +12,7 @@ import (
 // handoffs keeps the cancellation of one request from ending another.
 //
 // If a response has no body, net/http hands its connection to the next request before it delivers the response. A
-// cancellation in between closes the connection, and the next request fails with an error that is not its own. So here a
+// cancellation of either closes the connection, and the other request fails with an error that is not its own. So here a
 // request writes to a connection only when the previous one has returned, and takes another if it finds it closed.
 type handoffs struct {
 	mu       sync.Mutex
@@ -34,7 +34,7 @@ func (h *handoffs) trace(ctx context.Context, use *connUse, sent *atomic.Bool) c
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { h.release(use) }, // net/http may try several
 		GotConn: func(got httptrace.GotConnInfo) {
-			h.acquire(ctx, use, got)
+			h.acquire(use, got)
 			if !use.wasClosed {
 				sent.Store(true)
 			}
@@ -42,8 +42,8 @@ func (h *handoffs) trace(ctx context.Context, use *connUse, sent *atomic.Bool) c
 	})
 }
 
-// acquire waits until the previous request can no longer close the connection.
-func (h *handoffs) acquire(ctx context.Context, use *connUse, got httptrace.GotConnInfo) {
+// acquire waits until the previous request has returned. That has its response already, so even a cancelled one may wait.
+func (h *handoffs) acquire(use *connUse, got httptrace.GotConnInfo) {
 	use.conn = got.Conn
 	use.released = make(chan struct{})
 	h.mu.Lock()
@@ -52,10 +52,7 @@ func (h *handoffs) acquire(ctx context.Context, use *connUse, got httptrace.GotC
 	h.mu.Unlock()
 
 	if previous != nil {
-		select {
-		case <-previous:
-		case <-ctx.Done():
-		}
+		<-previous
 	}
 	use.wasClosed = got.Reused && use.conn.SetWriteDeadline(time.Time{}) != nil // which fails only then
 }

@@ -32,3 +32,19 @@ func TestCancellationSparesTheNextCallOnItsConnection(t *testing.T) {
 		}
 	})
 }
+
+func TestCancellationSparesThePreviousCallOnItsConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clientOfSlowNode(t, func(*http.Request) {})
+		delayDelivery := &httptrace.ClientTrace{PutIdleConn: func(error) {
+			go getWithin(c, "cancelled", time.Millisecond)
+			time.Sleep(time.Second)
+		}}
+
+		_, err := c.Put(httptrace.WithClientTrace(t.Context(), delayDelivery), "previous", nil, PutOptions{})
+
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
