@@ -3,9 +3,11 @@ package chaos
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -94,10 +96,27 @@ func (s *scene) restartLeaver() {
 	}
 
 	s.sleep(0, 2*time.Second)
+	s.readIfOpen(leaver)
 	s.seedKeys(leaver)
 	s.must(s.requestJoin(leaver))
 	stop()
 	s.admit(leaver)
+}
+
+// readIfOpen writes a new register in the cluster, and reads it through the leaver if clients may use that. On a busy
+// machine, the workload's own requests may all miss the moments between its restarts.
+func (s *scene) readIfOpen(leaver *member) {
+	done, isOpen := leaver.tryAcquire()
+	if !isOpen {
+		return
+	}
+	defer done()
+
+	// The history has the outcomes.
+	key := fmt.Sprintf("register-left-%d", s.rng.Uint64())
+	stayer := s.members[slices.IndexFunc(s.members, func(m *member) bool { return m != leaver })]
+	_, _, _ = harness.Send(s.history, checkerClient, stayer.Client, lincheck.Input{Kind: lincheck.Write, Key: key, Value: "v"})
+	_, _, _ = harness.Send(s.history, checkerClient, leaver.Client, lincheck.Input{Kind: lincheck.Read, Key: key})
 }
 
 // startLoadBalancer opens a node to clients whenever its /readyz returns 200, until stop is called.
