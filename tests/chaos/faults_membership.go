@@ -3,7 +3,6 @@ package chaos
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -86,6 +85,7 @@ func (s *scene) restartLeaver() {
 
 	for range 1 + s.rng.IntN(3) {
 		s.sleep(0, 2*time.Second)
+		s.readIfOpen(leaver)
 		if s.rng.IntN(2) == 0 {
 			s.kill(leaver)
 		} else {
@@ -96,7 +96,6 @@ func (s *scene) restartLeaver() {
 	}
 
 	s.sleep(0, 2*time.Second)
-	s.readIfOpen(leaver)
 	s.seedKeys(leaver)
 	s.must(s.requestJoin(leaver))
 	stop()
@@ -104,7 +103,7 @@ func (s *scene) restartLeaver() {
 }
 
 // readIfOpen writes a new register in the cluster, and reads it through the leaver if clients may use that. On a busy
-// machine, the workload's own requests may all miss the moments between its restarts.
+// machine, the workload's own requests may all miss that moment.
 func (s *scene) readIfOpen(leaver *member) {
 	done, isOpen := leaver.tryAcquire()
 	if !isOpen {
@@ -114,8 +113,7 @@ func (s *scene) readIfOpen(leaver *member) {
 
 	// The history has the outcomes.
 	key := fmt.Sprintf("register-left-%d", s.rng.Uint64())
-	stayer := s.members[slices.IndexFunc(s.members, func(m *member) bool { return m != leaver })]
-	_, _, _ = harness.Send(s.history, checkerClient, stayer.Client, lincheck.Input{Kind: lincheck.Write, Key: key, Value: "v"})
+	_, _, _ = harness.Send(s.history, checkerClient, s.randomMember().Client, lincheck.Input{Kind: lincheck.Write, Key: key, Value: "v"})
 	_, _, _ = harness.Send(s.history, checkerClient, leaver.Client, lincheck.Input{Kind: lincheck.Read, Key: key})
 }
 
