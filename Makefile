@@ -95,10 +95,11 @@ lint:
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
 	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
+	@$(call check,tsc,$(CHECK_JS) --module nodenext --typeRoots $$(npm root --global)/@types --types node httpapi/client/javascript/node.js)
 	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js sizes.js))
 	@$(call check,tsc,$(CHECK_JS) --module nodenext tests/rehearsal/testdata/shop.mjs tests/chaos/testdata/caller.mjs)
 	@$(call check,tsc,--noEmit --project tests/e2e/deploy/testdata)
-	@$(call check,oxlint,--deny-warnings tests/chaos tests/e2e tests/rehearsal)
+	@$(call check,oxlint,--deny-warnings httpapi/client/javascript/node.js tests/chaos tests/e2e tests/rehearsal)
 
 # check runs a tool for Python or JavaScript. Only CI insists on it.
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
@@ -122,9 +123,12 @@ test: build
 # This is go test, but it ends with the tests that failed or were skipped, and why.
 LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off -timeout 30m
 
-# These tests wait more than they work.
+# These tests wait more than they work. Those of the clients run alone, since a client leaves a node that takes a second.
+E2E_PACKAGES = $(shell $(GO) list -tags=e2e $(E2E))
 e2e: build
-	$(LONG_TEST) -tags=e2e -p 2 -parallel 4 $(E2E)
+	@status=0; for packages in "$(filter %/sdk,$(E2E_PACKAGES))" "$(filter-out %/sdk,$(E2E_PACKAGES))"; do \
+		[ -z "$$packages" ] || $(LONG_TEST) -tags=e2e -p 2 -parallel 4 $$packages || status=1; \
+	done; exit $$status
 
 # Only the packages whose tests import tests/soak behave differently with its tag.
 SOAKED = $(shell $(GO) list -tags=soak -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/\[.*tests\/soak/ {print $$1}')

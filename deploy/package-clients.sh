@@ -23,7 +23,7 @@ trap 'rm -rf "$copy"' EXIT
 cd "$(dirname "$0")/.."
 mkdir -p "$copy/httpapi/client/javascript" "$copy/httpapi/client/python"
 cp LICENSE README.md package.json pyproject.toml setup.py "$copy"
-cp httpapi/client/javascript/dht.js "$copy/httpapi/client/javascript"
+cp httpapi/client/javascript/*.js "$copy/httpapi/client/javascript"
 sed "s/^__version__ = .*/__version__ = \"$python_version\"/" httpapi/client/python/dht.py >"$copy/httpapi/client/python/dht.py"
 cd "$copy"
 

@@ -1,6 +1,7 @@
 /**
  * The JavaScript client of PipelineDHT. It is one file, a module for browsers, Bun, Deno, and Node 18 and later,
  * and needs no other package. For Node, name the file dht.mjs if your package is not of the type "module".
+ * The package has a faster entry for Node, "pipelinedht/node".
  *
  *     import { Table } from "./dht.js"
  *
@@ -188,7 +189,8 @@ export class Table {
 	constructor(nodes = [], options = {}) {
 		const { token = tokenOf(environment.DHT_TOKEN), timeout = 60, retryAllWrites = false } = checked(rules.table, options)
 		this.#retryAllWrites = retryAllWrites
-		this.#nodes = new Nodes(new Balancer(urlsOf(nodes)), token, timeout)
+		const send = Reflect.get(new.target, Symbol.for("pipelinedht.transport")) ?? sendByFetch // node.js has another
+		this.#nodes = new Nodes(new Balancer(urlsOf(nodes), send), token, timeout)
 	}
 
 	// One key
@@ -1148,6 +1150,23 @@ class Watch {
  */
 
 /**
+ * Sends one request to a node, and returns once the response has begun. It follows no redirect. Its error has the network's as
+ * its cause, and `isUnsent` if the node has certainly got nothing. Unless mayResend is set, it sends the request once at most.
+ * @callback Transport
+ * @param {string} node
+ * @param {{method: string, path: string, headers: {[name: string]: string}, body?: Uint8Array, mayResend: boolean}} message
+ * @param {Control} control
+ * @returns {Promise<Reply>}
+ */
+
+/**
+ * A response that has begun. read returns the next part of its body, and undefined after the last.
+ * @typedef {{status: number, headers: Fields, read(): Promise<Uint8Array | undefined>}} Reply
+ */
+
+/** @typedef {{get(name: string): string | null}} Fields */
+
+/**
  * What is known about a cluster. If no node has told, failure says why.
  * @typedef {{cluster?: string, level?: number, isStandalone?: boolean, failure?: Answer}} Level
  */
@@ -1164,9 +1183,9 @@ class Answer {
 	 * @param {string} node
 	 * @param {number} status
 	 * @param {Uint8Array} body
-	 * @param {{headers?: Headers, stream?: Lines, sent?: boolean, repeated?: boolean, lines?: any[]}} more
+	 * @param {{headers?: Fields, stream?: Lines, sent?: boolean, repeated?: boolean, lines?: any[]}} more
 	 */
-	constructor(request, node, status, body, { headers = new Headers(), stream, sent = true, repeated = false, lines = [] }) {
+	constructor(request, node, status, body, { headers = fieldsOf({}), stream, sent = true, repeated = false, lines = [] }) {
 		this.request = request
 		this.node = node
 		this.status = status
@@ -1179,7 +1198,7 @@ class Answer {
 	}
 
 	get isSuccess() {
-		return (this.status >= 200 && this.status < 300) || this.status === 304
+		return isOK(this.status) || this.status === 304
 	}
 
 	get isRefusal() {
@@ -1284,9 +1303,7 @@ class Answer {
 	/** The answer to the line of a batch that has only one. */
 	get onlyLine() {
 		const { status = 0, found, code, detail = "" } = JSON.parse(this.text)
-		const headers = new Headers(this.headers)
-		if (found === false) headers.set("DHT-Found", "false")
-		if (code) headers.set("DHT-Error", code)
+		const headers = fieldsOf({ "DHT-Found": String(found !== false), "DHT-Error": code }, this.headers)
 		return new Answer(this.request, this.node, found === false ? 200 : status, bytesOf(detail), { headers, repeated: this.repeated })
 	}
 
@@ -1319,7 +1336,7 @@ class Lines {
 
 	/**
 	 * @param {AsyncGenerator<Uint8Array, void>} chunks
-	 * @param {AbortController} control
+	 * @param {Control} control
 	 * @param {AbortSignal} [signal]
 	 */
 	constructor(chunks, control, signal) {
@@ -1822,7 +1839,7 @@ class Nodes {
 		const unsent = { sent: false, repeated }
 		if (ready.cluster !== request.cluster && ready.cluster !== "*") {
 			endpoint.state = "down"
-			const headers = new Headers({ "DHT-Cluster": ready.cluster, "DHT-Error": "wrong_cluster" })
+			const headers = fieldsOf({ "DHT-Cluster": ready.cluster, "DHT-Error": "wrong_cluster" })
 			return new Answer(request, node, elsewhere, bytesOf("the node is in another cluster"), { ...unsent, headers })
 		}
 		return !ready.sent || this.#balancer.shouldLeave(endpoint) ? new Answer(request, node, 0, ready.body, unsent) : undefined
@@ -1830,16 +1847,16 @@ class Nodes {
 
 	/** @param {Request} request */
 	#headersOf(request) {
-		const headers = new Headers(request.headers)
-		headers.set("Prefer", "handling=lenient") // A missing key is no error.
+		const headers = { ...request.headers }
+		headers.Prefer = "handling=lenient" // A missing key is no error.
 		// A compressed answer does not say how long it is, and then Node may not notice that its end is missing.
-		headers.set("Accept-Encoding", "identity")
-		if (request.cluster || this.#cluster) headers.set("DHT-Cluster", request.cluster || this.#cluster)
+		headers["Accept-Encoding"] = "identity"
+		if (request.cluster || this.#cluster) headers["DHT-Cluster"] = request.cluster || this.#cluster
 		if (request.idempotencyKey) {
-			headers.set("Idempotency-Key", request.idempotencyKey)
-			headers.set("DHT-Idempotency", "required") // A node that cannot honour it refuses the request.
+			headers["Idempotency-Key"] = request.idempotencyKey
+			headers["DHT-Idempotency"] = "required" // A node that cannot honour it refuses the request.
 		}
-		if (this.#token) headers.set("Authorization", `Bearer ${this.#token}`)
+		if (this.#token) headers.Authorization = `Bearer ${this.#token}`
 		return headers
 	}
 
@@ -1856,15 +1873,15 @@ class Nodes {
 		const { method, path, body, wait = 0, signal } = request
 		const limit = Math.max(request.onWait ? resumeTimeout : 0.1, until - now())
 		const turn = Math.max(request.onWait ? resumeTimeout : 0.1, Math.min(limit, hedged?.turn ?? limit))
-		const sent = this.#headersOf(request)
+		const headers = this.#headersOf(request)
 
-		const control = hedged?.control ?? new AbortController()
+		const control = hedged?.control ?? new Control()
 		signal?.throwIfAborted()
-		signal?.addEventListener("abort", () => control.abort(signal.reason), { signal: control.signal })
+		control.follow(signal)
 		const isWatch = request.stream === true && method === "GET"
 		const isLong = wait > 0 || isWatch
 		const isBrief = isLong && !reserveConnection(node, control.signal)
-		if (wait > 0 && !isBrief) sent.append("Prefer", `wait=${Math.ceil(wait)}`)
+		if (wait > 0 && !isBrief) headers.Prefer += `, wait=${Math.ceil(wait)}`
 
 		const endpoint = this.#balancer.endpoints[node]
 		const mayLeave = mayRepeat(request) || (this.isOfLock && wait > 0)
@@ -1875,15 +1892,12 @@ class Nodes {
 			endpoint.suspect()
 			hedged?.onOverdue(new Answer(request, node, 0, bytesOf(`no response: timed out after ${turn.toFixed(1)} s`), { repeated }))
 		}
-		const turnTimer = turn < limit ? after(turn, endTurn) : undefined
+		const turnTimer = turn < limit ? afterRunning(turn, endTurn) : undefined
 
 		try {
-			const response = await watchdog.within(limit, fetch(node + path, {
-				method, headers: sent, body: /** @type {BodyInit | undefined} */ (body), signal: control.signal,
-				cache: "no-store", redirect: "manual", // A page to log in is no success.
-				...(!mayRepeat(request) && withoutResend(body)),
-			}))
-			clearTimeout(turnTimer)
+			const message = { method, path, headers, body, mayResend: mayRepeat(request) }
+			const response = await watchdog.within(limit, endpoint.send(message, control))
+			clearInterval(turnTimer)
 			endpoint.noteResponse(response)
 
 			const status = statusOf(response)
@@ -1891,7 +1905,7 @@ class Nodes {
 			this.#balancer.hasConnected = true
 
 			const more = { headers: response.headers, repeated }
-			if (request.stream && response.ok) {
+			if (request.stream && isOK(status)) {
 				const stream = new Lines(watchdog.chunksOf(response, silence), control, signal)
 				return Object.assign(new Answer(request, node, status, nothing, { ...more, stream }), { isBrief })
 			}
@@ -1904,16 +1918,16 @@ class Nodes {
 				chunks.push(chunk)
 			}
 
-			const answer = new Answer(request, node, status, new Uint8Array(await new Blob(chunks).arrayBuffer()), more)
-			if (request.operations && (response.ok || status === 412 || status === 409)) return answer.withLines(request.operations)
-			return request.deletes && response.ok ? answer.onlyLine : answer
+			const answer = new Answer(request, node, status, joined(chunks, size), more)
+			if (request.operations && (isOK(status) || status === 412 || status === 409)) return answer.withLines(request.operations)
+			return request.deletes && isOK(status) ? answer.onlyLine : answer
 		} catch (error) {
-			clearTimeout(turnTimer)
+			clearInterval(turnTimer)
 			control.abort()
 			if (signal?.aborted) this.#balancer.abandon(endpoint, wait > 0)
 			signal?.throwIfAborted()
 
-			const cause = /** @type {any} */ (error).cause ?? error
+			const { cause = error, isUnsent } = /** @type {any} */ (error)
 			if (cause.code === "UND_ERR_REQ_CONTENT_LENGTH_MISMATCH") {
 				// After a 421, fetch sends the request again. Node 18 fails at that, because it has used up the body.
 				const { status, headers } = await this.#attempt(node, { ...getReady, signal }, until, false)
@@ -1922,17 +1936,60 @@ class Nodes {
 			}
 
 			if (watchdog.hasFired || unreachable.test(cause.code)) endpoint.suspect()
-			else if (control.signal.reason !== superseded) endpoint.state = "down"
+			else if (control.reason !== superseded) endpoint.state = "down"
 			const hint = untrusted.test(cause.code) ? ": for a private CA, start Node with NODE_EXTRA_CA_CERTS=FILE" : ""
 			const reason = bytesOf(`no response: ${cause.message || cause.code || cause}${hint}`)
-			return new Answer(request, node, 0, reason, { sent: !isOfConnecting(cause, request), repeated })
+			return new Answer(request, node, 0, reason, { sent: !isUnsent && !isOfConnecting(cause, request), repeated })
 		}
+	}
+}
+
+/** Ends one attempt. It is an AbortController that makes its signal only on demand, since that costs Node as much as a request. */
+class Control {
+	isAborted = false
+	/** @type {any} */
+	reason
+	/** @type {(() => void)[]} */
+	#callbacks = []
+	/** @type {AbortSignal | undefined} */
+	#signal
+
+	get signal() {
+		if (this.#signal) return this.#signal
+		const controller = new AbortController()
+		this.onAbort(() => controller.abort(this.reason))
+		return (this.#signal = controller.signal)
+	}
+
+	/** @param {() => void} callBack */
+	onAbort(callBack) {
+		if (this.isAborted) callBack()
+		else this.#callbacks.push(callBack)
+	}
+
+	/**
+	 * Makes it abort when a signal does.
+	 * @param {AbortSignal} [signal]
+	 */
+	follow(signal) {
+		if (!signal) return
+		const abort = () => this.abort(signal.reason)
+		signal.addEventListener("abort", abort)
+		this.onAbort(() => signal.removeEventListener("abort", abort))
+	}
+
+	/** @param {unknown} [reason] */
+	abort(reason) {
+		if (this.isAborted) return
+		this.isAborted = true
+		this.reason = reason
+		for (const callBack of this.#callbacks) callBack()
 	}
 }
 
 /**
  * An attempt that calls onOverdue if no response has begun after `turn` seconds, and goes on until control aborts.
- * @typedef {{turn: number, control: AbortController, onOverdue: (timeout: Answer) => void}} Hedged
+ * @typedef {{turn: number, control: Control, onOverdue: (timeout: Answer) => void}} Hedged
  */
 
 /**
@@ -1942,7 +1999,7 @@ class Nodes {
 class Hedge {
 	/** @type {Promise<Answer> | undefined} */
 	overdue
-	/** @type {AbortController | undefined} */
+	/** @type {Control | undefined} */
 	#control // of the overdue attempt
 
 	/**
@@ -1953,7 +2010,7 @@ class Hedge {
 	 */
 	run(turn, start) {
 		return new Promise((resolve, reject) => {
-			const control = new AbortController()
+			const control = new Control()
 			/** @param {Answer} timeout */
 			const onOverdue = timeout => {
 				if (this.overdue) control.abort(superseded)
@@ -1978,7 +2035,7 @@ class Hedge {
 
 	/**
 	 * @param {Promise<Answer>} attempt
-	 * @param {AbortController} control
+	 * @param {Control} control
 	 */
 	#keep(attempt, control) {
 		this.overdue = attempt
@@ -2004,10 +2061,23 @@ class Endpoint {
 	hasClosed = false // its connection, after the last response
 	#avoidedUntil = -Infinity
 	#sickUntil = -Infinity
+	#transport
 
-	/** @param {string} node */
-	constructor(node) {
+	/**
+	 * @param {string} node
+	 * @param {Transport} transport
+	 */
+	constructor(node, transport) {
 		this.node = node
+		this.#transport = transport
+	}
+
+	/**
+	 * @param {Parameters<Transport>[1]} message
+	 * @param {Control} control
+	 */
+	send(message, control) {
+		return this.#transport(this.node, message, control)
 	}
 
 	/** Whether its last response was recent, and has said that the cluster bypasses it. */
@@ -2037,9 +2107,9 @@ class Endpoint {
 		if (this.state !== "silent") this.state = "suspect"
 	}
 
-	/** @param {Response} response */
+	/** @param {Reply} response */
 	noteResponse({ status, headers }) {
-		this.#sickUntil = headers.has("DHT-Sick") ? now() + avoidSick : -Infinity
+		this.#sickUntil = headers.get("DHT-Sick") ? now() + avoidSick : -Infinity
 		if (this.isSick) this.avoid(avoidSick)
 		this.state = status === elsewhere ? "down" : "up"
 		this.hasClosed = headers.get("Connection") === "close"
@@ -2056,27 +2126,24 @@ class Endpoint {
 		if (done?.aborted) return undefined
 		const begun = now()
 		const mayQueue = countOf(inFlight, this.node) >= browserConnections
-		const control = new AbortController()
-		const abort = () => control.abort()
-		done?.addEventListener("abort", abort)
-		// The time is counted in steps, so that a pause or a busy event loop cannot use it all up.
-		let steps = 8
-		const timer = setInterval(() => --steps === 0 && abort(), (seconds / steps) * 1000)
+		const control = new Control()
+		control.follow(done)
+		const timer = afterRunning(seconds, () => control.abort())
 
 		try {
-			if (seconds < probeTimeout && !this.showsLife) await awaitReachable(this.node, control.signal)
+			const mayDial = seconds < probeTimeout && !this.showsLife
+			if (mayDial && this.#transport === sendByFetch) await awaitReachable(this.node, control.signal)
 			const method = path === clientPath ? "HEAD" : "GET"
 			// Prefer marks the connection as a client's, so that the node gives notice before it closes it. From another
 			// origin it would cost a preflight.
-			const headers = isCrossOrigin(this.node) ? undefined : { Prefer: "handling=lenient" }
-			const { signal } = control
-			const response = await fetch(this.node + path, { method, headers, cache: "no-store", redirect: "manual", signal })
+			const headers = { ...(!isCrossOrigin(this.node) && { Prefer: "handling=lenient" }) }
+			const response = await this.send({ method, path, headers, mayResend: true }, control)
 			this.noteResponse(response)
-			await response.body?.pipeTo(new WritableStream()) // Then the connection can be used again.
+			while (await response.read()); // Then the connection can be used again.
 			return response
 		} catch (error) {
 			if (this.heardAt >= begun || done?.aborted) return undefined
-			const isUnanswered = control.signal.aborted || unreachable.test(/** @type {any} */ (error).cause?.code)
+			const isUnanswered = control.isAborted || unreachable.test(/** @type {any} */ (error).cause?.code)
 			if (!isUnanswered) {
 				this.state = "down"
 			} else if (mayQueue || seconds < probeTimeout) {
@@ -2088,7 +2155,7 @@ class Endpoint {
 			return undefined
 		} finally {
 			clearInterval(timer)
-			done?.removeEventListener("abort", abort)
+			control.abort()
 		}
 	}
 
@@ -2104,7 +2171,7 @@ class Endpoint {
 			const begun = now()
 			const ready = await this.get(getReady.path, until - begun, signal)
 			if (!ready) break
-			if (!ready.ok || ready.headers.get("DHT-Cluster") !== cluster || !this.isWell) return Infinity
+			if (!isOK(ready.status) || ready.headers.get("DHT-Cluster") !== cluster || !this.isWell) return Infinity
 			best = Math.min(best, now() - begun)
 		}
 		return best
@@ -2126,12 +2193,15 @@ class Balancer {
 	#hasSpread = false
 	#calls = 0
 
-	/** @param {string[]} urls */
-	constructor(urls) {
+	/**
+	 * @param {string[]} urls
+	 * @param {Transport} transport
+	 */
+	constructor(urls, transport) {
 		this.#urls = urls
 		this.size = urls.length
 		this.current = urls[0]
-		this.endpoints = Object.fromEntries(urls.map(node => [node, new Endpoint(node)]))
+		this.endpoints = Object.fromEntries(urls.map(node => [node, new Endpoint(node, transport)]))
 	}
 
 	/**
@@ -2281,7 +2351,7 @@ class Watchdog {
 	/**
 	 * @param {Balancer} balancer
 	 * @param {Endpoint} endpoint
-	 * @param {AbortController} control
+	 * @param {Control} control
 	 * @param {{mayLeave: boolean, isWatch: boolean}} attempt
 	 */
 	constructor(balancer, endpoint, control, { mayLeave, isWatch }) {
@@ -2322,17 +2392,16 @@ class Watchdog {
 
 	/**
 	 * Yields a body as it comes.
-	 * @param {Response} response
+	 * @param {Reply} response
 	 * @param {number} seconds for each chunk
 	 */
 	async *chunksOf(response, seconds) {
-		const reader = response.body?.getReader()
 		try {
-			while (reader) {
-				const { value } = await this.within(seconds, reader.read())
-				if (!value) return
+			for (;;) {
+				const chunk = await this.within(seconds, response.read())
+				if (!chunk) return
 				this.#endpoint.heardAt = now()
-				yield value
+				yield chunk
 			}
 		} finally {
 			this.#control.abort()
@@ -2418,24 +2487,62 @@ function newIdempotencyKey() {
 /**
  * Reports whether a proxy has sent a status that would decide the outcome if a node had sent it. That may be a page to
  * log in, or a 503 for a connection that broke after the write.
- * @param {Response} response
+ * @param {Reply} response
  */
-function isMisleading({ ok, status, headers }) {
+function isMisleading({ status, headers }) {
 	const kind = headers.get("Content-Type") ?? ""
-	const isBusy = kind.startsWith("text/plain") && headers.has("Retry-After") // an older node
-	const isOfNode = headers.has("DHT-Served-By") || headers.has("DHT-Error") || kind.startsWith(ndjson) || isBusy
-	return !isOfNode && (ok || status === 304 || status === 503)
+	const isBusy = kind.startsWith("text/plain") && headers.get("Retry-After") // an older node
+	const isOfNode = headers.get("DHT-Served-By") !== null || headers.get("DHT-Error") || kind.startsWith(ndjson) || isBusy
+	return !isOfNode && (isOK(status) || status === 304 || status === 503)
+}
+
+/** @param {number} status */
+const isOK = status => status >= 200 && status < 300
+
+/**
+ * Returns headers that the client makes up, in front of those of a response.
+ * @param {{[name: string]: string | undefined}} own
+ * @param {Fields} [others]
+ * @returns {Fields}
+ */
+const fieldsOf = (own, others) => ({ get: name => own[name] ?? others?.get(name) ?? null })
+
+/**
+ * Returns the chunks in an array that has its buffer to itself.
+ * @param {Uint8Array[]} chunks
+ * @param {number} size
+ */
+function joined(chunks, size) {
+	const bytes = new Uint8Array(size)
+	let offset = 0
+	for (const chunk of chunks) {
+		bytes.set(chunk, offset)
+		offset += chunk.length
+	}
+	return bytes
 }
 
 /**
  * Returns the status that a response stands for.
- * @param {Response} response
+ * @param {Reply} response
  */
-function statusOf({ type, status, headers }) {
-	if (type === "opaqueredirect") return 303
+function statusOf({ status, headers }) {
 	// A node says this when it closes a Go client's connection, which a proxy may share.
 	const isDismissal = status === 408 && headers.get("DHT-Error") === "unavailable"
 	return isDismissal ? 503 : status
+}
+
+/** @type {Transport} */
+async function sendByFetch(node, { method, path, headers, body, mayResend }, control) {
+	const response = await fetch(node + path, {
+		method, headers: new Headers(headers), body: /** @type {BodyInit | undefined} */ (body), signal: control.signal,
+		cache: "no-store", redirect: "manual", // A page to log in is no success.
+		...(!mayResend && withoutResend(body)),
+	})
+
+	const status = response.type === "opaqueredirect" ? 303 : response.status
+	const reader = response.body?.getReader()
+	return { status, headers: response.headers, read: async () => (await reader?.read())?.value }
 }
 
 /**
@@ -2548,6 +2655,22 @@ const day = 24 * 3600
  * @param {() => void} callBack
  */
 const after = (seconds, callBack) => setTimeout(callBack, Math.min(seconds, 24 * day) * 1000)
+
+/**
+ * Does the same, but counts the time in steps, so that a pause or a busy event loop cannot use it all up. They are no fault of
+ * the node whose response waits to be read.
+ * @param {number} seconds
+ * @param {() => void} callBack
+ */
+function afterRunning(seconds, callBack) {
+	let steps = 8
+	const timer = setInterval(() => {
+		if (--steps > 0) return
+		clearInterval(timer)
+		callBack()
+	}, Math.min(seconds / steps, 24 * day) * 1000)
+	return timer
+}
 
 /** Returns a time in seconds that no clock can move. */
 const now = () => performance.now() / 1000

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
@@ -73,14 +74,25 @@ func TestClientPackagesInstall(t *testing.T) {
 			}
 		})
 	}
+
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	tokens := harness.NewTokenFile(t)
+	token := tokens.ByName["admin"]
+	secure := harness.StartSpec(t, harness.Spec{Name: "secure", Token: token, Args: []string{
+		"--partitions", "4", "--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
 	for name, source := range forNPM {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, "app.mts")
 			p.run("npm", "init", "--yes")
 			// From git, npm installs TypeScript to generate the declarations. .ci/install has put it into npm's cache.
 			p.run("npm", "install", "--prefer-offline", "--no-audit", source)
-			p.compile("app.mts")
-			p.expect("locked true\nhits 2 keys 3\nAda\nGrace\n", "node", "app.mjs", n.Address(), name+"/")
+			p.run("sh", "-c", `sed 's,"pipelinedht","pipelinedht/node",' app.mts >node.mts`)
+			p.compile("app.mts", "node.mts")
+
+			const output = "locked true\nhits 2 keys 3\nAda\nGrace\n"
+			p.expect(output, "node", "app.mjs", n.Address(), name+"/")
+			p.expect(output, "env", "DHT_CA="+ca.File("ca.crt"), "DHT_TOKEN="+token, "node", "node.mjs", secure.Address(), name+"/")
 		})
 	}
 }

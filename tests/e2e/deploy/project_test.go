@@ -66,7 +66,8 @@ func (p project) expect(want, name string, args ...string) {
 }
 
 // compile checks a TypeScript program and its imports strictly, and writes the JavaScript beside them.
-func (p project) compile(program string) {
+func (p project) compile(programs ...string) {
 	p.t.Helper()
-	p.run("tsc", "--strict", "--noUnusedLocals", "--skipDefaultLibCheck", "--module", "nodenext", "--target", "es2022", program)
+	options := []string{"--strict", "--noUnusedLocals", "--skipDefaultLibCheck", "--module", "nodenext", "--target", "es2022"}
+	p.run("tsc", append(options, programs...)...)
 }

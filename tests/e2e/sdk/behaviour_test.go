@@ -57,7 +57,7 @@ var argumentRules = []behaviour{
 	{name: "an ETag is a version", languages: scriptLanguages, call: "put", args: args{"value": "v", "version": `W/"7"`}, result: anyConflict, stored: unchanged},
 
 	{name: "seconds", call: "put", args: args{"value": "v", "ttl": 499.5}, result: anyVersion, stored: "v expires"},
-	{name: "units", languages: "node", call: "put", args: args{"value": "v", "ttl": "1h30m"}, result: anyVersion, stored: "v expires"},
+	{name: "units", languages: nodeEntries, call: "put", args: args{"value": "v", "ttl": "1h30m"}, result: anyVersion, stored: "v expires"},
 	{name: "no ttl removes the expiry", expires: true, call: "put", args: args{"value": "v"}, result: anyVersion, stored: "v"},
 	{name: "null is no expiry", expires: true, call: "put", args: args{"value": "v", "ttl": nil}, result: anyVersion, stored: "v"},
 	{name: "none is no expiry", expires: true, call: "put", args: args{"value": "v", "ttl": "none"}, result: anyVersion, stored: "v"},

@@ -60,6 +60,14 @@ func TestSDKsDoWhatReleasesDid(t *testing.T) {
 			}
 
 			today := outcomes(currentClients(t), "today")
+			if script == "calls.mjs" {
+				for call, got := range outcomes(nodeHTTPClient(t), "entry") {
+					if got != today[call] {
+						t.Errorf("%s\nnode:http: %s\n    fetch: %s", call, got, today[call])
+					}
+				}
+			}
+
 			needed := make(map[correction]bool)
 			works := make(map[string]bool) // by call without its argument
 			for _, release := range releases {

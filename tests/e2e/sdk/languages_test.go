@@ -20,9 +20,10 @@ import (
 
 const (
 	// The Go client has a different API for some features, and tests of its own for those. "asyncio" is Python's
-	// AsyncTable.
-	allLanguages    = "go python3 asyncio node"
-	scriptLanguages = "python3 asyncio node"
+	// AsyncTable, and "node-http" is the entry pipelinedht/node.
+	allLanguages    = "go " + scriptLanguages
+	scriptLanguages = "python3 asyncio " + nodeEntries
+	nodeEntries     = "node node-http"
 
 	// allRuntimes is for tests of failing connections, which each implementation of fetch reports in its own way.
 	allRuntimes = allLanguages + " bun"
@@ -45,7 +46,7 @@ func inEachLanguage(t *testing.T, languages string, env []string, test func(t *t
 // tables have the same code for failover, so only a soak takes both.
 func withClusterEach(t *testing.T, test func(t *testing.T, d *driver)) {
 	t.Helper()
-	for language := range strings.FieldsSeq(soak.Size("go python3 node", allLanguages)) {
+	for language := range strings.FieldsSeq(soak.Size("go python3 "+nodeEntries, allLanguages)) {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
 			test(t, driverOf(t, language, nil))
@@ -65,6 +66,9 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 	case "python3", "asyncio":
 		// Without the site's packages (-S), the client shows that it needs none.
 		program = []string{python(t), "-S", "-W", "error", "testdata/driver.py", language}
+	case "node-http":
+		harness.Need(t, "node")
+		program = []string{"node", "testdata/driver.mjs", filepath.Join(nodeHTTPClient(t), "dht.mjs")}
 	default:
 		harness.Need(t, language)
 		program = []string{language, "testdata/driver.mjs", filepath.Join(currentClients(t), "dht.mjs")}
@@ -112,6 +116,30 @@ var copyClients = sync.OnceValue(func() error {
 	}
 	return nil
 })
+
+// nodeHTTPClient returns a folder whose dht.mjs is the entry pipelinedht/node.
+func nodeHTTPClient(t *testing.T) string {
+	t.Helper()
+	entry, err := filepath.Abs(filepath.Join(moduleRoot, "httpapi/client/javascript/node.js"))
+	must(t, err)
+	folder := t.TempDir()
+	must(t, os.Symlink(entry, filepath.Join(folder, "dht.mjs")))
+	return folder
+}
+
+// runWithEachClient runs the tests in a Python script, and those in a JavaScript one with both of its entries.
+func runWithEachClient(t *testing.T, env []string, python, javaScript string) {
+	t.Helper()
+	run := func(name, clients, script string) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runScript(t, clients, env, script)
+		})
+	}
+	run("python3", currentClients(t), python)
+	run("node", currentClients(t), javaScript)
+	run("node-http", nodeHTTPClient(t), javaScript)
+}
 
 // runScript runs a script from testdata with the clients in a folder, and returns its output. Python imports its
 // client from there, and Node gets the file as its last argument.

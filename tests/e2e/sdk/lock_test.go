@@ -155,7 +155,7 @@ func TestSDKLockFailsOnUntrustedCertificate(t *testing.T) {
 // Ctrl-C in Python, see testdata/python_test.py.
 func TestSDKLockIsReleasedIfGrantedDuringCancel(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, "go asyncio node", nil, func(t *testing.T, d *driver) {
+	inEachLanguage(t, "go asyncio "+nodeEntries, nil, func(t *testing.T, d *driver) {
 		nodes := newFakeCluster(t, "HANG", "200 WRITTEN", "200")
 		dst := target{Nodes: nodes.nodes[:1]}
 		lock := d.start(t, dst, "lock", args{"key": "k", "ttl": 30})

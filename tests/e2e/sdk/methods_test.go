@@ -151,7 +151,7 @@ func TestSDKsAcceptCAOfManual(t *testing.T) {
 func TestSDKSendsNoTokenWithoutTLS(t *testing.T) {
 	t.Parallel()
 	env := []string{"DHT_TOKEN=secret", "DHT_CA=testdata/no.crt"}
-	inEachLanguage(t, "node", env, func(t *testing.T, d *driver) {
+	inEachLanguage(t, nodeEntries, env, func(t *testing.T, d *driver) {
 		nodes := newFakeCluster(t, "200 v")
 		d.expect(t, target{Nodes: nodes.nodes[:1], Timeout: 1}, "get", args{"key": "k"}, "TableError")
 		if got := nodes.requests(); got != "" {
@@ -175,12 +175,7 @@ func TestSDKHabitsOfEachLanguage(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	env := []string{"DHT_ADDR=" + n.Address(), "PYTHONWARNINGS=error"}
-	for _, script := range []string{"python_test.py", "javascript_test.mjs"} {
-		t.Run(script, func(t *testing.T) {
-			t.Parallel()
-			runScript(t, currentClients(t), env, script)
-		})
-	}
+	runWithEachClient(t, env, "python_test.py", "javascript_test.mjs")
 }
 
 // With --preload, gunicorn imports the application, and only then gevent replaces the classes for sockets and TLS.
@@ -229,7 +224,7 @@ func TestSDKTokenIgnoresBOMAndCarriageReturn(t *testing.T) {
 func TestSDKRejectsUnboundedResponse(t *testing.T) {
 	t.Parallel()
 	address := harness.ServeLongLines(t)
-	inEachLanguage(t, soak.Size("python3 node", scriptLanguages), nil, func(t *testing.T, d *driver) {
+	inEachLanguage(t, soak.Size("python3 "+nodeEntries, scriptLanguages), nil, func(t *testing.T, d *driver) {
 		dst := target{Nodes: []string{address}}
 		d.expect(t, dst, "follow", args{"prefix": ""}, "TableError")
 		if _, end := d.do(t, dst, "delete", args{"key": "k"}); !strings.HasPrefix(end, "Unknown") || !strings.Contains(end, "limit") {

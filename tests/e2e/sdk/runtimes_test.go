@@ -3,9 +3,11 @@
 package sdk_test
 
 import (
+	"crypto/tls"
 	"net/http/httptest"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"pipelinedht/tests/harness"
 )
@@ -14,12 +16,31 @@ import (
 // event loops. The scripts bring their own fake nodes.
 func TestSDKFailoverInEachRuntime(t *testing.T) {
 	t.Parallel()
-	for _, script := range []string{"failover_test.py", "failover_test.mjs"} {
-		t.Run(script, func(t *testing.T) {
-			t.Parallel()
-			runScript(t, currentClients(t), []string{"PYTHONWARNINGS=error"}, script)
-		})
-	}
+	runWithEachClient(t, []string{"PYTHONWARNINGS=error"}, "failover_test.py", "failover_test.mjs")
+}
+
+func TestNodeEntryKeepsItsConnections(t *testing.T) {
+	t.Parallel()
+	runScript(t, nodeHTTPClient(t), nil, "transport_test.mjs")
+}
+
+// The entry has no dispatcher to give the files to, so it reads the same variables as Python.
+func TestNodeEntryShowsItsCertificate(t *testing.T) {
+	t.Parallel()
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	ca.Issue("client", time.Hour)
+	server := httptest.NewUnstartedServer(newFakeCluster(t, "200").servers[0].Config.Handler)
+	server.TLS = ca.TLS("node")
+	server.TLS.ClientAuth, server.TLS.ClientCAs = tls.RequireAndVerifyClientCert, server.TLS.RootCAs
+	server.StartTLS()
+	defer server.Close()
+
+	dst := target{Nodes: []string{server.URL}}
+	put := args{"key": "k", "value": "v"}
+	own := []string{"DHT_CERT=" + ca.File("client.crt"), "DHT_KEY=" + ca.File("client.key")}
+	driverOf(t, "node-http", append(own, "DHT_CA="+ca.File("ca.crt"))).expect(t, dst, "put", put, "7")
+	driverOf(t, "node-http", own).expect(t, dst, "put", put, "TableError")
 }
 
 func startDeno(t *testing.T) *driver {

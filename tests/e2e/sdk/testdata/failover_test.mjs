@@ -4,10 +4,12 @@ import assert from "node:assert/strict"
 import { once } from "node:events"
 import { readFileSync } from "node:fs"
 import { createServer } from "node:http"
+import { Socket } from "node:net"
 import { test } from "node:test"
 
 const { Table } = await import(process.argv[2])
 const patience = { timeout: 30_000 }
+const usesFetch = !(Symbol.for("pipelinedht.transport") in Table)
 const never = { timeout: 3600 } // so that it cannot be the reason for a failover
 
 /** Starts a node that has its number as the value and the version of each key. A test may replace its `serve`. */
@@ -32,14 +34,14 @@ test("locks although its only node restarts", patience, async t => {
 		const table = new Table(node.address)
 		await earlierCall(table)
 
-		const refused = new TypeError("fetch failed", { cause: { syscall: "connect", code: "ECONNREFUSED" } })
-		const realFetch = globalThis.fetch
-		globalThis.fetch = () => {
-			globalThis.fetch = realFetch
-			return Promise.reject(refused)
+		const refuse = function () {
+			setImmediate(() => this.destroy(Object.assign(new Error("refused"), { syscall: "connect", code: "ECONNREFUSED" })))
+			return Object.assign(this, { connecting: true })
 		}
+		const dials = t.mock.method(Socket.prototype, "connect", refuse, { times: 1 }).mock
 
 		assert.equal(await table.lock("k", lock => lock.token), 1)
+		assert.equal(dials.callCount(), 1)
 	}
 })
 
@@ -94,6 +96,17 @@ test("takes a busy event loop for no silence", patience, async t => {
 	assert.equal((await table.get("other")).text, "1")
 })
 
+test("begins at its first node although the program is busy starting", patience, async t => {
+	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+	const { serve } = first
+	first.serve = (request, response) => {
+		if (request.url === "/readyz") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100)
+		serve(request, response)
+	}
+
+	assert.equal((await new Table([first.address, second.address], never).get("k")).text, "1")
+})
+
 test("says once per outage that a watch waits", patience, async t => {
 	const lost = '{"status":503,"code":"nodes_missing","detail":"no quorum"}\n'
 	const synced = '{"event":"synced","id":"1"}\n'
@@ -117,23 +130,22 @@ test("talks to one node in a short program", patience, async t => {
 	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
 	const table = new Table([first.address, second.address])
 	await table.get("k")
-	const fetches = t.mock.method(globalThis, "fetch").mock
+	const requests = [first, second].map(node => t.mock.method(node, "serve").mock)
 
 	await new Promise(resolve => setTimeout(resolve, 1100))
 	await table.put("k", "v")
 
-	assert.equal(fetches.callCount(), 1)
+	assert.deepEqual(requests.map(mock => mock.callCount()), [1, 0])
 })
 
-test("leaves no dial behind when it spreads", { ...patience, skip: !process.getBuiltinModule }, async t => {
+test("leaves no dial behind when it spreads", { ...patience, skip: usesFetch && !process.getBuiltinModule }, async t => {
 	const [first, off] = [await startNode(t, 1), await startNode(t, 2)]
-	const net = process.getBuiltinModule("node:net")
-	const { connect } = net
+	const { connect } = Socket.prototype
 	const dials = []
-	t.mock.method(net, "connect", options => {
-		if (!off.address.endsWith(`:${options.port}`)) return connect(options)
-		dials.push(new net.Socket()) // It never connects.
-		return dials.at(-1)
+	t.mock.method(Socket.prototype, "connect", function (given) {
+		if (!off.address.endsWith(`:${given[0].port}`)) return connect.call(this, given)
+		dials.push(this)
+		return Object.assign(this, { connecting: true }) // for ever
 	})
 	const table = new Table([first.address, off.address])
 
@@ -146,13 +158,16 @@ test("ends its probe and its overdue attempt with the call", patience, async t =
 	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
 	const table = new Table([first.address, second.address], { timeout: 6 })
 	await table.get("k")
-	first.serve = () => {}
-	const fetches = t.mock.method(globalThis, "fetch").mock
+	const closed = []
+	first.serve = (_, response) => closed.push(once(response, "close"))
+	const timers = () => process.getActiveResourcesInfo().filter(name => name === "Timeout").length
+	const before = timers()
 
 	await table.get("k")
+	await new Promise(setImmediate)
 
-	const unanswered = fetches.calls.map(call => call.arguments).filter(([url]) => url.includes(first.address))
-	for (const [url, { signal }] of unanswered) assert.ok(signal.aborted, url)
+	assert.equal(timers(), before) // So only the call can have closed them.
+	assert.notEqual((await Promise.all(closed)).length, 0)
 })
 
 test("sends only the add to a cluster of one", patience, async t => {
@@ -172,7 +187,8 @@ test("sends only the add to a cluster of one", patience, async t => {
 })
 
 test("keeps the names of its errors when it is minified", async () => {
-	const renamed = readFileSync(process.argv[2], "utf8").replace("export class Unknown", "export const Unknown = class u")
+	const renamed = readFileSync(new URL("../../../../httpapi/client/javascript/dht.js", import.meta.url), "utf8")
+		.replace("export class Unknown", "export const Unknown = class u")
 	const { Unknown } = await import("data:text/javascript," + encodeURIComponent(renamed))
 	class Own extends Unknown {}
 
