@@ -18,7 +18,7 @@ import (
 const (
 	everyClient = allLanguages + " cli"
 	// cancellingClients are those whose caller can end a call.
-	cancellingClients = "go asyncio node"
+	cancellingClients = "go asyncio " + nodeEntries
 )
 
 // Parts of watches, for scripts.
@@ -109,7 +109,7 @@ var outageRules = []outageRule{
 	// Later calls go elsewhere.
 	{name: "after cancelled read", clients: cancellingClients, script: "FREEZEHANG|200", steps: "cancel get, put, spared", attempts: "a b"},
 	{name: "after cancelled write", clients: cancellingClients, script: "FREEZEHANG|200", steps: "cancel put, put, spared", attempts: "a b"},
-	{name: "after cancelled long poll", clients: "asyncio node", script: "FREEZEHANG|200", steps: "outwait, put, spared", attempts: "a b"},
+	{name: "after cancelled long poll", clients: "asyncio " + nodeEntries, script: "FREEZEHANG|200", steps: "outwait, put, spared", attempts: "a b"},
 	{name: "after timeout", timeout: 2.5, script: "FREEZEHANG|200", steps: "put fails Unknown, put, spared", attempts: "a b"},
 	{name: "retries skip", clients: allLanguages, script: "FREEZEHANG|200 v|503|503|200", steps: "get, put, spared", attempts: "a b b b b"},
 	{name: "sick node is left", clients: allLanguages, script: "200", steps: "put, sicken a, put, put, put", attempts: "a [ab] b b"},
@@ -165,9 +165,10 @@ var outageCalls = map[string]args{
 	"put/waiting": {"key": "k", "value": "v", "absent": true, "wait": 30},
 }
 
-// TestSDKOutlivesMachine holds all clients to outageRules. The rules mostly wait for timers, so they overlap.
+// TestSDKOutlivesMachine holds all clients to outageRules. The rules mostly wait for timers, so they overlap. No other
+// test runs meanwhile: a client that is starved of CPU cannot tell which of its nodes is silent.
 func TestSDKOutlivesMachine(t *testing.T) {
-	t.Parallel()
+	must(t, buildGoDriver())
 	const stagger = 150 * time.Millisecond // if all began at once, the load would make healthy nodes look silent
 	inEachLanguage(t, everyClient, nil, func(t *testing.T, d *driver) {
 		var running sync.WaitGroup
