@@ -43,7 +43,7 @@ func TestFullNodesStayReadyUntilAnotherIsBetterOff(t *testing.T) {
 		}
 		staysReady(names...)
 		c.expect("k", "v", names...)
-		expectWords(t, c.status("a").Reasons, "a is full", "b is full", "c is full")
+		expectWords(t, c.status("a").Reasons, "a, b, c are full")
 
 		disks["c"].TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 10 << 30, TotalBytes: 100 << 30})
 		c.awaitNotReady("a", "no new values")

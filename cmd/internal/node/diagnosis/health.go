@@ -50,6 +50,7 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 		}
 	}
 
+	s.reportFull(s.fullButReady())
 	s.reportSickness(m, replaceAfter)
 	s.reportStuckLocks()
 	s.evaluateSpace()
@@ -232,20 +233,45 @@ func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, pro
 	}
 
 	s.reportIrreparable(node)
-	if node.IsFull() && node.NotReady == "" {
-		s.addReason("%s is full, and stays ready because no other node is better off; %s", node.Name, fullRemedy(node.Storage))
-	}
 	for _, file := range node.Unusable {
 		s.addReason("%s cannot use %v: its log says why", node.Name, file)
 	}
 }
 
-// fullRemedy says what to do about a full node with that NodeReport.Storage.
-func fullRemedy(storage string) string {
-	if storage == status.InMemory {
-		return "delete keys, add a node, or start it with a higher memory limit"
+// fullButReady returns the full nodes that stay ready. The others give their own advice, in NotReady.
+func (s *evaluation) fullButReady() []status.NodeStatus {
+	var full []status.NodeStatus
+	for _, node := range s.Nodes {
+		if node.State != status.NodeDown && node.Answers && node.IsFull() && node.NotReady == "" {
+			full = append(full, node)
+		}
 	}
-	return "delete keys, add a node, or free space on its disk"
+	return full
+}
+
+// reportFull gives one reason for all of these nodes, since replicas fill their disks together.
+func (s *evaluation) reportFull(full []status.NodeStatus) {
+	if len(full) == 0 {
+		return
+	}
+
+	state := "is full, and stays ready"
+	if len(full) > 1 {
+		state = "are full, and stay ready"
+	}
+	s.addReason("%s %s because no other node is better off; %s", formatNames(full), state, fullRemedy(full))
+}
+
+// fullRemedy says what to do about nodes that lack space.
+func fullRemedy(nodes []status.NodeStatus) string {
+	var ways []string
+	if slices.ContainsFunc(nodes, func(n status.NodeStatus) bool { return n.Storage != status.InMemory }) {
+		ways = append(ways, "free disk space")
+	}
+	if slices.ContainsFunc(nodes, func(n status.NodeStatus) bool { return n.Storage == status.InMemory }) {
+		ways = append(ways, "restart with a higher memory limit")
+	}
+	return "delete keys, add a node, or " + strings.Join(ways, " and ") + "; see which keys take the space: dht du"
 }
 
 // downPhrase says that a node is down, and for how long if that is known.

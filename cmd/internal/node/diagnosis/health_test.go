@@ -90,7 +90,8 @@ func TestHealthSummaryAndReasons(t *testing.T) {
 		}), status.Failing, "all keys can be read, but 1 of 1,200 partitions takes no writes until another replica is in sync"},
 		{"a full disk", healthOf(three, "", func(_ *partition.Map, s *status.Status) { s.Nodes[1].Disk = &status.Disk{ReadOnly: true} }), status.Failing,
 			"all keys can be read, but 400 of 1,200 partitions take no new values, because there is no space\n" +
-				"b is full, and stays ready because no other node is better off; delete keys, add a node, or free space on its disk"},
+				"b is full, and stays ready because no other node is better off; delete keys, add a node, or free disk space; " +
+				"see which keys take the space: dht du"},
 		{"replicas are on their way", healthOf(three, "", func(_ *partition.Map, s *status.Status) { s.Lacking[1] = 1 }), status.Degraded,
 			"all keys can be read and written, but 1 of 1,200 partitions has too few replicas\nthe nodes are rebuilding the missing replicas"},
 		{"the only replicas are gone", healthOf(three, "only c has them", func(m *partition.Map, s *status.Status) {
@@ -101,6 +102,26 @@ func TestHealthSummaryAndReasons(t *testing.T) {
 		if text := strings.Join(append([]string{c.got.Summary}, c.got.Reasons...), "\n"); c.got.Health != c.health || text != c.text {
 			t.Errorf("%s: got %s\n%s\nwant %s\n%s", c.what, c.got.Health, text, c.health, c.text)
 		}
+	}
+}
+
+func TestHealthAdvisesOnceForAllFullNodes(t *testing.T) {
+	s := healthOf([]string{"a", "b", "c"}, "", func(_ *partition.Map, s *status.Status) {
+		for _, node := range s.Nodes {
+			node.Disk = &status.Disk{ReadOnly: true}
+			node.Index = "no_room"
+		}
+		s.Nodes[2].Storage = status.InMemory
+	})
+	(&evaluation{Status: s}).noteIndexes()
+
+	want := []string{
+		"a, b, c are full, and stay ready because no other node is better off; " +
+			"delete keys, add a node, or free disk space and restart with a higher memory limit; see which keys take the space: dht du",
+		"listings are slow, because there is no room for the key index on a, b, c",
+	}
+	if got := slices.Concat(s.Reasons, s.Notes); !slices.Equal(got, want) {
+		t.Errorf("got %q\nwant %q", got, want)
 	}
 }
 

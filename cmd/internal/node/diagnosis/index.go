@@ -24,7 +24,10 @@ func (s *evaluation) noteIndexes() {
 		s.Notes = append(s.Notes, "listings are slow until the key index is built on "+formatNames(building))
 	}
 	if len(withoutRoom) > 0 {
-		s.Notes = append(s.Notes, "listings are slow, because there is no room for the key index on "+formatNames(withoutRoom)+
-			"; "+fullRemedy(withoutRoom[0].Storage))
+		note := "listings are slow, because there is no room for the key index on " + formatNames(withoutRoom)
+		if len(s.fullButReady()) == 0 { // Otherwise a reason has the same advice.
+			note += "; " + fullRemedy(withoutRoom)
+		}
+		s.Notes = append(s.Notes, note)
 	}
 }
