@@ -422,6 +422,24 @@ func TestConsoleShowsNodesAndRing(t *testing.T) {
 	awaitFit()
 	p.AwaitTrue(`byID("peers").getBoundingClientRect().bottom + scrollY <= 667`) // the first screen of a small phone
 
+	// The narrowest table has room for a busy node's figures, and breaks no address or version.
+	p.Do(chromedp.EmulateViewport(1250, 900))
+	p.AwaitTrue(`(() => {
+		const texts = {
+			address: "192.168.100.101:9876", version: "v0.20.0", uptime: "100 min", rate: "12,345", p99: "250 ms", fsync: "2.5 ms",
+			ack: "2.5 ms", data: "118 MiB", memory: "146 MiB of 1.0 GiB", disk: "153 GiB (20%)",
+		}
+		const cell = name => document.querySelector("#peers ." + name)
+		for (const [name, text] of Object.entries(texts)) cell(name).textContent = text
+
+		const isOneLine = name => {
+			const range = new Range()
+			range.selectNodeContents(cell(name))
+			return range.getClientRects().length === 1
+		}
+		return innerWidth === 1250 && document.documentElement.scrollWidth <= innerWidth && ["address", "version"].every(isOneLine)
+	})()`)
+
 	// A chart has a gap for a missing value. Its axes end at round numbers.
 	p.Run(`chart = element("div"); drawChart(chart, [{at: 0, value: 30}, {at: 30, value: null}, {at: 60, value: 340}, {at: 90, value: 100}], String, 10)`)
 	p.AwaitTrue(`Array.from(chart.querySelectorAll("span"), tick => tick.textContent).join() === "400,200,0,−2 min,−1 min,now"`)
