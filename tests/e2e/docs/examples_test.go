@@ -39,7 +39,7 @@ func TestManualExamplesRun(t *testing.T) {
 			if isSelfContained(name) {
 				s.enterClone()
 			} else {
-				s.run("curl -fO localhost:9876/client/dht.py && curl -fo dht.mjs localhost:9876/client/dht.js")
+				s.run("curl -fO localhost:9876/client/dht.py")
 			}
 			for _, block := range blocks {
 				runBlock(t, s, block)
@@ -75,6 +75,9 @@ func shellFor(t *testing.T, name string) *readerShell {
 		return s
 	}
 	port := harness.Start(t, "peer1").Port
+	if name == "docs/reference/clients.md" { // starts a node for an application's tests
+		return newReaderShell(t, [3]int{port, port, consecutivePorts(t)[0]})
+	}
 	return newReaderShell(t, [3]int{port, port, port})
 }
 
@@ -94,6 +97,9 @@ func runBlock(t *testing.T, s *readerShell, block harness.CodeBlock) {
 		s.run(fmt.Sprintf("python3 <%q/example.py", s.dir)) // so it imports from the current directory
 	case "js":
 		harness.Need(t, "node")
+		repository, err := filepath.Abs("../../..")
+		must(t, err)
+		s.run(fmt.Sprintf("mkdir -p %[1]q && ln -sfn %[2]q %[1]q/pipelinedht", filepath.Join(s.dir, "node_modules"), repository)) // as npm link does
 		s.write("example.mjs", block.Text)
 		s.run(fmt.Sprintf("node --input-type=module <%q/example.mjs", s.dir))
 	case "go":
