@@ -15,6 +15,9 @@ import (
 // Earlier releases ignore that header, so clients may send it with any request and in any form. Such a request is still
 // served, and the response says "DHT-Idempotency: ignored". That comes too late for a client that retries after a lost
 // response. Such a client sends "DHT-Idempotency: required", and gets a refusal instead.
+//
+// Proxies repeat a write when they see Idempotency-Key, so a 503 no longer proves that it had no effect.
+// "DHT-Idempotency: key=ID" says the same as the two headers, but not to proxies.
 
 const (
 	idempotencyKeyHeader = "Idempotency-Key"
@@ -26,11 +29,17 @@ const (
 // parseIdempotency parses both headers. Required is set even after an error.
 func parseIdempotency(h http.Header) (kv.Idempotency, error) {
 	mode := h["Dht-Idempotency"]
+	keys := h[idempotencyKeyHeader]
+	if len(mode) == 1 && strings.HasPrefix(mode[0], "key=") {
+		keys = []string{strings.TrimPrefix(mode[0], "key=")}
+		mode = []string{"required"}
+	}
+
 	required := mode != nil
-	key, err := parseIdempotencyKey(h)
+	key, err := parseIdempotencyKey(keys)
 	switch {
 	case required && (len(mode) > 1 || !strings.EqualFold(mode[0], "required")):
-		err = httpErrorf(http.StatusBadRequest, `%s: write "required", or leave the header out`, idempotencyHeader)
+		err = httpErrorf(http.StatusBadRequest, `%s: write "required" or "key=ID", or leave the header out`, idempotencyHeader)
 	case required && key == "" && err == nil:
 		err = httpErrorf(http.StatusBadRequest, "%s is required, but the request has no %s", idempotencyHeader, idempotencyKeyHeader)
 	}
@@ -48,9 +57,8 @@ func optionalIdempotency(w http.ResponseWriter, r *http.Request) (kv.Idempotency
 	return idempotency, err
 }
 
-// parseIdempotencyKey returns the value of Idempotency-Key, or "" if there is none.
-func parseIdempotencyKey(h http.Header) (string, error) {
-	keys := h[idempotencyKeyHeader]
+// parseIdempotencyKey returns the key among a header's values, or "" if there are none.
+func parseIdempotencyKey(keys []string) (string, error) {
 	if keys == nil {
 		return "", nil
 	}

@@ -76,3 +76,13 @@ func TestIdempotencyHeadersMustAgree(t *testing.T) {
 	f.do(t, "PUT", "/db/k", "v", idempotencyKey, "DHT-Idempotency: yes").expectLine(t, 400, `write "required"`)
 	f.do(t, "PUT", "/db/k", "v", idempotencyKey, idempotencyKey, idempotencyRequired).expect(t, 200, "") // middleware may repeat it
 }
+
+func TestIdempotencyKeyThatProxiesDoNotSee(t *testing.T) {
+	const hidden = "DHT-Idempotency: key=order-4711"
+	f := start(t, httpapi.Limits{})
+	f.do(t, "PUT", "/db/k", "v", hidden).expect(t, 200, "")
+
+	f.do(t, "PUT", "/db/k", "v", idempotencyKey).expectHeader(t, "DHT-Repeated", "true")
+	f.do(t, "POST", "/db", writeM, hidden, linesType).expectCode(t, 400, errcode.BadRequest)
+	f.do(t, "PUT", "/db/k", "v", "DHT-Idempotency: key=").expectLine(t, 400, "1 to 255")
+}

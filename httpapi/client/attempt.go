@@ -112,7 +112,7 @@ func (a *attempt) send() (*http.Response, error) {
 	defer resp.Body.Close()
 	switch {
 	case isDismissal(resp):
-		return nil, call.fail(errClosed, call.idempotencyKey != "") // a proxy may have sent such a write to another node before
+		return nil, call.fail(errClosed, call.proxyMayRepeat())
 	case resp.StatusCode/100 == 2:
 		return nil, call.fail(errNoNode, true)
 	}

@@ -43,6 +43,7 @@ type call struct {
 	isUrgent   bool          // a lock depends on it, so it waits behind no other call
 
 	idempotencyKey string  // see idempotency.go
+	hidesKey       bool    // from proxies, which needs partition.RenewalLevel
 	layout         *layout // of the cluster that is known to honour the idempotency key; nil if that is only tried
 	needsUpgrade   bool    // the cluster's feature level is too low, so a 503 will last
 
@@ -81,6 +82,10 @@ func (c *call) isWrite() bool { return c.method != http.MethodGet && !c.readOnly
 
 // isRetryable reports whether the call may be sent again even if it may have taken effect.
 func (c *call) isRetryable() bool { return c.idempotent || c.idempotencyKey != "" || !c.isWrite() }
+
+// proxyMayRepeat reports whether a proxy feels free to send the write again when a connection breaks. It passes on only the
+// last response, so not even a node's refusal proves that the write had no effect.
+func (c *call) proxyMayRepeat() bool { return c.idempotencyKey != "" && !c.hidesKey }
 
 // isLongPoll reports whether the node may hold the response back.
 func (c *call) isLongPoll() bool { return c.wait >= time.Second }
@@ -146,9 +151,11 @@ func (s *session) appendFields(fields []field, call *call) []field {
 		add("Prefer", fmt.Sprintf("wait=%d", call.wait/time.Second))
 	}
 	add("Prefer", "handling=lenient") // gets 200 for a missing key, even if the cluster's --missing is 404
-	if call.idempotencyKey != "" {
+	if call.proxyMayRepeat() {
 		add(idempotencyKeyHeader, call.idempotencyKey)
 		add("Dht-Idempotency", "required") // a node that cannot honour the key refuses the request
+	} else if call.idempotencyKey != "" {
+		add("Dht-Idempotency", "key="+call.idempotencyKey)
 	}
 	if s.background {
 		add("Priority", "u=7") // the lowest urgency of RFC 9218

@@ -109,8 +109,7 @@ func (c *call) responseError(resp *http.Response) error {
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
 	isRejected := isRetryLater(resp) || resp.StatusCode == http.StatusMisdirectedRequest
 	isFull := p.Code == errcode.NoSpace // a full primary would have answered a repeat from its receipts
-	if c.idempotencyKey != "" && isRejected && !isFull {
-		// Proxies repeat such a write when a connection breaks, and pass on only the last response.
+	if c.proxyMayRepeat() && isRejected && !isFull {
 		unknown = true
 		detail += "; a proxy may have delivered the request before"
 	}

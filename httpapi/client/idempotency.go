@@ -102,23 +102,24 @@ func (s session) fetchInKnownCluster(ctx context.Context, write call) (body []by
 // fetchTryingKey is fetch for a renewal or a lock's request, with its idempotency key if the cluster honours that. Below
 // partition.RenewalLevel a node refuses the key at once, so there is no need to ask for the level first.
 func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h http.Header, err error) {
+	write.hidesKey = write.isLongPoll() || write.method == http.MethodPatch
 	refused := s.cluster.keyRefused.Load()
-	needsLevel := write.isLongPoll() || write.method == http.MethodPatch
-	triesKey := !needsLevel || refused == nil || time.Since(*refused) > levelTTL
+	triesKey := !write.hidesKey || refused == nil || time.Since(*refused) > levelTTL
+
+	isTooOld := false
 	if triesKey && !failpoint.On(failpoint.RepeatWithoutKey) {
 		body, h, err = s.fetch(ctx, write)
+		isTooOld = statusOf(err) == http.StatusBadRequest || hasCode(err, errcode.Unsupported)
 		if write.lacksSpaceForReceipt(err) && errors.Is(err, ErrNotDone) {
-			write.idempotencyKey = ""
-			return s.fetch(ctx, write)
-		}
-		if statusOf(err) != http.StatusBadRequest && !hasCode(err, errcode.Unsupported) {
+			write.idempotent = false // a full disk must not make sessions expire, but nothing would recognize a second copy
+		} else if !isTooOld {
 			return body, h, err
 		}
 	}
 
 	write.idempotencyKey = ""
 	body, h, err = s.fetch(ctx, write)
-	if triesKey && (err == nil || errors.Is(err, ErrCondition)) { // so nothing else was wrong with the request
+	if isTooOld && (err == nil || errors.Is(err, ErrCondition)) { // so nothing else was wrong with the request
 		s.cluster.keyRefused.Store(new(time.Now()))
 	}
 	return body, h, err

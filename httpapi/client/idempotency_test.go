@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -211,7 +212,7 @@ func TestRenewalAndLockGoWithoutTheKeyThatOlderNodesRefuse(t *testing.T) {
 		forEachCall(t, map[string]clientCall{"renew": callRenew, "lock": callLock}, func(t *testing.T, m *machines, call clientCall) {
 			c := m.network.Client(m.a.address)
 			m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
-				if r.Header.Get("Idempotency-Key") != "" {
+				if idempotencyKeyIn(r) != "" {
 					refuse(w, r)
 					return
 				}
@@ -241,7 +242,7 @@ func TestLockKeepsItsIdempotencyKeyUntilItHasAnAnswer(t *testing.T) {
 			default:
 				return
 			}
-			requests.Store(r.Method+r.Header.Get("Idempotency-Key"), r.Header.Get("Idempotency-Key"))
+			requests.Store(r.Method+idempotencyKeyIn(r), idempotencyKeyIn(r))
 		}})
 
 		expectKind(t, "lock", callLock(m.within(4*time.Minute), m.network.Client(m.a.address)), client.ErrUnknown)
@@ -258,7 +259,7 @@ func TestLockKeepsItsIdempotencyKeyUntilItHasAnAnswer(t *testing.T) {
 func TestRenewalGoesWithoutTheKeyThatAFullNodeCannotStore(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		full := ailment{keys: func(w http.ResponseWriter, r *http.Request) {
-			if r.Header.Get("Idempotency-Key") != "" {
+			if idempotencyKeyIn(r) != "" {
 				unavailable(errcode.NoSpace)(w, r)
 				return
 			}
@@ -270,4 +271,26 @@ func TestRenewalGoesWithoutTheKeyThatAFullNodeCannotStore(t *testing.T) {
 		mustSucceed(t, callRenew(m.within(time.Second), m.network.Client(m.a.address)))
 		mustSucceed(t, callRenew(m.within(time.Second), m.network.Client(m.a.address, m.b.address)))
 	})
+}
+
+// Programs have relied on this since before renewals had idempotency keys. It is true only if no proxy sees the key.
+func TestRefusedRenewalIsNotDone(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Idempotency-Key") != "" || idempotencyKeyIn(r) == "" {
+				t.Errorf("got the header %v, want a key that is hidden from proxies", r.Header)
+			}
+			unavailable(errcode.Unavailable)(w, r)
+		}})
+
+		expectKind(t, "renew", callRenew(m.within(time.Minute), m.network.Client(m.a.address)), client.ErrNotDone)
+		m.a.expect(t, "/db", 1)
+	})
+}
+
+func idempotencyKeyIn(r *http.Request) string {
+	if key, ok := strings.CutPrefix(r.Header.Get("DHT-Idempotency"), "key="); ok {
+		return key
+	}
+	return r.Header.Get("Idempotency-Key")
 }

@@ -190,8 +190,7 @@ func putCall(key string, value []byte, options PutOptions) call {
 // fails with ErrCondition if condition does not hold or the key does not exist. The other errors are ErrNotDone
 // and ErrUnknown.
 //
-// A renewal with IfVersion is retried if its response is lost. It takes effect once from feature level 9 on, unless
-// a disk is full.
+// A renewal with IfVersion is retried if its response is lost. It takes effect once from feature level 9 on.
 func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condition Condition) (err error) {
 	condition.IfPresent = true
 	renewal := renewalCall(key, ttl, condition)

@@ -22,7 +22,7 @@ import (
 //	write                                      why a late copy is harmless
 //	transaction, add, conditional put or       The cluster has a receipt for its idempotency key, for 5 minutes.
 //	  delete; any with RetryAllWrites
-//	renewal by version; request for a lock     Likewise, from partition.RenewalLevel on, if the disk has space for it.
+//	renewal by version; request for a lock     Likewise, from partition.RenewalLevel on.
 //	a lock's own renewal                       It asks for the same TTL as all others, and for the holder's version.
 //	opening, renewing or releasing a cut       It changes no key, and views that nobody renews are closed.
 //	the record of a backup                     The cluster keeps the later time.
@@ -30,7 +30,7 @@ import (
 //
 // A proxy that returns a 503 may have delivered the request to another node before. So if a retried write fails
 // its condition, the first attempt may have changed the key. That is ErrUnknown, too. Proxies feel free to repeat a
-// write with an idempotency key, so for such a write even a node's own 503 or 421 leaves the outcome unknown.
+// write with Idempotency-Key, so for such a write even a node's own 503 or 421 leaves the outcome unknown.
 // The exception is no_space, because a full primary still answers a repeat from its receipts.
 
 // policy says where and for how long a request is retried.
@@ -138,7 +138,7 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 	}
 
 	hadTime := ctx.Err() == nil // otherwise a failure says nothing about the node
-	takesAnyResponse := r.policy == ownNode && r.call.idempotencyKey == "" && !r.isAwaiting()
+	takesAnyResponse := r.policy == ownNode && !r.call.proxyMayRepeat() && !r.isAwaiting()
 	a.ctx, a.abort = context.WithCancelCause(ctx)
 	h := r.armHedge(ctx, a, f)
 	err := f(a.ctx, a)

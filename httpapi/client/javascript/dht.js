@@ -1221,7 +1221,7 @@ class Answer {
 		const lasts = this.code ? this.code === "unsupported" : this.request.needsUpgrade
 		if (lasts && this.status === 503 && !this.request.idempotencyKey) return false
 		// There may be space for a renewal without its receipt.
-		if (this.isFull && this.request.method === "PATCH" && this.request.headers?.["Idempotency-Key"]) return false
+		if (this.isFull && this.request.method === "PATCH" && this.request.headers?.["DHT-Idempotency"]) return false
 		return !this.isRefusal && (this.hadNoEffect || mayRepeat(this.request))
 	}
 
@@ -1460,7 +1460,7 @@ class Nodes {
 	 *   renewals by version, and the acquisitions that Lock repeats.
 	 * - A lock's own renewal. Each asks for the same TTL, and its version ends with the lock.
 	 *
-	 * Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions that askOnce sends without a key.
+	 * Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions below level 9.
 	 * A late copy then sets an earlier TTL, or takes a free lock for one TTL.
 	 * @param {Request} request
 	 * @param {Hedge} hedge
@@ -1571,12 +1571,13 @@ class Nodes {
 		// Those releases do not let a page of another origin send the headers.
 		const mayFailPreflight = isCrossOrigin(this.#balancer.current) && ![...this.#levels.values()].some(hasIdempotency)
 		if (sinceRefused() > levelTTL && !mayFailPreflight) {
-			const headers = { ...request.headers, "Idempotency-Key": idempotencyKey, "DHT-Idempotency": "required" }
+			// A proxy that saw Idempotency-Key might repeat the write, and a 503 would prove nothing.
+			const headers = { ...request.headers, "DHT-Idempotency": `key=${idempotencyKey}` }
 			try {
 				return await this.ask({ ...request, headers })
 			} catch (error) {
 				const lacksSpace = error instanceof TableError && error.code === "no_space" && !(error instanceof Unknown)
-				if (lacksSpace && request.method === "PATCH") return this.ask(request)
+				if (lacksSpace && request.method === "PATCH") return this.ask({ ...request, idempotent: false })
 				const isRefused = error instanceof TableError && (error.status === 400 || error.code === "unsupported")
 				if (!isRefused) throw error
 			}

@@ -1391,7 +1391,7 @@ class _Answer(NamedTuple):
         needs_upgrade = self.code() == "unsupported" if self.code() else request.needs_upgrade
         if needs_upgrade and self.status == HTTPStatus.SERVICE_UNAVAILABLE and not request.idempotency_key:
             return False
-        if self.is_full() and request.method == "PATCH" and "Idempotency-Key" in request.headers:
+        if self.is_full() and request.method == "PATCH" and "DHT-Idempotency" in request.headers:
             return False  # There may be space for the renewal without its receipt.
         return not self.is_refusal() and (self.had_no_effect(request) or request.may_repeat())
 
@@ -1614,12 +1614,13 @@ class _Nodes:
         """
         refused = self.balancer.key_refused
         if not refused or refused.elapsed() > _LEVEL_TTL:
-            headers = {**request.headers, "Idempotency-Key": idempotency_key, "DHT-Idempotency": "required"}
+            # A proxy that saw Idempotency-Key might repeat the write, and a 503 would prove nothing.
+            headers = {**request.headers, "DHT-Idempotency": f"key={idempotency_key}"}
             try:
                 return await self.ask(request._replace(headers=headers))
             except TableError as error:
                 if error.code == "no_space" and request.method == "PATCH" and not isinstance(error, Unknown):
-                    return await self.ask(request)
+                    return await self.ask(request._replace(idempotent=False))
                 if error.status != HTTPStatus.BAD_REQUEST and error.code != "unsupported":
                     raise
             refused = _Stopwatch()

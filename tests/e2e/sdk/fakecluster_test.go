@@ -89,8 +89,7 @@ func (f *fakeCluster) refusesKey(r *http.Request) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	const renewalLevel = 9
-	needsLevel := r.Method == http.MethodPatch || strings.Contains(strings.Join(r.Header["Prefer"], ","), "wait=")
-	return needsLevel && f.level < renewalLevel && r.Header.Get("DHT-Idempotency") == "required"
+	return f.level < renewalLevel && strings.HasPrefix(r.Header.Get("DHT-Idempotency"), "key=")
 }
 
 // keepOrder returns a node's status at /readyz. Scripts rely on a client staying at a until that fails. So b is not ready
@@ -188,8 +187,11 @@ func (f *fakeCluster) next(name string, r *http.Request, body string) string {
 		}
 	}
 	f.received = append(f.received, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", name, method, r.URL, body)))
-	key := r.Header.Get("Idempotency-Key")
-	if key != "" && (r.Header.Get("DHT-Idempotency") != "required" || !strings.HasPrefix(r.Header.Get("DHT-Cluster"), "c")) {
+	key, mode := r.Header.Get("Idempotency-Key"), r.Header.Get("DHT-Idempotency")
+	if hidden, ok := strings.CutPrefix(mode, "key="); ok && key == "" {
+		key, mode = hidden, "required"
+	}
+	if key != "" && (mode != "required" || !strings.HasPrefix(r.Header.Get("DHT-Cluster"), "c")) {
 		return "400 a key must be required, and pinned to its cluster"
 	}
 	f.keys = append(f.keys, key)

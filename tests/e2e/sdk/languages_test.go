@@ -20,10 +20,10 @@ import (
 
 const (
 	// The Go client has a different API for some features, and tests of its own for those. "asyncio" is Python's
-	// AsyncTable, and "node-http" is the entry pipelinedht/node.
+	// AsyncTable, and "node_http" is the entry pipelinedht/node.
 	allLanguages    = "go " + scriptLanguages
 	scriptLanguages = "python3 asyncio " + nodeEntries
-	nodeEntries     = "node node-http"
+	nodeEntries     = "node node_http"
 
 	// allRuntimes is for tests of failing connections, which each implementation of fetch reports in its own way.
 	allRuntimes = allLanguages + " bun"
@@ -66,7 +66,7 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 	case "python3", "asyncio":
 		// Without the site's packages (-S), the client shows that it needs none.
 		program = []string{python(t), "-S", "-W", "error", "testdata/driver.py", language}
-	case "node-http":
+	case "node_http":
 		harness.Need(t, "node")
 		program = []string{"node", "testdata/driver.mjs", filepath.Join(nodeHTTPClient(t), "dht.mjs")}
 	default:
@@ -138,7 +138,7 @@ func runWithEachClient(t *testing.T, env []string, python, javaScript string) {
 	}
 	run("python3", currentClients(t), python)
 	run("node", currentClients(t), javaScript)
-	run("node-http", nodeHTTPClient(t), javaScript)
+	run("node_http", nodeHTTPClient(t), javaScript)
 }
 
 // runScript runs a script from testdata with the clients in a folder, and returns its output. Python imports its

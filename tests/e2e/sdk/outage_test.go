@@ -58,6 +58,11 @@ var outageRules = []outageRule{
 	{name: "renewal has its own key", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew, renew", attempts: "a1 b1 b2"},
 	{name: "renewal has no key at older nodes", clients: allLanguages, level: 8, script: "BREAK|200", steps: "renew", attempts: "a b"},
 	{name: "renewal needs no space", clients: allLanguages, level: 9, script: "503:no_space|200", steps: "renew, renew", attempts: "a1 [ab] [ab]2"},
+	{
+		name: "renewal without space is sent once", clients: allLanguages, level: 9, script: "503:no_space|BREAK|200",
+		steps: "renew fails Unknown", attempts: "a1 [ab]",
+	},
+	{name: "refused renewal has no effect", clients: allLanguages, level: 9, script: "503|403", steps: "renew fails TableError", attempts: "a1 b1"},
 	{name: "renewal needs no ring", clients: allLanguages, level: 9, script: "200", steps: "hide ring, renew", attempts: "a1"},
 	{name: "renewal outlasts an upgrade", clients: allLanguages, level: 9, script: "503:unsupported|200", steps: "renew, renew", attempts: "a1 [ab] [ab]"},
 	{

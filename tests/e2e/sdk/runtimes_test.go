@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"net/http/httptest"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -36,11 +37,11 @@ func TestNodeEntryShowsItsCertificate(t *testing.T) {
 	server.StartTLS()
 	defer server.Close()
 
-	dst := target{Nodes: []string{server.URL}}
+	dst := target{Nodes: []string{strings.Replace(server.URL, "127.0.0.1", "localhost", 1)}}
 	put := args{"key": "k", "value": "v"}
 	own := []string{"DHT_CERT=" + ca.File("client.crt"), "DHT_KEY=" + ca.File("client.key")}
-	driverOf(t, "node-http", append(own, "DHT_CA="+ca.File("ca.crt"))).expect(t, dst, "put", put, "7")
-	driverOf(t, "node-http", own).expect(t, dst, "put", put, "TableError")
+	driverOf(t, "node_http", append(own, "DHT_CA="+ca.File("ca.crt"))).expect(t, dst, "put", put, "7")
+	driverOf(t, "node_http", own).expect(t, dst, "put", put, "TableError")
 }
 
 func startDeno(t *testing.T) *driver {
