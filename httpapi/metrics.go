@@ -22,6 +22,7 @@ type metrics struct {
 	seconds         *prometheus.HistogramVec
 	watches         prometheus.Gauge
 	transactions    *prometheus.CounterVec
+	unlocked        prometheus.Counter
 	repeats         prometheus.Counter
 
 	// keySeries has the series of successful requests for one key, by method. To look them up by their labels would
@@ -49,6 +50,10 @@ func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
 			Name: "dht_transactions_total",
 			Help: "Transactions that this node has coordinated, by outcome: committed, failed (a condition), refused or unknown.",
 		}, []string{"outcome"}),
+		unlocked: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "dht_transactions_unlocked_total",
+			Help: "Transactions that this node has coordinated, and that have read several keys without locking them.",
+		}),
 		repeats: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "dht_idempotent_repeats_total",
 			Help: "Retries with an Idempotency-Key that got the first response, and had no effect.",
@@ -68,7 +73,7 @@ func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
 
 	m.requestRegistry.MustRegister(m.requests, m.seconds)
 	registry.MustRegister(
-		m.requests, m.seconds, m.watches, m.transactions, m.repeats,
+		m.requests, m.seconds, m.watches, m.transactions, m.unlocked, m.repeats,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "dht_http_connections",
 			Help: "Open client connections.",
@@ -119,6 +124,9 @@ func (m *metrics) recordTransaction(resp *txn.Response, err error) {
 		outcome = "committed"
 	}
 	m.transactions.WithLabelValues(outcome).Inc()
+	if resp.Unlocked {
+		m.unlocked.Inc()
+	}
 }
 
 // isLongRunning reports whether a request is a long poll or a watch.

@@ -32,23 +32,24 @@ const (
 
 // The rules of transactions, with their invariants in package txn.
 const (
-	IgnoreLocks    Rule = "ignore locks"    // T1: execute a single write although its key is locked
-	CheckUnlocked  Rule = "check unlocked"  // T1: take no lock for a check or a get
-	ForgetIntents  Rule = "forget intents"  // T2: serve without loading the intents
-	SkipBarrier    Rule = "skip barrier"    // T3: read without waiting for an intent
-	ForgetAborts   Rule = "forget aborts"   // T4: decide an attempt that was aborted
-	DecideAnyTerm  Rule = "decide any term" // T4: decide an attempt of an earlier term
-	IgnoreReceipts Rule = "ignore receipts" // T4: decide a request again
-	IgnoreDeadline Rule = "ignore deadline" // T5: decide an attempt after its deadline
-	HideIntents    Rule = "hide intents"    // T6: tell a sweeper of receipts that there is no intent
-	SweepNeeded    Rule = "sweep needed"    // T6: delete an expired receipt although an intent needs it
-	HoldAndWait    Rule = "hold and wait"   // T7: wait for a key without releasing the lower ones
-	SplitPairs     Rule = "split pairs"     // T8: send the entries of a pair apart
-	ResolveAsNew   Rule = "resolve as new"  // T9: append an intent's write as if its timestamp were new
-	RespondEarly   Rule = "respond early"   // T10: respond although a Resolve has failed
-	WatchHidden    Rule = "watch hidden"    // T11: give hidden keys to watches
-	ListHidden     Rule = "list hidden"     // T11: give hidden keys to listings
-	WriteHidden    Rule = "write hidden"    // T11: let a client write a hidden key
+	IgnoreLocks    Rule = "ignore locks"     // T1: execute a single write although its key is locked
+	CheckUnlocked  Rule = "check unlocked"   // T1: take no lock for a check or a get
+	ForgetIntents  Rule = "forget intents"   // T2: serve without loading the intents
+	SkipBarrier    Rule = "skip barrier"     // T3: read without waiting for an intent
+	ForgetAborts   Rule = "forget aborts"    // T4: decide an attempt that was aborted
+	DecideAnyTerm  Rule = "decide any term"  // T4: decide an attempt of an earlier term
+	IgnoreReceipts Rule = "ignore receipts"  // T4: decide a request again
+	IgnoreDeadline Rule = "ignore deadline"  // T5: decide an attempt after its deadline
+	HideIntents    Rule = "hide intents"     // T6: tell a sweeper of receipts that there is no intent
+	SweepNeeded    Rule = "sweep needed"     // T6: delete an expired receipt although an intent needs it
+	HoldAndWait    Rule = "hold and wait"    // T7: wait for a key without releasing the lower ones
+	SplitPairs     Rule = "split pairs"      // T8: send the entries of a pair apart
+	ResolveAsNew   Rule = "resolve as new"   // T9: append an intent's write as if its timestamp were new
+	RespondEarly   Rule = "respond early"    // T10: respond although a Resolve has failed
+	WatchHidden    Rule = "watch hidden"     // T11: give hidden keys to watches
+	ListHidden     Rule = "list hidden"      // T11: give hidden keys to listings
+	WriteHidden    Rule = "write hidden"     // T11: let a client write a hidden key
+	SkipSecondLook Rule = "skip second look" // T13: respond with what the first looks have read
 )
 
 // The rules of listings.

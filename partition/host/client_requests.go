@@ -54,6 +54,10 @@ func (h *Host) Write(ctx context.Context, op partition.Op) (partition.Outcome, p
 func (h *Host) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
 	r := h.route(transactionLatency)
 	resp, err := r.Transact(ctx, req)
+	if resp.Unlocked {
+		r.kind = batchLatency
+	}
+
 	bytes := 0
 	for i := range req.Lines {
 		bytes += len(req.Lines[i].Op.Value)

@@ -27,6 +27,7 @@
 // Transactions (package txn has the protocol):
 //
 //	txn_steps.go        executes their steps; txn_barrier.go makes reads wait for intents
+//	txn_look.go         reads for those that take no locks
 //	txn_finish.go       finishes those whose coordinators are gone; txn_receipts.go deletes expired receipts
 //
 // Replication:

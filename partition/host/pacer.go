@@ -87,7 +87,7 @@ type latencyKind int
 const (
 	readLatency latencyKind = iota
 	writeLatency
-	batchLatency
+	batchLatency       // also of transactions that read without locks, which wait for no fsync
 	transactionLatency // also of writes with an idempotency key
 	stepLatency        // of one round of a transaction that another node coordinates
 	// schedulerLatency is how late the pacer's own timer fires. A request waits as long for a processor before it can

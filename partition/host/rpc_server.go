@@ -42,6 +42,8 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 		}
 		h.snapshots.recordSteps(req.Steps)
 		err = h.executor.steps(caller, routes, req.Steps)
+	case *rpc.Looks:
+		err = h.executor.look(routes, req)
 	case *rpc.Running:
 		req.Running = h.router.IsRunning(req.Attempt)
 	case *rpc.OldestIntents:
@@ -121,6 +123,8 @@ func (h *Host) observeRPC(start time.Time, req rpc.Call, err error) {
 	case *rpc.Steps:
 		first := req.Steps[0]
 		h.pacer.observeRequest(stepLatency, start, len(first.Line.Op.Value), cmp.Or(err, first.Err))
+	case *rpc.Looks:
+		h.pacer.observeRequest(batchLatency, start, len(req.Looks[0].Value), err)
 	}
 }
 
@@ -140,6 +144,7 @@ func (h *Host) logInvalid(from partition.NodeID, err error) {
 // not wait for the store need no goroutine of their own:
 //
 //   - reads of small values in memory, unless the key has a pending write or the partition an intent. It returns the reply.
+//   - second looks of a transaction. It returns the reply.
 //   - blind writes, unless respond is nil. It passes the reply to respond later, from any goroutine.
 //
 // If taken is false, nothing has happened, and the request must go to Serve.
@@ -164,6 +169,11 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 			write.Outcome = completion.Outcome
 			respond(h.encodeTraced(trace, write, completion.Err))
 		})
+	}
+
+	if looks, ok := rpc.DecodeSecondLooks(body); ok {
+		head, rest := rpc.EncodeResponse(looks, h.executor.look(routes, looks))
+		return append(head, rest...), true
 	}
 
 	req, ok := rpc.DecodeRead(body)

@@ -180,6 +180,8 @@ func TestCutHasNoHalfTransaction(t *testing.T) {
 
 // dyingCoordinator is a txn.Cluster whose node dies when it is about to send a step of some kind.
 type dyingCoordinator struct {
+	txn.Cluster // nil, since a transfer sends no looks
+
 	w      *world
 	diesAt txn.StepKind
 	dead   bool

@@ -46,7 +46,7 @@ func (t *Transaction) Add(op *BatchOp) error {
 		return errorf(Invalid, "a transaction can check, get, put, add and delete")
 	}
 
-	// Even a read writes an intent, so the limit of new keys applies to all.
+	// Even a read may write an intent, so the limit of new keys applies to all.
 	if err := cmp.Or(CheckKey(op.Key, true), s.checkArguments(op), s.Authorize(t.caller, need, op.Key)); err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@
 //	a disk fails         damage.go, rollback.go, rescue.go
 //	replicas move        reconfigure.go, drain.go, removal.go
 //	catching up          transfer.go, transfer_receiver.go, retention.go
-//	transactions         txn_intents.go, txn_commit.go, txn_barrier.go, txn_stuck_locks.go
+//	transactions         txn_intents.go, txn_commit.go, txn_barrier.go, txn_look.go, txn_stuck_locks.go
 //	self-checks          invariants.go
 //
 // Package health decides whether a node has failed or is slow. This package feeds it, and acts on its verdicts.

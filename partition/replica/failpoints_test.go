@@ -30,8 +30,8 @@ var txnRules = []failpoint.Rule{
 // luckySeeds has a seed that catches the bug, for the subtests that would otherwise search for long. It is only where
 // the search starts, so a change of the simulation makes them slower, and does not fail them.
 var luckySeeds = map[string]uint64{
-	"read_without_lease": 39, "forget_committed": 95, "forget_aborts": 103, "ignore_deadline": 103, "hide_intents": 39,
-	"resolve_as_new": 87, "lists/skip_barrier": 218, "registers/ignore_locks": 56,
+	"read_without_lease": 39, "forget_committed": 95, "forget_aborts": 103, "ignore_deadline": 211, "hide_intents": 141,
+	"resolve_as_new": 183, "write_hidden": 24, "lists/skip_barrier": 1272, "registers/ignore_locks": 91, "registers/skip_barrier": 27,
 }
 
 // failpointSeed is the first seed for a test with a failpoint. It is fixed in the soak too, because a random one
@@ -73,6 +73,19 @@ func TestBrokenRulesOfTransactionsAreCaught(t *testing.T) {
 	}
 }
 
+func TestBrokenRulesAreCaughtByAudits(t *testing.T) {
+	failpoint.Set(t, failpoint.SkipSecondLook)
+	const maxHistories = 2000 // it is caught within 100
+	first := failpointSeed(t)
+	for i := range uint64(maxHistories) {
+		if _, err := playAudits(first + i); err != nil {
+			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
+			return
+		}
+	}
+	t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
+}
+
 // The oracle sees a bug before any workload does. Without it, each workload must notice one from the responses alone.
 func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
 	for _, c := range []struct {
@@ -81,6 +94,7 @@ func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
 	}{
 		{"bank", failpoint.CheckUnlocked}, {"bank", failpoint.ForgetIntents}, {"lists", failpoint.CheckUnlocked}, {"lists", failpoint.SkipBarrier},
 		{"registers", failpoint.IgnoreLocks}, {"registers", failpoint.SkipBarrier}, {"counters", failpoint.ForgetIntents},
+		{"bank", failpoint.SkipSecondLook},
 	} {
 		t.Run(c.workload+"/"+string(c.rule), func(t *testing.T) {
 			kind := workloads[slices.IndexFunc(workloads, func(k workloadKind) bool { return k.name == c.workload })]

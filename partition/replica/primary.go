@@ -50,6 +50,7 @@ type primary struct {
 	// Invariant: log.Commit < seq for each.
 	resolving []resolvingIntent
 	aborted   abortedAttempts // see txn_commit.go
+	recent    recentKeys      // see txn_look.go
 	stored    storedIntents   // while it recovers
 
 	fetchSentAt       health.Instant

@@ -354,7 +354,7 @@ func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 	}
 
 	switch k.op.Kind {
-	case partition.OpImport, partition.OpImportDelete:
+	case partition.OpImport, partition.OpImportDelete, partition.OpRestore:
 		return // an older one changes nothing, and one with the same timestamp is the record already
 	case partition.OpSweep:
 		return // a value stays

@@ -203,6 +203,11 @@ func (x *simTxns) checkSend(send *simSend, resp *txn.Response, err error) {
 		} else if !resp.Committed {
 			x.counts.refused++
 		}
+		if resp.Unlocked {
+			x.counts.readUnlocked++
+		} else if r.onlyReads() && len(r.Lines) > 1 {
+			x.counts.readLocked++
+		}
 		x.oracle.checkResponse(r, resp)
 	}
 }

@@ -63,6 +63,32 @@ func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, er
 	})
 }
 
+// look passes a look to the core. After a first one it reads the store, which may have changed meanwhile.
+func (n *simNode) look(l *txn.Look, respond func(*txn.Look, error)) {
+	isFirst := l.IsFirst()
+	n.core.Look(l, n.clock())
+	if !isFirst || !l.AtRest {
+		respond(l, nil)
+		return
+	}
+
+	n.after(n.w.lookDelay(), func() {
+		id := partition.Of(l.Key, simPartitions)
+		if n.unreadable(id) {
+			respond(nil, partition.ErrUnavailable)
+			return
+		}
+
+		if stored := n.lookup(id, l.Key); stored.live() {
+			l.Existed, l.Stamp, l.Expires = true, stored.Record.Stamp, stored.Record.Expires
+			if l.Get {
+				l.Value = stored.Record.Value
+			}
+		}
+		respond(l, nil)
+	})
+}
+
 func (n *simNode) lookup(id partition.ID, key []byte) Lookup {
 	look := Lookup{Read: true, Applied: n.core.Applied(id)}
 	if d := n.disk[id]; d != nil {

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// txnOracle verifies the invariants T1 to T12 of package txn. It follows W, and executes each transaction by itself at
+// txnOracle verifies the invariants T1 to T13 of package txn. It follows W, and executes each transaction by itself at
 // the moment when its receipt is committed. Every response must be the result of that serial execution.
 type txnOracle struct {
 	w *world

@@ -184,18 +184,59 @@ func (s *simSession) Send(steps ...*txn.Step) {
 	}
 }
 
+// Look sends each look by itself. Some are late by as long as a few writes take.
+func (s *simSession) Look(looks []txn.Look) {
+	w, open := s.n.w, len(looks)
+	for i := range looks {
+		l, isFirst := &looks[i], looks[i].IsFirst()
+		to := w.node(s.n.core.m.Table[s.PartitionOf(l.Key)].Primary)
+		sent := new(txn.Look)
+		size := transmit(w, l.CodeRequest, sent.CodeRequest)
+
+		serve := func(respond func(*txn.Look, error)) { to.after(w.lookDelay(), func() { to.look(sent, respond) }) }
+		call(s.n, to, size, serve, func(reply *txn.Look, err error) {
+			if l.Err = err; err == nil {
+				transmit(w, func(c *wire.Coder) { reply.CodeResponse(c, isFirst) }, func(c *wire.Coder) { l.CodeResponse(c, isFirst) })
+			}
+			if err == nil && !isFirst && !l.AtRest {
+				w.txns.counts.secondLooksRefused++
+			}
+			if *simTrace {
+				w.logf("look of %v on %q (first %v) at node %d: %+v", s.attempt, l.Key, isFirst, to.id, l)
+			}
+			if open--; open == 0 {
+				s.next()
+			}
+		})
+	}
+	s.suspend()
+}
+
+func (w *world) lookDelay() time.Duration {
+	if w.rng.IntN(6) == 0 {
+		return time.Duration(w.rng.IntN(60)) * time.Millisecond
+	}
+	return 0
+}
+
 // overTheWire returns a message as its receiver decodes it, and its size.
 func overTheWire[M any, P interface {
 	*M
 	Code(*wire.Coder)
 }](w *world, sent P) (P, int) {
-	out, received := wire.Encoder(128), P(new(M))
-	sent.Code(&out)
+	received := P(new(M))
+	return received, transmit(w, sent.Code, received.Code)
+}
+
+// transmit encodes a message, decodes it, and returns its size.
+func transmit(w *world, encode, decode func(*wire.Coder)) int {
+	out := wire.Encoder(128)
+	encode(&out)
 	in := wire.Decoder(out.Whole())
-	if received.Code(&in); in.End() != nil {
-		w.oracle.fail("%+v did not survive the wire", sent)
+	if decode(&in); in.End() != nil {
+		w.oracle.fail("the message %x did not survive the wire", out.Whole())
 	}
-	return received, len(out.Whole())
+	return len(out.Whole())
 }
 
 // call is an RPC with a request of size bytes. done is called once, unless from crashes. A request may still be

@@ -42,7 +42,7 @@ func (o *txnOracle) isSnapshot(r *simRequest, resp *txn.Response, at int) bool {
 		isTrue := o.isResultAt(line, res, at)
 		// The anchor may be read from an uncommitted entry, which no other read can miss from then on. If the other keys
 		// are released before that entry commits, W has it later than it took effect.
-		if r.wasFinished && bytes.Equal(line.Op.Key, r.anchor()) {
+		if r.wasFinished && !resp.Unlocked && bytes.Equal(line.Op.Key, r.anchor()) {
 			for later := at; !isTrue && later <= o.commits; later++ {
 				isTrue = o.isResultAt(line, res, later)
 			}

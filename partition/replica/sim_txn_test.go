@@ -17,6 +17,7 @@ import (
 //	sim_txn_host_test.go        what a node does around its core
 //	sim_txn_oracle_test.go      the invariants, as seen from inside
 //	sim_txn_workload_test.go    what clients do, and how they verify it from outside
+//	sim_txn_audits_test.go      the workload for reads without locks
 type simTxns struct {
 	w        *world
 	oracle   *txnOracle
@@ -34,12 +35,14 @@ type simTxns struct {
 // txnCounts says how much of the protocol some histories have exercised.
 type txnCounts struct {
 	histories, committed, refused, repeats, reused, died, finishedCommits, finishedAborts, readsWaited, swept int
+
+	readUnlocked, readLocked, secondLooksRefused int // of requests that only read several keys
 }
 
 func (c *txnCounts) all() []*int {
 	return []*int{
 		&c.histories, &c.committed, &c.refused, &c.repeats, &c.reused, &c.died, &c.finishedCommits, &c.finishedAborts,
-		&c.readsWaited, &c.swept,
+		&c.readsWaited, &c.swept, &c.readUnlocked, &c.readLocked, &c.secondLooksRefused,
 	}
 }
 
@@ -52,9 +55,9 @@ func (c *txnCounts) add(other *txnCounts) {
 func (c *txnCounts) String() string {
 	return fmt.Sprintf("%d histories with transactions: %d committed, %d refused, %d repeats got the first response, "+
 		"%d reused idempotency keys refused, %d coordinators killed at a step, %d attempts finished as committed and %d as aborted, "+
-		"%d reads waited for an intent, %d receipts swept",
+		"%d reads waited for an intent, %d receipts swept, %d audits without locks and %d with, %d second looks refused",
 		c.histories, c.committed, c.refused, c.repeats, c.reused, c.died, c.finishedCommits, c.finishedAborts,
-		c.readsWaited, c.swept)
+		c.readsWaited, c.swept, c.readUnlocked, c.readLocked, c.secondLooksRefused)
 }
 
 // newMixedWorld returns a world that has transactions in half of the cases.
@@ -88,7 +91,7 @@ func (w *world) enableTransactions() *simTxns {
 	}
 	w.after(time.Duration(w.rng.IntN(2000))*time.Millisecond, func() { // the upgrade ends
 		m := w.raft.next()
-		m.Level = partition.TxnLevel
+		m.Level = max(m.Level, partition.TxnLevel)
 		w.raft.maps = append(w.raft.maps, m)
 	})
 	return x

@@ -275,6 +275,7 @@ func (p *primary) accept(w waiter, entries ...partition.Entry) {
 		e := &entries[i]
 		e.ID = partition.EntryID{Term: p.row.Term, Seq: p.log.Last.Seq + 1 + partition.Seq(i)}
 		p.pending[string(e.Key)] = e.ID.Seq
+		p.recent.add(e.Key, e.ID.Seq)
 		w.seq = e.ID.Seq
 		p.dedupe.add(&e.LogRecord)
 	}

@@ -124,11 +124,22 @@ func (s *Session) Send(steps ...*txn.Step) {
 		byPrimary[primary] = append(byPrimary[primary], step)
 	}
 
-	var wg sync.WaitGroup
+	sendGroups(byPrimary, s.send)
+}
+
+// sendGroups calls send for all groups concurrently. The last runs in this goroutine, whose stack has already grown.
+func sendGroups[T any](byPrimary map[partition.NodeID][]T, send func([]T)) {
+	var others sync.WaitGroup
+	left := len(byPrimary)
 	for _, group := range byPrimary {
-		wg.Go(func() { s.send(group) })
+		left--
+		if left == 0 {
+			send(group)
+		} else {
+			others.Go(func() { send(group) })
+		}
 	}
-	wg.Wait()
+	others.Wait()
 }
 
 func (s *Session) send(steps []*txn.Step) {
@@ -143,10 +154,16 @@ func (s *Session) send(steps []*txn.Step) {
 		if err != nil {
 			step.Err = err
 		}
-		if step.Err != nil && !hadNoEffect(step.Err) && !errors.Is(step.Err, partition.ErrUnknown) {
-			step.Err = fmt.Errorf("%w: %w", partition.ErrUnknown, step.Err)
-		}
+		step.Err = stepError(step.Err)
 	}
+}
+
+// stepError makes err wrap partition.ErrUnknown unless it rules out an effect.
+func stepError(err error) error {
+	if err == nil || hadNoEffect(err) || errors.Is(err, partition.ErrUnknown) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", partition.ErrUnknown, err)
 }
 
 // call sends steps of one kind to their primary. Checks only explain a refusal, so they do not wait for a silent one.
@@ -164,6 +181,27 @@ func (s *Session) call(steps []*txn.Step) error {
 		caller.Context = ctx
 	}
 	return s.r.call(caller, s.routes, p, &rpc.Steps{Steps: steps})
+}
+
+// Look sends one frame to each primary.
+func (s *Session) Look(looks []txn.Look) {
+	s.routes = s.r.Routes()
+	byPrimary := make(map[partition.NodeID][]*txn.Look)
+	for i := range looks {
+		primary := s.routes.Table[s.PartitionOf(looks[i].Key)].Primary
+		byPrimary[primary] = append(byPrimary[primary], &looks[i])
+	}
+
+	sendGroups(byPrimary, s.look)
+}
+
+// look leaves nothing at the primary, so unlike a step it ends when the client stops waiting.
+func (s *Session) look(looks []*txn.Look) {
+	req := &rpc.Looks{AreFirst: looks[0].IsFirst(), Looks: looks}
+	err := stepError(s.r.call(s.retry.Caller, s.routes, s.PartitionOf(looks[0].Key), req))
+	for _, l := range looks {
+		l.Err = err
+	}
 }
 
 // IsRunning reports whether this node is at work on an attempt.

@@ -68,6 +68,10 @@ func newCall(opcode byte) Call {
 		return new(Progress)
 	case 't':
 		return new(Steps)
+	case 'f':
+		return &Looks{AreFirst: true}
+	case 'g':
+		return new(Looks)
 	case 'u':
 		return new(Running)
 	case 'o':

@@ -89,6 +89,8 @@ func sizeHint(call Call, response bool) int {
 		if !response {
 			bytes += call.size()
 		}
+	case *Looks:
+		bytes += call.size(response)
 	case *List:
 		if response {
 			bytes += listedSizeHint(call.Page.Items)

@@ -1,6 +1,8 @@
 package rpc
 
 import (
+	"slices"
+
 	"pipelinedht/partition"
 	"pipelinedht/partition/txn"
 	"pipelinedht/partition/wire"
@@ -48,6 +50,77 @@ func (q *Steps) response(c *wire.Coder) {
 		}
 		c.Close(outer)
 	}
+}
+
+// Looks carries one round of a transaction's looks to the primary of their keys. It needs txn.LookLevel.
+type Looks struct {
+	AreFirst bool
+	Looks    []*txn.Look
+}
+
+func (q *Looks) opcode() byte {
+	if q.AreFirst {
+		return 'f'
+	}
+	return 'g'
+}
+
+// Lane implements Call.
+func (q *Looks) Lane() (lane partition.Lane, longPoll bool) {
+	if q.AreFirst && slices.ContainsFunc(q.Looks, func(l *txn.Look) bool { return l.Get }) {
+		return laneFor(txn.MaxValueBytes), false
+	}
+	return laneFor(q.size(false)), false
+}
+
+// size estimates the encoded size of the request or the response.
+func (q *Looks) size(response bool) (bytes int) {
+	const numberBytes = 32
+	for _, l := range q.Looks {
+		if response {
+			bytes += numberBytes + len(l.Value)
+		} else {
+			bytes += numberBytes + len(l.Key)
+		}
+	}
+	return bytes
+}
+
+func (q *Looks) request(c *wire.Coder) {
+	count := c.Count(len(q.Looks), 1)
+	if count == 0 || count > txn.MaxLines {
+		c.Check(false)
+		return
+	}
+
+	if c.Reading() {
+		looks := make([]txn.Look, count)
+		q.Looks = make([]*txn.Look, count)
+		for i := range looks {
+			q.Looks[i] = &looks[i]
+		}
+	}
+
+	for _, l := range q.Looks {
+		l.CodeRequest(c)
+		c.Check(l.IsFirst() == q.AreFirst)
+	}
+}
+
+func (q *Looks) response(c *wire.Coder) {
+	for _, l := range q.Looks {
+		l.CodeResponse(c, q.AreFirst)
+	}
+}
+
+// DecodeSecondLooks is DecodeRequest for second looks. It returns false if body is anything else.
+func DecodeSecondLooks(body []byte) (q *Looks, ok bool) {
+	if len(body) == 0 || body[0] != new(Looks).opcode() {
+		return nil, false
+	}
+	call, _ := DecodeRequest(body)
+	q, ok = call.(*Looks)
+	return q, ok
 }
 
 // Running asks a coordinator whether it is still at work on an attempt.

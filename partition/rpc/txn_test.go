@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/golden"
 )
 
-// txnSample is an RPC of transactions with its bytes at partition.TxnLevel, which later releases must keep.
+// txnSample is an RPC of transactions with its bytes as first released, which later releases must keep.
 type txnSample struct {
 	new               func() Call // the request
 	respond           func(Call)
@@ -56,6 +56,22 @@ var txnSamples = map[string]txnSample{
 			"0306bc050900030284071000000000000000000000000000000000ac020705260000016b000000" +
 			"0400052600030284071000000000000000000000000000000000ac020705260000016b000000000000010101bc0501040901ac020176040901ac020176",
 		response: "00" + "090000040901ac020176" + "190003000000010101bc0501040901ac020176040901ac020176" + "0404006e6f" + "020005",
+	},
+	"first looks": {
+		new: func() Call { return &Looks{AreFirst: true, Looks: []*txn.Look{{Key: []byte("k"), Get: true}}} },
+		respond: func(q Call) {
+			l := q.(*Looks).Looks[0]
+			l.AtRest, l.Since = true, partition.EntryID{Term: 9, Seq: 5}
+			l.Existed, l.Stamp, l.Expires, l.Value = true, 7, 300, []byte("v")
+		},
+		request: "660101016b000000", response: "0003090507ac020176",
+	},
+	"second looks": {
+		new: func() Call {
+			return &Looks{Looks: []*txn.Look{{Key: []byte("k"), Since: partition.EntryID{Term: 9, Seq: 5}, Expires: 300}}}
+		},
+		respond: func(q Call) { q.(*Looks).Looks[0].AtRest = true },
+		request: "670100016b0905ac02", response: "0001",
 	},
 	"running": {
 		new:     func() Call { return &Running{Attempt: partition.OpID{Node: 3, Incarnation: 2, Counter: 900}} },

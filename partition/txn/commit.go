@@ -37,8 +37,7 @@ func (co *coordinator) decideStep(line Line) *Step {
 // participants returns the partitions in which the attempt has intents that depend on its decision. Those of a request
 // that only reads do not: to commit them is to release them.
 func (co *coordinator) participants() []partition.ID {
-	writes := slices.ContainsFunc(co.req.Lines, func(l Line) bool { return l.Writes() })
-	if !writes && !co.hasIdempotencyKey() {
+	if co.onlyReads() {
 		return nil
 	}
 	var ids []partition.ID

@@ -18,6 +18,8 @@ type Sender interface {
 // Cluster is the coordinator's view of the cluster, for one request.
 type Cluster interface {
 	Sender
+	// Look is Send for looks, which are all first or all second.
+	Look(looks []Look)
 	// Level returns the feature level in this node's map.
 	Level() partition.Level
 	// Now reads the TTL clock.
@@ -103,7 +105,7 @@ func newCoordinator(c Cluster, req *Request) *coordinator {
 	co.home = c.PartitionOf(co.keyOf(co.anchor))
 	co.failedAt = co.home
 	if slices.ContainsFunc(req.Lines, func(l Line) bool { return l.Get }) {
-		co.maxBytes = MaxReadBytes + partition.MaxFields
+		co.maxBytes = MaxValueBytes
 	}
 	return co
 }
@@ -114,6 +116,12 @@ func (co *coordinator) try() (Response, error) {
 		return Response{}, err
 	}
 	defer co.cluster.End(co.attempt.ID)
+
+	if co.mayReadUnlocked() {
+		if resp, ok, err := co.readUnlocked(); ok || err != nil {
+			return resp, err
+		}
+	}
 
 	receipt, err := co.reachDecision()
 	if errors.Is(err, partition.ErrUnknown) {
@@ -154,15 +162,14 @@ func (co *coordinator) begin() error {
 	} else {
 		co.attempt.Receipt = anonymousName(co.attempt.ID)
 	}
-
-	co.results = make([]Result, len(co.prepared))
-	co.held = make([]bool, len(co.prepared))
 	return nil
 }
 
 // reachDecision locks the keys (prepare.go), and has the attempt decided (commit.go). It returns the request's receipt,
 // which is of this attempt, or of an earlier send with the same idempotency key.
 func (co *coordinator) reachDecision() (Receipt, error) {
+	co.results = make([]Result, len(co.prepared))
+	co.held = make([]bool, len(co.prepared))
 	if co.req.Stage == Arrived {
 		return co.earlierReceiptOr(ErrNoReceipt)
 	}
@@ -216,6 +223,11 @@ func (co *coordinator) finish(r *Receipt) (Response, error) {
 
 func (co *coordinator) hasIdempotencyKey() bool { return co.req.IdempotencyKey != "" }
 
+// onlyReads reports whether the request leaves nothing behind: no write, and no receipt.
+func (co *coordinator) onlyReads() bool {
+	return !co.hasIdempotencyKey() && !slices.ContainsFunc(co.req.Lines, func(l Line) bool { return l.Writes() })
+}
+
 func (co *coordinator) keyOf(line int) []byte { return co.req.Lines[line].Op.Key }
 
 // step returns a step of the current attempt.
@@ -223,12 +235,14 @@ func (co *coordinator) step(kind StepKind, line Line) *Step {
 	return &Step{Kind: kind, Partition: co.cluster.PartitionOf(line.Op.Key), Attempt: co.attempt, Line: line, MaxBytes: co.maxBytes}
 }
 
-// stepFailed records where a step has failed, and returns the attempt's error. That is never partition.ErrUnknown:
-// only a Decide can make the outcome of a request unknown.
-func (co *coordinator) stepFailed(s *Step) error {
-	co.failedAt = s.Partition
-	if errors.Is(s.Err, partition.ErrUnknown) {
-		return fmt.Errorf("%w: partition %d does not respond", partition.ErrUnavailable, s.Partition)
+func (co *coordinator) stepFailed(s *Step) error { return co.failedIn(s.Partition, s.Err) }
+
+// failedIn records where a step or a look has failed, and returns the attempt's error. That is never
+// partition.ErrUnknown: only a Decide can make the outcome of a request unknown.
+func (co *coordinator) failedIn(p partition.ID, err error) error {
+	co.failedAt = p
+	if errors.Is(err, partition.ErrUnknown) {
+		return fmt.Errorf("%w: partition %d does not respond", partition.ErrUnavailable, p)
 	}
-	return s.Err
+	return err
 }

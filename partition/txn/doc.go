@@ -1,6 +1,6 @@
 // Package txn is the transaction protocol: two-phase commit with strict two-phase locking, in which the last
 // participant decides. It has the messages, the stored records and the coordinator. The participants' side is in
-// package replica (txn_intents.go, txn_commit.go).
+// package replica (txn_intents.go, txn_commit.go, txn_look.go).
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
@@ -21,6 +21,30 @@
 // retry finds it at the Decide step, releases its own intents, and returns the first response. A request that only
 // reads, and has no idempotency key, leaves no receipt: if the reply to its Decide is lost, it reads again. One
 // that also writes leaves a receipt without large values, and reads only those again.
+//
+// # Reads without locks
+//
+// A request that only reads, and has no idempotency key, first tries optimistic concurrency control, which writes nothing.
+// A key is at rest if it has neither an uncommitted entry nor an intent that may write it.
+//
+//	First look    Each key's primary finds it at rest, notes its term and the end of its log, and then reads the store.
+//	Second look   When all have responded, each primary confirms that it still serves that term with leases, that the key
+//	              is at rest and has had no entry since, and that its value has not expired.
+//
+// If any primary says no, the attempt goes on to lock the keys, so a reader of busy keys does not starve.
+//
+// Otherwise the request takes effect at an instant t between the two rounds. That is within the call, so it is strictly
+// serializable if each key had at t what was read of it:
+//
+//   - What was read had taken effect before t. All entries of the key were committed at the first look, and no other
+//     reached the store before the read.
+//   - No later write had. The leases show that no other primary has served before t, so such a write would be in this
+//     log at the second look. A single write, or an anchor's, would be an entry of the key. Any other write of a
+//     transaction is an intent from before its commit point until it becomes such an entry.
+//
+// Comparing versions would not do. A missing key has none, and can come and go between the looks. A renewal keeps the
+// version, and a join or a restore can bring an old one back. But each of these is an entry, and so is an expiry, which
+// keeps the TTL clock out of the argument.
 //
 // # Failures
 //
@@ -48,6 +72,7 @@
 //	T10 When a client gets a success, all its writes are ordinary committed records.
 //	T11 Clients can neither name nor see intents and receipts.
 //	T12 All TTLs that a transaction sets run from its Decide, whose time the receipt has (from partition.ReceiptLevel on).
+//	T13 A read without locks responds only if each key was at rest at both looks, and has had no entry between them.
 //
 // # Files
 //
@@ -56,6 +81,7 @@
 //	prepare.go        its first phase, which locks the keys
 //	commit.go         its second phase, which decides and resolves; response.go: the results for the client
 //	refusal.go        what takes its place if a line has failed
+//	readonly.go       what takes the place of both if the request only reads keys at rest
 //	identity.go       the name and the fingerprint of a request's receipt, also while the feature level rises
 //	arrival.go        refuses a request that has waited through a long pause of its node
 //	rescue.go         stores a receipt again that a disk rollback has lost

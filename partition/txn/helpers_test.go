@@ -91,16 +91,45 @@ func (c *script) Send(steps ...*Step) {
 	for _, s := range steps {
 		names, c.sent = append(names, describe(s)), append(c.sent, *s)
 	}
+	responses := c.nextRound(names)
+	for i, s := range steps {
+		if s.Reply, s.Err = (Reply{}), nil; i < len(responses) {
+			responses[i](s)
+		}
+	}
+}
+
+// Look takes a round such as "look a, look b", or "confirm a, confirm b" for second looks. Its responses are those of steps.
+func (c *script) Look(looks []Look) {
+	var names []string
+	for _, l := range looks {
+		names = append(names, map[bool]string{true: "look ", false: "confirm "}[l.IsFirst()]+string(l.Key))
+	}
+
+	responses := c.nextRound(names)
+	for i := range looks {
+		var s Step
+		if i < len(responses) {
+			responses[i](&s)
+		}
+
+		l, res := &looks[i], &s.Reply.Result
+		l.AtRest, l.Err = s.Reply.Status == Done, s.Err
+		if l.IsFirst() {
+			l.Since.Term, l.Existed, l.Stamp, l.Value = 1, res.Stamp != 0, res.Stamp, res.Value
+		}
+	}
+}
+
+// nextRound returns the responses of the next round, which must have these steps.
+func (c *script) nextRound(names []string) []response {
 	got := strings.Join(names, ", ")
 	if len(c.rounds) == 0 || c.rounds[0].steps != got {
 		c.Fatalf("got the steps %q; the rounds that are left: %v", got, c.rounds)
 	}
-	for i, s := range steps {
-		if s.Reply, s.Err = (Reply{}), nil; i < len(c.rounds[0].responses) {
-			c.rounds[0].responses[i](s)
-		}
-	}
+	responses := c.rounds[0].responses
 	c.rounds = c.rounds[1:]
+	return responses
 }
 
 // describe names a step by what it does, its key, and the number of its attempt.
@@ -149,6 +178,7 @@ func summary(resp Response) string {
 // scenario is a request on some keys, the rounds that its coordinator must send, and its summary or error.
 type scenario struct {
 	name, keys, idempotencyKey string
+	level                      partition.Level
 	rounds                     []round
 	want                       string
 	err                        error
@@ -157,7 +187,7 @@ type scenario struct {
 func runScenarios(t *testing.T, scenarios []scenario) {
 	for _, c := range scenarios {
 		t.Run(c.name, func(t *testing.T) {
-			resp, err := (&script{T: t, rounds: c.rounds, now: 1}).execute(c.keys, c.idempotencyKey)
+			resp, err := (&script{T: t, rounds: c.rounds, now: 1, level: c.level}).execute(c.keys, c.idempotencyKey)
 			if !errors.Is(err, c.err) || err == nil && summary(resp) != c.want {
 				t.Errorf("got %q, %v, want %q, %v", summary(resp), err, c.want, c.err)
 			}

@@ -29,7 +29,8 @@ func TestRefusalChecksRemainingLines(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			var req Request
 			for _, key := range []byte("abc") {
-				req.Lines = append(req.Lines, Line{Op: partition.Op{Key: []byte{key}, Condition: partition.Condition{IfAbsent: true}}})
+				create := partition.Op{Kind: partition.OpPut, Key: []byte{key}, Condition: partition.Condition{IfAbsent: true}}
+				req.Lines = append(req.Lines, Line{Op: create})
 			}
 
 			resp, err := Execute(&script{T: t, rounds: c.rounds, now: 1, level: c.level}, &req)

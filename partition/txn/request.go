@@ -17,6 +17,8 @@ const (
 	MaxLines = 128
 	// MaxReadBytes limits the values that a transaction reads. Its receipt may have to hold them.
 	MaxReadBytes = 1 << 20
+	// MaxValueBytes is that limit for values as they are stored, with their fields.
+	MaxValueBytes = MaxReadBytes + partition.MaxFields
 
 	// Timeout is how long after its start a request can be decided.
 	Timeout = 30 * time.Second
@@ -96,6 +98,7 @@ func (l *Line) Writes() bool { return l.Op.Kind != 0 }
 type Response struct {
 	Committed bool           // otherwise a line has failed, and nothing took effect
 	Repeated  bool           // an earlier request with the same idempotency key got this response
+	Unlocked  bool           // it has read several keys without locking them
 	Results   []Result       // for each line
 	Info      partition.Info // of the lowest key, as far as it is known, even with an error
 }

@@ -134,6 +134,7 @@ func (w *workload) start(through *member) error {
 	run(adders, w.addToCounter)
 	run(1, w.writeSkewed)
 	run(bankClients, w.transacting(w.bank.step))
+	run(1, w.runAuditor)
 	run(listClients, w.transacting(w.lists.Step))
 	run(groupClients, w.transacting(w.groups.Step))
 	run(1, w.transacting(w.groups.Chase))

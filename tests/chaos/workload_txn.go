@@ -28,6 +28,8 @@ const (
 	// same moment. That gives many conflicts for little load.
 	burstInterval = 300 * time.Millisecond
 	burstSteps    = 3
+	// maxAuditLead is about as long as an audit takes over a slow link.
+	maxAuditLead = 32 * time.Millisecond
 
 	// unlockTimeout is how long intents may remain in a settled cluster without clients.
 	unlockTimeout = 60 * time.Second
@@ -47,11 +49,30 @@ func inBursts(step func(*rand.Rand)) func(context.Context, *clients.Client) {
 // transacting returns a client that takes the steps of a workload, with each request through a random node.
 func (w *workload) transacting(step func(*rand.Rand, lincheck.Executor)) func(context.Context, *clients.Client) {
 	return inBursts(func(rng *rand.Rand) {
-		step(rng, func(t *lincheck.Txn) {
-			t.Status = lincheck.Failed
-			w.withRandomMember(rng, func(_ context.Context, m *member) { w.transact(m, t) })
-		})
+		step(rng, w.throughRandomMember(rng))
 	})
+}
+
+func (w *workload) throughRandomMember(rng *rand.Rand) lincheck.Executor {
+	return func(t *lincheck.Txn) {
+		t.Status = lincheck.Failed
+		w.withRandomMember(rng, func(_ context.Context, m *member) { w.transact(m, t) })
+	}
+}
+
+// runAuditor audits the bank just before each burst. Audits within a burst mostly lock. These find the accounts at rest,
+// and some then meet the first transfers between their two looks.
+func (w *workload) runAuditor(ctx context.Context, c *clients.Client) {
+	for {
+		burst := time.Now().Add(maxAuditLead).Truncate(burstInterval).Add(burstInterval)
+		lead := maxAuditLead >> c.Rand.IntN(6)
+		if !notify.Sleep(ctx, time.Until(burst)-lead) {
+			return
+		}
+
+		_, err := w.bank.Audit(w.throughRandomMember(c.Rand))
+		w.bank.note(err)
+	}
 }
 
 // transact sends a transaction through a node, and counts its outcome. The error is that of harness.Client.Transact.
@@ -98,6 +119,24 @@ func (r *run) checkTransactions(listed map[string]string) {
 	r.keysViolation("listed but never written", phantom)
 
 	r.checkTxnHistories()
+	r.checkUnlockedReads()
+}
+
+// checkUnlockedReads checks that the histories have transactions that read without locks.
+func (r *run) checkUnlockedReads() {
+	total := 0.0
+	for _, m := range r.cluster.members {
+		count, err := m.Metric("dht_transactions_unlocked_total")
+		if err != nil {
+			r.violation("the metrics of %s: %v", m.Name, err)
+		}
+		total += count
+	}
+
+	if total == 0 {
+		r.violation("rejected: no transaction has read without locks")
+	}
+	r.log("%.0f transactions since their nodes last started have read without locks", total)
 }
 
 // checkTxnHistories checks the responses that the transactional workloads have got. They must have stopped.

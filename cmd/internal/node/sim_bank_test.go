@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -86,14 +87,39 @@ func (b *bank) transfer(r *rand.Rand, teller int) {
 
 // audit reads all accounts in one transaction.
 func (b *bank) audit(r *rand.Rand) {
-	var lines []string
-	for _, key := range b.accounts {
-		lines = append(lines, getLine(key))
-	}
-	if resp, ok := b.send(r, "/db?atomic", lines, "Content-Type", "application/x-ndjson"); ok {
+	if resp, ok := b.send(r, "/db?atomic", b.auditLines(), "Content-Type", "application/x-ndjson"); ok {
 		b.checkSum(b.numbers(resp.Body))
 		b.audits++
 	}
+}
+
+func (b *bank) auditLines() (lines []string) {
+	for _, key := range b.accounts {
+		lines = append(lines, getLine(key))
+	}
+	return lines
+}
+
+// checkUnlockedAudits checks that audits do read without locks. A restart resets the count, so it may need one more.
+func (b *bank) checkUnlockedAudits(members []string) {
+	c := b.w.c
+	c.eventually(time.Minute, "audited without locks", func() error {
+		total := 0.0
+		for _, name := range members {
+			count, err := c.client(name).Metric("dht_transactions_unlocked_total")
+			if err != nil {
+				return err
+			}
+			total += count
+		}
+
+		if total == 0 {
+			_, err := c.atomic(members[0], b.auditLines())
+			return errors.Join(errors.New("all audits have locked"), err)
+		}
+		c.t.Logf("%.0f audits since their nodes last started have taken no locks", total)
+		return nil
+	})
 }
 
 func (b *bank) checkSum(balances []int) {
@@ -152,6 +178,7 @@ func (b *bank) check(members []string) {
 	c.t.Helper()
 	c.t.Logf("the bank has had %v requests, %d repeats and %d audits; %d sends failed", b.counts, b.repeats, b.audits, len(b.failed))
 	c.awaitNoIntents(members...)
+	b.checkUnlockedAudits(members)
 	read := func(key string) int {
 		n, _ := strconv.Atoi(c.send(members[0], "GET", "/db/"+key, "").Body) // 0 if it was never used
 		return n

@@ -1,0 +1,66 @@
+package host
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
+)
+
+// look executes the looks of a transaction that reads without locks. Second looks wait for nothing but the core.
+func (ex *executor) look(routes *router.Routes, req *rpc.Looks) error {
+	now := ex.core.clock() // as in checkRead
+	err := ex.core.query(func(core *replica.Node) error {
+		for _, l := range req.Looks {
+			core.Look(l, now)
+		}
+		return nil
+	})
+
+	mustLock := slices.ContainsFunc(req.Looks, func(l *txn.Look) bool { return !l.AtRest })
+	if err != nil || !req.AreFirst || mustLock {
+		return err
+	}
+	return ex.readForLooks(routes, req.Looks)
+}
+
+// readForLooks reads the records of first looks. It stops at the value that exceeds txn.MaxValueBytes.
+func (ex *executor) readForLooks(routes *router.Routes, looks []*txn.Look) error {
+	budget := txn.MaxValueBytes
+	var prefetch prefetcher
+	for i, l := range looks {
+		prefetch.step(len(looks)-i, func(ahead int) {
+			key := looks[i+ahead].Key
+			ex.replicas.warm(routes.PartitionOf(key), key)
+		})
+
+		if err := ex.readForLook(routes, l, budget); err != nil || !l.AtRest {
+			return err
+		}
+		budget -= len(l.Value)
+	}
+	return nil
+}
+
+func (ex *executor) readForLook(routes *router.Routes, l *txn.Look, maxBytes int) error {
+	if !l.Get {
+		maxBytes = 0
+	}
+	res, err := ex.replicas.get(routes.PartitionOf(l.Key), l.Key, maxBytes)
+	if err == nil {
+		err = res.LeaveOut(maxBytes)
+	}
+
+	l.Existed = res.Found
+	l.Stamp = res.Record.Stamp
+	l.Expires = res.Record.Expires
+	if l.Get {
+		l.Value = bytes.Clone(res.Record.Value) // the memory belongs to the store
+		l.AtRest = res.Record.LeftOut == 0
+	}
+	return errors.Join(err, res.Close())
+}

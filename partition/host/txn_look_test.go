@@ -1,0 +1,137 @@
+package host
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// withLookWorld runs a test on two nodes that lead a partition each. The key "brief" expires in a minute.
+func withLookWorld(t *testing.T, test func(w *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 2, replicas: 2, nodes: 2})
+		defer w.close()
+		w.shared.place(func(p int) []id { return []id{id(1 + p), id(2 - p)} })
+		w.waitUntilPlaced(10 * time.Second)
+
+		w.put(1, "a", "1")
+		w.put(1, "b", "2")
+		w.mustWrite(partition.Op{Kind: partition.OpPut, Key: []byte("brief"), Value: []byte("3"), TTL: time.Minute})
+		test(w)
+	})
+}
+
+func (w *world) mustWrite(op partition.Op) partition.Outcome {
+	w.t.Helper()
+	out, _, err := w.node(1).Write(w.t.Context(), op)
+	if err != nil || out.Failed {
+		w.t.Fatalf("write %s: %+v, %v", op.Key, out, err)
+	}
+	return out
+}
+
+func getLines(keys ...string) (lines []txn.Line) {
+	for _, key := range keys {
+		lines = append(lines, txn.Line{Op: partition.Op{Key: []byte(key)}, Get: true})
+	}
+	return lines
+}
+
+// An idempotency key makes the same lines lock.
+func TestUnlockedReadWritesNothingAndRespondsAsWithLocks(t *testing.T) {
+	check := func(key string, exists bool) txn.Line {
+		return txn.Line{Op: partition.Op{Key: []byte(key), Condition: partition.Condition{IfPresent: exists, IfAbsent: !exists}}}
+	}
+	failedGet := check("brief", false)
+	failedGet.Get = true
+
+	withLookWorld(t, func(w *world) {
+		w.put(1, "large", strings.Repeat("x", txn.MaxValueBytes-1))
+		w.put(1, "huge", strings.Repeat("x", txn.MaxValueBytes+1))
+		entries := func() int64 { return w.node(1).Status().Totals.EntriesSent + w.node(2).Status().Totals.EntriesSent }
+
+		for name, lines := range map[string][]txn.Line{
+			"gets":           getLines("b", "missing", "brief", "a"),
+			"checks":         {check("huge", true), check("brief", true), check("missing", false)},
+			"failed lines":   append(getLines("b"), check("a", false), failedGet, check("missing", true)),
+			"at the limit":   getLines("a", "large"),
+			"over the limit": getLines("a", "b", "brief", "large"),
+			"one over it":    getLines("a", "huge"),
+		} {
+			want, wantErr := w.node(1).Transact(w.t.Context(), &txn.Request{Lines: lines, IdempotencyKey: name})
+			for _, via := range []id{1, 2} {
+				before := entries()
+				got, err := w.node(via).Transact(w.t.Context(), &txn.Request{Lines: lines})
+				if !errors.Is(err, wantErr) || got.Committed != want.Committed || !slices.EqualFunc(got.Results, want.Results, isSameResult) {
+					w.t.Errorf("%s through %d: got %.500s, %v; want %.500s, %v", name, via, fmt.Sprint(got), err, fmt.Sprint(want), wantErr)
+				}
+				if err == nil && (entries() != before || !got.Unlocked) {
+					w.t.Errorf("%s through %d has made %d entries; unlocked: %v", name, via, entries()-before, got.Unlocked)
+				}
+			}
+		}
+	})
+}
+
+func isSameResult(a, b txn.Result) bool {
+	isSameTTL := (a.TTL - b.TTL).Abs() < time.Second
+	a.TTL = b.TTL
+	return isSameTTL && a.Outcome == b.Outcome && a.Expires == b.Expires && bytes.Equal(a.Value, b.Value)
+}
+
+// interruptedLooks calls between before the second looks of a request.
+type interruptedLooks struct {
+	txn.Cluster
+	between func()
+}
+
+func (c interruptedLooks) Look(looks []txn.Look) {
+	if !looks[0].IsFirst() {
+		c.between()
+	}
+	c.Cluster.Look(looks)
+}
+
+func TestSecondLookSeesWhatVersionsHide(t *testing.T) {
+	for name, c := range map[string]struct {
+		between  func(w *world)
+		unlocked bool
+	}{
+		"another key is written": {func(w *world) { w.put(1, "other", "v") }, true},
+		"another reader locks":   {func(w *world) { w.lock(1, getLines("b")[0]) }, true},
+		"a key comes and goes": {between: func(w *world) {
+			w.put(1, "missing", "v")
+			w.del(1, "missing")
+		}},
+		"a renewal": {between: func(w *world) {
+			w.mustWrite(partition.Op{Kind: partition.OpRenew, Key: []byte("brief"), TTL: time.Hour})
+		}},
+		"a version is restored": {between: func(w *world) {
+			old, _ := w.node(1).Get(w.t.Context(), []byte("a"), 0)
+			w.del(1, "a")
+			w.mustWrite(partition.Op{Kind: partition.OpRestore, Key: []byte("a"), Value: []byte("1"), Stamp: old.Record.Stamp})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLookWorld(t, func(w *world) {
+				s, err := w.node(1).NewSession(w.t.Context())
+				if err != nil {
+					w.t.Fatal(err)
+				}
+
+				resp, err := txn.Execute(interruptedLooks{s, func() { c.between(w) }}, &txn.Request{Lines: getLines("a", "b", "brief", "missing")})
+				if err != nil || !resp.Committed || resp.Unlocked != c.unlocked {
+					w.t.Errorf("got %+v, %v; want unlocked: %v", resp, err, c.unlocked)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,141 @@
+package replica
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// audits reads keys in transactions, while others change them in the ways that versions do not show: a key comes and
+// goes, is renewed, expires, or gets an old version back. The oracle verifies each response (checkSnapshot).
+type audits struct {
+	sharedKeys
+	saved map[string]txn.Result // the last value that an audit has read of each key
+}
+
+// auditPatience is when a client goes on without its response. Otherwise all would sit out the first fault.
+const auditPatience = 200 * time.Millisecond
+
+func newAudits(x *simTxns) workload {
+	x.w.raft.latest().Level = partition.NewestLevel
+	return &audits{sharedKeys: sharedKeys{x}, saved: map[string]txn.Result{}}
+}
+
+func (a *audits) next(c *simClient, done func()) {
+	done = sync.OnceFunc(done)
+	a.w.after(auditPatience, done)
+
+	keys := a.someKeys(2)
+	if a.w.rng.IntN(2) == 0 {
+		keys = keys[:2]
+	}
+
+	switch a.w.rng.IntN(12) {
+	case 0:
+		a.transact([]txn.Line{a.anyWrite(c, keys[0]), a.anyWrite(c, keys[1])}, a.sometimes(), func(*simRequest) { done() })
+	case 1:
+		a.inTurn(c, done, a.anyWrite(c, keys[0]).Op, a.anyWrite(c, keys[1]).Op)
+	case 2, 3:
+		change, undo := a.changeAndUndo(keys[0])
+		a.inTurn(c, done, change, a.anyWrite(c, keys[1]).Op, undo)
+	default:
+		a.audit(c, keys, done)
+	}
+}
+
+func (a *audits) audit(c *simClient, keys []string, done func()) {
+	lines := gets(keys)
+	if a.w.rng.IntN(4) == 0 {
+		lines[0].Get = a.w.rng.IntN(2) == 0
+		lines[0].Op.Condition = ifUnchanged(c.seen[keys[0]])
+	}
+
+	a.transact(lines, false, func(r *simRequest) {
+		for i := 0; r.succeeded() && i < len(keys); i++ {
+			res := r.response.Results[i]
+			c.seen[keys[i]] = res.Stamp
+			if res.Existed && lines[i].Get {
+				a.saved[keys[i]] = res
+			}
+		}
+		done()
+	})
+}
+
+// changeAndUndo returns two writes after which a key may have the same version as before.
+func (a *audits) changeAndUndo(key string) (change, undo partition.Op) {
+	remove := partition.Op{Kind: partition.OpDelete, Key: []byte(key)}
+	saved, isSaved := a.saved[key]
+	bringBack := partition.Op{Kind: partition.OpRestore, Key: []byte(key), Stamp: saved.Stamp, Value: saved.Value}
+
+	switch way := a.w.rng.IntN(4); {
+	case way == 0 || !isSaved:
+		return put([]byte(key), a.w.nextOp, partition.Condition{}).Op, remove
+	case way == 1:
+		renew := partition.Op{Kind: partition.OpRenew, Key: []byte(key), TTL: time.Duration(1+a.w.rng.IntN(400)) * time.Millisecond}
+		return renew, renew
+	case way == 2:
+		bringBack.Kind = partition.OpImport // as from a node that joins
+	}
+	return remove, bringBack
+}
+
+// inTurn executes single writes, each as soon as the previous one has ended.
+func (a *audits) inTurn(c *simClient, done func(), ops ...partition.Op) {
+	if len(ops) == 0 {
+		done()
+		return
+	}
+	a.single(c, ops[0], func(*simCall) { a.inTurn(c, done, ops[1:]...) })
+}
+
+// playAudits plays a history with audits. It ends with the faults, because each response is verified at once.
+func playAudits(seed uint64) (*world, error) {
+	w := faultFreeWorld(seed)
+	defer w.stopSessions()
+	w.addTransactions(workloadKind{"audits", newAudits})
+
+	// An audit needs many messages in a row. After a troubled start, or at the usual losses, few get to their second looks.
+	const startTime = 500 * time.Millisecond
+	w.after(startTime, func() {
+		w.calm = false
+		w.faulty = faults{drop: 0.002, duplicate: 0.05, slow: 0.005, late: 0.05, disturb: 2 * time.Second}
+		w.after(startTime, w.disturb)
+		w.after(time.Duration(w.rng.Int64N(int64(simFaults/2))), w.failPrimary)
+	})
+	return w, w.runUntil(simFaults)
+}
+
+// failPrimary crashes or isolates the primary of a partition, or has it hand over.
+func (w *world) failPrimary() {
+	n := w.node(w.raft.latest().Table[w.rng.IntN(simPartitions)].Primary)
+	switch w.rng.IntN(3) {
+	case 0:
+		n.crash()
+	case 1:
+		w.isolate(n, simFaults/2)
+	default:
+		n.stop(time.Second)
+	}
+}
+
+func TestAuditsSeeNoTornState(t *testing.T) {
+	var mu sync.Mutex
+	var counts txnCounts
+	histories := playHistories(t, 2, func(seed uint64) (*world, error) {
+		w, err := playAudits(seed)
+
+		mu.Lock()
+		defer mu.Unlock()
+		counts.add(&w.txns.counts)
+		return w, err
+	})
+
+	t.Log(&counts)
+	if histories >= 50 && (counts.readUnlocked == 0 || counts.secondLooksRefused == 0) {
+		t.Error("the histories did too little to show anything")
+	}
+}

@@ -1,0 +1,68 @@
+package replica
+
+import (
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+func firstLook(t *testing.T, n *Node, key string) *txn.Look {
+	t.Helper()
+	l := &txn.Look{Key: []byte(key)}
+	if n.Look(l, start); !l.AtRest {
+		t.Fatalf("%s is not at rest at the first look", key)
+	}
+	return l
+}
+
+func TestSecondLookFailsOnceEntriesAreForgotten(t *testing.T) {
+	f := filler{T: t, n: newServingPrimary(onePartition(1))}
+	l := firstLook(t, f.n, "other")
+
+	f.write(recentEntries, start)
+	if f.n.Look(l, start); !l.AtRest {
+		t.Error("the writes of another key have failed the look")
+	}
+
+	f.write(1, start)
+	if f.n.Look(l, start); l.AtRest {
+		t.Error("the look has passed an entry whose key is forgotten")
+	}
+}
+
+// The node may have got entries from another primary in between, which its new term does not remember.
+func TestSecondLookFailsInLaterTerm(t *testing.T) {
+	n := newServingPrimary(onePartition(1))
+	l := firstLook(t, n, "k")
+
+	n.SetMap(nextMap(n, func(row *partition.Row) { row.Term++ }), start)
+	firstLook(t, n, "k")
+	if n.Look(l, start); l.AtRest {
+		t.Error("the look of an earlier term has passed")
+	}
+}
+
+func TestSecondLookNeedsLeases(t *testing.T) {
+	n := newServingPrimary(inSync(1, 2))
+	l := firstLook(t, n, "k")
+	if n.Look(l, start.Add(time.Minute)); l.AtRest {
+		t.Error("the look has passed, although the follower may have taken over")
+	}
+}
+
+// The delete of an expired value may be far back in a backlog.
+func TestSecondLookFailsForExpiredValue(t *testing.T) {
+	w, x := calmTxnWorld(t, 1)
+	n := w.node(w.raft.latest().Table[0].Primary)
+	l := &txn.Look{Key: []byte(x.keys[0])}
+	n.core.Look(l, n.clock())
+
+	for ttl, want := range map[time.Duration]bool{time.Millisecond: true, 0: false} {
+		l.Expires = n.core.Time(n.clock()).After(ttl)
+		if n.core.Look(l, n.clock()); l.AtRest != want {
+			t.Errorf("with %v to live: at rest is %v", ttl, l.AtRest)
+		}
+	}
+}
