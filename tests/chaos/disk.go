@@ -22,6 +22,8 @@ const (
 	diskRead  diskOps = 1 << iota // pread
 	diskWrite                     // pwrite
 	diskSync                      // fsync and fdatasync
+
+	allDiskOps = diskRead | diskWrite | diskSync
 )
 
 // diskCall is a system call that waits for its verdict.
@@ -63,14 +65,17 @@ type disk struct {
 }
 
 // newDisk returns a healthy disk for the files in dir. Its processes are killed at the end of the test.
-func newDisk(t harness.T, dir string) *disk {
+func newDisk(t harness.T, dir string) *disk { return newDiskFor(t, dir, allDiskOps) }
+
+// newDiskFor is newDisk for rules on some kinds of calls. The others are not intercepted, and so cost nothing more.
+func newDiskFor(t harness.T, dir string, ops diskOps) *disk {
 	t.Helper()
 	dir, err := filepath.Abs(dir)
 	harness.Must(t, err)
 	dir, err = filepath.EvalSymlinks(dir)
 	harness.Must(t, err)
 
-	d, err := openDisk(dir)
+	d, err := openDisk(dir, ops)
 	harness.Must(t, err)
 	t.Cleanup(d.close)
 	return d
@@ -78,20 +83,20 @@ func newDisk(t harness.T, dir string) *disk {
 
 // checkDiskFaults returns an error if this system cannot inject disk faults.
 func checkDiskFaults() error {
-	d, err := openDisk("")
+	d, err := openDisk("", allDiskOps)
 	if err == nil {
 		d.close()
 	}
 	return err
 }
 
-func openDisk(dir string) (*disk, error) {
+func openDisk(dir string, ops diskOps) (*disk, error) {
 	d := &disk{dir: dir, onThread: make(chan func()), changed: make(chan struct{})}
 	intercepted := make(chan error)
 	go func() {
 		// The interception cannot be undone, so the thread stays locked, and ends with this goroutine.
 		runtime.LockOSThread()
-		err := interceptDiskCalls(d.admit)
+		err := interceptDiskCalls(ops, d.admit)
 		intercepted <- err
 		if err != nil {
 			return
@@ -147,7 +152,7 @@ func (d *disk) admit(c diskCall) syscall.Errno {
 	case r.hang:
 		<-changed
 	default:
-		time.Sleep(r.delay)
+		sleepExactly(r.delay)
 	}
 	return 0
 }

@@ -35,11 +35,14 @@ type seccompResponse struct {
 	flags uint32
 }
 
-// interceptDiskCalls makes each disk call of the current thread, and of the processes that it starts, wait for admit.
+// interceptDiskCalls makes these disk calls of the current thread, and of the processes that it starts, wait for admit.
 // Other threads are not affected. It needs Linux 5.8.
-func interceptDiskCalls(admit func(diskCall) syscall.Errno) error {
+func interceptDiskCalls(ops diskOps, admit func(diskCall) syscall.Errno) error {
 	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // loads the call's number
-	for number := range diskCalls {
+	for number, op := range diskCalls {
+		if ops&op == 0 {
+			continue
+		}
 		filter = append(filter,
 			unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: number, Jf: 1},
 			unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_USER_NOTIF})

@@ -7,6 +7,7 @@
 //	cluster.go, member.go     the nodes, and which of them clients may use
 //	network*.go               proxies between the nodes that cut, hold and delay traffic
 //	disk*.go                  disks that fail, hang or are slow, beneath any program
+//	cloud.go, sleep_linux.go  the delays of both, for the servers of tests/bench
 //	quota.go                  CPU quotas, as containers have them
 //	credentials.go, status.go a secured cluster; whom a node's status blames
 //	workload*.go              the clients, each kind with its checker; packages clients and lincheck have more

@@ -109,7 +109,8 @@ func (l *link) awaitDelivery(rt route, c chunk) bool {
 		rule, changed := l.network.rule(rt, l.kind)
 		held := rule.hold || (rule.dropLarge && len(c.data) > pathMTU) || (rule.holdClose && c.data == nil)
 		wait := time.Until(c.at.Add(rule.delay))
-		if !held && wait <= 0 {
+		if !held && wait < time.Millisecond {
+			sleepExactly(wait)
 			return true
 		}
 

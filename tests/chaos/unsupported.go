@@ -6,12 +6,15 @@ import (
 	"errors"
 	"net"
 	"syscall"
+	"time"
 )
 
 var errNeedsLinux = errors.New("disk faults, and network faults under TLS, need Linux")
 
-func interceptDiskCalls(func(diskCall) syscall.Errno) error { return errNeedsLinux }
+func interceptDiskCalls(diskOps, func(diskCall) syscall.Errno) error { return errNeedsLinux }
 
 func remoteSocket(net.Conn) (uint32, error) { return 0, errNeedsLinux }
+
+func sleepExactly(d time.Duration) { time.Sleep(d) }
 
 func hasOpen(int, uint32) bool { return false }
