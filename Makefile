@@ -14,7 +14,7 @@
 # make rehearsal  an hour of production in network namespaces, as root: LENGTH=5m for a short one
 # make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
 # make bench-peers   the same beside etcd, NATS and Redis, which it installs first (Redis: Debian, as root)
-# make bench-clients our Go client beside those of etcd and NATS, and of the last release: FLAGS=… (-h lists them)
+# make bench-clients our clients beside those of etcd, NATS, PostgreSQL, Redis and the last release: FLAGS=… (-h lists them)
 # make bench-size    nodes with far more data than memory, and an operator's run; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
 # make bench-sessions its last part alone: sessions on a simulated cloud disk; it needs 6 GB in TMPDIR: SESSIONS=…
 # make bench-faults  what applications feel of a sick machine, beside etcd: FLAGS=… (tests/chaos/README.md lists them)
@@ -90,7 +90,7 @@ lint:
 	cd tests/bench/app/peers && $(GO) mod tidy -diff && $(GO) vet .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
 	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py tests/e2e/deploy/testdata/app.py \
-		$(addprefix docs/examples/,from_redis.py heartbeat.py leader.py) \
+		$(addprefix docs/examples/,from_redis.py heartbeat.py leader.py) tests/bench/app/scripts/load.py \
 		tests/bench/python_cpu.py tests/chaos/testdata/caller.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py)
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
 	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)
@@ -193,8 +193,9 @@ bench-peers: build
 
 bench-clients: build
 	sh tests/bench/install-peers.sh --no-redis
+	sh tests/bench/install-rivals.sh
 	sh tests/bench/build-apps.sh $(LAST_RELEASE)
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) run ./tests/bench clients $(FLAGS)
+	PATH="$(CURDIR)/bin:$(CURDIR)/bin/rivals/bin:$$PATH" $(GO) run ./tests/bench clients $(FLAGS)
 
 # etcd and NATS take part if make bench-peers has installed them.
 bench-size: build

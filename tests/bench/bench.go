@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"pipelinedht/tests/chaos"
 	"pipelinedht/tests/harness"
 )
 
@@ -15,8 +16,9 @@ import (
 type bench struct {
 	harness.T
 	settings
-	ctx context.Context
-	out io.Writer
+	ctx   context.Context
+	out   io.Writer
+	cloud *chaos.Cloud // delays the servers of this scope; nil: none
 }
 
 // runPart runs one part and prints how long it took.

@@ -70,22 +70,25 @@ func TestPartsPrintTheirTables(t *testing.T) {
 
 // The other stores are left out, because they take minutes to build.
 func TestClientsPrintTheirTables(t *testing.T) {
+	harness.Need(t, "node", "python3")
 	bin := t.TempDir()
 	built, err := exec.Command("go", "build", "-o", bin+"/"+appPrograms[ourStore], "./app/dht").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, built)
 	}
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
-	s, measure, err := parseCommand(strings.Fields("clients -only calls,documents,watchers -rows 64.*TLS|List|Watch,.8 " +
-		"-beside= -rounds 1 -time 200ms -keys 100 -watchers 3"))
+	s, measure, err := parseCommand(strings.Fields("clients -only calls,workloads,scripts,documents,watchers " +
+		"-rows 64.*TLS|transaction|scan|first|Get.from|List|Watch,.8 " +
+		"-beside= -rounds 1 -time 200ms -keys 200 -watchers 3"))
 	harness.Must(t, err)
 	s.partitions = 16
 
 	var out bytes.Buffer
 	measure(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
 
-	const ourRow = `.*\ndht +[1-9]`
-	expectRows(t, out.String(), []string{"Get, 64" + ourRow, "Put, 64" + ourRow, "List" + ourRow, "Watch" + ourRow})
+	for _, title := range []string{"Get, 64", "Put, 64", "20 keys", "Short scan", "Hot account", "from Node", "from Python", "List", "Watch"} {
+		expectRows(t, out.String(), []string{title + `.*\ndht +[1-9]`})
+	}
 }
 
 func expectRows(t *testing.T, out string, patterns []string) {

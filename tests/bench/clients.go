@@ -10,12 +10,26 @@ import (
 	"pipelinedht/tests/bench/app"
 )
 
-// clientsCommand is the subcommand that measures where an application stands: through each store's own Go client.
+// clientsCommand is the subcommand that measures where an application stands: through each store's own client.
 const clientsCommand = "clients"
 
 var clientParts = []part{
-	{"calls", measureCalls}, {"documents", measureDocuments}, {"watchers", measureWatchers},
+	{"calls", measureCalls}, {"workloads", measureWorkloads}, {"scripts", measureScripts}, {"cloud", measureCloud},
+	{"documents", measureDocuments}, {"watchers", measureWatchers},
 	{"crowd", measureCrowd}, {"release", measureRelease}, {"surge", measureSurge},
+}
+
+// otherStores are those that -beside can select.
+var otherStores = []string{etcdStore, natsStore, postgresStore, redisStore, releaseStore}
+
+// measureClients prints the versions of the other stores, and runs the selected parts.
+func measureClients(b *bench) {
+	for _, name := range b.beside {
+		if program, ok := serverPrograms[name]; ok {
+			b.reportPeerVersion(b.builtProgram(program))
+		}
+	}
+	runSelected(clientParts)(b)
 }
 
 func parseClientsFlags(args []string) (settings, error) {
@@ -24,7 +38,7 @@ func parseClientsFlags(args []string) (settings, error) {
 	flags := flag.NewFlagSet("bench clients", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names, ","), "parts to run, separated by commas")
 	flags.Func("rows", "`regexp` that selects tables by their title, such as 'Get, 64 callers, plain'", s.setRows)
-	beside := flags.String("beside", "etcd,NATS,release", "stores to compare with, separated by commas; may be empty")
+	beside := flags.String("beside", strings.Join(otherStores, ","), "stores to compare with, separated by commas; may be empty")
 	flags.IntVar(&s.rounds, "rounds", 5, "rounds of each row; its figures are their medians")
 	flags.DurationVar(&s.roundTime, "time", 400*time.Millisecond, "length of one round of one row")
 	flags.IntVar(&s.keys, "keys", 10_000, "keys in a cluster")
@@ -35,18 +49,20 @@ func parseClientsFlags(args []string) (settings, error) {
 		return s, err
 	}
 
-	if flags.NArg() > 0 || min(s.rounds, s.keys, s.watches) < 1 || s.roundTime <= 0 || s.valueBytes < app.MinValueBytes {
-		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least %d bytes in a value", app.MinValueBytes)
+	isTooSmall := min(s.rounds, s.watches) < 1 || s.roundTime <= 0 || s.keys < app.MinKeys || s.valueBytes < app.MinValueBytes
+	if flags.NArg() > 0 || isTooSmall {
+		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least %d keys and %d bytes in a value",
+			app.MinKeys, app.MinValueBytes)
 	}
 	var err error
 	s.only, err = choose("-only", *only, names)
 	if err == nil && *beside != "" {
-		s.beside, err = choose("-beside", *beside, []string{etcdStore, natsStore, releaseStore})
+		s.beside, err = choose("-beside", *beside, otherStores)
 	}
 	return s, err
 }
 
-// measureCalls compares single reads and writes with etcd's and NATS's.
+// measureCalls compares single reads and writes.
 func measureCalls(b *bench) {
 	var loads []app.Load
 	for _, op := range []app.Op{app.Get, app.Put} {
@@ -54,8 +70,40 @@ func measureCalls(b *bench) {
 			loads = append(loads, b.appLoad(op, callers))
 		}
 	}
-	b.compareClients(plainLink, loads, etcdStore, natsStore)
+	b.compareClients(plainLink, loads, etcdStore, natsStore, postgresStore, redisStore)
 	b.compareClients(tlsLink, loads, etcdStore, natsStore, releaseStore)
+}
+
+// measureWorkloads compares calls on several keys, and on hot ones.
+func measureWorkloads(b *bench) {
+	loads := slices.Concat(
+		b.appLoads(64, app.GetBatch, app.GetAtomic),
+		b.appLoads(8, app.Scan),
+		b.appLoads(64, app.Transfer, app.HotCounter, app.HotFirst, app.HotLast),
+	)
+	b.compareClients(plainLink, loads, etcdStore, postgresStore, redisStore)
+}
+
+// measureScripts compares single reads and writes from Node and Python.
+func measureScripts(b *bench) {
+	var loads []app.Load
+	for _, language := range []string{inNode, inPython} {
+		for _, load := range b.appLoads(64, app.Get, app.Put) {
+			load.Language = language
+			loads = append(loads, load)
+		}
+	}
+	b.compareClients(plainLink, loads, postgresStore, redisStore)
+}
+
+// measureCloud shows what loopback hides: for how many round trips and fsyncs a call waits, or holds a lock. It has no
+// loads that only the CPU limits, since those would measure the proxies.
+func measureCloud(b *bench) {
+	loads := slices.Concat(
+		b.appLoads(1, app.Get, app.Put, app.GetAtomic, app.Transfer),
+		b.appLoads(64, app.HotCounter, app.HotFirst, app.HotLast),
+	)
+	b.compareClients(cloudLink, loads, etcdStore, postgresStore, redisStore)
 }
 
 // measureDocuments lists a folder of 50 documents of 1 kB, among the other keys.
@@ -76,9 +124,10 @@ func measureWatchers(b *bench) {
 	b.compareClients(plainLink, loads, etcdStore)
 }
 
-// measureRelease shows what a lone caller pays for all that is new since the last release, in client and nodes.
+// measureRelease shows what callers pay for all that is new since the last release, in client and nodes.
 func measureRelease(b *bench) {
-	b.compareClients(plainLink, []app.Load{b.appLoad(app.Get, 1), b.appLoad(app.Put, 1)}, releaseStore)
+	loads := slices.Concat(b.appLoads(1, app.Get, app.Put), b.appLoads(64, app.Get, app.Put))
+	b.compareClients(plainLink, loads, releaseStore)
 }
 
 // measureCrowd shows whether a call costs more among many callers, as it does if they open and close connections.
@@ -89,60 +138,18 @@ func measureCrowd(b *bench) {
 	b.reportClients("Get, TLS", many, few)
 }
 
-// appLoad returns a load on the keys that every store is filled with.
+// appLoad returns a load on the keys that every store is filled with, or on as many accounts.
 func (b *bench) appLoad(op app.Op, callers int) app.Load {
-	return app.Load{Op: op, Callers: callers, Prefix: "user/", Keys: b.keys, ValueBytes: b.valueBytes}
+	load := app.Load{Op: op, Callers: callers, Prefix: "user/", Keys: b.keys, ValueBytes: b.valueBytes}
+	if op.IsOnAccounts() {
+		load.Prefix = "account/"
+	}
+	return load
 }
 
-// compareClients prints a table for each selected load, with a row for our store and for each selected other one.
-func (b *bench) compareClients(over link, loads []app.Load, others ...string) {
-	title := func(l app.Load) string { return fmt.Sprintf("%s, %s, %s", l.Op, countCallers(l.Callers), over) }
-	loads = slices.DeleteFunc(slices.Clone(loads), func(l app.Load) bool { return !b.isSelected(title(l)) })
-	if len(loads) == 0 {
-		return
+func (b *bench) appLoads(callers int, ops ...app.Op) (loads []app.Load) {
+	for _, op := range ops {
+		loads = append(loads, b.appLoad(op, callers))
 	}
-
-	b.scope(string(over), func(b *bench) {
-		stores := []*store{b.startStore(ourStore, over)}
-		for _, name := range others {
-			if slices.Contains(b.beside, name) {
-				stores = append(stores, b.startStore(name, over))
-			}
-		}
-
-		for _, load := range loads {
-			b.scope(string(load.Op), func(b *bench) {
-				var rows []*row
-				for _, s := range stores {
-					rows = append(rows, b.appRow(s.Store, s, load))
-				}
-				b.reportClients(title(load), rows...)
-			})
-		}
-	})
-}
-
-func countCallers(n int) string {
-	if n == 1 {
-		return "1 caller"
-	}
-	return fmt.Sprint(n, " callers")
-}
-
-// reportClients runs the rows, and prints each with the ratios of the first row to it.
-func (b *bench) reportClients(title string, rows ...*row) {
-	b.Helper()
-	b.takeTurns(rows)
-
-	first := rows[0]
-	totalCPU := func(s sample) float64 { return cpuPerOp(s) + clientCPUPerOp(s) }
-	b.printf("\n%-28s%9s%9s%9s%17s%8s  %s / this row\n", title, "ops/s", "p50 ms", "p99 ms", "CPU us: servers", "client", first.name)
-	for _, r := range rows {
-		b.printf("%-28s%9.0f%9.2f%9.2f%17.1f%8.1f", r.name, r.median(rate), r.median(latency(0.50)), r.median(latency(0.99)),
-			r.median(cpuPerOp), r.median(clientCPUPerOp))
-		if r != first {
-			b.printf("  rate %.2f, p50 %.2f, CPU %.2f", first.ratio(rate, r), first.ratio(latency(0.50), r), first.ratio(totalCPU, r))
-		}
-		b.printf("\n")
-	}
+	return loads
 }

@@ -1,43 +1,57 @@
 package main
 
 import (
-	"context"
 	"crypto/tls"
-	"net/rpc"
+	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
-	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/bench/app"
 	"pipelinedht/tests/harness"
 )
 
 // The stores that the clients' benchmark compares.
 const (
-	ourStore     = "dht"
-	releaseStore = "release" // our last release, with its own client
-	etcdStore    = "etcd"
-	natsStore    = "NATS"
+	ourStore      = "dht"
+	releaseStore  = "release" // our last release, with its own client
+	etcdStore     = "etcd"
+	natsStore     = "NATS"
+	postgresStore = "PostgreSQL"
+	redisStore    = "Redis"
 )
 
-// appPrograms names the application of each store, as build-apps.sh does.
-var appPrograms = map[string]string{
-	ourStore: "bench-app", releaseStore: "bench-app-release", etcdStore: "bench-app-peers", natsStore: "bench-app-peers",
-}
+// serverPrograms names the program of each store that is not ours.
+var serverPrograms = map[string]string{etcdStore: "etcd", natsStore: "nats-server", postgresStore: "postgres", redisStore: "redis-server"}
 
 // link is how clients reach a store.
 type link string
 
 const (
 	plainLink link = "plain"
-	tlsLink   link = "TLS" // our nodes then have tokens and a cluster secret too, as in production
+	tlsLink   link = "TLS"   // our nodes then have tokens and a cluster secret too, as in production
+	cloudLink link = "cloud" // plain, with the delays below
+)
+
+// What cloudLink adds to each round trip, of clients and between servers, and to each fsync.
+const (
+	cloudRoundTrip = time.Millisecond
+	cloudFsync     = 2 * time.Millisecond
 )
 
 // store is a running cluster that fsyncs its writes.
 type store struct {
 	app.Cluster
-	servers []server
+	servers  []server
+	filled   map[string]bool // by prefix
+	balances app.Ledger      // what its accounts must hold
+}
+
+// withPool returns the same store, for applications with that many connections to PostgreSQL.
+func (s store) withPool(size int) *store {
+	s.Pool = size
+	return &s
 }
 
 // startStore starts three servers, and fills them.
@@ -46,7 +60,7 @@ func (b *bench) startStore(name string, over link) *store { return b.startStoreO
 // startStoreOf is startStore with another number of our nodes.
 func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 	b.Helper()
-	s := &store{Cluster: app.Cluster{Store: name}}
+	s := &store{Cluster: app.Cluster{Store: name}, filled: map[string]bool{}, balances: app.Ledger{}}
 	var ca *harness.CA
 	if over == tlsLink {
 		ca = harness.NewCA(b)
@@ -60,9 +74,14 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 	case natsStore:
 		s.servers = b.startNATSWith(ca)
 		s.Bucket = natsBucket
+	case postgresStore:
+		s.servers = b.startPostgres()
+		s.Pool = slices.Max(postgresPools)
+	case redisStore:
+		s.servers = b.startReplicatedRedis()
 	default:
 		spec := b.nodeSpec(name, ca)
-		s.servers = servers(harness.ClusterOf(b, nodes, spec)...)
+		s.servers = b.startNodes(nodes, spec)
 		s.Token = spec.Token
 	}
 	for _, member := range s.servers {
@@ -72,6 +91,33 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 
 	b.fill(s, b.appLoad(app.Fill, 64))
 	return s
+}
+
+// startNodes starts a cluster of ours. In a cloud, each node advertises the proxy in front of it.
+func (b *bench) startNodes(count int, spec harness.Spec) []server {
+	b.Helper()
+	if b.cloud == nil {
+		return servers(harness.ClusterOf(b, count, spec)...)
+	}
+
+	spec.Dir = b.dataDir("nodes")
+	spec.Start = b.starter()
+	var nodes []*harness.Node
+	var members []server
+	for i := range count {
+		port := harness.FreePort(b)
+		spec.Name = fmt.Sprint("peer", i+1)
+		spec.Advertise = b.remote(fmt.Sprint("localhost:", port))
+
+		node := harness.NewNode(b, spec)
+		node.Launch(port)
+		node.AwaitReady()
+		nodes = append(nodes, node)
+		members = append(members, server{address: spec.Advertise, pid: node.PID()})
+	}
+
+	harness.JoinAll(b, nodes)
+	return members
 }
 
 // nodeSpec describes a node of ourStore or releaseStore. It is secured unless ca is nil.
@@ -97,66 +143,29 @@ func (b *bench) builtProgram(name string) string {
 	b.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		b.Fatalf("%v: make bench-clients builds it into bin", err)
+		b.Fatalf("%v: make bench-clients puts it into bin", err)
 	}
 	return path
 }
 
-// fill writes the keys of a load.
+// fill writes the keys that a load needs, unless the store has them.
 func (b *bench) fill(s *store, load app.Load) {
-	load.Op = app.Fill
-	filled := b.scope("fill", func(b *bench) { b.callApp(b.startApp(s), "App.Run", load, nil) })
-	if !filled {
+	if load.Op == app.Watch || s.filled[load.Prefix] {
+		return
+	}
+
+	filling := app.Load{Op: app.Fill, Callers: 64, Prefix: load.Prefix, Keys: load.Keys, ValueBytes: load.ValueBytes}
+	if load.Op.IsOnAccounts() {
+		filling.Op = app.Open
+	}
+	if !b.scope("fill", func(b *bench) { b.runLoad(b.startApp(s.Cluster), s, filling) }) {
 		b.Fatalf("%s lacks its keys", s.Store)
 	}
+	s.filled[load.Prefix] = true
 }
 
-// startApp starts an application with a client of the store.
-func (b *bench) startApp(s *store) *rpc.Client {
+// audit fails unless each balance is the sum of the changes that the store has acknowledged.
+func (b *bench) audit(s *store) {
 	b.Helper()
-	program := b.builtProgram(appPrograms[s.Store])
-	process := b.startServer(func(port string) []string { return []string{program, port} })
-	application, err := rpc.Dial("tcp", process.address)
-	b.must(err)
-	b.Cleanup(func() { application.Close() })
-
-	b.callApp(application, "App.Connect", s.Cluster, nil)
-	return application
-}
-
-func (b *bench) callApp(application *rpc.Client, method string, args, reply any) {
-	b.Helper()
-	select {
-	case call := <-application.Go(method, args, reply, nil).Done:
-		b.must(call.Error)
-	case <-b.ctx.Done():
-		b.must(b.ctx.Err())
-	}
-}
-
-// appRow returns a row with an application of its own, so that it inherits no connections from another.
-func (b *bench) appRow(name string, s *store, load app.Load) *row {
-	b.Helper()
-	if load.Op == app.List {
-		b.fill(s, load)
-	}
-	if s.Store == ourStore {
-		load.Profile = b.profile
-	}
-
-	application := b.startApp(s)
-	r := &row{name: name, servers: s.servers, opsPerRequest: load.Watchers}
-	r.run = func(_ context.Context, duration time.Duration) (*loadgen.Result, error) {
-		var report app.Report
-		load.Duration = duration
-		b.callApp(application, "App.Run", load, &report)
-
-		r.clientCPU = report.CPU
-		result := &loadgen.Result{Elapsed: report.Elapsed}
-		for _, took := range report.Latencies {
-			result.Reads.Add(took) // no table tells reads from writes
-		}
-		return result, nil
-	}
-	return r
+	b.callApp(b.startApp(s.withPool(1).Cluster), "App.Audit", s.balances, nil)
 }

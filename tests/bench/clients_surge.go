@@ -50,7 +50,7 @@ func (b *bench) reportSurge(title string, s *store) {
 	rates := slices.Concat(phase(calmLoad, calmSeconds), phase(surgeLoad, surgeSeconds), phase(calmLoad, recoverySeconds+calmSeconds))
 
 	var goodput []int64
-	b.callApp(b.startApp(s), "App.Offer", app.Schedule{Load: b.appLoad(app.Get, 0), Rates: rates}, &goodput)
+	b.callApp(b.startApp(s.Cluster), "App.Offer", app.Schedule{Load: b.appLoad(app.Get, 0), Rates: rates}, &goodput)
 
 	// The surge also hits the calls that began just before it, so a mean would flatter the recovery.
 	before := float64(slices.Max(goodput[:calmSeconds]))

@@ -16,7 +16,7 @@
 //
 //	make bench-clients [FLAGS="-only calls -rows 'Get, 64'"]
 //
-// The subcommand clients compares our Go client with those of etcd and NATS: see clients.go.
+// The subcommand clients compares our clients with those of etcd, NATS, PostgreSQL and Redis: see clients.go.
 //
 // Data directories are in TMPDIR, which must be on a real disk for fsync to be meaningful. To see where the time goes,
 // run a part under perf record -g.
@@ -108,7 +108,7 @@ func parseCommand(args []string) (settings, func(*bench), error) {
 	}
 	if len(args) > 0 && args[0] == clientsCommand {
 		s, err := parseClientsFlags(args[1:])
-		return s, runSelected(clientParts), err
+		return s, measureClients, err
 	}
 	s, err := parseFlags(args)
 	return s, runSelected(parts), err

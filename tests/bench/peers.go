@@ -82,7 +82,7 @@ func (b *bench) startEtcdWith(ca *harness.CA, flags ...string) []server {
 	var ports []int
 	for i := range 3 {
 		ports = append(ports, harness.FreePort(b), harness.FreePort(b))
-		members = append(members, fmt.Sprintf("member%d=http://127.0.0.1:%d", i, ports[2*i+1]))
+		members = append(members, fmt.Sprintf("member%d=http://%s", i, b.remote(fmt.Sprint("127.0.0.1:", ports[2*i+1]))))
 	}
 
 	var etcd []server
@@ -91,9 +91,9 @@ func (b *bench) startEtcdWith(ca *harness.CA, flags ...string) []server {
 		clientURL := fmt.Sprintf("%s127.0.0.1:%d", scheme, ports[2*i])
 		p := b.startProcess(append([]string{"etcd", "--name", name, "--data-dir", b.dataDir(name),
 			"--listen-client-urls", clientURL, "--advertise-client-urls", clientURL,
-			"--listen-peer-urls", peerURL, "--initial-advertise-peer-urls", peerURL,
+			"--listen-peer-urls", fmt.Sprint("http://127.0.0.1:", ports[2*i+1]), "--initial-advertise-peer-urls", peerURL,
 			"--initial-cluster", strings.Join(members, ","), "--log-level", "warn"}, flags...)...)
-		etcd = append(etcd, server{strings.TrimPrefix(clientURL, scheme), p.PID()})
+		etcd = append(etcd, server{address: b.remote(strings.TrimPrefix(clientURL, scheme)), pid: p.PID()})
 	}
 
 	for _, s := range etcd {
@@ -188,7 +188,7 @@ func measureRedis(b *bench) {
 	sets, gets := b.compare("three servers, one replica, in memory", "Redis", redisProtocol{}, memory, put, get)
 	b.compareBatched(sets, gets, nodes)
 
-	disk := []server{b.startRedis("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")}
+	disk := []server{b.startRedis(redisFsyncs...)}
 	b.preloadPeer(redisProtocol{}, b.numberedKeys(), disk...)
 	node := harness.StartDurable(b, "alone", b.nodeFlags()...)
 	b.preload(b.numberedKeys(), servers(node)...)
@@ -199,7 +199,7 @@ func measureRedis(b *bench) {
 
 func (b *bench) startRedis(args ...string) server {
 	b.Helper()
-	dir := harness.Dir(b, "redis")
+	dir := b.dataDir("redis")
 	return b.startServer(func(port string) []string {
 		return append([]string{"redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", ""}, args...)
 	})

@@ -15,12 +15,13 @@ import (
 type server struct {
 	address string // host:port
 	pid     int
+	forks   bool // the CPU time of its children counts too
 }
 
 func servers(nodes ...*harness.Node) []server {
 	all := make([]server, len(nodes))
 	for i, n := range nodes {
-		all[i] = server{n.Address(), n.PID()}
+		all[i] = server{address: n.Address(), pid: n.PID()}
 	}
 	return all
 }
@@ -38,7 +39,22 @@ func (b *bench) startServer(argv func(port string) []string) server {
 		}
 		return err
 	})
-	return server{address, p.PID()}
+	return server{address: address, pid: p.PID()}
+}
+
+// remote returns the address at which clients and other servers must reach a server.
+func (b *bench) remote(address string) string {
+	if b.cloud == nil {
+		return address
+	}
+	return b.cloud.Proxy(address)
+}
+
+func (b *bench) starter() harness.Starter {
+	if b.cloud == nil {
+		return harness.StartProcess
+	}
+	return b.cloud.StartProcess
 }
 
 // startProcess starts a program that is killed when the scope ends.
@@ -46,7 +62,7 @@ func (b *bench) startProcess(argv ...string) *harness.Process {
 	b.Helper()
 	log, err := os.Create(filepath.Join(harness.Dir(b, "log"), "log"))
 	b.must(err)
-	p, err := harness.StartProcess(argv, nil, log)
+	p, err := b.starter()(argv, nil, log)
 	b.must(err)
 	b.Cleanup(func() {
 		p.Kill()

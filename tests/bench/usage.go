@@ -17,10 +17,40 @@ import (
 func (b *bench) cpuTime(all []server) (total time.Duration) {
 	b.Helper()
 	for _, s := range all {
-		// The clock ID is the one that clock_getcpuclockid(3) computes. /proc has a resolution of only 10 ms.
-		var used unix.Timespec
-		b.must(unix.ClockGettime(^int32(s.pid)<<3|2, &used))
-		total += time.Duration(used.Nano())
+		used, err := processCPUTime(s.pid)
+		b.must(err)
+		total += used
+		if s.forks {
+			total += b.childrenCPUTime(s)
+		}
+	}
+	return total
+}
+
+func processCPUTime(pid int) (time.Duration, error) {
+	// The clock ID is the one that clock_getcpuclockid(3) computes. /proc has a resolution of only 10 ms.
+	var used unix.Timespec
+	err := unix.ClockGettime(^int32(pid)<<3|2, &used)
+	return time.Duration(used.Nano()), err
+}
+
+// childrenCPUTime returns the CPU time of a server's children, whether they run or have ended.
+func (b *bench) childrenCPUTime(s server) (total time.Duration) {
+	b.Helper()
+	for child := range strings.FieldsSeq(b.readProc(s, fmt.Sprintf("task/%d/children", s.pid))) {
+		pid, err := strconv.Atoi(child)
+		b.must(err)
+		used, _ := processCPUTime(pid) // one that has just ended is counted below
+		total += used
+	}
+
+	const tick = 10 * time.Millisecond
+	const cutime, cstime = 15, 16 // the fields of proc_pid_stat(5), from 0
+	stat := strings.Fields(b.readProc(s, "stat"))
+	for _, field := range []int{cutime, cstime} {
+		ticks, err := strconv.Atoi(stat[field])
+		b.must(err)
+		total += time.Duration(ticks) * tick
 	}
 	return total
 }

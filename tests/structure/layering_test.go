@@ -133,7 +133,7 @@ var layers = []layer{
 		"httpapi/record", "httpapi/record/lines", "httpapi/record/backupfile", "httpapi/record/sizes", "httpapi/client/private",
 		"partition", "partition/admin", "partition/kv", "partition/txn"},
 		"a command parses flags and calls cmd/internal/node or httpapi/client: put the rest there"},
-	{"tests/bench", []string{"cmd/dht/loadgen", "httpapi/client", "httpapi/record", "tests/harness"},
+	{"tests/bench", []string{"cmd/dht/loadgen", "httpapi/client", "httpapi/record", "tests/chaos", "tests/harness"},
 		"bench starts the built binary and sees what a user sees"},
 	{"tests/pipenet", nil,
 		"pipenet only carries bytes between the servers and clients of a test"},

@@ -14,6 +14,7 @@ import (
 	"net/rpc"
 	"os"
 	"runtime/pprof"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -39,6 +40,7 @@ type Cluster struct {
 	CAFile    string   // empty without TLS
 	Token     string   // for our store
 	Bucket    string   // for NATS
+	Pool      int      // connections to PostgreSQL
 }
 
 // Op is what the callers of a Load do.
@@ -51,11 +53,27 @@ const (
 	Put   Op = "Put"   // write a random key
 	List  Op = "List"  // read all keys
 	Watch Op = "Watch" // write a new key, and wait until all watchers have its event
+
+	GetBatch  Op = "20 keys by a batch"
+	GetAtomic Op = "20 keys by a transaction"
+	Scan      Op = "Short scan" // YCSB's workload E: read up to 100 keys in order, or now and then insert one
+
+	Open       Op = "Open"               // pay into each account once, however long that takes
+	Transfer   Op = "Transfer"           // between two random accounts
+	HotCounter Op = "Hot counter"        // add 1 to the same key
+	HotFirst   Op = "Hot account, first" // transfer from a random account to the one with the lowest key
+	HotLast    Op = "Hot account, last"  // the same, to the one with the highest key
 )
+
+// IsOnAccounts reports whether the operation's keys have balances, and not documents.
+func (op Op) IsOnAccounts() bool {
+	return slices.Contains([]Op{Open, Transfer, HotCounter, HotFirst, HotLast}, op)
+}
 
 // Load is a closed loop: its callers share one client, and each has one call in flight.
 type Load struct {
 	Op         Op
+	Language   string // of the application; empty for Go
 	Callers    int
 	Watchers   int // each with a client of its own
 	Prefix     string
@@ -70,6 +88,7 @@ type Report struct {
 	Latencies []time.Duration
 	Elapsed   time.Duration
 	CPU       time.Duration // of the application
+	Changes   Ledger        // of the balances
 }
 
 // App is the RPC service. It takes one call at a time, and Connect first.
@@ -78,6 +97,7 @@ type App struct {
 	cluster  Cluster
 	client   Client
 	watchers *watchers // started by the first Load that needs them
+	changes  Ledger    // by the last Load on accounts
 }
 
 // Main serves an App on loopback, at the port in the command line, until the process is killed.
@@ -124,6 +144,7 @@ func (a *App) Run(load Load, report *Report) error {
 	report.Latencies, err = load.loop(call)
 	report.CPU = cpuTime() - before
 	report.Elapsed = time.Since(start)
+	report.Changes = a.changes
 	if err != nil {
 		return fmt.Errorf("%s at %s: %w", load.Op, a.cluster.Store, err)
 	}

@@ -18,18 +18,25 @@ const callTimeout = 30 * time.Second
 // call does the nth operation of a load, and checks its result.
 type call func(ctx context.Context, n int) error
 
+// Documents returns the keys of a load in order, and their values.
+func (l Load) Documents() (keys []string, values [][]byte) {
+	for i := range l.Keys {
+		keys = append(keys, fmt.Sprintf("%s%08d", l.Prefix, i))
+		values = append(values, document(i, l.ValueBytes))
+	}
+	return keys, values
+}
+
 // prepare does what must not be measured, and returns the load's operation.
 func (a *App) prepare(load Load) (call, error) {
-	keys := make([]string, load.Keys)
-	values := make([][]byte, load.Keys)
-	for i := range keys {
-		keys[i] = fmt.Sprintf("%s%08d", load.Prefix, i)
-		values[i] = document(i, load.ValueBytes)
+	keys, values := load.Documents()
+	if load.Op.IsOnAccounts() {
+		return a.accountCall(load.Op, keys), nil
 	}
 
 	switch load.Op {
 	case Fill:
-		return func(ctx context.Context, n int) error { return a.client.Put(ctx, keys[n], values[n]) }, nil
+		return func(ctx context.Context, n int) error { return a.insert(ctx, keys[n], values[n]) }, nil
 
 	case Put:
 		return func(ctx context.Context, _ int) error {
@@ -46,6 +53,12 @@ func (a *App) prepare(load Load) (call, error) {
 			}
 			return err
 		}, nil
+
+	case GetBatch, GetAtomic:
+		return func(ctx context.Context, _ int) error { return a.getMany(ctx, keys, values, load.Op == GetAtomic) }, nil
+
+	case Scan:
+		return func(ctx context.Context, n int) error { return a.scanOrInsert(ctx, n, keys, values) }, nil
 
 	case List:
 		return func(ctx context.Context, _ int) error {
@@ -68,7 +81,7 @@ func (a *App) prepare(load Load) (call, error) {
 func (l Load) loop(do call) ([]time.Duration, error) {
 	end := time.Now().Add(l.Duration)
 	isOver := func(n int, now time.Time) bool {
-		if l.Op == Fill {
+		if l.Op == Fill || l.Op == Open {
 			return n >= l.Keys
 		}
 		return now.After(end)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"os"
+	"slices"
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
@@ -34,8 +35,12 @@ func (c dhtClient) Put(ctx context.Context, key string, value []byte) error {
 	return err
 }
 
-func (c dhtClient) List(ctx context.Context, prefix string) (values [][]byte, _ error) {
-	for r, err := range c.client.List(ctx, client.Listing{Prefix: prefix, Values: true}) {
+func (c dhtClient) List(ctx context.Context, prefix string) ([][]byte, error) {
+	return c.list(ctx, client.Listing{Prefix: prefix, Values: true})
+}
+
+func (c dhtClient) list(ctx context.Context, listing client.Listing) (values [][]byte, _ error) {
+	for r, err := range c.client.List(ctx, listing) {
 		if err != nil {
 			return nil, err
 		}
@@ -56,4 +61,45 @@ func (c dhtClient) Watch(ctx context.Context, prefix string, ready func(), chang
 		}
 	}
 	return io.EOF
+}
+
+func (c dhtClient) GetMany(ctx context.Context, keys []string, atomic bool) ([][]byte, error) {
+	gets := make([]record.Operation, len(keys))
+	for i, key := range keys {
+		gets[i] = record.Operation{Op: "get", Record: record.Record{Key: key}}
+	}
+
+	values := make([][]byte, 0, len(keys))
+	if atomic {
+		answers, err := c.client.Atomic(ctx, gets)
+		for _, answer := range answers {
+			values = append(values, answer.Value)
+		}
+		return values, err
+	}
+
+	for answer, err := range c.client.Batch(ctx, slices.Values(gets)) {
+		if err != nil {
+			return nil, err
+		}
+		values = append(values, answer.Value)
+	}
+	return values, nil
+}
+
+func (c dhtClient) Add(ctx context.Context, account string, amount int64) error {
+	_, _, err := c.client.Add(ctx, account, amount, client.AddOptions{})
+	return err
+}
+
+func (c dhtClient) Transfer(ctx context.Context, from, to string, amount int64) error {
+	_, err := c.client.Atomic(ctx, []record.Operation{
+		{Op: "add", Record: record.Record{Key: from}, By: new(-amount), Min: new(int64(0))},
+		{Op: "add", Record: record.Record{Key: to}, By: new(amount)},
+	})
+	return err
+}
+
+func (c dhtClient) Balances(ctx context.Context, accounts []string) ([]int64, error) {
+	return app.DecimalBalances(ctx, c, accounts)
 }

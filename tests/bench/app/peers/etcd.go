@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"strconv"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	etcd "go.etcd.io/etcd/client/v3"
@@ -38,8 +40,17 @@ func (c etcdClient) Put(ctx context.Context, key string, value []byte) error {
 	return err
 }
 
-func (c etcdClient) List(ctx context.Context, prefix string) (values [][]byte, _ error) {
-	resp, err := c.client.Get(ctx, prefix, etcd.WithPrefix())
+func (c etcdClient) List(ctx context.Context, prefix string) ([][]byte, error) {
+	return c.getRange(ctx, prefix, etcd.WithPrefix())
+}
+
+// Scan gives the range an end, because etcd counts all its keys, whatever the limit.
+func (c etcdClient) Scan(ctx context.Context, after, before string, limit int) ([][]byte, error) {
+	return c.getRange(ctx, after+"\x00", etcd.WithRange(before), etcd.WithLimit(int64(limit)))
+}
+
+func (c etcdClient) getRange(ctx context.Context, key string, options ...etcd.OpOption) (values [][]byte, _ error) {
+	resp, err := c.client.Get(ctx, key, options...)
 	if err != nil {
 		return nil, err
 	}
@@ -62,4 +73,75 @@ func (c etcdClient) Watch(ctx context.Context, prefix string, ready func(), chan
 		}
 	}
 	return io.EOF
+}
+
+func (c etcdClient) GetMany(ctx context.Context, keys []string, _ bool) (values [][]byte, _ error) {
+	resp, err := c.client.Txn(ctx).Then(etcdGets(keys)...).Commit()
+	if err != nil {
+		return nil, err
+	}
+	for _, result := range resp.Responses {
+		for _, kv := range result.GetResponseRange().Kvs {
+			values = append(values, kv.Value)
+		}
+	}
+	return values, nil
+}
+
+func etcdGets(keys []string) []etcd.Op {
+	gets := make([]etcd.Op, len(keys))
+	for i, key := range keys {
+		gets[i] = etcd.OpGet(key)
+	}
+	return gets
+}
+
+func (c etcdClient) Add(ctx context.Context, account string, amount int64) error {
+	return c.addAll(ctx, []string{account}, []int64{amount})
+}
+
+func (c etcdClient) Transfer(ctx context.Context, from, to string, amount int64) error {
+	return c.addAll(ctx, []string{from, to}, []int64{-amount, amount})
+}
+
+// addAll is a compare-and-swap loop, since etcd cannot add. An attempt that fails returns the balances for the next one.
+func (c etcdClient) addAll(ctx context.Context, accounts []string, amounts []int64) error {
+	gets := etcdGets(accounts)
+	unchanged := make([]etcd.Cmp, len(accounts))
+	puts := make([]etcd.Op, len(accounts))
+
+	resp, err := c.client.Txn(ctx).Then(gets...).Commit()
+	for err == nil {
+		for i, account := range accounts {
+			balance, revision, err := etcdBalance(resp, i)
+			if err != nil {
+				return err
+			}
+			if balance+amounts[i] < 0 {
+				return fmt.Errorf("%s would be overdrawn", account)
+			}
+			unchanged[i] = etcd.Compare(etcd.ModRevision(account), "=", revision)
+			puts[i] = etcd.OpPut(account, strconv.FormatInt(balance+amounts[i], 10))
+		}
+
+		resp, err = c.client.Txn(ctx).If(unchanged...).Then(puts...).Else(gets...).Commit()
+		if err == nil && resp.Succeeded {
+			return nil
+		}
+	}
+	return err
+}
+
+// etcdBalance returns the result of a transaction's ith get. Both numbers are 0 for a missing key.
+func etcdBalance(resp *etcd.TxnResponse, i int) (balance, revision int64, err error) {
+	found := resp.Responses[i].GetResponseRange().Kvs
+	if len(found) == 0 {
+		return 0, 0, nil
+	}
+	balance, err = strconv.ParseInt(string(found[0].Value), 10, 64)
+	return balance, found[0].ModRevision, err
+}
+
+func (c etcdClient) Balances(ctx context.Context, accounts []string) ([]int64, error) {
+	return app.DecimalBalances(ctx, c, accounts)
 }

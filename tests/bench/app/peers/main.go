@@ -1,4 +1,4 @@
-// Command peers is the benchmark's application with the Go clients of etcd and NATS, both with their defaults.
+// Command peers is the benchmark's application with the Go clients of etcd, NATS, PostgreSQL and Redis.
 package main
 
 import (
@@ -15,6 +15,10 @@ func connect(cluster app.Cluster) (app.Client, error) {
 		return connectEtcd(cluster)
 	case "NATS":
 		return connectNATS(cluster)
+	case "PostgreSQL":
+		return connectPostgres(cluster)
+	case "Redis":
+		return connectRedis(cluster)
 	}
 	return nil, fmt.Errorf("unknown store %q", cluster.Store)
 }

@@ -1,0 +1,124 @@
+package app
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+)
+
+// AccountClient is a Client that also keeps numbers.
+type AccountClient interface {
+	// Add adds to a balance, which starts at 0.
+	Add(ctx context.Context, account string, amount int64) error
+	// Transfer moves an amount between two accounts atomically. It refuses an overdraft.
+	Transfer(ctx context.Context, from, to string, amount int64) error
+	// Balances returns the balances of accounts, which are given in order.
+	Balances(ctx context.Context, accounts []string) ([]int64, error)
+}
+
+const (
+	openingBalance = 1_000_000_000 // no load can spend it
+	maxAmount      = 100           // of a transfer
+	auditBatch     = 100           // etcd takes at most 128 keys in a request
+)
+
+// Ledger has an amount for each account.
+type Ledger map[string]int64
+
+// bookkeeper changes balances, and notes each change that the store has acknowledged.
+type bookkeeper struct {
+	client AccountClient
+
+	mu      sync.Mutex // guards changes
+	changes Ledger
+}
+
+// accountCall returns the operation of a load on accounts.
+func (a *App) accountCall(op Op, accounts []string) call {
+	a.changes = Ledger{}
+	b := &bookkeeper{client: a.client.(AccountClient), changes: a.changes}
+	count := len(accounts)
+	payInto := func(ctx context.Context, to int) error {
+		from := (to + 1 + rand.IntN(count-1)) % count
+		return b.transfer(ctx, accounts[from], accounts[to], 1+rand.Int64N(maxAmount))
+	}
+
+	switch op {
+	case Open:
+		return func(ctx context.Context, n int) error { return b.add(ctx, accounts[n], openingBalance) }
+	case HotCounter:
+		return func(ctx context.Context, _ int) error { return b.add(ctx, accounts[0], 1) }
+	case HotFirst:
+		return func(ctx context.Context, _ int) error { return payInto(ctx, 0) }
+	case HotLast:
+		return func(ctx context.Context, _ int) error { return payInto(ctx, count-1) }
+	default:
+		return func(ctx context.Context, _ int) error { return payInto(ctx, rand.IntN(count)) }
+	}
+}
+
+func (b *bookkeeper) add(ctx context.Context, account string, amount int64) error {
+	if err := b.client.Add(ctx, account, amount); err != nil {
+		return err
+	}
+	b.note(account, amount)
+	return nil
+}
+
+func (b *bookkeeper) transfer(ctx context.Context, from, to string, amount int64) error {
+	if err := b.client.Transfer(ctx, from, to, amount); err != nil {
+		return err
+	}
+	b.note(from, -amount)
+	b.note(to, amount)
+	return nil
+}
+
+func (b *bookkeeper) note(account string, amount int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.changes[account] += amount
+}
+
+// Audit returns an error unless the store has exactly these balances.
+func (a *App) Audit(want Ledger, _ *struct{}) error {
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	defer cancel()
+
+	for accounts := range slices.Chunk(slices.Sorted(maps.Keys(want)), auditBatch) {
+		balances, err := a.client.(AccountClient).Balances(ctx, accounts)
+		if err != nil {
+			return err
+		}
+		if len(balances) != len(accounts) {
+			return fmt.Errorf("%s has only %d of the %d accounts from %s on", a.cluster.Store, len(balances), len(accounts), accounts[0])
+		}
+
+		for i, account := range accounts {
+			if balances[i] != want[account] {
+				return fmt.Errorf("%s has %d in %s, but has acknowledged %d", a.cluster.Store, balances[i], account, want[account])
+			}
+		}
+	}
+	return nil
+}
+
+// DecimalBalances implements Balances for a store that keeps a number as an ordinary value.
+func DecimalBalances(ctx context.Context, client MultiClient, accounts []string) ([]int64, error) {
+	values, err := client.GetMany(ctx, accounts, false)
+	if err != nil {
+		return nil, err
+	}
+
+	balances := make([]int64, len(values))
+	for i, value := range values {
+		if balances[i], err = strconv.ParseInt(string(value), 10, 64); err != nil {
+			return nil, fmt.Errorf("%s: %w", accounts[i], err)
+		}
+	}
+	return balances, nil
+}

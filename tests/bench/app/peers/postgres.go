@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"pipelinedht/tests/bench/app"
+)
+
+// postgresClient talks to the primary. Each call is one statement, which pgx prepares, and so takes one round trip.
+type postgresClient struct{ pool *pgxpool.Pool }
+
+func connectPostgres(cluster app.Cluster) (app.Client, error) {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, fmt.Sprintf("postgres://bench@%s/postgres?sslmode=disable&pool_max_conns=%d", cluster.Addresses[0], cluster.Pool))
+	if err != nil {
+		return nil, err
+	}
+
+	// A connection is a new process, whose start must not be measured.
+	for range cluster.Pool {
+		conn, err := pool.Acquire(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer conn.Release()
+	}
+	return postgresClient{pool}, nil
+}
+
+func (c postgresClient) Get(ctx context.Context, key string) (value []byte, err error) {
+	err = c.pool.QueryRow(ctx, `SELECT value FROM documents WHERE key = $1`, key).Scan(&value)
+	return value, err
+}
+
+func (c postgresClient) Put(ctx context.Context, key string, value []byte) error {
+	_, err := c.pool.Exec(ctx, `INSERT INTO documents VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET value = $2`, key, value)
+	return err
+}
+
+func (c postgresClient) GetMany(ctx context.Context, keys []string, _ bool) ([][]byte, error) {
+	return queryValues[[]byte](ctx, c, `SELECT key, value FROM documents WHERE key = ANY($1) ORDER BY key`, keys)
+}
+
+func (c postgresClient) Scan(ctx context.Context, after, _ string, limit int) ([][]byte, error) {
+	return queryValues[[]byte](ctx, c, `SELECT key, value FROM documents WHERE key > $1 ORDER BY key LIMIT $2`, after, limit)
+}
+
+func (c postgresClient) Add(ctx context.Context, account string, amount int64) error {
+	const add = `INSERT INTO accounts VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET balance = accounts.balance + $2`
+	_, err := c.pool.Exec(ctx, add, account, amount)
+	return err
+}
+
+// Transfer cannot deadlock, since an index scan locks the rows in the order of their keys. A constraint refuses overdrafts.
+func (c postgresClient) Transfer(ctx context.Context, from, to string, amount int64) error {
+	const transfer = `UPDATE accounts SET balance = CASE key WHEN $1 THEN balance - $3 ELSE balance + $3 END WHERE key IN ($1, $2)`
+	_, err := c.pool.Exec(ctx, transfer, from, to, amount)
+	return err
+}
+
+func (c postgresClient) Balances(ctx context.Context, accounts []string) ([]int64, error) {
+	return queryValues[int64](ctx, c, `SELECT key, balance FROM accounts WHERE key = ANY($1) ORDER BY key`, accounts)
+}
+
+// queryValues runs a query for keys and values, and returns the values.
+func queryValues[V any](ctx context.Context, c postgresClient, query string, args ...any) (values []V, _ error) {
+	rows, err := c.pool.Query(ctx, query, args...)
+	if err != nil {
+		return nil, err
+	}
+
+	var key string
+	var value V
+	_, err = pgx.ForEachRow(rows, []any{&key, &value}, func() error {
+		values = append(values, value)
+		return nil
+	})
+	return values, err
+}

@@ -1,0 +1,97 @@
+package app
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+)
+
+// MultiClient is a Client that also reads several keys with one request.
+type MultiClient interface {
+	// GetMany returns the values of keys, which are distinct and in order. If atomic is set, all values must be from
+	// one moment.
+	GetMany(ctx context.Context, keys []string, atomic bool) ([][]byte, error)
+}
+
+// ScanClient is a Client that also reads ranges.
+type ScanClient interface {
+	// Scan fetches the first keys above after, with their values, and returns the values. All of them are
+	// below before, which is a hint for a store that would otherwise look further.
+	Scan(ctx context.Context, after, before string, limit int) ([][]byte, error)
+}
+
+// Inserter is a ScanClient whose store keeps no order, so that a new key needs more than a Put.
+type Inserter interface {
+	Insert(ctx context.Context, key string, value []byte) error
+}
+
+// keysPerRead is the number in the names of GetBatch and GetAtomic.
+const keysPerRead = 20
+
+// The mix of YCSB's workload E.
+const (
+	maxScanLength = 100
+	insertEvery   = 20
+)
+
+// MinKeys is the smallest number of keys on which all loads run.
+const MinKeys = maxScanLength + 1
+
+// getMany reads random keys.
+func (a *App) getMany(ctx context.Context, keys []string, values [][]byte, atomic bool) error {
+	chosen := make([]int, 0, keysPerRead)
+	for len(chosen) < keysPerRead {
+		if i := rand.IntN(len(keys)); !slices.Contains(chosen, i) {
+			chosen = append(chosen, i)
+		}
+	}
+	slices.Sort(chosen)
+
+	asked := make([]string, keysPerRead)
+	want := make([][]byte, keysPerRead)
+	for n, i := range chosen {
+		asked[n] = keys[i]
+		want[n] = values[i]
+	}
+
+	got, err := a.client.(MultiClient).GetMany(ctx, asked, atomic)
+	if err == nil && !slices.EqualFunc(got, want, bytes.Equal) {
+		return fmt.Errorf("the values of %q differ from those written", asked)
+	}
+	return err
+}
+
+// scanOrInsert does the nth operation of a Scan load. A new key sorts right behind one of keys, and has that one's value.
+// So a scan can be checked without knowing which inserts it has met.
+func (a *App) scanOrInsert(ctx context.Context, n int, keys []string, values [][]byte) error {
+	i := rand.IntN(len(keys) - maxScanLength)
+	if n%insertEvery == 0 {
+		return a.insert(ctx, fmt.Sprintf("%s/%08x", keys[i], rand.Uint32()), values[i])
+	}
+
+	after := keys[i] + "~" // behind its inserts too
+	limit := 1 + rand.IntN(maxScanLength)
+	got, err := a.client.(ScanClient).Scan(ctx, after, keys[i+limit]+"~", limit)
+	if err != nil {
+		return err
+	}
+	if len(got) != limit {
+		return fmt.Errorf("got %d keys after %s, want %d", len(got), after, limit)
+	}
+
+	got = slices.CompactFunc(got, bytes.Equal)
+	if !slices.EqualFunc(got, values[i+1:][:len(got)], bytes.Equal) {
+		return fmt.Errorf("the %d values after %s differ from those written", limit, after)
+	}
+	return nil
+}
+
+// insert writes a new key.
+func (a *App) insert(ctx context.Context, key string, value []byte) error {
+	if client, ok := a.client.(Inserter); ok {
+		return client.Insert(ctx, key, value)
+	}
+	return a.client.Put(ctx, key, value)
+}

@@ -1,0 +1,117 @@
+// The benchmark's application for Node: Get and Put of ../app.go, served by JSON-RPC. ../peers explains how the other
+// stores are used.
+
+/** @typedef {{Store: string, Addresses: string[], Pool: number}} Cluster */
+/** @typedef {{Op: "Get" | "Put", Callers: number, Duration: number}} Load */
+/** @typedef {{get(key: string): Promise<Uint8Array | undefined>, put(key: string, value: Uint8Array): Promise<unknown>}} Client */
+
+/**
+ * Imports a module whose types are not installed.
+ * @param {string} name
+ */
+const untyped = name => import(name)
+
+const { process, Buffer } = /** @type {any} */ (globalThis)
+const { createServer } = await untyped("node:net")
+const { createInterface } = await untyped("node:readline")
+const { createRequire } = await untyped("node:module")
+const requireDriver = createRequire(new URL("../../../../bin/", import.meta.url))
+
+const redisReplicas = 2
+
+/** @type {{[store: string]: (cluster: Cluster) => Promise<Client>}} */
+const connectors = {
+	async dht({ Addresses }) {
+		/** @type {typeof import("../../../../httpapi/client/javascript/dht.js")} */
+		const { Table } = await untyped("pipelinedht/node")
+		const table = new Table(Addresses)
+		return {
+			get: async key => (await table.get(key))?.bytes,
+			put: (key, value) => table.put(key, value),
+		}
+	},
+
+	async PostgreSQL({ Addresses, Pool }) {
+		const pg = requireDriver("pg")
+		const pool = new pg.Pool({ connectionString: `postgres://bench@${Addresses[0]}/postgres`, max: Pool, idleTimeoutMillis: 0 })
+		const select = "SELECT value FROM documents WHERE key = $1"
+		const upsert = "INSERT INTO documents VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET value = $2"
+		// A statement with a name is prepared.
+		return {
+			get: async key => (await pool.query({ name: "get", text: select, values: [key] })).rows[0]?.value,
+			put: (key, value) => pool.query({ name: "put", text: upsert, values: [key, value] }),
+		}
+	},
+
+	async Redis({ Addresses }) {
+		const { Redis } = requireDriver("ioredis")
+		const url = `redis://${Addresses[0]}`
+		const reader = new Redis(url, { enableAutoPipelining: true })
+		const idleWriters = [new Redis(url)]
+		return {
+			get: key => reader.getBuffer(key),
+			async put(key, value) {
+				const writer = idleWriters.pop() ?? new Redis(url)
+				const [[setError], [waitError, replicas]] = await writer.pipeline().set(key, value).wait(redisReplicas, 0).exec()
+				idleWriters.push(writer)
+				if (setError || waitError) throw setError ?? waitError
+				if (replicas !== redisReplicas) throw new Error(`${replicas} replicas have the write`)
+			},
+		}
+	},
+}
+
+/** @type {Client} */
+let client
+/** @type {[string, Uint8Array][]} */
+let documents
+
+/** @param {Cluster & {Keys: string[], Values: string[]}} setup */
+async function connect(setup) {
+	client = await connectors[setup.Store](setup)
+	documents = setup.Keys.map((key, i) => [key, Buffer.from(setup.Values[i], "base64")])
+	return {}
+}
+
+/** @param {Load["Op"]} op */
+async function call(op) {
+	const [key, value] = documents[Math.floor(Math.random() * documents.length)]
+	if (op === "Put") await client.put(key, value)
+	else if (Buffer.compare(await client.get(key), value) !== 0) throw new Error(`${key} differs from what was written`)
+}
+
+const nanoseconds = () => Math.round(performance.now() * 1e6)
+
+/** @param {Load} load */
+async function run(load) {
+	/** @type {number[]} */
+	const latencies = []
+	const start = nanoseconds()
+	const cpuBefore = process.cpuUsage()
+
+	async function caller() {
+		for (let began = nanoseconds(); began < start + load.Duration; began = nanoseconds()) {
+			await call(load.Op)
+			latencies.push(nanoseconds() - began)
+		}
+	}
+	await Promise.all(Array.from({ length: load.Callers }, caller))
+
+	const { user, system } = process.cpuUsage(cpuBefore)
+	return { Latencies: latencies, Elapsed: nanoseconds() - start, CPU: 1000 * (user + system) }
+}
+
+/** @param {{write(text: string): void}} socket */
+async function serve(socket) {
+	for await (const line of createInterface({ input: socket })) {
+		const { id, method, params: [argument] } = JSON.parse(line)
+		try {
+			const result = method === "App.Connect" ? await connect(argument) : await run(argument)
+			socket.write(JSON.stringify({ id, result }))
+		} catch (error) {
+			socket.write(JSON.stringify({ id, error: String(error) }))
+		}
+	}
+}
+
+createServer(serve).listen(Number(process.argv[2]), "127.0.0.1")

@@ -1,0 +1,125 @@
+"""The benchmark's application for asyncio: Get and Put of ../app.go, served by JSON-RPC.
+
+../peers explains how the other stores are used. A driver is imported only when its store takes part.
+"""
+
+import asyncio
+import base64
+import importlib
+import json
+import random
+import sys
+import time
+from typing import Any, Protocol
+
+import dht
+
+REDIS_REPLICAS = 2
+
+
+class Client(Protocol):
+    async def get(self, key: str) -> object: ...
+
+    async def put(self, key: str, value: bytes) -> object: ...
+
+
+class Postgres:
+    """asyncpg prepares its statements. Its own pool would spend a round trip on resetting each connection."""
+
+    def __init__(self, connections: list[Any]) -> None:
+        self._idle = connections
+        self._available = asyncio.Semaphore(len(connections))
+
+    async def _query(self, statement: str, *arguments: object) -> object:
+        async with self._available:
+            connection = self._idle.pop()
+            try:
+                return await connection.fetchval(statement, *arguments)
+            finally:
+                self._idle.append(connection)
+
+    async def get(self, key: str) -> object:
+        return await self._query("SELECT value FROM documents WHERE key = $1", key)
+
+    async def put(self, key: str, value: bytes) -> None:
+        upsert = "INSERT INTO documents VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET value = $2"
+        await self._query(upsert, key, value)
+
+
+class Redis:
+    def __init__(self, address: str) -> None:
+        self._redis = importlib.import_module("redis.asyncio").from_url(f"redis://{address}")
+
+    async def get(self, key: str) -> object:
+        return await self._redis.get(key)
+
+    async def put(self, key: str, value: bytes) -> None:
+        pipeline = self._redis.pipeline(transaction=False)
+        _, replicas = await pipeline.set(key, value).wait(REDIS_REPLICAS, 0).execute()
+        if replicas != REDIS_REPLICAS:
+            raise RuntimeError(f"{replicas} replicas have the write")
+
+
+async def open_client(store: str, addresses: list[str], pool: int) -> Client:
+    if store == "PostgreSQL":
+        asyncpg = importlib.import_module("asyncpg")
+        url = f"postgres://bench@{addresses[0]}/postgres?sslmode=disable"
+        return Postgres([await asyncpg.connect(url) for _ in range(pool)])
+    if store == "Redis":
+        return Redis(addresses[0])
+    return dht.AsyncTable(*addresses)
+
+
+class App:
+    _client: Client
+    _documents: list[tuple[str, bytes]]
+
+    async def connect(self, setup: dict[str, Any]) -> dict[str, object]:
+        self._client = await open_client(setup["Store"], setup["Addresses"], setup["Pool"])
+        self._documents = list(zip(setup["Keys"], map(base64.b64decode, setup["Values"])))
+        return {}
+
+    async def run(self, load: dict[str, Any]) -> dict[str, object]:
+        latencies: list[int] = []
+        start = time.monotonic_ns()
+        cpu_before = time.process_time_ns()
+
+        async def caller() -> None:
+            while (began := time.monotonic_ns()) < start + load["Duration"]:
+                await self._call(load["Op"])
+                latencies.append(time.monotonic_ns() - began)
+
+        await asyncio.gather(*(caller() for _ in range(load["Callers"])))
+
+        cpu = time.process_time_ns() - cpu_before
+        return {"Latencies": latencies, "Elapsed": time.monotonic_ns() - start, "CPU": cpu}
+
+    async def _call(self, op: str) -> None:
+        key, value = random.choice(self._documents)
+        if op == "Put":
+            await self._client.put(key, value)
+        elif await self._client.get(key) != value:
+            raise RuntimeError(f"{key} differs from what was written")
+
+
+async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    app = App()
+    methods = {"App.Connect": app.connect, "App.Run": app.run}
+    async for line in reader:
+        request = json.loads(line)
+        response = {"id": request["id"]}
+        try:
+            response["result"] = await methods[request["method"]](*request["params"])
+        except Exception as error:
+            response["error"] = repr(error)
+        writer.write(json.dumps(response).encode())
+    writer.close()
+
+
+async def main() -> None:
+    # One line brings all documents.
+    server = await asyncio.start_server(serve, "127.0.0.1", int(sys.argv[1]), limit=sys.maxsize)
+    await server.serve_forever()
+
+
+asyncio.run(main())

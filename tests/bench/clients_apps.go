@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"net/rpc"
+	"net/rpc/jsonrpc"
+	"time"
+
+	"pipelinedht/cmd/dht/loadgen"
+	"pipelinedht/tests/bench/app"
+	"pipelinedht/tests/harness"
+)
+
+// appPrograms names the Go application of each store, as build-apps.sh does.
+var appPrograms = map[string]string{
+	ourStore: "bench-app", releaseStore: "bench-app-release",
+	etcdStore: "bench-app-peers", natsStore: "bench-app-peers", postgresStore: "bench-app-peers", redisStore: "bench-app-peers",
+}
+
+// The languages that have an application in app/scripts.
+const (
+	inNode   = "Node"
+	inPython = "Python"
+)
+
+// scriptWarmup is for how many rounds a script runs before it is measured. Node has to compile its hot paths, and some
+// drivers are slow to fill their pools.
+const scriptWarmup = 3
+
+// startApp starts a Go application with a client of the cluster.
+func (b *bench) startApp(cluster app.Cluster) *rpc.Client {
+	b.Helper()
+	application := b.startRPC(rpc.Dial, b.builtProgram(appPrograms[cluster.Store]))
+	b.callApp(application, "App.Connect", cluster, nil)
+	return application
+}
+
+// startAppFor is startApp in the load's language.
+func (b *bench) startAppFor(load app.Load, cluster app.Cluster) *rpc.Client {
+	b.Helper()
+	var script *rpc.Client
+	switch load.Language {
+	case inNode:
+		script = b.startRPC(jsonrpc.Dial, "node", harness.Path(b, "tests/bench/app/scripts/load.mjs"))
+	case inPython:
+		ourClient := "PYTHONPATH=" + harness.Path(b, "httpapi/client/python")
+		script = b.startRPC(jsonrpc.Dial, "env", ourClient, "python3", "-B", harness.Path(b, "tests/bench/app/scripts/load.py"))
+	default:
+		return b.startApp(cluster)
+	}
+
+	// A script cannot compute the documents, since they come from Go's random numbers.
+	keys, values := load.Documents()
+	setup := struct {
+		app.Cluster
+		Keys   []string
+		Values [][]byte
+	}{cluster, keys, values}
+	b.callApp(script, "App.Connect", setup, nil)
+	return script
+}
+
+// startRPC starts a program whose last argument is a port, and connects to it there.
+func (b *bench) startRPC(dial func(network, address string) (*rpc.Client, error), argv ...string) *rpc.Client {
+	b.Helper()
+	process := b.startServer(func(port string) []string { return append(argv, port) })
+	application, err := dial("tcp", process.address)
+	b.must(err)
+	b.Cleanup(func() { application.Close() })
+	return application
+}
+
+func (b *bench) callApp(application *rpc.Client, method string, args, reply any) {
+	b.Helper()
+	select {
+	case call := <-application.Go(method, args, reply, nil).Done:
+		b.must(call.Error)
+	case <-b.ctx.Done():
+		b.must(b.ctx.Err())
+	}
+}
+
+// runLoad runs a load on a store, and books its changes for the audit.
+func (b *bench) runLoad(application *rpc.Client, s *store, load app.Load) (report app.Report) {
+	b.Helper()
+	b.callApp(application, "App.Run", load, &report)
+	for account, amount := range report.Changes {
+		s.balances[account] += amount
+	}
+	return report
+}
+
+// appRow returns a row with an application of its own, so that it inherits no connections from another.
+func (b *bench) appRow(name string, s *store, load app.Load) *row {
+	b.Helper()
+	if s.Store == ourStore {
+		load.Profile = b.profile
+	}
+
+	application := b.startAppFor(load, s.Cluster)
+	r := &row{name: name, servers: s.servers, opsPerRequest: load.Watchers}
+	r.run = func(_ context.Context, duration time.Duration) (*loadgen.Result, error) {
+		load.Duration = duration
+		report := b.runLoad(application, s, load)
+
+		r.clientCPU = report.CPU
+		result := &loadgen.Result{Elapsed: report.Elapsed}
+		for _, took := range report.Latencies {
+			result.Reads.Add(took) // no table tells reads from writes
+		}
+		return result, nil
+	}
+
+	if load.Language != "" {
+		b.runRound(r, scriptWarmup*b.roundTime)
+	}
+	return r
+}

@@ -1,0 +1,46 @@
+package main
+
+import (
+	"errors"
+	"net"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// redisFsyncs are the flags of a Redis that syncs each write before it responds, and spends no time on compacting its log.
+var redisFsyncs = []string{"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"}
+
+// startReplicatedRedis starts a primary, which it returns first, and two replicas. It is the clients that wait for those.
+func (b *bench) startReplicatedRedis() []server {
+	b.Helper()
+	primary := b.startRedis(slices.Concat(redisFsyncs, []string{"--repl-diskless-sync-delay", "0"})...)
+	primary.address = b.remote(primary.address)
+	host, port, err := net.SplitHostPort(primary.address)
+	b.must(err)
+
+	members := []server{primary}
+	for range 2 {
+		replica := b.startRedis(slices.Concat(redisFsyncs, []string{"--replicaof", host, port})...)
+		harness.Await(b, time.Minute, "a replica of Redis logs the primary's writes", func() error { return checkRedisReplica(replica) })
+		members = append(members, replica)
+	}
+	return members
+}
+
+// checkRedisReplica returns an error until the replica has its first copy, and has begun a new log on top of that.
+func checkRedisReplica(replica server) error {
+	info, err := exec.Command("redis-cli", "-u", "redis://"+replica.address, "INFO").Output()
+	if err != nil {
+		return err
+	}
+	for _, want := range []string{"master_link_status:up", "aof_enabled:1", "aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"} {
+		if !strings.Contains(string(info), want) {
+			return errors.New("its INFO lacks " + want)
+		}
+	}
+	return nil
+}
