@@ -25,7 +25,7 @@ const (
 
 // scriptWarmup is for how many rounds a script runs before it is measured. Node has to compile its hot paths, and some
 // drivers are slow to fill their pools.
-const scriptWarmup = 3
+const scriptWarmup = 5
 
 // startApp starts a Go application with a client of the cluster.
 func (b *bench) startApp(cluster app.Cluster) *rpc.Client {

@@ -1,20 +1,17 @@
 // The benchmark's application for Node: Get and Put of ../app.go, served by JSON-RPC. ../peers explains how the other
 // stores are used.
 
+import { createRequire } from "node:module"
+import { createServer } from "node:net"
+import { createInterface } from "node:readline"
+
+import { Table } from "../../../../httpapi/client/javascript/node.js" // pipelinedht/node
+
 /** @typedef {{Store: string, Addresses: string[], Pool: number}} Cluster */
 /** @typedef {{Op: "Get" | "Put", Callers: number, Duration: number}} Load */
 /** @typedef {{get(key: string): Promise<Uint8Array | undefined>, put(key: string, value: Uint8Array): Promise<unknown>}} Client */
 
-/**
- * Imports a module whose types are not installed.
- * @param {string} name
- */
-const untyped = name => import(name)
-
-const { process, Buffer } = /** @type {any} */ (globalThis)
-const { createServer } = await untyped("node:net")
-const { createInterface } = await untyped("node:readline")
-const { createRequire } = await untyped("node:module")
+// install-rivals.sh puts the drivers there. Each is loaded only when its store takes part.
 const requireDriver = createRequire(new URL("../../../../bin/", import.meta.url))
 
 const redisReplicas = 2
@@ -22,8 +19,6 @@ const redisReplicas = 2
 /** @type {{[store: string]: (cluster: Cluster) => Promise<Client>}} */
 const connectors = {
 	async dht({ Addresses }) {
-		/** @type {typeof import("../../../../httpapi/client/javascript/dht.js")} */
-		const { Table } = await untyped("pipelinedht/node")
 		const table = new Table(Addresses)
 		return {
 			get: async key => (await table.get(key))?.bytes,
@@ -63,7 +58,7 @@ const connectors = {
 
 /** @type {Client} */
 let client
-/** @type {[string, Uint8Array][]} */
+/** @type {[string, Buffer][]} */
 let documents
 
 /** @param {Cluster & {Keys: string[], Values: string[]}} setup */
@@ -77,7 +72,7 @@ async function connect(setup) {
 async function call(op) {
 	const [key, value] = documents[Math.floor(Math.random() * documents.length)]
 	if (op === "Put") await client.put(key, value)
-	else if (Buffer.compare(await client.get(key), value) !== 0) throw new Error(`${key} differs from what was written`)
+	else if (!value.equals(await client.get(key) ?? Buffer.of())) throw new Error(`${key} differs from what was written`)
 }
 
 const nanoseconds = () => Math.round(performance.now() * 1e6)
@@ -101,7 +96,7 @@ async function run(load) {
 	return { Latencies: latencies, Elapsed: nanoseconds() - start, CPU: 1000 * (user + system) }
 }
 
-/** @param {{write(text: string): void}} socket */
+/** @param {import("node:net").Socket} socket */
 async function serve(socket) {
 	for await (const line of createInterface({ input: socket })) {
 		const { id, method, params: [argument] } = JSON.parse(line)
