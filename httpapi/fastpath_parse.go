@@ -168,7 +168,7 @@ func isPlainListing(target string) bool {
 	for parameter := range strings.SplitSeq(query, "&") {
 		name, _, _ := strings.Cut(parameter, "=")
 		switch name {
-		case "prefix", "after", "limit", "delimiter", "values", "count", cacheBuster:
+		case "prefix", "after", "before", "reverse", "limit", "delimiter", "values", "count", cacheBuster:
 		default:
 			return false
 		}

@@ -85,6 +85,7 @@ var plainRequests = []string{
 	"POST /db?atomic HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-ndjson\r\nIdempotency-Key: 7\r\nContent-Length: 22\r\n\r\n" + `{"op":"get","key":"k"}`,
 	"PUT /db/k HTTP/1.1\r\nHost: x\r\nIdempotency-Key: 7\r\nDHT-Idempotency: required\r\nContent-Length: 1\r\n\r\nv",
 	"GET /db?prefix=k HTTP/1.1\r\nHost: x\r\n\r\n",
+	"GET /db?before=l&reverse&limit=1 HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db?after=%6b&limit=1&delimiter=/&values HTTP/1.1\r\nHost: x\r\nAccept: application/json\r\n\r\n",
 	"GET /db?count HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db?prefix=%;watch HTTP/1.1\r\nHost: x\r\n\r\n",

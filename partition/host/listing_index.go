@@ -133,7 +133,7 @@ func (ir *indexReader) scanIndex(rest keyRange, maxEntries int) (candidates, err
 	l := ir.listing
 	extra := 2 * ir.misses
 
-	found := candidates{rest: rest}
+	found := candidates{rest: rest, keys: make([]candidate, 0, min(l.Limit, unthrottledWork)+1)}
 	var folder []byte // the common prefix of the last candidate
 	var entries, inFolder, spare int
 	size := ir.bytes
