@@ -46,7 +46,7 @@ type batchWriter struct {
 func newBatchWriter(service *kv.Service, w http.ResponseWriter) *batchWriter {
 	b := &batchWriter{memory: service.NewReservation(), w: w, control: http.NewResponseController(w)}
 	b.changed.L = &b.mu
-	b.out = bufio.NewWriterSize(b, listingBuffer)
+	b.out = newResponseBuffer(b)
 	return b
 }
 
@@ -162,6 +162,8 @@ func (b *batchWriter) throttle(write func()) {
 
 // close sends the rest, and returns when the client has read it.
 func (b *batchWriter) close() {
+	defer recycleResponseBuffer(b.out)
+
 	b.oneShot = b.done == nil
 	if b.oneShot {
 		b.extendDeadline()

@@ -1,11 +1,9 @@
 package httpapi
 
 import (
-	"bufio"
 	"cmp"
 	"fmt"
 	"net/http"
-	"sync"
 
 	"pipelinedht/partition/kv"
 )
@@ -32,9 +30,6 @@ const (
 // defaultLimit is the number of keys and common prefixes on a page, unless the client sets one.
 const defaultLimit = 1000
 
-// listingBuffers spares a short listing an allocation that would cost as much as reading its keys.
-var listingBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, listingBuffer) }}
-
 // listHandler handles GET /db, except for watches.
 type listHandler struct{ service *kv.Service }
 
@@ -56,10 +51,8 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 	clearDeadlines(w)
 	w.Header().Add("Vary", "Accept")
 	out := listingWriter{ctx: r.Context(), format: format, values: l.Values, after: "\n", client: streamWriter{w: w}}
-	out.buf = listingBuffers.Get().(*bufio.Writer)
-	out.buf.Reset(&out.client)
-	defer listingBuffers.Put(out.buf)
-	defer out.buf.Reset(nil)
+	out.buf = newResponseBuffer(&out.client)
+	defer recycleResponseBuffer(out.buf)
 
 	if q.count {
 		return s.serveCount(w, r, l, &out)

@@ -1,7 +1,9 @@
 package httpapi
 
 import (
+	"bufio"
 	"bytes"
+	"io"
 	"net/http"
 	"slices"
 	"strconv"
@@ -124,3 +126,17 @@ func (s *streamWriter) send(b []byte) (int, error) {
 
 // listingBuffer is how many bytes of a listing are sent at a time.
 const listingBuffer = 32 << 10
+
+// responseBuffers spares a short listing or batch an allocation that would cost as much as reading its keys.
+var responseBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, listingBuffer) }}
+
+func newResponseBuffer(w io.Writer) *bufio.Writer {
+	buf := responseBuffers.Get().(*bufio.Writer)
+	buf.Reset(w)
+	return buf
+}
+
+func recycleResponseBuffer(buf *bufio.Writer) {
+	buf.Reset(nil)
+	responseBuffers.Put(buf)
+}

@@ -55,12 +55,12 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 		}
 	}
 
-	if inMemory {
+	// A new goroutine has to grow its stack, which costs more than a few cached reads. It only keeps the disk's reads from
+	// delaying writes.
+	if inMemory || len(reads) == 0 || len(writes)+len(afterReading) == 0 {
 		ex.readBatch(routes, reads, budget, runSingly)
 	} else {
-		for group := range slices.Chunk(reads, 1+len(reads)/readConcurrency) {
-			running.Go(func() { ex.readBatch(routes, group, budget, runSingly) })
-		}
+		running.Go(func() { ex.readBatch(routes, reads, budget, runSingly) })
 	}
 
 	if len(afterReading) > 0 {
@@ -76,12 +76,11 @@ func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request,
 		return
 	}
 
-	size := 0
-	for _, req := range reads {
+	readAll(len(reads), func(i int) {
+		req := reads[i]
 		req.Result, req.Err = ex.replicas.get(routes.PartitionOf(req.Op.Key), req.Op.Key, rpc.MaxBatchedValue)
 		budget.Fit(&req.Result)
-		size += len(req.Result.Record.Value)
-	}
+	})
 
 	now := ex.core.clock() // as in checkRead
 	closedErr := ex.core.query(func(core *replica.Node) error {
@@ -94,6 +93,10 @@ func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request,
 		return nil
 	})
 
+	size := 0
+	for _, req := range reads {
+		size += len(req.Result.Record.Value)
+	}
 	values := make([]byte, 0, size)
 	for _, req := range reads {
 		if closedErr == nil && req.Err == nil && ex.ttlClock.setTTL(&req.Result) == nil {

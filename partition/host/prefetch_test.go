@@ -20,6 +20,13 @@ func TestLoopsDoNotReadInTurn(t *testing.T) {
 		for name, loop := range map[string]func(){
 			"a listing by the index": func() { n.listPages(partition.Listing{Limit: 200})() },
 			"a listing by partition": func() { n.listPages(partition.Listing{Limit: 1500})() },
+			"a batch of gets": func() {
+				gets := make([]*partition.Request, 20)
+				for i := range gets {
+					gets[i] = &partition.Request{Read: true, Op: partition.Op{Key: n.key(997 * i)}}
+				}
+				n.batch(1, gets...)
+			},
 			"overwrites with a TTL": func() {
 				puts := make([]*partition.Request, 200)
 				for i := range puts {

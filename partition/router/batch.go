@@ -39,10 +39,19 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 		byPrimary[primary] = append(byPrimary[primary], req)
 	}
 
-	for _, all := range byPrimary {
+	var local []*partition.Request
+	for primary, all := range byPrimary {
 		for batch := range slices.Chunk(all, rpc.MaxBatchRequests) {
-			wg.Go(func() { r.attemptBatch(retry, routes, batch, budget) })
+			if primary == r.cfg.Self && local == nil {
+				local = batch
+			} else {
+				wg.Go(func() { r.attemptBatch(retry, routes, batch, budget) })
+			}
 		}
+	}
+
+	if local != nil { // in this goroutine, whose stack has grown already
+		r.attemptBatch(retry, routes, local, budget)
 	}
 	wg.Wait()
 }
