@@ -40,7 +40,8 @@ type batch struct {
 
 	lines        *batchReader
 	results      *batchWriter
-	lastExecuted int // number of the last line that was executed
+	lastExecuted int  // number of the last line that was executed
+	hasWrites    bool // among the executed lines
 }
 
 func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
@@ -71,13 +72,23 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	b.results = newBatchWriter(s.service, w)
-	defer b.results.close()
 	body := &batchBody{body: r.Body, control: http.NewResponseController(w), draining: s.service.Draining()}
 	b.lines = newBatchReader(s.service, body, r, parser.parse)
-	defer b.lines.close()
 	if r.ContentLength > kv.SmallValue {
 		b.lines.size.largeGroups = s.largeGroups
 	}
+
+	err = b.run()
+	if merged, ok := w.(*worker); ok && merged.hasOverflowed() && !b.hasWrites {
+		return merged.decline()
+	}
+	return err
+}
+
+// run executes all lines, and returns when their results have been sent.
+func (b *batch) run() error {
+	defer b.results.close()
+	defer b.lines.close()
 
 	for {
 		group, err := b.lines.next(b.results.holdsMemory())
@@ -138,6 +149,7 @@ func (b *batch) execute(group []batchLine) error {
 	for i := range group {
 		if line := &group[i]; !line.ignored || line.Err != nil {
 			ops = append(ops, &line.BatchOp)
+			b.hasWrites = b.hasWrites || !line.Read
 		}
 	}
 	start := time.Now()
@@ -180,6 +192,10 @@ func (b *batch) respond(line *batchLine) {
 
 // respondLarge reads a large value and writes it as the result.
 func (b *batch) respondLarge(line *batchLine) {
+	if b.results.out.Flush() != nil {
+		return // the value could not be sent
+	}
+
 	value, err := b.ops.ReadLarge(b.ctx, &line.BatchOp)
 	a := record.Answer{Status: http.StatusOK}
 	if err == nil {

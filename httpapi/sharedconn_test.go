@@ -173,6 +173,28 @@ func TestSharedConnectionDeclinesWhatNeedsAConnection(t *testing.T) {
 	})
 }
 
+func TestMergedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		f.table.set("half", strings.Repeat("v", frame.MaxBody/2), 5)
+		f.table.set("large", strings.Repeat("v", frame.MaxBody+1), 5)
+		c := f.dialShared(t)
+		const half, large, contentType = `{"key":"half"}`, `{"key":"large"}`, "Content-Type: application/x-ndjson"
+		batch := func(lines ...string) uint64 {
+			return c.request("POST "+frame.GetsTarget, strings.Join(lines, "\n"), contentType)
+		}
+
+		c.expect(frame.Declined, batch(half, half))
+		c.expect(frame.Declined, batch(large))
+		alone := f.do(t, "POST", frame.GetsTarget, half, contentType)
+		c.expect(frame.Response, batch(half)).expect(t, 200, alone.body)
+
+		batch(`{"op":"add","key":"n","by":1}`, large)
+		if got, err := c.frames.Next(); err == nil {
+			t.Errorf("got a frame of kind %d, want a broken connection, since the add must not be repeated", got.Kind)
+		}
+	})
+}
+
 func TestSharedConnectionSaysWhichRequestIsItsLast(t *testing.T) {
 	pauses := new(fakePauses)
 	drain := func(f *fixture) { f.server.Drain() }

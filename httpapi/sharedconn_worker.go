@@ -146,7 +146,7 @@ func (w *worker) parseTarget(target string) (*url.URL, error) {
 func isMergeable(method, target string) bool {
 	switch method {
 	case http.MethodPost:
-		return target == "/db" || strings.HasPrefix(target, keyPrefix)
+		return target == "/db" || target == frame.GetsTarget || strings.HasPrefix(target, keyPrefix)
 	case http.MethodGet, http.MethodPatch, http.MethodDelete:
 		return strings.HasPrefix(target, keyPrefix)
 	}
@@ -190,13 +190,16 @@ func (w *worker) decline() error {
 	return w.err
 }
 
+// hasOverflowed reports whether the response is too long for a frame.
+func (w *worker) hasOverflowed() bool { return w.err == http.ErrContentLength }
+
 // Header implements http.ResponseWriter.
 func (w *worker) Header() http.Header { return w.header }
 
 // WriteHeader implements http.ResponseWriter.
 func (w *worker) WriteHeader(status int) { w.status = status }
 
-// Write implements http.ResponseWriter. No request of our client has a response that is too long.
+// Write implements http.ResponseWriter. Of our client's requests, only a batch of gets can have too long a response.
 func (w *worker) Write(p []byte) (int, error) {
 	if len(w.body)+len(p) > frame.MaxBody {
 		w.err = http.ErrContentLength

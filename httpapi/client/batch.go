@@ -16,6 +16,10 @@ import (
 // Batch sends a request as soon as it has reached one of these limits.
 const maxBatchBytes, maxBatchLines = 512 << 10, 10_000
 
+// maxMergedGets is the longest batch of gets that may use the shared connection. In a longer one, HTTP is a small part of
+// the cost.
+const maxMergedGets = 64
+
 // Batch executes operations, many per request, and yields the result of each in order. An operation without Op is
 // a put. A batch is not atomic: each operation succeeds or fails on its own, as its record.Answer reports. A TTL is
 // rounded up to whole seconds.
@@ -30,9 +34,12 @@ func (s session) batch(ctx context.Context, operations iter.Seq[record.Operation
 	return func(yield func(record.Answer, error) bool) {
 		var body bytes.Buffer
 		var keys []string // of the lines in body
+		onlyGets := true
 		sent := 0
 		send := func() bool {
-			ok := s.sendBatch(ctx, body.Bytes(), keys, sent, yield)
+			batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body.Bytes()}
+			batch.isFewGets = onlyGets && len(keys) <= maxMergedGets
+			ok := s.sendBatch(ctx, batch, keys, sent, yield)
 			sent += len(keys)
 			body.Reset()
 			keys = keys[:0]
@@ -48,6 +55,7 @@ func (s session) batch(ctx context.Context, operations iter.Seq[record.Operation
 
 			writeLine(out, o)
 			keys = append(keys, o.Key)
+			onlyGets = onlyGets && o.Op == "get"
 			if (body.Len() >= maxBatchBytes || len(keys) == maxBatchLines) && !send() {
 				return
 			}
@@ -72,8 +80,7 @@ func writeLine(out *bufio.Writer, o record.Operation) {
 
 // sendBatch sends one request, whose lines have these keys, and yields the results. before is the number of lines
 // in earlier requests. It returns false if the sequence must end.
-func (s session) sendBatch(ctx context.Context, body []byte, keys []string, before int, yield func(record.Answer, error) bool) bool {
-	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body}
+func (s session) sendBatch(ctx context.Context, batch call, keys []string, before int, yield func(record.Answer, error) bool) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 

@@ -40,6 +40,7 @@ type call struct {
 	policy     policy        // 0 leaves it to session.policyFor
 	idempotent bool          // this write may be sent again even without an idempotency key
 	readOnly   bool          // a POST that changes nothing
+	isFewGets  bool          // a short batch that only reads
 	isUrgent   bool          // a lock depends on it, so it waits behind no other call
 
 	idempotencyKey string  // see idempotency.go

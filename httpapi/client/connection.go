@@ -18,6 +18,7 @@ import (
 //	request                                  waits for the window   connection
 //	for one key, with a small body           yes                    the shared one if it is open, or else its own
 //	a small transaction                      yes                    its own
+//	a batch of a few gets                    yes                    as for one key
 //	a long poll, a large body, all others    no                     its own
 //	a lock's renewal                         no                     its own
 //	any, with DisableMerging                 no                     its own
@@ -61,7 +62,7 @@ const maxMergedBody = 16 << 10
 
 // isShort reports whether a node that is not overloaded normally answers the call at once.
 func (c *call) isShort() bool {
-	return (c.key() != "" || c.isAtomic()) && !c.isLongPoll() && len(c.body) <= frame.MaxBody
+	return (c.key() != "" || c.isAtomic() || c.isFewGets) && !c.isLongPoll() && len(c.body) <= frame.MaxBody
 }
 
 // roundTrip sends the request when its window has room, and returns the response with any status.
@@ -75,7 +76,7 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 
 	keys := a.call.txnKeys
 	if keys == nil {
-		keys = []string{a.call.key()}
+		keys = []string{a.call.key()} // batches have none, so many of them get a window of their own, like a hot key
 	}
 	w := cmp.Or(n.hotKeys.windowFor(keys), &n.window)
 	if err := w.enter(a.ctx, &a.ticket); err != nil {
@@ -99,7 +100,7 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 // sendShort merges a request if it can.
 func (a *attempt) sendShort(fields []field, overlaps bool) (*http.Response, error) {
 	// A caller that traces its request expects the events of net/http.
-	isMergeable := a.call.key() != "" && len(a.call.body) <= maxMergedBody && httptrace.ContextClientTrace(a.ctx) == nil
+	isMergeable := !a.call.isAtomic() && len(a.call.body) <= maxMergedBody && httptrace.ContextClientTrace(a.ctx) == nil
 	mayMerge := isMergeable && a.via != ownConnection
 	l := &a.node.link
 	shared := l.sharedConn()

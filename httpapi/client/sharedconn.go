@@ -25,6 +25,8 @@ type sharedConn struct {
 	retired atomic.Bool   // it takes no more requests, and closes when its last caller has left; set under mu
 	spare   sync.Pool     // of *mergedRequest
 
+	getsDeclined atomic.Pointer[time.Time] // when the node last declined a batch of gets
+
 	mu         sync.Mutex
 	queue      []*mergedRequest          // not sent yet
 	sent       map[uint64]*mergedRequest // not answered yet, by ID; nil if the caller has gone
@@ -67,8 +69,21 @@ func (s *sharedConn) fitsFarLink() bool {
 	return s.callers == 0 || (s.callers+1)*s.frameBytes <= maxFarBytes
 }
 
+// getsPause is how long batches of gets go alone after one was declined. Otherwise a program with large values, or with an
+// older node, would send each of them twice.
+const getsPause = 10 * time.Second
+
+func (s *sharedConn) takesGets() bool {
+	declined := s.getsDeclined.Load()
+	return declined == nil || time.Since(*declined) >= getsPause
+}
+
 // roundTrip sends a request and waits for its response. mayArrive is true while the node may execute the request.
 func (s *sharedConn) roundTrip(ctx context.Context, call *call, fields []field, mayArrive *atomic.Bool) (*http.Response, error) {
+	if call.isFewGets && !s.takesGets() {
+		return nil, errNotMerged
+	}
+
 	r := s.spare.Get().(*mergedRequest)
 	defer s.recycle(r)
 	r.ctx = ctx
@@ -85,6 +100,10 @@ func (s *sharedConn) roundTrip(ctx context.Context, call *call, fields []field, 
 		s.abandon(r)
 		<-r.done
 	}
+
+	if call.isFewGets && r.err == errNotMerged {
+		s.getsDeclined.Store(new(time.Now()))
+	}
 	if r.err != nil {
 		return nil, r.err
 	}
@@ -97,9 +116,14 @@ func (s *sharedConn) recycle(r *mergedRequest) {
 }
 
 func appendHead(head []byte, call *call, fields []field) []byte {
+	target := call.uri()
+	if call.isFewGets {
+		target = frame.GetsTarget
+	}
+
 	head = append(head, call.method...)
 	head = append(head, ' ')
-	head = append(head, call.uri()...)
+	head = append(head, target...)
 	head = append(head, '\n')
 	for _, f := range fields {
 		head = frame.AppendField(head, f.name, f.value)

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/frame"
+	"pipelinedht/httpapi/record"
 )
 
 // mergingNode answers single requests by itself, and leaves its shared connections to the test.
@@ -285,6 +287,39 @@ func TestDismissalEndsTheConnectionOfADroppedClient(t *testing.T) {
 		_, err := far.Read(make([]byte, 1))
 		if err != io.EOF {
 			t.Errorf("got %v, want the end of the connection", err)
+		}
+	})
+}
+
+func TestBatchOfGetsIsMergedUnlessOneWasJustDeclined(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		batch := func(op string) <-chan record.Answer {
+			result := make(chan record.Answer, 1)
+			operations := []record.Operation{{Op: op, Record: record.Record{Key: "k"}}}
+			go func() {
+				for answer := range n.client.Batch(t.Context(), slices.Values(operations)) {
+					result <- answer
+				}
+			}()
+			return result
+		}
+
+		<-batch("delete")
+		n.expectSingles(1)
+
+		declined := batch("get")
+		n.answer(frame.Declined, n.expectFrame(frame.Request, "POST "+frame.GetsTarget), 0)
+		<-declined
+		<-batch("get")
+		n.expectSingles(3)
+
+		time.Sleep(getsPause)
+		merged := batch("get")
+		id := n.expectFrame(frame.Request, "POST "+frame.GetsTarget)
+		n.shared.Write(frame.Append(nil, frame.Response, id, []byte("200\n"), []byte(`{"status":200,"value":"v"}`+"\n")))
+		if got := <-merged; string(got.Value) != "v" {
+			t.Errorf("got %+v, want the value v", got)
 		}
 	})
 }

@@ -29,6 +29,10 @@ const (
 	Preface      = "\x00dht-merge\r\n"
 )
 
+// GetsTarget is the target of a batch of gets, which a node declines if the results do not fit into a frame. Before 0.20.0
+// that would have broken the connection, but those nodes decline this target altogether.
+const GetsTarget = "/db?op=get"
+
 const (
 	// MaxHead and MaxBody limit a frame, so that none holds up the others for long.
 	MaxHead = 16 << 10
