@@ -52,6 +52,11 @@ function send(node, { method, path, headers, body }, control) {
 		else request.on("socket", socket => superviseDial(socket, () => (hasConnected = true)))
 
 		request.on("error", fail)
+		request.on("upgrade", (_, socket) => {
+			// Without this listener, the request would end with neither a response nor an error.
+			socket.destroy()
+			fail(new Error("a proxy has switched protocols"))
+		})
 		request.on("response", response => {
 			// Otherwise a response without a length would seem to be whole.
 			request.on("error", error => response.complete || response.destroy(error))
@@ -80,8 +85,8 @@ function superviseDial(socket, onConnect) {
 		onConnect()
 	})
 
-	// The agent would hand out a socket that the node has closed for one more turn of the event loop.
-	socket.once("end", () => socket.destroy())
+	// node:http stops listening at the end of a response, so an abort just before that would crash the program.
+	socket.on("error", () => {})
 }
 
 /** @implements {Reply} */
@@ -136,7 +141,7 @@ class Pool {
 		this.#address = urlToHttpOptions(url)
 		this.#prefix = url.pathname.replace(/\/$/, "")
 
-		this.#agent.on("free", socket => idleSince.set(socket, Date.now()))
+		this.#agent.on("free", socket => lastUses.set(socket, { endedAt: Date.now(), bytesRead: socket.bytesRead }))
 	}
 
 	/**
@@ -150,28 +155,34 @@ class Pool {
 		return this.#library.request({ agent: this.#agent, hostname, port, method, path: this.#prefix + path, headers })
 	}
 
-	/**
-	 * Closes the connections that have been idle for too long. The agent's timers do that too, but not while the event loop is
-	 * blocked or the process is frozen, as in a serverless function. A write on such a connection would end with Unknown.
-	 */
+	/** Closes idle connections until the newest, which the agent takes, is usable. A write on a stale one would end with Unknown. */
 	#dropStale() {
-		const oldest = Date.now() - idleTimeout
-		for (const sockets of Object.values(this.#agent.freeSockets)) {
-			for (const socket of sockets ?? []) {
-				if ((idleSince.get(socket) ?? 0) > oldest) break // They are in the order in which they became idle.
-				socket.destroy()
-			}
+		const [idle = []] = Object.values(this.#agent.freeSockets)
+		for (let i = idle.length - 1; i >= 0 && isStale(idle[i]); i--) {
+			idle[i].destroy().emit("agentRemove") // Otherwise the agent would hand it out until its "close" event.
 		}
 	}
 }
 
-/** @type {WeakMap<Socket, number>} */
-const idleSince = new WeakMap()
+/** @type {WeakMap<Socket, {endedAt: number, bytesRead: number}>} */
+const lastUses = new WeakMap()
+
+/** @param {Socket} socket an idle one */
+function isStale(socket) {
+	const { endedAt = 0, bytesRead = 0 } = lastUses.get(socket) ?? {}
+	const isClosed = socket.destroyed || socket.readableEnded
+	// A node announces that it closes a connection by a last response, which node:http discards.
+	const isDismissed = socket.bytesRead > bytesRead
+	// The agent's timers do not run while the event loop is blocked or the process is frozen, as in a serverless function.
+	const hasExpired = Date.now() - endedAt >= idleTimeout
+	return isClosed || isDismissed || hasExpired
+}
 
 /** @param {boolean} isSecure */
 function newAgent(isSecure) {
 	const options = { keepAlive: true, keepAliveMsecs: 60_000, timeout: idleTimeout, maxFreeSockets: Infinity }
-	return isSecure ? new SecureAgent(options) : new http.Agent(options)
+	// A resumed TLS session would keep the certificates of the first handshake.
+	return isSecure ? new SecureAgent({ ...options, maxCachedSessions: 0 }) : new http.Agent(options)
 }
 
 /** Reads the files for TLS at each dial, so that renewed ones count. As options of an agent they would cost each request. */

@@ -22,7 +22,12 @@ func TestSDKFailoverInEachRuntime(t *testing.T) {
 
 func TestNodeEntryKeepsItsConnections(t *testing.T) {
 	t.Parallel()
-	runScript(t, nodeHTTPClient(t), nil, "transport_test.mjs")
+	ca := harness.NewCA(t)
+	for _, name := range []string{"node", "client", "renewed"} {
+		ca.Issue(name, time.Hour)
+	}
+
+	runScript(t, nodeHTTPClient(t), []string{"CERTIFICATES=" + ca.File(".")}, "transport_test.mjs")
 }
 
 // The entry has no dispatcher to give the files to, so it reads the same variables as Python.

@@ -2,9 +2,13 @@
 
 import assert from "node:assert/strict"
 import { execFile } from "node:child_process"
+import { channel } from "node:diagnostics_channel"
 import { getEventListeners, once } from "node:events"
+import { readFileSync } from "node:fs"
 import { createServer } from "node:http"
+import { createServer as createSecureServer } from "node:https"
 import { test } from "node:test"
+import { setImmediate as nextTurn } from "node:timers/promises"
 import { promisify } from "node:util"
 import { gzipSync } from "node:zlib"
 
@@ -12,14 +16,27 @@ const { Table } = await import(process.argv[2])
 const patience = { timeout: 60_000 }
 globalThis.fetch = () => assert.fail("it has used fetch")
 
-async function startNode(t, serve = (_, response) => response.end("v")) {
+async function startNode(t, serve = (_, response) => response.end("v"), server = createServer({ keepAliveTimeout: 0 })) {
 	const sockets = []
-	const server = createServer({ keepAliveTimeout: 0 }, (request, response) => serve(request, response.setHeader("DHT-Served-By", "a")))
+	server.on("request", (request, response) => serve(request, response.setHeader("DHT-Served-By", "a")))
 	server.on("connection", socket => sockets.push(socket))
-	t.after(() => server.close().closeAllConnections())
+	t.after(() => {
+		server.close()
+		server.closeAllConnections()
+	})
 
 	await once(server.listen(0, "127.0.0.1"), "listening")
-	return { sockets, address: `127.0.0.1:${server.address().port}` }
+	return { server, sockets, address: `127.0.0.1:${server.address().port}` }
+}
+
+// Returns a list that gains the client's socket of each response.
+function recordSockets(t) {
+	const sockets = []
+	const responses = channel("http.client.response.finish")
+	const record = ({ request }) => sockets.push(request.socket)
+	responses.subscribe(record)
+	t.after(() => responses.unsubscribe(record))
+	return sockets
 }
 
 test("shares one connection between calls and tables, and leaves no listener", patience, async t => {
@@ -57,6 +74,46 @@ test("writes on no connection that was closed while it was frozen", patience, as
 	assert.equal(node.sockets.length, 2)
 })
 
+test("writes on no connection that the node has dismissed", patience, async t => {
+	const node = await startNode(t)
+	const used = recordSockets(t)
+	const table = new Table(node.address)
+	await table.put("k", "v")
+
+	const [socket] = used
+	const { bytesRead } = socket
+	node.sockets[0].write("HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+	while (socket.bytesRead === bytesRead && !socket.destroyed) await nextTurn()
+	await table.put("k", "v")
+
+	assert.equal(node.sockets.length, 2)
+})
+
+test("writes on no connection just after its end, while an older one is idle", patience, async t => {
+	const node = await startNode(t)
+	const used = recordSockets(t)
+	const table = new Table(node.address)
+	await Promise.all([table.get("a"), table.get("b")])
+
+	const newest = used.at(-1)
+	node.sockets.find(({ remotePort }) => remotePort === newest.localPort).end()
+	await once(newest, "end")
+
+	await assert.doesNotReject(table.put("k", "v"))
+})
+
+test("survives an abort between the last chunk and the end of a response", patience, async t => {
+	const node = await startNode(t, (_, response) => response.end('{"event":"synced","id":"1"}\n'))
+	const controller = new AbortController()
+	const events = new Table(node.address).watch("", { signal: controller.signal })
+
+	await events.next()
+	controller.abort()
+	await nextTurn() // An error event without a listener would be thrown by now.
+
+	await assert.rejects(events.next(), { name: "AbortError" })
+})
+
 test("does not resend a write when a used connection breaks", patience, async t => {
 	let requests = 0
 	const node = await startNode(t, (request, response) => (++requests === 2 ? request.socket.destroy() : response.end()))
@@ -72,6 +129,28 @@ test("knows that a failed handshake has sent nothing", patience, async t => {
 	const node = await startNode(t)
 
 	await assert.rejects(new Table(`https://${node.address}`).put("k", "v"), { name: "TableError" })
+})
+
+test("shows a renewed certificate on its next connection", patience, async t => {
+	const file = name => `${process.env.CERTIFICATES}/${name}`
+	const show = name => Object.assign(process.env, { DHT_CA: file("ca.crt"), DHT_CERT: file(`${name}.crt`), DHT_KEY: file(`${name}.key`) })
+	t.after(() => Object.assign(process.env, { DHT_CA: "", DHT_CERT: "", DHT_KEY: "" }))
+
+	const [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map(name => readFileSync(file(name)))
+	const serve = (request, response) => {
+		if (request.url === "/db/last") response.setHeader("Connection", "close")
+		response.end(request.socket.getPeerCertificate().subject.CN)
+	}
+	const { server, sockets } = await startNode(t, serve, createSecureServer({ ca, cert, key, requestCert: true }))
+	const table = new Table(`https://localhost:${server.address().port}`)
+
+	show("client")
+	await table.get("k")
+	await table.get("last")
+	show("renewed")
+
+	assert.equal((await table.get("k")).text, "renewed")
+	assert.equal(sockets.length, 2)
 })
 
 test("returns bytes that have their buffer to themselves", patience, async t => {
@@ -93,4 +172,39 @@ test("takes no timeout for the end of a response without a length", patience, as
 	const node = await startNode(t, ({ socket }) => socket.write("HTTP/1.0 200 OK\r\nDHT-Served-By: a\r\n\r\nhalf"))
 
 	await assert.rejects(new Table(node.address, { timeout: 0.5 }).get("k"), /timed out/)
+})
+
+test("takes no part of a value for the whole", patience, async t => {
+	const node = await startNode(t, ({ socket }) => socket.end("HTTP/1.1 200 OK\r\nDHT-Served-By: a\r\nContent-Length: 8\r\n\r\nhalf"))
+
+	await assert.rejects(new Table(node.address, { timeout: 0.1 }).get("k"), { name: "TableError" })
+})
+
+test("fails if a proxy switches protocols", patience, async t => {
+	const node = await startNode(t, (_, response) => response.writeHead(101, { Connection: "upgrade", Upgrade: "websocket" }).end())
+
+	await assert.rejects(new Table(node.address).put("k", "v"), { name: "Unknown" })
+})
+
+test("keeps the path of an address", patience, async t => {
+	const node = await startNode(t, (request, response) => response.end(request.url))
+
+	const { text } = await new Table(`http://${node.address}/behind/proxy/`).get("k")
+
+	assert.equal(text, "/behind/proxy/db/k")
+})
+
+test("limits the time of a dial, but not of its connection", patience, async t => {
+	const timers = new Map()
+	t.mock.method(globalThis, "setTimeout", (callBack, delay) => timers.set(callBack, delay) && callBack)
+	t.mock.method(globalThis, "clearTimeout", callBack => timers.delete(callBack))
+	const expireDials = () => timers.forEach((delay, callBack) => delay === 10_000 && callBack())
+	const node = await startNode(t, (_, response) => {
+		expireDials()
+		response.end()
+	})
+	node.server.on("clientError", expireDials) // It leaves a TLS handshake unanswered.
+
+	await assert.doesNotReject(new Table(node.address).put("k", "v"))
+	await assert.rejects(new Table(`https://${node.address}`).put("k", "v"), { name: "TableError", message: /while connecting/ })
 })
