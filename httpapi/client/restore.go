@@ -107,6 +107,7 @@ func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error 
 //
 // If a node fails, Restore continues through another one. Restart a node that has frozen meanwhile: when it thaws, it may
 // bring back keys that were deleted since, or with Overwrite revert one that others kept writing during the restore.
+// If a cluster of an older release is ready but holds writes up, Overwrite assumes damage. Any later key may then be reverted.
 //
 // An error ends the sequence. Keys that were restored by then stay, and it is safe to call Restore again.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
@@ -140,7 +141,8 @@ func (opts *Restoring) chooseJob(ctx context.Context, stream *retrier, b *Opened
 	hasKeys := hasKeysToCompare(ctx, stream, cmp.Or(opts.Key, opts.Prefix, b.Prefix))
 	job.listsVersions = hasKeys
 	if replaces {
-		job.restoreBatch = opts.overwriter(hasKeys)
+		job.replacer = new(replacer)
+		job.restoreBatch = opts.overwriter(job.replacer, hasKeys)
 	} else if hasKeys {
 		job.restoreBatch = opts.compareAndMerge
 	}

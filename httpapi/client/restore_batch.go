@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,6 +23,13 @@ import (
 //	a put or delete without a condition       Undoes later writes. The last resort, for a key that is damaged or keeps changing.
 //
 // The command line warns of the last two.
+
+// reportsDamageLevel is the feature level from which all nodes refuse to read a damaged key at once. An older one retries
+// for longer than idleTimeout, and holds back the results of the other lines meanwhile.
+const reportsDamageLevel partition.Level = 9
+
+// errConditionsStall ends a batch whose lines may succeed only without their conditions.
+var errConditionsStall = errors.New("an older node does not evaluate the conditions")
 
 // batchAttempt is one attempt of executeBatch.
 type batchAttempt struct {
@@ -51,8 +59,8 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 	}
 
 	isRetry := false
-	return stream.run(ctx, func(ctx context.Context, node *attempt) (lastErr error) {
-		ctx, idle := withIdleTimeout(ctx, idleTimeout)
+	return stream.run(ctx, func(attemptCtx context.Context, node *attempt) (lastErr error) {
+		ctx, idle := withIdleTimeout(attemptCtx, idleTimeout)
 		defer idle.stop()
 		attempt := &batchAttempt{ctx, node, time.Now(), isRetry}
 		isRetry = true
@@ -84,8 +92,23 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 			stream.recordProgress(ctx)
 		}
 		pending = append(retries, pending[received:]...)
+		if errors.Is(lastErr, errIdle) && slices.ContainsFunc(operations, hasCondition) && mayWaitAtDamage(attemptCtx, node) {
+			return errConditionsStall
+		}
 		return lastErr
 	})
+}
+
+func hasCondition(o record.Operation) bool { return o.IfMatch != "" || o.IfNoneMatch != "" }
+
+// mayWaitAtDamage reports whether damage may be why a node has not responded to a batch. One that is frozen or cut off
+// is not ready, and there the conditions are needed most.
+func mayWaitAtDamage(ctx context.Context, node *attempt) bool {
+	if l := node.cluster.layout.Load(); l != nil && l.level >= reportsDamageLevel {
+		return false
+	}
+	_, err := node.probeReady(ctx, lookupTimeout)
+	return err == nil
 }
 
 // isUnreadable reports whether a line has failed at damage that no replica could make up for. A retry would only hold up

@@ -242,6 +242,6 @@ func (opts *ExactOptions) apply(ctx context.Context, stream *retrier, changes []
 		return results, nil
 	}
 
-	err = replaceAll(ctx, stream, changes, done)
+	err = new(replacer).replaceAll(ctx, stream, changes, done)
 	return results, err
 }

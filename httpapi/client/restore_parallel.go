@@ -25,7 +25,14 @@ type restoreFunc func(ctx context.Context, stream *retrier, records []savedRecor
 type restoreJob struct {
 	prefix        string
 	restoreBatch  restoreFunc
-	listsVersions bool // they set savedRecord.current where a listing tells it
+	listsVersions bool      // they set savedRecord.current where a listing tells it
+	replacer      *replacer // that of restoreBatch, or nil
+}
+
+// needsVersions reports whether a listing is still of use.
+func (job *restoreJob) needsVersions() bool {
+	isBlind := job.replacer != nil && job.replacer.hasStalled.Load()
+	return job.listsVersions && !isBlind
 }
 
 // restoreInParallel restores the keys of a job. One goroutine splits the file into segments, and workers send
@@ -194,7 +201,7 @@ func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) 
 	}
 
 	saved := savedRecord{Record: parsed, saved: *snapshot.Time}
-	if r.listsVersions {
+	if r.needsVersions() {
 		if r.versions == nil || r.versions.partition != *snapshot.Partition {
 			r.versions = &versionCursor{partition: *snapshot.Partition, prefix: r.prefix}
 		}

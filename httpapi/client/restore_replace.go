@@ -2,8 +2,11 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"pipelinedht/httpapi/record"
@@ -30,10 +33,16 @@ func (r *replacement) guarded() record.Operation {
 	return o
 }
 
+// replacer executes replacements, for any number of goroutines.
+type replacer struct {
+	// hasStalled is set after errConditionsStall. From then on all writes are blind, or each bad block would cost another wait.
+	hasStalled atomic.Bool
+}
+
 // replaceAll calls done with the result of each replacement, in their order; after an error, only of some. A failed
 // condition names the key's version, with which the next round tries again. A damaged key has no version to tell, so only
 // a blind write can replace it.
-func replaceAll(ctx context.Context, stream *retrier, all []replacement, done func(*replacement, record.Answer)) (err error) {
+func (r *replacer) replaceAll(ctx context.Context, stream *retrier, all []replacement, done func(*replacement, record.Answer)) (err error) {
 	results := make([]record.Answer, len(all))
 	pending := indexes(len(all))
 	isBlind := make([]bool, len(all))
@@ -42,13 +51,13 @@ func replaceAll(ctx context.Context, stream *retrier, all []replacement, done fu
 		operations := make([]record.Operation, len(pending))
 		for line, i := range pending {
 			operations[line] = all[i].Operation
+			isBlind[i] = isBlind[i] || r.hasStalled.Load()
 			if !isBlind[i] {
 				operations[line] = all[i].guarded()
 			}
 			operations[line].TTL = ageTTL(all[i].TTL, start)
 		}
 
-		var failed []int
 		err = executeBatch(ctx, stream, operations, func(_ *batchAttempt, line int, a record.Answer) {
 			i := pending[line]
 			failsAtCondition := a.Status == http.StatusPreconditionFailed || isUnreadable(&a)
@@ -59,9 +68,12 @@ func replaceAll(ctx context.Context, stream *retrier, all []replacement, done fu
 
 			all[i].replaces = a.Version
 			isBlind[i] = round == maxConditionalRounds || isUnreadable(&a)
-			failed = append(failed, i)
 		})
-		pending = failed
+		if errors.Is(err, errConditionsStall) {
+			r.hasStalled.Store(true)
+			err = nil
+		}
+		pending = slices.DeleteFunc(pending, func(i int) bool { return results[i].Status != 0 })
 	}
 
 	for i, a := range results {
@@ -74,7 +86,7 @@ func replaceAll(ctx context.Context, stream *retrier, all []replacement, done fu
 
 // overwriter returns the restoreFunc for Restoring.Overwrite. It guesses the versions that no listing has told: a wrong
 // guess sends a value twice, while a read would fetch each one.
-func (opts *Restoring) overwriter(clusterHasKeys bool) restoreFunc {
+func (opts *Restoring) overwriter(r *replacer, clusterHasKeys bool) restoreFunc {
 	return func(ctx context.Context, stream *retrier, records []savedRecord) (results []record.Answer, err error) {
 		puts := make([]replacement, 0, len(records))
 		for _, s := range records {
@@ -91,7 +103,7 @@ func (opts *Restoring) overwriter(clusterHasKeys bool) restoreFunc {
 			}
 		}
 
-		err = replaceAll(ctx, stream, puts, func(_ *replacement, a record.Answer) { results = append(results, a) })
+		err = r.replaceAll(ctx, stream, puts, func(_ *replacement, a record.Answer) { results = append(results, a) })
 		return results, err
 	}
 }

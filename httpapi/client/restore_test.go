@@ -109,3 +109,55 @@ func TestRestoreOutlastsAnOutageAndCountsItAgainstTTLs(t *testing.T) {
 		})
 	}
 }
+
+// The node never responds to a listing or a condition, as 0.18.0 does not in time if its only replica is damaged. Any
+// other silence must not cost the conditions.
+func TestOverwriteDropsItsConditionsOnlyIfAnOlderNodeWaitsAtThem(t *testing.T) {
+	const keys = 3
+	for name, node := range map[string]struct {
+		level        int
+		isFrozen     bool
+		wantRestored int
+	}{
+		"older":         {level: 8, wantRestored: keys},
+		"older, frozen": {level: 8, isFrozen: true},
+		"current":       {level: 9},
+	} {
+		simulated(t, func(t *testing.T) {
+			lines := `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}` + "\n" +
+				`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}` + "\n"
+			wholeBatch := strings.Repeat("v", 256<<10)
+			for i := range keys {
+				lines += fmt.Sprintf(`{"key":"k%d","value":%q,"etag":"7"}`+"\n", i, wholeBatch)
+			}
+			b, err := client.OpenBackup(backupFileOf(t, []byte(lines), keys))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+				body, _ := io.ReadAll(r.Body)
+				o, _ := record.ParseOperation(body)
+				switch {
+				case o.Key != "" && o.IfMatch == "":
+					io.WriteString(w, `{"status":200}`+"\n")
+				case r.URL.Path == "/db", r.URL.Path == "/readyz" && node.isFrozen:
+					<-r.Context().Done()
+				default:
+					fmt.Fprintf(w, `{"cluster":"c","level":%d,"settings":{"partitions":1}}`, node.level)
+				}
+			})
+
+			start, restored := time.Now(), 0
+			for a := range c.Restore(t.Context(), b, client.Restoring{Parallel: true, Overwrite: true}) {
+				if a.Status == http.StatusOK {
+					restored++
+				}
+			}
+
+			if restored != node.wantRestored || (restored > 0 && time.Since(start) > 30*time.Second) {
+				t.Errorf("%s: %d keys restored in %v", name, restored, time.Since(start))
+			}
+		})
+	}
+}
