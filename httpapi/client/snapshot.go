@@ -103,6 +103,9 @@ func (s *snapshotResponse) Read(p []byte) (n int, err error) {
 }
 
 func (s *snapshotResponse) fail(err error) error {
+	if errors.Is(err, io.ErrUnexpectedEOF) { // a response that has begun cannot say why it ends
+		err = fmt.Errorf("%w; dht status shows whether a node has failed or a replica is damaged", err)
+	}
 	return s.request.fail(fmt.Errorf("read partition %d: %w", s.partition, err), false)
 }
 

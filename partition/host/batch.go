@@ -159,7 +159,11 @@ func (ex *executor) readRecords(routes *router.Routes, writes []*partition.Reque
 	read := func(indexes []int) {
 		readConcurrently(len(indexes), readers, func(i int) {
 			req := writes[indexes[i]]
-			seen[indexes[i]], req.Err = ex.readForWrite(routes.PartitionOf(req.Op.Key), &req.Op)
+			lookup, err := ex.readForWrite(routes.PartitionOf(req.Op.Key), &req.Op)
+			seen[indexes[i]] = lookup
+			if req.Op.NeedsRecord() { // any other put can replace a damaged record
+				req.Err = err
+			}
 		})
 	}
 

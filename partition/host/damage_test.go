@@ -204,18 +204,22 @@ func tableKey(i int) string { return fmt.Sprintf("key%03d", i) }
 // worldWithTables returns nodes that all have the same partition in their tables. Node 1 is its primary.
 func worldWithTables(t *testing.T, nodes ...id) *world {
 	w := newWorld(t, shape{partitions: 1, replicas: len(nodes), nodes: len(nodes)})
+	w.fillTables(nodes...)
+	return w
+}
+
+func (w *world) fillTables(nodes ...id) {
 	w.shared.place(func(int) []id { return nodes })
 	w.waitUntilPlaced(5 * time.Second)
 	for i := range keysInTables {
 		w.put(1, tableKey(i), incompressibleValue(i))
 	}
 	for _, n := range nodes {
-		if err := w.node(n).cfg.Store.Reclaim(t.Context(), true); err != nil {
-			t.Fatal(err)
+		if err := w.node(n).cfg.Store.Reclaim(w.t.Context(), true); err != nil {
+			w.t.Fatal(err)
 		}
 	}
 	synctest.Wait()
-	return w
 }
 
 // Each node has lost another block. So every key has two good copies, which an operator can salvage.
@@ -360,5 +364,63 @@ func TestOnlyReplicaRefusesWritesThatDamageWouldHang(t *testing.T) {
 		res, err := h.Get(t.Context(), []byte(tableKey(1)), 64<<10)
 		harness.Must(t, err)
 		res.Close()
+	})
+}
+
+// worldWithDamagedOnlyReplica has its partition on node 1 alone. Node 2 only routes.
+func worldWithDamagedOnlyReplica(t *testing.T) *world {
+	w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 2})
+	w.fillTables(1)
+	flipBit(t, w.node(1).disk)
+	return w
+}
+
+func TestScansOfDamagedOnlyReplicaFailAtOnce(t *testing.T) {
+	for name, scan := range map[string]func(w *world, through id) error{
+		"listing": func(w *world, through id) error {
+			l := partition.Listing{Bytes: 1 << 20}
+			for {
+				page, err := w.node(through).List(w.t.Context(), l)
+				if err != nil || page.Next == nil {
+					return err
+				}
+				l.After = page.Next
+			}
+		},
+		"count": func(w *world, through id) error {
+			return w.node(through).Count(w.t.Context(), partition.Listing{}, func(int) error { return nil })
+		},
+		"snapshot": func(w *world, through id) error {
+			_, err := w.snapshot(through, func() {})
+			return err
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := worldWithDamagedOnlyReplica(t)
+			defer w.close()
+
+			for _, through := range []id{1, 2} {
+				start := time.Now()
+				err := scan(w, through)
+				if !errors.Is(err, partition.ErrDamaged) || time.Since(start) > time.Second {
+					t.Errorf("%s through node %d, after %v: %v", name, through, time.Since(start), err)
+				}
+			}
+		})
+	}
+}
+
+// Such a put reads the old record only to tidy up the expiry index. A restore depends on it.
+func TestBatchedPutWithTTLReplacesDamagedKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := worldWithDamagedOnlyReplica(t)
+		defer w.close()
+
+		for i := range keysInTables {
+			put := &partition.Request{Op: partition.Op{Kind: partition.OpPut, Key: []byte(tableKey(i)), Value: []byte("new"), TTL: time.Hour}}
+			w.node(2).Batch(t.Context(), []*partition.Request{put})
+			harness.Must(t, put.Err)
+			w.expect(2, tableKey(i), "new")
+		}
 	})
 }

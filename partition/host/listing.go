@@ -90,6 +90,12 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 		req.Page = r.merge(streams, r.readMoreOfPartition)
 	}
 
+	for _, err := range r.refused {
+		if errors.Is(err, partition.ErrDamaged) { // a refusal would reach another node without its reason, and be retried
+			return err
+		}
+	}
+
 	req.Skipped = merge.Missing(&l, &req.Page, r.skipped)
 	if len(r.refused) > 0 {
 		req.Refused = slices.Sorted(maps.Keys(r.refused))

@@ -3,7 +3,6 @@ package host
 import (
 	"bytes"
 	"errors"
-	"fmt"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -110,7 +109,7 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 		return nil
 	}
 	if read.err != nil {
-		return fmt.Errorf("%w: %v", partition.ErrUnavailable, read.err)
+		return read.err
 	}
 
 	covered := read.covered(r.listing)
@@ -175,8 +174,9 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) 
 		keyRange: rest, order: orderOf(l), store: ls.store, slot: slot, partitions: len(ls.replicas.states),
 		maxValue: max(maxValue, 0), take: take,
 	})
-	ls.replicas.reportDamage(s.Partition, slot, err)
-	read.err = errors.Join(read.err, err)
+	if err != nil {
+		read.err = ls.replicas.failRead(s.Partition, slot, err)
+	}
 	if done {
 		read.last = nil
 	}

@@ -79,8 +79,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 
 	last, err := ss.read(v, req)
 	if err != nil {
-		ss.replicas.reportDamage(req.Partition, v.slot, err)
-		return errors.Join(fmt.Errorf("%w: %v", partition.ErrUnavailable, err), v.Close())
+		return errors.Join(ss.replicas.failRead(req.Partition, v.slot, err), v.Close())
 	}
 
 	req.TxnAge = ss.txnAge()

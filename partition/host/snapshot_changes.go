@@ -2,7 +2,6 @@ package host
 
 import (
 	"bytes"
-	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -69,8 +68,7 @@ func (cs *cuts) locate(req *rpc.CutStep) error {
 			return errCutTooLate
 		}
 		if err := view.locate(cs.replicas.store); err != nil {
-			cs.replicas.reportDamage(p, view.slot, err)
-			return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
+			return cs.replicas.failRead(p, view.slot, err)
 		}
 		req.Last = append(req.Last, view.log.Last)
 	}

@@ -89,6 +89,7 @@ func (r *Router) readSnapshotPage(ctx context.Context, req *rpc.SnapshotPage) (p
 			return routes.Cluster, nil
 		}
 
+		retry.lastErr = err // also for a later page, which gets no retry
 		if req.View != 0 || !retry.shouldRetry(routes, req.Partition, err) {
 			return 0, retry.finalError(partition.ErrUnavailable)
 		}

@@ -2,11 +2,13 @@ package node
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -103,10 +105,15 @@ func TestMergeResumesAfterDamage(t *testing.T) {
 
 func TestDamageOfOnlyReplicaIsReported(t *testing.T) {
 	runSim(t, func(c *cluster) {
-		c.startDamaged("a", 64, 4000, 0.5)
+		readable := c.startDamaged("a", 64, 4000, 0.5)
 
-		if _, err := c.node("a").table.List(c.ctx, partition.Listing{Bytes: 1 << 20}); err == nil {
-			t.Error("a listing lacks what is damaged, and does not say so")
+		if _, err := c.node("a").table.List(c.ctx, partition.Listing{Bytes: 1 << 20}); !errors.Is(err, partition.ErrDamaged) {
+			t.Errorf("a listing gets %v", err)
+		}
+		lost := slices.DeleteFunc(numbered("key", 64), func(key string) bool { return readable[key] != "" })
+		_, err := c.client("a").Do("GET", "/db/"+lost[0], nil)
+		if got := fmt.Sprint(err); !strings.Contains(got, "see dht status") || strings.Contains(got, "try again") {
+			t.Errorf("a damaged key gets %q", got)
 		}
 		s := c.status("a")
 		if s.Health != status.Failing || !strings.Contains(s.Summary, "unreadable") || !strings.Contains(fmt.Sprint(s.Reasons), "dht join --help") {
@@ -179,8 +186,8 @@ func TestNodeThatCannotHealServesUntilOthersCan(t *testing.T) {
 		if reasons := fmt.Sprint(c.status("b").Reasons); !strings.Contains(reasons, "a has a damaged file") {
 			t.Errorf("the status says %s", reasons)
 		}
-		if c.node("a").report().ScrubbedAt == nil {
-			t.Error("the status does not say when the scrub has ended")
+		if !strings.Contains(c.send("a", "GET", "/metrics", "").Body, "\ndht_copies_found_damaged_total 1\n") {
+			t.Error("the damage does not reach the alert")
 		}
 
 		start("c")
