@@ -44,6 +44,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // to fatal, and its goroutine exits without returning to Raft.
 type Store struct {
 	inner    backend
+	path     string // empty in memory
 	close    func() error
 	fatal    func(error)
 	started  atomic.Bool
@@ -94,7 +95,9 @@ func OpenStore(path string, fatal func(error)) (*Store, error) {
 		return nil, err
 	}
 
-	return newStore(db, db.Close, fatal), nil
+	s := newStore(db, db.Close, fatal)
+	s.path = path
+	return s, nil
 }
 
 func (s *Store) Close() error { return s.close() }

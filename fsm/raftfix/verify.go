@@ -17,7 +17,7 @@ func (s *Store) Verify() error {
 		return nil
 	}
 
-	err := catchPanic(func() error { return cmp.Or(databaseOf(file).View(verifyValues), s.verifyEntries()) })
+	err := catchPanic(func() error { return cmp.Or(s.verifyDisk(), databaseOf(file).View(verifyValues), s.verifyEntries()) })
 	if !errors.Is(err, ErrDamaged) {
 		return nil
 	}
