@@ -4,6 +4,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/cmd/internal/build"
 )
@@ -15,5 +19,31 @@ func TestMetricsNameRelease(t *testing.T) {
 		if got := c.send("a", "GET", "/metrics", "").Body; !strings.Contains(got, want) {
 			c.t.Errorf("the metrics lack %q:\n%s", want, got)
 		}
+	})
+}
+
+func TestMetricSaysWhenTheScrubHasEnded(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		expectEnd := func(unixTime int64) {
+			want := fmt.Sprintf("\ndht_scrub_last_success_timestamp_seconds %g\n", float64(unixTime))
+			if got := c.send("a", "GET", "/metrics", "").Body; !strings.Contains(got, want) {
+				c.t.Errorf("the metrics lack %q:\n%s", want, got)
+			}
+		}
+		disk := c.diskOf(vfs.NewMem())
+		c.start("a", disk)
+		expectEnd(0)
+
+		time.Sleep(scrubbedWithin)
+		ended := c.node("a").report().ScrubbedAt
+		if ended == nil {
+			c.t.Fatal("the scrub has not ended")
+		}
+		expectEnd(ended.Unix())
+
+		c.stop("a")
+		c.start("a", disk)
+		synctest.Wait()
+		expectEnd(ended.Unix())
 	})
 }
