@@ -1,116 +1,143 @@
 package main
 
 import (
-	"fmt"
-	"os"
-	"path/filepath"
+	"errors"
+	"math"
 	"time"
 
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
-// scrubDelay is when a node begins to scrub, after its start.
-const scrubDelay = 10 * time.Second
+// A machine's speed drifts by more than the scrub costs, and a scrub cannot be switched on and off. So the node takes
+// short turns with a reference node that does not scrub, and each round counts relative to the reference's next one.
+// Whichever node has no turn is frozen, or the scrub would slow both.
 
-// measureScrub compares clients while all three nodes scrub with the same clients afterwards. They only read, because
-// compactions would replace the tables that the scrub has yet to visit.
+const (
+	// scrubDelay is when a node begins to scrub, after its start.
+	scrubDelay = 10 * time.Second
+	// maxScrubData gives some 200 turns. The cost of a scrub depends on its pace, and not on its length.
+	maxScrubData = 100 * megabyte
+	// turnsPerRound divides -time.
+	turnsPerRound = 20
+)
+
+// loadedNode is a standalone node with its clients. They only read, because compactions would replace the tables that
+// the scrub has yet to visit.
+type loadedNode struct {
+	*harness.Node
+	clients loadgen.Load
+}
+
+// scrubPhase has the turns during the scrub, or after it.
+type scrubPhase struct {
+	node, reference row
+
+	requests   int
+	cachedRead byteSize // by the node, from sockets and the page cache: a miss in the block cache adds a block
+}
+
+// measureScrub compares clients while their node scrubs with the same clients afterwards.
 func measureScrub(s *sizeBench) {
-	f := s.fixture(3, "", s.data)
-	clients := s.load(f.data, 1, servers(f.nodes...)...)
-	for _, n := range f.nodes {
-		s.must(n.Stop())
-	}
-
+	reference := s.startLoaded("reference", megabyte) // its own scrub is over at once
+	node := s.startLoaded("scrubbed", min(s.data, maxScrubData))
+	s.must(node.Stop())
 	started := time.Now()
-	for _, n := range f.nodes {
-		n.Launch(n.Port)
-	}
-	s.must(s.awaitSettled(f.nodes))
-	s.warmPageCache(f.nodes...)
-	s.sampleFor(clients, scrubDelay) // this fills the block cache
+	node.Restart()
+	s.warmPageCache(node.Node)
+	s.sampleFor(node.clients, min(scrubDelay, 5*s.roundTime)) // this fills the block cache
+	s.sleep(scrubDelay - time.Since(started))
 
-	sampleRow := func(name string) *row {
-		r := &row{name: name}
-		for range s.rounds {
-			r.samples = append(r.samples, s.sampleFor(clients, s.idleTime))
-		}
-		return r
-	}
-	during := sampleRow("during the scrub")
-	if checkScrubbed(f.nodes[0], started) == nil {
-		s.printf("\nthe scrub has ended before its row: give more -data, or a shorter -idle\n")
+	var during, atRest scrubPhase
+	scrubbingCPU, megabytes := s.measureIdle(node.Node)
+	s.must(harness.PollEvery(time.Millisecond, s.timeout, func() error {
+		s.takeTurn(&during, node, reference)
+		return checkScrubbed(node.Node, started)
+	}))
+
+	restingCPU, _ := s.measureIdle(node.Node)
+	for range during.node.samples {
+		s.takeTurn(&atRest, node, reference)
+		s.must(checkScrubbed(node.Node, started)) // both phases pay for the metrics
 	}
 
-	for _, n := range f.nodes {
-		s.must(s.await("the scrub has ended", func() error { return checkScrubbed(n, started) }))
-	}
-	s.printf("\nscrub of %v: ended %.0f s after the start\n", f.data.size(), time.Since(started).Seconds())
+	s.printf("\nthe scrub alone: %.1f MB/s from the device, %.2f %% of a core\n", megabytes, 100*(scrubbingCPU-restingCPU))
+	s.printf("%-44s%12s%9s%9s  bytes read past the block cache, per GET\n", "GETs", "requests/s", "p99 ms", "CPU us")
+	s.printPhase("at rest", &atRest)
+	s.printPhase("during the scrub", &during)
 
-	s.warmPageCache(f.nodes...)
-	atRest := sampleRow("at rest")
-	s.printf("%-44s%12s%9s  rate, p99 / those at rest\n", "GETs", "requests/s", "p99 ms")
-	for _, r := range []*row{atRest, during} {
-		p99 := latency(0.99)
-		s.printf("%-44s%12.0f%9.2f  %.2f, %.2f\n", r.name, r.median(rate), r.median(p99), r.ratio(rate, atRest), r.ratio(p99, atRest))
-	}
+	s.printf("during / at rest, from %d turns each, with 95 %% confidence:\n", len(during.node.samples))
+	s.printChange("rate", rate, &during, &atRest)
+	s.printChange("p99", latency(0.99), &during, &atRest)
+	s.printChange("CPU of a GET", cpuPerOp, &during, &atRest)
+}
+
+func (s *sizeBench) startLoaded(name string, size byteSize) loadedNode {
+	n := s.startNode(name, "", s.partitions)
+	data := newDataset("key-", size, byteSize(s.valueBytes))
+	s.loadDataset(data, n)
+	return loadedNode{n, s.load(data, 1, servers(n)...)}
 }
 
 func checkScrubbed(n *harness.Node, since time.Time) error {
 	at, err := n.Metric("dht_scrub_last_success_timestamp_seconds")
 	if err == nil && int64(at) <= since.Unix() {
-		return fmt.Errorf("%s still scrubs", n.Name)
+		return errors.New("the scrub has not ended")
 	}
 	return err
 }
 
-// measureRepair flips a bit in a table of a stopped node. It measures from the node's start until that table is gone.
-func measureRepair(s *sizeBench) {
-	nodes := s.fixture(3, "", s.data).nodes
-	victim := nodes[2]
-	s.must(victim.Stop())
-	table := s.damageTable(victim)
+// takeTurn adds a round of each node to a phase.
+func (s *sizeBench) takeTurn(phase *scrubPhase, node, reference loadedNode) {
+	runAlone := func(running, frozen loadedNode) sample {
+		s.must(frozen.Freeze())
+		defer func() { s.must(frozen.Thaw()) }()
+		return s.runRound(&row{load: running.clients, servers: servers(running.Node)}, s.roundTime/turnsPerRound)
+	}
+	cachedRead := func() byteSize { // only the scrub reads from the device
+		return s.procBytes(servers(node.Node), "io", "rchar") - s.procBytes(servers(node.Node), "io", "read_bytes")
+	}
 
-	started := time.Now()
-	victim.Restart()
-	s.must(s.await("the damaged table is gone", func() error {
-		if !victim.Running() {
-			return harness.Permanent(fmt.Errorf("%s has exited", victim.Name))
-		}
-		if _, err := os.Stat(table); err == nil {
-			return fmt.Errorf("%s exists", table)
-		}
-		return nil
-	}))
-	s.must(s.awaitSettled(nodes))
-	took := time.Since(started)
+	before := cachedRead()
+	round := runAlone(node, reference)
+	phase.cachedRead += cachedRead() - before
+	phase.requests += round.Done()
 
-	// A peer must have flushed as well, or a part of its data would be in its WAL.
-	peer := nodes[0]
-	s.must(peer.Stop())
-	peer.Restart()
-	s.must(s.awaitSettled(nodes))
-	s.awaitCompacted(servers(nodes...)...)
-
-	repaired, _ := s.diskInUse(victim.DataDir)
-	whole, _ := s.diskInUse(peer.DataDir)
-	s.printf("\none bad bit: healed %.0f s after the start; %v on disk; repaired / peer: %.2f\n", took.Seconds(), repaired, repaired.per(whole))
+	phase.node.samples = append(phase.node.samples, round)
+	phase.reference.samples = append(phase.reference.samples, runAlone(reference, node))
 }
 
-// damageTable flips a bit in the middle of the oldest table that is not tiny, which the scrub reaches soon.
-func (s *sizeBench) damageTable(n *harness.Node) (path string) {
-	s.Helper()
-	tables, err := filepath.Glob(filepath.Join(n.DataDir, "store", "*.sst"))
-	s.must(err)
+// measureIdle returns what a node without clients takes in a second: CPU time, and megabytes from the device.
+func (s *sizeBench) measureIdle(n *harness.Node) (cpuSeconds, megabytes float64) {
+	before := s.procBytes(servers(n), "io", "read_bytes")
+	usage := s.cpuDuring([]*harness.Node{n}, func() { s.sleep(2 * s.roundTime) })
+	read := s.procBytes(servers(n), "io", "read_bytes") - before
+	return usage.total() / usage.seconds, read.per(megabyte) / usage.seconds
+}
 
-	for _, path := range tables {
-		content, err := os.ReadFile(path)
-		s.must(err)
-		if byteSize(len(content)) >= 200*kilobyte {
-			content[len(content)/2] ^= 1
-			s.must(os.WriteFile(path, content, 0o600))
-			return path
-		}
+func (s *sizeBench) printPhase(name string, phase *scrubPhase) {
+	r := &phase.node
+	s.printf("%-44s%12.0f%9.2f%9.1f  %d\n", name, r.median(rate), r.median(latency(0.99)), r.median(cpuPerOp),
+		int(phase.cachedRead)/max(phase.requests, 1))
+}
+
+func (s *sizeBench) printChange(name string, metric func(sample) float64, during, atRest *scrubPhase) {
+	with, errorWith := during.meanLogRatio(metric)
+	without, errorWithout := atRest.meanLogRatio(metric)
+	change, margin := with-without, 2*math.Hypot(errorWith, errorWithout)
+	s.printf("  %-14s%.3f (%.3f to %.3f)\n", name, math.Exp(change), math.Exp(change-margin), math.Exp(change+margin))
+}
+
+// meanLogRatio compares a metric of the node with the reference's. A median would hide a cost that hits only some turns.
+func (phase *scrubPhase) meanLogRatio(metric func(sample) float64) (mean, standardError float64) {
+	var sum, squares float64
+	for i, round := range phase.node.samples {
+		x := math.Log(metric(round) / metric(phase.reference.samples[i]))
+		sum += x
+		squares += x * x
 	}
-	s.Fatalf("%s has only tiny tables", n.Name)
-	return ""
+
+	n := float64(len(phase.node.samples))
+	mean = sum / n
+	return mean, math.Sqrt((squares/n - mean*mean) / (n - 1))
 }
