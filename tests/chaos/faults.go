@@ -22,7 +22,7 @@ func possibleFaults(c *cluster, nameFilter string) []fault {
 		processFaults, zoneFaults, networkFaults, minorityFaults, replicationFaults, membershipFaults, listingFaults, clockFaults,
 		pauseFaults, settingFaults, identityFaults, sizeFaults, lateFaults, grayFaults[:])
 	if !c.brief {
-		all = slices.Concat(all, sickFaults(), diskFaults)
+		all = slices.Concat(all, sickFaults(), diskFaults, damageFaults)
 	}
 	if isFull(c) { // many of the others need a leave to succeed
 		all = slices.Concat(processFaults, sizeFaults)

@@ -1,0 +1,89 @@
+package chaos
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// damageAdvice is in the last words of a node that gives up on its files.
+const damageAdvice = "start the node under its name"
+
+var damageFaults = []fault{
+	{"damage: flip a bit in a table", isScrubbedSoon, damageTable},
+}
+
+func isScrubbedSoon(c *cluster) bool { return c.durable && c.size == "" }
+
+// damageTable stops the node for the damage, because a start begins a scrub.
+func damageTable(s *scene) {
+	victim := s.randomMember()
+	s.must(harness.PollEvery(retryInterval, settleTimeout, victim.checkScrubbed)) // a resumed pass may be beyond the table
+	s.must(s.awaitSettled())                                                      // P17 needs the other replicas
+	s.must(s.stop(victim))
+	table := s.flipBitInLargestTable(victim)
+
+	logged := len(victim.Log())
+	s.must(victim.launch(victim.Port))
+	s.must(harness.PollEvery(retryInterval, settleTimeout, func() error {
+		if _, err := os.Stat(table); err == nil && victim.Running() {
+			return fmt.Errorf("%s still has %s", victim.Name, table)
+		}
+		return nil
+	}))
+
+	s.sleep(3*time.Second, 4*time.Second) // it may be about to exit
+	if victim.WaitReady(readyTimeout) == nil {
+		s.log("%s has healed", victim.Name)
+		victim.endFault()
+		return
+	}
+
+	if !strings.Contains(victim.Log()[logged:], damageAdvice) {
+		s.must(fmt.Errorf("%s neither serves nor says what to do", victim.Name))
+	}
+	s.log("%s has given up, and starts empty", victim.Name)
+	s.kill(victim)
+	s.must(os.RemoveAll(victim.DataDir))
+	s.must(s.restart(s.rng, victim))
+}
+
+// checkScrubbed fails unless a scrub has ended since the node's start.
+func (m *member) checkScrubbed() error {
+	started, startErr := m.Metric("process_start_time_seconds")
+	scrubbed, scrubErr := m.Metric("dht_scrub_last_success_timestamp_seconds")
+	if err := errors.Join(startErr, scrubErr); err != nil || scrubbed > started {
+		return err
+	}
+	return fmt.Errorf("%s still scrubs", m.Name)
+}
+
+// flipBitInLargestTable returns the table's path. A node that has stopped cleanly has at least one.
+func (s *scene) flipBitInLargestTable(m *member) (path string) {
+	tables, err := filepath.Glob(filepath.Join(m.DataDir, "store", "*.sst"))
+	s.must(err)
+
+	var largest []byte
+	for _, table := range tables {
+		content, err := os.ReadFile(table)
+		s.must(err)
+		if len(content) > len(largest) {
+			path, largest = table, content
+		}
+	}
+	if path == "" {
+		s.must(fmt.Errorf("%s has no table", m.Name))
+	}
+
+	const footerBytes = 64 // its padding is never read
+	offset := s.rng.IntN(len(largest) - footerBytes)
+	largest[offset] ^= 1 << s.rng.IntN(8)
+	s.log("byte %d of %d in %s", offset, len(largest), path)
+	s.must(os.WriteFile(path, largest, 0o600))
+	return path
+}
