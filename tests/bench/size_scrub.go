@@ -18,8 +18,8 @@ const (
 	scrubDelay = 10 * time.Second
 	// maxScrubData gives some 200 turns. The cost of a scrub depends on its pace, and not on its length.
 	maxScrubData = 100 * megabyte
-	// turnsPerRound divides -time.
-	turnsPerRound = 20
+	// turnTime is shorter than most drift, and longer than the scrub's pause between two reads.
+	turnTime = 100 * time.Millisecond
 )
 
 // loadedNode is a standalone node with its clients. They only read, because compactions would replace the tables that
@@ -92,7 +92,7 @@ func (s *sizeBench) takeTurn(phase *scrubPhase, node, reference loadedNode) {
 	runAlone := func(running, frozen loadedNode) sample {
 		s.must(frozen.Freeze())
 		defer func() { s.must(frozen.Thaw()) }()
-		return s.runRound(&row{load: running.clients, servers: servers(running.Node)}, s.roundTime/turnsPerRound)
+		return s.runRound(&row{load: running.clients, servers: servers(running.Node)}, turnTime)
 	}
 	cachedRead := func() byteSize { // only the scrub reads from the device
 		return s.procBytes(servers(node.Node), "io", "rchar") - s.procBytes(servers(node.Node), "io", "read_bytes")
