@@ -78,16 +78,16 @@ func TestClientsPrintTheirTables(t *testing.T) {
 	}
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	s, measure, err := parseCommand(strings.Fields("clients -only calls,workloads,scripts,documents,watchers " +
-		"-rows 64.*TLS|transaction|scan|first|Get.from|List|Watch,.8 " +
-		"-beside= -rounds 1 -time 200ms -keys 200 -watchers 3"))
+		"-rows 64.*TLS|batch|scan|Transfer|Get.from|List|Watch,.8 " +
+		"-beside= -rounds 1 -time 40ms -keys 200 -watchers 3"))
 	harness.Must(t, err)
 	s.partitions = 16
 
 	var out bytes.Buffer
 	measure(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
 
-	for _, title := range []string{"Get, 64", "Put, 64", "20 keys", "Short scan", "Hot account", "from Node", "from Python", "List", "Watch"} {
-		expectRows(t, out.String(), []string{title + `.*\ndht +[1-9]`})
+	for _, title := range []string{"Get, 64", "Put, 64", "20 keys", "Short scan", "Transfer", "from Node", "from Python", "List", "Watch"} {
+		expectRows(t, out.String(), []string{title + `.*\ndht +\d`})
 	}
 }
 

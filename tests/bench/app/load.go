@@ -84,7 +84,7 @@ func (l Load) loop(do call) ([]time.Duration, error) {
 		if l.Op == Fill || l.Op == Open {
 			return n >= l.Keys
 		}
-		return now.After(end)
+		return n >= l.Callers && now.After(end) // even a short round on a busy machine has calls
 	}
 
 	var calls atomic.Int64
