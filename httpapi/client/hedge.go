@@ -49,6 +49,9 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 	delay := idleTimeout
 	if !r.session.failsOver() && (a.call.key() != "" || a.call.isShort() || a.call.timeout != 0) {
 		delay = probeAfter // there is no probe to wait for
+		if a.call.method == http.MethodPatch && !a.call.isUrgent {
+			delay += refusalTime // a second copy would turn that ErrNotDone into ErrUnknown
+		}
 	}
 
 	share := a.cluster.shareOfDeadline(a.ctx)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -66,8 +67,12 @@ func TestShortDeadlineOutlivesFrozenNodes(t *testing.T) {
 func TestRepeatableCallLeavesSilentConnectionsOfOnlyAddress(t *testing.T) {
 	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
 		m.a.set(silentAtFirst(2))
+		limit := noticed
+		if strings.HasSuffix(t.Name(), "/renew") {
+			limit += 2 * 5 * time.Second // each copy waits for a refusal: see TestRefusedRenewalIsNotDone
+		}
 
-		mustSucceed(t, call(m.within(noticed), m.network.Client(m.a.address)))
+		mustSucceed(t, call(m.within(limit), m.network.Client(m.a.address)))
 	})
 }
 

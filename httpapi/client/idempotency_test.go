@@ -15,6 +15,7 @@ import (
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
+	"pipelinedht/partition/txn"
 )
 
 // The tests in tests/e2e/sdk hold all clients to the same rules. These are for what only Go has.
@@ -280,11 +281,30 @@ func TestRefusedRenewalIsNotDone(t *testing.T) {
 			if r.Header.Get("Idempotency-Key") != "" || idempotencyKeyIn(r) == "" {
 				t.Errorf("got the header %v, want a key that is hidden from proxies", r.Header)
 			}
+			time.Sleep(5 * time.Second) // as without a quorum
 			unavailable(errcode.Unavailable)(w, r)
 		}})
 
 		expectKind(t, "renew", callRenew(m.within(time.Minute), m.network.Client(m.a.address)), client.ErrNotDone)
 		m.a.expect(t, "/db", 1)
+	})
+}
+
+func TestRenewalOutlastsAPauseOfItsOnlyNode(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		thaw := time.Now().Add(40 * time.Second)
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			if time.Now().After(thaw) {
+				serveKeys(w, r)
+				return
+			}
+			time.Sleep(time.Until(thaw))
+			w.Header().Set(errcode.Header, errcode.Unavailable)
+			w.Header().Set("Retry-After", "1")
+			http.Error(w, txn.ErrStale.Error(), http.StatusServiceUnavailable)
+		}})
+
+		mustSucceed(t, callRenew(m.within(time.Minute), m.network.Client(m.a.address)))
 	})
 }
 

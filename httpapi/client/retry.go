@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"pipelinedht/httpapi/errcode"
@@ -254,6 +255,8 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 		return false
 	case r.policy == oneRound:
 		return r.failures < len(r.session.cluster.nodes())
+	case r.call.hidesKey && isStaleRefusal(err): // without its key, the write would have outlasted the pause
+		return time.Since(r.start) <= retryTimeout
 	case r.policy == ownNode && !r.isInDoubt() && !r.isAwaiting():
 		return false
 	case r.policy == ownNode && r.call.idempotent && r.failures > 1 && !r.isAwaiting():
@@ -335,6 +338,11 @@ func (r *retrier) attemptTimeout() time.Duration {
 func isTransient(err error) bool {
 	_, ok := errors.AsType[*Error](err)
 	return ok && !isRefusal(err) && !isInvalidRequest(err) && !errors.Is(err, errWrongCluster) && !errors.Is(err, lines.ErrTooLong)
+}
+
+// isStaleRefusal reports whether a node asks for a write again after a long pause. That has no code of its own.
+func isStaleRefusal(err error) bool {
+	return hasCode(err, errcode.Unavailable) && strings.Contains(err.Error(), "this node was paused")
 }
 
 func isDialFailure(err error) bool {
