@@ -220,8 +220,9 @@ export class Table {
 		const headers = conditionOf(version, absent)
 		if (ttl !== undefined) headers["DHT-TTL"] = String(ttl)
 		if (mediaType) headers["Content-Type"] = latin1Of(bytesOf(mediaType)) // so that fetch sends UTF-8
+		const body = value instanceof Uint8Array ? new Uint8Array(value) : bytesOf(value) // The caller may reuse its buffer.
 		// POST does the same as PUT here, but proxies do not send it a second time.
-		const request = { method: "POST", path: pathOf(key), headers, body: bytesOf(value), idempotencyKey, signal }
+		const request = { method: "POST", path: pathOf(key), headers, body, idempotencyKey, signal }
 
 		const until = now() + wait
 		for (;;) {
@@ -2308,15 +2309,15 @@ class Balancer {
 	}
 
 	/**
-	 * Counts a call. A table spreads once it has made many, so a short program talks to one node. A page cannot look whether the
+	 * Counts a call. A table spreads once it has made some, so a short program talks to one node. A page cannot look whether the
 	 * nodes are ready.
 	 * @param {string} cluster
 	 */
 	isDueToSpread(cluster) {
 		this.#calls++
-		if (this.#calls % spreadCalls !== 0 || this.size === 1 || globalThis.location) return false
+		if (this.size === 1 || globalThis.location) return false
 		this.#spreadAt ??= now() + spreadAfter
-		return now() > this.#spreadAt && !["", "*"].includes(cluster)
+		return this.#calls > spreadCalls && now() > this.#spreadAt && !["", "*"].includes(cluster)
 	}
 
 	/**
@@ -2421,8 +2422,8 @@ const probeTimeout = 2 // seconds after which a node that has not answered a pro
 const probeInterval = 2.4 // least seconds from one probe of a node to the next
 const avoidFailed = 10 // seconds for which new calls prefer other nodes to one that has failed a request
 const avoidSick = 60 // the same for one that was silent, or has said that the cluster bypasses it
-const spreadCalls = 10 // One in so many calls looks whether it is time to pick a node at random.
-const spreadAfter = 1 // seconds from a table's first look until then
+const spreadCalls = 5 // After so many calls, a table picks a node at random.
+const spreadAfter = 1 // least seconds from its first call until then
 const spreadTimeout = 0.5 // most seconds that this call spends on measuring round trips
 const spreadSlack = 0.1 // seconds for the handshakes with all nodes, beyond the round trips
 const dialTimeout = 10 // seconds after which Node gives up a dial

@@ -2164,16 +2164,18 @@ class _Balancer:
                 endpoint.avoid(_AVOID_SICK)  # It may flap.
 
     def is_due_to_spread(self, cluster: str) -> bool:
-        """Counts a call. A process spreads once it has made many, so a short program needs one connection."""
-        self._calls += 1
-        if self._calls % _SPREAD_CALLS or len(self._addresses) == 1:
+        """Counts a call. A process spreads once it has made some, so a short program needs one connection."""
+        if len(self._addresses) == 1:
             return False
 
         if self._pid != os.getpid():  # Each forked worker makes its own choice.
             self._pid = os.getpid()
             self._has_spread = False
             self._spread_at = time.monotonic() + _SPREAD_AFTER
-        return time.monotonic() > self._spread_at and cluster not in ("", "*")
+            self._calls = 0
+
+        self._calls += 1
+        return self._calls > _SPREAD_CALLS and time.monotonic() > self._spread_at and cluster not in ("", "*")
 
     async def spread(self, cluster: str) -> None:
         """Moves to a random one of the nearest nodes. After the first time, it only leaves a far one."""
@@ -2842,8 +2844,8 @@ _PROBE_TIMEOUT = 2  # seconds after which a node that has not answered a probe i
 _PROBE_INTERVAL = 2.4  # least seconds from one probe of a node to the next
 _AVOID_FAILED = 10  # seconds for which new calls prefer other nodes to one that has failed a request
 _AVOID_SICK = 60  # the same for one that was silent, or has said that the cluster bypasses it
-_SPREAD_CALLS = 10  # One in so many calls looks whether it is time to pick a node at random.
-_SPREAD_AFTER = 1  # seconds from a process's first look until then
+_SPREAD_CALLS = 5  # After so many calls, a process picks a node at random.
+_SPREAD_AFTER = 1  # least seconds from its first call until then
 _SPREAD_TIMEOUT = 0.5  # most seconds that this call spends on measuring round trips
 _SPREAD_SLACK = 0.03  # seconds that a near node may need for a handshake, beyond the round trips
 _RANDOM = random.SystemRandom()  # All instances of a service may have seeded random alike.

@@ -127,13 +127,13 @@ func nodeHTTPClient(t *testing.T) string {
 	return folder
 }
 
-// runWithEachClient runs the tests in a Python script, and those in a JavaScript one with both of its entries.
-func runWithEachClient(t *testing.T, env []string, python, javaScript string) {
+// withEachScript runs a test with a Python script, and with a JavaScript one for both entries.
+func withEachScript(t *testing.T, python, javaScript string, test func(t *testing.T, clients, script string)) {
 	t.Helper()
 	run := func(name, clients, script string) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runScript(t, clients, env, script)
+			test(t, clients, script)
 		})
 	}
 	run("python3", currentClients(t), python)

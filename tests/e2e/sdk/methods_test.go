@@ -173,9 +173,10 @@ func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 // TestSDKHabitsOfEachLanguage runs the tests of what only one language has, such as fork, pickle, BigInt and URL.
 func TestSDKHabitsOfEachLanguage(t *testing.T) {
 	t.Parallel()
-	n := harness.Start(t, "peer1", "--partitions", "4")
-	env := []string{"DHT_ADDR=" + n.Address(), "PYTHONWARNINGS=error"}
-	runWithEachClient(t, env, "python_test.py", "javascript_test.mjs")
+	withEachScript(t, "python_test.py", "javascript_test.mjs", func(t *testing.T, clients, script string) {
+		n := harness.Start(t, "peer1", "--partitions", "4")
+		runScript(t, clients, []string{"DHT_ADDR=" + n.Address(), "PYTHONWARNINGS=error"}, script)
+	})
 }
 
 // With --preload, gunicorn imports the application, and only then gevent replaces the classes for sockets and TLS.

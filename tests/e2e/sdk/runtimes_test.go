@@ -17,7 +17,9 @@ import (
 // event loops. The scripts bring their own fake nodes.
 func TestSDKFailoverInEachRuntime(t *testing.T) {
 	t.Parallel()
-	runWithEachClient(t, []string{"PYTHONWARNINGS=error"}, "failover_test.py", "failover_test.mjs")
+	withEachScript(t, "failover_test.py", "failover_test.mjs", func(t *testing.T, clients, script string) {
+		runScript(t, clients, []string{"PYTHONWARNINGS=error"}, script)
+	})
 }
 
 func TestNodeEntryKeepsItsConnections(t *testing.T) {

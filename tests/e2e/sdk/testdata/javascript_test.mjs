@@ -146,6 +146,19 @@ test("fills a transaction with text", async t => {
 	}
 })
 
+test("stores what a buffer held at the call", async () => {
+	const writes = [
+		(key, value) => table.put(key, value),
+		(key, value) => table.batch([{ op: "put", key, value }]),
+		(key, value) => table.atomic([{ op: "put", key, value }]),
+	]
+	const buffer = new Uint8Array(1)
+
+	await Promise.all(writes.map((write, i) => write(`reused/${i}`, buffer.fill(i))))
+
+	for (const i of writes.keys()) assert.equal((await table.get(`reused/${i}`)).bytes[0], i)
+})
+
 test("takes nodes as URLs", async t => {
 	const url = await serve(t, (_, response) => response.writeHead(200, { "DHT-Served-By": "b" }).end("from b"))
 	for (const nodes of [url, [url], new Set([url.host])]) assert.equal((await new Table(nodes).get("k"))?.text, "from b")
