@@ -28,6 +28,9 @@ const (
 	l0CompactionThreshold = 8
 	// l0StopWritesThreshold is how many sublevels may wait for compaction before writes stall.
 	l0StopWritesThreshold = 24
+	// Pebble compacts a table ahead of its time if denseDeletesShare of its blocks are mostly deletes, so that scans need
+	// not step over them. With its default of 0.1, the steady deletes of receipts add half to the work of compactions.
+	denseDeletesShare = 0.4
 
 	// The defaults of Options.Memory and Options.OpenFiles.
 	defaultDiskMemory = memTableMemoryDivisor * memTableBytes
@@ -83,6 +86,7 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 
 	// Otherwise an excise could be left to a later flush, or to the next Open, where nothing watches its reads (excise.go).
 	p.Experimental.DisableIngestAsFlushable = func() bool { return true }
+	p.Experimental.TombstoneDenseCompactionThreshold = denseDeletesShare
 
 	for i := range p.Levels {
 		p.TargetFileSizes[i] = min(minTableBytes<<i, largestTable)

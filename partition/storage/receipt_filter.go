@@ -18,16 +18,22 @@ import (
 // that way, so a node that gets no such writes never has one.
 type receiptFilter struct {
 	mu             sync.Mutex
-	current        *bloomWords // nil matches every key
-	next           *bloomWords // not nil during a rebuild
-	receipts       int         // found by the last rebuild
-	falsePositives int         // since then
+	current        bloomWords // nil matches every key
+	next           bloomWords // not nil during a rebuild
+	receipts       int        // found by the last rebuild
+	falsePositives int        // since then
 }
 
 const (
 	// A search of Pebble costs as much as a scan of scannedPerSearch receipts.
 	scannedPerSearch  = 32
 	minFalsePositives = 100
+
+	// With receiptsPerWord, one in 200 lookups is a false positive. A rebuild sizes the filter by the count of the one
+	// before. If that is too small, its false positives soon cause the next.
+	receiptsPerWord = 4
+	// minBloomWords take 4 MiB, and do for 5,000 writes a second.
+	minBloomWords = 1 << 19
 )
 
 // receiptMarker starts the engine's key of a receipt, after the slot.
@@ -92,7 +98,7 @@ func (f *receiptFilter) beginRebuild() bool {
 	if f.next != nil || f.falsePositives < minFalsePositives+f.receipts/scannedPerSearch {
 		return false
 	}
-	f.next = new(bloomWords)
+	f.next = make(bloomWords, max(minBloomWords, f.receipts/receiptsPerWord))
 	return true
 }
 
@@ -116,24 +122,23 @@ func (s *Store) scanReceipts(ctx context.Context, f func(key []byte)) error {
 	return nil
 }
 
-// bloomWords is a blocked Bloom filter of 4 MiB: a key sets four bits of one word. By calculation about 1 % of the lookups
-// are false positives at three million keys, the receipts of 7,000 writes a second.
-type bloomWords [1 << 19]uint64
+// bloomWords is a blocked Bloom filter: a key sets four bits of one word.
+type bloomWords []uint64
 
 // add does nothing if w is nil.
-func (w *bloomWords) add(key []byte) {
+func (w bloomWords) add(key []byte) {
 	if w != nil {
 		word, bits := w.locate(key)
 		*word |= bits
 	}
 }
 
-func (w *bloomWords) has(key []byte) bool {
+func (w bloomWords) has(key []byte) bool {
 	word, bits := w.locate(key)
 	return *word&bits == bits
 }
 
-func (w *bloomWords) locate(key []byte) (word *uint64, bits uint64) {
+func (w bloomWords) locate(key []byte) (word *uint64, bits uint64) {
 	hash := xxhash.Sum64(key)
 	for range 4 {
 		bits |= 1 << (hash % 64)

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"encoding/json"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -107,12 +108,23 @@ func measureReceipts(b *bench) {
 	keyed.load.Protocol = keyedProtocol{}
 
 	b.printf("\nPUTs with Idempotency-Key, three replicas, fsynced, %s; sizes are of one node\n", memoryLimit)
-	b.printf("%9s%12s%9s%9s%9s%9s\n", "after s", "requests/s", "p99 ms", "failed", "memory", "disk")
+	b.printf("%9s%12s%9s%9s%9s%9s%12s%12s\n", "after s", "requests/s", "p99 ms", "failed", "memory", "disk", "nodes' µs", "client's µs")
+
+	// The client's work for a request never changes, so its CPU time shows when the machine itself has slowed down.
+	client := []server{{pid: os.Getpid()}}
+	var rates []float64
 	for i := range samples {
 		interval := b.receiptTime / samples
+		before := b.cpuTime(client)
 		s := b.runRound(keyed, interval)
+		s.clientCPU = b.cpuTime(client) - before
+		rates = append(rates, rate(s))
+
 		files, _ := b.diskInUse(nodes[0].DataDir)
-		b.printf("%9.0f%12.0f%9.1f%9d%9v%9v\n", interval.Seconds()*float64(i+1), rate(s), latency(0.99)(s), s.Failures(),
-			byteSize(b.residentBytes(servers(nodes[0]))), files)
+		b.printf("%9.0f%12.0f%9.1f%9d%9v%9v%12.0f%12.0f\n", interval.Seconds()*float64(i+1), rate(s), latency(0.99)(s), s.Failures(),
+			byteSize(b.residentBytes(servers(nodes[0]))), files, cpuPerOp(s), clientCPUPerOp(s))
 	}
+
+	slices.Sort(rates)
+	b.printf("the worst row has %.2f of the median rate\n", rates[0]/rates[samples/2])
 }
