@@ -45,8 +45,8 @@
 //	kind 2  next slot                             -> slot
 //	kind 3  catalog    generation 8, partition 4  -> slot | origin cluster | origin timestamp
 //	kind 4  metadata   name                       -> the caller's bytes
-//	kind 5  large      key group 4                -> nothing; absent: no key in it has ever had several segments
-//	kind 6  medium     key group 4                -> nothing; absent: no key in it has ever had a single segment
+//	kind 5  large      key group 4                -> nothing; absent: no key in it has several segments
+//	kind 6  medium     key group 4                -> nothing; absent: no key in it has a single segment
 //	kind 7  key index                             -> see below; absent: there is none; from feature level 7 on
 //
 // The key index has a slot to itself, a new one each time that it is created:

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -23,8 +24,8 @@ import (
 // marked, so their single segment is deleted blindly.
 //
 // A false negative would leak segments, so a write never removes a mark. Instead the filter is rebuilt from the values
-// that exist, once its false positives have cost more than that. A rebuild changes only memory. The stored marks, with
-// which the filter starts, stay for good, so neither a crash nor an older release can miss one.
+// that exist, once its false positives have cost more than that. The filter starts with the stored marks, in all
+// releases. A value is stored together with its mark, and only a rebuild deletes those that no value needs.
 type segmentFilter struct {
 	current atomic.Pointer[segmentMarks]
 	waste   atomic.Int64 // the cost of false positives since the last rebuild, in bytes that the next may read
@@ -41,12 +42,19 @@ const (
 	blindDeleteWaste = lookupWaste / sizeSampling
 	// minRebuildWaste stands for the seeks of a rebuild, of which each replica needs one.
 	minRebuildWaste = 1024 * lookupWaste
+
+	// marksPerStep is how many stored marks are deleted at a time. Commits wait meanwhile.
+	marksPerStep = 1024
 )
 
 // segmentMark says that a group of keys has large values, or medium ones.
 type segmentMark struct {
 	kind  byte // kindLarge or kindMedium
 	group uint32
+}
+
+func (m segmentMark) appendKey(buf []byte) []byte {
+	return binary.BigEndian.AppendUint32(appendPrefix(buf, nodeSlot, m.kind), m.group)
 }
 
 func keyGroup(key []byte) uint32 { return uint32(xxhash.Sum64(key) >> (64 - keyGroupBits)) }
@@ -84,14 +92,14 @@ func (f *segmentFilter) add(m segmentMark) {
 	}
 }
 
-// loadSegmentMarks adds the stored marks of one kind to the filter.
-func (s *Store) loadSegmentMarks(kind byte) error {
-	return s.scan(appendPrefix(nil, nodeSlot, kind), appendPrefix(nil, nodeSlot, kind+1), func(k, _ []byte) (bool, error) {
+// scanSegmentMarks calls f with the stored marks.
+func (s *Store) scanSegmentMarks(f func(segmentMark)) error {
+	return s.scan(appendPrefix(nil, nodeSlot, kindLarge), appendPrefix(nil, nodeSlot, kindMedium+1), func(k, _ []byte) (bool, error) {
 		group := k[prefixLen:]
 		if len(group) != 4 || binary.BigEndian.Uint32(group) >= 1<<keyGroupBits {
 			return false, corruptStoreError("a group of keys with large values is %x", group)
 		}
-		s.segmented.add(segmentMark{kind, binary.BigEndian.Uint32(group)})
+		f(segmentMark{k[slotLen], binary.BigEndian.Uint32(group)})
 		return true, nil
 	})
 }
@@ -130,13 +138,49 @@ func (s *Store) rebuildSegmentFilter(ctx context.Context, mark func(context.Cont
 	}
 
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	if err == nil {
 		f.current.Store(next)
 	}
 	f.next = nil
 	f.waste.Store(0)
-	return err
+	f.mu.Unlock()
+
+	if err != nil {
+		return err
+	}
+	return s.pruneSegmentMarks(ctx)
+}
+
+// pruneSegmentMarks deletes the stored marks that the filter has lost, so that a restart does not undo the rebuild.
+func (s *Store) pruneSegmentMarks(ctx context.Context) error {
+	var stored []segmentMark
+	if err := s.scanSegmentMarks(func(m segmentMark) { stored = append(stored, m) }); err != nil {
+		return err
+	}
+
+	for marks := range slices.Chunk(stored, marksPerStep) {
+		if ctx.Err() != nil || !s.hasSpaceForUpkeep() {
+			break
+		}
+		if err := s.deleteUnusedMarks(marks); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// deleteUnusedMarks takes indexMu, which the commit of a value holds until its mark is in the filter.
+func (s *Store) deleteUnusedMarks(marks []segmentMark) error {
+	s.indexMu.Lock()
+	defer s.indexMu.Unlock()
+
+	b := s.NewBatch()
+	for _, m := range marks {
+		if !s.segmented.has(m) {
+			b.deleteKey(m.appendKey(b.key[:0]))
+		}
+	}
+	return b.apply(false)
 }
 
 // markFromSegments also marks a large value as medium, by its first segment, which does no harm.

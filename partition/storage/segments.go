@@ -85,7 +85,7 @@ func (b *Batch) writeSegments(s Slot, key []byte, group uint32, rec *partition.R
 		b.grow(len(rec.Value) + (len(rec.Value)/size+spareEntries)*(len(key)+segmentOverhead))
 	}
 
-	b.set(binary.BigEndian.AppendUint32(appendPrefix(b.key[:0], nodeSlot, mark.kind), group), nil)
+	b.set(mark.appendKey(b.key[:0]), nil)
 	b.marks[mark] = true
 
 	index := 0

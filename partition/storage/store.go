@@ -65,7 +65,8 @@ type Store struct {
 	catalogMu fairMutex
 	nextSlot  Slot
 
-	// indexMu is held from deciding on a change of the key index until it is applied. It is taken after catalogMu.
+	// indexMu is held from deciding on a change of the key index, or of the segment marks, until it is applied. It is
+	// taken after catalogMu.
 	indexMu fairMutex
 	index   atomic.Pointer[keyIndex] // nil if there is none; replaced only under indexMu
 }
@@ -157,7 +158,7 @@ func (s *Store) attach(e engine) (created bool, err error) {
 		return false, err
 	}
 	s.nextSlot = Slot(next)
-	return false, errors.Join(s.loadSegmentMarks(kindLarge), s.loadSegmentMarks(kindMedium), s.loadIndex())
+	return false, errors.Join(s.scanSegmentMarks(s.segmented.add), s.loadIndex())
 }
 
 // decodeNumber decodes one of the node's counters.

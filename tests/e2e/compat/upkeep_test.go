@@ -1,0 +1,120 @@
+//go:build e2e
+
+package compat_test
+
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition/storage/storagetest"
+	"pipelinedht/tests/harness"
+)
+
+// largeValue is stored in two segments.
+var largeValue = strings.Repeat("large", 14_000)
+
+// withLargeValues returns the same keys with largeValue.
+func withLargeValues(pairs harness.Pairs) harness.Pairs {
+	large := make(harness.Pairs)
+	for key := range pairs {
+		large[key] = largeValue
+	}
+	return large
+}
+
+func putLargeWithTTL(t *testing.T, n *harness.Node, key string, ttl time.Duration) {
+	t.Helper()
+	_, err := n.Do("PUT", harness.KeyPath(key), []byte(largeValue), "DHT-TTL", ttl.String())
+	must(t, err)
+}
+
+// checkCensus reads a copy of a running node's store, because a request would itself delete what has expired.
+func checkCensus(n *harness.Node, want storagetest.Census) error {
+	fs := vfs.NewMem()
+	if _, err := vfs.Clone(vfs.Default, fs, filepath.Join(n.DataDir, "store"), "copy"); err != nil {
+		return err
+	}
+
+	got, err := storagetest.TakeCensus(fs, "copy")
+	if err == nil && got != want {
+		return fmt.Errorf("the store has %+v, want %+v", got, want)
+	}
+	return err
+}
+
+func awaitCensus(t *testing.T, n *harness.Node, want storagetest.Census) {
+	t.Helper()
+	harness.Await(t, time.Minute, "nothing is lost or leaked", func() error { return checkCensus(n, want) })
+}
+
+// The stores in tests/testdata have no keys with TTLs, so the releases write them here.
+func TestKeysOfEachReleaseExpire(t *testing.T) {
+	for level := 1; level <= len(harness.Releases(t)); level++ {
+		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
+			old := buildRelease(t, level)
+			t.Parallel()
+			n := harness.StartSpec(t, harness.Spec{Name: "alone", Durable: true, Program: old, Args: []string{"--partitions", "1"}})
+			putLargeWithTTL(t, n, "later", time.Hour)
+			putLargeWithTTL(t, n, "soon", time.Second)
+
+			n.Kill()
+			n.SetProgram("")
+			n.Restart()
+
+			awaitCensus(t, n, storagetest.Census{Segments: 2, Marks: 2, Expiries: 1})
+			harness.Verify(t, harness.Pairs{"later": largeValue}, n)
+		})
+	}
+}
+
+// One node goes forward, back and forward again, while the other keeps the level from rising. Each release replaces the
+// large values that the other has written.
+func TestRollbackAfterRebuildOfSegmentFilter(t *testing.T) {
+	const lastWithoutRebuild, keys = 8, 32
+	old := buildRelease(t, lastWithoutRebuild)
+	t.Parallel()
+	nodes := harness.ClusterOf(t, 2, harness.Spec{Durable: true, Program: old, Args: []string{"--partitions", "4"}})
+	n := nodes[0]
+
+	stored := make(harness.Pairs)
+	write := func(pairs harness.Pairs) {
+		harness.Load(t, pairs, n)
+		maps.Copy(stored, pairs)
+	}
+	restartAs := func(program string) {
+		must(t, n.Stop())
+		n.SetProgram(program)
+		n.Restart()
+		harness.AwaitSettled(t, nodes)
+		harness.VerifyValues(t, stored, n)
+	}
+	shrunk, kept, added := harness.NumberedPairs("shrunk", keys), harness.NumberedPairs("kept", keys), harness.NumberedPairs("added", keys)
+	write(withLargeValues(shrunk.Union(kept)))
+
+	restartAs("")
+	write(withLargeValues(added))
+	harness.Await(t, time.Minute, "small writes have cleared their marks", func() error {
+		for range 10 {
+			write(shrunk)
+		}
+		return checkCensus(n, storagetest.Census{Segments: 4 * keys, Marks: 2 * keys})
+	})
+	putLargeWithTTL(t, n, "session", time.Second)
+
+	restartAs(old)
+	write(kept.Union(added))
+	write(withLargeValues(shrunk))
+	awaitCensus(t, n, storagetest.Census{Segments: 2 * keys, Marks: 3*keys + 1})
+	putLargeWithTTL(t, n, "session", time.Second)
+
+	restartAs("")
+	write(shrunk)
+	awaitCensus(t, n, storagetest.Census{Marks: 3*keys + 1})
+	harness.Verify(t, stored, nodes...)
+}
