@@ -206,7 +206,7 @@ bench-size: build
 # The part of bench-size that needs a simulated disk, and so cannot start the binary.
 SESSIONS ?= 20000000
 bench-sessions:
-	$(GO) -C partition/host test -vet=off -run '^TestSessionsOnColdDisk$$' -timeout 0 -sessions $(SESSIONS)
+	$(GO) -C partition/host test -tags=bench -vet=off -run '^TestSessionsOnColdDisk$$' -timeout 0 -sessions $(SESSIONS)
 
 # etcd takes part if make bench-peers has installed it. In the package's own directory, go test prints each row at once.
 bench-faults: build

@@ -21,6 +21,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/storage/storagetest"
 )
 
 // sessionSet is a store's worth of sessions with random names. It is written directly as tables, in the format of
@@ -130,18 +131,6 @@ func (s sessionSet) emptyStore(t *testing.T) *pebble.DB {
 	return openPebble(t, fs, "data")
 }
 
-// markLargeValues leaves in a store what a million large values leave when they have come and gone.
-func markLargeValues(t *testing.T, fs vfs.FS, dir string) {
-	ingest(t, fs, dir, func(set func(key, value []byte)) {
-		random := rand.New(rand.NewPCG(1, 1))
-		for group := range uint32(1 << 20) {
-			if random.Float64() > 1/math.E {
-				set(binary.BigEndian.AppendUint32(storedKey(0, storedLargeGroup), group), nil)
-			}
-		}
-	})
-}
-
 // ingest adds the entries that fill sets, in ascending order, to a closed store. It returns the store's size.
 func ingest(t *testing.T, fs vfs.FS, dir string, fill func(set func(key, value []byte))) (size int64) {
 	const entriesPerTable = 500_000
@@ -173,15 +162,12 @@ func ingest(t *testing.T, fs vfs.FS, dir string, fill func(set func(key, value [
 
 func openPebble(t *testing.T, fs vfs.FS, dir string) *pebble.DB {
 	db, err := pebble.Open(dir, &pebble.Options{
-		FS: fs, FormatMajorVersion: pebble.FormatValueSeparation, DisableAutomaticCompactions: true, Logger: quietLogger{pebble.DefaultLogger},
+		FS: fs, FormatMajorVersion: pebble.FormatValueSeparation, DisableAutomaticCompactions: true,
+		Logger: storagetest.QuietLogger{Logger: pebble.DefaultLogger},
 	})
 	succeed(t, err)
 	return db
 }
-
-type quietLogger struct{ pebble.Logger }
-
-func (quietLogger) Infof(string, ...any) {}
 
 func succeed(t *testing.T, err error) {
 	if err != nil {

@@ -1,7 +1,6 @@
 package host
 
 import (
-	"flag"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -9,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -18,46 +16,6 @@ import (
 	"pipelinedht/partition/storage"
 	"pipelinedht/partition/storage/storagetest"
 )
-
-var sessionsFlag = flag.Int("sessions", 0, "how many keys TestSessionsOnColdDisk measures with")
-
-// TestSessionsOnColdDisk is the part of make bench-size for sessions. It runs in simulated time, so its rates are those
-// that the disk allows, whatever the CPU.
-func TestSessionsOnColdDisk(t *testing.T) {
-	if *sessionsFlag == 0 {
-		t.Skip("it is a measurement: give -sessions")
-	}
-
-	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
-		set := sessionSet{sessions: *sessionsFlag, partitions: min(1+*sessionsFlag/19_000, 1024), ttl: 12 * time.Hour}
-		n := startColdNode(t, set, vfs.Default, dir)
-		defer n.close()
-		fmt.Printf("%d sessions in %d partitions, with a block cache of %d MB\n", n.sessions, n.partitions, n.cacheBytes/1e6)
-		fmt.Printf("%-36s%12s%12s%12s%10s\n", "", "keys/s", "/ disk's", "reads/key", "p99 ms")
-
-		const length = time.Second
-		warmUp := time.Duration(n.sessions) * 2 * time.Microsecond // fills the cache
-		n.load(8, warmUp, n.getSession)
-		n.load(64, length, n.getSession).print("GET")
-		n.load(1, 5*length, n.getSession).print("GET, one client")
-		n.load(1, length, n.listPages(partition.Listing{Limit: 1000})).print("listing")
-		n.load(1, 3*length, n.listPages(partition.Listing{Sizes: true})).print("listing of sizes")
-		n.load(64, length, n.renewSession).print("renewal")
-		n.load(64, length, n.putNew(1, n.ttl)).print("PUT with a TTL")
-		n.load(32, length, n.putNew(1, 0)).print("PUT")
-
-		n.restartAfter(func() { markLargeValues(t, vfs.Default, dir) })
-		n.load(32, 5*length, n.putNew(1, 0)).print("PUT after large values, first 5 s")
-		n.load(32, length, n.putNew(1, 0)).print("PUT after large values")
-
-		n.restartAfter(func() { time.Sleep(time.Until(n.firstExpiry) + 20*time.Minute) })
-		fmt.Printf("a dead holder's lock passes %v late\n", n.lockLateness().Round(time.Millisecond))
-		n.expiry(warmUp).print("expiry, 20 min behind; p99 of GETs")
-		n.expiry(warmUp).print("the same, once the cache is full")
-		n.load(4, warmUp/10, n.putNew(1000, n.ttl)).print("import with TTLs, meanwhile")
-	})
-}
 
 // coldNode is a standalone node with sessions on a cloud disk, of which it caches a twelfth.
 type coldNode struct {
@@ -119,11 +77,6 @@ func (r coldRate) ofDisk() float64 {
 	return float64(r.keys) / r.took.Seconds() / storagetest.ReadsPerSecond
 }
 
-func (r coldRate) print(name string) {
-	keys := float64(r.keys)
-	fmt.Printf("%-36s%12.0f%12.2f%12.2f%10.1f\n", name, keys/r.took.Seconds(), r.ofDisk(), float64(r.reads)/keys, 1000*r.p99.Seconds())
-}
-
 // load has clients repeat a call, which returns how many keys it has handled. A single client pauses in between,
 // and so leaves the disk nearly idle.
 func (n *coldNode) load(clients int, length time.Duration, call func() int) coldRate {
@@ -148,28 +101,6 @@ func (n *coldNode) load(clients int, length time.Duration, call func() int) cold
 	all := slices.Concat(latencies...)
 	slices.Sort(all)
 	return coldRate{keys.Load(), n.disk.Reads.Load() - reads, time.Since(start), all[len(all)*99/100]}
-}
-
-// liveKey returns a random session from the half that expires last.
-func (n *coldNode) liveKey() []byte {
-	for {
-		i := rand.IntN(n.sessions)
-		if n.expiresAt(i) > uint64(n.firstExpiry.Add(n.ttl/2).UnixMicro()) {
-			return n.key(i)
-		}
-	}
-}
-
-func (n *coldNode) getSession() int {
-	if _, found := n.get(1, string(n.liveKey())); !found {
-		n.t.Error("a session has expired early")
-	}
-	return 1
-}
-
-func (n *coldNode) renewSession() int {
-	n.write(1, partition.Op{Kind: partition.OpRenew, Key: n.liveKey(), TTL: n.ttl})
-	return 1
 }
 
 // putNew returns a call that writes a batch of new keys.
@@ -197,14 +128,6 @@ func (n *coldNode) listPages(l partition.Listing) func() int {
 		l.After = page.Next
 		return len(page.Items)
 	}
-}
-
-// expiry measures the expirer, and the latency of one client's GETs meanwhile.
-func (n *coldNode) expiry(length time.Duration) coldRate {
-	before := n.entries()
-	rate := n.load(1, length, n.getSession)
-	rate.keys = n.entries() - before
-	return rate
 }
 
 // entries counts the writes so far.
