@@ -52,6 +52,13 @@ const (
 	SkipSecondLook Rule = "skip second look" // T13: respond with what the first looks have read
 )
 
+// The rules of expiry.
+const (
+	ExpireRenewed Rule = "expire renewed" // delete a value that was due, although it has been renewed since
+	ReviveExpired Rule = "revive expired" // let a write find an expired value that is not deleted yet
+	ForgetBacklog Rule = "forget backlog" // as a new primary, pass over what has expired already
+)
+
 // The rules of listings.
 const (
 	SkipIndexOnTransfer Rule = "skip index on transfer" // leave a replica out of the key index once it gets a transfer

@@ -1,6 +1,8 @@
 package host
 
 import (
+	"context"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -9,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/storage/storagetest"
 )
 
 // nodeWithBacklog starts a cold node whose sessions have all expired ten minutes ago or more.
@@ -20,13 +23,15 @@ func nodeWithBacklog(t *testing.T, sessions int, ttl time.Duration) *coldNode {
 
 func TestBacklogExpiresAtTheDisksRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := nodeWithBacklog(t, 30_000, time.Hour)
+		n := nodeWithBacklog(t, 15_000, time.Hour)
 		defer n.close()
 
 		began := time.Now().Add(maxExpiryInterval)
 		if late := n.lockLateness(); late > 500*time.Millisecond {
 			t.Errorf("a lock has passed %v late", late)
 		}
+
+		time.Sleep(2 * time.Second) // so that the unfinished batch hardly counts
 		if rate := (coldRate{keys: n.entries(), took: time.Since(began)}); rate.ofDisk() < 0.7 {
 			t.Errorf("%d keys have expired in %v", rate.keys, rate.took)
 		}
@@ -106,24 +111,74 @@ func TestFailedExpiryIsRetried(t *testing.T) {
 	})
 }
 
+// One pace goes through all cases, on a disk that is shared in proportion to the reads in flight.
 func TestExpiryTakesOnlyWhatItNeedsToKeepUp(t *testing.T) {
 	var pace expiryPace
 	for _, tt := range []struct {
-		name             string
-		behind, progress time.Duration
-		want             int
+		name         string
+		behind       time.Duration
+		duePerSecond float64
+		clients      int
+		least, most  int // readers
 	}{
-		{"on time", minExpiryInterval, 0, minExpiryReaders},
-		{"not gaining", time.Minute, time.Second, maxExpiryReaders},
-		{"gaining", time.Hour, 2 * time.Second, minExpiryReaders},
+		{"on time", minExpiryInterval, 1e6, 64, minExpiryReaders, minExpiryReaders},
+		{"losing to clients", time.Minute, 2000, 64, maxExpiryReaders / 2, maxExpiryReaders},
+		{"a burst on an idle disk", time.Minute, 1e6, 0, minExpiryReaders, 8},
+		{"gaining on clients", time.Minute, 400, 64, 8, 32},
+		{"gaining on an idle disk", time.Hour, 400, 0, minExpiryReaders, minExpiryReaders},
 	} {
-		for range 20 {
-			pace.adjust(tt.behind, tt.progress, time.Second)
-		}
-		if pace.readers() != tt.want {
-			t.Errorf("%s: %d readers, want %d", tt.name, pace.readers(), tt.want)
+		const settled = 15
+		for batch := range 2 * settled {
+			readers, keys := pace.readers(), pace.batchKeys()
+			if batch >= settled && (readers < tt.least || readers > tt.most) {
+				t.Fatalf("%s: %d readers, want %d to %d", tt.name, readers, tt.least, tt.most)
+			}
+
+			read := max(storagetest.ReadLatency, time.Duration(readers+tt.clients)*time.Second/storagetest.ReadsPerSecond)
+			progress := time.Duration(float64(keys) / tt.duePerSecond * float64(time.Second))
+			pace.adjust(tt.behind, progress, expiriesPerReader*read, read)
 		}
 	}
+}
+
+// The test makes the passes itself, while simulated time stands still. It drops their deletes, and has filled the caches,
+// so that the store's own memory stays the same.
+func TestMemoryDoesNotGrowWithBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const sessions, allowed = 20_000, 1 << 20 // a list of their names alone would take more
+		n := nodeWithBacklog(t, sessions, time.Hour)
+		defer n.close()
+		n.disk.IsCold.Store(false)
+		time.Sleep(maxExpiryInterval / 5)
+		synctest.Wait()
+
+		e := n.node(1).expirer
+		for p := range partition.ID(n.partitions) {
+			all, err := e.replicas.advance(p, &expiryScan{until: never / 2}, sessions)
+			succeed(t, err)
+			e.replicas.checkDue(t.Context(), all.keys, 1)
+		}
+
+		before := liveHeapBytes()
+		deleted, growth := 0, 0
+		e.batchNow = func(_ context.Context, deletes []*partition.Request) {
+			deleted += len(deletes)
+			growth = max(growth, liveHeapBytes()-before)
+		}
+		for e.removeExpired(t.Context()) == 0 {
+		}
+
+		if deleted != sessions || growth > allowed {
+			t.Errorf("%d of %d sessions have expired, for which the heap has grown by %d bytes", deleted, sessions, growth)
+		}
+	})
+}
+
+func liveHeapBytes() int {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return int(stats.HeapAlloc)
 }
 
 // Each commit takes 500 puts, so it must take as many deletes.

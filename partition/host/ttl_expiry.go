@@ -183,6 +183,7 @@ func (ep *expiryPass) scan(p partition.ID) {
 func (ep *expiryPass) flush(ctx context.Context) {
 	ep.replicas.checkDue(ctx, ep.batch.keys, ep.pace.readers())
 	behind := ep.ageOfOldest(ep.batch.keys)
+	diskWait := medianDiskWait(ep.batch.keys)
 	expired := slices.DeleteFunc(ep.batch.keys, func(k dueKey) bool { return k.state != isCurrent })
 
 	// The lag rises at once, but only a whole pass can show that it has fallen.
@@ -192,7 +193,7 @@ func (ep *expiryPass) flush(ctx context.Context) {
 	if len(expired) > 0 && ctx.Err() == nil {
 		ep.removeBatch(ctx, expired)
 	}
-	ep.pace.adjust(behind, ep.progress, time.Since(ep.batchStart))
+	ep.pace.adjust(behind, ep.progress, time.Since(ep.batchStart), diskWait)
 
 	ep.batch = dueKeys{}
 	ep.batchStart = time.Now()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/storage"
 )
 
@@ -50,6 +51,7 @@ type dueKey struct {
 	partition partition.ID
 	slot      storage.Slot
 	state     dueState
+	readTime  time.Duration // of its record
 }
 
 // dueState is what a key's record says about an entry of the index.
@@ -94,6 +96,9 @@ func (rs *replicas) nextDue(p partition.ID, now partition.Time, limit int) (dueK
 	state := &rs.states[p]
 	if state.expiryScan == nil {
 		state.expiryScan = &expiryScan{from: storage.Expiry{At: min(state.nextExpiry.take(), now)}, until: now}
+		if state.expiryScan.from.At == 0 && failpoint.On(failpoint.ForgetBacklog) {
+			state.expiryScan.from.At = now
+		}
 	}
 
 	scan := state.expiryScan
@@ -138,7 +143,9 @@ func (rs *replicas) advance(p partition.ID, scan *expiryScan, limit int) (due du
 func (rs *replicas) checkDue(ctx context.Context, keys []dueKey, readers int) {
 	readConcurrently(len(keys), readers, func(i int) {
 		if ctx.Err() == nil {
+			start := time.Now()
 			keys[i].state = rs.stateOf(&keys[i])
+			keys[i].readTime = time.Since(start)
 		}
 	})
 }

@@ -27,7 +27,8 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 	case op.Kind == partition.OpImport || op.Kind == partition.OpImportDelete || op.Kind == partition.OpRestore:
 		p.evaluateImport(op, lookup, &e, &out)
 	case op.Kind == partition.OpExpire:
-		if out.Existed && lookup.Record.Expires != 0 && lookup.Record.Expires <= p.node.Time(p.node.now) {
+		isDue := lookup.Record.Expires != 0 && lookup.Record.Expires <= p.node.Time(p.node.now)
+		if out.Existed && (isDue || failpoint.On(failpoint.ExpireRenewed)) {
 			// An expiry is no new write, so it keeps the value's timestamp. If a joining node imports the tombstone, it
 			// deletes only that value, and nothing that was written since.
 			e.Kind = removal

@@ -170,7 +170,7 @@ func (p *primary) checkTime(op *partition.Op, lookup *Lookup) error {
 		return nil
 	case now == 0:
 		return errNoTime
-	case expires && now >= lookup.Record.Expires && op.Kind != partition.OpExpire:
+	case expires && now >= lookup.Record.Expires && op.Kind != partition.OpExpire && !failpoint.On(failpoint.ReviveExpired):
 		return ErrExpired
 	}
 	return nil

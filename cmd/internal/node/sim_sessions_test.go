@@ -45,24 +45,27 @@ func (a *apps) expireSessions() {
 func (a *apps) leaveSessions(c *client.Client) {
 	const grace = 5 * time.Second // for the deletes, and for a clock that runs slow
 
-	value := bytes.Repeat([]byte("s"), 1000)
-	var puts []record.Operation
-	for _, key := range numbered(unreadSessions, soak.Size(2000, 4000)) {
-		puts = append(puts, record.Operation{Op: "put", Record: record.Record{Key: key, Value: value, TTL: sessionTTL}})
-	}
-	for _, err := range c.Batch(a.load.ctx, slices.Values(puts)) {
-		if err != nil {
-			return
-		}
-	}
-
-	if !a.load.sleep(sessionTTL + grace) {
+	if a.putSessions(c, numbered(unreadSessions, soak.Size(2000, 4000))) != nil || !a.load.sleep(sessionTTL+grace) {
 		return
 	}
 	if len(a.world.faults) == 0 {
 		err := a.checkNoSessionsStored()
 		a.promise(func() error { return err })
 	}
+}
+
+func (a *apps) putSessions(c *client.Client, keys []string) error {
+	value := bytes.Repeat([]byte("s"), 1000)
+	var puts []record.Operation
+	for _, key := range keys {
+		puts = append(puts, record.Operation{Op: "put", Record: record.Record{Key: key, Value: value, TTL: sessionTTL}})
+	}
+	for _, err := range c.Batch(a.load.ctx, slices.Values(puts)) {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkNoSessionsStored looks into the stores, because a request would itself delete what has expired. So no node may
@@ -92,24 +95,27 @@ func (a *apps) checkNoSessionsStored() error {
 func (a *apps) extendAtLastMoment(ctx context.Context, c *client.Client, key string) {
 	const ttl = 2 * time.Second
 	r := a.world.random(key)
+	start := time.Now()
 	if _, err := c.Put(ctx, key, []byte("v"), client.PutOptions{TTL: ttl, Condition: client.Condition{IfAbsent: true}}); err != nil {
 		return
 	}
-	time.Sleep(between(r, ttl-100*time.Millisecond, ttl+20*time.Millisecond))
+	time.Sleep(between(r, ttl-100*time.Millisecond, ttl+20*time.Millisecond) - time.Since(start))
 
-	var err error
-	if r.IntN(2) == 0 {
-		err = c.Renew(ctx, key, 0, client.Condition{})
-	} else {
-		_, err = c.Atomic(ctx, []record.Operation{
-			{Op: "delete", Record: record.Record{Key: "other/" + key}},
-			{Op: "put", IfMatch: "*", Record: record.Record{Key: key, Value: []byte("v")}},
-		})
-	}
-
-	if err == nil {
+	if extend(ctx, c, key, r.IntN(2) == 0) == nil {
 		a.promiseKey(key, "v", "extended in time")
 	} else if value, err := c.Get(ctx, key); err == nil && !value.Found {
 		a.promiseKey(key, "", "seen to have expired")
 	}
+}
+
+// extend removes the TTL of a key that exists.
+func extend(ctx context.Context, c *client.Client, key string, byRenewal bool) error {
+	if byRenewal {
+		return c.Renew(ctx, key, 0, client.Condition{})
+	}
+	_, err := c.Atomic(ctx, []record.Operation{
+		{Op: "delete", Record: record.Record{Key: "other/" + key}},
+		{Op: "put", IfMatch: "*", Record: record.Record{Key: key, Value: []byte("v")}},
+	})
+	return err
 }
