@@ -50,7 +50,7 @@ func checkCensus(n *harness.Node, want storagetest.Census) error {
 
 func awaitCensus(t *testing.T, n *harness.Node, want storagetest.Census) {
 	t.Helper()
-	harness.Await(t, time.Minute, "nothing is lost or leaked", func() error { return checkCensus(n, want) })
+	must(t, harness.PollEvery(200*time.Millisecond, time.Minute, func() error { return checkCensus(n, want) }))
 }
 
 // The stores in tests/testdata have no keys with TTLs, so the releases write them here.
