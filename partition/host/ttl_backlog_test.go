@@ -123,7 +123,7 @@ func TestExpiryTakesOnlyWhatItNeedsToKeepUp(t *testing.T) {
 	}{
 		{"on time", minExpiryInterval, 1e6, 64, minExpiryReaders, minExpiryReaders},
 		{"losing to clients", time.Minute, 2000, 64, maxExpiryReaders / 2, maxExpiryReaders},
-		{"a burst on an idle disk", time.Minute, 1e6, 0, minExpiryReaders, 8},
+		{"a burst on an idle disk", time.Minute, 1e6, 0, minExpiryReaders + 1, 8},
 		{"gaining on clients", time.Minute, 400, 64, 8, 32},
 		{"gaining on an idle disk", time.Hour, 400, 0, minExpiryReaders, minExpiryReaders},
 	} {
@@ -136,7 +136,7 @@ func TestExpiryTakesOnlyWhatItNeedsToKeepUp(t *testing.T) {
 
 			read := max(storagetest.ReadLatency, time.Duration(readers+tt.clients)*time.Second/storagetest.ReadsPerSecond)
 			progress := time.Duration(float64(keys) / tt.duePerSecond * float64(time.Second))
-			pace.adjust(tt.behind, progress, expiriesPerReader*read, read)
+			pace.adjust(tt.behind, progress, time.Duration(keys/readers)*read, read)
 		}
 	}
 }
@@ -186,6 +186,7 @@ func TestExpiryKeepsUpWithBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startColdNode(t, sessionSet{partitions: 2}, vfs.NewMem(), "data")
 		defer n.close()
+		n.disk.IsCold.Store(false) // how many reads are cold would depend on when Pebble flushes
 		n.fsyncTime.Store(int64(200 * time.Millisecond))
 		for start := time.Now(); time.Since(start) < 3*time.Second; {
 			n.putNew(500, time.Second)()

@@ -13,6 +13,10 @@ const (
 	maxExpiryReaders = 64
 	// expiriesPerReader makes a batch's reads take far longer than its commit, during which the disk idles.
 	expiriesPerReader = 256
+	// Larger batches still gain when more readers do not, because they share commits and blocks. But the pace changes
+	// only between batches, so maxExpiriesPerReader keeps them to seconds.
+	maxExpiriesPerReader = 4 * expiriesPerReader
+	maxExpiryBatch       = maxExpiryReaders * expiriesPerReader
 	// minCatchUpSpeed is how much faster than the clock the expirer must advance while it is behind.
 	minCatchUpSpeed = 1.25
 	// maxWaitGrowth is how much longer a read may take with twice the readers. They then have four fifths of the disk.
@@ -27,6 +31,7 @@ const (
 // The pacer would not do. It yields to clients without limit, and it is their writes that expiry has to keep up with.
 type expiryPace struct {
 	extraReaders int
+	extraKeys    int // of a batch
 
 	// These are of the previous batch.
 	lastReaders  int
@@ -35,36 +40,40 @@ type expiryPace struct {
 
 func (p *expiryPace) readers() int { return minExpiryReaders + p.extraReaders }
 
-func (p *expiryPace) batchKeys() int { return p.readers() * expiriesPerReader }
+func (p *expiryPace) batchKeys() int { return p.readers()*expiriesPerReader + p.extraKeys }
 
 // adjust takes note of a batch whose oldest key was behind by so much, and which has made progress on the TTL clock.
 // diskWait is its medianDiskWait.
 func (p *expiryPace) adjust(behind, progress, took, diskWait time.Duration) {
-	readers := p.readers()
+	readers, keys := p.readers(), p.batchKeys()
 	keepsUp := behind <= maxExpiryInterval || progress.Seconds() >= minCatchUpSpeed*took.Seconds()
 
-	var next int
 	switch {
 	case keepsUp:
-		next = readers * 3 / 4
+		readers, keys = readers*3/4, keys*3/4
 	case p.fillsDisk(diskWait):
-		next = readers / 2
+		readers, keys = readers/2, keys*2
 	default:
-		next = readers * 2
+		readers, keys = readers*2, keys*2
 	}
 
-	p.extraReaders = min(max(next, minExpiryReaders), maxExpiryReaders) - minExpiryReaders
-	p.lastReaders, p.lastDiskWait = readers, diskWait
+	readers = min(max(readers, minExpiryReaders), maxExpiryReaders)
+	keys = min(keys, readers*maxExpiriesPerReader, maxExpiryBatch)
+
+	p.lastReaders, p.lastDiskWait = p.readers(), diskWait
+	p.extraReaders = readers - minExpiryReaders
+	p.extraKeys = max(keys-readers*expiriesPerReader, 0)
 }
 
 // fillsDisk reports whether the wait for a read has changed nearly in proportion to the readers. Then the disk's queue is
 // the expirer's own, and more readers would only make clients wait longer.
 func (p *expiryPace) fillsDisk(diskWait time.Duration) bool {
-	if diskWait == 0 || p.lastDiskWait == 0 {
+	areTooFewToQueue := p.readers() <= 2*minExpiryReaders
+	if areTooFewToQueue || diskWait == 0 || p.lastDiskWait == 0 {
 		return false
 	}
 	if p.readers() == p.lastReaders {
-		return p.readers() == maxExpiryReaders // only a change can tell, so it leaves either bound
+		return p.readers() == maxExpiryReaders // only a change can tell, and from there it must go down
 	}
 
 	doublings := math.Log2(float64(p.readers()) / float64(p.lastReaders))
