@@ -195,6 +195,14 @@ func TestMergedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
 	})
 }
 
+func TestSharedConnectionTakesTransactions(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		c := f.dialShared(t)
+		c.expect(frame.Response, c.request("POST /db?atomic\nContent-Type:application/x-ndjson", `{"key":"k","value":"v"}`))
+		f.do(t, "GET", "/db/k", "").expect(t, 200, "v")
+	})
+}
+
 func TestSharedConnectionSaysWhichRequestIsItsLast(t *testing.T) {
 	pauses := new(fakePauses)
 	drain := func(f *fixture) { f.server.Drain() }

@@ -142,11 +142,11 @@ func (w *worker) parseTarget(target string) (*url.URL, error) {
 	return &w.url, nil
 }
 
-// isMergeable reports whether a request is for one key, or is a batch, as which the client sends a delete.
+// isMergeable reports whether a request is for one key, a transaction, or a batch, as which the client sends a delete.
 func isMergeable(method, target string) bool {
 	switch method {
 	case http.MethodPost:
-		return target == "/db" || target == frame.GetsTarget || strings.HasPrefix(target, keyPrefix)
+		return target == "/db" || target == frame.GetsTarget || target == "/db?"+atomicQuery || strings.HasPrefix(target, keyPrefix)
 	case http.MethodGet, http.MethodPatch, http.MethodDelete:
 		return strings.HasPrefix(target, keyPrefix)
 	}

@@ -42,11 +42,7 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 	}
 
 	var answers []record.Answer
-	txn := linesCall(operations)
-	txn.query = atomicQuery
-	for i := range operations {
-		txn.txnKeys = append(txn.txnKeys, operations[i].Key)
-	}
+	txn := c.session().atomicCall(operations)
 	txn.parseOutcome = func(body []byte) (err error) {
 		if answers, err = parseAnswers(body, operations); err != nil {
 			return txn.fail(err, true)
@@ -59,6 +55,20 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 		reqErr.Detail += fmt.Sprintf("; transactions need feature level %d: upgrade all nodes", partition.TxnLevel)
 	}
 	return answers, err
+}
+
+// atomicCall returns the request for a transaction.
+func (s session) atomicCall(operations []record.Operation) call {
+	txn := linesCall(operations)
+	txn.query = atomicQuery
+	txn.txnKeys = make([]string, len(operations))
+	for i := range operations {
+		txn.txnKeys[i] = operations[i].Key
+	}
+
+	txn.routeKey = s.routeKey(txn.txnKeys)
+	txn.hasShortResponse = hasShortResponse(operations)
+	return txn
 }
 
 // isAtomic reports whether the call is a transaction.

@@ -48,8 +48,11 @@ type call struct {
 	layout         *layout // of the cluster that is known to honour the idempotency key; nil if that is only tried
 	needsUpgrade   bool    // the cluster's feature level is too low, so a 503 will last
 
-	txnKeys   []string // of a transaction
-	deleteKey string   // of a delete that is sent as a batch
+	txnKeys          []string // of a transaction
+	routeKey         string   // the one of them whose primary should get it, or ""
+	hasShortResponse bool     // it has few lines, and no get
+
+	deleteKey string // of a delete that is sent as a batch
 	// parseOutcome, if not nil, gets the outcome from the body of a response that send has accepted. Its error counts
 	// as that of the attempt.
 	parseOutcome func(body []byte) error
@@ -70,12 +73,12 @@ func (c *call) name() string {
 	return c.method + " " + c.target()
 }
 
-// key returns the single key that the call is about, or "".
+// key returns the single key that the call is about, or by which a transaction is routed, or "".
 func (c *call) key() string {
 	if key, ok := strings.CutPrefix(c.path, keyPath); ok {
 		return key
 	}
-	return c.deleteKey
+	return cmp.Or(c.deleteKey, c.routeKey)
 }
 
 // isWrite reports whether the call may change something, so that its outcome can be unknown.

@@ -17,8 +17,9 @@ import (
 //
 //	request                                  waits for the window   connection
 //	for one key, with a small body           yes                    the shared one if it is open, or else its own
-//	a small transaction                      yes                    its own
 //	a batch of a few gets                    yes                    as for one key
+//	a transaction of few writes, no gets     yes                    as for one key
+//	another small transaction                yes                    its own
 //	a long poll, a large body, all others    no                     its own
 //	a lock's renewal                         no                     its own
 //	any, with DisableMerging                 no                     its own
@@ -65,6 +66,11 @@ func (c *call) isShort() bool {
 	return (c.key() != "" || c.isAtomic() || c.isFewGets) && !c.isLongPoll() && len(c.body) <= frame.MaxBody
 }
 
+// isMergeable reports whether a short call may use the shared connection.
+func (c *call) isMergeable() bool {
+	return len(c.body) <= maxMergedBody && (!c.isAtomic() || c.isMergeableTxn())
+}
+
 // roundTrip sends the request when its window has room, and returns the response with any status.
 func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 	n := a.node
@@ -100,7 +106,7 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 // sendShort merges a request if it can.
 func (a *attempt) sendShort(fields []field, overlaps bool) (*http.Response, error) {
 	// A caller that traces its request expects the events of net/http.
-	isMergeable := !a.call.isAtomic() && len(a.call.body) <= maxMergedBody && httptrace.ContextClientTrace(a.ctx) == nil
+	isMergeable := a.call.isMergeable() && httptrace.ContextClientTrace(a.ctx) == nil
 	mayMerge := isMergeable && a.via != ownConnection
 	l := &a.node.link
 	shared := l.sharedConn()

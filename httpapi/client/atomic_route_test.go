@@ -1,0 +1,69 @@
+package client
+
+import (
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
+)
+
+func TestTransactionGoesToPrimaryThatSavesMost(t *testing.T) {
+	c := New("http://one:1", "http://two:1", "http://far:1")
+	defer c.Close()
+	s := c.session()
+
+	l := &layout{cluster: s.targetCluster(), primaries: make([]atomic.Pointer[member], partition.MaxPartitions)}
+	lead := func(address string, roundTrip time.Duration, keys ...string) {
+		m := &member{Peer: Peer{Address: address}}
+		m.usable.Store(true)
+		s.nodeAt(address).roundTrip.nanos.Store(int64(roundTrip))
+		for _, key := range keys {
+			l.primaries[partition.Of([]byte(key), len(l.primaries))].Store(m)
+		}
+	}
+	lead("one:1", time.Millisecond, "a", "b")
+	lead("two:1", time.Millisecond, "c", "d")
+	lead("far:1", farRoundTrip, "e")
+	s.cluster.layout.Store(l)
+
+	for keys, want := range map[string]string{"a": "a", "c a": "c", "d a c": "d", "b a c": "a", "a e": ""} {
+		txn := s.atomicCall(operationsOn("put", strings.Fields(keys)...))
+		if txn.key() != want {
+			t.Errorf("%s is routed by %q, want %q", keys, txn.key(), want)
+		}
+	}
+}
+
+func operationsOn(op string, keys ...string) (operations []record.Operation) {
+	for _, key := range keys {
+		operations = append(operations, record.Operation{Op: op, Record: record.Record{Key: key}})
+	}
+	return operations
+}
+
+func TestTransactionIsMergedOnlyIfNodeCanAnswer(t *testing.T) {
+	c := New("http://node:1")
+	defer c.Close()
+
+	writes := operationsOn("put", "a", "b")
+	for name, tt := range map[string]struct {
+		operations []record.Operation
+		level      partition.Level
+		want       bool
+	}{
+		"few writes":    {writes, mergedTxnLevel, true},
+		"an older node": {writes, mergedTxnLevel - 1, false},
+		"many writes":   {slices.Repeat(writes, maxMergedLines), mergedTxnLevel, false},
+		"with a get":    {slices.Concat(writes, operationsOn("get", "c")), mergedTxnLevel, false},
+	} {
+		txn := c.session().atomicCall(tt.operations)
+		txn.layout = &layout{level: tt.level}
+		if txn.isMergeable() != tt.want {
+			t.Errorf("%s: mergeable is %v", name, !tt.want)
+		}
+	}
+}
