@@ -66,3 +66,21 @@ func TestSecondLookFailsForExpiredValue(t *testing.T) {
 		}
 	}
 }
+
+func TestSecondLookFailsAfterEntryWithOldVersion(t *testing.T) {
+	n := newServingPrimary(onePartition(1))
+	l := firstLook(t, n, "k")
+
+	renewal := putOp(1)
+	renewal.Kind = partition.OpRenew
+	stored := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 5}}
+	if accepted, _, err := n.Propose(1, renewal, stored, start, 1000); !accepted {
+		t.Fatal(err)
+	}
+	n.Stored(n.Writes(start), start)
+
+	firstLook(t, n, "k")
+	if n.Look(l, start); l.AtRest {
+		t.Error("the look has passed a renewal")
+	}
+}
