@@ -45,8 +45,7 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 		return err
 	}
 
-	t := s.service.NewTransaction(callerOf(s.service, r))
-	lines, err := parser.parseTransaction(body, t)
+	t, lines, err := parser.parseTransaction(body, callerOf(s.service, r))
 	if err != nil {
 		return err
 	}
@@ -69,9 +68,12 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 	return respondAtomic(w, r, lines, &resp)
 }
 
-// parseTransaction adds the lines of a body to t, and returns them. Its error names the first line that is refused.
-func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLine, error) {
-	var lines []batchLine
+// parseTransaction returns the transaction in a body, and its lines. Its error names the first line that is refused.
+func (p *lineParser) parseTransaction(body []byte, caller kv.Caller) (*kv.Transaction, []batchLine, error) {
+	capacity := min(bytes.Count(bytes.TrimSpace(body), []byte("\n"))+1, txn.MaxLines)
+	t := p.service.NewTransaction(caller, capacity)
+	lines := make([]batchLine, 0, capacity)
+
 	number := 0
 	for text := range bytes.Lines(body) {
 		number++
@@ -95,11 +97,11 @@ func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLi
 		}
 
 		if line.Err != nil {
-			return nil, lineError(number, line.Err, "; nothing was changed")
+			return nil, nil, lineError(number, line.Err, "; nothing was changed")
 		}
 		lines = append(lines, line)
 	}
-	return lines, nil
+	return t, lines, nil
 }
 
 // lineError makes the error of one line that of its whole transaction. suffix ends its text.
@@ -111,9 +113,10 @@ func lineError(number int, err error, suffix string) *httpError {
 // respondAtomic writes the results of a transaction. If lines have failed, the first one gives the response its status.
 func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, resp *txn.Response) error {
 	var body bytes.Buffer
-	var failure *httpError
+	body.Grow(responseSizeHint(lines, resp))
 	out := bufio.NewWriterSize(&body, 512)
 
+	var failure *httpError
 	for i := range lines {
 		line := &lines[i]
 		result := &resp.Results[i]
@@ -142,6 +145,15 @@ func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, re
 	}
 	writeValue(w, r, body.Bytes())
 	return nil
+}
+
+// responseSizeHint estimates the length of a response, whose buffer would otherwise be copied several times as it grows.
+func responseSizeHint(lines []batchLine, resp *txn.Response) (size int) {
+	const otherMembers = 112 // status, version and time, with all names
+	for i := range lines {
+		size += otherMembers + len(lines[i].Key) + len(resp.Results[i].Value)
+	}
+	return size
 }
 
 // fillAtomic fills in the result of a line. A missing key is never an error, because the transaction has taken effect.

@@ -120,7 +120,7 @@ func inBatch(need kv.Permission, req partition.Request) operation {
 
 func inTransaction(need kv.Permission, req partition.Request) operation {
 	return operation{need, func(c call) error {
-		t := c.service.NewTransaction(c.caller)
+		t := c.service.NewTransaction(c.caller, 0)
 		if err := t.Add(&kv.BatchOp{Key: c.key, Content: partition.Content{Bytes: c.value}, Request: req}); err != nil {
 			return err
 		}

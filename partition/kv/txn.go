@@ -23,9 +23,9 @@ type Transaction struct {
 	keys    map[string]bool
 }
 
-// NewTransaction returns an empty Transaction.
-func (s *Service) NewTransaction(c Caller) *Transaction {
-	return &Transaction{service: s, caller: c, keys: make(map[string]bool)}
+// NewTransaction returns an empty Transaction, with room for that many operations.
+func (s *Service) NewTransaction(c Caller, capacity int) *Transaction {
+	return &Transaction{service: s, caller: c, lines: make([]txn.Line, 0, capacity), keys: make(map[string]bool, capacity)}
 }
 
 // Add adds a put, add, delete or read, which may have a condition too. An operation that has neither a Kind nor Read

@@ -124,22 +124,23 @@ func (s *Session) Send(steps ...*txn.Step) {
 		byPrimary[primary] = append(byPrimary[primary], step)
 	}
 
-	sendGroups(byPrimary, s.send)
+	sendGroups(byPrimary, s.r.cfg.Self, s.send)
 }
 
-// sendGroups calls send for all groups concurrently. The last runs in this goroutine, whose stack has already grown.
-func sendGroups[T any](byPrimary map[partition.NodeID][]T, send func([]T)) {
-	var others sync.WaitGroup
-	left := len(byPrimary)
-	for _, group := range byPrimary {
-		left--
-		if left == 0 {
-			send(group)
-		} else {
-			others.Go(func() { send(group) })
+// sendGroups calls send for all groups concurrently. That of this node reads the store, which takes a deep stack. So it
+// runs in the caller's goroutine, whose stack has already grown.
+func sendGroups[T any](byPrimary map[partition.NodeID][]T, self partition.NodeID, send func([]T)) {
+	var remote sync.WaitGroup
+	for primary, group := range byPrimary {
+		if primary != self {
+			remote.Go(func() { send(group) })
 		}
 	}
-	others.Wait()
+
+	if own := byPrimary[self]; own != nil {
+		send(own)
+	}
+	remote.Wait()
 }
 
 func (s *Session) send(steps []*txn.Step) {
@@ -192,7 +193,7 @@ func (s *Session) Look(looks []txn.Look) {
 		byPrimary[primary] = append(byPrimary[primary], &looks[i])
 	}
 
-	sendGroups(byPrimary, s.look)
+	sendGroups(byPrimary, s.r.cfg.Self, s.look)
 }
 
 // look leaves nothing at the primary, so unlike a step it ends when the client stops waiting.
