@@ -38,9 +38,10 @@ func (a *audits) next(c *simClient, done func()) {
 		a.transact([]txn.Line{a.anyWrite(c, keys[0]), a.anyWrite(c, keys[1])}, a.sometimes(), func(*simRequest) { done() })
 	case 1:
 		a.inTurn(c, done, a.anyWrite(c, keys[0]).Op, a.anyWrite(c, keys[1]).Op)
-	case 2, 3:
+	case 2, 3, 4, 5: // This audit is torn if it reads the first key before these writes, and the second among them.
 		change, undo := a.changeAndUndo(keys[0])
-		a.inTurn(c, done, change, a.anyWrite(c, keys[1]).Op, undo)
+		a.audit(c, keys[:2], func() {})
+		a.inTurn(c, done, change, put([]byte(keys[1]), a.w.nextOp, partition.Condition{}).Op, undo)
 	default:
 		a.audit(c, keys, done)
 	}
@@ -75,7 +76,7 @@ func (a *audits) changeAndUndo(key string) (change, undo partition.Op) {
 	case way == 0 || !isSaved:
 		return put([]byte(key), a.w.nextOp, partition.Condition{}).Op, remove
 	case way == 1:
-		renew := partition.Op{Kind: partition.OpRenew, Key: []byte(key), TTL: time.Duration(1+a.w.rng.IntN(400)) * time.Millisecond}
+		renew := partition.Op{Kind: partition.OpRenew, Key: []byte(key), TTL: time.Duration(1+a.w.rng.IntN(2000)) * time.Millisecond}
 		return renew, renew
 	case way == 2:
 		bringBack.Kind = partition.OpImport // as from a node that joins
