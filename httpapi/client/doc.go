@@ -18,10 +18,11 @@
 //
 // # Concurrency
 //
-// Share one Client. Concurrent calls for single keys, and short batches of gets, are merged onto one connection to each
-// node, which costs both sides far less. Each keeps its own result, deadline and guarantees, and none waits for company.
-// Calls through an HTTP proxy, or to a node before 0.16.0, are not merged. When a node is overloaded, the calls that it
-// could not answer in time wait in the Client, and fail with [ErrNotDone] if their context ends there.
+// Share one Client. Concurrent calls for single keys, short batches of gets, and short transactions of writes are merged
+// onto one connection to each node, which costs both sides far less. Each keeps its own result, deadline and guarantees,
+// and none waits for company. Calls through an HTTP proxy, or to a node before 0.16.0, are not merged. When a node is
+// overloaded, the calls that it could not answer in time wait in the Client, and fail with [ErrNotDone] if their context
+// ends there.
 //
 // # Errors and retries
 //
