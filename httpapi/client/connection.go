@@ -17,7 +17,7 @@ import (
 //
 //	request                                  waits for the window   connection
 //	for one key, with a small body           yes                    the shared one if it is open, or else its own
-//	a batch of a few gets                    yes                    as for one key
+//	a batch of a few gets                    no                     as for one key
 //	a transaction of few writes, no gets     yes                    as for one key
 //	another small transaction                yes                    its own
 //	a long poll, a large body, all others    no                     its own
@@ -82,8 +82,14 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 
 	keys := a.call.txnKeys
 	if keys == nil {
-		keys = []string{a.call.key()} // batches have none, so many of them get a window of their own, like a hot key
+		keys = []string{a.call.key()}
 	}
+	if a.call.isFewGets { // they all count under the empty key, so in a window those that wait for a lock would hold up the others
+		overlaps := n.hotKeys.add(keys, 1)
+		defer n.hotKeys.add(keys, -1)
+		return a.sendShort(fields, overlaps)
+	}
+
 	w := cmp.Or(n.hotKeys.windowFor(keys), &n.window)
 	if err := w.enter(a.ctx, &a.ticket); err != nil {
 		return nil, err

@@ -19,7 +19,7 @@ const (
 	connectTimeout = 5 * time.Second
 	// lookupTimeout is how long a node may take to name its cluster, or to show its ring.
 	lookupTimeout = 5 * time.Second
-	// refusalTime is how long a node without a quorum holds a request before it refuses it.
+	// refusalTime is enough for a node to find that it has no quorum, and to refuse a request.
 	refusalTime = 5 * time.Second
 	// idleTimeout is how long a node may send nothing in the middle of a response. It is needed because a hung
 	// node does not close its connections.

@@ -94,11 +94,18 @@ func (co *coordinator) areAtRest(looks []Look) (bool, error) {
 	co.cluster.Look(looks)
 	for i := range looks {
 		l := &looks[i]
+		if l.Err != nil && co.hasCondition() {
+			return false, nil // with locks, a failed condition refuses the request even if another key cannot be read
+		}
 		if l.Err != nil {
 			return false, co.failedIn(co.cluster.PartitionOf(l.Key), l.Err)
 		}
 	}
 	return !slices.ContainsFunc(looks, func(l Look) bool { return !l.AtRest }), nil
+}
+
+func (co *coordinator) hasCondition() bool {
+	return slices.ContainsFunc(co.req.Lines, func(l Line) bool { return !l.Op.Condition.Always() })
 }
 
 func valueBytes(looks []Look) (bytes int) {
