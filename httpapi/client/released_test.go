@@ -66,6 +66,7 @@ type (
 		Update(ctx context.Context, keys []string, f func(map[string]client.Value) ([]record.Operation, error)) error
 		Wait(ctx context.Context, key string, version client.Version) (client.Value, error)
 		Watch(ctx context.Context, w client.Watching) iter.Seq2[record.Event, error]
+		Follow(ctx context.Context, prefix string) iter.Seq2[map[string]record.Record, error]
 	}
 	releasedLock interface {
 		Context() context.Context
@@ -149,7 +150,7 @@ var _ = []any{
 	client.Error{Request: text, Status: number, Detail: text, Unknown: yes, Version: client.Version(large), Err: io.EOF},
 	client.ForgetReport{Lost: number, Gone: yes, RolledBack: number, Shortfall: int64(number)},
 	client.JoinReport{AlreadyMember: yes, Imported: number, Replaced: number, Lost: number, Waiting: number, Damaged: number},
-	client.Listing{Prefix: text, After: text, Delimiter: text, Values: yes},
+	client.Listing{Prefix: text, After: text, Before: text, Reverse: yes, Limit: number, Delimiter: text, Values: yes},
 	client.OpenedBackup{Cluster: text, Time: time.Time{}, Keys: number, Prefix: text, Consistent: yes},
 	client.Peer{ID: text, Name: text, Address: text, Zone: text, State: text, Silent: yes, Importing: yes},
 	client.Place{Version: large, Partition: number, Epoch: large, Term: large, Primary: client.Peer{}, InSync: []client.Peer{},
