@@ -14,6 +14,7 @@ import { readFileSync } from "node:fs"
 import http from "node:http"
 import https from "node:https"
 import process from "node:process"
+import { setImmediate } from "node:timers"
 import { urlToHttpOptions } from "node:url"
 
 import { Table as FetchTable } from "./dht.js"
@@ -37,13 +38,18 @@ if (!("Bun" in globalThis || "Deno" in globalThis)) Reflect.set(Table, Symbol.fo
 function send(node, { method, path, headers, body }, control) {
 	return new Promise((resolve, reject) => {
 		let hasConnected = false
+		let isWritten = false
+		let hasEnded = false // by an error, or by a response such as a dismissal
 		/** @param {unknown} cause */
-		const fail = cause => reject(Object.assign(new Error("the request has failed", { cause }), { isUnsent: !hasConnected }))
+		const fail = cause => {
+			hasEnded = true
+			reject(Object.assign(new Error("the request has failed", { cause }), { isUnsent: !hasConnected || !isWritten }))
+		}
 
 		/** @type {http.ClientRequest} */
 		let request
 		try {
-			request = poolOf(node).request(method, path, headers)
+			request = poolOf(node).request(method, path, headers, body)
 		} catch (error) {
 			return fail(error)
 		}
@@ -58,6 +64,8 @@ function send(node, { method, path, headers, body }, control) {
 			fail(new Error("a proxy has switched protocols"))
 		})
 		request.on("response", response => {
+			hasEnded = true
+
 			// Otherwise a response without a length would seem to be whole.
 			request.on("error", error => response.complete || response.destroy(error))
 
@@ -67,7 +75,12 @@ function send(node, { method, path, headers, body }, control) {
 			else fail(new Error(`a proxy has encoded it with ${encoding}: make it honour Accept-Encoding`))
 		})
 		control.onAbort(() => request.destroy(control.reason)) // After the end of the response, this spares the connection.
-		request.end(body)
+
+		// The requests of one turn of the event loop leave together. The nodes then wake up less often, and need half the CPU.
+		setImmediate(() => {
+			isWritten = !hasEnded
+			if (isWritten) request.end(body)
+		})
 	})
 }
 
@@ -131,6 +144,7 @@ class Pool {
 	#library
 	#agent
 	#address
+	#host
 	#prefix
 
 	/** @param {URL} url */
@@ -139,6 +153,7 @@ class Pool {
 		this.#library = isSecure ? https : http
 		this.#agent = newAgent(isSecure)
 		this.#address = urlToHttpOptions(url)
+		this.#host = url.host
 		this.#prefix = url.pathname.replace(/\/$/, "")
 
 		this.#agent.on("free", socket => lastUses.set(socket, { endedAt: Date.now(), bytesRead: socket.bytesRead }))
@@ -148,11 +163,17 @@ class Pool {
 	 * @param {string} method
 	 * @param {string} path
 	 * @param {{[name: string]: string}} headers
+	 * @param {Uint8Array} [body]
 	 */
-	request(method, path, headers) {
+	request(method, path, headers, body) {
+		// node:http sends a list as it is, and would copy an object into a map first.
+		const list = ["Host", this.#host]
+		for (const [name, value] of Object.entries(headers)) list.push(name, value)
+		if (method === "POST" || method === "PATCH") list.push("Content-Length", String(body?.length ?? 0))
+
 		this.#dropStale()
 		const { hostname, port } = this.#address
-		return this.#library.request({ agent: this.#agent, hostname, port, method, path: this.#prefix + path, headers })
+		return this.#library.request({ agent: this.#agent, hostname, port, method, path: this.#prefix + path, headers: list })
 	}
 
 	/** Closes idle connections until the newest, which the agent takes, is usable. A write on a stale one would end with Unknown. */

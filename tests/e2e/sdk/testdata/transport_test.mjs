@@ -114,6 +114,18 @@ test("survives an abort between the last chunk and the end of a response", patie
 	await assert.rejects(events.next(), { name: "AbortError" })
 })
 
+test("sends a write again that had not left when its connection closed", patience, async t => {
+	const node = await startNode(t)
+	const table = new Table(node.address)
+	await table.put("k", "v")
+	await new Promise(setImmediate) // From here, the event loop polls once more before a request leaves.
+
+	node.sockets[0].destroy()
+	await table.put("k", "v")
+
+	assert.equal(node.sockets.length, 2)
+})
+
 test("does not resend a write when a used connection breaks", patience, async t => {
 	let requests = 0
 	const node = await startNode(t, (request, response) => (++requests === 2 ? request.socket.destroy() : response.end()))
