@@ -53,6 +53,7 @@ func (q *List) request(c *wire.Coder) {
 	if hasBefore {
 		c.Bytes(&q.Before)
 	}
+	c.Check(hasBefore == (len(q.Before) > 0 || q.Reverse))
 }
 
 // codeShare codes a list of partitions, or else an empty list and ledAt.

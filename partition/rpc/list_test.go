@@ -31,3 +31,15 @@ func TestLedAtReplacesPartitionsOnTheWire(t *testing.T) {
 		}
 	}
 }
+
+func TestListWhoseFlagsContradictItsEndIsMalformed(t *testing.T) {
+	for name, request := range map[string]string{
+		"reverse without the field": "6c2000000009000000",
+		"forward with an empty end": "6c100000000900000000",
+	} {
+		body, _ := hex.DecodeString(request)
+		if got, err := DecodeRequest(body); err == nil {
+			t.Errorf("%s is decoded as %+v", name, got)
+		}
+	}
+}
