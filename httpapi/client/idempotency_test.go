@@ -15,7 +15,6 @@ import (
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
-	"pipelinedht/partition/txn"
 )
 
 // The tests in tests/e2e/sdk hold all clients to the same rules. These are for what only Go has.
@@ -301,7 +300,7 @@ func TestRenewalOutlastsAPauseOfItsOnlyNode(t *testing.T) {
 			time.Sleep(time.Until(thaw))
 			w.Header().Set(errcode.Header, errcode.Unavailable)
 			w.Header().Set("Retry-After", "1")
-			http.Error(w, txn.ErrStale.Error(), http.StatusServiceUnavailable)
+			http.Error(w, "this node was paused, and the request may have waited too long", http.StatusServiceUnavailable)
 		}})
 
 		mustSucceed(t, callRenew(m.within(time.Minute), m.network.Client(m.a.address)))

@@ -17,7 +17,8 @@ type Arrival interface {
 	IsStale() bool
 }
 
-// ErrStale refuses a request with an idempotency key whose Arrival is stale.
+// ErrStale refuses a request with an idempotency key whose Arrival is stale. It has no code of its own, so the Go client
+// knows it by its first words.
 var ErrStale = fmt.Errorf("%w: this node was paused, and the request may have waited too long to be recognized as a retry: "+
 	"send it again with the same idempotency key", partition.ErrUnavailable)
 

@@ -2,6 +2,7 @@ package txn
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"pipelinedht/partition"
@@ -27,5 +28,11 @@ func TestOnlyStaleRequestWithIdempotencyKeyIsRefused(t *testing.T) {
 		if !errors.Is(err, c.want) || (err != nil && len(cluster.sent) > 0) {
 			t.Errorf("%+v: got %v after %d steps", c, err, len(cluster.sent))
 		}
+	}
+}
+
+func TestStaleRefusalKeepsTheWordsThatClientsKnow(t *testing.T) {
+	if !strings.Contains(ErrStale.Error(), "this node was paused") {
+		t.Errorf("the Go client would not send its write again after %q", ErrStale)
 	}
 }
