@@ -142,5 +142,7 @@ for (const [number, one] of cases.entries()) {
 const records = await all(table.records(prefix + "/"))
 console.log(JSON.stringify(Object.fromEntries(cases.map(({ call, argument, folder, result }) => {
 	const stored = shown(records.filter(record => record.key.startsWith(folder)))
-	return [`${call} with ${argument}`, `${result}; stored: ${stored}`.replaceAll(folder, "").replace(/\b\d{16}\b/g, "a version")]
+	// An error names its request, in which the folder is escaped.
+	const outcome = `${result}; stored: ${stored}`.replaceAll(folder, "").replaceAll(encodeURIComponent(folder), "")
+	return [`${call} with ${argument}`, outcome.replace(/\b\d{16}\b/g, "a version")]
 }))))
