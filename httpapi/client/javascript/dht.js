@@ -1206,6 +1206,10 @@ class Answer {
 		return this.status >= 300 && this.status < 500 && this.status !== elsewhere
 	}
 
+	get isFinal() {
+		return this.isSuccess || this.isRefusal
+	}
+
 	get isFull() {
 		return this.status === 503 && this.code === "no_space"
 	}
@@ -1515,7 +1519,7 @@ class Nodes {
 
 			const askedAll = attempts % this.#balancer.size === 0
 			// fetch does not tell whether it has connected. The dial may be slow, or only this connection silent.
-			const mayStillConnect = hedge.overdue && (attempts === 1 || age() < dialTimeout)
+			const mayStillConnect = hedge.firstOverdue && (attempts === 1 || age() < dialTimeout)
 			const areWrong = askedAll && !this.#balancer.hasConnected && !mayStillConnect // the addresses
 			const isLate = now() > until && attempts >= minAttempts
 			const isLast = areWrong || isLate || !answer.allowsAnother
@@ -1772,7 +1776,7 @@ class Nodes {
 			const until = now() + Math.min(this.timeout, dialTimeout)
 			yield hedge.run(turn, hedged => this.#attempt(node, getReady, until, false, hedged))
 		}
-		if (hedge.overdue && !this.#balancer.isAnyUp) yield hedge.overdue
+		if (hedge.firstOverdue && !this.#balancer.isAnyUp) yield hedge.firstOverdue
 	}
 
 	/**
@@ -1787,7 +1791,7 @@ class Nodes {
 		let answer
 		for await (answer of this.#readiness(hedge)) {
 			if (this.#cluster) return undefined // Another lookup was faster.
-			if (answer.isSuccess || answer.isRefusal) { // A proxy may refuse this path.
+			if (answer.isFinal) { // A proxy may refuse this path.
 				this.#cluster = answer.cluster
 				this.#balancer.current = answer.node
 				return
@@ -1994,18 +1998,18 @@ class Control {
  * @typedef {{turn: number, control: Control, onOverdue: (timeout: Answer) => void}} Hedged
  */
 
-/**
- * The attempts of one call. The first that is overdue stays open, and its answer still counts. At most two are open, so that
- * a call does not feed an overload.
- */
+/** The attempts of one call. Those that are overdue stay open, and their answers still count. */
 class Hedge {
-	/** @type {Promise<Answer> | undefined} */
-	overdue
-	/** @type {Control | undefined} */
-	#control // of the overdue attempt
+	/** @type {Map<Control, Promise<Answer>>} */
+	#overdue = new Map() // without those that have failed
+
+	/** @returns {Promise<Answer> | undefined} */
+	get firstOverdue() {
+		return this.#overdue.values().next().value
+	}
 
 	/**
-	 * Starts an attempt, and returns its answer, its timeout, or the answer to the overdue one.
+	 * Starts an attempt, and returns its answer, its timeout, or the answer to an overdue one.
 	 * @param {number} turn
 	 * @param {(hedged: Hedged) => Promise<Answer>} start
 	 * @returns {Promise<Answer>}
@@ -2013,39 +2017,38 @@ class Hedge {
 	run(turn, start) {
 		return new Promise((resolve, reject) => {
 			const control = new Control()
-			/** @param {Answer} timeout */
-			const onOverdue = timeout => {
-				if (this.overdue) control.abort(superseded)
-				else this.#keep(attempt, control)
-				resolve(timeout)
-			}
 			let hasEnded = false
-			const attempt = start({ turn, control, onOverdue })
-			attempt.then(answer => {
+			/** @param {Answer} answer */
+			const end = answer => {
 				hasEnded = true
 				resolve(answer)
+			}
+
+			/** @param {Answer} timeout */
+			const onOverdue = timeout => {
+				if (this.#overdue.size < maxOverdue) this.#overdue.set(control, attempt)
+				else control.abort(superseded)
+				end(timeout)
+			}
+			const attempt = start({ turn, control, onOverdue })
+			attempt.then(answer => {
+				if (!answer.isFinal) this.#overdue.delete(control)
+				end(answer)
 			}, reject)
 
-			this.overdue?.then(answer => {
-				if (hasEnded || !(answer.isSuccess || answer.isRefusal)) return
-				control.abort(superseded)
-				this.#control = undefined // The caller may go on to read its stream.
-				resolve(Object.assign(answer, { repeated: true }))
-			}, reject)
+			for (const [earlier, pending] of this.#overdue) {
+				pending.then(answer => {
+					if (hasEnded || !answer.isFinal) return
+					control.abort(superseded)
+					this.#overdue.delete(earlier) // The caller may go on to read its stream.
+					end(Object.assign(answer, { repeated: true }))
+				}, reject)
+			}
 		})
 	}
 
-	/**
-	 * @param {Promise<Answer>} attempt
-	 * @param {Control} control
-	 */
-	#keep(attempt, control) {
-		this.overdue = attempt
-		this.#control = control
-	}
-
 	close() {
-		this.#control?.abort(superseded)
+		for (const control of this.#overdue.keys()) control.abort(superseded)
 	}
 }
 
@@ -2426,6 +2429,7 @@ const spreadCalls = 5 // After so many calls, a table picks a node at random.
 const spreadAfter = 1 // least seconds from its first call until then
 const spreadTimeout = 0.5 // most seconds that this call spends on measuring round trips
 const spreadSlack = 0.1 // seconds for the handshakes with all nodes, beyond the round trips
+const maxOverdue = 4 // attempts that a call keeps open; only a watch or a lookup waits for more turns than that
 const dialTimeout = 10 // seconds after which Node gives up a dial
 const cleanupTimeout = 5 // seconds for each step of giving up a lock
 const quickestRestart = 4 // seconds, of a whole cluster; after these, Node needs a new connection anyway

@@ -1721,7 +1721,7 @@ class _Nodes:
                 overdue.pop().close()
 
     async def _retry(self, request: _Request, overdue: list[_Response]) -> _Answer:
-        """Makes the attempts of a call. The first that is overdue stays open, and its answer still counts.
+        """Makes the attempts of a call. Those that are overdue stay open, and their answers still count.
 
         An attempt that was given up may arrive at any later time. So only these writes are sent again when
         they may have been sent before:
@@ -1756,8 +1756,9 @@ class _Nodes:
                 limit = max(_RESUME_TIMEOUT if request.on_wait else 0.1, min(limit, _MAX_TIMEOUT))
                 answer = await self._attempt(node, request, limit, overdue if is_quick else None)
 
-            if overdue and not (answer.is_success() or answer.is_refusal()) and await overdue[0].has_input():
-                answer = await self._exchange(overdue.pop(0), request, min(per_attempt, _MAX_TIMEOUT))
+            while not (answer.is_success() or answer.is_refusal()) and (late := await _with_input(overdue)):
+                overdue.remove(late)
+                answer = await self._exchange(late, request, min(per_attempt, _MAX_TIMEOUT))
             if answer.is_success():
                 if self._cluster == "*":
                     self._cluster = answer.cluster()
@@ -1921,7 +1922,7 @@ class _Nodes:
     async def _check_silence(self, request: _Request, overdue: Optional[list[_Response]], response: _Response,
                              left: float) -> None:
         """Runs while a request hears nothing. It raises socket.timeout if the request should go elsewhere."""
-        if overdue and await overdue[0].has_input():
+        if overdue and await _with_input(overdue):
             raise socket.timeout("an earlier attempt has a response")
 
         endpoint = response.endpoint
@@ -1956,8 +1957,7 @@ class _Nodes:
             _raise_if_from_signal(error)
             response.endpoint.note_failure(error)
             is_overdue = isinstance(error, socket.timeout) and response.is_requested and not response.status
-            # A call has at most two attempts open, so that it does not feed an overload.
-            if is_overdue and overdue is not None and (not overdue or await overdue[0].has_input()):
+            if is_overdue and overdue is not None and len(overdue) < _MAX_OVERDUE:
                 overdue.append(response)
                 stays_open = True
             return _Answer(node, 0, f"no response: {error}".encode())
@@ -1988,6 +1988,14 @@ class _Nodes:
         if self._token:
             head += f"Authorization: Bearer {self._token}\r\n"
         return (head + "\r\n").encode("utf-8", "surrogateescape")
+
+
+async def _with_input(responses: list[_Response]) -> Optional[_Response]:
+    """Returns the first response that has begun, or whose connection has broken."""
+    for response in responses:
+        if await response.has_input():
+            return response
+    return None
 
 
 class _Endpoint:
@@ -2839,6 +2847,7 @@ _RESUME_TIMEOUT = 15  # least seconds for a node to resume a watch, or to find t
 _MAX_REQUESTS = 64  # that an AsyncTable sends at once
 _MAX_REQUESTS_PER_KEY = 48  # The rest is left for other keys.
 _DIAL_TIMEOUT = 5  # seconds
+_MAX_OVERDUE = 4  # attempts that a call keeps open; only a watch waits for more turns than that
 _PROBE_AFTER = 1  # seconds that a request hears nothing before its node is probed
 _PROBE_TIMEOUT = 2  # seconds after which a node that has not answered a probe is silent
 _PROBE_INTERVAL = 2.4  # least seconds from one probe of a node to the next

@@ -90,6 +90,10 @@ var outageRules = []outageRule{
 		steps: "get shows new", attempts: "a( a)*",
 	},
 	{
+		name: "later overdue attempt counts", clients: allLanguages, timeout: 12, script: "HANG|SLOW200 new|HANG",
+		steps: "get shows new", attempts: "a( [ab])+",
+	},
+	{
 		name: "watch outlives overdue attempt", clients: scriptLanguages, alone: true, timeout: 12, script: "HANG|" + newState,
 		steps: "follow shows new, idle", attempts: "a a",
 	},
