@@ -961,6 +961,8 @@ class _Lease:
         except BaseException:  # Ctrl-C or a cancellation. The delete may not have been sent.
             await self._nodes.network.shield(self._abandon(self.token))
             raise
+        finally:
+            self._nodes.is_released = True
 
         if lost and report_loss:
             raise LockLost(f"{self._key}: another client may have held the lock before the block ended")
@@ -1536,9 +1538,11 @@ class _Nodes:
         self._may_move = True  # If all nodes are in another cluster, requests go there.
         self._levels: dict[str, tuple[_Level, _Stopwatch]] = {}  # by cluster; copies share them
         self.in_doubt: Optional[_Request] = None  # a lock's acquisition that has no definite answer yet
+        self.is_released = False  # The block of that lock has ended.
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        self.in_doubt = None  # Older pickles lack it.
+        self.in_doubt = None  # Older pickles lack these two.
+        self.is_released = False
         vars(self).update(state)
         if "balancer" not in state:  # It was pickled by 0.15.0 or earlier.
             self.balancer = _Balancer(self._addresses, self.network)
@@ -1565,6 +1569,11 @@ class _Nodes:
     def _is_worth_waiting(self) -> bool:
         """Reports whether to go on after all nodes have failed. Addresses that never worked may be wrong."""
         return self.balancer.is_any_up() if self._is_hurried else self.balancer.has_connected
+
+    def _end_needless_renewal(self, request: _Request) -> None:
+        """Raises if a renewal has outlived its lock. Unlike a task, its thread cannot be cancelled."""
+        if self.is_released and request.idempotent:
+            raise Unknown(f"{request.path}: the lock was released during its renewal")
 
     def ask(self, request: _Request) -> _Call[_Answer]:
         """Sends a request to one node after another until one of them has run or refused it."""
@@ -1747,6 +1756,7 @@ class _Nodes:
         min_attempts = len(self._addresses) if request.on_wait else 1
 
         for attempts in itertools.count(1):
+            self._end_needless_renewal(request)
             answer = None if self._cluster else await self._find_cluster()
             if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
                 if attempts > 1 or not request.idempotent:
@@ -1922,6 +1932,7 @@ class _Nodes:
     async def _check_silence(self, request: _Request, overdue: Optional[list[_Response]], response: _Response,
                              left: float) -> None:
         """Runs while a request hears nothing. It raises socket.timeout if the request should go elsewhere."""
+        self._end_needless_renewal(request)
         if overdue and await _with_input(overdue):
             raise socket.timeout("an earlier attempt has a response")
 

@@ -177,6 +177,21 @@ class FailoverTest(unittest.TestCase):
 
             self.assertEqual(self.table.get("k"), b"2")
 
+    def test_unanswered_renewal_ends_with_its_lock(self) -> None:
+        renewing = threading.Event()
+
+        def hang(handler: Handler) -> None:
+            renewing.set()
+            handler.server.ended.wait()
+
+        is_due = mock.patch.object(dht._Stopwatch, "elapsed", return_value=NEVER / 2)
+        with dht.Table(self.first.address) as table, table.lock("k", ttl=NEVER):
+            renewer, = (thread for thread in threading.enumerate() if thread.name == "lock k")
+            with mock.patch.object(Handler, "do_PATCH", hang), is_due:
+                renewing.wait()
+
+        renewer.join()
+
     @mock.patch("dht._SPREAD_AFTER", NEVER)
     @mock.patch("dht._AVOID_FAILED", 0)
     def test_leaves_a_sick_node_for_one_that_is_back(self) -> None:
