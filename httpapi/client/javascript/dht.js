@@ -1409,11 +1409,11 @@ class Nodes {
 	#token
 	#cluster // its ID; an answer to "*" tells it
 	isOfLock = false // Requests stay in one cluster, and after Unknown the caller finds out whether its write took effect.
-	/** @type {Promise<Answer | undefined> | undefined} */
+	/** @type {Lookup<Answer | undefined> | undefined} */
 	#looking // for the cluster
 	/** @type {Map<string, Level & {age: () => number}>} */
 	#levels = new Map() // by cluster; copies share them
-	/** @type {Promise<Level> | undefined} */
+	/** @type {Lookup<Level> | undefined} */
 	#readingLevel
 	/** @type {Request & {idempotencyKey: string} | undefined} */
 	inDoubt // a lock's acquisition that has no definite answer yet
@@ -1654,20 +1654,20 @@ class Nodes {
 		signal?.throwIfAborted()
 		const known = this.#knownLevel
 		if (known) return known
-		this.#readingLevel ??= this.#readLevel(key).finally(() => (this.#readingLevel = undefined))
+		this.#readingLevel ??= new Lookup(needless => this.#readLevel(key, needless).finally(() => (this.#readingLevel = undefined)))
 		return this.#awaitLookup(this.#readingLevel, signal)
 	}
 
 	/**
 	 * Waits for a lookup that calls share. If the caller gives up, the next call starts a new one at another node.
 	 * @template T
-	 * @param {Promise<T>} lookup
+	 * @param {Lookup<T>} lookup
 	 * @param {AbortSignal} [signal]
 	 */
 	async #awaitLookup(lookup, signal) {
 		const [node] = this.#balancer.inOrder()
 		try {
-			return await unlessAborted(signal, lookup)
+			return await lookup.join(signal)
 		} catch (error) {
 			if (signal?.aborted) {
 				this.#balancer.abandon(this.#balancer.endpoints[node], false)
@@ -1684,16 +1684,19 @@ class Nodes {
 		return known && (lasts || known.age() < levelTTL) ? known : undefined
 	}
 
-	/** @param {string} key */
-	async #readLevel(key) {
-		let failure = this.#cluster ? undefined : await this.#lookForCluster()
+	/**
+	 * @param {string} key
+	 * @param {AbortSignal} signal
+	 */
+	async #readLevel(key, signal) {
+		let failure = this.#cluster ? undefined : await this.#lookForCluster().join(signal)
 		if (failure) return { failure }
 
 		/** @type {Map<string, string>} */
 		const others = new Map() // nodes that are in other clusters
 		for (const node of this.#balancer.inOrder()) {
 			if (this.#knownLevel) break
-			const level = await this.#levelAt(node, key)
+			const level = await this.#levelAt(node, key, signal)
 			if (level.cluster && this.#cluster === "*") this.#cluster = level.cluster
 			const isFinal = !level.failure || level.failure.isSuccess || !level.failure.allowsAnother // A proxy may refuse the path.
 			if (isFinal) this.#levels.set(level.cluster ?? this.#cluster, { ...level, age: stopwatch() })
@@ -1713,19 +1716,20 @@ class Nodes {
 	 * Asks one node for the feature level.
 	 * @param {string} node
 	 * @param {string} key
+	 * @param {AbortSignal} signal
 	 * @returns {Promise<Level>}
 	 */
-	async #levelAt(node, key) {
+	async #levelAt(node, key, signal) {
 		const until = now() + Math.min(this.timeout, 5)
 		if (isCrossOrigin(node)) {
 			// A page of another origin may not read the ring. But any transaction that is decided proves the level.
 			const check = linesRequest(atomicPath, [{ op: "check", key, absent: true }])
-			const answer = await this.#attempt(node, { ...check, needsUpgrade: true }, until, false)
+			const answer = await this.#attempt(node, { ...check, needsUpgrade: true, signal }, until, false)
 			if (![200, 412].includes(answer.status)) return { failure: answer }
 			return answer.cluster === "*" ? {} : { cluster: answer.cluster, level: idempotencyLevel }
 		}
 
-		const answer = await this.#attempt(node, getRing, until, false)
+		const answer = await this.#attempt(node, { ...getRing, signal }, until, false)
 		const { cluster, level, peers } = answer.json ?? {}
 		return answer.isSuccess && cluster ? { cluster, level, isStandalone: peers?.length === 1 } : { failure: answer }
 	}
@@ -1759,22 +1763,23 @@ class Nodes {
 	/** Runs findCluster once for all who need it now. */
 	#lookForCluster() {
 		const hedge = new Hedge()
-		this.#looking ??= this.#findCluster(hedge).finally(() => {
+		this.#looking ??= new Lookup(needless => this.#findCluster(hedge, needless).finally(() => {
 			hedge.close()
 			this.#looking = undefined
-		})
+		}))
 		return this.#looking
 	}
 
 	/**
 	 * Yields what each node says of its readiness within a second. If none responds, the first gets the time of an only address.
 	 * @param {Hedge} hedge
+	 * @param {AbortSignal} signal
 	 */
-	async *#readiness(hedge) {
+	async *#readiness(hedge, signal) {
 		const turn = Math.min(this.timeout / 4, probeAfter)
 		for (const node of this.#balancer.inOrder()) {
 			const until = now() + Math.min(this.timeout, dialTimeout)
-			yield hedge.run(turn, hedged => this.#attempt(node, getReady, until, false, hedged))
+			yield hedge.run(turn, hedged => this.#attempt(node, { ...getReady, signal }, until, false, hedged))
 		}
 		if (hedge.firstOverdue && !this.#balancer.isAnyUp) yield hedge.firstOverdue
 	}
@@ -1783,13 +1788,14 @@ class Nodes {
 	 * Learns the cluster from a node that is ready. If none is, the answer of one says why. A node that has left
 	 * its cluster is not ready, and a read that goes on regardless must skip it.
 	 * @param {Hedge} hedge
+	 * @param {AbortSignal} signal
 	 */
-	async #findCluster(hedge) {
+	async #findCluster(hedge, signal) {
 		const clusters = new Set()
 		/** @type {string[]} */
 		const members = [] // the nodes that do not say that they have left
 		let answer
-		for await (answer of this.#readiness(hedge)) {
+		for await (answer of this.#readiness(hedge, signal)) {
 			if (this.#cluster) return undefined // Another lookup was faster.
 			if (answer.isFinal) { // A proxy may refuse this path.
 				this.#cluster = answer.cluster
@@ -1950,6 +1956,41 @@ class Nodes {
 	}
 }
 
+/**
+ * A lookup that calls share. It ends a second after the last of them has given up, so that a silent node holds up no exit.
+ * If it ended at once, calls with less time than the first handshake takes would never get a connection.
+ * @template T
+ */
+class Lookup {
+	#needless = new AbortController()
+	#callers = 0
+	#result
+	/** @type {ReturnType<typeof after> | undefined} */
+	#timer
+
+	/** @param {(needless: AbortSignal) => Promise<T>} look */
+	constructor(look) {
+		this.#result = look(this.#needless.signal).finally(() => clearTimeout(this.#timer))
+	}
+
+	/**
+	 * Waits for the result, or throws when the signal aborts.
+	 * @param {AbortSignal} [signal]
+	 * @returns {Promise<T>}
+	 */
+	join(signal) {
+		this.#callers++
+		clearTimeout(this.#timer)
+		return new Promise((resolve, reject) => {
+			const stopListening = whenAborted(signal, () => {
+				reject(signal?.reason)
+				if (--this.#callers === 0) this.#timer = after(probeAfter, () => this.#needless.abort())
+			})
+			this.#result.then(resolve, reject).finally(stopListening)
+		})
+	}
+}
+
 /** Ends one attempt. It is an AbortController that makes its signal only on demand, since that costs Node as much as a request. */
 class Control {
 	isAborted = false
@@ -1978,10 +2019,7 @@ class Control {
 	 * @param {AbortSignal} [signal]
 	 */
 	follow(signal) {
-		if (!signal) return
-		const abort = () => this.abort(signal.reason)
-		signal.addEventListener("abort", abort)
-		this.onAbort(() => signal.removeEventListener("abort", abort))
+		if (signal) this.onAbort(whenAborted(signal, () => this.abort(signal.reason)))
 	}
 
 	/** @param {unknown} [reason] */
@@ -2638,19 +2676,32 @@ function reserveConnection(node, done) {
 	return true
 }
 
+/** @type {WeakMap<AbortSignal, {callbacks: Set<() => void>, listener: () => void}>} */
+const listeners = new WeakMap()
+
 /**
- * Waits for a promise that others share, or throws when the signal aborts.
- * @template T
+ * Calls back when a signal aborts, unless the returned function is called first. All calls with one signal share a listener,
+ * because Node takes more than ten for a leak, and warns.
  * @param {AbortSignal | undefined} signal
- * @param {Promise<T>} promise
- * @returns {Promise<T>}
+ * @param {() => void} callBack
  */
-function unlessAborted(signal, promise) {
-	return new Promise((resolve, reject) => {
-		const abort = () => reject(signal?.reason)
-		signal?.addEventListener("abort", abort)
-		promise.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort))
-	})
+function whenAborted(signal, callBack) {
+	if (!signal) return () => {}
+	const { callbacks, listener } = listeners.get(signal) ?? newListener()
+	listeners.set(signal, { callbacks, listener })
+
+	if (callbacks.size === 0) signal.addEventListener("abort", listener)
+	callbacks.add(callBack)
+	return () => {
+		callbacks.delete(callBack)
+		if (callbacks.size === 0) signal.removeEventListener("abort", listener)
+	}
+}
+
+function newListener() {
+	/** @type {Set<() => void>} */
+	const callbacks = new Set()
+	return { callbacks, listener: () => callbacks.forEach(callBack => callBack()) }
 }
 
 const day = 24 * 3600
@@ -2706,11 +2757,11 @@ function sleep(seconds, signal) {
 	return /** @type {Promise<void>} */ (new Promise(resolve => {
 		const end = () => {
 			clearTimeout(timer)
-			signal?.removeEventListener("abort", end) // A lock sleeps often, with the same signal.
+			stopListening() // A lock sleeps often, with the same signal.
 			resolve()
 		}
 		const timer = after(signal?.aborted ? 0 : seconds, end)
-		signal?.addEventListener("abort", end)
+		const stopListening = whenAborted(signal, end)
 	}))
 }
 

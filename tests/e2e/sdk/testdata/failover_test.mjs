@@ -1,7 +1,7 @@
 // Tests the failover that only the JavaScript client has, against fake nodes. See runtimes_test.go.
 
 import assert from "node:assert/strict"
-import { once } from "node:events"
+import { getEventListeners, once } from "node:events"
 import { readFileSync } from "node:fs"
 import { createServer } from "node:http"
 import { Socket } from "node:net"
@@ -168,6 +168,62 @@ test("ends its probe and its overdue attempt with the call", patience, async t =
 
 	assert.equal(timers(), before) // So only the call can have closed them.
 	assert.notEqual((await Promise.all(closed)).length, 0)
+})
+
+test("ends a lookup that no call waits for", patience, async t => {
+	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+	const { serve } = first
+	const timers = () => process.getActiveResourcesInfo().filter(name => name === "Timeout").length
+	for (const path of ["/readyz", "/dht/ring"]) {
+		const table = new Table([first.address, second.address], never)
+		const control = new AbortController()
+		const closed = []
+		first.serve = second.serve = (request, response) => {
+			if (request.url !== path) return serve(request, response)
+			closed.push(once(response, "close"))
+			control.abort()
+		}
+		const before = timers()
+
+		await assert.rejects(table.add("k", 1, { signal: control.signal }), { name: "AbortError" })
+		await closed[0]
+
+		assert.equal(timers(), before, path)
+	}
+})
+
+test("keeps a lookup for the calls that still wait for it", patience, async t => {
+	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+	const table = new Table([first.address, second.address], never)
+	const control = new AbortController()
+	const { serve } = first
+	first.serve = second.serve = (request, response) => setTimeout(serve, request.url === "/readyz" ? 1200 : 0, request, response)
+
+	const [aborted, other] = [table.add("k", 1, { signal: control.signal }), table.add("k")]
+	control.abort()
+
+	await assert.rejects(aborted, { name: "AbortError" })
+	await other
+})
+
+// Node warns of a leak from the eleventh on.
+test("puts one listener on a signal that many calls share", patience, async t => {
+	const node = await startNode(t, 1)
+	const table = new Table(node.address, never)
+	const control = new AbortController()
+	const { signal } = control
+	const held = []
+	const allHaveArrived = new Promise(resolve => (node.serve = (_, response) => held.push(response) === 20 && resolve()))
+
+	const calls = Array.from({ length: 20 }, () => table.get("k", { signal }).catch(error => error.name))
+	await allHaveArrived
+	held[0].end()
+	await Promise.race(calls)
+	const listeners = getEventListeners(signal, "abort").length
+	control.abort()
+
+	assert.equal(listeners, 1)
+	assert.equal((await Promise.all(calls)).filter(end => end === "AbortError").length, 19)
 })
 
 test("sends only the add to a cluster of one", patience, async t => {
