@@ -32,7 +32,7 @@ type pool struct {
 	mu         sync.Mutex
 	nodes      map[[2]string]*node // by scheme and address
 	probeCtx   context.Context     // of the probes in flight; nil before the first
-	stopProbes context.CancelFunc
+	stopProbes context.CancelCauseFunc
 }
 
 func newPool(seeds []string, tlsCfg *tls.Config, tlsErr error) *pool {
@@ -84,7 +84,7 @@ func (p *pool) probeContext() context.Context {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.probeCtx == nil {
-		p.probeCtx, p.stopProbes = context.WithCancel(context.Background())
+		p.probeCtx, p.stopProbes = context.WithCancelCause(context.Background())
 	}
 	return p.probeCtx
 }
@@ -94,7 +94,7 @@ func (p *pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.probeCtx != nil {
-		p.stopProbes()
+		p.stopProbes(errAnswered) // with another cause, an attempt would suspect its node and probe it
 		p.probeCtx = nil
 		p.probes().CloseIdleConnections()
 	}

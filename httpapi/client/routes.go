@@ -65,19 +65,18 @@ func (s session) learnRoute(h http.Header) {
 
 func (s session) countForwarded() {
 	if s.cluster.forwarded.Add(1) == refreshThreshold {
-		go s.refreshRoutes()
+		go s.refreshRoutes(s.cluster.pool.probeContext())
 	}
 }
 
 // refreshRoutes reads the ring, and probes its members.
-func (s session) refreshRoutes() {
+func (s session) refreshRoutes(ctx context.Context) {
 	defer s.cluster.forwarded.Store(0) // which allows the next refresh
 	if time.Since(s.cluster.lastRefresh) < minRefreshInterval {
 		return
 	}
 	s.cluster.lastRefresh = time.Now()
 
-	ctx := context.Background()
 	l, err := s.currentNode().readLayout(ctx, retryTimeout)
 	if err != nil || l.cluster != s.targetCluster() {
 		return // for example, a proxy may refuse to show the ring

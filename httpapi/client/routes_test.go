@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pipelinedht/httpapi/client"
@@ -239,4 +240,20 @@ func TestRoutesIgnoreInvalidServedByHeader(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestCloseEndsTheSearchForRoutes(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.network.Client(m.a.address, m.b.address)
+		m.c.set(ailment{delay: 500 * time.Millisecond})
+		for m.c.count("/") == 0 {
+			mustSucceed(t, callGet(t.Context(), c))
+			synctest.Wait()
+		}
+
+		c.Close()
+		time.Sleep(time.Minute)
+
+		m.c.expect(t, "/", 1)
+	})
 }
