@@ -185,6 +185,43 @@ func TestQueueForAHotKeyFailsNoCall(t *testing.T) {
 	})
 }
 
+func TestHotKeyIsForgottenWithItsLastCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clientOfSlowNode(t, func(*http.Request) { time.Sleep(time.Millisecond) })
+
+		var callers sync.WaitGroup
+		for range 2 * hotAt {
+			callers.Go(func() { getWithin(c, "hot", time.Second) })
+		}
+		callers.Wait()
+
+		if kept := c.cluster.home.hotKeys.byKey; len(kept) > 0 {
+			t.Errorf("an idle Client keeps %v", kept)
+		}
+	})
+}
+
+func TestNoHedgeGoesToAnOverloadedNode(t *testing.T) {
+	for isOverloaded, want := range map[bool]int32{false: 2, true: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			var requests atomic.Int32
+			c := clientOfSlowNode(t, func(*http.Request) {
+				requests.Add(1)
+				time.Sleep(probeAfter * 3 / 2)
+			})
+			w := &c.cluster.home.window
+			w.wasLate = isOverloaded
+			w.lastAnswer = time.Now()
+
+			err := getWithin(c, "k", time.Minute)
+
+			if got := requests.Load(); err != nil || got != want {
+				t.Errorf("overloaded %v: got %d requests and %v, want %d", isOverloaded, got, err, want)
+			}
+		})
+	}
+}
+
 func TestRenewalOfALockPassesAFullWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientOfSlowNode(t, func(r *http.Request) {
