@@ -187,6 +187,9 @@ test("ends a lookup that no call waits for", patience, async t => {
 
 		await assert.rejects(table.add("k", 1, { signal: control.signal }), { name: "AbortError" })
 		await closed[0]
+		// The timer of an aborted dial ends when its socket has closed, between these two turns.
+		await new Promise(setImmediate)
+		await new Promise(setImmediate)
 
 		assert.equal(timers(), before, path)
 	}
