@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// valuesBucket is where raft-boltdb keeps the values of its StableStore.
-var valuesBucket = []byte("conf")
+// The buckets in which raft-boltdb keeps the values of its StableStore, and the log.
+var valuesBucket, entriesBucket = []byte("conf"), []byte("logs")
 
 type pair struct{ key, value []byte }
 

@@ -95,6 +95,10 @@
 //	effect   If one digit of a snapshot's index is corrupt, the node skips entries.
 //	fix      Store: everything that is stored has a checksum.
 //
+//	bug      bbolt trusts the headers of its pages, and its list of free ones.
+//	effect   After one bad bit the log is shorter, a page in use is overwritten, or the start takes all memory.
+//	fix      verifyPages.
+//
 //	bug      Snapshots in memory are listed before they are complete.
 //	effect   A follower can get half a snapshot.
 //	fix      sink: a snapshot is stored when it is closed.

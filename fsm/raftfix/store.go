@@ -82,15 +82,15 @@ func newStore(inner backend, closeInner func() error, fatal func(error)) *Store 
 func OpenStore(path string, fatal func(error)) (*Store, error) {
 	var db *raftboltdb.BoltStore
 	err := catchPanic(func() (err error) {
+		if err := verifyClosedFile(path); err != nil {
+			return err
+		}
 		db, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: lockTimeout}})
 		return err
 	})
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return nil, ErrLocked
-	case errors.Is(err, bolterrors.ErrInvalid), errors.Is(err, bolterrors.ErrChecksum),
-		errors.Is(err, bolterrors.ErrVersionMismatch):
-		return nil, fmt.Errorf("%w (%w)", ErrDamaged, err)
 	case err != nil:
 		return nil, err
 	}

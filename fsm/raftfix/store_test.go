@@ -101,8 +101,8 @@ func TestStoreDetectsTruncatedFile(t *testing.T) {
 		if err := os.Truncate(path, size); err != nil {
 			t.Fatal(err)
 		}
-		if err := startOnStore(t, path); err == nil {
-			t.Errorf("cut to %d bytes: opened", size)
+		if err := startOnStore(t, path); !errors.Is(err, ErrDamaged) {
+			t.Errorf("cut to %d bytes: %v, want %v", size, err, ErrDamaged)
 		}
 	}
 }

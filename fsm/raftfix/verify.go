@@ -3,10 +3,14 @@ package raftfix
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"os"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 // Verify reads all values and entries of a file, which Raft itself may not do until the next start. It returns ErrDamaged
@@ -17,11 +21,36 @@ func (s *Store) Verify() error {
 		return nil
 	}
 
-	err := catchPanic(func() error { return cmp.Or(s.verifyDisk(), databaseOf(file).View(verifyValues), s.verifyEntries()) })
+	db := databaseOf(file)
+	err := catchPanic(func() error {
+		if err := cmp.Or(s.verifyDisk(), db.View(verifyPages)); err != nil {
+			return err // bbolt must not follow such pages
+		}
+		return cmp.Or(db.View(verifyValues), s.verifyEntries())
+	})
 	if !errors.Is(err, ErrDamaged) {
 		return nil
 	}
 	return err
+}
+
+// verifyClosedFile is verifyPages for a file that may not exist yet. It only reads, because raft-boltdb commits as it opens
+// a file.
+func verifyClosedFile(path string) error {
+	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
+		return nil
+	}
+
+	db, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	if _, isSystemError := errors.AsType[syscall.Errno](err); isSystemError || errors.Is(err, bolterrors.ErrTimeout) {
+		return err
+	}
+	if err != nil { // any other error of a reader is about what the file contains
+		return fmt.Errorf("%w (%w)", ErrDamaged, err)
+	}
+	defer db.Close()
+
+	return db.View(verifyPages)
 }
 
 func verifyValues(tx *bbolt.Tx) error {
