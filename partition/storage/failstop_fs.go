@@ -51,12 +51,18 @@ func (f failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 	if c == compactionCategory {
 		return f.createForCompaction(name, c)
 	}
-	return f.openForWrite(func() (vfs.File, error) { return preallocateIfWAL(name)(f.FS.Create(name, c)) })
+	return f.openForWrite(func() (vfs.File, error) { return f.wrapIfWAL(name)(f.FS.Create(name, c)) })
 }
 
 func (f failStopFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	watch := &f.failure.reads
 	defer watch.end(watch.begin())
+
+	if isWAL(name) {
+		if err := checkWAL(f.FS, name); err != nil {
+			return nil, err
+		}
+	}
 
 	file, err := f.FS.Open(name, o...)
 	if err != nil {
@@ -113,7 +119,7 @@ func syncDir(fsys vfs.FS, dir string) error {
 }
 
 func (f failStopFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return f.openForWrite(func() (vfs.File, error) { return preallocateIfWAL(name)(f.FS.ReuseForWrite(old, name, c)) })
+	return f.openForWrite(func() (vfs.File, error) { return f.wrapIfWAL(name)(f.FS.ReuseForWrite(old, name, c)) })
 }
 
 func (f failStopFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {

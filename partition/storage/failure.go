@@ -24,6 +24,7 @@ type failure struct {
 	damage    knownDamage
 	excisions excisions
 	witness   atomic.Pointer[manifestWitness] // of the manifest that is being written; nil before its first fsync
+	wal       atomic.Pointer[preallocatedWAL] // the one that is being written
 }
 
 // err returns ErrFailed with its cause after a failure, else nil.

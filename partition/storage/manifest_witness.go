@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,8 +36,20 @@ type manifestWitness struct {
 	synced   int64  // bytes
 }
 
-func (w *manifestWitness) name() string {
-	return fmt.Sprintf("%s%s.%d", witnessPrefix, w.manifest, w.synced)
+func witnessName(file string, synced int64) string {
+	return fmt.Sprintf("%s%s.%d", witnessPrefix, file, synced)
+}
+
+// witnessedBytes returns how much of a file was synced, or 0 if it has no witness.
+func witnessedBytes(fsys vfs.FS, dir, file string) (synced int64, err error) {
+	names, err := fsys.List(dir)
+	for _, name := range names {
+		if digits, ok := strings.CutPrefix(name, witnessPrefix+file+"."); ok {
+			n, _ := strconv.ParseInt(digits, 10, 64)
+			synced = max(synced, n)
+		}
+	}
+	return synced, err
 }
 
 // verify returns a corruption error unless all that was synced of the manifest can be read.
@@ -70,17 +83,11 @@ func readRecords(records *record.Reader) (end int64, err error) {
 
 // checkManifest compares the current manifest with its witness, if it has one.
 func checkManifest(fsys vfs.FS, dir, manifest string) error {
-	names, err := fsys.List(dir)
+	synced, err := witnessedBytes(fsys, dir, manifest)
 	if err != nil {
 		return err
 	}
-	witness := manifestWitness{manifest: manifest}
-	for _, name := range names {
-		if digits, ok := strings.CutPrefix(name, witnessPrefix+manifest+"."); ok {
-			synced, _ := strconv.ParseInt(digits, 10, 64)
-			witness.synced = max(witness.synced, synced)
-		}
-	}
+	witness := manifestWitness{manifest, synced}
 
 	file, err := fsys.Open(fsys.PathJoin(dir, manifest))
 	if err == nil {
@@ -104,7 +111,7 @@ type witnessedManifest struct {
 
 func (f failStopFS) createManifest(path string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	m := &witnessedManifest{fs: f, dir: f.PathDir(path), written: manifestWitness{manifest: f.PathBase(path)}}
-	err := m.removeStaleWitnesses()
+	err := removeStaleWitnesses(f.FS, m.dir)
 	if err == nil {
 		m.File, err = f.FS.Create(path, c)
 	}
@@ -114,16 +121,14 @@ func (f failStopFS) createManifest(path string, c vfs.DiskWriteCategory) (vfs.Fi
 	return m, nil
 }
 
-// removeStaleWitnesses removes those whose manifests are gone. A crash may have left one with the number of the new
+// removeStaleWitnesses removes those whose files are gone. A crash may have left one with the number of the new
 // manifest. The removal is durable before that is used, because failStopFS syncs the directory before it creates a marker.
-func (m *witnessedManifest) removeStaleWitnesses() error {
-	fsys := m.fs.FS
-	names, err := fsys.List(m.dir)
+func removeStaleWitnesses(fsys vfs.FS, dir string) error {
+	names, err := fsys.List(dir)
 	for _, name := range names {
 		rest, isWitness := strings.CutPrefix(name, witnessPrefix)
-		manifest, _, _ := strings.Cut(rest, ".")
-		if isWitness && !slices.Contains(names, manifest) {
-			err = errors.Join(err, fsys.Remove(fsys.PathJoin(m.dir, name)))
+		if isWitness && !slices.Contains(names, strings.TrimSuffix(rest, filepath.Ext(rest))) {
+			err = errors.Join(err, fsys.Remove(fsys.PathJoin(dir, name)))
 		}
 	}
 	return err
@@ -145,7 +150,7 @@ func (m *witnessedManifest) Sync() error {
 	if err := m.fs.failure.err(); err != nil {
 		return err
 	}
-	return m.moveWitness(m.fs.PathJoin(m.dir, m.written.name()))
+	return m.moveWitness(m.fs.PathJoin(m.dir, witnessName(m.written.manifest, m.written.synced)))
 }
 
 // moveWitness renames the witness, or creates it if there is none.
@@ -158,7 +163,11 @@ func (m *witnessedManifest) moveWitness(to string) error {
 		}
 	}
 
-	file, err := m.fs.FS.Create(to, vfs.WriteCategoryUnspecified)
+	return createWitness(m.fs.FS, to)
+}
+
+func createWitness(fsys vfs.FS, path string) error {
+	file, err := fsys.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}

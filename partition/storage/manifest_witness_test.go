@@ -59,7 +59,7 @@ func TestStoreOpensAfterDowngrade(t *testing.T) {
 		closeStore(t, openNoCleanup(t, fs))
 	}
 
-	witnesses := slices.DeleteFunc(listFiles(t, fs), func(name string) bool { return !strings.HasPrefix(name, "synced.") })
+	witnesses := slices.DeleteFunc(listFiles(t, fs), func(name string) bool { return !strings.HasPrefix(name, "synced.MANIFEST") })
 	if len(witnesses) > 2 {
 		t.Errorf("witnesses pile up: %v", witnesses)
 	}
@@ -101,6 +101,7 @@ func TestPowerLossDuringRepairRaisesNoAlarm(t *testing.T) {
 			}
 		})
 	}
+	t.Logf("%d power losses", losses)
 }
 
 func powerLossesDuringRepair(t *testing.T, rng *rand.Rand) (left []*vfs.MemFS) {

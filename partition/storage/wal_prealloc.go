@@ -14,6 +14,7 @@ import (
 // record.
 type preallocatedWAL struct {
 	vfs.File
+	path    string
 	written int64 // length of the WAL
 	size    int64 // length of the file, zeros included
 }
@@ -21,18 +22,24 @@ type preallocatedWAL struct {
 // zeros is read-only.
 var zeros [256 << 10]byte
 
-// preallocateIfWAL returns a wrapper for the result of opening a file that will be written from its start. It turns a
-// WAL into a preallocatedWAL.
-func preallocateIfWAL(name string) func(vfs.File, error) (vfs.File, error) {
+func isWAL(path string) bool { return strings.HasSuffix(path, ".log") }
+
+// wrapIfWAL returns a wrapper for the result of opening a file that will be written from its start. It turns a WAL into a
+// preallocatedWAL, and gives the one before it a witness.
+func (f failStopFS) wrapIfWAL(path string) func(vfs.File, error) (vfs.File, error) {
 	return func(file vfs.File, err error) (vfs.File, error) {
-		if err != nil || !strings.HasSuffix(name, ".log") {
+		if err != nil || !isWAL(path) {
 			return file, err
 		}
-		w := &preallocatedWAL{File: file}
+
+		w := &preallocatedWAL{File: file, path: path}
 		if info, err := file.Stat(); err == nil {
 			w.size = info.Size() // not 0 if the file is recycled
 		}
-		return w, nil
+		if previous := f.failure.wal.Swap(w); previous != nil {
+			err = witnessWAL(f.FS, previous)
+		}
+		return w, err
 	}
 }
 
