@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -50,6 +51,32 @@ func TestScrubRestsForADayUnlessItHasMissedAFile(t *testing.T) {
 		}
 		if ended := s.endedAt.Load(); ended == nil || ended.Sub(start) > time.Minute {
 			t.Errorf("the last whole pass has ended at %v, want the first", ended)
+		}
+	})
+}
+
+func TestScrubIsSlowButReads100GBWithinAWeek(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const values, valueBytes, week = 2000, 3 << 10, 7 * 24 * time.Hour
+		logger := slog.New(slog.DiscardHandler)
+		options := storage.Options{Dir: "data", FS: vfs.NewMem(), Logger: logger}
+		store, err := storage.Open(options)
+		harness.Must(t, err)
+		meta := make(map[string][]byte)
+		for i := range values {
+			meta[tableKey(i)] = []byte(incompressibleValue(i))
+		}
+		harness.Must(t, errors.Join(store.SetMeta(meta), store.Close()))
+		store, err = storage.Open(options)
+		harness.Must(t, err)
+		defer store.Close()
+
+		s := &scrubber{store: store, verifyRaft: func() error { return nil }, pacer: newPacer(0), logger: logger}
+		start := time.Now()
+		harness.Must(t, s.runPass(t.Context()))
+
+		if rate := values * valueBytes / time.Since(start).Seconds(); rate > 2*scrubRate || rate*week.Seconds() < 100e9 {
+			t.Errorf("the scrub reads %.0f bytes a second", rate)
 		}
 	})
 }

@@ -7,10 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
@@ -35,6 +38,33 @@ func TestScrubReadsPastTheBlockCache(t *testing.T) {
 			t.Errorf("the damaged slots are %v, want only 3", got)
 		}
 	})
+}
+
+// The store has opened the table before, so only the scrub can notice.
+func TestScrubReadsEachKindOfBlock(t *testing.T) {
+	for kind, offsetIn := range map[string]func(*sstable.Layout) uint64{
+		"index":      func(l *sstable.Layout) uint64 { return l.Index[0].Offset },
+		"filter":     func(l *sstable.Layout) uint64 { return l.Filter[0].Offset },
+		"properties": func(l *sstable.Layout) uint64 { return l.Properties.Offset },
+		"metaindex":  func(l *sstable.Layout) uint64 { return l.MetaIndex.Offset },
+		"footer":     func(l *sstable.Layout) uint64 { return l.Footer.Offset },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			fs := sixReplicas(t, 1)
+			table, _ := findValue(t, fs, valueIn(1, 1))
+			s := open(t, fs)
+			synctest.Wait()
+			layout, err := s.TableLayout(fs.PathJoin(dir, table))
+			must(t, err)
+			fileBuffer(t, fs, table)[offsetIn(layout)+1] ^= 1
+
+			must(t, s.Scrub(unpaced))
+
+			if s.Damage().Files != 1 {
+				t.Errorf("a bad bit in the %s has passed", kind)
+			}
+		})
+	}
 }
 
 // Only the system's files have direct I/O.
@@ -114,16 +144,48 @@ func TestScrubFindsDamagedManifest(t *testing.T) {
 	expectAdvice(t, s.Damage().Err)
 }
 
+// fillWAL makes 50 commits, which take more than two blocks of the WAL.
+func fillWAL(t *testing.T, s *storage.Store) storage.Slot {
+	slot := create(t, s, 1, 0)
+	for seq := 1; seq <= 50; seq++ {
+		commit(t, s, func(b *storage.Batch) {
+			b.Append(slot, put(1, partition.Seq(seq), keyIn(slot, seq), valueIn(slot, seq)), 0)
+		})
+	}
+	return slot
+}
+
+// A reading that races with the writer misses a record, and then sees later ones. The next reading gets further.
+func TestScrubTakesAGrowingWALForWhole(t *testing.T) {
+	fs := vfs.NewMem()
+	var onReading func()
+	s := open(t, errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpOpen && strings.HasSuffix(op.Path, ".log") {
+			onReading()
+		}
+		return nil
+	})))
+	fillWAL(t, s)
+
+	content, missed := fileBuffer(t, fs, newestFile(t, fs, "*.log")), 0
+	content[missed] ^= 1
+	onReading = func() {
+		content[missed] ^= 1
+		missed += 10_000
+		content[missed] ^= 1
+	}
+	must(t, s.Scrub(unpaced))
+
+	if d := s.Damage(); d != (storage.Damage{}) {
+		t.Errorf("got %+v", d)
+	}
+}
+
 func TestScrubHealsDamagedWAL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := vfs.NewMem()
 		s := open(t, fs)
-		slot := create(t, s, 1, 0)
-		for seq := 1; seq <= 50; seq++ {
-			commit(t, s, func(b *storage.Batch) {
-				b.Append(slot, put(1, partition.Seq(seq), keyIn(slot, seq), valueIn(slot, seq)), 0)
-			})
-		}
+		slot := fillWAL(t, s)
 		fileBuffer(t, fs, newestFile(t, fs, "*.log"))[500] ^= 1
 
 		must(t, s.Scrub(unpaced))

@@ -114,6 +114,18 @@ func TestWriterThatMayNotReadDataGoesOn(t *testing.T) {
 	expectError(t, err, "permission denied") // the sizes do not vouch for an only chain
 }
 
+func TestShortChainIsNoSpareForAWriterThatMayNotRead(t *testing.T) {
+	w := newWorld(t)
+	w.onData(func(string) error { return fs.ErrPermission })
+	short := w.serve("fiF").ID + dataExt
+	w.serve("F")
+	w.store.objects[short] = w.store.objects[short][:10]
+
+	_, err := w.writer.Expire(t.Context(), time.Minute, nil)
+
+	expectError(t, err, "permission denied")
+}
+
 func TestListNeedsNoPermissionToRead(t *testing.T) {
 	w := newWorld(t)
 	w.growInPieces()
