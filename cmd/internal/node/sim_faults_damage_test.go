@@ -57,8 +57,9 @@ func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind dama
 	what := fmt.Sprintf("%s in %s while %s", kind, files, state)
 	defer f.timeline.begin(incident{what: what, nodes: []string{name}, effect: disturbs})()
 
-	// A restart flushes, so that there are tables, and writes on top of them.
-	f.restartOrReplace(name, whileStopped, func() {})
+	// A restart flushes, so that there are tables, and writes on top of them. After a kill that flush is the manifest's last
+	// record, and its WAL is gone.
+	f.restartOrReplace(name, oneOf(r, whileStopped, whileKilled), func() {})
 	f.supervise(name, between(r, time.Second, 10*time.Second))
 	f.awaitRedundancy(name)
 
