@@ -21,8 +21,11 @@ const (
 	receiptSweepInterval = time.Minute
 	// receiptSweepTurns spreads the replicas over that interval, so that clients see an even load.
 	receiptSweepTurns = 20
-	// receiptsPerStep is how many receipts are deleted at a time. Commits wait meanwhile.
-	receiptsPerStep = 512
+	// Commits wait while receipts are deleted, so a step takes few. But each step waits for commits in turn, and those take
+	// any number of new receipts. So it takes one for each waitPerReceipt that it has waited. It waits twice, which makes
+	// 100,000 a second, more than a node can write.
+	minReceiptsPerStep, maxReceiptsPerStep = 512, 32 << 10
+	waitPerReceipt                         = 5 * time.Microsecond
 )
 
 // receiptSweeper deletes the receipts of transactions and idempotent writes when they have expired.
@@ -87,12 +90,14 @@ type receiptPass struct {
 func (rp *receiptPass) step(ctx context.Context) {
 	state := &rp.replicas.states[rp.p]
 	slot := rp.replicas.slot(rp.p)
+	start := time.Now()
 	if slot == noSlot || !rp.betweenCommits(ctx, func() { state.rewritten = make(map[string]bool) }) {
 		rp.from = nil
 		return
 	}
 
-	garbage, err := rp.findGarbage(slot)
+	limit := min(max(int(time.Since(start)/waitPerReceipt), minReceiptsPerStep), maxReceiptsPerStep)
+	garbage, err := rp.findGarbage(slot, limit)
 	rp.betweenCommits(ctx, func() {
 		garbage = slices.DeleteFunc(garbage, func(key []byte) bool { return state.rewritten[string(key)] })
 		state.rewritten = nil
@@ -108,14 +113,14 @@ func (rp *receiptPass) step(ctx context.Context) {
 }
 
 // findGarbage returns the keys of the next receipts that can be deleted, and moves rp.from past them.
-func (rp *receiptPass) findGarbage(slot storage.Slot) (garbage [][]byte, err error) {
+func (rp *receiptPass) findGarbage(slot storage.Slot, limit int) (garbage [][]byte, err error) {
 	next := &rp.replicas.states[rp.p].nextReceipt
 	from := rp.from
 	rp.from = nil
 
 	var readErr error
 	err = rp.store.Hidden(slot, from, nil, func(key []byte, rec partition.Record) bool {
-		if len(garbage) == receiptsPerStep {
+		if len(garbage) == limit {
 			rp.from = bytes.Clone(key)
 			return false
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
@@ -44,6 +45,40 @@ func TestSweepSparesReceiptThatIsReplacedMeanwhile(t *testing.T) {
 				t.Errorf("receipt %d: found %t, %v", name[0], res.Found, err)
 			}
 			res.Close()
+		}
+	})
+}
+
+// A commit takes the receipts of any number of clients, so the sweep must delete as many for each that it waits for.
+func TestSweepKeepsUpWithLargeCommits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const commitTime, receiptsPerCommit, commits = 20 * time.Millisecond, 1000, 8
+		h, closeAll := openTest(t, nil)
+		defer closeAll()
+		succeed(t, write(h, "k"))
+
+		slot := h.replicas.slot(0)
+		b := h.cfg.Store.NewBatch()
+		for i := range commits * receiptsPerCommit {
+			name := txn.Name{byte(i >> 8), byte(i)}
+			b.Put(slot, partition.KeyState{Key: name.ReceiptKey(), Found: true, Record: partition.Record{Stamp: 1, Expires: 1}})
+		}
+		succeed(t, b.Commit())
+
+		sweeper := *h.receipts
+		sweeper.turn = receiptSweepTurns - 1
+		waitedFor := 0
+		sweeper.betweenCommits = func(ctx context.Context, f func()) bool {
+			time.Sleep(commitTime)
+			waitedFor++
+			return h.committer.betweenCommits(ctx, f)
+		}
+		sweeper.sweep(t.Context())
+
+		left := 0
+		succeed(t, h.cfg.Store.Hidden(slot, nil, nil, func([]byte, partition.Record) bool { left++; return true }))
+		if left > 0 || waitedFor > commits {
+			t.Errorf("%d receipts are left after %d commits, and %d have made them all", left, waitedFor, commits)
 		}
 	})
 }
