@@ -47,6 +47,18 @@ func TestBacklogExpiresAtTheDisksRate(t *testing.T) {
 	})
 }
 
+// The sessions have one expiry, so their deletes gain nothing on the clock.
+func TestExpirerThatLosesGroundTakesMoreReaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := nodeWithBacklog(t, 3000, time.Microsecond)
+		defer n.close()
+		n.wait(5*time.Second, "the pace rises", func() bool {
+			synctest.Wait()
+			return n.node(1).expirer.pace.readers() > minExpiryReaders
+		})
+	})
+}
+
 // More than a batch of stale entries come first, and all entries have the same time.
 func TestBacklogEndsBehindStaleEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -82,17 +94,38 @@ func TestWaiterExpiresLockThatWasShortened(t *testing.T) {
 	})
 }
 
+// refuseWritesWhile returns an edit of a host's Config.
+func refuseWritesWhile(isRefusing *atomic.Bool) func(*Config) {
+	return func(c *Config) {
+		c.UnservedErr = func(partition.ID, time.Duration) error {
+			if isRefusing.Load() {
+				return errBroken
+			}
+			return nil
+		}
+	}
+}
+
+func TestWaiterRetriesFailedExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var isRefusing atomic.Bool
+		w := twoNodes(t, refuseWritesWhile(&isRefusing))
+		defer w.close()
+		w.putWithTTL(1, "lock", "mine", time.Second)
+		w.node(1).replicas.states[0].nextExpiry.take() // so that the expirer leaves it to the waiter
+		free := w.await(t.Context(), 1, partition.Wait{Key: []byte("lock"), Absent: true, Writes: true})
+
+		isRefusing.Store(true)
+		time.Sleep(2 * time.Second)
+		isRefusing.Store(false)
+		expectSoon(t, "the expiry of a lock", free, 2*expiryGrace)
+	})
+}
+
 func TestFailedExpiryIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var isRefusing atomic.Bool
-		h, closeAll := openTest(t, func(c *Config) {
-			c.UnservedErr = func(partition.ID, time.Duration) error {
-				if isRefusing.Load() {
-					return errBroken
-				}
-				return nil
-			}
-		})
+		h, closeAll := openTest(t, refuseWritesWhile(&isRefusing))
 		defer closeAll()
 		_, _, err := h.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k"), TTL: time.Second})
 		succeed(t, err)
@@ -122,7 +155,8 @@ func TestExpiryTakesOnlyWhatItNeedsToKeepUp(t *testing.T) {
 		least, most  int // readers
 	}{
 		{"on time", minExpiryInterval, 1e6, 64, minExpiryReaders, minExpiryReaders},
-		{"losing to clients", time.Minute, 2000, 64, maxExpiryReaders / 2, maxExpiryReaders},
+		{"losing to clients", time.Minute, 2000, 64, 128, maxExpiryReaders},
+		{"beside many writers, who take a read for each key that they add", time.Minute, 1500, 256, 256, maxExpiryReaders},
 		{"a burst on an idle disk", time.Minute, 1e6, 0, minExpiryReaders + 1, 8},
 		{"gaining on clients", time.Minute, 400, 64, 8, 32},
 		{"gaining on an idle disk", time.Hour, 400, 0, minExpiryReaders, minExpiryReaders},

@@ -9,14 +9,15 @@ import (
 const (
 	// minExpiryReaders take two thirds of a disk of 1 ms and 3,000 reads a second, so a client's read does not queue.
 	minExpiryReaders = 2
-	// maxExpiryReaders get a fair share of a disk that clients saturate.
-	maxExpiryReaders = 64
+	// A saturated disk is shared in proportion to the reads in flight, and a put with a TTL takes one, as its expiry does.
+	// So the expirer needs as many readers as there are writers. But each that waits for the disk takes a thread.
+	maxExpiryReaders = 512
 	// expiriesPerReader makes a batch's reads take far longer than its commit, during which the disk idles.
 	expiriesPerReader = 256
 	// Larger batches still gain when more readers do not, because they share commits and blocks. But the pace changes
 	// only between batches, so maxExpiriesPerReader keeps them to seconds.
 	maxExpiriesPerReader = 4 * expiriesPerReader
-	maxExpiryBatch       = maxExpiryReaders * expiriesPerReader
+	maxExpiryBatch       = 16 << 10
 	// minCatchUpSpeed is how much faster than the clock the expirer must advance while it is behind.
 	minCatchUpSpeed = 1.25
 	// maxWaitGrowth is how much longer a read may take with twice the readers. They then have four fifths of the disk.
@@ -40,7 +41,9 @@ type expiryPace struct {
 
 func (p *expiryPace) readers() int { return minExpiryReaders + p.extraReaders }
 
-func (p *expiryPace) batchKeys() int { return p.readers()*expiriesPerReader + p.extraKeys }
+func (p *expiryPace) batchKeys() int {
+	return min(p.readers()*expiriesPerReader+p.extraKeys, maxExpiryBatch)
+}
 
 // adjust takes note of a batch whose oldest key was behind by so much, and which has made progress on the TTL clock.
 // diskWait is its medianDiskWait.
@@ -58,7 +61,7 @@ func (p *expiryPace) adjust(behind, progress, took, diskWait time.Duration) {
 	}
 
 	readers = min(max(readers, minExpiryReaders), maxExpiryReaders)
-	keys = min(keys, readers*maxExpiriesPerReader, maxExpiryBatch)
+	keys = min(keys, readers*maxExpiriesPerReader)
 
 	p.lastReaders, p.lastDiskWait = p.readers(), diskWait
 	p.extraReaders = readers - minExpiryReaders
