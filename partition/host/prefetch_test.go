@@ -9,7 +9,9 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
+	"pipelinedht/partition/storage"
 	"pipelinedht/partition/storage/storagetest"
+	"pipelinedht/partition/txn"
 )
 
 func TestLoopsDoNotReadInTurn(t *testing.T) {
@@ -34,6 +36,16 @@ func TestLoopsDoNotReadInTurn(t *testing.T) {
 				}
 				n.batch(1, puts...)
 			},
+			"a restore": func() {
+				restores := make([]*partition.Request, 40)
+				for i := range restores {
+					op := partition.Op{Kind: partition.OpRestore, Key: n.key(491 * i), Stamp: 1, Condition: partition.Condition{IfAbsent: true}}
+					restores[i] = &partition.Request{Op: op}
+				}
+				n.batch(1, restores...)
+			},
+			"a transaction that reads":  func() { n.transactOnSessions(1, txn.Line{Get: true}) },
+			"a transaction that writes": func() { n.transactOnSessions(2, txn.Line{Op: partition.Op{Kind: partition.OpPut, KeepEnd: true}}) },
 			"a follower's deletes": func() {
 				deletes := make([]replica.Write, 2000)
 				for i := range deletes {
@@ -43,19 +55,65 @@ func TestLoopsDoNotReadInTurn(t *testing.T) {
 				n.node(1).committer.prefetch(deletes)
 			},
 		} {
-			n.restartAfter(func() {})
-			start, before := time.Now(), n.disk.Reads.Load()
-			loop()
-			inTurn := time.Duration(n.disk.Reads.Load()-before) * storagetest.ReadLatency
-			if took := time.Since(start); took >= inTurn*2/3 {
-				t.Errorf("%s took %v, and would take %v in turn", name, took, inTurn)
-			}
+			n.expectConcurrentReads(name, loop)
 		}
 
 		if entries := n.indexedExpiries(1); entries != n.sessions {
 			t.Errorf("%d sessions have %d expiries", n.sessions, entries)
 		}
 	})
+}
+
+func TestChangedKeysAreNotReadInTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startColdNode(t, sessionSet{sessions: 3000, partitions: 1, ttl: time.Hour}, vfs.NewMem(), "data")
+		defer n.close()
+		var changed [][]byte
+		for i := 0; i < n.sessions; i += 50 {
+			changed = append(changed, n.key(i))
+		}
+
+		catchUp := func(c cursor) {
+			transfer := transferReader{view: n.node(1).replicas.view(0), cursor: c}
+			defer transfer.view.Close()
+			_, _, err := transfer.nextDeltaValues(1 << 20)
+			succeed(t, err)
+		}
+		n.expectConcurrentReads("a catch-up from the log", func() { catchUp(cursor{logged: changed}) })
+		n.expectConcurrentReads("a catch-up from the compacted log", func() { catchUp(cursor{compacted: changed}) })
+
+		n.expectConcurrentReads("an increment", func() {
+			changes := changeCursor{view: n.node(1).replicas.cutView(0), keys: changed}
+			defer changes.view.Close()
+			_, _, err := changes.next(func(int, int) bool { return true })
+			succeed(t, err)
+		})
+	})
+}
+
+// expectConcurrentReads runs a loop with empty caches.
+func (n *coldNode) expectConcurrentReads(name string, loop func()) {
+	n.t.Helper()
+	n.restartAfter(func() {})
+	start, before := time.Now(), n.disk.Reads.Load()
+	loop()
+
+	inTurn := time.Duration(n.disk.Reads.Load()-before) * storagetest.ReadLatency
+	if took := time.Since(start); took >= inTurn*2/3 {
+		n.t.Errorf("%s took %v, and would take %v in turn", name, took, inTurn)
+	}
+}
+
+// transactOnSessions executes a transaction that has such a line for each of many sessions.
+func (n *coldNode) transactOnSessions(first int, line txn.Line) {
+	lines := make([]txn.Line, txn.MaxLines)
+	for i := range lines {
+		lines[i] = line
+		lines[i].Op.Key = n.key(first + n.sessions/len(lines)*i)
+	}
+	if _, err := n.node(1).Transact(n.t.Context(), &txn.Request{Lines: lines}); err != nil {
+		n.t.Error(err)
+	}
 }
 
 func TestImportWithTTLsReadsFewKeys(t *testing.T) {
@@ -66,5 +124,20 @@ func TestImportWithTTLsReadsFewKeys(t *testing.T) {
 		if reads := n.disk.Reads.Load(); reads > 4*expirySample {
 			t.Errorf("1,000 new keys took %d reads", reads)
 		}
+	})
+}
+
+func TestHostForgetsFormerLargeValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := meteredNode(t, 1)
+		defer w.close()
+		w.put(1, "k", string(randomBytes(1, 2*storage.SegmentBytes)))
+
+		h := w.node(1)
+		small := partition.KeyState{Key: []byte("k"), Found: true}
+		w.wait(time.Minute, "a small write of the key needs no read", func() bool {
+			w.put(1, "k", "small")
+			return len(h.cfg.Store.AppendReads(nil, h.replicas.slot(0), small)) == 0
+		})
 	})
 }

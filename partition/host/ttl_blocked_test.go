@@ -45,6 +45,30 @@ func TestPruningPassesLockedKey(t *testing.T) {
 	})
 }
 
+// A late write, as to a follower that is behind, may bring back an entry that pruning has just found stale. Without the
+// entry, the value would stay for ever.
+func TestPruningSparesEntryWhoseValueMayStillArrive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, closeAll := openTest(t, nil)
+		defer closeAll()
+		succeed(t, write(h, "k"))
+		now, err := h.ttlClock.now()
+		succeed(t, err)
+
+		b := h.cfg.Store.NewBatch()
+		for _, expires := range []partition.Time{now - 1, 0} {
+			b.Put(h.replicas.slot(0), partition.KeyState{Key: []byte("k"), Found: true, Record: partition.Record{Stamp: 1, Expires: expires}})
+		}
+		succeed(t, b.Commit())
+
+		h.expirer.pruneIndex(t.Context())
+		left, err := h.replicas.advance(0, &expiryScan{until: now}, maxPruneBatch)
+		if len(left.keys) != 1 || err != nil {
+			t.Errorf("%d entries are left, want 1: %v", len(left.keys), err)
+		}
+	})
+}
+
 // It looks into the store, because a client that reads or awaits a key would delete it without the expirer.
 func TestExpirerPassesPartitionWithoutFollowers(t *testing.T) {
 	for _, isMarkedDown := range []bool{true, false} {

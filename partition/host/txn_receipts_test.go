@@ -82,3 +82,18 @@ func TestSweepKeepsUpWithLargeCommits(t *testing.T) {
 		}
 	})
 }
+
+// The first pass comes before the receipt's expiry, and no later write reminds the sweeper.
+func TestSweepReturnsForReceiptThatItHadToKeep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := meteredNode(t, 1)
+		defer w.close()
+		_, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: []txn.Line{putLine("k", "v")}, IdempotencyKey: "once"})
+		succeed(t, err)
+
+		time.Sleep(txn.RetryWindow + 3*receiptSweepInterval)
+		if left := w.countHidden(1); left > 0 {
+			t.Errorf("%d receipts are left", left)
+		}
+	})
+}
