@@ -1,15 +1,25 @@
 package main
 
 import (
+	"math"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"pipelinedht/cmd/dht/loadgen"
+	"pipelinedht/tests/harness"
 )
 
-// measureExpiry writes many keys that all expire within -expire-within. It prints the impact on clients of other keys,
-// whether the memory is released, and how many reads returned an expired key, which should be none.
 func measureExpiry(b *bench) {
+	measureMassExpiry(b)
+	measureExpiryUnderWriters(b)
+}
+
+// measureMassExpiry writes many keys that all expire within -expire-within. It prints the impact on clients of other keys,
+// whether the memory is released, and how many reads returned an expired key, which should be none.
+func measureMassExpiry(b *bench) {
 	nodes := b.startPreloaded(false)
 	all := servers(nodes...)
 	clients := b.lightLoad(b.numberedKeys(), all...)
@@ -67,4 +77,53 @@ func measureExpiry(b *bench) {
 	<-time.After(b.idleTime)
 	b.printf("memory: %.0f MB before, %.0f MB with the keys, %.0f MB %v after their expiry\n",
 		float64(before)/1e6, float64(full)/1e6, float64(b.residentBytes(all))/1e6, b.idleTime)
+
+	for _, n := range nodes { // so that they take no CPU from the next measure
+		n.Kill()
+	}
+}
+
+// measureExpiryUnderWriters writes batches of short-lived keys at full rate, for -expire-within. It prints how many have
+// expired by then, beside those that were due.
+func measureExpiryUnderWriters(b *bench) {
+	const writers, ttl = 2, 2 * time.Second
+	nodes := b.startPreloaded(true)
+	all := servers(nodes...)
+	keys := loadgen.Numbered("session-", math.MaxInt)
+	before := b.replicatedWrites(nodes)
+
+	end := time.Now().Add(b.expireWithin)
+	var written, due atomic.Int64
+	var group errgroup.Group
+	for i := range writers {
+		group.Go(func() error {
+			for size := b.batchKeys(); time.Now().Before(end); {
+				last := int(written.Add(int64(size)))
+				if err := b.putBatch(all[i], keys, last-size, last, ttl); err != nil {
+					return err
+				}
+				if time.Until(end) >= ttl {
+					due.Add(int64(size))
+				}
+			}
+			return nil
+		})
+	}
+	b.must(group.Wait())
+
+	// A request for the keys would itself delete them. But every write that was no put was an expiry.
+	expired := b.replicatedWrites(nodes) - before - float64(written.Load())
+	b.printf("\nthree nodes, three replicas, fsynced: %d clients have written %d keys with a TTL of %v, in batches, in %v\n",
+		writers, written.Load(), ttl, b.expireWithin)
+	b.printf("expired keys / those due: %.2f\n", expired/float64(due.Load()))
+}
+
+// replicatedWrites returns how many writes the nodes have made as primaries, if each has all partitions.
+func (b *bench) replicatedWrites(nodes []*harness.Node) (writes float64) {
+	for _, n := range nodes {
+		sent, err := n.Metric("dht_entries_sent_total")
+		b.must(err)
+		writes += sent / float64(len(nodes)-1)
+	}
+	return writes
 }
