@@ -41,8 +41,8 @@ var errPageLimit = errors.New("the page ends here")
 //   - The node's index has all keys in order (listing_index.go). That costs nothing for each partition, and a lookup for
 //     each key that has a TTL, or whose version or value is wanted.
 //   - Each partition is read in order, and the results are merged (listing_partitions.go). That costs a seek for each
-//     partition, but little for each key. It serves pages of over a thousand lookups, pages of only a few partitions,
-//     and nodes without an index.
+//     partition, but little for each key. It serves ascending pages of over a thousand lookups, pages of only a few
+//     partitions, and nodes without an index.
 //
 // A long page takes milliseconds of CPU, and any client may request a thousand of them. So at most half of the
 // processors work on those. Otherwise a write, which passes through several goroutines, would queue behind them at each.

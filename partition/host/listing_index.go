@@ -59,7 +59,10 @@ type candidate struct {
 func (r *pageReader) openIndex() (*indexReader, error) {
 	ir := &indexReader{pageReader: r}
 	found, err := ir.findCandidates(r.keys)
-	if errors.Is(err, storage.ErrNoIndex) || found.tooMany || found.lookups == maxLookups {
+
+	// In reverse there is no readAhead, so each page of an export would seek in all partitions again.
+	isForwardExport := found.lookups == maxLookups && !r.listing.Reverse
+	if errors.Is(err, storage.ErrNoIndex) || found.tooMany || isForwardExport {
 		return nil, nil
 	}
 	if err != nil {

@@ -75,6 +75,25 @@ func TestRangesMatchModel(t *testing.T) {
 	})
 }
 
+func TestReverseExportReadsEachValueAboutOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys, size = 3 * maxLookups, 3000
+		w, disk := meteredNode(t, 128)
+		defer w.close()
+		w.setIndexed(true)
+		w.writeAll(keys, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%05d", i), Value: randomBytes(i, size)}
+		})
+
+		var items []partition.Listed
+		read := disk.cost(func() { items = w.pages(partition.Listing{Reverse: true, Values: true, Bytes: 1 << 20}) })
+		t.Logf("read %d bytes for %d", read, keys*size)
+		if len(items) != keys || read > keys*size*3/2 {
+			t.Errorf("got %d of %d keys, and read %d bytes for %d", len(items), keys, read, keys*size)
+		}
+	})
+}
+
 func TestRangeWaitsOnlyForStuckLocksThatCouldChangeIt(t *testing.T) {
 	withAndWithoutRoomForIndex(t, func(t *testing.T, w *world) {
 		for _, key := range []string{"a", "c", "d/1", "e", "f"} {
