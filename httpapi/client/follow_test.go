@@ -10,7 +10,17 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"pipelinedht/httpapi/record"
 )
+
+// summarize joins the keys in order, each followed by its value unless that is "v".
+func summarize(records map[string]record.Record) (text string) {
+	for _, key := range slices.Sorted(maps.Keys(records)) {
+		text += key + strings.TrimPrefix(string(records[key].Value), "v")
+	}
+	return text
+}
 
 func TestFollowYieldsOnlyCompleteAndNewStates(t *testing.T) {
 	put := func(partition int, key string) string {
@@ -22,11 +32,12 @@ func TestFollowYieldsOnlyCompleteAndNewStates(t *testing.T) {
 		`{"event":"reset","partition":1}`, put(1, "b"), synced,
 		`{"event":"delete","partition":2,"key":"c"}`,
 		`{"event":"reset"}`, put(2, "d"), synced, put(2, "e"),
+		`{"event":"put","partition":2,"key":"e","value":"+","etag":"8"}`,
 	}
 
 	for turnTime, want := range map[time.Duration][]string{
-		0:           {"", "a", "ab", "abc", "bc", "b", "d", "de"},
-		time.Second: {"", "de"},
+		0:           {"", "a", "ab", "abc", "bc", "b", "d", "de", "de+"},
+		time.Second: {"", "de+"},
 	} {
 		simulated(t, func(t *testing.T) {
 			c := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -49,7 +60,7 @@ func TestFollowYieldsOnlyCompleteAndNewStates(t *testing.T) {
 			for records, err := range c.Follow(ctx, "") {
 				last = err
 				if err == nil {
-					got = append(got, strings.Join(slices.Sorted(maps.Keys(records)), ""))
+					got = append(got, summarize(records))
 					time.Sleep(turnTime)
 				}
 			}

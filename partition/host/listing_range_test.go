@@ -37,42 +37,48 @@ func itemsBetween(l partition.Listing, exists map[string]bool) (items []string) 
 }
 
 func TestRangesMatchModel(t *testing.T) {
-	withAndWithoutRoomForIndex(t, func(t *testing.T, w *world) {
-		r := rand.New(rand.NewPCG(1, 2))
-		text := func(length int) (s []byte) {
-			for range length {
-				s = append(s, "ab/\x00\xff"[r.IntN(5)])
-			}
-			return s
+	for engine, start := range map[string]func(testing.TB) *world{"memory": threeNodesInMemory, "disk": threeNodes} {
+		t.Run(engine, func(t *testing.T) { withAndWithoutIndex(t, start, compareRangesWithModel) })
+	}
+}
+
+func compareRangesWithModel(t *testing.T, w *world) {
+	w.raiseLevelWithoutIndexing()
+
+	r := rand.New(rand.NewPCG(1, 2))
+	text := func(length int) (s []byte) {
+		for range length {
+			s = append(s, "ab/\x00\xff"[r.IntN(5)])
+		}
+		return s
+	}
+
+	exists := make(map[string]bool)
+	for step := range 500 {
+		key := string(text(1 + r.IntN(3)))
+		exists[key] = r.IntN(3) > 0
+		if exists[key] {
+			w.put(1, key, "v")
+		} else {
+			w.putWithTTL(1, key, "v", time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 		}
 
-		exists := make(map[string]bool)
-		for step := range 500 {
-			key := string(text(1 + r.IntN(3)))
-			exists[key] = r.IntN(3) > 0
-			if exists[key] {
-				w.put(1, key, "v")
-			} else {
-				w.putWithTTL(1, key, "v", time.Millisecond)
-				time.Sleep(10 * time.Millisecond)
-			}
-
-			l := partition.Listing{Prefix: text(r.IntN(2)), After: text(r.IntN(3)), Before: text(r.IntN(4)), Bytes: 1 << 20}
-			count, err := w.count(l, func() {})
-			if want := len(itemsBetween(l, exists)); err != nil || count != want {
-				t.Fatalf("step %d: %+v: counted %d, %v, want %d", step, l, count, err, want)
-			}
-
-			l.Reverse = r.IntN(3) > 0
-			l.KeysOnly = r.IntN(2) == 0
-			l.Delimiter = text(r.IntN(2))
-			l.Limit = r.IntN(10)
-			got, want := listedKeys(w.pages(l)), itemsBetween(l, exists)
-			if !slices.Equal(got, want) {
-				t.Fatalf("step %d: %+v: listed %q, want %q", step, l, got, want)
-			}
+		l := partition.Listing{Prefix: text(r.IntN(2)), After: text(r.IntN(3)), Before: text(r.IntN(4)), Bytes: 1 << 20}
+		count, err := w.count(l, func() {})
+		if want := len(itemsBetween(l, exists)); err != nil || count != want {
+			t.Fatalf("step %d: %+v: counted %d, %v, want %d", step, l, count, err, want)
 		}
-	})
+
+		l.Reverse = r.IntN(3) > 0
+		l.KeysOnly = r.IntN(2) == 0
+		l.Delimiter = text(r.IntN(2))
+		l.Limit = r.IntN(10)
+		got, want := listedKeys(w.pages(l)), itemsBetween(l, exists)
+		if !slices.Equal(got, want) {
+			t.Fatalf("step %d: %+v: listed %q, want %q", step, l, got, want)
+		}
+	}
 }
 
 func TestReverseExportReadsEachValueAboutOnce(t *testing.T) {

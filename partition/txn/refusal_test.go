@@ -40,3 +40,29 @@ func TestRefusalChecksRemainingLines(t *testing.T) {
 		})
 	}
 }
+
+func TestRefusalChecksBoundsOfLowestKey(t *testing.T) {
+	bound := int64(0)
+	for _, c := range []struct {
+		name, want string
+		add        partition.Add
+		checks     []round
+	}{
+		{"min", "refused failed failed", partition.Add{By: -1, Min: &bound}, []round{expect("check a1", failed)}},
+		{"max", "refused failed failed", partition.Add{By: 1, Max: &bound}, []round{expect("check a1", failed)}},
+		{"no bound", "refused 0 failed", partition.Add{By: 1}, nil},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			req := Request{Lines: []Line{
+				{Op: partition.Op{Kind: partition.OpAdd, Key: []byte("a"), Add: c.add}},
+				{Op: partition.Op{Kind: partition.OpPut, Key: []byte("b"), Condition: partition.Condition{IfAbsent: true}}},
+			}}
+			rounds := append([]round{expect("lock b1", failed)}, c.checks...)
+
+			resp, err := Execute(&script{T: t, rounds: rounds, now: 1, level: CheckLevel}, &req)
+			if err != nil || summary(resp) != c.want {
+				t.Errorf("got %q, %v, want %q", summary(resp), err, c.want)
+			}
+		})
+	}
+}

@@ -2,6 +2,9 @@ package keys
 
 import (
 	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -37,4 +40,15 @@ func TestListAndCountByPrefixAsTextAndJSON(t *testing.T) {
 			t.Errorf("dht %s: got %+v, want %s...", line, got, want)
 		}
 	}
+}
+
+func TestLimitIsSentToTheNode(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, `{"key":"limit=%s"}`+"\n", r.URL.Query().Get("limit"))
+	}))
+	defer node.Close()
+
+	n := dht.At(node.Listener.Addr().String())
+	n.Run(t, "", "keys", "--limit", "20").Expect(t, "keys", cli.ExitOK, "limit=20\n")
+	n.Run(t, "", "get", "--prefix", "l", "--limit", "20").Expect(t, "get", cli.ExitOK, "limit=20\n")
 }
