@@ -6,8 +6,10 @@ import contextlib
 import json
 import sys
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import dht
 import guide
@@ -74,3 +76,22 @@ assert sorted(user.text for user in guide.table.records("users/n")) == numbers
 assert int(guide.table["inventory/coffee"]) == STOCK - len(numbers)
 assert sorted(sent) == numbers, sent
 assert sorted(done) == numbers, done
+
+# A repeated order is told that it exists, although the item is sold out and sorts first.
+guide.table.put("inventory/coffee", "0")
+for number, cause in (numbers[0], f"orders/{numbers[0]}"), ("new", "inventory/coffee"):
+    try:
+        guide.order(number, "coffee")
+        raise AssertionError(f"the order {number} was taken")
+    except dht.CheckFailed as refusal:
+        assert refusal.key == cause, refusal
+
+# The job of a worker that has died falls due again, but only when its claim ends.
+guide.table.put(guide.due_in(0), "orphan")
+with contextlib.suppress(SystemExit):
+    guide.work(sys.exit)
+work()
+assert "orphan" not in done
+with mock.patch.object(guide, "time", mock.Mock(time=lambda: time.time() + 61)):
+    work()
+assert "orphan" in done
