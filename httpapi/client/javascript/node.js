@@ -49,7 +49,7 @@ function send(node, { method, path, headers, body }, control) {
 		/** @type {http.ClientRequest} */
 		let request
 		try {
-			request = poolOf(node).request(method, path, headers, body)
+			request = poolOf(node).request(method, path, headers)
 		} catch (error) {
 			return fail(error)
 		}
@@ -144,7 +144,6 @@ class Pool {
 	#library
 	#agent
 	#address
-	#host
 	#prefix
 
 	/** @param {URL} url */
@@ -153,7 +152,6 @@ class Pool {
 		this.#library = isSecure ? https : http
 		this.#agent = newAgent(isSecure)
 		this.#address = urlToHttpOptions(url)
-		this.#host = url.host
 		this.#prefix = url.pathname.replace(/\/$/, "")
 
 		this.#agent.on("free", socket => lastUses.set(socket, { endedAt: Date.now(), bytesRead: socket.bytesRead }))
@@ -163,17 +161,14 @@ class Pool {
 	 * @param {string} method
 	 * @param {string} path
 	 * @param {{[name: string]: string}} headers
-	 * @param {Uint8Array} [body]
 	 */
-	request(method, path, headers, body) {
-		// node:http sends a list as it is, and would copy an object into a map first.
-		const list = ["Host", this.#host]
-		for (const [name, value] of Object.entries(headers)) list.push(name, value)
-		if (method === "POST" || method === "PATCH") list.push("Content-Length", String(body?.length ?? 0))
-
+	request(method, path, headers) {
 		this.#dropStale()
+
+		// A flat list of headers would be cheaper. But tracers such as OpenTelemetry take it for an object, and a write would
+		// lose its condition.
 		const { hostname, port } = this.#address
-		return this.#library.request({ agent: this.#agent, hostname, port, method, path: this.#prefix + path, headers: list })
+		return this.#library.request({ agent: this.#agent, hostname, port, method, path: this.#prefix + path, headers })
 	}
 
 	/** Closes idle connections until the newest, which the agent takes, is usable. A write on a stale one would end with Unknown. */

@@ -5,7 +5,7 @@ import { execFile } from "node:child_process"
 import { channel } from "node:diagnostics_channel"
 import { getEventListeners, once } from "node:events"
 import { readFileSync } from "node:fs"
-import { createServer } from "node:http"
+import http, { createServer } from "node:http"
 import { createServer as createSecureServer } from "node:https"
 import { test } from "node:test"
 import { setImmediate as nextTurn } from "node:timers/promises"
@@ -163,6 +163,21 @@ test("shows a renewed certificate on its next connection", patience, async t => 
 
 	assert.equal((await table.get("k")).text, "renewed")
 	assert.equal(sockets.length, 2)
+})
+
+// OpenTelemetry adds its header in this way.
+test("keeps a condition and a token if a tracer copies the headers", patience, async t => {
+	const { request } = http
+	t.mock.method(http, "request", options => request({ ...options, headers: { ...options.headers, traceparent: "1" } }))
+	let seen
+	const node = await startNode(t, ({ url, headers }, response) => {
+		if (url === "/db/k") seen = headers
+		response.end()
+	})
+
+	await new Table(node.address, { token: "secret" }).put("k", "v", { absent: true })
+
+	assert.deepEqual([seen["if-none-match"], seen.authorization, seen["content-length"]], ["*", "Bearer secret", "1"])
 })
 
 test("returns bytes that have their buffer to themselves", patience, async t => {
