@@ -190,7 +190,8 @@ function isStale(socket) {
 	// A node announces that it closes a connection by a last response, which node:http discards.
 	const isDismissed = socket.bytesRead > bytesRead
 	// The agent's timers do not run while the event loop is blocked or the process is frozen, as in a serverless function.
-	const hasExpired = Date.now() - endedAt >= idleTimeout
+	// The socket's timeout is shorter than ours if a proxy has announced its own by Keep-Alive.
+	const hasExpired = Date.now() - endedAt >= (socket.timeout || idleTimeout)
 	return isClosed || isDismissed || hasExpired
 }
 

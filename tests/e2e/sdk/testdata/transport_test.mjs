@@ -74,6 +74,18 @@ test("writes on no connection that was closed while it was frozen", patience, as
 	assert.equal(node.sockets.length, 2)
 })
 
+test("writes on no connection whose announced time has passed while it was frozen", patience, async t => {
+	const node = await startNode(t, (_, response) => response.setHeader("Keep-Alive", "timeout=2").end())
+	const table = new Table(node.address)
+	await table.put("k", "v")
+
+	const later = Date.now() + 2000
+	t.mock.method(Date, "now", () => later)
+	await table.put("k", "v")
+
+	assert.equal(node.sockets.length, 2)
+})
+
 test("writes on no connection that the node has dismissed", patience, async t => {
 	const node = await startNode(t)
 	const used = recordSockets(t)
