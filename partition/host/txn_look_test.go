@@ -135,3 +135,117 @@ func TestSecondLookSeesWhatVersionsHide(t *testing.T) {
 		})
 	}
 }
+
+// The expirer may be far behind, so a look must not rely on its deletes.
+func TestUnlockedReadShowsNoExpiredValue(t *testing.T) {
+	exists := txn.Line{Op: partition.Op{Key: []byte("fleeting"), Condition: partition.Condition{IfPresent: true}}}
+	for name, line := range map[string]txn.Line{"get": getLines("fleeting")[0], "check": exists} {
+		t.Run(name, func(t *testing.T) {
+			withLookWorld(t, func(w *world) {
+				for _, via := range []id{1, 2} {
+					const ttl = 20 * time.Millisecond
+					w.putWithTTL(1, "fleeting", "v", ttl)
+					time.Sleep(ttl)
+
+					resp, err := w.node(via).Transact(w.t.Context(), &txn.Request{Lines: append(getLines("a"), line)})
+					if err != nil || resp.Results[1].Existed {
+						w.t.Errorf("through %d: got %+v, %v", via, resp, err)
+					}
+				}
+			})
+		})
+	}
+}
+
+// keyIn returns a key of a partition.
+func (w *world) keyIn(p partition.ID) string {
+	key := "k"
+	for w.partitionOf(key) != p {
+		key += "k"
+	}
+	return key
+}
+
+// slowFirstLook calls between after a request's very first look, and before those at its other keys.
+type slowFirstLook struct {
+	txn.Cluster
+	between func()
+}
+
+func (c *slowFirstLook) Look(looks []txn.Look) {
+	if c.between != nil {
+		c.Cluster.Look(looks[:1])
+		c.between()
+		c.between = nil
+		looks = looks[1:]
+	}
+	c.Cluster.Look(looks)
+}
+
+// A transaction changes two keys when a reader has looked at one. That key's primary, node 1, then forgets the write or
+// never learns of it.
+func TestUnlockedReadIsNotTornWhenItsPrimaryChanges(t *testing.T) {
+	place := func(w *world, first ...id) {
+		w.shared.place(func(p int) []id { return [][]id{first, {2, 3, 4}}[p] })
+		w.waitUntilPlaced(10 * time.Second)
+	}
+
+	for name, c := range map[string]struct {
+		coordinator id
+		disturb     func(w *world, write func())
+	}{
+		"it deletes its replica": {2, func(w *world, write func()) {
+			place(w, 2, 3, 4)
+			w.wait(10*time.Second, "the replica is deleted", func() bool { return len(w.replicas(1)) == 0 })
+			write()
+		}},
+		"it hands over and takes back": {2, func(w *world, write func()) {
+			place(w, 2, 1, 3)
+			write()
+			place(w, 1, 2, 3)
+		}},
+		"it restarts": {2, func(w *world, write func()) {
+			write()
+			w.start(1, w.kill(1), 2)
+			w.waitUntilPlaced(10 * time.Second)
+		}},
+		"it is unreachable": {2, func(w *world, write func()) {
+			write()
+			w.isolate(1, true)
+		}},
+		"it is deposed unawares": {1, func(w *world, write func()) {
+			w.isolate(1, true)
+			write()
+			w.net.cut(1, false)
+			raft := w.node(1).raft
+			time.AfterFunc(time.Second, func() { raft.cut(false) })
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, shape{partitions: 2, replicas: 3, nodes: 4})
+				defer w.close()
+				place(w, 1, 2, 3)
+
+				keys := []string{w.keyIn(0), w.keyIn(1)}
+				write := func(value string) {
+					lines := []txn.Line{putLine(keys[0], value), putLine(keys[1], value)}
+					if _, err := w.node(3).Transact(t.Context(), &txn.Request{Lines: lines}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				write("old")
+
+				s, err := w.node(c.coordinator).NewSession(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				disturb := func() { c.disturb(w, func() { write("new") }) }
+				resp, err := txn.Execute(&slowFirstLook{s, disturb}, &txn.Request{Lines: getLines(keys...)})
+				if err != nil || string(resp.Results[0].Value) != "new" || string(resp.Results[1].Value) != "new" {
+					t.Errorf("got %+v, %v", resp, err)
+				}
+			})
+		})
+	}
+}
