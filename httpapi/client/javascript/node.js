@@ -65,6 +65,7 @@ function send(node, { method, path, headers, body }, control) {
 		})
 		request.on("response", response => {
 			hasEnded = true
+			noteIdleTimeout(response)
 
 			// Otherwise a response without a length would seem to be whole.
 			request.on("error", error => response.complete || response.destroy(error))
@@ -183,6 +184,19 @@ class Pool {
 /** @type {WeakMap<Socket, {endedAt: number, bytesRead: number}>} */
 const lastUses = new WeakMap()
 
+/** @type {WeakMap<Socket, number>} */
+const idleTimeouts = new WeakMap() // ms
+
+/**
+ * Notes when a proxy says that it will close the connection. The agent of Node 18 ignores that.
+ * @param {http.IncomingMessage} response
+ */
+function noteIdleTimeout({ headers, socket }) {
+	const seconds = /\btimeout=(\d+)/.exec(String(headers["keep-alive"]))?.[1]
+	const margin = 1000 // ms for a request to get there
+	if (seconds) idleTimeouts.set(socket, Math.min(Number(seconds) * 1000 - margin, idleTimeout))
+}
+
 /** @param {Socket} socket an idle one */
 function isStale(socket) {
 	const { endedAt = 0, bytesRead = 0 } = lastUses.get(socket) ?? {}
@@ -190,8 +204,7 @@ function isStale(socket) {
 	// A node announces that it closes a connection by a last response, which node:http discards.
 	const isDismissed = socket.bytesRead > bytesRead
 	// The agent's timers do not run while the event loop is blocked or the process is frozen, as in a serverless function.
-	// The socket's timeout is shorter than ours if a proxy has announced its own by Keep-Alive.
-	const hasExpired = Date.now() - endedAt >= (socket.timeout || idleTimeout)
+	const hasExpired = Date.now() - endedAt >= (idleTimeouts.get(socket) ?? idleTimeout)
 	return isClosed || isDismissed || hasExpired
 }
 
