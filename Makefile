@@ -174,7 +174,7 @@ fuzz:
 # First the replication protocol alone; then whole nodes in the worlds that seeds draw; then joins, leaves, failovers and stops
 # with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters or restart.
 sim:
-	$(GO) test -tags=soak -run EveryHistory -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
+	$(GO) test -tags=soak -run 'EveryHistory|AuditsSeeNoTornState' -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
 	$(GO) test -tags=soak -count=1 -run AtRandom -timeout 0 ./cmd/internal/node -seed $(SEED) -worlds $(WORLDS)
 	$(GO) test -tags=soak -count=1 -cpu 2 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
 	$(GO) test -tags=soak -count=16 -cpu 2 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node

@@ -1949,7 +1949,7 @@ class Nodes {
 
 			if (watchdog.hasFired || unreachable.test(cause.code)) endpoint.suspect()
 			else if (control.reason !== superseded) endpoint.state = "down"
-			const hint = untrusted.test(cause.code) ? ": for a private CA, start Node with NODE_EXTRA_CA_CERTS=FILE" : ""
+			const hint = untrusted.test(cause.code) ? ": for a private CA, set DHT_CA=FILE, and with fetch NODE_EXTRA_CA_CERTS=FILE" : ""
 			const reason = bytesOf(`no response: ${cause.message || cause.code || cause}${hint}`)
 			return new Answer(request, node, 0, reason, { sent: !isUnsent && !isOfConnecting(cause, request), repeated })
 		}

@@ -155,6 +155,14 @@ test("knows that a failed handshake has sent nothing", patience, async t => {
 	await assert.rejects(new Table(`https://${node.address}`).put("k", "v"), { name: "TableError" })
 })
 
+// With DHT_CA, Node ignores NODE_EXTRA_CA_CERTS.
+test("names DHT_CA if it does not trust a node", patience, async t => {
+	const [cert, key] = ["node.crt", "node.key"].map(name => readFileSync(`${process.env.CERTIFICATES}/${name}`))
+	const { server } = await startNode(t, undefined, createSecureServer({ cert, key }))
+
+	await assert.rejects(new Table(`https://localhost:${server.address().port}`).get("k"), /DHT_CA/)
+})
+
 test("shows a renewed certificate on its next connection", patience, async t => {
 	const file = name => `${process.env.CERTIFICATES}/${name}`
 	const show = name => Object.assign(process.env, { DHT_CA: file("ca.crt"), DHT_CERT: file(`${name}.crt`), DHT_KEY: file(`${name}.key`) })
