@@ -123,7 +123,7 @@ func TestAbandonedWritesDoNotPileUpBehindHungDisk(t *testing.T) {
 		}
 		d.delay.Store(0)
 
-		if held := h.Status().WaitingBytes; held > maxStalledBytes+1<<20 {
+		if held := h.Status().WaitingBytes; held > maxBacklogBytes+1<<20 {
 			t.Errorf("the primary holds %d bytes", held)
 		}
 		if err := write(h, "patient"); err != nil {

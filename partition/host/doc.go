@@ -34,6 +34,7 @@
 //
 //	locked_core.go      the core and its lock
 //	inflight.go         operations that wait for the core, and the limits on their bytes
+//	backlog.go          refuses writes for a replica that is seconds behind
 //	waits.go            samples what they wait for, for the slow log
 //	watcher.go          commit notifications, for key waits and changefeeds
 //	committer.go        group commit: stores the core's writes, many with one fsync

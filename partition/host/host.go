@@ -241,7 +241,7 @@ func (h *Host) tick(context.Context) {
 	awaited := h.router.Awaited()
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
-		h.core.inflight.isStalled = watchdog.writeTime >= stallsAdmissionAfter
+		h.core.inflight.tickBacklogs(core, h.Map())
 		if backpressure {
 			core.ReportBackpressure(now)
 		}

@@ -18,27 +18,22 @@ const (
 	maxInflightBytes  = 256 << 20 // on this node
 	maxPartitionBytes = 32 << 20  // in one partition; after a failover a replica may need all of it in one message
 	inflightOverhead  = 128       // added to the key and value of each operation
-
-	// maxStalledBytes replaces maxInflightBytes once the disk has hung for stallsAdmissionAfter. Further writes wait at the
-	// nodes that took them, and end with their callers. Here they would stay, and all be stored before any new one.
-	maxStalledBytes      = 4 << 20
-	stallsAdmissionAfter = 3 * time.Second
 )
 
 var (
 	errPartitionFull = fmt.Errorf("%w: too many bytes of writes wait in the key's partition", partition.ErrUnavailable)
-	errStalled       = fmt.Errorf("%w: the primary's disk hangs", partition.ErrUnavailable)
 	errNodeFull      = fmt.Errorf("%w: too many bytes of writes wait at the primary", partition.ErrUnavailable)
 )
 
 // inflightOp is an operation that the core has accepted and will complete. It counts against the limits until then,
 // even if its caller has given up, because the core still holds its bytes.
 type inflightOp struct {
-	ticket    replica.Ticket
-	partition partition.ID
-	bytes     int64
-	write     bool
-	caller    rpc.Caller
+	ticket     replica.Ticket
+	partition  partition.ID
+	bytes      int64
+	write      bool
+	caller     rpc.Caller
+	admittedAt time.Duration // by inflightOps.uptime
 
 	finished   bool            // lockedCore.mu guards it
 	done       *sync.WaitGroup // released by finish; the operations of a batch share one
@@ -74,7 +69,11 @@ type inflightOps struct {
 	// Invariant: its sum is bytes.
 	partitionBytes []int64
 	lastTicket     replica.Ticket // only rises, so a ticket is never reused
-	isStalled      bool           // see maxStalledBytes
+
+	// These change with each tick: see backlog.go.
+	uptime     time.Duration // the sum of all ticks
+	backlogged []writeQueue
+	backlogMap *partition.Map // says whose queues a partition's writes enter
 }
 
 // admit returns a new operation with that many bytes of key and value, or an error if it would exceed a limit. The
@@ -86,8 +85,8 @@ func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, writ
 		return nil, errPartitionFull
 	case ops.bytes > 0 && ops.bytes+size > maxInflightBytes:
 		return nil, errNodeFull
-	case write && ops.isStalled && ops.bytes > maxStalledBytes:
-		return nil, errStalled
+	case write && ops.meetsBacklog(p, size):
+		return nil, errBacklog
 	}
 	return ops.newOp(caller, p, size, write), nil
 }
@@ -95,7 +94,7 @@ func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, writ
 // newOp is admit without the limits.
 func (ops *inflightOps) newOp(caller rpc.Caller, p partition.ID, size int64, write bool) *inflightOp {
 	ops.lastTicket++
-	return &inflightOp{ticket: ops.lastTicket, partition: p, bytes: size, write: write, caller: caller}
+	return &inflightOp{ticket: ops.lastTicket, partition: p, bytes: size, write: write, caller: caller, admittedAt: ops.uptime}
 }
 
 // add registers w for the Completion of its ticket.

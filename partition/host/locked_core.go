@@ -177,7 +177,7 @@ func (c *lockedCore) ttlTime() partition.Time {
 func (c *lockedCore) blockedSince(since time.Time) []blockedOp {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.inflight.blockedSince(c.node, since)
+	return c.inflight.blocked(c.node, func(w *inflightOp) bool { return !w.finished && w.caller.Start.Before(since) })
 }
 
 // jobDone gives the core the result of a job.

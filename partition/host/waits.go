@@ -1,7 +1,6 @@
 package host
 
 import (
-	"context"
 	"time"
 
 	"pipelinedht/partition"
@@ -17,34 +16,33 @@ func (h *Host) traceWaits() {
 	blocked := h.core.blockedSince(since)
 	m := h.Map()
 
-	for _, op := range blocked {
+	for _, w := range blocked {
 		self, _ := m.Peer(h.cfg.Self)
-		awaited, _ := m.Peer(op.Replica)
+		awaited, _ := m.Peer(w.Replica)
 		cause := latency.Cause{Primary: self.Name, Stage: latency.AtPrimary}
 		switch {
-		case op.Lock:
+		case w.Lock:
 			cause.What = latency.Lock
-		case op.Replica == h.cfg.Self:
+		case w.Replica == h.cfg.Self:
 			cause.What = "the disk of " + self.Name
 		default:
 			cause.What = "the acknowledgement of " + awaited.Name
 		}
-		latency.Record(op.client, cause, since)
+		latency.Record(w.op.caller.Context, cause, since)
 	}
 }
 
 // blockedOp is an operation in flight, and what it waits for.
 type blockedOp struct {
 	replica.Blocker
-	client context.Context
+	op *inflightOp
 }
 
-// blockedSince returns the operations whose requests began before a time.
-func (ops *inflightOps) blockedSince(core *replica.Node, since time.Time) (blocked []blockedOp) {
-	isOld := func(w *inflightOp) bool { return w != nil && !w.finished && w.caller.Start.Before(since) }
+// blocked returns the operations that are wanted.
+func (ops *inflightOps) blocked(core *replica.Node, isWanted func(*inflightOp) bool) (blocked []blockedOp) {
 	partitions := make(map[partition.ID]bool)
 	for _, w := range ops.byTicket {
-		if isOld(w) {
+		if isWanted(w) {
 			partitions[w.partition] = true
 		}
 	}
@@ -52,8 +50,8 @@ func (ops *inflightOps) blockedSince(core *replica.Node, since time.Time) (block
 	for p := range partitions {
 		core.Blockers(p, func(t replica.Ticket, b replica.Blocker) {
 			w := ops.byTicket[t]
-			if isOld(w) {
-				blocked = append(blocked, blockedOp{b, w.caller.Context})
+			if w != nil && isWanted(w) {
+				blocked = append(blocked, blockedOp{b, w})
 			}
 		})
 	}

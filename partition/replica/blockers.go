@@ -2,7 +2,7 @@ package replica
 
 import "pipelinedht/partition"
 
-// Blocker is what a request waits for at its primary. It is only for reporting.
+// Blocker is what a request waits for at its primary. Safety does not depend on it.
 type Blocker struct {
 	Lock    bool             // a transaction has locked its key
 	Replica partition.NodeID // otherwise this node has yet to store an entry; it may be the primary
