@@ -1,8 +1,8 @@
 // Package failpoint breaks rules of the product on purpose, to show that its tests notice. That takes the build tag
 // failpoints. Without it [On] is always false, and the compiler removes the branches.
 //
-// The tag makes Go compile every importer of this package again, with all that is above it. So package partition and
-// the client, which nearly all depend on, have no failpoints.
+// The tag makes Go compile every importer of this package again, with all that is above it. So package partition,
+// which nearly all depend on, has no failpoints.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package failpoint

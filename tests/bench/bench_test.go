@@ -41,7 +41,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"feed":     {`until the event arrives +[1-9]`, `events meanwhile +[1-9]`, `client that resumes +[1-9]`},
 		"resume":   {`a new watch +\d`, `a resume +\d.* times`},
 		"quiet":    {`PUT beside 2 quiet watches +[1-9].* PUT without watches`, `2 quiet watches, 4 nodes +-?\d`},
-		"expiry":   {`while the keys expire +[1-9]`, `[1-9]\d* keys were read after their expiry: 0 were found`, `memory: \d+ MB`},
+		"expiry":   {`while the keys expire +[1-9]`, `[1-9]\d* keys were read after their expiry: 0 were found`, `memory: \d+ MB`, `those due: \d`},
 		"txn":      {`PUT with Idempotency-Key +[1-9].* PUT\n`, `transfer, 10,000 accounts +[1-9]`, `ten accounts: [1-9]\d* transfers/s, 0 failed`, `under transfers: the slowest took \d`},
 		"receipts": {`\n +1 +[1-9]\d* +[\d.]+ +0 +[1-9]`},
 		"builds":   {`GET at the primary +[1-9].*  \d\.\d\d, \d`, `a join, for each key +[1-9]`},
