@@ -1161,8 +1161,9 @@ class Watch {
  */
 
 /**
- * A response that has begun. read returns the next part of its body, and undefined after the last.
- * @typedef {{status: number, headers: Fields, read(): Promise<Uint8Array | undefined>}} Reply
+ * A response that has begun. read returns the next part of its body, and undefined after the last. If hasArrived is true, that
+ * no longer waits for the network.
+ * @typedef {{status: number, headers: Fields, hasArrived?: boolean, read(): Promise<Uint8Array | undefined>}} Reply
  */
 
 /** @typedef {{get(name: string): string | null}} Fields */
@@ -1922,15 +1923,7 @@ class Nodes {
 				return Object.assign(new Answer(request, node, status, nothing, { ...more, stream }), { isBrief })
 			}
 
-			const chunks = []
-			let size = 0
-			for await (const chunk of watchdog.chunksOf(response, turn)) {
-				size += chunk.length
-				if (size > maxBytes) throw new Error(tooLong.detail)
-				chunks.push(chunk)
-			}
-
-			const answer = new Answer(request, node, status, joined(chunks, size), more)
+			const answer = new Answer(request, node, status, await watchdog.bodyOf(response, turn), more)
 			if (request.operations && (isOK(status) || status === 412 || status === 409)) return answer.withLines(request.operations)
 			return request.deletes && isOK(status) ? answer.onlyLine : answer
 		} catch (error) {
@@ -2431,6 +2424,28 @@ class Watchdog {
 		} finally {
 			clearTimeout(timer)
 		}
+	}
+
+	/**
+	 * Returns a whole body. It does without chunksOf, whose generator and timers would weigh on each short call.
+	 * @param {Reply} response
+	 * @param {number} seconds for each chunk
+	 */
+	async bodyOf(response, seconds) {
+		const chunks = []
+		let size = 0
+		for (;;) {
+			const chunk = await (response.hasArrived ? response.read() : this.within(seconds, response.read()))
+			if (!chunk) break
+
+			this.#endpoint.heardAt = now()
+			size += chunk.length
+			if (size > maxBytes) throw new Error(tooLong.detail)
+			chunks.push(chunk)
+		}
+
+		this.#control.abort()
+		return joined(chunks, size)
 	}
 
 	/**
@@ -3172,8 +3187,11 @@ function escapeKey(key) {
 	})
 }
 
+const plainKey = /^[\w-]+(\/[\w-]+)*$/ // It needs no escape.
+
 /** @param {string} key */
 function pathOf(key) {
+	if (typeof key === "string" && plainKey.test(key)) return "/db/" + key
 	if (key === "." || key === "..") throw new TypeError(`fetch cannot ask for the key ${key}: use a batch`)
 	// Some proxies refuse %2F. But without it, a path is shortened if a part is empty, "." or "..".
 	const isOdd = /(^|\/)(\.{0,2}\/|\.{1,2}$)/.test(key)

@@ -28,6 +28,8 @@ export * from "./dht.js"
 const dialTimeout = 10_000 // ms
 const idleTimeout = 4_000 // ms; proxies close idle connections from 5 s on
 
+const socketsName = "node" // under which an agent keeps its connections
+
 /** The table of a cluster. */
 export class Table extends FetchTable {}
 
@@ -118,6 +120,10 @@ class NodeReply {
 		response.on("readable", wake).on("close", wake)
 	}
 
+	get hasArrived() {
+		return this.#response.complete
+	}
+
 	/** It reports the end only once the connection is back in its pool, so that the next call finds it there. */
 	async read() {
 		const response = this.#response
@@ -174,7 +180,7 @@ class Pool {
 
 	/** Closes idle connections until the newest, which the agent takes, is usable. A write on a stale one would end with Unknown. */
 	#dropStale() {
-		const [idle = []] = Object.values(this.#agent.freeSockets)
+		const idle = this.#agent.freeSockets[socketsName] ?? []
 		for (let i = idle.length - 1; i >= 0 && isStale(idle[i]); i--) {
 			idle[i].destroy().emit("agentRemove") // Otherwise the agent would hand it out until its "close" event.
 		}
@@ -212,7 +218,10 @@ function isStale(socket) {
 function newAgent(isSecure) {
 	const options = { keepAlive: true, keepAliveMsecs: 60_000, timeout: idleTimeout, maxFreeSockets: Infinity }
 	// A resumed TLS session would keep the certificates of the first handshake.
-	return isSecure ? new SecureAgent({ ...options, maxCachedSessions: 0 }) : new http.Agent(options)
+	const agent = isSecure ? new SecureAgent({ ...options, maxCachedSessions: 0 }) : new http.Agent(options)
+
+	// An agent would work out this name three times for each request, to tell its servers apart. Ours has only one.
+	return Object.assign(agent, { getName: () => socketsName })
 }
 
 /** Reads the files for TLS at each dial, so that renewed ones count. As options of an agent they would cost each request. */
