@@ -18,7 +18,7 @@ import (
 var (
 	timeFlag   = flag.Duration("chaos.time", time.Second, "start another run until this has passed")
 	runFlag    = flag.Duration("chaos.run", soak.Size(15*time.Second, 40*time.Second), "inject another fault in a run until this has passed")
-	faultFlag  = flag.String("chaos.fault", "", "only faults whose name contains this")
+	faultFlag  = flag.String("chaos.fault", "", "only faults whose name contains this, or one of several texts that | separates")
 	sizesFlag  = flag.Bool("chaos.sizes", false, "give every other seed a second run, in a cluster with much data")
 	reportFlag = flag.String("chaos.report", "", "file to which each run is appended; the tables at the end are of all runs in it")
 )

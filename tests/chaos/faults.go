@@ -16,7 +16,7 @@ type fault struct {
 	inject       func(*scene)        // scene.must aborts it
 }
 
-// possibleFaults returns the faults whose precondition holds and whose name contains nameFilter.
+// possibleFaults returns the faults whose precondition holds and whose name matches nameFilter.
 func possibleFaults(c *cluster, nameFilter string) []fault {
 	all := slices.Concat(
 		processFaults, zoneFaults, networkFaults, minorityFaults, replicationFaults, membershipFaults, listingFaults, clockFaults,
@@ -27,7 +27,12 @@ func possibleFaults(c *cluster, nameFilter string) []fault {
 	if isFull(c) { // many of the others need a leave to succeed
 		all = slices.Concat(processFaults, sizeFaults)
 	}
-	return slices.DeleteFunc(all, func(f fault) bool { return !strings.Contains(f.name, nameFilter) || !f.isPossible(c) })
+	return slices.DeleteFunc(all, func(f fault) bool { return !f.matches(nameFilter) || !f.isPossible(c) })
+}
+
+// matches reports whether the fault's name contains one of the texts that "|" separates.
+func (f fault) matches(nameFilter string) bool {
+	return slices.ContainsFunc(strings.Split(nameFilter, "|"), func(text string) bool { return strings.Contains(f.name, text) })
 }
 
 func (f fault) isPossible(c *cluster) bool { return f.precondition == nil || f.precondition(c) }
