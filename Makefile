@@ -135,7 +135,7 @@ e2e: build
 SOAKED = $(shell $(GO) list -tags=soak -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/\[.*tests\/soak/ {print $$1}')
 soak: build
 	$(LONG_TEST) -tags=soak,failpoints $(SOAKED)
-	$(LONG_TEST) -tags=e2e,soak -run 'Install|MakeDist|OnceAllNodesAreUpgraded' ./tests/e2e/deploy ./tests/e2e/sdk
+	$(LONG_TEST) -tags=e2e,soak -run 'Install|MakeDist|OnceAllNodesAreUpgraded|ReleasedPrograms' ./tests/e2e/deploy ./tests/e2e/sdk
 	@$(MAKE) --no-print-directory race fuzz FUZZ=2000x GUIDANCE='-gcflags=pipelinedht/...=-d=libfuzzer'
 
 # The race detector makes tests ten times as slow, so it sees only those in which most goes on at once. It multiplies the

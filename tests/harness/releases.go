@@ -24,9 +24,18 @@ func Releases(t T) (commits []string) {
 // BuildCommit returns the binary of an earlier commit. It does not touch the working tree.
 func BuildCommit(t T, commit string) string {
 	t.Helper()
+	source := SourceOfCommit(t, commit)
+
+	// The directory is new in each run. With its path in the binary, the build cache would never be hit.
+	return buildOnce(t, url.PathEscape(commit), func(to string) error { return build(to, source, "-trimpath") })
+}
+
+// SourceOfCommit returns a directory with the files of an earlier commit. All tests share it.
+func SourceOfCommit(t T, commit string) string {
+	t.Helper()
 	root := requireCommit(t, commit)
-	return buildOnce(t, url.PathEscape(commit), func(to string) error {
-		source, archive := to+"-source", to+".tar"
+	return buildOnce(t, url.PathEscape(commit)+"-source", func(source string) error {
+		archive := source + ".tar"
 		for _, line := range [][]string{
 			{"git", "-C", root, "archive", "-o", archive, commit},
 			{"mkdir", source},
@@ -36,9 +45,7 @@ func BuildCommit(t T, commit string) string {
 				return fmt.Errorf("%s: %w\n%s", strings.Join(line, " "), err, out)
 			}
 		}
-
-		// The directory is new in each run. With its path in the binary, the build cache would never be hit.
-		return build(to, source, "-trimpath")
+		return nil
 	})
 }
 

@@ -78,13 +78,16 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 	return d
 }
 
-var buildGoDriver = sync.OnceValue(func() error {
-	out, err := exec.Command("go", "build", "-ldflags=-w", "-o", scratch, "./testdata/driver.go").CombinedOutput()
+var buildGoDriver = sync.OnceValue(func() error { return buildWithClientOf(".", "testdata/driver.go", scratch) })
+
+// buildWithClientOf builds a Go program into a folder, with the client of the module that has the directory dir.
+func buildWithClientOf(dir, program, folder string) error {
+	out, err := exec.Command("go", "-C", dir, "build", "-ldflags=-w", "-o", folder, program).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("build the Go driver: %w\n%s", err, out)
+		return fmt.Errorf("build %s: %w\n%s", program, err, out)
 	}
 	return nil
-})
+}
 
 // python returns the interpreter itself. The python3 of a version manager is a script that takes longer to start.
 func python(t *testing.T) string {

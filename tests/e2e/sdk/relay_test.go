@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"io"
 	"net"
+	"regexp"
 	"sync"
 	"testing"
 	"time"
@@ -18,9 +19,9 @@ type relay struct {
 	held chan []byte // gets the held request when its sender has closed
 
 	mu     sync.Mutex
-	seen   []byte       // all that clients have sent
-	method string       // of the next request to hold; "": none
-	silent net.Listener // has held a request, and forwards no more
+	seen   []byte         // all that clients have sent
+	toHold *regexp.Regexp // matches the next request to hold; nil: none
+	silent net.Listener   // has held a request, and forwards no more
 }
 
 func newRelay(t *testing.T, node string) *relay {
@@ -77,19 +78,19 @@ func (r *relay) inspect(ln net.Listener, packet []byte) (holds, isSilent bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.seen = append(r.seen, packet...)
-	holds = r.method != "" && bytes.HasPrefix(packet, []byte(r.method+" "))
+	holds = r.toHold != nil && r.toHold.Match(packet)
 	if holds {
-		r.method = ""
+		r.toHold = nil
 		r.silent = ln
 	}
 	return holds, r.silent == ln
 }
 
-// hold makes the relay hold the next request with this method.
-func (r *relay) hold(method string) {
+// hold makes the relay hold the next request whose start matches a regular expression.
+func (r *relay) hold(start string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.method = method
+	r.toHold = regexp.MustCompile("^" + start)
 }
 
 func (r *relay) hasSeen(text string) bool {
