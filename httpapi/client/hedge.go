@@ -54,19 +54,19 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 		}
 	}
 
-	share := a.cluster.shareOfDeadline(a.ctx)
+	share := a.cluster.shareOf(a.timeLeft)
 	if !r.session.failsOver() && !a.call.isUrgent {
 		share = max(share, probeAfter) // a new connection is not worth its handshake any sooner
 	}
 
-	needed := min(2*a.node.roundTrip.get(), patienceOf(a.ctx, noTimeout)/2)
+	needed := min(2*a.node.roundTrip.get(), a.timeLeft/2)
 	return max(min(delay, share), needed) + a.call.wait
 }
 
-// shareOfDeadline returns how long each node may take if all, and at least two, are to be asked in time.
-func (c *cluster) shareOfDeadline(ctx context.Context) time.Duration {
+// shareOf returns how long each node may take if all, and at least two, are to be asked in time.
+func (c *cluster) shareOf(timeLeft time.Duration) time.Duration {
 	shares := max(len(c.nodes()), 2)
-	return max(patienceOf(ctx, noTimeout)/time.Duration(shares), time.Millisecond)
+	return max(timeLeft/time.Duration(shares), time.Millisecond)
 }
 
 // armHedge returns nil if the attempt is not to be hedged. Otherwise the hedge owns the retrier until joinHedge.
@@ -76,7 +76,7 @@ func (r *retrier) armHedge(ctx context.Context, a *attempt, f attemptFunc) *hedg
 	}
 
 	delay := r.hedgeDelay(a)
-	if delay >= patienceOf(ctx, noTimeout) { // in an overload, each call that times out would start a goroutine in vain
+	if delay >= a.timeLeft { // in an overload, each call that times out would start a goroutine in vain
 		return nil
 	}
 

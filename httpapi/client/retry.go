@@ -141,6 +141,7 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 	hadTime := ctx.Err() == nil // otherwise a failure says nothing about the node
 	takesAnyResponse := r.policy == ownNode && !r.call.proxyMayRepeat() && !r.isAwaiting()
 	a.ctx, a.abort = context.WithCancelCause(ctx)
+	a.timeLeft = patienceOf(ctx, noTimeout)
 	h := r.armHedge(ctx, a, f)
 	err := f(a.ctx, a)
 
