@@ -50,7 +50,7 @@ func verifyClosedFile(path string) error {
 	}
 	defer db.Close()
 
-	return db.View(verifyPages)
+	return cmp.Or(db.View(verifyIsNewest), db.View(verifyPages))
 }
 
 func verifyValues(tx *bbolt.Tx) error {

@@ -67,9 +67,8 @@ func verifyPages(tx *bbolt.Tx) error {
 	if err != nil {
 		return err
 	}
-	meta, sum := page[pageHeaderBytes:], fnv.New64a()
-	sum.Write(meta[:56])
-	if native.Uint64(meta[48:]) != uint64(tx.ID()) || native.Uint64(meta[56:]) != sum.Sum64() {
+	meta := page[pageHeaderBytes:]
+	if native.Uint64(meta[48:]) != uint64(tx.ID()) || !isWholeAs(meta, uint64(tx.ID())) {
 		return nil // a later commit has taken its place
 	}
 
@@ -78,6 +77,40 @@ func verifyPages(tx *bbolt.Tx) error {
 		return err
 	}
 	return c.verifyBucket(meta[16:32], c.verifyRootElement)
+}
+
+// isWholeAs reports whether a meta's checksum is right, if this is its transaction.
+func isWholeAs(meta []byte, transaction uint64) bool {
+	sum := fnv.New64a()
+	sum.Write(meta[:48])
+	sum.Write(native.AppendUint64(nil, transaction))
+	return native.Uint64(meta[56:]) == sum.Sum64()
+}
+
+// verifyIsNewest returns ErrDamaged if bbolt may have gone back by a transaction, as it does if the newer meta page is
+// bad. No crash can tear a meta, which lies within one sector. Nothing may commit meanwhile.
+func verifyIsNewest(tx *bbolt.Tx) error {
+	file, err := os.Open(tx.DB().Path())
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	previous, next := uint64(tx.ID())-1, uint64(tx.ID())+1
+	c := pageCheck{file: file, pageBytes: uint64(tx.DB().Info().PageSize)}
+	page, err := c.read(next%metaPages, pageHeaderBytes+metaBytes)
+	if err != nil {
+		return err
+	}
+
+	// The damage may be in the number itself. A crash while the file is created can leave only one meta.
+	other := page[pageHeaderBytes:]
+	claimed := native.Uint64(other[48:])
+	isOlder := isWholeAs(other, previous) || (claimed == previous && !isWholeAs(other, next))
+	if isWholeAs(other, claimed) || isOlder || tx.ID() < metaPages {
+		return nil
+	}
+	return badPage(next%metaPages, "may have had the last commit")
 }
 
 // read reads from the start of a page.

@@ -145,3 +145,34 @@ func changeAtRandom(s *Store, rng *rand.Rand) error {
 	}
 	return s.StoreLogs(entries)
 }
+
+// bbolt would take the other meta page without a word, and so forget a vote or entries that Raft has promised to keep.
+func TestBadMetaPageUndoesNoCommit(t *testing.T) {
+	path := populatedStore(t)
+	whole, err := os.ReadFile(path)
+	harness.Must(t, err)
+	pageBytes := os.Getpagesize()
+	newer, older := pageHeaderBytes, pageBytes+pageHeaderBytes
+	if native.Uint64(whole[newer+48:]) < native.Uint64(whole[older+48:]) {
+		newer, older = older, newer
+	}
+
+	verifyAfter := func(damage func(file []byte)) error {
+		damaged := bytes.Clone(whole)
+		damage(damaged)
+		harness.Must(t, os.WriteFile(path, damaged, 0o600))
+		return verifyClosedFile(path)
+	}
+
+	for bit := range 8 * metaBytes {
+		if err := verifyAfter(func(file []byte) { file[newer+bit/8] ^= 1 << (bit % 8) }); !errors.Is(err, ErrDamaged) {
+			t.Errorf("bit %d of the newer page: got %v", bit, err)
+		}
+		if err := verifyAfter(func(file []byte) { file[older+bit/8] ^= 1 << (bit % 8) }); err != nil {
+			t.Errorf("bit %d of the older page, which nothing needs: got %v", bit, err)
+		}
+	}
+	if err := verifyAfter(func(file []byte) { clear(file[newer:][:metaBytes]) }); !errors.Is(err, ErrDamaged) {
+		t.Errorf("with zeros for the newer page: got %v", err)
+	}
+}
