@@ -40,6 +40,8 @@ type Host struct {
 	indexer  *indexer
 	scrubber *scrubber
 
+	pruneOverrun, receiptOverrun *overrun
+
 	// The node takes no new values while its disk is full, or damage blocks its compactions.
 	isFull, isBlocked atomic.Bool
 
@@ -101,6 +103,7 @@ func Open(cfg Config) (*Host, error) {
 		self: cfg.Self, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
 		routes: h.router.Routes, writeNow: h.router.WriteNow, batchNow: h.router.BatchNow, logger: cfg.Logger,
 	}
+	h.pruneOverrun = newOverrun(pruneInterval, 1)
 	h.sweeper = &sweeper{
 		self: cfg.Self, maxPeers: cfg.KeepTombstonesUpTo, store: cfg.Store, replicas: h.replicas,
 		routes: h.router.Routes, write: h.router.Write, logger: cfg.Logger,
@@ -173,6 +176,7 @@ func (h *Host) initWorkers() {
 		store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock, routes: h.router.Routes,
 		oldestIntents: h.router.OldestIntents, betweenCommits: h.committer.betweenCommits,
 	}
+	h.receiptOverrun = newOverrun(receiptSweepInterval, receiptSweepTurns)
 
 	h.rescuer = &rescuer{
 		proofs:   newQueue[time.Time](),
@@ -190,9 +194,9 @@ func (h *Host) start() {
 		h.logOwnHealth, h.logDrops, h.finisher.run, h.indexer.supervise, h.indexer.run, h.scrubber.run,
 		every(tickInterval, h.tick),
 		every(ttlSaveInterval, h.ttlClock.save),
-		every(pruneInterval, h.expirer.pruneIndex),
+		h.pruneOverrun.loop(h.expirer.pruneIndex),
 		every(sweepInterval, h.sweeper.sweep),
-		every(receiptSweepInterval/receiptSweepTurns, h.receipts.sweep),
+		h.receiptOverrun.loop(h.receipts.sweep),
 		every(cutSweepInterval, h.cuts.sweep),
 		every(journalBoundInterval, h.boundJournals),
 		every(repairInterval, h.replicas.repair),

@@ -27,7 +27,7 @@ type Status struct {
 	Intents      int                // keys that transactions have locked at this node's primaries
 	StuckLocks   int                // of those, the ones that one transaction has held for a second or more
 	OldestLock   replica.StuckLock  // of those, as in replica.Status; zero if there is none
-	ExpiryLag    time.Duration      // how overdue the oldest expired value was that the expirer has lately met
+	ExpiryLag    time.Duration      // how late expired values, their index entries or receipts are deleted, at worst
 	LongestBatch time.Duration      // the slowest commit of a batch of writes
 	Index        storage.IndexState // of the key index
 	RollbackAt   *time.Time         // when this node last found that another had started from an old disk; nil: never
@@ -64,7 +64,7 @@ func (h *Host) Status() Status {
 	s.Rewritten = int(h.rescuer.rewritten.Load())
 	s.Damage = h.damage()
 	s.ScrubbedAt = h.scrubber.endedAt.Load()
-	s.ExpiryLag = time.Duration(h.expirer.lag.Load())
+	s.ExpiryLag = max(time.Duration(h.expirer.lag.Load()), h.pruneOverrun.lag(), h.receiptOverrun.lag())
 	s.Index = h.indexer.state()
 	s.Fsyncs = h.committer.fsyncs.Counts()
 

@@ -46,7 +46,7 @@ type expirer struct {
 	logger   *slog.Logger
 
 	pace expiryPace   // only run uses it
-	lag  atomic.Int64 // Status.ExpiryLag
+	lag  atomic.Int64 // how overdue the oldest expired value was that it has lately met
 }
 
 // remove makes one attempt to delete an expired value. The delete is replicated like any write. The caller retries.

@@ -228,7 +228,7 @@ func (c collector) collectHost(s metricSink) {
 	s.gauge("dht_scrub_last_success_timestamp_seconds", "When this node last finished reading all its files for damage; 0 if it never has.",
 		float64(scrubbedAt))
 
-	s.gauge("dht_expiry_lag_seconds", "How long after their expiry this node deletes keys, at worst.", replicas.ExpiryLag.Seconds())
+	s.gauge("dht_expiry_lag_seconds", "How long after their expiry this node deletes keys or stored results, at worst.", replicas.ExpiryLag.Seconds())
 
 	s.counter("dht_entries_sent_total", "Log entries sent to followers.", replicas.Totals.EntriesSent)
 	s.counter("dht_primaries_taken_over_total", "Failovers: partitions taken over from an unreachable primary.", replicas.Totals.TakenOver)

@@ -10,7 +10,7 @@ import (
 // noteExpiryLagAbove is longer than the backlog that a failover or a restart leaves.
 const noteExpiryLagAbove = time.Minute
 
-// noteExpiryLag notes the nodes that are behind with deleting expired keys.
+// noteExpiryLag notes the nodes that are behind with deleting expired keys or receipts.
 func (s *evaluation) noteExpiryLag() {
 	var behind []status.NodeStatus
 	var longest time.Duration
@@ -22,7 +22,7 @@ func (s *evaluation) noteExpiryLag() {
 	}
 
 	if len(behind) > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("expired keys are deleted up to %v late on %s, and take space until then; "+
+		s.Notes = append(s.Notes, fmt.Sprintf("expired keys or stored results are deleted up to %v late on %s, and take space until then; "+
 			"if that grows, add memory, faster disks or nodes", longest, formatNames(behind)))
 	}
 }
