@@ -57,6 +57,7 @@
 //	ttl_index.go        finds due keys; ttl_pace.go: how many at a time; ttl_prune.go: removes stale index entries
 //	prefetch.go         lets a loop's reads wait for the disk together
 //	tombstone_sweep.go  removes tombstones that are no longer needed
+//	overrun.go          measures how far the pruning and the sweep of receipts are behind
 //
 // Most tests run a whole cluster in simulated time. Their fakes and helpers are in harness_*_test.go.
 //
