@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
 
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
@@ -174,5 +175,28 @@ func TestBadMetaPageUndoesNoCommit(t *testing.T) {
 	}
 	if err := verifyAfter(func(file []byte) { clear(file[newer:][:metaBytes]) }); !errors.Is(err, ErrDamaged) {
 		t.Errorf("with zeros for the newer page: got %v", err)
+	}
+
+	beforeOlder := native.Uint64(whole[older+48:]) - 1
+	if err := verifyAfter(func(file []byte) { native.PutUint64(file[newer+48:], beforeOlder) }); !errors.Is(err, ErrDamaged) {
+		t.Errorf("with the number of an older transaction in the newer page: got %v", err)
+	}
+}
+
+func TestCrashThatLeavesOneMetaPageOfANewFileIsNoDamage(t *testing.T) {
+	for page := range metaPages {
+		path := filepath.Join(t.TempDir(), "raft.db")
+		db, err := bbolt.Open(path, 0o600, nil)
+		harness.Must(t, err)
+		harness.Must(t, db.Close())
+
+		content, err := os.ReadFile(path)
+		harness.Must(t, err)
+		clear(content[page*os.Getpagesize():][:os.Getpagesize()])
+		harness.Must(t, os.WriteFile(path, content, 0o600))
+
+		if err := verifyClosedFile(path); err != nil {
+			t.Errorf("without page %d: %v", page, err)
+		}
 	}
 }

@@ -51,3 +51,18 @@ func TestStatusReportsABacklogOfReceipts(t *testing.T) {
 		}
 	})
 }
+
+func TestStatusReportsPruningThatOverruns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := meteredNode(t, 1)
+		defer w.close()
+		h := w.node(1)
+
+		// A real pass of this length would take half a million stale entries on a cold disk.
+		synctest.Wait()
+		h.pruneOverrun.began = time.Now().Add(-3 * pruneInterval)
+		if lag := h.Status().ExpiryLag; lag != 2*pruneInterval {
+			t.Errorf("the lag is %v", lag)
+		}
+	})
+}
