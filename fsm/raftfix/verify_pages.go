@@ -54,21 +54,30 @@ func badPage(id uint64, flaw string) error {
 	return fmt.Errorf("%w (page %d %s)", ErrDamaged, id, flaw)
 }
 
-// verifyPages returns ErrDamaged unless a transaction's pages form trees. Commits may go on, because they spare those pages.
-func verifyPages(tx *bbolt.Tx) error {
+// checkPages runs a check on the file of a transaction.
+func checkPages(tx *bbolt.Tx, check func(c *pageCheck, transaction uint64) error) error {
 	file, err := os.Open(tx.DB().Path())
 	if err != nil {
 		return err
 	}
 	defer file.Close()
 
-	c := pageCheck{file: file, pageBytes: uint64(tx.DB().Info().PageSize)}
-	page, err := c.read(uint64(tx.ID())%metaPages, pageHeaderBytes+metaBytes)
+	return check(&pageCheck{file: file, pageBytes: uint64(tx.DB().Info().PageSize)}, uint64(tx.ID()))
+}
+
+// verifyPages returns ErrDamaged unless a transaction's pages form trees. Commits may go on, because they spare those pages.
+func verifyPages(tx *bbolt.Tx) error { return checkPages(tx, (*pageCheck).verifyTrees) }
+
+// verifyIsNewest returns ErrDamaged if bbolt may have gone back by a transaction, as it does if the newer meta page is
+// bad. No crash can tear a meta, which lies within one sector. Nothing may commit meanwhile.
+func verifyIsNewest(tx *bbolt.Tx) error { return checkPages(tx, (*pageCheck).verifyOtherMeta) }
+
+func (c *pageCheck) verifyTrees(transaction uint64) error {
+	meta, err := c.readMeta(transaction)
 	if err != nil {
 		return err
 	}
-	meta := page[pageHeaderBytes:]
-	if native.Uint64(meta[48:]) != uint64(tx.ID()) || !isWholeAs(meta, uint64(tx.ID())) {
+	if transactionOf(meta) != transaction || !hasChecksumFor(meta, transaction) {
 		return nil // a later commit has taken its place
 	}
 
@@ -79,38 +88,39 @@ func verifyPages(tx *bbolt.Tx) error {
 	return c.verifyBucket(meta[16:32], c.verifyRootElement)
 }
 
-// isWholeAs reports whether a meta's checksum is right, if this is its transaction.
-func isWholeAs(meta []byte, transaction uint64) bool {
-	sum := fnv.New64a()
-	sum.Write(meta[:48])
-	sum.Write(native.AppendUint64(nil, transaction))
-	return native.Uint64(meta[56:]) == sum.Sum64()
-}
-
-// verifyIsNewest returns ErrDamaged if bbolt may have gone back by a transaction, as it does if the newer meta page is
-// bad. No crash can tear a meta, which lies within one sector. Nothing may commit meanwhile.
-func verifyIsNewest(tx *bbolt.Tx) error {
-	file, err := os.Open(tx.DB().Path())
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-
-	previous, next := uint64(tx.ID())-1, uint64(tx.ID())+1
-	c := pageCheck{file: file, pageBytes: uint64(tx.DB().Info().PageSize)}
-	page, err := c.read(next%metaPages, pageHeaderBytes+metaBytes)
+func (c *pageCheck) verifyOtherMeta(transaction uint64) error {
+	previous, next := transaction-1, transaction+1
+	other, err := c.readMeta(next)
 	if err != nil {
 		return err
 	}
 
 	// The damage may be in the number itself. A crash while the file is created can leave only one meta.
-	other := page[pageHeaderBytes:]
-	claimed := native.Uint64(other[48:])
-	isOlder := isWholeAs(other, previous) || (claimed == previous && !isWholeAs(other, next))
-	if isWholeAs(other, claimed) || isOlder || tx.ID() < metaPages {
+	claimed := transactionOf(other)
+	isOlder := hasChecksumFor(other, previous) || (claimed == previous && !hasChecksumFor(other, next))
+	if hasChecksumFor(other, claimed) || isOlder || transaction < metaPages {
 		return nil
 	}
 	return badPage(next%metaPages, "may have had the last commit")
+}
+
+// readMeta reads the meta page to which a transaction is written.
+func (c *pageCheck) readMeta(transaction uint64) ([]byte, error) {
+	page, err := c.read(transaction%metaPages, pageHeaderBytes+metaBytes)
+	if err != nil {
+		return nil, err
+	}
+	return page[pageHeaderBytes:], nil
+}
+
+func transactionOf(meta []byte) uint64 { return native.Uint64(meta[48:]) }
+
+// hasChecksumFor reports whether a meta's checksum is right, if this is its transaction.
+func hasChecksumFor(meta []byte, transaction uint64) bool {
+	sum := fnv.New64a()
+	sum.Write(meta[:48])
+	sum.Write(native.AppendUint64(nil, transaction))
+	return native.Uint64(meta[56:]) == sum.Sum64()
 }
 
 // read reads from the start of a page.
