@@ -167,7 +167,7 @@ func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 		nodes := s.cluster.searchOrder(s.cluster.turn.Load())
 		results := make(chan readiness, len(nodes))
 
-		share := s.cluster.shareOf(patienceOf(ctx, noTimeout))
+		share := s.cluster.timePerNode(patienceOf(ctx, noTimeout))
 		hasHeard := false
 		for asked, ended := 0, 0; ended < len(nodes); asked++ {
 			if asked < len(nodes) {

@@ -54,7 +54,7 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 		}
 	}
 
-	share := a.cluster.shareOf(a.timeLeft)
+	share := a.cluster.timePerNode(a.timeLeft)
 	if !r.session.failsOver() && !a.call.isUrgent {
 		share = max(share, probeAfter) // a new connection is not worth its handshake any sooner
 	}
@@ -63,8 +63,8 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 	return max(min(delay, share), needed) + a.call.wait
 }
 
-// shareOf returns how long each node may take if all, and at least two, are to be asked in time.
-func (c *cluster) shareOf(timeLeft time.Duration) time.Duration {
+// timePerNode returns how long each node may take if all, and at least two, are to be asked in time.
+func (c *cluster) timePerNode(timeLeft time.Duration) time.Duration {
 	shares := max(len(c.nodes()), 2)
 	return max(timeLeft/time.Duration(shares), time.Millisecond)
 }
