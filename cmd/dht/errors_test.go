@@ -10,6 +10,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 // Errors are for people who know neither HTTP nor Go.
@@ -19,7 +20,7 @@ func TestErrorsSuggestNextStep(t *testing.T) {
 	defer tls.Close()
 	n.Run(t, "", "put", "k", "v").Expect(t, "put", cli.ExitOK, "")
 	for _, c := range []struct{ line, says string }{
-		{"get k --addr " + clitest.DeadAddress(t), "If there was a node, restart it"},
+		{"get k --addr " + harness.DeadAddress(t), "If there was a node, restart it"},
 		{"get k --addr https://" + n.Address, "this node speaks http, not https"},
 		{"get k --addr " + tls.Listener.Addr().String(), "this node speaks https"},
 		{"get k --addr https://" + tls.Listener.Addr().String(), "DHT_CA"},
@@ -50,7 +51,7 @@ func TestBulkCommandsSuggestMaxValue(t *testing.T) {
 }
 
 func TestFileErrorsNameThePath(t *testing.T) {
-	n := dht.At(clitest.DeadAddress(t))
+	n := dht.At(harness.DeadAddress(t))
 	dir := t.TempDir()
 	for line, want := range map[string]string{
 		"import DIR/none":      "there is no file or directory DIR/none",

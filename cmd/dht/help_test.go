@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"pipelinedht/cmd/dht/cli"
-	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 func TestHelpFitsTerminalWidth(t *testing.T) {
-	n := dht.At(clitest.DeadAddress(t))
+	n := dht.At(harness.DeadAddress(t))
 	for _, line := range []string{"", "serve", "get", "lock", "token", "raft recover", "forget", "verify", "config", "leave"} {
 		got := n.RunOnTerminal(t, "", append(strings.Fields(line), "--help")...)
 		for text := range strings.Lines(got.Stdout) {
@@ -24,7 +24,7 @@ func TestHelpFitsTerminalWidth(t *testing.T) {
 }
 
 func TestHelpSearchesByWord(t *testing.T) {
-	n := dht.At(clitest.DeadAddress(t))
+	n := dht.At(harness.DeadAddress(t))
 	if got := n.Run(t, "", "help", "locks"); got.Status != cli.ExitOK || !strings.Contains(got.Stdout, "dht lock ") {
 		t.Errorf("dht help locks: got %+v", got)
 	}

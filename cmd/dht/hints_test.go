@@ -6,6 +6,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 // Users of Redis or a shell expect a star to be a wildcard.
@@ -60,7 +61,7 @@ func TestHintForDashes(t *testing.T) {
 		"forget -5": "dht forget -- NAME\n", "join -a:localhost:1": "dht join -- HOST:PORT...\n",
 		"lock k --ttl 0 -- ls": "", "del --prefix ''": "", "import - --format xml": "",
 	} {
-		got := dht.Run(t, "", []string{"DHT_ADDR=" + clitest.DeadAddress(t)}, clitest.SplitArgs(line)...)
+		got := dht.Run(t, "", []string{"DHT_ADDR=" + harness.DeadAddress(t)}, clitest.SplitArgs(line)...)
 		if _, hint, _ := strings.Cut(got.Stderr, "after '--': "); !strings.HasPrefix(hint, want) || want == "" && hint != "" {
 			t.Errorf("dht %s: got %q, want the hint %q", line, got.Stderr, want)
 		}
@@ -96,7 +97,7 @@ func TestAdviceIsSafeToFollow(t *testing.T) {
 		{"mget a b", "dht atomic", "dht get KEY KEY\n"},
 		{"snapshot", "--consistent", "FILE\n"},
 		{"config partitions 64", "stop the clients", "dht export"},
-		{"status --addr " + clitest.DeadAddress(t), "dht serve --data-dir", "dht serve\n"},
+		{"status --addr " + harness.DeadAddress(t), "dht serve --data-dir", "dht serve\n"},
 	} {
 		got := n.Run(t, "", clitest.SplitArgs(c.line)...).Stderr
 		if !strings.Contains(got, c.says) || strings.Contains(got, c.never) {

@@ -6,6 +6,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 var dht = clitest.CLI(commands)
@@ -28,15 +29,15 @@ func TestExitStatuses(t *testing.T) {
 		{"del k --strict --if-present", cli.ExitOK},
 		{"get k", cli.ExitNotFound},
 		{"put " + strings.Repeat("k", 5000) + " v", cli.ExitError},
-		{"get k --addr " + clitest.DeadAddress(t), cli.ExitError},
-		{"put k v --addr " + clitest.DeadAddress(t), cli.ExitError},
+		{"get k --addr " + harness.DeadAddress(t), cli.ExitError},
+		{"put k v --addr " + harness.DeadAddress(t), cli.ExitError},
 	} {
 		if got := n.Run(t, "", clitest.SplitArgs(step.line)...); got.Status != step.status {
 			t.Fatalf("dht %.50s: got exit status %d (%s), want %d", step.line, got.Status, got.Stderr, step.status)
 		}
 	}
 
-	if got := n.Run(t, "", "status", "--addr", clitest.DeadAddress(t)); !strings.Contains(got.Stderr, "dht serve") {
+	if got := n.Run(t, "", "status", "--addr", harness.DeadAddress(t)); !strings.Contains(got.Stderr, "dht serve") {
 		t.Errorf("dht status where no node runs: got %q, want how to start one", got.Stderr)
 	}
 }

@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"pipelinedht/cmd/dht/cli"
-	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 func TestManualHasAllCommands(t *testing.T) {
-	n := dht.At(clitest.DeadAddress(t))
+	n := dht.At(harness.DeadAddress(t))
 	got := n.Run(t, "", "manual")
 	for _, want := range []string{".TH DHT 1", ".SH DHT GET", ".SH DHT RAFT RECOVER", `\-\-if\-version VERSION`, ".SH EXIT STATUS",
 		".SH DHT CONFIG", `\-\-cancel`, `\-\-weight N`} {

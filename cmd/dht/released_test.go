@@ -15,6 +15,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 // releasedFile is a file with a line for each command and flag that a release had:
@@ -87,7 +88,7 @@ func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
 	var others []*clitest.Node
 	for _, line := range []string{
 		"--name peer2 --data-dir DIR --join HOST:PORT",
-		"--name peer3 --host localhost --data-dir DIR --join HOST:PORT," + clitest.DeadAddress(t) + "," + clitest.DeadAddress(t),
+		"--name peer3 --host localhost --data-dir DIR --join HOST:PORT," + harness.DeadAddress(t) + "," + harness.DeadAddress(t),
 		"-n peer4 -k localhost --join peer1:HOST:PORT --secret-file FILE --plain",
 		"--name peer5 --replicas 3 --partitions 1024 --replace-after 5m --disk-reserve 256MiB --insecure",
 	} {

@@ -7,6 +7,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 func TestCommandsForKeysWarnAtNodeThatHasLeft(t *testing.T) {
@@ -47,7 +48,7 @@ func TestSeveralAddresses(t *testing.T) {
 	live := dht.StartNode(t, nil, "--name", "peer1")
 	clitest.AwaitReady(t, live)
 	// The live node is named twice, so that a probe that times out on a busy machine has a second chance.
-	n := dht.At(clitest.DeadAddress(t) + "," + live.Address + "," + live.Address)
+	n := dht.At(harness.DeadAddress(t) + "," + live.Address + "," + live.Address)
 	for _, line := range []string{"status --json", "peers", "config", "where k"} {
 		if got := n.Run(t, "", clitest.SplitArgs(line)...); got.Status != cli.ExitOK || !strings.Contains(got.Stderr, "so this goes to http://"+live.Address) {
 			t.Errorf("dht %s: got %+v, want the response of the live node", line, got)

@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 func TestUsageErrors(t *testing.T) {
@@ -136,7 +137,7 @@ func TestUsageErrors(t *testing.T) {
 
 // Messages end up in logs and bug reports.
 func TestUsageErrorsNeverShowToken(t *testing.T) {
-	address := clitest.DeadAddress(t)
+	address := harness.DeadAddress(t)
 	for _, line := range []string{
 		"get k --addr http://:TOKEN@HOST", "get k --addr web:TOKEN@HOST", "get k --addr HOST,https://HOST,:TOKEN@HOST", "get k --addr HOST?token=TOKEN",
 		"join http://web:TOKEN@HOST", "get k --token TOKEN", "put k --token=TOKEN", "--token TOKEN gte k",

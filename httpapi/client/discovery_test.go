@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
+	"pipelinedht/tests/harness"
 )
 
 // A node that has left its cluster still responds, with the keys that it has kept.
@@ -86,10 +86,8 @@ func TestNodeThatIsDownDoesNotHideWhyOthersRefuse(t *testing.T) {
 			http.Error(w, "the token is not valid", http.StatusUnauthorized)
 		}
 	})
-	down := httptest.NewServer(nil)
-	down.Close()
 
-	_, err := newClient(t, refusing.Address(), down.Listener.Addr().String()).Backup(t.Context(), io.Discard, nil)
+	_, err := newClient(t, refusing.Address(), harness.DeadAddress(t)).Backup(t.Context(), io.Discard, nil)
 
 	if err == nil || !strings.Contains(err.Error(), "the token is not valid") {
 		t.Errorf("got %v", err)

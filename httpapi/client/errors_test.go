@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/tests/harness"
 )
 
 func TestErrorsDistinguishNotDoneFromUnknown(t *testing.T) {
@@ -61,12 +61,7 @@ func TestErrorsDistinguishNotDoneFromUnknown(t *testing.T) {
 }
 
 func TestConnectionRefusedIsNotDone(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ln.Close()
-	_, err = client.New(ln.Addr().String()).Put(t.Context(), "k", nil, client.PutOptions{})
+	_, err := client.New(harness.DeadAddress(t)).Put(t.Context(), "k", nil, client.PutOptions{})
 	expectKind(t, "put", err, client.ErrNotDone)
 }
 

@@ -13,6 +13,7 @@
 //	history.go             record those for the linearizability checker, partition/lincheck
 //	listing.go, backup.go  read all keys
 //	mirror.go              a client-side cache that is maintained by watches
+//	ports.go, server.go    ports that no other test gets; fake servers on them
 //	proxy.go               a reverse proxy between clients and nodes
 //	ca.go, tokens.go       certificates and tokens
 //	repository.go          the files of the repository; markdown.go reads its pages

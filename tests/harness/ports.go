@@ -15,13 +15,21 @@ const (
 	maxPort = 32000
 )
 
-// reservations holds a UDP socket for each port that FreePort has returned, until the process ends. Nodes use only
+// reservations holds a UDP socket for each port that has been given out, until the process ends. Nodes use only
 // TCP, so the socket is a lock among all test processes: none takes the port of another's node while that is down.
 var reservations sync.Map
 
 // FreePort returns a free port on localhost that no running test process has got before. Another program may take the
 // port before it is used; Start then retries with a new one.
 func FreePort(t T) int {
+	t.Helper()
+	l := Listen(t)
+	defer l.Close()
+	return l.Addr().(*net.TCPAddr).Port
+}
+
+// Listen returns a listener on localhost, at a port that no running test process has got before. Close it.
+func Listen(t T) net.Listener {
 	t.Helper()
 	const maxAttempts = 200
 	for range maxAttempts {
@@ -34,13 +42,12 @@ func FreePort(t T) int {
 		reservations.Store(port, reservation)
 
 		if l, err := net.Listen("tcp", address); err == nil {
-			l.Close()
-			return port
+			return l
 		}
 	}
 
 	t.Fatalf("no free port between %d and %d in %d tries", minPort, maxPort, maxAttempts)
-	return 0
+	return nil
 }
 
 // DeadAddress returns a host:port without a listener.

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"regexp"
 	"slices"
 	"strings"
@@ -152,17 +151,6 @@ func (n *Node) RunUntil(t *testing.T, want string, args ...string) (shown string
 		t.Errorf("%s: got %q, want %q", CommandLine(args), out.String(), want)
 	}
 	return out.String()
-}
-
-// DeadAddress returns an address where a listener has just closed.
-func DeadAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "localhost:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // CommandLine returns a command line for messages.

@@ -18,11 +18,12 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 func TestBackupRefusesFlagsThatItCannotHonour(t *testing.T) {
 	t.Chdir(t.TempDir())
-	n := dht.At(clitest.DeadAddress(t))
+	n := dht.At(harness.DeadAddress(t))
 	for line, want := range map[string]string{
 		"new --every 1m":     "end the name of a new directory with a slash",
 		"new --keep 7d":      "--keep needs a repository",

@@ -9,12 +9,13 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 func TestRestoreFromARepository(t *testing.T) {
 	n, dir := dht.StartNode(t, nil, "--name", "peer1"), t.TempDir()
 	restore := func(flags string) clitest.Result { return n.Run(t, "", clitest.SplitArgs("restore "+dir+" "+flags)...) }
-	offline := dht.At(clitest.DeadAddress(t))
+	offline := dht.At(harness.DeadAddress(t))
 	restore("--list -o json").Expect(t, "no points", cli.ExitOK, "{\n  \"points\": []\n}\n")
 	expectMessages(t, restore("--check"), cli.ExitError, "no restore point")
 	expectMessages(t, restore("--exact --yes"), cli.ExitError, "no restore point", "nothing was written")

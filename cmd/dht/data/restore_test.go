@@ -19,6 +19,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
 	"pipelinedht/httpapi/record/backupfile"
+	"pipelinedht/tests/harness"
 )
 
 func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
@@ -65,11 +66,11 @@ func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
 	n.Run(t, "", "restore", "--overwrite", file).Expect(t, "restore", cli.ExitOK, "3 keys are now as in the backup, 0 have a later value, 0 failed\n")
 	expect("old", "old", "old")
 
-	n.Run(t, "", "backup", "--addr", clitest.DeadAddress(t), file).Expect(t, "backup of no node", cli.ExitError, "")
+	n.Run(t, "", "backup", "--addr", harness.DeadAddress(t), file).Expect(t, "backup of no node", cli.ExitError, "")
 	if all, err := os.ReadDir(filepath.Dir(file)); err != nil || len(all) != 1 {
 		t.Errorf("beside the backup there is something: %v, %v", all, err)
 	}
-	if got := n.Run(t, "", "restore", "--check", file, "--addr", clitest.DeadAddress(t)); got.Status != cli.ExitOK || !strings.HasSuffix(got.Stdout, ": 3 keys\n") {
+	if got := n.Run(t, "", "restore", "--check", file, "--addr", harness.DeadAddress(t)); got.Status != cli.ExitOK || !strings.HasSuffix(got.Stdout, ": 3 keys\n") {
 		t.Errorf("check of the file that stayed: got %+v", got)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"pipelinedht/tests/harness"
 )
 
 // testDuration is long enough for a few requests, even on a busy machine.
@@ -211,12 +213,7 @@ func TestRunCancelDoesNotWaitForHungServer(t *testing.T) {
 
 func TestRunFailsIfTargetIsUnreachable(t *testing.T) {
 	t.Parallel()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ln.Close()
-	l := Load{Targets: []Target{{ln.Addr().String(), Numbered("k", 1)}}, Connections: 1, Reads: 1}
+	l := Load{Targets: []Target{{harness.DeadAddress(t), Numbered("k", 1)}}, Connections: 1, Reads: 1}
 	if _, err := l.Run(t.Context(), time.Hour); err == nil {
 		t.Error("got no error from a port without a listener")
 	}

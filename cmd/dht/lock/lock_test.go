@@ -15,6 +15,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
 	"pipelinedht/cmd/dht/term"
+	"pipelinedht/tests/harness"
 )
 
 func TestLockRunsCommandAndReturnsItsStatus(t *testing.T) {
@@ -38,7 +39,7 @@ func TestLockDistinguishesUnreachableFromHeld(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hung.Close()
-	for what, address := range map[string]string{"no node runs": clitest.DeadAddress(t), "the node hangs": hung.Addr().String()} {
+	for what, address := range map[string]string{"no node runs": harness.DeadAddress(t), "the node hangs": hung.Addr().String()} {
 		n := dht.At(address)
 		got := n.Run(t, "", "lock", "--timeout", "100ms", "k", "--", "true")
 		got.Expect(t, what, exitUnavailable, "")
@@ -51,7 +52,7 @@ func TestLockDistinguishesUnreachableFromHeld(t *testing.T) {
 func TestLockReportsWhyItWaits(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "k", "somebody else's").Expect(t, "put", cli.ExitOK, "")
-	for address, want := range map[string]string{n.Address: "it is held\n", clitest.DeadAddress(t): "cannot request the lock"} {
+	for address, want := range map[string]string{n.Address: "it is held\n", harness.DeadAddress(t): "cannot request the lock"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var shown clitest.Buffer

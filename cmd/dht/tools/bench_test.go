@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 // benchRow is a line of the final table with its number of requests.
@@ -107,7 +108,7 @@ func TestBenchReportsFailedPreload(t *testing.T) {
 	if got.Status != cli.ExitError || got.Stdout != "" || !strings.Contains(got.Stderr, "413") {
 		t.Errorf("got exit status %d, %q, %q, want an error with status 413", got.Status, got.Stdout, got.Stderr)
 	}
-	got = dht.At(clitest.DeadAddress(t)).Run(t, "", "bench")
+	got = dht.At(harness.DeadAddress(t)).Run(t, "", "bench")
 	if got.Status != cli.ExitError || got.Stdout != "" {
 		t.Errorf("unreachable node: got exit status %d, %q", got.Status, got.Stdout)
 	}

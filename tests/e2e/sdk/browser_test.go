@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"slices"
@@ -120,8 +119,7 @@ func TestBrowserSDKSharesSixConnections(t *testing.T) {
 	t.Parallel()
 	var front balancer
 	front.node.Store(harness.Start(t, "peer1", "--partitions", "4"))
-	address := httptest.NewServer(&front)
-	t.Cleanup(address.Close)
+	address := harness.NewServer(t, &front)
 	d, dst := front.openDriver(t, address.URL), target{Nodes: []string{}}
 
 	holder := d.start(t, dst, "lock", args{"key": "lock"})
@@ -147,8 +145,7 @@ func TestBrowserWatchResumesAfterKill(t *testing.T) {
 	must(t, nodes[1].Put("config/colour", "red"))
 	var front balancer
 	front.node.Store(nodes[0])
-	address := httptest.NewServer(&front)
-	t.Cleanup(address.Close)
+	address := harness.NewServer(t, &front)
 	chromium.OpenPage(t, address.URL+"/page")
 	front.await(t, `"value":"red"`)
 	front.await(t, `"event":"synced"`)
@@ -179,8 +176,7 @@ func TestBrowserSDKFailsOver(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			var front balancer
-			address := httptest.NewServer(&front)
-			t.Cleanup(address.Close)
+			address := harness.NewServer(t, &front)
 			nodes := harness.DurableCluster(t, 3, "--partitions", "8", "--allow-origin", address.URL)
 			harness.AwaitSettled(t, nodes)
 			front.node.Store(nodes[0])
@@ -202,8 +198,7 @@ func TestBrowserSDKFailsOver(t *testing.T) {
 func TestBrowserSDKRetriesAcrossOrigins(t *testing.T) {
 	t.Parallel()
 	var front balancer
-	address := httptest.NewServer(&front)
-	t.Cleanup(address.Close)
+	address := harness.NewServer(t, &front)
 	n := harness.Start(t, "peer1", "--partitions", "4", "--allow-origin", address.URL)
 	dst, lose := loseResponse(t, n)
 	front.node.Store(n)
@@ -230,8 +225,7 @@ func TestBrowserWatchRetriesAfterQuorumLoss(t *testing.T) {
 	nodes[2].Kill()
 	var front balancer
 	front.node.Store(nodes[0])
-	address := httptest.NewServer(&front)
-	t.Cleanup(address.Close)
+	address := harness.NewServer(t, &front)
 	chromium.OpenPage(t, address.URL+"/page")
 	front.await(t, `"status":503`)
 	nodes[1].Restart()

@@ -8,13 +8,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"pipelinedht/tests/harness"
 )
 
 // driver is a program from testdata that calls the client of one language on behalf of a test. They exchange
@@ -95,8 +96,7 @@ func startDriver(t *testing.T, program, env []string) *driver {
 // that can outlast the second in which the first node must respond, and the client would begin at the next.
 func (d *driver) warmUp(t *testing.T) {
 	t.Helper()
-	node := httptest.NewServer(http.NotFoundHandler())
-	t.Cleanup(node.Close) // until then, no node of the test can get this address
+	node := harness.NewServer(t, http.NotFoundHandler())
 	d.do(t, target{Nodes: []string{node.URL}}, "get", args{"key": "k"})
 }
 

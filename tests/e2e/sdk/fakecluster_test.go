@@ -52,9 +52,8 @@ func newFakeClusterAt(t *testing.T, level int, script ...string) *fakeCluster {
 	t.Helper()
 	f := &fakeCluster{script: script, level: level, closed: make(chan struct{})}
 	for _, name := range []string{"a", "b"} {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { f.serve(name, w, r) }))
+		server := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { f.serve(name, w, r) }))
 		server.Config.SetKeepAlivesEnabled(false) // or Go's transport would itself retry reads on a reused connection
-		t.Cleanup(server.Close)
 		f.servers = append(f.servers, server)
 		f.nodes = append(f.nodes, server.Listener.Addr().String())
 	}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"log"
 	"net/http"
-	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"slices"
@@ -302,7 +301,6 @@ func loseResponse(t *testing.T, n *harness.Node) (_ target, lose *atomic.Bool) {
 		}
 		return nil
 	}
-	server := httptest.NewServer(proxy)
-	t.Cleanup(server.Close)
+	server := harness.NewServer(t, proxy)
 	return target{Nodes: []string{server.URL}}, lose
 }

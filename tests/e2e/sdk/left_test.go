@@ -4,17 +4,17 @@ package sdk_test
 
 import (
 	"net/http"
-	"net/http/httptest"
 	"testing"
 
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/tests/harness"
 )
 
 // A read may go to a node that is not ready. But one that has left lacks most keys, and has stale values of the others.
 func TestSDKReadSkipsNodeThatLeftIfNoneIsReady(t *testing.T) {
 	t.Parallel()
 	unready := func(t *testing.T, cluster, code, reason string, status int) string {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("DHT-Cluster", cluster)
 			if r.URL.Path == "/readyz" {
 				w.Header().Set(errcode.Header, code)
@@ -29,7 +29,6 @@ func TestSDKReadSkipsNodeThatLeftIfNoneIsReady(t *testing.T) {
 			w.Header().Set("ETag", `"7"`)
 			w.WriteHeader(status)
 		}))
-		t.Cleanup(server.Close)
 		return server.Listener.Addr().String()
 	}
 

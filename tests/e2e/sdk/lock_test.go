@@ -8,7 +8,6 @@ import (
 	"io"
 	"log"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -136,11 +135,10 @@ func TestSDKLockFailsOnUntrustedCertificate(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
-	server := httptest.NewUnstartedServer(http.NotFoundHandler())
+	server := harness.NewUnstartedServer(t, http.NotFoundHandler())
 	server.TLS = &tls.Config{Certificates: ca.TLS("node").Certificates}
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
-	t.Cleanup(server.Close)
 	inEachLanguage(t, allRuntimes, nil, func(t *testing.T, d *driver) {
 		for name, with := range map[string]args{"put": {"key": "k", "value": "v"}, "lock": {"key": "k", "ttl": 30}} {
 			_, end := d.do(t, target{Nodes: []string{server.URL}}, name, with)

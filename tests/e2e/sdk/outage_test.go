@@ -203,7 +203,7 @@ func (r *outageRule) check(t *testing.T, d *driver) {
 	}
 
 	if got := nodes.attempts(); !regexp.MustCompile("^" + r.attempts + "$").MatchString(got) {
-		t.Errorf("got the attempts %s, want %s", got, r.attempts)
+		t.Errorf("got the attempts %s, want %s; the requests are %s", got, r.attempts, nodes.requests())
 	}
 }
 

@@ -6,10 +6,11 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"pipelinedht/tests/harness"
 )
 
 // loseAllPackets takes the connection of a request and makes the kernel drop whatever arrives on it. To the client, the
@@ -39,7 +40,7 @@ func TestSDKLockLeavesAMachineWithoutPower(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, "go python3 asyncio", nil, func(t *testing.T, d *driver) {
 		nodes := newFakeCluster(t, "HANG", "200 WRITTEN", "200")
-		dying := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		dying := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Method != http.MethodPost {
 				nodes.servers[0].Config.Handler.ServeHTTP(w, r)
 				return
@@ -50,7 +51,6 @@ func TestSDKLockLeavesAMachineWithoutPower(t *testing.T) {
 				t.Error(err)
 			}
 		}))
-		t.Cleanup(dying.Close)
 		nodes.nodes[0] = dying.Listener.Addr().String()
 
 		acquire(t, d, nodes, 3600).release(t, "")

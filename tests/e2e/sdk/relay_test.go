@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"pipelinedht/tests/harness"
 )
 
 // relay gives a node several addresses. It can hold a request, and deliver it after its sender has closed the connection.
@@ -30,8 +32,7 @@ func newRelay(t *testing.T, node string) *relay {
 
 // listen returns a new address. If that is a balancer's, a hold affects only one connection.
 func (r *relay) listen(isBalancer bool) string {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	must(r.t, err)
+	ln := harness.Listen(r.t)
 	r.t.Cleanup(func() { ln.Close() })
 
 	go func() {

@@ -4,7 +4,6 @@ package sdk_test
 
 import (
 	"crypto/tls"
-	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -38,11 +37,10 @@ func TestNodeEntryShowsItsCertificate(t *testing.T) {
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
 	ca.Issue("client", time.Hour)
-	server := httptest.NewUnstartedServer(newFakeCluster(t, "200").servers[0].Config.Handler)
+	server := harness.NewUnstartedServer(t, newFakeCluster(t, "200").servers[0].Config.Handler)
 	server.TLS = ca.TLS("node")
 	server.TLS.ClientAuth, server.TLS.ClientCAs = tls.RequireAndVerifyClientCert, server.TLS.RootCAs
 	server.StartTLS()
-	defer server.Close()
 
 	dst := target{Nodes: []string{strings.Replace(server.URL, "127.0.0.1", "localhost", 1)}}
 	put := args{"key": "k", "value": "v"}
@@ -111,8 +109,7 @@ func TestScriptsAddAfterNodeInMemoryHasRestarted(t *testing.T) {
 func TestBrowserSDKLeavesFrozenNode(t *testing.T) {
 	t.Parallel()
 	var front balancer
-	page := httptest.NewServer(&front)
-	t.Cleanup(page.Close)
+	page := harness.NewServer(t, &front)
 	nodes := harness.Cluster(t, 3, "--partitions", "4", "--allow-origin", page.URL)
 	harness.AwaitSettled(t, nodes)
 	front.node.Store(nodes[1])

@@ -1,0 +1,20 @@
+package harness
+
+import (
+	"net/http"
+	"testing"
+)
+
+func TestClosedServerKeepsItsPort(t *testing.T) {
+	const servers = 500 // among this many, the kernel gives some port out twice
+	seen := make(map[string]bool)
+	for range servers {
+		server := NewServer(t, http.NotFoundHandler())
+		server.Close()
+
+		if seen[server.URL] {
+			t.Fatalf("two servers have got %s", server.URL)
+		}
+		seen[server.URL] = true
+	}
+}
