@@ -195,6 +195,27 @@ func TestMergedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
 	})
 }
 
+// The first result fills the frame, so that not even an error would fit.
+func TestMergedBatchThatOverflowsAFullFrameSparesItsConnection(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		const line, contentType = `{"key":"k"}` + "\n", "Content-Type: application/x-ndjson"
+		f.table.set("k", "v", 5)
+		overhead := len(f.do(t, "POST", frame.GetsTarget, line, contentType).body) - len("v")
+		f.table.set("k", strings.Repeat("v", frame.MaxBody-overhead), 5)
+		c := f.dialShared(t)
+
+		nextRead := make(chan struct{})
+		f.table.hold(nil, nextRead)
+		id := c.request("POST "+frame.GetsTarget, line+line, contentType)
+		nextRead <- struct{}{}
+		synctest.Wait()
+		close(nextRead)
+
+		c.expect(frame.Declined, id)
+		c.expect(frame.Response, c.request("POST "+frame.GetsTarget, line, contentType))
+	})
+}
+
 func TestSharedConnectionTakesTransactions(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dialShared(t)

@@ -201,10 +201,14 @@ func (w *worker) WriteHeader(status int) { w.status = status }
 
 // Write implements http.ResponseWriter. Of our client's requests, only a batch of gets can have too long a response.
 func (w *worker) Write(p []byte) (int, error) {
-	if len(w.body)+len(p) > frame.MaxBody {
+	// A declined request stays so, even if the text of its error does not fit. Otherwise it would break the connection.
+	if w.err == nil && len(w.body)+len(p) > frame.MaxBody {
 		w.err = http.ErrContentLength
+	}
+	if w.err != nil {
 		return 0, w.err
 	}
+
 	w.body = append(w.body, p...)
 	return len(p), nil
 }
