@@ -154,7 +154,14 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	if err == nil {
 		err = checkManifest(fsys, dir, manifest)
 	}
-	return err == nil, err
+	if err != nil {
+		return false, err
+	}
+
+	if err := checkWALs(fsys, dir, manifest); err != nil {
+		return false, openError(err, true)
+	}
+	return true, nil
 }
 
 func (d *diskEngine) newBatch() *pebble.Batch { return d.db.NewBatch() }

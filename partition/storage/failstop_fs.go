@@ -58,12 +58,6 @@ func (f failStopFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	watch := &f.failure.reads
 	defer watch.end(watch.begin())
 
-	if isWAL(name) {
-		if err := checkWAL(f.FS, name); err != nil {
-			return nil, err
-		}
-	}
-
 	file, err := f.FS.Open(name, o...)
 	if err != nil {
 		return nil, err
@@ -119,7 +113,10 @@ func syncDir(fsys vfs.FS, dir string) error {
 }
 
 func (f failStopFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return f.openForWrite(func() (vfs.File, error) { return f.wrapIfWAL(name)(f.FS.ReuseForWrite(old, name, c)) })
+	return f.openForWrite(func() (vfs.File, error) {
+		removeWALWitness(f.FS, old) // Pebble reuses nothing but WALs
+		return f.wrapIfWAL(name)(f.FS.ReuseForWrite(old, name, c))
+	})
 }
 
 func (f failStopFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
@@ -154,6 +151,10 @@ func (f failStopFS) Remove(name string) error {
 	f.failure.checkPath()
 	if f.failure.err() != nil {
 		return nil
+	}
+
+	if isWAL(name) {
+		removeWALWitness(f.FS, name)
 	}
 	return f.FS.Remove(name)
 }

@@ -40,12 +40,19 @@ func witnessName(file string, synced int64) string {
 	return fmt.Sprintf("%s%s.%d", witnessPrefix, file, synced)
 }
 
+// parseWitnessName is the inverse of witnessName.
+func parseWitnessName(name string) (file string, synced int64, isWitness bool) {
+	rest, isWitness := strings.CutPrefix(name, witnessPrefix)
+	suffix := filepath.Ext(rest)
+	synced, _ = strconv.ParseInt(strings.TrimPrefix(suffix, "."), 10, 64)
+	return strings.TrimSuffix(rest, suffix), synced, isWitness
+}
+
 // witnessedBytes returns how much of a file was synced, or 0 if it has no witness.
 func witnessedBytes(fsys vfs.FS, dir, file string) (synced int64, err error) {
 	names, err := fsys.List(dir)
 	for _, name := range names {
-		if digits, ok := strings.CutPrefix(name, witnessPrefix+file+"."); ok {
-			n, _ := strconv.ParseInt(digits, 10, 64)
+		if witnessed, n, isWitness := parseWitnessName(name); isWitness && witnessed == file {
 			synced = max(synced, n)
 		}
 	}
@@ -126,8 +133,8 @@ func (f failStopFS) createManifest(path string, c vfs.DiskWriteCategory) (vfs.Fi
 func removeStaleWitnesses(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
 	for _, name := range names {
-		rest, isWitness := strings.CutPrefix(name, witnessPrefix)
-		if isWitness && !slices.Contains(names, strings.TrimSuffix(rest, filepath.Ext(rest))) {
+		file, _, isWitness := parseWitnessName(name)
+		if isWitness && !slices.Contains(names, file) {
 			err = errors.Join(err, fsys.Remove(fsys.PathJoin(dir, name)))
 		}
 	}

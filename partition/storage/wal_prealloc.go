@@ -22,7 +22,9 @@ type preallocatedWAL struct {
 // zeros is read-only.
 var zeros [256 << 10]byte
 
-func isWAL(path string) bool { return strings.HasSuffix(path, ".log") }
+const walSuffix = ".log"
+
+func isWAL(path string) bool { return strings.HasSuffix(path, walSuffix) }
 
 // wrapIfWAL returns a wrapper for the result of opening a file that will be written from its start. It turns a WAL into a
 // preallocatedWAL, and gives the one before it a witness.

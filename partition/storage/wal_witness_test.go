@@ -15,8 +15,8 @@ import (
 )
 
 // crashDuringFlush returns a store that has a round of writes in each of two WALs, and the name of the older one. The
-// newer one trims the logs, so that they would not show a hole.
-func crashDuringFlush(t *testing.T) (crashed *vfs.MemFS, olderWAL string) {
+// newer one trims the logs, so that they would not show a hole. beforeCrash, if not nil, is called last.
+func crashDuringFlush(t *testing.T, beforeCrash func(s *storage.Store, fs vfs.FS, olderWAL string)) (crashed *vfs.MemFS, olderWAL string) {
 	mem := sixReplicas(t, 0)
 	var holdsFlushes atomic.Bool
 	release := make(chan struct{})
@@ -42,41 +42,79 @@ func crashDuringFlush(t *testing.T) (crashed *vfs.MemFS, olderWAL string) {
 			b.Trim(slot, keysPerReplica)
 		}
 	})
+
+	if beforeCrash != nil {
+		beforeCrash(s, mem, olderWAL)
+	}
 	return cloneDir(t, mem), olderWAL
 }
 
-func TestShortWALBeforeAnotherIsRefused(t *testing.T) {
+func expectRefusal(t *testing.T, fs vfs.FS, file string) {
+	t.Helper()
+	s, err := storage.Open(options(fs))
+	if err == nil {
+		defer closeStore(t, s)
+		replicas, _ := s.Replicas(1)
+		t.Fatalf("opened with %+v: %v", replicas[0].Position, readKey(s, 1, 1))
+	}
+
+	expectAdvice(t, err)
+	if !strings.Contains(err.Error(), file) {
+		t.Errorf("got %v, want the name %s", err, file)
+	}
+}
+
+func TestShortOrMissingWALBeforeAnotherIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs, name := crashDuringFlush(t)
+		fs, name := crashDuringFlush(t, nil)
 		whole := bytes.Clone(fileBuffer(t, fs, name))
 
 		for _, length := range []int{0, 32 << 10} {
 			rewriteFile(t, fs, name, whole[:length])
-			s, err := storage.Open(options(fs))
-			if err == nil {
-				replicas, _ := s.Replicas(1)
-				t.Errorf("opened with %+v: %v", replicas[0].Position, readKey(s, 1, 1))
-				closeStore(t, s)
-			}
-			expectAdvice(t, err)
+			expectRefusal(t, fs, name)
 		}
+		must(t, fs.Remove(fs.PathJoin(dir, name)))
+		expectRefusal(t, fs, name)
 
 		rewriteFile(t, fs, name, whole)
 		must(t, readKey(open(t, fs), 1, 1))
 	})
 }
 
-func TestFlushedWALsAreNotNeededAndTheirWitnessesGo(t *testing.T) {
-	fs := sixReplicas(t, 20)
-	witnesses := slices.DeleteFunc(listFiles(t, fs), func(name string) bool { return !strings.HasPrefix(name, "synced.") })
-	if len(witnesses) > 8 {
-		t.Errorf("witnesses pile up: %v", witnesses)
-	}
+// An operator may take a WAL for an old log file, and delete it to make room.
+func TestWALThatWasDeletedUnderRunningStoreIsMissed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs, name := crashDuringFlush(t, func(s *storage.Store, fs vfs.FS, olderWAL string) {
+			path := fs.PathJoin(dir, olderWAL)
+			must(t, fs.Rename(path, "away"))
+			go s.Flush() // begins a third WAL
+			synctest.Wait()
+			must(t, fs.Rename("away", path)) // for the store that is still to be closed
+		})
+		must(t, fs.Remove(fs.PathJoin(dir, name)))
 
-	for _, name := range listFiles(t, fs) {
-		if strings.HasSuffix(name, ".log") {
-			rewriteFile(t, fs, name, nil)
-		}
+		expectRefusal(t, fs, name)
+	})
+}
+
+func TestFlushedWALsAreNotNeededAndTheirWitnessesGo(t *testing.T) {
+	for name, spoil := range map[string]func(t *testing.T, fs vfs.FS, name string){
+		"empty":   func(t *testing.T, fs vfs.FS, name string) { rewriteFile(t, fs, name, nil) },
+		"missing": func(t *testing.T, fs vfs.FS, name string) { must(t, fs.Remove(fs.PathJoin(dir, name))) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := sixReplicas(t, 20)
+			witnesses := slices.DeleteFunc(listFiles(t, fs), func(name string) bool { return !strings.HasPrefix(name, "synced.") })
+			if len(witnesses) > 8 {
+				t.Errorf("witnesses pile up: %v", witnesses)
+			}
+
+			for _, name := range listFiles(t, fs) {
+				if strings.HasSuffix(name, ".log") {
+					spoil(t, fs, name)
+				}
+			}
+			must(t, readKey(open(t, fs), 1, 20*keysPerReplica))
+		})
 	}
-	must(t, readKey(open(t, fs), 1, 20*keysPerReplica))
 }
