@@ -12,6 +12,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage/storagetest"
+	"pipelinedht/partition/txn"
 )
 
 // nodeWithBacklog starts a cold node whose sessions have all expired ten minutes ago or more.
@@ -76,6 +77,29 @@ func TestBacklogEndsBehindStaleEntries(t *testing.T) {
 		time.Sleep(pruneInterval)
 		if left := n.indexedExpiries(1); left != 0 {
 			t.Errorf("%d stale entries are left", left)
+		}
+	})
+}
+
+// Behind a backlog, a transaction has to delete its expired keys itself.
+func TestTransactionDeletesExpiredKeysTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startColdNode(t, sessionSet{sessions: 1000, partitions: 2, ttl: time.Minute}, vfs.NewMem(), "data")
+		defer n.close()
+		n.restartAfter(func() { time.Sleep(2 * time.Hour) })
+		n.del(1, "ready")
+		for p := range n.partitions {
+			n.node(1).replicas.states[p].nextExpiry.take() // so that the expirer leaves them to the transaction
+		}
+
+		const fsync = 20 * time.Millisecond
+		n.fsyncTime.Store(int64(fsync))
+		n.disk.IsCold.Store(false)
+		start := time.Now()
+		n.transactOnSessions(0, txn.Line{Op: partition.Op{Kind: partition.OpPut, Condition: partition.Condition{IfAbsent: true}}})
+
+		if fsyncs := time.Since(start) / fsync; fsyncs > 16 {
+			t.Errorf("%d lines have waited for %d fsyncs", txn.MaxLines, fsyncs)
 		}
 	})
 }

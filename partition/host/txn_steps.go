@@ -25,16 +25,10 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 	}
 
 	var done sync.WaitGroup
-	waiters := make([]*inflightOp, len(steps))
-	budget := steps[0].MaxBytes
-	var prefetch prefetcher
-	for i, s := range steps {
-		prefetch.step(len(steps)-i, func(ahead int) { ex.replicas.warm(steps[i+ahead].Partition, steps[i+ahead].Line.Op.Key) })
-		waiters[i], s.Err = ex.startStep(caller, s, &budget, &done)
-	}
+	waiters := ex.startSteps(caller, steps, &done)
 	done.Wait()
 
-	budget = steps[0].MaxBytes
+	budget := steps[0].MaxBytes
 	for i, s := range steps {
 		w := waiters[i]
 		switch {
@@ -54,7 +48,38 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 	return nil
 }
 
+// startSteps returns a waiter for each step, or sets its error. Steps that find an expired value start again once all such
+// values are deleted, so the deletes share an fsync too.
+func (ex *executor) startSteps(caller rpc.Caller, steps []*txn.Step, done *sync.WaitGroup) []*inflightOp {
+	waiters := make([]*inflightOp, len(steps))
+	budget := steps[0].MaxBytes
+	var expired []int
+	var deleting sync.WaitGroup
+	var prefetch prefetcher
+	for i, s := range steps {
+		prefetch.step(len(steps)-i, func(ahead int) { ex.replicas.warm(steps[i+ahead].Partition, steps[i+ahead].Line.Op.Key) })
+		waiters[i], s.Err = ex.startStep(caller, s, &budget, done)
+		if errors.Is(s.Err, replica.ErrExpired) {
+			expired = append(expired, i)
+			deleting.Go(func() { s.Err = ex.expirer.remove(caller.Context, s.Line.Op.Key) })
+		}
+	}
+	deleting.Wait()
+
+	for _, i := range expired {
+		s := steps[i]
+		if s.Err == nil {
+			waiters[i], s.Err = ex.startStep(caller, s, &budget, done)
+		}
+		if errors.Is(s.Err, replica.ErrExpired) { // it was written, and has expired again
+			s.Err = errBusyKey
+		}
+	}
+	return waiters
+}
+
 // startStep reads what a step depends on, and passes it to the core. A get reads at most budget bytes, and reduces it.
+// Among its errors is replica.ErrExpired.
 func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done *sync.WaitGroup) (*inflightOp, error) {
 	if err := ex.checkServed(s.Partition); err != nil {
 		return nil, err
@@ -75,18 +100,14 @@ func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done 
 		}
 
 		w, err := ex.core.step(caller, s, lookups, &ex.replicas.states[s.Partition].clearTerm, done)
-		switch {
-		case errors.Is(err, replica.ErrNeedRecord): // the partition was written meanwhile
-		case errors.Is(err, replica.ErrExpired):
-			if err := ex.expirer.remove(caller.Context, s.Line.Op.Key); err != nil {
-				return nil, err
-			}
-		default:
-			if s.Line.Get {
-				*budget -= len(lookups.Key.Record.Value)
-			}
-			return w, err
+		if errors.Is(err, replica.ErrNeedRecord) {
+			continue // the partition was written meanwhile
 		}
+
+		if s.Line.Get && !errors.Is(err, replica.ErrExpired) {
+			*budget -= len(lookups.Key.Record.Value)
+		}
+		return w, err
 	}
 	return nil, errBusyKey
 }
