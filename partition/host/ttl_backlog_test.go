@@ -104,6 +104,32 @@ func TestTransactionDeletesExpiredKeysTogether(t *testing.T) {
 	})
 }
 
+// The step of the highest key comes first, so here it is among those that start again.
+func TestExpiredKeysChangeNothingElseInTransaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := meteredNode(t, 1)
+		defer w.close()
+		large := string(randomBytes(1, txn.MaxValueBytes*2/3)) // so it must not count twice
+		w.put(1, "large", large)
+		w.putWithTTL(1, "old", "v", time.Minute)
+		w.putWithTTL(1, "stale", large, time.Minute)
+		time.Sleep(time.Second)
+		w.node(1).replicas.states[0].nextExpiry.take() // so that the expirer leaves them to the transaction
+		time.Sleep(time.Minute)
+
+		create := putLine("old", "new")
+		create.Op.Condition.IfAbsent = true
+		lines := append(getLines("large", "stale"), create, putLine("anchor", "v"))
+		resp, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: lines})
+		succeed(t, err)
+
+		if string(resp.Results[0].Value) != large || resp.Results[1].Existed {
+			t.Errorf("got %d bytes of the large value, and %d of the stale one", len(resp.Results[0].Value), len(resp.Results[1].Value))
+		}
+		w.expect(1, "old", "new")
+	})
+}
+
 func TestWaiterExpiresLockThatWasShortened(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := meteredNode(t, 1)

@@ -18,7 +18,7 @@ const (
 	maxExpiryInterval = 500 * time.Millisecond
 	// minExpiryInterval is the shortest, so that values which expire at about the same time are deleted together.
 	minExpiryInterval = 20 * time.Millisecond
-	expiryConcurrency = 64 // deletes in flight for a request that has met expired values
+	expiryConcurrency = 64 // deletes in flight for a listing that has met expired values
 	// expiryTimeout limits the wait for a batch of deletes, so that partitions that cannot be written do not stop the
 	// rest. It begins when the batch's records have been read.
 	expiryTimeout = 5 * time.Second

@@ -24,11 +24,11 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 		}
 	}
 
+	budget := steps[0].MaxBytes // before startStep lowers it
 	var done sync.WaitGroup
-	waiters := ex.startSteps(caller, steps, &done)
+	waiters := ex.startSteps(caller, steps, budget, &done)
 	done.Wait()
 
-	budget := steps[0].MaxBytes
 	for i, s := range steps {
 		w := waiters[i]
 		switch {
@@ -50,9 +50,8 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 
 // startSteps returns a waiter for each step, or sets its error. Steps that find an expired value start again once all such
 // values are deleted, so the deletes share an fsync too.
-func (ex *executor) startSteps(caller rpc.Caller, steps []*txn.Step, done *sync.WaitGroup) []*inflightOp {
+func (ex *executor) startSteps(caller rpc.Caller, steps []*txn.Step, budget int, done *sync.WaitGroup) []*inflightOp {
 	waiters := make([]*inflightOp, len(steps))
-	budget := steps[0].MaxBytes
 	var expired []int
 	var deleting sync.WaitGroup
 	var prefetch prefetcher
