@@ -149,7 +149,8 @@ func (b *batch) execute(group []batchLine) error {
 	for i := range group {
 		if line := &group[i]; !line.ignored || line.Err != nil {
 			ops = append(ops, &line.BatchOp)
-			b.hasWrites = b.hasWrites || !line.Read
+			isWrite := !line.Read && line.Err == nil // a line that was refused may not have got as far as Read
+			b.hasWrites = b.hasWrites || isWrite
 		}
 	}
 	start := time.Now()

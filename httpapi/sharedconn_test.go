@@ -185,6 +185,7 @@ func TestMergedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
 
 		c.expect(frame.Declined, batch(half, half))
 		c.expect(frame.Declined, batch(large))
+		c.expect(frame.Declined, batch(large, `{"key":""}`))
 		alone := f.do(t, "POST", frame.GetsTarget, half, contentType)
 		c.expect(frame.Response, batch(half)).expect(t, 200, alone.body)
 
