@@ -51,6 +51,9 @@ type diskEngine struct {
 // openDisk opens the database in o.Dir, or creates one.
 func openDisk(o Options, f *failure) (*diskEngine, error) {
 	exists, err := checkDirectory(o.FS, o.Dir)
+	if errors.Is(err, ErrCorrupt) && isLocked(o.FS, o.Dir) {
+		return nil, ErrLocked // the files of a running store have changed under the check
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -300,8 +303,17 @@ func (d *diskEngine) space() (free, total uint64, err error) {
 }
 
 // close flushes first, which the next Open would do anyway. Damage at the end of a WAL would pass for a torn write, while
-// damage in a table is noticed.
-func (d *diskEngine) close() error { return errors.Join(d.flushIfRoom(), d.db.Close()) }
+// damage in a table is noticed. Without room for the flush, a witness tells the two apart.
+func (d *diskEngine) close() error {
+	flushErr := d.flushIfRoom()
+	needsWAL := d.db.Metrics().WAL.Size > 0
+	err := errors.Join(flushErr, d.db.Close())
+
+	if needsWAL && err == nil && d.failure.err() == nil {
+		_ = witnessWAL(d.fs, d.failure.wal.Load()) // a full disk may refuse even that, and the stop then counts as a crash
+	}
+	return err
+}
 
 // flushIfRoom flushes the memtables, unless that might fill the disk or cause a write stall.
 func (d *diskEngine) flushIfRoom() error {

@@ -28,3 +28,12 @@ func Lock(fsys vfs.FS, name string) (io.Closer, error) {
 	}
 	return nil, err
 }
+
+// isLocked reports whether another process or Store has the store in a directory open.
+func isLocked(fsys vfs.FS, dir string) bool {
+	lock, err := Lock(fsys, fsys.PathJoin(dir, "LOCK"))
+	if err == nil {
+		lock.Close()
+	}
+	return errors.Is(err, ErrLocked)
+}

@@ -12,14 +12,20 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/wal"
 )
 
 // A crash during a flush leaves several WALs. If an older one is cut short between two records, is empty or is missing,
 // Pebble replays the later ones over the hole, and no peer would notice. So a WAL gets a witness, as the manifest has, once
-// the next one begins: "synced.000012.log.5678". Pebble has synced and closed it by then, and never uses its number again, so
-// whichever release runs next, the witness stays true. The newest WAL needs none: a replica that lacks its last writes says so.
+// the next one begins, or the store closes without a flush: "synced.000012.log.5678". Pebble has synced and closed it by then,
+// and never uses its number again, so whichever release runs next, the witness stays true. After a crash the newest WAL has
+// none, but a replica that lacks its last writes says so.
 
-// witnessWAL records the length of a closed WAL. Pebble syncs the directory before it writes to the next one.
+// maxWALTrailer is the most that follows the last record of a closed WAL: padding, and an end marker. Any record with that
+// marker is longer.
+const maxWALTrailer = 32
+
+// witnessWAL records the length of a closed WAL. If another follows, Pebble syncs the directory before it writes to that.
 func witnessWAL(fsys vfs.FS, closed *preallocatedWAL) error {
 	dir := fsys.PathDir(closed.path)
 	return createWitness(fsys, fsys.PathJoin(dir, witnessName(fsys.PathBase(closed.path), closed.written)))
@@ -52,15 +58,26 @@ func checkWALs(fsys vfs.FS, dir, manifest string) error {
 			continue
 		}
 
-		info, err := fsys.Stat(fsys.PathJoin(dir, file))
-		if err != nil {
-			return err
-		}
-		if info.Size() < synced {
-			return fmt.Errorf("%w: %s has %d bytes, and had %d", pebble.ErrCorruption, file, info.Size(), synced)
+		if err := verifyWAL(fsys, fsys.PathJoin(dir, file), wal.NumWAL(number), synced); err != nil {
+			return fmt.Errorf("%s: %w", file, err)
 		}
 	}
 	return nil
+}
+
+// verifyWAL returns an error unless all records in the first bytes of a WAL can be read.
+func verifyWAL(fsys vfs.FS, path string, number wal.NumWAL, synced int64) error {
+	file, err := fsys.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	end, err := readRecords(newRecordReader(record.NewReader, io.LimitReader(file, synced), number))
+	if err == nil && end+maxWALTrailer < synced {
+		err = fmt.Errorf("%w: it can be read up to byte %d, and had %d", pebble.ErrCorruption, end, synced)
+	}
+	return err
 }
 
 // firstUnflushedWAL returns the number of the first WAL that a manifest does not cover. Pebble has no API for that.

@@ -2,12 +2,16 @@ package storage_test
 
 import (
 	"bytes"
+	"errors"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
@@ -30,6 +34,7 @@ func crashDuringFlush(t *testing.T, beforeCrash func(s *storage.Store, fs vfs.FS
 	defer synctest.Wait()
 	defer close(release)
 
+	must(t, s.Flush()) // so that the manifest names the older WAL itself
 	appendToAll(t, s, 0)
 	olderWAL = newestFile(t, mem, "*.log")
 	holdsFlushes.Store(true)
@@ -82,7 +87,7 @@ func TestShortOrMissingWALBeforeAnotherIsRefused(t *testing.T) {
 }
 
 // An operator may take a WAL for an old log file, and delete it to make room.
-func TestWALThatWasDeletedUnderRunningStoreIsMissed(t *testing.T) {
+func TestWALThatWasDeletedUnderRunningStoreIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs, name := crashDuringFlush(t, func(s *storage.Store, fs vfs.FS, olderWAL string) {
 			path := fs.PathJoin(dir, olderWAL)
@@ -95,6 +100,93 @@ func TestWALThatWasDeletedUnderRunningStoreIsMissed(t *testing.T) {
 
 		expectRefusal(t, fs, name)
 	})
+}
+
+// closeWithFullDisk returns the name of the WAL, and the length that its witness has.
+func closeWithFullDisk(t *testing.T, s *storage.Store, fs *vfs.MemFS) (name string, length int) {
+	t.Helper()
+	fs.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 1 << 30})
+	closeStore(t, s)
+
+	name = newestFile(t, fs, "*.log")
+	length, err := strconv.Atoi(strings.TrimPrefix(newestFile(t, fs, "synced."+name+".*"), "synced."+name+"."))
+	must(t, err)
+	return name, length
+}
+
+func TestWALIsVerifiedAfterStopWithoutRoomToFlush(t *testing.T) {
+	fs := sixReplicas(t, 0)
+	s := openNoCleanup(t, fs)
+	appendToAll(t, s, 0)
+	name, length := closeWithFullDisk(t, s, fs)
+	whole := bytes.Clone(fileBuffer(t, fs, name)[:length]) // a full disk has no room for zeros at the end
+
+	const endMarker = 11 // bytes
+	fileBuffer(t, fs, name)[length-endMarker-1] ^= 1
+	expectRefusal(t, fs, name)
+	must(t, fs.Remove(fs.PathJoin(dir, name)))
+	expectRefusal(t, fs, name)
+
+	rewriteFile(t, fs, name, whole)
+	must(t, readKey(open(t, fs), 1, keysPerReplica))
+}
+
+// Pebble pads a block that has no room for another header, so what follows the last record varies.
+func TestWALMayEndAnywhereInABlock(t *testing.T) {
+	const block = 32 << 10
+	var lengths []int
+	for size := block - 250; size < block; size++ {
+		fs := vfs.NewMem()
+		s := openNoCleanup(t, fs)
+		slot := create(t, s, 1, 7)
+		must(t, s.Flush())
+		commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "k", strings.Repeat("v", size)), 0) })
+		_, length := closeWithFullDisk(t, s, fs)
+		lengths = append(lengths, length)
+
+		closeStore(t, openNoCleanup(t, fs))
+	}
+
+	if least, most := slices.Min(lengths), slices.Max(lengths); least >= block || most <= block {
+		t.Errorf("the WALs had %d to %d bytes, which misses the end of a block", least, most)
+	}
+}
+
+// If a manifest begins with a compaction, only its first record says which WALs are flushed.
+func TestNewManifestNeedsNoFlushedWAL(t *testing.T) {
+	fs := sixReplicas(t, 3)
+	db, err := pebble.Open(dir, &pebble.Options{FS: fs, Logger: quietLogger{}, MaxManifestFileSize: 1})
+	must(t, err)
+	must(t, db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
+	must(t, db.Close())
+
+	must(t, readKey(open(t, fs), 1, 1))
+}
+
+func TestWitnessIsDeletedWithItsWAL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := sixReplicas(t, 3)
+		closeStore(t, openNoCleanup(t, fs))
+
+		names := listFiles(t, fs)
+		for _, name := range names {
+			file, isWitness := strings.CutPrefix(strings.TrimSuffix(name, filepath.Ext(name)), "synced.")
+			if isWitness && strings.HasSuffix(file, ".log") && !slices.Contains(names, file) {
+				t.Errorf("%s has outlived its WAL", name)
+			}
+		}
+	})
+}
+
+// To a second process, the files of a running store may look damaged. It must not advise moving them.
+func TestRunningStoreIsLockedRatherThanCorrupt(t *testing.T) {
+	fs := sixReplicas(t, 0)
+	open(t, fs)
+	rewriteFile(t, fs, "synced."+newestFile(t, fs, "*.log")+".1000000", nil)
+
+	if _, err := storage.Open(options(fs)); !errors.Is(err, storage.ErrLocked) {
+		t.Errorf("got %v, want %v", err, storage.ErrLocked)
+	}
 }
 
 func TestFlushedWALsAreNotNeededAndTheirWitnessesGo(t *testing.T) {
