@@ -118,6 +118,7 @@ func TestWALIsVerifiedAfterStopWithoutRoomToFlush(t *testing.T) {
 	fs := sixReplicas(t, 0)
 	s := openNoCleanup(t, fs)
 	appendToAll(t, s, 0)
+	commit(t, s, func(b *storage.Batch) { b.Trim(1, 2) }) // a short last record
 	name, length := closeWithFullDisk(t, s, fs)
 	whole := bytes.Clone(fileBuffer(t, fs, name)[:length]) // a full disk has no room for zeros at the end
 
