@@ -98,7 +98,11 @@ func (d *deployment) begin(args ...string) <-chan harness.Result {
 		defer close(result)
 		result <- d.try(args...)
 	}()
-	d.t.Cleanup(func() { <-result })
+	d.t.Cleanup(func() {
+		if r, isUnread := <-result; isUnread { // it may say why the test has failed
+			d.t.Logf("dht %q: %+v", args, r)
+		}
+	})
 	return result
 }
 
