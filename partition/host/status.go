@@ -16,6 +16,7 @@ import (
 type Status struct {
 	Up           bool               // the map shows this incarnation of the node
 	Serving      int                // partitions that this node serves as primary
+	Stalled      int                // as in replica.Status
 	Damaged      int                // replicas that are damaged or incomplete, and not being replaced yet
 	Irreparable  int                // of those, the ones that no other node has in sync
 	DamagedTotal uint64             // replicas found damaged since Open
@@ -70,6 +71,7 @@ func (h *Host) Status() Status {
 
 	core := h.core.status()
 	s.Serving = core.Serving
+	s.Stalled = core.Stalled
 	s.Damaged = core.Damaged
 	s.Irreparable = core.Irreparable
 	s.Intents = core.Intents

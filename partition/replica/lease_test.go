@@ -1,10 +1,12 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // Another replica may be primary by then.
@@ -16,6 +18,33 @@ func TestLeaseExpiryStopsReads(t *testing.T) {
 	}
 	if err := n.CheckRead(0, 10, []byte("k"), end); err == nil {
 		t.Error("a read was allowed when the lease had expired")
+	}
+}
+
+func TestPrimaryWithoutLeasesIsReportedAsStalled(t *testing.T) {
+	n := newServingPrimary(inSync(1, 2))
+	stalledAt := func(now health.Instant) int {
+		n.Tick(now)
+		return n.Status().Stalled
+	}
+	expiry := start.Add(n.cfg.LeaseDuration)
+	late := expiry.Add(reportStallAfter)
+
+	if got := stalledAt(start) + stalledAt(expiry) + stalledAt(late-1); got != 0 {
+		t.Errorf("a short stall was reported %d times", got)
+	}
+	if got := stalledAt(late); got != 1 {
+		t.Errorf("%d partitions are stalled, want 1", got)
+	}
+
+	m := *n.m
+	m.Version++
+	m.Table = slices.Clone(m.Table)
+	m.Table[0].Primary = 2
+	m.Table[0].Term = partition.Term(m.Version)
+	n.SetMap(&m, late)
+	if got := stalledAt(late.Add(time.Second)); got != 0 {
+		t.Errorf("%d partitions are stalled after a takeover", got)
 	}
 }
 

@@ -36,6 +36,9 @@ type localReplica struct {
 	// shows that its disk was not rolled back: see rollback.go.
 	unverified bool
 
+	// stalledAt is since when this node is the partition's primary in the map without serving it, or 0. It is only for Status.
+	stalledAt health.Instant
+
 	// detachedAt is the ring version since which the map no longer lists this replica, or 0. A detached replica takes
 	// part in nothing: see removal.go.
 	detachedAt      partition.Version
@@ -153,6 +156,7 @@ func (r *localReplica) tick() {
 	}
 	r.releaseCompacted()
 	r.trimIfIdle()
+	r.trackStall()
 
 	switch {
 	case r.primary != nil:

@@ -33,6 +33,7 @@ func (n *Node) Suspects(now health.Instant) (suspects []partition.NodeID) {
 // Status summarizes the replicas of a node.
 type Status struct {
 	Serving int // partitions that it serves as primary
+	Stalled int // partitions that it is the primary of, and has not served for reportStallAfter
 	Damaged int // replicas that are damaged and not being replaced yet
 	// Irreparable counts those of them that are the only one in sync.
 	Irreparable int
@@ -67,6 +68,9 @@ func (n *Node) Status() (s Status) {
 				s.Irreparable++
 			}
 		}
+		if r != nil && r.stalledAt != 0 && n.now.Sub(r.stalledAt) >= reportStallAfter {
+			s.Stalled++
+		}
 		if r != nil && r.primary != nil && r.primary.phase == serving {
 			s.Serving++
 			r.primary.countStuckLocks(&s)
@@ -74,6 +78,19 @@ func (n *Node) Status() (s Status) {
 		}
 	}
 	return s
+}
+
+// reportStallAfter is longer than a failover or a handover takes.
+const reportStallAfter = 5 * time.Second
+
+// trackStall updates r.stalledAt. A stall outlasts terms, since a primary that cannot recover may keep beginning new ones.
+func (r *localReplica) trackStall() {
+	isServing := r.primary != nil && r.primary.phase == serving && r.primary.hasLeases()
+	if isServing || r.row.Primary != r.node.cfg.Self {
+		r.stalledAt = 0
+	} else if r.stalledAt == 0 {
+		r.stalledAt = r.node.now
+	}
 }
 
 func (n *Node) ackLatencies() map[string]latency.Counts {

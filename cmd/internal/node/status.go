@@ -37,6 +37,9 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	o.Reports[mbr.Record.Node] = own
 	o.Problem = mbr.Quorum.Problem()
 	o.NoLeader = mbr.Quorum.Err() != nil
+	if h := mbr.Host(); h != nil {
+		o.StalledPrimaries = h.Status().Stalled
+	}
 
 	s := diagnosis.OfCluster(o, mayRead)
 	if n.departed.appliesTo(mbr.Record.Cluster) {

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -54,6 +55,16 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	t.Parallel()
 	w := worldWith(soak.Seed(t), "churn", "wrong clocks", "overlapping faults")
 	w.length = soak.Size(2*time.Minute, 2*pauseLength)
+	runWorld(t, w, nil)
+}
+
+// In this world all nodes starve, and a status is often asked for just as they answer again, before any has its leases.
+func TestStatusIsTrueAsStarvationEnds(t *testing.T) {
+	t.Parallel()
+	w := drawWorld(7620138)
+	if !strings.Contains(w.String(), "all starved") {
+		t.Fatalf("the seed now draws another world: %v", w)
+	}
 	runWorld(t, w, nil)
 }
 

@@ -137,6 +137,10 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 		s.Summary = s.damageSummary()
 	case s.locks.Keys > 0:
 		s.Summary = s.locksSummary()
+	case s.stalledPrimaries > 0: // with no cause that the map or the reports show
+		s.Summary = "requests for at least " + s.partitionsPhrase(s.stalledPrimaries, "may wait", "may wait") + " for their primary"
+		s.addReason("%s cannot serve them, because other nodes have not responded in time; look for a CPU limit, swap or a bad network",
+			s.AnsweredBy)
 	default:
 		s.Health = status.Healthy
 		s.Summary = "all keys can be read and written"
