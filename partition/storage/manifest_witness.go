@@ -61,9 +61,14 @@ func witnessedBytes(fsys vfs.FS, dir, file string) (synced int64, err error) {
 
 // verify returns a corruption error unless all that was synced of the manifest can be read.
 func (w *manifestWitness) verify(manifest io.Reader) error {
-	end, err := readRecords(record.NewReader(io.LimitReader(manifest, w.synced), 0))
-	if err == nil && end < w.synced {
-		err = fmt.Errorf("%w: it can be read up to byte %d, and had %d", pebble.ErrCorruption, end, w.synced)
+	return verifyRecords(record.NewReader(io.LimitReader(manifest, w.synced), 0), w.synced, 0)
+}
+
+// verifyRecords returns a corruption error unless good records fill the synced bytes of a file, apart from its trailer.
+func verifyRecords(records *record.Reader, synced, maxTrailer int64) error {
+	end, err := readRecords(records)
+	if err == nil && end+maxTrailer < synced {
+		err = fmt.Errorf("%w: it can be read up to byte %d, and had %d", pebble.ErrCorruption, end, synced)
 	}
 	return err
 }

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/wal"
@@ -73,11 +72,8 @@ func verifyWAL(fsys vfs.FS, path string, number wal.NumWAL, synced int64) error 
 	}
 	defer file.Close()
 
-	end, err := readRecords(newRecordReader(record.NewReader, io.LimitReader(file, synced), number))
-	if err == nil && end+maxWALTrailer < synced {
-		err = fmt.Errorf("%w: it can be read up to byte %d, and had %d", pebble.ErrCorruption, end, synced)
-	}
-	return err
+	records := newRecordReader(record.NewReader, io.LimitReader(file, synced), number)
+	return verifyRecords(records, synced, maxWALTrailer)
 }
 
 // firstUnflushedWAL returns the number of the first WAL that a manifest does not cover. Pebble has no API for that.
