@@ -139,7 +139,7 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 		s.Summary = s.locksSummary()
 	case s.stalledPrimaries > 0: // with no cause that the map or the reports show
 		s.Summary = "requests for at least " + s.partitionsPhrase(s.stalledPrimaries, "may wait", "may wait") + " for their primary"
-		s.addReason("%s cannot serve them, because other nodes have not responded in time; look for a CPU limit, swap or a bad network",
+		s.addReason("%s cannot serve them, probably because other nodes respond too late; look for a CPU limit, swap or a bad network",
 			s.AnsweredBy)
 	default:
 		s.Health = status.Healthy
