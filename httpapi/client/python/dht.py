@@ -70,7 +70,7 @@ from http import HTTPStatus
 from typing import Any, Literal, NamedTuple, Optional, TypeVar, Union, cast, overload
 from urllib.parse import quote, urlencode, urlsplit
 
-__version__ = "0.21.0"
+__version__ = "0.22.0"
 
 _T = TypeVar("_T")
 _Self = TypeVar("_Self", bound="Union[Table, AsyncTable]")
