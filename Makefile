@@ -89,11 +89,10 @@ lint:
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	cd tests/bench/app/peers && $(GO) mod tidy -diff && $(GO) vet .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
-	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py tests/e2e/deploy/testdata/app.py \
+	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht tests/e2e/deploy/testdata/app.py \
 		$(addprefix docs/examples/,from_redis.py heartbeat.py leader.py) tests/bench/app/scripts/load.py \
 		tests/bench/python_cpu.py tests/chaos/testdata/caller.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py)
-	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
-	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)
+	@$(call check,flake8,--max-line-length 110 httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
 	@$(call check,tsc,$(CHECK_JS) --module nodenext --typeRoots $$(npm root --global)/@types --types node httpapi/client/javascript/node.js \
 		tests/bench/app/scripts/load.mjs)

@@ -21,10 +21,12 @@ python_version=$(echo "$version" | sed -E '
 copy=$(mktemp -d)
 trap 'rm -rf "$copy"' EXIT
 cd "$(dirname "$0")/.."
-mkdir -p "$copy/httpapi/client/javascript" "$copy/httpapi/client/python"
-cp LICENSE README.md package.json pyproject.toml setup.py "$copy"
+mkdir -p "$copy/httpapi/client/javascript" "$copy/httpapi/client/python/dht"
+cp LICENSE README.md package.json pyproject.toml "$copy"
 cp httpapi/client/javascript/*.js "$copy/httpapi/client/javascript"
-sed "s/^__version__ = .*/__version__ = \"$python_version\"/" httpapi/client/python/dht.py >"$copy/httpapi/client/python/dht.py"
+package=httpapi/client/python/dht
+cp $package/*.py $package/py.typed "$copy/$package"
+sed "s/^__version__ = .*/__version__ = \"$python_version\"/" $package/__init__.py >"$copy/$package/__init__.py"
 cd "$copy"
 
 works() { "$@" >/dev/null 2>&1; }

@@ -5,8 +5,6 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/gorilla/mux"
-
 	"pipelinedht/httpapi/ui"
 )
 
@@ -54,37 +52,6 @@ func staticPage(mediaType, text string) handler {
 		writeValue(w, r, []byte(text))
 		return nil
 	}
-}
-
-// fileRoute serves the clients for other languages. Each is one file, which users copy into their programs:
-// curl -O localhost:9876/client/dht.py. They have no secrets, so they need no token.
-const fileRoute = "/client/{file}"
-
-var (
-	//go:embed client/python/dht.py
-	pythonClient []byte
-	//go:embed client/javascript/dht.js
-	javaScriptClient []byte
-)
-
-// clientFiles has the clients by their names. The types let browsers show dht.py as text, and run dht.js, for which
-// they insist on this type.
-var clientFiles = map[string]struct {
-	contentType string
-	text        []byte
-}{
-	"dht.py": {"text/plain; charset=utf-8", pythonClient},
-	"dht.js": {"text/javascript; charset=utf-8", javaScriptClient},
-}
-
-func sendClientFile(w http.ResponseWriter, r *http.Request) error {
-	file, found := clientFiles[mux.Vars(r)["file"]]
-	if !found {
-		return notFound(w, r)
-	}
-	w.Header().Set("Content-Type", file.contentType)
-	writeValue(w, r, file.text)
-	return nil
 }
 
 // showConsole responds with the console. The page needs no token, because it has no data and prompts its user for

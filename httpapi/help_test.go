@@ -3,8 +3,6 @@ package httpapi_test
 import (
 	"encoding/json"
 	"net/url"
-	"os"
-	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -118,29 +116,6 @@ func checkReferences(t *testing.T, document string) {
 		}
 		if at == nil {
 			t.Errorf("nothing is at %s", target)
-		}
-	}
-}
-
-func TestClientFilesAreServed(t *testing.T) {
-	f := start(t, httpapi.Limits{})
-	for source, mediaType := range map[string]string{
-		"client/python/dht.py": "text/plain; charset=utf-8", "client/javascript/dht.js": "text/javascript; charset=utf-8",
-	} {
-		name := path.Base(source)
-		text, err := os.ReadFile(source)
-		if err != nil {
-			t.Fatal(err)
-		}
-		a := f.do(t, "GET", "/client/"+name, "")
-		a.expectHeader(t, "Content-Type", mediaType)
-		if a.status != 200 || a.body != string(text) {
-			t.Errorf("%s: got %d and %d bytes, want the %d bytes of the file", name, a.status, len(a.body), len(text))
-		}
-	}
-	for _, name := range []string{"", "dht.rb", "..%2Fserver.go", "files%2Fdht.py"} {
-		if a := f.do(t, "GET", "/client/"+name, ""); a.status != 404 {
-			t.Errorf("/client/%s: got %d %q, want 404", name, a.status, a.body)
 		}
 	}
 }

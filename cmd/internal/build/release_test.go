@@ -26,9 +26,9 @@ func readFile(t *testing.T, name string) string {
 // pip, npm and Helm also install straight from the repository, where no build step could fill the number in.
 func TestPackagesHaveTheReleaseNumber(t *testing.T) {
 	for name, field := range map[string]string{
-		"httpapi/client/python/dht.py": `__version__ = "`,
-		"package.json":                 `"version": "`,
-		"deploy/helm/Chart.yaml":       "\nversion: ",
+		"httpapi/client/python/dht/__init__.py": `__version__ = "`,
+		"package.json":                          `"version": "`,
+		"deploy/helm/Chart.yaml":                "\nversion: ",
 	} {
 		text := readFile(t, name)
 		got := regexp.MustCompile(field + `[^"\s]+`).FindString(text)

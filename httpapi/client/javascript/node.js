@@ -22,9 +22,9 @@ import { Table as FetchTable } from "./dht.js"
 export * from "./dht.js"
 
 /** @import { Socket } from "node:net" */
-/** @import { Reply, Transport } from "./dht.js" */
+/** @import { Reply, Transport } from "./transport.js" */
 
-// dht.js relies on these two being those of fetch.
+// nodes.js relies on these two being those of fetch.
 const dialTimeout = 10_000 // ms
 const idleTimeout = 4_000 // ms; proxies close idle connections from 5 s on
 
@@ -33,7 +33,7 @@ const socketsName = "node" // under which an agent keeps its connections
 /** The table of a cluster. */
 export class Table extends FetchTable {}
 
-// Bun and Deno build node:http on their fetch, which resends writes unless dht.js prevents it.
+// Bun and Deno build node:http on their fetch, which resends writes unless network.js prevents it.
 if (!("Bun" in globalThis || "Deno" in globalThis)) Reflect.set(Table, Symbol.for("pipelinedht.transport"), send)
 
 /** @type {Transport} */

@@ -115,7 +115,7 @@ func TestPipUpgradesFromLastRelease(t *testing.T) {
 		p.run(python, "-m", "pip", "install", "--upgrade", "--no-index", "--no-build-isolation", source)
 	}
 	installed := p.run(python, "-c", "import dht; print(dht.__file__, end='')")
-	p.run("cmp", installed, filepath.Join(root, "httpapi/client/python/dht.py"))
+	p.run("cmp", installed, filepath.Join(root, "httpapi/client/python/dht/__init__.py"))
 }
 
 // pip sorts 1.3.0rc1.dev… before 1.3.0rc1, and would not upgrade to it.

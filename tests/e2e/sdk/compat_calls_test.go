@@ -59,12 +59,10 @@ func TestSDKsDoWhatReleasesDid(t *testing.T) {
 				return byCall
 			}
 
-			today := outcomes(currentClients(t), "today")
-			if script == "calls.mjs" {
-				for call, got := range outcomes(nodeHTTPClient(t), "entry") {
-					if got != today[call] {
-						t.Errorf("%s\nnode:http: %s\n    fetch: %s", call, got, today[call])
-					}
+			today := outcomes(servedClients(t), "today")
+			for call, got := range outcomes(packagedClients(t), "package") {
+				if got != today[call] {
+					t.Errorf("%s\n    package: %s\nserved file: %s", call, got, today[call])
 				}
 			}
 
@@ -106,15 +104,19 @@ func (c correction) explains(call, today string) bool {
 	return regexp.MustCompile(c.call).MatchString(call) && regexp.MustCompile(c.today).MatchString(today)
 }
 
-// A job in a queue may hold a Table that was pickled before the workers were upgraded.
-func TestPythonUsesTablePickledByLastRelease(t *testing.T) {
+// A job in a queue may hold a Table, and the worker that takes it may have an older or a newer client.
+func TestPicklesPassBetweenPackageServedFileAndLastRelease(t *testing.T) {
 	t.Parallel()
 	releases := releasedClients(t)
+	clients := []string{packagedClients(t), servedClients(t), releases[len(releases)-1].folder}
 	env := []string{"DHT_ADDR=" + harness.Start(t, "peer1", "--partitions", "4").Address()}
 
-	pickled := runScript(t, releases[len(releases)-1].folder, env, "pickled.py")
-
-	runScript(t, currentClients(t), env, "pickled.py", string(pickled))
+	for _, writer := range clients {
+		pickled := runScript(t, writer, env, "pickled.py")
+		for _, reader := range clients {
+			runScript(t, reader, env, "pickled.py", string(pickled))
+		}
+	}
 }
 
 // release is a folder with the dht.py and dht.mjs of a commit.

@@ -83,17 +83,11 @@ func TestReleasedProgramsOutlastFaults(t *testing.T) {
 // clientsFor returns a folder with the drivers in the directory programs, and with the clients of a module.
 func clientsFor(t *testing.T, programs, module string) string {
 	t.Helper()
-	folder := t.TempDir()
-	for from, to := range map[string]string{
-		filepath.Join(programs, "driver.go"):                      "driver.go",
-		filepath.Join(programs, "driver.py"):                      "driver.py",
-		filepath.Join(programs, "driver.mjs"):                     "driver.mjs",
-		filepath.Join(module, "httpapi/client/python/dht.py"):     "dht.py",
-		filepath.Join(module, "httpapi/client/javascript/dht.js"): "dht.mjs",
-	} {
-		text, err := os.ReadFile(from)
+	folder := linkClients(t, module, "dht.js")
+	for _, name := range []string{"driver.go", "driver.py", "driver.mjs"} {
+		text, err := os.ReadFile(filepath.Join(programs, name))
 		must(t, err)
-		must(t, os.WriteFile(filepath.Join(folder, to), text, 0o600))
+		must(t, os.WriteFile(filepath.Join(folder, name), text, 0o600))
 	}
 
 	must(t, buildWithClientOf(module, filepath.Join(folder, "driver.go"), folder))

@@ -50,8 +50,14 @@ func TestSDKsOfferWhatWasReleased(t *testing.T) {
 			if !slices.Contains(before, "Table.put can be called") {
 				t.Fatalf("the release has no Table.put: %q", before)
 			}
-			for _, change := range incompatible(before, surface(t, currentClients(t), extension)) {
+			served := surface(t, servedClients(t), extension)
+			for _, change := range incompatible(before, served) {
 				t.Errorf("since %s: %s", last.commit, change)
+			}
+
+			packaged := surface(t, linkClients(t, moduleRoot, "dht.js"), extension)
+			for _, change := range slices.Concat(incompatible(served, packaged), incompatible(packaged, served)) {
+				t.Errorf("between the served file and the package: %s", change)
 			}
 		})
 	}

@@ -57,6 +57,7 @@ func withClusterEach(t *testing.T, test func(t *testing.T, d *driver)) {
 func driverOf(t *testing.T, language string, env []string) *driver {
 	t.Helper()
 	var program []string
+	clients := clientsIn(t, language)
 	switch language {
 	case "cli":
 		return startCLIDriver(t, env)
@@ -68,12 +69,12 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 		program = []string{python(t), "-S", "-W", "error", "testdata/driver.py", language}
 	case "node_http":
 		harness.Need(t, "node")
-		program = []string{"node", "testdata/driver.mjs", filepath.Join(nodeHTTPClient(t), "dht.mjs")}
+		program = []string{"node", "testdata/driver.mjs", filepath.Join(clients, "dht.mjs")}
 	default:
 		harness.Need(t, language)
-		program = []string{language, "testdata/driver.mjs", filepath.Join(currentClients(t), "dht.mjs")}
+		program = []string{language, "testdata/driver.mjs", filepath.Join(clients, "dht.mjs")}
 	}
-	d := startDriver(t, program, slices.Concat(env, []string{"PYTHONPATH=" + currentClients(t)}))
+	d := startDriver(t, program, slices.Concat(env, []string{"PYTHONPATH=" + clients}))
 	d.language = language
 	return d
 }
@@ -100,33 +101,50 @@ func python(t *testing.T) string {
 
 var findPython = sync.OnceValues(exec.Command("python3", "-c", "import sys; print(sys.executable, end='')").Output)
 
-// currentClients returns a folder with dht.py and dht.mjs.
-func currentClients(t *testing.T) string {
+// clientsIn returns the folder from which a driver imports its client. Python and JavaScript have two drivers each. One gets
+// the served file and the other the package, so each test covers both forms in no more time.
+func clientsIn(t *testing.T, language string) string {
 	t.Helper()
-	must(t, copyClients())
+	if language == "python3" || language == "node" {
+		return servedClients(t)
+	}
+	return packagedClients(t)
+}
+
+// servedClients returns a folder with dht.py and dht.mjs, as a node serves them.
+func servedClients(t *testing.T) string {
+	t.Helper()
+	downloadClients.Do(func() {
+		n := harness.Start(t, "peer1", "--partitions", "4")
+		defer n.Kill()
+		for served, name := range map[string]string{"dht.py": "dht.py", "dht.js": "dht.mjs"} {
+			file, err := n.Do("GET", "/client/"+served, nil)
+			must(t, err)
+			must(t, os.WriteFile(filepath.Join(scratch, name), []byte(file.Body), 0o600))
+		}
+	})
 	return scratch
 }
 
-var copyClients = sync.OnceValue(func() error {
-	for from, to := range map[string]string{"python/dht.py": "dht.py", "javascript/dht.js": "dht.mjs"} {
-		text, err := os.ReadFile(filepath.Join(moduleRoot, "httpapi/client", from))
-		if err != nil {
-			return err
-		}
-		if err := os.WriteFile(filepath.Join(scratch, to), text, 0o600); err != nil {
-			return err
-		}
-	}
-	return nil
-})
+var downloadClients sync.Once
 
-// nodeHTTPClient returns a folder whose dht.mjs is the entry pipelinedht/node.
-func nodeHTTPClient(t *testing.T) string {
+// packagedClients returns a folder with the Python package, and with the entry pipelinedht/node as dht.mjs.
+func packagedClients(t *testing.T) string {
 	t.Helper()
-	entry, err := filepath.Abs(filepath.Join(moduleRoot, "httpapi/client/javascript/node.js"))
+	return linkClients(t, moduleRoot, "node.js")
+}
+
+// linkClients returns a folder with links to the clients in the source of a module. dht.mjs is the given entry.
+func linkClients(t *testing.T, module, entry string) string {
+	t.Helper()
+	source, err := filepath.Abs(filepath.Join(module, "httpapi/client"))
 	must(t, err)
+	forPython, err := filepath.Glob(filepath.Join(source, "python/dht*")) // one file up to 0.21.0, and then a package
+	must(t, err)
+
 	folder := t.TempDir()
-	must(t, os.Symlink(entry, filepath.Join(folder, "dht.mjs")))
+	must(t, os.Symlink(forPython[0], filepath.Join(folder, filepath.Base(forPython[0]))))
+	must(t, os.Symlink(filepath.Join(source, "javascript", entry), filepath.Join(folder, "dht.mjs")))
 	return folder
 }
 
@@ -139,9 +157,9 @@ func withEachScript(t *testing.T, python, javaScript string, test func(t *testin
 			test(t, clients, script)
 		})
 	}
-	run("python3", currentClients(t), python)
-	run("node", currentClients(t), javaScript)
-	run("node_http", nodeHTTPClient(t), javaScript)
+	run("python3", packagedClients(t), python)
+	run("node", servedClients(t), javaScript)
+	run("node_http", packagedClients(t), javaScript)
 }
 
 // runScript runs a script from testdata with the clients in a folder, and returns its output. Python imports its

@@ -195,7 +195,7 @@ func TestPythonTableIsOlderThanGeventsPatch(t *testing.T) {
 
 	cmd := exec.CommandContext(t.Context(), "gunicorn", "--worker-class", "gevent", "--preload", "--bind", "fd://3", "wsgi")
 	cmd.Dir, cmd.ExtraFiles, cmd.Stderr = "testdata", []*os.File{socket}, t.Output()
-	cmd.Env = append(os.Environ(), "PYTHONPATH="+currentClients(t), "PYTHONDONTWRITEBYTECODE=1",
+	cmd.Env = append(os.Environ(), "PYTHONPATH="+servedClients(t), "PYTHONDONTWRITEBYTECODE=1",
 		"DHT_ADDR="+n.Address(), "DHT_CA="+ca.File("ca.crt"))
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // which ends the worker, too
 	cmd.WaitDelay = time.Minute

@@ -28,7 +28,7 @@ func TestNodeEntryKeepsItsConnections(t *testing.T) {
 		ca.Issue(name, time.Hour)
 	}
 
-	runScript(t, nodeHTTPClient(t), []string{"CERTIFICATES=" + ca.File(".")}, "transport_test.mjs")
+	runScript(t, packagedClients(t), []string{"CERTIFICATES=" + ca.File(".")}, "transport_test.mjs")
 }
 
 // The entry has no dispatcher to give the files to, so it reads the same variables as Python.
@@ -52,7 +52,7 @@ func TestNodeEntryShowsItsCertificate(t *testing.T) {
 func startDeno(t *testing.T) *driver {
 	t.Helper()
 	harness.Need(t, "deno")
-	client := filepath.Join(currentClients(t), "dht.mjs")
+	client := filepath.Join(servedClients(t), "dht.mjs")
 	program := []string{"deno", "run", "--no-config", "--allow-net", "--allow-env", "--allow-read", "testdata/driver.mjs", client}
 	return startDriver(t, program, []string{"DENO_NO_UPDATE_CHECK=1"})
 }

@@ -143,7 +143,7 @@ class FailoverTest(unittest.TestCase):
 
     def test_cancelled_waiters_pass_their_turn_on(self) -> None:
         async def main() -> None:
-            semaphores = dht._Semaphores()
+            semaphores = dht._network._Semaphores()
             await semaphores.acquire("k", 1)
             early, late, last = [asyncio.create_task(semaphores.acquire("k", 1)) for _ in range(3)]
             await asyncio.sleep(0)
@@ -158,7 +158,7 @@ class FailoverTest(unittest.TestCase):
         asyncio.run(main())
 
     def test_short_program_opens_one_connection(self) -> None:
-        with mock.patch("dht._SPREAD_AFTER", 0):
+        with mock.patch("dht._balancer._SPREAD_AFTER", 0):
             for _ in range(5):
                 self.table.add("k")
 
@@ -170,7 +170,7 @@ class FailoverTest(unittest.TestCase):
             real_start(thread)
 
         real_start = threading.Thread.start
-        with mock.patch.object(threading.Thread, "start", start), mock.patch("dht._SPREAD_AFTER", 0):
+        with mock.patch("threading.Thread.start", start), mock.patch("dht._balancer._SPREAD_AFTER", 0):
             while self.second.connections == 0:
                 self.table.get("k")
             self.first.is_frozen = True
@@ -192,8 +192,8 @@ class FailoverTest(unittest.TestCase):
 
         renewer.join()
 
-    @mock.patch("dht._SPREAD_AFTER", NEVER)
-    @mock.patch("dht._AVOID_FAILED", 0)
+    @mock.patch("dht._balancer._SPREAD_AFTER", NEVER)
+    @mock.patch("dht._balancer._AVOID_FAILED", 0)
     def test_leaves_a_sick_node_for_one_that_is_back(self) -> None:
         with mock.patch("socket.create_connection", wraps=socket.create_connection) as connect:
             connect.side_effect = [ConnectionRefusedError] + 9 * [mock.DEFAULT]
@@ -203,8 +203,8 @@ class FailoverTest(unittest.TestCase):
         while self.table.get("k") != b"1":
             time.sleep(0.01)
 
-    @mock.patch("dht._SPREAD_SLACK", PATIENCE)
-    @mock.patch("dht._SPREAD_TIMEOUT", PATIENCE)
+    @mock.patch("dht._balancer._SPREAD_SLACK", PATIENCE)
+    @mock.patch("dht._balancer._SPREAD_TIMEOUT", PATIENCE)
     def test_forked_worker_picks_its_own_node(self) -> None:
         def await_node(number: bytes) -> None:
             while self.table.get("k") != number:

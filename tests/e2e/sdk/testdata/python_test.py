@@ -134,7 +134,7 @@ class TableTest(unittest.TestCase):
 
     def test_keeps_the_lines_before_a_proxys_error_page(self) -> None:
         for page in [b"<html>", b"", b"1, 2", b"\xff"]:
-            self.assertEqual(dht._parse_lines([b'{"status": 200}', page, b"{}"]), [{"status": 200}])
+            self.assertEqual(dht._lines._parse_lines([b'{"status": 200}', page, b"{}"]), [{"status": 200}])
 
     def test_batch_reuses_its_connection(self) -> None:
         with mock.patch("socket.create_connection", wraps=socket.create_connection) as connect:
@@ -319,7 +319,7 @@ class AsyncTableTest(unittest.TestCase):
                 await table.atomic(adds)
                 await asyncio.gather(*(table.atomic(order) for order in [adds, adds, adds[::-1]]))
 
-        with mock.patch("dht._MAX_REQUESTS_PER_KEY", 1):
+        with mock.patch("dht._request._MAX_REQUESTS_PER_KEY", 1):
             asyncio.run(asyncio.wait_for(main(), 30))
 
     def test_lock_excludes_tasks_that_share_it(self):

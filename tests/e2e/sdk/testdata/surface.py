@@ -3,6 +3,7 @@
 import ast
 import inspect
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -51,14 +52,17 @@ def members(cls: type, definition: ast.ClassDef) -> Iterator[str]:
 
 def surface(module: ModuleType) -> Iterator[str]:
     # The source tells what the module defines from what it imports.
-    for node in ast.parse(inspect.getsource(module)).body:
+    file = Path(inspect.getfile(module))
+    files = file.parent.glob("_*.py") if module.__package__ else [file]
+    for node in ast.parse("".join(file.read_text() for file in files)).body:
         if isinstance(node, ast.ClassDef) and is_public(node.name):
             yield from members(getattr(module, node.name), node)
         elif isinstance(node, ast.FunctionDef) and is_public(node.name):
             yield from parameters(node.name, getattr(module, node.name))
         elif isinstance(node, (ast.Assign, ast.AnnAssign)):
             for target in node.targets if isinstance(node, ast.Assign) else [node.target]:
-                if isinstance(target, ast.Name) and is_public(target.id):
+                if isinstance(target, ast.Name) and is_public(target.id) and target.id != "__all__":
+                    getattr(module, target.id)  # raises if the package does not export it
                     yield f"{target.id} can be read"
 
 

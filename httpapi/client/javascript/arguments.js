@@ -1,0 +1,432 @@
+// What callers may pass.
+//
+// Each kind of argument has one rule here, which all methods apply before they send anything. A rule takes all
+// that has one meaning, such as the digits of a number as text, and refuses the rest.
+
+import { day } from "./waiting.js"
+
+/** @import { Op } from "./records.js" */
+
+/** @type {{[name: string]: string | undefined}} */
+const environment = /** @type {any} */ (globalThis).process?.env ?? {} // of Node
+
+/** The options of each call, and the fields of an operation, each with its rule. */
+const rules = {
+	table: { token: tokenOf, timeout: timeoutOf, retryAllWrites: Boolean },
+	put: { ttl: putTTLOf, version: ifMatchOf, absent: Boolean, wait: waitOf, mediaType: headerOf, idempotencyKey: idempotencyKeyOf, signal: signalOf },
+	add: { min: boundOf, max: boundOf, ttl: ttlOf, idempotencyKey: idempotencyKeyOf, signal: signalOf },
+	delete: { version: ifMatchOf, idempotencyKey: idempotencyKeyOf, signal: signalOf },
+	renew: { version: ifMatchOf, timeout: timeoutOf, signal: signalOf },
+	wait: { timeout: longWaitOf, signal: signalOf },
+	lock: { ttl: lockTTLOf, wait: longWaitOf, signal: signalOf },
+	keys: { after: boundaryOf, before: boundaryOf, reverse: switchOf, delimiter: boundaryOf, limit: limitOf, signal: signalOf },
+	records: { after: boundaryOf, before: boundaryOf, reverse: switchOf, limit: limitOf, signal: signalOf },
+	atomic: { idempotencyKey: idempotencyKeyOf, signal: signalOf },
+	follow: { onWait: callbackOf, signal: signalOf },
+	watch: { since: sinceOf, onWait: callbackOf, signal: signalOf },
+	abortable: { signal: signalOf },
+	// What a value and a ttl may be depends on op, so operationOf checks them.
+	operation: { op: String, key: keyOf, value: asIs, ttl: asIs, version: ifMatchOf, absent: Boolean, mediaType: headerOf, by: integerOf, min: boundOf, max: boundOf },
+}
+
+/**
+ * Applies its rule to each option that is not undefined. It refuses all other options, because a value with a mistyped
+ * ttl would stay for ever.
+ * @template {{[name: string]: (argument: any, name: string) => unknown}} Rules
+ * @param {Rules} known
+ * @param {any} options
+ * @returns {{[Name in keyof Rules]?: ReturnType<Rules[Name]>}}
+ */
+function checked(known, options) {
+	const names = Object.keys(known)
+	const hidesContent = options instanceof Date || options instanceof Promise || (options instanceof Map && options.size > 0)
+	const unknown = Object(options) !== options || hidesContent ? [options] : Object.keys(options).filter(name => !names.includes(name))
+	if (unknown.length > 0) {
+		const name = typeof options === "string" ? "a string" : String(unknown[0]) // It may be a token.
+		throw new TypeError(`${name} is not an option: give an object with any of ${names.join(", ")}`)
+	}
+
+	if (options instanceof AbortSignal) warn(bareSignal)
+	const given = names.filter(name => options[name] !== undefined)
+	return /** @type {any} */ (Object.fromEntries(given.map(name => [name, known[name](options[name], name)])))
+}
+
+/**
+ * Returns the only option of get, count and batch. Programs pass them anything, as the index in keys.map(get). So other
+ * options get a warning, and are refused only if the result would be wrong without them.
+ * @param {string} call
+ * @param {any} options
+ * @param {string[]} refused
+ */
+function signalOnly(call, options, refused = []) {
+	if (Object(options) !== options) return undefined
+	if (options instanceof AbortSignal) warn(bareSignal)
+	for (const name of Object.keys(options)) {
+		if (name === "signal" || !options[name]) continue
+		if (refused.includes(name)) throw new TypeError(`${name} is not an option of ${call}, which takes only signal`)
+		warn(`${call} ignores the option ${name}: it takes only signal`)
+	}
+	return signalOf(options.signal)
+}
+
+/**
+ * An Op that has been checked. Integers are their digits, and the version is the header If-Match.
+ * @typedef {{
+ *     op: string, key: string, value?: string | Uint8Array, ttl?: number | "keep", version?: string, absent?: boolean,
+ *     mediaType?: string, by?: string, min?: string, max?: string,
+ * }} Operation
+ */
+
+/**
+ * @param {Op} given
+ * @returns {Operation}
+ */
+function operationOf(given) {
+	const { op, key, value, ttl, ...fields } = checked(rules.operation, given)
+	const operation = { ...fields, op: String(op), key: keyOf(key) }
+	if (op === "add") {
+		if (value !== undefined) throw new TypeError("an add takes no value: give by")
+		return { by: "1", ...operation, ttl: ttlOf(ttl) }
+	}
+	if (fields.by || fields.min || fields.max) throw new TypeError('by, min and max need op: "add"')
+	if (op !== "put") return { ...operation, ttl: ttlOf(ttl || null) }
+	// Operations are often made from the rows of a table, where an empty cell means no ttl.
+	return { ...operation, value: "value" in given ? checkValue(value) : "", ttl: putTTLOf(ttl === "" ? null : ttl) }
+}
+
+/**
+ * Checks an operation of a batch. It refuses a write that the batch's options were meant to change.
+ * @param {Op} given
+ * @param {any} options
+ */
+function batchOperationOf(given, options) {
+	const operation = operationOf(given)
+	const { op, key, ttl } = operation
+	if (ttl === "keep") pathOf(key) // It is sent alone.
+	if (op !== "put" && op !== "add" && op !== "delete") return operation
+	/** @param {string} name */
+	const isIgnored = name => ![undefined, null, false, ""].includes(options?.[name]) && Reflect.get(given, name) === undefined
+	const ofAll = ["idempotencyKey", "atomic"].find(isIgnored)
+	if (ofAll) throw new TypeError(`${ofAll} is not an option of batch, whose operations take effect one by one: use atomic()`)
+	const ofEach = Object.keys(rules[op]).find(name => name in rules.operation && isIgnored(name))
+	if (ofEach) throw new TypeError(`${ofEach} is not an option of batch: give it in each operation`)
+	return operation
+}
+
+/** @type {Set<string>} */
+const warnings = new Set()
+const bareSignal = "a signal in place of the options is ignored: give { signal }"
+
+/**
+ * Says once that an argument may not do what the caller has meant.
+ * @param {string} message
+ */
+function warn(message) {
+	if (warnings.has(message) || warnings.size >= 100) return
+	warnings.add(message)
+	console.warn(`pipelinedht: ${message}`)
+}
+
+/**
+ * Returns the URLs of the nodes that were given to a Table.
+ * @param {any} nodes
+ */
+function urlsOf(nodes) {
+	/** @type {unknown[]} */
+	let given = typeof nodes === "string" || !nodes?.[Symbol.iterator] ? [nodes] : [...nodes]
+	const isEmptyObject = nodes?.constructor === Object && given[0] === nodes && Object.keys(nodes).length === 0
+	if (nodes === "" || nodes === false || isEmptyObject || given.length === 0) {
+		const usual = globalThis.location?.origin ?? (environment.DHT_ADDR?.trim() || "localhost:9876")
+		given = usual.split(/[\s,]+/).filter(Boolean)
+	}
+
+	const addresses = given.map(node => {
+		if (typeof node === "string" || node instanceof URL) return String(node).trim()
+		throw new TypeError('the nodes are strings or URLs, and options follow them: new Table(["a:9876"], options)')
+	})
+
+	// If one address has https://, no node gets the token without TLS.
+	const hasCA = Boolean(environment.DHT_CA?.trim())
+	const isSecure = addresses.some(address => (address.includes("://") ? /^https:/i.test(address) : hasCA))
+	return [...new Set(addresses.map(address => {
+		if (/^(\w+:\/\/)?[^/]*@/.test(address)) {
+			throw new TypeError("an address has a user or a password: pass the token as the option token or in DHT_TOKEN")
+		}
+		const complete = address.includes(":") ? address : /^\d+$/.test(address) ? `localhost:${address}` : `${address}:9876`
+		const url = (isSecure ? "https://" : "http://") + complete.replace(/^https?:\/\/|\/$/gi, "")
+		try {
+			new URL(url)
+		} catch {
+			throw new TypeError(`"${address}" is not an address: give host:port or https://host:port`)
+		}
+		return url
+	}))]
+}
+
+/** @type {{[unit: string]: number}} */
+const units = { ns: 1e-9, us: 1e-6, "\u00b5s": 1e-6, ms: 0.001, s: 1, m: 60, h: 3600, d: day }
+
+/** @param {unknown} argument */
+function asIs(argument) {
+	return argument
+}
+
+/**
+ * Returns the text of an object, such as a Buffer or a library's decimal, and anything else as it is.
+ * @param {unknown} argument
+ */
+const primitiveOf = argument => (Object(argument) === argument ? String(argument) : argument)
+
+/**
+ * @param {unknown} argument
+ * @param {string} name
+ */
+function secondsOf(argument, name) {
+	const duration = primitiveOf(argument)
+	let seconds = typeof duration === "number" || typeof duration === "bigint" ? Number(duration) : NaN
+	const text = typeof duration === "string" ? duration.trim().replace(/^\+(?=.)/, "") : ""
+	if (text) {
+		const parts = [...text.matchAll(/([\d.]+)([^\d.]+)/gy)]
+		const hasUnits = parts.map(([part]) => part).join("") === text
+		seconds = hasUnits ? parts.reduce((sum, [, number, unit]) => sum + Number(number) * units[unit], 0) : Number(text)
+	}
+	if (Number.isNaN(seconds)) throw new TypeError(`${name} is ${shown(argument)}: give seconds, or a text such as "30s" or "15m"`)
+	return seconds
+}
+
+/**
+ * Returns seconds, or undefined for no expiry. The node refuses 0, which may mean never or at once.
+ * @param {any} ttl
+ */
+function ttlOf(ttl) {
+	const seconds = [undefined, null, false, "none"].includes(ttl) ? Infinity : secondsOf(ttl, "ttl")
+	return seconds === Infinity ? undefined : seconds
+}
+
+/** @param {unknown} ttl */
+function putTTLOf(ttl) {
+	return ttl === "keep" ? "keep" : ttlOf(ttl)
+}
+
+/** @param {unknown} ttl */
+function lockTTLOf(ttl) {
+	const seconds = ttlOf(ttl)
+	if (seconds === undefined) throw new TypeError(`ttl is ${shown(ttl)}, but a lock must expire if its holder dies: give seconds`)
+	return seconds
+}
+
+/**
+ * Returns the seconds of a wait. false means not to wait.
+ * @param {any} wait
+ * @param {string} name
+ */
+function waitOf(wait, name) {
+	if (wait === true) warn(`${name}: true means 1 second, not for ever: give seconds, or Infinity`)
+	return [true, false, null, ""].includes(wait) ? Number(wait) : secondsOf(wait, name)
+}
+
+/**
+ * Returns the seconds of a wait that has no end by default.
+ * @param {unknown} wait
+ * @param {string} name
+ */
+function longWaitOf(wait, name) {
+	if (wait === null) warn(`${name}: null means 0 seconds, not for ever: give 0, or Infinity`)
+	return waitOf(wait, name)
+}
+
+/**
+ * Returns seconds, or undefined for the default.
+ * @param {any} timeout
+ */
+function timeoutOf(timeout) {
+	return [false, null, ""].includes(timeout) ? undefined : waitOf(timeout, "timeout")
+}
+
+/**
+ * Returns the digits of an integer. A number beyond 2^53 is refused, because it has been rounded.
+ * @param {unknown} argument
+ * @param {string} name
+ */
+function integerOf(argument, name) {
+	const number = primitiveOf(argument)
+	const isExact = typeof number === "string" ? /^\s*[+-]?\d+\s*$/.test(number) : typeof number === "bigint" || Number.isSafeInteger(number)
+	if (!isExact) throw new TypeError(`${name} is ${shown(argument)}: give an integer, and beyond 2^53 a bigint`)
+	return String(BigInt(/** @type {string | number | bigint} */ (number)))
+}
+
+/**
+ * Returns the digits of a bound. It is not stored, so it may be a round number such as 1e18.
+ * @param {any} bound
+ * @param {string} name
+ */
+function boundOf(bound, name) {
+	return integerOf(Number.isInteger(bound) ? BigInt(bound) : bound, name)
+}
+
+/** @param {unknown} limit */
+function limitOf(limit) {
+	return Number(limit === Infinity || limit === true ? limit : boundOf(limit, "limit"))
+}
+
+/**
+ * Returns the header If-Match for a version, which may have come back from a form or as an ETag.
+ * @param {unknown} version
+ */
+function ifMatchOf(version) {
+	if (typeof version === "number") return `"${Number.isSafeInteger(version) ? version : 0}"` // No value has the version 0.
+	const text = typeof version === "string" ? latin1Of(bytesOf(headerOf(version, "version"))) : ""
+	// An empty one is refused: it may mean no condition, or one that never holds.
+	if (!text) return `"${integerOf(version, "version")}"`
+	return text === "*" || text.endsWith('"') ? text : `"${text}"`
+}
+
+/** @param {any} seen */
+function versionSeen(seen) {
+	if (typeof seen !== "object" || seen instanceof Promise) throw new TypeError("the version of seen is missing: give a record, or null")
+	return ifMatchOf(seen.version || 0)
+}
+
+/**
+ * Returns the text for a header, without what a saved file leaves around it: a byte-order mark, CR, white space.
+ * @param {unknown} argument
+ * @param {string} name
+ */
+function headerOf(argument, name) {
+	const text = String(argument || "").trim()
+	if (text.startsWith("[object ")) throw new TypeError(`${name} is an object: give a string`)
+	// The error of fetch would quote the text, which may be a secret.
+	if (/[\0-\x08\n-\x1f\x7f]/.test(text)) throw new TypeError(`${name} has a line break or another control character`)
+	return text
+}
+
+/** @param {unknown} token */
+function tokenOf(token) {
+	return latin1Of(bytesOf(headerOf(token, "the token"))) // so that fetch sends UTF-8
+}
+
+/**
+ * HTTP would drop space at the ends of an idempotency key, so that two became one.
+ * @param {unknown} text
+ */
+function idempotencyKeyOf(text) {
+	if (typeof text === "string" && /^[!-~]([ -~]{0,253}[!-~])?$/.test(text)) return text
+	throw new TypeError("idempotencyKey: give a string of 1 to 255 printable ASCII characters, such as a UUID")
+}
+
+/**
+ * @param {any} signal
+ * @returns {AbortSignal | undefined}
+ */
+function signalOf(signal) {
+	if (signal && !signal.throwIfAborted) throw new TypeError("signal is no AbortSignal: give the signal of an AbortController")
+	return signal || undefined
+}
+
+/**
+ * @param {unknown} callback
+ * @param {string} name
+ */
+function callbackOf(callback, name) {
+	if (typeof callback !== "function") throw new TypeError(`${name} is ${shown(callback)}: give a function`)
+	return callback
+}
+
+/** @param {unknown} key */
+function keyOf(key) {
+	if (typeof key !== "string" && !(key instanceof String)) throw new TypeError(`a key or prefix is ${shown(key)}: give a string`)
+	if (/(?![\udc80-\udcff])\p{Surrogate}/u.test(String(key))) throw new TypeError("a key has half of a surrogate pair: use toWellFormed()")
+	return String(key)
+}
+
+/**
+ * 0 is refused, because it may mean the prefix "0" or all keys.
+ * @param {unknown} prefix
+ */
+function prefixOf(prefix) {
+	return prefix === null || prefix === false ? "" : keyOf(prefix)
+}
+
+/** @param {unknown} isOn */
+function switchOf(isOn) {
+	return isOn ? "true" : ""
+}
+
+/** @param {unknown} since */
+function sinceOf(since) {
+	if (since === null || typeof since === "string") return since ?? ""
+	throw new TypeError(`since is ${shown(since)}: give the id of a "synced" event, or "now"`)
+}
+
+/** @param {unknown} text a delimiter, or a bound of a listing */
+function boundaryOf(text) {
+	return keyOf(text || "")
+}
+
+/** @param {unknown} argument */
+const shown = argument => (typeof argument === "string" ? JSON.stringify(argument) : String(argument))
+
+/** @param {unknown} value */
+function checkValue(value) {
+	if (typeof value !== "string" && !(value instanceof Uint8Array)) {
+		throw new TypeError("a value is a string or a Uint8Array: use JSON.stringify for anything else")
+	}
+	if (typeof value === "string" && /\p{Surrogate}/u.test(value)) {
+		throw new TypeError("a value has half of a surrogate pair, which UTF-8 cannot store: use toWellFormed()")
+	}
+	return value
+}
+
+/** @param {unknown} value */
+function bytesOf(value) {
+	const checked = checkValue(value)
+	return typeof checked === "string" ? new TextEncoder().encode(checked) : checked
+}
+
+/** @param {Uint8Array} bytes */
+function latin1Of(bytes) {
+	let text = ""
+	for (let i = 0; i < bytes.length; i += 4096) text += Reflect.apply(String.fromCharCode, null, bytes.subarray(i, i + 4096))
+	return text
+}
+
+/**
+ * Percent-encodes a key.
+ * @param {string} key
+ */
+function escapeKey(key) {
+	return keyOf(key).replace(/[\udc80-\udcff]|[^\udc80-\udcff]+/gu, text => {
+		const byte = text.charCodeAt(0) - 0xdc00
+		return byte >= 0x80 && byte <= 0xff ? "%" + byte.toString(16) : encodeURIComponent(text)
+	})
+}
+
+const plainKey = /^[\w-]+(\/[\w-]+)*$/ // It needs no escape.
+
+/** @param {string} key */
+function pathOf(key) {
+	if (typeof key === "string" && plainKey.test(key)) return "/db/" + key
+	if (key === "." || key === "..") throw new TypeError(`fetch cannot ask for the key ${key}: use a batch`)
+	// Some proxies refuse %2F. But without it, a path is shortened if a part is empty, "." or "..".
+	const isOdd = /(^|\/)(\.{0,2}\/|\.{1,2}$)/.test(key)
+	return "/db/" + (isOdd ? escapeKey(key) : escapeKey(key).replaceAll("%2F", "/"))
+}
+
+/** @param {{[name: string]: string | undefined}} parameters */
+const queryOf = parameters =>
+	"?" + Object.entries(parameters).flatMap(([name, text]) => (text ? `${name}=${escapeKey(text)}` : [])).join("&")
+
+/**
+ * @param {string} [version]
+ * @param {boolean} [absent]
+ * @returns {{[name: string]: string}}
+ */
+const conditionOf = (version, absent) => ({
+	...(version !== undefined && { "If-Match": version }),
+	...(absent && { "If-None-Match": "*" }),
+})
+
+export {
+	batchOperationOf, bytesOf, checked, conditionOf, environment, escapeKey, ifMatchOf, integerOf, keyOf, latin1Of,
+	operationOf, pathOf, prefixOf, queryOf, rules, secondsOf, shown, signalOnly, tokenOf, urlsOf, versionSeen, warn,
+}

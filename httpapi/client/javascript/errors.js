@@ -1,0 +1,50 @@
+// The errors that callers get.
+
+/** A request failed. Nothing took effect, unless this is an Unknown. */
+export class TableError extends Error {
+	/**
+	 * @param {string} message
+	 * @param {number} status of HTTP; 0 if no answer came
+	 * @param {string} code the node's stable name for the error, such as "no_space"; empty if it sent none
+	 */
+	constructor(message, status = 0, code = "") {
+		super(message)
+		this.name = new.target.name
+		this.status = status
+		this.code = code
+	}
+}
+
+/** A write may have taken effect, or may still do so. Read the key before you try again. */
+export class Unknown extends TableError {}
+
+/** The condition of a write did not hold. Nothing took effect. */
+export class ConditionFailed extends TableError {
+	/**
+	 * After an add: seconds until the counter expires, if the node sends them.
+	 * @type {number | undefined}
+	 */
+	ttl
+}
+
+/** A condition or bound in a transaction did not hold. Nothing took effect. */
+export class CheckFailed extends ConditionFailed {
+	/** The position of the operation, from 1. */
+	line = 0
+	key = ""
+	/**
+	 * The version that the key has; undefined if it has no value.
+	 * @type {number | undefined}
+	 */
+	version
+}
+
+// A minifier renames classes, and errors take their names from them.
+for (const [value, type] of Object.entries({ TableError, Unknown, ConditionFailed, CheckFailed })) {
+	Object.defineProperty(type, "name", { value })
+}
+
+/** Another client may have the lock. */
+export class LockLost extends Error {
+	name = "LockLost"
+}

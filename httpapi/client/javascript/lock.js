@@ -1,0 +1,201 @@
+// Locks: taking one, renewing it while it is held, and releasing it.
+
+import { environment } from "./arguments.js"
+import { ConditionFailed, LockLost, TableError, Unknown } from "./errors.js"
+import { cleanupTimeout } from "./nodes.js"
+import { after, now, pauseSince, secondsUntil, sleep, stopwatch } from "./waiting.js"
+
+/** @import { Nodes } from "./nodes.js" */
+/** @import { Table } from "./table.js" */
+
+/** @type {WeakMap<Table, Nodes>} */
+const nodesOfLocks = new WeakMap() // This keeps Nodes out of the exported constructor of Lock.
+
+/**
+ * A lock that this client has while a task runs. It is renewed all the while.
+ *
+ * If this program stands still for longer than ttl, another client gets the lock. So send the token along
+ * with what you do under the lock, and let the receiver refuse a token lower than one that it has seen.
+ */
+export class Lock {
+	token = 0
+	#table
+	#nodes
+	#key
+	#ttl
+	#age = () => Infinity // seconds since the last successful request was sent
+	#left = new AbortController() // The task has ended.
+	#lost = new AbortController()
+	/** @type {ReturnType<typeof setTimeout> | undefined} */
+	#alarm
+
+	/**
+	 * @param {Table} table
+	 * @param {string} key
+	 * @param {number} ttl
+	 */
+	constructor(table, key, ttl) {
+		this.#table = table
+		this.#nodes = nodesOfLocks.get(table)
+		this.#key = key
+		this.#ttl = ttl
+	}
+
+	/** Whether it is certain that no other client has the lock. */
+	get held() {
+		return this.#age() < this.#ttl
+	}
+
+	/** Aborts when the lock is lost. Pass it to what you do under the lock, such as fetch. */
+	get signal() {
+		return this.#lost.signal
+	}
+
+	/**
+	 * Table.lock calls this before the task.
+	 * @param {number} until
+	 * @param {AbortSignal} [signal]
+	 * @returns {Promise<void>}
+	 */
+	async take(until, signal = undefined) {
+		// No other client writes this value. So if a response is lost, the value shows whose lock it is.
+		// (A page has crypto.randomUUID only by https://.)
+		const owner = `${environment.HOSTNAME ?? "javascript"} ${Date.now()} ${Math.random()} ${Math.random()}`
+		signal?.throwIfAborted()
+		try {
+			while (!this.held) await this.#attempt(owner, until, signal)
+		} catch (error) {
+			if (signal?.aborted) void this.#abandon(owner).catch(() => {}) // Otherwise it expires.
+			else if (this.#nodes?.inDoubt) await this.#abandon(owner).catch(() => {})
+			throw error
+		}
+
+		this.#lost = new AbortController() // An earlier lock may have been lost before the task began.
+		void this.#keep()
+	}
+
+	/**
+	 * Table.lock calls this after the task. It returns whether the lock was held all the while.
+	 * @returns {Promise<boolean>}
+	 */
+	async leave() {
+		this.#left.abort()
+		clearTimeout(this.#alarm)
+		const held = this.held
+		this.#age = () => Infinity
+		try {
+			await this.#table.delete(this.#key, { version: this.token })
+		} catch (error) {
+			return held && !(error instanceof ConditionFailed) // After any other error, the lock expires.
+		}
+		return held
+	}
+
+	/**
+	 * @param {string} owner
+	 * @param {number} until
+	 * @param {AbortSignal} [signal]
+	 */
+	async #attempt(owner, until, signal) {
+		const begun = now()
+		const age = stopwatch()
+		const wait = secondsUntil(until)
+		const isRepeat = Boolean(this.#nodes?.inDoubt)
+
+		try {
+			this.token = await this.#table.put(this.#key, owner, { ttl: this.#ttl, absent: true, wait, signal })
+			if (!this.token) throw new Unknown(`${this.#key}: a proxy removes the ETag, which a lock needs as its token`)
+			// The lock was granted at some time since the first request, so it may have expired.
+			if (age() < this.#ttl / 4 && !isRepeat) this.#hold(age)
+			else await this.#renew(this.#ttl, signal)
+		} catch (error) {
+			// ConditionFailed, too: a browser may have sent the write twice.
+			if (!(error instanceof Unknown || error instanceof ConditionFailed)) throw error
+
+			const found = await this.#find(owner, signal).catch(failure => {
+				signal?.throwIfAborted()
+				throw error instanceof Unknown || wait === 0 ? error : failure
+			})
+			if (found?.version) {
+				if (this.#nodes) this.#nodes.inDoubt = undefined
+				this.token = found.version
+				return await this.#renew(this.#ttl, signal)
+			}
+			if (found || wait === 0) throw error
+			await pauseSince(begun, signal)
+		}
+	}
+
+	/**
+	 * Returns the key's record if this owner has written it.
+	 * @param {string} owner
+	 * @param {AbortSignal} [signal]
+	 */
+	async #find(owner, signal) {
+		try {
+			const found = await this.#table.get(this.#key, { signal })
+			return found?.text === owner ? found : null
+		} catch (error) {
+			if (error instanceof TableError && error.status === 403) return null // The token may only write.
+			throw error
+		}
+	}
+
+	/**
+	 * Releases the lock if the node has granted it just when the caller gave up.
+	 * @param {string} owner
+	 */
+	async #abandon(owner) {
+		await this.#nodes?.revokeAcquisition()
+
+		const signal = AbortSignal.timeout(cleanupTimeout * 1000)
+		const found = await this.#find(owner, signal)
+		if (found) await this.#table.delete(this.#key, { version: found.version, signal })
+	}
+
+	/** @param {() => number} age of the request that has taken or renewed the lock */
+	#hold(age) {
+		if (this.#left.signal.aborted) return // This is the response to the last renewal.
+		this.#age = age
+		this.#setAlarm()
+	}
+
+	/** Aborts the signal when the lock runs out. It looks each second, since timers stop while a machine sleeps. */
+	#setAlarm() {
+		clearTimeout(this.#alarm)
+		if (this.held) this.#alarm = after(Math.min(1, this.#ttl - this.#age()), () => this.#setAlarm())
+		else this.#lose()
+	}
+
+	#lose() {
+		this.#age = () => Infinity
+		this.#lost.abort(new LockLost(`${this.#key}: another client may hold the lock`))
+	}
+
+	/**
+	 * Makes the lock last for another ttl, or notes that it is lost.
+	 * @param {number} timeout
+	 * @param {AbortSignal} [signal]
+	 */
+	async #renew(timeout, signal) {
+		const age = stopwatch()
+		try {
+			await this.#table.renew(this.#key, this.#ttl, { version: this.token, timeout, signal })
+			this.#hold(age)
+		} catch (error) {
+			if (!(error instanceof ConditionFailed)) throw error
+			this.#lose()
+		}
+	}
+
+	/** Renews the lock until the task ends or the lock is lost. */
+	async #keep() {
+		while (this.held) {
+			await sleep(Math.min(1, Math.max(this.#ttl / 3 - this.#age(), this.#ttl / 20)), this.#left.signal)
+			if (!this.held || this.#age() < this.#ttl / 3) continue
+			await this.#renew(this.#ttl - this.#age(), this.#left.signal).catch(() => {}) // There may be time to retry.
+		}
+	}
+}
+
+export { nodesOfLocks }

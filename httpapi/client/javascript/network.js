@@ -1,0 +1,118 @@
+// The transport on fetch, and how that differs between browsers, Node, Bun and Deno.
+
+import { mayRepeat } from "./request.js"
+
+/** @import { Request } from "./request.js" */
+/** @import { Transport } from "./transport.js" */
+
+const browserConnections = 6 // to one server; further requests queue
+const untrusted = /UNABLE_TO_(VERIFY|GET_ISSUER)|SELF_SIGNED/ // codes of Node's errors
+const unreachable = /TIMEDOUT|TIMEOUT|UNREACH|HOSTDOWN/ // Nothing came from the other machine, not even a refusal.
+
+/** @type {Transport} */
+async function sendByFetch(node, { method, path, headers, body, mayResend }, control) {
+	const response = await fetch(node + path, {
+		method, headers: new Headers(headers), body: /** @type {BodyInit | undefined} */ (body), signal: control.signal,
+		cache: "no-store", redirect: "manual", // A page to log in is no success.
+		...(!mayResend && withoutResend(body)),
+	})
+
+	const status = response.type === "opaqueredirect" ? 303 : response.status
+	const reader = response.body?.getReader()
+	return { status, headers: response.headers, read: async () => (await reader?.read())?.value }
+}
+
+/**
+ * Returns the options that keep fetch from sending a request again by itself when its connection breaks.
+ * @param {Uint8Array} [body]
+ * @returns {RequestInit}
+ */
+function withoutResend(body) {
+	// Deno resends any request whose body it can copy, but it streams a Blob. Nodes refuse even an empty one for an add
+	// or a renewal.
+	if ("Deno" in globalThis && body) return { body: new Blob([/** @type {BlobPart} */ (body)]) }
+	// Bun resends on a reused connection. This makes it take a new one, and is the default elsewhere.
+	return { keepalive: false }
+}
+
+/**
+ * Reports whether a request has failed before it was sent. Browsers do not tell.
+ * @param {any} error
+ * @param {Request} request
+ */
+function isOfConnecting(error, request) {
+	const { syscall, code } = error.errors?.[0] ?? error // Node tries several addresses of a name.
+	const handshake = /CERT|CONNECT_TIMEOUT|INVALID_CA|INVALID_PURPOSE|WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG/
+	const isBlocked = error.message === "bad port" // fetch refuses the ports of some other protocols
+	// Bun and Deno name no system call. If they may resend the request, what has failed may be their own second attempt.
+	const isOfBun = ["ConnectionRefused", "FailedToOpenSocket"].includes(code)
+	const isOfDeno = /client error \(Connect\)/.test(error.message) && request.body !== undefined
+	if ((isOfBun || isOfDeno) && !mayRepeat(request)) return true
+	return syscall === "connect" || syscall === "getaddrinfo" || handshake.test(code) || untrusted.test(code) || isBlocked
+}
+
+/**
+ * Waits until a node accepts or refuses a connection, or the signal aborts. Node's fetch goes on dialling after an abort, which
+ * holds up the program's exit. So a brief probe first tries a socket that it can close, and sends nothing on it.
+ * @param {string} node
+ * @param {AbortSignal} signal
+ */
+async function awaitReachable(node, signal) {
+	if (globalThis.location || "Bun" in globalThis || "Deno" in globalThis) return
+	const { protocol, hostname, port } = new URL(node)
+	const [library, usualPort] = protocol === "https:" ? ["node:tls", 443] : ["node:net", 80]
+	const sockets = /** @type {any} */ (globalThis).process?.getBuiltinModule?.(library) // from Node 20.16
+	if (!sockets) return
+
+	const socket = sockets.connect({ host: hostname.replace(/^\[|\]$/g, ""), port: Number(port || usualPort) })
+	await new Promise(resolve => {
+		socket.on(socket.encrypted ? "secureConnect" : "connect", resolve).on("error", resolve)
+		signal.addEventListener("abort", resolve)
+	})
+	socket.destroy()
+}
+
+/** @param {string} node */
+const isCrossOrigin = node => Boolean(globalThis.location) && new URL(node).origin !== globalThis.location.origin
+
+/** @type {Map<string, number>} */
+const reserved = new Map() // connections of long polls and watches, by origin
+
+/** @type {Map<string, number>} */
+const inFlight = new Map() // all requests of a page, by origin
+
+/**
+ * @param {Map<string, number>} counts
+ * @param {string} node
+ */
+const countOf = (counts, node) => counts.get(new URL(node).origin) ?? 0
+
+/**
+ * Counts a request to a node until `done` aborts.
+ * @param {Map<string, number>} counts
+ * @param {string} node
+ * @param {AbortSignal} done
+ */
+function countUntil(counts, node, done) {
+	const { origin } = new URL(node)
+	counts.set(origin, countOf(counts, node) + 1)
+	done.addEventListener("abort", () => counts.set(origin, countOf(counts, node) - 1))
+}
+
+/**
+ * Reports whether a request may keep a connection until `done` aborts. A browser opens six to each server. If
+ * long polls and watches had them all, not even a lock could be released. So from the fourth on, they poll.
+ * @param {string} node
+ * @param {AbortSignal} done
+ */
+function reserveConnection(node, done) {
+	if (!globalThis.location) return true
+	if (countOf(reserved, node) >= browserConnections / 2) return false
+	countUntil(reserved, node, done)
+	return true
+}
+
+export {
+	awaitReachable, browserConnections, countOf, countUntil, inFlight, isCrossOrigin, isOfConnecting, reserveConnection,
+	sendByFetch, unreachable, untrusted,
+}

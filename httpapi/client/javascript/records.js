@@ -1,0 +1,85 @@
+// What callers get back, and the operations that they pass in.
+
+/** @import { TableError } from "./errors.js" */
+
+/** A key and what it holds. */
+export class Record {
+	/**
+	 * @param {string} key
+	 * @param {Uint8Array} bytes the value
+	 * @param {number} version Later values of the key have higher versions.
+	 * @param {number | undefined} ttl seconds that the value has left to live; undefined: it stays
+	 * @param {string} mediaType
+	 */
+	constructor(key, bytes, version, ttl, mediaType) {
+		this.key = key
+		this.bytes = bytes
+		this.version = version
+		this.ttl = ttl
+		this.mediaType = mediaType
+	}
+
+	/** The value as text. As with Response.text(), a byte-order mark at its start is left out. */
+	get text() {
+		return new TextDecoder().decode(this.bytes)
+	}
+}
+
+/**
+ * Seconds, or a text with units, such as "500ms", "30s", "1h30m" or "7d".
+ * @typedef {number | string} Duration
+ */
+
+/**
+ * @typedef {object} PutOptions
+ * @property {Duration} [ttl] The value is deleted after this time; with "keep", when the one before it would
+ *     have been.
+ * @property {number} [version] Write only if the key has this version.
+ * @property {boolean} [absent] Write only if the key has no value.
+ * @property {Duration} [wait] How long to wait until the key is absent.
+ * @property {string} [mediaType]
+ * @property {string} [idempotencyKey] With the same one, any process can repeat the write for 5 minutes.
+ * @property {AbortSignal} [signal]
+ */
+
+/**
+ * @typedef {object} AddOptions
+ * @property {number | bigint} [min] If the sum would be lower, you get ConditionFailed, and nothing changes.
+ * @property {number | bigint} [max] The same, if it would be higher.
+ * @property {Duration} [ttl] Counts only if the key has no value yet.
+ * @property {string} [idempotencyKey] As for put.
+ * @property {AbortSignal} [signal]
+ */
+
+/**
+ * An operation for Table.batch or Table.atomic, with the arguments of put, add, delete or get.
+ * @typedef {object} Op
+ * @property {"put" | "add" | "delete" | "get" | "check"} op A check only tests its condition, in a transaction.
+ * @property {string} key
+ * @property {string | Uint8Array} [value]
+ * @property {Duration} [ttl] It is rounded up to whole seconds.
+ * @property {number} [version]
+ * @property {boolean} [absent]
+ * @property {string} [mediaType]
+ * @property {number | bigint} [by]
+ * @property {number | bigint} [min]
+ * @property {number | bigint} [max]
+ */
+
+/**
+ * What Table.watch yields.
+ * @typedef {object} WatchEvent
+ * @property {"put" | "delete" | "reset" | "synced"} kind
+ * @property {string} key of a put or delete
+ * @property {Record} [record] of a put
+ * @property {number} [partition] of the key, or of a reset, where undefined means all
+ * @property {string} id of "synced": where a later watch can resume
+ */
+
+/** @typedef {Record | number | bigint | boolean | null | TableError} Result */
+
+/**
+ * What the function of Table.update returns: new values by key, of which null deletes the key, or operations.
+ * undefined is refused. The type has it because TypeScript infers it for a key that only some branches return.
+ * @typedef {{[key: string]: string | Uint8Array | null | undefined} | Map<string, string | Uint8Array | null> | Op[]} Changes
+ */

@@ -1,0 +1,236 @@
+// A request, and what the answer to one attempt proves about its outcome.
+
+import { bytesOf, shown } from "./arguments.js"
+import { CheckFailed, ConditionFailed, TableError, Unknown } from "./errors.js"
+import { bytesOfLatin1, bytesType, lineOf, ndjson, utf8 } from "./lines.js"
+import { Record } from "./records.js"
+
+/** @import { Operation } from "./arguments.js" */
+/** @import { Fields, Lines } from "./transport.js" */
+
+const atomicPath = "/db?atomic"
+const elsewhere = 421 // status of a node that is in another cluster, and has done nothing
+const noQuorum = "nodes_missing" // the code by which a node says so
+const idempotencyLevel = 5 // the feature level that brings transactions and idempotency keys
+const needsUpgrade = `needs feature level ${idempotencyLevel}: upgrade all nodes`
+const getRing = { method: "GET", path: "/dht/ring", headers: { Accept: "application/json" } }
+const getReady = { method: "GET", path: "/readyz" }
+
+/**
+ * @typedef {{
+ *     method: string, path: string, headers?: {[name: string]: string}, body?: Uint8Array,
+ *     wait?: number, idempotent?: boolean, stream?: boolean, timeout?: number, signal?: AbortSignal,
+ *     deletes?: string, operations?: Operation[], idempotencyKey?: string, cluster?: string, needsUpgrade?: boolean,
+ *     onWait?: (error: TableError) => void,
+ * }} Request
+ * method is a method of HTTP, or the operation of a batch. wait is how long the node may wait before it
+ * answers. idempotent marks a renewal by version, which may be sent twice. With stream, the caller reads the
+ * answer line by line. deletes is the path of the key, for a batch of one delete. operations are those of a body
+ * whose lines succeed or fail together. cluster is the only one that knows the idempotencyKey. needsUpgrade says
+ * that the cluster's feature level is too low, so an older node's 503 will last. With onWait, retries outlast a lost
+ * quorum.
+ */
+
+/** @param {Request} request */
+const isRead = ({ method, operations }) =>
+	operations?.every(({ op }) => op === "get" || op === "check") ?? (method === "GET" || method === "get")
+
+/**
+ * Reports whether a request may be sent again although it may have taken effect.
+ * @param {Request} request
+ */
+const mayRepeat = request => isRead(request) || request.idempotent === true || Boolean(request.idempotencyKey)
+
+/**
+ * Returns the request for operations that succeed or fail together.
+ * @param {string} path
+ * @param {Operation[]} operations
+ * @param {AbortSignal} [signal]
+ * @returns {Request}
+ */
+function linesRequest(path, operations, signal) {
+	const body = bytesOf(operations.map(lineOf).join(""))
+	return { method: "POST", path, headers: { "Content-Type": ndjson }, body, operations, signal }
+}
+
+/** The outcome of one attempt. */
+class Answer {
+	isBrief = false // The page is short of connections, so the caller must not keep the stream open.
+
+	/**
+	 * A status of 0 means that no answer came. Then the body is the reason. The request may have got to the
+	 * node if it was sent, and so may an earlier attempt if it was repeated. lines are the results of operations;
+	 * after a failure, only that one.
+	 * @param {Request} request
+	 * @param {string} node
+	 * @param {number} status
+	 * @param {Uint8Array} body
+	 * @param {{headers?: Fields, stream?: Lines, sent?: boolean, repeated?: boolean, lines?: any[]}} more
+	 */
+	constructor(request, node, status, body, { headers = fieldsOf({}), stream, sent = true, repeated = false, lines = [] }) {
+		this.request = request
+		this.node = node
+		this.status = status
+		this.body = body
+		this.headers = headers
+		this.stream = stream
+		this.sent = sent
+		this.repeated = repeated
+		this.lines = lines
+	}
+
+	get isSuccess() {
+		return isOK(this.status) || this.status === 304
+	}
+
+	get isRefusal() {
+		return this.status >= 300 && this.status < 500 && this.status !== elsewhere
+	}
+
+	get isFinal() {
+		return this.isSuccess || this.isRefusal
+	}
+
+	get isFull() {
+		return this.status === 503 && this.code === "no_space"
+	}
+
+	get hadNoEffect() {
+		// A full primary still answers a repeat from its receipt, so it has not applied this write.
+		if (!this.sent || this.isRefusal || this.isFull) return true
+		// Proxies repeat a write with an idempotency key, and pass on only the last response.
+		return [503, elsewhere].includes(this.status) && !this.request.idempotencyKey
+	}
+
+	/** Whether the request may be sent again after this answer, which is no success. */
+	get allowsAnother() {
+		const lasts = this.code ? this.code === "unsupported" : this.request.needsUpgrade
+		if (lasts && this.status === 503 && !this.request.idempotencyKey) return false
+		// There may be space for a renewal without its receipt.
+		if (this.isFull && this.request.method === "PATCH" && this.request.headers?.["DHT-Idempotency"]) return false
+		return !this.isRefusal && (this.hadNoEffect || mayRepeat(this.request))
+	}
+
+	get text() {
+		return utf8.decode(this.body)
+	}
+
+	/** The body as JSON, if it is that. */
+	get json() {
+		try {
+			return JSON.parse(this.text)
+		} catch {
+			return undefined
+		}
+	}
+
+	/**
+	 * The code of the error. Older nodes and proxies send none.
+	 * @returns {string}
+	 */
+	get code() {
+		return this.lines[0]?.code ?? this.headers.get("DHT-Error") ?? ""
+	}
+
+	/** Whether the node is not ready because it has left its cluster. */
+	get hasLeft() {
+		return this.code ? this.code === "left_cluster" : this.text.includes("has left its cluster")
+	}
+
+	get error() {
+		const { method, path, deletes } = this.request
+		const status = this.status ? ` (status ${this.status})` : ""
+		let reason = String(this.json?.detail ?? this.text).trim().slice(0, 500) // A proxy may have sent a page.
+		if (/^-?\d+$/.test(reason)) reason = `the sum would pass its limit, so the counter stays ${reason}`
+		const name = deletes ? `delete ${deletes}` : `${method} ${path}`
+		const text = `${name.slice(0, 200)} at ${this.node}: ${reason}${status}`
+
+		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) {
+			const { line, key, etag, ttl = this.ttl } = this.lines[0] ?? {}
+			if (!this.request.operations || !line) return Object.assign(new ConditionFailed(text, 412, this.code), { ttl })
+			return Object.assign(new CheckFailed(text, 412, this.code), { ttl, line, key, version: etag && Number(etag) })
+		}
+
+		// The cluster remembers a success, 412 and 409. Nothing else decides an earlier attempt.
+		const isRetriedWrite = this.request.idempotencyKey || this.request.idempotent
+		const isOpen = isRetriedWrite && this.repeated && this.status !== 409
+		if (this.status === 412 || isOpen || (!this.hadNoEffect && !isRead(this.request))) {
+			return new Unknown(`${text}: it may have taken effect, so read the key before you retry`, this.status, this.code)
+		}
+		return new TableError(text, this.status, this.code)
+	}
+
+	/** The ID of the cluster, or "*" if the node or a proxy does not tell it. */
+	get cluster() {
+		return this.headers.get("DHT-Cluster") ?? "*"
+	}
+
+	get found() {
+		return this.headers.get("DHT-Found") !== "false"
+	}
+
+	get version() {
+		// Proxies that compress put something around the number, or remove it. No value has the version 0.
+		return Number(/\d+/.exec(this.headers.get("ETag") ?? "")?.[0] ?? 0)
+	}
+
+	get ttl() {
+		return Number(this.headers.get("DHT-TTL")) || undefined
+	}
+
+	/** @param {string} key */
+	record(key) {
+		if (!this.found) return null
+		// fetch decodes headers as Latin-1.
+		const mediaType = utf8.decode(bytesOfLatin1(this.headers.get("Content-Type") ?? bytesType))
+		return new Record(key, this.body, this.version, this.ttl, mediaType)
+	}
+
+	/** The answer to the line of a batch that has only one. */
+	get onlyLine() {
+		const { status = 0, found, code, detail = "" } = JSON.parse(this.text)
+		const headers = fieldsOf({ "DHT-Found": String(found !== false), "DHT-Error": code }, this.headers)
+		return new Answer(this.request, this.node, found === false ? 200 : status, bytesOf(detail), { headers, repeated: this.repeated })
+	}
+
+	/**
+	 * Returns the answer with the result of each operation, or that of the first one that has failed.
+	 * @param {Operation[]} operations
+	 */
+	withLines(operations) {
+		const lines = this.text.split("\n").slice(0, -1).map(text => JSON.parse(text))
+		const i = lines.findIndex(({ status }) => ![200, 404, 424].includes(status))
+		if (i < 0 && lines.length === operations.length) return Object.assign(this, { lines })
+		if (i < 0) throw new Error("the response does not have a result for each operation")
+		const failed = { ...lines[i], line: i + 1, key: operations[i].key }
+		const reason = bytesOf(`line ${failed.line}, key ${shown(failed.key.slice(0, 200))}: ${failed.detail ?? ""}`)
+		return new Answer(this.request, this.node, failed.status ?? 0, reason, { ...this, lines: [failed] })
+	}
+}
+
+/** @param {number} status */
+const isOK = status => status >= 200 && status < 300
+
+/**
+ * Returns headers that the client makes up, in front of those of a response.
+ * @param {{[name: string]: string | undefined}} own
+ * @param {Fields} [others]
+ * @returns {Fields}
+ */
+const fieldsOf = (own, others) => ({ get: name => own[name] ?? others?.get(name) ?? null })
+
+/**
+ * What is known about a cluster. If no node has told, failure says why.
+ * @typedef {{cluster?: string, level?: number, isStandalone?: boolean, failure?: Answer}} Level
+ */
+
+/** @param {Level} known */
+const hasIdempotency = ({ level = 0 }) => level >= idempotencyLevel
+
+/** @param {Level} known */
+const isTooLow = known => Boolean(known.cluster) && !hasIdempotency(known)
+
+export {
+	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isOK, isRead, isTooLow,
+	linesRequest, mayRepeat, needsUpgrade, noQuorum,
+}

@@ -1,0 +1,437 @@
+// The API.
+
+import {
+	batchOperationOf, bytesOf, checked, conditionOf, environment, escapeKey, integerOf, keyOf, latin1Of, operationOf, pathOf,
+	prefixOf, queryOf, rules, secondsOf, signalOnly, tokenOf, urlsOf, versionSeen,
+} from "./arguments.js"
+import { Balancer } from "./balancer.js"
+import { Batch } from "./batch.js"
+import { ConditionFailed, LockLost, TableError, Unknown } from "./errors.js"
+import { lineOf, ndjson, recordOf, resultOf, sumOf, textOf } from "./lines.js"
+import { Lock, nodesOfLocks } from "./lock.js"
+import { sendByFetch } from "./network.js"
+import { Nodes, newIdempotencyKey } from "./nodes.js"
+import { atomicPath, hasIdempotency, isTooLow, linesRequest, needsUpgrade } from "./request.js"
+import { Update } from "./update.js"
+import { now, pauseSince, secondsUntil, sleep } from "./waiting.js"
+import { Feed, Watch } from "./watch.js"
+
+/** @import { AddOptions, Changes, Duration, Op, PutOptions, Record, Result, WatchEvent } from "./records.js" */
+
+const longestFetch = 240 // seconds; Node and browsers end a request after 300
+
+/** The table of a cluster. */
+export class Table {
+	#nodes
+	#retryAllWrites
+
+	/**
+	 * Each node is host:port, https://host:port or a URL. Without any, it is the server that a page came from,
+	 * and elsewhere DHT_ADDR, or else localhost:9876. DHT_TOKEN is used if you give no token. If a private CA
+	 * signs the nodes' certificates, start Node with NODE_EXTRA_CA_CERTS=ca.pem. With DHT_CA, host:port stands
+	 * for https://host:port.
+	 *
+	 * retryAllWrites gives an idempotency key to puts and deletes without a condition, too. The cluster stores a
+	 * receipt for each for some minutes, so they cost more.
+	 * @param {string | URL | Iterable<string | URL>} [nodes]
+	 * @param {{token?: string, timeout?: Duration, retryAllWrites?: boolean}} [options]
+	 */
+	constructor(nodes = [], options = {}) {
+		const { token = tokenOf(environment.DHT_TOKEN), timeout = 60, retryAllWrites = false } = checked(rules.table, options)
+		this.#retryAllWrites = retryAllWrites
+		const send = Reflect.get(new.target, Symbol.for("pipelinedht.transport")) ?? sendByFetch // node.js has another
+		this.#nodes = new Nodes(new Balancer(urlsOf(nodes), send), token, timeout)
+	}
+
+	// One key
+
+	/**
+	 * Returns what a key holds, or null if it has no value.
+	 * @param {string} key
+	 * @param {{signal?: AbortSignal}} [options]
+	 * @returns {Promise<Record | null>}
+	 */
+	async get(key, options = {}) {
+		const signal = signalOnly("get", options)
+		return (await this.#nodes.ask({ method: "GET", path: pathOf(key), signal })).record(key)
+	}
+
+	/**
+	 * Sets the value of a key, and returns its version. A string is stored as UTF-8.
+	 * @param {string} key
+	 * @param {string | Uint8Array} value
+	 * @param {PutOptions} [options]
+	 * @returns {Promise<number>}
+	 */
+	async put(key, value, options = {}) {
+		const { ttl, version, absent, wait = 0, mediaType, idempotencyKey, signal } = checked(rules.put, options)
+		if (idempotencyKey && wait) throw new TypeError("a write that waits cannot have an idempotencyKey")
+
+		const headers = conditionOf(version, absent)
+		if (ttl !== undefined) headers["DHT-TTL"] = String(ttl)
+		if (mediaType) headers["Content-Type"] = latin1Of(bytesOf(mediaType)) // so that fetch sends UTF-8
+		const body = value instanceof Uint8Array ? new Uint8Array(value) : bytesOf(value) // The caller may reuse its buffer.
+		// POST does the same as PUT here, but proxies do not send it a second time.
+		const request = { method: "POST", path: pathOf(key), headers, body, idempotencyKey, signal }
+
+		const until = now() + wait
+		for (;;) {
+			const begun = now()
+			try {
+				const attempt = { ...request, wait: secondsUntil(until, longestFetch) }
+				if (this.#nodes.isOfLock) return (await this.#nodes.askForLock(attempt, key)).version
+				const isRetried = absent || version !== undefined || idempotencyKey || this.#retryAllWrites
+				return (await (isRetried ? this.#nodes.askIdempotent(attempt, key) : this.#nodes.ask(attempt))).version
+			} catch (error) {
+				// The request was shorter than the wait if that is long, or if a page is short of connections.
+				const waits = absent && version === undefined && now() < until
+				if (!(error instanceof ConditionFailed && waits)) throw error
+			}
+			await pauseSince(begun, signal)
+		}
+	}
+
+	/**
+	 * Adds to the number that a key has, and returns the sum. A key without a value counts as 0.
+	 *
+	 * A sum beyond Number.MAX_SAFE_INTEGER comes as a bigint. If a counter can get so large, pass a bigint,
+	 * and the type of the result says so.
+	 * @template {number | bigint} [N=number]
+	 * @param {string} key
+	 * @param {N} [by] 1 by default
+	 * @param {AddOptions} [options]
+	 * @returns {Promise<N extends bigint ? number | bigint : number>}
+	 */
+	async add(key, by = undefined, options = {}) {
+		return /** @type {any} */ ((await this.increment(key, by, options)).sum)
+	}
+
+	/**
+	 * Does the same as add, and returns the counter's version and the seconds until it expires, too. ttl is undefined
+	 * if it does not expire, and below feature level 5.
+	 * @template {number | bigint} [N=number]
+	 * @param {string} key
+	 * @param {N} [by]
+	 * @param {AddOptions} [options]
+	 * @returns {Promise<{sum: N extends bigint ? number | bigint : number, version: number, ttl: number | undefined}>}
+	 */
+	async increment(key, by = undefined, options = {}) {
+		const { min, max, ttl, idempotencyKey, signal } = checked(rules.add, options)
+		const query = queryOf({ add: by === undefined ? "1" : integerOf(by, "by"), min, max, ttl: ttl?.toString() })
+		const request = { method: "POST", path: pathOf(key) + query, idempotencyKey, signal }
+		const answer = await this.#nodes.askIdempotent(request, key)
+		return { sum: /** @type {any} */ (sumOf(answer.text)), version: answer.version, ttl: answer.ttl }
+	}
+
+	/**
+	 * Deletes a key, if it has this version, and returns whether it had a value.
+	 * @param {string} key
+	 * @param {{version?: number, idempotencyKey?: string, signal?: AbortSignal}} [options]
+	 * @returns {Promise<boolean>}
+	 */
+	async delete(key, options = {}) {
+		const { version, idempotencyKey, signal } = checked(rules.delete, options)
+
+		// A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
+		const body = bytesOf(lineOf({ op: "delete", key, version }))
+		const batch = { method: "POST", path: "/db", headers: { "Content-Type": ndjson }, body, deletes: `/db/${escapeKey(key)}`, signal }
+		const plain = () => ({ method: "DELETE", path: pathOf(key), headers: conditionOf(version), signal })
+		if (idempotencyKey) return (await this.#nodes.askIdempotent({ ...plain(), idempotencyKey }, key)).found
+
+		const isRetried = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
+		if (isRetried) await this.#nodes.awaitCluster(signal)
+		const isIdempotent = isRetried && hasIdempotency(await this.#nodes.level(key, signal)) // A batch cannot be.
+		try {
+			return (await (isIdempotent ? this.#nodes.askIdempotent(plain(), key) : this.#nodes.ask(batch))).found
+		} catch (error) {
+			const status = error instanceof TableError && !(error instanceof Unknown) ? error.status : 0
+			if (Math.floor(status / 100) !== 3 && ![403, 404, 405].includes(status)) throw error
+		}
+
+		// The node has no batches, or a proxy passes on only some paths or methods.
+		return (await this.#nodes.ask(isIdempotent ? batch : plain())).found
+	}
+
+	/**
+	 * Gives a value a new time to live, or "none". The key must have a value, and this version of it.
+	 * @param {string} key
+	 * @param {Duration} ttl
+	 * @param {{version?: number, timeout?: Duration, signal?: AbortSignal}} [options]
+	 * @returns {Promise<void>}
+	 */
+	async renew(key, ttl, options = {}) {
+		const { version, timeout, signal } = checked(rules.renew, options)
+		const headers = { "If-Match": version ?? "*", "DHT-TTL": ttl === "none" ? ttl : String(secondsOf(ttl, "ttl")) }
+		const request = { method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, timeout, signal }
+
+		if (request.idempotent && !this.#nodes.isOfLock) await this.#nodes.askOnce(request, newIdempotencyKey())
+		else await this.#nodes.ask(request)
+	}
+
+	/**
+	 * Waits until a key is not as you have seen it, and returns what it holds then. null stands for a key
+	 * without a value. If nothing changes before the timeout, you get seen again.
+	 * @param {string} key
+	 * @param {Record | null} [seen]
+	 * @param {{timeout?: Duration, signal?: AbortSignal}} [options]
+	 * @returns {Promise<Record | null>}
+	 */
+	async wait(key, seen = null, options = {}) {
+		const { timeout = Infinity, signal } = checked(rules.wait, options)
+		const until = now() + timeout
+		/** @type {{[name: string]: string}} */
+		const headers = seen ? { "If-None-Match": versionSeen(seen) } : {}
+
+		for (;;) {
+			const begun = now()
+			/** @type {Record | null} */
+			let found = seen
+			try {
+				const wait = secondsUntil(until)
+				const answer = await this.#nodes.ask({ method: "GET", path: pathOf(key), headers, wait, signal })
+				if (answer.status !== 304) found = answer.record(key)
+			} catch (error) {
+				// A proxy may have a shorter timeout.
+				if (!(error instanceof TableError && error.status === 504)) throw error
+			}
+
+			if (!isSame(found, seen) || secondsUntil(until) === 0) return found
+			await pauseSince(begun, signal)
+		}
+	}
+
+	/**
+	 * Runs a task while this client has the lock, and returns its result. If another client may have had the
+	 * lock before the task ended, you get LockLost.
+	 *
+	 * If it takes longer than `wait` to get the lock, you get ConditionFailed. If this program dies, the lock
+	 * expires after ttl. The signal ends only the wait for the lock.
+	 * @template T
+	 * @param {string} key
+	 * @param {(lock: Lock) => T | Promise<T>} task
+	 * @param {{ttl?: Duration, wait?: Duration, signal?: AbortSignal}} [options]
+	 * @returns {Promise<T>}
+	 */
+	async lock(key, task, options = {}) {
+		const { ttl = 30, wait = Infinity, signal } = checked(rules.lock, options)
+		if (typeof task !== "function") throw new TypeError("a lock needs a task: lock(key, async lock => { ... }, options)")
+
+		const table = new Table("localhost", { token: "" }) // Another client may have the lock in another cluster.
+		table.#nodes = this.#nodes.forLock()
+		nodesOfLocks.set(table, table.#nodes)
+		const lock = new Lock(table, key, ttl)
+		await lock.take(now() + wait, signal)
+
+		let result
+		try {
+			result = await task(lock)
+		} catch (error) {
+			await lock.leave()
+			throw error
+		}
+
+		if (await lock.leave()) return result
+		throw new LockLost(`${key}: another client may have held the lock before the task ended`)
+	}
+
+	// Many keys
+
+	/**
+	 * Yields the keys that begin with prefix, in the order of their bytes.
+	 *
+	 * `after` and `before` are the exclusive lower and upper bounds, also in reverse. For pages, give a limit, and the
+	 * last key of one page as `after` for the next, or in reverse as `before`. Keys with the delimiter behind the prefix
+	 * come as one text that ends with it, as directories do.
+	 * @param {string} [prefix]
+	 * @param {{after?: string, before?: string, reverse?: boolean, delimiter?: string, limit?: number, signal?: AbortSignal}} [options]
+	 * @returns {AsyncGenerator<string, void, void>}
+	 */
+	async *keys(prefix = "", options = {}) {
+		const { limit, signal, ...query } = checked(rules.keys, options)
+		for await (const line of this.#list({ prefix: prefixOf(prefix), ...query }, limit, signal)) {
+			yield textOf(line, "prefix" in line || "prefix64" in line ? "prefix" : "key")
+		}
+	}
+
+	/**
+	 * Yields the same keys together with what they hold.
+	 * @param {string} [prefix]
+	 * @param {{after?: string, before?: string, reverse?: boolean, limit?: number, signal?: AbortSignal}} [options]
+	 * @returns {AsyncGenerator<Record, void, void>}
+	 */
+	async *records(prefix = "", options = {}) {
+		const { limit, signal, ...query } = checked(rules.records, options)
+		for await (const line of this.#list({ prefix: prefixOf(prefix), ...query, values: "true" }, limit, signal)) yield recordOf(line)
+	}
+
+	/**
+	 * Returns how many keys begin with prefix. The nodes count them, and send no keys.
+	 * @param {string} [prefix]
+	 * @param {{signal?: AbortSignal}} [options]
+	 * @returns {Promise<number>}
+	 */
+	async count(prefix = "", options = {}) {
+		const signal = signalOnly("count", options, ["after", "delimiter"])
+		const path = "/db" + queryOf({ prefix: prefixOf(prefix), count: "true" })
+		return JSON.parse((await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, signal })).text)
+	}
+
+	/**
+	 * @param {{[name: string]: string | undefined}} query
+	 * @param {number} [limit]
+	 * @param {AbortSignal} [signal]
+	 */
+	async *#list(query, limit = Infinity, signal) {
+		let left = limit
+		for (let path = left && "/db" + queryOf({ ...query, limit: String(Math.min(left, 1000)) }); path;) {
+			const page = await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, signal })
+			for (const line of page.text.split("\n").slice(0, -1)) {
+				if (left-- <= 0) return
+				signal?.throwIfAborted()
+				yield JSON.parse(line)
+			}
+			const next = /\?(.*)>/.exec(page.headers.get("Link") ?? "")
+			path = left > 0 && next ? `/db?${next[1]}` : ""
+		}
+	}
+
+	/**
+	 * Runs many operations with few requests, and returns their results in order.
+	 *
+	 * The result is what put, add, delete or get would return, or the error that it would throw. Some operations
+	 * may fail while others do not. Operations of one key take effect in their order. Each operation has its own ttl and
+	 * condition. A batch cannot have an idempotency key: atomic can.
+	 * @param {Iterable<Op>} operations
+	 * @param {{signal?: AbortSignal}} [options]
+	 * @returns {Promise<Result[]>}
+	 */
+	async batch(operations, options = {}) {
+		/** @param {Op} given */
+		const check = given => batchOperationOf(given, options)
+		if (Array.isArray(operations)) operations.forEach(check) // throws before anything is sent
+
+		// No operation of a batch passes through the methods of a subclass.
+		const batch = new Batch(Table.prototype.put.bind(this), this.#nodes, signalOnly("batch", options))
+		for (const given of operations) {
+			let operation
+			try {
+				operation = check(given)
+			} catch (error) {
+				batch.refuse(error)
+				continue
+			}
+			await batch.append(operation)
+		}
+
+		await batch.flush()
+		return batch.results
+	}
+
+	/**
+	 * Runs up to 128 operations on distinct keys as a transaction: all take effect, or none.
+	 *
+	 * It returns their results as batch does, and true for a check. If a condition or bound does not hold, you get
+	 * CheckFailed.
+	 * @param {Iterable<Op>} operations
+	 * @param {{idempotencyKey?: string, signal?: AbortSignal}} [options]
+	 * @returns {Promise<Exclude<Result, TableError>[]>}
+	 */
+	async atomic(operations, options = {}) {
+		const { idempotencyKey, signal } = checked(rules.atomic, options)
+		const all = [...operations].map(operationOf)
+		if (all.length === 0) return []
+
+		try {
+			const request = { ...linesRequest(atomicPath, all, signal), idempotencyKey }
+			const { lines } = await this.#nodes.askIdempotent(request, all[0].key)
+			return all.map((operation, i) => resultOf(operation, lines[i]))
+		} catch (error) {
+			const mayBeTooOld = error instanceof TableError && error.status === 400 && !error.code
+			if (mayBeTooOld && isTooLow(await this.#nodes.level(all[0].key, signal))) {
+				error.message += `: a transaction ${needsUpgrade}`
+			}
+			throw error
+		}
+	}
+
+	/**
+	 * Reads keys, calls change, and writes what it returns, provided that none of the keys has changed.
+	 *
+	 * change gets a Map with a Record or null for each key. It returns an object or Map of new values, in which null
+	 * deletes a key, or an array of operations as for atomic. A put replaces the media type and the ttl. To leave the
+	 * expiry as it is, return an operation with the ttl "keep".
+	 *
+	 * After a conflict it all begins again, so change should have no side effects. When the table's timeout is over,
+	 * you get CheckFailed. change may see values of different moments, so its error is thrown only if all of them were
+	 * current together.
+	 * @param {Iterable<string>} keys
+	 * @param {(records: Map<string, Record | null>) => Changes | Promise<Changes>} change
+	 * @param {{signal?: AbortSignal}} [options]
+	 * @returns {Promise<void>}
+	 */
+	async update(keys, change, options = {}) {
+		const { signal } = checked(rules.abortable, options)
+		if (typeof keys === "string" || typeof change !== "function") {
+			throw new TypeError("an update needs an array of keys and a function: update([key], records => ({ [key]: value }))")
+		}
+		const update = new Update(this, this.#nodes, [...keys].map(keyOf), signal)
+		const until = now() + this.#nodes.timeout
+		for (let backoff = 0.004, conflict; (conflict = await update.attempt(change)); backoff = Math.min(2 * backoff, 0.25)) {
+			if (now() > until) throw conflict
+			await sleep(Math.random() * backoff, signal)
+		}
+	}
+
+	/**
+	 * Yields all keys that begin with prefix, with what they hold: first at once, then after changes.
+	 *
+	 * Each turn has all changes that have arrived, so a slow loop skips states and does not fall behind. It is
+	 * the same Map each time: do not change it, and copy it if you want to keep it.
+	 *
+	 * If the cluster loses its quorum, the watch waits for it, and calls onWait once with what the node has said.
+	 * @param {string} [prefix]
+	 * @param {{onWait?: (error: TableError) => void, signal?: AbortSignal}} [options]
+	 * @returns {AsyncGenerator<Map<string, Record>, never, void>}
+	 */
+	async *follow(prefix = "", options = {}) {
+		const { onWait, signal } = checked(rules.follow, options)
+		const watch = new Watch(new Feed(this.#nodes, prefixOf(prefix), "", onWait, signal))
+		try {
+			for (;;) yield await watch.nextState()
+		} finally {
+			watch.close()
+		}
+	}
+
+	/**
+	 * Yields a "put" for each key that begins with prefix, then "synced", and then the changes.
+	 *
+	 * since is the id of a "synced" to resume from, or "now". A key's latest state comes at least once, but others may be
+	 * skipped. After a "reset", the keys of its partition come again: those that have not by the next "synced" are gone.
+	 * It survives failures as follow does.
+	 * @param {string} [prefix]
+	 * @param {{since?: string, onWait?: (error: TableError) => void, signal?: AbortSignal}} [options]
+	 * @returns {AsyncGenerator<WatchEvent, never, void>}
+	 */
+	async *watch(prefix = "", options = {}) {
+		const { since = "", onWait, signal } = checked(rules.watch, options)
+		const feed = new Feed(this.#nodes, prefixOf(prefix), since, onWait, signal)
+		try {
+			for (;;) {
+				for (const event of await feed.nextEvents()) {
+					signal?.throwIfAborted()
+					yield event
+				}
+			}
+		} finally {
+			feed.close()
+		}
+	}
+}
+
+/**
+ * Reports whether two records of a key are the same. If a proxy has removed their versions, the values tell.
+ * @param {Record | null} a
+ * @param {Record | null} b
+ */
+const isSame = (a, b) => a?.version === b?.version && (a?.version !== 0 || String(a.bytes) === String(b?.bytes))

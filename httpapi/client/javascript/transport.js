@@ -1,0 +1,280 @@
+// One exchange with a node: what a transport must do, and reading its response in time.
+
+import { ndjson } from "./lines.js"
+import { isOK } from "./request.js"
+import { after, now, sleep, whenAborted } from "./waiting.js"
+
+/** @import { Balancer, Endpoint } from "./balancer.js" */
+
+const probeAfter = 1 // seconds that a request hears nothing before its node is probed
+const silence = 45 // seconds that a feed may be silent; a node sends a line every 15
+const maxBytes = 193 << 20 // of a line or a whole body; no node sends more
+// Takes the place of a longer line, and of all after it.
+const tooLong = { status: 0, ended: true, detail: `the response is longer than the limit of ${maxBytes >> 20} MiB` }
+const lineFeed = 10
+
+/**
+ * Sends one request to a node, and returns once the response has begun. It follows no redirect. Its error has the network's as
+ * its cause, and `isUnsent` if the node has certainly got nothing. Unless mayResend is set, it sends the request once at most.
+ * @callback Transport
+ * @param {string} node
+ * @param {{method: string, path: string, headers: {[name: string]: string}, body?: Uint8Array, mayResend: boolean}} message
+ * @param {Control} control
+ * @returns {Promise<Reply>}
+ */
+
+/**
+ * A response that has begun. read returns the next part of its body, and undefined after the last. If hasArrived is true, that
+ * no longer waits for the network.
+ * @typedef {{status: number, headers: Fields, hasArrived?: boolean, read(): Promise<Uint8Array | undefined>}} Reply
+ */
+
+/** @typedef {{get(name: string): string | null}} Fields */
+
+/** Ends one attempt. It is an AbortController that makes its signal only on demand, since that costs Node as much as a request. */
+class Control {
+	isAborted = false
+	/** @type {any} */
+	reason
+	/** @type {(() => void)[]} */
+	#callbacks = []
+	/** @type {AbortSignal | undefined} */
+	#signal
+
+	get signal() {
+		if (this.#signal) return this.#signal
+		const controller = new AbortController()
+		this.onAbort(() => controller.abort(this.reason))
+		return (this.#signal = controller.signal)
+	}
+
+	/** @param {() => void} callBack */
+	onAbort(callBack) {
+		if (this.isAborted) callBack()
+		else this.#callbacks.push(callBack)
+	}
+
+	/**
+	 * Makes it abort when a signal does.
+	 * @param {AbortSignal} [signal]
+	 */
+	follow(signal) {
+		if (signal) this.onAbort(whenAborted(signal, () => this.abort(signal.reason)))
+	}
+
+	/** @param {unknown} [reason] */
+	abort(reason) {
+		if (this.isAborted) return
+		this.isAborted = true
+		this.reason = reason
+		for (const callBack of this.#callbacks) callBack()
+	}
+}
+
+/** Aborts one attempt if it hears nothing for too long, or if its node is silent and it may go elsewhere. */
+class Watchdog {
+	hasFired = false
+	#balancer
+	#endpoint
+	#control
+	#mayLeave
+	#isWatch
+
+	/**
+	 * @param {Balancer} balancer
+	 * @param {Endpoint} endpoint
+	 * @param {Control} control
+	 * @param {{mayLeave: boolean, isWatch: boolean}} attempt
+	 */
+	constructor(balancer, endpoint, control, { mayLeave, isWatch }) {
+		this.#balancer = balancer
+		this.#endpoint = endpoint
+		this.#control = control
+		this.#mayLeave = mayLeave
+		this.#isWatch = isWatch
+	}
+
+	/**
+	 * Waits for the next thing that the node sends.
+	 * @template T
+	 * @param {number} seconds
+	 * @param {Promise<T>} promise
+	 */
+	async within(seconds, promise) {
+		const until = now() + seconds
+		/** @param {number} step */
+		const schedule = step => {
+			const left = until - now()
+			return left > step ? after(step, check) : after(Math.max(0, left), () => this.#fire(`timed out after ${seconds.toFixed(1)} s`))
+		}
+		const check = () => {
+			if (this.#mayLeave && this.#balancer.shouldLeave(this.#endpoint)) return this.#fire("the node is silent")
+			if (this.#isWatch && this.#balancer.shouldMoveWatch(this.#endpoint)) return this.#fire("the node is sick")
+			this.#balancer.probeFor(this.#endpoint, this.#control.signal)
+			timer = schedule(probeAfter / 2)
+		}
+
+		let timer = schedule(probeAfter)
+		try {
+			return await promise
+		} finally {
+			clearTimeout(timer)
+		}
+	}
+
+	/**
+	 * Returns a whole body. It does without chunksOf, whose generator and timers would weigh on each short call.
+	 * @param {Reply} response
+	 * @param {number} seconds for each chunk
+	 */
+	async bodyOf(response, seconds) {
+		const chunks = []
+		let size = 0
+		for (;;) {
+			const chunk = await (response.hasArrived ? response.read() : this.within(seconds, response.read()))
+			if (!chunk) break
+
+			this.#endpoint.heardAt = now()
+			size += chunk.length
+			if (size > maxBytes) throw new Error(tooLong.detail)
+			chunks.push(chunk)
+		}
+
+		this.#control.abort()
+		return joined(chunks, size)
+	}
+
+	/**
+	 * Yields a body as it comes.
+	 * @param {Reply} response
+	 * @param {number} seconds for each chunk
+	 */
+	async *chunksOf(response, seconds) {
+		try {
+			for (;;) {
+				const chunk = await this.within(seconds, response.read())
+				if (!chunk) return
+				this.#endpoint.heardAt = now()
+				yield chunk
+			}
+		} finally {
+			this.#control.abort()
+		}
+	}
+
+	/** @param {string} reason */
+	#fire(reason) {
+		this.hasFired = true
+		this.#control.abort(new Error(reason))
+	}
+}
+
+/** Reads a response line by line. */
+class Lines {
+	ended = false // by its end, or because the connection broke
+	#chunks
+	#control
+	#signal
+	/** @type {Promise<Uint8Array | void> | undefined} */
+	#reading
+	#decoder = new TextDecoder()
+	#unfinished = "" // the start of a line
+	#size = 0 // its bytes
+
+	/**
+	 * @param {AsyncGenerator<Uint8Array, void>} chunks
+	 * @param {Control} control
+	 * @param {AbortSignal} [signal]
+	 */
+	constructor(chunks, control, signal) {
+		this.#chunks = chunks
+		this.#control = control
+		this.#signal = signal
+	}
+
+	/**
+	 * Reads once, and returns the lines of JSON that this completes; undefined if nothing has arrived.
+	 * @returns {Promise<any[] | undefined>}
+	 */
+	async next(blocks = true) {
+		if (this.ended) return
+
+		this.#reading ??= this.#chunks.next().then(({ value }) => value, () => {})
+		// What has reached this machine comes within a turn of the event loop.
+		const chunk = await (blocks ? this.#reading : Promise.race([this.#reading, sleep(0.001).then(() => null)]))
+		this.#signal?.throwIfAborted()
+		if (chunk === null) return
+		this.#reading = undefined
+		if (!chunk) return void this.close()
+
+		const end = chunk.indexOf(lineFeed) + 1 // of the line; 0 if it goes on
+		this.#size += end || chunk.length
+		if (this.#size > maxBytes) {
+			this.close()
+			return [tooLong]
+		}
+		if (end) this.#size = chunk.length - chunk.lastIndexOf(lineFeed) - 1
+
+		const texts = this.#decoder.decode(chunk, { stream: true }).split("\n")
+		texts[0] = this.#unfinished + texts[0]
+		this.#unfinished = texts.pop() ?? ""
+
+		const lines = []
+		try {
+			for (const text of texts) lines.push(JSON.parse(text))
+		} catch {
+			this.close() // A proxy has put its error page into the stream.
+		}
+		return lines
+	}
+
+	/** Closes the stream. If its end has arrived, the connection can be used again. */
+	async finish() {
+		await this.next(false)
+		this.close()
+	}
+
+	close() {
+		this.ended = true
+		this.#control.abort()
+	}
+}
+
+/**
+ * Reports whether a proxy has sent a status that would decide the outcome if a node had sent it. That may be a page to
+ * log in, or a 503 for a connection that broke after the write.
+ * @param {Reply} response
+ */
+function isMisleading({ status, headers }) {
+	const kind = headers.get("Content-Type") ?? ""
+	const isBusy = kind.startsWith("text/plain") && headers.get("Retry-After") // an older node
+	const isOfNode = headers.get("DHT-Served-By") !== null || headers.get("DHT-Error") || kind.startsWith(ndjson) || isBusy
+	return !isOfNode && (isOK(status) || status === 304 || status === 503)
+}
+
+/**
+ * Returns the chunks in an array that has its buffer to itself.
+ * @param {Uint8Array[]} chunks
+ * @param {number} size
+ */
+function joined(chunks, size) {
+	const bytes = new Uint8Array(size)
+	let offset = 0
+	for (const chunk of chunks) {
+		bytes.set(chunk, offset)
+		offset += chunk.length
+	}
+	return bytes
+}
+
+/**
+ * Returns the status that a response stands for.
+ * @param {Reply} response
+ */
+function statusOf({ status, headers }) {
+	// A node says this when it closes a Go client's connection, which a proxy may share.
+	const isDismissal = status === 408 && headers.get("DHT-Error") === "unavailable"
+	return isDismissal ? 503 : status
+}
+
+export { Control, Lines, Watchdog, isMisleading, probeAfter, silence, statusOf, tooLong }

@@ -1,0 +1,123 @@
+// The optimistic read-modify-write of several keys.
+
+import { shown, warn } from "./arguments.js"
+import { CheckFailed } from "./errors.js"
+import { foundOf } from "./lines.js"
+import { linesRequest } from "./request.js"
+
+/** @import { Nodes } from "./nodes.js" */
+/** @import { Changes, Op, Record } from "./records.js" */
+/** @import { Table } from "./table.js" */
+
+/** One call of Table.update: optimistic concurrency control. */
+class Update {
+	#table
+	#nodes
+	#keys
+	#signal
+	/** @type {Map<string, Record | null>} */
+	#read = new Map()
+
+	/**
+	 * @param {Table} table
+	 * @param {Nodes} nodes
+	 * @param {string[]} keys
+	 * @param {AbortSignal} [signal]
+	 */
+	constructor(table, nodes, keys, signal) {
+		this.#table = table
+		this.#nodes = nodes
+		this.#keys = keys
+		this.#signal = signal
+	}
+
+	/**
+	 * Returns the conflict, if a key was changed meanwhile.
+	 * @param {(records: Map<string, Record | null>) => Changes | Promise<Changes>} change
+	 */
+	async attempt(change) {
+		const gets = linesRequest("/db", this.#keys.map(key => ({ op: "get", key })), this.#signal)
+		const lines = this.#keys.length > 0 ? (await this.#nodes.ask(gets)).lines : []
+		this.#read = new Map(this.#keys.map((key, i) => [key, foundOf(key, lines[i])]))
+
+		let operations
+		try {
+			operations = operationsOf(await change(withProperties(this.#read)), this.#read)
+		} catch (error) {
+			return this.#throwUnlessStale(error)
+		}
+
+		const failed = await this.#commit(operations)
+		if (!failed || (this.#read.has(failed.key) && failed.version !== this.#read.get(failed.key)?.version)) return failed
+		return this.#throwUnlessStale(failed) // a bound or condition of the caller
+	}
+
+	/** @param {unknown} error */
+	async #throwUnlessStale(error) {
+		const conflict = await this.#commit([])
+		if (conflict) return conflict
+		throw error
+	}
+
+	/**
+	 * Runs changes as a transaction that fails if anything that was read is no longer current, and returns that failure.
+	 * @param {Op[]} changes
+	 */
+	async #commit(changes) {
+		const operations = [...changes]
+		for (const [key, record] of this.#read) {
+			let i = operations.findIndex(operation => operation.key === key)
+			if (i < 0) i = operations.push({ op: "check", key }) - 1
+			if (operations[i].version !== undefined || operations[i].absent) {
+				throw new TypeError(`${shown(key)} has a condition, but update sets that for its keys`)
+			}
+			operations[i] = { ...operations[i], version: record?.version, absent: !record }
+		}
+
+		try {
+			await this.#table.atomic(operations, { signal: this.#signal })
+		} catch (error) {
+			if (error instanceof CheckFailed) return error
+			throw error
+		}
+	}
+}
+
+/**
+ * Returns a copy of the Map that has its records as properties, too. Otherwise the function of an update that takes it
+ * for an object, as in ({ n }) => …, would see no value, and overwrite it.
+ * @param {Map<string, Record | null>} read
+ */
+function withProperties(read) {
+	const records = new Map(read)
+	for (const [key, record] of read) {
+		if (!record) continue
+		if (key in records) warn(`in an update, records.${key} is a member of the Map: only records.get("${key}") is that key`)
+		else Reflect.set(records, key, record)
+	}
+	return records
+}
+
+/**
+ * Returns the operations for what the function of an update has returned.
+ * @param {Changes} changes
+ * @param {Map<string, Record | null>} read
+ * @returns {Op[]}
+ */
+function operationsOf(changes, read) {
+	if (Array.isArray(changes)) return changes
+	if (Object(changes) !== changes || (!(changes instanceof Map) && Symbol.iterator in changes)) {
+		throw new TypeError("the function of an update returns an object or Map of new values, or an array of operations")
+	}
+	if ("key" in changes && "op" in changes && !read.has("op") && /^(put|add|delete|get|check)$/.test(String(changes.op))) {
+		throw new TypeError("the function of an update has returned one operation: put it into an array")
+	}
+
+	// In { ...records, n: "1" }, the other keys stay as they are.
+	const properties = Object.entries(changes).filter(([key, value]) => !value || !Object.is(value, read.get(key)))
+	// A Map has properties, too, if the function returns its argument after records.n = "1".
+	const entries = changes instanceof Map ? [...new Map([...changes, ...properties])] : properties
+	return entries.map(([key, value]) => (value === null ? { op: "delete", key } : { op: "put", key, value }))
+}
+
+export { Update }

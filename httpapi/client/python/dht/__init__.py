@@ -1,0 +1,63 @@
+"""The Python client of PipelineDHT. It needs Python 3.9 or later, and no other package.
+
+    import dht
+
+    table = dht.Table("a:9876", "b:9876")       # nodes of one cluster: one is enough, more are safer
+    table["users/7"] = "Ada"
+    table.add("hits")
+    print(table["users/7"], list(table.keys("users/")))
+    with table.lock("nightly") as lock: ...
+    for flags in table.follow("flags/"): ...    # a dict that stays up to date
+
+AsyncTable has the same methods for asyncio. Both guarantee:
+
+ 1. If a node fails, falls silent or is sick, the client fails over to another one that you named. A node
+    that has left the cluster is skipped.
+ 2. Reads, waits, listings and watches are retried. They fail after a minute without success (timeout).
+    A watch that has begun also outlasts a lost quorum.
+ 3. No write takes effect twice. Transactions, adds and conditional writes have an idempotency key, so they
+    are retried for a minute (from feature level 5). Other writes are retried only if they certainly had no
+    effect. After Unknown, read the key before you retry. After any other TableError, nothing took effect.
+    With an idempotency_key of your own, any process can repeat a write for 5 minutes.
+ 4. A condition and its write are atomic. If the condition does not hold, you get ConditionFailed.
+ 5. A listing has each key that exists throughout exactly once. It is complete if it ends without an error.
+ 6. While a lock is held, nobody else has it. Its token is higher than that of any earlier holder.
+ 7. The dict of follow() has all keys, each with its latest value, also after a node has failed.
+
+Keys are str. Bytes in a key that are not UTF-8 come as with os.fsdecode. Values are bytes; a str is stored as
+UTF-8. Times are seconds or a timedelta.
+"""
+
+# From the top down:
+#
+#   errors, records                 what callers get
+#   table                           the API
+#   lock, watch, batch, update      what takes more than one request
+#   nodes, balancer                 which node, and when to send again
+#   request, transport, network     one request
+#   waiting, lines                  timers, and the format of bodies
+#   arguments                       what callers may pass
+
+__version__ = "0.22.0"
+
+from ._balancer import _Balancer
+from ._errors import CheckFailed, ConditionFailed, LockLost, TableError, Unknown
+from ._lock import AsyncLock, Lock
+from ._network import _AsyncNetwork, _BlockingNetwork
+from ._nodes import _Nodes
+from ._records import Add, Changes, Counter, Event, Op, Record, Records, Result
+from ._request import _Answer, _Level, _Request
+from ._table import AsyncTable, Table, _BlockingTable
+from ._waiting import _Stopwatch
+
+# Nodes serve these modules joined into one file (httpapi/clientfiles.go), so no two may define the same name.
+__all__ = [
+    "Add", "AsyncLock", "AsyncTable", "Changes", "CheckFailed", "ConditionFailed", "Counter", "Event", "Lock",
+    "LockLost", "Op", "Record", "Records", "Result", "Table", "TableError", "Unknown",
+]
+
+# A pickle names each class with its module. As dht.NAME, the single file and earlier releases find it too.
+for _class in (Add, AsyncLock, AsyncTable, CheckFailed, ConditionFailed, Counter, Event, Lock, LockLost, Op,
+               Record, Table, TableError, Unknown, _Answer, _AsyncNetwork, _Balancer, _BlockingNetwork,
+               _BlockingTable, _Level, _Nodes, _Request, _Stopwatch):
+    _class.__module__ = __name__

@@ -1,0 +1,296 @@
+"""The choice of a node, and the probes that show which ones respond."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import functools
+import math
+import os
+import random
+import socket
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Literal, Optional
+
+from ._errors import _raise_if_from_signal
+from ._network import _Network, _close_all
+from ._request import _ELSEWHERE, _GET_READY, _Answer
+from ._transport import _PROBE_AFTER, _Response, _target
+from ._waiting import _T, _Stopwatch
+
+_PROBE_TIMEOUT = 2  # seconds after which a node that has not answered a probe is silent
+_PROBE_INTERVAL = 2.4  # least seconds from one probe of a node to the next
+_AVOID_FAILED = 10  # seconds for which new calls prefer other nodes to one that has failed a request
+_AVOID_SICK = 60  # the same for one that was silent, or has said that the cluster bypasses it
+_SPREAD_CALLS = 5  # After so many calls, a process picks a node at random.
+_SPREAD_AFTER = 1  # least seconds from its first call until then
+_SPREAD_TIMEOUT = 0.5  # most seconds that this call spends on measuring round trips
+_SPREAD_SLACK = 0.03  # seconds that a near node may need for a handshake, beyond the round trips
+_RANDOM = random.SystemRandom()  # All instances of a service may have seeded random alike.
+
+
+class _Endpoint:
+    """What the client has seen of the node at one address. The times are monotonic."""
+
+    def __init__(self, node: str) -> None:
+        self.node = node
+        self.host = node.partition("/")[0]
+        # A node is suspect if a request has run out of time there, and silent if a probe has. One that is
+        # down fails requests at once, so a retry there costs little.
+        self.state: Literal["up", "suspect", "silent", "down"] = "up"
+        self.heard_at = -math.inf
+        # A brief probe cannot find the node silent, so it must not take the turn of a full one.
+        self.probed_at = {"brief": -math.inf, "full": -math.inf}
+        self._avoided_until = -math.inf
+        self._sick_until = -math.inf
+
+    def is_sick(self) -> bool:
+        """Reports whether its last response was recent, and has said that the cluster bypasses it."""
+        return time.monotonic() < self._sick_until
+
+    def is_well(self) -> bool:
+        return self.state == "up" and time.monotonic() > self._avoided_until
+
+    def shows_life(self) -> bool:
+        return self.state == "up" and time.monotonic() - self.heard_at < _PROBE_AFTER
+
+    def rank(self) -> tuple[bool, bool, bool]:
+        """Is lower for a node that is likelier to serve a request."""
+        return not self.is_well(), self.state != "up", self.state != "suspect"
+
+    def avoid(self, seconds: float) -> None:
+        self._avoided_until = max(self._avoided_until, time.monotonic() + seconds)
+
+    def suspect(self) -> None:
+        if self.state != "silent":
+            self.state = "suspect"
+
+    def note_response(self, status: int, headers: Mapping[str, str]) -> None:
+        self._sick_until = -math.inf
+        if "dht-sick" in headers:
+            self._sick_until = time.monotonic() + _AVOID_SICK
+            self.avoid(_AVOID_SICK)
+        self.state = "down" if status == _ELSEWHERE else "up"
+
+    def note_failure(self, error: Exception) -> None:
+        if _is_silence(error):
+            self.suspect()
+        else:
+            self.state = "down"
+
+
+def _is_silence(error: Exception) -> bool:
+    """Reports whether an error means that nothing came from the other machine, not even a refusal."""
+    unreachable = errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ENETUNREACH
+    return isinstance(error, socket.timeout) or getattr(error, "errno", None) in unreachable
+
+
+class _Balancer:
+    """Picks the node for each attempt. It keeps to one for as long as that one is well.
+
+    A request cannot tell a frozen machine from a slow operation, but a probe on another connection can.
+    The calls themselves send the probes, so there is no thread or mutex that a fork could catch at work.
+    A race costs a probe or an attempt.
+    """
+
+    def __init__(self, addresses: list[str], network: _Network) -> None:
+        self.endpoints = {node: _Endpoint(node) for node in addresses}
+        self.current = addresses[0]
+        self.has_connected = False
+        self.quickest_dial = 0.0  # in seconds; no response can be expected much sooner
+        self.key_refused: Optional[_Stopwatch] = None  # since the nodes were too old for _Nodes.ask_once
+        self.network = network
+        self._addresses = addresses
+        self._pid = 0  # of the process that has made the last call
+        self._calls = 0
+        self._spread_at = math.inf
+        self._has_spread = False
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # Another machine has another monotonic clock.
+        return _Balancer, (self._addresses, self.network), {"has_connected": self.has_connected}
+
+    def note_dial(self, seconds: float) -> None:
+        self.has_connected = True
+        self.quickest_dial = min(self.quickest_dial or seconds, seconds)
+
+    def pick(self, is_retry: bool) -> str:
+        """Returns the best node for a new call. Retries go round all nodes but those that may hang."""
+        endpoint = self.endpoints[self.current]
+        if endpoint.is_well() or (is_retry and endpoint.state in ("up", "down")):
+            return endpoint.node
+
+        node = self.current = self.in_order()[0]
+        return node
+
+    def in_order(self) -> list[str]:
+        """Returns all nodes, best first. Equal ones are in the given order, from the current one on."""
+        i = self._addresses.index(self.current)
+        return sorted(self._addresses[i:] + self._addresses[:i], key=lambda node: self.endpoints[node].rank())
+
+    def leave(self, node: str) -> None:
+        """Moves on from a node that has failed a request, unless another request has done so."""
+        self.endpoints[node].avoid(_AVOID_FAILED)
+        if self.current == node:
+            self.current = self._addresses[(self._addresses.index(node) + 1) % len(self._addresses)]
+            self._spread_at = min(self._spread_at, time.monotonic() + _AVOID_SICK)  # The next may be far.
+
+    def abandon(self, endpoint: _Endpoint, was_long_poll: bool) -> None:
+        """Notes that a caller has stopped waiting for a response."""
+        if not was_long_poll:
+            endpoint.suspect()
+            self.leave(endpoint.node)
+        elif len(self._addresses) > 1 and not endpoint.shows_life():
+            endpoint.suspect()  # A quiet long poll proves nothing, so the next call rechecks the node.
+            endpoint.probed_at["brief"] = -math.inf
+
+    def is_any_up(self, but: Optional[_Endpoint] = None) -> bool:
+        return any(other.state == "up" for other in self.endpoints.values() if other is not but)
+
+    def should_leave(self, endpoint: _Endpoint) -> bool:
+        """Reports whether a node is silent while another one is up."""
+        return endpoint.state == "silent" and self.is_any_up(but=endpoint)
+
+    def should_move_watch(self, endpoint: _Endpoint) -> bool:
+        """Reports whether the node of a quiet watch is sick, while another one is up and is not.
+
+        A network that loses only large packets blocks the watch for good, but lets probes pass. Recent
+        failures do not count against the others, since a sick primary makes calls fail at every node.
+        """
+        others = self.endpoints.values()
+        return endpoint.is_sick() and any(other.state == "up" and not other.is_sick() for other in others)
+
+    async def probe_for(self, waiting: _Response, timeout: float) -> None:
+        """Finds out whether the node of a quiet request responds, or else whether another one does."""
+        if waiting.endpoint.state != "silent":
+            await self._probe_one([waiting.endpoint], timeout, waiting)
+        elif not self.is_any_up():
+            await self._probe_one(self._failed(), timeout, waiting)
+
+    async def recheck(self, elapsed: float) -> None:
+        """Looks whether a failed node is back, if the current one is unwell.
+
+        That delays the call, so it gets a tenth of the time that the call has taken already.
+        """
+        if not self.endpoints[self.current].is_well():
+            await self._probe_one(self._failed(), min(max(elapsed, 1) / 10, _PROBE_TIMEOUT))
+
+    def _failed(self) -> list[_Endpoint]:
+        return [self.endpoints[node] for node in self.in_order() if self.endpoints[node].state != "up"]
+
+    async def _probe_one(self, endpoints: list[_Endpoint], timeout: float,
+                         waiting: Optional[_Response] = None) -> None:
+        """Probes the node whose turn it is, unless its state is known or being found out."""
+        if not endpoints or len(self._addresses) == 1:
+            return
+        kind = "brief" if timeout < _PROBE_TIMEOUT else "full"
+        endpoint = min(endpoints, key=lambda one: one.probed_at[kind])
+        begun = time.monotonic()
+        if endpoint.shows_life() or begun - endpoint.probed_at[kind] < _PROBE_INTERVAL:
+            return
+
+        endpoint.probed_at[kind] = begun
+        try:
+            await self._send_probe(endpoint, "/healthz", timeout, waiting)
+        except (OSError, ValueError) as error:
+            _raise_if_from_signal(error)
+            if endpoint.heard_at >= begun or (waiting and await waiting.has_input()):
+                return
+            if not _is_silence(error):
+                endpoint.state = "down"
+            elif kind == "full":
+                endpoint.state = "silent"
+                endpoint.avoid(_AVOID_SICK)  # It may flap.
+
+    def is_due_to_spread(self, cluster: str) -> bool:
+        """Counts a call. A process spreads once it has made some, so a short program needs one connection."""
+        if len(self._addresses) == 1:
+            return False
+
+        if self._pid != os.getpid():  # Each forked worker makes its own choice.
+            self._pid = os.getpid()
+            self._has_spread = False
+            self._spread_at = time.monotonic() + _SPREAD_AFTER
+            self._calls = 0
+
+        self._calls += 1
+        return self._calls > _SPREAD_CALLS and time.monotonic() > self._spread_at and cluster not in ("", "*")
+
+    async def spread(self, cluster: str) -> None:
+        """Moves to a random one of the nearest nodes. After the first time, it only leaves a far one."""
+        self._spread_at = math.inf
+        before = self.current
+        round_trips = await self._round_trips(cluster)
+
+        limit = 2 * min(round_trips.values(), default=0) + 0.002
+        near = [node for node, seconds in round_trips.items() if seconds < limit]
+        stays = self._has_spread and before in near
+        if near and not stays and self.current == before:
+            self.current = _RANDOM.choice(near)
+        self._has_spread = True
+
+        for endpoint in self.endpoints.values():
+            if endpoint.node != self.current:
+                _close_all(self.network.pool(endpoint.host))
+
+    async def _round_trips(self, cluster: str) -> dict[str, float]:
+        """Returns the best of three round trips to each well and ready member, as far as there is time."""
+        until = time.monotonic() + _SPREAD_TIMEOUT
+        first, *others = self.in_order()
+        _RANDOM.shuffle(others)
+        best: dict[str, float] = {}
+        failed = set()
+
+        for node in 3 * [first, *others]:
+            left = until - time.monotonic()
+            if node in failed or left <= 2 * best.get(node, 0):
+                continue
+
+            # The call does not wait for a node that cannot be near. A dial takes up to three round trips.
+            timeout = min(left, 6 * min(best.values(), default=left) + _SPREAD_SLACK)
+            seconds = await self._round_trip(self.endpoints[node], cluster, timeout)
+            if seconds is None:
+                failed.add(node)
+            else:
+                best[node] = min(seconds, best.get(node, seconds))
+        return best
+
+    async def _round_trip(self, endpoint: _Endpoint, cluster: str, timeout: float) -> Optional[float]:
+        try:
+            ready, seconds = await self._send_probe(endpoint, _GET_READY.path, timeout)
+        except (OSError, ValueError) as error:
+            _raise_if_from_signal(error)
+            endpoint.note_failure(error)
+            return None
+        return seconds if ready.is_success() and ready.cluster() == cluster and endpoint.is_well() else None
+
+    async def _send_probe(self, endpoint: _Endpoint, path: str, timeout: float,
+                          waiting: Optional[_Response] = None) -> tuple[_Answer, float]:
+        """Returns the answer and its round trip. It gives up when the waiting request hears something."""
+        async def in_steps(wait: Callable[[float], Awaitable[_T]], step: float) -> _T:
+            # The steps are counted, so that a pause of this process cannot use up all the time.
+            steps = max(1, round(timeout / step))
+            for _ in range(steps - 1):
+                try:
+                    return await wait(timeout / steps)
+                except socket.timeout as error:
+                    _raise_if_from_signal(error)
+                    if waiting and await waiting.has_input():
+                        raise
+            return await wait(timeout / steps)
+
+        pool = self.network.pool(endpoint.host)
+        connection = await self.network.take(pool)
+        if not connection:
+            connection = await in_steps(functools.partial(self.network.connect, endpoint.host), 1)
+
+        folder, host = _target(endpoint.node)
+        # Prefer marks the connection as a client's, so that the node gives notice before it closes it.
+        head = f"GET {folder}{path} HTTP/1.1\r\nHost: {host}\r\nPrefer: handling=lenient\r\n\r\n"
+        begun = time.monotonic()
+        with contextlib.closing(_Response(connection, pool, endpoint)) as response:
+            await response.send_request(head.encode(), b"", timeout)
+            await in_steps(functools.partial(response.read_head, "GET"), 0.05)
+            body = await response.read_all(timeout)
+        return _Answer(endpoint.node, response.status, body, response.headers), time.monotonic() - begun

@@ -1,0 +1,51 @@
+"""The errors that callers get."""
+
+import inspect
+import traceback
+from typing import Optional
+
+
+class TableError(Exception):
+    """A request failed. Nothing took effect, unless this is an Unknown."""
+
+    def __init__(self, message: str, status: int = 0, code: str = "") -> None:
+        super().__init__(message)
+        self.status = status  # of HTTP; 0 if there was no response
+        self.code = code  # the node's stable name for the error, such as "no_space"; empty if it sent none
+
+
+class Unknown(TableError):
+    """A write may have taken effect, or may still do so. Read the key before you try again."""
+
+
+class ConditionFailed(TableError):
+    """The condition of a write did not hold. Nothing took effect."""
+
+    ttl: Optional[int] = None  # after an add: seconds until the counter expires, if the node sends them
+
+
+class CheckFailed(ConditionFailed):
+    """A condition or bound in a transaction did not hold. Nothing took effect."""
+
+    line = 0  # the position of the operation, from 1
+    key = ""
+    version: Optional[int] = None  # that the key has; None if it has no value
+
+
+class LockLost(Exception):
+    """Another client may have the lock."""
+
+
+def _raise_if_from_signal(error: Exception) -> None:
+    """Passes on what a signal handler has raised, such as an alarm's TimeoutError.
+
+    By its type, that could be the error of a socket. But a handler gets the interrupted frame as an argument.
+    """
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    for caller, frame in zip(frames, frames[1:]):
+        names, rest, _, variables = inspect.getargvalues(frame)
+        arguments = [variables.get(name) for name in names]
+        if rest and isinstance(variables.get(rest), tuple):
+            arguments += variables[rest]
+        if any(argument is caller for argument in arguments):
+            raise error

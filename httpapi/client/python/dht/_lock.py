@@ -1,0 +1,294 @@
+"""Locks: taking one, renewing it while it is held, and releasing it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import socket
+import threading
+import time
+import warnings
+from collections.abc import Awaitable, Callable
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Optional, Union
+
+from ._arguments import _deadline, _lock_ttl
+from ._errors import ConditionFailed, LockLost, TableError, Unknown
+from ._records import _Time, _Value, Record
+from ._waiting import _Stopwatch, _awaited, _run, _seconds_until, _within
+
+if TYPE_CHECKING:
+    from ._table import AsyncTable, Table
+
+
+class Lock:
+    """A lock that this client has during a `with` block. A thread renews it meanwhile.
+
+    Threads that share a Lock exclude each other. It is not reentrant. A process that is forked in the block
+    neither holds nor releases it. It calls its table's put, read, renew and delete, as a subclass has them.
+
+    If this process is paused for longer than ttl, another client gets the lock. So send the fencing token
+    with what you do under the lock, and let the receiver refuse a token lower than one that it has seen.
+    """
+
+    def __init__(self, table: Table, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
+        self.token = 0
+        self._table = table
+        self._key = key
+        self._ttl = ttl
+        self._wait = wait
+        self._lease: Optional[_Lease] = None
+        self._left = threading.Event()  # the block has ended
+        self._mutexes: dict[int, threading.Lock] = {}  # by process, since a fork copies a locked one
+
+    @property
+    def held(self) -> bool:
+        """Whether it is certain that no other client has the lock."""
+        return self._lease is not None and self._lease.held()
+
+    def __enter__(self) -> Lock:
+        lease = _Lease(self._table, self._key, self._ttl, self._wait)
+        mutex = self._mutexes.setdefault(os.getpid(), threading.Lock())
+        if not mutex.acquire(timeout=min(lease.wait_left(), threading.TIMEOUT_MAX)):
+            raise lease.in_use()
+        left = threading.Event()
+
+        async def pause(seconds: float) -> None:
+            left.wait(seconds)
+
+        try:
+            _run(lease.acquire())
+            self._lease = lease
+            self._left = left
+            self.token = lease.token
+            name = f"lock {self._key}"
+            threading.Thread(target=lambda: _run(lease.keep_alive(pause)), name=name, daemon=True).start()
+        except BaseException:
+            lease.end()
+            mutex.release()
+            raise
+        return self
+
+    def __exit__(self, kind: Optional[type[BaseException]], error: object, trace: object) -> None:
+        lease = self._lease
+        if lease is None or lease.pid != os.getpid():
+            return
+        try:
+            _run(lease.release(self._left.set, report_loss=kind is None))
+        finally:
+            self._lease = None
+            self._mutexes[lease.pid].release()
+
+
+class AsyncLock:
+    """A Lock for an `async with` block. A task renews it, so do not block the event loop for long."""
+
+    def __init__(self, table: AsyncTable, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
+        self.token = 0
+        self._table = table
+        self._key = key
+        self._ttl = ttl
+        self._wait = wait
+        self._lease: Optional[_Lease] = None
+        self._mutex: Optional[asyncio.Lock] = None  # Python 3.9 can create it only in the event loop.
+
+    @property
+    def held(self) -> bool:
+        """Whether it is certain that no other client has the lock."""
+        return self._lease is not None and self._lease.held()
+
+    async def __aenter__(self) -> AsyncLock:
+        lease = _Lease(self._table, self._key, self._ttl, self._wait)
+        mutex = self._mutex = self._mutex or asyncio.Lock()
+        try:
+            if mutex.locked() and lease.wait_left() < math.inf:
+                await _within(lease.wait_left(), mutex.acquire(), undo=lambda _: mutex.release())
+            else:
+                await mutex.acquire()
+        except socket.timeout:
+            raise lease.in_use() from None
+
+        try:
+            await lease.acquire()
+        except BaseException:
+            mutex.release()
+            raise
+
+        self._lease = lease
+        self.token = lease.token
+        self._renewals = asyncio.create_task(lease.keep_alive(asyncio.sleep))
+        return self
+
+    async def __aexit__(self, kind: Optional[type[BaseException]], error: object, trace: object) -> None:
+        lease = self._lease
+        if lease is None or self._mutex is None or lease.pid != os.getpid():
+            return
+        try:
+            await lease.release(self._renewals.cancel, report_loss=kind is None)
+        finally:
+            self._lease = None
+            self._mutex.release()
+
+
+class _Lease:
+    """One acquisition of a lock. A late response to its renewal cannot count for the next one."""
+
+    def __init__(self, table: Union[Table, AsyncTable], key: str, ttl: _Time, wait: Optional[_Time]) -> None:
+        self.token = 0
+        self.pid = os.getpid()
+        self._table = table.in_one_cluster()  # Another client may have the lock in another one.
+        self._bypass = self._table._without_overrides()
+        self._nodes = self._bypass._nodes
+        self._nodes.is_of_lock = True
+        self._key = key
+        self._ttl = _lock_ttl(ttl)
+        self._until = _deadline("wait", wait)
+
+        # No other client writes this value. So if a response is lost, the value shows whose lock it is.
+        self._nonce = os.urandom(8).hex()
+        self._owner = f"{socket.gethostname()} {self.pid} {self._nonce}"
+        self._renewed: Optional[_Stopwatch] = None  # since the last successful request was sent
+        self._ended = False
+
+    def wait_left(self) -> float:
+        return max(0, self._until - time.monotonic())
+
+    def in_use(self) -> ConditionFailed:
+        return ConditionFailed(f"{self._key}: this process holds the lock", HTTPStatus.PRECONDITION_FAILED)
+
+    def held(self) -> bool:
+        return not self._ended and self.pid == os.getpid() and self._age() < self._ttl
+
+    def _age(self) -> float:
+        renewed = self._renewed
+        return math.inf if renewed is None else renewed.elapsed()
+
+    async def acquire(self) -> None:
+        try:
+            while not self.held():
+                await self._attempt()
+        except GeneratorExit:
+            raise
+        except TableError:
+            if self._nodes.in_doubt:
+                await self._nodes.network.shield(self._abandon())
+            raise
+        except BaseException:  # Ctrl-C or a cancellation. The node may have granted the lock just then.
+            await self._nodes.network.shield(self._abandon())
+            raise
+
+    async def _abandon(self, token: int = 0) -> None:
+        """Releases the lock after an interruption, if this lease has it. If that fails, the lock expires."""
+        self._nodes.hurry()
+        with contextlib.suppress(Exception):
+            await self._nodes.revoke_acquisition()
+            if not token:
+                found = await self._find()
+                token = found.version if found else 0
+            if token:
+                await _awaited(self._table.delete(self._key, version=token))
+
+    async def _attempt(self) -> None:
+        begun = time.monotonic()
+        sent = _Stopwatch()
+        wait = _seconds_until(self._until)
+        is_repeat = self._nodes.in_doubt is not None
+
+        try:
+            self.token = await self._put(wait)
+            if not self.token:
+                raise Unknown(f"{self._key}: a proxy removes the ETag, which a lock needs as its token")
+            if sent.elapsed() < self._ttl / 4 and not is_repeat:
+                self._renewed = sent
+            else:  # The lock was granted at some time since the first request, so it may have expired.
+                await self._renew(self._ttl)
+            return
+        except ConditionFailed:
+            if wait == 0:
+                raise
+        except Unknown as unknown:
+            try:
+                found = await self._find()
+            except TableError as error:
+                raise unknown from error
+
+            if found and found.version:
+                self._nodes.in_doubt = None
+                self.token = found.version
+                return await self._renew(self._ttl)
+            if found or wait == 0:
+                raise
+        await self._nodes.pause_since(begun)
+
+    async def _put(self, wait: float) -> int:
+        """Writes the owner through the table's put, in which a subclass may change the key.
+
+        A subclass that encodes values, as JSON for example, may take only text. One that takes neither bytes
+        nor text, or no options, is bypassed for the rest of the lease.
+        """
+        async def put(owner: _Value) -> int:
+            return await _awaited(self._table.put(self._key, owner, ttl=self._ttl, absent=True, wait=wait))
+
+        forms: list[_Value] = [self._owner.encode(), self._owner]
+        for owner in forms:
+            with contextlib.suppress(TypeError, AttributeError):
+                return await put(owner)
+
+        warnings.warn(f"a lock bypasses {type(self._table).__name__}.put, and so any prefix that it adds to "
+                      "keys: let it take bytes or str, and pass on **options")
+        self._table = self._bypass
+        return await put(self._owner)
+
+    async def _find(self) -> Optional[Record]:
+        """Returns the key's record if this lease has written it."""
+        try:
+            found: Optional[Record] = await _awaited(self._table.read(self._key))
+        except TableError as error:
+            if error.status == HTTPStatus.FORBIDDEN:  # The token may only write.
+                return None
+            raise
+        return found if found and self._nonce in repr(found.value) else None  # A subclass may encode it.
+
+    async def _renew(self, timeout: float) -> None:
+        """Makes the lock last for another ttl, or notes that it is lost."""
+        sent = _Stopwatch()
+        try:
+            await _awaited(self._table.renew(self._key, self._ttl, version=self.token, timeout=timeout))
+            self._renewed = sent
+        except ConditionFailed:
+            self._renewed = None
+
+    async def keep_alive(self, pause: Callable[[float], Awaitable[None]]) -> None:
+        """Renews the lock until it is released or lost. It looks each second, since timers stop in sleep."""
+        while self.held():
+            await pause(min(1, max(self._ttl / 3 - self._age(), self._ttl / 20)))
+            if self.held() and self._age() >= self._ttl / 3:
+                with contextlib.suppress(TableError):  # There may be time for another attempt.
+                    await self._renew(self._ttl - self._age())
+
+    def end(self) -> None:
+        self._ended = True
+
+    async def release(self, stop_renewals: Callable[[], object], report_loss: bool) -> None:
+        lost = not self.held()
+        self.end()
+        stop_renewals()
+
+        try:
+            await _awaited(self._table.delete(self._key, version=self.token))
+        except ConditionFailed:
+            lost = True
+        except TableError:
+            pass  # The lock expires.
+        except GeneratorExit:
+            raise
+        except BaseException:  # Ctrl-C or a cancellation. The delete may not have been sent.
+            await self._nodes.network.shield(self._abandon(self.token))
+            raise
+        finally:
+            self._nodes.is_released = True
+
+        if lost and report_loss:
+            raise LockLost(f"{self._key}: another client may have held the lock before the block ended")

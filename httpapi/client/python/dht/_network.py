@@ -1,0 +1,346 @@
+"""Connections and their pools, on blocking sockets and on asyncio."""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import contextlib
+import inspect
+import os
+import select
+import socket
+import ssl
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Hashable
+from typing import Optional, Union, cast
+from urllib.parse import urlsplit
+
+from ._arguments import _setting
+from ._errors import _raise_if_from_signal
+from ._request import _Request
+from ._waiting import _T, _Call, _within
+
+_Bytes = Union[bytes, memoryview]
+
+
+class _Connection(abc.ABC):
+    @abc.abstractmethod
+    def send(self, data: _Bytes, timeout: float) -> int:
+        """Returns how many bytes it has taken. It may raise socket.timeout."""
+
+    @abc.abstractmethod
+    async def receive(self, timeout: float) -> bytes:
+        """Returns what has arrived, or nothing if the peer has closed. It may raise socket.timeout."""
+
+    @abc.abstractmethod
+    async def is_quiet(self) -> bool:
+        """Reports whether the peer has neither sent anything nor closed."""
+
+    @abc.abstractmethod
+    def close(self) -> None: ...
+
+
+class _Network(abc.ABC):
+    """A pool of connections, and all else that differs between blocking calls and asyncio."""
+
+    def __init__(self, tls: bool, ca: str) -> None:
+        self._idle: dict[Hashable, dict[str, list[_Connection]]] = {}  # by owner and host:port
+        self._ca = ca and os.path.abspath(ca)
+        self._client_files = _setting("DHT_CERT"), _setting("DHT_KEY")
+        self._contexts: dict[type[ssl.SSLContext], ssl.SSLContext] = {}
+        self.tls = tls
+        self._tls_context()  # A bad file is reported at once.
+
+    def __reduce__(self) -> tuple[type[_Network], tuple[bool, str]]:
+        return type(self), (self.tls, self._ca)  # Sockets and TLS contexts cannot be pickled.
+
+    def _tls_context(self) -> Optional[ssl.SSLContext]:
+        # gevent may replace the class after the table was made, and an older context fails on its sockets.
+        if self.tls and ssl.SSLContext not in self._contexts:
+            context = ssl.create_default_context(cafile=self._ca or None)
+            certificate, key = self._client_files
+            if certificate:
+                context.load_cert_chain(certificate, key or None)
+            self._contexts[ssl.SSLContext] = context
+        return self._contexts.get(ssl.SSLContext)
+
+    def pool(self, host: str) -> list[_Connection]:
+        """Returns the idle connections to a node that the caller may use."""
+        return self._idle.setdefault(self._owner(), {}).setdefault(host, [])
+
+    async def take(self, pool: list[_Connection]) -> Optional[_Connection]:
+        """Returns an idle connection that the node has not closed, if there is one."""
+        while pool:
+            try:
+                connection = pool.pop()
+            except IndexError:  # Another thread has taken the last one.
+                break
+
+            try:
+                if await connection.is_quiet():
+                    return connection
+            except BaseException:
+                connection.close()
+                raise
+            connection.close()
+        return None
+
+    async def connect(self, host: str, timeout: float) -> _Connection:
+        url = urlsplit("//" + host)
+        return await self._connect(url.hostname or "", url.port or (443 if self.tls else 80), timeout)
+
+    async def close(self) -> None:
+        self.close_idle(self._owner())
+        await self.sleep(0)  # An event loop closes sockets in its next turn.
+
+    def close_idle(self, owner: Hashable) -> None:
+        for idle in list(self._idle.get(owner, {}).values()):
+            _close_all(idle)
+
+    @abc.abstractmethod
+    def _owner(self) -> Hashable:
+        """Identifies the callers that can share connections."""
+
+    @abc.abstractmethod
+    async def _connect(self, host: str, port: int, timeout: float) -> _Connection: ...
+
+    @abc.abstractmethod
+    async def sleep(self, seconds: float) -> None: ...
+
+    def in_slot(self, request: _Request, send: Callable[..., _Call[_T]], *arguments: object) -> _Call[_T]:
+        """Sends requests within the limits on concurrent ones. Threads have none."""
+        return send(*arguments)
+
+    def free_slot(self) -> None:
+        """Stops counting the caller's request towards those limits."""
+
+    def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
+        """Runs a cleanup to its end, even if the caller is cancelled again."""
+        return cleanup
+
+
+def _close_all(pool: list[_Connection]) -> None:
+    with contextlib.suppress(IndexError):  # Another thread may take the last one.
+        while True:
+            pool.pop().close()
+
+
+def _keep_alive(connected: socket.socket) -> None:
+    """Makes a connection end 15 seconds after the other machine has fallen silent.
+
+    Otherwise a request that waits for a lock could not tell a dead machine from a lock that is still held.
+    """
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # its name on macOS
+    try:
+        connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        connected.setsockopt(socket.IPPROTO_TCP, getattr(socket, idle), 5)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 2)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 5)
+    except (AttributeError, OSError) as error:  # Where an option is missing, the timeouts remain.
+        _raise_if_from_signal(error)
+
+
+class _BlockingNetwork(_Network):
+    def __del__(self) -> None:
+        for owner in list(self._idle):
+            self.close_idle(owner)
+
+    def _owner(self) -> Hashable:
+        return os.getpid()
+
+    async def _connect(self, host: str, port: int, timeout: float) -> _Connection:
+        tls = self._tls_context()
+        plain = socket.create_connection((host, port), timeout)
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        _keep_alive(plain)
+        return _BlockingConnection(tls.wrap_socket(plain, server_hostname=host) if tls else plain)
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+
+class _BlockingConnection(_Connection):
+    def __init__(self, connected: socket.socket) -> None:
+        self._socket = connected
+        self._timeout = connected.gettimeout()  # Setting it is a system call.
+        # poll is much cheaper than a read that fails. But Windows has none, and gevent only imitates it.
+        self._poll = select.poll() if inspect.isbuiltin(getattr(select, "poll", None)) else None
+        if self._poll:
+            self._poll.register(connected, select.POLLIN)
+
+    def _set_timeout(self, timeout: float) -> None:
+        self._socket.settimeout(timeout)
+        self._timeout = timeout
+
+    def send(self, data: _Bytes, timeout: float) -> int:
+        if timeout != self._timeout:
+            self._set_timeout(timeout)
+        return self._socket.send(data)
+
+    async def receive(self, timeout: float) -> bytes:
+        if timeout != self._timeout:
+            self._set_timeout(timeout)
+        try:
+            return self._socket.recv(64 << 10)
+        except (BlockingIOError, ssl.SSLWantReadError):  # with a timeout of 0
+            raise socket.timeout("timed out") from None
+
+    async def is_quiet(self) -> bool:
+        if self._poll and not self._poll.poll(0):
+            return True
+        try:  # What has arrived may be a message of TLS itself.
+            self._set_timeout(0)
+            self._socket.recv(1)
+        except (BlockingIOError, ssl.SSLWantReadError):
+            return True
+        except OSError as error:
+            _raise_if_from_signal(error)
+        return False
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+class _AsyncNetwork(_Network):
+    def __init__(self, tls: bool, ca: str) -> None:
+        super().__init__(tls, ca)
+        self._semaphores = _Semaphores()  # by event loop and name of the limit
+        self._held: dict[object, list[Hashable]] = {}  # by task
+        self._cleanups: set[asyncio.Future[None]] = set()  # An event loop refers to its tasks only weakly.
+
+    def _owner(self) -> Hashable:
+        return asyncio.get_running_loop()
+
+    async def _connect(self, host: str, port: int, timeout: float) -> _Connection:
+        for owner in list(self._idle):
+            if cast(asyncio.AbstractEventLoop, owner).is_closed():
+                self._idle.pop(owner, None)
+        loop = asyncio.get_running_loop()
+        connecting = loop.create_connection(_AsyncConnection, host, port, ssl=self._tls_context())
+        _, connection = await _within(timeout, connecting, undo=lambda connected: connected[1].close())
+        return connection
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def in_slot(self, request: _Request, send: Callable[..., _Call[_T]], *arguments: object) -> _T:
+        # Without a limit, gather() of ten thousand calls would open as many connections.
+        loop = asyncio.get_running_loop()
+        task = asyncio.current_task(loop)
+        held = self._held[task] = []
+        try:
+            for name, limit in request.limits().items():
+                await self._semaphores.acquire((loop, name), limit)
+                held.append((loop, name))
+            return await send(*arguments)
+        finally:
+            self._release(task)
+
+    def free_slot(self) -> None:
+        self._release(asyncio.current_task())
+
+    def _release(self, task: object) -> None:
+        for name in self._held.pop(task, ()):
+            self._semaphores.release(name)
+
+    def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
+        task = asyncio.ensure_future(cleanup)
+        self._cleanups.add(task)
+        task.add_done_callback(self._cleanups.discard)
+        return asyncio.shield(task)
+
+
+class _Semaphores:
+    """Semaphores by name, which exist only while held. An asyncio.Semaphore for each call costs too much."""
+
+    def __init__(self) -> None:
+        self._holders: dict[Hashable, int] = {}
+        self._waiters: dict[Hashable, deque[asyncio.Future[None]]] = {}
+
+    async def acquire(self, name: Hashable, limit: int) -> None:
+        holders = self._holders.get(name, 0)
+        if holders < limit:
+            self._holders[name] = holders + 1
+            return
+
+        turn = asyncio.get_running_loop().create_future()
+        self._waiters.setdefault(name, deque()).append(turn)
+        try:
+            await turn
+        except asyncio.CancelledError:
+            if not turn.cancelled():  # The turn has come together with the cancellation.
+                self.release(name)
+            raise
+
+    def release(self, name: Hashable) -> None:
+        while waiters := self._waiters.get(name):
+            turn = waiters.popleft()
+            if not turn.cancelled():
+                turn.set_result(None)
+                return
+
+        self._holders[name] -= 1
+        if not self._holders[name]:
+            del self._holders[name]
+            self._waiters.pop(name, None)
+
+
+class _AsyncConnection(_Connection, asyncio.Protocol):
+    """A protocol and not a stream, whose reads cannot return only what has arrived."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._received: list[bytes] = []
+        self._closed = False
+        self._error: Optional[Exception] = None
+        self._changed = asyncio.Event()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        _keep_alive(transport.get_extra_info("socket"))
+
+    def data_received(self, data: bytes) -> None:
+        if self._received:  # The reader is behind.
+            self._transport.pause_reading()
+        self._received.append(data)
+        self._changed.set()
+
+    def connection_lost(self, exc: Optional[Exception]) -> None:
+        self._closed = True
+        self._error = exc
+        self._changed.set()
+
+    def send(self, data: _Bytes, timeout: float) -> int:
+        self._transport.write(bytes(data))  # The timeout of the response covers the rest of the write.
+        return len(data)
+
+    async def receive(self, timeout: float) -> bytes:
+        if not self._received and not self._closed:
+            self._changed.clear()
+            self._transport.resume_reading()
+            timer = self._loop.call_later(timeout, self._changed.set)
+            try:
+                await self._changed.wait()
+            finally:
+                timer.cancel()
+
+        data = b"".join(self._received)
+        self._received = []
+        if not data and self._error:
+            raise ConnectionError(self._error)
+        if not data and not self._closed:
+            raise socket.timeout("timed out")
+        return data
+
+    async def is_quiet(self) -> bool:
+        try:
+            await self.receive(0)  # gives the event loop a turn to look
+        except OSError as error:
+            _raise_if_from_signal(error)
+            return isinstance(error, socket.timeout)
+        return False
+
+    def close(self) -> None:
+        if not self._closed and not self._loop.is_closed():
+            self._transport.abort()

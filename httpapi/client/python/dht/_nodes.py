@@ -1,0 +1,532 @@
+"""The path of every request: retries and failover."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import functools
+import itertools
+import math
+import os
+import random
+import socket
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from http import HTTPStatus
+from typing import Any, Optional
+
+from ._arguments import _if_match, _url
+from ._balancer import _PROBE_TIMEOUT, _Balancer, _Endpoint
+from ._errors import TableError, Unknown, _raise_if_from_signal
+from ._network import _Connection, _Network
+from ._request import (_ATOMIC, _ELSEWHERE, _FROM_PROXY, _GET_READY, _GET_RING, _NEEDS_UPGRADE, _NO_QUORUM,
+                       _Answer, _Level, _Request)
+from ._transport import _PROBE_AFTER, _Response, _target
+from ._waiting import _Call, _Stopwatch
+
+_LEVEL_TTL = 10  # seconds for which a level that is too low is believed
+_MAX_RETRY_AGE = 120  # seconds; the cluster forgets an idempotency key after 300
+_MAX_TIMEOUT = 24 * 3600  # seconds; a socket takes 24 days at most
+_RESUME_TIMEOUT = 15  # least seconds for a node to resume a watch, or to find that the quorum is lost
+_DIAL_TIMEOUT = 5  # seconds
+_MAX_OVERDUE = 4  # attempts that a call keeps open; only a watch waits for more turns than that
+_ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
+
+
+class _Nodes:
+    """The nodes of a cluster. A request goes to the one that the balancer picks, and then to the next ones.
+
+    Each request names the cluster. A node that has left this cluster responds with 421 and does nothing.
+    Otherwise it would run the request alone, and the cluster would never know.
+    """
+
+    def __init__(self, addresses: Iterable[str], token: str, ca: str, timeout: float,
+                 network: type[_Network]) -> None:
+        urls = [_url(address, "https" if ca else "http") for address in addresses]
+        self.timeout = timeout
+        # If one address has https://, no node gets the token without TLS.
+        self.network = network(any(url.startswith("https://") for url in urls), ca)
+        self._addresses = list(dict.fromkeys(url.partition("://")[2].rstrip("/") for url in urls))
+        self._token = token
+
+        self.balancer = _Balancer(self._addresses, self.network)  # Copies share it.
+        self.is_of_lock = False  # After Unknown, the caller finds out whether its write took effect.
+        self._is_hurried = False
+        # The ID of the cluster. A response to "*" has it. But the first one of several nodes may have left.
+        self._cluster = "" if len(self._addresses) > 1 else "*"
+        self._may_move = True  # If all nodes are in another cluster, requests go there.
+        self._levels: dict[str, tuple[_Level, _Stopwatch]] = {}  # by cluster; copies share them
+        self.in_doubt: Optional[_Request] = None  # a lock's acquisition that has no definite answer yet
+        self.is_released = False  # The block of that lock has ended.
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        self.in_doubt = None  # Older pickles lack these two.
+        self.is_released = False
+        vars(self).update(state)
+        if "balancer" not in state:  # It was pickled by 0.15.0 or earlier.
+            self.balancer = _Balancer(self._addresses, self.network)
+            self.balancer.has_connected = state["_reached"]
+            self.is_of_lock = False
+            self._is_hurried = False
+        self.balancer.network = self.network
+
+    def __str__(self) -> str:
+        scheme = "https" if self.network.tls else "http"
+        return ", ".join(repr(f"{scheme}://{address}") for address in self._addresses)
+
+    def in_one_cluster(self) -> _Nodes:
+        """Returns the same nodes for requests that must all run in the same cluster."""
+        nodes = copy.copy(self)
+        nodes._may_move = False
+        return nodes
+
+    def hurry(self) -> None:
+        """Makes requests fail soon, and at once if no node can be reached, for a caller that has given up."""
+        self.timeout = 5
+        self._is_hurried = True
+
+    def _is_worth_waiting(self) -> bool:
+        """Reports whether to go on after all nodes have failed. Addresses that never worked may be wrong."""
+        return self.balancer.is_any_up() if self._is_hurried else self.balancer.has_connected
+
+    def _end_needless_renewal(self, request: _Request) -> None:
+        """Raises if a renewal has outlived its lock. Unlike a task, its thread cannot be cancelled."""
+        if self.is_released and request.idempotent:
+            raise Unknown(f"{request.path}: the lock was released during its renewal")
+
+    def ask(self, request: _Request) -> _Call[_Answer]:
+        """Sends a request to one node after another until one of them has run or refused it."""
+        # A long poll would hold its slot for long, and the renewal of a lock must not queue.
+        if request.wait or request.idempotent:
+            return self._call(request)
+        return self.network.in_slot(request, self._call, request)
+
+    async def ask_for_lock(self, request: _Request) -> _Answer:
+        """Sends a lock's acquisition. It keeps its idempotency key until it has a definite answer."""
+        earlier = self.in_doubt
+        is_single = not earlier and not request.wait
+        if is_single:
+            await self.await_cluster()
+            if not (await self.level()).has_idempotency():
+                return await self.ask(request)
+
+        keyed = self.in_doubt = earlier or request._replace(idempotency_key=_new_idempotency_key())
+        try:
+            if is_single:
+                answer = await self.ask_idempotent(keyed)
+            else:  # The lock repeats a long poll itself, with what is left of its wait.
+                poll = keyed._replace(wait=request.wait, idempotency_key="")
+                answer = await self.ask_once(poll, keyed.idempotency_key)
+        except TableError as error:
+            had_no_effect = not earlier and not isinstance(error, Unknown)
+            if had_no_effect or error.status == HTTPStatus.PRECONDITION_FAILED:
+                self.in_doubt = None
+            raise
+        self.in_doubt = None
+        return answer
+
+    async def revoke_acquisition(self) -> None:
+        """Uses up the idempotency key of an acquisition in doubt, so that no late copy can take the lock."""
+        if not self.in_doubt:
+            return
+        never = {"If-Match": _if_match(0)}
+        request = _Request("DELETE", self.in_doubt.path, never, idempotency_key=self.in_doubt.idempotency_key)
+        with contextlib.suppress(TableError):  # It gets 412, or 422 if the acquisition came first.
+            await self._call(request)
+
+    async def ask_once(self, request: _Request, idempotency_key: str) -> _Answer:
+        """Sends a renewal or a waiting write with an idempotency key, unless the cluster refuses that.
+
+        Below feature level 9 it does so at once, so the level need not be read first. But the oldest releases
+        ignore the key, so it allows no retry that the request would not get without it.
+        """
+        refused = self.balancer.key_refused
+        if not refused or refused.elapsed() > _LEVEL_TTL:
+            # A proxy that saw Idempotency-Key might repeat the write, and a 503 would prove nothing.
+            headers = {**request.headers, "DHT-Idempotency": f"key={idempotency_key}"}
+            try:
+                return await self.ask(request._replace(headers=headers))
+            except TableError as error:
+                if error.code == "no_space" and request.method == "PATCH" and not isinstance(error, Unknown):
+                    return await self.ask(request._replace(idempotent=False))
+                if error.status != HTTPStatus.BAD_REQUEST and error.code != "unsupported":
+                    raise
+            refused = _Stopwatch()
+
+        self.in_doubt = None  # Without a key, there is nothing to keep or to revoke.
+        answer = await self.ask(request)
+        self.balancer.key_refused = refused  # Nothing else was wrong with the request.
+        return answer
+
+    async def ask_idempotent(self, request: _Request) -> _Answer:
+        """Sends a write with an idempotency key, so that it can be retried, if the cluster honours those.
+
+        Older releases ignore it, and would apply the write twice. A write that waits cannot have one.
+        A request that has the caller's idempotency key is never sent without it.
+        """
+        if request.wait:
+            return await self.ask(request)
+        try:
+            return await self._ask_at_level(request)
+        except TableError as error:
+            if isinstance(error, Unknown) or error.status != _ELSEWHERE:
+                raise
+        # All nodes had moved to another cluster before the write was sent, so it may follow them.
+        return await self._ask_at_level(request)
+
+    async def _ask_at_level(self, request: _Request) -> _Answer:
+        if not request.is_read():
+            await self.await_cluster()
+        level = await (self._required_level() if request.idempotency_key else self.level())
+        is_plain_read = request.is_read() and not request.idempotency_key
+        if is_plain_read or not level.has_idempotency():
+            needs_upgrade = request.path == _ATOMIC and level.is_too_low()
+            return await self.ask(request._replace(needs_upgrade=needs_upgrade))
+        idempotency_key = request.idempotency_key or _new_idempotency_key()
+        return await self.ask(request._replace(idempotency_key=idempotency_key, cluster=level.cluster))
+
+    async def _required_level(self) -> _Level:
+        """Returns a level that has idempotency keys. It retries and fails as the write itself would."""
+        until = time.monotonic() + self.timeout
+        level = await self.level()
+        while level.failure:
+            self._levels.pop(self._cluster, None)
+            if level.failure.is_refusal() or not self._is_worth_waiting() or time.monotonic() > until:
+                raise level.failure.error(_GET_RING)
+            await self._back_off()
+            level = await self.level()
+
+        if not level.has_idempotency():
+            raise TableError(f"an idempotency key {_NEEDS_UPGRADE}", code="unsupported")
+        return level
+
+    async def level(self) -> _Level:
+        """Returns the feature level of the cluster. It asks each node at most once."""
+        known = self._known_level()
+        if known:
+            return known
+        return await self.network.in_slot(_GET_RING, self._read_level)
+
+    def _known_level(self) -> Optional[_Level]:
+        level, age = self._levels.get(self._cluster, (None, None))
+        # A level never falls, but it rises with an upgrade.
+        return level if level and age and (level.has_idempotency() or age.elapsed() < _LEVEL_TTL) else None
+
+    async def _read_level(self) -> _Level:
+        answer = None if self._cluster else await self._find_cluster()
+        if answer:
+            return _Level(failure=answer)
+
+        elsewhere: dict[str, str] = {}  # nodes that are in other clusters
+        for node in self.balancer.in_order():
+            if self._known_level():
+                break
+
+            answer = await self._attempt(node, _GET_RING, min(self.timeout, 5))
+            if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
+                level = answer.level()
+                if self._cluster == "*" and level.cluster:
+                    self._cluster = level.cluster
+                self._levels[level.cluster or self._cluster] = level, _Stopwatch()
+                if self._known_level():
+                    break
+                elsewhere[answer.node] = level.cluster
+                answer = _Answer(answer.node, _ELSEWHERE, b"the node is in another cluster")
+            await self.leave(answer.node, pause=False)
+
+        self._follow(elsewhere)
+        return self._known_level() or _Level(failure=answer)
+
+    async def _call(self, request: _Request) -> _Answer:
+        if not request.idempotent and self.balancer.is_due_to_spread(self._cluster):
+            await self.balancer.spread(self._cluster)
+
+        overdue: list[_Response] = []
+        try:
+            return await self._retry(request, overdue)
+        finally:
+            while overdue:  # The stream of a watch goes on to look at this list.
+                overdue.pop().close()
+
+    async def _retry(self, request: _Request, overdue: list[_Response]) -> _Answer:
+        """Makes the attempts of a call. Those that are overdue stay open, and their answers still count.
+
+        An attempt that was given up may arrive at any later time. So only these writes are sent again when
+        they may have been sent before:
+
+        - A write with an idempotency key. The cluster answers a late copy from its receipt. From feature
+          level 9, that includes renewals by version, and the acquisitions that _Lease repeats.
+        - A lock's own renewal. Each asks for the same TTL, and its version ends with the lock.
+        - A lock's release, which _Lease repeats after an interruption. Its version never comes back.
+
+        Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions below level 9.
+        A late copy then sets an earlier TTL, or takes a free lock for one TTL.
+        """
+        timeout = request.timeout or self.timeout
+        begun = time.monotonic()
+        until = begun + timeout + request.wait
+        # A node or a connection may hang, so others get a turn. But a large value may take long to send.
+        is_quick = request.may_repeat() and len(request.body) < 1 << 20
+        per_attempt = request.wait + (timeout / 4 if is_quick else timeout)
+
+        repeated = False
+        age = _Stopwatch() if request.idempotency_key else None
+        elsewhere: dict[str, str] = {}  # nodes that are in other clusters
+        min_attempts = len(self._addresses) if request.on_wait else 1
+
+        for attempts in itertools.count(1):
+            self._end_needless_renewal(request)
+            answer = None if self._cluster else await self._find_cluster()
+            if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
+                if attempts > 1 or not request.idempotent:
+                    await self.balancer.recheck(time.monotonic() - begun)
+                node = self.balancer.current if answer else self.balancer.pick(is_retry=attempts > 1)
+                limit = min(max(per_attempt, 2 * self.balancer.quickest_dial), until - time.monotonic())
+                limit = max(_RESUME_TIMEOUT if request.on_wait else 0.1, min(limit, _MAX_TIMEOUT))
+                answer = await self._attempt(node, request, limit, overdue if is_quick else None)
+
+            while not (answer.is_success() or answer.is_refusal()) and (late := await _with_input(overdue)):
+                overdue.remove(late)
+                answer = await self._exchange(late, request, min(per_attempt, _MAX_TIMEOUT))
+            if answer.is_success():
+                if self._cluster == "*":
+                    self._cluster = answer.cluster()
+                return answer
+
+            answer = answer._replace(repeated=repeated)
+            is_open = not answer.had_no_effect(request) if request.may_repeat() else answer.sent
+            repeated = repeated or is_open
+            if answer.is_refusal():
+                raise answer.error(request)
+
+            if answer.status == _ELSEWHERE:
+                elsewhere[answer.node] = answer.cluster()
+                if not request.cluster:
+                    self._follow(elsewhere)
+                elif len(elsewhere) == len(self._addresses):
+                    # No other cluster knows the idempotency key. The next write looks where the nodes are.
+                    self._levels.pop(request.cluster, None)
+                    raise answer.error(request)
+
+            if request.on_wait and answer.code() == _NO_QUORUM:
+                request.on_wait(answer)
+                until = time.monotonic() + timeout
+                min_attempts = attempts + len(self._addresses)
+
+            asked_all = attempts % len(self._addresses) == 0
+            is_hopeless = asked_all and not self._is_worth_waiting()
+            is_late = time.monotonic() > until and attempts >= min_attempts
+            is_last = is_hopeless or is_late or not answer.allows_another(request)
+            await self.leave(answer.node, pause=asked_all and not is_last)
+            if is_last or (age and repeated and age.elapsed() > _MAX_RETRY_AGE):
+                raise answer.error(request)
+        raise AssertionError("the loop has no end")
+
+    async def leave(self, node: str, pause: bool = True) -> None:
+        """Makes the next request go to the next node, unless another request has done so."""
+        self.balancer.leave(node)
+        if pause:
+            await self._back_off()
+
+    async def _back_off(self) -> None:
+        """Waits for a random time, so that clients that lose a node together come back one by one."""
+        await self.network.sleep(random.uniform(0.1, 0.3))
+
+    async def pause_since(self, begun: float) -> None:
+        """Keeps a loop from spinning if a proxy responds at once instead of letting the request wait."""
+        await self.network.sleep(max(0, begun + 0.2 - time.monotonic()))
+
+    async def await_cluster(self) -> None:
+        """Waits for the cluster as a write would. Without it, the write could get no idempotency key."""
+        until = time.monotonic() + self.timeout
+        while not self._cluster and (failure := await self._find_cluster()):
+            if not self._is_worth_waiting() or time.monotonic() > until:
+                raise failure.error(_GET_READY)
+            await self._back_off()
+
+    async def _find_cluster(self) -> Optional[_Answer]:
+        """Learns the cluster from a node that is ready. If none is, the answer of one says why.
+
+        A node that has left its cluster is not ready, and a read that goes on regardless must skip it.
+        """
+        clusters = set()
+        members: list[str] = []  # the nodes that do not say that they have left
+        for node, limit in self._lookups():
+            answer = await self._attempt(node, _GET_READY, limit)
+            if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
+                self._cluster = answer.cluster()
+                self.balancer.current = node
+                return None
+
+            clusters.add(answer.cluster() if answer.status else "")
+            if not answer.has_left():
+                members.append(answer.node)
+            await self.leave(answer.node, pause=False)
+
+        if members:
+            self.balancer.current = members[0]
+        if len(clusters) > 1 or "" in clusters:
+            return answer._replace(sent=False)  # The caller's request was not sent.
+        self._cluster = clusters.pop()
+        return None
+
+    def _lookups(self) -> Iterator[tuple[str, float]]:
+        """Yields each node with a second to respond. If none has, one gets the time of an only address."""
+        until = time.monotonic() + self.timeout
+        for node in self.balancer.in_order():
+            yield node, 1
+
+        best = self.balancer.in_order()[0]
+        left = until - time.monotonic()
+        if self.balancer.endpoints[best].state == "suspect" and left > 1:
+            yield best, min(left, _DIAL_TIMEOUT)
+
+    def _follow(self, elsewhere: Mapping[str, str]) -> None:
+        """Goes on in another cluster if all nodes are there."""
+        if len(elsewhere) < len(self._addresses):
+            return
+        clusters = set(elsewhere.values())
+        if len(clusters) > 1 or not self._may_move:
+            reason = "no given node is in the cluster of your earlier requests: give other addresses"
+            raise TableError(reason, _ELSEWHERE, "wrong_cluster")
+        self._cluster = clusters.pop()
+
+    async def _attempt(self, node: str, request: _Request, timeout: float,
+                       overdue: Optional[list[_Response]] = None) -> _Answer:
+        """Sends a request to one node. If no response begins in time, it may stay open in overdue."""
+        endpoint = self.balancer.endpoints[node]
+        pool = self.network.pool(endpoint.host)
+        try:
+            connection = await self.network.take(pool)
+            may_have_restarted = not connection or endpoint.state != "up"
+            if request.cluster and may_have_restarted:
+                if connection:
+                    pool.append(connection)
+                until = time.monotonic() + timeout
+                if obstacle := await self._confirm_cluster(endpoint, request.cluster, timeout):
+                    return obstacle
+                timeout = max(0.1, until - time.monotonic())
+                connection = await self.network.take(pool)
+
+            # If the first dial to an only address fails, so does the call. No time is saved for another.
+            is_only_chance = not self.balancer.has_connected and len(self._addresses) == 1
+            dial_timeout = max(timeout, request.timeout or self.timeout) if is_only_chance else timeout
+            try:
+                connection = connection or await self._connect(endpoint, dial_timeout)
+            except OSError as error:
+                _raise_if_from_signal(error)
+                endpoint.note_failure(error)
+                return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
+
+            on_quiet = functools.partial(self._check_silence, request, overdue)
+            response = _Response(connection, pool, endpoint, on_quiet)
+            return await self._exchange(response, request, timeout, overdue)
+        except BaseException as error:
+            if not isinstance(error, GeneratorExit):  # a cancellation, an alarm, or a timeout of gevent
+                self.balancer.abandon(endpoint, was_long_poll=request.wait > 0)
+            raise
+
+    async def _connect(self, endpoint: _Endpoint, timeout: float) -> _Connection:
+        # A probe could do no better than this dial, so the dial gets only the time of both.
+        limit = _PROBE_AFTER + _PROBE_TIMEOUT if self.balancer.is_any_up(but=endpoint) else _DIAL_TIMEOUT
+        begun = time.monotonic()
+        connection = await self.network.connect(endpoint.host, min(timeout, limit))
+        self.balancer.note_dial(time.monotonic() - begun)
+        return connection
+
+    async def _confirm_cluster(self, endpoint: _Endpoint, cluster: str, timeout: float) -> Optional[_Answer]:
+        """Returns why a write with an idempotency key should not be sent to a node, if there is a reason.
+
+        A node in memory restarts as a new cluster. Its 421 to the write itself would leave the outcome open.
+        """
+        ready = await self._attempt(endpoint.node, _GET_READY, min(timeout, 5))
+        if ready.cluster() not in (cluster, "*"):
+            endpoint.state = "down"
+            headers = {"dht-cluster": ready.cluster(), "dht-error": "wrong_cluster"}
+            return _Answer(endpoint.node, _ELSEWHERE, b"the node is in another cluster", headers, sent=False)
+        if not ready.sent or self.balancer.should_leave(endpoint):
+            return _Answer(endpoint.node, 0, ready.body, sent=False)
+        return None
+
+    async def _check_silence(self, request: _Request, overdue: Optional[list[_Response]], response: _Response,
+                             left: float) -> None:
+        """Runs while a request hears nothing. It raises socket.timeout if the request should go elsewhere."""
+        self._end_needless_renewal(request)
+        if overdue and await _with_input(overdue):
+            raise socket.timeout("an earlier attempt has a response")
+
+        endpoint = response.endpoint
+        await self.balancer.probe_for(response, min(left, _PROBE_TIMEOUT))
+        if await response.has_input():
+            return
+
+        if self.balancer.should_leave(endpoint):
+            if request.may_repeat() or (self.is_of_lock and request.wait):
+                raise socket.timeout("the node is silent")
+            self.network.free_slot()  # This write has to wait, but the calls behind it can use another node.
+        if request.stream and request.method == "GET" and self.balancer.should_move_watch(endpoint):
+            raise socket.timeout("the node is sick")
+
+    async def _exchange(self, response: _Response, request: _Request, timeout: float,
+                        overdue: Optional[list[_Response]] = None) -> _Answer:
+        """Sends a request on the connection of a response, unless that is done, and reads the response."""
+        node = response.endpoint.node
+        stays_open = False
+        try:
+            if not response.is_requested:
+                await response.send_request(self._head(node, request), request.body, timeout)
+            await response.read_head(request.method, timeout)
+            if response.is_misleading() and request.path not in (_GET_READY.path, _GET_RING.path):
+                return _Answer(node, 0, _FROM_PROXY)
+
+            stays_open = request.stream and response.status < 300
+            if stays_open:
+                return _Answer(node, response.status, headers=response.headers, stream=response)
+            answer = _Answer(node, response.status, await response.read_all(timeout), response.headers)
+        except (OSError, ValueError) as error:
+            _raise_if_from_signal(error)
+            response.endpoint.note_failure(error)
+            is_overdue = isinstance(error, socket.timeout) and response.is_requested and not response.status
+            if is_overdue and overdue is not None and len(overdue) < _MAX_OVERDUE:
+                overdue.append(response)
+                stays_open = True
+            return _Answer(node, 0, f"no response: {error}".encode())
+        finally:
+            # Also after Ctrl-C or a cancellation: a node drops a waiting write when its connection closes.
+            if not stays_open:
+                response.close()
+
+        if request.operations and (answer.is_success() or answer.status in _ABORTED):
+            return answer.with_lines(request.operations)
+        return answer.only_line() if request.deletes and answer.is_success() else answer
+
+    def _head(self, node: str, request: _Request) -> bytes:
+        folder, host = _target(node)
+        wait = f", wait={math.ceil(request.wait)}" if request.wait else ""
+        head = (f"{request.method} {folder}{request.path} HTTP/1.1\r\nHost: {host}\r\n"
+                f"Accept-Encoding: identity\r\n"
+                f"Prefer: handling=lenient{wait}\r\n")  # A missing key is no error.
+
+        for name, text in request.headers.items():
+            head += f"{name}: {text}\r\n"
+        if request.method in ("POST", "PATCH"):
+            head += f"Content-Length: {len(request.body)}\r\n"
+        if request.cluster or self._cluster:
+            head += f"DHT-Cluster: {request.cluster or self._cluster}\r\n"
+        if request.idempotency_key:  # With "required", a node that cannot honour it refuses the write.
+            head += f"Idempotency-Key: {request.idempotency_key}\r\nDHT-Idempotency: required\r\n"
+        if self._token:
+            head += f"Authorization: Bearer {self._token}\r\n"
+        return (head + "\r\n").encode("utf-8", "surrogateescape")
+
+
+async def _with_input(responses: list[_Response]) -> Optional[_Response]:
+    """Returns the first response that has begun, or whose connection has broken."""
+    for response in responses:
+        if await response.has_input():
+            return response
+    return None
+
+
+def _new_idempotency_key() -> str:
+    return os.urandom(16).hex()

@@ -1,0 +1,72 @@
+"""What callers get back, and the operations that they pass in."""
+
+from collections.abc import Iterable, Mapping
+from datetime import timedelta
+from typing import Literal, NamedTuple, Optional, Union
+
+from ._errors import TableError
+
+_Time = Union[float, timedelta]
+_Value = Union[bytes, bytearray, memoryview, str]
+
+
+class Record(NamedTuple):
+    """A key and what it holds."""
+
+    key: str
+    value: bytes
+    version: int  # Later values of the key have higher versions.
+    ttl: Optional[int] = None  # seconds that the value has left to live; None: no expiry
+    media_type: str = "application/octet-stream"
+
+    @property
+    def text(self) -> str:
+        """The value, decoded as UTF-8."""
+        return self.value.decode()
+
+
+class Event(NamedTuple):
+    """What Table.watch yields."""
+
+    kind: Literal["put", "delete", "reset", "synced"]
+    key: str = ""  # of a put or delete
+    record: Optional[Record] = None  # of a put
+    partition: Optional[int] = None  # of the key, or of a reset, where None means all
+    id: str = ""  # of "synced": where a later watch can resume
+
+
+class Counter(NamedTuple):
+    """The state of a counter after an add."""
+
+    sum: int
+    version: int
+    ttl: Optional[int]  # seconds until it expires; None: no expiry, or a feature level below 5
+
+
+class Op(NamedTuple):
+    """An operation for Table.batch or Table.atomic. The fields are the arguments of put, delete and read."""
+
+    op: str  # "put", "delete" or "get"; in a transaction also "check", which only tests its condition
+    key: str
+    value: _Value = b""
+    ttl: Union[_Time, Literal["keep"], None] = None
+    version: Optional[int] = None
+    absent: bool = False
+    media_type: str = ""
+
+
+class Add(NamedTuple):
+    """An operation for Table.batch or Table.atomic. The fields are the arguments of add."""
+
+    key: str
+    by: int = 1
+    min: Optional[int] = None
+    max: Optional[int] = None
+    ttl: Optional[_Time] = None
+    version: Optional[int] = None  # conditions, as for put
+    absent: bool = False
+
+
+Result = Union[Record, int, None, TableError]
+Records = dict[str, Optional[Record]]
+Changes = Union[Mapping[str, Optional[_Value]], Iterable[Union[Op, Add]]]

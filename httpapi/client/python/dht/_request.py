@@ -1,0 +1,228 @@
+"""A request, and what the answer to one attempt proves about its outcome."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, NamedTuple, Optional
+
+from ._arguments import _Operation, _path
+from ._errors import CheckFailed, ConditionFailed, TableError, Unknown
+from ._lines import _NDJSON, _line
+from ._records import Record
+
+if TYPE_CHECKING:
+    from ._transport import _Response
+
+_ATOMIC = "/db?atomic"
+_ELSEWHERE = HTTPStatus.MISDIRECTED_REQUEST  # The node is in another cluster, and has done nothing.
+_NO_QUORUM = "nodes_missing"  # the code by which a node says so
+_FROM_PROXY = b"the response is from a proxy, not from a node"
+_IDEMPOTENCY_LEVEL = 5  # the feature level that brings transactions and idempotency keys
+_NEEDS_UPGRADE = f"needs feature level {_IDEMPOTENCY_LEVEL}: upgrade all nodes"
+_MAX_REQUESTS = 64  # that an AsyncTable sends at once
+_MAX_REQUESTS_PER_KEY = 48  # The rest is left for other keys.
+_DIGITS = re.compile(r"\d+")
+
+
+class _Request(NamedTuple):
+    method: str  # of HTTP, or the operation of a batch
+    path: str
+    headers: Mapping[str, str] = {}
+    body: bytes = b""
+    wait: float = 0  # how long the node may wait before it responds
+    timeout: float = 0  # for all attempts; 0: that of the table
+    idempotent: bool = False  # It is a renewal by version, which may be sent twice.
+    stream: bool = False  # The caller reads the response line by line.
+    deletes: str = ""  # path of the key, for a batch of one delete
+    operations: Sequence[_Operation] = ()  # of a body whose lines succeed or fail together
+    idempotency_key: str = ""
+    cluster: str = ""  # the only one that knows this idempotency key
+    needs_upgrade: bool = False  # The feature level is too low, so an older node's 503 will last.
+    on_wait: Optional[Callable[[_Answer], None]] = None  # With it, retries outlast a lost quorum.
+
+    def is_read(self) -> bool:
+        if self.operations:
+            return all(operation.kind in ("get", "check") for operation in self.operations)
+        return self.method in ("GET", "HEAD", "get")
+
+    def may_repeat(self) -> bool:
+        """Reports whether it may be sent again although it may have taken effect."""
+        return self.is_read() or self.idempotent or bool(self.idempotency_key)
+
+    def limits(self) -> dict[str, int]:
+        """Returns the limits on concurrent requests that it counts towards, in an order without deadlocks.
+
+        It queues for its keys first, so that the backlog of a hot key holds up no call on another one.
+        """
+        if self.path != _ATOMIC:
+            return {self.deletes or self.path.partition("?")[0]: _MAX_REQUESTS_PER_KEY, "all": _MAX_REQUESTS}
+        paths = sorted(_path(operation.key) for operation in self.operations)
+        return {**dict.fromkeys(paths, _MAX_REQUESTS_PER_KEY), "all": _MAX_REQUESTS}
+
+
+_GET_RING = _Request("GET", "/dht/ring", {"Accept": "application/json"})
+_GET_READY = _Request("GET", "/readyz")
+
+
+def _lines_request(path: str, operations: Sequence[_Operation]) -> _Request:
+    """Returns the request for operations that succeed or fail together."""
+    body = b"".join(map(_line, operations))
+    return _Request("POST", path, {"Content-Type": _NDJSON}, body, operations=operations)
+
+
+class _Answer(NamedTuple):
+    """The outcome of one attempt."""
+
+    node: str
+    status: int  # 0: there was no response
+    body: bytes = b""  # or the reason why there was none
+    headers: Mapping[str, str] = {}  # those of _HEADER, with names in lower case
+    stream: Optional[_Response] = None
+    sent: bool = True  # The request may have reached the node.
+    repeated: bool = False  # So may an earlier attempt.
+    lines: Sequence[Mapping[str, Any]] = ()  # the results of operations; after a failure, only that one
+
+    def is_success(self) -> bool:
+        return 200 <= self.status < 300 or self.status == HTTPStatus.NOT_MODIFIED
+
+    def is_refusal(self) -> bool:
+        return 300 <= self.status < 500 and self.status != _ELSEWHERE
+
+    def is_full(self) -> bool:
+        return self.status == HTTPStatus.SERVICE_UNAVAILABLE and self.code() == "no_space"
+
+    def had_no_effect(self, request: _Request) -> bool:
+        # A full primary still answers a repeat from its receipt, so it has not applied this write.
+        if not self.sent or self.is_refusal() or self.is_full():
+            return True
+        # Proxies repeat a write with an idempotency key, and pass on only the last response.
+        return self.status in (HTTPStatus.SERVICE_UNAVAILABLE, _ELSEWHERE) and not request.idempotency_key
+
+    def allows_another(self, request: _Request) -> bool:
+        """Reports whether the request may be sent again after this answer, which is no success."""
+        needs_upgrade = self.code() == "unsupported" if self.code() else request.needs_upgrade
+        if needs_upgrade and self.status == HTTPStatus.SERVICE_UNAVAILABLE and not request.idempotency_key:
+            return False
+        if self.is_full() and request.method == "PATCH" and "DHT-Idempotency" in request.headers:
+            return False  # There may be space for the renewal without its receipt.
+        return not self.is_refusal() and (self.had_no_effect(request) or request.may_repeat())
+
+    def error(self, request: _Request) -> TableError:
+        reason = self.body.decode(errors="replace").strip()
+        with contextlib.suppress(ValueError, KeyError, TypeError):
+            reason = str(json.loads(reason)["detail"])  # A request for JSON gets its error as JSON.
+        reason = reason[:500]  # A proxy may have sent a page.
+        if re.fullmatch(r"-?\d+", reason):  # the response to an add
+            reason = f"the sum would pass its limit, so the counter stays {reason}"
+
+        name = f"delete {request.deletes}" if request.deletes else f"{request.method} {request.path}"
+        text = f"{name[:200]} at {self.node}: {reason}"
+        if self.status:
+            text += f" (status {self.status})"
+
+        condition_failed = self.status == HTTPStatus.PRECONDITION_FAILED
+        if condition_failed and (not self.repeated or request.may_repeat()):
+            return self._condition_failed(request, text)
+
+        # The cluster remembers a success, 412 and 409. Nothing else decides an earlier attempt.
+        is_retried_write = request.idempotency_key or request.idempotent
+        is_open = is_retried_write and self.repeated and self.status != HTTPStatus.CONFLICT
+        if condition_failed or is_open or not (self.had_no_effect(request) or request.is_read()):
+            text += ": it may have taken effect, so read the key before you retry"
+            return Unknown(text, self.status, self.code())
+        return TableError(text, self.status, self.code())
+
+    def _condition_failed(self, request: _Request, text: str) -> ConditionFailed:
+        error = ConditionFailed(text, self.status, self.code())
+        line = self.lines[0] if self.lines else {}
+        if request.operations and line:
+            error = CheckFailed(text, self.status, self.code())
+            error.line = line["line"]
+            error.key = line["key"]
+            error.version = int(line["etag"]) if "etag" in line else None
+        error.ttl = line.get("ttl", self.ttl())
+        return error
+
+    def code(self) -> str:
+        """Returns the code of the error. Older nodes and proxies send none."""
+        return str(self.lines[0].get("code", "")) if self.lines else self.headers.get("dht-error", "")
+
+    def has_left(self) -> bool:
+        """Reports whether the node is not ready because it has left its cluster."""
+        return self.code() == "left_cluster" if self.code() else b"has left its cluster" in self.body
+
+    def cluster(self) -> str:
+        """Returns the ID of the cluster, or "*" if the node or a proxy does not send it."""
+        return self.headers.get("dht-cluster", "*")
+
+    def found(self) -> bool:
+        return self.headers.get("dht-found") != "false"
+
+    def version(self) -> int:
+        # Proxies that compress put something around the number, or remove it. No value has the version 0.
+        tag = _DIGITS.search(self.headers.get("etag", ""))
+        return int(tag[0]) if tag else 0
+
+    def ttl(self) -> Optional[int]:
+        return int(self.headers["dht-ttl"]) if "dht-ttl" in self.headers else None
+
+    def record(self, key: str) -> Optional[Record]:
+        if not self.found():
+            return None
+        media_type = self.headers.get("content-type", "application/octet-stream")
+        return Record(key, self.body, self.version(), self.ttl(), media_type)
+
+    def level(self) -> _Level:
+        """Returns what the answer to a request for the ring says."""
+        try:
+            ring = json.loads(self.body)
+            return _Level(ring["cluster"], ring.get("level", 0))
+        except (ValueError, KeyError, TypeError):
+            return _Level(failure=self if self.is_refusal() else _Answer(self.node, 0, _FROM_PROXY))
+
+    def of_line(self, line: Mapping[str, Any]) -> _Answer:
+        """Returns the answer to one line of a batch."""
+        return self._replace(status=line.get("status", 0), body=line.get("detail", "").encode(), lines=[line])
+
+    def only_line(self) -> _Answer:
+        """Returns the answer to the line of a batch that has only one."""
+        try:
+            line = json.loads(self.body)
+            if line.get("found") is False:
+                return self._replace(headers={**self.headers, "dht-found": "false"})
+            return self.of_line(line)
+        except (ValueError, AttributeError):
+            return _Answer(self.node, 0, _FROM_PROXY)
+
+    def with_lines(self, operations: Sequence[_Operation]) -> _Answer:
+        """Returns the answer with the result of each operation, or that of the first one that has failed."""
+        try:
+            lines = [json.loads(line) for line in self.body.splitlines()]
+            for number, (operation, line) in enumerate(zip(operations, lines), 1):
+                if line["status"] not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND, HTTPStatus.FAILED_DEPENDENCY):
+                    reason = f"line {number}, key {operation.key[:200]!r}: {line.get('detail', '')}"
+                    failed = {**line, "line": number, "key": operation.key}
+                    return self._replace(status=line["status"], body=reason.encode(), lines=[failed])
+            if len(lines) == len(operations):
+                return self._replace(lines=lines)
+        except (ValueError, KeyError, TypeError):
+            pass
+        return _Answer(self.node, 0, b"the response does not have a result for each operation")
+
+
+class _Level(NamedTuple):
+    """What a ring says about its cluster."""
+
+    cluster: str = ""
+    number: int = 0  # the feature level
+    failure: Optional[_Answer] = None  # why no node has shown its ring
+
+    def has_idempotency(self) -> bool:
+        return self.number >= _IDEMPOTENCY_LEVEL
+
+    def is_too_low(self) -> bool:
+        return bool(self.cluster) and not self.has_idempotency()

@@ -1,0 +1,540 @@
+"""The API.
+
+Each operation is written once, as a coroutine. AsyncTable runs it on the event loop. Table runs it on
+blocking sockets, where it never suspends (_run).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import json
+import os
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
+from http import HTTPStatus
+from typing import Any, Literal, Optional, TypeVar, Union, overload
+from urllib.parse import urlencode
+
+from ._arguments import (_Operation, _checked, _checked_put, _deadline, _header, _idempotency_key, _if_match,
+                         _limit, _path, _query, _seconds, _setting, _trimmed, _wait)
+from ._batch import _Batch
+from ._errors import ConditionFailed, TableError, Unknown
+from ._lines import _NDJSON, _key_or_prefix, _line, _record, _result
+from ._lock import AsyncLock, Lock
+from ._network import _AsyncNetwork, _BlockingNetwork, _Network
+from ._nodes import _Nodes, _new_idempotency_key
+from ._records import _Time, _Value, Add, Changes, Counter, Event, Op, Record, Records, Result
+from ._request import _ATOMIC, _NEEDS_UPGRADE, _Request, _lines_request
+from ._update import _Update
+from ._waiting import _T, _run, _seconds_until
+from ._watch import _Feed, _Watch
+
+_Self = TypeVar("_Self", bound="Union[Table, AsyncTable]")
+
+_NODE_MAX_WAIT = 3600  # seconds; a node lets no request wait longer
+
+
+class Table:
+    """The table of a cluster. It works like a dict, and has methods for what a dict cannot do.
+
+    Any number of threads may use it, and so may a forked process. It can be pickled, with its token.
+    """
+
+    def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
+                 timeout: _Time = 60, retry_all_writes: bool = False) -> None:
+        """Each node is host:port or https://host:port. Without any, it is DHT_ADDR, or else localhost:9876.
+
+        ca is a file with the CA that signs the nodes' certificates. With it, host:port stands for
+        https://host:port. DHT_TOKEN and DHT_CA are used if you give no token or ca. For mutual TLS, DHT_CERT
+        and DHT_KEY are the client's files.
+
+        retry_all_writes gives an idempotency key to puts and deletes without a condition, too. The cluster
+        stores a receipt for each for some minutes, so they cost more.
+        """
+        self._core: AsyncTable = _BlockingTable(*nodes, token=token, ca=ca, timeout=timeout,
+                                                retry_all_writes=retry_all_writes)
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self._core._nodes})"
+
+    def __enter__(self: _Self) -> _Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the idle connections. The table remains usable."""
+        _run(self._core.close())
+
+    # One key
+
+    def __getitem__(self, key: str) -> bytes:
+        record = self.read(key)
+        if record is None:
+            raise KeyError(key)
+        return record.value
+
+    def __setitem__(self, key: str, value: _Value) -> None:
+        self.put(key, value)
+
+    def __delitem__(self, key: str) -> None:
+        if not self.delete(key):
+            raise KeyError(key)
+
+    def __contains__(self, key: str) -> bool:
+        return _run(self._core.contains(key))
+
+    __iter__ = None  # Otherwise Python would ask for the keys 0, 1, 2 and so on. Use keys().
+
+    @overload
+    def get(self, key: str) -> Optional[bytes]: ...
+
+    @overload
+    def get(self, key: str, default: _T) -> Union[bytes, _T]: ...
+
+    def get(self, key: str, default: object = None) -> object:
+        """Returns the value of a key, or default if it has none."""
+        record = self.read(key)
+        return default if record is None else record.value
+
+    def read(self, key: str) -> Optional[Record]:
+        """Returns the value of a key together with its version and more, or None if it has none."""
+        return _run(self._core.read(key))
+
+    def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
+            version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
+            media_type: str = "", idempotency_key: Optional[str] = None) -> int:
+        """Sets the value of a key, and returns its version. After ttl the value is deleted.
+
+        With ttl="keep", it is deleted when the value before it would have been.
+
+        Two conditions are possible: the key has this version, or it is absent. The node waits up to `wait`
+        until the key is absent.
+        """
+        return _run(self._core.put(key, value, ttl=ttl, version=version, absent=absent, wait=wait,
+                                   media_type=media_type, idempotency_key=idempotency_key))
+
+    def add(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
+            ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> int:
+        """Adds to the number that a key has, and returns the sum. A key without a value counts as 0.
+
+        If the sum would be beyond a limit, you get ConditionFailed, and nothing changes. ttl counts only if
+        the key has no value yet.
+        """
+        return _run(self._core.add(key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key))
+
+    def increment(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
+                  ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> Counter:
+        """Does the same as add, and returns the counter's version and time to live, too."""
+        return _run(self._core.increment(key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key))
+
+    def delete(self, key: str, *, version: Optional[int] = None,
+               idempotency_key: Optional[str] = None) -> bool:
+        """Deletes a key, if it has this version, and returns whether it had a value."""
+        return _run(self._core.delete(key, version=version, idempotency_key=idempotency_key))
+
+    def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *, version: Optional[int] = None,
+              timeout: _Time = 0) -> None:
+        """Gives a value a new time to live, or none. The key must have a value, and this version of it.
+
+        timeout replaces that of the table for this request.
+        """
+        _run(self._core.renew(key, ttl, version=version, timeout=timeout))
+
+    def wait(self, key: str, seen: Optional[Record] = None, *,
+             timeout: Optional[_Time] = None) -> Optional[Record]:
+        """Waits until a key is not as you have seen it, and returns what it holds then.
+
+        None stands for a key without a value. If nothing changes before the timeout, you get seen again.
+        """
+        return _run(self._core.wait(key, seen, timeout=timeout))
+
+    def in_one_cluster(self) -> Table:
+        """Returns a table for requests that must all run in the same cluster, as those of a lock."""
+        table = copy.copy(self)
+        table._core = self._core.in_one_cluster()
+        return table
+
+    def lock(self, key: str, *, ttl: _Time = 30, wait: Optional[_Time] = None) -> Lock:
+        """Returns a lock for a `with` block, which begins when this client has the lock.
+
+        If that takes longer than `wait`, you get ConditionFailed. None means for ever. If this process dies,
+        the lock expires after ttl.
+        """
+        return Lock(self, key, ttl, wait)
+
+    def _without_overrides(self) -> AsyncTable:
+        return self._core._without_overrides()
+
+    # Many keys
+
+    def keys(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
+             delimiter: str = "", limit: Optional[int] = None) -> Iterator[str]:
+        """Yields the keys that begin with prefix, in the order of their bytes.
+
+        `after` and `before` are the exclusive lower and upper bounds, also in reverse. For pages, give a
+        limit, and the last key of one page as `after` for the next, or in reverse as `before`. Keys with the
+        delimiter behind the prefix come as one text that ends with it, as directories do.
+        """
+        listing = _Listing(self._core._nodes, limit, reverse,
+                           prefix=prefix, after=after, before=before, delimiter=delimiter)
+        while listing.has_more():
+            yield from map(_key_or_prefix, _run(listing.next_page()))
+
+    def records(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
+                limit: Optional[int] = None) -> Iterator[Record]:
+        """Yields the same keys together with what they hold."""
+        listing = _Listing(self._core._nodes, limit, reverse,
+                           prefix=prefix, after=after, before=before, values="true")
+        while listing.has_more():
+            yield from map(_record, _run(listing.next_page()))
+
+    def count(self, prefix: str = "") -> int:
+        """Returns how many keys begin with prefix. The nodes count them, and send no keys."""
+        return _run(self._core.count(prefix))
+
+    def batch(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
+        """Runs many operations with few requests, and returns their results in order.
+
+        The result is what put, add, delete or read would return, or the error that it would raise. Some
+        operations may fail while others do not. Operations of one key take effect in their order. A ttl is
+        rounded up to whole seconds.
+        """
+        return _run(self._core.batch(operations))
+
+    def atomic(self, operations: Iterable[Union[Op, Add]], *,
+               idempotency_key: Optional[str] = None) -> list[Union[Record, int, None]]:
+        """Runs up to 128 operations on distinct keys as a transaction: all take effect, or none.
+
+        It returns their results as batch does, and True for a check. If a condition or bound does not hold,
+        you get CheckFailed.
+        """
+        return _run(self._core.atomic(operations, idempotency_key=idempotency_key))
+
+    def update(self, keys: Iterable[str], change: Callable[[Records], Changes]) -> None:
+        """Reads keys, calls change, and writes what it returns, provided that none of the keys has changed.
+
+        change gets a Record or None for each key. It returns a dict of new values, in which None deletes a
+        key, or operations as for atomic. A put replaces the media type and the ttl. To leave the expiry as
+        it is, return Op("put", key, value, ttl="keep").
+
+        After a conflict it all begins again, so change should have no side effects. When the table's timeout
+        is over, you get CheckFailed. change may see values of different moments, so its exception is raised
+        only if all of them were current together.
+        """
+        _run(_Update(self._core, keys, change, may_await=False).run())
+
+    def follow(self, prefix: str = "") -> Iterator[dict[str, bytes]]:
+        """Yields all keys that begin with prefix, with their values: first at once, then after changes.
+
+        Each turn has all changes that have arrived, so a slow loop skips states and does not fall behind. It
+        is the same dict each time: do not change it, and copy it if you want to keep it.
+
+        If the cluster loses its quorum, the watch waits for it, and says so once on the logger "dht".
+        """
+        with contextlib.closing(_Watch(self._core._nodes, prefix)) as watch:
+            while True:
+                yield _run(watch.next_state())
+
+    def watch(self, prefix: str = "", *, since: str = "") -> Iterator[Event]:
+        """Yields a "put" for each key that begins with prefix, then "synced", and then the changes.
+
+        since is the id of a "synced" to resume from, or "now". A key's latest state comes at least once, but
+        others may be skipped. After a "reset", the keys of its partition come again: those that have not by
+        the next "synced" are gone. It survives failures as follow does.
+        """
+        with contextlib.closing(_Feed(self._core._nodes, prefix, since)) as feed:
+            while True:
+                yield from _run(feed.next_events())
+
+
+class AsyncTable:
+    """A Table for asyncio, with the same methods and arguments.
+
+        async with dht.AsyncTable("a:9876", "b:9876") as table:
+            await table.put("users/7", "Ada")
+            async with table.lock("nightly") as lock: ...
+            async for flags in table.follow("flags/"): ...
+
+    A cancelled call closes its connection, so a node stops waiting for it. A cancelled write may have taken
+    effect. If the node had not responded, the next call goes to another one.
+    """
+
+    def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
+                 timeout: _Time = 60, retry_all_writes: bool = False) -> None:
+        if not all(isinstance(node, str) for node in nodes):
+            raise TypeError('each node is an argument of its own: Table("a:9876", "b:9876")')
+        addresses = nodes or (_setting("DHT_ADDR") or "localhost:9876").replace(",", " ").split()
+        token = _header("the token", _trimmed(token) if token else _setting("DHT_TOKEN"))
+        ca = os.fspath(ca) if ca else _setting("DHT_CA")
+        self._nodes = _Nodes(addresses, token, ca, _wait("timeout", timeout), self._network_type())
+        self._retry_all_writes = retry_all_writes
+
+    def _network_type(self) -> type[_Network]:
+        return _AsyncNetwork
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self._nodes})"
+
+    async def __aenter__(self: _Self) -> _Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes the idle connections. The table remains usable."""
+        await self._nodes.network.close()
+
+    # One key
+
+    async def contains(self, key: str) -> bool:
+        """Returns whether a key has a value, as `key in table` does for a Table."""
+        return (await self._nodes.ask(_Request("HEAD", _path(key)))).found()
+
+    @overload
+    async def get(self, key: str) -> Optional[bytes]: ...
+
+    @overload
+    async def get(self, key: str, default: _T) -> Union[bytes, _T]: ...
+
+    async def get(self, key: str, default: object = None) -> object:
+        """See Table.get."""
+        record = await self.read(key)
+        return default if record is None else record.value
+
+    async def read(self, key: str) -> Optional[Record]:
+        """See Table.read."""
+        return (await self._nodes.ask(_Request("GET", _path(key)))).record(key)
+
+    async def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
+                  version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
+                  media_type: str = "", idempotency_key: Optional[str] = None) -> int:
+        """See Table.put."""
+        operation = _checked_put(key, value, ttl, version, absent, media_type)
+        return await self._send_put(operation, _wait("wait", wait), _idempotency_key(idempotency_key))
+
+    async def _send_put(self, put: _Operation, wait: float = 0, idempotency_key: str = "") -> int:
+        if idempotency_key and wait:
+            raise ValueError("a write that waits cannot have an idempotency_key")
+
+        headers = put.condition()
+        is_retried = headers or idempotency_key or self._retry_all_writes
+        ask = self._nodes.ask_idempotent if is_retried else self._nodes.ask
+        if put.ttl is not None:
+            headers["DHT-TTL"] = "keep" if put.ttl == "keep" else f"{put.ttl:f}"
+        if put.media_type:
+            headers["Content-Type"] = put.media_type
+
+        # POST does the same as PUT here, but proxies do not send it a second time.
+        request = _Request("POST", _path(put.key), headers, put.value, idempotency_key=idempotency_key)
+        if self._nodes.is_of_lock and put.absent and not idempotency_key:
+            ask = self._nodes.ask_for_lock
+        if not wait:
+            return (await ask(request)).version()
+
+        left = wait
+        until = time.monotonic() + left
+        while put.absent and not put.if_match and left > _NODE_MAX_WAIT:
+            begun = time.monotonic()
+            with contextlib.suppress(ConditionFailed):
+                return (await ask(request._replace(wait=_NODE_MAX_WAIT))).version()
+            await self._nodes.pause_since(begun)
+            left = until - time.monotonic()
+        return (await ask(request._replace(wait=max(0, min(left, _NODE_MAX_WAIT))))).version()
+
+    async def add(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
+                  ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> int:
+        """See Table.add."""
+        return (await self.increment(key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key)).sum
+
+    async def increment(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
+                        ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> Counter:
+        """See Table.increment."""
+        add = _checked(Add(key, by, min, max, ttl))
+        query: dict[str, object] = {"add": add.by, **add.bounds}
+        if add.ttl is not None:
+            query["ttl"] = f"{add.ttl:f}"
+        path = f"{_path(key)}?{urlencode(query)}"
+        request = _Request("POST", path, idempotency_key=_idempotency_key(idempotency_key))
+        answer = await self._nodes.ask_idempotent(request)
+        return Counter(int(answer.body), answer.version(), answer.ttl())
+
+    async def delete(self, key: str, *, version: Optional[int] = None,
+                     idempotency_key: Optional[str] = None) -> bool:
+        """See Table.delete."""
+        delete = _checked(Op("delete", key, version=version))
+        # A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
+        first = _Request("POST", "/db", {"Content-Type": _NDJSON}, _line(delete), deletes=_path(key))
+        second = _Request("DELETE", _path(key), delete.condition(),
+                          idempotency_key=_idempotency_key(idempotency_key))
+
+        if second.idempotency_key:
+            return (await self._nodes.ask_idempotent(second)).found()
+
+        ask = self._nodes.ask
+        is_retried = delete.if_match or self._retry_all_writes
+        if is_retried:
+            await self._nodes.await_cluster()
+        if is_retried and (await self._nodes.level()).has_idempotency():
+            # A batch cannot have an idempotency key.
+            ask = self._nodes.ask_idempotent
+            first, second = second, first
+
+        try:
+            return (await ask(first)).found()
+        except TableError as error:
+            is_blocked = error.status // 100 == 3 or error.status in (403, 404, 405)
+            if isinstance(error, Unknown) or not is_blocked:
+                raise
+
+        # The node has no batches, or a proxy passes on only some paths or methods.
+        return (await self._nodes.ask(second)).found()
+
+    async def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *,
+                    version: Optional[int] = None, timeout: _Time = 0) -> None:
+        """See Table.renew."""
+        text = "none" if ttl in (None, "none") else f"{_seconds('ttl', ttl):f}"
+        headers = {"If-Match": _if_match(version) or "*", "DHT-TTL": text}
+        request = _Request("PATCH", _path(key), headers, timeout=_wait("timeout", timeout),
+                           idempotent=version is not None)
+
+        if request.idempotent and not self._nodes.is_of_lock:
+            await self._nodes.ask_once(request, _new_idempotency_key())
+        else:
+            await self._nodes.ask(request)
+
+    async def wait(self, key: str, seen: Optional[Record] = None, *,
+                   timeout: Optional[_Time] = None) -> Optional[Record]:
+        """See Table.wait."""
+        until = _deadline("timeout", timeout)
+        headers = {} if seen is None else {"If-None-Match": _if_match(seen.version or 0)}
+
+        while True:
+            begun = time.monotonic()
+            now = seen
+            try:
+                request = _Request("GET", _path(key), headers, wait=_seconds_until(until))
+                answer = await self._nodes.ask(request)
+                if answer.status != HTTPStatus.NOT_MODIFIED:
+                    now = answer.record(key)
+            except TableError as error:
+                if error.status != HTTPStatus.GATEWAY_TIMEOUT:  # A proxy may have a shorter timeout.
+                    raise
+
+            # Values are compared, too, because a proxy may have removed the versions.
+            if (now and now[:3]) != (seen and seen[:3]) or _seconds_until(until) == 0:
+                return now
+            await self._nodes.pause_since(begun)
+
+    def in_one_cluster(self) -> AsyncTable:
+        """See Table.in_one_cluster."""
+        table = copy.copy(self)
+        table._nodes = self._nodes.in_one_cluster()
+        return table
+
+    def lock(self, key: str, *, ttl: _Time = 30, wait: Optional[_Time] = None) -> AsyncLock:
+        """Returns a lock for an `async with` block. See Table.lock."""
+        return AsyncLock(self, key, ttl, wait)
+
+    def _without_overrides(self) -> AsyncTable:
+        """Returns a table with the same nodes, for a lock that cannot use the methods of a subclass."""
+        table = object.__new__(AsyncTable)
+        table._nodes = self._nodes
+        table._retry_all_writes = False
+        return table
+
+    # Many keys
+
+    async def keys(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
+                   delimiter: str = "", limit: Optional[int] = None) -> AsyncGenerator[str, None]:
+        """See Table.keys."""
+        listing = _Listing(self._nodes, limit, reverse,
+                           prefix=prefix, after=after, before=before, delimiter=delimiter)
+        while listing.has_more():
+            for line in await listing.next_page():
+                yield _key_or_prefix(line)
+
+    async def records(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
+                      limit: Optional[int] = None) -> AsyncGenerator[Record, None]:
+        """See Table.records."""
+        listing = _Listing(self._nodes, limit, reverse,
+                           prefix=prefix, after=after, before=before, values="true")
+        while listing.has_more():
+            for line in await listing.next_page():
+                yield _record(line)
+
+    async def count(self, prefix: str = "") -> int:
+        """See Table.count."""
+        path = "/db?" + _query(prefix=prefix, count="true")
+        return int((await self._nodes.ask(_Request("GET", path, {"Accept": _NDJSON}))).body)
+
+    async def batch(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
+        """See Table.batch."""
+        return await _Batch(self).run(operations)
+
+    async def atomic(self, operations: Iterable[Union[Op, Add]], *,
+                     idempotency_key: Optional[str] = None) -> list[Union[Record, int, None]]:
+        """See Table.atomic."""
+        checked = list(map(_checked, operations))
+        request = _lines_request(_ATOMIC, checked)._replace(idempotency_key=_idempotency_key(idempotency_key))
+        if not checked:
+            return []
+
+        try:
+            answer = await self._nodes.ask_idempotent(request)
+        except TableError as error:
+            may_be_too_old = error.status == HTTPStatus.BAD_REQUEST and not error.code
+            if may_be_too_old and (await self._nodes.level()).is_too_low():
+                error.args = (f"{error}: a transaction {_NEEDS_UPGRADE}",)
+            raise
+        return list(map(_result, checked, answer.lines))
+
+    async def update(self, keys: Iterable[str],
+                     change: Callable[[Records], Union[Changes, Awaitable[Changes]]]) -> None:
+        """See Table.update. change may be a coroutine function."""
+        await _Update(self, keys, change, may_await=True).run()
+
+    async def follow(self, prefix: str = "") -> AsyncGenerator[dict[str, bytes], None]:
+        """See Table.follow."""
+        with contextlib.closing(_Watch(self._nodes, prefix)) as watch:
+            while True:
+                yield await watch.next_state()
+
+    async def watch(self, prefix: str = "", *, since: str = "") -> AsyncGenerator[Event, None]:
+        """See Table.watch."""
+        with contextlib.closing(_Feed(self._nodes, prefix, since)) as feed:
+            while True:
+                for event in await feed.next_events():
+                    yield event
+
+
+class _BlockingTable(AsyncTable):
+    """The core of a Table. Its coroutines block instead of suspending."""
+
+    def _network_type(self) -> type[_Network]:
+        return _BlockingNetwork
+
+
+class _Listing:
+    """The pages of a listing."""
+
+    def __init__(self, nodes: _Nodes, limit: Optional[int], reverse: bool, **query: str) -> None:
+        self._nodes = nodes
+        self._left = _limit(limit)
+        page_size = min(self._left, 1000)
+        self._path = "/db?" + _query(limit=page_size, reverse="true" if reverse else "", **query)
+
+    def has_more(self) -> bool:
+        return bool(self._path) and self._left > 0
+
+    async def next_page(self) -> Iterator[dict[str, Any]]:
+        page = await self._nodes.ask(_Request("GET", self._path, {"Accept": _NDJSON}))
+        _, more, following = page.headers.get("link", "").partition(">")[0].partition("?")
+        self._path = more and "/db?" + following
+        lines = page.body.splitlines()
+        lines = lines[:int(min(self._left, len(lines)))]
+        self._left -= len(lines)
+        return map(json.loads, lines)
