@@ -16,8 +16,12 @@ const anyCluster = "*" // the client does not know the cluster's ID, and wants i
 var clusterHeader = "DHT-Cluster"
 
 // expectCluster returns the request with the cluster that it expects in its context, and names that cluster in the
-// response. A request that expects none is returned as it is.
+// response. A request that expects none is returned as it is. A retired node refuses it in either case.
 func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) (*http.Request, error) {
+	if err := service.Retired(); err != nil {
+		return nil, err
+	}
+
 	given := r.Header["Dht-Cluster"]
 	if given == nil {
 		return r, nil

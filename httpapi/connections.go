@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -25,7 +26,8 @@ import (
 // A long poll does not count, because 4,096 of them would lock out all others for minutes. When its wait is over,
 // it counts again. If that exceeds the limit, its connection closes after the response.
 type connections struct {
-	limit int
+	limit      int
+	isShedding atomic.Bool // see Server.Shed
 
 	mu        sync.Mutex
 	open      map[*clientConn]bool // false if it was cut off and its handler still runs

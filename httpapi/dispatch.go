@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/kv"
 	"pipelinedht/partition/txn"
 )
@@ -127,7 +128,8 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	w.Header()["X-Content-Type-Options"] = noSniff
 	s.setSickHeader(w)
 	announceMerging(w, r)
-	if s.service.Draining().Err() != nil || hasAmbiguousFraming(r) || predatesPause(r.Context()) {
+	sendsClientsAway := s.conns.isShedding.Load() || s.service.Draining().Err() != nil || s.service.Retired() != nil
+	if sendsClientsAway || hasAmbiguousFraming(r) || predatesPause(r.Context()) {
 		w.Header().Set("Connection", "close")
 	}
 
@@ -165,7 +167,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 		err = h(w, r)
 	}
 
-	if errors.Is(err, txn.ErrStale) {
+	if errors.Is(err, txn.ErrStale) || errors.Is(err, admin.ErrRetired) {
 		w.Header().Set("Connection", "close") // a retry on this connection would be refused again
 	}
 	if err != nil {

@@ -32,7 +32,7 @@ func (k *keyHandler) longPoll(w http.ResponseWriter, r *http.Request) *kv.LongPo
 		k.conns.beginWaiting(conn)
 
 		return func() {
-			if !k.conns.endWaiting(conn) || k.service.Draining().Err() != nil {
+			if !k.conns.endWaiting(conn) || k.conns.isShedding.Load() || k.service.Draining().Err() != nil {
 				w.Header().Set("Connection", "close")
 			}
 			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(responseTimeout))

@@ -167,6 +167,17 @@ func (s *Server) Serve(ln net.Listener) error {
 // other nodes before Shutdown.
 func (s *Server) Drain() { s.service.Drain() }
 
+// Shed makes clients reconnect, so that a load balancer can send them elsewhere. Each response closes its connection
+// until finish is called, which closes the connections that have stayed idle. Unlike Drain, it ends no request, and the
+// Server works as before afterwards. Calls must not overlap.
+func (s *Server) Shed() (finish func()) {
+	s.conns.isShedding.Store(true)
+	return func() {
+		s.conns.closeIdle(false)
+		s.conns.isShedding.Store(false)
+	}
+}
+
 // Shutdown stops accepting connections and waits for the requests in flight. When ctx is done, it cancels the
 // remaining ones. It returns when no handler is running. Connections that Config.Peer has hijacked stay open.
 func (s *Server) Shutdown(ctx context.Context) error {

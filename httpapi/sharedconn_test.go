@@ -9,7 +9,10 @@ import (
 	"time"
 
 	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/frame"
+	"pipelinedht/partition/admin"
+	"pipelinedht/partition/kv"
 )
 
 // sharedClient is the client's end of a shared connection, in simulated time.
@@ -228,8 +231,9 @@ func TestSharedConnectionTakesTransactions(t *testing.T) {
 func TestSharedConnectionSaysWhichRequestIsItsLast(t *testing.T) {
 	pauses := new(fakePauses)
 	drain := func(f *fixture) { f.server.Drain() }
+	shed := func(f *fixture) { f.server.Shed() }
 	pause := func(*fixture) { pauses.generation.Add(1) }
-	for _, cause := range []func(*fixture){drain, pause} {
+	for _, cause := range []func(*fixture){drain, shed, pause} {
 		simulatedWith(t, func() httpapi.Config { return httpapi.Config{Pauses: pauses} }, func(t *testing.T, f *fixture) {
 			c := f.dialShared(t)
 			slow, release := c.stall(f)
@@ -247,6 +251,21 @@ func TestSharedConnectionSaysWhichRequestIsItsLast(t *testing.T) {
 			f.do(t, "GET", "/db/k", "").expect(t, 200, "last")
 		})
 	}
+}
+
+func TestRetiredNodeRefusesAndEndsSharedConnection(t *testing.T) {
+	cfg := func() httpapi.Config {
+		retired := func() error { return admin.ErrLeft }
+		return httpapi.Config{Service: kv.New(kv.Config{Table: newFakeTable(), Cluster: newFakeCluster(), Retired: retired})}
+	}
+	simulatedWith(t, cfg, func(t *testing.T, f *fixture) {
+		c := f.dialShared(t)
+		id := c.request("POST /db/k", "v")
+
+		c.expect(frame.GoAway, id)
+		c.expect(frame.Response, id).expectHeader(t, errcode.Header, errcode.LeftCluster)
+		c.expectEnd()
+	})
 }
 
 func TestIdleSharedConnectionIsDismissed(t *testing.T) {

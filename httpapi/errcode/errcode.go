@@ -38,7 +38,7 @@ const (
 	Unavailable          = "unavailable"            // the node cannot serve the request now: retry
 	NoSpace              = "no_space"               // the write fails until space is freed
 	NodesMissing         = "nodes_missing"          // the request fails until nodes are started or given up
-	LeftCluster          = "left_cluster"           // the node is not ready, because it has left its cluster
+	LeftCluster          = "left_cluster"           // the node has left its cluster, so it is not ready, and may refuse keys
 	LeaveStalled         = "leave_stalled"          // the node is not ready, and its leave is held up by a lack of space, or by damage
 	OutcomeUnknown       = "outcome_unknown"        // the request may have taken effect
 )

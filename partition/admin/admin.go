@@ -25,8 +25,10 @@ var (
 
 // These are the reasons for which a node is not ready that clients act on. Older clients look for their text.
 var (
-	// ErrLeft means that the node has left its cluster on request, and serves only the keys that it has kept.
+	// ErrLeft means that the node has left its cluster on request, and serves at most the keys that it has kept.
 	ErrLeft = errors.New("this node has left its cluster")
+	// ErrRetired accompanies ErrLeft if the node serves none of them.
+	ErrRetired = errors.New("it refuses all requests for keys")
 	// ErrLeaveStalled means that the node's leave cannot go on: the others lack space, or an only replica is damaged.
 	ErrLeaveStalled = errors.New("the leave cannot finish")
 )

@@ -70,7 +70,7 @@ func (b *Batch) Err() error {
 	case len(b.uncertain) >= maxUncertain:
 		return fmt.Errorf("%w: too many writes had an unknown outcome", partition.ErrUnavailable)
 	}
-	return nil
+	return b.service.Retired()
 }
 
 // Execute executes a group of operations on distinct keys concurrently. If it returns an error, it has executed

@@ -25,6 +25,15 @@ func (s *Service) ClusterID() partition.ClusterID {
 	return 0
 }
 
+// Retired returns an error if the node has left its cluster and refuses all requests for keys. The Table returns the
+// same error, but a protocol that asks first can refuse a request as a whole, before it begins a response.
+func (s *Service) Retired() error {
+	if s.retired == nil {
+		return nil
+	}
+	return s.retired()
+}
+
 // ExpectCluster returns a context whose operations fail with WrongCluster in any other cluster than expected. It
 // fails at once if the node is in another one now.
 func (s *Service) ExpectCluster(ctx context.Context, expected partition.ClusterID) (context.Context, error) {

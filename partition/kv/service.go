@@ -20,6 +20,7 @@ type Config struct {
 	Cluster Cluster
 	Access  Access // nil allows everything to all clients
 	Limits  Limits
+	Retired func() error // see Service.Retired; it must be cheap, and may be nil
 
 	AccessLog AccessLog
 	Logger    *slog.Logger // for the access log and the slow log; nil means slog.Default()
@@ -37,6 +38,7 @@ type Service struct {
 	cluster Cluster
 	access  Access
 	limits  Limits
+	retired func() error
 
 	// What operators see of the traffic.
 	operations operationCounts
@@ -73,6 +75,7 @@ func New(cfg Config) *Service {
 		cluster: cfg.Cluster,
 		access:  cmp.Or[Access](cfg.Access, unrestricted{}),
 		limits:  limits,
+		retired: cfg.Retired,
 		log:     requestLog{access: cfg.AccessLog, handler: logger.Handler(), sampled: logsample.Logger(logger)},
 
 		requests:     admission.NewBudget(limits.Requests),

@@ -16,6 +16,7 @@ import (
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // Leave builds dht leave.
@@ -32,8 +33,9 @@ func Leave(p *cli.Program) *cobra.Command {
 If they lack the space for it, the leave is refused, and nothing moves. A leave goes on if you interrupt the
 command. --cancel takes it back, until the node has handed off its last replica.
 
-The node keeps the keys for which it was primary. It is not ready then, so load balancers send it no clients.
-If it restarts with --join, it joins the cluster again; without, it stays unready. To use it standalone instead,
+The node keeps the keys for which it was primary. It is not ready then, but still takes writes, which the
+cluster does not see. A node that runs with --retire-on-leave refuses all requests for keys instead.
+If it restarts with --join, it joins the cluster again; without, it stays unready. To use it standalone,
 add --alone. You can also do this later.`,
 		Example: `dht leave peer3
 dht leave --addr 10.0.0.3:9876
@@ -69,10 +71,27 @@ dht leave --cancel peer3`,
 			if *alone {
 				return c.StandAlone(ctx)
 			}
-			return c.Leave(ctx)
+			if err := c.Leave(ctx); err != nil {
+				return err
+			}
+			warnIfStillServing(ctx, p, c)
+			return nil
 		})
 	})
 	return cmd
+}
+
+// warnIfStillServing warns if the node that c talks to has left its cluster without retiring.
+func warnIfStillServing(ctx context.Context, p *cli.Program, c *client.Client) {
+	ctx, cancel := context.WithTimeout(ctx, cli.DefaultTimeout)
+	defer cancel()
+
+	notReady, ok := errors.AsType[*client.Error](c.Ready(ctx))
+	hasLeft := ok && notReady.Code == errcode.LeftCluster
+	if hasLeft && !strings.Contains(notReady.Detail, admin.ErrRetired.Error()) {
+		p.Warnf("warning: the node still takes writes, which the cluster does not see. Stop it, or keep clients away from it. " +
+			"Members that run with --retire-on-leave refuse such writes")
+	}
 }
 
 // cancelLeave cancels the leave of the node that c talks to.

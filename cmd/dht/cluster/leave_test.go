@@ -15,6 +15,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
 
@@ -42,6 +43,25 @@ func expectStallOnce(t *testing.T, args ...string) {
 	got := dht.Run(t, "", nil, append(args, "--addr", leaver.Listener.Addr().String())...)
 	if got.Status != cli.ExitError || strings.Count(got.Stderr, "dht: "+stall+"\n") != 1 || !strings.Contains(got.Stderr, "was cancelled") {
 		t.Errorf("got %+v, want the stall once, and then the cancel", got)
+	}
+}
+
+func TestLeaveWarnsIfNodeStillTakesWrites(t *testing.T) {
+	t.Parallel()
+	for reason, wantWarning := range map[string]bool{
+		fmt.Sprint(admin.ErrLeft):                   true,
+		fmt.Sprint(admin.ErrLeft, admin.ErrRetired): false,
+	} {
+		leaver := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/readyz" {
+				w.Header().Set(errcode.Header, errcode.LeftCluster)
+				http.Error(w, reason, http.StatusServiceUnavailable)
+			}
+		}))
+		got := dht.Run(t, "", nil, "leave", "--addr", leaver.Listener.Addr().String())
+		if got.Status != cli.ExitOK || got.Stdout != "" || strings.Contains(got.Stderr, "still takes writes") != wantWarning {
+			t.Errorf("%s: got %+v, want a warning: %t", reason, got, wantWarning)
+		}
 	}
 }
 

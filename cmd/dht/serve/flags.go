@@ -61,7 +61,7 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 	data := cli.NewFlagGroup("Data")
 	data.StringVar(&c.DataDir, "data-dir", "", "`DIR` data directory; without it, data is kept in memory only")
 	c.DiskReserve = node.DefaultDiskReserve
-	data.Var((*cli.SizeFlag)(&c.DiskReserve), "disk-reserve", "`SIZE` refuse new values below this free space; at most 1/8 of the disk")
+	data.Var((*cli.SizeFlag)(&c.DiskReserve), "disk-reserve", "`SIZE` refuse new values below this free space")
 	data.Var((*cli.SizeFlag)(&c.RepairReserve), "repair-reserve", "`SIZE` free space above --disk-reserve that new replicas leave alone")
 	data.Var((*cli.SizeFlag)(&c.CacheSize), "cache-size", "`SIZE` block cache of the store (default: grows with the memory)")
 	data.Var(rateFlag{(*cli.SizeFlag)(&c.BackgroundRate)}, "background-rate", "`SIZE` cap on transfers, backups and restores, in bytes a second")
@@ -86,6 +86,7 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 
 	cluster.DurationVar(&c.ReplaceAfter, "replace-after", node.DefaultReplaceAfter,
 		"`TIME` downtime after which a node's data is re-replicated")
+	cluster.BoolVar(&c.RetireOnLeave, "retire-on-leave", false, "refuse all keys after 'dht leave'; use it behind a load balancer")
 	cluster.StringVar(&c.Cluster, "cluster", "", "`NAME` name of the cluster")
 	cluster.StringVar(&c.ClusterLabel, "cluster-label", "", "`TEXT` keeps deployments apart; a fixed name: --cluster NAME")
 	cluster.Lookup("cluster").Hidden = true // the help of --cluster-label mentions it

@@ -68,9 +68,14 @@ func (d *discovery) bootstrap(ctx context.Context) {
 	}
 }
 
-// recordBootstrap stores that the node's cluster of one is in use.
+// recordBootstrap stores that the node's cluster of one is in use. A retired node stays so: it may only be cut off from
+// the cluster whose clients still reach it.
 func (n *Node) recordBootstrap() error {
 	s := n.state.Get()
+	if n.isRetiredIn(s.Membership.Cluster) {
+		return nil
+	}
+
 	if n.cfg.Founders.Count > 0 && s.Founded != s.Membership.Cluster {
 		if err := n.state.Update(func(s *datadir.State) { s.Founded = s.Membership.Cluster }); err != nil {
 			return err

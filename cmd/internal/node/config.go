@@ -91,6 +91,8 @@ type Config struct {
 	Insecure   bool // listen beyond loopback even without authentication
 
 	ReplaceAfter time.Duration // downtime after which a peer's replicas are rebuilt elsewhere; DefaultReplaceAfter
+	// RetireOnLeave makes the node refuse requests for keys after Leave, instead of serving alone. See leave_retire.go.
+	RetireOnLeave bool
 
 	// DiskReserve is how much disk space must stay free, in bytes. With less, the node takes no new values.
 	// The reserve is an eighth of the disk at most. 0: DefaultDiskReserve; below 0: none.

@@ -20,7 +20,7 @@ import (
 // The mark survives restarts, and lasts until:
 //
 //   - the node joins a cluster, or another node joins it;
-//   - it starts with --join, finds no cluster, and bootstraps one; or
+//   - it starts with --join, finds no cluster, and bootstraps one, unless it is retired (leave_retire.go); or
 //   - an operator wants to use it alone (dht leave --alone).
 //
 // The mark is the ID of the cluster of one that the leave has created, and has no effect in any other cluster. So a

@@ -12,8 +12,8 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// gate stands between requests for keys and the node's current membership. Nothing else in the node holds or
-// refuses a request because of where the node belongs.
+// gate stands between requests for keys and the node's current membership. Apart from retirement
+// (leave_retire.go), nothing else in the node holds or refuses a request because of where the node belongs.
 //
 //	state      requests                                        set by
 //	open       pass                                            open

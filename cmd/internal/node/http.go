@@ -19,6 +19,7 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 	n.service = kv.New(kv.Config{
 		Table:   n.table,
 		Cluster: heldCluster{n},
+		Retired: n.retiredErr,
 		Access:  n.security.Access,
 		Limits:  n.memory.ForClients(n.cfg.Limits, n.log),
 

@@ -166,7 +166,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 	case !standalone && j.wasStandalone && time.Since(j.since) < followTimeout:
 		return nil, errClusterChanged // others have joined this node, and the target may follow them
 	case !standalone:
-		err := j.node.leave(ctx, waitCtx, false, j.cancelledLeaves)
+		err := j.node.leave(ctx, waitCtx, datadir.LeaveIntent{}, j.cancelledLeaves)
 		if errors.Is(err, fsm.ErrLastPeer) && expectsPeer(mbr) {
 			return nil, errClusterChanged
 		}

@@ -16,8 +16,9 @@ import (
 // table implements kv.Table. It passes requests through the gate to the current membership. While the node is
 // merging, a request first merges the keys that it touches, so that clients see what the node has brought.
 type table struct {
-	gate   *gate
-	merger func() *merger.Merger // returns nil if nothing is left to merge
+	gate        *gate
+	merger      func() *merger.Merger // returns nil if nothing is left to merge
+	isRetiredIn func(partition.ClusterID) bool
 }
 
 // The service layer finds the optional operations by type assertion, so a missing one would go unnoticed.
@@ -189,6 +190,10 @@ func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 		return nil, err
 	}
 
+	if t.isRetiredIn(mbr.Record.Cluster) { // the request was admitted before the node retired
+		t.gate.leave()
+		return nil, errRetired
+	}
 	if err := kv.CheckCluster(ctx, mbr.Record.Cluster); err != nil {
 		t.gate.leave()
 		return nil, err

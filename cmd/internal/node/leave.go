@@ -29,7 +29,8 @@ import (
 //
 // The cluster may refuse in step 2, because this node has the last replica of a partition, or because there is no
 // other node. Then State.Leave is deleted, and nothing has changed. A leave that does not fit is refused before
-// step 1 (leave_capacity.go). Steps 1 to 3 can be cancelled (leave_cancel.go).
+// step 1 (leave_capacity.go). Steps 1 to 3 can be cancelled (leave_cancel.go). A node that is going to retire sheds
+// its clients at the start of step 2 (leave_retire.go).
 
 // Leave leaves the current cluster. It returns when the others have settled and this node is standalone. The node
 // is then ready only if alone is set, or if it was still in discovery and has no founders. See departed.
@@ -43,7 +44,14 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 		}
 
 		alone = alone || isDiscovering
-		switch err := n.leave(ctx, client, alone, cancelled); {
+		intent := datadir.LeaveIntent{Alone: alone, Retire: n.cfg.RetireOnLeave && !alone && !isRemoved(n.membership())}
+		if intent.Retire { // the leave has visibly begun long before step 2, so it must outlast its client from the start
+			var cancel context.CancelFunc
+			client, cancel = n.changes.whileQuorum(ctx)
+			defer cancel()
+		}
+
+		switch err := n.leave(ctx, client, intent, cancelled); {
 		case errors.Is(err, member.ErrCancelled):
 			return fmt.Errorf("%w: %s stays in its cluster", err, n.cfg.Name)
 		case err != nil:
@@ -64,10 +72,10 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 	})
 }
 
-// leave runs all steps. If the client disconnects before the cluster has agreed, nothing changes. alone says that
-// the node will be used standalone. cancelled is Node.cancelledLeaves when the request arrived: a cancel also applies
+// leave runs all steps. If client is done before the cluster has agreed, nothing changes. intent says what becomes of
+// the node afterwards. cancelled is Node.cancelledLeaves when the request arrived: a cancel also applies
 // to requests that are queued for the change lock, such as a client's retry.
-func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) error {
+func (n *Node) leave(ctx, client context.Context, intent datadir.LeaveIntent, cancelled uint64) error {
 	mbr := n.membership()
 	switch {
 	case mbr.IsStandalone():
@@ -86,7 +94,7 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 		return err
 	}
 
-	intent := datadir.LeaveIntent{Keep: keep, Alone: alone}
+	intent.Keep = keep
 	if err := n.state.Update(func(s *datadir.State) { s.Leave = &intent }); err != nil {
 		return err
 	}
@@ -94,11 +102,16 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 	return n.finishLeave(ctx, client, mbr)
 }
 
+// isRemoved reports whether the cluster has removed the node, or has begun to.
+func isRemoved(mbr *member.Member) bool {
+	m := mbr.Raft.Map()
+	return mbr.HasEnded() || (m != nil && !member.IsStaying(m, mbr.Record.Node))
+}
+
 // chooseReplicas runs step 1. A node that others have removed keeps all its replicas.
 func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, error) {
 	var keep []partition.ID
-	m := mbr.Raft.Map()
-	if mbr.HasEnded() || (m != nil && !member.IsStaying(m, mbr.Record.Node)) {
+	if isRemoved(mbr) {
 		replicas, err := store.Replicas(mbr.Record.Generation)
 		if err != nil {
 			return nil, fmt.Errorf("list the replicas: %w", err)
@@ -109,6 +122,7 @@ func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, e
 		return keep, nil
 	}
 
+	m := mbr.Raft.Map()
 	if m == nil {
 		return nil, fmt.Errorf("%w: the node has no partition map yet", partition.ErrUnavailable)
 	}
@@ -122,7 +136,7 @@ func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, e
 
 // finishLeave runs steps 2 to 8.
 func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) error {
-	if err := mbr.RequestRemoval(ctx, client); err != nil {
+	if err := n.requestRemoval(ctx, client, mbr); err != nil {
 		if ctx.Err() != nil {
 			return member.ErrClosed // the next start resumes the leave
 		}
@@ -131,8 +145,6 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 
 	switch err := n.waitUntilRemoved(ctx, mbr); {
 	case errors.Is(err, member.ErrCancelled):
-		n.cancelledLeaves.Add(1)
-		n.log.Info("the leave was cancelled; this node stays in its cluster")
 		return n.abortLeave(mbr, err)
 	case errors.Is(err, member.ErrRecovered):
 		return err
@@ -155,6 +167,16 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 	return nil
 }
 
+// requestRemoval runs step 2.
+func (n *Node) requestRemoval(ctx, client context.Context, mbr *member.Member) error {
+	if n.state.Get().Leave.Retire && !isRemoved(mbr) {
+		if err := n.shedClients(ctx); err != nil {
+			return err
+		}
+	}
+	return mbr.RequestRemoval(ctx, client)
+}
+
 // waitUntilRemoved runs step 3.
 func (n *Node) waitUntilRemoved(ctx context.Context, mbr *member.Member) error {
 	var watching sync.WaitGroup
@@ -167,6 +189,11 @@ func (n *Node) waitUntilRemoved(ctx context.Context, mbr *member.Member) error {
 
 // abortLeave rolls back a leave that was refused or cancelled, and returns cause.
 func (n *Node) abortLeave(mbr *member.Member, cause error) error {
+	if errors.Is(cause, member.ErrCancelled) {
+		n.cancelledLeaves.Add(1)
+		n.log.Info("the leave was cancelled; this node stays in its cluster")
+	}
+
 	if err := n.state.Update(func(s *datadir.State) { s.Leave = nil }); err != nil {
 		return err
 	}
@@ -199,7 +226,7 @@ func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep fu
 		return err
 	}
 	n.deleteRaft(old.Record.Generation)
-	n.log.Info("left the cluster; this node is standalone", "former_cluster", old.Record.Cluster)
+	n.log.Info("left the cluster; this node is standalone", "former_cluster", old.Record.Cluster, "retired", n.retiredErr() != nil)
 
 	if s.Merge != nil {
 		// The node was removed during its merge. It merges the rest into its own cluster.
@@ -233,10 +260,13 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 	}
 
 	s := n.state.Get()
-	alone := s.Leave.Alone
+	alone, retire := s.Leave.Alone, s.Leave.Retire
 	stamp = highestStamp(stamp, replicas)
 	kept := keptOrigins(old.Cluster, m, stamp, replicas, func(c *storage.Replica) bool { return s.Merge == nil && mbr.KeepsReplica(c.Partition) })
 	s = standaloneState(s, n.clock, settings, stamp, version)
+	if retire {
+		s.Retired = s.Membership.Cluster
+	}
 	if err := n.store.MoveReplicas(old.Generation, s.LastGeneration, kept, standaloneMeta(s, !alone)); err != nil {
 		return datadir.State{}, fmt.Errorf("keep this node's replicas: %w", err)
 	}

@@ -68,6 +68,12 @@ func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
 			return nil
 		}
 
+		select {
+		case n.cancelShedding <- struct{}{}: // the cluster has not heard of the leave yet
+			outcome = partition.ErrUnknown
+		default:
+		}
+
 		proposed, err := mbr.CancelRemoval(ctx)
 		if err != nil {
 			return err

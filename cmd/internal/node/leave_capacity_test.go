@@ -101,7 +101,7 @@ func TestForgetSucceedsWithoutSpace(t *testing.T) {
 func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m, keys, setFree := c.startWithDisks("a", "b", "c", "d")
-		if err := c.node("d").state.Update(func(s *datadir.State) { s.Leave = new(datadir.LeaveIntent) }); err != nil {
+		if err := c.node("d").state.Update(func(s *datadir.State) { s.Leave = &datadir.LeaveIntent{Retire: true} }); err != nil {
 			t.Fatal(err)
 		}
 		m.kill(m.names)
@@ -121,6 +121,7 @@ func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 			return nil
 		})
 		c.putAll("a", keys, "new")
+		c.connect("d").expectServed(false)
 
 		setFree(roomyDisk) // the estimate sees the space at once, placement only after the nodes raise their limits
 		c.awaitNotReady("d", "lack room for")

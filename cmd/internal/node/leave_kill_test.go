@@ -38,6 +38,27 @@ func TestLeaveOfTwoSurvivesKillAtAnyStep(t *testing.T) {
 	}.run(t, is("the leaver", "a"), is("the other", "b"), is("both", "a", "b"))
 }
 
+func TestRetirementSurvivesKillAtAnyStep(t *testing.T) {
+	data := make(map[string]string)
+	var left <-chan error
+	scenario{
+		nodes:         "abc",
+		actor:         "c",
+		retireOnLeave: true,
+		before: func(m *machines) {
+			m.gather(m.names...)
+			m.fill("b", data, numbered("k", 12)...)
+			left = m.c.beginLeave("c")
+			time.Sleep(shedDuration - time.Millisecond) // otherwise most steps would be heartbeats
+		},
+		change: func(*machines) { <-left },
+		after: func(m *machines) {
+			m.c.expectPeers("a", "b")
+			m.expectLeftOrStayed("c", data, m.names...)
+		},
+	}.run(t, is("the leaver", "c"), is("everybody", "a", "b", "c"))
+}
+
 // leave has a node leave, or try to.
 func (m *machines) leave(name string) {
 	ctx, cancel := timeout(5 * time.Minute)
@@ -56,6 +77,10 @@ func (m *machines) expectLeftOrStayed(leaver string, data map[string]string, all
 		return
 	}
 	m.expectCluster(data, stay...)
+	if m.retireOnLeave {
+		c.expectRetired(leaver)
+		c.standAlone(leaver)
+	}
 	kept := c.keys(leaver)
 	for _, key := range kept {
 		c.expect(key, data[key], leaver)

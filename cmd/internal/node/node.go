@@ -57,6 +57,7 @@ type Node struct {
 	backupLock  chan struct{}                 // held by RecordBackupOf
 
 	cancelledLeaves  atomic.Uint64                         // count since the start
+	cancelShedding   chan struct{}                         // unbuffered; shedClients receives from it
 	stalledLeave     atomic.Pointer[error]                 // why the running leave cannot finish; nil if it can
 	mergeConflicts   atomic.Pointer[status.MergeConflicts] // nil if no join by discovery has had conflicts
 	warnOutdatedOnce sync.Once                             // for the warning about outdated flags
@@ -134,6 +135,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		done:     make(chan struct{}),
 	}
 	n.backupLock = make(chan struct{}, 1)
+	n.cancelShedding = make(chan struct{})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.changes = changeLock{
 		token: make(chan struct{}, 1), ctx: n.ctx, wg: &n.wg,
@@ -235,7 +237,7 @@ func (n *Node) open(ctx context.Context) error {
 		mbr.KeepOnly(s.Leave.Keep)
 	}
 
-	n.table = &table{gate: n.gate, merger: n.merger.Load}
+	n.table = &table{gate: n.gate, merger: n.merger.Load, isRetiredIn: n.isRetiredIn}
 	n.server = n.newHTTPServer()
 	return nil
 }

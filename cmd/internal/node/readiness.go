@@ -19,7 +19,7 @@ func (n *Node) Serving() error {
 	if m := mbr.Raft.Map(); m != nil && mbr.Quorum.CountUnserved(m) == len(m.Table) {
 		return fmt.Errorf("%w: %s", partition.ErrUnavailable, mbr.Quorum.Problem())
 	}
-	return nil
+	return n.retiredErr()
 }
 
 var (

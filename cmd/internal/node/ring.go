@@ -50,12 +50,12 @@ func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
 // Raft returns what /dht/raft shows.
 func (n *Node) Raft() any { return n.membership().Raft.Status() }
 
-// servedRing is Ring for clients. It is nil while the node looks for its cluster, because a client that learned the ID
-// of the node's own empty one would expect that from then on.
+// servedRing is Ring for clients. It is nil while the node looks for its cluster or is retired, because a client that
+// learned the ID of the node's own cluster of one would expect that from then on.
 func (n *Node) servedRing() *partition.Map {
 	m := n.Ring()
 	isAlone := m != nil && len(m.Peers) == 1 // cheaper than the reason, and this is on the request path
-	if isAlone && n.gate.isDiscovering(n.membership()) {
+	if isAlone && (n.isRetiredIn(m.Cluster) || n.gate.isDiscovering(n.membership())) {
 		return nil
 	}
 	return m

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -103,9 +104,10 @@ type scenario struct {
 	actor string        // the node that runs change
 	down  time.Duration // how long killed nodes stay down; downTime
 	// replaceAfter is Config.ReplaceAfter of all nodes. A join is given up after this time.
-	replaceAfter time.Duration
-	before       func(*machines)
-	change       func(*machines)
+	replaceAfter  time.Duration
+	retireOnLeave bool
+	before        func(*machines)
+	change        func(*machines)
 	// after checks the result, when the dead nodes have started again and have nothing left to do.
 	after func(*machines)
 }
@@ -172,6 +174,7 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 		names := strings.Split(s.nodes, "")
 		m := newMachines(c, dir, names...)
 		m.replaceAfter = s.replaceAfter
+		m.retireOnLeave = s.retireOnLeave
 		crash := newCrashPoint(m)
 		for _, name := range names {
 			m.open(name)
@@ -216,7 +219,7 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 		c.awaitDone(names)
 		for _, name := range names {
 			c.eventually(time.Minute, "ready, or alone after a leave", func() error {
-				if err := c.node(name).Ready(); err != ErrLeft {
+				if err := c.node(name).Ready(); !errors.Is(err, ErrLeft) {
 					return err
 				}
 				return nil

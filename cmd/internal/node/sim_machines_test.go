@@ -22,8 +22,9 @@ type machines struct {
 	names []string
 	dir   string // of Raft's directories, which are on this machine's disk
 
-	replaceAfter time.Duration // of all nodes; 0: the default
-	coldReads    bool          // as in world
+	replaceAfter  time.Duration // of all nodes; 0: the default
+	retireOnLeave bool          // of all nodes
+	coldReads     bool          // as in world
 
 	mu    sync.Mutex
 	disks map[string]*disk
@@ -100,6 +101,7 @@ func (m *machines) tryOpen(name string, options ...func(*Config)) error {
 	disk := func(cfg *Config) {
 		cfg.DataDir, cfg.FS, cfg.ReplaceAfter = filepath.Join(m.dir, name), d.fs(), m.replaceAfter
 		cfg.AwaitSync, cfg.WrapRaftCommit = d.syncWALs, d.commitRaft
+		cfg.RetireOnLeave = m.retireOnLeave
 		if m.coldReads {
 			cfg.FS, cfg.StoreMemory = cold, 3<<20
 		}

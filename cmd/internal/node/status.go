@@ -42,7 +42,10 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	}
 
 	s := diagnosis.OfCluster(o, mayRead)
-	if n.departed.appliesTo(mbr.Record.Cluster) {
+	switch {
+	case n.isRetiredIn(mbr.Record.Cluster):
+		s.Summary = n.cfg.Name + " is retired, so no key can be read or written here"
+	case n.departed.appliesTo(mbr.Record.Cluster):
 		s.Summary = "only the keys that " + n.cfg.Name + " has kept can be read and written"
 	}
 	return s

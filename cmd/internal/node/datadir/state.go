@@ -33,6 +33,9 @@ type State struct {
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
 	// Founded is the cluster that this node has bootstrapped under --bootstrap-expect, if any.
 	Founded partition.ClusterID `json:"founded,omitempty"`
+	// Retired is the cluster of one that the last leave with LeaveIntent.Retire has created. An older release drops both
+	// fields at its start, and serves. So the node is then like any that has left under that release.
+	Retired partition.ClusterID `json:"retired,omitempty"`
 	// Legacy is true if the directory was upgraded from the legacy format. See node.Config.enforced.
 	Legacy bool `json:"first_release,omitempty"`
 	// IgnoresComments is true once comments in the secret file count as no secrets. An older release drops the field at
@@ -55,8 +58,9 @@ type JoinIntent struct {
 
 // LeaveIntent is an unfinished leave.
 type LeaveIntent struct {
-	Keep  []partition.ID `json:"keep"`            // partitions whose replicas the node keeps
-	Alone bool           `json:"alone,omitempty"` // the node will be used alone; see node.departed
+	Keep   []partition.ID `json:"keep"`             // partitions whose replicas the node keeps
+	Alone  bool           `json:"alone,omitempty"`  // the node will be used alone; see node.departed
+	Retire bool           `json:"retire,omitempty"` // the node will refuse requests for keys
 }
 
 // Meta returns the state as metadata of the store, for a batch that changes replicas together with it.
