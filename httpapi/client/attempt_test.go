@@ -48,6 +48,18 @@ func callBatch(ctx context.Context, c *client.Client) error {
 	return firstError(c.Batch(ctx, slices.Values([]record.Operation{{Record: record.Record{Key: "k"}}})))
 }
 
+func gets(keys ...string) iter.Seq[record.Operation] {
+	var operations []record.Operation
+	for _, key := range keys {
+		operations = append(operations, record.Operation{Op: "get", Record: record.Record{Key: key}})
+	}
+	return slices.Values(operations)
+}
+
+func callGets(ctx context.Context, c *client.Client) error {
+	return firstError(c.Batch(ctx, gets("k")))
+}
+
 // forEachCall runs a test for each of the calls, with machines of its own.
 func forEachCall(t *testing.T, calls map[string]clientCall, test func(*testing.T, *machines, clientCall)) {
 	for name, call := range calls {
@@ -74,7 +86,7 @@ func (m *machine) freezeAtNextKey() {
 
 func TestRepeatableCallLeavesSilentNode(t *testing.T) {
 	calls := map[string]clientCall{
-		"get": callGet, "wait": callWait, "add": callAdd, "lock": callLock,
+		"get": callGet, "wait": callWait, "add": callAdd, "lock": callLock, "gets": callGets,
 		"list":  func(ctx context.Context, c *client.Client) error { return firstError(c.List(ctx, client.Listing{})) },
 		"watch": func(ctx context.Context, c *client.Client) error { return firstError(c.Watch(ctx, client.Watching{})) },
 		"renew": func(ctx context.Context, c *client.Client) error {

@@ -3,8 +3,11 @@ package client
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"net/http"
 	"time"
@@ -25,7 +28,8 @@ const maxMergedGets = 64
 // rounded up to whole seconds.
 //
 // An error ends the sequence. With ErrUnknown, the operations that Batch had consumed but not yet yielded a result
-// for may have taken effect. With ErrNotDone, none of them has.
+// for may have taken effect. With ErrNotDone, none of them has. A batch of gets is a read: if its node fails, another
+// one gets the remaining keys.
 func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
 	return c.session().batch(ctx, operations)
 }
@@ -38,11 +42,13 @@ func (s session) batch(ctx context.Context, operations iter.Seq[record.Operation
 		sent := 0
 		send := func() bool {
 			batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body.Bytes()}
+			batch.readOnly = onlyGets
 			batch.isFewGets = onlyGets && len(keys) <= maxMergedGets
-			ok := s.sendBatch(ctx, batch, keys, sent, yield)
+			ok := s.sendBatch(ctx, &batchRequest{call: batch, keys: keys, before: sent, yield: yield})
 			sent += len(keys)
 			body.Reset()
 			keys = keys[:0]
+			onlyGets = true
 			return ok
 		}
 
@@ -78,46 +84,79 @@ func writeLine(out *bufio.Writer, o record.Operation) {
 	out.Flush()
 }
 
-// sendBatch sends one request, whose lines have these keys, and yields the results. before is the number of lines
-// in earlier requests. It returns false if the sequence must end.
-func (s session) sendBatch(ctx context.Context, batch call, keys []string, before int, yield func(record.Answer, error) bool) bool {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+// batchRequest is one request of a batch. It shrinks to the lines whose results are still to come.
+type batchRequest struct {
+	call
+	keys   []string // of the lines in the body
+	before int      // how many lines of the batch precede them
+	yield  func(record.Answer, error) bool
+}
 
-	resp, err := s.open(ctx, batch)
-	if err != nil {
-		yield(record.Answer{}, err)
-		return false
+var errCallerStopped = errors.New("the caller wants no more results")
+
+// sendBatch sends one request, and yields the results. It returns false if the sequence must end.
+func (s session) sendBatch(ctx context.Context, batch *batchRequest) bool {
+	var writeErr error // the retrier must not see it, because a write ends with its first response
+	r := s.newRetrier(&batch.call)
+	err := r.run(ctx, func(_ context.Context, a *attempt) error {
+		resp, err := a.send()
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+
+		if batch.isWrite() {
+			writeErr = batch.yieldResults(resp.Body)
+			return nil
+		}
+
+		pending := len(batch.keys)
+		err = batch.yieldResults(resp.Body)
+		if len(batch.keys) < pending {
+			r.start = time.Now() // a slow caller must not use up the time for retries
+		}
+		return err
+	})
+
+	err = cmp.Or(err, writeErr)
+	if err != nil && !errors.Is(err, errCallerStopped) {
+		batch.yield(record.Answer{}, err)
 	}
-	defer resp.Body.Close()
+	return err == nil
+}
 
-	in := bufio.NewReader(resp.Body)
-	for _, key := range keys {
+// yieldResults yields the results in a response, and drops their lines from the request.
+func (b *batchRequest) yieldResults(response io.Reader) error {
+	in := bufio.NewReader(response)
+	lineOffset := b.before
+	for _, key := range b.keys {
 		text, err := lines.Read(in)
 		var a record.Answer
 		if err == nil {
 			a, err = record.ParseAnswer(text)
 		}
 		if err != nil {
-			yield(a, batch.fail(fmt.Errorf("read the response: %w", err), true))
-			return false
+			return b.fail(fmt.Errorf("read the response: %w", err), true)
 		}
 		if a.Ended {
-			yield(record.Answer{}, lineError("POST /db", &a))
-			return false
+			return lineError(b.name(), &a)
 		}
 
 		if a.Line != 0 {
-			a.Line += before
+			a.Line += lineOffset
 		}
 		if a.Key == "" {
 			a.Key = key // the node does not parse a line that is too long
 		}
-		if !yield(a, nil) {
-			return false
+		if !b.yield(a, nil) {
+			return errCallerStopped
 		}
+
+		_, b.body, _ = bytes.Cut(b.body, []byte("\n"))
+		b.keys = b.keys[1:]
+		b.before++
 	}
 
 	_, _ = in.Discard(1) // reach EOF, so that the connection can be reused
-	return true
+	return nil
 }

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"slices"
@@ -90,4 +91,66 @@ func TestBatchRoundsTTLUp(t *testing.T) {
 	if want := `{"key":"k","ttl":2}` + "\n"; got.body != want {
 		t.Errorf("sent %q, want %q", got.body, want)
 	}
+}
+
+// brokenResponses are the ways in which the response to a batch can end after its first result.
+var brokenResponses = map[string]string{
+	"the node stops":       `{"status":200}` + "\n" + `{"status":503,"ended":true,"line":2}` + "\n",
+	"the connection stops": `{"status":200}` + "\n" + `{"status":`,
+}
+
+func TestBatchOfGetsResumesAtAnotherNode(t *testing.T) {
+	for name, broken := range brokenResponses {
+		simulated(t, func(t *testing.T) {
+			var rest []byte
+			first := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, broken) })
+			second := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/db" {
+					rest, _ = io.ReadAll(r.Body)
+				}
+				io.WriteString(w, `{"status":200}`+"\n"+`{"status":403,"line":2}`+"\n")
+			})
+
+			var got []string
+			for a, err := range newClient(t, first.Address(), second.Address()).Batch(t.Context(), gets("a", "b", "c")) {
+				mustSucceed(t, err)
+				got = append(got, fmt.Sprint(a.Key, a.Line))
+				time.Sleep(2 * time.Minute)
+			}
+
+			if want := []string{"a0", "b0", "c3"}; !slices.Equal(got, want) {
+				t.Errorf("%s: got the keys and lines %v, want %v", name, got, want)
+			}
+			if want := `{"op":"get","key":"b"}` + "\n" + `{"op":"get","key":"c"}` + "\n"; string(rest) != want {
+				t.Errorf("%s: the second node got %q, want %q", name, rest, want)
+			}
+		})
+	}
+}
+
+func TestBatchWithWriteIsNotResumed(t *testing.T) {
+	for name, broken := range brokenResponses {
+		withMachines(t, func(t *testing.T, m *machines) {
+			c := m.clientAtA()
+			m.a.set(ailment{keys: func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, broken) }})
+
+			var last error
+			for _, err := range c.Batch(t.Context(), slices.Values([]record.Operation{{Op: "get"}, {Op: "delete"}, {Op: "get"}})) {
+				last = err
+			}
+
+			if last == nil {
+				t.Errorf("%s: got no error", name)
+			}
+			m.b.expect(t, "/db", 0)
+		})
+	}
+}
+
+func TestFailedBatchOfGetsIsNotDone(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(ailment{down: true})
+
+		expectKind(t, "gets", callGets(t.Context(), m.network.Client(m.a.address)), client.ErrNotDone)
+	})
 }
