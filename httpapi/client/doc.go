@@ -30,9 +30,10 @@
 // [ErrUnknown]. A Client retries a write only if it certainly had no effect, or is idempotent. Otherwise it returns
 // ErrUnknown and leaves the decision to its caller. Error.Code tells the reasons apart.
 //
-// Transactions, adds, locks and conditional writes are made idempotent by a random Idempotency-Key, and so are all puts and
-// deletes with [Client.RetryAllWrites]. They are retried for a minute and take effect once, so the failure of a node
-// is only a pause. This needs feature level 5 (9 for locks and renewals), and does not cover Batch or [Condition.Wait].
+// Transactions, adds, locks and conditional writes are made idempotent by a random Idempotency-Key, and so are all puts,
+// deletes and renewals with [Client.RetryAllWrites]. They are retried for a minute and take effect once, so the failure of
+// a node is only a pause. This needs feature level 5 (9 for locks and renewals), and does not cover the writes of a Batch,
+// or [Condition.Wait].
 //
 // With a single address, a Client retries only a write with an idempotency key whose outcome is unknown, and in the
 // long-running methods: Wait, Lock, Watch, Backup and Restore. A repeatable call that gets no answer also tries a new
@@ -43,12 +44,15 @@ package client
 //
 //	Client      The API. It builds a call (call.go), which says whether it may be repeated, and hands it to a session
 //	            (session.go), which is the Client's settings at that moment.
-//	cluster     Knows the cluster's ID and ring (cluster.go, layout.go), picks a node (routes.go, balance.go), and has the
-//	            only loop that sends a call again (retry.go, hedge.go).
+//	cluster     Knows the cluster's ID and ring (cluster.go, layout.go), picks a node (routes.go, balance.go), and retries
+//	            a call that has failed or is late (retry.go, hedge.go).
 //	node        One address, with its verdict and distance (node.go), and its windows (window.go, hot_keys.go).
 //	connection  One attempt (attempt.go), shared or alone (connection.go). It ends as not sent, unknown, or with a response.
 //
-// They keep these rules:
+// Some operations also send again above that loop. idempotency.go does so when the nodes refuse an idempotency key or have
+// moved to another cluster. Locks, waits and updates ask until they have their result.
+//
+// All keep these rules:
 //
 //  1. A write is sent again only if a late copy can do no harm. retry.go lists those.
 //  2. No attempt is cancelled to save time for another.

@@ -307,6 +307,34 @@ func TestRenewalOutlastsAPauseOfItsOnlyNode(t *testing.T) {
 	})
 }
 
+func TestRetryAllWritesRepeatsRenewalOnlyWhereItsKeyCounts(t *testing.T) {
+	for _, level := range []int{4, 8, 9} {
+		simulated(t, func(t *testing.T) {
+			var executed []string
+			c := fakeRingClient(t, level, func(w http.ResponseWriter, r *http.Request) {
+				if level == 8 && idempotencyKeyIn(r) != "" { // older nodes ignore it
+					w.WriteHeader(http.StatusBadRequest)
+					return
+				}
+				executed = append(executed, idempotencyKeyIn(r))
+				if len(executed) == 1 {
+					panic(http.ErrAbortHandler)
+				}
+				serveKeys(w, r)
+			})
+			c.RetryAllWrites = true
+
+			err := c.Renew(t.Context(), "k", time.Minute, client.Condition{})
+
+			if level < 9 {
+				expectKind(t, "renew", err, client.ErrUnknown)
+			} else if err != nil || executed[0] == "" || executed[0] != executed[1] {
+				t.Errorf("got %v with the idempotency keys %q, want success with the same one twice", err, executed)
+			}
+		})
+	}
+}
+
 func idempotencyKeyIn(r *http.Request) string {
 	if key, ok := strings.CutPrefix(r.Header.Get("DHT-Idempotency"), "key="); ok {
 		return key

@@ -190,15 +190,19 @@ func putCall(key string, value []byte, options PutOptions) call {
 // fails with ErrCondition if condition does not hold or the key does not exist. The other errors are ErrNotDone
 // and ErrUnknown.
 //
-// A renewal with IfVersion is retried if its response is lost. It takes effect once from feature level 9 on.
+// A renewal with IfVersion is retried if its response is lost. It takes effect once from feature level 9 on. From that
+// level on, Client.RetryAllWrites does the same for any other that does not wait.
 func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condition Condition) (err error) {
+	s := c.session()
 	condition.IfPresent = true
 	renewal := renewalCall(key, ttl, condition)
-	if renewal.idempotent {
+
+	// Nodes without transactions would ignore the idempotency key instead of refusing it.
+	if renewal.idempotent || (s.retryAllWrites && !renewal.isLongPoll() && !s.level(ctx).needsUpgrade()) {
 		renewal.idempotencyKey = rand.Text()
-		_, _, err = c.session().fetchTryingKey(ctx, renewal)
+		_, _, err = s.fetchTryingKey(ctx, renewal)
 	} else {
-		_, err = c.session().write(ctx, renewal, condition)
+		_, err = s.write(ctx, renewal, condition)
 	}
 	return err
 }

@@ -262,3 +262,12 @@ func TestRepeatedRequestForLockWaitsOnlyForTheRest(t *testing.T) {
 		expectKind(t, "lock", err, client.ErrCondition)
 	})
 }
+
+// Behind a proxy, the request that is sent as the wait ends may meet a failed node, too.
+func TestTryLockRetriesItsLastRequest(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(inTurn(answerAfter(2*time.Second, http.StatusGatewayTimeout), answerAfter(0, http.StatusBadGateway), serveKeys))
+
+		mustSucceed(t, errorOf(m.network.Client(m.a.address).TryLock(t.Context(), "k", time.Hour, 2*time.Second)))
+	})
+}

@@ -16,14 +16,15 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// This is the only loop that sends a call again. It may do so with any call that was never sent, or that a node has refused
+// This loop sends a call again after a failure. It may do so with any call that was never sent, or that a node has refused
 // with 503 or 421. After no response or another 5xx, it may repeat reads and the writes below. The earlier copy can
 // survive in a kernel, a proxy or a frozen node, and arrive after the call has returned:
 //
 //	write                                      why a late copy is harmless
 //	transaction, add, conditional put or       The cluster has a receipt for its idempotency key, for 5 minutes.
 //	  delete; any with RetryAllWrites
-//	renewal by version; request for a lock     Likewise, from partition.RenewalLevel on.
+//	renewal by version or with                 Likewise, from partition.RenewalLevel on.
+//	  RetryAllWrites; request for a lock
 //	a lock's own renewal                       It asks for the same TTL as all others, and for the holder's version.
 //	opening, renewing or releasing a cut       It changes no key, and views that nobody renews are closed.
 //	the record of a backup                     The cluster keeps the later time.
