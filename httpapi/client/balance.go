@@ -1,17 +1,21 @@
 package client
 
 import (
+	"cmp"
 	"context"
-	"math/rand/v2"
 	"net/http"
 	"slices"
+	"sort"
 	"sync"
 	"time"
+
+	"pipelinedht/httpapi/errcode"
 )
 
-// This file chooses the address for a request that does not go straight to its primary. A Client stays at one node for
-// as long as that is well. Instances of a service all have the same list of addresses, so each moves to a random near
-// one early on. Otherwise the first node would carry them all, and its failure would strike them all.
+// This file chooses the address for a request that does not go straight to its primary. Instances of a service all have
+// the same list of addresses. If they kept its order, the first node would carry them all, and a rolling restart would
+// sweep them from node to node together. So each Client soon sorts the list into an order of its own, near nodes first. It
+// stays at the first for as long as that is well, and returns there after a failure.
 
 const (
 	// spreadAfter tells a service from a short program, which should not pay for a connection to each node.
@@ -52,43 +56,110 @@ func (c *cluster) mayLeaveSickNode() bool {
 	return isDue && c.leftSick.CompareAndSwap(last, new(time.Now()))
 }
 
-// spreadIfDue starts the spreading in the background, once, at a call that comes spreadAfter the first.
+// spreadIfDue starts the spreading in the background when its time has come. Only calls and watches look at the time, so
+// that an idle Client sends nothing.
 func (c *cluster) spreadIfDue(id string) {
-	first := c.firstCall.Load()
-	if first == nil {
-		c.firstCall.Store(new(time.Now()))
-	} else if !c.hasSpread.Load() && id != anyCluster && time.Since(*first) >= spreadAfter && !c.hasSpread.Swap(true) {
+	due := c.spreadAt.Load()
+	if due == nil {
+		c.planSpreading()
+		return
+	}
+	if id == anyCluster || time.Now().Before(*due) {
+		return
+	}
+
+	if c.spreadAt.CompareAndSwap(due, new(time.Now().Add(avoidTime))) { // so that no other call starts it, too
 		go c.spread(c.pool.probeContext(), id)
 	}
 }
 
-// spread moves to a random node that is well and ready in the cluster, and about as near as the nearest of those. It
-// leaves out the addresses before the current one, which have already failed.
+// planSpreading sets the time of the first spreading, or of another one if the Client has had to leave its first node.
+func (c *cluster) planSpreading() {
+	if c.parent != nil {
+		return // only a fork's own goroutine may change its rotation
+	}
+
+	if !c.hasSpread.Load() {
+		c.spreadAt.CompareAndSwap(nil, new(time.Now().Add(spreadAfter)))
+	} else if c.current() != c.nodeAt(0) {
+		c.spreadAt.CompareAndSwap(nil, new(time.Now().Add(avoidTime)))
+	}
+}
+
+// spread sorts the rotation, and moves to its first node that is well and ready in the cluster.
 func (c *cluster) spread(ctx context.Context, id string) {
-	from := c.turn.Load()
-	nodes := slices.Clone(c.nodes()[int(from)%len(c.nodes()):])
+	defer c.spreadAt.Store(nil)
+
+	from := c.current()
+	candidates := c.nodes()
+	if !c.hasSpread.Swap(true) {
+		candidates = candidates[slices.Index(candidates, from):] // the earlier addresses have only just failed
+	}
+	fit := probeFitness(ctx, candidates, id)
+
+	order := inOwnOrder(c.nodes())
+	first := slices.IndexFunc(order, func(n *node) bool { return slices.Contains(fit, n) })
+	to := c.current()
+	if first >= 0 && to == from { // unless a failure has moved the Client meanwhile
+		to = order[first]
+	}
+	c.rotation.Store(&order)
+	c.turnTo(to)
+}
+
+// probeFitness measures the round trips of nodes, and returns those that are well and ready in a cluster.
+func probeFitness(ctx context.Context, nodes []*node, id string) []*node {
+	fit := make([]*node, len(nodes))
 	var probes sync.WaitGroup
 	for i, n := range nodes {
 		probes.Go(func() {
 			n.get(ctx, readyPath) // its round trip may include the handshakes
 			status, header := n.get(ctx, readyPath)
-			if status != http.StatusOK || header.Get(clusterHeader) != id || n.verdict() != nodeWell {
-				nodes[i] = nil
+			if status == http.StatusOK && header.Get(clusterHeader) == id && n.verdict() == nodeWell {
+				fit[i] = n
 			}
 		})
 	}
 	probes.Wait()
+	return slices.DeleteFunc(fit, func(n *node) bool { return n == nil })
+}
 
-	nearest := probeTimeout
+// inOwnOrder returns the nodes by distance, and those that are about as near by rank. Nodes that have never responded come
+// last, and keep their order.
+func inOwnOrder(nodes []*node) []*node {
+	const unknown = noTimeout
+	distance := make(map[*node]time.Duration) // a copy, because responses change the round trips meanwhile
 	for _, n := range nodes {
-		if n != nil {
-			nearest = min(nearest, n.roundTrip.get())
-		}
+		distance[n] = cmp.Or(n.roundTrip.get(), unknown)
 	}
-	for _, i := range rand.Perm(len(nodes)) {
-		if nodes[i] != nil && nodes[i].roundTrip.get() <= nearFactor*nearest+nearSlack {
-			c.turn.CompareAndSwap(from, from+uint32(i)) // unless a failure has moved the Client meanwhile
-			return
+	order := slices.Clone(nodes)
+	slices.SortStableFunc(order, func(a, b *node) int { return cmp.Compare(distance[a], distance[b]) })
+
+	for rest := order; len(rest) > 0 && distance[rest[0]] != unknown; {
+		limit := nearFactor*distance[rest[0]] + nearSlack
+		near := sort.Search(len(rest), func(i int) bool { return distance[rest[i]] > limit })
+		slices.SortFunc(rest[:near], func(a, b *node) int { return cmp.Compare(a.rank, b.rank) })
+		rest = rest[near:]
+	}
+	return order
+}
+
+// spreadWatch accompanies one connection of a fork's watch, and returns the function to call when that ends. A connection
+// that lasts makes the Client measure its nodes, even if it makes no calls. The watch then resumes at the top of the Client's
+// own order. After any other it goes on in turn, so that two bad nodes cannot keep it between them.
+func (s session) spreadWatch() (ended func(error)) {
+	c := s.cluster
+	if len(c.parent.nodes()) < 2 {
+		return func(error) {}
+	}
+
+	c.parent.planSpreading()
+	timer := time.AfterFunc(spreadAfter, func() { c.parent.spreadIfDue(s.targetCluster()) })
+	return func(err error) {
+		hasLasted := !timer.Stop()
+		if hasLasted && !hasCode(err, errcode.NodesMissing) { // a node takes seconds to find that it has no quorum
+			c.rotation.Store(new(inOwnOrder(c.nodes())))
+			c.turn.Store(0)
 		}
 	}
 }
@@ -99,6 +170,6 @@ func (c *cluster) followParent(id string) {
 		return
 	}
 	if known := c.parent.id.Load(); known != nil && *known == id && id != anyCluster {
-		c.turnTo(c.parent.nodeAt(c.parent.turn.Load()))
+		c.turnTo(c.parent.current())
 	}
 }

@@ -1,12 +1,17 @@
 package client_test
 
 import (
+	"context"
+	"fmt"
 	"net/http"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/partition/notify"
 )
 
 func TestClientsSpreadOverNearNodesOfTheirCluster(t *testing.T) {
@@ -42,6 +47,109 @@ func TestClientsSpreadOverNearNodesOfTheirCluster(t *testing.T) {
 			})
 		})
 	}
+}
+
+// clientsAfterRollingRestart runs programs on six near nodes and two far ones, and restarts the near ones in the order of the
+// list. Each program reports the nodes that serve it. The result is how many are at each node a minute later.
+func clientsAfterRollingRestart(m *machines, programs int, program func(c *client.Client, servedBy func(address string))) (near, far []int) {
+	const nearNodes = 6
+	all := m.grow(nearNodes + 2)
+	var stops []context.CancelFunc
+	start := func(one *machine, delay time.Duration) {
+		running, stop := context.WithCancel(m.t.Context())
+		stops = append(stops, stop)
+		one.set(ailment{delay: delay, keys: func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", one.address)
+			if !r.URL.Query().Has("watch") {
+				serveKeys(w, r)
+				return
+			}
+			for isUp := true; isUp; isUp = notify.Sleep(running, 15*time.Second) {
+				fmt.Fprintf(w, `{"event":"synced","id":%q}`+"\n", one.address)
+				http.NewResponseController(w).Flush()
+			}
+		}})
+	}
+	for i, one := range all {
+		start(one, time.Duration(i/nearNodes)*50*time.Millisecond)
+	}
+
+	var positions sync.Map
+	for i := range programs {
+		go program(m.clientOf(all), func(address string) { positions.Store(i, address) })
+	}
+	for i, one := range all[:nearNodes] {
+		time.Sleep(15 * time.Second)
+		one.set(ailment{down: true})
+		stops[i]()
+		time.Sleep(6 * time.Second)
+		start(one, 0)
+	}
+	time.Sleep(time.Minute)
+
+	counts := make([]int, len(all))
+	for _, address := range positions.Range {
+		counts[slices.IndexFunc(all, func(one *machine) bool { return one.address == address })]++
+	}
+	return counts[:nearNodes], counts[nearNodes:]
+}
+
+// Each client draws its order, so the limits are ones that chance exceeds less than once in a million runs. With -v, this
+// prints the shares.
+func TestClientsStaySpreadThroughRollingRestart(t *testing.T) {
+	const clients = 60
+	expectSpread := func(t *testing.T, near, far []int, limit int) {
+		t.Helper()
+		t.Logf("the busiest node has %d %% of the clients: %v", 100*slices.Max(near)/clients, near)
+		if slices.Max(near) > limit || slices.Max(far) > 0 {
+			t.Errorf("the near nodes have %v clients and the far ones %v, want at most %d and none", near, far, limit)
+		}
+	}
+
+	t.Run("calls", func(t *testing.T) {
+		withMachines(t, func(t *testing.T, m *machines) {
+			near, far := clientsAfterRollingRestart(m, clients, func(c *client.Client, servedBy func(string)) {
+				for notify.Sleep(t.Context(), 4*time.Second) { // too few calls to learn the routes
+					if value, err := c.Get(t.Context(), "k"); err == nil {
+						servedBy(value.MediaType)
+					}
+				}
+			})
+			expectSpread(t, near, far, 32)
+		})
+	})
+	t.Run("watches", func(t *testing.T) {
+		withMachines(t, func(t *testing.T, m *machines) {
+			near, far := clientsAfterRollingRestart(m, clients, func(c *client.Client, servedBy func(string)) {
+				for e := range c.Watch(t.Context(), client.Watching{}) {
+					servedBy(e.ID)
+				}
+			})
+			expectSpread(t, near, far, 40)
+		})
+	})
+}
+
+func TestClientReturnsToItsFirstNodeOnceThatIsReady(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		readForTwoMinutes := func() {
+			for range 12 {
+				m.read(c, 1)
+				time.Sleep(10 * time.Second)
+			}
+		}
+
+		m.a.set(ailment{cluster: "2"})
+		readForTwoMinutes()
+		m.a.expect(t, "/db", 1)
+
+		m.a.set(ailment{})
+		readForTwoMinutes()
+		m.b.set(ailment{})
+		readForTwoMinutes()
+		m.b.expect(t, "/", 0)
+	})
 }
 
 func TestClientLeavesSickNode(t *testing.T) {

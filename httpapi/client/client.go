@@ -17,8 +17,8 @@ type Client struct {
 	// Waits, if not nil, is called when Watch, Backup or Restore is held up, with the reason: a node's error, or
 	// that no node responds. They keep retrying for a minute, and a watch for as long as the quorum is lost.
 	Waits func(error)
-	// RetryAllWrites gives an idempotency key to puts and deletes without a condition, too, so that they are retried
-	// when their outcome is unknown. The cluster stores a receipt for each for some minutes, so they cost more.
+	// RetryAllWrites gives an idempotency key to puts, deletes and renewals without a condition, too, so that they are
+	// retried when their outcome is unknown. The cluster stores a receipt for each for some minutes, so they cost more.
 	RetryAllWrites bool
 	// DisableMerging gives each call in flight a connection of its own, with plain HTTP, and holds none back in an overload.
 	DisableMerging bool
@@ -51,12 +51,7 @@ func New(address string, more ...string) *Client {
 	}
 
 	tlsCfg, err := tlsConfig()
-	p := newPool(seeds, tlsCfg, err)
-	nodes := make([]*node, len(seeds))
-	for i, seed := range seeds {
-		nodes[i] = p.node(scheme, seed)
-	}
-	return &Client{Token: getenv("DHT_TOKEN"), cluster: newCluster(nodes...)}
+	return &Client{Token: getenv("DHT_TOKEN"), cluster: newPool(seeds, tlsCfg, err).seedCluster(scheme)}
 }
 
 // urlZone is how a URL escapes the "%" before an IPv6 zone, as in http://[fe80::1%25eth0]:9876 (RFC 6874).

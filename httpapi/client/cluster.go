@@ -21,7 +21,7 @@ import (
 type cluster struct {
 	pool     *pool
 	home     *node                   // takes the calls about one node, such as Leave
-	rotation atomic.Pointer[[]*node] // never empty, and only a fork changes it
+	rotation atomic.Pointer[[]*node] // never empty; balance.go sorts it, and a fork adds members
 	turn     atomic.Uint32           // selects the current node, and rises when that fails
 	parent   *cluster                // that a fork was made from
 
@@ -30,8 +30,8 @@ type cluster struct {
 	reading    chan struct{}             // held while a write reads the ring; a mutex that it can give up on
 	keyRefused atomic.Pointer[time.Time] // when the cluster last refused an idempotency key: see fetchTryingKey
 
-	hedges    chan struct{} // see maxHedgedCalls
-	firstCall atomic.Pointer[time.Time]
+	hedges    chan struct{}             // see maxHedgedCalls
+	spreadAt  atomic.Pointer[time.Time] // nil unless a spreading is planned or runs
 	hasSpread atomic.Bool
 	leftSick  atomic.Pointer[time.Time] // when a call last moved on from a sick node
 
@@ -51,6 +51,8 @@ func (c *cluster) nodeAt(turn uint32) *node {
 	nodes := c.nodes()
 	return nodes[turn%uint32(len(nodes))]
 }
+
+func (c *cluster) current() *node { return c.nodeAt(c.turn.Load()) }
 
 // turnTo makes a node the current one, if it is in the rotation.
 func (c *cluster) turnTo(n *node) {
@@ -167,7 +169,7 @@ func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 		nodes := s.cluster.searchOrder(s.cluster.turn.Load())
 		results := make(chan readiness, len(nodes))
 
-		share := s.cluster.timePerNode(patienceOf(ctx, noTimeout))
+		share := timePerNode(patienceOf(ctx, noTimeout), len(nodes))
 		hasHeard := false
 		for asked, ended := 0, 0; ended < len(nodes); asked++ {
 			if asked < len(nodes) {

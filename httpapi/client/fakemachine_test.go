@@ -52,6 +52,32 @@ func withMachines(t *testing.T, test func(t *testing.T, m *machines)) {
 	})
 }
 
+// grow adds machines until there are so many, and returns them all.
+func (m *machines) grow(size int) []*machine {
+	all := []*machine{m.a, m.b, m.c}
+	for len(all) < size {
+		one := new(machine)
+		one.address = m.network.Serve(one)
+		all = append(all, one)
+	}
+	return all
+}
+
+// clientOf returns a Client that has the addresses of these machines.
+func (m *machines) clientOf(all []*machine) *client.Client {
+	var addresses []string
+	for _, one := range all {
+		addresses = append(addresses, one.address)
+	}
+	return m.network.Client(addresses[0], addresses[1:]...)
+}
+
+func setAll(all []*machine, a ailment) {
+	for _, one := range all {
+		one.set(a)
+	}
+}
+
 // clientAtA returns a Client of a and b that has chosen a, because b was far away then.
 func (m *machines) clientAtA() *client.Client {
 	m.b.set(ailment{delay: 50 * time.Millisecond})

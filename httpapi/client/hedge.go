@@ -20,6 +20,8 @@ import (
 const (
 	// maxCopies is how many attempts of a call may be in flight. That is enough to get past a frozen zone.
 	maxCopies = 5
+	// maxFirstShares lets the first attempt go alone for a third of the deadline, however many addresses there are.
+	maxFirstShares = 3
 	// maxHedgedCalls is how many calls may be hedged at a time while their nodes may just be busy, or their keys locked.
 	// A hedge that helps makes room for the next at once. One that does not keeps its slot for probeAfter, since the node
 	// may still be working on it.
@@ -43,8 +45,7 @@ func (r *retrier) mayHedge() bool {
 	return r.session.node == nil && (r.call.isForAnyNode() || isLookup) && r.call.isRetryable() && len(r.call.body) < largeBody
 }
 
-// hedgeDelay returns how long an attempt goes alone. That leaves a share of the deadline for each node, but is not less
-// than a far node needs.
+// hedgeDelay returns how long an attempt goes alone. That is its share of the deadline, but not less than a far node needs.
 func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 	delay := idleTimeout
 	if !r.session.failsOver() && (a.call.key() != "" || a.call.isShort() || a.call.timeout != 0) {
@@ -54,7 +55,7 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 		}
 	}
 
-	share := a.cluster.timePerNode(a.timeLeft)
+	share := r.shareOf(a.timeLeft)
 	if !r.session.failsOver() && !a.call.isUrgent {
 		share = max(share, probeAfter) // a new connection is not worth its handshake any sooner
 	}
@@ -63,10 +64,19 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 	return max(min(delay, share), needed) + a.call.wait
 }
 
-// timePerNode returns how long each node may take if all, and at least two, are to be asked in time.
-func (c *cluster) timePerNode(timeLeft time.Duration) time.Duration {
-	shares := max(len(c.nodes()), 2)
-	return max(timeLeft/time.Duration(shares), time.Millisecond)
+// shareOf returns the part of the remaining time that the next attempt has to itself. A call that needs less than a third
+// of its deadline is sent once. If four nodes in a row are frozen, the fifth copy still has that third.
+func (r *retrier) shareOf(timeLeft time.Duration) time.Duration {
+	maxShares := maxFirstShares
+	if len(r.awaited) > 0 {
+		maxShares = maxCopies
+	}
+	return timePerNode(timeLeft, min(len(r.session.cluster.nodes()), maxShares))
+}
+
+// timePerNode returns how long each node may take if so many, and at least two, are to be asked in time.
+func timePerNode(timeLeft time.Duration, nodes int) time.Duration {
+	return max(timeLeft/time.Duration(max(nodes, 2)), time.Millisecond)
 }
 
 // armHedge returns nil if the attempt is not to be hedged. Otherwise the hedge owns the retrier until joinHedge.

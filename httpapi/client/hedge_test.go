@@ -64,6 +64,44 @@ func TestShortDeadlineOutlivesFrozenNodes(t *testing.T) {
 	})
 }
 
+func TestMoreAddressesCauseNoCopiesOfHealthyCalls(t *testing.T) {
+	const calls = 100
+	for _, size := range []int{3, 12, 24} {
+		for _, work := range []time.Duration{11 * time.Millisecond, 30 * time.Millisecond} {
+			withMachines(t, func(t *testing.T, m *machines) {
+				all := m.grow(size)
+				setAll(all, ailment{work: work})
+				c := m.clientOf(all)
+
+				for range calls {
+					mustSucceed(t, callAdd(m.deadline(100*time.Millisecond), c))
+				}
+
+				requests := 0
+				for _, one := range all {
+					requests += one.count("/db")
+				}
+				if requests != calls {
+					t.Errorf("with %d addresses, %d calls of %v have sent %d requests", size, calls, work, requests)
+				}
+			})
+		}
+	}
+}
+
+func TestShortDeadlineOutlivesFrozenZone(t *testing.T) {
+	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+		all := m.grow(12)
+		running, starting := m.clientOf(all), m.clientOf(all)
+		mustSucceed(t, call(t.Context(), running))
+		setAll(all[:4], ailment{frozen: true})
+		setAll(all[4:], ailment{work: 30 * time.Millisecond})
+
+		mustSucceed(t, call(m.deadline(100*time.Millisecond), running))
+		mustSucceed(t, call(m.deadline(100*time.Millisecond), starting))
+	})
+}
+
 func TestRepeatableCallLeavesSilentConnectionsOfOnlyAddress(t *testing.T) {
 	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
 		m.a.set(silentAtFirst(2))

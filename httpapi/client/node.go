@@ -42,6 +42,7 @@ const (
 type node struct {
 	pool            *pool
 	scheme, address string
+	rank            uint64 // random; it orders nodes that are equally near
 
 	// A response includes the work of the node. A dial does not, but a TCP proxy accepts it in the node's place.
 	roundTrip, dialTime minimum

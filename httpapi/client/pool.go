@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"crypto/tls"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"sync"
@@ -54,6 +55,15 @@ func newPool(seeds []string, tlsCfg *tls.Config, tlsErr error) *pool {
 	return p
 }
 
+// seedCluster returns a new cluster of the seeds.
+func (p *pool) seedCluster(scheme string) *cluster {
+	nodes := make([]*node, len(p.seeds))
+	for i, seed := range p.seeds {
+		nodes[i] = p.node(scheme, seed)
+	}
+	return newCluster(nodes...)
+}
+
 // counted returns a dial function that counts its connections, and obeys the dialPacer of its request.
 func (p *pool) counted(dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -73,6 +83,7 @@ func (p *pool) node(scheme, address string) *node {
 	n := p.nodes[key]
 	if n == nil {
 		n = &node{pool: p, scheme: scheme, address: address, window: window{size: openWindow}, dials: make(chan struct{}, maxDials)}
+		n.rank = rand.Uint64()
 		n.hotKeys.byKey = make(map[string]keyLoad)
 		p.nodes[key] = n
 	}

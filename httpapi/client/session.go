@@ -46,7 +46,7 @@ func (s session) at(n *node) session {
 	return s
 }
 
-func (s session) currentNode() session { return s.at(s.cluster.nodeAt(s.cluster.turn.Load())) }
+func (s session) currentNode() session { return s.at(s.cluster.current()) }
 
 func (s session) failsOver() bool { return s.node == nil && len(s.cluster.nodes()) > 1 }
 

@@ -66,7 +66,7 @@ func (wt *watcher) awaitQuorum() {
 
 // stream yields the events of one connection, and returns why it has ended. It returns nil if the caller of Watch
 // has stopped iterating.
-func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yield func(record.Event, error) bool) error {
+func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yield func(record.Event, error) bool) (err error) {
 	ctx, idle := withIdleTimeout(ctx, watchIdleTimeout)
 	defer idle.stop()
 
@@ -89,6 +89,9 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yie
 	if wt.session.cluster.layout.Load() == nil {
 		wt.session.refreshMembers(ctx)
 	}
+
+	ended := wt.session.spreadWatch()
+	defer func() { ended(err) }()
 
 	if wt.started && wt.since == "" {
 		// This node starts over with all keys. It does not know that the caller has seen some, which may be gone.
