@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"pipelinedht/httpapi/record/lines"
@@ -48,6 +49,12 @@ func tlsConfig() (*tls.Config, error) {
 		cfg.Certificates = []tls.Certificate{pair}
 	}
 	return cfg, nil
+}
+
+// hasSameCertificates compares two results of tlsConfig.
+func hasSameCertificates(a, b *tls.Config) bool {
+	isSameChain := func(a, b tls.Certificate) bool { return slices.EqualFunc(a.Certificate, b.Certificate, bytes.Equal) }
+	return a.RootCAs.Equal(b.RootCAs) && slices.EqualFunc(a.Certificates, b.Certificates, isSameChain)
 }
 
 // readPEM reads the file that an environment variable names. It removes byte-order marks, because encoding/pem

@@ -58,7 +58,10 @@ point. The first is full, and later ones hold what has changed. A point has each
 all: transactions pause while it starts, and it needs the permission to read all keys.
 
 FILE gets one full backup, and appears when that is complete. If FILE is '-', the backup goes to standard output.
-It may have half a transaction, unless you give --consistent.`,
+It may have half a transaction, unless you give --consistent.
+
+DHT_TOKEN_FILE may name a file with the token, which replaces DHT_TOKEN. With --every, each point reads that
+file again, and those of DHT_CA, DHT_CERT and DHT_KEY.`,
 		Example: `dht backup backups/
 dht backup s3://bucket/prod --every 1m --keep 7d
 dht backup bank.dht --consistent
@@ -78,6 +81,9 @@ dht backup users.dht --prefix users/`,
 		}
 		if err := b.checkFlags(cmd, target); err != nil {
 			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
+		}
+		if err := b.loadToken(c); err != nil {
+			return err
 		}
 
 		if objstore.IsLocation(target) {

@@ -57,7 +57,9 @@ func (r *repositoryBackup) startFill(ctx context.Context) {
 
 // keepFilling retries Fill until it succeeds, or fails in a way that may end the command.
 func (r *repositoryBackup) keepFilling(ctx context.Context, c *client.Client, options repository.AddOptions) error {
+	defer c.Close() // after a rotation, it has connections of its own
 	for {
+		r.reloadCredentials(c)
 		err := r.writer.Fill(ctx, c, options)
 		if err == nil || ctx.Err() != nil || errors.Is(err, objstore.ErrLockLost) {
 			return err

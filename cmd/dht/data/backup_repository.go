@@ -83,6 +83,8 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 func (r *repositoryBackup) repeat(ctx context.Context) error {
 	for ctx.Err() == nil {
 		r.nextPoint = time.Now().Add(r.every)
+		r.reloadCredentials(r.client)
+
 		before := r.points
 		err := r.addPoint(ctx)
 		isMisconfigured := errors.Is(err, repository.ErrMismatch) && r.points == 0 // later it may be one stray node

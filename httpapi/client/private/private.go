@@ -18,6 +18,9 @@ type Client interface {
 	Sizes(ctx context.Context, query url.Values, progress func(sizes.Size)) (sizes.Report, error)
 	// ReachesNode reports whether a node confirms that no HTTP proxy is in between. Nodes up to 0.15.0 never do.
 	ReachesNode(ctx context.Context) bool
+	// ReloadTLS reads the files of DHT_CA, DHT_CERT and DHT_KEY again. If they have changed and are valid, the Client starts
+	// afresh with them. It must have no call in flight. Its copies stay as they are.
+	ReloadTLS()
 	// DialWith replaces the network, for a simulation. Call it before the first request.
 	DialWith(dial func(ctx context.Context, network, address string) (net.Conn, error))
 }
