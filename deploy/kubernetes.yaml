@@ -50,7 +50,8 @@ spec:
   # A node is ready only when it has a quorum, so discovery must include pods that are not ready.
   publishNotReadyAddresses: true
   selector: {app: "dht"}
-  ports: [{name: http, port: 9876}]
+  # By the port's name, a service mesh would expect plain HTTP, which the nodes do not speak among themselves.
+  ports: [{name: http, port: 9876, appProtocol: tcp}]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -91,12 +92,17 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app: dht
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector: {matchLabels: {app: "dht"}}
-        - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {matchLabels: {app: "dht"}}

@@ -74,6 +74,8 @@ backup:
   every: 1m
   keep: 7d
   claimName: "" # an existing PersistentVolumeClaim, which is mounted at /backup
+  # Make no backups. The pod idles with the token "admin" of NAME-tokens, so that you can run a restore in it.
+  maintenance: false
   envSecretName: "" # a Secret with variables such as AWS_ACCESS_KEY_ID
   extraEnv: []
   serviceAccountName: "" # an existing ServiceAccount, for a workload identity
@@ -113,4 +115,4 @@ podAnnotations: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
-affinity: {}
+affinity: {} # the chart adds a preference for one pod on each machine

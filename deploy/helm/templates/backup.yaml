@@ -11,9 +11,14 @@
 {{- /* Secrets with a ca.crt, by their directory in /etc. */}}
 {{- $authorities := dict "s3-ca" $backup.s3CASecretName }}
 {{- $tokenSecret := dict "name" ($backup.tokenSecret.name | default (print $name "-tokens")) "key" $backup.tokenSecret.key }}
+{{- if $backup.maintenance }}
+  {{- $tokenSecret = dict "name" (print $name "-tokens") "key" "admin" }}
+{{- end }}
+{{- /* Only the token's file follows a change of the Secret. The variable is for other commands, and older images. */}}
 {{- $env := dict
   "DHT_ADDR" (dict "value" (printf "%s://%s:9876" (empty .Values.tls.secretName | ternary "http" "https") (include "dht.host" .)))
   "DHT_TOKEN" (dict "valueFrom" (dict "secretKeyRef" $tokenSecret))
+  "DHT_TOKEN_FILE" (dict "value" "/etc/dht-token/token")
   "TMPDIR" (dict "value" "/tmp")
 }}
 {{- if .Values.tls.secretName }}
@@ -23,7 +28,12 @@
 {{- if $backup.s3CASecretName }}
   {{- $_ := set $env "AWS_CA_BUNDLE" (dict "value" "/etc/s3-ca/ca.crt") }}
 {{- end }}
+{{- $mountsToken := true }}
 {{- range $backup.extraEnv }}
+  {{- if eq .name "DHT_TOKEN" }}
+    {{- $mountsToken = false }}
+    {{- $_ := unset $env "DHT_TOKEN_FILE" }}
+  {{- end }}
   {{- $_ := set $env .name . }}
 {{- end }}
 apiVersion: apps/v1
@@ -54,11 +64,15 @@ spec:
           {{- with .Values.image.pullPolicy }}
           imagePullPolicy: {{ . }}
           {{- end }}
+          {{- if $backup.maintenance }}
+          args: [pause, 8760h]
+          {{- else }}
           args:
             - backup
             - {{ printf "%s/" (trimSuffix "/" $backup.repository) | quote }}
             - --every={{ $backup.every }}
             - --keep={{ $backup.keep }}
+          {{- end }}
           {{- with $backup.envSecretName }}
           envFrom: [{secretRef: {name: {{ quote . }}}}]
           {{- end }}
@@ -81,6 +95,9 @@ spec:
             - {name: {{ $volume }}, mountPath: /etc/{{ $volume }}, readOnly: true}
             {{- end }}
             {{- end }}
+            {{- if $mountsToken }}
+            - {name: dht-token, mountPath: /etc/dht-token, readOnly: true}
+            {{- end }}
       volumes:
         - name: tmp # an emptyDir would block drains
           ephemeral:
@@ -101,5 +118,11 @@ spec:
             secretName: {{ quote $secret }}
             items: [{key: ca.crt, path: ca.crt}] # the Secret may hold a key, too
         {{- end }}
+        {{- end }}
+        {{- if $mountsToken }}
+        - name: dht-token
+          secret:
+            secretName: {{ quote $tokenSecret.name }}
+            items: [{key: {{ quote $tokenSecret.key }}, path: token}]
         {{- end }}
 {{- end }}

@@ -27,4 +27,5 @@ spec:
   # A node is ready only when it has a quorum, so discovery must include pods that are not ready.
   publishNotReadyAddresses: true
   selector: {{ include "dht.selector" . }}
-  ports: [{name: http, port: 9876}]
+  # By the port's name, a service mesh would expect plain HTTP, which the nodes do not speak among themselves.
+  ports: [{name: http, port: 9876, appProtocol: tcp}]

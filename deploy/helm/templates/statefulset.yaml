@@ -23,6 +23,16 @@
   {{- $_ := set $extraEnv .name true -}}
 {{- end -}}
 {{- if $extraEnv.DHT_CLUSTER_LABEL }}{{ $hasDefaultLabel = false }}{{ end -}}
+{{- /*
+An anti-affinity keeps the pods on different machines, beside the user's own terms. A second spread constraint would not:
+the scheduler applies no soft constraint to a machine that lacks the label of one of them, such as the zone's.
+*/ -}}
+{{- $affinity := deepCopy (.Values.affinity | default dict) -}}
+{{- $antiAffinity := $affinity.podAntiAffinity | default dict -}}
+{{- $preferred := "preferredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $sameMachine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (fromYaml $selector)) -}}
+{{- $terms := append (get $antiAffinity $preferred | default list) (dict "weight" 100 "podAffinityTerm" $sameMachine) -}}
+{{- $_ := set $affinity "podAntiAffinity" (set $antiAffinity $preferred $terms) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -60,10 +70,8 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
-      {{- with .Values.affinity }}
       affinity:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- toYaml $affinity | nindent 8 }}
       topologySpreadConstraints:
         - topologyKey: {{ .Values.zones.label }}
           maxSkew: 1
@@ -74,12 +82,6 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           {{- end }}
           labelSelector: {matchLabels: {{ $selector }}}
-        {{- if ne .Values.zones.label "kubernetes.io/hostname" }}
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector: {matchLabels: {{ $selector }}}
-        {{- end }}
       containers:
         - name: dht
           image: {{ include "dht.image" . | quote }}

@@ -58,24 +58,51 @@ func TestSystemdBackupRunsWithItsSettings(t *testing.T) {
 	expectBackupRuns(t, n, env, args)
 }
 
-func TestHelmBackupRunsWithTokenAndTLS(t *testing.T) {
+const backupDeployment = "Deployment/dht-backup"
+
+func TestHelmBackupPodSavesAndRestoresWithTokenAndTLS(t *testing.T) {
 	t.Parallel()
-	const backup = "Deployment/dht-backup"
-	objects := renderChart(t, "dht", `{auth: {generate: true}, tls: {secretName: cert}, extraArgs: [--partitions=4],
-  backup: {repository: /backup/production, claimName: nfs}}`)
+	const values = `{auth: {generate: true}, tls: {secretName: cert}, extraArgs: [--partitions=4],
+  backup: {repository: /backup/production, claimName: nfs}}`
+	objects := renderChart(t, "dht", values)
 	ca := harness.NewCA(t)
 	ca.Issue("tls", time.Hour)
 	n := startChartPod(t, objects, map[string]map[string][]byte{"cert": {"tls.crt": ca.Read("tls.crt"), "tls.key": ca.Read("tls.key")}})
+	harness.Load(t, harness.NumberedPairs("key", 1), n)
 
-	token := string(objects.secretFiles(t, "dht-tokens")["backup"])
-	local := strings.NewReplacer("dht.prod.svc:9876", fmt.Sprint("localhost:", n.Port), "/etc/dht-ca", ca.Dir, "/backup", t.TempDir(),
-		"map[secretKeyRef:map[key:backup name:dht-tokens]]", token)
-	var env, args []string
-	for name, value := range objects.podEnv(t, backup) {
-		env = append(env, name+"="+local.Replace(value))
+	tokens := objects.secretFiles(t, "dht-tokens")
+	ca.Write("token", tokens["backup"])
+	local := strings.NewReplacer(
+		"dht.prod.svc:9876", fmt.Sprint("localhost:", n.Port), "/etc/dht-ca", ca.Dir, "/etc/dht-token", ca.Dir, "/backup", t.TempDir(),
+		"map[secretKeyRef:map[key:backup name:dht-tokens]]", "outdated",
+		"map[secretKeyRef:map[key:admin name:dht-tokens]]", string(tokens["admin"]),
+	)
+	localPod := func(objects manifest) (env, args []string) {
+		for name, value := range objects.podEnv(t, backupDeployment) {
+			env = append(env, name+"="+local.Replace(value))
+		}
+		for _, arg := range objects.list(backupDeployment, podContainer+"args") {
+			args = append(args, local.Replace(fmt.Sprint(arg)))
+		}
+		return env, args
 	}
-	for _, arg := range objects.list(backup, podContainer+"args") {
-		args = append(args, local.Replace(fmt.Sprint(arg)))
-	}
+
+	env, args := localPod(objects)
 	expectBackupRuns(t, n, env, args)
+
+	env, args = localPod(renderChart(t, "dht", values, "--set", "backup.maintenance=true"))
+	r := harness.Shell(t, `env $1 "$0" restore "$2" --overwrite --yes`, strings.Join(env, " "), local.Replace("/backup/production/"))
+	if r.Exit != 0 || args[0] != "pause" {
+		t.Errorf("in maintenance the pod runs %v, and a restore gives %+v", args, r)
+	}
+}
+
+// Such an installation may lack the Secret, and a pod that mounted it would never start.
+func TestHelmBackupKeepsTokenOfExtraEnv(t *testing.T) {
+	t.Parallel()
+	objects := renderChart(t, "dht", `backup: {repository: "s3://bucket/a", extraEnv: [{name: DHT_TOKEN, value: own}]}`)
+
+	if pod := objects.text(backupDeployment, "spec.template"); strings.Contains(pod, "dht-token") {
+		t.Errorf("the pod still uses the chart's token: %s", pod)
+	}
 }

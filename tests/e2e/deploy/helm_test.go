@@ -96,7 +96,8 @@ podAnnotations: {c: d}
 priorityClassName: high
 nodeSelector: {disk: ssd}
 tolerations: [{operator: Exists}]
-affinity: {podAntiAffinity: {}}
+affinity: {nodeAffinity: {}, podAntiAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [
+  {weight: 7, podAffinityTerm: {topologyKey: row}}]}}
 `
 
 func TestHelmChartPassesLint(t *testing.T) {
@@ -113,6 +114,7 @@ func TestHelmValuesReachTheirObjects(t *testing.T) {
 
 	const nodes, job, monitor, endpoint = "StatefulSet/shop-dht", "Job/shop-dht-rollout", "PodMonitor/shop-dht", "spec.podMetricsEndpoints.0."
 	const backup = "Deployment/shop-dht-backup"
+	const antiAffinity = "affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution."
 	for _, c := range [][3]string{ // object, path, and a part of what is there
 		{nodes, "spec.replicas", "5"},
 		{nodes, "spec.serviceName", "shop-dht-nodes"},
@@ -129,7 +131,9 @@ func TestHelmValuesReachTheirObjects(t *testing.T) {
 		{nodes, podSpec + "priorityClassName", "high"},
 		{nodes, podSpec + "nodeSelector.disk", "ssd"},
 		{nodes, podSpec + "tolerations.0.operator", "Exists"},
-		{nodes, podSpec + "affinity", "podAntiAffinity"},
+		{nodes, podSpec + "affinity", "nodeAffinity"},
+		{nodes, podSpec + antiAffinity + "0", "topologyKey:row] weight:7"},
+		{nodes, podSpec + antiAffinity + "1", "app:shop-dht]] topologyKey:kubernetes.io/hostname"},
 		{nodes, podContainer + "image", "localhost:5000/dht:v1.2.3"},
 		{nodes, podContainer + "imagePullPolicy", "Always"},
 		{nodes, podContainer + "resources.limits.memory", "8Gi"},
@@ -140,6 +144,7 @@ func TestHelmValuesReachTheirObjects(t *testing.T) {
 		{"Service/shop-dht", "spec", "selector:map[app:shop-dht] type:LoadBalancer"},
 		{"Service/shop-dht", "metadata.annotations.a", "b"},
 		{"Service/shop-dht-nodes", "spec.selector", "app:shop-dht"},
+		{"Service/shop-dht-nodes", "spec.ports.0", "appProtocol:tcp name:http"},
 		{"PodDisruptionBudget/shop-dht", "spec.selector", "app:shop-dht"},
 		// An object that is not a hook would be rolled back and uninstalled.
 		{"Secret/credentials", "metadata.annotations", "helm.sh/hook:pre-install]"},
@@ -159,6 +164,8 @@ func TestHelmValuesReachTheirObjects(t *testing.T) {
 		{backup, podSpec + "serviceAccountName", "role"},
 		{backup, podSpec + "volumes.1.secret", "path:ca.crt]] secretName:server-cert"},
 		{backup, podContainer + "volumeMounts", "mountPath:/etc/s3-ca"},
+		{backup, podContainer + "volumeMounts", "mountPath:/etc/dht-token"},
+		{backup, podSpec + "volumes.3.secret", "key:backup path:token]] secretName:shop-dht-tokens"},
 		{backup, podContainer + "args", "backup s3://bucket/shop/ --every=5m --keep=7d"},
 		{backup, podContainer + "envFrom", "name:aws"},
 		{backup, podContainer + "env", "/etc/s3-ca/ca.crt] map[name:AWS_REGION value:r] map[name:DHT_ADDR value:https://shop-dht.prod.svc:9876]"},
