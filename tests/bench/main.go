@@ -51,7 +51,7 @@ var parts = []part{
 	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth},
 	{"wait", measureLongPoll}, {"feed", measureWatch}, {"quiet", measureQuietWatches}, {"expiry", measureExpiry},
 	{"txn", measureTransactions}, {"prefix", measurePrefix}, {"python", measurePython}, {"resume", measureResume}, {"headers", measureHeaders},
-	{"queue", measureQueue}, {"ranges", measureRanges}, {"du", measureDu},
+	{"queue", measureQueue}, {"ranges", measureRanges}, {"du", measureDu}, {"moves", measureMoves},
 	{"builds", measureBuilds}, {"peers", measurePeers}, {"receipts", measureReceipts},
 }
 
