@@ -14,7 +14,7 @@ import (
 type Level int
 
 // NewestLevel is the level of this release.
-const NewestLevel Level = 9
+const NewestLevel Level = 10
 
 // AddLevel introduces OpAdd, Op.KeepEnd, LogRecord.Sum, and the RPC that reports the progress of idle changefeeds.
 const AddLevel Level = 2
@@ -76,6 +76,9 @@ const WaitsLevel Level = 8
 
 // RenewalLevel introduces idempotency keys for renewals, and for writes that wait for their condition.
 const RenewalLevel Level = 9
+
+// SharedPollLevel introduces polls that fetch the changes under many prefixes, for all watches of a node.
+const SharedPollLevel Level = 10
 
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
 // both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.

@@ -71,9 +71,9 @@ const (
 
 // The rules of changefeeds.
 const (
-	ShareWithGap   Rule = "share with gap"   // follow a shared feed before the own polls have reached it
-	ShareStale     Rule = "share stale"      // send a shared event that may be older than the client's last read
-	SkipTrimmed    Rule = "skip trimmed"     // let a slow reader go on with what the backlog still has
+	ShareWithGap   Rule = "share with gap"   // share a poll that starts after the own cursors
+	ShareStale     Rule = "share stale"      // go on polling while the client reads a value for itself
+	SkipDropped    Rule = "skip dropped"     // move the cursors past the events that a full queue has dropped
 	ResumeAtImport Rule = "resume at import" // take an import's old timestamp for proof that the client has it
 )
 

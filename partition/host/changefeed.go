@@ -20,9 +20,14 @@ import (
 // end of the log.
 
 const (
-	// pollTimeout is how long a poll without an ID waits. Its response advances the changefeed's checkpoint even if
-	// nothing has changed.
-	pollTimeout = 15 * time.Second
+	// refreshCommits is after how many commits the waiting polls return without a change, for the sake of their cursors.
+	// Only an open poll can skip unrelated writes. The one that replaces it, as after a move, must read them, and the
+	// logs must still have them. With many polls it is refreshCommitsPerPoll for each, which bounds the cost of a write.
+	refreshCommits        = 512
+	refreshCommitsPerPoll = 128
+	// maxLogReaders limits the polls that read a log, or queue for the core's lock, at one time. A node of an older
+	// release sends one for each watched prefix, and thousands at once would delay the heartbeats until leases lapse.
+	maxLogReaders = 4
 	// watchLinger is how long partitions stay watched after the last poll. Otherwise each poll of a single changefeed
 	// would register and unregister hundreds of watches.
 	watchLinger = 2 * time.Second
@@ -38,16 +43,19 @@ type changefeeds struct {
 	waitForRoutes func(context.Context, func(*router.Routes) bool) (*router.Routes, bool)
 	timeout       time.Duration // Config.Timeout
 	lastSearches  lastSearches
+	readers       chan struct{} // a semaphore of maxLogReaders
 
 	// lockedCore.mu guards these fields.
 	waiting       map[string][]*pollWaiter // by prefix
 	prefixLengths map[int]int              // how many polls wait with a prefix of that length
+	polls         int                      // how many wait
+	commits       int                      // since the last refresh
 	lastPollEnd   time.Time                // when the last poll ended; zero: no partition is watched
 }
 
 // pollWaiter is a waiting poll. lockedCore.mu guards changed, readAll and idle.
 type pollWaiter struct {
-	id      uint64 // rpc.Poll.ID
+	req     *rpc.Poll
 	prefix  string
 	changed map[partition.ID]partition.Seq // the first matching entry since the last read
 	readAll bool                           // changed may be incomplete, so all logs must be read
@@ -63,7 +71,7 @@ func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.P
 		}
 	}
 
-	limit := pollTimeout
+	limit := rpc.PollTimeout
 	if req.Wait && req.ID != 0 {
 		limit = time.Hour
 	}
@@ -76,13 +84,13 @@ func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.P
 		return nil
 	}
 
-	w := &pollWaiter{id: req.ID, prefix: string(req.Prefix), readAll: true, woken: make(chan struct{}, 1)}
+	w := &pollWaiter{req: req, prefix: string(req.Prefix), readAll: true, woken: make(chan struct{}, 1)}
 	cf.register(w)
 	defer cf.unregister(w)
 
-	for {
+	for hasWaited := false; ; hasWaited = true {
 		cf.readChanges(caller, routes, req, w)
-		if hasResult(req) || ctx.Err() != nil {
+		if hasResult(req) || ctx.Err() != nil || (hasWaited && req.ID == 0) {
 			return nil
 		}
 
@@ -99,12 +107,20 @@ func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.P
 
 // hasResult reports whether the poll has something to return.
 func hasResult(req *rpc.Poll) bool {
+	if req.IsShared() && req.Closed > req.KnownClosed {
+		return true
+	}
 	return slices.ContainsFunc(req.Parts, func(p rpc.Part) bool { return p.State != rpc.Complete || len(p.Changes) > 0 })
 }
 
 // committed implements watcher. It does one lookup for each distinct prefix length, so it costs about the same for
 // one changefeed and for hundreds.
 func (cf *changefeeds) committed(c replica.CommittedEntry) {
+	cf.commits++
+	if cf.commits >= max(refreshCommits, cf.polls*refreshCommitsPerPoll) {
+		cf.refreshLocked()
+	}
+
 	key := c.Entry.Key
 	for n := range cf.prefixLengths {
 		if n > len(key) {
@@ -112,6 +128,10 @@ func (cf *changefeeds) committed(c replica.CommittedEntry) {
 		}
 
 		for _, w := range cf.waiting[string(key[:n])] {
+			if !w.req.Wants(key) {
+				continue
+			}
+
 			if w.changed == nil {
 				w.changed = make(map[partition.ID]partition.Seq)
 			}
@@ -119,6 +139,18 @@ func (cf *changefeeds) committed(c replica.CommittedEntry) {
 				w.changed[c.Partition] = c.Entry.ID.Seq
 			}
 			wake(w.woken)
+		}
+	}
+}
+
+// refreshLocked makes the polls return with their cursors and the closed timestamp. Those with an ID stay open.
+func (cf *changefeeds) refreshLocked() {
+	cf.commits = 0
+	for _, ws := range cf.waiting {
+		for _, w := range ws {
+			if w.req.ID == 0 {
+				wake(w.woken)
+			}
 		}
 	}
 }
@@ -137,6 +169,7 @@ func (cf *changefeeds) register(w *pollWaiter) {
 	cf.core.withWatchers(func() {
 		cf.waiting[w.prefix] = append(cf.waiting[w.prefix], w)
 		cf.prefixLengths[len(w.prefix)]++
+		cf.polls++
 	})
 }
 
@@ -172,8 +205,8 @@ func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 
 		for _, ws := range cf.waiting {
 			for _, w := range ws {
-				if requested[w.id] && w.idle && !w.readAll && len(w.changed) == 0 {
-					req.Polls = append(req.Polls, w.id)
+				if requested[w.req.ID] && w.idle && !w.readAll && len(w.changed) == 0 {
+					req.Polls = append(req.Polls, w.req.ID)
 				}
 			}
 		}
@@ -194,6 +227,7 @@ func (cf *changefeeds) unregister(w *pollWaiter) {
 			delete(cf.prefixLengths, len(w.prefix))
 		}
 
+		cf.polls--
 		cf.lastPollEnd = time.Now()
 	})
 }

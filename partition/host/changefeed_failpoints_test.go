@@ -13,7 +13,7 @@ func TestModelOfWatchersCatchesPlantedBugs(t *testing.T) {
 	for rule, want := range map[failpoint.Rule]string{
 		failpoint.ShareWithGap:   "lost event",
 		failpoint.ShareStale:     "step back",
-		failpoint.SkipTrimmed:    "lost event",
+		failpoint.SkipDropped:    "lost event",
 		failpoint.ResumeAtImport: "lost event",
 	} {
 		t.Run(string(rule), func(t *testing.T) {

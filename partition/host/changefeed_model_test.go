@@ -34,13 +34,16 @@ func simulateWatchers(t *testing.T, seed uint64) (violation string) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesWithPolls(t, &pollTap{jitter: 40 * time.Millisecond, rand: rand.New(rand.NewPCG(seed, 0))})
 		defer w.close()
+		if seed%2 == 1 {
+			w.setFeatureLevel(partition.SharedPollLevel - 1)
+		}
 		m := &feedModel{w: w, histories: make(map[string][]keyState)}
 
 		ctx, cancel := context.WithCancel(t.Context())
 		var watching sync.WaitGroup
 		defer watching.Wait()
 		defer cancel()
-		for i, prefix := range []string{"", "", "", "", "", "", "", "0/", "0/", "0/"} {
+		for i, prefix := range []string{"0/", "", "", "", "1/", "", "1/1", "0/", "0/", "0/"} {
 			mw := &modelWatcher{
 				m: m, name: fmt.Sprint("watcher ", i), rand: rand.New(rand.NewPCG(seed, uint64(1+i))),
 				feed: partition.Feed{Prefix: []byte(prefix)}, at: make(map[string]int), stalls: i%2 == 1, resumes: i%3 == 2,
@@ -55,6 +58,7 @@ func simulateWatchers(t *testing.T, seed uint64) (violation string) {
 			w.start(victim, disk, 2)
 		}
 		join := func() {
+			w.setFeatureLevel(partition.NewestLevel)
 			w.shared.add(4)
 			w.start(4, newDiskInMemory(), 1)
 			w.shared.place(func(p int) []id { return spread(1, 2, 3, 4)(p)[:3] })
@@ -129,7 +133,7 @@ func (m *feedModel) nextOp(key string, r *rand.Rand) (op partition.Op, index int
 	}
 	index = len(history)
 
-	sizes := []int{0, 0, 8 << 10, 8 << 10, 24 << 10} // they overflow a backlog, and the last is left out of polls
+	sizes := []int{0, 0, 8 << 10, 8 << 10, 24 << 10, maxListedValue} // they fill a queue, and the last two are left out of some or all polls
 	value := append(fmt.Append(nil, index, " "), make([]byte, sizes[r.IntN(len(sizes))])...)
 	op = partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: value}
 	switch absent := history[index-1].absent; {
@@ -244,7 +248,7 @@ func (mw *modelWatcher) receive(ctx context.Context, n *node, events []partition
 
 func (mw *modelWatcher) put(ctx context.Context, n *node, item partition.Listed) error {
 	if item.LeftOut {
-		res, err := n.Get(ctx, item.Key, maxListedValue)
+		res, err := n.Get(ctx, item.Key, 2*maxListedValue)
 		if err != nil {
 			return err
 		}
@@ -267,7 +271,9 @@ func (mw *modelWatcher) reset(ctx context.Context, n *node, e *partition.Event) 
 	listed := make(map[string]bool)
 	for _, item := range items {
 		listed[string(item.Key)] = true
-		mw.observe(string(item.Key), item.Record.Value)
+		if err := mw.put(ctx, n, item); err != nil {
+			return err
+		}
 	}
 	for key := range mw.at {
 		isReset := e.All || mw.m.w.partitionOf(key) == e.Partition

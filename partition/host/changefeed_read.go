@@ -25,6 +25,9 @@ type logState struct {
 // logStates returns the state of each partition of a poll, and subscribes w, unless nil, to all later changes. Both
 // happen under one lock, so no change is missed.
 func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWaiter) ([]logState, error) {
+	cf.readers <- struct{}{}
+	defer func() { <-cf.readers }()
+
 	core := cf.core
 	all := make([]logState, len(req.Parts))
 	now := core.clock()
@@ -70,7 +73,7 @@ func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req
 		part := &req.Parts[i]
 		s := &states[i]
 		switch {
-		case closedErr != nil || s.err != nil:
+		case closedErr != nil || s.err != nil || caller.Context.Err() != nil:
 			part.State = rpc.Refused
 		case size >= req.Bytes:
 			part.State = rpc.Partial
@@ -101,7 +104,7 @@ func (cf *changefeeds) readPart(
 		return 0
 	}
 
-	keys, covered, err := cf.changedKeys(routes, part, &s.log, req.Prefix)
+	keys, covered, err := cf.changedKeys(routes, part, &s.log, req)
 	switch {
 	case err != nil:
 		part.State = rpc.Refused
@@ -125,9 +128,10 @@ func (cf *changefeeds) readPart(
 			return size
 		}
 
-		part.Changes = append(part.Changes, rpc.Change{Deleted: !res.Found, Listed: listedOf(k.Key, res.Record, res.TTL, maxValue)})
+		change := rpc.Change{Deleted: !res.Found, Listed: listedOf(k.Key, res.Record, res.TTL, maxValue), Seq: k.ID.Seq}
+		part.Changes = append(part.Changes, change)
 		part.MoveTo(k.ID)
-		size += len(k.Key) + len(part.Changes[len(part.Changes)-1].Record.Value) + merge.ItemBytes
+		size += len(k.Key) + len(change.Record.Value) + merge.ItemBytes
 		if err := res.Close(); err != nil {
 			part.State = rpc.Refused
 			return size
@@ -141,7 +145,7 @@ func (cf *changefeeds) readPart(
 // changedKeys returns, in log order, the last record of each key that has changed between the part's cursor and the
 // commit sequence. covered is false if the log does not reach back to the cursor.
 func (cf *changefeeds) changedKeys(
-	routes *router.Routes, part *rpc.Part, log *partition.Position, prefix []byte,
+	routes *router.Routes, part *rpc.Part, log *partition.Position, req *rpc.Poll,
 ) (last []partition.LogRecord, covered bool, err error) {
 	after := part.At.Entry.Seq
 	if part.At.Kind == rpc.AfterEntry {
@@ -158,7 +162,7 @@ func (cf *changefeeds) changedKeys(
 	newest := make(map[string]partition.Seq)
 	err = cf.readLog(part.Partition, after, log.Commit, func(rec partition.LogRecord) {
 		switch {
-		case !bytes.HasPrefix(rec.Key, prefix), txn.IsHidden(rec.Key):
+		case !req.Wants(rec.Key), txn.IsHidden(rec.Key):
 		case rec.Kind != partition.EntryPut && !rec.Existed: // no change, for example a swept tombstone
 		default:
 			rec.Key = bytes.Clone(rec.Key)
@@ -173,6 +177,9 @@ func (cf *changefeeds) changedKeys(
 
 // readLog calls f with the records in (after, upto] of a partition's log, and fails unless it has them all.
 func (cf *changefeeds) readLog(p partition.ID, after, upto partition.Seq, f func(partition.LogRecord)) error {
+	cf.readers <- struct{}{}
+	defer func() { <-cf.readers }()
+
 	next := after + 1
 	slot := cf.replicas.slot(p)
 	err := cf.store.Log(slot, after, func(rec partition.LogRecord) bool {

@@ -24,6 +24,7 @@ type pollTap struct {
 	mu      sync.Mutex
 	rand    *rand.Rand
 	tracers int
+	polls   int
 }
 
 type tappedEndpoint struct {
@@ -40,11 +41,20 @@ func (e tappedEndpoint) Wait(ctx context.Context, to partition.NodeID, body []by
 func (tap *pollTap) see(resp []byte) (delay time.Duration) {
 	tap.mu.Lock()
 	defer tap.mu.Unlock()
+	tap.polls++
 	tap.tracers += bytes.Count(resp, []byte(tracer))
 	if tap.jitter == 0 {
 		return 0
 	}
 	return time.Duration(tap.rand.Int64N(int64(tap.jitter)))
+}
+
+func (tap *pollTap) takePolls() int {
+	tap.mu.Lock()
+	defer tap.mu.Unlock()
+	polls := tap.polls
+	tap.polls = 0
+	return polls
 }
 
 // threeNodesWithPolls is threeNodes with a tap.
@@ -105,19 +115,106 @@ func TestNodeFetchesChangeOnceForNewAndResumedWatchers(t *testing.T) {
 	})
 }
 
-func TestWatchersPollForThemselvesBelowProgressLevel(t *testing.T) {
+// A poll with several prefixes must not fetch the keys between them, which their common prefix has.
+func TestNodeFetchesOnlyWatchedKeysAtEachLevel(t *testing.T) {
+	for _, level := range []partition.Level{1, partition.SharedPollLevel - 1, partition.NewestLevel} {
+		synctest.Test(t, func(t *testing.T) {
+			tap := new(pollTap)
+			w := threeNodesWithPolls(t, tap)
+			defer w.close()
+			w.setFeatureLevel(level)
+			time.Sleep(time.Second)
+
+			others, stop := watchPrefixes(w, "a", "z")
+			defer stop()
+			tap.expectFetches(w, 0, others...)
+
+			mirrors, stop := watchPrefixes(w, "k", "k")
+			defer stop()
+			tap.expectFetches(w, 1, append(mirrors, others...)...)
+		})
+	}
+}
+
+// watchPrefixes starts a mirror of each prefix at node 1.
+func watchPrefixes(w *world, prefixes ...string) (mirrors []*mirror, stop func()) {
+	var stops []func()
+	for _, prefix := range prefixes {
+		m := newMirror(w)
+		m.feed.Prefix = []byte(prefix)
+		mirrors = append(mirrors, m)
+		stops = append(stops, m.start(1))
+	}
+	return mirrors, func() {
+		for _, stop := range stops {
+			stop()
+		}
+	}
+}
+
+func TestFailoverCostsNoPollForEachWatch(t *testing.T) {
+	for _, level := range []partition.Level{partition.SharedPollLevel - 1, partition.NewestLevel} {
+		few := pollsOfFailover(t, level, 40)
+		many := pollsOfFailover(t, level, 200)
+		if many > 2*few {
+			t.Errorf("at level %d, 40 watches send %d polls, and 200 send %d", level, few, many)
+		}
+	}
+}
+
+// pollsOfFailover counts the polls while a node fails and returns. Then each watch must still get its events.
+func pollsOfFailover(t *testing.T, level partition.Level, watches int) (polls int) {
 	synctest.Test(t, func(t *testing.T) {
 		tap := new(pollTap)
 		w := threeNodesWithPolls(t, tap)
 		defer w.close()
-		w.shared.change(func(m *partition.Map) { m.Level = partition.AddLevel - 1 })
+		w.setFeatureLevel(level)
 		time.Sleep(time.Second)
 
-		mirrors := []*mirror{newMirror(w), newMirror(w)}
-		for _, m := range mirrors {
-			defer m.start(1)()
+		var prefixes []string
+		for i := range watches {
+			prefixes = append(prefixes, fmt.Sprint(i, "/"))
 		}
-		tap.expectFetches(w, 2, mirrors...)
+		mirrors, stop := watchPrefixes(w, prefixes...)
+		defer stop()
+		time.Sleep(time.Second)
+		tap.takePolls()
+
+		disk := w.kill(3)
+		time.Sleep(4 * time.Second)
+		w.start(3, disk, 2)
+		w.waitUntilPlaced(time.Minute)
+		polls = tap.takePolls()
+
+		for i, m := range mirrors {
+			w.put(2, prefixes[i]+"k", "v")
+			m.expectSameAs(2)
+		}
+	})
+	return polls
+}
+
+// A newcomer replaces the long poll, and with it the knowledge that none of the writes since its cursors has matched.
+func TestNewWatcherResetsNoOtherAfterUnrelatedWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
+		defer w.close()
+		mirrors, stop := watchPrefixes(w, "quiet/")
+		defer stop()
+		time.Sleep(time.Second)
+		mirrors[0].takeCount(partition.EventReset)
+
+		for range 20 { // more than a log keeps
+			w.writeAll(500, func(i int) partition.Op { return partition.Op{Kind: partition.OpPut, Key: fmt.Append(nil, "busy/", i)} })
+			time.Sleep(time.Millisecond)
+		}
+		_, stop = watchPrefixes(w, "other/")
+		defer stop()
+		time.Sleep(time.Second)
+
+		if n := mirrors[0].takeCount(partition.EventReset); n != 0 {
+			t.Errorf("%d resets, want none", n)
+		}
 	})
 }
 
@@ -140,7 +237,7 @@ func TestStalledWatcherDelaysNoOtherAndSharesAgain(t *testing.T) {
 		defer release()
 		time.Sleep(2 * time.Second)
 
-		for i := range 100 { // several times the backlog
+		for i := range 100 { // several times its queue
 			w.put(2, fmt.Sprint("key", i), strings.Repeat("v", 4000))
 			time.Sleep(2 * time.Millisecond)
 			if quick.takeCount(partition.EventPut) != 1 {

@@ -200,6 +200,36 @@ func TestChangefeedPollRespectsByteLimit(t *testing.T) {
 	})
 }
 
+// Older releases keep a poll open until there is a change, and ask for its progress meanwhile.
+func TestPollWithIDStaysOpenAndReportsProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
+		defer w.close()
+		w.put(1, "other", "v")
+		h := w.node(1).Host
+		poll := &rpc.Poll{Wait: true, ID: 7, Prefix: []byte("k"), Bytes: 1000, Parts: []rpc.Part{{}}}
+		done := make(chan error, 1)
+		go func() { done <- h.Execute(rpc.NewCaller(t.Context()), poll) }()
+
+		time.Sleep(time.Minute)
+		stamp := h.NextStamp()
+		if err := h.closeStamp(t.Context(), stamp); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		progress := &rpc.Progress{Polls: []uint64{7, 8}}
+		err := h.Execute(rpc.NewCaller(t.Context()), progress)
+		if err != nil || len(progress.Polls) != 1 || progress.Closed != stamp {
+			t.Errorf("got the progress %+v, %v", progress, err)
+		}
+
+		w.put(1, "k", "v")
+		if err := <-done; err != nil || len(poll.Parts[0].Changes) != 1 {
+			t.Errorf("got the response %+v, %v", poll, err)
+		}
+	})
+}
+
 // The client has been sent a write that the partition then loses. The older replica's log reaches back to the
 // client's checkpoint, and has nothing after it.
 func TestChangefeedResetsPartitionAfterRollback(t *testing.T) {

@@ -48,6 +48,9 @@ func (h *Host) adoptMap() {
 
 		core.SetMap(m, now)
 		h.core.watched.endOldTerms(m)
+		if old.Map != nil && m.Stamp > old.Stamp {
+			h.changefeeds.refreshLocked()
+		}
 		h.totals.countTakenOver(h.cfg.Self, old.Map, m)
 
 		// A node that has left the map still routes operations. It is no longer a primary, but operations that it

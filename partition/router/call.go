@@ -50,7 +50,7 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 
 	c := &inflightCall{partition: p, term: row.Term, to: row.Primary, start: caller.Start}
 	switch req.(type) {
-	case *rpc.Poll: // spans many partitions, so its changefeed decides when to cancel it
+	case *rpc.Poll: // spans many partitions, so its poller decides when to cancel it
 	case *rpc.Await: // may take hours, so it has no timeout
 		caller.Context, c.cancel = context.WithCancel(caller.Context)
 		r.longPolls.add(c)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"pipelinedht/partition"
@@ -11,14 +12,15 @@ import (
 )
 
 // A changefeed streams the changes of the whole cluster to one client; users know it as a watch. The node that the
-// client is connected to polls every primary for its partitions (rpc.Poll) and forwards the responses:
+// client is connected to polls every primary for its partitions (rpc.Poll), once for all its changefeeds:
 //
-//	client <── changefeed ──> poll to node 1   "partitions 0, 3, 6, ... after the entries 7/300, 7/12, ..."
-//	                      └─> poll to node 2   "partitions 1, 4, 7, ... "
+//	client <── changefeed <──┐  ┌── poller ──> node 1   "partitions 0, 3, ... after the entries 7/300, 7/12, ..."
+//	client <── changefeed <──┼──┤
+//	client <── changefeed <──┘  └── poller ──> node 2   "partitions 1, 4, ... "
 //
-// The node keeps only a cursor into each log. A primary is polled again only once its last response is on its way
-// to the client, so a slow client causes backpressure and not buffering. Changefeeds of the same keys share their
-// polls for as long as they keep up: see changefeed_shared.go.
+// So a primary's work follows the number of nodes and of changes, and not that of watches. A changefeed has only a
+// short queue of events, and a cursor into each log. Nothing is fetched for it while its queue is full, so a slow
+// client causes backpressure and not buffering. changefeed_poller.go says how it then catches up with the others.
 //
 // A client that reconnects, to any node, cannot send a thousand cursors. It sends a single timestamp instead, the
 // checkpoint up to which it has all changes. That works only if no partition ever again assigns a timestamp at or
@@ -26,8 +28,12 @@ import (
 // closed timestamp, recorded in the partition map, which every later primary has (fsm.Raft.CloseStamp). To resume,
 // each primary finds the position in its log after which all timestamps are higher.
 
-// changefeedBufferBytes roughly limits the memory of the responses that wait for one client, over all primaries.
+// changefeedBufferBytes is the size at which a changefeed's queue is full. It also limits one response.
 const changefeedBufferBytes = 64 << 10
+
+// checkpointInterval is how often a changefeed sends its checkpoint, and how often the closed timestamp advances
+// for it. The checkpoint doubles as a keepalive, by which a broken connection is detected.
+const checkpointInterval = 15 * time.Second
 
 // Feed runs a changefeed: it passes the changes of the whole cluster to f, one or more at a time. f may be slow,
 // and must not modify keys and values. Feed runs until ctx is done, f fails or the node stops, and returns the reason.
@@ -58,59 +64,79 @@ func (r *Router) Feed(ctx context.Context, spec partition.Feed, f func([]partiti
 		from = rpc.Cursor{Kind: rpc.AfterStamp, Stamp: spec.Since.Stamp}
 	}
 
-	ctx, cancel := context.WithCancel(ctx)
-	cf := &changefeed{poller: r.newPoller(ctx, &spec, from), emit: f, start: retry.Start, resetAll: !resumes && !spec.FromNow}
-	cf.sharing = r.subscribe(&spec, cf.poller)
-	defer cf.sharing.close()
-	defer cf.wg.Wait()
-	defer cancel()
-	return cf.run()
+	shared := r.acquireFeed(&spec)
+	defer r.releaseFeed(shared)
+	cf := &changefeed{
+		r: r, shared: shared, prefix: slices.Clone(spec.Prefix), emit: f, start: retry.Start,
+		resetAll: !resumes && !spec.FromNow, woken: make(chan struct{}, 1),
+	}
+	shared.add(cf, from)
+	defer shared.remove(cf)
+	return cf.run(ctx)
 }
 
 // changefeed is the state of one call of Router.Feed.
 type changefeed struct {
-	*poller  // it has no polls while the changefeed follows the shared feed
-	sharing  *subscription
+	r        *Router
+	shared   *sharedFeed
+	prefix   []byte
 	emit     func([]partition.Event) error
 	start    time.Time
-	resetAll bool // the client cannot resume, and has to start by listing all keys
+	resetAll bool          // the client cannot resume, and has to start by listing all keys
+	woken    chan struct{} // capacity 1; there is something to flush
+
+	// sharedFeed.mu guards the fields below.
+	subscriptions []*subscription // one for each of sharedFeed.pollers, in their order
+	queue         []*fetchedEvent
+	unsentBytes   int             // of the queue, and of the events that are being sent
+	parked        []*subscription // they are polled again once the queue has been sent
+	startErr      error           // some partition cannot be read, and a retry would not help
+	// closed is the timestamp up to which the client has all changes, or 0 before its first checkpoint. Only the
+	// changefeed's goroutine writes it. Invariant: it never falls.
+	closed partition.Stamp
 }
 
-func (f *changefeed) run() error {
+func (f *changefeed) isSynced() bool { return f.closed > 0 }
+
+func (f *changefeed) isFull() bool { return f.unsentBytes >= changefeedBufferBytes }
+
+func (f *changefeed) wake() {
+	select {
+	case f.woken <- struct{}{}:
+	default:
+	}
+}
+
+func (f *changefeed) run(ctx context.Context) error {
+	var closing sync.WaitGroup
+	defer closing.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
 	checkpoint := time.NewTicker(checkpointInterval)
 	defer checkpoint.Stop()
 	syncTimeout := time.NewTimer(f.r.cfg.Timeout)
 	defer syncTimeout.Stop()
 
 	for {
-		routes := f.r.routes.Load()
-		if !f.sharing.isFollowing() {
-			f.startPolls(routes)
-		}
-
-		again, err := f.sharing.step(f.emit)
-		if err != nil {
-			return err
-		}
-
+		var err error
 		select {
-		case <-again:
-		case <-f.confirmed:
-		case p := <-f.responses:
-			err = f.forward(routes, p)
-		case <-routes.next:
+		case <-f.woken:
+			err = f.flush(false)
 		case <-checkpoint.C:
 			err = f.cutOffErr()
-			if err == nil && f.synced {
-				err = f.emit([]partition.Event{f.checkpoint(routes)})
+			if err == nil {
+				err = f.flush(true)
 			}
-			f.wg.Go(func() { f.r.advanceCheckpoints(f.ctx) })
+			if f.r.closed.age() > checkpointInterval/2 {
+				closing.Go(func() { f.r.closeStamp(ctx, checkpointInterval/2) })
+			}
 		case <-syncTimeout.C:
-			if !f.synced {
+			if !f.isSynced() {
 				err = fmt.Errorf("%w: some partitions cannot be read at present", partition.ErrUnavailable)
 			}
-		case <-f.ctx.Done():
-			err = context.Cause(f.ctx)
+		case <-ctx.Done():
+			err = context.Cause(ctx)
 		case <-f.r.ctx.Done():
 			err = fmt.Errorf("%w: the node stops, or joins or leaves a cluster", partition.ErrUnavailable)
 		}
@@ -124,11 +150,8 @@ func (f *changefeed) run() error {
 // node: checkpoints alone would make it believe that nothing changes.
 func (f *changefeed) cutOffErr() error {
 	var reason error
-	for i := range f.parts {
-		if !f.parts[i].wanted {
-			continue
-		}
-		reason = f.r.cfg.UnservedErr(partition.ID(i), 0)
+	for _, p := range f.shared.partitions {
+		reason = f.r.cfg.UnservedErr(p, 0)
 		if reason == nil {
 			return nil
 		}
@@ -136,49 +159,78 @@ func (f *changefeed) cutOffErr() error {
 	return fmt.Errorf("%w: %w", partition.ErrUnavailable, reason)
 }
 
-// forward sends a primary's response to the client.
-func (f *changefeed) forward(routes *Routes, resp *openPoll) error {
-	starting := !f.synced
-	if starting {
-		if err := f.unservedErr(resp); err != nil {
+// delivery is what one flush takes from a changefeed.
+type delivery struct {
+	events []*fetchedEvent
+	bytes  int
+	parked []*subscription
+	closed partition.Stamp // with these events the client has all changes up to it; 0 until all partitions were read
+}
+
+// flush sends the queue to the client. A checkpoint follows if one is due, and after the initial state or a reset.
+func (f *changefeed) flush(isCheckpointDue bool) error {
+	d, err := f.take()
+	if err != nil {
+		return err
+	}
+
+	now := time.Now()
+	events := make([]partition.Event, len(d.events))
+	for i, e := range d.events {
+		events[i] = e.at(now)
+	}
+
+	cluster := f.r.Map().Cluster
+	becomesSynced := !f.isSynced() && d.closed > 0
+	if becomesSynced && f.resetAll {
+		events = append(events, partition.Event{Kind: partition.EventReset, All: true, Checkpoint: partition.Checkpoint{Cluster: cluster}})
+	}
+	if d.closed > 0 && (isCheckpointDue || becomesSynced || slices.ContainsFunc(events, isReset)) {
+		checkpoint := partition.Checkpoint{Cluster: cluster, Stamp: min(d.closed, f.r.Map().Stamp)}
+		events = append(events, partition.Event{Kind: partition.EventSynced, Checkpoint: checkpoint})
+	}
+
+	if len(events) > 0 {
+		if err := f.emit(events); err != nil {
 			return err
 		}
 	}
-
-	events := f.handleResponse(routes, resp)
-	if starting && f.synced && f.resetAll {
-		events = append(events, partition.Event{
-			Kind: partition.EventReset, All: true, Checkpoint: partition.Checkpoint{Cluster: routes.Cluster},
-		})
-	}
-	if f.synced && (starting || slices.ContainsFunc(events, isReset)) {
-		events = append(events, f.checkpoint(routes))
-	}
-
-	if len(events) == 0 {
-		return nil
-	}
-	return f.emit(events)
-}
-
-// unservedErr returns an error if a poll has failed in a partition for which a retry would not help.
-func (f *changefeed) unservedErr(resp *openPoll) error {
-	for i := range resp.req.Parts {
-		part := &resp.req.Parts[i]
-		if f.parts[part.Partition].poll != resp || !resp.failed(part) {
-			continue
-		}
-
-		reason := f.r.cfg.UnservedErr(part.Partition, time.Since(f.start))
-		if reason != nil {
-			return fmt.Errorf("%w: %w", partition.ErrUnavailable, reason)
-		}
-	}
+	f.markSent(d)
 	return nil
 }
 
-// checkpoint returns the event that reports the timestamp up to which the client has all changes.
-func (f *changefeed) checkpoint(routes *Routes) partition.Event {
-	upto := max(f.closedUpTo(routes), f.sharing.closed)
-	return partition.Event{Kind: partition.EventSynced, Checkpoint: partition.Checkpoint{Cluster: routes.Cluster, Stamp: upto}}
+func isReset(e partition.Event) bool { return e.Kind == partition.EventReset }
+
+// take empties the queue.
+func (f *changefeed) take() (delivery, error) {
+	f.shared.mu.Lock()
+	defer f.shared.mu.Unlock()
+
+	closed := ^partition.Stamp(0)
+	for _, s := range f.subscriptions {
+		closed = min(closed, s.at.closed)
+	}
+
+	d := delivery{events: f.queue, bytes: f.unsentBytes, parked: f.parked, closed: max(closed, f.closed)}
+	f.queue = nil
+	f.parked = nil
+	return d, f.startErr
+}
+
+// markSent records that the client has a delivery, and lets the subscriptions go on that have waited for that.
+func (f *changefeed) markSent(d delivery) {
+	f.shared.mu.Lock()
+	defer f.shared.mu.Unlock()
+	f.unsentBytes -= d.bytes
+	f.closed = d.closed
+
+	for _, s := range d.parked {
+		if !f.isSynced() && s.at.closed > 0 {
+			f.parked = append(f.parked, s) // the initial state of all partitions comes before later changes
+			continue
+		}
+
+		s.poller.behind = append(s.poller.behind, s)
+		s.poller.startPolls()
+	}
 }

@@ -3,152 +3,207 @@ package router
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
-	"sync/atomic"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/rpc"
 )
 
-// When a node has several changefeeds of the same keys, one shared feed polls for all of them. It appends the responses
-// to a backlog of bounded size, and never waits for a reader:
-//
-//	client <── changefeed <──┐
-//	client <── changefeed <──┴── backlog <── shared feed ──> polls
-//	client <── changefeed ─────────────────────────────────> polls     it starts, resumes, or has fallen behind
-//
-// Sharing only saves work. Each changefeed keeps its own cursors, and polls from there whenever the backlog cannot serve
-// it. So its start, its resets and its end do not depend on the others. Two rules make the switch to the backlog safe:
-//
-//  1. No gap. A changefeed first marks the end of the backlog, and goes on polling until it has all that was committed
-//     before that moment. Only then does it follow the backlog, from the mark.
-//
-//  2. No step back. A client may have a newer state of a key than the backlog: from its own polls, from a listing, or
-//     from the read of a large value. Versions do not tell, since deletes have none and imports keep old ones. But the
-//     newer state has an entry in the primary's log, which the shared feed will come to. So a changefeed takes an event
-//     only when the shared feed has all that its partition had committed at the client's last read, and it skips each
-//     event whose key occurs again later in the backlog.
+// maxPrefixFeeds is how many prefixes get a feed of their own below partition.SharedPollLevel, where a poll has only one
+// prefix. The others share a feed all the same. It fetches all that has their common prefix, which costs the primaries
+// less than hundreds of polls at each new map.
+const maxPrefixFeeds = 32
 
-// moment is a reading of a logical clock, which orders the steps of one node's changefeeds.
-type moment uint64
-
-// topic is what changefeeds must have in common to share. As the prefix is the same, no client gets a key for which it
-// was not authorized.
+// topic is what changefeeds must have in common to share a feed. Most nodes have only the zero topic.
 type topic struct{ prefix, partitions string }
 
 // sharedFeeds has the shared feeds of a node.
 type sharedFeeds struct {
-	clock atomic.Uint64
-
 	mu      sync.Mutex
 	byTopic map[topic]*sharedFeed
 }
 
-// now returns a moment after all that it has returned before.
-func (s *sharedFeeds) now() moment { return moment(s.clock.Add(1)) }
-
-// sharedFeed polls for all changefeeds of a topic. It runs from when there are two until there is none.
+// sharedFeed keeps one poller for each primary, for all changefeeds of a topic.
 type sharedFeed struct {
-	topic       topic
-	subscribers atomic.Int64  // changes under sharedFeeds.mu
-	started     chan struct{} // closed when the fields below are set
+	r          *Router
+	topic      topic
+	partitions []partition.ID
+	ctx        context.Context
+	stop       context.CancelFunc
+	wg         sync.WaitGroup
+	users      int // sharedFeeds.mu guards it
 
-	backlog  *backlog
-	poller   *poller
-	stop     context.CancelFunc
-	demanded atomic.Bool // see demand
+	// mu guards the fields below, the pollers, the subscriptions, and the queues of the changefeeds. It is never held
+	// across a wait.
+	mu          sync.Mutex
+	routes      *Routes // by which the pollers divide the partitions
+	pollers     []*poller
+	changefeeds map[*changefeed]struct{}
 }
 
-// subscribe registers a changefeed, whose poller is own. The caller closes the subscription.
-func (r *Router) subscribe(spec *partition.Feed, own *poller) *subscription {
+// acquireFeed returns the feed for a changefeed, and starts it if need be. The caller calls releaseFeed.
+func (r *Router) acquireFeed(spec *partition.Feed) *sharedFeed {
+	r.feeds.mu.Lock()
+	defer r.feeds.mu.Unlock()
+
 	t := topic{prefix: string(spec.Prefix)}
 	if spec.Partitions != nil {
 		t.partitions = fmt.Sprint(spec.Partitions)
 	}
+	hasRoom := r.feeds.byTopic[t] != nil || len(r.feeds.byTopic) < maxPrefixFeeds
+	if r.Map().Level >= partition.SharedPollLevel || !hasRoom {
+		t.prefix = ""
+	}
 
-	r.feeds.mu.Lock()
-	defer r.feeds.mu.Unlock()
 	f := r.feeds.byTopic[t]
-	switch {
-	case f == nil:
-		f = &sharedFeed{topic: t, started: make(chan struct{})}
+	if f == nil {
+		f = r.startFeed(t, spec.Partitions)
 		r.feeds.byTopic[t] = f
-	case !f.isStarted() && r.Map().Level >= rpc.ProgressLevel: // poller.confirm needs that level
-		f.start(r, spec)
 	}
-
-	f.subscribers.Add(1)
-	return &subscription{feeds: &r.feeds, feed: f, own: own}
+	f.users++
+	return f
 }
 
-// unsubscribe undoes subscribe. The last subscriber stops the feed, and waits for its polls.
-func (s *sharedFeeds) unsubscribe(f *sharedFeed) {
-	s.mu.Lock()
-	isLast := f.subscribers.Add(-1) == 0
+// releaseFeed undoes acquireFeed. The last user stops the feed, and waits for its polls.
+func (r *Router) releaseFeed(f *sharedFeed) {
+	r.feeds.mu.Lock()
+	f.users--
+	isLast := f.users == 0
 	if isLast {
-		delete(s.byTopic, f.topic)
+		delete(r.feeds.byTopic, f.topic)
 	}
-	s.mu.Unlock()
+	r.feeds.mu.Unlock()
 
-	if isLast && f.isStarted() {
+	if isLast {
 		f.stop()
-		f.poller.wg.Wait()
+		f.wg.Wait()
 	}
 }
 
-func (f *sharedFeed) start(r *Router, spec *partition.Feed) {
-	ctx, stop := context.WithCancel(r.ctx)
-	f.stop = stop
-	f.poller = r.newPoller(ctx, spec, rpc.Cursor{Kind: rpc.AtEnd})
-	f.backlog = newBacklog(len(f.poller.parts))
-	f.poller.wg.Go(func() { f.run(r) })
-	close(f.started)
+// startFeed starts a feed of some partitions, or of all if that is nil.
+func (r *Router) startFeed(t topic, partitions []partition.ID) *sharedFeed {
+	routes := r.routes.Load()
+	if partitions == nil {
+		partitions = routes.all()
+	}
+
+	f := &sharedFeed{r: r, topic: t, partitions: partitions, changefeeds: make(map[*changefeed]struct{})}
+	f.ctx, f.stop = context.WithCancel(r.ctx)
+	f.reroute(routes)
+	f.wg.Go(func() { f.followMap(routes) })
+	return f
 }
 
-func (f *sharedFeed) isStarted() bool {
-	select {
-	case <-f.started:
-		return true
-	default:
-		return false
+// add subscribes a changefeed to all pollers, at the same cursor in each partition.
+func (f *sharedFeed) add(cf *changefeed, from rpc.Cursor) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	f.changefeeds[cf] = struct{}{}
+	for _, p := range f.pollers {
+		parts := slices.Repeat([]partPosition{{cursor: from}}, len(p.partitions))
+		cf.subscriptions = append(cf.subscriptions, p.subscribe(cf, newPosition(parts)))
 	}
 }
 
-// demand asks the feed to show in the backlog that it has all changes up to now, even if there are none.
-func (f *sharedFeed) demand() {
-	f.demanded.Store(true)
-	f.poller.wake()
+// remove undoes add. Open polls stay as they are, since others need them.
+func (f *sharedFeed) remove(cf *changefeed) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	delete(f.changefeeds, cf)
+	for _, s := range cf.subscriptions {
+		s.poller.unsubscribe(s)
+	}
 }
 
-// run fills the backlog. It never gives up, because each changefeed decides that for itself.
-func (f *sharedFeed) run(r *Router) {
-	p := f.poller
-	advanced := r.checkpoints.advanced.Next()
-	var demandedAt moment
-
+func (f *sharedFeed) followMap(routes *Routes) {
 	for {
-		subscribers := int(f.subscribers.Load())
-		p.bufferBytes = changefeedBufferBytes * max(1, subscribers/4) // larger responses leave fewer values out
-		routes := r.routes.Load()
-		p.startPolls(routes)
-		if f.demanded.Swap(false) {
-			demandedAt = r.feeds.now()
-		}
-		p.confirm(demandedAt)
-
-		var events []partition.Event
 		select {
-		case resp := <-p.responses:
-			events = p.handleResponse(routes, resp)
-		case <-p.confirmed:
-		case <-advanced:
-			advanced = r.checkpoints.advanced.Next()
 		case <-routes.next:
-		case <-p.ctx.Done():
+		case <-f.ctx.Done():
 			return
 		}
 
-		closed := p.closedUpTo(routes)
-		f.backlog.append(events, p.parts, closed, subscribers)
+		routes = f.r.routes.Load()
+		f.reroute(routes)
 	}
+}
+
+// reroute replaces the pollers of the primaries whose partitions have changed.
+func (f *sharedFeed) reroute(routes *Routes) {
+	led := routes.byPrimary(f.partitions)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.routes = routes
+
+	var kept, added []*poller
+	for _, p := range f.pollers {
+		if slices.Equal(p.partitions, led[p.primary]) {
+			kept = append(kept, p)
+			delete(led, p.primary)
+		} else {
+			p.stop()
+		}
+	}
+	for _, primary := range slices.Sorted(maps.Keys(led)) {
+		added = append(added, newPoller(f, primary, led[primary]))
+	}
+	if len(added) == 0 {
+		return
+	}
+
+	f.pollers = append(kept, added...)
+	f.resubscribe(added)
+	for _, p := range added {
+		p.startPolls()
+	}
+}
+
+// resubscribe moves all changefeeds from the stopped pollers to those that replace them.
+func (f *sharedFeed) resubscribe(added []*poller) {
+	// Nearly all changefeeds have the same positions, so each combination is regrouped only once.
+	type regrouped struct {
+		before []*subscription
+		after  []*position // for each added poller
+	}
+	var known []regrouped
+	samePosition := func(a, b *subscription) bool { return a.at == b.at }
+	isReplaced := func(s *subscription) bool { return !slices.Contains(f.pollers, s.poller) }
+
+	for cf := range f.changefeeds {
+		before := cf.subscriptions
+		i := slices.IndexFunc(known, func(r regrouped) bool { return slices.EqualFunc(r.before, before, samePosition) })
+		if i < 0 {
+			i = len(known)
+			known = append(known, regrouped{before, f.regroup(before, added)})
+		}
+
+		cf.subscriptions = slices.DeleteFunc(slices.Clone(before), isReplaced)
+		cf.parked = slices.DeleteFunc(cf.parked, isReplaced)
+		for j, p := range added {
+			cf.subscriptions = append(cf.subscriptions, p.subscribe(cf, known[i].after[j]))
+		}
+	}
+}
+
+// regroup returns the position of a changefeed's subscriptions in the partitions of each of some other pollers.
+func (f *sharedFeed) regroup(subscriptions []*subscription, pollers []*poller) (positions []*position) {
+	byPartition := make(map[partition.ID]partPosition, len(f.partitions))
+	for _, s := range subscriptions {
+		for i, id := range s.poller.partitions {
+			byPartition[id] = s.at.parts[i]
+		}
+	}
+
+	for _, p := range pollers {
+		parts := make([]partPosition, len(p.partitions))
+		for i, id := range p.partitions {
+			parts[i] = byPartition[id]
+		}
+		positions = append(positions, newPosition(parts))
+	}
+	return positions
 }

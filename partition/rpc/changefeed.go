@@ -1,12 +1,19 @@
 package rpc
 
 import (
+	"bytes"
+	"time"
+
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
 )
 
-// Poll fetches, for a changefeed, the changes in some partitions since a cursor in each log. If Wait is set and
-// nothing has changed, the primary holds the response until the next change or a timeout.
+// PollTimeout is how long a primary holds a Poll without an ID at most.
+const PollTimeout = 15 * time.Second
+
+// Poll fetches, for changefeeds, the changes in some partitions since a cursor in each log. If Wait is set and
+// nothing has changed, the primary holds the response until the next change, or until it is worth sending for
+// its cursors or its closed timestamp.
 //
 // Logs hold no values, so the response has the current value of each key that the log names. The primary reads
 // it as it would for a client, so a changefeed never sends a value that could still be lost. A key that was
@@ -15,15 +22,28 @@ type Poll struct {
 	Version partition.Version // the primary waits until it has at least this ring version
 	Wait    bool
 	// ID is random, or 0. A poll with an ID stays open until there is a change, however long that takes.
-	// Meanwhile Progress advances its checkpoint. It needs ProgressLevel.
+	// Meanwhile Progress advances its checkpoint. Only older releases set it.
 	ID     uint64
 	Prefix []byte
 	Bytes  int // approximate limit on the memory for the response
 	Parts  []Part
 
+	// These two need partition.SharedPollLevel. Prefixes, unless empty, narrows Prefix down. Such a poll does not wait
+	// if the primary has a later closed timestamp than KnownClosed.
+	Prefixes    Prefixes
+	KnownClosed partition.Stamp
+
 	// Closed, in the response, is a closed timestamp: every later change in a Complete partition has a higher
 	// one. Only imports are exempt, since they keep their original timestamps.
 	Closed partition.Stamp
+}
+
+// IsShared reports whether the poll has the fields of partition.SharedPollLevel.
+func (q *Poll) IsShared() bool { return len(q.Prefixes) > 0 }
+
+// Wants reports whether the poll fetches the changes of a key.
+func (q *Poll) Wants(key []byte) bool {
+	return bytes.HasPrefix(key, q.Prefix) && (!q.IsShared() || q.Prefixes.Match(key))
 }
 
 // Part is one partition's share of a Poll and of its response.
@@ -78,6 +98,7 @@ const (
 type Change struct {
 	partition.Listed
 	Deleted bool
+	Seq     partition.Seq // of the key's last entry; it is sent only for a shared poll
 }
 
 func (q *Poll) opcode() byte { return 'p' }
@@ -87,7 +108,8 @@ func (q *Poll) Lane() (lane partition.Lane, longPoll bool) { return partition.Sm
 
 func (q *Poll) request(c *wire.Coder) {
 	hasID := q.ID != 0
-	c.Flags(&q.Wait, &hasID)
+	isShared := q.IsShared()
+	c.Flags(&q.Wait, &hasID, &isShared)
 	wire.Number(c, &q.Version)
 	wire.Number(c, &q.Bytes)
 
@@ -112,6 +134,14 @@ func (q *Poll) request(c *wire.Coder) {
 	c.Bytes(&q.Prefix)
 	if hasID {
 		wire.Number(c, &q.ID)
+	}
+	if isShared {
+		wire.Number(c, &q.KnownClosed)
+		wire.List(c, (*[][]byte)(&q.Prefixes), 1)
+		for i := range q.Prefixes {
+			c.Bytes(&q.Prefixes[i])
+		}
+		c.Check(q.IsShared())
 	}
 }
 
@@ -150,12 +180,12 @@ func (q *Poll) response(c *wire.Coder) {
 			c.Check(false)
 			return
 		}
-		q.Parts[i].code(c)
+		q.Parts[i].code(c, q.IsShared())
 	}
 }
 
 // code codes the response for one partition.
-func (p *Part) code(c *wire.Coder) {
+func (p *Part) code(c *wire.Coder, isShared bool) {
 	moved := p.Moved
 	entry := p.At.Entry
 	wire.Byte(c, &p.State)
@@ -165,6 +195,9 @@ func (p *Part) code(c *wire.Coder) {
 	wire.List(c, &p.Changes, minListedBytes)
 	for i := range p.Changes {
 		codeListed(c, &p.Changes[i].Deleted, &p.Changes[i].Listed)
+		if isShared {
+			wire.Number(c, &p.Changes[i].Seq)
+		}
 	}
 
 	c.Check(p.State <= Refused)

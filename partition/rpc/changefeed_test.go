@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"fmt"
 	"reflect"
 	"testing"
 
@@ -19,5 +20,42 @@ func TestPollWithIDAndProgressRoundTrip(t *testing.T) {
 	sent, got := &Progress{Polls: []uint64{1 << 63}, Closed: partition.Stamp(1797526574215038)}, new(Progress)
 	if err := DecodeResponse(got, join(EncodeResponse(sent, nil))); err != nil || !reflect.DeepEqual(got, sent) {
 		t.Errorf("%+v comes back as %+v, %v", sent, got, err)
+	}
+}
+
+func TestSharedPollKeepsItsFormat(t *testing.T) {
+	sent := &Poll{Version: 41, Prefix: []byte("a"), Prefixes: Prefixes{[]byte("ab"), []byte("ac")}, KnownClosed: 7, Parts: []Part{{}}}
+	request := join(EncodeRequest(sent))
+	got, err := DecodeRequest(request)
+	if err != nil || !reflect.DeepEqual(got, sent) {
+		t.Fatalf("%+v arrives as %+v, %v", sent, got, err)
+	}
+
+	sent.Parts[0].MoveTo(partition.EntryID{Term: 3, Seq: 9})
+	sent.Parts[0].Changes = []Change{{Listed: partition.Listed{Key: []byte("ab"), Record: partition.Record{Value: []byte("v")}}, Seq: 8}}
+	response := join(EncodeResponse(sent, nil))
+	if err := DecodeResponse(got, response); err != nil || !reflect.DeepEqual(got, sent) {
+		t.Errorf("%+v comes back as %+v, %v", sent, got, err)
+	}
+
+	const want = "7004290001000001610702026162026163 000001000001030901000261620000017608"
+	if got := fmt.Sprintf("%x %x", request, response); got != want {
+		t.Errorf("got the messages %s, want %s", got, want)
+	}
+}
+
+func TestPrefixesMatchAsEachWouldAlone(t *testing.T) {
+	var set Prefixes
+	for _, prefix := range []string{"ka", "ka", "kab", "kc/", "kd\xff"} {
+		set = set.Append([]byte(prefix))
+	}
+
+	for key, want := range map[string]bool{"k": false, "ka": true, "kaz": true, "kb": false, "kc": false, "kc/1": true, "kd\xff\xff": true, "l": false} {
+		if set.Match([]byte(key)) != want {
+			t.Errorf("%q matches: %v", key, !want)
+		}
+	}
+	if common := string(set.Common()); common != "k" {
+		t.Errorf("the common prefix is %q", common)
 	}
 }

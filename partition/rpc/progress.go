@@ -5,12 +5,9 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// ProgressLevel is the first feature level at which nodes know Progress and Poll.ID.
-const ProgressLevel partition.Level = 2
-
-// Progress finds out which of the polls that are open at a node have seen no change, and up to which timestamp. One
-// message serves all changefeeds of the sender. Without it, every idle changefeed would have to poll every
-// primary periodically, just to advance its checkpoint.
+// Progress finds out which of the polls with an ID that are open at a node have seen no change, and up to which
+// timestamp. Only releases of the levels 2 to 9 send it. They poll for each prefix, and advance the checkpoints of all
+// idle polls by this one message.
 type Progress struct {
 	Version partition.Version // the primary waits until it has at least this ring version
 	Polls   []uint64          // poll IDs; the response keeps those that have seen no change

@@ -9,7 +9,7 @@
 // These run in the background of a test with real processes:
 //
 //	registers.go  clients follow the members of a cluster, and no request may fail
-//	mixed.go      the same with listings, batches, a watch and a lock
+//	mixed.go      the same with listings, batches, watches and a lock
 //	pinned.go     clients stay with their node while it is killed
 //	bank.go       transactions move money, and every snapshot must have the same total
 //	writers.go    clients count up, and no acknowledged number may be lost

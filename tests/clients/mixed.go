@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,14 +13,14 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// MixedWorkload extends RegisterWorkload with listings, batches, a watch and a lock, for tests of rolling restarts.
+// MixedWorkload extends RegisterWorkload with listings, batches, watches and a lock, for tests of rolling restarts.
 // No request may fail, and no write may be lost.
 type MixedWorkload struct {
 	*RegisterWorkload
-	nodes  []*harness.Node
-	stable harness.Pairs   // these keys never change
-	mirror *harness.Mirror // of the registers
-	lock   Lock
+	nodes   []*harness.Node
+	stable  harness.Pairs     // these keys never change
+	mirrors []*harness.Mirror // of all registers, and of single ones
+	lock    Lock
 }
 
 // StartMixedWorkload starts the clients against a cluster.
@@ -28,13 +29,18 @@ func StartMixedWorkload(t harness.T, nodes []*harness.Node) *MixedWorkload {
 	w := &MixedWorkload{
 		nodes:  nodes,
 		stable: harness.NumberedPairs("kept", 300),
-		mirror: harness.NewMirror("register-"),
 		lock:   Lock{Key: "lock", TTL: 2 * time.Second, MinTTL: 2 * time.Second},
 	}
 
 	harness.Load(t, w.stable, nodes...)
 	w.RegisterWorkload = StartRegisterWorkload(t, nodes)
-	StartWatch(t, w.mirror, nodes...)
+	for i := range nodes {
+		for _, prefix := range []string{"register-", "register-00", "register-00", "register-02"} {
+			mirror := harness.NewMirror(prefix)
+			w.mirrors = append(w.mirrors, mirror)
+			StartWatch(t, mirror, slices.Concat(nodes[i:], nodes[:i])...)
+		}
+	}
 
 	seed := soak.Seed(t)
 	for i, job := range []func(*rand.Rand){w.list, w.batch, w.useLock, w.useLock} {
@@ -123,10 +129,14 @@ func (w *MixedWorkload) Verify() {
 	harness.VerifyValues(t, w.stable, w.nodes...)
 	wrong, summary := w.lock.Check()
 	t.Logf("%s", summary)
-	harness.Await(t, time.Minute, "the mirror equals the table", func() error { return w.mirror.Compare(w.nodes[0].Client) })
-	events, _, outOfOrder := w.mirror.Received()
-	t.Logf("the watch had %d events", events)
-	for _, text := range append(wrong, outOfOrder...) {
+	for _, mirror := range w.mirrors {
+		harness.Await(t, time.Minute, "a mirror equals the table", func() error { return mirror.Compare(w.nodes[0].Client) })
+		events, _, outOfOrder := mirror.Received()
+		t.Logf("a watch had %d events", events)
+		wrong = append(wrong, outOfOrder...)
+	}
+
+	for _, text := range wrong {
 		t.Errorf("%v", text)
 	}
 }

@@ -1,0 +1,54 @@
+package router
+
+import (
+	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
+)
+
+// position is how far a changefeed has come in the partitions of one poller. It is immutable, so the changefeeds that
+// keep up share one, and a response advances them all at once.
+type position struct {
+	parts  []partPosition  // in the order of poller.partitions
+	closed partition.Stamp // the lowest of the parts
+}
+
+// partPosition is how far a changefeed has come in one partition.
+type partPosition struct {
+	cursor rpc.Cursor
+	closed partition.Stamp // all changes up to it were fetched; 0 until the log was first read to its end
+}
+
+func newPosition(parts []partPosition) *position {
+	closed := ^partition.Stamp(0)
+	for i := range parts {
+		closed = min(closed, parts[i].closed)
+	}
+	return &position{parts: parts, closed: closed}
+}
+
+// needs reports whether to poll a part. A changefeed that starts does not poll a partition again until it has read all
+// of them, so that the initial state comes before later changes.
+func (p *position) needs(i int) bool { return p.closed > 0 || p.parts[i].closed == 0 }
+
+// precedes reports whether a poll from p fetches all that one from other would.
+func (p *position) precedes(other *position) bool {
+	if p == other {
+		return true
+	}
+
+	for i := range p.parts {
+		if p.needs(i) != other.needs(i) {
+			return false
+		}
+		if p.needs(i) && !isAtOrBefore(p.parts[i].cursor, other.parts[i].cursor) {
+			return false
+		}
+	}
+	return true
+}
+
+// isAtOrBefore compares two cursors in one log. Only a primary can tell where a timestamp is, so that equals only itself.
+func isAtOrBefore(a, b rpc.Cursor) bool {
+	areEntries := a.Kind == rpc.AfterEntry && b.Kind == rpc.AfterEntry
+	return a == b || (areEntries && a.Entry.Seq <= b.Entry.Seq)
+}
