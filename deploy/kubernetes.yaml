@@ -129,6 +129,8 @@ spec:
             # Nodes with different labels refuse each other, so copies of the volumes in another namespace stay apart.
             - {name: LABEL_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: DHT_CLUSTER_LABEL, value: "$(LABEL_NAMESPACE).dht"}
+            # A Service keeps open connections at a pod that has left. Writes that it took would never reach the cluster.
+            - {name: DHT_RETIRE_ON_LEAVE, value: "true"}
             # The token for "kubectl exec POD -- dht status": the image has no shell that could pass one. Whoever may
             # run commands in the pod has the node's own credentials anyway.
             - {name: DHT_TOKEN, valueFrom: {secretKeyRef: {name: dht-tokens, key: admin, optional: true}}}

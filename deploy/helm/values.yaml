@@ -8,6 +8,10 @@ fullnameOverride: ""
 # factor, which "dht config replicas" sets.
 replicas: 3
 
+# After "dht leave", a pod refuses requests for keys. With false it serves them as a cluster of its own, and the writes of
+# clients that are still connected to it are lost.
+retireOnLeave: true
+
 image:
   repository: pipelinedht
   tag: "" # by default the version of a packaged chart; "v1.2.3@sha256:…" pins a digest

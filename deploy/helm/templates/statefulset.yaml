@@ -131,6 +131,11 @@ spec:
             - {name: LABEL_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: DHT_CLUSTER_LABEL, value: "$(LABEL_NAMESPACE).{{ $name }}"}
             {{- end }}
+            {{- /* After "helm upgrade --reuse-values" from an older chart the value is missing, which counts as true. */}}
+            {{- if and (ne (toString .Values.retireOnLeave) "false") (not $extraEnv.DHT_RETIRE_ON_LEAVE) }}
+            # A Service keeps open connections at a pod that has left. Writes that it took would never reach the cluster.
+            - {name: DHT_RETIRE_ON_LEAVE, value: "true"}
+            {{- end }}
             {{- if not $extraEnv.DHT_TOKEN }}
             # The token for "kubectl exec POD -- dht status": the image has no shell that could pass one. Whoever may
             # run commands in the pod has the node's own credentials anyway.

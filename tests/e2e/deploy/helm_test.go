@@ -198,11 +198,12 @@ func (m manifest) podEnv(t *testing.T, statefulSet string) map[string]string {
 func TestHelmPodVariables(t *testing.T) {
 	t.Parallel()
 	const ownValues = `extraEnv: [{name: DHT_BOOTSTRAP_EXPECT, value: a}, {name: DHT_CLUSTER_LABEL, value: b},
-  {name: DHT_TOKEN, value: c}, {name: TMPDIR, value: d}]`
+  {name: DHT_TOKEN, value: c}, {name: TMPDIR, value: d}, {name: DHT_RETIRE_ON_LEAVE, value: e}]`
 	for values, want := range map[string]map[string]string{
 		"": {
 			"DHT_BOOTSTRAP_EXPECT": "shop-dht-0,shop-dht-1,shop-dht-2",
 			"DHT_CLUSTER_LABEL":    "$(LABEL_NAMESPACE).shop-dht",
+			"DHT_RETIRE_ON_LEAVE":  "true",
 			"LABEL_NAMESPACE":      "map[fieldRef:map[fieldPath:metadata.namespace]]",
 			"DHT_TOKEN":            "map[secretKeyRef:map[key:admin name:shop-dht-tokens optional:true]]",
 			"TMPDIR":               "/data",
@@ -212,7 +213,10 @@ func TestHelmPodVariables(t *testing.T) {
 		"replicas: 7":  {"DHT_BOOTSTRAP_EXPECT": "shop-dht-0,shop-dht-1,shop-dht-2"},
 		"extraArgs: [--join=dht-nodes.other:9876]":    {"DHT_CLUSTER_LABEL": ""},
 		"extraEnv: [{name: POD_NAMESPACE, value: a}]": {"DHT_CLUSTER_LABEL": "$(LABEL_NAMESPACE).shop-dht"},
-		ownValues: {"DHT_BOOTSTRAP_EXPECT": "a", "DHT_CLUSTER_LABEL": "b", "DHT_TOKEN": "c", "TMPDIR": "d"},
+		ownValues: {"DHT_BOOTSTRAP_EXPECT": "a", "DHT_CLUSTER_LABEL": "b", "DHT_TOKEN": "c", "TMPDIR": "d", "DHT_RETIRE_ON_LEAVE": "e"},
+
+		"retireOnLeave: false": {"DHT_RETIRE_ON_LEAVE": ""},
+		"retireOnLeave: null":  {"DHT_RETIRE_ON_LEAVE": "true"}, // the values of an older chart
 	} {
 		env := renderChart(t, "shop", values).podEnv(t, "StatefulSet/shop-dht")
 		for name := range want {
