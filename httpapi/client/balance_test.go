@@ -134,6 +134,7 @@ func TestClientReturnsToItsFirstNodeOnceThatIsReady(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		readForTwoMinutes := func() {
+			m.b.set(ailment{delay: 50 * time.Millisecond}) // if it came near, it might become the first
 			for range 12 {
 				m.read(c, 1)
 				time.Sleep(10 * time.Second)
@@ -146,7 +147,6 @@ func TestClientReturnsToItsFirstNodeOnceThatIsReady(t *testing.T) {
 
 		m.a.set(ailment{})
 		readForTwoMinutes()
-		m.b.set(ailment{})
 		readForTwoMinutes()
 		m.b.expect(t, "/", 0)
 	})
