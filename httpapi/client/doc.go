@@ -36,8 +36,8 @@
 // or [Condition.Wait].
 //
 // With a single address, a Client retries only a write with an idempotency key whose outcome is unknown, and in the
-// long-running methods: Wait, Lock, Watch, Backup and Restore. A repeatable call that gets no answer also tries a new
-// connection, since the address may be a load balancer.
+// long-running methods: Lock, Watch, Backup and Restore. Since the address may be a load balancer, it also tries a new
+// connection if a repeatable call gets no answer, or if a node refuses a call because it has left its cluster.
 package client
 
 // The implementation has four layers:

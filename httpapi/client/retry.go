@@ -40,7 +40,7 @@ type policy uint8
 
 const (
 	// ownNode uses only the session's node, or else the first. Apart from hedges, it retries only a write with an
-	// idempotency key that is in doubt.
+	// idempotency key that is in doubt, and a call that a retired node has refused.
 	ownNode policy = iota + 1
 	// anyNode starts at the key's primary, and then rotates through the addresses for retryTimeout.
 	anyNode
@@ -237,6 +237,9 @@ func (r *retrier) ensureCluster(ctx context.Context) error {
 func (r *retrier) recordFailure(err error) {
 	r.failures++
 	r.via = anyConnection
+	if r.mayReachMember(err) {
+		r.via = newConnection // other open ones may lead to the same node
+	}
 	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
 	if !isDialFailure(err) {
 		r.lastReached = err
@@ -257,6 +260,8 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 		return false
 	case r.policy == oneRound:
 		return r.failures < len(r.session.cluster.nodes())
+	case r.mayReachMember(err) && errors.Is(err, ErrNotDone):
+		return true
 	case r.call.hidesKey && isStaleRefusal(err): // without its key, the write would have outlasted the pause
 		return time.Since(r.start) <= retryTimeout
 	case r.policy == ownNode && !r.isInDoubt() && !r.isAwaiting():
@@ -273,6 +278,14 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 		return false
 	}
 	return isTransient(err) && time.Since(r.start) <= retryTimeout+r.call.wait
+}
+
+// mayReachMember reports whether a retired node has refused the call at the only address, which may be a load balancer.
+// There are few such retries, because it may also be the node's own address.
+func (r *retrier) mayReachMember(err error) bool {
+	const maxRetries = 3
+	hasOneAddress := r.policy == ownNode && r.session.node == nil
+	return hasOneAddress && r.call.isForAnyNode() && hasCode(err, errcode.LeftCluster) && r.failures <= maxRetries
 }
 
 // isInDoubt reports whether a write with an idempotency key may have taken effect. Only a response that the cluster

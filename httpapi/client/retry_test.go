@@ -158,3 +158,27 @@ func TestNoSpaceDoesNotResolveLostAttempt(t *testing.T) {
 		expectKind(t, "add", callAdd(t.Context(), c), client.ErrUnknown)
 	})
 }
+
+func TestCallLeavesRetiredNodeBehindItsOnlyAddress(t *testing.T) {
+	calls := map[string]clientCall{"get": callGet, "put": callPut, "add": callAdd, "wait": callWait, "renew": callRenew, "batch": callBatch}
+	forEachCall(t, calls, func(t *testing.T, m *machines, call clientCall) {
+		c := m.network.Client(m.a.address)
+		m.a.set(inTurn(unavailable(errcode.LeftCluster), serveKeys))
+
+		mustSucceed(t, call(m.within(time.Second), c))
+
+		if c.Dials() < 2 {
+			t.Error("the retry has used the same connection")
+		}
+	})
+}
+
+func TestCallFailsSoonAtRetiredNodeItself(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(ailment{keys: unavailable(errcode.LeftCluster)})
+
+		expectKind(t, "put", callPut(t.Context(), m.network.Client(m.a.address)), client.ErrNotDone)
+
+		m.a.expect(t, "/db", 4)
+	})
+}
