@@ -65,7 +65,7 @@ func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req *rpc.Poll, w *pollWaiter) {
 	states, closedErr := cf.logStates(routes, req, w)
 
-	req.Closed = ^partition.Stamp(0)
+	values := &valueReader{executor: cf.executor, caller: caller, routes: routes, limit: req.Bytes}
 	first := rand.IntN(len(req.Parts)) // a random start, or the byte limit would starve the last parts
 	size := 0
 	for i := range req.Parts {
@@ -78,18 +78,23 @@ func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req
 		case size >= req.Bytes:
 			part.State = rpc.Partial
 		default:
-			size += cf.readPart(caller, routes, req, part, s, req.Bytes-size)
+			size += cf.readPart(values, routes, req, part, s, req.Bytes-size)
 		}
+	}
+	values.finish()
 
-		if part.State == rpc.Complete || part.State == rpc.Truncated {
-			req.Closed = min(req.Closed, s.closed)
+	req.Closed = ^partition.Stamp(0)
+	for i := range req.Parts {
+		state := req.Parts[i].State
+		if state == rpc.Complete || state == rpc.Truncated {
+			req.Closed = min(req.Closed, states[i].closed)
 		}
 	}
 }
 
 // readPart is readChanges for one partition. It returns the bytes read, which may exceed limit by one change.
 func (cf *changefeeds) readPart(
-	caller rpc.Caller, routes *router.Routes, req *rpc.Poll, part *rpc.Part, s *logState, limit int,
+	values *valueReader, routes *router.Routes, req *rpc.Poll, part *rpc.Part, s *logState, limit int,
 ) (size int) {
 	if unchanged, ok := s.log.IDAt(s.unchangedUpTo); ok && s.unchangedUpTo > part.At.Entry.Seq {
 		part.MoveTo(unchanged)
@@ -115,27 +120,16 @@ func (cf *changefeeds) readPart(
 		return 0
 	}
 
-	maxValue := min(max(req.Bytes, maxEagerValue), maxListedValue) // a larger value is fetched when the client is sent it
 	for _, k := range keys {
 		if size >= limit {
 			part.State = rpc.Partial
 			return size
 		}
 
-		res, err := cf.executor.readCommitted(caller, routes, part.Partition, k.Key, maxValue)
-		if err != nil {
-			part.State = rpc.Refused
-			return size
-		}
-
-		change := rpc.Change{Deleted: !res.Found, Listed: listedOf(k.Key, res.Record, res.TTL, maxValue), Seq: k.ID.Seq}
+		change := values.read(part, k)
 		part.Changes = append(part.Changes, change)
 		part.MoveTo(k.ID)
 		size += len(k.Key) + len(change.Record.Value) + merge.ItemBytes
-		if err := res.Close(); err != nil {
-			part.State = rpc.Refused
-			return size
-		}
 	}
 
 	part.MoveTo(end)

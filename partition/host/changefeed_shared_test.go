@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
 )
 
 // tracer is a value that pollTap counts.
@@ -357,5 +358,22 @@ func TestWatchersOfDifferentPartitionsGetOnlyTheirOwn(t *testing.T) {
 				t.Errorf("a watcher of the partitions %v got %d puts, want %d", m.feed.Partitions, got, want)
 			}
 		}
+	})
+}
+
+func TestNodeStopsFetchingForWatcherThatHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tap := new(pollTap)
+		w := threeNodesWithPolls(t, tap)
+		defer w.close()
+		others, stop := watchPrefixes(w, "other/")
+		defer stop()
+		mirrors, stop := watchPrefixes(w, "k")
+		tap.expectFetches(w, 1, mirrors...)
+
+		stop()
+		time.Sleep(rpc.PollTimeout)
+
+		tap.expectFetches(w, 0, others...)
 	})
 }

@@ -200,6 +200,36 @@ func TestChangefeedPollRespectsByteLimit(t *testing.T) {
 	})
 }
 
+// The poll reads its keys while they are written again. Its cursor must not pass a key that the response lacks.
+func TestPollEndsBeforePendingWriteThatFailsOrDoesNotFit(t *testing.T) {
+	for state, changes := range map[rpc.PartState]int{rpc.Partial: 3, rpc.Refused: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			w := twoNodes(t, nil)
+			defer w.close()
+			for i := range 5 {
+				w.put(1, fmt.Sprint("key", i), "old")
+			}
+
+			w.isolate(1, state == rpc.Refused)
+			var writers sync.WaitGroup
+			defer writers.Wait()
+			for i := range 5 {
+				op := partition.Op{Kind: partition.OpPut, Key: fmt.Append(nil, "key", i), Value: make([]byte, 600)}
+				writers.Go(func() { _, _, _ = w.node(1).Write(t.Context(), op) })
+			}
+			synctest.Wait()
+
+			q := &rpc.Poll{Bytes: 1000, Parts: []rpc.Part{{At: rpc.Cursor{Kind: rpc.AfterEntry}}}}
+			succeed(t, w.node(1).Execute(rpc.NewCaller(t.Context()), q))
+
+			got := q.Parts[0]
+			if got.State != state || len(got.Changes) != changes || got.At.Entry.Seq != got.Changes[changes-1].Seq {
+				t.Errorf("got state %d with %d changes up to %v, want state %d with %d", got.State, len(got.Changes), got.At, state, changes)
+			}
+		})
+	}
+}
+
 // Older releases keep a poll open until there is a change, and ask for its progress meanwhile.
 func TestPollWithIDStaysOpenAndReportsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -139,6 +139,27 @@ func (q *poll) appendEvents(i int, cluster partition.ClusterID, now time.Time) {
 	}
 }
 
+// deliver passes the response to its subscriptions.
+func (q *poll) deliver(wasLive bool) {
+	// Those that were ahead of the poll queue up first. If it has not reached them, the next one starts where they are.
+	var atStart []*subscription
+	for _, s := range q.subscriptions {
+		if s.at == q.from {
+			atStart = append(atStart, s)
+		} else {
+			s.receive(q, wasLive)
+		}
+	}
+	for _, s := range atStart {
+		s.receive(q, wasLive)
+	}
+}
+
+// isFull reports whether the response has some changes, and had no room for the others.
+func (q *poll) isFull() bool {
+	return len(q.events) > 0 && slices.ContainsFunc(q.req.Parts, func(p rpc.Part) bool { return p.State == rpc.Partial })
+}
+
 // continues reports whether the response for a partition goes on from a position. The primary has checked only that
 // the poll's own cursor is in its log. A later one is there too if the response reaches it within its term.
 func (q *poll) continues(at *position, i int) bool {

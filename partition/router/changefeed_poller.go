@@ -25,7 +25,7 @@ import (
 //     in flight meanwhile could bring older ones. So the subscription is parked until the client has read.
 
 // maxCatchUps limits a poller's open polls for the subscriptions that are behind. With only one, a client that resumes
-// from far back would hold up those that start.
+// from far back would hold up those that start. A live poll that comes back full may add one.
 const maxCatchUps = 4
 
 // poller polls one primary for a fixed set of partitions. sharedFeed.mu guards it.
@@ -160,18 +160,15 @@ func (p *poller) handleResponse(q *poll) {
 		p.catchUps--
 	}
 
-	// Those that were ahead of the poll queue up first. If it has not reached them, the next one starts where they are.
-	var atStart []*subscription
-	for _, s := range q.subscriptions {
-		if s.at == q.from {
-			atStart = append(atStart, s)
-		} else {
-			s.receive(q, wasLive)
-		}
+	// Those for which a full response had nothing poll again at once, and by themselves. In the queue they would rejoin
+	// the ones that have filled it, and a quiet watch would lag as much as the busiest.
+	queued := p.behind
+	p.behind = nil
+	q.deliver(wasLive)
+	if q.isFull() && len(p.behind) > 0 {
+		p.startCatchUp()
 	}
-	for _, s := range atStart {
-		s.receive(q, wasLive)
-	}
+	p.behind = append(queued, p.behind...)
 
 	if len(q.refused) > 0 || q.req.Closed == 0 { // a new cluster may be closing its first timestamp
 		p.pause()
