@@ -312,6 +312,8 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
         self._changed.set()
 
     def send(self, data: _Bytes, timeout: float) -> int:
+        if self._transport.is_closing():  # asyncio would drop the data, but uvloop raises RuntimeError.
+            raise BrokenPipeError
         self._transport.write(bytes(data))  # The timeout of the response covers the rest of the write.
         return len(data)
 

@@ -157,6 +157,18 @@ class FailoverTest(unittest.TestCase):
             self.assertFalse(any(vars(semaphores).values()))
         asyncio.run(main())
 
+    def test_goes_elsewhere_if_uvloop_has_closed_a_new_connection(self) -> None:
+        async def main() -> None:
+            closed = dht._network._AsyncConnection()
+            closed.connection_made(mock.Mock(is_closing=lambda: True, **{"write.side_effect": RuntimeError}))
+            closed.connection_lost(None)
+
+            async with dht.AsyncTable(*self.addresses) as table:
+                await table.get("k")
+                with mock.patch("dht._AsyncNetwork.take", side_effect=[closed] + 9 * [None]):
+                    self.assertEqual(await table.get("k"), b"2")
+        asyncio.run(main())
+
     def test_short_program_opens_one_connection(self) -> None:
         with mock.patch("dht._balancer._SPREAD_AFTER", 0):
             for _ in range(5):
