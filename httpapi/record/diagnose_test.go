@@ -13,7 +13,8 @@ func TestParseRejectsInvalidLines(t *testing.T) {
 		"": "not a record", `{"key":7}`: `"key" must be a string`, `{"value":"v"}`: `no "key"`,
 		`{"key":"k","etag":"x"}`: "etag", "{\"key\":\"\xff\"}": "iconv -f CP1252", `{"key64":"%"}`: "not base64",
 		`{'key':'k'}`: `not JSON from "'key'`, `{"key":"k",}`: "not JSON from", `{"key":"k"},`: `"," follows it`, `{"key":"k"}{"key":"l"}`: "--data-binary",
-		`{"key":"k","ttl":-1}`: "ttl -1",
+		`{"key":"k","ttl":-1}`: "must be positive",
+		`{"key":"k","ttl":-2}`: "ttl -2",
 	} {
 		if r, err := record.Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), word) {
 			t.Errorf("%q: got %+v, %v, want an error with %q", text, r, err, word)

@@ -150,6 +150,9 @@ func decodeRecord(text []byte) (Record, error) {
 // record converts the line, except for its version and modification time. With an error it returns the valid part.
 func (l *line) record() (Record, error) {
 	r := Record{Value: l.Value, Type: l.Type}
+	if l.TTL == -1 { // what our clients send for any TTL of 0 or less, so their users would not know the number
+		return r, errors.New("invalid ttl: it must be positive; for no expiry, leave it out")
+	}
 	ttl := time.Duration(l.TTL) * time.Second
 	if ttl < 0 || int64(ttl/time.Second) != l.TTL {
 		return r, fmt.Errorf("invalid ttl %d: give seconds, up to 100 years, or 0 for no expiry", l.TTL)

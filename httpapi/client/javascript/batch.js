@@ -8,7 +8,7 @@ import { now } from "./waiting.js"
 
 /** @import { Operation } from "./arguments.js" */
 /** @import { Nodes } from "./nodes.js" */
-/** @import { PutOptions, Result } from "./records.js" */
+/** @import { Result } from "./records.js" */
 /** @import { Table } from "./table.js" */
 
 const partLines = 1000 // most operations of a batch in one request
@@ -94,7 +94,7 @@ class Batch {
 	 * @param {Operation} operation
 	 */
 	async #put(index, { key, value = "", ttl, version, absent, mediaType }) {
-		const options = /** @type {PutOptions} */ ({ ttl, version, absent, mediaType, signal: this.#signal })
+		const options = { ttl, version, absent, mediaType, signal: this.#signal }
 		this.results[index] = await this.#sendPut(key, value, options)
 		this.#started = true
 		this.#part.clear()

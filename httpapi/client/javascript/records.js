@@ -34,7 +34,7 @@ export class Record {
  * @typedef {object} PutOptions
  * @property {Duration} [ttl] The value is deleted after this time; with "keep", when the one before it would
  *     have been.
- * @property {number} [version] Write only if the key has this version.
+ * @property {number | string} [version] Write only if the key has this version or ETag; with "*", any version.
  * @property {boolean} [absent] Write only if the key has no value.
  * @property {Duration} [wait] How long to wait until the key is absent.
  * @property {string} [mediaType]
@@ -58,7 +58,7 @@ export class Record {
  * @property {string} key
  * @property {string | Uint8Array} [value]
  * @property {Duration} [ttl] It is rounded up to whole seconds.
- * @property {number} [version]
+ * @property {number | string} [version]
  * @property {boolean} [absent]
  * @property {string} [mediaType]
  * @property {number | bigint} [by]

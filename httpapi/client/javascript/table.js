@@ -126,7 +126,7 @@ export class Table {
 	/**
 	 * Deletes a key, if it has this version, and returns whether it had a value.
 	 * @param {string} key
-	 * @param {{version?: number, idempotencyKey?: string, signal?: AbortSignal}} [options]
+	 * @param {{version?: number | string, idempotencyKey?: string, signal?: AbortSignal}} [options]
 	 * @returns {Promise<boolean>}
 	 */
 	async delete(key, options = {}) {
@@ -156,7 +156,7 @@ export class Table {
 	 * Gives a value a new time to live, or "none". The key must have a value, and this version of it.
 	 * @param {string} key
 	 * @param {Duration} ttl
-	 * @param {{version?: number, timeout?: Duration, signal?: AbortSignal}} [options]
+	 * @param {{version?: number | string, timeout?: Duration, signal?: AbortSignal}} [options]
 	 * @returns {Promise<void>}
 	 */
 	async renew(key, ttl, options = {}) {

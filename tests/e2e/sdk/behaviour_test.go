@@ -26,6 +26,7 @@ type behaviour struct {
 	args      args
 	options   args   // of a batch or transaction as a whole
 	result    string // a regular expression for the result, or for the kind of error
+	advice    string // a part of the error's message
 	stored    string // the value afterwards, with " expires" if it has a TTL
 }
 
@@ -94,6 +95,8 @@ var behaviours = []behaviour{
 	{name: "a word is no ttl", languages: scriptLanguages, call: "lock", args: args{"ttl": "soon"}, result: "TypeError", stored: unchanged},
 	{name: "0 is not for ever", call: "lock", args: args{"ttl": 0}, result: "TableError", stored: unchanged},
 	{name: "the past is not for ever", call: "batch put", args: args{"value": "v", "ttl": -0.5}, result: `"TableError"`, stored: unchanged},
+	{name: "0 is not for ever", languages: scriptLanguages, call: "atomic put", args: args{"value": "v", "ttl": 0},
+		result: "TableError", advice: "ttl: it must be positive; for no expiry, leave it out", stored: unchanged},
 	{name: "a word is no wait", languages: scriptLanguages, call: "lock", args: args{"wait": "long"}, result: "TypeError", stored: unchanged},
 
 	{name: "the rest of the window", expires: true, call: "window", args: args{"by": 1}, result: `500|4\d\d`, stored: "42 expires"},
@@ -158,6 +161,9 @@ func (b behaviour) run(t *testing.T, d *driver, dst target, key string) {
 	kind, _, _ := strings.Cut(end, ":")
 	if !regexp.MustCompile("^(" + b.result + ")$").MatchString(strings.Trim(result, "[]") + kind) {
 		t.Errorf("got %s %s, want %s", result, end, b.result)
+	}
+	if !strings.Contains(end, b.advice) {
+		t.Errorf("got %q, want the advice %q", end, b.advice)
 	}
 
 	resp, err := http.Get("http://" + dst.Nodes[0] + "/db/" + key)

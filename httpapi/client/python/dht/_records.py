@@ -8,6 +8,7 @@ from ._errors import TableError
 
 _Time = Union[float, timedelta]
 _Value = Union[bytes, bytearray, memoryview, str]
+_Version = Union[int, str, None]  # A str is an ETag, or "*" for any version.
 
 
 class Record(NamedTuple):
@@ -50,7 +51,7 @@ class Op(NamedTuple):
     key: str
     value: _Value = b""
     ttl: Union[_Time, Literal["keep"], None] = None
-    version: Optional[int] = None
+    version: _Version = None
     absent: bool = False
     media_type: str = ""
 
@@ -63,7 +64,7 @@ class Add(NamedTuple):
     min: Optional[int] = None
     max: Optional[int] = None
     ttl: Optional[_Time] = None
-    version: Optional[int] = None  # conditions, as for put
+    version: _Version = None  # conditions, as for put
     absent: bool = False
 
 

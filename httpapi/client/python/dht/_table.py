@@ -24,7 +24,7 @@ from ._lines import _NDJSON, _key_or_prefix, _line, _record, _result
 from ._lock import AsyncLock, Lock
 from ._network import _AsyncNetwork, _BlockingNetwork, _Network
 from ._nodes import _Nodes, _new_idempotency_key
-from ._records import _Time, _Value, Add, Changes, Counter, Event, Op, Record, Records, Result
+from ._records import _Time, _Value, _Version, Add, Changes, Counter, Event, Op, Record, Records, Result
 from ._request import _ATOMIC, _NEEDS_UPGRADE, _Request, _lines_request
 from ._update import _Update
 from ._waiting import _T, _run, _seconds_until
@@ -104,14 +104,14 @@ class Table:
         return _run(self._core.read(key))
 
     def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
-            version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
+            version: _Version = None, absent: bool = False, wait: _Time = 0,
             media_type: str = "", idempotency_key: Optional[str] = None) -> int:
         """Sets the value of a key, and returns its version. After ttl the value is deleted.
 
         With ttl="keep", it is deleted when the value before it would have been.
 
-        Two conditions are possible: the key has this version, or it is absent. The node waits up to `wait`
-        until the key is absent.
+        Two conditions are possible: the key has this version ("*" for any), or it is absent. The node waits
+        up to `wait` until the key is absent.
         """
         return _run(self._core.put(key, value, ttl=ttl, version=version, absent=absent, wait=wait,
                                    media_type=media_type, idempotency_key=idempotency_key))
@@ -130,12 +130,12 @@ class Table:
         """Does the same as add, and returns the counter's version and time to live, too."""
         return _run(self._core.increment(key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key))
 
-    def delete(self, key: str, *, version: Optional[int] = None,
+    def delete(self, key: str, *, version: _Version = None,
                idempotency_key: Optional[str] = None) -> bool:
         """Deletes a key, if it has this version, and returns whether it had a value."""
         return _run(self._core.delete(key, version=version, idempotency_key=idempotency_key))
 
-    def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *, version: Optional[int] = None,
+    def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *, version: _Version = None,
               timeout: _Time = 0) -> None:
         """Gives a value a new time to live, or none. The key must have a value, and this version of it.
 
@@ -310,7 +310,7 @@ class AsyncTable:
         return (await self._nodes.ask(_Request("GET", _path(key)))).record(key)
 
     async def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
-                  version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
+                  version: _Version = None, absent: bool = False, wait: _Time = 0,
                   media_type: str = "", idempotency_key: Optional[str] = None) -> int:
         """See Table.put."""
         operation = _checked_put(key, value, ttl, version, absent, media_type)
@@ -362,7 +362,7 @@ class AsyncTable:
         answer = await self._nodes.ask_idempotent(request)
         return Counter(int(answer.body), answer.version(), answer.ttl())
 
-    async def delete(self, key: str, *, version: Optional[int] = None,
+    async def delete(self, key: str, *, version: _Version = None,
                      idempotency_key: Optional[str] = None) -> bool:
         """See Table.delete."""
         delete = _checked(Op("delete", key, version=version))
@@ -394,7 +394,7 @@ class AsyncTable:
         return (await self._nodes.ask(second)).found()
 
     async def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *,
-                    version: Optional[int] = None, timeout: _Time = 0) -> None:
+                    version: _Version = None, timeout: _Time = 0) -> None:
         """See Table.renew."""
         text = "none" if ttl in (None, "none") else f"{_seconds('ttl', ttl):f}"
         headers = {"If-Match": _if_match(version) or "*", "DHT-TTL": text}

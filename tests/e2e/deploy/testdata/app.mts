@@ -1,6 +1,6 @@
 // A user's program that has installed the JavaScript client. Its arguments are a node and a prefix for keys.
 
-import { Table } from "pipelinedht"
+import { type Op, Table } from "pipelinedht"
 
 declare const process: { argv: string[] }
 
@@ -17,8 +17,12 @@ for await (const records of table.follow(prefix + "name")) {
 	const name: string | undefined = records.get(prefix + "name")?.text
 	console.log(name)
 	if (name === "Grace") break
-	await table.put(prefix + "name", "Grace")
+	await table.put(prefix + "name", "Grace", { version: "*" })
 }
+const exists: Op = { op: "check", key: prefix + "name", version: "*" }
+await table.atomic([exists])
+await table.renew(prefix + "name", 60, { version: "*" })
+await table.delete(prefix + "name", { version: "*" })
 
 /** Never called. It compiles only if arguments and results have types other than any. */
 export async function misuse(): Promise<void> {

@@ -17,7 +17,10 @@ with dht.Table(address) as table:
         print(name.decode())
         if name == b"Grace":
             break
-        table.put(prefix + "name", b"Grace")
+        table.put(prefix + "name", b"Grace", version="*")
+    table.renew(prefix + "name", 60, version="*")
+    table.atomic([dht.Op("check", prefix + "name", version="*"), dht.Add(prefix + "hits", 0, version="*")])
+    table.delete(prefix + "name", version="*")
 
 
 async def count_again() -> int:
