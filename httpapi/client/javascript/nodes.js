@@ -5,7 +5,7 @@ import { TableError, Unknown } from "./errors.js"
 import { countUntil, inFlight, isCrossOrigin, isOfConnecting, reserveConnection, unreachable, untrusted } from "./network.js"
 import {
 	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isOK, isRead, isTooLow,
-	linesRequest, mayRepeat, needsUpgrade, noQuorum,
+	isUrgent, linesRequest, mayRepeat, needsUpgrade, noQuorum,
 } from "./request.js"
 import { Control, Lines, Watchdog, isMisleading, probeAfter, silence, statusOf } from "./transport.js"
 import { after, afterRunning, backOff, now, stopwatch, whenAborted } from "./waiting.js"
@@ -74,7 +74,7 @@ class Nodes {
 		const hedge = new Hedge()
 		const answer = await this.#retry(request, hedge).finally(() => hedge.close())
 
-		if (!request.idempotent && this.#balancer.isDueToSpread(this.#cluster)) {
+		if (!isUrgent(request) && this.#balancer.isDueToSpread(this.#cluster)) {
 			await this.#balancer.spread(this.#cluster, now() - begun, request.signal)
 		}
 		return answer
@@ -87,7 +87,7 @@ class Nodes {
 	 * sent before:
 	 *
 	 * - A write with an idempotency key. The cluster answers a late copy from its receipt. From feature level 9, that includes
-	 *   renewals by version, and the acquisitions that Lock repeats.
+	 *   renewals, and the acquisitions that Lock repeats.
 	 * - A lock's own renewal. Each asks for the same TTL, and its version ends with the lock.
 	 *
 	 * Two gaps remain: a copy that outlives its receipt, and renewals and acquisitions below level 9.
@@ -112,7 +112,7 @@ class Nodes {
 			request.signal?.throwIfAborted()
 			if (!this.#cluster) answer = await this.#awaitLookup(this.#lookForCluster(), request.signal)
 			if (!answer || isRead(request)) { // Any node may have the value, also if none is ready.
-				if (attempts > 1 || !request.idempotent) await this.#balancer.recheck(age(), request.signal)
+				if (attempts > 1 || !isUrgent(request)) await this.#balancer.recheck(age(), request.signal)
 				/** @type {string} */
 				const node = answer ? this.#balancer.current : this.#balancer.pick(attempts > 1)
 				answer = request.cluster ? await this.#confirmCluster(node, request, until, repeated) : undefined
@@ -191,8 +191,8 @@ class Nodes {
 
 	/**
 	 * Sends a renewal or a waiting write with an idempotency key, unless the cluster refuses that. Below feature level 9 it does
-	 * so at once, so the level need not be read first. But the oldest releases ignore the key, so it allows no retry that the
-	 * request would not get without it.
+	 * so at once, and the request goes as it is. With the key, any renewal is retried. A waiting write is not, since the oldest
+	 * releases ignore the key.
 	 * @param {Request} request
 	 * @param {string} idempotencyKey
 	 */
@@ -204,7 +204,7 @@ class Nodes {
 			// A proxy that saw Idempotency-Key might repeat the write, and a 503 would prove nothing.
 			const headers = { ...request.headers, "DHT-Idempotency": `key=${idempotencyKey}` }
 			try {
-				return await this.ask({ ...request, headers })
+				return await this.ask({ ...request, headers, idempotent: request.method === "PATCH" })
 			} catch (error) {
 				const lacksSpace = error instanceof TableError && error.code === "no_space" && !(error instanceof Unknown)
 				if (lacksSpace && request.method === "PATCH") return this.ask({ ...request, idempotent: false })

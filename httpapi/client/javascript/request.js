@@ -24,7 +24,7 @@ const getReady = { method: "GET", path: "/readyz" }
  *     onWait?: (error: TableError) => void,
  * }} Request
  * method is a method of HTTP, or the operation of a batch. wait is how long the node may wait before it
- * answers. idempotent marks a renewal by version, which may be sent twice. With stream, the caller reads the
+ * answers. idempotent marks a renewal that may be sent twice. With stream, the caller reads the
  * answer line by line. deletes is the path of the key, for a batch of one delete. operations are those of a body
  * whose lines succeed or fail together. cluster is the only one that knows the idempotencyKey. needsUpgrade says
  * that the cluster's feature level is too low, so an older node's 503 will last. With onWait, retries outlast a lost
@@ -40,6 +40,12 @@ const isRead = ({ method, operations }) =>
  * @param {Request} request
  */
 const mayRepeat = request => isRead(request) || request.idempotent === true || Boolean(request.idempotencyKey)
+
+/**
+ * Reports whether a request renews one version, as a lock does. No queue or probe may hold that up.
+ * @param {Request} request
+ */
+const isUrgent = ({ idempotent, headers }) => idempotent === true && headers?.["If-Match"] !== "*"
 
 /**
  * Returns the request for operations that succeed or fail together.
@@ -232,5 +238,5 @@ const isTooLow = known => Boolean(known.cluster) && !hasIdempotency(known)
 
 export {
 	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isOK, isRead, isTooLow,
-	linesRequest, mayRepeat, needsUpgrade, noQuorum,
+	isUrgent, linesRequest, mayRepeat, needsUpgrade, noQuorum,
 }

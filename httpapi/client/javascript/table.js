@@ -31,7 +31,7 @@ export class Table {
 	 * signs the nodes' certificates, start Node with NODE_EXTRA_CA_CERTS=ca.pem. With DHT_CA, host:port stands
 	 * for https://host:port.
 	 *
-	 * retryAllWrites gives an idempotency key to puts and deletes without a condition, too. The cluster stores a
+	 * retryAllWrites gives an idempotency key to puts, deletes and renewals without a condition, too. The cluster stores a
 	 * receipt for each for some minutes, so they cost more.
 	 * @param {string | URL | Iterable<string | URL>} [nodes]
 	 * @param {{token?: string, timeout?: Duration, retryAllWrites?: boolean}} [options]
@@ -164,7 +164,9 @@ export class Table {
 		const headers = { "If-Match": version ?? "*", "DHT-TTL": ttl === "none" ? ttl : String(secondsOf(ttl, "ttl")) }
 		const request = { method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, timeout, signal }
 
-		if (request.idempotent && !this.#nodes.isOfLock) await this.#nodes.askOnce(request, newIdempotencyKey())
+		// The oldest releases ignore an idempotency key instead of refusing it, so only their level tells.
+		const isRetried = request.idempotent || (this.#retryAllWrites && hasIdempotency(await this.#nodes.level(key, signal)))
+		if (isRetried && !this.#nodes.isOfLock) await this.#nodes.askOnce(request, newIdempotencyKey())
 		else await this.#nodes.ask(request)
 	}
 

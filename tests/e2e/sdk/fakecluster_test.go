@@ -34,6 +34,7 @@ type fakeCluster struct {
 	keys        []string // the idempotency key of each request received
 	ringErrors  []int    // the statuses of the next requests for the ring
 	foundA      bool     // a client has asked whether a is ready
+	ignoresKeys bool     // see refusesKey
 	spreads     bool     // see keepOrder
 	closed      chan struct{}
 
@@ -88,7 +89,7 @@ func (f *fakeCluster) refusesKey(r *http.Request) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	const renewalLevel = 9
-	return f.level < renewalLevel && strings.HasPrefix(r.Header.Get("DHT-Idempotency"), "key=")
+	return f.level < renewalLevel && !f.ignoresKeys && strings.HasPrefix(r.Header.Get("DHT-Idempotency"), "key=")
 }
 
 // keepOrder returns a node's status at /readyz. Scripts rely on a client staying at a until that fails. So b is not ready

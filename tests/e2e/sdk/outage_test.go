@@ -46,6 +46,10 @@ var outageRules = []outageRule{
 	{name: "read leaves", script: "FREEZEHANG|200 new", steps: "get shows new, probed", attempts: "a b"},
 	{name: "half a response leaves", script: "FREEZE200 neHANG|200 new", steps: "get shows new, probed", attempts: "a b"},
 	{name: "listing leaves", script: `FREEZEHANG|200 {"key":"new"}` + "\n", steps: "keys shows new, probed", attempts: "a b"},
+	{
+		name: "batch of gets leaves", clients: allLanguages, script: `FREEZEHANG|200 {"status":200,"key":"k","value":"new","etag":"7"}` + "\n",
+		steps: "batch/gets shows new, probed", attempts: "a b",
+	},
 	{name: "idempotent write leaves", script: "FREEZEHANG|200 42", steps: "add shows 42, probed", attempts: "a1 b1"},
 	{name: "watch leaves", script: "FREEZE" + oldState + "HANG|" + newState, steps: "follow shows new, probed", attempts: "a b"},
 	{name: "long poll leaves", clients: allLanguages, script: "FREEZEHANG|200 new", steps: "wait shows new, probed", attempts: "a b"},
@@ -70,6 +74,18 @@ var outageRules = []outageRule{
 		steps: "renew fails TableError, renew", attempts: "a1 a a2",
 	},
 	{name: "blind renewal is sent once", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew/blind fails Unknown", attempts: "a"},
+	{
+		name: "blind renewal is one of all writes", clients: allLanguages, level: 9, script: "FREEZEHANG|200",
+		steps: "retry all, renew/blind, probed", attempts: "a1 b1",
+	},
+	{
+		name: "blind renewal is sent once to older nodes", clients: allLanguages, level: 8, script: "BREAK|200",
+		steps: "retry all, renew/blind fails Unknown", attempts: "a",
+	},
+	{
+		name: "blind renewal is sent once to nodes that ignore its key", clients: scriptLanguages, level: 4, script: "BREAK|200",
+		steps: "retry all, ignore keys, renew/blind fails Unknown", attempts: "a",
+	},
 	{name: "waiting write is sent once", clients: allLanguages, level: 9, script: "BREAK|200", steps: "put/waiting fails Unknown", attempts: "a"},
 	{name: "lock keeps its key in doubt", clients: allLanguages, level: 9, script: "BREAK|200", steps: "lock shows 7", attempts: "a1( b)? b1( b)?"},
 	{name: "lock renews what may be a replay", clients: scriptLanguages, level: 9, script: "BREAK|200", steps: "lock shows 7", attempts: "a1 b b1 b"},
@@ -156,6 +172,7 @@ var outageRules = []outageRule{
 
 	{name: "write follows empty restart", alone: true, script: "200 42", steps: "add, restart a, add", attempts: "a1 a2"},
 	{name: "write follows empty restart of all", script: "200 42", steps: "add, restart ab, add", attempts: "a1 [ab]2"},
+	{name: "batch of gets is never unknown", clients: allLanguages, script: "BREAK|401", steps: "batch/gets fails TableError", attempts: "a b"},
 	{name: "refused write goes on", script: "200", steps: "put, stop, put", attempts: "a b"},
 }
 
@@ -170,6 +187,7 @@ var outageCalls = map[string]args{
 	"keys":   {"prefix": ""},
 	"follow": {"prefix": ""},
 
+	"batch/gets":  {"operations": []args{{"op": "get", "key": "k"}}},
 	"renew/blind": {"key": "k", "ttl": 60},
 	"put/waiting": {"key": "k", "value": "v", "absent": true, "wait": 30},
 }
@@ -222,6 +240,8 @@ type outage struct {
 //	CALL fails KIND   it ends with that kind of error
 //	cancel CALL       the caller ends it when a has got it
 //	outwait           it ends a long poll after lateDelay, before a probe has a verdict
+//	retry all         the client has the option that retries all writes
+//	ignore keys       the nodes refuse no idempotency key, as the oldest releases
 //	freeze NODES      they respond to nothing
 //	thaw              they respond again
 //	sicken NODES      they say that they are bypassed
@@ -243,6 +263,10 @@ func (o *outage) step(step string) {
 		o.cancel(rest, 0)
 	case "outwait":
 		o.cancel("wait", lateDelay)
+	case "retry":
+		o.dst.RetryAllWrites = true
+	case "ignore":
+		o.nodes.locked(func() { o.nodes.ignoresKeys = true })
 	case "freeze":
 		o.nodes.locked(func() { o.nodes.frozen = rest })
 	case "thaw":

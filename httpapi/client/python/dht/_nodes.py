@@ -96,8 +96,7 @@ class _Nodes:
 
     def ask(self, request: _Request) -> _Call[_Answer]:
         """Sends a request to one node after another until one of them has run or refused it."""
-        # A long poll would hold its slot for long, and the renewal of a lock must not queue.
-        if request.wait or request.idempotent:
+        if request.wait or request.is_urgent():  # A long poll would hold its slot for long.
             return self._call(request)
         return self.network.in_slot(request, self._call, request)
 
@@ -137,15 +136,15 @@ class _Nodes:
     async def ask_once(self, request: _Request, idempotency_key: str) -> _Answer:
         """Sends a renewal or a waiting write with an idempotency key, unless the cluster refuses that.
 
-        Below feature level 9 it does so at once, so the level need not be read first. But the oldest releases
-        ignore the key, so it allows no retry that the request would not get without it.
+        Below feature level 9 it does so at once, and the request goes as it is. With the key, any renewal is
+        retried. A waiting write is not, since the oldest releases ignore the key.
         """
         refused = self.balancer.key_refused
         if not refused or refused.elapsed() > _LEVEL_TTL:
             # A proxy that saw Idempotency-Key might repeat the write, and a 503 would prove nothing.
             headers = {**request.headers, "DHT-Idempotency": f"key={idempotency_key}"}
             try:
-                return await self.ask(request._replace(headers=headers))
+                return await self.ask(request._replace(headers=headers, idempotent=request.method == "PATCH"))
             except TableError as error:
                 if error.code == "no_space" and request.method == "PATCH" and not isinstance(error, Unknown):
                     return await self.ask(request._replace(idempotent=False))
@@ -238,7 +237,7 @@ class _Nodes:
         return self._known_level() or _Level(failure=answer)
 
     async def _call(self, request: _Request) -> _Answer:
-        if not request.idempotent and self.balancer.is_due_to_spread(self._cluster):
+        if not request.is_urgent() and self.balancer.is_due_to_spread(self._cluster):
             await self.balancer.spread(self._cluster)
 
         overdue: list[_Response] = []
@@ -255,7 +254,7 @@ class _Nodes:
         they may have been sent before:
 
         - A write with an idempotency key. The cluster answers a late copy from its receipt. From feature
-          level 9, that includes renewals by version, and the acquisitions that _Lease repeats.
+          level 9, that includes renewals, and the acquisitions that _Lease repeats.
         - A lock's own renewal. Each asks for the same TTL, and its version ends with the lock.
         - A lock's release, which _Lease repeats after an interruption. Its version never comes back.
 
@@ -278,7 +277,7 @@ class _Nodes:
             self._end_needless_renewal(request)
             answer = None if self._cluster else await self._find_cluster()
             if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
-                if attempts > 1 or not request.idempotent:
+                if attempts > 1 or not request.is_urgent():
                     await self.balancer.recheck(time.monotonic() - begun)
                 node = self.balancer.current if answer else self.balancer.pick(is_retry=attempts > 1)
                 limit = min(max(per_attempt, 2 * self.balancer.quickest_dial), until - time.monotonic())

@@ -35,7 +35,7 @@ class _Request(NamedTuple):
     body: bytes = b""
     wait: float = 0  # how long the node may wait before it responds
     timeout: float = 0  # for all attempts; 0: that of the table
-    idempotent: bool = False  # It is a renewal by version, which may be sent twice.
+    idempotent: bool = False  # It is a renewal that may be sent twice.
     stream: bool = False  # The caller reads the response line by line.
     deletes: str = ""  # path of the key, for a batch of one delete
     operations: Sequence[_Operation] = ()  # of a body whose lines succeed or fail together
@@ -52,6 +52,10 @@ class _Request(NamedTuple):
     def may_repeat(self) -> bool:
         """Reports whether it may be sent again although it may have taken effect."""
         return self.is_read() or self.idempotent or bool(self.idempotency_key)
+
+    def is_urgent(self) -> bool:
+        """Reports whether it renews one version, as a lock does. No queue or probe may hold that up."""
+        return self.idempotent and self.headers["If-Match"] != "*"
 
     def limits(self) -> dict[str, int]:
         """Returns the limits on concurrent requests that it counts towards, in an order without deadlocks.

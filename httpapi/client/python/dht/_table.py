@@ -49,8 +49,8 @@ class Table:
         https://host:port. DHT_TOKEN and DHT_CA are used if you give no token or ca. For mutual TLS, DHT_CERT
         and DHT_KEY are the client's files.
 
-        retry_all_writes gives an idempotency key to puts and deletes without a condition, too. The cluster
-        stores a receipt for each for some minutes, so they cost more.
+        retry_all_writes gives an idempotency key to puts, deletes and renewals without a condition, too. The
+        cluster stores a receipt for each for some minutes, so they cost more.
         """
         self._core: AsyncTable = _BlockingTable(*nodes, token=token, ca=ca, timeout=timeout,
                                                 retry_all_writes=retry_all_writes)
@@ -401,7 +401,12 @@ class AsyncTable:
         request = _Request("PATCH", _path(key), headers, timeout=_wait("timeout", timeout),
                            idempotent=version is not None)
 
-        if request.idempotent and not self._nodes.is_of_lock:
+        # The oldest releases ignore an idempotency key instead of refusing it, so only their level tells.
+        is_retried = request.idempotent
+        if self._retry_all_writes and not is_retried:
+            is_retried = (await self._nodes.level()).has_idempotency()
+
+        if is_retried and not self._nodes.is_of_lock:
             await self._nodes.ask_once(request, _new_idempotency_key())
         else:
             await self._nodes.ask(request)

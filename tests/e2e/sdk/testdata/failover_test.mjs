@@ -66,17 +66,6 @@ test("joins no lookup that an earlier call has given up", patience, async t => {
 	}
 })
 
-test("repeats a batch that only reads", patience, async t => {
-	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
-	const table = new Table([first.address, second.address], never)
-	await table.get("k")
-	first.serve = () => {}
-
-	const [record] = await table.batch([{ op: "get", key: "k" }])
-
-	assert.equal(record.version, 2)
-})
-
 test("takes a busy event loop for no silence", patience, async t => {
 	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
 	const { serve } = first

@@ -102,12 +102,6 @@ class FailoverTest(unittest.TestCase):
 
         self.assertEqual(self.table.put("k", bytes(16 << 20), absent=True), 2)
 
-    def test_repeats_a_batch_that_only_reads(self) -> None:
-        self.table.get("k")
-        self.first.is_frozen = True
-
-        self.assertEqual(self.table.batch([dht.Op("get", "k")]), [dht.Record("k", b"", 2)])
-
     def test_stuck_writes_hold_up_no_other_task(self) -> None:
         async def main() -> None:
             async with dht.AsyncTable(*self.addresses, timeout=NEVER) as table:

@@ -304,9 +304,10 @@ class TableTest(unittest.TestCase):
 class AsyncTableTest(unittest.TestCase):
     def test_many_calls_share_few_connections(self):
         async def main():
-            async with dht.AsyncTable() as table:
+            async with dht.AsyncTable(retry_all_writes=True) as table:
                 files = len(os.listdir("/dev/fd"))
                 sums = await asyncio.gather(*(table.add(self.id()) for _ in range(300)))
+                await asyncio.gather(*(table.renew(self.id(), 60, version=v) for v in 100 * [None, "*"]))
                 self.assertLessEqual(len(os.listdir("/dev/fd")), files + 64)
                 self.assertEqual(sorted(sums), list(range(1, 301)))
             self.assertLessEqual(len(os.listdir("/dev/fd")), files)
