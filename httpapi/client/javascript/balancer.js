@@ -157,10 +157,10 @@ class Endpoint {
 class Balancer {
 	hasConnected = false
 	sinceKeyRefused = () => Infinity // seconds since the nodes were too old for Nodes.askOnce
-	#urls
+	#urls // in the order of failover: as given, until the table has spread
+	#preferred // in an order that each table draws for itself
 	/** @type {number | undefined} */
 	#spreadAt
-	#hasSpread = false
 	#calls = 0
 
 	/**
@@ -169,6 +169,7 @@ class Balancer {
 	 */
 	constructor(urls, transport) {
 		this.#urls = urls
+		this.#preferred = shuffled(urls)
 		this.size = urls.length
 		this.current = urls[0]
 		this.endpoints = Object.fromEntries(urls.map(node => [node, new Endpoint(node, transport)]))
@@ -186,7 +187,7 @@ class Balancer {
 		return this.current
 	}
 
-	/** Returns all nodes, best first. Equal ones are in the given order, from the current one on. */
+	/** Returns all nodes, best first. Equal ones are in the order of failover, from the current one on. */
 	inOrder() {
 		const i = this.#urls.indexOf(this.current)
 		return [...this.#urls.slice(i), ...this.#urls.slice(0, i)].sort((a, b) => this.endpoints[a].rank - this.endpoints[b].rank)
@@ -200,7 +201,7 @@ class Balancer {
 		this.endpoints[node].avoid(avoidFailed)
 		if (this.current !== node) return
 		this.current = this.#urls[(this.#urls.indexOf(node) + 1) % this.size]
-		if (this.#spreadAt === Infinity) this.#spreadAt = now() + avoidSick // The next may be far.
+		if (this.#spreadAt === Infinity) this.#spreadAt = now() + avoidSick // to come back
 	}
 
 	/**
@@ -289,7 +290,8 @@ class Balancer {
 	}
 
 	/**
-	 * Moves to a random one of the nearest nodes. After the first time, it only leaves a far one.
+	 * Puts the nearest nodes first, in the order that this table prefers, and moves to the first. If all tables failed over in
+	 * one order, a rolling restart would sweep them onto one node.
 	 * @param {string} cluster
 	 * @param {number} elapsed the time of the call that does this, which is at least one round trip
 	 * @param {AbortSignal} [signal]
@@ -299,14 +301,20 @@ class Balancer {
 		const before = this.current
 		// The call does not wait for a node that cannot be near. Two dials and three requests take up to nine round trips.
 		const until = now() + Math.min(9 * elapsed + spreadSlack, spreadTimeout)
-		const roundTrips = await Promise.all(this.#urls.map(node => this.endpoints[node].roundTrip(cluster, until, signal)))
+		const roundTrips = await Promise.all(this.#preferred.map(node => this.endpoints[node].roundTrip(cluster, until, signal)))
 
 		const limit = 2 * Math.min(...roundTrips) + 0.002
-		const near = this.#urls.filter((_, i) => roundTrips[i] < limit)
-		const stays = this.#hasSpread && near.includes(before)
-		if (near.length > 0 && !stays && this.current === before) this.current = near[Math.floor(Math.random() * near.length)]
-		this.#hasSpread = true
+		const near = this.#preferred.filter((_, i) => roundTrips[i] < limit)
+		const others = this.#preferred.filter(node => !near.includes(node))
+		this.#urls = [...near, ...others]
+		if (near.length > 0 && this.current === before) this.current = near[0]
 	}
+}
+
+/** @param {string[]} urls */
+function shuffled(urls) {
+	const lots = urls.map(url => ({ url, lot: Math.random() }))
+	return lots.sort((a, b) => a.lot - b.lot).map(({ url }) => url)
 }
 
 export { Balancer, Endpoint }

@@ -129,6 +129,7 @@ var outageRules = []outageRule{
 	{name: "plain write stays", script: "FREEZESLOW200", steps: "put", attempts: "a"},
 	{name: "waiting write stays", clients: allLanguages, script: "FREEZESLOW200", steps: "put/waiting", attempts: "a"},
 	{name: "only address stays", alone: true, script: "FREEZESLOW200 new", steps: "get shows new", attempts: "a"},
+	{name: "many addresses cost no copy", clients: scriptLanguages, timeout: 48, script: "SLOW200 42", steps: "widen, add shows 42", attempts: "a1"},
 	{name: "slow node keeps its call", script: "SLOW200 new", steps: "get shows new, probed", attempts: "a"},
 
 	// Later calls go elsewhere.
@@ -241,6 +242,7 @@ type outage struct {
 //	cancel CALL       the caller ends it when a has got it
 //	outwait           it ends a long poll after lateDelay, before a probe has a verdict
 //	retry all         the client has the option that retries all writes
+//	widen             it has ten more addresses
 //	ignore keys       the nodes refuse no idempotency key, as the oldest releases
 //	freeze NODES      they respond to nothing
 //	thaw              they respond again
@@ -265,6 +267,10 @@ func (o *outage) step(step string) {
 		o.cancel("wait", lateDelay)
 	case "retry":
 		o.dst.RetryAllWrites = true
+	case "widen":
+		for range 10 {
+			o.dst.Nodes = append(o.dst.Nodes, harness.DeadAddress(o.t))
+		}
 	case "ignore":
 		o.nodes.locked(func() { o.nodes.ignoresKeys = true })
 	case "freeze":

@@ -101,15 +101,15 @@ class _Balancer:
         self.quickest_dial = 0.0  # in seconds; no response can be expected much sooner
         self.key_refused: Optional[_Stopwatch] = None  # since the nodes were too old for _Nodes.ask_once
         self.network = network
-        self._addresses = addresses
+        self._addresses = addresses  # in the order of failover: as given, until the process has spread
+        self._preferred = addresses  # in an order that each process draws for itself
         self._pid = 0  # of the process that has made the last call
         self._calls = 0
         self._spread_at = math.inf
-        self._has_spread = False
 
     def __reduce__(self) -> tuple[object, ...]:
         # Another machine has another monotonic clock.
-        return _Balancer, (self._addresses, self.network), {"has_connected": self.has_connected}
+        return _Balancer, (list(self.endpoints), self.network), {"has_connected": self.has_connected}
 
     def note_dial(self, seconds: float) -> None:
         self.has_connected = True
@@ -125,16 +125,17 @@ class _Balancer:
         return node
 
     def in_order(self) -> list[str]:
-        """Returns all nodes, best first. Equal ones are in the given order, from the current one on."""
-        i = self._addresses.index(self.current)
-        return sorted(self._addresses[i:] + self._addresses[:i], key=lambda node: self.endpoints[node].rank())
+        """Returns all nodes, best first. Equal ones are in the order of failover, from the current one on."""
+        nodes = self._addresses  # Another thread may replace it.
+        i = nodes.index(self.current)
+        return sorted(nodes[i:] + nodes[:i], key=lambda node: self.endpoints[node].rank())
 
     def leave(self, node: str) -> None:
         """Moves on from a node that has failed a request, unless another request has done so."""
         self.endpoints[node].avoid(_AVOID_FAILED)
         if self.current == node:
             self.current = self._addresses[(self._addresses.index(node) + 1) % len(self._addresses)]
-            self._spread_at = min(self._spread_at, time.monotonic() + _AVOID_SICK)  # The next may be far.
+            self._spread_at = min(self._spread_at, time.monotonic() + _AVOID_SICK)  # to come back
 
     def abandon(self, endpoint: _Endpoint, was_long_poll: bool) -> None:
         """Notes that a caller has stopped waiting for a response."""
@@ -210,7 +211,7 @@ class _Balancer:
 
         if self._pid != os.getpid():  # Each forked worker makes its own choice.
             self._pid = os.getpid()
-            self._has_spread = False
+            self._preferred = _RANDOM.sample(self._addresses, len(self._addresses))
             self._spread_at = time.monotonic() + _SPREAD_AFTER
             self._calls = 0
 
@@ -218,17 +219,19 @@ class _Balancer:
         return self._calls > _SPREAD_CALLS and time.monotonic() > self._spread_at and cluster not in ("", "*")
 
     async def spread(self, cluster: str) -> None:
-        """Moves to a random one of the nearest nodes. After the first time, it only leaves a far one."""
+        """Puts the nearest nodes first, in the order that this process prefers, and moves to the first.
+
+        If all processes failed over in one order, a rolling restart would sweep them onto one node.
+        """
         self._spread_at = math.inf
         before = self.current
         round_trips = await self._round_trips(cluster)
 
         limit = 2 * min(round_trips.values(), default=0) + 0.002
         near = [node for node, seconds in round_trips.items() if seconds < limit]
-        stays = self._has_spread and before in near
-        if near and not stays and self.current == before:
-            self.current = _RANDOM.choice(near)
-        self._has_spread = True
+        self._addresses = sorted(self._preferred, key=lambda node: node not in near)
+        if near and self.current == before:
+            self.current = self._addresses[0]
 
         for endpoint in self.endpoints.values():
             if endpoint.node != self.current:
@@ -237,8 +240,8 @@ class _Balancer:
     async def _round_trips(self, cluster: str) -> dict[str, float]:
         """Returns the best of three round trips to each well and ready member, as far as there is time."""
         until = time.monotonic() + _SPREAD_TIMEOUT
-        first, *others = self.in_order()
-        _RANDOM.shuffle(others)
+        first = self.in_order()[0]
+        others = [node for node in self._preferred if node != first]
         best: dict[str, float] = {}
         failed = set()
 

@@ -7,6 +7,8 @@ import { createServer } from "node:http"
 import { Socket } from "node:net"
 import { test } from "node:test"
 
+import { Balancer } from "../../../../httpapi/client/javascript/balancer.js"
+
 const { Table } = await import(process.argv[2])
 const patience = { timeout: 30_000 }
 const usesFetch = !(Symbol.for("pipelinedht.transport") in Table)
@@ -141,6 +143,32 @@ test("leaves no dial behind when it spreads", { ...patience, skip: usesFetch && 
 	while (dials.length === 0) await table.get("k", { signal: t.signal })
 
 	assert.ok(dials.every(socket => socket.destroyed))
+})
+
+test("stays spread over the near nodes through a rolling restart", async t => {
+	const near = ["a", "b", "c", "d", "e", "f"]
+	const balancers = Array.from({ length: 1000 }, () => new Balancer(["far", ...near]))
+	for (const endpoint of balancers.flatMap(({ endpoints }) => Object.values(endpoints))) {
+		endpoint.roundTrip = () => (endpoint.node === "far" ? 0.05 : 0.001)
+	}
+	t.after(() => delete performance.now)
+	async function nodesAfterCalls(seconds) {
+		Object.defineProperty(performance, "now", { value: () => seconds * 1000, configurable: true })
+		for (const balancer of balancers) {
+			for (let call = 0; call < 6; call++) if (balancer.isDueToSpread("c")) await balancer.spread("c", 0)
+		}
+		return balancers.map(({ current }) => current)
+	}
+
+	assert.deepEqual(new Set(await nodesAfterCalls(0)), new Set(["far"]))
+	const before = await nodesAfterCalls(2)
+	assert.deepEqual(new Set(before), new Set(near))
+
+	for (const balancer of balancers) near.forEach(node => balancer.leave(node))
+
+	const shares = ["far", ...near].map(node => balancers.filter(({ current }) => current === node).length)
+	assert.ok(Math.max(...shares) < 400, String(shares))
+	assert.deepEqual(await nodesAfterCalls(63), before)
 })
 
 test("ends its probe and its overdue attempt with the call", patience, async t => {

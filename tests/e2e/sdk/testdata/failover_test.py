@@ -1,6 +1,7 @@
 """Tests the failover that only the Python client has, against fake nodes. See runtimes_test.go."""
 
 import asyncio
+import collections
 import contextlib
 import http.server
 import os
@@ -233,6 +234,32 @@ class FailoverTest(unittest.TestCase):
                 os._exit(1)
 
         self.assertEqual(os.waitpid(child, 0)[1], 0)
+
+    def test_stays_spread_over_the_near_nodes_through_a_rolling_restart(self) -> None:
+        round_trips = {"far": 0.05, **dict.fromkeys("abcdef", 0.001)}
+        balancers = [dht._Balancer(list(round_trips), self.table._core._nodes.network) for _ in range(1000)]
+
+        async def measure(*_: object) -> dict[str, float]:
+            return round_trips
+
+        def nodes_after_calls(at: float) -> list[str]:
+            with mock.patch("time.monotonic", lambda: at), mock.patch("dht._Balancer._round_trips", measure):
+                for balancer in 6 * balancers:
+                    if balancer.is_due_to_spread("c"):
+                        dht._waiting._run(balancer.spread("c"))
+            return [balancer.current for balancer in balancers]
+
+        self.assertEqual(set(nodes_after_calls(at=0)), {"far"})
+        before = nodes_after_calls(at=2)
+        self.assertEqual(set(before), set("abcdef"))
+
+        for balancer in balancers:
+            for node in "abcdef":
+                balancer.leave(node)
+
+        shares = collections.Counter(balancer.current for balancer in balancers)
+        self.assertLess(max(shares.values()), 400, shares)
+        self.assertEqual(nodes_after_calls(at=time.monotonic() + 61), before)
 
     def test_watch_says_once_per_outage_that_it_waits(self) -> None:
         lost = '{"status": 503, "code": "nodes_missing", "detail": "no quorum"}\n'
