@@ -17,7 +17,7 @@ const levelTTL = 10 // seconds for which a level that is too low is believed
 const maxRetryAge = 120 // seconds; the cluster forgets an idempotency key after 300
 const resumeTimeout = 15 // least seconds for a node to resume a watch, or to find that the quorum is lost
 const dialTimeout = 10 // seconds after which Node gives up a dial
-const cleanupTimeout = 5 // seconds for each step of giving up a lock
+const cleanupTimeout = 5 // most seconds for each step of giving up a lock
 const quickestRestart = 4 // seconds, of a whole cluster; after these, Node needs a new connection anyway
 const maxOverdue = 4 // attempts that a call keeps open; only a watch or a lookup waits for more turns than that
 const superseded = new Error("another attempt has taken its place")
@@ -160,17 +160,17 @@ class Nodes {
 	 */
 	async askForLock(request, key) {
 		const earlier = this.inDoubt
-		const isSingle = !earlier && !request.wait
-		if (isSingle) {
+		let isRetried = false // The lock repeats a long poll itself, with what is left of its wait.
+		if (!request.wait) {
 			await this.awaitCluster(request.signal)
-			if (!hasIdempotency(await this.level(key, request.signal))) return this.ask(request)
+			isRetried = hasIdempotency(await this.level(key, request.signal))
+			if (!isRetried && !earlier) return this.ask(request)
 		}
 
 		const idempotencyKey = earlier?.idempotencyKey ?? newIdempotencyKey()
 		this.inDoubt = { ...request, idempotencyKey }
 		try {
-			// The lock repeats a long poll itself, with what is left of its wait.
-			const answer = await (isSingle ? this.askIdempotent(this.inDoubt, key) : this.askOnce(request, idempotencyKey))
+			const answer = await (isRetried ? this.askIdempotent(this.inDoubt, key) : this.askOnce(request, idempotencyKey))
 			this.inDoubt = undefined
 			return answer
 		} catch (error) {
@@ -180,13 +180,19 @@ class Nodes {
 		}
 	}
 
-	/** Uses up the idempotency key of an acquisition in doubt, so that no late copy can take the lock. */
+	/**
+	 * Uses up the idempotency key of an acquisition in doubt, so that no late copy can take the lock. It throws if the cluster is
+	 * out of reach, since the next step of the cleanup would only wait as long.
+	 */
 	async revokeAcquisition() {
 		if (!this.inDoubt) return
 		const { path, idempotencyKey } = this.inDoubt
 		const never = conditionOf(ifMatchOf(0))
-		// It gets 412, or 422 if the acquisition came first.
-		await this.ask({ method: "DELETE", path, headers: never, idempotencyKey, timeout: cleanupTimeout }).catch(() => {})
+		const timeout = Math.min(this.timeout, cleanupTimeout)
+		await this.ask({ method: "DELETE", path, headers: never, idempotencyKey, timeout }).catch(error => {
+			// It gets 412, or 422 if the acquisition came first.
+			if (Math.floor(error.status / 100) !== 4 && error.code !== "no_space") throw error
+		})
 	}
 
 	/**

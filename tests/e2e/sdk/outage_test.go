@@ -98,6 +98,15 @@ var outageRules = []outageRule{
 		name: "failed lock uses up its key", clients: scriptLanguages, level: 9, script: "BREAK|200|401|412|200",
 		steps: "lock fails TableError", attempts: "a1 b b1 b1 b",
 	},
+	{
+		name: "lock's last request is retried", clients: scriptLanguages, level: 9, script: "LATE504|200 other|504|200",
+		steps: "lock/brief shows 7", attempts: "a1 b b1 a1 [ab]",
+	},
+	{
+		// The acquisition, the read and the revocation. A client pauses for at least 0.1 s after each two attempts.
+		name: "lock's cleanup keeps to the timeout", clients: scriptLanguages, level: 9, timeout: 1, script: "504",
+		steps: "lock/once fails Unknown", attempts: "([ab]1 )+([ab] )+([ab]1 ?){1,24}",
+	},
 
 	// No attempt is cancelled to save time for another.
 	{name: "overdue attempt counts", clients: allLanguages, timeout: 12, script: "SLOW200 new|HANG", steps: "get shows new", attempts: "a( [ab])*"},
@@ -189,6 +198,8 @@ var outageCalls = map[string]args{
 	"follow": {"prefix": ""},
 
 	"batch/gets":  {"operations": []args{{"op": "get", "key": "k"}}},
+	"lock/brief":  {"key": "k", "ttl": 3600, "wait": 1},
+	"lock/once":   {"key": "k", "ttl": 3600, "wait": 0},
 	"renew/blind": {"key": "k", "ttl": 60},
 	"put/waiting": {"key": "k", "value": "v", "absent": true, "wait": 30},
 }

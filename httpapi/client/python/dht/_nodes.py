@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import copy
 import functools
 import itertools
@@ -29,6 +28,7 @@ _MAX_RETRY_AGE = 120  # seconds; the cluster forgets an idempotency key after 30
 _MAX_TIMEOUT = 24 * 3600  # seconds; a socket takes 24 days at most
 _RESUME_TIMEOUT = 15  # least seconds for a node to resume a watch, or to find that the quorum is lost
 _DIAL_TIMEOUT = 5  # seconds
+_CLEANUP_TIMEOUT = 5  # most seconds for each step of giving up a lock
 _MAX_OVERDUE = 4  # attempts that a call keeps open; only a watch waits for more turns than that
 _ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
 
@@ -82,7 +82,7 @@ class _Nodes:
 
     def hurry(self) -> None:
         """Makes requests fail soon, and at once if no node can be reached, for a caller that has given up."""
-        self.timeout = 5
+        self.timeout = min(self.timeout, _CLEANUP_TIMEOUT)
         self._is_hurried = True
 
     def _is_worth_waiting(self) -> bool:
@@ -103,17 +103,18 @@ class _Nodes:
     async def ask_for_lock(self, request: _Request) -> _Answer:
         """Sends a lock's acquisition. It keeps its idempotency key until it has a definite answer."""
         earlier = self.in_doubt
-        is_single = not earlier and not request.wait
-        if is_single:
+        is_retried = False  # The lock repeats a long poll itself, with what is left of its wait.
+        if not request.wait:
             await self.await_cluster()
-            if not (await self.level()).has_idempotency():
+            is_retried = (await self.level()).has_idempotency()
+            if not is_retried and not earlier:
                 return await self.ask(request)
 
         keyed = self.in_doubt = earlier or request._replace(idempotency_key=_new_idempotency_key())
         try:
-            if is_single:
-                answer = await self.ask_idempotent(keyed)
-            else:  # The lock repeats a long poll itself, with what is left of its wait.
+            if is_retried:
+                answer = await self.ask_idempotent(keyed._replace(wait=0))
+            else:
                 poll = keyed._replace(wait=request.wait, idempotency_key="")
                 answer = await self.ask_once(poll, keyed.idempotency_key)
         except TableError as error:
@@ -125,13 +126,19 @@ class _Nodes:
         return answer
 
     async def revoke_acquisition(self) -> None:
-        """Uses up the idempotency key of an acquisition in doubt, so that no late copy can take the lock."""
+        """Uses up the idempotency key of an acquisition in doubt, so that no late copy can take the lock.
+
+        It raises if the cluster is out of reach, since the next step of the cleanup would only wait as long.
+        """
         if not self.in_doubt:
             return
         never = {"If-Match": _if_match(0)}
         request = _Request("DELETE", self.in_doubt.path, never, idempotency_key=self.in_doubt.idempotency_key)
-        with contextlib.suppress(TableError):  # It gets 412, or 422 if the acquisition came first.
+        try:
             await self._call(request)
+        except TableError as error:  # It gets 412, or 422 if the acquisition came first.
+            if error.status // 100 != 4 and error.code != "no_space":
+                raise
 
     async def ask_once(self, request: _Request, idempotency_key: str) -> _Answer:
         """Sends a renewal or a waiting write with an idempotency key, unless the cluster refuses that.
