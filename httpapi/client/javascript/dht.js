@@ -44,7 +44,7 @@
 //   errors, records                 what callers get
 //   table                           the API
 //   lock, watch, batch, update      what takes more than one request
-//   nodes, balancer                 which node, and when to send again
+//   nodes, balancer, queue          which node, when to send, and when to send again
 //   request, transport, network     one request
 //   waiting, lines                  timers, and the format of bodies
 //   arguments                       what callers may pass

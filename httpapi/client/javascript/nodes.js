@@ -3,9 +3,10 @@
 import { bytesOf, conditionOf, ifMatchOf } from "./arguments.js"
 import { TableError, Unknown } from "./errors.js"
 import { countUntil, inFlight, isCrossOrigin, isOfConnecting, reserveConnection, unreachable, untrusted } from "./network.js"
+import { Queue } from "./queue.js"
 import {
 	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isOK, isRead, isTooLow,
-	isUrgent, linesRequest, mayRepeat, needsUpgrade, noQuorum,
+	isUrgent, isWatch, linesRequest, mayRepeat, needsUpgrade, noQuorum,
 } from "./request.js"
 import { Control, Lines, Watchdog, isMisleading, probeAfter, silence, statusOf } from "./transport.js"
 import { after, afterRunning, backOff, now, stopwatch, whenAborted } from "./waiting.js"
@@ -31,6 +32,7 @@ const nothing = new Uint8Array()
  */
 class Nodes {
 	#balancer // Copies share it.
+	#queue = new Queue()
 	#token
 	#cluster // its ID; an answer to "*" tells it
 	isOfLock = false // Requests stay in one cluster, and after Unknown the caller finds out whether its write took effect.
@@ -72,7 +74,16 @@ class Nodes {
 	async ask(request) {
 		const begun = now()
 		const hedge = new Hedge()
-		const answer = await this.#retry(request, hedge).finally(() => hedge.close())
+		const send = () => this.#retry(request, hedge, begun)
+		// A long poll or a watch would keep its place for long. A lock has its own Nodes, and so waits behind nothing.
+		const skipsQueue = request.wait || isWatch(request) || isUrgent(request)
+
+		let answer
+		try {
+			answer = await (skipsQueue ? send() : this.#queue.run(request, request.timeout ?? this.timeout, send))
+		} finally {
+			hedge.close()
+		}
 
 		if (!isUrgent(request) && this.#balancer.isDueToSpread(this.#cluster)) {
 			await this.#balancer.spread(this.#cluster, now() - begun, request.signal)
@@ -94,10 +105,11 @@ class Nodes {
 	 * A late copy then sets an earlier TTL, or takes a free lock for one TTL.
 	 * @param {Request} request
 	 * @param {Hedge} hedge
+	 * @param {number} begun when the call was made, since its time in the queue counts
 	 */
-	async #retry(request, hedge) {
+	async #retry(request, hedge, begun) {
 		const { wait = 0, timeout = this.timeout } = request
-		let until = now() + timeout + wait
+		let until = begun + timeout + wait
 		let minAttempts = request.onWait ? this.#balancer.size : 1
 		/** @type {Map<string, string>} */
 		const others = new Map() // nodes that are in other clusters
@@ -521,14 +533,13 @@ class Nodes {
 		const control = hedged?.control ?? new Control()
 		signal?.throwIfAborted()
 		control.follow(signal)
-		const isWatch = request.stream === true && method === "GET"
-		const isLong = wait > 0 || isWatch
+		const isLong = wait > 0 || isWatch(request)
 		const isBrief = isLong && !reserveConnection(node, control.signal)
 		if (wait > 0 && !isBrief) headers.Prefer += `, wait=${Math.ceil(wait)}`
 
 		const endpoint = this.#balancer.endpoints[node]
 		const mayLeave = mayRepeat(request) || (this.isOfLock && wait > 0)
-		const watchdog = new Watchdog(this.#balancer, endpoint, control, { mayLeave, isWatch })
+		const watchdog = new Watchdog(this.#balancer, endpoint, control, { mayLeave, isWatch: isWatch(request) })
 		if (globalThis.location) countUntil(inFlight, node, control.signal)
 
 		const endTurn = () => {

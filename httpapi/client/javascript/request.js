@@ -41,6 +41,9 @@ const isRead = ({ method, operations }) =>
  */
 const mayRepeat = request => isRead(request) || request.idempotent === true || Boolean(request.idempotencyKey)
 
+/** @param {Request} request */
+const isWatch = ({ method, stream }) => stream === true && method === "GET"
+
 /**
  * Reports whether a request renews one version, as a lock does. No queue or probe may hold that up.
  * @param {Request} request
@@ -238,5 +241,5 @@ const isTooLow = known => Boolean(known.cluster) && !hasIdempotency(known)
 
 export {
 	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isOK, isRead, isTooLow,
-	isUrgent, linesRequest, mayRepeat, needsUpgrade, noQuorum,
+	isUrgent, isWatch, linesRequest, mayRepeat, needsUpgrade, noQuorum,
 }

@@ -21,6 +21,11 @@ func TestSDKFailoverInEachRuntime(t *testing.T) {
 	})
 }
 
+func TestJavaScriptBalancerAndQueue(t *testing.T) {
+	t.Parallel()
+	runScript(t, packagedClients(t), nil, "modules_test.mjs")
+}
+
 func TestNodeEntryKeepsItsConnections(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)

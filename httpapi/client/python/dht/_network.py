@@ -11,13 +11,13 @@ import select
 import socket
 import ssl
 import time
-from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Optional, Union, cast
 from urllib.parse import urlsplit
 
 from ._arguments import _setting
 from ._errors import _raise_if_from_signal
+from ._queue import _Semaphores, _limits
 from ._request import _Request
 from ._waiting import _T, _Call, _within
 
@@ -230,7 +230,7 @@ class _AsyncNetwork(_Network):
         task = asyncio.current_task(loop)
         held = self._held[task] = []
         try:
-            for name, limit in request.limits().items():
+            for name, limit in _limits(request).items():
                 await self._semaphores.acquire((loop, name), limit)
                 held.append((loop, name))
             return await send(*arguments)
@@ -249,41 +249,6 @@ class _AsyncNetwork(_Network):
         self._cleanups.add(task)
         task.add_done_callback(self._cleanups.discard)
         return asyncio.shield(task)
-
-
-class _Semaphores:
-    """Semaphores by name, which exist only while held. An asyncio.Semaphore for each call costs too much."""
-
-    def __init__(self) -> None:
-        self._holders: dict[Hashable, int] = {}
-        self._waiters: dict[Hashable, deque[asyncio.Future[None]]] = {}
-
-    async def acquire(self, name: Hashable, limit: int) -> None:
-        holders = self._holders.get(name, 0)
-        if holders < limit:
-            self._holders[name] = holders + 1
-            return
-
-        turn = asyncio.get_running_loop().create_future()
-        self._waiters.setdefault(name, deque()).append(turn)
-        try:
-            await turn
-        except asyncio.CancelledError:
-            if not turn.cancelled():  # The turn has come together with the cancellation.
-                self.release(name)
-            raise
-
-    def release(self, name: Hashable) -> None:
-        while waiters := self._waiters.get(name):
-            turn = waiters.popleft()
-            if not turn.cancelled():
-                turn.set_result(None)
-                return
-
-        self._holders[name] -= 1
-        if not self._holders[name]:
-            del self._holders[name]
-            self._waiters.pop(name, None)
 
 
 class _AsyncConnection(_Connection, asyncio.Protocol):

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, NamedTuple, Optional
 
-from ._arguments import _Operation, _path
+from ._arguments import _Operation
 from ._errors import CheckFailed, ConditionFailed, TableError, Unknown
 from ._lines import _NDJSON, _line
 from ._records import Record
@@ -23,8 +23,6 @@ _NO_QUORUM = "nodes_missing"  # the code by which a node says so
 _FROM_PROXY = b"the response is from a proxy, not from a node"
 _IDEMPOTENCY_LEVEL = 5  # the feature level that brings transactions and idempotency keys
 _NEEDS_UPGRADE = f"needs feature level {_IDEMPOTENCY_LEVEL}: upgrade all nodes"
-_MAX_REQUESTS = 64  # that an AsyncTable sends at once
-_MAX_REQUESTS_PER_KEY = 48  # The rest is left for other keys.
 _DIGITS = re.compile(r"\d+")
 
 
@@ -56,16 +54,6 @@ class _Request(NamedTuple):
     def is_urgent(self) -> bool:
         """Reports whether it renews one version, as a lock does. No queue or probe may hold that up."""
         return self.idempotent and self.headers["If-Match"] != "*"
-
-    def limits(self) -> dict[str, int]:
-        """Returns the limits on concurrent requests that it counts towards, in an order without deadlocks.
-
-        It queues for its keys first, so that the backlog of a hot key holds up no call on another one.
-        """
-        if self.path != _ATOMIC:
-            return {self.deletes or self.path.partition("?")[0]: _MAX_REQUESTS_PER_KEY, "all": _MAX_REQUESTS}
-        paths = sorted(_path(operation.key) for operation in self.operations)
-        return {**dict.fromkeys(paths, _MAX_REQUESTS_PER_KEY), "all": _MAX_REQUESTS}
 
 
 _GET_RING = _Request("GET", "/dht/ring", {"Accept": "application/json"})

@@ -7,8 +7,6 @@ import { createServer } from "node:http"
 import { Socket } from "node:net"
 import { test } from "node:test"
 
-import { Balancer } from "../../../../httpapi/client/javascript/balancer.js"
-
 const { Table } = await import(process.argv[2])
 const patience = { timeout: 30_000 }
 const usesFetch = !(Symbol.for("pipelinedht.transport") in Table)
@@ -145,32 +143,6 @@ test("leaves no dial behind when it spreads", { ...patience, skip: usesFetch && 
 	assert.ok(dials.every(socket => socket.destroyed))
 })
 
-test("stays spread over the near nodes through a rolling restart", async t => {
-	const near = ["a", "b", "c", "d", "e", "f"]
-	const balancers = Array.from({ length: 1000 }, () => new Balancer(["far", ...near]))
-	for (const endpoint of balancers.flatMap(({ endpoints }) => Object.values(endpoints))) {
-		endpoint.roundTrip = () => (endpoint.node === "far" ? 0.05 : 0.001)
-	}
-	t.after(() => delete performance.now)
-	async function nodesAfterCalls(seconds) {
-		Object.defineProperty(performance, "now", { value: () => seconds * 1000, configurable: true })
-		for (const balancer of balancers) {
-			for (let call = 0; call < 6; call++) if (balancer.isDueToSpread("c")) await balancer.spread("c", 0)
-		}
-		return balancers.map(({ current }) => current)
-	}
-
-	assert.deepEqual(new Set(await nodesAfterCalls(0)), new Set(["far"]))
-	const before = await nodesAfterCalls(2)
-	assert.deepEqual(new Set(before), new Set(near))
-
-	for (const balancer of balancers) near.forEach(node => balancer.leave(node))
-
-	const shares = ["far", ...near].map(node => balancers.filter(({ current }) => current === node).length)
-	assert.ok(Math.max(...shares) < 400, String(shares))
-	assert.deepEqual(await nodesAfterCalls(63), before)
-})
-
 test("ends its probe and its overdue attempt with the call", patience, async t => {
 	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
 	const table = new Table([first.address, second.address], { timeout: 6 })
@@ -224,6 +196,33 @@ test("keeps a lookup for the calls that still wait for it", patience, async t =>
 
 	await assert.rejects(aborted, { name: "AbortError" })
 	await other
+})
+
+test("queues the calls of a hot key, but no others", patience, async t => {
+	const node = await startNode(t, 1)
+	const table = new Table(node.address, never)
+	const { serve } = node
+	const held = []
+	const isFull = new Promise(resolve => {
+		node.serve = (request, response) => {
+			if (request.headers["content-type"] !== "text/held") return serve(request, response)
+			if (held.push(response) === 192) resolve()
+		}
+	})
+	const puts = Array.from({ length: 300 }, () => table.put("hot", "v", { mediaType: "text/held" }))
+	await isFull
+
+	await table.get("other")
+	await table.wait("hot")
+	await table.renew("hot", 60, { version: 1 })
+	await table.lock("hot", () => {}, { wait: 0 })
+	await assert.rejects(table.renew("hot", 60, { timeout: 0.01 }), { name: "TableError", message: /not sent/ })
+	await assert.rejects(table.get("hot", { signal: AbortSignal.timeout(10) }), { name: "TimeoutError" })
+	assert.equal(held.length, 192)
+
+	node.serve = serve
+	held.forEach(response => response.end())
+	await Promise.all(puts)
 })
 
 // Node warns of a leak from the eleventh on.

@@ -138,7 +138,7 @@ class FailoverTest(unittest.TestCase):
 
     def test_cancelled_waiters_pass_their_turn_on(self) -> None:
         async def main() -> None:
-            semaphores = dht._network._Semaphores()
+            semaphores = dht._queue._Semaphores()
             await semaphores.acquire("k", 1)
             early, late, last = [asyncio.create_task(semaphores.acquire("k", 1)) for _ in range(3)]
             await asyncio.sleep(0)

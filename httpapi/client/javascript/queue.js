@@ -1,0 +1,151 @@
+// The limits on the concurrent requests of a table, each of which takes a connection.
+
+import { TableError } from "./errors.js"
+import { atomicPath } from "./request.js"
+import { after, now, whenAborted } from "./waiting.js"
+
+/** @import { Request } from "./request.js" */
+
+const maxActive = 256 // requests that are not stalled; more would make a near node no faster
+const maxPerKey = 192 // The rest is left for other keys.
+const maxRequests = 2048 // with the stalled ones; a node takes up to 4,096 connections
+const stalledAfter = 1 // seconds
+
+/**
+ * Makes calls wait for their turn. Otherwise Promise.all of ten thousand would open as many connections.
+ *
+ * A call queues for its keys first, so that the backlog of a hot key holds up no call on another one. A stalled request no longer
+ * counts as active: it may be at a frozen node, perhaps behind a balancer, while the next one would succeed.
+ */
+class Queue {
+	/** @type {Map<string, Semaphore>} */
+	#ofKeys = new Map() // only those that are held
+	#active = new Semaphore(maxActive)
+	#all = new Semaphore(maxRequests)
+
+	/**
+	 * Calls send when it is the request's turn, or throws if the timeout is over before that.
+	 * @template T
+	 * @param {Request} request
+	 * @param {number} timeout
+	 * @param {() => Promise<T>} send
+	 */
+	async run(request, timeout, send) {
+		const begun = now()
+		const until = begun + timeout
+		/** @type {Semaphore[]} */
+		const held = []
+		let isActive = false
+		const stopCounting = () => {
+			if (isActive) this.#active.release()
+			isActive = false
+		}
+
+		let timer
+		try {
+			for (const path of pathsOf(request)) {
+				const ofKey = this.#ofKey(path)
+				if (!ofKey.tryAcquire() && !(await ofKey.wait(until, request.signal))) throw timedOutInQueue(request)
+				held.push(ofKey)
+			}
+
+			// A far node needs more requests at once. So this limit may take only the first quarter of a call's time.
+			isActive = this.#active.tryAcquire() || (await this.#active.wait(begun + timeout / 4, request.signal))
+			if (!this.#all.tryAcquire() && !(await this.#all.wait(until, request.signal))) throw timedOutInQueue(request)
+			held.push(this.#all)
+
+			timer = after(stalledAfter, stopCounting)
+			return await send()
+		} finally {
+			clearTimeout(timer)
+			stopCounting()
+			for (const semaphore of held) semaphore.release()
+		}
+	}
+
+	/** @param {string} path */
+	#ofKey(path) {
+		const semaphore = this.#ofKeys.get(path) ?? new Semaphore(maxPerKey, () => this.#ofKeys.delete(path))
+		this.#ofKeys.set(path, semaphore)
+		return semaphore
+	}
+}
+
+/**
+ * Returns the paths of a request's keys, in an order without deadlocks.
+ * @param {Request} request
+ */
+function pathsOf({ path, deletes, operations = [] }) {
+	if (path === atomicPath) return new Set(operations.map(({ key }) => `/db/${key}`).sort())
+	const query = path.indexOf("?")
+	return [deletes ?? (query < 0 ? path : path.slice(0, query))]
+}
+
+/** @param {Request} request */
+const timedOutInQueue = ({ method, path }) =>
+	new TableError(`${method} ${path.slice(0, 200)}: timed out behind other calls, and was not sent: make fewer at once, or use a batch`)
+
+/** A semaphore that serves its waiters in their order. */
+class Semaphore {
+	#limit
+	#onIdle
+	#holders = 0
+	/** @type {Set<() => void> | undefined} */
+	#waiters
+	/** @type {Iterator<() => void> | undefined} */
+	#turns // A new iterator would have to skip all waiters that have been deleted.
+
+	/**
+	 * @param {number} limit
+	 * @param {() => void} [onIdle] is called when the last holder has released it
+	 */
+	constructor(limit, onIdle) {
+		this.#limit = limit
+		this.#onIdle = onIdle
+	}
+
+	tryAcquire() {
+		if (this.#holders === this.#limit) return false
+		this.#holders++
+		return true
+	}
+
+	/**
+	 * Waits for a holder's place after tryAcquire has failed, and reports whether it has got one in time.
+	 * @param {number} until
+	 * @param {AbortSignal} [signal]
+	 * @returns {Promise<boolean>}
+	 */
+	wait(until, signal) {
+		signal?.throwIfAborted()
+		const waiters = (this.#waiters ??= new Set())
+
+		return new Promise((resolve, reject) => {
+			/** @param {boolean} hasPlace */
+			const leave = hasPlace => {
+				waiters.delete(admit)
+				clearTimeout(timer)
+				stopListening()
+				if (!hasPlace && signal?.aborted) reject(signal.reason)
+				else resolve(hasPlace)
+			}
+			const admit = () => leave(true)
+			const timer = after(Math.max(0, until - now()), () => leave(false))
+			const stopListening = whenAborted(signal, () => leave(false))
+			waiters.add(admit)
+		})
+	}
+
+	release() {
+		if (this.#waiters?.size) {
+			this.#turns ??= this.#waiters.values()
+			const admit = this.#turns.next().value
+			return admit()
+		}
+
+		this.#holders--
+		if (this.#holders === 0) this.#onIdle?.()
+	}
+}
+
+export { Queue }

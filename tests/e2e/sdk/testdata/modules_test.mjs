@@ -1,0 +1,60 @@
+// Tests single modules of the JavaScript client, with fake clocks and no network. See runtimes_test.go.
+
+import assert from "node:assert/strict"
+import { test } from "node:test"
+
+import { Balancer } from "../../../../httpapi/client/javascript/balancer.js"
+import { Queue } from "../../../../httpapi/client/javascript/queue.js"
+
+test("stays spread over the near nodes through a rolling restart", async t => {
+	const near = ["a", "b", "c", "d", "e", "f"]
+	const balancers = Array.from({ length: 1000 }, () => new Balancer(["far", ...near]))
+	for (const endpoint of balancers.flatMap(({ endpoints }) => Object.values(endpoints))) {
+		endpoint.roundTrip = () => (endpoint.node === "far" ? 0.05 : 0.001)
+	}
+	t.after(() => delete performance.now)
+	async function nodesAfterCalls(seconds) {
+		Object.defineProperty(performance, "now", { value: () => seconds * 1000, configurable: true })
+		for (const balancer of balancers) {
+			for (let call = 0; call < 6; call++) if (balancer.isDueToSpread("c")) await balancer.spread("c", 0)
+		}
+		return balancers.map(({ current }) => current)
+	}
+
+	assert.deepEqual(new Set(await nodesAfterCalls(0)), new Set(["far"]))
+	const before = await nodesAfterCalls(2)
+	assert.deepEqual(new Set(before), new Set(near))
+
+	for (const balancer of balancers) near.forEach(node => balancer.leave(node))
+
+	const shares = ["far", ...near].map(node => balancers.filter(({ current }) => current === node).length)
+	assert.ok(Math.max(...shares) < 400, String(shares))
+	assert.deepEqual(await nodesAfterCalls(63), before)
+})
+
+test("lets calls pass stalled requests up to a limit, and ends the others on time", async t => {
+	const timers = new Set()
+	const real = { setTimeout, clearTimeout }
+	t.after(() => Object.assign(globalThis, real))
+	globalThis.clearTimeout = timer => timers.delete(timer)
+	globalThis.setTimeout = (fire, ms) => {
+		const timer = { fire, ms }
+		timers.add(timer)
+		return timer
+	}
+	const calls = { sent: 0, failed: 0 }
+	async function afterTimersUpTo(seconds) {
+		for (const timer of timers) if (timer.ms <= seconds * 1000 && timers.delete(timer)) timer.fire()
+		await new Promise(setImmediate)
+		return calls
+	}
+
+	const queue = new Queue()
+	const hang = () => new Promise(() => calls.sent++)
+	for (let i = 0; i < 2100; i++) queue.run({ method: "POST", path: `/db/${i}` }, 4000, hang).catch(() => calls.failed++)
+
+	assert.deepEqual(await afterTimersUpTo(0), { sent: 256, failed: 0 })
+	assert.deepEqual(await afterTimersUpTo(1), { sent: 512, failed: 0 })
+	assert.deepEqual(await afterTimersUpTo(1001), { sent: 2048, failed: 0 })
+	assert.deepEqual(await afterTimersUpTo(4001), { sent: 2048, failed: 52 })
+})
