@@ -119,7 +119,7 @@ func TestPicklesPassBetweenPackageServedFileAndLastRelease(t *testing.T) {
 	}
 }
 
-// release is a folder with the dht.py and dht.mjs of a commit.
+// release is a folder with the clients of a commit.
 type release struct{ commit, folder string }
 
 // releasedClients returns each release that has changed the clients, the newest last.
@@ -128,11 +128,14 @@ func releasedClients(t *testing.T) (all []release) {
 	const (
 		firstWithClients = "43ef908c2c75e7653c0ab64d5262f3090f8e5a02"
 		firstOfLevel5    = "9655c150248b39c3ae65e04f2e33d7e25d26639f" // harness.Releases has only the last of each level
+		lastInOneFile    = "55cedf5e005116f80fbc1f766b45716c72b93f96"
 	)
 	commits := harness.Releases(t)
 	commits = append([]string{firstOfLevel5}, commits[slices.Index(commits, firstWithClients):]...)
+	recent := slices.Index(commits, lastInOneFile)
+
 	var previous map[string]string
-	for _, commit := range commits {
+	for _, commit := range commits[:recent] {
 		files := map[string]string{
 			"dht.py":  harness.FileOfCommit(t, commit, "dht.py"),
 			"dht.mjs": harness.FileOfCommit(t, commit, "dht.js"),
@@ -146,6 +149,10 @@ func releasedClients(t *testing.T) (all []release) {
 			must(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
 		}
 		all = append(all, release{commit[:7], folder})
+	}
+
+	for _, commit := range commits[recent:] {
+		all = append(all, release{commit[:7], linkClients(t, harness.SourceOfCommit(t, commit), "dht.js")})
 	}
 	return all
 }

@@ -51,8 +51,8 @@ var faultedCalls = []faultedCall{
 // TestReleasedProgramsOutlastFaults runs the drivers of a release, unchanged, with its clients and with today's, at its node
 // and at today's. What succeeds under a fault with the release alone must succeed after either upgrade, and after both.
 func TestReleasedProgramsOutlastFaults(t *testing.T) {
-	// The clients' failover was rewritten after each of these: 0.15.0 and 0.18.0.
-	for _, level := range []int{7, 8} {
+	// The clients' failover has changed after each of these: 0.15.0, 0.18.0 and 0.21.0.
+	for _, level := range []int{7, 8, 9} {
 		commit := harness.Releases(t)[level-1]
 		old := harness.BuildCommit(t, commit)
 		source := harness.SourceOfCommit(t, commit)
