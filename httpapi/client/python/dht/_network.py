@@ -91,12 +91,9 @@ class _Network(abc.ABC):
         return await self._connect(url.hostname or "", url.port or (443 if self.tls else 80), timeout)
 
     async def close(self) -> None:
-        self.close_idle(self._owner())
-        await self.sleep(0)  # An event loop closes sockets in its next turn.
-
-    def close_idle(self, owner: Hashable) -> None:
-        for idle in list(self._idle.get(owner, {}).values()):
+        for idle in list(self._idle.get(self._owner(), {}).values()):
             _close_all(idle)
+        await self.sleep(0)  # An event loop closes sockets in its next turn.
 
     @abc.abstractmethod
     def _owner(self) -> Hashable:
@@ -143,8 +140,11 @@ def _keep_alive(connected: socket.socket) -> None:
 
 class _BlockingNetwork(_Network):
     def __del__(self) -> None:
-        for owner in list(self._idle):
-            self.close_idle(owner)
+        # This uses no global name, since an interpreter that exits may have cleared them.
+        for pools in self._idle.values():
+            for pool in pools.values():
+                while pool:
+                    pool.pop().close()
 
     def _owner(self) -> Hashable:
         return os.getpid()

@@ -171,6 +171,15 @@ class FailoverTest(unittest.TestCase):
 
         self.assertEqual((self.first.connections, self.second.connections), (1, 0))
 
+    def test_closes_its_connections_after_an_exit_has_cleared_the_globals(self) -> None:
+        self.table.get("k")
+        network = self.table._core._nodes.network
+
+        with mock.patch.dict(vars(dht._network), contextlib=None, _close_all=None):
+            network.__del__()
+
+        self.assertEqual(network.pool(self.first.address), [])
+
     def test_starts_no_thread_that_a_fork_could_catch(self) -> None:
         def start(thread: threading.Thread) -> None:
             self.assertIsNot(threading.current_thread(), threading.main_thread())
