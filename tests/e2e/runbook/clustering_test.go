@@ -13,7 +13,14 @@ import (
 // The node that leaves keeps running, and stays the first address of the shop and of the backup service.
 func TestAddAndDecommissionNodes(t *testing.T) {
 	t.Parallel()
-	p := startProduction(t, shape{nodes: 3, replicas: 2})
+	for _, retire := range []string{"true", "false"} {
+		t.Run("retire="+retire, func(t *testing.T) { addAndDecommission(t, retire) })
+	}
+}
+
+func addAndDecommission(t *testing.T, retire string) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 2, env: map[string]string{"DHT_RETIRE_ON_LEAVE": retire}})
 
 	p.addNode()
 	p.startNodes()

@@ -8,6 +8,8 @@
 package runbook_test
 
 import (
+	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -20,3 +22,17 @@ const patience = time.Minute
 var must = harness.Must
 
 func TestMain(m *testing.M) { harness.Main(m) }
+
+// inBackground runs f until stop is called, or the test ends. stop waits for f, and may be repeated.
+func inBackground(t *testing.T, f func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { f(ctx) })
+
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
+}

@@ -58,16 +58,7 @@ func (s *shop) connect(d *deployment) {
 
 // resume takes orders in the background, at least one.
 func (s *shop) resume() {
-	running, cancel := context.WithCancel(s.t.Context())
-	done := make(chan struct{})
-	s.pause = func() {
-		cancel()
-		<-done
-	}
-	s.t.Cleanup(s.pause)
-
-	go func() {
-		defer close(done)
+	s.pause = inBackground(s.t, func(running context.Context) {
 		err := s.order()
 		for err == nil && running.Err() == nil {
 			time.Sleep(orderPause)
@@ -76,7 +67,7 @@ func (s *shop) resume() {
 		if err != nil {
 			s.t.Errorf("order %d: %v", s.orders, err)
 		}
-	}()
+	})
 }
 
 // order creates a key, and counts it. Every other order also deletes an old one.

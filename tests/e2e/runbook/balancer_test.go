@@ -1,0 +1,135 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/partition/notify"
+	"pipelinedht/tests/harness"
+)
+
+// The readiness probe of the Helm chart.
+const (
+	probePeriod      = 2 * time.Second
+	probeTimeout     = time.Second
+	failureThreshold = 2
+)
+
+// balancer is one TCP address for all nodes, like a Service of Kubernetes. New connections go to the ready nodes in turn.
+// An open connection stays where it is.
+type balancer struct {
+	t       *testing.T
+	address string
+	probes  map[*node]func() // each ends a node's probe
+
+	mu    sync.Mutex
+	ready []*node
+	turn  int
+}
+
+func startBalancer(t *testing.T) *balancer {
+	b := &balancer{t: t, address: fmt.Sprint("127.0.0.1:", harness.FreePort(t)), probes: make(map[*node]func())}
+	listener, err := net.Listen("tcp", b.address)
+	must(t, err)
+	t.Cleanup(func() { listener.Close() })
+
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			go b.forward(client)
+		}
+	}()
+	return b
+}
+
+// add begins to probe the nodes, and waits until they get connections.
+func (b *balancer) add(nodes ...*node) {
+	b.t.Helper()
+	for _, n := range nodes {
+		b.probes[n] = inBackground(b.t, func(ctx context.Context) { b.probe(ctx, n) })
+		b.awaitReady(n, true)
+	}
+}
+
+// remove sends a node no new connections, as when its pod is being deleted.
+func (b *balancer) remove(n *node) {
+	b.probes[n]()
+	b.setReady(n, false)
+}
+
+func (b *balancer) probe(ctx context.Context, n *node) {
+	c := harness.NewClient(n.address)
+	failures := 0
+	for ctx.Err() == nil {
+		next := time.Now().Add(probePeriod)
+		attempt, cancel := context.WithTimeout(ctx, probeTimeout)
+		_, err := c.DoContext(attempt, "GET", "/readyz", nil, "Connection", "close")
+		cancel()
+
+		if err == nil {
+			failures = 0
+			b.setReady(n, true)
+		} else if failures++; failures >= failureThreshold {
+			b.setReady(n, false)
+		}
+		notify.Sleep(ctx, time.Until(next))
+	}
+}
+
+func (b *balancer) setReady(n *node, isReady bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.ready = slices.DeleteFunc(b.ready, func(other *node) bool { return other == n })
+	if isReady {
+		b.ready = append(b.ready, n)
+	}
+}
+
+func (b *balancer) awaitReady(n *node, want bool) {
+	b.t.Helper()
+	harness.Await(b.t, patience, "the probe has noticed", func() error {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if slices.Contains(b.ready, n) != want {
+			return fmt.Errorf("%s is ready: %t", n.name, !want)
+		}
+		return nil
+	})
+}
+
+// pick returns the node for a new connection, or nil if none is ready.
+func (b *balancer) pick() *node {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.ready) == 0 {
+		return nil
+	}
+	b.turn++
+	return b.ready[b.turn%len(b.ready)]
+}
+
+func (b *balancer) forward(client net.Conn) {
+	defer client.Close()
+	n := b.pick()
+	if n == nil {
+		return
+	}
+	server, err := net.Dial("tcp", n.address)
+	if err != nil {
+		return
+	}
+	defer server.Close()
+
+	go func() {
+		_, _ = io.Copy(server, client)
+		_ = server.(*net.TCPConn).CloseWrite() // the node's last response must still arrive
+	}()
+	_, _ = io.Copy(client, server)
+}
