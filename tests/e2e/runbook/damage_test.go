@@ -37,7 +37,7 @@ func TestOnlyReplicaIsDamaged(t *testing.T) {
 	p.awaitPoint() // the service saves the gap
 	p.run("restore", p.repository, "--at", beforeLoss, "--exact", "--yes")
 	p.shop.resume()
-	p.retireFirstNode()
+	p.decommissionFirstNode()
 
 	p.audit()
 }
@@ -59,7 +59,7 @@ func TestOnlyNodeIsDamaged(t *testing.T) {
 	p.backup.env["DHT_ADDR"] = fresh.address
 	p.restoreIntoNewCluster()
 	p.shop.resume()
-	p.retireFirstNode()
+	p.decommissionFirstNode()
 
 	p.audit()
 }
@@ -107,7 +107,7 @@ func (p *production) joinDamaged(damaged, member *node) {
 	}
 }
 
-func (p *production) retireFirstNode() {
+func (p *production) decommissionFirstNode() {
 	p.t.Helper()
 	p.run("leave", p.nodes[0].name)
 	p.nodes[0].stop()
