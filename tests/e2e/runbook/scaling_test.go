@@ -14,9 +14,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The steps are those of kubernetes.md, and the applications know only the Service's address (P19).
+// The steps are those of kubernetes.md, and the applications know only the Service's address (P19). The test runs
+// alone, because its six nodes and seven applications are enough for two cores.
 func TestGrowRestartAndShrinkBehindOneAddress(t *testing.T) {
-	t.Parallel()
 	p := startProduction(t, shape{nodes: founders, replicas: 3})
 	service := startBalancer(t)
 	service.add(p.nodes...)

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	salePause = 100 * time.Millisecond
+	salePause = 200 * time.Millisecond
 	totals    = "shop/totals/" // has the number of each till's sales
 	safeKey   = "shop/safe"    // the lock for which all tills contend
 	safeTTL   = 15 * time.Second
