@@ -14,26 +14,48 @@ import (
 	"pipelinedht/tests/harness"
 )
 
+// recipeScript returns the command for a script in testdata, which can import the Python code of two guides.
+func recipeScript(t *testing.T, nodes []*harness.Node, script string) *exec.Cmd {
+	t.Helper()
+	harness.Need(t, "python3")
+	dir := t.TempDir()
+	addresses := strings.NewReplacer("localhost:9876", nodes[0].Address(), "localhost:9877", nodes[1].Address())
+
+	for module, page := range map[string]string{"guide.py": "docs/guides/modelling.md", "counters.py": "docs/guides/counters.md"} {
+		var code string
+		for _, block := range harness.ReadPage(t, page).Blocks {
+			if block.Language == "python" {
+				code += block.Text + "\n"
+			}
+		}
+		must(t, os.WriteFile(filepath.Join(dir, module), []byte(addresses.Replace(code)), 0o600))
+	}
+
+	cmd := exec.CommandContext(t.Context(), "python3", "-B", filepath.Join("testdata", script))
+	cmd.Env = append(os.Environ(), "PYTHONPATH=../../../httpapi/client/python:"+dir)
+	return cmd
+}
+
+// With -v, this also prints how many jobs a second the queue's workers do.
+func TestRecipesKeepTheirPromises(t *testing.T) {
+	t.Parallel()
+	nodes := harness.DurableCluster(t, 3, "--partitions", "16")
+	must(t, nodes[0].Put("accounts/anna", "70")) // as the README leaves it
+
+	cmd := recipeScript(t, nodes, "recipes_test.py")
+	cmd.Stdout = t.Output()
+	cmd.Stderr = cmd.Stdout
+	must(t, cmd.Run())
+}
+
 func TestRecipesSurviveFreezeAndKill(t *testing.T) {
 	t.Parallel()
-	harness.Need(t, "python3")
 	nodes := harness.Cluster(t, 3, "--partitions", "16")
-	dir := t.TempDir()
 
-	var code string
-	for _, block := range harness.ReadPage(t, "docs/guides/modelling.md").Blocks {
-		if block.Language == "python" {
-			code += block.Text + "\n"
-		}
-	}
-	code = strings.NewReplacer("localhost:9876", nodes[0].Address(), "localhost:9877", nodes[1].Address()).Replace(code)
-	must(t, os.WriteFile(filepath.Join(dir, "guide.py"), []byte(code), 0o600))
-
-	output, err := os.Create(filepath.Join(dir, "output"))
+	output, err := os.Create(filepath.Join(t.TempDir(), "output"))
 	must(t, err)
 	defer output.Close()
-	e := &example{exec.CommandContext(t.Context(), "python3", "-B", "testdata/recipes.py"), output.Name()}
-	e.Env = append(os.Environ(), "PYTHONPATH=../../../httpapi/client/python:"+dir)
+	e := &example{recipeScript(t, nodes, "recipes.py"), output.Name()}
 	e.Stdout, e.Stderr = output, os.Stderr
 	stdin, err := e.StdinPipe()
 	must(t, err)

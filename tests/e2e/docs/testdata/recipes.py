@@ -6,10 +6,8 @@ import contextlib
 import json
 import sys
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from unittest import mock
 
 import dht
 import guide
@@ -18,7 +16,6 @@ STOCK = 1_000_000
 stopped = threading.Event()
 numbers: list[str] = []
 tailed: list[dht.Record] = []
-sent: set[str] = set()
 done: set[str] = set()
 
 
@@ -34,7 +31,6 @@ def shop(customer: str) -> None:
         with contextlib.suppress(dht.CheckFailed):
             guide.order(number, "coffee")
             numbers.append(number)
-            guide.table.put(guide.due_in(0), number)
         print(".", flush=True)
 
 
@@ -42,12 +38,8 @@ def tail() -> None:
     tailed.extend(guide.tail("ledger/shop/", tailed[-1].key if tailed else ""))
 
 
-def relay() -> None:
-    guide.relay(lambda key, _: sent.add(key.removeprefix("outbox/")))
-
-
 def work() -> None:
-    guide.work(done.add)
+    guide.work(lambda _, text: done.add(text.removeprefix("ship ")))
 
 
 def repeat(step: Callable[[], None]) -> None:
@@ -58,7 +50,7 @@ def repeat(step: Callable[[], None]) -> None:
 guide.table.add("inventory/coffee", STOCK)
 with ThreadPoolExecutor(6) as pool:
     tasks = [pool.submit(shop, customer) for customer in "ab"]
-    tasks += [pool.submit(repeat, step) for step in (tail, relay, work, work)]
+    tasks += [pool.submit(repeat, step) for step in (tail, work, work, work)]
     sys.stdin.read()
     stopped.set()
 for task in tasks:
@@ -66,32 +58,11 @@ for task in tasks:
 
 for _ in range(len(numbers) // 20 + 1):
     tail()
-    relay()
     work()
 
 numbers.sort()
 assert sorted(entry.text.split()[0] for entry in tailed) == numbers, tailed
-assert json.loads(guide.table["accounts/shop"]) == [len(numbers), len(numbers)]
+assert json.loads(guide.table["balances/shop"]) == [len(numbers), len(numbers)]
 assert sorted(user.text for user in guide.table.records("users/n")) == numbers
 assert int(guide.table["inventory/coffee"]) == STOCK - len(numbers)
-assert sorted(sent) == numbers, sent
 assert sorted(done) == numbers, done
-
-# A repeated order is told that it exists, although the item is sold out and sorts first.
-guide.table.put("inventory/coffee", "0")
-for number, cause in (numbers[0], f"orders/{numbers[0]}"), ("new", "inventory/coffee"):
-    try:
-        guide.order(number, "coffee")
-        raise AssertionError(f"the order {number} was taken")
-    except dht.CheckFailed as refusal:
-        assert refusal.key == cause, refusal
-
-# The job of a worker that has died falls due again, but only when its claim ends.
-guide.table.put(guide.due_in(0), "orphan")
-with contextlib.suppress(SystemExit):
-    guide.work(sys.exit)
-work()
-assert "orphan" not in done
-with mock.patch.object(guide, "time", mock.Mock(time=lambda: time.time() + 61)):
-    work()
-assert "orphan" in done
