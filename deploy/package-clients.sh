@@ -23,7 +23,7 @@ trap 'rm -rf "$copy"' EXIT
 cd "$(dirname "$0")/.."
 mkdir -p "$copy/httpapi/client/javascript" "$copy/httpapi/client/python/dht"
 cp LICENSE README.md package.json pyproject.toml "$copy"
-cp httpapi/client/javascript/*.js "$copy/httpapi/client/javascript"
+cp httpapi/client/javascript/*.js httpapi/client/javascript/*.d.ts "$copy/httpapi/client/javascript"
 package=httpapi/client/python/dht
 cp $package/*.py $package/py.typed "$copy/$package"
 sed "s/^__version__ = .*/__version__ = \"$python_version\"/" $package/__init__.py >"$copy/$package/__init__.py"

@@ -97,7 +97,7 @@ func TestExamplesPrintUsage(t *testing.T) {
 	harness.Need(t, "curl", "python3")
 	for _, line := range []string{
 		"leader.py", "heartbeat.py", "heartbeat.py announce web",
-		"cache.py", "cache.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "cron-lock.sh", "cron-lock.sh name", "sessions.sh", "sessions.sh x y",
+		"cache.py", "cache.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "cron-lock.sh", "cron-lock.sh name",
 	} {
 		words := strings.Fields(line)
 		cmd := exec.Command("../../../docs/examples/"+words[0], words[1:]...)
@@ -137,14 +137,6 @@ func TestExamplesSurviveADeadNode(t *testing.T) {
 			t.Errorf("%s %q: got %v and %q, want status %d and %q", setting, line, e.ProcessState, got, status, want)
 		}
 	}
-	id, err := runExample(t, c, both, "sessions.sh", "begin", "@anna")
-	must(t, err)
-	const over, cannotTell = 1, 3
-	expect(both, 0, "@anna", "sessions.sh", "user", id)
-	expect(dead, cannotTell, "", "sessions.sh", "user", id)
-	expect(both, over, "", "sessions.sh", "user", "../sessions/"+id)
-	expect(both, 0, "", "sessions.sh", "end", id)
-	expect(both, over, "", "sessions.sh", "user", id)
 	expect(both, 0, "done", "cron-lock.sh", "backup", "echo", "done")
 	expect(dead, 1, "", "cron-lock.sh", "backup", "echo", "done")
 	expect("HOLD=30s", harness.ExitUsage, "", "cron-lock.sh", "backup", "echo", "done")
@@ -166,24 +158,6 @@ func TestExampleCronLockStopsJobWhenNodeHangs(t *testing.T) {
 		t.Error("the job ran to its end without the lock")
 	}
 	must(t, c.nodes[0].Thaw())
-}
-
-func TestExampleSessions(t *testing.T) {
-	withAndWithoutTokens(t, 1, "read:sessions/ write:sessions/", func(t *testing.T, c exampleCluster) {
-		const idle = "IDLE=4s" // a busy machine takes a second to start a program
-		id, err := runExample(t, c, idle, "sessions.sh", "begin", "anna")
-		must(t, err)
-		for range 3 { // each use renews the TTL
-			if user, err := runExample(t, c, idle, "sessions.sh", "user", id); err != nil || user != "anna" {
-				t.Errorf("got %q, %v, want anna", user, err)
-			}
-			time.Sleep(1500 * time.Millisecond)
-		}
-		time.Sleep(4 * time.Second)
-		if user, err := runExample(t, c, idle, "sessions.sh", "user", id); err == nil {
-			t.Errorf("a session that nobody used belongs to %q", user)
-		}
-	})
 }
 
 func TestExampleCronLock(t *testing.T) {

@@ -1,0 +1,259 @@
+/**
+ * Stores for express-session and express-rate-limit. See docs/guides/sessions.md, and express.d.ts for the options.
+ *
+ *     app.use(session({ store: new SessionStore(table), secret, resave: false, saveUninitialized: false }))
+ *     app.post("/login", rateLimit({ store: new LimitStore(table), limit: 10 }))
+ *
+ * A key is the store's prefix and the SHA-256 of an ID in hex, because keys show in logs and errors. The value is the session
+ * as JSON, or a counter. Both are a stored format: a change would log every user out.
+ *
+ * @module
+ */
+
+import { createHash, randomUUID } from "node:crypto"
+
+import expressSession from "express-session"
+
+import { ConditionFailed, Table, TableError } from "./dht.js"
+
+/** @import { SessionData, Store } from "express-session" */
+
+const defaultTimeout = 10 // seconds, which outlast a failover
+const oneDay = 24 * 60 * 60
+
+/** A store for express-session. */
+export class SessionStore extends expressSession.Store {
+	#table
+	#options
+
+	/**
+	 * The sessions that were read or written, with their IDs. express-session does not tell a store which ones are new.
+	 * @type {WeakMap<SessionData, string | undefined>}
+	 */
+	#storedAs = new WeakMap()
+
+	/**
+	 * @param {Table} table
+	 * @param {{prefix?: string, ttl?: number, timeout?: number}} [options]
+	 */
+	constructor(table, options = {}) {
+		super()
+		this.#table = checkedTable(table)
+		this.#options = checkedOptions(options, { prefix: "sessions/", ttl: oneDay, timeout: defaultTimeout })
+	}
+
+	/**
+	 * @param {string} id
+	 * @param {(error: any, session?: SessionData | null) => void} callback
+	 */
+	get(id, callback) {
+		this.#call(id, callback, async (key, signal) => {
+			const record = await this.#table.get(key, { signal })
+			if (!record) return null
+
+			const session = JSON.parse(record.text)
+			this.#storedAs.set(session, id)
+			return session
+		})
+	}
+
+	/**
+	 * express-session calls this to turn the result of get into request.session.
+	 * @param {Parameters<Store["createSession"]>[0]} request
+	 * @param {SessionData} data
+	 * @returns {ReturnType<Store["createSession"]>}
+	 */
+	createSession(request, data) {
+		const session = super.createSession(request, data)
+		this.#storedAs.set(session, this.#storedAs.get(data))
+		return session
+	}
+
+	/**
+	 * Saves a session, unless it has ended since it was read. Otherwise a slow request would undo a logout.
+	 * @param {string} id
+	 * @param {SessionData} session
+	 * @param {(error?: any) => void} [callback]
+	 */
+	set(id, session, callback) {
+		const ttl = this.#ttlOf(session)
+		if (ttl <= 0) return this.destroy(id, callback)
+
+		this.#call(id, callback, async (key, signal) => {
+			const version = this.#storedAs.get(session) === id ? "*" : undefined
+			await this.#table.put(key, JSON.stringify(session), { ttl, version, ...retried(signal) }).catch(ignoreFailedCondition)
+			this.#storedAs.set(session, id)
+		})
+	}
+
+	/**
+	 * Renews a session, unless it has ended.
+	 * @param {string} id
+	 * @param {SessionData} session
+	 * @param {(error?: any) => void} [callback]
+	 */
+	touch(id, session, callback) {
+		const ttl = this.#ttlOf(session)
+		if (ttl <= 0) return this.destroy(id, callback)
+
+		// With a version, a renewal is retried whatever the table's options are.
+		this.#call(id, callback, (key, signal) => this.#table.renew(key, ttl, { version: "*", signal }).catch(ignoreFailedCondition))
+	}
+
+	/**
+	 * @param {string} id
+	 * @param {(error?: any) => void} [callback]
+	 */
+	destroy(id, callback) {
+		this.#call(id, callback, (key, signal) => this.#table.delete(key, retried(signal)))
+	}
+
+	/**
+	 * Returns the seconds that a session lives from now. The cookie's date of expiry is of no use: a renewal leaves the stored
+	 * one as it is, so in a live session it may have passed.
+	 * @param {SessionData} session
+	 */
+	#ttlOf(session) {
+		const maxAge = session.cookie?.originalMaxAge
+		return typeof maxAge === "number" ? maxAge / 1000 : this.#options.ttl
+	}
+
+	/**
+	 * @template T
+	 * @param {string} id
+	 * @param {((error: any, result?: T) => void) | undefined} callback
+	 * @param {(key: string, signal: AbortSignal) => Promise<T>} operation
+	 */
+	#call(id, callback, operation) {
+		withKey(id, this.#options, operation).then(result => callback?.(null, result), error => callback?.(error))
+	}
+}
+
+/** A store for express-rate-limit. A client's window begins with its first hit. */
+export class LimitStore {
+	#table
+	#options
+	#window = 60 // seconds
+
+	/**
+	 * @param {Table} table
+	 * @param {{prefix?: string, timeout?: number}} [options]
+	 */
+	constructor(table, options = {}) {
+		this.#table = checkedTable(table)
+		this.#options = checkedOptions(options, { prefix: "limits/", timeout: defaultTimeout })
+	}
+
+	/** By this, express-rate-limit notices two limiters that share their counters. */
+	get prefix() {
+		return this.#options.prefix
+	}
+
+	/** @param {{windowMs: number}} options of the limiter */
+	init(options) {
+		this.#window = options.windowMs / 1000
+	}
+
+	/** @param {string} client */
+	async get(client) {
+		const record = await withKey(client, this.#options, (key, signal) => this.#table.get(key, { signal }))
+		return record ? this.#usage(Number(record.text), record.ttl) : undefined
+	}
+
+	/** @param {string} client */
+	async increment(client) {
+		const ttl = this.#window
+		const counter = await withKey(client, this.#options, (key, signal) => this.#table.increment(key, 1, { ttl, signal }))
+		return this.#usage(counter.sum, counter.ttl)
+	}
+
+	/**
+	 * Refunds a hit. Without the bound, a late refund would create a counter that never expires.
+	 * @param {string} client
+	 */
+	async decrement(client) {
+		await withKey(client, this.#options, (key, signal) => this.#table.add(key, -1, { min: 0, signal }).catch(ignoreFailedCondition))
+	}
+
+	/** @param {string} client */
+	async resetKey(client) {
+		await withKey(client, this.#options, (key, signal) => this.#table.delete(key, retried(signal)))
+	}
+
+	/**
+	 * @param {number} totalHits
+	 * @param {number} [ttl]
+	 */
+	#usage(totalHits, ttl = this.#window) {
+		// Nodes round a TTL to the nearest second, and whoever obeys Retry-After must not come too early.
+		return { totalHits, resetTime: new Date(Date.now() + (ttl + 1) * 1000) }
+	}
+}
+
+/**
+ * Runs an operation on the key of an ID, with a deadline. The table's own timeout is by default too long for a page.
+ * @template T
+ * @param {string} id
+ * @param {{prefix: string, timeout: number}} options
+ * @param {(key: string, signal: AbortSignal) => Promise<T>} operation
+ */
+async function withKey(id, { prefix, timeout }, operation) {
+	const key = prefix + createHash("sha256").update(String(id)).digest("hex") // A keyGenerator may return a user's number.
+	const signal = AbortSignal.timeout(Math.ceil(timeout * 1000))
+
+	try {
+		return await operation(key, signal)
+	} catch (cause) {
+		if (signal.aborted) throw unavailable(`the cluster has not served ${key} within ${timeout} s: see dht status`, cause)
+		if (!(cause instanceof TableError)) throw cause
+
+		const advice = cause.status ? "" : " (check DHT_ADDR, or the addresses given to the Table)"
+		throw unavailable(cause.message + advice, cause)
+	}
+}
+
+/**
+ * Express responds with the status of an error. That of a node, such as 401 for a wrong token, would blame the visitor.
+ * @param {string} message
+ * @param {unknown} cause
+ */
+function unavailable(message, cause) {
+	return Object.assign(new Error(message, { cause }), { status: 503 })
+}
+
+/**
+ * Returns the options with which a write survives a failover, also on a table without retryAllWrites.
+ * @param {AbortSignal} signal
+ */
+function retried(signal) {
+	return { idempotencyKey: randomUUID(), signal }
+}
+
+/** @param {unknown} error */
+function ignoreFailedCondition(error) {
+	if (!(error instanceof ConditionFailed)) throw error
+}
+
+/** @param {unknown} table */
+function checkedTable(table) {
+	if (table instanceof Table) return table
+	throw new TypeError('the first argument of a store must be a Table from "pipelinedht/node", such as new Table(["host:9876"])')
+}
+
+/**
+ * @template {object} T
+ * @param {Partial<T>} options
+ * @param {T} defaults
+ * @returns {T}
+ */
+function checkedOptions(options, defaults) {
+	const given = Object.entries(options).filter(([, value]) => value !== undefined)
+	for (const [name, value] of given) {
+		if (!(name in defaults)) throw new TypeError(`the store has no option ${name}, only ${Object.keys(defaults).join(", ")}`)
+		if (name === "prefix" && typeof value !== "string") throw new TypeError("prefix must be a string")
+
+		const isSeconds = Number.isFinite(value) && Number(value) > 0
+		if (name !== "prefix" && !isSeconds) throw new TypeError(`${name} must be a number of seconds above 0`)
+	}
+	return { ...defaults, ...Object.fromEntries(given) }
+}

@@ -1,0 +1,221 @@
+//go:build e2e
+
+package sessions_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// The subtests share a deployment, which takes longer to set up than most of them to run.
+func TestSessions(t *testing.T) {
+	d := deploy(t)
+
+	t.Run("Django's engine", func(t *testing.T) { d.run(t, d.python, "engine_test.py") })
+	t.Run("Express's stores", func(t *testing.T) { d.run(t, "node", "stores_test.mjs", harness.DeadAddress(t)) })
+	t.Run("Express's types", func(t *testing.T) {
+		d.run(t, "tsc", "--strict", "--noEmit", "--skipDefaultLibCheck", "--module", "nodenext", "--types", "express", "types.mts")
+	})
+
+	for _, s := range d.sites {
+		t.Run(s.name+"/a logout stands", s.testLogoutStands)
+		t.Run(s.name+"/limits are exact", s.testLimitsAreExact)
+		t.Run(s.name+"/Retry-After is enough", s.testRetryAfter)
+	}
+
+	t.Run("no page fails while one node does", d.testFailover)
+	t.Run("an outage logs nobody out", d.testOutage)
+}
+
+// A slow page has loaded the session when its user logs out at the other server. Then it renews or changes the session.
+func (s site) testLogoutStands(t *testing.T) {
+	wantStatus := map[string]int{"Django": http.StatusBadRequest, "Express": http.StatusOK}[s.name]
+
+	for i, server := range s.servers {
+		for _, then := range []string{"renew", "change"} {
+			v := s.logIn(t)
+			thief := *v // who keeps the cookie
+
+			resp, err := v.post(server, fmt.Sprintf("/slow?meanwhile=http://%s/leave&then=%s", s.servers[1-i].Address(), then))
+			if resp.Status != wantStatus {
+				t.Errorf("%s: got status %d, %v, want %d", then, resp.Status, err, wantStatus)
+			}
+			must(t, v.expect(server, "/user", "nobody"))
+			must(t, thief.expect(server, "/user", "nobody"))
+		}
+	}
+}
+
+func (s site) testLimitsAreExact(t *testing.T) {
+	const callersPerServer, callsEach = 8, 10
+
+	for path, limit := range map[string]int64{"/login": 10, "/hundred": 100} {
+		var admitted atomic.Int64
+		must(t, harness.Concurrently(slices.Repeat(s.servers[:], callersPerServer), func(server *harness.Client) error {
+			for range callsEach {
+				resp, err := (&visitor{}).post(server, path)
+				if err == nil {
+					admitted.Add(1)
+				} else if resp.Status != http.StatusTooManyRequests {
+					return err
+				}
+			}
+			return nil
+		}))
+
+		if admitted.Load() != limit {
+			t.Errorf("%s admitted %d requests, want %d", path, admitted.Load(), limit)
+		}
+	}
+}
+
+// The page admits one request in 1.45 s, which a node rounds down.
+func (s site) testRetryAfter(t *testing.T) {
+	v := &visitor{site: s}
+	var resp harness.Response
+	harness.Await(t, time.Minute, "a request is refused", func() (err error) {
+		if resp, err = v.post(s.servers[0], "/one"); resp.Status != http.StatusTooManyRequests {
+			return fmt.Errorf("got status %d, %v", resp.Status, err)
+		}
+		return nil
+	})
+
+	seconds, err := strconv.Atoi(resp.Header.Get("Retry-After"))
+	must(t, err)
+	time.Sleep(time.Duration(seconds) * time.Second)
+	must(t, v.expect(s.servers[1], "/one", "nobody"))
+}
+
+func (d *deployment) testFailover(t *testing.T) {
+	const visitorsPerSite = 6
+	awaitProgress := keepBrowsing(t, d.logIn(t, visitorsPerSite))
+	awaitProgress()
+
+	t.Log("freeze")
+	must(t, d.nodes[0].Freeze())
+	awaitProgress()
+	must(t, d.nodes[0].Thaw())
+	d.awaitHealthy(t)
+
+	t.Log("kill")
+	d.nodes[1].Kill()
+	awaitProgress()
+	d.nodes[1].Restart()
+	d.awaitHealthy(t)
+
+	t.Log("rolling restart")
+	for _, n := range d.nodes {
+		must(t, n.Stop())
+		awaitProgress()
+		n.Restart()
+		d.awaitHealthy(t)
+	}
+	awaitProgress()
+}
+
+// keepBrowsing lets the visitors browse until the test ends. The function that it returns waits for a whole round of each.
+func keepBrowsing(t *testing.T, visitors []*visitor) (awaitProgress func()) {
+	rounds := make([]atomic.Int64, len(visitors))
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+
+	for i, v := range visitors {
+		wg.Go(func() {
+			for t.Context().Err() == nil {
+				if err := v.browse(); err != nil {
+					t.Error(err)
+				}
+				rounds[i].Add(1)
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+	}
+
+	return func() {
+		for i := range rounds {
+			rounds[i].Store(0)
+		}
+		for i := range rounds {
+			harness.Await(t, time.Minute, "the visitors go on", func() error {
+				if rounds[i].Load() < 2 { // The first may have begun earlier.
+					return fmt.Errorf("a visitor of %s hangs", visitors[i].site.name)
+				}
+				return nil
+			})
+		}
+	}
+}
+
+func (d *deployment) testOutage(t *testing.T) {
+	visitors := d.logIn(t, 2) // one for each server
+	wantStatus := map[string]int{"Django": http.StatusInternalServerError, "Express": http.StatusServiceUnavailable}
+
+	d.nodes[0].Kill()
+	d.nodes[1].Kill()
+	time.Sleep(2 * time.Second) // The last node serves reads until its lease of 1.2 s has ended.
+
+	// A visitor gives up long before the default timeout of a Table.
+	var wg sync.WaitGroup
+	for i, v := range visitors {
+		wg.Go(func() {
+			if resp, err := v.post(v.site.servers[i%2], "/user"); resp.Status != wantStatus[v.site.name] {
+				t.Errorf("%s: got status %d, %v, want %d", v.site.name, resp.Status, err, wantStatus[v.site.name])
+			}
+		})
+	}
+	wg.Wait()
+
+	d.nodes[0].Restart()
+	d.nodes[1].Restart()
+	d.awaitHealthy(t)
+	must(t, harness.Concurrently(visitors, (*visitor).browse))
+	d.checkIDsAreHidden(t, visitors)
+}
+
+// checkIDsAreHidden searches the data, the access logs, and the errors that the web servers have logged.
+func (d *deployment) checkIDsAreHidden(t *testing.T, visitors []*visitor) {
+	t.Helper()
+	records, err := d.nodes[0].List("")
+	must(t, err)
+	var nodeLogs string
+	for _, n := range d.nodes {
+		nodeLogs += n.Log()
+	}
+
+	for place, text := range map[string]string{
+		"the records":           fmt.Sprint(records),
+		"the nodes' logs":       nodeLogs,
+		"the web servers' logs": d.run(t, "sh", "-c", "cat *.log"),
+	} {
+		for _, v := range visitors {
+			if strings.Contains(text, v.sessionID()) {
+				t.Errorf("%s: %s have the ID %s", v.site.name, place, v.sessionID())
+			}
+			if key := fmt.Sprintf("%x", sha256.Sum256([]byte(v.sessionID()))); !strings.Contains(text, key) {
+				t.Errorf("%s: %s lack the hash %s", v.site.name, place, key)
+			}
+		}
+	}
+}
+
+// logIn returns new users of all sites.
+func (d *deployment) logIn(t *testing.T, perSite int) []*visitor {
+	t.Helper()
+	var visitors []*visitor
+	for _, s := range d.sites {
+		for range perSite {
+			visitors = append(visitors, s.logIn(t))
+		}
+	}
+	return visitors
+}

@@ -1,0 +1,101 @@
+"""Tests dht.django without a web server, on the cluster of DHT_ADDR."""
+import os
+import time
+import unittest
+from unittest import mock
+
+import dht
+from dht.django import SessionStore
+from django.conf import settings
+from django.contrib.sessions.backends import db
+from django.contrib.sessions.backends.base import CreateError
+from django.core.exceptions import ImproperlyConfigured
+from django.test import override_settings
+
+settings.configure(SECRET_KEY="a secret")
+table = dht.Table()
+
+# Users have stored sessions in this format. Never change these lines.
+ID = "django-session-id"
+KEY = "sessions/ba3e0e6eeee3455f060ad1b7cea3c7f3c1b8d2dd06a791d5403bb6266b4d6bd5"
+VALUE = "eyJ1c2VyIjoiYW5uYSJ9:1xjAIP:2fIkatwEBEF5rSpx7gkO9wFCuCox795bG7XeZ2Cz3Mk"
+
+
+class Engine(unittest.TestCase):
+    def setUp(self) -> None:
+        table.put(KEY, VALUE)
+        self.session = SessionStore(ID)
+
+    def test_stored_format(self) -> None:
+        self.session["cart"] = "tea"
+        self.session.save()
+
+        record = table.read(KEY)
+        assert record and record.ttl
+        self.assertEqual(db.SessionStore().decode(record.text), {"user": "anna", "cart": "tea"})
+        self.assertAlmostEqual(record.ttl, settings.SESSION_COOKIE_AGE, delta=600)
+
+    def test_expired_session_is_deleted(self) -> None:
+        self.session.set_expiry(-1)
+        self.session.save()
+        self.assertIsNone(table.get(KEY))
+
+    def test_new_id_ends_the_old_one(self) -> None:
+        self.session.cycle_key()
+        self.assertEqual(SessionStore(self.session.session_key)["user"], "anna")
+        self.assertFalse(self.session.exists(ID))
+
+    def test_new_session_replaces_no_other(self) -> None:
+        with self.assertRaises(CreateError):
+            self.session.save(must_create=True)
+
+    def test_visitor_cannot_choose_an_id(self) -> None:
+        session = SessionStore("../chosen by a visitor")
+        session.save()
+        self.assertFalse(session.exists("../chosen by a visitor"))
+        self.assertTrue(session.exists(session.session_key))
+
+    def test_foreign_value_is_an_empty_session(self) -> None:
+        table.put(KEY, b"\xff")
+        with self.assertLogs("django.security"):
+            self.assertEqual(self.session.load(), {})
+
+    def test_request_waits_for_an_outage_once(self) -> None:
+        with mock.patch("time.monotonic", return_value=time.monotonic() - 60):
+            with mock.patch.object(dht.Table, "read", side_effect=dht.TableError("no quorum")) as read:
+                self.assertRaises(dht.TableError, self.session.get, "user")
+                self.assertRaises(dht.TableError, self.session.get, "user")
+
+        read.assert_called_once()
+        self.assertEqual(self.session["user"], "anna")  # a minute later
+
+    def test_requests_share_a_table(self) -> None:
+        with override_settings(DHT={}), mock.patch("dht.django.Table", wraps=dht.Table) as constructor:
+            SessionStore(ID).load()
+            SessionStore(ID).load()
+        constructor.assert_called_once()
+
+    def test_setting_replaces_the_environment(self) -> None:
+        setting = {
+            "NODES": os.environ["DHT_ADDR"].split(","),
+            "PREFIX": "sessions/blog/",
+            "OPTIONS": {"token": os.environ["DHT_TOKEN"], "ca": os.environ["DHT_CA"]},
+        }
+        with override_settings(DHT=setting), mock.patch.dict(os.environ, clear=True):
+            self.session.save(must_create=True)
+        self.assertIsNotNone(table.get(KEY.replace("/", "/blog/")))
+
+    def test_errors_name_the_setting(self) -> None:
+        nodes = os.environ["DHT_ADDR"]
+        for setting, message in (
+            ({}, "DHT = .*NODES.* DHT_ADDR"),
+            (nodes, "DHT must be a dict"),
+            ({"nodes": nodes}, "only NODES, PREFIX and OPTIONS"),
+            ({"NODES": nodes, "PREFIX": None}, "PREFIX in the setting DHT"),
+            ({"NODES": nodes, "OPTIONS": {"time": 1}}, "OPTIONS in the setting DHT.*'time'"),
+        ):
+            with override_settings(DHT=setting), mock.patch.dict(os.environ, clear=True):
+                self.assertRaisesRegex(ImproperlyConfigured, message, self.session.load)
+
+
+unittest.main()

@@ -1,0 +1,95 @@
+// Tests pipelinedht/express without a web server, on the cluster of DHT_ADDR. The argument is an address without a node.
+import assert from "node:assert/strict"
+import { createRequire } from "node:module"
+import { test } from "node:test"
+import { promisify } from "node:util"
+
+import { LimitStore, SessionStore } from "pipelinedht/express"
+import { Table } from "pipelinedht/node"
+
+// Users have stored sessions in this format. Never change these lines.
+const id = "express-id"
+const hash = "4210dfdaeab43670e64970a324c5c9b06e0e8bcb8c284cae435b8a967d285078"
+const key = `sessions/${hash}`
+const value = '{"cookie":{"originalMaxAge":7200000,"expires":"2020-01-01T00:00:00.000Z","httpOnly":true,"path":"/"},"user":"anna"}'
+
+const table = new Table()
+const sessions = new SessionStore(table)
+
+const call = (store, method, ...more) => promisify(store[method]).call(store, id, ...more)
+const hoursLeft = async () => Math.round((await table.get(key)).ttl / 3600)
+
+test("a session is read and saved in the stored format, also if renewals have outdated its cookie", async () => {
+	await table.put(key, value)
+	const session = await call(sessions, "load")
+	session.user = "bert"
+	await call(sessions, "set", session)
+
+	assert.equal((await table.get(key)).text, value.replace("anna", "bert"))
+	assert.equal(await hoursLeft(), 2)
+})
+
+test("a session without maxAge lives for the option ttl", async () => {
+	const session = { cookie: { originalMaxAge: null } }
+	await call(sessions, "set", session)
+	assert.equal(await hoursLeft(), 24)
+
+	await call(new SessionStore(table, { ttl: 3 * 3600 }), "touch", session)
+	assert.equal(await hoursLeft(), 3)
+})
+
+test("an expired cookie ends its session", async () => {
+	for (const method of ["set", "touch"]) {
+		await table.put(key, value)
+		await call(sessions, method, { cookie: { originalMaxAge: -1 } })
+		assert.equal(await table.get(key), null)
+	}
+})
+
+test("no session that was once stored comes back", async () => {
+	const created = JSON.parse(value)
+	await call(sessions, "set", created)
+	const copies = [created, await call(sessions, "get"), await call(sessions, "load")]
+	await call(sessions, "destroy")
+
+	for (const session of copies) {
+		await call(sessions, "set", session)
+		await call(sessions, "touch", session)
+		assert.equal(await call(sessions, "get"), null)
+	}
+})
+
+test("a wrong token is not the visitor's fault", async () => {
+	const store = new SessionStore(new Table([], { token: "wrong" }))
+	await assert.rejects(call(store, "get"), { status: 503, message: /token/ })
+})
+
+test("the error for a wrong address names the setting", async () => {
+	const store = new SessionStore(new Table(process.argv[2]))
+	await assert.rejects(call(store, "get"), /DHT_ADDR/)
+})
+
+test("hits are counted, refunded and reset, and a late refund leaves no key", async () => {
+	const limits = new LimitStore(table)
+	limits.init({ windowMs: 3_600_000 })
+	await limits.increment(id)
+	await limits.increment(id)
+	await limits.decrement(id)
+	assert.equal((await limits.get(id)).totalHits, 1)
+	assert.equal((await table.get(`limits/${hash}`)).text, "1")
+
+	await limits.resetKey(id)
+	await limits.decrement(id)
+	assert.equal(await limits.get(id), undefined)
+})
+
+test("wrong arguments are refused at once", () => {
+	assert.throws(() => new SessionStore({ client: table }), /must be a Table/)
+	assert.throws(() => new SessionStore(table, { ttl: 0 }), /ttl must be a number of seconds/)
+	assert.throws(() => new LimitStore(table, { prefix: 7 }), /prefix must be a string/)
+	assert.throws(() => new LimitStore(table, { ttl: 60 }), /no option ttl, only prefix, timeout/)
+})
+
+test("require gives the same classes", { skip: !process.features.require_module }, () => {
+	assert.equal(createRequire(import.meta.url)("pipelinedht/express").SessionStore, SessionStore)
+})

@@ -1,0 +1,35 @@
+// An Express site with the same pages as website.py. guide.mjs has the guide's code.
+import { rateLimit } from "express-rate-limit"
+import { LimitStore } from "pipelinedht/express"
+
+import { app, table } from "./guide.mjs"
+
+app.post("/enter", (request, response, next) => {
+	request.session.regenerate(error => {
+		if (error) return next(error)
+		request.session.user = request.query.user
+		response.send("welcome")
+	})
+})
+
+app.post("/leave", (request, response, next) => {
+	request.session.destroy(error => error ? next(error) : response.send("goodbye"))
+})
+
+app.post("/visit", (request, response) => {
+	request.session.visits = (request.session.visits ?? 0) + 1
+	response.send(String(request.session.visits))
+})
+
+app.post("/slow", async (request, response) => {
+	const other = await fetch(request.query.meanwhile, { method: "POST", headers: { Cookie: request.headers.cookie } })
+	await other.text()
+	if (request.query.then === "change") request.session.cart = "tea"
+	response.send(request.session.user)
+})
+
+app.post("/hundred", rateLimit({ store: new LimitStore(table, { prefix: "limits/hundred/" }), limit: 100, windowMs: 900_000 }))
+app.post("/one", rateLimit({ store: new LimitStore(table, { prefix: "limits/one/" }), limit: 1, windowMs: 1450 }))
+app.post(["/user", "/login", "/hundred", "/one"], (request, response) => response.send(request.session.user ?? "nobody"))
+
+app.listen(Number(process.argv[2]), "localhost")
