@@ -12,5 +12,5 @@ trap 'rm -rf "$source"' EXIT
 git archive "$1" | tar -x -C "$source"
 rm -rf "$source/tests/bench/app"
 cp -R tests/bench/app "$source/tests/bench"
-go -C "$source" build -tags=release -o "$bin/bench-app-release" ./tests/bench/app/dht
+go -C "$source" build -o "$bin/bench-app-release" ./tests/bench/app/dht
 go -C "$source" build -o "$bin/dht-release" ./cmd/dht

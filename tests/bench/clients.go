@@ -16,11 +16,11 @@ const clientsCommand = "clients"
 var clientParts = []part{
 	{"calls", measureCalls}, {"workloads", measureWorkloads}, {"scripts", measureScripts}, {"cloud", measureCloud},
 	{"documents", measureDocuments}, {"watchers", measureWatchers},
-	{"crowd", measureCrowd}, {"release", measureRelease}, {"surge", measureSurge},
+	{"crowd", measureCrowd}, {"release", measureRelease}, {"surge", measureSurge}, {"scale", measureScale},
 }
 
 // otherStores are those that -beside can select.
-var otherStores = []string{etcdStore, natsStore, postgresStore, redisStore, releaseStore}
+var otherStores = []string{etcdStore, natsStore, postgresStore, redisStore, releaseStore, controlStore}
 
 // measureClients prints the versions of the other stores, and runs the selected parts.
 func measureClients(b *bench) {
@@ -38,10 +38,10 @@ func parseClientsFlags(args []string) (settings, error) {
 	flags := flag.NewFlagSet("bench clients", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names, ","), "parts to run, separated by commas")
 	flags.Func("rows", "`regexp` that selects tables by their title, such as 'Get, 64 callers, plain'", s.setRows)
-	beside := flags.String("beside", strings.Join(otherStores, ","), "stores to compare with, separated by commas; may be empty")
+	beside := flags.String("beside", strings.Join(otherStores, ","), "stores to compare with, separated by commas; the part scale needs control or release")
 	flags.IntVar(&s.rounds, "rounds", 5, "rounds of each row; its figures are their medians")
 	flags.DurationVar(&s.roundTime, "time", 400*time.Millisecond, "length of one round of one row")
-	flags.IntVar(&s.keys, "keys", 10_000, "keys in a cluster")
+	flags.IntVar(&s.keys, "keys", 10_000, "keys in a cluster; in the part scale, for each three nodes")
 	flags.IntVar(&s.valueBytes, "value", 200, "bytes of a JSON document, except in the part documents")
 	flags.IntVar(&s.watches, "watchers", 300, "clients that watch one prefix")
 	flags.StringVar(&s.profile, "cpuprofile", "", "`file` for a profile of our client in its last round")

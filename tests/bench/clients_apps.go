@@ -72,22 +72,41 @@ func (b *bench) startRPC(dial func(network, address string) (*rpc.Client, error)
 
 func (b *bench) callApp(application *rpc.Client, method string, args, reply any) {
 	b.Helper()
+	b.awaitCall(application.Go(method, args, reply, nil))
+}
+
+func (b *bench) awaitCall(call *rpc.Call) {
+	b.Helper()
 	select {
-	case call := <-application.Go(method, args, reply, nil).Done:
+	case <-call.Done:
 		b.must(call.Error)
 	case <-b.ctx.Done():
 		b.must(b.ctx.Err())
 	}
 }
 
-// runLoad runs a load on a store, and books its changes for the audit.
-func (b *bench) runLoad(application *rpc.Client, s *store, load app.Load) (report app.Report) {
+// storeApp is an application, and the store that it calls.
+type storeApp struct {
+	*rpc.Client
+	store *store
+}
+
+// runLoad runs a load in all applications at once, and books its changes for the audit.
+func (b *bench) runLoad(load app.Load, applications ...storeApp) []app.Report {
 	b.Helper()
-	b.callApp(application, "App.Run", load, &report)
-	for account, amount := range report.Changes {
-		s.balances[account] += amount
+	reports := make([]app.Report, len(applications))
+	calls := make([]*rpc.Call, len(applications))
+	for i, application := range applications {
+		calls[i] = application.Go("App.Run", load, &reports[i], nil)
 	}
-	return report
+
+	for i, application := range applications {
+		b.awaitCall(calls[i])
+		for account, amount := range reports[i].Changes {
+			application.store.balances[account] += amount
+		}
+	}
+	return reports
 }
 
 // appRow returns a row with an application of its own, so that it inherits no connections from another.
@@ -97,22 +116,29 @@ func (b *bench) appRow(name string, s *store, load app.Load) *row {
 		load.Profile = b.profile
 	}
 
-	application := b.startAppFor(load, s.Cluster)
-	r := &row{name: name, servers: s.servers, opsPerRequest: load.Watchers}
-	r.run = func(_ context.Context, duration time.Duration) (*loadgen.Result, error) {
-		load.Duration = duration
-		report := b.runLoad(application, s, load)
-
-		r.clientCPU = report.CPU
-		result := &loadgen.Result{Elapsed: report.Elapsed}
-		for _, took := range report.Latencies {
-			result.Reads.Add(took) // no table tells reads from writes
-		}
-		return result, nil
-	}
-
+	r := b.rowOfApps(name, s.servers, load, storeApp{b.startAppFor(load, s.Cluster), s})
 	if load.Language != "" {
 		b.runRound(r, scriptWarmup*b.roundTime)
+	}
+	return r
+}
+
+// rowOfApps returns a row that counts the calls of all the applications together.
+func (b *bench) rowOfApps(name string, all []server, load app.Load, applications ...storeApp) *row {
+	r := &row{name: name, servers: all, opsPerRequest: load.Watchers}
+	r.run = func(_ context.Context, duration time.Duration) (*loadgen.Result, error) {
+		load.Duration = duration
+		r.clientCPU = 0
+		result := new(loadgen.Result)
+
+		for _, report := range b.runLoad(load, applications...) {
+			r.clientCPU += report.CPU
+			result.Elapsed = max(result.Elapsed, report.Elapsed)
+			for _, took := range report.Latencies {
+				result.Reads.Add(took) // no table tells reads from writes
+			}
+		}
+		return result, nil
 	}
 	return r
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"pipelinedht/tests/bench/app"
 	"pipelinedht/tests/harness"
 )
@@ -16,6 +18,7 @@ import (
 const (
 	ourStore      = "dht"
 	releaseStore  = "release" // our last release, with its own client
+	controlStore  = "control" // in the part scale: as many of our nodes, in independent clusters of three
 	etcdStore     = "etcd"
 	natsStore     = "NATS"
 	postgresStore = "PostgreSQL"
@@ -97,7 +100,7 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 func (b *bench) startNodes(count int, spec harness.Spec) []server {
 	b.Helper()
 	if b.cloud == nil {
-		return servers(harness.ClusterOf(b, count, spec)...)
+		return servers(b.formCluster(count, spec)...)
 	}
 
 	spec.Dir = b.dataDir("nodes")
@@ -118,6 +121,24 @@ func (b *bench) startNodes(count int, spec harness.Spec) []server {
 
 	harness.JoinAll(b, nodes)
 	return members
+}
+
+// formCluster is harness.ClusterOf with all joins at once. One after another, each would move replicas again.
+func (b *bench) formCluster(count int, spec harness.Spec) []*harness.Node {
+	b.Helper()
+	nodes := make([]*harness.Node, count)
+	for i := range nodes {
+		spec.Name = fmt.Sprint("peer", i+1)
+		nodes[i] = harness.StartSpec(b, spec)
+	}
+
+	var joins errgroup.Group
+	for _, n := range nodes[1:] {
+		joins.Go(func() error { return n.Join(nodes[0].Contact()) })
+	}
+	b.must(joins.Wait())
+	harness.AwaitSettled(b, nodes)
+	return nodes
 }
 
 // nodeSpec describes a node of ourStore or releaseStore. It is secured unless ca is nil.
@@ -158,7 +179,7 @@ func (b *bench) fill(s *store, load app.Load) {
 	if load.Op.IsOnAccounts() {
 		filling.Op = app.Open
 	}
-	if !b.scope("fill", func(b *bench) { b.runLoad(b.startApp(s.Cluster), s, filling) }) {
+	if !b.scope("fill", func(b *bench) { b.runLoad(filling, storeApp{b.startApp(s.Cluster), s}) }) {
 		b.Fatalf("%s lacks its keys", s.Store)
 	}
 	s.filled[load.Prefix] = true

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"pipelinedht/partition/notify"
@@ -111,28 +110,6 @@ func (s *sizeBench) awaitCompacted(all ...server) {
 		}
 		return nil
 	}))
-}
-
-// procBytes returns the sum of a field in the servers' /proc/PID/io or /proc/PID/status.
-func (s *sizeBench) procBytes(all []server, file, field string) (total byteSize) {
-	s.Helper()
-	for _, one := range all {
-		size, err := procField(s.readProc(one, file), field)
-		s.must(err)
-		total += size
-	}
-	return total
-}
-
-func procField(content, field string) (byteSize, error) {
-	_, rest, _ := strings.Cut("\n"+content, "\n"+field+":")
-	text, _, _ := strings.Cut(rest, "\n")
-	digits, inKiB := strings.CutSuffix(text, " kB")
-	n, err := strconv.ParseInt(strings.TrimSpace(digits), 10, 64)
-	if inKiB {
-		n <<= 10
-	}
-	return byteSize(n), err
 }
 
 // printPeakMemory prints each node's peak resident memory since its start.

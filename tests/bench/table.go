@@ -11,14 +11,15 @@ import (
 
 // row is one row of a table: a load, the servers that handle it, and the samples so far.
 type row struct {
-	name          string
-	load          loadgen.Load
-	run           func(context.Context, time.Duration) (*loadgen.Result, error) // if set, replaces load.Run
-	servers       []server                                                      // all that do work for the load, not only its targets
-	opsPerRequest int                                                           // 0 means 1
-	baselines     []*row                                                        // the rows that its rate is compared with
-	clientCPU     time.Duration                                                 // of the last round, if run measures it
-	samples       []sample                                                      // one per round
+	name           string
+	load           loadgen.Load
+	run            func(context.Context, time.Duration) (*loadgen.Result, error) // if set, replaces load.Run
+	servers        []server                                                      // all that do work for the load, not only its targets
+	opsPerRequest  int                                                           // 0 means 1
+	baselines      []*row                                                        // the rows that its rate is compared with
+	clientCPU      time.Duration                                                 // of the last round, if run measures it
+	countsSyscalls bool                                                          // which needs the right to trace the servers
+	samples        []sample                                                      // one per round
 }
 
 // sample is the result of one round.
@@ -27,6 +28,7 @@ type sample struct {
 	opsPerRequest int
 	cpu           time.Duration // of all servers
 	clientCPU     time.Duration
+	syscalls      int64 // of all servers, as in bench.syscalls
 	memory        int64 // resident bytes of all servers, after the round
 }
 
@@ -59,15 +61,34 @@ func (b *bench) load(keys loadgen.Keys, reads float64, targets ...server) loadge
 
 func (b *bench) runRound(r *row, duration time.Duration) sample {
 	b.Helper()
-	before := b.cpuTime(r.servers)
 	run := r.run
 	if run == nil {
 		run = r.load.Run
 	}
+
+	syscallsBefore := b.syscalls(r)
+	cpuBefore := b.cpuTime(r.servers)
 	result, err := run(b.ctx, duration)
 	b.must(err)
 	b.must(result.Err)
-	return sample{result, max(r.opsPerRequest, 1), b.cpuTime(r.servers) - before, r.clientCPU, b.residentBytes(r.servers)}
+
+	return sample{
+		Result:        result,
+		opsPerRequest: max(r.opsPerRequest, 1),
+		cpu:           b.cpuTime(r.servers) - cpuBefore,
+		clientCPU:     r.clientCPU,
+		syscalls:      b.syscalls(r) - syscallsBefore,
+		memory:        b.residentBytes(r.servers),
+	}
+}
+
+// syscalls returns how many reads and writes a row's servers have made so far, of sockets and files. Linux counts no other
+// system calls for a process.
+func (b *bench) syscalls(r *row) int64 {
+	if !r.countsSyscalls {
+		return 0
+	}
+	return b.procSum(r.servers, "io", "syscr") + b.procSum(r.servers, "io", "syscw")
 }
 
 // takeTurns runs the rounds of the rows, alternately forwards and backwards, so that a drift in the machine's speed

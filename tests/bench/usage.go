@@ -73,6 +73,34 @@ func (b *bench) readProc(s server, file string) string {
 	return string(text)
 }
 
+// procSum returns the sum of a field in the servers' /proc/PID/io or /proc/PID/status.
+func (b *bench) procSum(all []server, file, field string) (total int64) {
+	b.Helper()
+	for _, s := range all {
+		n, err := procField(b.readProc(s, file), field)
+		b.must(err)
+		total += int64(n)
+	}
+	return total
+}
+
+// procBytes is procSum for a field that counts bytes.
+func (b *bench) procBytes(all []server, file, field string) byteSize {
+	b.Helper()
+	return byteSize(b.procSum(all, file, field))
+}
+
+func procField(content, field string) (byteSize, error) {
+	_, rest, _ := strings.Cut("\n"+content, "\n"+field+":")
+	text, _, _ := strings.Cut(rest, "\n")
+	digits, inKiB := strings.CutSuffix(text, " kB")
+	n, err := strconv.ParseInt(strings.TrimSpace(digits), 10, 64)
+	if inKiB {
+		n <<= 10
+	}
+	return byteSize(n), err
+}
+
 // diskInUse returns the size of the files below dir. The WAL is counted separately.
 func (b *bench) diskInUse(dir string) (files, wal byteSize) {
 	b.Helper()

@@ -56,6 +56,7 @@ const (
 
 	GetBatch  Op = "20 keys by a batch"
 	GetAtomic Op = "20 keys by a transaction"
+	Latest    Op = "Latest 20 of a prefix"
 	Scan      Op = "Short scan" // YCSB's workload E: read up to 100 keys in order, or now and then insert one
 
 	Open       Op = "Open"               // pay into each account once, however long that takes
@@ -91,11 +92,13 @@ type Report struct {
 	Changes   Ledger        // of the balances
 }
 
-// App is the RPC service. It takes one call at a time, and Connect first.
+// App is the RPC service. It takes one call at a time, and Connect first. All its loads must have the same documents.
 type App struct {
 	connect  func(Cluster) (Client, error)
 	cluster  Cluster
 	client   Client
+	keys     []string // of the first Load; computing them for each would keep applications from starting a round together
+	values   [][]byte
 	watchers *watchers // started by the first Load that needs them
 	changes  Ledger    // by the last Load on accounts
 }

@@ -29,7 +29,11 @@ func (l Load) Documents() (keys []string, values [][]byte) {
 
 // prepare does what must not be measured, and returns the load's operation.
 func (a *App) prepare(load Load) (call, error) {
-	keys, values := load.Documents()
+	if a.keys == nil {
+		a.keys, a.values = load.Documents()
+	}
+	keys, values := a.keys, a.values
+
 	if load.Op.IsOnAccounts() {
 		return a.accountCall(load.Op, keys), nil
 	}
@@ -56,6 +60,9 @@ func (a *App) prepare(load Load) (call, error) {
 
 	case GetBatch, GetAtomic:
 		return func(ctx context.Context, _ int) error { return a.getMany(ctx, keys, values, load.Op == GetAtomic) }, nil
+
+	case Latest:
+		return func(ctx context.Context, _ int) error { return a.readLatest(ctx, keys, values) }, nil
 
 	case Scan:
 		return func(ctx context.Context, n int) error { return a.scanOrInsert(ctx, n, keys, values) }, nil

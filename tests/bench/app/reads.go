@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 )
 
 // MultiClient is a Client that also reads several keys with one request.
@@ -22,12 +23,18 @@ type ScanClient interface {
 	Scan(ctx context.Context, after, before string, limit int) ([][]byte, error)
 }
 
+// LatestClient is a Client that also reads a prefix backwards.
+type LatestClient interface {
+	// Latest returns the values of the highest keys with the prefix, the highest first.
+	Latest(ctx context.Context, prefix string, limit int) ([][]byte, error)
+}
+
 // Inserter is a ScanClient whose store keeps no order, so that a new key needs more than a Put.
 type Inserter interface {
 	Insert(ctx context.Context, key string, value []byte) error
 }
 
-// keysPerRead is the number in the names of GetBatch and GetAtomic.
+// keysPerRead is the number in the names of GetBatch, GetAtomic and Latest.
 const keysPerRead = 20
 
 // The mix of YCSB's workload E.
@@ -61,6 +68,25 @@ func (a *App) getMany(ctx context.Context, keys []string, values [][]byte, atomi
 		return fmt.Errorf("the values of %q differ from those written", asked)
 	}
 	return err
+}
+
+// readLatest reads the end of a random prefix, whose keys differ in their last two digits.
+func (a *App) readLatest(ctx context.Context, keys []string, values [][]byte) error {
+	const keysPerPrefix = 100
+	first := keysPerPrefix * rand.IntN(len(keys)/keysPerPrefix)
+	end := first + keysPerPrefix
+	prefix := strings.TrimSuffix(keys[first], "00")
+
+	got, err := a.client.(LatestClient).Latest(ctx, prefix, keysPerRead)
+	if err != nil {
+		return err
+	}
+
+	slices.Reverse(got)
+	if !slices.EqualFunc(got, values[end-keysPerRead:end], bytes.Equal) {
+		return fmt.Errorf("the latest values of %s differ from those written", prefix)
+	}
+	return nil
 }
 
 // scanOrInsert does the nth operation of a Scan load. A new key sorts right behind one of keys, and has that one's value.

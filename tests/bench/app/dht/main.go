@@ -39,6 +39,14 @@ func (c dhtClient) List(ctx context.Context, prefix string) ([][]byte, error) {
 	return c.list(ctx, client.Listing{Prefix: prefix, Values: true})
 }
 
+func (c dhtClient) Scan(ctx context.Context, after, _ string, limit int) ([][]byte, error) {
+	return c.list(ctx, client.Listing{After: after, Limit: limit, Values: true})
+}
+
+func (c dhtClient) Latest(ctx context.Context, prefix string, limit int) ([][]byte, error) {
+	return c.list(ctx, client.Listing{Prefix: prefix, Reverse: true, Limit: limit, Values: true})
+}
+
 func (c dhtClient) list(ctx context.Context, listing client.Listing) (values [][]byte, _ error) {
 	for r, err := range c.client.List(ctx, listing) {
 		if err != nil {

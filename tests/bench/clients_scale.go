@@ -1,0 +1,160 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"pipelinedht/cmd/dht/loadgen"
+	"pipelinedht/tests/bench/app"
+)
+
+// One machine cannot show the throughput of twelve, so the part scale compares costs. If a request cost the same at any
+// size, twelve nodes would serve four times as many as three. But it costs more already because twelve processes share the
+// cores. So the baseline is not one cluster of three, but the control: four of them, under the same total load. It has
+// the artefacts of the machine, and none of the design's.
+
+// Each unit of three nodes adds -keys keys, and an application with 64 callers.
+const (
+	unitNodes   = 3
+	unitCallers = 64
+)
+
+var (
+	scaleSizes = []int{3, 6, 12}
+	scaleOps   = []app.Op{app.Get, app.GetBatch, app.Latest, app.Put, app.Transfer} // reads first, before any compactions
+)
+
+// measureScale estimates what more nodes buy, and compares each size with the last release.
+func measureScale(b *bench) {
+	for _, nodes := range scaleSizes {
+		ops := slices.DeleteFunc(slices.Clone(scaleOps), func(op app.Op) bool { return !b.isSelected(scaleTitle(op, nodes)) })
+		if len(ops) == 0 {
+			continue
+		}
+
+		// Each comparison has new nodes, so that both sides have the same history, and no third one idles beside them.
+		for _, other := range []string{controlStore, releaseStore} {
+			if slices.Contains(b.beside, other) {
+				b.scope(fmt.Sprint(other, nodes), func(b *bench) { b.compareFleets(nodes, other, ops) })
+			}
+		}
+	}
+}
+
+func scaleTitle(op app.Op, nodes int) string { return fmt.Sprintf("%s, %d nodes", op, nodes) }
+
+// compareFleets prints a table with a line for each operation. The gain estimates how many times the rate of one of the
+// other clusters ours would reach, if each node had a machine.
+func (b *bench) compareFleets(nodes int, other string, ops []app.Op) {
+	ours := b.startFleet(ourStore, nodes)
+	theirs := b.startFleet(other, nodes)
+	b.measureIdleFleets(ours, theirs)
+
+	b.printf("\n%-34s%18s%18s%18s%11s%7s\n", "Ours, and beside it the "+other, "ops/s", "CPU us", "reads and writes", "CPU ratio", "gain")
+	for _, op := range ops {
+		b.scope(string(op), func(b *bench) {
+			our := b.fleetRow(ours, op)
+			their := b.fleetRow(theirs, op)
+			b.takeTurns([]*row{our, their})
+			if op.IsOnAccounts() {
+				for _, s := range slices.Concat(ours.clusters, theirs.clusters) {
+					b.audit(s)
+				}
+			}
+
+			cpuRatio := medianRatio(our.values(ours.cpuAboveIdle), their.values(theirs.cpuAboveIdle))
+			gain := float64(len(theirs.clusters)) / cpuRatio
+			b.printf("%-34s%11.0f%7.0f", scaleTitle(op, nodes), our.median(rate), their.median(rate))
+			b.printf("%11.0f%7.0f", our.median(ours.cpuAboveIdle), their.median(theirs.cpuAboveIdle))
+			b.printf("%11.1f%7.1f", our.median(ours.syscallsAboveIdle), their.median(theirs.syscallsAboveIdle))
+			b.printf("%11.2f%7.2f\n", cpuRatio, gain)
+		})
+	}
+}
+
+// fleet is a number of our nodes, in one cluster or in several of equal size.
+type fleet struct {
+	clusters []*store
+	servers  []server // of all clusters
+	keys     int      // in each cluster
+
+	// What all servers use without a load.
+	idleCores    float64
+	idleSyscalls float64 // a second
+}
+
+// startFleet starts and fills the nodes of ourStore, releaseStore or controlStore.
+func (b *bench) startFleet(name string, nodes int) *fleet {
+	clusterNodes := nodes
+	if name == controlStore {
+		name = ourStore
+		clusterNodes = unitNodes
+	}
+
+	f := &fleet{keys: b.keys * clusterNodes / unitNodes}
+	sized := *b
+	sized.keys = f.keys
+	for range nodes / clusterNodes {
+		s := sized.startStoreOf(clusterNodes, name, plainLink)
+		f.clusters = append(f.clusters, s)
+		f.servers = append(f.servers, s.servers...)
+	}
+	return f
+}
+
+// measureIdleFleets measures what the fleets use without a load.
+func (b *bench) measureIdleFleets(fleets ...*fleet) {
+	rest := func(_ context.Context, duration time.Duration) (*loadgen.Result, error) {
+		start := time.Now()
+		time.Sleep(duration)
+		return &loadgen.Result{Elapsed: time.Since(start)}, nil
+	}
+	cores := func(s sample) float64 { return s.cpu.Seconds() / s.Elapsed.Seconds() }
+	syscallRate := func(s sample) float64 { return float64(s.syscalls) / s.Elapsed.Seconds() }
+
+	var rows []*row
+	for _, f := range fleets {
+		rows = append(rows, &row{servers: f.servers, run: rest, countsSyscalls: true})
+	}
+	resting := *b
+	resting.rounds = min(b.rounds, 3) // idle nodes are steady
+	resting.takeTurns(rows)
+
+	for i, f := range fleets {
+		f.idleCores = rows[i].median(cores)
+		f.idleSyscalls = rows[i].median(syscallRate)
+	}
+}
+
+// cpuAboveIdle is cpuPerOp without what idle nodes use, which counts for little on machines of their own.
+func (f *fleet) cpuAboveIdle(s sample) float64 {
+	idle := time.Duration(f.idleCores * float64(s.Elapsed))
+	return s.perOp(s.cpu - idle)
+}
+
+// syscallsAboveIdle is the same for the system calls that read or write.
+func (f *fleet) syscallsAboveIdle(s sample) float64 {
+	idle := f.idleSyscalls * s.Elapsed.Seconds()
+	return (float64(s.syscalls) - idle) / float64(s.Done())
+}
+
+// fleetRow returns a row with an application for each unit. Each knows all addresses of its cluster.
+func (b *bench) fleetRow(f *fleet, op app.Op) *row {
+	load := b.appLoad(op, unitCallers)
+	load.Keys = f.keys
+
+	var applications []storeApp
+	for _, s := range f.clusters {
+		b.fill(s, load)
+		for range len(s.servers) / unitNodes {
+			applications = append(applications, storeApp{b.startApp(s.Cluster), s})
+		}
+	}
+
+	r := b.rowOfApps(string(op), f.servers, load, applications...)
+	r.countsSyscalls = true
+	b.runRound(r, b.roundTime) // a new client must first learn the map, and connect to each node
+	return r
+}
