@@ -33,7 +33,7 @@ import (
 // its clients at the start of step 2 (leave_retire.go).
 
 // Leave leaves the current cluster. It returns when the others have settled and this node is standalone. The node
-// is then ready only if alone is set, or if it was still in discovery and has no founders. See departed.
+// is then ready only if alone is set, or if it was still in discovery, has no founders and is not retired. See departed.
 func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
 	return n.changes.run(client, func(ctx, client context.Context) error {
@@ -43,7 +43,7 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 				"its cluster still lists it; to use it alone: dht leave --alone --addr THIS_NODE", admin.ErrConflict, n.cfg.Name)
 		}
 
-		alone = alone || isDiscovering
+		alone = alone || (isDiscovering && n.retiredErr() == nil)
 		intent := datadir.LeaveIntent{Alone: alone, Retire: n.cfg.RetireOnLeave && !alone && !isRemoved(n.membership())}
 		if intent.Retire { // the leave has visibly begun long before step 2, so it must outlast its client from the start
 			var cancel context.CancelFunc

@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
 
@@ -198,6 +199,34 @@ func TestRetiringNodeStaysInServiceIfLeaveIsCancelled(t *testing.T) {
 		if got := n.Ring().Version; got != version {
 			t.Errorf("the ring went from version %d to %d, although the cancel came before the removal", version, got)
 		}
+	})
+}
+
+func TestRetiringNodeStaysInServiceIfQuorumIsLostWhileItSheds(t *testing.T) {
+	withRetiringNodes(t, func(c *cluster, _ *machines) {
+		left := c.beginLeave("c")
+		time.Sleep(time.Second)
+
+		heal := c.cutOff("c", "a", "b")
+		errIs(t, <-left, partition.ErrUnavailable)
+		time.Sleep(10 * time.Second)
+		heal()
+		time.Sleep(10 * time.Second)
+
+		errIs(t, c.node("c").Ready(), nil)
+		c.connect("c").expectServed(false)
+	})
+}
+
+func TestRepeatedLeaveKeepsNodeRetiredDuringDiscovery(t *testing.T) {
+	withRetiringNodes(t, func(c *cluster, m *machines) {
+		c.leave("c")
+		c.stop("c")
+		m.open("c", withJoin("unreachable:1"))
+
+		c.leave("c")
+
+		c.expectRetired("c")
 	})
 }
 
