@@ -144,9 +144,9 @@ func inOwnOrder(nodes []*node) []*node {
 	return order
 }
 
-// spreadWatch accompanies one connection of a fork's watch, and returns the function to call when that ends. A connection
-// that lasts makes the Client measure its nodes, even if it makes no calls. The watch then resumes at the top of the Client's
-// own order. After any other it goes on in turn, so that two bad nodes cannot keep it between them.
+// spreadWatch accompanies one connection of a fork's watch from its first event on, and returns the function to call when
+// it ends. A connection that lasts makes the Client measure its nodes, even if it makes no calls. The watch then resumes at
+// the top of the Client's own order. After any other it goes on in turn, so that two bad nodes cannot keep it between them.
 func (s session) spreadWatch() (ended func(error)) {
 	c := s.cluster
 	if len(c.parent.nodes()) < 2 {

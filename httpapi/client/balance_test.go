@@ -152,6 +152,46 @@ func TestClientReturnsToItsFirstNodeOnceThatIsReady(t *testing.T) {
 	})
 }
 
+func TestWatchGetsPastNearNodesThatFailSlowly(t *testing.T) {
+	for code, firstEvent := range map[string]string{
+		errcode.Unavailable:  "",
+		errcode.NodesMissing: `{"event":"synced","id":"near"}` + "\n",
+	} {
+		withMachines(t, func(t *testing.T, m *machines) {
+			setAll([]*machine{m.a, m.b}, ailment{keys: func(w http.ResponseWriter, _ *http.Request) {
+				fmt.Fprint(w, firstEvent)
+				http.NewResponseController(w).Flush()
+				time.Sleep(2 * client.SpreadAfter)
+				fmt.Fprintf(w, `{"status":503,"code":%q}`+"\n", code)
+			}})
+			m.c.set(ailment{delay: 50 * time.Millisecond})
+			c := m.network.Client(m.a.address, m.b.address, m.c.address)
+
+			for e := range c.Watch(m.within(time.Minute), client.Watching{}) {
+				if e.ID == m.c.address {
+					return
+				}
+			}
+			t.Errorf("%s: the watch has never reached the far node", code)
+		})
+	}
+}
+
+func TestSpreadingDoesNotReturnToNodeThatFailsMeanwhile(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.network.Client(m.a.address, m.b.address)
+		m.read(c, 1)
+		time.Sleep(client.SpreadAfter)
+		m.b.set(ailment{delay: 500 * time.Millisecond})
+		m.read(c, 1) // starts the spreading, which has to wait for the second node
+
+		m.a.set(ailment{keys: unavailable(errcode.Unavailable)})
+		m.read(c, 5)
+
+		m.a.expect(t, "/db", 1)
+	})
+}
+
 func TestClientLeavesSickNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()

@@ -90,9 +90,6 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yie
 		wt.session.refreshMembers(ctx)
 	}
 
-	ended := wt.session.spreadWatch()
-	defer func() { ended(err) }()
-
 	if wt.started && wt.since == "" {
 		// This node starts over with all keys. It does not know that the caller has seen some, which may be gone.
 		if !yield(record.Event{Kind: record.EventReset, Partition: -1}, nil) {
@@ -107,6 +104,9 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yie
 	if wt.failures > 0 && !hasCode(err, errcode.NodesMissing) {
 		wt.recordProgress(ctx)
 	}
+
+	ended := wt.session.spreadWatch()
+	defer func() { ended(err) }()
 
 	for ; err == nil; e, err = readEvent(in, &request) {
 		idle.Reset(watchIdleTimeout)
