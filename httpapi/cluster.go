@@ -48,6 +48,17 @@ func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) 
 	return r.WithContext(ctx), nil
 }
 
+// hidingRetiredCluster returns a handler that a retired node refuses to clients that ask for their cluster. They would
+// adopt its cluster of one, and get 421 from every member. An operator's request, which lacks the header, passes.
+func (s *Server) hidingRetiredCluster(h handler) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		if err := s.service.Retired(); err != nil && r.Header.Get(clusterHeader) != "" {
+			return err
+		}
+		return h(w, r)
+	}
+}
+
 func setClusterHeader(w http.ResponseWriter, m *partition.Map) {
 	if m != nil {
 		setHeader(w, clusterHeader, m.Cluster.String())

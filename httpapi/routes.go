@@ -44,7 +44,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 	route(fileRoute, sendClientFile, get, head)
 
 	route("/dht/peers", s.admin.listPeers, get, head)
-	route("/dht/ring", s.withLabel(s.admin.showRing), get, head)
+	route("/dht/ring", s.withLabel(s.hidingRetiredCluster(s.admin.showRing)), get, head)
 	route("/dht/raft", s.admin.showRaft, get, head)
 	route("/dht/status", s.withLabel(s.showStatus), get, head)
 	route("/dht/join", withoutQuery(s.admin.join), post, put)

@@ -258,10 +258,10 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 	switch {
 	case ctx.Err() != nil:
 		return false
-	case r.policy == oneRound:
-		return r.failures < len(r.session.cluster.nodes())
 	case r.mayReachMember(err) && errors.Is(err, ErrNotDone):
 		return true
+	case r.policy == oneRound:
+		return r.failures < len(r.session.cluster.nodes())
 	case r.call.hidesKey && isStaleRefusal(err): // without its key, the write would have outlasted the pause
 		return time.Since(r.start) <= retryTimeout
 	case r.policy == ownNode && !r.isInDoubt() && !r.isAwaiting():
@@ -284,8 +284,9 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 // There are few such retries, because it may also be the node's own address.
 func (r *retrier) mayReachMember(err error) bool {
 	const maxRetries = 3
-	hasOneAddress := r.policy == ownNode && r.session.node == nil
-	return hasOneAddress && r.call.isForAnyNode() && hasCode(err, errcode.LeftCluster) && r.failures <= maxRetries
+	hasOneAddress := r.session.node == nil && !r.session.failsOver()
+	isForAnyMember := r.call.isForAnyNode() || r.policy == oneRound
+	return hasOneAddress && isForAnyMember && hasCode(err, errcode.LeftCluster) && r.failures <= maxRetries
 }
 
 // isInDoubt reports whether a write with an idempotency key may have taken effect. Only a response that the cluster

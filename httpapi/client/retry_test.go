@@ -173,6 +173,14 @@ func TestCallLeavesRetiredNodeBehindItsOnlyAddress(t *testing.T) {
 	})
 }
 
+func TestCallAboutOneNodeStaysAtRetiredNode(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(inTurn(unavailable(errcode.LeftCluster), serveKeys))
+
+		expectKind(t, "keys", firstError(m.network.Client(m.a.address).Keys(t.Context())), client.ErrNotDone)
+	})
+}
+
 func TestCallFailsSoonAtRetiredNodeItself(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(ailment{keys: unavailable(errcode.LeftCluster)})

@@ -16,8 +16,8 @@ import (
 //
 //   - Before it asks for its removal, it sheds its clients. Later would be too late, because a small node is removed
 //     within a second, and then cannot serve them any more.
-//   - Once it has left, it refuses all requests for keys. It also hides the ID of its cluster of one (servedRing), since
-//     a client with a single address would follow it there.
+//   - Once it has left, it refuses all requests for keys. It also hides the ID of its cluster of one from clients, since
+//     one with a single address would follow it there.
 //
 // Retirement is stored in the batch that ends the membership, so no crash leaves a node that serves by mistake. It ends
 // with the mark of a departed node.
