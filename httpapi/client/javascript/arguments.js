@@ -377,10 +377,12 @@ function checkValue(value) {
 	return value
 }
 
+const encoder = new TextEncoder()
+
 /** @param {unknown} value */
 function bytesOf(value) {
 	const checked = checkValue(value)
-	return typeof checked === "string" ? new TextEncoder().encode(checked) : checked
+	return typeof checked === "string" ? encoder.encode(checked) : checked
 }
 
 /** @param {Uint8Array} bytes */

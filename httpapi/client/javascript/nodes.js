@@ -502,10 +502,13 @@ class Nodes {
 
 	/** @param {Request} request */
 	#headersOf(request) {
-		const headers = { ...request.headers }
-		headers.Prefer = "handling=lenient" // A missing key is no error.
-		// A compressed answer does not say how long it is, and then Node may not notice that its end is missing.
-		headers["Accept-Encoding"] = "identity"
+		/** @type {{[name: string]: string}} */
+		const headers = {
+			Prefer: "handling=lenient", // A missing key is no error.
+			// A compressed answer does not say how long it is, and then Node may not notice that its end is missing.
+			"Accept-Encoding": "identity",
+			...request.headers,
+		}
 		if (request.cluster || this.#cluster) headers["DHT-Cluster"] = request.cluster || this.#cluster
 		if (request.idempotencyKey) {
 			headers["Idempotency-Key"] = request.idempotencyKey

@@ -190,8 +190,8 @@ class Answer {
 	/** @param {string} key */
 	record(key) {
 		if (!this.found) return null
-		// fetch decodes headers as Latin-1.
-		const mediaType = utf8.decode(bytesOfLatin1(this.headers.get("Content-Type") ?? bytesType))
+		const header = this.headers.get("Content-Type") ?? bytesType // fetch decodes it as Latin-1
+		const mediaType = /[\x80-\xff]/.test(header) ? utf8.decode(bytesOfLatin1(header)) : header
 		return new Record(key, this.body, this.version, this.ttl, mediaType)
 	}
 

@@ -71,14 +71,14 @@ export class Table {
 		if (ttl !== undefined) headers["DHT-TTL"] = String(ttl)
 		if (mediaType) headers["Content-Type"] = latin1Of(bytesOf(mediaType)) // so that fetch sends UTF-8
 		const body = value instanceof Uint8Array ? new Uint8Array(value) : bytesOf(value) // The caller may reuse its buffer.
-		// POST does the same as PUT here, but proxies do not send it a second time.
-		const request = { method: "POST", path: pathOf(key), headers, body, idempotencyKey, signal }
+		const path = pathOf(key)
 
 		const until = now() + wait
 		for (;;) {
 			const begun = now()
 			try {
-				const attempt = { ...request, wait: secondsUntil(until, longestFetch) }
+				// POST does the same as PUT here, but proxies do not send it a second time.
+				const attempt = { method: "POST", path, headers, body, idempotencyKey, signal, wait: secondsUntil(until, longestFetch) }
 				if (this.#nodes.isOfLock) return (await this.#nodes.askForLock(attempt, key)).version
 				const isRetried = absent || version !== undefined || idempotencyKey || this.#retryAllWrites
 				return (await (isRetried ? this.#nodes.askIdempotent(attempt, key) : this.#nodes.ask(attempt))).version
