@@ -32,6 +32,9 @@ export class SessionStore extends expressSession.Store {
 	 */
 	#storedAs = new WeakMap()
 
+	/** @type {Map<string, Promise<unknown>>} */
+	#lastWrites = new Map() // by ID, while they are under way
+
 	/**
 	 * @param {Table} table
 	 * @param {{prefix?: string, ttl?: number, timeout?: number}} [options]
@@ -79,9 +82,16 @@ export class SessionStore extends expressSession.Store {
 		const ttl = this.#ttlOf(session)
 		if (ttl <= 0) return this.destroy(id, callback)
 
-		this.#call(id, callback, async (key, signal) => {
+		let value
+		try {
+			value = JSON.stringify(session) // now, since it may change while the write waits for its turn
+		} catch (error) {
+			return callback?.(error)
+		}
+
+		this.#write(id, callback, async (key, signal) => {
 			const version = this.#storedAs.get(session) === id ? "*" : undefined
-			await this.#table.put(key, JSON.stringify(session), { ttl, version, ...retried(signal) }).catch(ignoreFailedCondition)
+			await this.#table.put(key, value, { ttl, version, ...retried(signal) }).catch(ignoreFailedCondition)
 			this.#storedAs.set(session, id)
 		})
 	}
@@ -105,7 +115,7 @@ export class SessionStore extends expressSession.Store {
 	 * @param {(error?: any) => void} [callback]
 	 */
 	destroy(id, callback) {
-		this.#call(id, callback, (key, signal) => this.#table.delete(key, retried(signal)))
+		this.#write(id, callback, (key, signal) => this.#table.delete(key, retried(signal)))
 	}
 
 	/**
@@ -119,13 +129,35 @@ export class SessionStore extends expressSession.Store {
 	}
 
 	/**
+	 * Runs an operation that later calls on the session wait for.
+	 * @param {string} id
+	 * @param {((error?: any) => void) | undefined} callback
+	 * @param {(key: string, signal: AbortSignal) => Promise<unknown>} operation
+	 */
+	#write(id, callback, operation) {
+		const ended = Promise.allSettled([this.#call(id, callback, operation)]).then(() => {
+			if (this.#lastWrites.get(id) === ended) this.#lastWrites.delete(id)
+		})
+		this.#lastWrites.set(id, ended)
+	}
+
+	/**
+	 * Runs an operation after the session's earlier writes, which it could otherwise overtake on another connection. Applications
+	 * call save without waiting, and browsers follow a redirect before express-session has saved.
 	 * @template T
 	 * @param {string} id
 	 * @param {((error: any, result?: T) => void) | undefined} callback
 	 * @param {(key: string, signal: AbortSignal) => Promise<T>} operation
 	 */
 	#call(id, callback, operation) {
-		withKey(id, this.#options, operation).then(result => callback?.(null, result), error => callback?.(error))
+		const lastWrite = this.#lastWrites.get(id)
+		const outcome = withKey(id, this.#options, async (key, signal) => {
+			await lastWrite // Its deadline comes before ours.
+			return operation(key, signal)
+		})
+
+		outcome.then(result => callback?.(null, result), error => callback?.(error))
+		return outcome
 	}
 }
 

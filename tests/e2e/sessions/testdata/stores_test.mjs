@@ -2,6 +2,7 @@
 import assert from "node:assert/strict"
 import { createRequire } from "node:module"
 import { test } from "node:test"
+import { setTimeout } from "node:timers/promises"
 import { promisify } from "node:util"
 
 import { LimitStore, SessionStore } from "pipelinedht/express"
@@ -57,6 +58,34 @@ test("no session that was once stored comes back", async () => {
 		await call(sessions, "touch", session)
 		assert.equal(await call(sessions, "get"), null)
 	}
+})
+
+test("no call overtakes an earlier save of its session", async () => {
+	class SlowTable extends Table {
+		async put(key, value, options) {
+			await setTimeout(JSON.parse(value).delay)
+			return super.put(key, value, options)
+		}
+	}
+	const store = new SessionStore(new SlowTable())
+
+	const first = call(store, "set", { delay: 200 })
+	store.set(id, { delay: 100 })
+	await first
+	await setTimeout()
+	assert.deepEqual(await call(store, "get"), { delay: 100 })
+
+	await Promise.all([call(store, "set", { delay: 100 }), call(store, "destroy")])
+	assert.equal(await table.get(key), null)
+})
+
+test("a failed save fails no later call", async t => {
+	await table.put(key, value)
+	t.mock.method(table, "put", () => Promise.reject(new Error("no space")))
+
+	const refused = assert.rejects(call(sessions, "set", {}), /no space/)
+	assert.equal((await call(sessions, "get")).user, "anna")
+	await refused
 })
 
 test("a wrong token is not the visitor's fault", async () => {
