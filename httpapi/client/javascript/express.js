@@ -20,6 +20,7 @@ import { ConditionFailed, Table, TableError } from "./dht.js"
 
 const defaultTimeout = 10 // seconds, which outlast a failover
 const oneDay = 24 * 60 * 60
+const maxTTL = 100 * 365 * oneDay // Nodes refuse more.
 
 /** A store for express-session. */
 export class SessionStore extends expressSession.Store {
@@ -125,7 +126,8 @@ export class SessionStore extends expressSession.Store {
 	 */
 	#ttlOf(session) {
 		const maxAge = session.cookie?.originalMaxAge
-		return typeof maxAge === "number" ? maxAge / 1000 : this.#options.ttl
+		const ttl = typeof maxAge === "number" ? maxAge / 1000 : this.#options.ttl
+		return Math.min(ttl, maxTTL)
 	}
 
 	/**

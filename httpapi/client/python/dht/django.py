@@ -32,6 +32,7 @@ __all__ = ["SessionStore"]
 # Ten seconds outlast a failover, and end well before gunicorn kills a worker, after 30.
 _DEFAULT_OPTIONS = {"timeout": 10, "retry_all_writes": True}
 
+_MAX_TTL = 100 * 365 * 24 * 3600  # Nodes refuse more.
 _FAILURE_TTL = 5  # seconds: enough for the rest of a request, while a WebSocket's session must recover
 
 
@@ -82,7 +83,7 @@ class SessionStore(SessionBase):
             self.create()
             return
 
-        ttl = self.get_expiry_age()
+        ttl = min(self.get_expiry_age(), _MAX_TTL)
         if ttl <= 0:
             self.delete()
             return

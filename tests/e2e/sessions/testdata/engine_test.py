@@ -40,6 +40,11 @@ class Engine(unittest.TestCase):
         self.session.save()
         self.assertIsNone(table.get(KEY))
 
+    def test_cookie_may_outlast_the_longest_ttl(self) -> None:
+        self.session.set_expiry(10**10)
+        self.session.save()
+        self.assertEqual(SessionStore(ID).get_expiry_age(), 10**10)
+
     def test_new_id_ends_the_old_one(self) -> None:
         self.session.cycle_key()
         self.assertEqual(SessionStore(self.session.session_key)["user"], "anna")

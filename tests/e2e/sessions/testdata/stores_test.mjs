@@ -39,6 +39,11 @@ test("a session without maxAge lives for the option ttl", async () => {
 	assert.equal(await hoursLeft(), 3)
 })
 
+test("a cookie may outlast the longest TTL", async () => {
+	await call(sessions, "set", { cookie: { originalMaxAge: 1e13 } })
+	assert.equal(await hoursLeft(), 100 * 365 * 24)
+})
+
 test("an expired cookie ends its session", async () => {
 	for (const method of ["set", "touch"]) {
 		await table.put(key, value)
