@@ -5,8 +5,10 @@ import unittest
 from unittest import mock
 
 import dht
+import guide
 from dht.django import SessionStore
 from django.conf import settings
+from django.contrib.auth.decorators import login_not_required
 from django.contrib.sessions.backends import db
 from django.contrib.sessions.backends.base import CreateError
 from django.core.exceptions import ImproperlyConfigured
@@ -101,6 +103,12 @@ class Engine(unittest.TestCase):
         ):
             with override_settings(DHT=setting), mock.patch.dict(os.environ, clear=True):
                 self.assertRaisesRegex(ImproperlyConfigured, message, self.session.load)
+
+
+class Guide(unittest.TestCase):
+    def test_limited_login_page_needs_no_login(self) -> None:
+        view = guide.limited(login_not_required(lambda request: None))
+        self.assertFalse(view.login_required)
 
 
 unittest.main()
