@@ -52,6 +52,22 @@ class Engine(unittest.TestCase):
         self.assertEqual(SessionStore(self.session.session_key)["user"], "anna")
         self.assertFalse(self.session.exists(ID))
 
+    def test_new_session_expires(self) -> None:
+        session = SessionStore()
+        session["user"] = "bert"
+        with mock.patch.object(session, "_get_new_session_key", return_value=ID):
+            table.delete(KEY)
+            session.save()
+
+        record = table.read(KEY)
+        assert record and record.ttl
+        self.assertAlmostEqual(record.ttl, settings.SESSION_COOKIE_AGE, delta=600)
+        self.assertEqual(self.session["user"], "bert")
+
+    def test_clearsessions_does_no_harm(self) -> None:
+        SessionStore.clear_expired()
+        self.assertTrue(self.session.exists(ID))
+
     def test_new_session_replaces_no_other(self) -> None:
         with self.assertRaises(CreateError):
             self.session.save(must_create=True)

@@ -18,7 +18,7 @@ const table = new Table()
 const sessions = new SessionStore(table)
 
 const call = (store, method, ...more) => promisify(store[method]).call(store, id, ...more)
-const hoursLeft = async () => Math.round((await table.get(key)).ttl / 3600)
+const hoursLeft = async (ofKey = key) => Math.round((await table.get(ofKey)).ttl / 3600)
 
 test("a session is read and saved in the stored format, also if renewals have outdated its cookie", async () => {
 	await table.put(key, value)
@@ -110,11 +110,21 @@ test("hits are counted, refunded and reset, and a late refund leaves no key", as
 	await limits.increment(id)
 	await limits.decrement(id)
 	assert.equal((await limits.get(id)).totalHits, 1)
+	assert.equal(await hoursLeft(`limits/${hash}`), 1)
 	assert.equal((await table.get(`limits/${hash}`)).text, "1")
 
 	await limits.resetKey(id)
 	await limits.decrement(id)
 	assert.equal(await limits.get(id), undefined)
+})
+
+test("a later hit reports what is left of its window", async () => {
+	const limits = new LimitStore(table, { prefix: "limits/daily/" })
+	limits.init({ windowMs: 24 * 3_600_000 })
+	await table.put(`limits/daily/${hash}`, "1", { ttl: 3600 })
+
+	const { resetTime } = await limits.increment(id)
+	assert.equal(Math.round((resetTime - Date.now()) / 3_600_000), 1)
 })
 
 test("wrong arguments are refused at once", () => {
