@@ -58,3 +58,23 @@ test("lets calls pass stalled requests up to a limit, and ends the others on tim
 	assert.deepEqual(await afterTimersUpTo(1001), { sent: 2048, failed: 0 })
 	assert.deepEqual(await afterTimersUpTo(4001), { sent: 2048, failed: 52 })
 })
+
+test("queues transactions for their keys without deadlock", async () => {
+	const queue = new Queue()
+	const transact = keys => queue.run({ method: "POST", path: "/db?atomic", operations: keys.map(key => ({ key })) }, 30, async () => {})
+
+	// The first two groups take all places of their keys, so the others get one key at a time.
+	const groups = [["a"], ["b"], ["a", "b"], ["b", "a"]]
+	await Promise.all(groups.flatMap(keys => Array.from({ length: 192 }, () => transact(keys))))
+})
+
+test("gives no place to a call that has left the queue", async () => {
+	const queue = new Queue()
+	const get = signal => queue.run({ method: "GET", path: "/db/hot", signal }, 30, async () => {})
+	const impatient = new AbortController()
+	const calls = Array.from({ length: 1000 }, () => get(impatient.signal).catch(() => {}))
+	const last = get()
+
+	impatient.abort()
+	await Promise.all([...calls, last])
+})
