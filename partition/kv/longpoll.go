@@ -92,6 +92,10 @@ func (k *Key) longPoll(
 
 // await waits until a key is in the awaited state, or until the deadline. After an error nothing took effect.
 func (s *Service) await(ctx context.Context, c Caller, wait *partition.Wait, deadline time.Time) (timedOut bool, err error) {
+	if s.draining.Err() != nil { // as in Watch.Run
+		return false, errPollDrained
+	}
+
 	waitCtx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	defer context.AfterFunc(s.draining, cancel)()

@@ -76,6 +76,10 @@ func (w *Watch) Close() { w.service.watchMemory.Release(w.cost) }
 // fails. It returns the reason.
 func (w *Watch) Run(ctx context.Context, sink WatchSink) error {
 	s := w.service
+	if s.draining.Err() != nil { // the clients that a drain has cut off come back in crowds, and must not reach the primaries
+		return errWatchDrained
+	}
+
 	w.sink = sink
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
