@@ -45,6 +45,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"txn":      {`PUT with Idempotency-Key +[1-9].* PUT\n`, `transfer, 10,000 accounts +[1-9]`, `ten accounts: [1-9]\d* transfers/s, 0 failed`, `under transfers: the slowest took \d`},
 		"receipts": {`\n +1 +[1-9]\d* +[\d.]+ +0 +[1-9]`},
 		"builds":   {`GET at the primary +[1-9].*  \d\.\d\d, \d`, `a join, for each key +[1-9]`},
+		"moves":    {`2 watches, 0 waits: the third restarts +\d\.\d\d +0 `, `33 waits: a fourth joins +\d\.\d\d +0 `},
 		"idle":     {`peer5 +\d+\.\d\d % of a core`},
 		"headers":  {`GET from nginx +[1-9].*  \d\.\d\d`},
 		"growth":   {`\| 3 \| \d+\.\d % \| .* MB \| [1-9]`},
