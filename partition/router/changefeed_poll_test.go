@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pipelinedht/partition"
@@ -131,4 +132,21 @@ func TestTTLRunsDownInQueue(t *testing.T) {
 			t.Errorf("after %v the TTL is %v, want %v", waited, got, want)
 		}
 	}
+}
+
+// Otherwise a poller would retry a dead primary without a pause, until its feed gets to run.
+func TestBackoffHoldsWhileFeedHasOldMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(t.Context(), Config{})
+		feed := &sharedFeed{r: r, ctx: t.Context(), routes: r.Routes()}
+		r.Adopt(new(partition.Map), true)
+		start := time.Now()
+
+		newPoller(feed, 1, nil).pause()
+		feed.wg.Wait()
+
+		if paused := time.Since(start); paused < minBackoff {
+			t.Errorf("it paused for %v", paused)
+		}
+	})
 }

@@ -186,7 +186,7 @@ func (p *poller) pause() {
 	p.isPaused = true
 
 	f := p.feed
-	newMap := f.routes.next
+	newMap := f.r.routes.Load().next // that of f.routes is closed already if the feed has yet to see a map
 	f.wg.Go(func() {
 		p.backoff.Wait(p.ctx, newMap) // nobody else uses it during the pause
 
