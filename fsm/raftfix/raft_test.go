@@ -132,13 +132,13 @@ func TestVoteIgnoresStaleConfiguration(t *testing.T) {
 func TestElectionDoesNotWaitForSlowestVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 5)
-		const rounds = 24
+		const rounds = 72 // Raft's timers take no seed, and the median of a few elections may be high by chance
 		var took []time.Duration
 		for round := range rounds {
 			leader := c.leader()
 			c.write(leader, fmt.Sprint(round))
 			c.awaitConvergence()
-			time.Sleep(time.Second + time.Duration(round)*97*time.Millisecond)
+			time.Sleep(time.Second + time.Duration(round%24)*97*time.Millisecond)
 			left := c.others(leader)[1:]
 			start := time.Now()
 			c.net.Split(leader.transport.self)
