@@ -44,7 +44,7 @@ func TestSizePartsPrintTheirTables(t *testing.T) {
 		"import":       {`\ndocuments +[1-9][\d.]* +[\d.]+ +[\d.]+ +\d`, `other build: objects, by --key +[1-9]`},
 		"pieces":       {`with S3: [1-9]`, `in intervals: \d`, `without: \d`, `undisturbed [1-9].*: \d`},
 		"operator":     {`three replicas to five +[\d.]+ +[\d.]+[kM]B`, `restore them`, `linearizable`, `the counter is exact: [1-9]`, `all 66 keys`},
-		"upgrade":      {`rolling upgrade of 3 nodes`, `feature level: \d before`, `the counter is exact: [1-9]`},
+		"upgrade":      {`rolling upgrade of 3 nodes`, `feature level: \d+ before`, `the counter is exact: [1-9]`},
 	} {
 		t.Run(only, func(t *testing.T) {
 			t.Parallel()
