@@ -14,6 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
+const quickStart = "docs/quickstart.md"
+
 // runnable reports whether the tests run a block. Commands that need a reader's own machines are "sh".
 func runnable(b harness.CodeBlock) bool {
 	return slices.Contains([]string{"console", "python", "js", "go"}, b.Language)
@@ -36,11 +38,7 @@ func TestManualExamplesRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := shellFor(t, name)
-			if isSelfContained(name) {
-				s.enterClone()
-			} else {
-				s.run("curl -fO localhost:9876/client/dht.py")
-			}
+			setUp(t, s, name)
 			for _, block := range blocks {
 				runBlock(t, s, block)
 			}
@@ -48,17 +46,26 @@ func TestManualExamplesRun(t *testing.T) {
 	}
 }
 
-// isSelfContained reports whether a page must bring its own setup. The reference and the pages for operators assume
-// that dht and the clients are installed.
-func isSelfContained(name string) bool {
-	return name == "README.md" || name == "docs/quickstart.md" || strings.HasPrefix(name, "docs/guides/")
+// setUp does what a page expects its reader to have done before the first example.
+func setUp(t *testing.T, s *readerShell, name string) {
+	t.Helper()
+	isTutorial := name == "README.md" || name == quickStart || strings.HasPrefix(name, "docs/guides/")
+	if !isTutorial { // the other pages assume that dht and the clients are installed
+		s.run("curl -fO localhost:9876/client/dht.py")
+		return
+	}
+
+	s.enterClone()
+	if strings.Contains(harness.ReadPage(t, name).Prose, "(../quickstart.md#set-up-for-the-guides)") {
+		s.run(harness.MatchIn(t, quickStart, "(?s)\n## Set up for the guides\n.*?```sh\n(.*?)\n```"))
+	}
 }
 
 // shellFor returns a shell with the nodes that a page expects.
 func shellFor(t *testing.T, name string) *readerShell {
 	t.Helper()
 	switch name {
-	case "docs/quickstart.md": // starts its own
+	case quickStart: // starts its own
 		return newReaderShell(t, consecutivePorts(t))
 	case "README.md":
 		s := newReaderShell(t, consecutivePorts(t))
