@@ -42,7 +42,8 @@ type repositoryBackup struct {
 }
 
 func (b *backup) toRepository(ctx context.Context, c *client.Client, location string) error {
-	if strings.HasPrefix(location, "s3://") && os.Getenv("GOGC") == "" {
+	isBucket := strings.HasPrefix(location, "s3://")
+	if isBucket && os.Getenv("GOGC") == "" {
 		defer debug.SetGCPercent(debug.SetGCPercent(uploadGCPercent))
 	}
 
@@ -69,6 +70,7 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 	}
 
 	writer.ReadsBack = true
+	writer.TrustsUploads = isBucket
 	ctx, stop := context.WithCancel(ctx)
 	defer func() {
 		stop()

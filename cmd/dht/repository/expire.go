@@ -40,6 +40,9 @@ func (w *Writer) Expire(ctx context.Context, keep time.Duration, timeout <-chan 
 	}
 
 	points, err = w.deleteChains(ctx, expired)
+	if points > 0 { // a deletion that keeps failing must not cost a read each time
+		w.rereading = 0
+	}
 	if err != nil && w.verdictOn(newest).wholePoints > 0 {
 		// A legal hold may last for months. Without this marker, each run from cron would read the chain back again.
 		_ = w.putMarker(ctx, newest[0].ID+verifiedExt)
@@ -96,7 +99,6 @@ func (w *Writer) ensureWholeChainStays(ctx context.Context, kept []chain, newest
 			return ErrUnverified
 		}
 	}
-	w.rereading = 0
 
 	v := w.verdictOn(newest)
 	switch {

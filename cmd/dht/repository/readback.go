@@ -47,6 +47,11 @@ func (w *Writer) judge(ctx context.Context, c chain, known int) verdict {
 	return verdict{wholePoints: len(c)}
 }
 
+// trusts reports whether all that is unread in a chain are this Writer's own uploads, which the store has verified.
+func (w *Writer) trusts(c chain) bool {
+	return w.TrustsUploads && (c.number() == w.begun || w.verdictOn(c).wholePoints > 0)
+}
+
 // startReadBack begins to read what is new in a chain, unless another read is still running.
 func (w *Writer) startReadBack(ctx context.Context, c chain) {
 	known := w.verdictOn(c)

@@ -58,6 +58,33 @@ func TestServiceReadsEachObjectBackOnce(t *testing.T) {
 	}
 }
 
+func TestServiceThatTrustsUploadsReadsOnlyAtItsStartAndToDelete(t *testing.T) {
+	w := newWorld(t)
+	w.grow("fi")
+	w.restart()
+	w.writer.TrustsUploads = true
+	reads := 0
+	w.onData(func(string) error {
+		reads++
+		return nil
+	})
+
+	w.serve("iiFiFi")
+	if reads != 3 {
+		t.Errorf("got %d reads, want those of the first three points", reads)
+	}
+
+	reads = 0
+	w.writer.lock = legalHold{w.store, manifestExt}
+	_, err := w.writer.Expire(t.Context(), time.Second, nil)
+	expectError(t, err, "permission denied")
+	w.writer.lock = w.store
+	w.expectExpires(time.Second, 6)
+	if reads != 2 {
+		t.Errorf("two attempts to delete took %d reads, want those of the last two points", reads)
+	}
+}
+
 func TestDamageThatIsReadBackEndsTheChain(t *testing.T) {
 	whole := newWorld(t)
 	whole.growInPieces()

@@ -98,3 +98,33 @@ func TestLostLockIsNoFailureToTidyUp(t *testing.T) {
 
 	expectError(t, err, objstore.ErrLockLost.Error())
 }
+
+func TestPutThatLandsAfterAStopBreaksNoPoint(t *testing.T) {
+	for stopAt := 1; stopAt <= 3; stopAt++ { // the marker, the data and the manifest
+		w := newWorld(t)
+		w.grow("f")
+		ctx, stop := context.WithCancel(t.Context())
+		var land func()
+		requests := 0
+		w.store.intercept = func(apply func()) error {
+			if requests++; requests != stopAt {
+				apply()
+				return nil
+			}
+			land = apply
+			stop()
+			return ctx.Err()
+		}
+
+		_, err := w.writer.add(ctx, w.open, AddOptions{}, false)
+		expectError(t, err, "canceled")
+		land()
+
+		w.expectWhole()
+		w.restart()
+		w.grow("i")
+		if points := w.expectWhole(); len(w.store.objects) != 2*len(points) {
+			t.Errorf("%d points have %d objects", len(points), len(w.store.objects))
+		}
+	}
+}

@@ -23,6 +23,9 @@ const (
 type Writer struct {
 	// ReadsBack makes each new point start a read of its chain in the background (readback.go).
 	ReadsBack bool
+	// TrustsUploads limits ReadsBack to one read of the chain that an earlier run has left. It is for a store that verifies
+	// the checksum of each upload, and charges for downloads.
+	TrustsUploads bool
 	// Warn, if not nil, is told of the problems that fail no call. Any goroutine may call it.
 	Warn func(error)
 
@@ -31,9 +34,10 @@ type Writer struct {
 	now   func() time.Time
 
 	growing   int             // the chain of the last point, if no other chain can have garbage; otherwise 0
+	begun     int             // the last chain whose full point this Writer has added, or 0
 	verdicts  map[int]verdict // by chain
 	reading   *readBack       // nil if there is none
-	rereading int             // the chain whose new verdict Expire waits for, or 0
+	rereading int             // the chain that Expire reads anew for its next deletion, or 0
 
 	// Add and Fill share these. AddIncrement and Expire must not use them, since they may run beside Fill.
 	mayHavePieces   bool   // that no point builds on
@@ -175,8 +179,11 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 	}
 
 	w.growing = added.chain
-	if w.ReadsBack {
-		w.startReadBack(ctx, next.chainWith(added.Point))
+	if added.Full {
+		w.begun = added.chain
+	}
+	if c := next.chainWith(added.Point); w.ReadsBack && !w.trusts(c) {
+		w.startReadBack(ctx, c)
 	}
 	return added, nil
 }
