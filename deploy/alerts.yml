@@ -113,10 +113,10 @@ groups:
         annotations:
           summary: "The next restore point is overdue. Read the log of dht backup. dht status names the repository. If you have ended that backup or moved it to another folder, run dht status --clear-backup REPOSITORY"
       - alert: DHTDiskDamages
-        expr: increase(dht_copies_found_damaged_total[1d]) > 0
+        expr: increase(dht_copies_found_damaged_total[1d]) > 0 or dht_damage_irreparable == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} found corrupt data. dht status says if it cannot repair that. Check its disk."
+          summary: "{{ $labels.instance }} found corrupt data. Check its disk. Read dht status before you restart it: a node that cannot repair the damage may not start again."
       - alert: DHTCertificateEnds
         expr: dht_certificate_days_left < 14
         labels: {severity: warning}

@@ -24,7 +24,8 @@ var (
 	ErrLocked = errors.New("in use by another process")
 	// ErrDamaged means that Raft's stored data is corrupt or incomplete. The node may have forgotten a vote, or entries
 	// that it acknowledged, so it must not go on under its ID.
-	ErrDamaged = errors.New("the Raft directory is damaged: where the cluster has other members, move the data directory " +
+	ErrDamaged = errors.New("the Raft directory is damaged: restart the node, since a read error may pass; " +
+		"if this error returns and the cluster has other members, move the data directory " +
 		"aside and keep it, start the node under its name with an empty data directory and let it join them, " +
 		"else see dht raft recover --help")
 	// ErrNotFound is returned by Get if the key was never set.
@@ -44,7 +45,6 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // to fatal, and its goroutine exits without returning to Raft.
 type Store struct {
 	inner    backend
-	path     string // empty in memory
 	close    func() error
 	fatal    func(error)
 	started  atomic.Bool
@@ -95,9 +95,7 @@ func OpenStore(path string, fatal func(error)) (*Store, error) {
 		return nil, err
 	}
 
-	s := newStore(db, db.Close, fatal)
-	s.path = path
-	return s, nil
+	return newStore(db, db.Close, fatal), nil
 }
 
 func (s *Store) Close() error { return s.close() }

@@ -23,7 +23,7 @@ func (s *Store) Verify() error {
 
 	db := databaseOf(file)
 	err := catchPanic(func() error {
-		if err := cmp.Or(s.verifyDisk(), db.View(verifyPages)); err != nil {
+		if err := db.View(verifyPages); err != nil {
 			return err // bbolt must not follow such pages
 		}
 		return cmp.Or(db.View(verifyValues), s.verifyEntries())

@@ -68,23 +68,24 @@ func (rs *replicas) repair(ctx context.Context) {
 // damage is that of the store and of Raft's file.
 func (h *Host) damage() storage.Damage {
 	d := h.cfg.Store.Damage()
+	d.Files += h.scrubber.raftFindings.Load()
 	if err := h.scrubber.raftDamage.Load(); err != nil {
-		d.Files++
 		d.Err = cmp.Or(d.Err, *err)
 	}
 	return d
 }
 
-// stepAsideIfDamaged ends a node that cannot heal, as soon as the others can do without it. Until then it serves what it
-// can read, and acts like a full node if its writes would hang.
+// stepAsideIfDamaged ends a node whose writes are blocked by damage, as soon as the others can do without it. Until then
+// it acts like a full node. Other damage is only reported: each node decides alone, so all could exit at once, and none
+// might start again.
 func (h *Host) stepAsideIfDamaged(context.Context) {
-	damage := h.damage()
+	damage := h.cfg.Store.Damage()
 	if h.isBlocked.Swap(damage.BlocksWrites) != damage.BlocksWrites {
 		h.updateFull()
 	}
 
 	routes := h.router.Routes()
-	if damage.Err == nil || !routes.Up {
+	if !damage.BlocksWrites || !routes.Up {
 		return
 	}
 

@@ -16,7 +16,8 @@ import (
 const HungDiskTimeout = 10 * time.Second
 
 // ErrDiskHung is why a node ends that no longer waits for its disk.
-var ErrDiskHung = errors.New("the disk hangs; the data are not damaged: see the system's log, and start the node again once the disk works")
+var ErrDiskHung = errors.New("the disk hangs: see the system's log, and start the node again once the disk works; " +
+	"if it keeps hanging, replace the disk")
 
 // fsyncsPerRaftWrite is the most that a commit of bbolt takes: for a file that grows, for the pages, and for their root.
 const fsyncsPerRaftWrite = 3

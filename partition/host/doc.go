@@ -52,7 +52,7 @@
 //
 //	replicas.go         the replicas in the store; view.go: one of them at a point in time
 //	indexer.go          builds and sweeps the key index, and drops it when space runs short
-//	damage.go           has corrupt replicas replaced, and ends a node that cannot heal; scrubber.go looks for damage
+//	damage.go           has corrupt replicas replaced, and ends a node that cannot write; scrubber.go looks for damage
 //	ttl_expiry.go       deletes expired values; ttl_clock.go: their clock; ttl_renewal.go: renewals of large ones
 //	ttl_index.go        finds due keys; ttl_pace.go: how many at a time; ttl_prune.go: removes stale index entries
 //	prefetch.go         lets a loop's reads wait for the disk together

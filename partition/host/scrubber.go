@@ -27,8 +27,9 @@ type scrubber struct {
 	pacer      *pacer
 	logger     *slog.Logger
 
-	endedAt    atomic.Pointer[time.Time] // of the last pass; nil if none has ended
-	raftDamage atomic.Pointer[error]     // nil if none was found
+	endedAt      atomic.Pointer[time.Time] // of the last pass; nil if none has ended
+	raftDamage   atomic.Pointer[error]     // nil unless the last pass has found some
+	raftFindings atomic.Uint64             // passes that have found some
 }
 
 // run scrubs until ctx is done.
@@ -54,10 +55,7 @@ func (s *scrubber) run(ctx context.Context) {
 // runPass gives way to work that the pacer throttles, but is not charged there. The pacer learns the clients' usual
 // latency only while it has next to no work, and a pass takes hours.
 func (s *scrubber) runPass(ctx context.Context) error {
-	if err := s.verifyRaft(); err != nil {
-		s.logger.Error("Raft's file is damaged: check the disk", "error", err)
-		s.raftDamage.Store(&err)
-	}
+	s.scrubRaft(ctx)
 
 	budget := leakyBucket{rate: scrubRate}
 	err := s.store.Scrub(func(bytes int) error {
@@ -70,4 +68,22 @@ func (s *scrubber) runPass(ctx context.Context) error {
 		s.endedAt.Store(new(time.Now()))
 	}
 	return err
+}
+
+// scrubRaft reports only an error that lasts. In bbolt's memory mapping, a failed read looks like any other damage.
+func (s *scrubber) scrubRaft(ctx context.Context) {
+	for start := time.Now(); ctx.Err() == nil; notify.Sleep(ctx, time.Second) {
+		err := s.verifyRaft()
+		if err == nil {
+			s.raftDamage.Store(nil)
+			return
+		}
+
+		if time.Since(start) >= storage.ScrubPatience {
+			s.logger.Error("Raft's file is damaged: check the disk", "error", err)
+			s.raftDamage.Store(&err)
+			s.raftFindings.Add(1)
+			return
+		}
+	}
 }

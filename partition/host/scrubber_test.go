@@ -23,7 +23,7 @@ func TestScrubRestsForADayUnlessItHasMissedAFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lacksDescriptors atomic.Bool
 		disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if lacksDescriptors.Load() && op.Kind == errorfs.OpOpen && strings.HasSuffix(op.Path, ".log") {
+			if lacksDescriptors.Load() && op.Kind == errorfs.OpOpen && strings.Contains(op.Path, "MANIFEST") {
 				return syscall.EMFILE
 			}
 			return nil
@@ -77,6 +77,27 @@ func TestScrubIsSlowButReads100GBWithinAWeek(t *testing.T) {
 
 		if rate := values * valueBytes / time.Since(start).Seconds(); rate > 2*scrubRate || rate*week.Seconds() < 100e9 {
 			t.Errorf("the scrub reads %.0f bytes a second", rate)
+		}
+	})
+}
+
+func TestRaftsFileIsDamagedOnlyWhileErrorsLast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &scrubber{logger: slog.New(slog.DiscardHandler)}
+		for _, length := range []time.Duration{3 * time.Second, time.Hour, 0} {
+			start := time.Now()
+			s.verifyRaft = func() error {
+				if time.Since(start) < length {
+					return syscall.EIO
+				}
+				return nil
+			}
+
+			s.scrubRaft(t.Context())
+
+			if isDamaged := s.raftDamage.Load() != nil; isDamaged != (length == time.Hour) {
+				t.Errorf("errors for %v count as damage: %t", length, isDamaged)
+			}
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -202,7 +203,9 @@ func TestCorruptTableIsDetected(t *testing.T) {
 		"a flipped bit": func(t *testing.T, fs *vfs.MemFS) vfs.FS { corruptTable(t, fs); return fs },
 		"a bad sector":  withBadSector,
 	} {
-		t.Run(name, func(t *testing.T) { checkCorruptionDetected(t, corrupt) })
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { checkCorruptionDetected(t, corrupt) })
+		})
 	}
 }
 

@@ -17,12 +17,12 @@
 // after the first failed write or fsync every call returns ErrFailed, Options.Fatal is called, and the files stay as
 // they were at that moment.
 //
-// Corruption: every value has a checksum, and so has every block of Pebble's files. A checksum mismatch or an
-// unreadable sector in a table returns ErrCorrupt, and the caller replaces the replica from another node. Scrub
+// Corruption: every value has a checksum, and so has every block of Pebble's files. A checksum mismatch in a table, or a
+// read error that lasts (read_retry.go), returns ErrCorrupt, and the caller replaces the replica from another node. Scrub
 // looks for corruption, and Repair removes it (corruption.go). Open refuses a corrupt manifest (manifest_witness.go), and
-// a damaged or missing WAL that was closed (wal_witness.go). One kind of corruption looks like a crash: Pebble takes a
-// corrupt record at the end of its newest WAL for a torn write. So after a crash, a flipped bit there loses the last writes
-// without an error. The other in-sync replicas still have them.
+// a damaged or missing WAL that was closed (wal_witness.go). One kind of corruption looks like a crash: Pebble may take a
+// corrupt record anywhere in its newest WAL for a torn write. So after a crash, a flipped bit there can lose the later
+// writes without an error. The other in-sync replicas still have them.
 //
 // Concurrency: a Store and a View are safe for concurrent use. A Batch belongs to one goroutine. Batches that change
 // the same replica must be committed one after the other. A batch costs one fsync, however many writes it has.

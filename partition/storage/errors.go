@@ -37,7 +37,8 @@ var (
 )
 
 // remedy is the advice to the operator for corruption that makes the whole store unusable.
-const remedy = "move this directory aside and keep it, and start the node under its name with an empty directory; " +
+const remedy = "restart the node, since a read error may pass; if this error returns, move the whole data directory " +
+	"(--data-dir) aside and keep it, and start the node under its name with an empty one; " +
 	"if other nodes have its data, let it join them, else restore a backup (dht restore)"
 
 // corruptStoreError returns an ErrCorrupt for the whole store, with the remedy.

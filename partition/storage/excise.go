@@ -100,6 +100,7 @@ func (d *diskEngine) damagedSlots(ctx context.Context) ([]SlotRange, error) {
 	}
 
 	var ranges []SlotRange
+	var inOwnSlot *error
 	for path, t := range tables {
 		file, isInUse := files[path]
 		if !isInUse {
@@ -111,12 +112,13 @@ func (d *diskEngine) damagedSlots(ctx context.Context) ([]SlotRange, error) {
 
 		ranges = append(ranges, t.extent.slots)
 		if t.extent.slots.Contains(nodeSlot) {
-			known.permanent.CompareAndSwap(nil, new(corruptStoreError("%s has records of which no other node has a copy", path)))
+			inOwnSlot = new(corruptStoreError("%s has records of which no other node has a copy", path))
 		}
 	}
 
 	ranges = mergeOverlapping(ranges)
 	known.slots.Store(&ranges)
+	known.ownSlot.Store(inOwnSlot)
 	return ranges, d.failure.err()
 }
 

@@ -62,21 +62,25 @@ func (f failStopFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return readFile{file, f.failure}, nil
+	return readFile{file, name, f.failure}, nil
 }
 
 // readFile is a file open for reading.
 type readFile struct {
 	vfs.File
+	path    string
 	failure *failure
 }
 
 // ReadAt is used by Pebble only to read tables.
-func (f readFile) ReadAt(p []byte, off int64) (int, error) {
+func (f readFile) ReadAt(p []byte, off int64) (n int, err error) {
 	watch := &f.failure.reads
 	defer watch.end(watch.begin())
 
-	n, err := f.File.ReadAt(p, off)
+	err = f.failure.damage.retryRead(f.path, readPatience, func() error {
+		n, err = f.File.ReadAt(p, off)
+		return err
+	})
 	if err == nil {
 		return n, nil
 	}

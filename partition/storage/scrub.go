@@ -5,19 +5,18 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"io/fs"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
-	"github.com/cockroachdb/pebble/v2/wal"
 )
 
 // The scrub reads files, not keys. A scan of keys would go through the block cache, and would skip filters and
 // overwritten values, which a compaction still has to read. Tables never change and their numbers only rise, so one
 // number says how far a pass has come. Tables that are written during a pass wait for the next one.
+//
+// The WAL is left out. Only a start after a crash reads it, and the other replicas have its writes.
 
 const (
 	// scrubMeta is the name of the scrubState in the node's metadata. Earlier releases ignore it.
@@ -40,7 +39,7 @@ var errDamagedBefore = errors.New("it was found damaged earlier")
 // ScrubbedAt returns when Scrub has last finished, also before a restart. It is zero if it never has.
 func (s *Store) ScrubbedAt() time.Time { return s.loadScrubState().Ended }
 
-// Scrub verifies all of the store's files on the disk, or the rest of them if the last call was cut short. Damage is no
+// Scrub verifies the tables and the manifest on the disk, or the rest of them if the last call was cut short. Damage is no
 // error: Repair and Damage report it. A file that cannot be checked does not keep the others from it.
 func (s *Store) Scrub(pace PaceFunc) error {
 	d, onDisk := s.engine.(*diskEngine)
@@ -49,7 +48,7 @@ func (s *Store) Scrub(pace PaceFunc) error {
 	}
 
 	state := s.loadScrubState()
-	err := errors.Join(s.scrubTables(d, &state, pace), d.scrubManifest(pace), d.scrubWAL(pace))
+	err := errors.Join(s.scrubTables(d, &state, pace), d.scrubManifest(pace))
 	if stopErr := pace(0); stopErr != nil {
 		return stopErr
 	}
@@ -96,14 +95,22 @@ func (s *Store) scrubTables(d *diskEngine, state *scrubState, pace PaceFunc) err
 }
 
 func (d *diskEngine) scrubTable(path string, pace PaceFunc) error {
+	isWhole := true
 	err := d.checkTable(path, pace, func(c *tableCheck) error {
-		return c.verifyData(func(_ block.Handle, cause error) { d.failure.suspectTable(path, cause) })
+		return c.verifyData(func(_ block.Handle, cause error) {
+			isWhole = false
+			d.failure.suspectTable(path, cause)
+		})
 	})
-	if !isDamage(err) {
-		return err
+	if isDamage(err) {
+		d.suspectIfInUse(path, err)
+		return nil
 	}
-	d.suspectIfInUse(path, err)
-	return nil
+
+	if err == nil && isWhole && d.failure.damage.has(path) {
+		d.failure.damage.setExtent(path, nil)
+	}
+	return err
 }
 
 // suspectIfInUse is for a file that may be missing because a compaction has replaced it.
@@ -123,7 +130,9 @@ func (d *diskEngine) scrubManifest(pace PaceFunc) error {
 
 	path := d.fs.PathJoin(d.dir, witness.manifest)
 	err := d.readUncached(path, pace, witness.verify)
-	if d.failure.witness.Load().manifest != witness.manifest { // Pebble has begun a new one
+	isObsolete := d.failure.witness.Load().manifest != witness.manifest
+	if err == nil || isObsolete {
+		d.failure.damage.manifest.Store(nil)
 		return nil
 	}
 	if !isDamage(err) {
@@ -131,45 +140,8 @@ func (d *diskEngine) scrubManifest(pace PaceFunc) error {
 	}
 
 	d.failure.reportDamagedFile(path, err)
-	d.failure.damage.permanent.Store(new(corruptStoreError("%s will fail the next start: %w", path, err)))
+	d.failure.damage.manifest.Store(new(corruptStoreError("%s will fail the next start: %w", path, err)))
 	return nil
-}
-
-// scrubWAL reads the newest WAL, which an idle node keeps for long. The memtable has the same writes, so a flush heals it.
-func (d *diskEngine) scrubWAL(pace PaceFunc) error {
-	logs, err := wal.Scan(wal.Dir{FS: d.fs, Dirname: d.dir})
-	if err != nil || len(logs) == 0 {
-		return err
-	}
-	newest := logs[len(logs)-1]
-	_, path := newest.SegmentLocation(0)
-
-	// A record is damaged if a later one says that it was synced. But it may have been written between the reads of the
-	// two, so only a second reading that ends at the same place is proof.
-	var ends [2]int64
-	for i := range ends {
-		err = d.readUncached(path, pace, func(file io.Reader) (err error) {
-			ends[i], err = readRecords(newRecordReader(record.NewReader, file, newest.Num))
-			return err
-		})
-		if err == nil || errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		if !isDamage(err) {
-			return err
-		}
-	}
-	if ends[0] != ends[1] {
-		return nil
-	}
-
-	d.failure.reportDamagedFile(path, err)
-	return d.flushIfRoom()
-}
-
-// newRecordReader calls record.NewReader, which takes the WAL's number as a type that Pebble does not export.
-func newRecordReader[N ~uint64](newReader func(io.Reader, N) *record.Reader, file io.Reader, number wal.NumWAL) *record.Reader {
-	return newReader(file, N(number))
 }
 
 // readUncached calls read with the bytes that a file has now.
@@ -202,8 +174,8 @@ func (s *Store) saveScrubState(d *diskEngine, state scrubState) error {
 	}
 
 	state.Damaged = nil
-	for path, t := range s.failure.damage.cloneTables() {
-		if t.isSuspect || t.extent != nil {
+	for path := range s.failure.damage.cloneTables() {
+		if s.failure.damage.has(path) {
 			state.Damaged = append(state.Damaged, d.fs.PathBase(path))
 		}
 	}

@@ -7,13 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
@@ -142,60 +140,6 @@ func TestScrubFindsDamagedManifest(t *testing.T) {
 	must(t, s.Scrub(unpaced))
 
 	expectAdvice(t, s.Damage().Err)
-}
-
-// fillWAL makes 50 commits, which take more than two blocks of the WAL.
-func fillWAL(t *testing.T, s *storage.Store) storage.Slot {
-	slot := create(t, s, 1, 0)
-	for seq := 1; seq <= 50; seq++ {
-		commit(t, s, func(b *storage.Batch) {
-			b.Append(slot, put(1, partition.Seq(seq), keyIn(slot, seq), valueIn(slot, seq)), 0)
-		})
-	}
-	return slot
-}
-
-// A reading that races with the writer misses a record, and then sees later ones. The next reading gets further.
-func TestScrubTakesAGrowingWALForWhole(t *testing.T) {
-	fs := vfs.NewMem()
-	var onReading func()
-	s := open(t, errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if op.Kind == errorfs.OpOpen && strings.HasSuffix(op.Path, ".log") {
-			onReading()
-		}
-		return nil
-	})))
-	fillWAL(t, s)
-
-	content, missed := fileBuffer(t, fs, newestFile(t, fs, "*.log")), 0
-	content[missed] ^= 1
-	onReading = func() {
-		content[missed] ^= 1
-		missed += 10_000
-		content[missed] ^= 1
-	}
-	must(t, s.Scrub(unpaced))
-
-	if d := s.Damage(); d != (storage.Damage{}) {
-		t.Errorf("got %+v", d)
-	}
-}
-
-func TestScrubHealsDamagedWAL(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		fs := vfs.NewMem()
-		s := open(t, fs)
-		slot := fillWAL(t, s)
-		fileBuffer(t, fs, newestFile(t, fs, "*.log"))[500] ^= 1
-
-		must(t, s.Scrub(unpaced))
-
-		if d := s.Damage(); d.Files != 1 || d.Err != nil {
-			t.Errorf("got %+v, want one file", d)
-		}
-		synctest.Wait()
-		must(t, readKey(open(t, cloneDir(t, fs)), slot, 50))
-	})
 }
 
 func TestScrubRaisesNoAlarmBesideWritesAndCompactions(t *testing.T) {

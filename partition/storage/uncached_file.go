@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"unsafe"
@@ -25,8 +26,9 @@ type PaceFunc func(bytes int) error
 // and would lose what clients need.
 type uncachedFile struct {
 	vfs.File
-	watch *readWatch
-	pace  PaceFunc
+	path    string
+	failure *failure
+	pace    PaceFunc
 	// knownBad is not read again, because a disk may take seconds to fail, or may succeed this time.
 	knownBad byteRange
 
@@ -42,7 +44,7 @@ func (d *diskEngine) openUncached(path string, pace PaceFunc) (*uncachedFile, er
 		return nil, err
 	}
 	bypassPageCache(file)
-	return &uncachedFile{File: file, watch: &d.failure.reads, pace: pace}, nil
+	return &uncachedFile{File: file, path: path, failure: d.failure, pace: pace}, nil
 }
 
 // ReadAt takes the end of the file for damage, as readFile does.
@@ -53,7 +55,8 @@ func (f *uncachedFile) ReadAt(p []byte, off int64) (int, error) {
 
 	for n := 0; n < len(p); {
 		at := off + int64(n)
-		if err := f.moveWindow(at); err != nil {
+		err := f.failure.damage.retryRead(f.path, ScrubPatience, func() error { return f.moveWindow(at) })
+		if err != nil {
 			return n, blockReadError(off, len(p), err)
 		}
 		n += copy(p[n:], f.window[at-f.start:])
@@ -80,16 +83,16 @@ func (f *uncachedFile) moveWindow(at int64) error {
 	}
 
 	f.start = at - at%size
-	read := f.watch.begin()
+	read := f.failure.reads.begin()
 	n, err := f.File.ReadAt(f.window[:size], f.start)
-	f.watch.endUntimed(read)
+	f.failure.reads.endUntimed(read)
 	f.window = f.window[:n]
 
 	if f.hasInWindow(at) {
 		return f.pace(n)
 	}
 	if f.isFailing || err == io.EOF {
-		return err
+		return cmp.Or(f.pace(0), err)
 	}
 	f.isFailing = true
 	return f.moveWindow(at)

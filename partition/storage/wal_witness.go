@@ -76,6 +76,11 @@ func verifyWAL(fsys vfs.FS, path string, number wal.NumWAL, synced int64) error 
 	return verifyRecords(records, synced, maxWALTrailer)
 }
 
+// newRecordReader calls record.NewReader, which takes the WAL's number as a type that Pebble does not export.
+func newRecordReader[N ~uint64](newReader func(io.Reader, N) *record.Reader, file io.Reader, number wal.NumWAL) *record.Reader {
+	return newReader(file, N(number))
+}
+
 // firstUnflushedWAL returns the number of the first WAL that a manifest does not cover. Pebble has no API for that.
 func firstUnflushedWAL(fsys vfs.FS, manifestPath string) (first uint64, err error) {
 	manifest, err := fsys.Open(manifestPath)

@@ -31,26 +31,32 @@ func damageTable(s *scene) {
 	logged := len(victim.Log())
 	s.must(victim.launch(victim.Port))
 	s.must(harness.PollEvery(retryInterval, settleTimeout, func() error {
-		if _, err := os.Stat(table); err == nil && victim.Running() {
+		if _, err := os.Stat(table); err == nil && victim.Running() && !victim.reportsIrreparableDamage() {
 			return fmt.Errorf("%s still has %s", victim.Name, table)
 		}
 		return nil
 	}))
 
 	s.sleep(3*time.Second, 4*time.Second) // it may be about to exit
-	if victim.WaitReady(readyTimeout) == nil {
+	servesOn := victim.reportsIrreparableDamage()
+	if !servesOn && victim.WaitReady(readyTimeout) == nil {
 		s.log("%s has healed", victim.Name)
 		victim.endFault()
 		return
 	}
 
-	if !strings.Contains(victim.Log()[logged:], damageAdvice) {
+	if !servesOn && !strings.Contains(victim.Log()[logged:], damageAdvice) {
 		s.must(fmt.Errorf("%s neither serves nor says what to do", victim.Name))
 	}
-	s.log("%s has given up, and starts empty", victim.Name)
+	s.log("%s cannot heal, and starts empty", victim.Name)
 	s.kill(victim)
 	s.must(os.RemoveAll(victim.DataDir))
 	s.must(s.restart(s.rng, victim))
+}
+
+func (m *member) reportsIrreparableDamage() bool {
+	value, err := m.Metric("dht_damage_irreparable")
+	return err == nil && value == 1
 }
 
 // checkScrubbed fails unless a scrub has ended since the node's start.

@@ -169,37 +169,75 @@ func TestForgottenNodeNamesReplicaThatItCannotKeep(t *testing.T) {
 	})
 }
 
-func TestNodeThatCannotHealServesUntilOthersCan(t *testing.T) {
+// startWithTables starts a cluster of three whose keys are in tables and in no cache. Their scrubs begin together.
+func startWithTables(c *cluster, dir string) (m *machines, values map[string]string) {
+	m = startMachines(c, dir, "a", "b", "c")
+	m.gather(m.names...)
+	values = c.putIncompressible("a", 40, 4000)
+
+	start := m.kill(m.names)
+	for _, name := range m.names {
+		start(name)
+	}
+	return m, values
+}
+
+func TestReadErrorsThatPassCostNoReplica(t *testing.T) {
+	for _, names := range [][]string{{"a"}, {"a", "b", "c"}} {
+		dir := memoryDir(t)
+		runSim(t, func(c *cluster) {
+			m, values := startWithTables(c, dir)
+			time.Sleep(9 * time.Second) // a second before the scrub
+
+			for _, name := range names {
+				time.AfterFunc(3*time.Second, m.disk(name).failReads())
+			}
+			passedAt := time.Now().Add(3 * time.Second)
+			for key, value := range values {
+				c.expect(key, value, "b")
+			}
+			time.Sleep(10 * time.Second)
+
+			for _, name := range names {
+				c.expectDamageMetrics(name, 0)
+				if ended := c.node(name).report().ScrubbedAt; ended == nil || ended.Before(passedAt) {
+					t.Errorf("the scrub of %s has not waited for the disk: it ended at %v", name, ended)
+				}
+			}
+			if s := c.status("b"); s.Health != status.Healthy {
+				t.Errorf("after read errors on %s: %s", names, s.Reasons)
+			}
+			m.fill("a", values, numbered("new", 20)...)
+		})
+	}
+}
+
+func TestNodeThatCannotHealServesOnAndSaysSo(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
-		m := startMachines(c, dir, "a", "b", "c")
-		m.gather("a", "b", "c")
-		c.put("a", "k", "v")
-		m.stop([]string{"a"})("a")
-		c.awaitOneMap(m.names)
-		start := m.stop([]string{"c"})
+		m, values := startWithTables(c, dir)
 		m.damage(rand.New(rand.NewPCG(1, 1)), "a", manifestFiles, flippedBit)
 
 		time.Sleep(scrubbedWithin)
 
-		c.expect("k", "v", "a", "b")
-		if reasons := fmt.Sprint(c.status("b").Reasons); !strings.Contains(reasons, "a has a damaged file") {
+		m.expectCluster(values, m.names...)
+		c.expectDamageMetrics("a", 1)
+		const want = "a has a damaged file that it cannot repair, and may not start again"
+		if reasons := fmt.Sprint(c.status("b").Reasons); !strings.Contains(reasons, want) {
 			t.Errorf("the status says %s", reasons)
 		}
-		if !strings.Contains(c.send("a", "GET", "/metrics", "").Body, "\ndht_copies_found_damaged_total 1\n") {
-			t.Error("the damage does not reach the alert")
-		}
-
-		start("c")
-		select {
-		case <-c.node("a").Done():
-			expectWords(t, c.node("a").Wait(), "MANIFEST", damageAdvice)
-		case <-time.After(time.Minute):
-			t.Error("the damaged node still runs")
-		}
-		c.kill("a")
-		c.expect("k", "v", "b", "c")
 	})
+}
+
+// expectDamageMetrics checks both metrics of the alert DHTDiskDamages.
+func (c *cluster) expectDamageMetrics(name string, want int) {
+	c.t.Helper()
+	metrics := c.send(name, "GET", "/metrics", "").Body
+	for _, metric := range []string{"dht_copies_found_damaged_total", "dht_damage_irreparable"} {
+		if !strings.Contains(metrics, fmt.Sprintf("\n%s %d\n", metric, want)) {
+			c.t.Errorf("%s of %s is not %d", metric, name, want)
+		}
+	}
 }
 
 // The steps are those of recovery.md.

@@ -221,6 +221,8 @@ func (c collector) collectHost(s metricSink) {
 
 	s.counter("dht_copies_found_damaged_total", "Replicas and files on this node that were found damaged.",
 		int64(replicas.DamagedTotal+replicas.Damage.Files))
+	s.flag("dht_damage_irreparable", "1 while this node has a damaged file or replica that it cannot repair.",
+		replicas.Damage.Err != nil || replicas.Irreparable > 0, nil)
 	var scrubbedAt int64
 	if replicas.ScrubbedAt != nil {
 		scrubbedAt = replicas.ScrubbedAt.Unix()

@@ -49,6 +49,15 @@ type flaw struct {
 	at   int64
 }
 
+// unreadableDisk is the flaw that fails every read of the store.
+var unreadableDisk = new(flaw)
+
+// failReads makes a device unreadable until heal is called.
+func (d *device) failReads() (heal func()) {
+	former := d.flaw.Swap(unreadableDisk)
+	return func() { d.flaw.Store(former) }
+}
+
 // apply damages p, which was read at an offset, and returns the result of that read.
 func (f *flaw) apply(p []byte, off int64, err error) (int, error) {
 	index := func(at int64) int { return int(min(max(at-off, 0), int64(len(p)))) }
@@ -105,8 +114,13 @@ type flawedFile struct {
 }
 
 func (f *flawedFile) ReadAt(p []byte, off int64) (int, error) {
+	flaw := f.device.flaw.Load()
+	if flaw == unreadableDisk {
+		return 0, syscall.EIO
+	}
+
 	n, err := f.File.ReadAt(p, off)
-	if flaw := f.device.flaw.Load(); flaw != nil && flaw.path == f.path {
+	if flaw != nil && flaw.path == f.path {
 		return flaw.apply(p[:n], off, err)
 	}
 	return n, err

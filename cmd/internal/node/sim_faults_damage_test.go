@@ -7,10 +7,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"pipelinedht/partition/storage"
 	"pipelinedht/tests/harness"
 )
 
@@ -36,9 +38,48 @@ const (
 
 func hasFixedDisks(w *world) bool { return hasDisks(w) && !w.churn }
 
+// branchOf returns a source for draws that depend on the cluster's state. It takes one number from r, whatever follows.
+func branchOf(r *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(r.Uint64(), 0)) }
+
+// failReads fails all reads for a moment, on one node or on all at once.
+func (f *faults) failReads(r *rand.Rand) {
+	all := f.machines.names
+	names := oneOf(r, all, []string{oneOf(r, all...)})
+	length := between(r, 300*time.Millisecond, 3*time.Second)
+
+	var nodes sync.WaitGroup
+	for _, name := range f.machines.take(names) {
+		nodes.Go(func() {
+			defer f.machines.release(name)
+			f.failReadsDuringScrub(name, length)
+		})
+	}
+	nodes.Wait()
+}
+
+// failReadsDuringScrub checks that a node takes no such error for damage. It starts a scrub, because the node's own is
+// over within milliseconds here.
+func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
+	defer f.timeline.begin(incident{what: "reads failed", nodes: []string{name}, effect: disturbs})()
+	store := f.c.node(name).store
+	before := store.Damage().Files
+
+	// The extra second lets each waiting read succeed, before the next such fault can begin.
+	ctx, cancel := timeout(length + time.Second)
+	defer cancel()
+	time.AfterFunc(length, f.machines.disk(name).failReads())
+	_ = store.Scrub(func(int) error { return ctx.Err() }) // it need not finish
+	<-ctx.Done()
+
+	if store.Damage().Files > before {
+		f.c.t.Errorf("%s takes read errors of %v for damage", name, length)
+	}
+}
+
 // damageSomeFile damages one file of one node. P17 holds while the other replicas are whole, so no other fault may end a
 // node meanwhile.
 func (f *faults) damageSomeFile(r *rand.Rand) {
+	r = branchOf(r)
 	names := f.world.names()
 	taken := f.machines.take(names)
 	for _, name := range taken {
@@ -52,7 +93,7 @@ func (f *faults) damageSomeFile(r *rand.Rand) {
 	f.damageFile(r, oneOf(r, names...), files, oneOf(r, everyDamageKind...), oneOf(r, everyNodeState...))
 }
 
-// damageFile damages a file, and returns when the node has healed, or has stopped with advice and been replaced.
+// damageFile damages a file, and returns when the node has healed, or has given advice and been replaced.
 func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind damageKind, state nodeState) {
 	what := fmt.Sprintf("%s in %s while %s", kind, files, state)
 	defer f.timeline.begin(incident{what: what, nodes: []string{name}, effect: disturbs})()
@@ -60,11 +101,12 @@ func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind dama
 	// A restart flushes, so that there are tables, and writes on top of them. After a kill that flush is the manifest's last
 	// record, and its WAL is gone.
 	f.restartOrReplace(name, oneOf(r, whileStopped, whileKilled), func() {})
-	f.supervise(name, between(r, time.Second, 10*time.Second))
+	f.supervise(name, between(r, time.Second, 5*time.Second))
 	f.awaitRedundancy(name)
 
 	var damaged *flaw
-	damage := func() { damaged = f.machines.damage(r, name, files, kind) }
+	place := branchOf(r)
+	damage := func() { damaged = f.machines.damage(place, name, files, kind) }
 	if state == whileRunning {
 		damage()
 		f.supervise(name, between(r, time.Second, scrubbedWithin))
@@ -74,7 +116,7 @@ func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind dama
 		f.restartOrReplace(name, state, damage)
 	}
 
-	f.supervise(name, scrubbedWithin)
+	f.superviseScrub(name)
 	if files == tableFiles && damaged != nil {
 		f.superviseUntil(name, fmt.Sprintf("rid of its table with %+v", *damaged), func() bool {
 			d := f.machines.disk(name)
@@ -116,15 +158,37 @@ func (f *faults) restartOrReplace(name string, state nodeState, meanwhile func()
 	}
 }
 
-// supervise waits, and replaces the node's disk if the node exits meanwhile.
+// supervise waits, and replaces the node's disk if the node exits meanwhile, or its status asks for that.
 func (f *faults) supervise(name string, d time.Duration) {
 	n := f.c.node(name)
 	select {
 	case <-time.After(d):
+		if cause := irreparableDamage(n); cause != nil {
+			f.machines.crash([]string{name}, f.machines.hangUp)
+			f.replaceDisk(name, cause)
+		}
 	case <-n.Done():
 		f.machines.crash([]string{name}, f.machines.hangUp)
 		f.replaceDisk(name, n.Wait())
 	}
+}
+
+// irreparableDamage returns the damage with which a node serves on, or nil.
+func irreparableDamage(n *Node) error {
+	h := n.membership().Host()
+	if h == nil || h.Status().Damage.BlocksWrites { // that one must exit by itself
+		return nil
+	}
+	return h.Status().Damage.Err
+}
+
+// superviseScrub waits for the scrub that follows a start. Of a large store it waits only for the part with Raft's file.
+func (f *faults) superviseScrub(name string) {
+	start := time.Now()
+	f.superviseUntil(name, "scrubbed", func() bool {
+		ended := f.c.node(name).report().ScrubbedAt
+		return (ended != nil && ended.After(start)) || time.Since(start) > scrubbedWithin+storage.ScrubPatience
+	})
 }
 
 func (f *faults) superviseUntil(name, what string, isDone func() bool) {
@@ -136,7 +200,7 @@ func (f *faults) superviseUntil(name, what string, isDone func() bool) {
 	}
 }
 
-// replaceDisk follows the advice with which a node has ended.
+// replaceDisk follows the advice of a node that cannot heal.
 func (f *faults) replaceDisk(name string, cause error) {
 	defer f.timeline.outage("started empty", name)()
 	f.c.t.Logf("%s has given up: %v", name, cause)

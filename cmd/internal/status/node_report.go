@@ -46,7 +46,7 @@ type NodeReport struct {
 	SlowFor     time.Duration             `json:"slow_for_ns,omitempty"`   // for how long it has been slow without a break, if it is
 	ExpiryLag   time.Duration             `json:"expiry_lag_ns,omitempty"` // how late it deletes expired keys, if by a second or more
 	ScrubbedAt  *time.Time                `json:"scrubbed_at,omitempty"`   // when it last finished reading all its files; absent: never
-	FileDamage  string                    `json:"file_damage,omitempty"`   // damage that it cannot heal, while the others cannot do without it
+	FileDamage  string                    `json:"file_damage,omitempty"`   // damage that it cannot heal
 
 	// SecretComment says where a comment counts as a cluster secret: "line 1 of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`

@@ -15,7 +15,7 @@ import (
 )
 
 // TestBitRotInSSTablesLosesNoData flips bits in the SSTables of a stopped node. Either it restarts and repairs
-// the damage from other replicas, or it exits with instructions, which the test follows. It never serves wrong data.
+// the damage from other replicas, or it gives instructions, which the test follows. It never serves wrong data.
 func TestBitRotInSSTablesLosesNoData(t *testing.T) {
 	t.Parallel()
 	rng := harness.Rand(soak.Seed(t), 0)
@@ -31,9 +31,8 @@ func TestBitRotInSSTablesLosesNoData(t *testing.T) {
 		must(t, rotten.Stop())
 		tables := flipBits(t, rng, filepath.Join(rotten.DataDir, "store/*.sst"))
 		rotten.Launch(rotten.Port)
-		awaitRepairOrExit(t, rotten, tables)
-		if !rotten.Running() {
-			rotten.AwaitLog("start the node under its name")
+		if !awaitRepair(t, rotten, tables) {
+			rotten.Kill()
 			must(t, os.RemoveAll(rotten.DataDir))
 			rotten.Restart()
 			must(t, rotten.Join(nodes[1].Contact()))
@@ -43,20 +42,28 @@ func TestBitRotInSSTablesLosesNoData(t *testing.T) {
 	harness.CheckCluster(t, pairs, nodes...)
 }
 
-// awaitRepairOrExit waits until the damaged tables are gone, or the node is.
-func awaitRepairOrExit(t *testing.T, n *harness.Node, tables []string) {
+// awaitRepair waits until the damaged tables are gone, or the node says that it cannot repair them.
+func awaitRepair(t *testing.T, n *harness.Node, tables []string) (isRepaired bool) {
 	t.Helper()
 	must(t, harness.PollEvery(100*time.Millisecond, 2*time.Minute, func() error {
+		if !n.Running() {
+			n.AwaitLog("start the node under its name")
+			return nil
+		}
+		if irreparable, _ := n.Metric("dht_damage_irreparable"); irreparable == 1 {
+			return nil
+		}
+
 		for _, table := range tables {
-			if _, err := os.Stat(table); err == nil && n.Running() {
+			if _, err := os.Stat(table); err == nil {
 				return fmt.Errorf("%s still has %s", n.Name, table)
 			}
 		}
-		if !n.Running() {
-			return nil
-		}
-		return n.WaitReady(time.Second)
+		err := n.WaitReady(time.Second)
+		isRepaired = err == nil
+		return err
 	}))
+	return isRepaired
 }
 
 // flipBits flips three bits in each file that matches, and returns their names.

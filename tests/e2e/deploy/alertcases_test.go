@@ -105,6 +105,7 @@ func diskAndFileCases(t *testing.T) []alertCase {
 		single("DHTLossWouldNotFit", `dht_repair_shortfall_bytes{lost="node"}`, "0x60 5000000000x540"),
 		single("DHTNodeSlow", `dht_slow{why="disk"}`, "0x60 1x540"),
 		single("DHTDiskDamages", "dht_copies_found_damaged_total", "0x60 1x540"),
+		single("DHTDiskDamages", "dht_damage_irreparable", "1x600"),
 		single("DHTCertificateEnds", `dht_certificate_days_left{for="clients"}`, "14x60 13x540"),
 		single("DHTFileUnusable", `dht_file_unusable{file="tokens"}`, "0x60 1x540"),
 		single("DHTBackupOverdue", "dht_backup_overdue", "0x60 1x540"),

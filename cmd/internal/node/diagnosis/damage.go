@@ -27,11 +27,13 @@ func isBlockedByDamage(n status.NodeStatus) bool {
 // reportIrreparable names damage that needs an operator. It does so also if the node is not ready for another reason.
 func (s *evaluation) reportIrreparable(node *status.NodeStatus) {
 	if node.Irreparable > 0 {
-		s.addReason("%s has %s that no other node can repair: its log names the file; to salvage the data, see dht join --help",
+		s.addReason("%s has %s that no other node can repair: its log names the file; "+
+			"restart it if that was a read error; to salvage the data, see dht join --help",
 			node.Name, english.Count(node.Irreparable, "damaged replica", "damaged replicas"))
 	}
 
-	const advice = "its log names the file; take a backup, start the nodes that are down or add one, and then replace its disk"
+	const advice = "its log names the file; take a backup, start the nodes that are down or add one, " +
+		"and then restart it; if the damage stays, replace its disk"
 	switch node.FileDamage {
 	case status.DamageBlocksWrites:
 		s.addReason("%s takes no new values, because a damaged file blocks its store: %s", node.Name, advice)
