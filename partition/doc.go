@@ -77,6 +77,8 @@
 //     response, and a fingerprint: a hash of the lines, which tells a retry from another request.
 //   - hidden key: the key under which an intent or a receipt is stored. Clients can neither name nor see it.
 //   - pair: a write and the change of a hidden key, as two entries that every replica stores atomically.
+//   - look: a read-only transaction's question to a primary, whether a key is at rest. The first look also reads the
+//     key, and the second confirms that it has not changed. So the transaction needs no intents.
 //   - barrier: a read's wait for the intent on its key.
 //   - finish: a primary commits or aborts an attempt whose coordinator is gone.
 //
@@ -94,6 +96,9 @@
 //   - host: runs the core with goroutines, clocks and the store. Its pacer throttles background work.
 //   - router: finds the primary for a request, and retries.
 //   - lane: one of the connections between two nodes, so that small messages do not queue behind large ones.
+//   - witness: an empty file whose name says how much of Pebble's manifest or WAL was synced. It tells damage from a
+//     torn write.
+//   - overrun: how much longer than its interval a round of a periodic job takes.
 //
 // What comes back from a request, from the primary up to the client:
 //

@@ -367,6 +367,35 @@ func TestOnlyReplicaRefusesWritesThatDamageWouldHang(t *testing.T) {
 	})
 }
 
+func TestNodeExitsOnlyOnceDamageBlocksItsWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 1, replicas: 3, nodes: 3})
+		defer w.close()
+		exit := make(chan error, 1)
+		w.edit = func(c *Config) { c.Fatal = func(err error) { exit <- err } }
+
+		// Each restart flushes a table of level 0, with records that no other node can replace.
+		disk := w.node(3).disk
+		addTable := func(round, records int) {
+			for i := range records {
+				harness.Must(t, w.node(3).cfg.Store.SetMeta(map[string][]byte{tableKey(i): []byte(incompressibleValue(i))}))
+			}
+			w.kill(3)
+			w.start(3, disk, partition.Incarnation(2+round))
+			time.Sleep(time.Second)
+		}
+		addTable(0, 40)
+		flipBit(t, disk)
+		for round := 1; round < 22 && len(exit) == 0; round++ {
+			addTable(round, 1)
+		}
+
+		if d := w.node(3).cfg.Store.Damage(); len(exit) == 0 || !d.BlocksWrites {
+			t.Errorf("got %d exits, and %+v", len(exit), d)
+		}
+	})
+}
+
 // worldWithDamagedOnlyReplica has its partition on node 1 alone. Node 2 only routes.
 func worldWithDamagedOnlyReplica(t *testing.T) *world {
 	w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 2})

@@ -12,13 +12,13 @@ import (
 func TestDamageToOneNodeCostsNoKey(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)
-	for i, files := range everyFileKind {
-		t.Run(string(files), func(t *testing.T) {
+	for round := range soak.Size(1, len(everyDamageKind)) {
+		t.Run(fmt.Sprint("round ", round), func(t *testing.T) {
 			w := worldWith(seed)
-			r := w.random(fmt.Sprint("damage in ", files))
+			r := w.random(fmt.Sprint("damage ", round))
 			runWorld(t, w, func(f *faults) {
-				for j := range soak.Size(1, len(everyDamageKind)) {
-					kind := everyDamageKind[(i+j)%len(everyDamageKind)]
+				for i, files := range everyFileKind {
+					kind := everyDamageKind[(i+round)%len(everyDamageKind)]
 					f.damageFile(r, oneOf(r, w.names()...), files, kind, oneOf(r, everyNodeState...))
 				}
 			})
