@@ -95,6 +95,16 @@ func openOn(t *testing.T, fs vfs.FS, edit func(*Config)) (h *Host, closeAll func
 	}
 }
 
+// slowDown sets the delay of a disk's syncs, once its host has settled.
+func slowDown(t *testing.T, h *Host, d *disk, delay time.Duration) {
+	t.Helper()
+	if err := write(h, "first"); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(2 * scrubDelay) // the scrub's write would wait for a mutex, which stops simulated time
+	d.delay.Store(int64(delay))
+}
+
 // wantOnly checks that err is want, and none of the errors with another meaning.
 func wantOnly(t *testing.T, err, want error) {
 	t.Helper()

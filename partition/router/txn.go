@@ -16,6 +16,10 @@ import (
 // runningTimeout is how long a primary waits for a coordinator to say that it is still at work.
 const runningTimeout = time.Second
 
+// releaseLag is the least time between a Prepare and the release that cancels it. A primary executes requests
+// concurrently, so a release that follows at once would often overtake its Prepare.
+const releaseLag = 10 * time.Millisecond
+
 // attempts has the attempts that this node coordinates now.
 type attempts struct {
 	mu      sync.Mutex
@@ -35,6 +39,7 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 
 	if len(req.Lines) > 1 {
 		// A step that is cut short would leave intents to their primaries, which finish them only after half a second.
+		// Only the wait for a key ends with the client: see queueContext.
 		s.caller.Context = context.WithoutCancel(ctx)
 	}
 	for i := range req.Lines {
@@ -181,7 +186,35 @@ func (s *Session) call(steps []*txn.Step) error {
 		defer cancel()
 		caller.Context = ctx
 	}
+
+	if steps[0].Wait {
+		ctx, cancel := s.queueContext()
+		defer cancel()
+		caller.Context = ctx
+	}
 	return s.r.call(caller, s.routes, p, &rpc.Steps{Steps: steps})
+}
+
+// queueContext returns the context of a Prepare that may queue for its key, which ends when the client has gone.
+// Otherwise abandoned requests would each take their turn at a hot key, and make the live ones time out too.
+//
+// As after any failed Prepare, the attempt is never decided, and its release takes the Prepare out of the queue. If the
+// release arrives first, the Prepare leaves an intent, which its primary aborts.
+func (s *Session) queueContext() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(s.caller.Context)
+	clientGone := s.retry.Context.Done()
+	lag := time.AfterFunc(releaseLag, func() {
+		select {
+		case <-clientGone:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+
+	return ctx, func() {
+		lag.Stop()
+		cancel()
+	}
 }
 
 // Look sends one frame to each primary.
@@ -196,7 +229,7 @@ func (s *Session) Look(looks []txn.Look) {
 	sendGroups(byPrimary, s.r.cfg.Self, s.look)
 }
 
-// look leaves nothing at the primary, so unlike a step it ends when the client stops waiting.
+// look leaves nothing at the primary, so it ends when the client stops waiting.
 func (s *Session) look(looks []*txn.Look) {
 	req := &rpc.Looks{AreFirst: looks[0].IsFirst(), Looks: looks}
 	err := stepError(s.r.call(s.retry.Caller, s.routes, s.PartitionOf(looks[0].Key), req))
