@@ -8,6 +8,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
 )
 
 // Backlogs
@@ -24,14 +25,38 @@ const (
 
 var errBacklog = fmt.Errorf("%w: a replica is seconds behind with its writes", partition.ErrUnavailable)
 
-// writeQueue names the writes that wait for one node, which may be this one. Large values count apart, because on a thin
-// link one of them takes seconds, and small writes overtake it.
+// writeQueue names the writes of one class that wait for one node, which may be this one.
 type writeQueue struct {
-	node    partition.NodeID
-	isLarge bool
+	node  partition.NodeID
+	class writeClass
 }
 
-func isLargeWrite(bytes int64) bool { return bytes > rpc.MaxBatchedValue }
+// writeClass sets writes apart that must not be refused for each other's backlog. Each class has the same limit, so none
+// can pile up.
+type writeClass struct {
+	// On a thin link a large value takes seconds, and small writes overtake it.
+	isLarge bool
+	// A transaction starts over if any step is refused. Its Prepares would have to find all their primaries without a
+	// backlog at once. And its Decide comes when they have waited through the queue, which is just when that is overdue.
+	step txn.StepKind
+}
+
+// noStep is the step of an operation on a single key.
+const noStep txn.StepKind = 0
+
+// backlogStep returns the step in the class of s. A write with an idempotency key is a Decide, but a refusal costs it no
+// more than any other write.
+func backlogStep(s *txn.Step) txn.StepKind {
+	isSingleWrite := s.Kind == txn.Decide && s.Line.Writes() && len(s.Receipt.Partitions) == 0
+	if isSingleWrite {
+		return noStep
+	}
+	return s.Kind
+}
+
+func (w *inflightOp) class() writeClass {
+	return writeClass{isLarge: w.bytes > rpc.MaxBatchedValue, step: w.step}
+}
 
 // tickBacklogs ages the operations, and finds the queues that have a backlog.
 func (ops *inflightOps) tickBacklogs(core *replica.Node, m *partition.Map) {
@@ -53,7 +78,7 @@ func (ops *inflightOps) tickBacklogs(core *replica.Node, m *partition.Map) {
 		if w.Lock {
 			continue
 		}
-		q := writeQueue{w.Replica, isLargeWrite(w.op.bytes)}
+		q := writeQueue{w.Replica, w.op.class()}
 		bytes[q] += w.op.bytes
 		overdue[q] = overdue[q] || ops.isOverdue(w.op)
 	}
@@ -67,9 +92,9 @@ func (ops *inflightOps) tickBacklogs(core *replica.Node, m *partition.Map) {
 
 func (ops *inflightOps) isOverdue(w *inflightOp) bool { return ops.uptime-w.admittedAt >= backlogAge }
 
-// meetsBacklog reports whether a write of that size would have to wait behind a backlog.
-func (ops *inflightOps) meetsBacklog(p partition.ID, bytes int64) bool {
+// meetsBacklog reports whether a write would add to a backlog of its class.
+func (ops *inflightOps) meetsBacklog(w *inflightOp) bool {
 	return slices.ContainsFunc(ops.backlogged, func(q writeQueue) bool {
-		return q.isLarge == isLargeWrite(bytes) && slices.Contains(ops.backlogMap.Table[p].InSync, q.node)
+		return q.class == w.class() && slices.Contains(ops.backlogMap.Table[w.partition].InSync, q.node)
 	})
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 func TestBacklogOfAFollowerHoldsUpOnlyWritesThatWouldJoinIt(t *testing.T) {
@@ -59,4 +61,86 @@ func TestBacklogOfAFollowerHoldsUpOnlyWritesThatWouldJoinIt(t *testing.T) {
 			t.Error("the follower was dropped, so the test shows nothing")
 		}
 	})
+}
+
+// writeKinds has the ways in which a value reaches a primary. Each leaves its outcome to the test's own checks.
+var writeKinds = map[string]func(context.Context, *Host, txn.Line){
+	"put": func(ctx context.Context, h *Host, l txn.Line) { h.Write(ctx, l.Op) },
+	"put with idempotency key": func(ctx context.Context, h *Host, l txn.Line) {
+		h.Transact(ctx, &txn.Request{IdempotencyKey: string(l.Op.Key), Lines: []txn.Line{l}})
+	},
+	"intent": func(ctx context.Context, h *Host, l txn.Line) {
+		h.Transact(ctx, &txn.Request{Lines: []txn.Line{putLine("anchor", ""), l}})
+	},
+}
+
+func TestAbandonedWritesDoNotPileUpBehindHungDisk(t *testing.T) {
+	for name, send := range writeKinds {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := newDisk(0)
+				h, closeAll := openOn(t, d, func(c *Config) { c.Timeout = time.Minute })
+				defer closeAll()
+				slowDown(t, h, d, 30*time.Second)
+
+				var callers sync.WaitGroup
+				defer callers.Wait()
+				value := string(make([]byte, 512<<10))
+				for i := range 20 {
+					ctx, cancel := context.WithCancel(t.Context())
+					callers.Go(func() { send(ctx, h, putLine(fmt.Sprint("key", i), value)) })
+					time.Sleep(time.Second)
+					cancel()
+				}
+				d.delay.Store(0)
+
+				if held := h.Status().WaitingBytes; held < maxBacklogBytes || held > maxBacklogBytes+1<<20 {
+					t.Errorf("the primary holds %d bytes, want about %d", held, maxBacklogBytes)
+				}
+				if err := write(h, "patient"); err != nil {
+					t.Errorf("a write that outlasts the stall: %v", err)
+				}
+			})
+		})
+	}
+}
+
+// The backlog begins between a transaction's Prepare and its Decide, or before both.
+func TestBacklogOfOtherWritesRestartsNoTransaction(t *testing.T) {
+	for name, send := range writeKinds {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := newDisk(0)
+				h, closeAll := openOn(t, d, func(c *Config) { c.Timeout = txn.Timeout })
+				defer closeAll()
+				slowDown(t, h, d, backlogAge+time.Second)
+
+				var callers sync.WaitGroup
+				transact := func(anchor, other string) {
+					req := &txn.Request{Lines: []txn.Line{putLine(anchor, "1"), putLine(other, "1")}}
+					if _, err := h.Transact(t.Context(), req); err != nil {
+						t.Error(err)
+					}
+				}
+				callers.Go(func() { transact("a", "b") })
+				time.Sleep(tickInterval / 2)
+
+				value := string(make([]byte, 60_000))
+				for i := range maxBacklogBytes/len(value) + 1 {
+					callers.Go(func() { send(t.Context(), h, putLine(fmt.Sprint("key", i), value)) })
+				}
+				time.Sleep(backlogAge + 2*tickInterval)
+
+				if name != "intent" { // a backlog of intents does keep new transactions out
+					callers.Go(func() { transact("c", "d") })
+				}
+				d.delay.Store(0)
+				callers.Wait()
+
+				if retries := h.router.TransactionRetries(); retries != 0 {
+					t.Errorf("transactions were restarted %d times", retries)
+				}
+			})
+		})
+	}
 }

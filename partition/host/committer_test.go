@@ -105,33 +105,6 @@ func TestHungDiskIsAwaitedIfNobodyCanTakeOver(t *testing.T) {
 	})
 }
 
-func TestAbandonedWritesDoNotPileUpBehindHungDisk(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := newDisk(0)
-		h, closeAll := openOn(t, d, func(c *Config) { c.Timeout = time.Minute })
-		defer closeAll()
-		if err := write(h, "first"); err != nil {
-			t.Fatal(err)
-		}
-
-		time.Sleep(2 * scrubDelay) // the scrub's write would wait for a mutex, which stops simulated time
-		d.delay.Store(int64(30 * time.Second))
-		for i := range 20 {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			h.Write(ctx, partition.Op{Kind: partition.OpPut, Key: []byte{'k', byte(i)}, Value: make([]byte, 512<<10)})
-			cancel()
-		}
-		d.delay.Store(0)
-
-		if held := h.Status().WaitingBytes; held > maxBacklogBytes+1<<20 {
-			t.Errorf("the primary holds %d bytes", held)
-		}
-		if err := write(h, "patient"); err != nil {
-			t.Errorf("a write that outlasts the stall: %v", err)
-		}
-	})
-}
-
 func TestStatusReportsLongestBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(0)

@@ -10,6 +10,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
 )
 
 // Limits on in-flight operations, in bytes of keys and values. Above them an operation is refused with
@@ -32,6 +33,7 @@ type inflightOp struct {
 	partition  partition.ID
 	bytes      int64
 	write      bool
+	step       txn.StepKind // see writeClass
 	caller     rpc.Caller
 	admittedAt time.Duration // by inflightOps.uptime
 
@@ -79,16 +81,39 @@ type inflightOps struct {
 // admit returns a new operation with that many bytes of key and value, or an error if it would exceed a limit. The
 // caller passes it to add if the core accepts it.
 func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, write bool) (*inflightOp, error) {
-	size := int64(bytes + inflightOverhead)
-	switch {
-	case ops.partitionBytes[p] > 0 && ops.partitionBytes[p]+size > maxPartitionBytes:
-		return nil, errPartitionFull
-	case ops.bytes > 0 && ops.bytes+size > maxInflightBytes:
-		return nil, errNodeFull
-	case write && ops.meetsBacklog(p, size):
-		return nil, errBacklog
+	w := ops.newOp(caller, p, int64(bytes+inflightOverhead), write)
+	if err := ops.checkLimits(w); err != nil {
+		return nil, err
 	}
-	return ops.newOp(caller, p, size, write), nil
+	return w, nil
+}
+
+// admitStep is admit for a step of a transaction, which has read that many bytes.
+func (ops *inflightOps) admitStep(caller rpc.Caller, s *txn.Step, bytesRead int) (*inflightOp, error) {
+	w := ops.newOp(caller, s.Partition, 0, true)
+	w.step = backlogStep(s)
+	if s.Kind == txn.Resolve || s.Kind == txn.Abort { // they free a key, whose queue may be what fills the limits
+		return w, nil
+	}
+
+	w.bytes = int64(s.Size() + bytesRead + inflightOverhead)
+	if err := ops.checkLimits(w); err != nil {
+		return nil, err
+	}
+	return w, nil
+}
+
+func (ops *inflightOps) checkLimits(w *inflightOp) error {
+	inPartition := ops.partitionBytes[w.partition]
+	switch {
+	case inPartition > 0 && inPartition+w.bytes > maxPartitionBytes:
+		return errPartitionFull
+	case ops.bytes > 0 && ops.bytes+w.bytes > maxInflightBytes:
+		return errNodeFull
+	case w.write && ops.meetsBacklog(w):
+		return errBacklog
+	}
+	return nil
 }
 
 // newOp is admit without the limits.

@@ -317,13 +317,9 @@ func (c *lockedCore) step(
 	now := c.clock()
 	wall := c.wallStamp()
 	err = c.query(func(core *replica.Node) error {
-		if s.Kind == txn.Resolve || s.Kind == txn.Abort { // they free a key, whose queue may be what fills the limits
-			w = c.inflight.newOp(caller, s.Partition, 0, true)
-		} else {
-			w, err = c.inflight.admit(caller, s.Partition, s.Size()+len(lookups.Key.Record.Value), true)
-			if err != nil {
-				return err
-			}
+		w, err = c.inflight.admitStep(caller, s, len(lookups.Key.Record.Value))
+		if err != nil {
+			return err
 		}
 
 		if s.Kind == txn.Prepare {
