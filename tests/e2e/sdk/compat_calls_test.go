@@ -105,10 +105,13 @@ func (c correction) explains(call, today string) bool {
 }
 
 // A job in a queue may hold a Table, and the worker that takes it may have an older or a newer client.
-func TestPicklesPassBetweenPackageServedFileAndLastRelease(t *testing.T) {
+func TestPicklesPassBetweenPackageServedFileAndRecentReleases(t *testing.T) {
 	t.Parallel()
 	releases := releasedClients(t)
-	clients := []string{packagedClients(t), servedClients(t), releases[len(releases)-1].folder}
+	clients := []string{packagedClients(t), servedClients(t)}
+	for _, release := range releases[len(releases)-2:] {
+		clients = append(clients, release.folder)
+	}
 	env := []string{"DHT_ADDR=" + harness.Start(t, "peer1", "--partitions", "4").Address()}
 
 	for _, writer := range clients {
