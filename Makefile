@@ -10,6 +10,7 @@
 # make test-all   all three
 # make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
 # make sim        long random histories, and a crash at every step, in simulated time: SEED=… HISTORIES=… WORLDS=…
+# make score      how many random worlds it takes to catch each planted bug: BUGS="skip fsync,expiry" SEED=…
 # make chaos      kills, freezes and cuts real nodes under traffic, and checks the history: SEED=… TIME=… FLAGS=…
 # make rehearsal  an hour of production in network namespaces, as root: LENGTH=5m for a short one
 # make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
@@ -45,7 +46,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos rehearsal bench bench-peers bench-clients bench-size bench-sessions bench-faults
+.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim score chaos rehearsal bench bench-peers bench-clients bench-size bench-sessions bench-faults
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -178,6 +179,9 @@ sim:
 	$(GO) test -tags=soak -count=1 -run AtRandom -timeout 0 ./cmd/internal/node -seed $(SEED) -worlds $(WORLDS)
 	$(GO) test -tags=soak -count=1 -cpu 2 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
 	$(GO) test -tags=soak -count=16 -cpu 2 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
+
+score:
+	$(GO) -C cmd/internal/node test -tags=failpoints,bench -vet=off -run '^TestScore$$' -timeout 0 -seed $(SEED) -bugs "$(BUGS)"
 
 chaos: build
 	$(GO) test -tags=e2e,soak -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT) $(FLAGS)

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+
+	"pipelinedht/partition/failpoint"
 )
 
 // Raft's own keys in its StableStore.
@@ -52,7 +54,11 @@ func loadBallot(s *Store) (*ballot, error) {
 func (b *ballot) spend(term uint64) error {
 	b.nextTerm.Store(term)
 	number := binary.BigEndian.AppendUint64(nil, term)
-	if err := b.setAll(pair{keyTerm, number}, pair{keyVoteTerm, number}, pair{keyVotedFor, nil}); err != nil {
+	pairs := []pair{{keyTerm, number}, {keyVoteTerm, number}, {keyVotedFor, nil}}
+	if failpoint.On(failpoint.ForgetVote) {
+		pairs = pairs[:1]
+	}
+	if err := b.setAll(pairs...); err != nil {
 		return err
 	}
 

@@ -28,6 +28,8 @@ const (
 	ForgetSums       Rule = "forget sums"        // after a failover, respond to a retried add without its sum
 	DropAnyone       Rule = "drop anyone"        // shrink the in-sync set to one node without a second opinion
 	KeepNothing      Rule = "keep nothing"       // trim a log although a replica is offline
+	SkipFsync        Rule = "skip fsync"         // commit a write without an fsync
+	ForgetVote       Rule = "forget vote"        // store Raft's term without the vote in it
 )
 
 // The rules of transactions, with their invariants in package txn.

@@ -16,6 +16,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
+
+	"pipelinedht/partition/failpoint"
 )
 
 // diskEngine is the engine on Pebble.
@@ -208,6 +210,7 @@ func (d *diskEngine) scan(lower, upper []byte, order Order, f func(k, v []byte) 
 }
 
 func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
+	durable = durable && !failpoint.On(failpoint.SkipFsync)
 	d.written.Add(int64(b.Len()))
 	ops := b.Reader() // before the commit, because a large batch gives its buffer away
 	err := b.Commit(&pebble.WriteOptions{Sync: durable})

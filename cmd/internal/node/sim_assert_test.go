@@ -13,6 +13,11 @@ import (
 	"pipelinedht/partition"
 )
 
+// note logs a line without its position in the source, which sets it apart from the errors.
+func note(t *testing.T, format string, args ...any) {
+	fmt.Fprintf(t.Output(), format+"\n", args...)
+}
+
 // expectAddresses checks where a node shows the peers, by name.
 func (c *cluster) expectAddresses(name string, want map[string]string) {
 	c.t.Helper()

@@ -241,7 +241,7 @@ func (bs *backups) check(members []string) {
 	for _, ch := range []*chain{bs.frequent, bs.rare} {
 		c.eventually(5*time.Minute, "backed up", func() error { return bs.add(ch, members[0]) })
 	}
-	c.t.Logf("%d restore points, %d of them full, and %d that failed; %d changed partitions", bs.points, bs.full, bs.failed, bs.changed)
+	note(c.t, "%d restore points, %d of them full, and %d that failed; %d changed partitions", bs.points, bs.full, bs.failed, bs.changed)
 	if bs.changed == 0 {
 		c.t.Error("no increment has had a change")
 	}

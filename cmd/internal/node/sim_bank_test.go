@@ -72,7 +72,7 @@ func (b *bank) transfer(r *rand.Rand, teller int) {
 	start := time.Now()
 	for sends := 1 + r.IntN(5)/4; sends > 0 && b.w.c.ctx.Err() == nil; time.Sleep(workInterval) {
 		if b.gaveUp[teller] = time.Since(start) > bankRetryLimit; b.gaveUp[teller] {
-			b.w.c.t.Logf("teller %d has had no response for %v", teller, time.Since(start))
+			note(b.w.c.t, "teller %d has had no response for %v", teller, time.Since(start))
 			return
 		}
 		resp, ok := b.send(r, path, lines, headers...)
@@ -117,7 +117,7 @@ func (b *bank) checkUnlockedAudits(members []string) {
 			_, err := c.atomic(members[0], b.auditLines())
 			return errors.Join(errors.New("all audits have locked"), err)
 		}
-		c.t.Logf("%.0f audits since their nodes last started have taken no locks", total)
+		note(c.t, "%.0f audits since their nodes last started have taken no locks", total)
 		return nil
 	})
 }
@@ -176,7 +176,7 @@ func (b *bank) numbers(body string) (all []int) {
 func (b *bank) check(members []string) {
 	c := b.w.c
 	c.t.Helper()
-	c.t.Logf("the bank has had %v requests, %d repeats and %d audits; %d sends failed", b.counts, b.repeats, b.audits, len(b.failed))
+	note(c.t, "the bank has had %v requests, %d repeats and %d audits; %d sends failed", b.counts, b.repeats, b.audits, len(b.failed))
 	c.awaitNoIntents(members...)
 	b.checkUnlockedAudits(members)
 	read := func(key string) int {

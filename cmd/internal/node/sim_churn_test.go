@@ -60,7 +60,7 @@ func (h *churn) run(length time.Duration) {
 			h.c.t.Fatalf("%d joins and leaves in a row refused, after %v; %v; %v", h.refusalsInARow, elapsed, h, h.refused[len(h.refused)-1])
 		}
 	}
-	h.c.t.Log(h)
+	note(h.c.t, "%v", h)
 }
 
 // turn makes some standalone nodes join and some members leave, all at once. Sometimes it then kills a node that has

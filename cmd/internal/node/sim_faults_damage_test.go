@@ -203,7 +203,7 @@ func (f *faults) superviseUntil(name, what string, isDone func() bool) {
 // replaceDisk follows the advice of a node that cannot heal.
 func (f *faults) replaceDisk(name string, cause error) {
 	defer f.timeline.outage("started empty", name)()
-	f.c.t.Logf("%s has given up: %v", name, cause)
+	note(f.c.t, "%s has given up: %v", name, cause)
 	if !strings.Contains(cause.Error(), damageAdvice) {
 		f.c.t.Errorf("%s does not say what to do", name)
 	}

@@ -139,7 +139,7 @@ func (c *cluster) pauseAfter(steps int, coordinator string, req *txn.Request) *p
 func (p *pausedTxn) Send(steps ...*txn.Step) {
 	for _, step := range steps {
 		if p.Cluster.Send(step); step.Err != nil {
-			p.c.t.Logf("step %d: %v", step.Kind, step.Err)
+			note(p.c.t, "step %d: %v", step.Kind, step.Err)
 			continue
 		}
 		if p.stepsLeft--; p.stepsLeft != 0 {

@@ -356,19 +356,19 @@ func (w *workload) finish() (wrong []string) {
 	w.c.t.Helper()
 	w.halt()
 	all, open := w.history.Size()
-	w.c.t.Logf("%d operations, %d of them left open, %d failed", all, open, len(w.failed))
+	note(w.c.t, "%d operations, %d of them left open, %d failed", all, open, len(w.failed))
 	w.c.histories = append(w.c.histories, w.history)
 	for _, mirror := range w.mirrors {
 		if err := w.awaitMirror(mirror); err != nil {
 			wrong = append(wrong, fmt.Sprintf("the mirror differs from what a reader sees: %v", err))
 		}
 		events, resets, problems := mirror.Received()
-		w.c.t.Logf("a watch has received %d events, %d of them resets", events, resets)
+		note(w.c.t, "a watch has received %d events, %d of them resets", events, resets)
 		wrong = append(wrong, problems...)
 	}
 	for _, check := range []func() ([]string, string){w.lock.Check, w.waits.Check} {
 		found, summary := check()
-		w.c.t.Log(summary)
+		note(w.c.t, "%v", summary)
 		wrong = append(wrong, found...)
 	}
 	return wrong

@@ -44,7 +44,7 @@ func TestWorldsAtRandom(t *testing.T) {
 		}
 
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Logf("to run it again: go test -tags=soak ./cmd/internal/node -run WorldsAtRandom -seed=%d -worlds=1 -count=5", seed)
+			note(t, "to run it again: go test -tags=soak ./cmd/internal/node -run WorldsAtRandom -seed=%d -worlds=1 -count=5", seed)
 			runWorld(t, w, nil)
 		})
 	}
@@ -80,9 +80,9 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 	dir := memoryDir(t)
 	result := trial{world: w}
 	defer func() {
-		t.Log("the world: ", w)
+		note(t, "the world: %v", w)
 		if result.observer != nil {
-			t.Log("its faults:", result.timeline)
+			note(t, "its faults:%v", result.timeline)
 		}
 	}()
 	defer reportStandstill(t.Name(), w)()
