@@ -29,8 +29,7 @@ const (
 	// trailingLogs is how many entries are kept after a snapshot. Fewer would do for lagging followers, because a
 	// snapshot is only as large as a dozen changeReplicas entries. But it must exceed what a leader can append while it
 	// is cut off: see bug 697 in package raftfix.
-	trailingLogs   = 128
-	maxUncommitted = trailingLogs / 2
+	trailingLogs = 128
 )
 
 // Config configures a Raft node. A Raft serves one membership of a node in one cluster. Its ID and its directory are
@@ -74,6 +73,15 @@ type Config struct {
 
 	// WrapCommit is optional, and for simulations: see raftfix.Store.
 	WrapCommit func(commit func() error) error
+	// ShortLog is for simulations too. The node takes a snapshot after each command, and keeps only a few entries.
+	ShortLog bool
+}
+
+func (cfg *Config) trailingLogs() uint64 {
+	if cfg.ShortLog {
+		return 8
+	}
+	return trailingLogs
 }
 
 func (cfg *Config) raftConfig() *raft.Config {
@@ -83,7 +91,7 @@ func (cfg *Config) raftConfig() *raft.Config {
 	c.ElectionTimeout = electionTimeout
 	c.LeaderLeaseTimeout = leaderLeaseTimeout
 	c.CommitTimeout = commitTimeout
-	c.TrailingLogs = trailingLogs
+	c.TrailingLogs = cfg.trailingLogs()
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
 	c.Logger = raftfix.NewLogger(cfg.Logger)

@@ -172,7 +172,7 @@ func (r *Raft) enqueue(entry []byte) bool {
 func (r *Raft) shouldAppend(entry []byte) bool {
 	committed := max(r.raft.CommitIndex(), r.raft.AppliedIndex())
 	last := r.raft.LastIndex()
-	if last >= committed+maxUncommitted {
+	if last >= committed+r.cfg.trailingLogs()/2 {
 		return false
 	}
 

@@ -237,8 +237,8 @@ func TestLeaderWaitsWithShortLogWhileQuorumHangs(t *testing.T) {
 		}
 		commitTime.Store(0)
 
-		if uncommitted := leader.raft.LastIndex() - leader.raft.CommitIndex(); uncommitted != maxUncommitted {
-			t.Errorf("%d entries are uncommitted, want %d", uncommitted, maxUncommitted)
+		if uncommitted := leader.raft.LastIndex() - leader.raft.CommitIndex(); uncommitted != trailingLogs/2 {
+			t.Errorf("%d entries are uncommitted, want %d", uncommitted, trailingLogs/2)
 		}
 	})
 }

@@ -15,7 +15,7 @@ import (
 func (r *Raft) compact() {
 	for {
 		applied := r.machine.applied.Next()
-		if r.machine.snapshotBudget.Load() < 0 {
+		if r.machine.snapshotBudget.Load() < 0 || (r.cfg.ShortLog && r.Map() != nil) {
 			r.raft.Snapshot() // Raft logs its error
 		}
 		select {

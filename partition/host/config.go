@@ -60,6 +60,8 @@ type Config struct {
 	// IndexStepDelay is for simulations, which have few keys. If it is not 0, the key index is built and swept a few keys at
 	// a time, with this delay in between.
 	IndexStepDelay time.Duration
+	// ShortLogs is for simulations too. Logs are then trimmed after a few dozen writes.
+	ShortLogs bool
 	// IsBackedUp reports whether the cluster gets incremental backups, for which replicas keep change journals. It must
 	// not before partition.IncrementLevel. Nil: never. It is called from any goroutine.
 	IsBackedUp func() bool

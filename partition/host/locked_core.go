@@ -48,6 +48,11 @@ func newLockedCore(cfg *Config, found []storage.Replica, offset int64, deliver f
 
 	protocol := replica.DefaultConfig(cfg.Self, cfg.Incarnation)
 	protocol.Tombstones = cfg.KeepTombstonesUpTo
+	if cfg.ShortLogs {
+		protocol.LogRecords = 16
+		protocol.MaxChangefeedRecords = 256
+	}
+
 	timeAtStart := func() partition.Time {
 		return partition.Time(cfg.TrustedWallClock().UnixMicro() + offset - ttlOffsetTolerance)
 	}

@@ -135,6 +135,7 @@ type Config struct {
 	Lookup         func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
 	Level          partition.Level                                              // to simulate another release; partition.NewestLevel
 	IndexStepDelay time.Duration                                                // as in host.Config; none
+	ShortLogs      bool                                                         // as in host.Config and fsm.Config
 }
 
 // ErrConfig is returned by Open for a Config that cannot work. Its text says what to do.

@@ -22,13 +22,13 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 		Raft: fsm.Config{
 			Name: n.cfg.Name, Address: n.port.address, Level: n.cfg.Level, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
 			Dir: datadir.RaftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
-			WrapCommit: n.cfg.WrapRaftCommit,
+			WrapCommit: n.cfg.WrapRaftCommit, ShortLog: n.cfg.ShortLogs,
 		},
 		Host: host.Config{
 			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: requestTimeout,
 			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, AdmitChunk: n.capacity.Admits(r.Node), Fatal: n.fail,
 			HasSpareSpace: n.capacity.HasRoomForBackups, IndexRoom: n.capacity.IndexRoom, IndexStepDelay: n.cfg.IndexStepDelay,
-			CPUTime: n.cfg.CPUTime,
+			CPUTime: n.cfg.CPUTime, ShortLogs: n.cfg.ShortLogs,
 		},
 		Net:            transport.Config{Credentials: n.security.Credentials, Dial: n.cfg.Dial, Label: n.cfg.ClusterLabel},
 		Logger:         n.log,
