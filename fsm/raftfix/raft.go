@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -123,14 +124,11 @@ func (r *Raft) LastReply(id raft.ServerID) (at time.Time, lastLog uint64) {
 func (r *Raft) Snapshot() error {
 	r.snapshotLock <- struct{}{}
 	defer func() { <-r.snapshotLock }()
-	done := make(chan error, 1)
-	go func() { done <- r.Raft.Snapshot().Error() }()
-	select {
-	case err := <-done:
-		return err
-	case <-r.transport.closing: // after a failed write to the store, Raft never completes the future
-		return raft.ErrRaftShutdown
-	}
+
+	// After a failed write to the store, Raft never completes the future. It sets this field only in some others.
+	future := r.Raft.Snapshot()
+	reflect.ValueOf(future).Elem().FieldByName("ShutdownCh").Set(reflect.ValueOf(r.transport.closing))
+	return future.Error()
 }
 
 // HandOver starts a leadership transfer to the server, and does not wait for the result. It does nothing and returns

@@ -315,26 +315,28 @@ type fullStore struct{ *raft.InmemStore }
 
 func (fullStore) Set(_, _ []byte) error { return errors.New("no space") }
 
-// After a failed write, Raft never completes the snapshot's future.
+// After a failed write, Raft never completes the snapshot's future. The bubble fails if a goroutine stays behind.
 func TestSnapshotReturnsOnCloseAfterStoreFailure(t *testing.T) {
-	c := startCluster(t, 1)
-	n := c.leader()
-	c.write(n, "1")
-	fatalErr := make(chan error, 1)
-	n.store.fatal = func(err error) { fatalErr <- err }
-	n.store.inner = fullStore{n.store.inner.(*raft.InmemStore)}
-	ended := make(chan error, 1)
-	go func() { ended <- n.Snapshot() }()
-	<-fatalErr
-	c.stop(n.id)
-	select {
-	case err := <-ended:
-		if err == nil {
-			t.Error("the snapshot was taken")
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1)
+		n := c.leader()
+		c.write(n, "1")
+		fatalErr := make(chan error, 1)
+		n.store.fatal = func(err error) { fatalErr <- err }
+		n.store.inner = fullStore{n.store.inner.(*raft.InmemStore)}
+		ended := make(chan error, 1)
+		go func() { ended <- n.Snapshot() }()
+		<-fatalErr
+		c.stop(n.id)
+		select {
+		case err := <-ended:
+			if err == nil {
+				t.Error("the snapshot was taken")
+			}
+		case <-time.After(10 * time.Second):
+			t.Error("the node is closed, and still waits for its snapshot")
 		}
-	case <-time.After(10 * time.Second):
-		t.Error("the node is closed, and still waits for its snapshot")
-	}
+	})
 }
 
 // stalledReader withholds its EOF until release is closed.
