@@ -73,7 +73,7 @@ func (a *apps) withHeldRequest(ctx context.Context, nth int32) context.Context {
 		}
 
 		release := a.load.c.net.hold(appAddress, address)
-		over := a.timeline.begin(incident{what: address + " held during a restore", effect: harmless})
+		over := a.timeline.begin(incident{what: address + " held during a restore", effect: holdsApps})
 		a.load.spawn(func() {
 			time.Sleep(6 * time.Second)
 			release()

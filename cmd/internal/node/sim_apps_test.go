@@ -31,8 +31,7 @@ type apps struct {
 
 var everyApp = []func(*apps){
 	(*apps).useRegisters, (*apps).makeKeysPermanent, (*apps).releaseLocks, (*apps).holdLock, (*apps).compareSettings,
-	(*apps).expireSessions,
-	(*apps).restoreKeys,
+	(*apps).expireSessions, (*apps).restoreKeys, (*apps).followUpdates,
 }
 
 const (
@@ -96,7 +95,12 @@ func (a *apps) complain(failure error, excuses func(*incident) bool) {
 	})
 }
 
-func anyIncident(*incident) bool { return true }
+// delaysSomeReads reports whether an incident may strike one read, and spare another at the same moment.
+func delaysSomeReads(i *incident) bool {
+	return i.isUnrest() || i.effect == holdsApps || i.effect == moves
+}
+
+func delaysWrites(i *incident) bool { return delaysSomeReads(i) || i.effect == slowsDisk }
 
 func (a *apps) dial(ctx context.Context, _, address string) (conn net.Conn, err error) {
 	if address != balancer {
@@ -112,8 +116,12 @@ func (a *apps) dial(ctx context.Context, _, address string) (conn net.Conn, err 
 
 // addresses returns so many addresses of the nodes in turn.
 func (a *apps) addresses(first, count int) (addresses []string) {
+	names := a.world.names()
+	if a.world.churn {
+		names = names[:a.world.onDisk] // only these retire when they leave
+	}
 	for i := range count {
-		addresses = append(addresses, a.world.names()[(first+i)%a.world.nodes]+":1")
+		addresses = append(addresses, names[(first+i)%len(names)]+":1")
 	}
 	return addresses
 }
@@ -218,7 +226,7 @@ func (a *apps) compareSettings() {
 				go func() { reference <- read(plain, deadline/2) }()
 				err := read(c, deadline)
 				if <-reference == nil && err != nil && a.world.retransmissions == 0 { // which strike one read, and spare the other
-					a.complain(fmt.Errorf("a read fails only with %s: %w", name, err), anyIncident)
+					a.complain(fmt.Errorf("a read fails only with %s: %w", name, err), delaysSomeReads)
 				}
 			}
 		})
@@ -238,7 +246,7 @@ func (a *apps) heatKey(c *client.Client) {
 			time.Sleep(time.Duration(i) * length / callers / 4) // the client first sees what is usual
 			for time.Now().Before(end) && a.load.sleep(workInterval) {
 				if _, err := c.Atomic(a.load.c.ctx, writes); err != nil {
-					a.complain(err, anyIncident)
+					a.complain(err, delaysWrites)
 				}
 			}
 		})

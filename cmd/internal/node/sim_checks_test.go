@@ -104,7 +104,7 @@ func (t trial) standsOut(slow *incident) bool {
 	for _, other := range t.timeline.during(slow.span, func(i *incident) bool { return i.effect == slowsDisk && i != slow }) {
 		next = max(next, other.delay)
 	}
-	return slow.effect == slowsDisk && slow.delay >= max(100*time.Millisecond, 6*next)
+	return slow.effect == slowsDisk && t.world.replicas != 2 && slow.delay >= max(100*time.Millisecond, 6*next)
 }
 
 // checkExits checks that a hung disk ends its node if the other disks work, and only then.
@@ -118,7 +118,7 @@ func (t trial) checkExits() error {
 			return i.effect == stallsDisk && max((i.from-stall.from).Abs(), (i.to-stall.to).Abs()) <= 2*maxStallSpread
 		})
 		exited := t.timeline.during(stall.span, func(i *incident) bool { return i.effect == exits && i.hits(stall.nodes[0]) })
-		if len(exited) > 0 && 2*len(together) > t.world.nodes && !t.world.churn {
+		if len(exited) > 0 && 2*len(together) > t.world.nodes {
 			return fmt.Errorf("%s has exited while most disks stalled", stall.nodes)
 		}
 

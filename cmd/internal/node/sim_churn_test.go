@@ -19,7 +19,7 @@ type churn struct {
 	w     *workload
 	f     *faults
 	names []string
-	r     *rand.Rand
+	r     *rand.Rand // of the current turn
 
 	mu                      sync.Mutex
 	joins, leaves, kills    int
@@ -45,9 +45,12 @@ const (
 // run takes turns for about that long.
 func (h *churn) run(length time.Duration) {
 	start := time.Now()
-	nextPause := time.Duration(h.r.Int64N(int64(pauseLength / 2)))
+	turns := h.f.world.random("turns")
+	nextPause := between(turns, 0, pauseLength/2)
 	for time.Since(start) < length {
-		time.Sleep(time.Duration(10+h.r.IntN(40)) * time.Second)
+		time.Sleep(between(turns, time.Second, min(length/4, time.Minute)))
+		h.r = fork(turns)
+		h.f.rushes.strike(fork(turns))
 		h.turn()
 
 		// The pause comes about once an hour, if it fits, because it keeps joins and leaves from their turns.
@@ -82,7 +85,7 @@ func (h *churn) turn() {
 		case n == nil:
 		case alone:
 			joining = append(joining, name)
-		case len(staying) > minMembers:
+		case len(staying) > minMembers && !(h.f.world.apps && name == "n1"): // some applications know no other address
 			staying = slices.DeleteFunc(staying, func(other string) bool { return other == name })
 			wg.Go(func() { h.record(n, h.leave(n)) })
 		}
@@ -92,7 +95,7 @@ func (h *churn) turn() {
 		// The targets are only nodes that stay. Through a leaver, the joiner would later merge that node's stale
 		// replicas, and resurrect deleted keys.
 		using = append(using, name)
-		n, targets, keys := h.c.node(name), h.shuffled(staying), []string{h.w.key(h.r), h.w.key(h.r)}
+		n, targets, keys := h.c.node(name), shuffled(h.r, staying), []string{h.w.key(h.r), h.w.key(h.r)}
 		wg.Go(func() { h.record(n, h.join(n, targets, keys)) })
 	}
 
@@ -108,12 +111,6 @@ func (h *churn) turn() {
 		h.copyMember()
 	}
 	h.w.use(h.c.members(h.w.main))
-}
-
-func (h *churn) shuffled(names []string) []string {
-	names = slices.Clone(names)
-	h.r.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
-	return names
 }
 
 // record counts the result of a join or leave. At a node that was killed, any result is fine.
@@ -139,6 +136,7 @@ func (h *churn) record(n *Node, err error) {
 // join writes a key to n, and changes two keys of the workload there, which may take effect with the join.
 // Then n joins the first member that responds.
 func (h *churn) join(n *Node, members, registers []string) error {
+	defer h.f.timeline.begin(incident{what: "joins", nodes: []string{n.cfg.Name}, effect: moves})()
 	h.mu.Lock()
 	own := fmt.Sprintf("own-%s-%d", n.cfg.Name, h.joins)
 	h.mu.Unlock()
@@ -159,6 +157,7 @@ func (h *churn) join(n *Node, members, registers []string) error {
 }
 
 func (h *churn) leave(n *Node) error {
+	defer h.f.timeline.begin(incident{what: "leaves", nodes: []string{n.cfg.Name}, effect: moves})()
 	ctx, cancel := timeout(10 * time.Minute)
 	defer cancel()
 	err := n.Leave(ctx, false)
@@ -190,6 +189,7 @@ func (h *churn) lose() {
 	}
 	h.c.awaitOneMap(members)
 	h.c.awaitVoters(members)
+	defer h.f.timeline.outage("lost", victim)()
 	if h.rejoins <= h.kills {
 		h.restartEmpty(victim)
 		return
@@ -198,9 +198,9 @@ func (h *churn) lose() {
 	h.c.crash(victim)
 	h.kills++
 	over()
-	time.Sleep(time.Duration(h.r.IntN(60)) * time.Second)
+	time.Sleep(time.Duration(h.r.IntN(30)) * time.Second)
 	n := h.c.open(victim)
-	h.record(n, h.join(n, h.shuffled(slices.Delete(members, i, i+1)), []string{h.w.key(h.r), h.w.key(h.r)}))
+	h.record(n, h.join(n, shuffled(h.r, slices.Delete(members, i, i+1)), []string{h.w.key(h.r), h.w.key(h.r)}))
 }
 
 // restartEmpty restarts a member that has no disk, half of the time cut off from the others.
@@ -221,7 +221,7 @@ func (h *churn) restartEmpty(name string) {
 func (h *churn) copyMember() {
 	defer h.f.pause()()
 	h.c.awaitDone(h.names)
-	members := h.shuffled(h.c.members(h.w.main))
+	members := shuffled(h.r, h.c.members(h.w.main))
 	i := slices.IndexFunc(members, func(name string) bool { return slices.Contains(h.f.machines.names, name) })
 	if i < 0 {
 		return
@@ -234,6 +234,7 @@ func (h *churn) copyMember() {
 	h.c.awaitOneMap(members)
 	h.c.awaitVoters(members)
 	h.copies++
+	defer h.f.timeline.outage("copied", members[i])()
 	if err := h.w.runCopy(h.f.machines, members[i]); err != nil {
 		h.c.t.Fatal(err)
 	}
@@ -245,7 +246,7 @@ func (h *churn) pauseMember() bool {
 	over := sync.OnceFunc(h.f.pause())
 	defer over()
 	h.c.awaitDone(h.names)
-	members := h.shuffled(h.c.members(h.w.main))
+	members := shuffled(h.r, h.c.members(h.w.main))
 	victim, other := members[0], members[1]
 	h.c.awaitReady(h.c.node(victim))
 	if len(h.c.node(victim).Ring().Peers) > len(members) {
@@ -256,6 +257,7 @@ func (h *churn) pauseMember() bool {
 	h.f.machines.take([]string{victim}) // a restart would end the pause
 	defer h.f.machines.release(victim)
 	h.pauses++
+	defer h.f.timeline.outage("paused", victim)()
 	h.c.pauseWithAddInBacklog(victim, other, fmt.Sprint("paused/", h.pauses), over)
 	return true
 }

@@ -34,6 +34,9 @@ type cluster struct {
 	nodes     map[string]*Node
 	// partitions is Config.Partitions of new nodes.
 	partitions int
+	// replicas and shortLogs are those of their Config too.
+	replicas  int
+	shortLogs bool
 	// indexStepDelay is their Config.IndexStepDelay.
 	indexStepDelay time.Duration
 	// zones has the names of the nodes in each zone. Other nodes have none.
@@ -146,6 +149,8 @@ func (c *cluster) config(name string) Config {
 		Zone:           zone,
 		Listener:       station,
 		Partitions:     c.partitions,
+		Replicas:       c.replicas,
+		ShortLogs:      c.shortLogs,
 		IndexStepDelay: c.indexStepDelay,
 		Logger:         c.log,
 		Dial:           station.dial,

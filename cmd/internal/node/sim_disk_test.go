@@ -20,6 +20,8 @@ type device struct {
 	burstTime          atomic.Int64 // the least that an fsync takes during a burst; else 0
 	stalled            atomic.Pointer[diskStall]
 	flaw               atomic.Pointer[flaw] // nil if all files are whole
+	freeBytes          atomic.Uint64        // 0: the file system does not tell
+	survivors          vfs.CrashCloneCfg    // what a crash leaves of the unsynced bytes
 }
 
 type diskStall struct {
@@ -105,9 +107,10 @@ func (d *disk) syncWALs() error {
 // survivingFiles returns what is left of the store after cutPower.
 func (d *disk) survivingFiles() *vfs.MemFS {
 	for wal := range d.wals.Range {
+		wal.(*walFile).tear(d.survivors.UnsyncedDataPercent)
 		wal.(*walFile).settle()
 	}
-	return d.files.CrashClone(vfs.CrashCloneCfg{})
+	return d.files.CrashClone(d.survivors)
 }
 
 func (d *disk) fs() vfs.FS {
@@ -144,6 +147,13 @@ func (s slowFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.Fi
 func (s slowFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	f, err := s.FS.Open(name, o...)
 	return s.wrap(f, false), err
+}
+
+func (s slowFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
+	if free := s.disk.freeBytes.Load(); free > 0 {
+		return vfs.DiskUsage{AvailBytes: free, TotalBytes: 100 << 30}, nil
+	}
+	return s.FS.GetDiskUsage(path)
 }
 
 func (s slowFS) wrap(f vfs.File, writesWAL bool) vfs.File {
@@ -218,6 +228,14 @@ func (f *walFile) finishSync() {
 		f.File.Write(f.pending.Next(f.syncing))
 		f.syncing = 0
 	}
+}
+
+// tear lets the first of the bytes that are not durable reach the disk all the same.
+func (f *walFile) tear(percent int) {
+	f.mu.Lock()
+	f.syncing = f.pending.Len() * percent / 100
+	f.mu.Unlock()
+	f.finishSync()
 }
 
 // settle fixes the file's content for good.

@@ -38,9 +38,6 @@ const (
 
 func hasFixedDisks(w *world) bool { return hasDisks(w) && !w.churn }
 
-// branchOf returns a source for draws that depend on the cluster's state. It takes one number from r, whatever follows.
-func branchOf(r *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(r.Uint64(), 0)) }
-
 // failReads fails all reads for a moment, on one node or on all at once.
 func (f *faults) failReads(r *rand.Rand) {
 	all := f.machines.names
@@ -79,7 +76,6 @@ func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
 // damageSomeFile damages one file of one node. P17 holds while the other replicas are whole, so no other fault may end a
 // node meanwhile.
 func (f *faults) damageSomeFile(r *rand.Rand) {
-	r = branchOf(r)
 	names := f.world.names()
 	taken := f.machines.take(names)
 	for _, name := range taken {
@@ -105,7 +101,7 @@ func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind dama
 	f.awaitRedundancy(name)
 
 	var damaged *flaw
-	place := branchOf(r)
+	place := fork(r)
 	damage := func() { damaged = f.machines.damage(place, name, files, kind) }
 	if state == whileRunning {
 		damage()

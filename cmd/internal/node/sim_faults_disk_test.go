@@ -43,12 +43,26 @@ func (f *faults) slowDisk(name string, fsync time.Duration) (heal func()) {
 	}
 }
 
+// fillDisk lets another program take nearly all free space of one disk.
+func (f *faults) fillDisk(r *rand.Rand) {
+	const nearlyNone, plenty = 1 << 20, 50 << 30
+	name := oneOf(r, f.machines.names...)
+	free := &f.machines.disk(name).freeBytes
+	if free.Swap(nearlyNone) == nearlyNone {
+		return
+	}
+
+	defer f.timeline.outage("disk full", name)()
+	defer free.Store(plenty)
+	f.last(r)
+}
+
 // maxStallSpread is there because shared storage does not leave all machines at once, nor return to them.
 const maxStallSpread = 2 * time.Second
 
 // stallSomeDisks lets disks hang for up to a minute, or at times only Raft's file on them.
 func (f *faults) stallSomeDisks(r *rand.Rand) {
-	length := between(r, time.Second, time.Minute)
+	length := between(r, time.Second, min(4*f.world.longestFault, time.Minute))
 	scope := oneOf(r, wholeDisk, wholeDisk, wholeDisk, raftFile)
 	spread := oneOf(r, time.Millisecond, maxStallSpread)
 

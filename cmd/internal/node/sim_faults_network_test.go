@@ -27,10 +27,8 @@ func (f *faults) separate(r *rand.Rand, a, b string) (how string, heal func()) {
 
 // split keeps two members apart.
 func (f *faults) split(r *rand.Rand) {
-	a, b := f.member(r), f.member(r)
-	if a == b {
-		return
-	}
+	members := f.members(r)
+	a, b := members[0], members[1]
 
 	how, heal := f.separate(r, a+":1", b+":1")
 	defer heal()
@@ -65,10 +63,8 @@ func (f *faults) firewall(r *rand.Rand) {
 
 // slowLink delays what one member sends another one.
 func (f *faults) slowLink(r *rand.Rand) {
-	a, b := f.member(r), f.member(r)
-	if a == b {
-		return
-	}
+	members := f.members(r)
+	a, b := members[0], members[1]
 
 	delay := between(r, time.Millisecond, 500*time.Millisecond)
 	defer f.c.net.delay(a+":1", b+":1", delay)()
@@ -92,6 +88,6 @@ func (f *faults) holdApps(r *rand.Rand) {
 	for _, way := range oneOf(r, []route{there}, []route{back}, []route{there, back}) {
 		defer f.c.net.hold(way.from, way.to)()
 	}
-	defer f.timeline.begin(incident{what: "held for the applications", nodes: []string{name}, effect: harmless})()
+	defer f.timeline.begin(incident{what: "held for the applications", nodes: []string{name}, effect: holdsApps})()
 	f.last(r)
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"math/rand/v2"
 	"slices"
+	"time"
 )
 
 // stopOne stops one node or two as SIGTERM does.
@@ -14,7 +15,7 @@ func (f *faults) killOne(r *rand.Rand) { f.kill(r, f.some(r)...) }
 // killLeader kills Raft's leader, if it has a disk.
 func (f *faults) killLeader(r *rand.Rand) {
 	if leader := f.leader(); slices.Contains(f.machines.names, leader) {
-		f.restart(r, "killed as leader", []string{leader}, f.machines.killOrPowerOff(r))
+		f.restart(r, "killed as leader", []string{leader}, f.crash(r))
 	}
 }
 
@@ -37,16 +38,50 @@ func (f *faults) stopZone(r *rand.Rand) {
 func (f *faults) killAll(r *rand.Rand) { f.kill(r, f.machines.names...) }
 
 func (f *faults) kill(r *rand.Rand, victims ...string) {
-	f.restart(r, "killed", victims, f.machines.killOrPowerOff(r))
+	f.restart(r, "killed", victims, f.crash(r))
+}
+
+// crash returns a function that kills nodes or cuts their power, and checks the votes that they have stored.
+func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name string)) {
+	end := f.machines.killOrPowerOff(r)
+	return func(names []string) func(string) {
+		for _, name := range names {
+			defer f.machines.noteVote(name)()
+		}
+		return end(names)
+	}
+}
+
+// restartInTurn restarts one node after the other, as an operator does.
+func (f *faults) restartInTurn(r *rand.Rand) {
+	for _, name := range shuffled(r, f.machines.names) {
+		over := f.timeline.outage("restarted in turn", name)
+		f.machines.stop([]string{name})(name)
+		over()
+
+		for f.c.client(name).CheckReady() != nil {
+			if !f.wait(attemptInterval) {
+				return
+			}
+		}
+		f.rushes.strike(fork(r))
+	}
+}
+
+// upgrade restarts the nodes beside the other faults, so that the feature level rises.
+func (f *faults) upgrade(r *rand.Rand) {
+	if f.sleep(r, f.world.calm, f.world.calm+f.world.length/4) {
+		f.restartInTurn(r)
+	}
 }
 
 // restart ends nodes that have disks, and starts them again in any order.
 func (f *faults) restart(r *rand.Rand, what string, victims []string, end func(names []string) (start func(name string))) {
 	defer f.timeline.outage(what, victims...)()
 	start := end(victims)
-	for _, i := range r.Perm(len(victims)) {
-		f.last(r)
-		start(victims[i])
+	for _, name := range shuffled(r, victims) {
+		f.sleep(r, 10*time.Millisecond, 2*f.world.longestFault/time.Duration(1+len(victims)))
+		start(name)
 	}
 }
 

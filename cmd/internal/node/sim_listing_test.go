@@ -305,7 +305,7 @@ func (t *tree) checkPageLocked(q treeQuery, body string, allowed map[string]bool
 func (t *tree) check() {
 	test := t.w.c.t
 	test.Helper()
-	test.Logf("%d listings and counts compared with the model", t.checked)
+	note(test, "%d listings and counts compared with the model", t.checked)
 	if t.checked == 0 {
 		test.Error("no listing has succeeded")
 	}

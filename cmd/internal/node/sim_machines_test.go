@@ -52,9 +52,9 @@ func startMachines(c *cluster, dir string, names ...string) *machines {
 	return m
 }
 
-func (m *machines) openAll() {
+func (m *machines) openAll(options ...func(*Config)) {
 	for _, name := range m.names {
-		m.open(name)
+		m.open(name, options...)
 		m.c.awaitReady(m.c.node(name))
 	}
 }
@@ -226,6 +226,12 @@ func (m *machines) take(names []string) []string {
 		}
 	}
 	return taken
+}
+
+func (m *machines) isTaken(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.down[name]
 }
 
 func (m *machines) release(name string) {

@@ -63,7 +63,7 @@ func (o *observer) start(world *world) {
 			method, key := oneOf(r, "GET", "PUT", "PUT"), oneOf(r, keys...)
 			lag := between(r, 0, interval*time.Duration(len(names)))
 			return func() {
-				if w.sleep(lag) {
+				if w.sleep(lag) && !w.isOutside(name) {
 					o.call(name, method, key)
 				}
 			}
@@ -73,7 +73,7 @@ func (o *observer) start(world *world) {
 	w.spawn(func() { o.pollStatus(world.random("status")) })
 }
 
-// await repeats an attempt until it succeeds, or the workload halts.
+// await repeats an attempt until it succeeds, the node is outside the cluster, or the workload halts.
 func (o *observer) await(what, via string, attempt func() error) wait {
 	result := wait{what: what, via: via}
 	result.from = o.timeline.now()
@@ -82,7 +82,7 @@ func (o *observer) await(what, via string, attempt func() error) wait {
 		if err != nil && o.w.ctx.Err() == nil {
 			result.err = err
 		}
-		if err == nil || !o.w.sleep(attemptInterval) {
+		if err == nil || o.w.isOutside(via) || !o.w.sleep(attemptInterval) {
 			result.to = o.timeline.now()
 			return result
 		}
@@ -102,7 +102,7 @@ func (o *observer) call(via, method, key string) {
 
 func (o *observer) pollReady(name string) {
 	for o.w.sleep(time.Second) {
-		result := o.await("/readyz", name, o.w.c.client(name).CheckReady)
+		result := o.await("/readyz", name, func() error { return o.checkReady(name) })
 		if result.err != nil {
 			o.mu.Lock()
 			o.unready = append(o.unready, result)
@@ -111,10 +111,20 @@ func (o *observer) pollReady(name string) {
 	}
 }
 
+// checkReady excuses a node that is changing its cluster.
+func (o *observer) checkReady(name string) error {
+	if n := o.w.c.node(name); n != nil {
+		if s := n.state.Get(); s.Join != nil || s.Merge != nil || s.Leave != nil {
+			return nil
+		}
+	}
+	return o.w.c.client(name).CheckReady()
+}
+
 func (o *observer) pollStatus(r *rand.Rand) {
 	for o.w.sleep(statusInterval) {
 		n, _ := o.w.pick(r)
-		if n == nil || n.Ring() == nil {
+		if n == nil || n.Ring() == nil || o.w.isOutside(n.cfg.Name) {
 			continue
 		}
 
@@ -123,7 +133,7 @@ func (o *observer) pollStatus(r *rand.Rand) {
 			sample.epochs += row.Epoch
 		}
 		resp, _ := o.w.c.client(n.cfg.Name).DoContext(o.w.ctx, "GET", "/dht/status", nil, "Accept", "application/json")
-		if json.Unmarshal([]byte(resp.Body), &sample.Status) != nil || sample.Health == "" { // the node has just ended
+		if json.Unmarshal([]byte(resp.Body), &sample.Status) != nil || sample.Health == "" || o.w.isOutside(n.cfg.Name) { // it has just ended, or left
 			continue
 		}
 

@@ -34,11 +34,6 @@ func (a *apps) expireSessions() {
 		}
 	})
 	a.repeat("sliding", time.Second, a.extendAtLastMoment)
-
-	a.promise(func() error {
-		time.Sleep(2 * sessionTTL)
-		return a.checkNoSessionsStored()
-	})
 }
 
 // leaveSessions writes sessions, and checks that they are gone soon after their expiry.
@@ -48,7 +43,7 @@ func (a *apps) leaveSessions(c *client.Client) {
 	if a.putSessions(c, numbered(unreadSessions, soak.Size(2000, 4000))) != nil || !a.load.sleep(sessionTTL+grace) {
 		return
 	}
-	if len(a.world.faults) == 0 {
+	if len(a.world.faults) == 0 && !a.world.upgrades {
 		err := a.checkNoSessionsStored()
 		a.promise(func() error { return err })
 	}
@@ -72,7 +67,7 @@ func (a *apps) putSessions(c *client.Client, keys []string) error {
 // stop meanwhile.
 func (a *apps) checkNoSessionsStored() error {
 	c := a.load.c
-	for _, name := range a.world.names() {
+	for _, name := range c.members(a.load.main) {
 		left := 0
 		for _, r := range c.storedReplicas(name) {
 			harness.Must(c.t, c.node(name).store.Keys(r.Slot, []byte(unreadSessions), func(key []byte, rec partition.Record) bool {

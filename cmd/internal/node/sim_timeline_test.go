@@ -38,6 +38,8 @@ type effect int
 
 const (
 	harmless   effect = iota // no client or status may notice
+	holdsApps                // only the applications may
+	moves                    // they join or leave, so partitions change hands
 	slowsDisk                // they work, at the disk's speed
 	disturbs                 // they work, but may lose roles
 	stallsDisk               // they do not work
@@ -50,7 +52,7 @@ func (i *incident) isOutage() bool {
 	return i.effect == stallsDisk || i.effect == stallsRaft || i.effect == stops
 }
 func (i *incident) isUnrest() bool        { return i.isOutage() || i.effect == disturbs }
-func (i *incident) isFault() bool         { return i.effect != harmless }
+func (i *incident) isFault() bool         { return i.effect != harmless && i.effect != holdsApps }
 func (i *incident) hits(node string) bool { return slices.Contains(i.nodes, node) }
 
 func (tl *timeline) now() time.Duration { return time.Since(tl.start) }

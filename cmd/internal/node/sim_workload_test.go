@@ -144,6 +144,22 @@ func (w *workload) pick(r *rand.Rand) (n *Node, stay context.Context) {
 	return w.c.node(one.name), one.stay
 }
 
+// runningMembers returns the nodes that run, and are in the workload's cluster.
+func (w *workload) runningMembers() (nodes []*Node) {
+	for _, name := range w.c.members(w.main) {
+		if n := w.c.node(name); n != nil {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
+}
+
+// isOutside reports whether a node runs outside the workload's cluster, and may do so.
+func (w *workload) isOutside(name string) bool {
+	n := w.c.node(name)
+	return n != nil && w.record(n).away()
+}
+
 // next waits for up to longest, and reports whether to go on.
 func (w *workload) next(r *rand.Rand, longest time.Duration) bool {
 	return w.sleep(between(r, 0, longest))

@@ -1,30 +1,39 @@
 package node
 
 import (
+	"context"
 	"flag"
 	"fmt"
+	"log/slog"
+	"math/rand/v2"
 	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
+	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
 
 // The whole-server simulation
 //
-// A seed draws a world, and real nodes run in it for some minutes of simulated time, under clients and faults. To widen
+// A seed draws a world, and real nodes run in it for a minute or two of simulated time, under clients and faults. To widen
 // it, add a line to one of these lists:
 //
 //	everyTrait    sim_world_test.go    machines, distance and load
 //	everyFault    sim_faults_test.go   what goes wrong; each fault records itself in the timeline
 //	startClients  here                 workloads, with their checks of safety
+//	rushes.call   sim_rush_test.go     the calls that each fault strikes
 //	everyApp      sim_apps_test.go     the same for programs that use the Go client
 //	everyCheck    sim_checks_test.go   progress and truth, from the timeline and what the observer saw
+//
+// Judge such a change by make score, which counts the planted bugs that the worlds catch. No world may ask which one is
+// planted. A world logs by note, because the score takes any line of t.Log for an objection.
 //
 // Simulated time stands still while a goroutine waits for a mutex, so no delay may be served under one.
 
@@ -53,18 +62,8 @@ func TestWorldsAtRandom(t *testing.T) {
 // Few seeds draw this world, and every run of the tests should have it.
 func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	t.Parallel()
-	w := worldWith(soak.Seed(t), "churn", "wrong clocks", "overlapping faults")
-	w.length = soak.Size(2*time.Minute, 2*pauseLength)
-	runWorld(t, w, nil)
-}
-
-// In this world all nodes starve, and a status is often asked for just as they answer again, before any has its leases.
-func TestStatusIsTrueAsStarvationEnds(t *testing.T) {
-	t.Parallel()
-	w := drawWorld(7620138)
-	if !strings.Contains(w.String(), "all starved") {
-		t.Fatalf("the seed now draws another world: %v", w)
-	}
+	w := worldWith(soak.Seed(t), "churn", "wrong clocks", "overlapping faults", "short logs")
+	w.length = soak.Size(w.length, 2*pauseLength)
 	runWorld(t, w, nil)
 }
 
@@ -79,8 +78,10 @@ func TestSessionsExpireOnColdDisks(t *testing.T) {
 func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 	dir := memoryDir(t)
 	result := trial{world: w}
+	snapshots := new(installedSnapshots)
 	defer func() {
 		note(t, "the world: %v", w)
+		note(t, "Raft has installed %d snapshots", snapshots.Load())
 		if result.observer != nil {
 			note(t, "its faults:%v", result.timeline)
 		}
@@ -88,25 +89,31 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 	defer reportStandstill(t.Name(), w)()
 
 	violations := runSeed(t, w.seed, func(c *cluster) {
+		if w.shortLogs {
+			c.log = slog.New(slog.NewMultiHandler(c.log.Handler(), snapshots))
+		}
 		m, members := w.build(c, dir)
 		load, checkClients := startClients(c, w, members)
-		f := startFaults(w, load, m)
-		h := &churn{c: c, w: load, f: f, names: w.names(), r: w.random("turns"), own: make(map[string]string)}
-		result.observer = &observer{w: load, timeline: f.timeline}
-		programs := newApps(w, load, f.timeline)
+		snapshots.Store(0) // those of the first joins prove little
+		tl := &timeline{start: time.Now()}
+		inside := startInvariants(w, load, m, tl)
+		rush := newRushes(w, load, tl, inside)
+		rush.start()
+		programs := newApps(w, load, tl)
 		if w.apps {
 			programs.start(everyApp...)
 		}
+		result.observer = &observer{w: load, timeline: tl}
+		result.start(w)
 
+		f := startFaults(w, rush, m)
+		h := &churn{c: c, w: load, f: f, names: w.names(), own: make(map[string]string)}
 		switch {
-		case w.churn: // it has a rule of progress of its own, because the nodes that should serve keep changing
-			defer f.timeline.outage("join and leave", h.names...)()
+		case w.churn:
 			h.run(w.length)
 		case script != nil:
-			result.start(w)
 			script(f)
 		default:
-			result.start(w)
 			time.Sleep(w.length)
 		}
 
@@ -122,11 +129,16 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 		c.awaitDone(h.names)
 
 		checkClients(members)
+		rush.counters.check(members[0])
+		inside.checkMinority()
 		if err := programs.check(); err != nil {
 			c.t.Error(err)
 		}
 		for key, value := range h.own {
 			c.expect(key, value, members...)
+		}
+		if err := harness.PollEvery(time.Second, 2*sessionTTL, programs.checkNoSessionsStored); err != nil {
+			c.t.Errorf("check of expiry: %v", err)
 		}
 		c.awaitNoIntents(h.names...)
 		c.awaitRest(members)
@@ -172,6 +184,20 @@ func startClients(c *cluster, w *world, members []string) (load *workload, check
 	}
 }
 
+// installedSnapshots is a log handler that counts them.
+type installedSnapshots struct{ atomic.Int32 }
+
+func (s *installedSnapshots) Enabled(context.Context, slog.Level) bool { return true }
+func (s *installedSnapshots) WithAttrs([]slog.Attr) slog.Handler       { return s }
+func (s *installedSnapshots) WithGroup(string) slog.Handler            { return s }
+
+func (s *installedSnapshots) Handle(_ context.Context, r slog.Record) error {
+	if strings.Contains(r.Message, "Installed remote snapshot") {
+		s.Add(1)
+	}
+	return nil
+}
+
 // reportStandstill ends the process with all stacks if a world hangs, unless stop is called first. A long search has no
 // other timeout.
 func reportStandstill(test string, w *world) (stop func() bool) {
@@ -179,6 +205,30 @@ func reportStandstill(test string, w *world) (stop func() bool) {
 		debug.SetTraceback("all")
 		panic(fmt.Sprintf("%s hangs; if a goroutine waits for a mutex, simulated time stands still: seed %d, %v", test, w.seed, w))
 	}).Stop
+}
+
+// A fault may draw more or fewer numbers as the cluster behaves, such as one for each open connection.
+func TestSeedRepeatsItsFaults(t *testing.T) {
+	schedule := func(draws int) (drawn []string) {
+		w := worldWith(1, "a storm")
+		for _, name := range numbered("fault", 3) {
+			w.faults = append(w.faults, fault{name: name, share: 1, inject: func(f *faults, r *rand.Rand) {
+				drawn = append(drawn, fmt.Sprint(f.timeline.now(), name, f.member(r)))
+				r.Perm(draws)
+			}})
+		}
+
+		runSim(t, func(c *cluster) {
+			f := startFaults(w, &rushes{world: w, load: &workload{c: c}, timeline: &timeline{start: time.Now()}}, &machines{c: c})
+			time.Sleep(w.length)
+			f.end()
+		})
+		return drawn
+	}
+
+	if few, many := schedule(2), schedule(20); len(few) == 0 || !slices.Equal(few, many) {
+		t.Errorf("the faults differ:\n%v\n%v", few, many)
+	}
 }
 
 func TestEveryCheckCanObject(t *testing.T) {

@@ -1,0 +1,178 @@
+package node
+
+import (
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/fsm"
+	"pipelinedht/fsm/raftfix"
+	"pipelinedht/partition"
+	"pipelinedht/tests/harness"
+)
+
+// invariants looks into the nodes. Replication hides most bugs from clients until a second fault comes at the right
+// moment, but the stores and the map show them at once.
+type invariants struct {
+	world    *world
+	load     *workload
+	machines *machines
+	timeline *timeline
+
+	mu           sync.Mutex
+	acknowledged map[string]int // the highest sum of each counter
+	latest       *partition.Map
+	lone         []loneReplica
+	changed      func(before, after *partition.Map) // may be nil
+}
+
+// loneReplica is a change of the map that has left one replica in sync.
+type loneReplica struct {
+	at      time.Duration
+	stays   string
+	dropped []string
+}
+
+func rowOf(m *partition.Map, key string) partition.Row {
+	return m.Table[partition.Of([]byte(key), len(m.Table))]
+}
+
+// startInvariants follows the map at each node, until the workload halts.
+func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invariants {
+	v := &invariants{world: w, load: load, machines: m, timeline: tl, acknowledged: make(map[string]int)}
+	v.latest = load.runningMembers()[0].Ring()
+	for _, name := range w.names() {
+		load.spawn(func() {
+			for load.sleep(workInterval) {
+				if n := load.c.node(name); n != nil {
+					_, _ = n.membership().Raft.WaitFor(load.ctx, v.seeMap) // it ends with the membership
+				}
+			}
+		})
+	}
+	return v
+}
+
+// onChange sets a function that gets each change of the map, as soon as any node has applied it. It must not block.
+func (v *invariants) onChange(f func(before, after *partition.Map)) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.changed = f
+}
+
+func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if m.Cluster != v.load.main || m.Version <= v.latest.Version {
+		return false
+	}
+
+	for p, row := range m.Table {
+		if before := v.latest.Table[p].InSync; len(row.InSync) == 1 && len(before) > 1 && len(row.Target) > 2 {
+			lone := loneReplica{at: v.timeline.now()}
+			for _, id := range before {
+				if peer, _ := v.latest.Peer(id); id == row.Primary {
+					lone.stays = peer.Name
+				} else {
+					lone.dropped = append(lone.dropped, peer.Name)
+				}
+			}
+			v.lone = append(v.lone, lone)
+		}
+	}
+
+	if v.changed != nil {
+		v.changed(v.latest, m)
+	}
+	v.latest = m
+	v.checkStoredLocked(v.acknowledged)
+	return false
+}
+
+// acknowledge takes in the sums that a write has just returned.
+func (v *invariants) acknowledge(sums map[string]int) {
+	for _, n := range v.load.runningMembers() {
+		if m := n.membership().Raft.Map(); m != nil {
+			v.seeMap(m)
+		}
+	}
+
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for key, sum := range sums {
+		v.acknowledged[key] = max(v.acknowledged[key], sum)
+	}
+	v.checkStoredLocked(sums)
+}
+
+// checkStoredLocked checks that each in-sync replica has what was acknowledged.
+func (v *invariants) checkStoredLocked(sums map[string]int) {
+	t := v.load.c.t
+	if len(sums) == 0 || !v.world.hasPlainReads() || t.Failed() {
+		return
+	}
+
+	for _, n := range v.load.runningMembers() {
+		if n.ctx.Err() != nil || v.machines.isTaken(n.cfg.Name) { // its store may be closed
+			continue
+		}
+
+		record := n.membership().Record
+		replicas, _ := n.store.Replicas(record.Generation) // a store that has failed ends its node
+		for _, r := range replicas {
+			for key, want := range sums {
+				if partition.Of([]byte(key), len(v.latest.Table)) != r.Partition || !slices.Contains(rowOf(v.latest, key).InSync, record.Node) {
+					continue
+				}
+
+				stored, _, closer, err := n.store.Get(r.Slot, []byte(key), 64)
+				if err != nil {
+					continue
+				}
+				if got := sumOf(stored.Value); got < want {
+					t.Errorf("check of replicas: %s is in sync at %v with %s = %d, but %d was acknowledged", n.cfg.Name, v.timeline.now(), key, got, want)
+				}
+				closer.Close()
+			}
+		}
+	}
+}
+
+// checkMinority checks that no node has made itself the only in-sync replica by dropping others that were well.
+func (v *invariants) checkMinority() {
+	for _, lone := range v.lone {
+		for _, name := range lone.dropped {
+			explains := func(i *incident) bool { return i.isFault() && (i.hits(name) || len(i.nodes) == 0) }
+			if len(v.timeline.during(span{lone.at - bypassedWithin, lone.at}, explains)) == 0 {
+				v.load.c.t.Errorf("check of minorities: %s went on alone at %v, and dropped %s, which had no fault", lone.stays, lone.at, name)
+				return
+			}
+		}
+	}
+}
+
+// noteVote returns a check for the time after a node's crash. A leader has voted for itself, and must not
+// vote again in that term.
+func (m *machines) noteVote(name string) (check func()) {
+	n := m.c.node(name)
+	if n == nil || m.isTaken(name) || !m.c.isLeader(name) {
+		return func() {}
+	}
+	term := n.membership().Raft.Status().Term
+	dir := datadir.RaftDir(n.cfg.DataDir, n.membership().Record.Generation)
+
+	return func() {
+		if exists, _ := fsm.Exists(dir); !exists { // it has just changed its cluster
+			return
+		}
+		store, err := raftfix.OpenStore(filepath.Join(dir, "raft.db"), func(err error) { m.c.t.Error(err) })
+		harness.Must(m.c.t, err)
+		defer store.Close()
+
+		if voted, err := store.GetUint64([]byte("LastVoteTerm")); voted < term {
+			m.c.t.Errorf("check of votes: %s led term %d, but its stored vote is of term %d (error: %v)", name, term, voted, err)
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package node
+
+import (
+	"math/rand/v2"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// These calls check T11 while transactions are at work: clients can neither name nor see intents and receipts.
+
+func (s *rushes) tryHiddenKeys(r *rand.Rand) {
+	via := s.table(r)
+	if via == nil {
+		return
+	}
+
+	page, _ := via.List(s.ctx, partition.Listing{Prefix: []byte(txn.HiddenPrefix[:1]), Values: r.IntN(2) == 0, Bytes: 1 << 20})
+	for _, item := range page.Items {
+		s.load.c.t.Errorf("check of hidden keys: a listing has %q", item.Key)
+	}
+
+	intent := txn.IntentKey([]byte(oneOf(r, s.counters.keys...)))
+	if _, _, err := via.Write(s.ctx, partition.Op{Kind: partition.OpDelete, Key: intent}); err == nil {
+		s.load.c.t.Errorf("check of hidden keys: a client has deleted %q", intent)
+	}
+}
+
+func (s *rushes) watchHiddenKeys(r *rand.Rand) {
+	check := func(events []partition.Event) error {
+		for _, e := range events {
+			if txn.IsHidden(e.Item.Key) {
+				s.load.c.t.Errorf("check of hidden keys: a watch has %q", e.Item.Key)
+			}
+		}
+		return nil
+	}
+
+	s.load.spawn(func() {
+		for s.load.sleep(attemptInterval) {
+			if via := s.table(r); via != nil {
+				_ = via.Feed(s.load.ctx, partition.Feed{Prefix: []byte(txn.HiddenPrefix[:1])}, check) // it ends with its node
+			}
+		}
+	})
+}
