@@ -12,6 +12,10 @@ import (
 )
 
 // /dht/backup opens, renews and releases the views of a consistent backup. They are read as snapshots (snapshot.go).
+//
+// A view of changes has "event":"changes" in its first line, and then each key once, in byte order. An expired key counts as
+// deleted, and a delete may name a key that the earlier backup lacks. A position may be used again, so a backup that fails
+// can be repeated.
 
 // openedBackup is the response to POST /dht/backup.
 type openedBackup struct {

@@ -10,7 +10,8 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// A write with the header Idempotency-Key takes effect once, however often and to whichever nodes it is sent.
+// A write with the header Idempotency-Key takes effect once, however often and to whichever nodes it is sent. The
+// responses that the cluster remembers are 200, 409, 412, and the 404 of a DELETE or PATCH.
 //
 // Earlier releases ignore that header, so clients may send it with any request and in any form. Such a request is still
 // served, and the response says "DHT-Idempotency: ignored". That comes too late for a client that retries after a lost

@@ -21,6 +21,7 @@ type Client struct {
 	// retried when their outcome is unknown. The cluster stores a receipt for each for some minutes, so they cost more.
 	RetryAllWrites bool
 	// DisableMerging gives each call in flight a connection of its own, with plain HTTP, and holds none back in an overload.
+	// A call whose context has an httptrace.ClientTrace is never merged.
 	DisableMerging bool
 
 	cluster *cluster

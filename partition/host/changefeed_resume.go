@@ -9,7 +9,8 @@ import (
 
 // A client with a checkpoint has a partition's log up to the last write with a timestamp at or below it. An import
 // proves nothing of the kind: it keeps an old timestamp, however late it was appended. For the same reason the log's
-// highest timestamp does not show that nothing has changed.
+// highest timestamp does not show that nothing has changed. So if a trimmed log holds only imports, such as renewals,
+// expiries and restores, a client that resumes gets the partition's watched keys again.
 
 // firstResumeSpan is how many records the search for a checkpoint reads first. They cost about as much as the seek.
 const firstResumeSpan = 8
