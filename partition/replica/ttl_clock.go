@@ -22,6 +22,10 @@ import (
 //     ahead expire a value early. One that is behind may still be corrected within ten minutes.
 //   - After a clock stall, as in a paused virtual machine, a node may be behind. It rejects the same operations until
 //     all responding peers have confirmed the time. Otherwise a value would expire early, by the length of the stall.
+//
+// Adopting the latest time has a price. If a node's clock runs fast while it is cut off, values expire early by that
+// difference once it reconnects, which is milliseconds under NTP. And a wrong step ahead in those first ten minutes
+// cannot be told from a correction, so it expires values early too.
 
 // ttlClock is this node's view of the TTL clock.
 type ttlClock struct {
