@@ -24,7 +24,7 @@ import (
 type diskEngine struct {
 	pebbleSource
 	db       *pebble.DB
-	cache    recordCache
+	cache    *recordCache
 	receipts receiptFilter
 	gaps     indexGaps
 	dir      string
@@ -76,6 +76,11 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 	p.EventListener.BackgroundError = d.onBackgroundError
 	p.Experimental.CompactionScheduler = d.scheduler
 	d.filters.configure(p)
+
+	// The filters keep their share of the whole budget, because a large store gains more from them than from records.
+	extra := extraRecordCacheBytes(o)
+	d.cache = newRecordCache(baseRecordCacheBytes + extra)
+	p.CacheSize -= extra
 	p.EnsureDefaults()
 
 	if d.db, err = pebble.Open(o.Dir, p); err != nil {
@@ -291,7 +296,7 @@ func (d *diskEngine) sizes() (disk, memory uint64) {
 	m := d.db.Metrics()
 	// Pebble counts the live WAL with the size that the file had when it was opened.
 	grown := max(m.WAL.Size, m.WAL.PhysicalSize) - m.WAL.PhysicalSize
-	return m.DiskSpaceUsage() + grown, m.MemTable.Size + uint64(max(m.BlockCache.Size, 0))
+	return m.DiskSpaceUsage() + grown, m.MemTable.Size + uint64(max(m.BlockCache.Size, 0)) + d.cache.size()
 }
 
 func (d *diskEngine) space() (free, total uint64, err error) {

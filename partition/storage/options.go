@@ -48,6 +48,23 @@ const (
 	tableDiskDivisor = 512
 )
 
+// The record cache always has baseRecordCacheBytes, beside Options.Memory. Of what that budget has above its default, it
+// gets 1/recordCacheDivisor. A node reads only the keys that it is primary for, so with three replicas, records that fill
+// this part are a third of a store that would fill the block cache.
+const (
+	baseRecordCacheBytes = 16 << 20
+	recordCacheDivisor   = 4
+)
+
+// extraRecordCacheBytes returns what the record cache takes from the block cache. It takes nothing from one whose size
+// the user has chosen.
+func extraRecordCacheBytes(o Options) int64 {
+	if o.CacheBytes != 0 {
+		return 0
+	}
+	return max(o.Memory-defaultDiskMemory, 0) / recordCacheDivisor
+}
+
 // pebbleFormat is pinned. With FormatNewest, a release with a newer Pebble would upgrade the files at its first start,
 // and users could not downgrade. So raise it only one release after upgrading Pebble.
 const pebbleFormat = pebble.FormatValueSeparation

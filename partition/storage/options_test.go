@@ -34,9 +34,9 @@ func TestGetReadsFewBytesWithUncachedIndex(t *testing.T) {
 }
 
 func TestCacheBytesSetsBlockCacheSize(t *testing.T) {
-	const keys = 4000
+	const keys = 1000
 	m := newMeasured(t)
-	m.load("a/", keys, 1000)
+	m.load("a/", keys, 4090) // too large for the record cache
 	m.settle()
 	for cache, fits := range map[int64]bool{1 << 20: false, 8 << 20: true} {
 		m.options.Memory, m.options.CacheBytes = 768<<10, cache

@@ -3,17 +3,13 @@ package storage
 import (
 	"io"
 	"sync"
-	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 )
 
-// recordCache caches recently read small records in front of Pebble, and saves the search of its memtables and tables.
-// Without it, a GET of a 100-byte value on disk costs 1.2 times the CPU, and 1.6 times with Zipfian keys. It stores keys
-// and values as Pebble has them, without decoding them.
-//
-// The cache is 4-way set-associative: the hash of a key selects a set, whose records are replaced round-robin. So its
-// size is bounded (16 MiB), and the garbage collector sees few objects.
+// recordCache caches recently read records in front of Pebble, and saves the search of its memtables and tables. Even
+// with all blocks cached, that search is a third of a GET. It stores keys and values as Pebble has them, without
+// decoding them.
 //
 // A reader must never get a value that a finished commit has replaced. The race to prevent:
 //
@@ -22,124 +18,112 @@ import (
 //	                            writes "new" to Pebble, updates the cache, acknowledges
 //	puts "old" into the cache
 //
-// So each set counts the commits that have changed one of its keys. A reader takes that count at its cache miss, before
+// So each shard counts the commits that have changed one of its keys. A reader takes that count at its cache miss, before
 // it reads from Pebble, and fills the cache only if the count is still the same.
 type recordCache struct {
-	// Each block is allocated by its first get, so a store pays only for what it reads. An earlier commit has nothing
-	// to update, because its writes are already in Pebble.
-	blocks [(1 << cacheSetBits) / setsPerBlock]atomic.Pointer[[setsPerBlock]cacheSet]
+	shards [cacheShards]cacheShard
 }
 
 const (
-	cacheSetBits         = 14 // 16,384 sets
-	setsPerBlock         = 128
-	maxCachedRecordBytes = 246 // key and value together; larger records are not cached
+	cacheShards          = 256
+	maxCachedRecordBytes = 4 << 10 // key and value together; larger records are not cached
 )
 
-type cacheSet struct {
+type cacheShard struct {
 	mu      sync.Mutex // guards the following
 	commits uint64
-	next    int // index of the next record to evict
-	records [4]cachedRecord
+	ring    recordRing
 }
 
-type cachedRecord struct {
-	hash     uint64 // of the key
-	keyLen   uint8  // 0 if the entry is empty
-	valueLen uint8
-	bytes    [maxCachedRecordBytes]byte
-}
-
-func (r *cachedRecord) has(hash uint64, key []byte) bool {
-	return r.hash == hash && string(r.bytes[:r.keyLen]) == string(key)
-}
-
-// cacheMiss remembers a set's commit count at a miss, so that put can detect a commit since then.
-type cacheMiss struct {
-	set           *cacheSet
-	hash, commits uint64
-}
-
-func cacheSetIndex(hash uint64) int { return int(hash >> (64 - cacheSetBits)) }
-
-// setOf returns the set of a key's hash, or nil if its block is not allocated yet.
-func (c *recordCache) setOf(hash uint64) *cacheSet {
-	index := cacheSetIndex(hash)
-	block := c.blocks[index/setsPerBlock].Load()
-	if block == nil {
-		return nil
+// newRecordCache returns an empty cache, which takes memory as it fills. maxBytes is at least baseRecordCacheBytes.
+func newRecordCache(maxBytes int64) *recordCache {
+	c := new(recordCache)
+	for i := range c.shards {
+		c.shards[i].ring = newRecordRing(int(maxBytes / cacheShards))
 	}
-	return &block[index%setsPerBlock]
+	return c
+}
+
+// locate returns the shard of a key, and its hash within that shard.
+func (c *recordCache) locate(key []byte) (*cacheShard, uint32) {
+	hash := xxhash.Sum64(key)
+	return &c.shards[hash%cacheShards], uint32(hash >> 32)
+}
+
+// cacheMiss remembers a shard's commit count at a miss, so that put can detect a commit since then.
+type cacheMiss struct {
+	shard   *cacheShard
+	hash    uint32
+	commits uint64
 }
 
 // get returns the value of key, which is valid until closer is closed. On a miss closer is nil, and the caller passes
 // what it reads from Pebble to miss.put.
 func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheMiss) {
-	hash := xxhash.Sum64(key)
-	set := c.setOf(hash)
-	if set == nil {
-		c.blocks[cacheSetIndex(hash)/setsPerBlock].CompareAndSwap(nil, new([setsPerBlock]cacheSet))
-		set = c.setOf(hash)
+	shard, hash := c.locate(key)
+	shard.mu.Lock()
+	defer shard.mu.Unlock()
+
+	entry := shard.ring.find(hash, key)
+	if entry == nil {
+		return nil, nil, cacheMiss{shard, hash, shard.commits}
 	}
 
-	set.mu.Lock()
-	defer set.mu.Unlock()
-	for i := range set.records {
-		r := &set.records[i]
-		if r.has(hash, key) {
-			v := cachedValuePool.Get().(*cachedValue)
-			n := copy(v.bytes[:], r.bytes[r.keyLen:int(r.keyLen)+int(r.valueLen)])
-			return v.bytes[:n], v, miss
-		}
-	}
-	return nil, nil, cacheMiss{set, hash, set.commits}
+	v := cachedValuePool.Get().(*cachedValue)
+	v.bytes = append(v.bytes[:0], shard.ring.value(entry)...)
+	return v.bytes, v, cacheMiss{}
 }
 
 // put caches the value that was read after the miss, unless it is too large or may be stale.
 func (m cacheMiss) put(key, val []byte) {
-	if len(key)+len(val) > maxCachedRecordBytes {
+	if !isCacheable(key, val) {
 		return
 	}
 
-	m.set.mu.Lock()
-	defer m.set.mu.Unlock()
-	if m.set.commits != m.commits {
-		return
-	}
+	m.shard.mu.Lock()
+	defer m.shard.mu.Unlock()
 
-	r := &m.set.records[m.set.next]
-	m.set.next = (m.set.next + 1) % len(m.set.records)
-	r.hash = m.hash
-	r.keyLen = uint8(len(key))
-	r.valueLen = uint8(len(val))
-	copy(r.bytes[copy(r.bytes[:], key):], val)
+	// Another reader may have missed at the same time. A second entry would escape the next update.
+	if m.shard.commits == m.commits && m.shard.ring.find(m.hash, key) == nil {
+		m.shard.ring.add(m.hash, key, val)
+	}
 }
 
 // update replaces the cached value of a key that a commit has set, or evicts the key. Call it after the write to Pebble.
 // A key that is read and written in turn, such as a counter, thus stays cached. One that is only written never enters.
 func (c *recordCache) update(key, val []byte, isSet bool) {
-	hash := xxhash.Sum64(key)
-	set := c.setOf(hash)
-	if set == nil {
+	shard, hash := c.locate(key)
+	shard.mu.Lock()
+	defer shard.mu.Unlock()
+
+	shard.commits++
+	entry := shard.ring.find(hash, key)
+	if entry == nil {
 		return
 	}
 
-	set.mu.Lock()
-	defer set.mu.Unlock()
-	set.commits++
-	for i := range set.records {
-		switch r := &set.records[i]; {
-		case !r.has(hash, key):
-		case isSet && len(key)+len(val) <= maxCachedRecordBytes:
-			r.valueLen = uint8(copy(r.bytes[r.keyLen:], val))
-		default:
-			r.keyLen = 0
-		}
+	if isSet && isCacheable(key, val) {
+		shard.ring.replace(entry, key, val)
+	} else {
+		entry.evict()
 	}
 }
 
-// cachedValue is a pooled buffer with a reader's copy of a value. The entry itself may be overwritten at any time.
-type cachedValue struct{ bytes [maxCachedRecordBytes]byte }
+func isCacheable(key, val []byte) bool { return len(key)+len(val) <= maxCachedRecordBytes }
+
+// size returns the bytes that the cache has allocated.
+func (c *recordCache) size() (total uint64) {
+	for i := range c.shards {
+		shard := &c.shards[i]
+		shard.mu.Lock()
+		total += uint64(shard.ring.size())
+		shard.mu.Unlock()
+	}
+	return total
+}
+
+// cachedValue is a pooled buffer with a reader's copy of a value. The ring itself may be overwritten at any time.
+type cachedValue struct{ bytes []byte }
 
 var cachedValuePool = sync.Pool{New: func() any { return new(cachedValue) }}
 

@@ -99,6 +99,36 @@ func TestReadsSeeTransferredData(t *testing.T) {
 	})
 }
 
+// A repair removes keys without a commit that names them, so they stay in the cache.
+func TestReadsSeeRepairedReplica(t *testing.T) {
+	const damaged = 3
+	fs := sixReplicas(t, 1)
+	flipBitIn(t, fs, valueIn(damaged, 6))
+	s := open(t, fs)
+
+	rewritten, gone := keyIn(damaged, 1), keyIn(damaged, keysPerReplica)
+	for _, key := range []string{rewritten, gone} {
+		valueOf(t, s, damaged, key)
+		if !s.IsCached(damaged, key) {
+			t.Fatal("a value that was read is not cached")
+		}
+	}
+
+	must(t, s.Scrub(unpaced))
+	dropSlot(t, s, damaged)
+	if left := repair(t, s); len(left) > 0 {
+		t.Fatalf("the slots %v are still damaged", left)
+	}
+	slot := create(t, s, 1, damaged-1)
+	commit(t, s, func(b *storage.Batch) { b.Append(slot, put(2, 1, rewritten, "new"), 0) })
+
+	for key, want := range map[string]string{rewritten: "new", gone: "-"} {
+		if got := valueOf(t, s, slot, key); got != want {
+			t.Errorf("got %.20q, want %q", got, want)
+		}
+	}
+}
+
 // Pebble takes over the buffer of a large batch, so the changed keys must be taken from it before the commit.
 func TestReadsSeeLargeCommit(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
@@ -141,13 +171,13 @@ func TestRecordThatIsReadAndWrittenStaysCached(t *testing.T) {
 		t.Error("a key is cached that was only written")
 	}
 	valueOf(t, s, slot, "counter")
-	for _, values := range [][]string{{"longer"}, {""}, {"first", "second"}} {
+	for _, values := range [][]string{{"longer"}, {strings.Repeat("x", 4000)}, {""}, {"first", "second"}} {
 		write(values...)
 		if cached, got := s.IsCached(slot, "counter"), valueOf(t, s, slot, "counter"); !cached || got != values[len(values)-1] {
 			t.Errorf("after %q: got %q; cached: %v", values, got, cached)
 		}
 	}
-	tooLarge := strings.Repeat("x", 300)
+	tooLarge := strings.Repeat("x", 4090) // with its key; a longer value would leave its record
 	if write(tooLarge); valueOf(t, s, slot, "counter") != tooLarge {
 		t.Error("a value that is too large for the cache has not replaced the cached one")
 	}

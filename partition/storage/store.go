@@ -37,7 +37,7 @@ type Options struct {
 	// Fatal, if not nil, is called once with an ErrFailed if the store fails after Open. It should terminate the process
 	// soon. It runs with locks held, so it must neither call the Store nor wait for such a call.
 	Fatal func(error)
-	// Memory is the budget in bytes for the block cache and the memtables; 0 means 96 MiB. For a store in memory it is
+	// Memory is the budget in bytes for the caches and the memtables; 0 means 96 MiB. For a store in memory it is
 	// the capacity that Space reports, and 0 means no limit.
 	Memory int64
 	// CacheBytes, if not 0, is the size of the block cache. Memory then sizes only the memtables.

@@ -19,7 +19,7 @@ import (
 // Memory is how a node divides the memory that its process may take, in bytes.
 //
 //	part                                                       no limit   8 GiB   512 MiB   256 MiB
-//	store     blocks and memtables of a store on disk      1/16 machine    1856        64        32
+//	store     caches and memtables of a store on disk      1/16 machine    1856        64        32
 //	          or all records of one in memory                  no limit    4096       256       128
 //	clients   large values that clients send and get            256 MiB     256       128        64
 //	peers     large values that other nodes send; the same      256 MiB     256        64        32
@@ -61,7 +61,7 @@ const (
 
 // divide is NewMemory. machine is 0 if it is not known.
 //
-// The block cache is in Go's heap, so the garbage collector takes as much memory again. That is why a store on disk
+// The caches are in Go's heap, so the garbage collector takes as much memory again. That is why a store on disk
 // gets no more than a quarter of what large values leave. The rest serves the kernel's page cache.
 func divide(limit, machine int64, inMemory bool) Memory {
 	m := Memory{

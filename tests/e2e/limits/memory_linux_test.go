@@ -129,6 +129,29 @@ func TestMemoryLimitHoldsWithSlowReaders(t *testing.T) {
 	}
 }
 
+// Each size of value in turn pushes the previous one out of the caches. Together they are larger than the limit.
+func TestMemoryLimitHoldsWithReadsOfMixedSizes(t *testing.T) {
+	const limit, callers = 128, 32
+	n := harness.StartSpec(t, harness.Spec{
+		Name: "peer1", Durable: true, Env: []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", limit)}, Args: []string{"--max-value", "1MiB"},
+	})
+
+	for _, c := range []struct{ keys, valueBytes int }{{10_000, 10}, {35_000, 4000}, {1000, 20_000}, {15_000, 1000}} {
+		value := strings.Repeat("v", c.valueBytes)
+		keys := harness.NumberedPairs(fmt.Sprint(c.valueBytes, "/"), c.keys).Keys()
+		must(t, harness.EachKey(keys, callers, func(_ int, key string) error { return n.Put(key, key+value) }))
+		must(t, harness.EachKey(keys, callers, func(_ int, key string) error {
+			got, _, err := n.Get(key)
+			if err == nil && got != key+value {
+				return fmt.Errorf("got another value, of %d bytes", len(got))
+			}
+			return err
+		}))
+	}
+
+	expectWithinLimit(t, n, limit)
+}
+
 // An in-memory node rejects writes before its process would be killed, and accepts them again after deletes.
 func TestMemoryLimitRejectsWritesBeforeOOM(t *testing.T) {
 	t.Parallel()
