@@ -78,8 +78,8 @@ func TestClientsPrintTheirTables(t *testing.T) {
 		t.Fatalf("%v: %s", err, built)
 	}
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
-	s, measure, err := parseCommand(strings.Fields("clients -only calls,workloads,scripts,documents,watchers,scale " +
-		"-rows 64.*TLS|(batch|Transfer),.64|scan|Get.from|List|Watch,.8|(prefix|Transfer),.6.nodes " +
+	s, measure, err := parseCommand(strings.Fields("clients -only calls,tls,scripts,documents,watchers,scale " +
+		"-rows 64.*TLS|(batch|Transfer),.64|scan|Get.(from|of)|List|Watch,.8|(prefix|Transfer),.6.nodes " +
 		"-beside control -rounds 1 -time 40ms -keys 200 -watchers 3"))
 	harness.Must(t, err)
 	s.partitions = 16
@@ -87,7 +87,7 @@ func TestClientsPrintTheirTables(t *testing.T) {
 	var out bytes.Buffer
 	measure(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
 
-	for _, title := range []string{"Get, 64", "Put, 64", "20 keys", "Short scan", "Transfer", "from Node", "from Python", "List", "Watch"} {
+	for _, title := range []string{"Get, 64", "Put, 64", "Zipfian", "small values", "20 keys", "Short scan", "Transfer", "from Node", "from Python", "List", "Watch"} {
 		expectRows(t, out.String(), []string{title + `.*\ndht +\d`})
 	}
 	expectRows(t, out.String(), []string{`Latest 20 of a prefix, 6 nodes +[1-9]`, `Transfer, 6 nodes +[1-9]`})

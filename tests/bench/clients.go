@@ -14,9 +14,27 @@ import (
 const clientsCommand = "clients"
 
 var clientParts = []part{
-	{"calls", measureCalls}, {"workloads", measureWorkloads}, {"scripts", measureScripts}, {"cloud", measureCloud},
-	{"documents", measureDocuments}, {"watchers", measureWatchers},
-	{"crowd", measureCrowd}, {"release", measureRelease}, {"surge", measureSurge}, {"scale", measureScale},
+	{"calls", measureCalls}, {"tls", measureTLS}, {"release", measureRelease},
+	{"scripts", withFewKeys(measureScripts)}, {"cloud", withFewKeys(measureCloud)},
+	{"documents", withFewKeys(measureDocuments)}, {"watchers", withFewKeys(measureWatchers)},
+	{"crowd", withFewKeys(measureCrowd)}, {"surge", withFewKeys(measureSurge)}, {"scale", withFewKeys(measureScale)},
+}
+
+// fewKeys limits the number of accounts and of small values, and the keys of the parts that would mostly wait for a fill.
+const fewKeys = 10_000
+
+// The small values are documents too, with keys of their own.
+const (
+	smallPrefix     = "small/"
+	smallValueBytes = 200
+)
+
+func withFewKeys(measure func(*bench)) func(*bench) {
+	return func(b *bench) {
+		limited := *b
+		limited.keys = min(b.keys, fewKeys)
+		measure(&limited)
+	}
 }
 
 // otherStores are those that -beside can select.
@@ -41,8 +59,8 @@ func parseClientsFlags(args []string) (settings, error) {
 	beside := flags.String("beside", strings.Join(otherStores, ","), "stores to compare with, separated by commas; the part scale needs control or release")
 	flags.IntVar(&s.rounds, "rounds", 5, "rounds of each row; its figures are their medians")
 	flags.DurationVar(&s.roundTime, "time", 400*time.Millisecond, "length of one round of one row")
-	flags.IntVar(&s.keys, "keys", 10_000, "keys in a cluster; in the part scale, for each three nodes")
-	flags.IntVar(&s.valueBytes, "value", 200, "bytes of a JSON document, except in the part documents")
+	flags.IntVar(&s.keys, "keys", 100_000, "documents in a cluster, or in scale for each three nodes; only calls, tls and release take more than 10,000")
+	flags.IntVar(&s.valueBytes, "value", 1000, "bytes of a JSON document, except in the part documents")
 	flags.IntVar(&s.watches, "watchers", 300, "clients that watch one prefix")
 	flags.StringVar(&s.profile, "cpuprofile", "", "`file` for a profile of our client in its last round")
 	if err := flags.Parse(args); err != nil {
@@ -62,26 +80,27 @@ func parseClientsFlags(args []string) (settings, error) {
 	return s, err
 }
 
-// measureCalls compares single reads and writes.
+// measureCalls compares all kinds of calls from Go.
 func measureCalls(b *bench) {
+	loads := slices.Concat(
+		b.singleKeyLoads(app.Get),
+		b.appLoads(64, app.GetBatch, app.GetAtomic),
+		b.appLoads(8, app.Scan),
+		b.singleKeyLoads(app.Put),
+		b.appLoads(64, app.Transfer, app.HotCounter, app.HotFirst, app.HotLast),
+	)
+	b.compareClients(plainLink, loads, etcdStore, postgresStore, redisStore)
+}
+
+// measureTLS compares single reads and writes on secured connections.
+func measureTLS(b *bench) {
 	var loads []app.Load
 	for _, op := range []app.Op{app.Get, app.Put} {
 		for _, callers := range []int{1, 64, 512} {
 			loads = append(loads, b.appLoad(op, callers))
 		}
 	}
-	b.compareClients(plainLink, loads, etcdStore, natsStore, postgresStore, redisStore)
 	b.compareClients(tlsLink, loads, etcdStore, natsStore, releaseStore)
-}
-
-// measureWorkloads compares calls on several keys, and on hot ones.
-func measureWorkloads(b *bench) {
-	loads := slices.Concat(
-		b.appLoads(64, app.GetBatch, app.GetAtomic),
-		b.appLoads(8, app.Scan),
-		b.appLoads(64, app.Transfer, app.HotCounter, app.HotFirst, app.HotLast),
-	)
-	b.compareClients(plainLink, loads, etcdStore, postgresStore, redisStore)
 }
 
 // measureScripts compares single reads and writes from Node and Python.
@@ -100,7 +119,7 @@ func measureScripts(b *bench) {
 // loads that only the CPU limits, since those would measure the proxies.
 func measureCloud(b *bench) {
 	loads := slices.Concat(
-		b.appLoads(1, app.Get, app.Put, app.GetAtomic, app.Transfer),
+		b.appLoads(1, app.Get, app.GetBatch, app.GetAtomic, app.Put, app.Transfer),
 		b.appLoads(64, app.HotCounter, app.HotFirst, app.HotLast),
 	)
 	b.compareClients(cloudLink, loads, etcdStore, postgresStore, redisStore)
@@ -126,7 +145,7 @@ func measureWatchers(b *bench) {
 
 // measureRelease shows what callers pay for all that is new since the last release, in client and nodes.
 func measureRelease(b *bench) {
-	loads := slices.Concat(b.appLoads(1, app.Get, app.Put), b.appLoads(64, app.Get, app.Put))
+	loads := slices.Concat(b.singleKeyLoads(app.Get), b.appLoads(64, app.GetBatch), b.singleKeyLoads(app.Put))
 	b.compareClients(plainLink, loads, releaseStore)
 }
 
@@ -138,13 +157,29 @@ func measureCrowd(b *bench) {
 	b.reportClients("Get, TLS", many, few)
 }
 
-// appLoad returns a load on the keys that every store is filled with, or on as many accounts.
+// appLoad returns a load on the keys that every store is filled with, or on accounts.
 func (b *bench) appLoad(op app.Op, callers int) app.Load {
 	load := app.Load{Op: op, Callers: callers, Prefix: "user/", Keys: b.keys, ValueBytes: b.valueBytes}
 	if op.IsOnAccounts() {
 		load.Prefix = "account/"
+		load.Keys = min(b.keys, fewKeys)
 	}
 	return load
+}
+
+// singleKeyLoads returns the variants of Get or Put.
+func (b *bench) singleKeyLoads(op app.Op) []app.Load {
+	uniform := b.appLoad(op, 64)
+
+	zipfian := uniform
+	zipfian.Zipfian = true
+
+	small := uniform
+	small.Prefix = smallPrefix
+	small.Keys = min(b.keys, fewKeys)
+	small.ValueBytes = smallValueBytes
+
+	return []app.Load{uniform, zipfian, small, b.appLoad(op, 1)}
 }
 
 func (b *bench) appLoads(callers int, ops ...app.Op) (loads []app.Load) {

@@ -43,6 +43,7 @@ jit = off
 const postgresSchema = `
 CREATE TABLE documents (key text PRIMARY KEY, value bytea NOT NULL) WITH (fillfactor = 70);
 CREATE TABLE accounts (key text PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0)) WITH (fillfactor = 70);
+CREATE TABLE receipts (key text PRIMARY KEY, balances bigint[] NOT NULL);
 `
 
 // nobody is the user and group that run PostgreSQL if the benchmark runs as root, which PostgreSQL refuses.

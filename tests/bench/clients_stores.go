@@ -169,17 +169,27 @@ func (b *bench) builtProgram(name string) string {
 	return path
 }
 
-// fill writes the keys that a load needs, unless the store has them.
+// fillCallers is high, so that many writes share an fsync.
+const fillCallers = 256
+
+// fill writes the keys that a load needs and reads them once, unless the store has them.
 func (b *bench) fill(s *store, load app.Load) {
 	if load.Op == app.Watch || s.filled[load.Prefix] {
 		return
 	}
 
-	filling := app.Load{Op: app.Fill, Callers: 64, Prefix: load.Prefix, Keys: load.Keys, ValueBytes: load.ValueBytes}
+	steps := []app.Op{app.Fill, app.Warm}
 	if load.Op.IsOnAccounts() {
-		filling.Op = app.Open
+		steps = []app.Op{app.Open}
 	}
-	if !b.scope("fill", func(b *bench) { b.runLoad(filling, storeApp{b.startApp(s.Cluster), s}) }) {
+
+	isFilled := b.scope("fill", func(b *bench) {
+		application := storeApp{b.startApp(s.Cluster), s}
+		for _, op := range steps {
+			b.runLoad(app.Load{Op: op, Callers: fillCallers, Prefix: load.Prefix, Keys: load.Keys, ValueBytes: load.ValueBytes}, application)
+		}
+	})
+	if !isFilled {
 		b.Fatalf("%s lacks its keys", s.Store)
 	}
 	s.filled[load.Prefix] = true

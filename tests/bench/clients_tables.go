@@ -95,6 +95,12 @@ func loadTitle(load app.Load, over link) string {
 	if load.Language != "" {
 		what += " from " + load.Language
 	}
+	if load.Zipfian {
+		what += " of Zipfian keys"
+	}
+	if load.Prefix == smallPrefix {
+		what += " of small values"
+	}
 	return fmt.Sprintf("%s, %s, %s", what, countCallers(load.Callers), over)
 }
 

@@ -49,6 +49,7 @@ type Op string
 // The operations.
 const (
 	Fill  Op = "Fill"  // write each key once, however long that takes
+	Warm  Op = "Warm"  // read each key once, so that the store's caches are as full as they will get
 	Get   Op = "Get"   // read a random key
 	Put   Op = "Put"   // write a random key
 	List  Op = "List"  // read all keys
@@ -80,6 +81,7 @@ type Load struct {
 	Prefix     string
 	Keys       int
 	ValueBytes int
+	Zipfian    bool // Get and Put prefer some keys
 	Duration   time.Duration
 	Profile    string // a file for a CPU profile; empty for none
 }
@@ -99,8 +101,9 @@ type App struct {
 	client   Client
 	keys     []string // of the first Load; computing them for each would keep applications from starting a round together
 	values   [][]byte
-	watchers *watchers // started by the first Load that needs them
-	changes  Ledger    // by the last Load on accounts
+	choose   func() int // the index of a random key
+	watchers *watchers  // started by the first Load that needs them
+	changes  Ledger     // by the last Load on accounts
 }
 
 // Main serves an App on loopback, at the port in the command line, until the process is killed.

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -31,6 +33,10 @@ func (l Load) Documents() (keys []string, values [][]byte) {
 func (a *App) prepare(load Load) (call, error) {
 	if a.keys == nil {
 		a.keys, a.values = load.Documents()
+		a.choose = func() int { return rand.IntN(load.Keys) }
+		if load.Zipfian {
+			a.choose = newZipf(load.Keys)
+		}
 	}
 	keys, values := a.keys, a.values
 
@@ -42,15 +48,18 @@ func (a *App) prepare(load Load) (call, error) {
 	case Fill:
 		return func(ctx context.Context, n int) error { return a.insert(ctx, keys[n], values[n]) }, nil
 
+	case Warm:
+		return func(ctx context.Context, n int) error { return a.warm(ctx, n, keys) }, nil
+
 	case Put:
 		return func(ctx context.Context, _ int) error {
-			i := rand.IntN(len(keys))
+			i := a.choose()
 			return a.client.Put(ctx, keys[i], values[i])
 		}, nil
 
 	case Get:
 		return func(ctx context.Context, _ int) error {
-			i := rand.IntN(len(keys))
+			i := a.choose()
 			value, err := a.client.Get(ctx, keys[i])
 			if err == nil && !bytes.Equal(value, values[i]) {
 				return fmt.Errorf("%s: got %q, want %q", keys[i], value, values[i])
@@ -88,7 +97,7 @@ func (a *App) prepare(load Load) (call, error) {
 func (l Load) loop(do call) ([]time.Duration, error) {
 	end := time.Now().Add(l.Duration)
 	isOver := func(n int, now time.Time) bool {
-		if l.Op == Fill || l.Op == Open {
+		if l.Op == Fill || l.Op == Warm || l.Op == Open {
 			return n >= l.Keys
 		}
 		return n >= l.Callers && now.After(end) // even a short round on a busy machine has calls
@@ -136,9 +145,14 @@ func document(id, size int) []byte {
 	size -= len(noteEnd)
 
 	random := rand.New(rand.NewPCG(uint64(id), 0))
-	doc := fmt.Appendf(nil, `{"id":%d,`, id)
+	doc := fmt.Appendf(make([]byte, 0, size+len(noteEnd)), `{"id":%d,`, id)
 	for i := 0; len(doc)+memberBytes+len(noteStart) <= size; i++ {
-		doc = fmt.Appendf(doc, `"field%02x":"%016x",`, byte(i), random.Uint64())
+		// With fmt, each application would take a second to start.
+		var value [8]byte
+		binary.BigEndian.PutUint64(value[:], random.Uint64())
+		doc = hex.AppendEncode(append(doc, `"field`...), []byte{byte(i)})
+		doc = hex.AppendEncode(append(doc, `":"`...), value[:])
+		doc = append(doc, `",`...)
 	}
 
 	doc = append(doc, noteStart...)

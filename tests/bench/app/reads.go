@@ -46,6 +46,21 @@ const (
 // MinKeys is the smallest number of keys on which all loads run.
 const MinKeys = maxScanLength + 1
 
+// warm does the nth operation of a Warm load. Where the store allows it, one operation reads the keys of the next few too.
+func (a *App) warm(ctx context.Context, n int, keys []string) error {
+	client, ok := a.client.(MultiClient)
+	if !ok {
+		_, err := a.client.Get(ctx, keys[n])
+		return err
+	}
+	if n%keysPerRead != 0 {
+		return nil
+	}
+
+	_, err := client.GetMany(ctx, keys[n:min(n+keysPerRead, len(keys))], false)
+	return err
+}
+
 // getMany reads random keys.
 func (a *App) getMany(ctx context.Context, keys []string, values [][]byte, atomic bool) error {
 	chosen := make([]int, 0, keysPerRead)

@@ -1,0 +1,27 @@
+package app
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+)
+
+// zipfSkew is the exponent that YCSB uses. The standard library has only those above 1.
+const zipfSkew = 0.99
+
+// newZipf returns a function that chooses numbers below n with a Zipfian distribution. The popular ones are scattered, or
+// they would share a few pages in a store that keeps its keys in order.
+func newZipf(n int) func() int {
+	ranks := rand.New(rand.NewPCG(0, 0)).Perm(n)
+	cumulative := make([]float64, n)
+	total := 0.0
+	for i, rank := range ranks {
+		total += math.Pow(float64(rank+1), -zipfSkew)
+		cumulative[i] = total
+	}
+
+	return func() int {
+		i, _ := slices.BinarySearch(cumulative, total*rand.Float64())
+		return i
+	}
+}
