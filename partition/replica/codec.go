@@ -24,7 +24,7 @@ import (
 // EncodeMessage returns the encoding of m, in parts to be concatenated. Large values are parts of their own that alias
 // m's, so they must not change afterwards.
 func EncodeMessage(m Message) [][]byte {
-	c := wire.Borrow(wire.Encoder(smallMessageBytes))
+	c := wire.Borrow(wire.Encoder(bufferBytes(m)))
 	defer c.Return()
 	k := m.kind()
 	wire.Byte(c, &k)
@@ -32,8 +32,29 @@ func EncodeMessage(m Message) [][]byte {
 	return c.Parts()
 }
 
-// smallMessageBytes is the initial buffer size. It is enough for most messages without entries or values.
+// smallMessageBytes is enough for most messages without entries or values, and for an entry without its key and value.
 const smallMessageBytes = 64
+
+// bufferBytes estimates the buffer that the encoding of m needs. One that grew with each entry would make a quarter of a PUT's
+// garbage.
+func bufferBytes(m Message) int {
+	size := smallMessageBytes
+	batch, ok := m.(*AppendBatch)
+	if !ok {
+		return size
+	}
+
+	for _, a := range batch.Appends {
+		for i := range a.Entries {
+			e := &a.Entries[i]
+			size += smallMessageBytes + len(e.Key)
+			if len(e.Value) <= wire.MaxCopied {
+				size += len(e.Value)
+			}
+		}
+	}
+	return size
+}
 
 // DecodeMessage decodes the concatenated parts of EncodeMessage. The message's byte slices alias b. Errors wrap
 // wire.ErrMalformed.
