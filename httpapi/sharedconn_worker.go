@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"sync"
 
 	"pipelinedht/httpapi/frame"
 	"pipelinedht/partition/txn"
@@ -30,9 +32,12 @@ type worker struct {
 	header http.Header
 	status int
 	head   []byte
-	body   []byte
-	err    error // why the response cannot be sent
+	body   *bytes.Buffer // from bodyBuffers; nil between requests
+	err    error         // why the response cannot be sent
 }
+
+// bodyBuffers spares a batch of gets its largest allocation, while an idle worker keeps no buffer.
+var bodyBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // errDeclined ends a merged read whose value is too large for a frame. The client repeats it on a connection of its own,
 // and only that request counts.
@@ -74,6 +79,7 @@ func (w *worker) connect(s *sharedConn) {
 }
 
 func (w *worker) serve(request frame.Frame) {
+	w.body = bodyBuffers.Get().(*bytes.Buffer)
 	clear(w.header)
 	w.status = http.StatusOK
 	w.err = errDeclined
@@ -84,7 +90,7 @@ func (w *worker) serve(request frame.Frame) {
 	}
 
 	if w.err == nil {
-		w.shared.finish(frame.Response, request.ID, w.formatHead(), w.body, w.header["Connection"] != nil)
+		w.shared.finish(frame.Response, request.ID, w.formatHead(), w.body.Bytes(), w.header["Connection"] != nil)
 	} else {
 		if w.err != errDeclined {
 			w.shared.abort() // the request may have had an effect, so the next frame must not arrive
@@ -92,12 +98,10 @@ func (w *worker) serve(request frame.Frame) {
 		w.shared.finish(frame.Declined, request.ID, nil, nil, false)
 	}
 
-	const maxKept = 4 << 10
 	w.in.Reset(nil)
-	w.body = w.body[:0]
-	if cap(w.body) > maxKept {
-		w.body = nil
-	}
+	w.body.Reset()
+	bodyBuffers.Put(w.body)
+	w.body = nil
 }
 
 // parse sets w.request, and reports whether that is well-formed and may be merged.
@@ -202,13 +206,12 @@ func (w *worker) WriteHeader(status int) { w.status = status }
 // Write implements http.ResponseWriter. Of our client's requests, only a batch of gets can have too long a response.
 func (w *worker) Write(p []byte) (int, error) {
 	// A declined request stays so, even if the text of its error does not fit. Otherwise it would break the connection.
-	if w.err == nil && len(w.body)+len(p) > frame.MaxBody {
+	if w.err == nil && w.body.Len()+len(p) > frame.MaxBody {
 		w.err = http.ErrContentLength
 	}
 	if w.err != nil {
 		return 0, w.err
 	}
 
-	w.body = append(w.body, p...)
-	return len(p), nil
+	return w.body.Write(p)
 }
