@@ -11,25 +11,10 @@ import (
 // writeFunc writes the data of a point or piece.
 type writeFunc func(ctx context.Context, out io.Writer) error
 
-// save commits a point or piece, or else removes its objects. After a cancellation it leaves them to the next run: the
-// last put may still land, and without the pending marker it would look like a damaged point.
-func (w *Writer) save(ctx context.Context, p *Point, m *manifest, write writeFunc) error {
-	err := w.commit(ctx, p, m, write)
-	if err == nil || ctx.Err() != nil {
-		return err
-	}
-
-	sweep := w.sweep
-	if p.isPiece {
-		sweep = w.sweepPieces
-	}
-	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
-	defer cancel()
-	_, _ = sweep(ctx, chainName(p.chain)+"/") // the first error is the one that matters
-	return err
-}
-
 // commit stores the objects of a point in the order that the package comment explains. It fills in the sizes.
+//
+// After an error it leaves them to the next attempt. The last put may still land, and without the pending marker it would
+// look like a damaged point.
 func (w *Writer) commit(ctx context.Context, p *Point, m *manifest, write writeFunc) error {
 	if err := w.putMarker(ctx, m.ID+pendingExt); err != nil {
 		return err

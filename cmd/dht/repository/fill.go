@@ -111,7 +111,7 @@ func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error 
 	}
 
 	piece, m := next.pieceFor(cut)
-	err = w.save(ctx, &piece, m, func(ctx context.Context, out io.Writer) error {
+	err = w.commit(ctx, &piece, m, func(ctx context.Context, out io.Writer) error {
 		defer data.Close() // the upload may take much longer
 		_, err := data.Increment(ctx, newPieceWriter(out, m, next.AddOptions), client.BackupOptions{TempDir: next.TempDir})
 		return err

@@ -17,6 +17,8 @@ import (
 // chain meanwhile. It is a lease: an empty object whose name has the chain, the lease's end, and a random number.
 
 const (
+	// unpinTimeout limits the removal of a pin, which otherwise runs out.
+	unpinTimeout = 5 * time.Second
 	pinPrefix = "pin-"
 	// pinLifetime is far above pinInterval, to allow for an outage of the store, and for the writer's clock.
 	pinLifetime = time.Hour
@@ -73,7 +75,7 @@ func putPin(ctx context.Context, marker objstore.Marker, chain int) (name string
 }
 
 func removePin(marker objstore.Marker, name string) {
-	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), unpinTimeout)
 	defer cancel()
 	_ = marker.Unmark(ctx, name) // a pin that stays runs out
 }

@@ -99,25 +99,23 @@ func TestLostLockIsNoFailureToTidyUp(t *testing.T) {
 	expectError(t, err, objstore.ErrLockLost.Error())
 }
 
-func TestPutThatLandsAfterAStopBreaksNoPoint(t *testing.T) {
-	for stopAt := 1; stopAt <= 3; stopAt++ { // the marker, the data and the manifest
+func TestPutThatLandsAfterItsFailureBreaksNoPoint(t *testing.T) {
+	for failAt := 1; failAt <= 3; failAt++ { // the marker, the data and the manifest
 		w := newWorld(t)
 		w.grow("f")
-		ctx, stop := context.WithCancel(t.Context())
 		var land func()
 		requests := 0
 		w.store.intercept = func(apply func()) error {
-			if requests++; requests != stopAt {
+			if requests++; requests != failAt {
 				apply()
 				return nil
 			}
 			land = apply
-			stop()
-			return ctx.Err()
+			return context.DeadlineExceeded
 		}
 
-		_, err := w.writer.add(ctx, w.open, AddOptions{}, false)
-		expectError(t, err, "canceled")
+		_, err := w.writer.add(t.Context(), w.open, AddOptions{}, false)
+		expectError(t, err, "deadline exceeded")
 		land()
 
 		w.expectWhole()

@@ -12,12 +12,8 @@ import (
 	"pipelinedht/httpapi/record/backupfile"
 )
 
-const (
-	// maxAttempts is how often a point or piece begins, if nodes fail while it is read.
-	maxAttempts = 4
-	// cleanupTimeout is how long a failed point tries to remove its objects. The next point removes the rest.
-	cleanupTimeout = 5 * time.Second
-)
+// maxAttempts is how often a point or piece begins, if nodes fail while it is read.
+const maxAttempts = 4
 
 // Writer adds and expires points. It holds the repository's lock. After objstore.ErrLockLost all its calls fail.
 type Writer struct {
@@ -163,7 +159,7 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 	}
 
 	maySplit := m.isWholeFile() && o.PieceTime != 0 && !w.mustTakeOneStep && !isDeadEnd(cut)
-	err = w.save(ctx, &added.Point, m, func(ctx context.Context, out io.Writer) (err error) {
+	err = w.commit(ctx, &added.Point, m, func(ctx context.Context, out io.Writer) (err error) {
 		defer data.Close() // the upload may take much longer
 		added.Keys, err = next.writePoint(ctx, data, out, m, maySplit)
 		return err

@@ -126,13 +126,13 @@ func (d fullDisk) Put(ctx context.Context, name string, content io.Reader) error
 	return d.Writer.Put(ctx, name, content)
 }
 
-func TestFailedPointNamesItsCauseAndLeavesNothing(t *testing.T) {
+func TestFailedPointNamesItsCauseAndLeavesOnlyItsMarker(t *testing.T) {
 	w := newWorld(t)
 	w.grow("f")
 	expect := func(got, want error) {
 		t.Helper()
-		if !errors.Is(got, want) || len(w.store.objects) != 2 {
-			t.Errorf("got %v and %d objects, want %v and 2", got, len(w.store.objects), want)
+		if !errors.Is(got, want) || len(w.store.objects) != 3 {
+			t.Errorf("got %v and %d objects, want %v and 3", got, len(w.store.objects), want)
 		}
 	}
 	w.writer.lock = fullDisk{w.store}
