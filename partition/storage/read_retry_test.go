@@ -1,6 +1,7 @@
 package storage_test
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 	"syscall"
@@ -70,6 +71,21 @@ func TestReadErrorsThatLastAreDamageUntilAScrubSucceeds(t *testing.T) {
 
 		if damaged := repair(t, s); len(damaged) > 0 || s.Damage().Err != nil {
 			t.Errorf("the slots %v are still damaged: %v", damaged, s.Damage().Err)
+		}
+	})
+}
+
+func TestReadErrorsDoNotHoldUpTheEndOfAScrub(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openWithReadErrors(t, time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		start := time.Now()
+
+		err := s.Scrub(func(int) error { return ctx.Err() })
+
+		if d := s.Damage(); !errors.Is(err, context.DeadlineExceeded) || d.Files > 0 || time.Since(start) > 2*time.Second {
+			t.Errorf("got %v after %v, and the damage is %+v", err, time.Since(start), d)
 		}
 	})
 }

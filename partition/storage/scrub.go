@@ -95,10 +95,10 @@ func (s *Store) scrubTables(d *diskEngine, state *scrubState, pace PaceFunc) err
 }
 
 func (d *diskEngine) scrubTable(path string, pace PaceFunc) error {
-	isWhole := true
+	isHealed := d.failure.damage.has(path) // damage that is found later may be in a block that this pass is beyond
 	err := d.checkTable(path, pace, func(c *tableCheck) error {
 		return c.verifyData(func(_ block.Handle, cause error) {
-			isWhole = false
+			isHealed = false
 			d.failure.suspectTable(path, cause)
 		})
 	})
@@ -107,7 +107,7 @@ func (d *diskEngine) scrubTable(path string, pace PaceFunc) error {
 		return nil
 	}
 
-	if err == nil && isWhole && d.failure.damage.has(path) {
+	if err == nil && isHealed {
 		d.failure.damage.setExtent(path, nil)
 	}
 	return err

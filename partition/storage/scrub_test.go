@@ -38,6 +38,33 @@ func TestScrubReadsPastTheBlockCache(t *testing.T) {
 	})
 }
 
+// A client meets new damage during a pass, which may be beyond that block by then. The next pass meets it itself.
+func TestScrubWithdrawsNoDamageThatIsStillThere(t *testing.T) {
+	for damagedAt := 1; damagedAt <= 5; damagedAt++ {
+		synctest.Test(t, func(t *testing.T) {
+			fs := sixReplicas(t, 1)
+			s := open(t, fs)
+			synctest.Wait()
+
+			steps := 0
+			pace := func(int) error {
+				if steps++; steps == damagedAt {
+					flipBitIn(t, fs, valueIn(3, 6))
+					_ = readKey(s, 3, 6) // it makes the table suspect
+				}
+				return nil
+			}
+
+			for pass := range 2 {
+				must(t, s.Scrub(pace))
+				if damaged := repair(t, s); len(damaged) != 1 {
+					t.Errorf("after damage at step %d, pass %d leaves the slots %v", damagedAt, pass, damaged)
+				}
+			}
+		})
+	}
+}
+
 // The store has opened the table before, so only the scrub can notice.
 func TestScrubReadsEachKindOfBlock(t *testing.T) {
 	for kind, offsetIn := range map[string]func(*sstable.Layout) uint64{
