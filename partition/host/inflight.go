@@ -80,46 +80,23 @@ type inflightOps struct {
 
 // admit returns a new operation with that many bytes of key and value, or an error if it would exceed a limit. The
 // caller passes it to add if the core accepts it.
-func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, write bool) (*inflightOp, error) {
-	w := ops.newOp(caller, p, int64(bytes+inflightOverhead), write)
-	if err := ops.checkLimits(w); err != nil {
-		return nil, err
-	}
-	return w, nil
-}
-
-// admitStep is admit for a step of a transaction, which has read that many bytes.
-func (ops *inflightOps) admitStep(caller rpc.Caller, s *txn.Step, bytesRead int) (*inflightOp, error) {
-	w := ops.newOp(caller, s.Partition, 0, true)
-	w.step = backlogStep(s)
-	if s.Kind == txn.Resolve || s.Kind == txn.Abort { // they free a key, whose queue may be what fills the limits
+func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, write bool, step txn.StepKind) (*inflightOp, error) {
+	ops.lastTicket++
+	w := &inflightOp{ticket: ops.lastTicket, partition: p, write: write, step: step, caller: caller, admittedAt: ops.uptime}
+	if step == txn.Resolve || step == txn.Abort { // they free a key, whose queue may be what fills the limits
 		return w, nil
 	}
 
-	w.bytes = int64(s.Size() + bytesRead + inflightOverhead)
-	if err := ops.checkLimits(w); err != nil {
-		return nil, err
+	w.bytes = int64(bytes + inflightOverhead)
+	switch {
+	case ops.partitionBytes[p] > 0 && ops.partitionBytes[p]+w.bytes > maxPartitionBytes:
+		return nil, errPartitionFull
+	case ops.bytes > 0 && ops.bytes+w.bytes > maxInflightBytes:
+		return nil, errNodeFull
+	case write && ops.meetsBacklog(w):
+		return nil, errBacklog
 	}
 	return w, nil
-}
-
-func (ops *inflightOps) checkLimits(w *inflightOp) error {
-	inPartition := ops.partitionBytes[w.partition]
-	switch {
-	case inPartition > 0 && inPartition+w.bytes > maxPartitionBytes:
-		return errPartitionFull
-	case ops.bytes > 0 && ops.bytes+w.bytes > maxInflightBytes:
-		return errNodeFull
-	case w.write && ops.meetsBacklog(w):
-		return errBacklog
-	}
-	return nil
-}
-
-// newOp is admit without the limits.
-func (ops *inflightOps) newOp(caller rpc.Caller, p partition.ID, size int64, write bool) *inflightOp {
-	ops.lastTicket++
-	return &inflightOp{ticket: ops.lastTicket, partition: p, bytes: size, write: write, caller: caller, admittedAt: ops.uptime}
 }
 
 // add registers w for the Completion of its ticket.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
 )
 
 //test:race
@@ -73,6 +75,22 @@ func TestInflightLimitRejectsWritesAndRecovers(t *testing.T) {
 			t.Errorf("%d operations of %d bytes still wait", s.Waiting, s.WaitingBytes)
 		}
 	})
+}
+
+// The writes that fill the limits may all be waiting for that key.
+func TestInflightLimitAdmitsOnlyStepsThatFreeAKey(t *testing.T) {
+	full := inflightOps{bytes: maxInflightBytes, partitionBytes: []int64{maxPartitionBytes}}
+	for kind, want := range map[txn.StepKind]error{
+		txn.Prepare: errPartitionFull,
+		txn.Decide:  errPartitionFull,
+		txn.Resolve: nil,
+		txn.Abort:   nil,
+	} {
+		_, err := full.admit(rpc.NewCaller(t.Context()), 0, 1, true, backlogStep(&txn.Step{Kind: kind}))
+		if !errors.Is(err, want) {
+			t.Errorf("a step of kind %d gets %v, want %v", kind, err, want)
+		}
+	}
 }
 
 // The follower may have the entry, and commit it when it takes over.

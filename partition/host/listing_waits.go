@@ -170,7 +170,7 @@ func (r *pageReader) enqueueForWrites(first []byte) {
 	_ = r.core.query(func(core *replica.Node) error {
 		for _, key := range keys {
 			p := r.routes.PartitionOf(key)
-			w, err := r.core.inflight.admit(r.caller, p, len(key), false)
+			w, err := r.core.inflight.admit(r.caller, p, len(key), false, noStep)
 			if err == nil && core.AwaitRead(w.ticket, p, r.routes.Table[p].Term, key, now) == nil {
 				r.core.inflight.add(w, new(sync.WaitGroup))
 				r.writes[string(key)] = w

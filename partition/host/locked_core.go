@@ -223,7 +223,7 @@ func (c *lockedCore) pending(routes *router.Routes, p partition.ID, within keyRa
 func (c *lockedCore) awaitRead(caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) (w *inflightOp, err error) {
 	now := c.clock()
 	err = c.query(func(core *replica.Node) error {
-		w, err = c.inflight.admit(caller, p, len(key), false)
+		w, err = c.inflight.admit(caller, p, len(key), false, noStep)
 		if err != nil {
 			return err
 		}
@@ -300,7 +300,7 @@ func (c *lockedCore) proposeLocked(
 	if c.stopErr != nil {
 		return nil, partition.Outcome{}, c.stopErr
 	}
-	w, err := c.inflight.admit(caller, p, len(op.Key)+len(op.Value)+len(seen.Record.Value), true)
+	w, err := c.inflight.admit(caller, p, len(op.Key)+len(op.Value)+len(seen.Record.Value), true, noStep)
 	if err != nil {
 		return nil, partition.Outcome{}, err
 	}
@@ -322,7 +322,7 @@ func (c *lockedCore) step(
 	now := c.clock()
 	wall := c.wallStamp()
 	err = c.query(func(core *replica.Node) error {
-		w, err = c.inflight.admitStep(caller, s, len(lookups.Key.Record.Value))
+		w, err = c.inflight.admit(caller, s.Partition, s.Size()+len(lookups.Key.Record.Value), true, backlogStep(s))
 		if err != nil {
 			return err
 		}

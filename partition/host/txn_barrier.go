@@ -67,7 +67,7 @@ func (ex *executor) enqueueAtBarrier(core *replica.Node, caller rpc.Caller, rout
 	if _, err := core.IsClear(p, routes.Table[p].Term); err != nil {
 		return finishedOp(err)
 	}
-	w, err := ex.core.inflight.admit(caller, p, len(key), false)
+	w, err := ex.core.inflight.admit(caller, p, len(key), false, noStep)
 	if err != nil {
 		return finishedOp(err)
 	}
