@@ -17,14 +17,14 @@ import (
 // chain meanwhile. It is a lease: an empty object whose name has the chain, the lease's end, and a random number.
 
 const (
-	// unpinTimeout limits the removal of a pin, which otherwise runs out.
-	unpinTimeout = 5 * time.Second
 	pinPrefix = "pin-"
 	// pinLifetime is far above pinInterval, to allow for an outage of the store, and for the writer's clock.
 	pinLifetime = time.Hour
 	pinInterval = 10 * time.Minute
 	// pinTimeout keeps a store that is full, and takes no pin, from holding up a restore.
 	pinTimeout = 10 * time.Second
+	// unpinTimeout limits the removal of a pin, which otherwise runs out.
+	unpinTimeout = 5 * time.Second
 )
 
 var pinPattern = regexp.MustCompile(`^pin-(chain-\d+)-([\dT.]{19}Z)-[0-9a-f]{8}$`)
