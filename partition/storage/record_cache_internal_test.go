@@ -3,8 +3,12 @@ package storage
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/tests/soak"
 )
@@ -23,6 +27,21 @@ func TestRecordCacheRefusesFillThatACommitHasOvertaken(t *testing.T) {
 	miss.put(key, []byte("new"))
 	if got, _, _ := cache.get(key); string(got) != "new" {
 		t.Errorf("after an undisturbed fill: got %q, want %q", got, "new")
+	}
+}
+
+func TestRecordCacheLeavesValueIntactUntilClosed(t *testing.T) {
+	cache := newRecordCache(baseRecordCacheBytes)
+	key := []byte("k")
+	_, _, miss := cache.get(key)
+	miss.put(key, []byte("old"))
+
+	first, _, _ := cache.get(key)
+	cache.update(key, []byte("new"), true)
+	second, _, _ := cache.get(key)
+
+	if string(first) != "old" || string(second) != "new" {
+		t.Errorf("the readers have %q and %q, want old and new", first, second)
 	}
 }
 
@@ -107,14 +126,51 @@ func TestRecordCacheTakesMemoryAsItFills(t *testing.T) {
 }
 
 func TestRecordCacheGrowsOnlyOutOfAutomaticBudget(t *testing.T) {
-	for _, c := range []struct{ memory, cacheBytes, want int64 }{
-		{memory: 0},
-		{memory: 32 << 20},
-		{memory: 1856 << 20, want: 440 << 20},
-		{memory: 1856 << 20, cacheBytes: 1 << 30},
+	for _, c := range []struct{ memory, cacheBytes, records, blocks int64 }{
+		{memory: 0, records: 16 << 20, blocks: 96 << 20},
+		{memory: 32 << 20, records: 16 << 20, blocks: 32 << 20},
+		{memory: 1856 << 20, records: 456 << 20, blocks: 1416 << 20},
+		{memory: 1856 << 20, cacheBytes: 1 << 30, records: 16 << 20, blocks: 1<<30 + residentMemTables*memTableBytes},
 	} {
-		if got := extraRecordCacheBytes(Options{Memory: c.memory, CacheBytes: c.cacheBytes}); got != c.want {
-			t.Errorf("%+v: got %d", c, got)
+		records, blocks := cacheLimits(t, c.memory, c.cacheBytes)
+		if records != c.records || blocks != c.blocks {
+			t.Errorf("%+v: got %d bytes for records, and %d for blocks", c, records, blocks)
 		}
 	}
+}
+
+// cacheLimits opens a store, and returns the limits of its record cache and its block cache.
+func cacheLimits(t *testing.T, memory, cacheBytes int64) (records, blocks int64) {
+	fs := vfs.NewMem()
+	s, err := Open(Options{Dir: "store", FS: fs, Memory: memory, CacheBytes: cacheBytes})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+
+	d := s.engine.(*diskEngine)
+	return int64(d.cache.shards[0].ring.maxSets) * bytesPerSet * cacheShards, savedOptions(t, fs, d.dir).CacheSize
+}
+
+// savedOptions reads Pebble's file of options, because its metrics do not have the limit of the block cache.
+func savedOptions(t *testing.T, fs vfs.FS, dir string) *pebble.Options {
+	db, err := pebble.Peek(dir, fs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file, err := fs.Open(db.OptionsFilename)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+
+	text, err := io.ReadAll(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	options := new(pebble.Options)
+	if err := options.Parse(string(text), nil); err != nil {
+		t.Fatal(err)
+	}
+	return options
 }

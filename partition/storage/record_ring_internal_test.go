@@ -22,3 +22,15 @@ func TestRecordRingForgetsOverwrittenRecord(t *testing.T) {
 		t.Errorf("got %q, want a miss", ring.value(entry))
 	}
 }
+
+func TestRecordRingComparesKeysWithEqualHashes(t *testing.T) {
+	const hash = 7
+	ring := newRecordRing(minRingSets * bytesPerSet)
+	ring.add(hash, []byte("key"), []byte("value"))
+
+	for _, other := range []string{"ke", "kex", "keyv"} {
+		if entry := ring.find(hash, []byte(other)); entry != nil {
+			t.Errorf("%s: got %q, want a miss", other, ring.value(entry))
+		}
+	}
+}
