@@ -104,8 +104,8 @@ func (s *scorer) passesWithoutBug(seed uint64) bool {
 	return true
 }
 
-// objectionLine matches an error of a world, or a panic. What a world only notes has no position: see note.
-var objectionLine = regexp.MustCompile(`(?m)^ {8}\w+\.go:\d+: .*|^panic: .*`)
+// objectionLine matches an error of a world, or a crash. What a world only notes has no position: see note.
+var objectionLine = regexp.MustCompile(`(?m)^ {8}\w+\.go:\d+: .*|^(panic|fatal error): .*`)
 
 // run returns the first objection of a world, or "". Each gets a process of its own, because a bug may end in a panic.
 func (s *scorer) run(seed uint64, bug failpoint.Rule) (objection string) {

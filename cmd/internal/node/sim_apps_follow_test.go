@@ -46,6 +46,11 @@ func (a *apps) followUpdates() {
 
 	a.promise(func() error {
 		defer stop()
+		if err := follower.Update(ctx, keys, countUp); err != nil {
+			return fmt.Errorf("update after the faults: %w", err)
+		}
+		sure.Add(1)
+
 		for i, key := range keys {
 			count := countOf([]byte(a.load.c.send("n1", "GET", "/db/"+key, "").Body))
 			if count < sure.Load() || count > sure.Load()+unknown.Load() {

@@ -11,7 +11,6 @@ import (
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/client/private"
-	"pipelinedht/httpapi/record"
 	"pipelinedht/tests/clients/crowd"
 )
 
@@ -31,7 +30,7 @@ type apps struct {
 
 var everyApp = []func(*apps){
 	(*apps).useRegisters, (*apps).makeKeysPermanent, (*apps).releaseLocks, (*apps).holdLock, (*apps).compareSettings,
-	(*apps).expireSessions, (*apps).restoreKeys, (*apps).followUpdates,
+	(*apps).expireSessions, (*apps).restoreKeys, (*apps).followUpdates, (*apps).buyImpatiently,
 }
 
 const (
@@ -227,26 +226,6 @@ func (a *apps) compareSettings() {
 				err := read(c, deadline)
 				if <-reference == nil && err != nil && a.world.retransmissions == 0 { // which strike one read, and spare the other
 					a.complain(fmt.Errorf("a read fails only with %s: %w", name, err), delaysSomeReads)
-				}
-			}
-		})
-	}
-}
-
-// heatKey lets many callers queue for one key, each for seconds.
-func (a *apps) heatKey(c *client.Client) {
-	const callers, length = 100, 15 * time.Second
-	put := func(key string) record.Operation {
-		return record.Operation{Record: record.Record{Key: key, Value: []byte("v")}}
-	}
-	end := time.Now().Add(length)
-	for i := range callers {
-		writes := []record.Operation{put(fmt.Sprint("buyer/", i)), put("stock")}
-		a.load.spawn(func() {
-			time.Sleep(time.Duration(i) * length / callers / 4) // the client first sees what is usual
-			for time.Now().Before(end) && a.load.sleep(workInterval) {
-				if _, err := c.Atomic(a.load.c.ctx, writes); err != nil {
-					a.complain(err, delaysWrites)
 				}
 			}
 		})

@@ -138,6 +138,11 @@ func (t trial) checkHealth() error {
 		}
 
 		around := span{s.at - t.patience(span{s.at, s.at})/2, s.at + 3*time.Second}
+		isNew := func(i *incident) bool { return i.isOutage() && i.from > s.at-time.Second }
+		if len(t.timeline.during(around, isNew)) > 0 { // a call that was about to succeed may meet a fault of which no node knows yet
+			continue
+		}
+
 		for _, call := range t.calls {
 			if call.via == s.AnsweredBy && call.covers(around) {
 				return fmt.Errorf("%s said %q at %v, while a %s took from %v: %v", s.AnsweredBy, s.Summary, s.at, call.what, call.span, call.err)

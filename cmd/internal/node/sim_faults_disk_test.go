@@ -52,6 +52,7 @@ func (f *faults) fillDisk(r *rand.Rand) {
 		return
 	}
 
+	f.workload.hasLackedSpace.Store(true)
 	defer f.timeline.outage("disk full", name)()
 	defer free.Store(plenty)
 	f.last(r)

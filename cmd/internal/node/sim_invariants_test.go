@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/fsm/raftfix"
 	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
 	"pipelinedht/tests/harness"
 )
 
@@ -114,30 +116,46 @@ func (v *invariants) checkStoredLocked(sums map[string]int) {
 		return
 	}
 
+	v.machines.mu.Lock() // so that no fault takes a node, and closes its store
+	defer v.machines.mu.Unlock()
 	for _, n := range v.load.runningMembers() {
-		if n.ctx.Err() != nil || v.machines.isTaken(n.cfg.Name) { // its store may be closed
+		if n.ctx.Err() != nil || v.machines.down[n.cfg.Name] {
 			continue
 		}
-
-		record := n.membership().Record
-		replicas, _ := n.store.Replicas(record.Generation) // a store that has failed ends its node
-		for _, r := range replicas {
-			for key, want := range sums {
-				if partition.Of([]byte(key), len(v.latest.Table)) != r.Partition || !slices.Contains(rowOf(v.latest, key).InSync, record.Node) {
-					continue
-				}
-
-				stored, _, closer, err := n.store.Get(r.Slot, []byte(key), 64)
-				if err != nil {
-					continue
-				}
-				if got := sumOf(stored.Value); got < want {
-					t.Errorf("check of replicas: %s is in sync at %v with %s = %d, but %d was acknowledged", n.cfg.Name, v.timeline.now(), key, got, want)
-				}
-				closer.Close()
-			}
+		if err := checkStore(n, v.latest, sums); err != nil {
+			t.Errorf("check of replicas: %s at %v: %v", n.cfg.Name, v.timeline.now(), err)
 		}
 	}
+}
+
+func checkStore(n *Node, m *partition.Map, sums map[string]int) error {
+	record := n.membership().Record
+	replicas, err := n.store.Replicas(record.Generation)
+	if err != nil {
+		return err
+	}
+
+	for key, want := range sums {
+		p := partition.Of([]byte(key), len(m.Table))
+		if !slices.Contains(m.Table[p].InSync, record.Node) {
+			continue
+		}
+		i := slices.IndexFunc(replicas, func(r storage.Replica) bool { return r.Partition == p })
+		if i < 0 {
+			return fmt.Errorf("it is in sync without a replica of partition %d", p)
+		}
+
+		stored, _, closer, err := n.store.Get(replicas[i].Slot, []byte(key), 64)
+		if err != nil {
+			return err
+		}
+		got := sumOf(stored.Value)
+		closer.Close()
+		if got < want {
+			return fmt.Errorf("it is in sync with %s = %d, but %d was acknowledged", key, got, want)
+		}
+	}
+	return nil
 }
 
 // checkMinority checks that no node has made itself the only in-sync replica by dropping others that were well.

@@ -223,15 +223,18 @@ func (c *counters) doubt(keys ...string) {
 func (c *counters) check(via string) {
 	cluster := c.rushes.load.c
 	note(cluster.t, "the rushes have made %d calls", len(c.calls))
-	if err := serialize(c.calls); err != nil {
-		cluster.t.Errorf("check of serializability: %v", err)
-	}
 
+	now := c.rushes.timeline.now()
 	for _, key := range c.keys {
 		sum := sumOf([]byte(cluster.get(via, key)))
+		c.calls = append(c.calls, counterCall{span: span{now + 1, now + 1}, sums: map[string]int{key: sum}})
 		if sum < c.sure[key] || sum > c.sure[key]+c.unknown[key] {
 			cluster.t.Errorf("check of sums: %s is %d after %d adds, and %d with an unknown outcome", key, sum, c.sure[key], c.unknown[key])
 		}
+	}
+
+	if err := serialize(c.calls); err != nil {
+		cluster.t.Errorf("check of serializability: %v", err)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,6 +38,8 @@ type workload struct {
 	mirrors []*harness.Mirror // two of the registers, which share a feed when they meet, and one of the keys that are written once
 	// rejoining has the names of nodes that have restarted empty. They must never serve another cluster.
 	rejoining sync.Map
+	// hasLackedSpace says that a disk has been full. Its node then gives up its journals, which increments need.
+	hasLackedSpace atomic.Bool
 
 	mu     sync.Mutex
 	nodes  []*usedNode

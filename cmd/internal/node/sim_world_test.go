@@ -49,6 +49,7 @@ type world struct {
 	sessions     bool          // one of them lets thousands of keys expire at once
 	restores     bool          // one of them restores keys, over connections that deliver late
 	hotKey       bool          // one of them queues transactions at one key, for a while
+	buyers       bool          // dozens of them do so with deadlines
 
 	faults                     []fault
 	storm                      bool // many short faults of many kinds
@@ -83,7 +84,7 @@ var everyTrait = []trait{
 	{"in memory", 0.06, nil, func(w *world) { w.onDisk = 0 }},
 	{"zones", 0.4, nil, func(w *world) { w.zones = true }},
 	{"churn", 0.15, hasDisks, (*world).addChurn},
-	{"long churn", 0.03, hasChurn, func(w *world) { w.length = 2 * pauseLength }},
+	{"long churn", 0.03, hasChurn, func(w *world) { w.length, w.longestPause = 2*pauseLength, 30*time.Second }},
 	{"twelve nodes", 0.02, hasFixedDisks, func(w *world) { w.nodes, w.onDisk = 12, 12 }},
 	{"two replicas", 0.12, hasFixedDisks, func(w *world) { w.replicas = 2 }},
 	{"five replicas", 0.25, hasRoomForFiveReplicas, func(w *world) { w.replicas = 5 }},
@@ -99,13 +100,14 @@ var everyTrait = []trait{
 	{"retransmissions", 0.25, hasZones, func(w *world) { w.retransmissions = 0.005 }},
 	{"idle", 0.06, hasPlainLoad, func(w *world) { w.idle = true }},
 	{"heavy load", 0.06, hasPlainLoad, func(w *world) { w.loadRate = 5e6 }},
-	{"rushes", 1, hasClients, func(w *world) { w.rushClients = 8 }},
+	{"rushes", 1, canAffordRushes, func(w *world) { w.rushClients = 8 }},
 	{"a crowd", 0.06, hasRushes, func(w *world) { w.rushClients = 24 }},
 	{"large values", 0.2, hasRushes, func(w *world) { w.largeValues = true }},
 	{"applications", 0.3, hasClients, func(w *world) { w.apps = true }},
 	{"far applications", 0.2, hasApps, func(w *world) { w.appRoundTrip = 400 * time.Millisecond }},
 	{"restores", 0.4, hasApps, func(w *world) { w.restores = true }},
 	{"a hot key", 0.15, hasApps, func(w *world) { w.hotKey, w.jitter = true, 15*time.Millisecond }},
+	{"impatient buyers", 0.4, hasNearApps, func(w *world) { w.buyers = true }},
 	{"sessions", 0.2, hasApps, func(w *world) { w.sessions = true }},
 	{"cold reads", 0.7, hasSessionsAloneOnDisks, func(w *world) { w.coldReads = true }},
 	{"a storm", 0.8, hasPlainLoad, (*world).addStorm},
@@ -127,6 +129,13 @@ func hasPlainLoad(w *world) bool { return !w.churn && !w.idle }
 // follow each other closely excuse a wait.
 func isCalm(w *world) bool { return !w.storm && !w.churn }
 
+func canAffordRushes(w *world) bool { return hasClients(w) && w.length < pauseLength }
+
+// hasNearApps reports whether a transaction takes only milliseconds, unless there is a fault.
+func hasNearApps(w *world) bool {
+	return w.apps && !w.churn && !w.bursts && w.retransmissions == 0 && w.appRoundTrip+w.roundTrip() == cloudRoundTrip
+}
+
 func hasRoomForFiveReplicas(w *world) bool { return w.nodes >= 5 && !w.churn && w.replicas == 0 }
 
 // canSpareAnyDisk reports whether each key, and each vote in Raft, has enough copies for a fault that destroys one.
@@ -134,7 +143,7 @@ func canSpareAnyDisk(w *world) bool { return hasFixedDisks(w) && w.replicas != 2
 
 // hasPlainReads reports whether a check can read a store at once, and expect it to be whole.
 func (w *world) hasPlainReads() bool {
-	return !w.coldReads && !slices.ContainsFunc(w.faults, func(f fault) bool { return f.name == "files damaged" || f.name == "reads failing" })
+	return !w.coldReads && !slices.ContainsFunc(w.faults, func(f fault) bool { return f.name == "files damaged" })
 }
 
 // hasSessionsAloneOnDisks excludes a heavy load, for which the memtables of a small cache are too small.

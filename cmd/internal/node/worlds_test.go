@@ -62,8 +62,7 @@ func TestWorldsAtRandom(t *testing.T) {
 // Few seeds draw this world, and every run of the tests should have it.
 func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	t.Parallel()
-	w := worldWith(soak.Seed(t), "churn", "wrong clocks", "overlapping faults", "short logs")
-	w.length = soak.Size(w.length, 2*pauseLength)
+	w := worldWith(soak.Seed(t), "churn", "wrong clocks", "overlapping faults", "short logs", soak.Size("rushes", "long churn"))
 	runWorld(t, w, nil)
 }
 
@@ -142,6 +141,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 		}
 		c.awaitNoIntents(h.names...)
 		c.awaitRest(members)
+		note(c.t, "the feature level is %d", c.node(members[0]).Ring().Level)
 		if slices.ContainsFunc(c.node(members[0]).Ring().Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {
 			c.t.Error("a partition was given up, and nobody has said so")
 		}
