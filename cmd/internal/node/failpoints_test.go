@@ -56,6 +56,30 @@ func TestPlantedFaultsInIdentityAreCaught(t *testing.T) {
 	}
 }
 
+func TestPlantedFaultsInDurabilityAreCaught(t *testing.T) {
+	for _, rule := range []failpoint.Rule{failpoint.None, failpoint.SkipFsync, failpoint.ForgetVote} {
+		failpoint.Set(t, rule)
+		dir := memoryDir(t)
+		runSim(t, func(c *cluster) {
+			m := startMachines(c, dir, "a")
+			time.Sleep(longRunning) // a probe of the disk syncs the node's own state
+			c.put("a", "k", "v")
+
+			checkVote := m.noteVote("a")
+			start := m.kill([]string{"a"})
+			if err := checkVote(); (err != nil) != (rule == failpoint.ForgetVote) {
+				t.Errorf("with %q, the check of the vote returns %v", rule, err)
+			}
+
+			start("a")
+			c.awaitReady(c.node("a"))
+			if got := c.get("a", "k"); (got != "v") != (rule == failpoint.SkipFsync) {
+				t.Errorf("with %q, the key is %q after a crash", rule, got)
+			}
+		})
+	}
+}
+
 func TestPlantedFaultsInReceiptSweepAreCaught(t *testing.T) {
 	failpoint.Set(t, failpoint.SweepNeeded)
 	if got, half := balancesAfterAbsence(t), "98 101 100"; got != half {

@@ -45,10 +45,18 @@ func (f *faults) kill(r *rand.Rand, victims ...string) {
 func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name string)) {
 	end := f.machines.killOrPowerOff(r)
 	return func(names []string) func(string) {
+		var checks []func() error
 		for _, name := range names {
-			defer f.machines.noteVote(name)()
+			checks = append(checks, f.machines.noteVote(name))
 		}
-		return end(names)
+
+		start := end(names)
+		for _, check := range checks {
+			if err := check(); err != nil {
+				f.c.t.Errorf("check of votes: %v", err)
+			}
+		}
+		return start
 	}
 }
 

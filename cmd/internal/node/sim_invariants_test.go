@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
 	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/fsm"
-	"pipelinedht/fsm/raftfix"
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
-	"pipelinedht/tests/harness"
 )
 
 // invariants looks into the nodes. Replication hides most bugs from clients until a second fault comes at the right
@@ -173,24 +173,27 @@ func (v *invariants) checkMinority() {
 
 // noteVote returns a check for the time after a node's crash. A leader has voted for itself, and must not
 // vote again in that term.
-func (m *machines) noteVote(name string) (check func()) {
+func (m *machines) noteVote(name string) (check func() error) {
 	n := m.c.node(name)
 	if n == nil || m.isTaken(name) || !m.c.isLeader(name) {
-		return func() {}
+		return func() error { return nil }
 	}
 	term := n.membership().Raft.Status().Term
 	dir := datadir.RaftDir(n.cfg.DataDir, n.membership().Record.Generation)
 
-	return func() {
+	return func() error {
 		if exists, _ := fsm.Exists(dir); !exists { // it has just changed its cluster
-			return
+			return nil
 		}
-		store, err := raftfix.OpenStore(filepath.Join(dir, "raft.db"), func(err error) { m.c.t.Error(err) })
-		harness.Must(m.c.t, err)
+		store, err := raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db"))
+		if err != nil {
+			return err
+		}
 		defer store.Close()
 
 		if voted, err := store.GetUint64([]byte("LastVoteTerm")); voted < term {
-			m.c.t.Errorf("check of votes: %s led term %d, but its stored vote is of term %d (error: %v)", name, term, voted, err)
+			return fmt.Errorf("%s led term %d, but its stored vote is of term %d (error: %v)", name, term, voted, err)
 		}
+		return nil
 	}
 }
