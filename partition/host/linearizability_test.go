@@ -14,7 +14,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-var chaosMinutes = flag.Int("minutes", soak.Size(1, 4), "simulated minutes of faults")
+var chaosLength = flag.Duration("faults", soak.Size(20*time.Second, 4*time.Minute), "how long the faults last, in simulated time")
 
 // chaos injects one fault after another into a cluster of five nodes under load. At most one node is dead or isolated
 // at a time, and one message in fifty is lost, so all operations must still work.
@@ -48,7 +48,7 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 			following.Go(func() { m.followRandomNodes(seed+uint64(i), done) })
 		}
 
-		for end := time.Now().Add(time.Duration(*chaosMinutes) * time.Minute); time.Now().Before(end); {
+		for end := time.Now().Add(*chaosLength); time.Now().Before(end); {
 			time.Sleep(time.Duration(c.rand.IntN(3000)) * time.Millisecond)
 			c.injectFault()
 		}
