@@ -17,7 +17,7 @@ const (
 	// trusted wall clock.
 	ttlOffsetKey = "time"
 	// ttlOffsetTolerance is how many microseconds the stored offset may be off before it is rewritten.
-	ttlOffsetTolerance = 100_000
+	ttlOffsetTolerance = int64(replica.TimeTolerance / time.Microsecond)
 	ttlSaveInterval    = 500 * time.Millisecond
 )
 

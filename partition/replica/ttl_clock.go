@@ -60,6 +60,10 @@ func (c *ttlClock) set(t partition.Time, now health.Instant) {
 	c.offset = time.Duration(t)*time.Microsecond - time.Duration(now)
 }
 
+// TimeTolerance is the precision with which a node stores the time. So after a full outage, the Config.Time of two nodes
+// may differ by twice as much, although their wall clocks are right.
+const TimeTolerance = 100 * time.Millisecond
+
 // timeRequestTimeout is how long a node that lacks the time waits for a suspect peer before it uses its own wall clock.
 // That clock may be ahead. The others would adopt its time, and all locks would expire. A stalled node waits as long.
 const timeRequestTimeout = 5 * time.Second
@@ -94,7 +98,7 @@ func (n *Node) requestTime() {
 	needsOwnTime := noPeerKnows && slices.ContainsFunc(n.replicas, isInSync)
 	if needsOwnTime || failpoint.On(failpoint.OwnTime) {
 		offset := time.Duration(n.cfg.Time)*time.Microsecond - time.Duration(n.cfgTimeAt)
-		n.clock = ttlClock{known: true, offset: offset, fromOwnWall: n.hadEntries}
+		n.clock = ttlClock{known: true, offset: offset, uncertainty: n.clock.uncertainty, fromOwnWall: n.hadEntries}
 	}
 }
 
@@ -161,6 +165,9 @@ func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 	case !c.known && t != 0 && requestedAt != 0:
 		c.set(t, now)
 		p.setUncertainty(now.Sub(requestedAt))
+	case !c.known && t == 0:
+		// The peer may resume from its own wall clock at the same moment as this node or a third, and be the later one.
+		p.setUncertainty(2 * TimeTolerance)
 	}
 
 	roundTrip := now.Sub(requestedAt)

@@ -146,6 +146,27 @@ func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
 	}
 }
 
+// After a full outage, two nodes find at the same moment that nobody knows the time. Each takes its own.
+func TestTTLClockAllowsForPeerThatResumesAhead(t *testing.T) {
+	const ttl = 2 * time.Second
+	cfg := DefaultConfig(1, 1)
+	cfg.Time = 5_000_000
+	n := New(cfg, nil, start)
+	n.SetMap(onePartition(1, 2), start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start}, start)
+	n.requestTime()
+	expiry := n.clock.expiry(ttl, start)
+
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: cfg.Time.After(200 * time.Millisecond)}, start)
+
+	if left := n.Time(start).Until(expiry); left.Round(10*time.Millisecond) != ttl {
+		t.Errorf("a value that was written just before has %v left, want %v", left, ttl)
+	}
+	if left := n.Time(start).Until(n.clock.expiry(ttl, start)); left.Round(10*time.Millisecond) != ttl {
+		t.Errorf("a value that is written now gets %v, want %v", left, ttl)
+	}
+}
+
 // jumpedClock is a scripted history: a node restarts on a machine whose wall clock has jumped an hour ahead, while
 // another node keeps running.
 func jumpedClock() error {
