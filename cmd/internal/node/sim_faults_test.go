@@ -42,7 +42,7 @@ var everyFault = []fault{
 	{"pairs split", 0.15, 0.6, 5, nil, (*faults).split},
 	{"leaders isolated", 0.15, 0.4, 2, nil, (*faults).isolateLeader},
 	{"members cut off", 0.4, 0.8, 8, nil, (*faults).cutOff},
-	{"members firewalled", 0.1, 0.2, 2, nil, (*faults).firewall},
+	{"members firewalled", 0.1, 0.2, 2, outlastsBadLinks, (*faults).firewall},
 	{"links slow", 0.1, 0.5, 4, nil, (*faults).slowLink},
 	{"late delivery", 0.7, 0.6, 6, hasApps, (*faults).holdApps},
 	{"all starved", 0.1, 0.2, 1, nil, (*faults).starve},
