@@ -32,6 +32,8 @@ type savedKeys map[string]savedRecord
 type savedRecord struct {
 	record.Record
 	expires time.Time // zero: never
+	// transit is how long its request has taken. A TTL does not run while it travels, so expires may be that much too late.
+	transit time.Duration
 }
 
 // point says what a restore point has cost.
@@ -112,6 +114,7 @@ var errChangesLost = errors.New(errcode.ChangesLost)
 // apply reads a view of a partition into keys.
 func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines int, err error) {
 	path := fmt.Sprintf("/db?snapshot&partition=%d&view=%s&prefix=%s", p, view, ch.prefix)
+	sent := time.Now()
 	resp, err := ch.c.client(name).Do("GET", path, nil)
 	if resp.Header.Get(errcode.Header) == errcode.ChangesLost {
 		return 0, errChangesLost
@@ -142,7 +145,7 @@ func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines i
 		case backupfile.IsDelete([]byte(line)):
 			delete(keys, o.Key)
 		case o.TTL != 0:
-			keys[o.Key] = savedRecord{o.Record, marker.Time.Add(o.TTL)}
+			keys[o.Key] = savedRecord{o.Record, marker.Time.Add(o.TTL), time.Since(sent)}
 		default:
 			keys[o.Key] = savedRecord{Record: o.Record}
 		}
@@ -154,12 +157,13 @@ func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines i
 func (ch *chain) compare(got, want savedKeys) error {
 	c := ch.c
 	slack := 3*time.Second + 2*c.maxClockOffset + time.Duration(2*c.drift*float64(time.Since(c.startedAt)))
-	mayBeGone := func(r savedRecord) bool { return r.TTL != 0 && time.Until(r.expires) < slack }
+	mayBeGone := func(r savedRecord) bool { return r.TTL != 0 && time.Until(r.expires) < slack+r.transit }
 	for _, keys := range []savedKeys{got, want} {
 		for key, r := range keys {
 			g, inGot := got[key]
 			w, inWant := want[key]
-			isSame := g.Version == w.Version && bytes.Equal(g.Value, w.Value) && g.Type == w.Type && g.expires.Sub(w.expires).Abs() < slack
+			expireTogether := g.expires.Sub(w.expires) < slack+g.transit && w.expires.Sub(g.expires) < slack+w.transit
+			isSame := g.Version == w.Version && bytes.Equal(g.Value, w.Value) && g.Type == w.Type && expireTogether
 			if inGot != inWant {
 				isSame = mayBeGone(r)
 			}

@@ -53,10 +53,6 @@ func (f *faults) isolate(r *rand.Rand, name string) {
 	f.last(r)
 }
 
-// outlastsBadLinks excludes two replicas in two zones. By design those wait for the link between them, as long as Raft's
-// leader hears both: see failure_domains.go in package replica.
-func outlastsBadLinks(w *world) bool { return w.replicas != 2 || !w.zones }
-
 // firewall drops a member's outgoing connections, while incoming ones work.
 func (f *faults) firewall(r *rand.Rand) {
 	name := f.member(r)

@@ -141,6 +141,11 @@ func hasRoomForFiveReplicas(w *world) bool { return w.nodes >= 5 && !w.churn && 
 // canSpareAnyDisk reports whether each key, and each vote in Raft, has enough copies for a fault that destroys one.
 func canSpareAnyDisk(w *world) bool { return hasFixedDisks(w) && w.replicas != 2 && w.nodes <= 5 }
 
+// canDropLiveReplica excludes two replicas in two zones. By design, writes there need both for as long as their nodes are
+// up: see failure_domains.go in package replica.
+func canDropLiveReplica(w *world) bool { return w.replicas != 2 || !w.zones }
+func canDropFullReplica(w *world) bool { return hasDisks(w) && canDropLiveReplica(w) }
+
 // hasPlainReads reports whether a check can read a store at once, and expect it to be whole.
 func (w *world) hasPlainReads() bool {
 	return !w.coldReads && !slices.ContainsFunc(w.faults, func(f fault) bool { return f.name == "files damaged" })
