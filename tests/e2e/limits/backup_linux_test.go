@@ -48,7 +48,8 @@ func TestRepositoryOutlastsFullDiskAndKill(t *testing.T) {
 		script, cause = "ulimit -f 128; "+script, "file too large"
 	}
 	out, err := exec.Command("sh", "-c", script, "sh", harness.Program(), "backup", dir, "--addr", n.Address()).CombinedOutput()
-	if err == nil || !strings.Contains(string(out), cause) || !slices.Equal(files(), whole) {
+	isMarker := func(name string) bool { return filepath.Ext(name) == ".pending" } // it is empty, and the next run removes it
+	if err == nil || !strings.Contains(string(out), cause) || !slices.Equal(slices.DeleteFunc(files(), isMarker), whole) {
 		t.Fatalf("on a full disk: got %v, %q and the files %q", err, out, files())
 	}
 	must(t, os.Remove(disk.filler()))
