@@ -46,7 +46,7 @@ func TestAllReplicasDestroyed(t *testing.T) {
 	lost := p.nodes[0]
 	destroy(lost)
 	lost.start()
-	p.awaitOutput("--lose-data", "status")
+	p.awaitOutput("--lose-data", "status", "--addr", lost.address) // it gets the next command, and must have found its cluster
 
 	p.run("forget", lost.name, "--lose-data", "--yes")
 	p.awaitPoint() // the service saves the emptied partitions
@@ -69,7 +69,7 @@ func TestAllReplicasDestroyedDuringFullBackup(t *testing.T) {
 	destroy(lost)
 	lost.start()
 	p.backup.start()
-	p.awaitOutput("--lose-data", "status")
+	p.awaitOutput("--lose-data", "status", "--addr", lost.address) // it gets the next command, and must have found its cluster
 
 	p.run("forget", lost.name, "--lose-data", "--yes")
 	p.awaitPoint()
