@@ -3,9 +3,9 @@
 # make dist       binaries, deb and rpm, the clients' packages, the Helm chart and checksums in dist/, for a release: PLATFORMS=…
 # make manifest   generates deploy/kubernetes.yaml from the Helm chart
 # make lint       gofmt, vet, staticcheck, go mod tidy, apidiff, a build for Windows; mypy, flake8, tsc and oxlint if they are installed
-# make test       the gate, which every change must pass: go test ./..., and the tests with failpoints
+# make test       the gate, which every change must pass: go test ./...
 # make e2e        end-to-end tests, with real processes and other programs: E2E=./tests/e2e/cli for one folder
-# make soak       the random tests in full and with new seeds, the race detector, and some fuzzing
+# make soak       the random tests in full and with new seeds, planted bugs, the race detector, and some fuzzing
 # make test-long  make e2e, and then make soak
 # make test-all   all three
 # make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
@@ -113,14 +113,12 @@ CHECK_JS = --strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es
 # The tools and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
 lint test e2e soak: export GOGC = 300
 
-# With the build tag failpoints, these packages have further tests: each disables one rule, and expects a violation.
-PLANTED = pipelinedht/cmd/internal/node pipelinedht/partition/host pipelinedht/partition/replica
-
-# This is go test ./... in two halves that run side by side, so that no test is compiled twice. make lint runs go vet.
+# This is go test ./... in two halves that run side by side. make lint runs go vet.
 # The tests of whole nodes use one processor. The other half gives way to them, or they would end alone, long after it.
+WHOLE_NODES = pipelinedht/cmd/internal/node
 test: build
-	$(GO) test -vet=off -tags=failpoints $(PLANTED) & \
-	nice -n 5 $(GO) test -vet=off -p 3 $$($(GO) list ./... | grep -Fvx $(addprefix -e ,$(PLANTED))); status=$$?; wait $$! && exit $$status
+	$(GO) test -vet=off $(WHOLE_NODES) & \
+	nice -n 5 $(GO) test -vet=off -p 3 $$($(GO) list ./... | grep -Fvx $(WHOLE_NODES)); status=$$?; wait $$! && exit $$status
 
 # This is go test, but it ends with the tests that failed or were skipped, and why.
 LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off -timeout 30m
@@ -132,7 +130,8 @@ e2e: build
 		[ -z "$$packages" ] || $(LONG_TEST) -tags=e2e -p 2 -parallel 4 $$packages || status=1; \
 	done; exit $$status
 
-# Only the packages whose tests import tests/soak behave differently with its tag.
+# Only the packages whose tests import tests/soak behave differently with its tag. With the tag failpoints, some of
+# them have further tests: each disables one rule, and expects a violation.
 SOAKED = $(shell $(GO) list -tags=soak -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/\[.*tests\/soak/ {print $$1}')
 soak: build
 	$(LONG_TEST) -tags=soak,failpoints $(SOAKED)
