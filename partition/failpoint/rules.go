@@ -42,7 +42,7 @@ const (
 	DecideAnyTerm  Rule = "decide any term"  // T4: decide an attempt of an earlier term
 	IgnoreReceipts Rule = "ignore receipts"  // T4: decide a request again
 	IgnoreDeadline Rule = "ignore deadline"  // T5: decide an attempt after its deadline
-	HideIntents    Rule = "hide intents"     // T6: tell a sweeper of receipts that there is no intent
+	HideIntents    Rule = "hide intents"     // T6: tell a sweeper of receipts, or a backup's cut, that there is no intent
 	SweepNeeded    Rule = "sweep needed"     // T6: delete an expired receipt although an intent needs it
 	HoldAndWait    Rule = "hold and wait"    // T7: wait for a key without releasing the lower ones
 	SplitPairs     Rule = "split pairs"      // T8: send the entries of a pair apart

@@ -227,7 +227,7 @@ func (bs *backups) add(ch *chain, name string) error {
 	if err != nil {
 		return err
 	}
-	bs.bank.checkSum(ch.numbers(bs.bank.accounts))
+	bs.bank.checkSum("a restore point", ch.numbers(bs.bank.accounts))
 	bs.points++
 	bs.changed += cost.changed
 	if strings.Contains(cost.whyFull, "without a Raft quorum") {

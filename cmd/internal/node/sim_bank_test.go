@@ -88,7 +88,7 @@ func (b *bank) transfer(r *rand.Rand, teller int) {
 // audit reads all accounts in one transaction.
 func (b *bank) audit(r *rand.Rand) {
 	if resp, ok := b.send(r, "/db?atomic", b.auditLines(), "Content-Type", "application/x-ndjson"); ok {
-		b.checkSum(b.numbers(resp.Body))
+		b.checkSum("an audit", b.numbers(resp.Body))
 		b.audits++
 	}
 }
@@ -122,13 +122,13 @@ func (b *bank) checkUnlockedAudits(members []string) {
 	})
 }
 
-func (b *bank) checkSum(balances []int) {
+func (b *bank) checkSum(source string, balances []int) {
 	sum := 0
 	for _, n := range balances {
 		sum += n
 	}
 	if sum != 0 || len(balances) != len(b.accounts) {
-		b.w.c.t.Errorf("at %v the balances are %v, want a sum of 0", b.w.history.Now(), balances)
+		b.w.c.t.Errorf("at %v the balances in %s are %v, want a sum of 0", b.w.history.Now(), source, balances)
 	}
 }
 
@@ -187,7 +187,7 @@ func (b *bank) check(members []string) {
 	for _, key := range b.accounts {
 		balances = append(balances, read(key))
 	}
-	b.checkSum(balances)
+	b.checkSum("the last reads", balances)
 	for teller, count := range b.counts {
 		if got := read(b.counter(teller)); got != count && (!b.gaveUp[teller] || got != count-1) {
 			c.t.Errorf("the counter of teller %d is %d after %d requests", teller, got, count)
