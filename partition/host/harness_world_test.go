@@ -17,6 +17,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/storage/storagetest"
 )
 
 type id = partition.NodeID
@@ -114,7 +115,7 @@ func (w *world) start(id id, disk *vfs.MemFS, inc partition.Incarnation) *node {
 	w.t.Helper()
 	options := storage.Options{Logger: slog.New(slog.DiscardHandler)}
 	if disk != nil {
-		options.Dir, options.FS = "data", disk
+		options.Dir, options.FS = "data", storagetest.ShortWALs(storagetest.Cloneable(disk))
 	}
 	store, err := storage.Open(options)
 	if err != nil {

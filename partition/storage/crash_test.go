@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/storage/storagetest"
 	"pipelinedht/tests/soak"
 )
 
@@ -106,7 +107,7 @@ func checkRecovery(t *testing.T, fs vfs.FS, possible []string) {
 	t.Helper()
 	var first string
 	for again := range 2 {
-		s, err := storage.Open(options(fs))
+		s, err := storage.Open(options(storagetest.ShortWALs(fs)))
 		if errors.Is(err, storage.ErrUnfinished) && len(possible) == 1 {
 			return // crashed during the first Open
 		}
@@ -155,7 +156,7 @@ func TestCrashLosesNoCommittedBatch(t *testing.T) {
 			return nil
 		})
 
-		err := runWorkload(t, options(errorfs.Wrap(mem, before)), rng, &p, func(*storage.Store, error) {})
+		err := runWorkload(t, options(errorfs.Wrap(storagetest.Cloneable(mem), before)), rng, &p, func(*storage.Store, error) {})
 		if err != nil || len(crashes) < 100 {
 			t.Fatalf("%d crashes, %v", len(crashes), err)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/storage/storagetest"
 	"pipelinedht/tests/soak"
 )
 
@@ -104,18 +105,6 @@ func TestPowerLossDuringRepairRaisesNoAlarm(t *testing.T) {
 	t.Logf("%d power losses", losses)
 }
 
-// lockedReuseFS keeps a CrashClone out of MemFS.ReuseForWrite, which takes its read lock twice and would deadlock.
-type lockedReuseFS struct {
-	vfs.FS
-	mu *sync.Mutex
-}
-
-func (f lockedReuseFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.FS.ReuseForWrite(old, name, c)
-}
-
 func powerLossesDuringRepair(t *testing.T, rng *rand.Rand) (left []*vfs.MemFS) {
 	damaged, mem := sixReplicas(t, 1), vfs.NewCrashableMem()
 	flipBitIn(t, damaged, valueIn(3, 6))
@@ -124,7 +113,7 @@ func powerLossesDuringRepair(t *testing.T, rng *rand.Rand) (left []*vfs.MemFS) {
 	mem = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rng})
 
 	var mu sync.Mutex
-	s := openNoCleanup(t, errorfs.Wrap(lockedReuseFS{mem, &mu}, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	s := openNoCleanup(t, errorfs.Wrap(storagetest.Cloneable(mem), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {

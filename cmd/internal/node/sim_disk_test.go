@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"pipelinedht/partition/storage/storagetest"
 )
 
 // device is the speed and the state of a machine's disk. It outlives the node's restarts.
@@ -114,7 +116,8 @@ func (d *disk) survivingFiles() *vfs.MemFS {
 }
 
 func (d *disk) fs() vfs.FS {
-	return errorfs.Wrap(slowFS{flawedFS{d.files, d.device}, d}, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	files := storagetest.ShortWALs(storagetest.Cloneable(d.files))
+	return errorfs.Wrap(slowFS{flawedFS{files, d.device}, d}, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch op.Kind {
 		case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo, errorfs.OpRename, errorfs.OpCreate, errorfs.OpRemove:
 			if d.beforeSync != nil {
@@ -204,12 +207,6 @@ func (f *walFile) Write(p []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.pending.Write(p)
-}
-
-// WriteAt is used only for the zeros ahead of the records. Their first page is enough.
-func (f *walFile) WriteAt(zeros []byte, off int64) (int, error) {
-	_, err := f.File.WriteAt(zeros[:min(len(zeros), 4096)], off)
-	return len(zeros), err
 }
 
 func (f *walFile) Sync() error { return f.SyncData() }

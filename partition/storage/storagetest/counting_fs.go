@@ -1,4 +1,4 @@
-// Package storagetest helps tests to measure a store's I/O.
+// Package storagetest gives tests file systems for a store, and measures its I/O.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package storagetest
