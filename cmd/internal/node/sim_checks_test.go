@@ -107,7 +107,7 @@ func (t trial) standsOut(slow *incident) bool {
 	return slow.effect == slowsDisk && t.world.replicas != 2 && slow.delay >= max(100*time.Millisecond, 6*next)
 }
 
-// checkExits checks that a hung disk ends its node if the other disks work, and only then.
+// checkExits checks that a hung disk ends its node if the disks of its peers work, and only then.
 func (t trial) checkExits() error {
 	for _, stall := range t.timeline.incidents {
 		if stall.effect != stallsDisk {
@@ -123,7 +123,8 @@ func (t trial) checkExits() error {
 		}
 
 		isAlone := len(t.timeline.during(span{stall.from - suspicionsLast, stall.to}, (*incident).isUnrest)) == 1
-		if len(exited) == 0 && isAlone && stall.length() > t.patience(stall.span) {
+		hasPeers := len(t.timeline.during(stall.span, func(i *incident) bool { return i.effect == lacksPeers && i.hits(stall.nodes[0]) })) == 0
+		if len(exited) == 0 && isAlone && hasPeers && stall.length() > t.patience(stall.span) {
 			return fmt.Errorf("%s has outlived its hung disk, from %v", stall.nodes, stall.span)
 		}
 	}

@@ -88,6 +88,9 @@ func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) 
 	defer f.timeline.begin(stall)()
 
 	n := f.c.node(name)
+	f.noteOutsider(n)
+	defer f.noteOutsider(n) // a leaver may be removed meanwhile
+
 	end := time.Now().Add(length)
 	time.AfterFunc(length, f.machines.disk(name).stall(scope))
 
@@ -101,5 +104,12 @@ func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) 
 			f.machines.open(name)
 			return
 		}
+	}
+}
+
+// noteOutsider records that a node has left the cluster, or has yet to join it.
+func (f *faults) noteOutsider(n *Node) {
+	if f.world.churn && !f.rushes.counters.stored.isMember(n) {
+		f.timeline.begin(incident{what: "is no member", nodes: []string{n.cfg.Name}, effect: lacksPeers})()
 	}
 }

@@ -93,6 +93,16 @@ func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
 	return false
 }
 
+// isMember reports whether a node is in the latest map, and in its own.
+func (v *invariants) isMember(n *Node) bool {
+	id := n.membership().Record.Node
+	own := n.Ring()
+
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.latest.HasPeer(id) && own != nil && own.HasPeer(id)
+}
+
 // acknowledge takes in the sums that a write has just returned.
 func (v *invariants) acknowledge(sums map[string]int) {
 	for _, n := range v.load.runningMembers() {

@@ -46,6 +46,7 @@ const (
 	stallsRaft               // likewise, from the next change of the map on
 	stops                    // likewise
 	exits                    // this is no fault, but what a node has made of one
+	lacksPeers               // nor is this: the node is outside the cluster during a fault
 )
 
 func (i *incident) isOutage() bool {

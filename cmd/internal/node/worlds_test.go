@@ -264,3 +264,13 @@ func TestEveryCheckCanObject(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAMemberMustExitOverItsHungDisk(t *testing.T) {
+	stall := &incident{span: span{0, time.Minute}, nodes: []string{"n1"}, effect: stallsDisk}
+	for outsider, mustExit := range map[string]bool{"n1": false, "n2": true} {
+		seen := &observer{timeline: &timeline{incidents: []*incident{stall, {nodes: []string{outsider}, effect: lacksPeers}}}}
+		if err := (trial{worldWith(1), seen}).checkExits(); (err != nil) != mustExit {
+			t.Errorf("n1 outlives its disk while %s is no member: got %v", outsider, err)
+		}
+	}
+}
