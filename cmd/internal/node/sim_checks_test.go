@@ -114,12 +114,9 @@ func (t trial) checkExits() error {
 			continue
 		}
 
-		together := t.timeline.during(stall.span, func(i *incident) bool {
-			return i.effect == stallsDisk && max((i.from-stall.from).Abs(), (i.to-stall.to).Abs()) <= 2*maxStallSpread
-		})
 		exited := t.timeline.during(stall.span, func(i *incident) bool { return i.effect == exits && i.hits(stall.nodes[0]) })
-		if len(exited) > 0 && 2*len(together) > t.world.nodes {
-			return fmt.Errorf("%s has exited while most disks stalled", stall.nodes)
+		if len(exited) > 0 && t.stallsMost(stall, exited[0].members) {
+			return fmt.Errorf("%s has exited while most disks of its cluster stalled", stall.nodes)
 		}
 
 		isAlone := len(t.timeline.during(span{stall.from - suspicionsLast, stall.to}, (*incident).isUnrest)) == 1
@@ -129,6 +126,15 @@ func (t trial) checkExits() error {
 		}
 	}
 	return nil
+}
+
+// stallsMost reports whether most members share a stall.
+func (t trial) stallsMost(stall *incident, members map[string]bool) bool {
+	together := t.timeline.during(stall.span, func(i *incident) bool {
+		spread := max((i.from - stall.from).Abs(), (i.to - stall.to).Abs())
+		return i.effect == stallsDisk && members[i.nodes[0]] && spread <= 2*maxStallSpread
+	})
+	return 2*len(together) > len(members)
 }
 
 // checkHealth checks that no node calls the cluster healthy while calls through it keep failing.

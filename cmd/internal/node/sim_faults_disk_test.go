@@ -98,7 +98,7 @@ func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) 
 		select {
 		case <-time.After(50 * time.Millisecond):
 		case <-n.Done():
-			f.timeline.begin(incident{what: "exited", nodes: []string{name}, effect: exits})()
+			f.timeline.begin(incident{what: "exited", nodes: []string{name}, effect: exits, members: knownMembers(n)})()
 			f.machines.crash([]string{name}, f.machines.hangUp)
 			time.Sleep(time.Until(end))
 			f.machines.open(name)
@@ -112,4 +112,15 @@ func (f *faults) noteOutsider(n *Node) {
 	if f.world.churn && !f.rushes.counters.stored.isMember(n) {
 		f.timeline.begin(incident{what: "is no member", nodes: []string{n.cfg.Name}, effect: lacksPeers})()
 	}
+}
+
+// knownMembers returns the names in a node's own map, which stands still with its disk.
+func knownMembers(n *Node) map[string]bool {
+	members := map[string]bool{n.cfg.Name: true}
+	if m := n.membership().Raft.Map(); m != nil {
+		for _, peer := range m.Peers {
+			members[peer.Name] = true
+		}
+	}
+	return members
 }

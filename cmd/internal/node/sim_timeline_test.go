@@ -31,6 +31,8 @@ type incident struct {
 	nodes  []string
 	effect effect
 	delay  time.Duration // of what is slow
+
+	members map[string]bool // of the cluster of a node that exits
 }
 
 // effect is what an incident does to its nodes.

@@ -250,7 +250,7 @@ func TestEveryCheckCanObject(t *testing.T) {
 		"progress":  {&observer{calls: waits}, []*incident{on("n2", stops)}},
 		"readiness": {&observer{unready: waits}, []*incident{on("n1", slowsDisk)}},
 		"speed":     {&observer{calls: slowPuts}, []*incident{on("n2", slowsDisk)}},
-		"exits":     {&observer{}, []*incident{on("n1", stallsDisk), on("n2", stallsDisk), on("n2", exits)}},
+		"exits":     {&observer{}, []*incident{on("n1", stallsDisk)}},
 		"health":    {&observer{calls: waits, statuses: says(status.Healthy)}, nil},
 		"naming":    {&observer{statuses: says(status.Degraded)}, []*incident{on("n2", stops)}},
 		"blame":     {&observer{statuses: says(status.Degraded, status.Sickness{Node: "n3"})}, []*incident{on("n2", slowsDisk)}},
@@ -265,12 +265,28 @@ func TestEveryCheckCanObject(t *testing.T) {
 	}
 }
 
-func TestOnlyAMemberMustExitOverItsHungDisk(t *testing.T) {
-	stall := &incident{span: span{0, time.Minute}, nodes: []string{"n1"}, effect: stallsDisk}
-	for outsider, mustExit := range map[string]bool{"n1": false, "n2": true} {
-		seen := &observer{timeline: &timeline{incidents: []*incident{stall, {nodes: []string{outsider}, effect: lacksPeers}}}}
-		if err := (trial{worldWith(1), seen}).checkExits(); (err != nil) != mustExit {
-			t.Errorf("n1 outlives its disk while %s is no member: got %v", outsider, err)
+func TestCheckOfExitsCountsOnlyMembers(t *testing.T) {
+	on := func(node string, e effect, members ...string) *incident {
+		i := &incident{span: span{0, time.Minute}, nodes: []string{node}, effect: e, members: make(map[string]bool)}
+		for _, name := range members {
+			i.members[name] = true
+		}
+		return i
+	}
+
+	for name, tt := range map[string]struct {
+		besideStall []*incident
+		isWrong     bool
+	}{
+		"an outsider waits":                {[]*incident{on("n1", lacksPeers)}, false},
+		"an outsider exits":                {[]*incident{on("n1", exits, "n1")}, true},
+		"a member waits":                   {[]*incident{on("n2", lacksPeers)}, true},
+		"it exits while an outsider hangs": {[]*incident{on("n4", stallsDisk), on("n1", exits, "n1", "n2", "n3")}, false},
+		"it exits while a peer hangs":      {[]*incident{on("n2", stallsDisk), on("n1", exits, "n1", "n2", "n3")}, true},
+	} {
+		seen := &observer{timeline: &timeline{incidents: append(tt.besideStall, on("n1", stallsDisk))}}
+		if err := (trial{worldWith(1), seen}).checkExits(); (err != nil) != tt.isWrong {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }
