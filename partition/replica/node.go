@@ -118,6 +118,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 	if old == nil || !slices.Equal(old.Peers, m.Peers) {
 		n.broadcastAll = true
 		n.health.SetPeers(m)
+		n.updateUncertainty()
 	}
 
 	for i := range m.Table {

@@ -31,9 +31,9 @@ import (
 type ttlClock struct {
 	known  bool
 	offset time.Duration // from the monotonic clock
-	// uncertainty is how far this node may be behind its peers, because their responses took time to arrive. The
-	// clock may still jump ahead by as much, so it is added to the TTL of values written here. It is the maximum over
-	// all peers, and shrinks with faster responses.
+	// uncertainty is how far this node may be behind its peers, because their responses took time to arrive, or
+	// have yet to. The clock may still jump ahead by as much, so it is added to the TTL of values written here. It is the
+	// maximum over the peers in the map, and shrinks with faster responses.
 	uncertainty time.Duration
 	// fromOwnWall is set if the time came from this node's wall clock, although the node has values that others may
 	// have written. If that clock turns out to be behind, the TTL clock jumps ahead, once: see ReportWallClockStep.
@@ -98,8 +98,20 @@ func (n *Node) requestTime() {
 	needsOwnTime := noPeerKnows && slices.ContainsFunc(n.replicas, isInSync)
 	if needsOwnTime || failpoint.On(failpoint.OwnTime) {
 		offset := time.Duration(n.cfg.Time)*time.Microsecond - time.Duration(n.cfgTimeAt)
-		n.clock = ttlClock{known: true, offset: offset, uncertainty: n.clock.uncertainty, fromOwnWall: n.hadEntries}
+		n.clock = ttlClock{known: true, offset: offset, fromOwnWall: n.hadEntries}
+		n.allowForPeersAhead()
 	}
+}
+
+// allowForPeersAhead is called with this node's first time, which may go back to some node's Config.Time. A peer has a
+// later one if it has resumed at the same moment, or has outlived all others while it was cut off. Its response settles that.
+func (n *Node) allowForPeersAhead() {
+	for i := range n.m.Peers {
+		if id := n.m.Peers[i].ID; id != n.cfg.Self {
+			n.peer(id).uncertainty = 2 * TimeTolerance
+		}
+	}
+	n.updateUncertainty()
 }
 
 // maybeEndStall trusts the time again once every peer has responded since the stall, lacks the time, or is suspect. The
@@ -164,10 +176,8 @@ func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 		c.set(t, now)
 	case !c.known && t != 0 && requestedAt != 0:
 		c.set(t, now)
+		p.node.allowForPeersAhead()
 		p.setUncertainty(now.Sub(requestedAt))
-	case !c.known && t == 0:
-		// The peer may resume from its own wall clock at the same moment as this node or a third, and be the later one.
-		p.setUncertainty(2 * TimeTolerance)
 	}
 
 	roundTrip := now.Sub(requestedAt)
@@ -182,11 +192,16 @@ func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 
 // setUncertainty records how far the peer's time may be ahead of this node's.
 func (p *peer) setUncertainty(uncertainty time.Duration) {
-	c := &p.node.clock
 	p.uncertainty = uncertainty
-	c.uncertainty = 0
-	for _, other := range p.node.peers {
-		c.uncertainty = max(c.uncertainty, other.uncertainty)
+	p.node.updateUncertainty()
+}
+
+func (n *Node) updateUncertainty() {
+	n.clock.uncertainty = 0
+	for i := range n.m.Peers {
+		if p := n.peers[n.m.Peers[i].ID]; p != nil {
+			n.clock.uncertainty = max(n.clock.uncertainty, p.uncertainty)
+		}
 	}
 }
 

@@ -146,24 +146,45 @@ func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
 	}
 }
 
-// After a full outage, two nodes find at the same moment that nobody knows the time. Each takes its own.
-func TestTTLClockAllowsForPeerThatResumesAhead(t *testing.T) {
-	const ttl = 2 * time.Second
-	cfg := DefaultConfig(1, 1)
-	cfg.Time = 5_000_000
-	n := New(cfg, nil, start)
-	n.SetMap(onePartition(1, 2), start)
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start}, start)
-	n.requestTime()
-	expiry := n.clock.expiry(ttl, start)
+// A time that was resumed from a wall clock is a little behind. Node 3 has a later one, because it has resumed at the
+// same moment, or has outlived all others while it was cut off.
+func TestTTLClockAllowsForUnheardPeerThatIsAhead(t *testing.T) {
+	const ttl, resumed = 2 * time.Second, partition.Time(5_000_000)
+	for source, ofNode2 := range map[string]partition.Time{"its wall clock": 0, "node 2": resumed} {
+		cfg := DefaultConfig(1, 1)
+		cfg.Time = resumed
+		n, now := New(cfg, nil, start), start
+		n.SetMap(onePartition(1, 2, 3), now)
+		for n.Time(now) == 0 && now.Sub(start) < time.Minute {
+			now = now.Add(tick)
+			n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: ofNode2}, now)
+			n.Tick(now)
+		}
+		n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: n.Time(now)}, now)
+		expiry := n.clock.expiry(ttl, now)
 
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: cfg.Time.After(200 * time.Millisecond)}, start)
+		n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: now, Time: n.Time(now).After(200 * time.Millisecond)}, now)
 
-	if left := n.Time(start).Until(expiry); left.Round(10*time.Millisecond) != ttl {
-		t.Errorf("a value that was written just before has %v left, want %v", left, ttl)
+		if left := n.Time(now).Until(expiry); left.Round(10*time.Millisecond) != ttl {
+			t.Errorf("with the time of %s, a value that was written just before has %v left, want %v", source, left, ttl)
+		}
+		if left := n.Time(now).Until(n.clock.expiry(ttl, now)); left.Round(10*time.Millisecond) != ttl {
+			t.Errorf("with the time of %s, a value that is written now gets %v, want %v", source, left, ttl)
+		}
 	}
-	if left := n.Time(start).Until(n.clock.expiry(ttl, start)); left.Round(10*time.Millisecond) != ttl {
-		t.Errorf("a value that is written now gets %v, want %v", left, ttl)
+}
+
+func TestTTLClockMakesNoAllowanceForRemovedPeer(t *testing.T) {
+	n := New(DefaultConfig(1, 1), nil, start)
+	n.SetMap(onePartition(1, 2, 3), start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: 1}, start)
+
+	smaller := onePartition(1, 2)
+	smaller.Version++
+	n.SetMap(smaller, start)
+
+	if n.clock.uncertainty != 0 {
+		t.Errorf("values still outlive their TTL by %v", n.clock.uncertainty)
 	}
 }
 
