@@ -32,9 +32,10 @@ type invariants struct {
 
 // loneReplica is a change of the map that has left one replica in sync.
 type loneReplica struct {
-	at      time.Duration
-	stays   string
-	dropped []string
+	at       time.Duration
+	stays    string
+	dropped  []string
+	learners []string // were out of sync already
 }
 
 func rowOf(m *partition.Map, key string) partition.Row {
@@ -72,16 +73,8 @@ func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
 	}
 
 	for p, row := range m.Table {
-		if before := v.latest.Table[p].InSync; len(row.InSync) == 1 && len(before) > 1 && len(row.Target) > 2 {
-			lone := loneReplica{at: v.timeline.now()}
-			for _, id := range before {
-				if peer, _ := v.latest.Peer(id); id == row.Primary {
-					lone.stays = peer.Name
-				} else {
-					lone.dropped = append(lone.dropped, peer.Name)
-				}
-			}
-			v.lone = append(v.lone, lone)
+		if before := v.latest.Table[p]; len(row.InSync) == 1 && len(before.InSync) > 1 && len(row.Target) > 2 {
+			v.noteLoneLocked(before, row)
 		}
 	}
 
@@ -91,6 +84,21 @@ func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
 	v.latest = m
 	v.checkStoredLocked(v.acknowledged)
 	return false
+}
+
+func (v *invariants) noteLoneLocked(before, after partition.Row) {
+	lone := loneReplica{at: v.timeline.now()}
+	for _, peer := range v.latest.Peers {
+		switch {
+		case peer.ID == after.Primary:
+			lone.stays = peer.Name
+		case slices.Contains(before.InSync, peer.ID):
+			lone.dropped = append(lone.dropped, peer.Name)
+		case slices.Contains(after.Target, peer.ID):
+			lone.learners = append(lone.learners, peer.Name)
+		}
+	}
+	v.lone = append(v.lone, lone)
 }
 
 // isMember reports whether a node is in the latest map, and in its own.
@@ -169,16 +177,24 @@ func checkStore(n *Node, m *partition.Map, sums map[string]int) error {
 }
 
 // checkMinority checks that no node has made itself the only in-sync replica by dropping others that were well.
-func (v *invariants) checkMinority() {
+// One well node is no majority, though. If the third replica has an outage too, the last two may break their tie, or the
+// third may second a takeover: see failure_domains.go in package replica.
+func (v *invariants) checkMinority() error {
 	for _, lone := range v.lone {
+		recently := span{lone.at - bypassedWithin, lone.at}
+		stopsLearner := func(i *incident) bool { return i.isOutage() && slices.ContainsFunc(lone.learners, i.hits) }
+		if len(lone.dropped) == 1 && len(v.timeline.during(recently, stopsLearner)) > 0 {
+			continue
+		}
+
 		for _, name := range lone.dropped {
 			explains := func(i *incident) bool { return i.isFault() && (i.hits(name) || len(i.nodes) == 0) }
-			if len(v.timeline.during(span{lone.at - bypassedWithin, lone.at}, explains)) == 0 {
-				v.load.c.t.Errorf("check of minorities: %s went on alone at %v, and dropped %s, which had no fault", lone.stays, lone.at, name)
-				return
+			if len(v.timeline.during(recently, explains)) == 0 {
+				return fmt.Errorf("%s went on alone at %v, and dropped %s, which had no fault", lone.stays, lone.at, name)
 			}
 		}
 	}
+	return nil
 }
 
 // noteVote returns a check for the time after a node's crash. A leader has voted for itself, and must not

@@ -129,7 +129,9 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 
 		checkClients(members)
 		rush.counters.check(members[0])
-		inside.checkMinority()
+		if err := inside.checkMinority(); err != nil {
+			c.t.Errorf("check of minorities: %v", err)
+		}
 		if err := programs.check(); err != nil {
 			c.t.Error(err)
 		}
@@ -287,6 +289,28 @@ func TestCheckOfExitsCountsOnlyMembers(t *testing.T) {
 		seen := &observer{timeline: &timeline{incidents: append(tt.besideStall, on("n1", stallsDisk))}}
 		if err := (trial{worldWith(1), seen}).checkExits(); (err != nil) != tt.isWrong {
 			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestCheckOfMinoritiesProtectsAWellMajority(t *testing.T) {
+	lastTwo := loneReplica{stays: "n1", dropped: []string{"n2"}, learners: []string{"n3"}}
+	allThree := loneReplica{stays: "n1", dropped: []string{"n2", "n3"}}
+	for _, tt := range []struct {
+		change  loneReplica
+		down    string
+		isWrong bool
+	}{
+		{lastTwo, "n1", true},
+		{lastTwo, "n2", false},
+		{lastTwo, "n3", false},
+		{lastTwo, "n4", true},
+		{allThree, "n3", true},
+	} {
+		outage := &incident{nodes: []string{tt.down}, effect: stops}
+		v := &invariants{lone: []loneReplica{tt.change}, timeline: &timeline{incidents: []*incident{outage}}}
+		if err := v.checkMinority(); (err != nil) != tt.isWrong {
+			t.Errorf("%+v while %s is down: got %v", tt.change, tt.down, err)
 		}
 	}
 }
