@@ -61,7 +61,7 @@ func (c *counters) several(r *rand.Rand) []string {
 
 // add sends a single add once.
 func (c *counters) add(r *rand.Rand) {
-	if via := c.rushes.table(r); via != nil {
+	if via := c.rushes.client(r); via != nil {
 		c.addAt(via, oneOf(r, c.keys...))
 	}
 }
@@ -72,12 +72,12 @@ func (c *counters) addAtNewPrimaries(before, after *partition.Map) {
 	for _, key := range c.keys {
 		primary, _ := after.Peer(rowOf(after, key).Primary)
 		if n := load.c.node(primary.Name); n != nil && primary.ID != rowOf(before, key).Primary {
-			load.spawn(func() { c.addAt(n.table, key) })
+			load.spawn(func() { c.addAt(&directClient{n}, key) })
 		}
 	}
 }
 
-func (c *counters) addAt(via *table, key string) {
+func (c *counters) addAt(via *directClient, key string) {
 	start := c.rushes.timeline.now()
 	out, _, err := via.Write(c.rushes.ctx, addOne(key))
 	switch {
@@ -101,7 +101,7 @@ func (c *counters) addToSeveral(r *rand.Rand) {
 	}
 
 	for isFirst := true; isFirst || s.load.sleep(attemptInterval); isFirst = false {
-		via := s.table(r)
+		via := s.client(r)
 		if via == nil || s.timeline.now()-start > bankRetryLimit {
 			break
 		}
@@ -136,7 +136,7 @@ func createLarge(key string) txn.Line {
 
 // readSeveral reads in one transaction.
 func (c *counters) readSeveral(r *rand.Rand) {
-	keys, via, start := c.several(r), c.rushes.table(r), c.rushes.timeline.now()
+	keys, via, start := c.several(r), c.rushes.client(r), c.rushes.timeline.now()
 	if via == nil {
 		return
 	}
@@ -159,7 +159,7 @@ func (c *counters) readSeveral(r *rand.Rand) {
 
 // readInTurn reads the keys in the order in which a transaction writes them: its lowest key comes first.
 func (c *counters) readInTurn(r *rand.Rand) {
-	via := c.rushes.table(r)
+	via := c.rushes.client(r)
 	for _, key := range c.keys {
 		if via == nil || c.read(via, key) != nil {
 			return
@@ -167,15 +167,14 @@ func (c *counters) readInTurn(r *rand.Rand) {
 	}
 }
 
-func (c *counters) read(via *table, key string) error {
+func (c *counters) read(via *directClient, key string) error {
 	start := c.rushes.timeline.now()
-	result, err := via.Get(c.rushes.ctx, []byte(key), 64)
+	sum, _, err := via.Sum(c.rushes.ctx, key)
 	if err != nil {
 		return err
 	}
-	defer result.Close()
 
-	c.record(start, map[string]int{key: sumOf(result.Record.Value)}, false)
+	c.record(start, map[string]int{key: sum}, false)
 	return nil
 }
 
@@ -184,7 +183,7 @@ func (c *counters) readAtEachPrimary(key string) {
 	load := c.rushes.load
 	for _, n := range load.runningMembers() {
 		if m := n.Ring(); m != nil && rowOf(m, key).Primary == n.membership().Record.Node {
-			load.spawn(func() { _ = c.read(n.table, key) }) // a deposed primary may refuse
+			load.spawn(func() { _ = c.read(&directClient{n}, key) }) // a deposed primary may refuse
 		}
 	}
 }

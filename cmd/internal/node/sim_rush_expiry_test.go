@@ -14,7 +14,7 @@ func (s *rushes) raceExpiry(r *rand.Rand) {
 	for range 3 {
 		r := fork(r)
 		s.load.spawn(func() {
-			if via := s.table(r); via != nil {
+			if via := s.client(r); via != nil {
 				_, _, _ = s.createWithTTL(via, fmt.Sprint(unreadSessions, r.Uint64()), between(r, time.Millisecond, 2*time.Second))
 				s.renewAtExpiry(r, via)
 			}
@@ -23,14 +23,14 @@ func (s *rushes) raceExpiry(r *rand.Rand) {
 }
 
 // createWithTTL uses an add, whose outcome tells the TTL that the key has really got.
-func (s *rushes) createWithTTL(via *table, key string, ttl time.Duration) (partition.Outcome, partition.Info, error) {
+func (s *rushes) createWithTTL(via *directClient, key string, ttl time.Duration) (partition.Outcome, partition.Info, error) {
 	op := addOne(key)
 	op.TTL = ttl
 	return via.Write(s.ctx, op)
 }
 
 // renewAtExpiry checks that a key stays if its renewal succeeds, and that a late renewal does not.
-func (s *rushes) renewAtExpiry(r *rand.Rand, via *table) {
+func (s *rushes) renewAtExpiry(r *rand.Rand, via *directClient) {
 	t := s.load.c.t
 	key, ttl := fmt.Sprint("renewed/", r.Uint64()), oneOf(r, 100*time.Millisecond, time.Second)
 	sent := time.Now()
@@ -55,10 +55,7 @@ func (s *rushes) renewAtExpiry(r *rand.Rand, via *table) {
 		t.Errorf("check of expiry: %s was renewed %v after it got a TTL of %v", key, time.Since(sent), ttl)
 	}
 	time.Sleep(time.Second)
-	if result, err := via.Get(s.ctx, []byte(key), 64); err == nil {
-		defer result.Close()
-		if !result.Found {
-			t.Errorf("check of expiry: %s is gone at %v, although it was renewed in time", key, s.timeline.now())
-		}
+	if _, found, err := via.Sum(s.ctx, key); err == nil && !found {
+		t.Errorf("check of expiry: %s is gone at %v, although it was renewed in time", key, s.timeline.now())
 	}
 }

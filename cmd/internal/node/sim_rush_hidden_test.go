@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"math/rand/v2"
 
 	"pipelinedht/partition"
@@ -10,15 +11,18 @@ import (
 // These calls check T11 while transactions are at work: clients can neither name nor see intents and receipts.
 
 func (s *rushes) tryHiddenKeys(r *rand.Rand) {
-	via := s.table(r)
+	via := s.client(r)
 	if via == nil {
 		return
 	}
 
-	page, _ := via.List(s.ctx, partition.Listing{Prefix: []byte(txn.HiddenPrefix[:1]), Values: r.IntN(2) == 0, Bytes: 1 << 20})
-	for _, item := range page.Items {
-		s.load.c.t.Errorf("check of hidden keys: a listing has %q", item.Key)
-	}
+	_ = via.serve(s.ctx, func(ctx context.Context, t *table) error { // a fault may fail it
+		page, err := t.List(ctx, partition.Listing{Prefix: []byte(txn.HiddenPrefix[:1]), Values: r.IntN(2) == 0, Bytes: 1 << 20})
+		for _, item := range page.Items {
+			s.load.c.t.Errorf("check of hidden keys: a listing has %q", item.Key)
+		}
+		return err
+	})
 
 	intent := txn.IntentKey([]byte(oneOf(r, s.counters.keys...)))
 	if _, _, err := via.Write(s.ctx, partition.Op{Kind: partition.OpDelete, Key: intent}); err == nil {
@@ -38,8 +42,10 @@ func (s *rushes) watchHiddenKeys(r *rand.Rand) {
 
 	s.load.spawn(func() {
 		for s.load.sleep(attemptInterval) {
-			if via := s.table(r); via != nil {
-				_ = via.Feed(s.load.ctx, partition.Feed{Prefix: []byte(txn.HiddenPrefix[:1])}, check) // it ends with its node
+			if via := s.client(r); via != nil {
+				_ = via.serve(s.load.ctx, func(ctx context.Context, t *table) error { // it ends with its node
+					return t.Feed(ctx, partition.Feed{Prefix: []byte(txn.HiddenPrefix[:1])}, check)
+				})
 			}
 		}
 	})

@@ -123,11 +123,11 @@ func (s *rushes) call(r *rand.Rand) {
 	}
 }
 
-// table returns that of a random node; nil if none runs.
-func (s *rushes) table(r *rand.Rand) *table {
+// client returns one for a random node; nil if none runs.
+func (s *rushes) client(r *rand.Rand) *directClient {
 	for range s.world.nodes {
 		if n, _ := s.load.pick(r); n != nil {
-			return n.table
+			return &directClient{n}
 		}
 	}
 	return nil
