@@ -251,6 +251,30 @@ func TestBypassedNodeKnowsWhenItHasCaughtUp(t *testing.T) {
 	}
 }
 
+// A follower reports unasked at the start of a term, so it may never get a Query.
+func TestFollowerThatIsBypassedWithoutAQueryHasCaughtUp(t *testing.T) {
+	n := New(DefaultConfig(3, 1), nil, start)
+	n.SetMap(inSync(1, 2, 3), start)
+	n.Receive(1, 1, &Heartbeat{Version: 10, Sent: start}, start)
+	bypass := func(version partition.Version, term partition.Term) {
+		m := inSync(1, 2, 3)
+		m.Version = version
+		row := &m.Table[0]
+		row.Epoch, row.Term, row.InSync = partition.Epoch(version), term, row.InSync[:2]
+		n.SetMap(m, start)
+	}
+
+	bypass(11, 10)
+	if !n.HasCaughtUp() {
+		t.Error("it was in sync a moment ago, and has not caught up")
+	}
+
+	bypass(12, 12)
+	if n.HasCaughtUp() {
+		t.Error("it has caught up in a term of whose log it knows nothing")
+	}
+}
+
 // A node that has restarted is ready only when it leads its partitions again.
 func TestTransferToBypassedNodeDelaysNoHandover(t *testing.T) {
 	w := runningWorld(t, "---", 3)

@@ -90,6 +90,9 @@ func (r *localReplica) setRow(row *partition.Row) {
 		r.termSeenAt = n.now
 		r.resetRetention()
 	}
+	if r.inSync() && r.goal == nil { // a follower may never get a Query, even after it has been bypassed
+		r.goal = new(partition.EntryID)
+	}
 
 	switch {
 	case r.primary != nil:

@@ -12,7 +12,8 @@ type receiver struct {
 	lastTransfer uint64
 	// confirmed is the highest sequence that this term's primary has called committed, so its log is at least as long.
 	confirmed partition.Seq
-	// goal is the end of the primary's log at its first Query; nil before that. See Node.HasCaughtUp.
+	// goal is the end of the primary's log at its first Query; nil before that. It is zero if the replica was in sync
+	// by then. See Node.HasCaughtUp.
 	goal *partition.EntryID
 }
 
