@@ -40,7 +40,11 @@ func (a *apps) expireSessions() {
 func (a *apps) leaveSessions(c *client.Client) {
 	const grace = 5 * time.Second // for the deletes, and for a clock that runs slow
 
-	if a.putSessions(c, numbered(unreadSessions, soak.Size(2000, 4000))) != nil || !a.load.sleep(sessionTTL+grace) {
+	// More would overflow a small partition's journal, and the next restore point could be no increment.
+	const maxPerPartition = 250
+	count := min(soak.Size(2000, 4000), maxPerPartition*a.load.c.partitions)
+
+	if a.putSessions(c, numbered(unreadSessions, count)) != nil || !a.load.sleep(sessionTTL+grace) {
 		return
 	}
 	if len(a.world.faults) == 0 && !a.world.upgrades {
