@@ -41,7 +41,7 @@ type Monitor struct {
 
 	peers         []*Peer
 	local         []partition.NodeID // see localPeers
-	expectedPeers int                // how many others the map has, apart from those that were replaced
+	expectedPeers []partition.NodeID // the others in the map, apart from those that were replaced
 	responding    int                // how many peers responded at the last Evaluate
 	ledAt         Instant            // when this node last was the primary of any partition
 	probedAt      Instant            // when the last round of probes was due
@@ -75,10 +75,10 @@ func (m *Monitor) AddPeer(id partition.NodeID, now Instant) *Peer {
 func (m *Monitor) SetPeers(agreed *partition.Map) {
 	m.local = localPeers(agreed, m.self)
 
-	m.expectedPeers = 0
+	m.expectedPeers = nil
 	for _, p := range agreed.Peers {
 		if p.ID != m.self && p.State != partition.Replaced {
-			m.expectedPeers++
+			m.expectedPeers = append(m.expectedPeers, p.ID)
 		}
 	}
 }

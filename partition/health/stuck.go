@@ -1,6 +1,9 @@
 package health
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A stuck disk
 //
@@ -32,7 +35,7 @@ func (m *Monitor) IsStuckAlone(now Instant) bool {
 
 	// After this long, even disks that are slow, or have stalled before, are clearly better.
 	isLasting := stall > m.thresholds.SlowTimeout+m.thresholds.ProbeInterval
-	if isLasting && m.holdsForMost(func(p *Peer) bool { return p.hasWorkingDisk(now) }) {
+	if isLasting && m.holdsForMost(now, func(p *Peer) bool { return p.hasWorkingDisk(now) }) {
 		return true
 	}
 
@@ -52,13 +55,16 @@ func (m *Monitor) IsStuckAlone(now Instant) bool {
 // OtherDisksWork reports whether this node's exit could help: most peers have working disks, and have responded for
 // SlowTimeout. One that does not respond is dead, or has not yet managed to take over from this node.
 func (m *Monitor) OtherDisksWork(now Instant) bool {
-	return m.holdsForMost(func(p *Peer) bool {
+	return m.holdsForMost(now, func(p *Peer) bool {
 		return p.hasWorkingDisk(now) && !p.isQuiet(now) && now.Sub(p.path.wokeAt) > m.thresholds.SlowTimeout
 	})
 }
 
-func (m *Monitor) holdsForMost(holds func(*Peer) bool) bool {
-	return 2*m.countPeers(holds) > m.expectedPeers
+// holdsForMost counts the expected peers, and any other that reports. While disks hang, the map cannot record that a
+// replaced peer is back.
+func (m *Monitor) holdsForMost(now Instant, holds func(*Peer) bool) bool {
+	returned := m.countPeers(func(p *Peer) bool { return p.isReporting(now) && !slices.Contains(m.expectedPeers, p.id) })
+	return 2*m.countPeers(holds) > len(m.expectedPeers)+returned
 }
 
 // hasWorkingDisk reports whether the peer's disk has worked for SlowTimeout, however slowly. That time is a grace for the
