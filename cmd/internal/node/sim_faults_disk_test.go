@@ -43,19 +43,25 @@ func (f *faults) slowDisk(name string, fsync time.Duration) (heal func()) {
 	}
 }
 
-// fillDisk lets another program take nearly all free space of one disk.
-func (f *faults) fillDisk(r *rand.Rand) {
-	const nearlyNone, plenty = 1 << 20, 50 << 30
-	name := oneOf(r, f.machines.names...)
+func (f *faults) fillSomeDisk(r *rand.Rand) {
+	defer f.fillDisk(oneOf(r, f.machines.names...))()
+	f.last(r)
+}
+
+// fillDisk lets another program take nearly all free space of a disk until heal is called, unless it is full already.
+func (f *faults) fillDisk(name string) (heal func()) {
+	const nearlyNone = 1 << 20
 	free := &f.machines.disk(name).freeBytes
 	if free.Swap(nearlyNone) == nearlyNone {
-		return
+		return func() {}
 	}
 
 	f.workload.hasLackedSpace.Store(true)
-	defer f.timeline.outage("disk full", name)()
-	defer free.Store(plenty)
-	f.last(r)
+	over := f.timeline.outage("disk full", name)
+	return func() {
+		free.Store(roomyDisk)
+		over()
+	}
 }
 
 // maxStallSpread is there because shared storage does not leave all machines at once, nor return to them.

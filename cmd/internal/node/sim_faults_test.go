@@ -56,7 +56,7 @@ var everyFault = []fault{
 	{"indexes dropped", 0.1, 0.2, 2, hasDisks, (*faults).dropIndex},
 	{"files damaged", 0.25, 0, 6, canSpareAnyDisk, (*faults).damageSomeFile},
 	{"reads failing", 0.2, 0.08, 3, hasDisks, (*faults).failReads},
-	{"disks full", 0.15, 0.25, 2, canDropFullReplica, (*faults).fillDisk},
+	{"disks full", 0.15, 0.25, 2, canDropFullReplica, (*faults).fillSomeDisk},
 	{"disks stalled", 0.25, 0.3, 2, hasDisks, (*faults).stallSomeDisks},
 	{"disks slow at times", 0.1, 0.5, 3, hasDisks, (*faults).slowDisksForAWhile},
 	{"disks slow for good", 0.5, 0.2, forGood, hasDisks, (*faults).slowDisksForGood},

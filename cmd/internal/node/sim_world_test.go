@@ -278,6 +278,9 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	m = newMachines(c, dir, names[:w.onDisk]...)
 	m.coldReads = w.coldReads
 	m.retireOnLeave = w.churn && w.apps
+	for _, name := range m.names {
+		m.disk(name).freeBytes.Store(roomyDisk) // a node does not watch a disk that had no size at its start
+	}
 	m.openAll(func(cfg *Config) {
 		if w.upgrades {
 			cfg.Level = partition.NewestLevel - 1

@@ -73,6 +73,16 @@ func TestSessionsExpireOnColdDisks(t *testing.T) {
 	runWorld(t, w, nil)
 }
 
+func TestFullDiskOfAWorldIsNoticed(t *testing.T) {
+	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
+		defer f.fillDisk(leader)()
+		time.Sleep(5 * time.Second)
+
+		expectWords(t, fmt.Sprint(f.c.status(followers[0]).Reasons), leader, "takes no new values")
+		f.c.expectWritable(5*time.Second, followers...)
+	})
+}
+
 // runWorld runs a world, and checks it. If there is a script, the faults last until that returns.
 func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 	dir := memoryDir(t)
