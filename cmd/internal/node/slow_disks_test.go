@@ -169,6 +169,24 @@ func TestDiskThatStaysHungAfterSharedStallEndsItsNode(t *testing.T) {
 	})
 }
 
+// Two nodes get no leases from each other, and Raft cannot move their partitions.
+func TestStatusKnowsOfStalledPrimariesOnOtherNodes(t *testing.T) {
+	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
+		defer f.timeline.outage("split, without Raft", f.world.names()...)()
+		for _, name := range f.world.names() {
+			defer f.machines.disk(name).stall(raftFile)()
+		}
+		defer f.c.net.stall(followers[0]+":1", followers[1]+":1")()
+		time.Sleep(8 * time.Second)
+
+		for _, n := range f.c.status(leader).Nodes {
+			if n.Name != leader && (n.NodeReport == nil || n.Stalled != n.Primaries) {
+				t.Errorf("%s serves none of its %d partitions, but reports %+v", n.Name, n.Primaries, n.NodeReport)
+			}
+		}
+	})
+}
+
 func TestHungRaftFileEndsItsNode(t *testing.T) {
 	runWard(t, func(c *cluster, w ward) {
 		defer w.disk(w.sick).stall(raftFile)()

@@ -37,9 +37,6 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	o.Reports[mbr.Record.Node] = own
 	o.Problem = mbr.Quorum.Problem()
 	o.NoLeader = mbr.Quorum.Err() != nil
-	if h := mbr.Host(); h != nil {
-		o.StalledPrimaries = h.Status().Stalled
-	}
 
 	s := diagnosis.OfCluster(o, mayRead)
 	switch {
@@ -85,6 +82,7 @@ func (n *Node) report() *status.NodeReport {
 	if h := n.membership().Host(); h != nil {
 		replicas := h.Status()
 		r.SlowFor = replicas.SlowFor
+		r.Stalled = replicas.Stalled
 		r.ExpiryLag = replicas.ExpiryLag.Truncate(time.Second)
 		r.Index = string(replicas.Index)
 		r.Transfers = make([]status.Transfer, len(replicas.Transfers))

@@ -47,6 +47,7 @@ type NodeReport struct {
 	ExpiryLag   time.Duration             `json:"expiry_lag_ns,omitempty"` // how late it deletes expired keys, if by a second or more
 	ScrubbedAt  *time.Time                `json:"scrubbed_at,omitempty"`   // when it last finished reading all its files; absent: never
 	FileDamage  string                    `json:"file_damage,omitempty"`   // damage that it cannot heal
+	Stalled     int                       `json:"stalled,omitempty"`       // partitions that it is the primary of, and has not served for seconds
 
 	// SecretComment says where a comment counts as a cluster secret: "line 1 of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`

@@ -35,16 +35,13 @@ type Observation struct {
 	NoLeader     bool   // the member has lost its quorum
 	ReplaceAfter time.Duration
 
-	StalledPrimaries int // the member's own: host.Status.Stalled
-
 	MissingFounders []string // fsm.Raft.MissingFounders
 }
 
 // evaluation is a status in the making, with the findings that appear there only as sentences.
 type evaluation struct {
 	*status.Status
-	locks            status.StuckLocks // of all nodes
-	stalledPrimaries int               // as in Observation
+	locks status.StuckLocks // of all nodes
 }
 
 func newEvaluation(cluster partition.ClusterID, by string) *evaluation {
@@ -68,7 +65,6 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.ReplaceAfter = replaceAfter.Seconds()
 
 	s.Unserved = o.Unserved
-	s.stalledPrimaries = o.StalledPrimaries
 	s.Backup = Backup(o.Backup, o.Schedules)
 	s.Lacking = member.CountUnderReplicated(o.View)
 	s.NoRoom = member.CountRows(m, m.LacksRoom)

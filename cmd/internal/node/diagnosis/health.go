@@ -90,6 +90,18 @@ func (s *evaluation) reportManyDown(down []status.NodeStatus, problem string) {
 	s.addReason("%s", who)
 }
 
+// stalledPrimaries returns the nodes that cannot serve partitions of their own, and how many those are. A node whose map
+// is old may report partitions that others have taken over.
+func (s *evaluation) stalledPrimaries() (nodes []status.NodeStatus, partitions int) {
+	for _, n := range s.Nodes {
+		if n.NodeReport != nil && n.Stalled > 0 && n.Primaries > 0 {
+			nodes = append(nodes, n)
+			partitions += min(n.Stalled, n.Primaries)
+		}
+	}
+	return nodes, partitions
+}
+
 // evaluateKeys sets Health and Summary by which keys can be read and written.
 func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 	waiting := 0 // the partitions whose primary does not respond
@@ -106,6 +118,7 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 	unwritable := member.CountUnwritable(health.View{Map: m})
 	full := s.countFull(m)
 	stalled := s.countStalled(m)
+	primaries, notServed := s.stalledPrimaries()
 	underReplicated := 0
 	for missing, count := range s.Lacking {
 		if missing < m.WantedCopies() { // the others are unserved
@@ -137,10 +150,10 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 		s.Summary = s.damageSummary()
 	case s.locks.Keys > 0:
 		s.Summary = s.locksSummary()
-	case s.stalledPrimaries > 0: // with no cause that the map or the reports show
-		s.Summary = "requests for at least " + s.partitionsPhrase(s.stalledPrimaries, "may wait", "may wait") + " for their primary"
+	case notServed > 0: // with none of the causes above
+		s.Summary = "requests for at least " + s.partitionsPhrase(notServed, "may wait", "may wait") + " for their primary"
 		s.addReason("%s cannot serve them, probably because other nodes respond too late; look for a CPU limit, swap or a bad network",
-			s.AnsweredBy)
+			formatNames(primaries))
 	default:
 		s.Health = status.Healthy
 		s.Summary = "all keys can be read and written"

@@ -107,13 +107,13 @@ func TestHealthSummaryAndReasons(t *testing.T) {
 
 // When all nodes are starved, each may answer in time now and then, and the map shows nobody down.
 func TestStalledPrimariesAreNotHealthy(t *testing.T) {
-	var m *partition.Map
-	s := healthOf([]string{"a", "b", "c"}, "", func(built *partition.Map, _ *status.Status) { m = built })
-
-	(&evaluation{Status: s, stalledPrimaries: 400}).evaluate(m, "", false, 5*time.Minute)
+	s := healthOf([]string{"a", "b", "c"}, "", func(_ *partition.Map, s *status.Status) {
+		s.Nodes[1].Stalled = 500 // it has not yet heard that it has lost 100 of them
+		s.Nodes[2].Stalled, s.Nodes[2].Primaries = 300, 0
+	})
 
 	const summary = "requests for at least 400 of 1,200 partitions may wait for their primary"
-	if s.Health != status.Failing || s.Summary != summary || len(s.Reasons) != 1 || !strings.HasPrefix(s.Reasons[0], "a cannot serve") {
+	if s.Health != status.Failing || s.Summary != summary || len(s.Reasons) != 1 || !strings.HasPrefix(s.Reasons[0], "b cannot serve") {
 		t.Errorf("got %s: %s %q", s.Health, s.Summary, s.Reasons)
 	}
 }
