@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/partition/admin"
@@ -26,7 +24,7 @@ func (c *cluster) startWithDisks(names ...string) (m *machines, keys []string, s
 	m = newMachines(c, memoryDir(c.t), names...)
 	setFree = func(bytes uint64) {
 		for _, name := range names {
-			m.disk(name).files.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 100 << 30})
+			m.disk(name).freeBytes.Store(bytes)
 		}
 		time.Sleep(5 * time.Second) // until the nodes have measured it
 	}
