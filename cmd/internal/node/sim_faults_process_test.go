@@ -63,8 +63,8 @@ func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name strin
 // restartInTurn restarts one node after the other, as an operator does.
 func (f *faults) restartInTurn(r *rand.Rand) {
 	for _, name := range shuffled(r, f.machines.names) {
-		over := f.timeline.outage("restarted in turn", name)
-		f.machines.stop([]string{name})(name)
+		victims, over := f.beginOutage("restarted in turn", name)
+		f.machines.stop(victims)(name)
 		over()
 
 		for f.c.client(name).CheckReady() != nil {
@@ -84,13 +84,24 @@ func (f *faults) upgrade(r *rand.Rand) {
 }
 
 // restart ends nodes that have disks, and starts them again in any order.
-func (f *faults) restart(r *rand.Rand, what string, victims []string, end func(names []string) (start func(name string))) {
-	defer f.timeline.outage(what, victims...)()
+func (f *faults) restart(r *rand.Rand, what string, names []string, end func(names []string) (start func(name string))) {
+	victims, over := f.beginOutage(what, names...)
+	defer over()
+
 	start := end(victims)
-	for _, name := range shuffled(r, victims) {
-		f.sleep(r, 10*time.Millisecond, 2*f.world.longestFault/time.Duration(1+len(victims)))
+	for _, name := range shuffled(r, names) { // spared ones too, so that a seed keeps its pauses
+		f.sleep(r, 10*time.Millisecond, 2*f.world.longestFault/time.Duration(1+len(names)))
 		start(name)
 	}
+}
+
+// beginOutage records an outage until over is called. It spares the nodes that another fault has taken.
+func (f *faults) beginOutage(what string, names ...string) (victims []string, over func()) {
+	victims = slices.DeleteFunc(slices.Clone(names), f.machines.isTaken)
+	if len(victims) == 0 {
+		return nil, func() {}
+	}
+	return victims, f.timeline.outage(what, victims...)
 }
 
 // loseMemory kills a node of a cluster in memory, and restarts it empty. It spares a cluster that has not yet made up

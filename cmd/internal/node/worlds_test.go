@@ -83,6 +83,23 @@ func TestFullDiskOfAWorldIsNoticed(t *testing.T) {
 	})
 }
 
+// An outage excuses waits, so none may be recorded that has not happened.
+func TestSparedNodesHaveNoOutage(t *testing.T) {
+	seen := runScript(t, idleWorld, func(f *faults, _ string, _ []string) {
+		for _, name := range f.machines.take(f.machines.names) {
+			defer f.machines.release(name)
+		}
+
+		r := f.world.random("restarts")
+		f.killAll(r)
+		f.restartInTurn(r)
+	})
+
+	if slices.ContainsFunc(seen.timeline.incidents, (*incident).isOutage) {
+		t.Errorf("no node has stopped, but the timeline says:%v", seen.timeline)
+	}
+}
+
 // runWorld runs a world, and checks it. If there is a script, the faults last until that returns.
 func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 	dir := memoryDir(t)
