@@ -16,6 +16,9 @@ import (
 // contextLines is how many responses Explain shows before the wrong one.
 const contextLines = 5
 
+// cleanupTTL is the shortest TTL that Explain leaves out, because it only removes a key after the run.
+const cleanupTTL = time.Minute
+
 // Explain describes, for people, why the history of a key is not linearizable. It shows the first response that
 // no order explains, and the responses before it.
 //
@@ -76,7 +79,7 @@ func describe(op *porcupine.Operation) string {
 	if in.Kind == Add {
 		request += fmt.Sprintf(" %d", in.By)
 	}
-	if in.TTL > 0 && in.TTL <= LongestTTL {
+	if in.TTL > 0 && in.TTL < cleanupTTL {
 		request += fmt.Sprintf(" for %v", in.TTL)
 	}
 	if in.Tag != "" {

@@ -243,6 +243,7 @@ func (v *recorded) away() bool {
 func (v *recorded) Now() time.Duration { return v.w.history.Now() }
 
 func (v *recorded) Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration) {
+	in.Node = v.n.cfg.Name
 	ok := true
 	if v.away() {
 		in, out, ok = fromElsewhere(in, out)
@@ -318,7 +319,7 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 		}
 		for i := range workKeys {
 			if key := prefix + strconv.Itoa(i); key > after && (page.Next == "" || key <= page.Next) {
-				w.history.Record(workClients, lincheck.Input{Kind: lincheck.Read, Key: key}, found[key], called)
+				w.history.Record(workClients, lincheck.Input{Kind: lincheck.Read, Key: key, Node: n.cfg.Name}, found[key], called)
 			}
 		}
 		after = page.Next
