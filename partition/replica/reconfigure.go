@@ -171,7 +171,7 @@ func (p *primary) grow() bool {
 	var ids []partition.NodeID
 	changed := false
 	for _, pr := range p.others {
-		if pr.inSync() || pr.isDraining() || pr.staysOut() || !slices.Contains(p.row.Target, pr.id) {
+		if pr.inSync() || pr.isDraining() || pr.staysOut() || pr.awaitsTime() || !slices.Contains(p.row.Target, pr.id) {
 			continue
 		}
 		if pr.isSpare() && pr.matchesPrimary() && pr.isResponsive() { // nothing commits during recovery

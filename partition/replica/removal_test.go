@@ -15,7 +15,7 @@ func TestRemovalWaitsForProposalThatIncludesReplica(t *testing.T) {
 			n.Receive(2, 1, &Report{Term: 10, Number: q.Number}, start)
 		}
 	}
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Time: 1}, start)
 	n.Tick(start)
 	if changes := n.Ready().Changes; len(changes) != 1 || !slices.Contains(changes[0].InSync, 2) {
 		t.Fatalf("proposed %+v, want node 2 in sync", changes)

@@ -69,8 +69,8 @@ const TimeTolerance = 100 * time.Millisecond
 const timeRequestTimeout = 5 * time.Second
 
 // requestTime requests the time from all peers if it is unknown, or after a clock stall. Otherwise every path probe
-// brings it. A node without an in-sync replica, such as a joining one, never falls back to its wall clock, because it
-// serves nothing before it has heard from others.
+// brings it. A node without an in-sync replica, such as a joining one, never falls back to its wall clock, whose offset
+// from the TTL clock it may not know.
 func (n *Node) requestTime() {
 	isTrusted := n.clock.known && n.clock.stalledAt == 0
 	if !n.up || isTrusted {
@@ -102,6 +102,10 @@ func (n *Node) requestTime() {
 		n.allowForPeersAhead()
 	}
 }
+
+// awaitsTime reports whether a learner must get the time before its promotion, which would let it fall back to its wall
+// clock. A former replica has had the time, and writes may be waiting for it.
+func (pr *progress) awaitsTime() bool { return pr.lacksTime && !pr.primary.row.HasData(pr.id) }
 
 // allowForPeersAhead is called with this node's first time, which may go back to some node's Config.Time. A peer has a
 // later one if it has resumed at the same moment, or has outlived all others while it was cut off. Its response settles that.

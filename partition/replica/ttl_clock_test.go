@@ -188,6 +188,31 @@ func TestTTLClockMakesNoAllowanceForRemovedPeer(t *testing.T) {
 	}
 }
 
+// Once it is in sync, a node may resume the TTL clock from its own wall clock.
+func TestNewReplicaIsPromotedOnlyWithTheTime(t *testing.T) {
+	for name, c := range map[string]struct {
+		time       partition.Time
+		former     []partition.NodeID
+		isPromoted bool
+	}{
+		"a new replica without the time": {0, nil, false},
+		"a new replica with the time":    {1, nil, true},
+		"a former replica without it":    {0, []partition.NodeID{2}, true},
+	} {
+		m := onePartition(1, 2, 3)
+		m.Table[0].Former = c.former
+		n := newServingPrimary(m)
+
+		n.Receive(2, 1, &Report{Term: 10, Number: n.replicas[0].primary.others[0].queryNumber}, start)
+		n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: c.time}, start)
+		n.Tick(start.Add(tick))
+
+		if changes := n.Ready().Changes; (len(changes) > 0) != c.isPromoted {
+			t.Errorf("%s: proposed %+v", name, changes)
+		}
+	}
+}
+
 // jumpedClock is a scripted history: a node restarts on a machine whose wall clock has jumped an hour ahead, while
 // another node keeps running.
 func jumpedClock() error {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -105,6 +106,37 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	c.expect("a day", "v", names...)
 	m.powerCycle(names, 24*time.Hour-2*stop)
 	c.expect("a day", "-", names...)
+}
+
+// A node joins while the others still wait for the last one to tell them the time. It is cut off when they give up.
+func TestJoinJustAfterFullOutageExpiresNoKey(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, "a", "b", "c")
+		m.gather(m.names...)
+		c.putWithTTL("a", "lock", 5*time.Minute)
+		c.setClock("ahead", 10*time.Minute)
+		joiner := c.start("ahead")
+
+		start := m.powerOff(m.names)
+		start("a")
+		start("b")
+		c.eventually(time.Minute, "serving", c.node("a").Serving)
+		c.tasks.Go(func() {
+			if _, err := c.tryJoinOf(joiner, "a"); err != nil && !errors.Is(err, partition.ErrUnknown) { // then it goes on
+				c.t.Error(err)
+			}
+		})
+		time.Sleep(3 * time.Second)
+
+		heal := c.net.partition("ahead:1", "")
+		time.Sleep(5 * time.Second)
+		heal()
+		start("c")
+		time.Sleep(10 * time.Second)
+
+		m.expectCluster(map[string]string{"lock": "v"}, "a", "ahead", "b", "c")
+	})
 }
 
 // Timestamps order writes, and never go back. A machine with a wrong clock must neither assign low ones nor push them
