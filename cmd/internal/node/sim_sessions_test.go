@@ -26,11 +26,15 @@ func (a *apps) expireSessions() {
 		return
 	}
 
+	// Each round may add all its keys to the journals again, so a long world has no more rounds than a short one.
+	const maxRounds = 4
+	pause := max(sessionTTL, a.world.length/maxRounds)
+
 	c := a.newClient(a.addresses(0, a.world.nodes)...)
 	a.load.spawn(func() {
 		for a.load.sleep(time.Second) {
 			a.leaveSessions(c)
-			a.load.sleep(sessionTTL)
+			a.load.sleep(pause)
 		}
 	})
 	a.repeat("sliding", time.Second, a.extendAtLastMoment)
