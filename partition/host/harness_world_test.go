@@ -261,10 +261,26 @@ func (w *world) wait(limit time.Duration, what string, holds func() bool) {
 	}
 }
 
-// waitUntilPlaced waits until the in-sync set and the primary of every partition match its target.
+// waitUntilPlaced waits until the in-sync set and the primary of every partition match its target, and the primary serves.
 func (w *world) waitUntilPlaced(limit time.Duration) {
 	w.t.Helper()
 	w.wait(limit, "all replicas match their targets", func() bool { return w.shared.latest().Settled() })
+	w.wait(limit, "all primaries serve", w.allPrimariesServe)
+}
+
+func (w *world) allPrimariesServe() bool {
+	m := w.shared.latest()
+	led := make(map[id]int)
+	for _, row := range m.Table {
+		led[row.Primary]++
+	}
+
+	for primary, count := range led {
+		if n := w.node(primary); n.Map() != m || n.core.status().Serving != count {
+			return false
+		}
+	}
+	return true
 }
 
 // replicas returns the replicas in a node's store, by partition.
