@@ -211,6 +211,10 @@ func worldWithTables(t *testing.T, nodes ...id) *world {
 func (w *world) fillTables(nodes ...id) {
 	w.shared.place(func(int) []id { return nodes })
 	w.waitUntilPlaced(5 * time.Second)
+	for _, n := range nodes { // a later build would cache the blocks, which hides their damage
+		w.wait(time.Second, "the key index is built", func() bool { return w.node(n).cfg.Store.HasIndex(1) })
+	}
+
 	for i := range keysInTables {
 		w.put(1, tableKey(i), incompressibleValue(i))
 	}
