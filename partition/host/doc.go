@@ -21,7 +21,7 @@
 //	listing.go          pages of keys, by listing_index.go, or by listing_partitions.go and readahead.go; count.go counts
 //	listing_waits.go    how a page waits for intents and pending writes
 //	snapshot.go         point-in-time reads of a partition, for backups; snapshot_cut.go: of all, for consistent ones
-//	view_registry.go    keeps the views of both open between requests
+//	view_registry.go    keeps the views of both open between requests; view_lock.go: while a page is read
 //	snapshot_changes.go reads what has changed since an earlier cut; journal.go keeps the journals for that
 //
 // Transactions (package txn has the protocol):

@@ -91,7 +91,7 @@ type startingCut struct {
 
 // cut is the views of an open cut.
 type cut struct {
-	mu      sync.RWMutex              // held for reading while a page is read
+	mu      viewLock                  // held for reading while a page is read
 	views   map[partition.ID]*cutView // nil: closed
 	cursors changeCursors
 }
@@ -247,7 +247,7 @@ func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 	}
 	defer cs.resumeLocked()
 
-	c := &cut{views: make(map[partition.ID]*cutView, len(s.partitions))}
+	c := &cut{mu: newViewLock(), views: make(map[partition.ID]*cutView, len(s.partitions))}
 	for _, p := range s.partitions {
 		c.views[p] = cs.replicas.cutView(p)
 	}

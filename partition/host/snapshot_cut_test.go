@@ -14,6 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"pipelinedht/partition"
 	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/txn"
@@ -440,6 +442,32 @@ func TestCutOutlivesWritesAndMoves(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestReleaseOfCutWaitsForPageOnSlowDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startColdNode(t, sessionSet{sessions: 300, partitions: 1, ttl: time.Hour}, vfs.NewMem(), "data")
+		defer n.close()
+		cuts, cut := n.node(1).cuts, n.openCut(1)
+
+		served := make(chan error, 1)
+		page := rpc.CutPage{Cut: cut.ID, SnapshotPage: rpc.SnapshotPage{MaxBytes: 1 << 20}}
+		go func() { served <- cuts.servePage(rpc.NewCaller(t.Context()), &page) }()
+		synctest.Wait()
+		if len(served) > 0 {
+			t.Fatal("the page has not waited for the disk")
+		}
+
+		succeed(t, cuts.release(cut.ID))
+		synctest.Wait()
+
+		if len(served) == 0 {
+			t.Error("the view was closed under its reader")
+		}
+		if err := <-served; err != nil || page.Lost != nil {
+			t.Errorf("the page: got %v and the loss %q, want neither", err, page.Lost)
+		}
+	})
 }
 
 func TestCutIsLostWithItsNode(t *testing.T) {
