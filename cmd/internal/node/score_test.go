@@ -116,9 +116,10 @@ func (s *scorer) run(seed uint64, bug failpoint.Rule) (objection string) {
 		return ""
 	}
 
-	line := objectionLine.Find(output)
-	if _, hasRun := errors.AsType[*exec.ExitError](err); !hasRun || line == nil {
+	// A world that hangs has checked nothing, so it is no catch.
+	line := string(objectionLine.Find(output))
+	if _, hasRun := errors.AsType[*exec.ExitError](err); !hasRun || line == "" || strings.Contains(line, standstill) {
 		s.t.Fatalf("seed %d with %q: %v\n%s", seed, bug, err, output)
 	}
-	return strings.TrimSpace(string(line))
+	return strings.TrimSpace(line)
 }

@@ -227,12 +227,14 @@ func (s *installedSnapshots) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
+const standstill = "hangs; if a goroutine waits for a mutex, simulated time stands still"
+
 // reportStandstill ends the process with all stacks if a world hangs, unless stop is called first. A long search has no
 // other timeout.
 func reportStandstill(test string, w *world) (stop func() bool) {
 	return time.AfterFunc(10*time.Minute, func() {
 		debug.SetTraceback("all")
-		panic(fmt.Sprintf("%s hangs; if a goroutine waits for a mutex, simulated time stands still: seed %d, %v", test, w.seed, w))
+		panic(fmt.Sprintf("%s %s: seed %d, %v", test, standstill, w.seed, w))
 	}).Stop
 }
 
