@@ -14,7 +14,7 @@ import (
 type Level int
 
 // NewestLevel is the level of this release.
-const NewestLevel Level = 10
+const NewestLevel Level = 11
 
 // AddLevel introduces OpAdd, Op.KeepEnd, LogRecord.Sum, and the RPC that reports the progress of idle changefeeds.
 const AddLevel Level = 2
@@ -79,6 +79,9 @@ const RenewalLevel Level = 9
 
 // SharedPollLevel introduces polls that fetch the changes under many prefixes, for all watches of a node.
 const SharedPollLevel Level = 10
+
+// CompareLevel introduces the RPC by which a primary compares its replica with a follower's.
+const CompareLevel Level = 11
 
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
 // both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
