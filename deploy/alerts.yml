@@ -117,6 +117,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} found corrupt data. Check its disk. Read dht status before you restart it: a node that cannot repair the damage may not start again."
+      - alert: DHTReplicasDiffer
+        expr: dht_differing_keys > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found keys whose replicas differ, and its log names them. Read dht status before you restart or replace a node."
       - alert: DHTCertificateEnds
         expr: dht_certificate_days_left < 14
         labels: {severity: warning}

@@ -54,9 +54,14 @@ function describeHealth() {
 		const time = copying.stalled ? ", with no progress lately" : copying.seconds_left ? `, for about ${inWords(copying.seconds_left)}` : ""
 		more.push(element("li", {}, `${count(copying.copies, "replica")} still to be created${size}${time}`))
 	}
+	more.push(...notesOnDifferences().flatMap(inLines))
 	if (status.backup) more.push(...inLines(status.backup.summary))
 	return [health, [health[0].toUpperCase() + health.slice(1), first?.textContent].filter(Boolean).join(": "), more]
 }
+
+// notesOnDifferences returns the notes that say which replicas differ. They belong at the top of the page.
+const notesOnDifferences = () => status?.notes?.filter(isOnDifference) ?? []
+const isOnDifference = note => status.differences?.some(({node}) => note.startsWith(`${node} differs from `))
 
 // inLines returns a reason as lines of a list. They say what is wrong, and then what to do, with commands to
 // copy.
@@ -78,9 +83,10 @@ function drawHealth() {
 	setText(byID("place"), place.filter(Boolean).join(" · "))
 	byID("health").className = health
 	byID("health").classList.toggle("overdue", status?.backup?.overdue === true)
+	byID("health").classList.toggle("differs", notesOnDifferences().length > 0)
 	setText(byID("verdict"), sentence)
 	setLines(byID("more-health"), more)
-	setLines(byID("notes"), status?.notes?.flatMap(inLines) ?? [])
+	setLines(byID("notes"), status?.notes?.filter(note => !isOnDifference(note)).flatMap(inLines) ?? [])
 	for (const id of ["listed", "told"]) setText(byID(id), withoutHealth(byID(id).textContent)) // they may be older
 	// Screen readers and the title of the tab report a change, and not each second that a node is down.
 	const down = status?.nodes.filter(node => node.state === "down").map(node => node.name) ?? []

@@ -62,6 +62,8 @@ type Config struct {
 	IndexStepDelay time.Duration
 	// ShortLogs is for simulations too. Logs are then trimmed after a few dozen writes.
 	ShortLogs bool
+	// CompareEvery is for tests. If it is not 0, replicas are compared this often, and not daily.
+	CompareEvery time.Duration
 	// IsBackedUp reports whether the cluster gets incremental backups, for which replicas keep change journals. It must
 	// not before partition.IncrementLevel. Nil: never. It is called from any goroutine.
 	IsBackedUp func() bool

@@ -53,6 +53,8 @@
 //	replicas.go         the replicas in the store; view.go: one of them at a point in time
 //	indexer.go          builds and sweeps the key index, and drops it when space runs short
 //	damage.go           has corrupt replicas replaced, and ends a node that cannot write; scrubber.go looks for damage
+//	compare.go          compares the replicas of each partition daily; compare_page.go: one page, which each replica
+//	                    hashes by compare_digest.go; compare_findings.go keeps the keys that differ
 //	ttl_expiry.go       deletes expired values; ttl_clock.go: their clock; ttl_renewal.go: renewals of large ones
 //	ttl_index.go        finds due keys; ttl_pace.go: how many at a time; ttl_prune.go: removes stale index entries
 //	prefetch.go         lets a loop's reads wait for the disk together
@@ -76,7 +78,7 @@
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
 //	indexer.supervise       5 times a second: compares the key index with the free space
 //	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.repair, replicas.keepUpStore    on timers
-//	ttlClock.save, replicas.refreshSegmentFilter    likewise
+//	ttlClock.save, replicas.refreshSegmentFilter, comparer.run    likewise
 //
 // Close stops them and waits. Each request from another node has a goroutine to itself (Host.Serve). Only small
 // reads in memory and blind writes start in the goroutine that reads the connection (Host.ServeAtOnce).

@@ -39,6 +39,7 @@ type Host struct {
 	receipts *receiptSweeper
 	indexer  *indexer
 	scrubber *scrubber
+	comparer *comparer
 
 	pruneOverrun, receiptOverrun *overrun
 
@@ -114,6 +115,7 @@ func Open(cfg Config) (*Host, error) {
 		woken: make(chan struct{}, 1), grown: make(chan struct{}, 1),
 	}
 	h.scrubber = &scrubber{store: cfg.Store, verifyRaft: cfg.VerifyRaft, pacer: h.pacer, logger: cfg.Logger}
+	h.comparer = newComparer(h)
 
 	h.initHandlers()
 	h.initWorkers()
@@ -199,6 +201,7 @@ func (h *Host) start() {
 		h.receiptOverrun.loop(h.receipts.sweep),
 		every(cutSweepInterval, h.cuts.sweep),
 		every(journalBoundInterval, h.boundJournals),
+		every(h.comparer.interval, h.comparer.run),
 		every(repairInterval, h.replicas.repair),
 		every(tickInterval, h.stepAsideIfDamaged),
 		every(storeUpkeepInterval, h.replicas.keepUpStore),

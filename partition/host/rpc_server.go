@@ -58,6 +58,8 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 		err = h.cuts.step(caller, routes, req)
 	case *rpc.CutPage:
 		err = h.cuts.servePage(caller, req)
+	case *rpc.Digest:
+		err = h.comparer.serveDigest(caller, routes, req)
 	case *rpc.Poll:
 		err = h.changefeeds.poll(caller, routes, req)
 	case *rpc.Progress:

@@ -22,6 +22,7 @@ type Status struct {
 	DamagedTotal uint64             // replicas found damaged since Open
 	Damage       storage.Damage     // of the node's files
 	ScrubbedAt   *time.Time         // when the last scrub ended; nil: none has
+	Comparison   Comparison         // of the replicas
 	Transfers    []TransferStatus   // outgoing, in progress
 	Waiting      int                // in-flight operations, which wait for other replicas
 	WaitingBytes int64              // their bytes
@@ -65,6 +66,7 @@ func (h *Host) Status() Status {
 	s.Rewritten = int(h.rescuer.rewritten.Load())
 	s.Damage = h.damage()
 	s.ScrubbedAt = h.scrubber.endedAt.Load()
+	s.Comparison = h.comparer.status(routes.Map)
 	s.ExpiryLag = max(time.Duration(h.expirer.lag.Load()), h.pruneOverrun.lag(), h.receiptOverrun.lag())
 	s.Index = h.indexer.state()
 	s.Fsyncs = h.committer.fsyncs.Counts()

@@ -76,6 +76,8 @@ func newCall(opcode byte) Call {
 		return new(Running)
 	case 'o':
 		return new(OldestIntents)
+	case 'h':
+		return new(Digest)
 	case 'k':
 		return new(CutStep)
 	case 'v':

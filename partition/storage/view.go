@@ -3,6 +3,7 @@ package storage
 import (
 	"fmt"
 	"io"
+	"math"
 
 	"pipelinedht/partition"
 )
@@ -22,6 +23,28 @@ func (s *Store) View(slot Slot) *View {
 
 // Position returns the replica's position in the snapshot, or ErrNoReplica.
 func (v *View) Position(s Slot) (partition.Position, error) { return v.position(s) }
+
+// StreamValue calls f with the parts of a key's value, in order, so that a large one takes no more memory than a segment.
+// A part is valid only during the call.
+func (v *View) StreamValue(s Slot, key []byte, f func(part []byte)) error {
+	rec, _, closer, err := v.getRecord(s, key, math.MaxInt)
+	defer closer.Close()
+	if err != nil {
+		return err
+	}
+	f(rec.Value)
+
+	segment := make([]byte, 0, min(rec.LeftOut, SegmentBytes))
+	for index, done := 0, 0; done < rec.LeftOut; index++ {
+		segment, err = v.appendSegment(segment[:0], s, key, index, rec.Stamp)
+		if err != nil {
+			return readError(s, key, err)
+		}
+		f(segment)
+		done += len(segment)
+	}
+	return nil
+}
 
 // Close releases the snapshot.
 func (v *View) Close() error {

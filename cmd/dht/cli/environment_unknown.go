@@ -11,7 +11,7 @@ import (
 
 // otherVariables matches the known DHT_* variables that belong to no flag: those of the client and of dht backup, the
 // one that dht lock sets, and those of a build with failpoints.
-var otherVariables = regexp.MustCompile(`^DHT_(TOKEN|TOKEN_FILE|CA|CERT|KEY|LOCK_TOKEN|FAILPOINT|TEST_CLOCK|TEST_DISK)$`)
+var otherVariables = regexp.MustCompile(`^DHT_(TOKEN|TOKEN_FILE|CA|CERT|KEY|LOCK_TOKEN|FAILPOINT|TEST_CLOCK|TEST_COMPARE|TEST_DISK)$`)
 
 // serviceLink matches the NAME=value entries that Kubernetes injects for a service named dht, or dht-something.
 var serviceLink = regexp.MustCompile(`^DHT(_\w+)?_(SERVICE_HOST=|SERVICE_PORT(_\w+)?=|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?=|PORT=\w+://)`)

@@ -37,6 +37,9 @@ const (
 // The clocks of the machine. Only a build with the tag failpoints replaces them.
 var rawWallClock, monotonicClock = time.Now, host.BootTime
 
+// compareEvery is the default of Config.CompareEvery. Only a build with the tag failpoints sets it.
+var compareEvery time.Duration
+
 // requestTimeout is how long a request for a key may wait for the cluster. It must exceed a failover, which takes a
 // few seconds, and stay below the HTTP server's timeout of a minute.
 const requestTimeout = 30 * time.Second
@@ -135,6 +138,7 @@ type Config struct {
 	Lookup         func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
 	Level          partition.Level                                              // to simulate another release; partition.NewestLevel
 	IndexStepDelay time.Duration                                                // as in host.Config; none
+	CompareEvery   time.Duration                                                // as in host.Config; daily
 	ShortLogs      bool                                                         // as in host.Config and fsm.Config
 }
 
@@ -147,6 +151,7 @@ func (c Config) withDefaults() Config {
 	c.ReplaceAfter = cmp.Or(c.ReplaceAfter, DefaultReplaceAfter)
 	c.DiskReserve = cmp.Or(c.DiskReserve, DefaultDiskReserve)
 	c.Level = cmp.Or(c.Level, partition.NewestLevel)
+	c.CompareEvery = cmp.Or(c.CompareEvery, compareEvery)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 
 	if c.MonotonicClock == nil {

@@ -223,12 +223,14 @@ func (c collector) collectHost(s metricSink) {
 		int64(replicas.DamagedTotal+replicas.Damage.Files))
 	s.flag("dht_damage_irreparable", "1 while this node has a damaged file or replica that it cannot repair.",
 		replicas.Damage.Err != nil || replicas.Irreparable > 0, nil)
-	var scrubbedAt int64
-	if replicas.ScrubbedAt != nil {
-		scrubbedAt = replicas.ScrubbedAt.Unix()
-	}
 	s.gauge("dht_scrub_last_success_timestamp_seconds", "When this node last finished reading all its files for damage; 0 if it never has.",
-		float64(scrubbedAt))
+		unixSeconds(replicas.ScrubbedAt))
+
+	s.gauge("dht_differing_keys", "Keys in which replicas are known to differ, in the partitions for which this node is primary.",
+		float64(replicas.Comparison.Keys))
+	s.gauge("dht_compare_oldest_timestamp_seconds", "The oldest comparison of the partitions for which this node is primary; 0 until each has had one.",
+		unixSeconds(replicas.Comparison.Oldest))
+	s.counter("dht_compared_pages_total", "Pages of keys that this node has compared with its followers.", replicas.Comparison.Pages)
 
 	s.gauge("dht_expiry_lag_seconds", "How long after their expiry this node deletes keys or stored results, at worst.", replicas.ExpiryLag.Seconds())
 
@@ -241,6 +243,14 @@ func (c collector) collectHost(s metricSink) {
 		replicas.Totals.TransactionRetries)
 	s.counter("dht_transactions_settled_total", "Transactions that this node has finished because their coordinator did not.",
 		replicas.Totals.TransactionsFinished)
+}
+
+// unixSeconds returns the value of a gauge for a time; 0 for nil.
+func unixSeconds(t *time.Time) float64 {
+	if t == nil {
+		return 0
+	}
+	return float64(t.Unix())
 }
 
 // collectSecurity reports invalid files and the expiry of certificates.

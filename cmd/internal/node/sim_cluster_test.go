@@ -37,8 +37,8 @@ type cluster struct {
 	// replicas and shortLogs are those of their Config too.
 	replicas  int
 	shortLogs bool
-	// indexStepDelay is their Config.IndexStepDelay.
-	indexStepDelay time.Duration
+	// indexStepDelay and compareEvery are too.
+	indexStepDelay, compareEvery time.Duration
 	// zones has the names of the nodes in each zone. Other nodes have none.
 	zones [][]string
 	// hosts are the names with several addresses.
@@ -152,6 +152,7 @@ func (c *cluster) config(name string) Config {
 		Replicas:       c.replicas,
 		ShortLogs:      c.shortLogs,
 		IndexStepDelay: c.indexStepDelay,
+		CompareEvery:   c.compareEvery,
 		Logger:         c.log,
 		Dial:           station.dial,
 		MonotonicClock: c.startMonotonicClock(name).read,

@@ -261,6 +261,7 @@ func (w *world) roundTrip() time.Duration { return cloudRoundTrip + 2*w.jitter +
 func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	names := w.names()
 	c.indexStepDelay = 300 * time.Millisecond
+	c.compareEvery = 2 * time.Second
 	c.partitions, c.replicas, c.shortLogs = cmp.Or(w.partitions, c.partitions), w.replicas, w.shortLogs
 	c.net.window = cloudWindow
 	c.net.transit = w.transit

@@ -91,6 +91,7 @@ func (n *Node) report() *status.NodeReport {
 		}
 
 		reportDamage(r, &replicas)
+		reportComparison(r, &replicas.Comparison)
 		reportSickness(r, h)
 		reportWaits(r, &replicas)
 		r.StuckLocks = stuckLocksOf(replicas)
@@ -110,6 +111,14 @@ func reportDamage(r *status.NodeReport, replicas *host.Status) {
 		r.FileDamage = status.DamageBlocksWrites
 	} else if replicas.Damage.Err != nil {
 		r.FileDamage = status.DamageIsPermanent
+	}
+}
+
+// reportComparison adds what a node has found by comparing replicas to its report.
+func reportComparison(r *status.NodeReport, c *host.Comparison) {
+	r.ComparedAt = c.Oldest
+	for _, d := range c.Differences {
+		r.Differences = append(r.Differences, status.Difference(d))
 	}
 }
 

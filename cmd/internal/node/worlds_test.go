@@ -118,6 +118,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 		if w.shortLogs {
 			c.log = slog.New(slog.NewMultiHandler(c.log.Handler(), snapshots))
 		}
+		c.log = slog.New(slog.NewMultiHandler(c.log.Handler(), differenceAlarm{c.t}))
 		m, members := w.build(c, dir)
 		load, checkClients := startClients(c, w, members)
 		snapshots.Store(0) // those of the first joins prove little
@@ -170,6 +171,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 		}
 		c.awaitNoIntents(h.names...)
 		c.awaitRest(members)
+		note(c.t, "the nodes have compared %d pages since their last starts", c.awaitComparison(members))
 		note(c.t, "the feature level is %d", c.node(members[0]).Ring().Level)
 		if slices.ContainsFunc(c.node(members[0]).Ring().Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {
 			c.t.Error("a partition was given up, and nobody has said so")

@@ -49,6 +49,11 @@ type NodeReport struct {
 	FileDamage  string                    `json:"file_damage,omitempty"`   // damage that it cannot heal
 	Stalled     int                       `json:"stalled,omitempty"`       // partitions that it is the primary of, and has not served for seconds
 
+	// These are about the partitions of which it is the primary. ComparedAt is the time of the oldest comparison of their
+	// replicas, and absent until each has had one.
+	ComparedAt  *time.Time   `json:"compared_at,omitempty"`
+	Differences []Difference `json:"differences,omitempty"`
+
 	// SecretComment says where a comment counts as a cluster secret: "line 1 of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`
 

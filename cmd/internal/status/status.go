@@ -21,7 +21,8 @@ type Status struct {
 	Reasons     []string            `json:"reasons"`         // why it is not healthy, and what to do; the worst comes first
 	Notes       []string            `json:"notes,omitempty"` // risks that are not failures
 	Sick        []Sickness          `json:"sick,omitempty"`
-	Settled     bool                `json:"settled"` // all replicas are in sync, and on their targets
+	Differences []Difference        `json:"differences,omitempty"` // between in-sync replicas; they have no part in Health
+	Settled     bool                `json:"settled"`               // all replicas are in sync, and on their targets
 	Partitions  int                 `json:"partitions"`
 	Replicas    int                 `json:"replicas"`                // the replication factor
 	Unserved    int                 `json:"unserved"`                // partitions that wait for nodes which are down
@@ -56,6 +57,13 @@ type Sickness struct {
 	Peer     string `json:"peer,omitempty"` // the other end of a link
 	Cause    string `json:"cause"`          // as NodeReport.Slow
 	Bypassed bool   `json:"bypassed"`       // writes go on without replicas of the node
+}
+
+// Difference names a node whose replicas are outvoted, or have no majority either. A host.Difference converts to it.
+type Difference struct {
+	Node string   `json:"node"`
+	From []string `json:"from"` // the nodes that have other records
+	Keys int      `json:"keys"` // found so far
 }
 
 // Shortfall says that the replicas of a node or of a zone could not be rebuilt on the other nodes.

@@ -87,6 +87,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.takeStuckLocks(mayRead)
 	s.evaluate(m, o.Problem, o.NoLeader, replaceAfter)
 	s.reportMissingFounders(o.MissingFounders)
+	s.noteDifferences()
 	s.noteSlowDisks()
 	s.noteContention()
 	s.noteMergeConflicts()

@@ -1,0 +1,47 @@
+package diagnosis
+
+import (
+	"fmt"
+	"slices"
+
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/status"
+)
+
+// noteDifferences adds up what the primaries have found by comparing their replicas. It leaves Health alone, because the
+// runbooks that mend a difference wait for that.
+func (s *evaluation) noteDifferences() {
+	for _, odd := range s.Nodes {
+		sum, finders := s.differenceOf(odd.Name)
+		if sum.Keys == 0 {
+			continue
+		}
+
+		s.Differences = append(s.Differences, sum)
+		s.Notes = append(s.Notes, fmt.Sprintf("%s differs from %s in at least %s, so a failover can change what clients read; "+
+			`search the log of %s for "replicas differ", and follow "Replicas differ" in the manual before you restart a node`,
+			odd.Name, english.List(sum.From, func(name string) string { return name }), english.Count(sum.Keys, "key", "keys"),
+			formatNames(finders)))
+	}
+}
+
+// differenceOf returns all that was found against one node, and the nodes that have found it.
+func (s *evaluation) differenceOf(name string) (sum status.Difference, finders []status.NodeStatus) {
+	sum.Node = name
+	for _, node := range s.Nodes {
+		if !node.Answers {
+			continue
+		}
+		for _, d := range node.Differences {
+			if d.Node == name {
+				sum.Keys += d.Keys
+				sum.From = append(sum.From, d.From...)
+				finders = append(finders, node)
+			}
+		}
+	}
+
+	slices.Sort(sum.From)
+	sum.From = slices.Compact(sum.From)
+	return sum, finders
+}

@@ -1,0 +1,214 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/notify"
+	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
+	"pipelinedht/partition/wire"
+)
+
+const (
+	// comparePageBytes ends a page, so that its view is open for milliseconds.
+	comparePageBytes = 512 << 10
+	// minComparedRecordBytes is what a record counts as at least, because small ones cost CPU out of proportion to their
+	// size. With it, 300 million keys take as long as 100 GB.
+	minComparedRecordBytes = 333
+	// entryPollInterval is how often a follower looks whether the primary's last entry has arrived.
+	entryPollInterval = 10 * time.Millisecond
+)
+
+var (
+	errOtherLog   = errors.New("the follower's log does not have the primary's last entry")
+	errClockAhead = errors.New("the follower may have deleted receipts that the primary takes for live")
+)
+
+// hashPrimary hashes a page from the start of q.Range. It completes q for the followers, and returns the page's size.
+func (c *comparer) hashPrimary(q *rpc.Digest) (records []rpc.Hashed, size int, err error) {
+	view := c.replicas.view(q.Partition)
+	defer func() { c.closeView(q.Partition, &view, err) }()
+
+	now, err := c.ttlClock.now()
+	if err != nil {
+		return nil, 0, err
+	}
+	pos, err := view.position()
+	if err != nil {
+		return nil, 0, err
+	}
+
+	q.At = pos.Last
+	q.Horizon = now.After(receiptHorizon)
+	return view.hashPage(q)
+}
+
+// serveDigest is the follower's side of a comparison.
+func (c *comparer) serveDigest(caller rpc.Caller, routes *router.Routes, q *rpc.Digest) (err error) {
+	if err := routes.CheckPartitions(q.Partition); err != nil {
+		return err
+	}
+	ctx, cancel := caller.WithTimeout(c.timeout / 2)
+	defer cancel()
+	c.pacer.wait(ctx, bulkWork)
+	c.awaitEntry(ctx, q.Partition, q.At.Seq)
+
+	view := c.replicas.view(q.Partition)
+	defer func() { c.closeView(q.Partition, &view, err) }()
+
+	now, err := c.ttlClock.now()
+	if err != nil {
+		return err
+	}
+	if now > q.Horizon {
+		return errClockAhead
+	}
+	q.Changed, err = view.changedSince(q.At, &q.Range)
+	if err != nil {
+		return err
+	}
+
+	records, _, err := view.hashPage(q)
+	q.Sum = sumOf(records)
+	if q.ByKey {
+		q.Records = records
+	}
+	return err
+}
+
+// awaitEntry waits until this node has stored an entry, which may still be on its way, or until ctx is done.
+func (c *comparer) awaitEntry(ctx context.Context, p partition.ID, seq partition.Seq) {
+	for c.lastStored(p) < seq && ctx.Err() == nil {
+		notify.Sleep(ctx, entryPollInterval)
+	}
+}
+
+func (c *comparer) lastStored(p partition.ID) partition.Seq {
+	slot := c.replicas.slot(p)
+	if slot == noSlot {
+		return 0
+	}
+	pos, _ := c.replicas.store.Position(slot) // the read of the view reports any error
+	return pos.Last.Seq
+}
+
+// closeView ends a read with the result err. Damage is reported, as by any other reader.
+func (c *comparer) closeView(p partition.ID, view *replicaView, err error) {
+	c.replicas.reportDamage(p, view.slot, err)
+	if err := view.Close(); err != nil {
+		c.logger.Error("cannot close a view", "error", err)
+	}
+}
+
+// position returns the state of the log in the view. It fails for an incomplete replica, whose data is not that of its log.
+func (v *replicaView) position() (partition.Position, error) {
+	if v.slot == noSlot {
+		return partition.PositionAfter(partition.EntryID{}), nil
+	}
+	pos, err := v.Position(v.slot)
+	if err == nil && pos.Missing != nil {
+		err = errIncomplete
+	}
+	return pos, err
+}
+
+// changedSince returns the keys in a range that have an entry after the given one, ascending.
+func (v *replicaView) changedSince(entry partition.EntryID, within *rpc.KeyRange) ([][]byte, error) {
+	pos, err := v.position()
+	if err != nil {
+		return nil, err
+	}
+	if id, ok := pos.IDAt(entry.Seq); !ok || id != entry {
+		return nil, errOtherLog
+	}
+
+	later, err := v.logAfter(entry.Seq)
+	later = slices.DeleteFunc(later, func(r partition.LogRecord) bool { return !within.Contains(r.Key) })
+	return keysOf(later, nil), err
+}
+
+// hashPage hashes the records of q.Range that count, and returns how much it has read. If the page is full before the
+// range ends, it lowers q.Range.To.
+func (v *replicaView) hashPage(q *rpc.Digest) (records []rpc.Hashed, size int, err error) {
+	if v.slot == noSlot {
+		return nil, 0, nil
+	}
+	scan := v.KeysBetween
+	if q.Range.Hidden {
+		scan = v.Hidden
+	}
+
+	var valueErr error
+	err = scan(v.slot, q.Range.From, q.Range.To, func(key []byte, rec partition.Record) bool {
+		if size >= comparePageBytes {
+			q.Range.To = bytes.Clone(key)
+			return false
+		}
+
+		size += max(len(key)+len(rec.Value)+rec.LeftOut, minComparedRecordBytes)
+		if isCompared(q, key, &rec) {
+			var hash uint64
+			hash, valueErr = v.hashRecord(key, &rec)
+			records = append(records, rpc.Hashed{Key: bytes.Clone(key), Stamp: rec.Stamp, Hash: hash})
+		}
+		return valueErr == nil
+	})
+	return records, size, errors.Join(err, valueErr)
+}
+
+// isCompared reports whether all replicas must agree on a record. Each deletes expired receipts by itself. And if a
+// release before partition.TxnLevel has stored a user's key with the hidden prefix, a transfer puts it among the hidden keys.
+func isCompared(q *rpc.Digest, key []byte, rec *partition.Record) bool {
+	switch {
+	case hasKey(q.Changed, key):
+		return false
+	case !q.Range.Hidden:
+		return !txn.IsHidden(key)
+	case bytes.HasPrefix(key, []byte(txn.ReceiptPrefix)):
+		return rec.Expires > q.Horizon
+	}
+	return bytes.HasPrefix(key, []byte(txn.IntentPrefix))
+}
+
+// hashRecord hashes all that the log decides about a key. How a node stores the value makes no difference.
+func (v *replicaView) hashRecord(key []byte, rec *partition.Record) (uint64, error) {
+	head := make([]byte, 0, 32)
+	head = binary.BigEndian.AppendUint64(head, uint64(rec.Stamp))
+	head = binary.BigEndian.AppendUint64(head, uint64(rec.Expires))
+	head = binary.BigEndian.AppendUint64(head, uint64(len(key)))
+	head = append(head, wire.Flags(rec.Tombstone))
+
+	hash := xxhash.New()
+	add := func(part []byte) { _, _ = hash.Write(part) } // it never fails
+	add(head)
+	add(key)
+	add(rec.Value)
+
+	var err error
+	if rec.LeftOut != 0 {
+		err = v.StreamValue(v.slot, key, add)
+	}
+	return hash.Sum64(), err
+}
+
+// sumOf adds up hashes.
+func sumOf(records []rpc.Hashed) (sum uint64) {
+	for _, r := range records {
+		sum += r.Hash
+	}
+	return sum
+}
+
+func hasKey(sorted [][]byte, key []byte) bool {
+	_, found := slices.BinarySearchFunc(sorted, key, bytes.Compare)
+	return found
+}
