@@ -38,6 +38,7 @@ func TestChaos(t *testing.T) {
 	for i := uint64(0); i == 0 || (time.Since(start) < *timeFlag && failures < maxFailedRuns); i++ {
 		for _, s := range shapesOf(seed + i) {
 			s.failpointProgram = failpointProgram
+			s.program, s.env = failpointProgram, append(s.env, compareAllTheTime)
 			r := newReport(seed+i, s)
 			name := strings.TrimSpace(fmt.Sprint(r.Seed, " ", s.size))
 			if !t.Run(name, func(t *testing.T) { executeRun(t, r, s, duration) }) {
@@ -79,6 +80,7 @@ func executeRun(t *testing.T, rep *report, s shape, duration time.Duration) {
 	}
 	if r.injectFaults(duration, *faultFlag) {
 		r.check()
+		r.checkComparison()
 	}
 	if t.Failed() {
 		r.saveArtifacts()

@@ -2,7 +2,7 @@
 // checks the recorded history. A fault is what the test injects; a violation is what the checker finds.
 //
 //	run.go                    one run: start a cluster and its clients, inject one fault after another
-//	check.go                  the checks at the end of a run
+//	check.go, comparison.go   the checks at the end of a run; that of the nodes' own comparison of replicas
 //	shape.go, sizes.go        the kinds of clusters, among them large and nearly full ones
 //	cluster.go, member.go     the nodes, and which of them clients may use
 //	network*.go               proxies between the nodes that cut, hold and delay traffic

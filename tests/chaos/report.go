@@ -37,6 +37,7 @@ type report struct {
 	Listings   int // small listings, folders and counts that were compared with their model
 	Points     int // restore points that equal the full backup of their cut
 	Increments int // those of them that were not full
+	Pages      int // of keys, that the last members have compared since their starts
 }
 
 type faultReport struct {
@@ -110,8 +111,8 @@ func readReports(path string) ([]*report, error) {
 func summaryTables(all []*report) string {
 	var w strings.Builder
 	fmt.Fprintln(&w, "| cluster | runs | time | faults | requests | failed | unknown | registers | written once | "+
-		"transactions: committed, refused, failed, unknown | repeats | listings | points, increments | violations |")
-	fmt.Fprintln(&w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
+		"transactions: committed, refused, failed, unknown | repeats | listings | points, increments | compared pages | violations |")
+	fmt.Fprintln(&w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
 
 	byCluster := make(map[string][]*report)
 	byFault := make(map[string][]faultReport)
@@ -153,13 +154,15 @@ func writeSum(w *strings.Builder, name string, all []*report) {
 		sum.Listings += r.Listings
 		sum.Points += r.Points
 		sum.Increments += r.Increments
+		sum.Pages += r.Pages
 		sum.Violations = append(sum.Violations, r.Violations...)
 	}
 
 	txns := sum.Transactions
-	fmt.Fprintf(w, "| %s | %d | %v | %d | %d | %d | %d | %d | %d | %d, %d, %d, %d | %d | %d | %d, %d | %d |\n", name, len(all), sum.Took.Round(time.Second),
+	fmt.Fprintf(w, "| %s | %d | %v | %d | %d | %d | %d | %d | %d | %d, %d, %d, %d | %d | %d | %d, %d | %d | %d |\n", name, len(all), sum.Took.Round(time.Second),
 		len(sum.Faults), sum.Done+sum.Failed+sum.Unknown, sum.Failed, sum.Unknown, sum.Registers, sum.Once,
-		txns.Committed, txns.Refused, txns.Failed, txns.Unknown, sum.Repeats, sum.Listings, sum.Points, sum.Increments, len(sum.Violations))
+		txns.Committed, txns.Refused, txns.Failed, txns.Unknown, sum.Repeats, sum.Listings, sum.Points, sum.Increments, sum.Pages,
+		len(sum.Violations))
 }
 
 // writeFault writes one row of the fault table. Failed requests count only if the cluster was settled beforehand.

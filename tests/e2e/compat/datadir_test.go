@@ -145,15 +145,21 @@ func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 }
 
 // One of the three nodes was down while keys were deleted and overwritten. It is started first, and all nodes have
-// new ports. None gets --zone, so each keeps its stored zone.
+// new ports. None gets --zone, so each keeps its stored zone. Then some replicas move to a new node, and must equal
+// the others.
 func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 	t.Parallel()
+	program := harness.Build(t, "failpoints")
+	spec := func(name, dir string, args ...string) harness.Spec {
+		return harness.Spec{Name: name, Dir: dir, Durable: true, Args: args, Program: program, Env: []string{"DHT_TEST_COMPARE=200ms"}}
+	}
+
 	for i, release := range storedReleases {
 		dir := unpackRelease(t, release)
 		var nodes []*harness.Node
 		var contacts []string
 		for _, name := range []string{"peer3", "peer2", "peer1"} {
-			n := harness.NewNode(t, harness.Spec{Name: name, Dir: dir, Durable: true})
+			n := harness.NewNode(t, spec(name, dir))
 			n.Port = harness.FreePort(t)
 			nodes = append(nodes, n)
 			contacts = append(contacts, fmt.Sprintf("localhost:%d", n.Port))
@@ -179,6 +185,13 @@ func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 		if !maps.Equal(zones, want) {
 			t.Errorf("%s: zones: got %v, want %v", release, zones, want)
 		}
+
+		joiner := harness.StartSpec(t, spec("peer4", dir, "--zone="+want["peer1"]))
+		must(t, joiner.Join(nodes[0].Contact()))
+		nodes = append(nodes, joiner)
+		harness.AwaitSettled(t, nodes)
+		must(t, harness.CheckReplicasAgree(time.Minute, nodes...))
+
 		for _, n := range nodes {
 			n.Kill()
 		}

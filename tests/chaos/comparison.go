@@ -1,0 +1,33 @@
+package chaos
+
+import (
+	"slices"
+
+	"pipelinedht/tests/harness"
+)
+
+// compareAllTheTime makes a node that is built with failpoints begin the next comparison of its replicas at once.
+const compareAllTheTime = "DHT_TEST_COMPARE=1s"
+
+// checkComparison checks that no node has ever found replicas that differ, and that all are equal in the end.
+func (r *run) checkComparison() {
+	var members []*harness.Node
+	for _, m := range r.cluster.launched {
+		if slices.Contains(r.cluster.members, m) {
+			members = append(members, m.Node)
+		} else if err := m.CheckNoDifferenceLogged(); err != nil {
+			r.violation("%v", err)
+		}
+	}
+	if err := harness.CheckReplicasAgree(settleTimeout, members...); err != nil {
+		r.violation("%v", err)
+	}
+
+	for _, n := range members {
+		pages, _ := n.Metric("dht_compared_pages_total") // a node that does not respond has failed the check above
+		r.Pages += int(pages)
+	}
+	if r.Pages == 0 {
+		r.violation("no page of keys was compared")
+	}
+}
