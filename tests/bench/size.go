@@ -54,6 +54,7 @@ var sizeStages = []struct {
 		{"import", measureImport, func(ss sizeSettings) byteSize { return byteSize(ss.bulkKeys) * 20 * bulkValueBytes }},
 		{"space", measureSpace, func(ss sizeSettings) byteSize { return 2 * ss.spaceData }},
 		{"scrub", measureScrub, func(sizeSettings) byteSize { return maxScrubData }},
+		{"compare", measureComparison, func(sizeSettings) byteSize { return 9 * maxComparedData }},
 		{"pieces", measurePieces, func(ss sizeSettings) byteSize { return byteSize(3*ss.pointNodes+5) * ss.data }},
 		{"operator", runOperator, func(ss sizeSettings) byteSize { return 6 * ss.operatorData }},
 		{"upgrade", runUpgrade, func(ss sizeSettings) byteSize { return 3 * ss.upgradeData }},

@@ -62,7 +62,7 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 	flags.DurationVar(&s.idleTime, "idle", 10*time.Second, "how long clients are measured at rest")
 	flags.IntVar(&ss.memoryMiB, "memory", 256, "memory limit of each node, in `MiB`")
 	flags.Var(&ss.singleData, "single-data", "`sizes` of the single nodes in get, the smallest first; single uses the largest")
-	flags.Var(&ss.data, "data", "`size` of the data on each of three nodes in backup, ycsb, etcd, nats, rebuild, repair, points and pieces; scrub takes up to 100MB of it")
+	flags.Var(&ss.data, "data", "`size` of the data on each of three nodes in backup, ycsb, etcd, nats, rebuild, repair, points and pieces; scrub takes up to 100MB of it, and compare 300MB")
 	flags.BoolVar(&ss.pebble, "pebble", true, "compare single and ycsb with bare Pebble, which gets the same data")
 	flags.BoolVar(&ss.keep, "keep", false, "leave the nodes of -single-data and -data in TMPDIR/dht-bench-kept, and reuse those that are there")
 	flags.IntVar(&ss.pointNodes, "point-nodes", 3, "nodes of the cluster in points and pieces")

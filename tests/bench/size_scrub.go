@@ -18,8 +18,6 @@ const (
 	scrubDelay = 10 * time.Second
 	// maxScrubData gives some 200 turns. The cost of a scrub depends on its pace, and not on its length.
 	maxScrubData = 100 * megabyte
-	// turnTime is shorter than most drift, and longer than the scrub's pause between two reads.
-	turnTime = 100 * time.Millisecond
 )
 
 // loadedNode is a standalone node with its clients. They only read, because compactions would replace the tables that
@@ -31,7 +29,7 @@ type loadedNode struct {
 
 // scrubPhase has the turns during the scrub, or after it.
 type scrubPhase struct {
-	node, reference row
+	turns
 
 	requests   int
 	cachedRead byteSize // by the node, from sockets and the page cache: a miss in the block cache adds a block
@@ -90,9 +88,7 @@ func checkScrubbed(n *harness.Node, since time.Time) error {
 // takeTurn adds a round of each node to a phase.
 func (s *sizeBench) takeTurn(phase *scrubPhase, node, reference loadedNode) {
 	runAlone := func(running, frozen loadedNode) sample {
-		s.must(frozen.Freeze())
-		defer func() { s.must(frozen.Thaw()) }()
-		return s.runRound(&row{load: running.clients, servers: servers(running.Node)}, turnTime)
+		return s.runTurn(running.clients, []*harness.Node{running.Node}, frozen.Node)
 	}
 	cachedRead := func() byteSize { // only the scrub reads from the device
 		return s.procBytes(servers(node.Node), "io", "rchar") - s.procBytes(servers(node.Node), "io", "read_bytes")
@@ -126,18 +122,4 @@ func (s *sizeBench) printChange(name string, metric func(sample) float64, during
 	without, errorWithout := atRest.meanLogRatio(metric)
 	change, margin := with-without, 2*math.Hypot(errorWith, errorWithout)
 	s.printf("  %-14s%.3f (%.3f to %.3f)\n", name, math.Exp(change), math.Exp(change-margin), math.Exp(change+margin))
-}
-
-// meanLogRatio compares a metric of the node with the reference's. A median would hide a cost that hits only some turns.
-func (phase *scrubPhase) meanLogRatio(metric func(sample) float64) (mean, standardError float64) {
-	var sum, squares float64
-	for i, round := range phase.node.samples {
-		x := math.Log(metric(round) / metric(phase.reference.samples[i]))
-		sum += x
-		squares += x * x
-	}
-
-	n := float64(len(phase.node.samples))
-	mean = sum / n
-	return mean, math.Sqrt((squares/n - mean*mean) / (n - 1))
 }

@@ -41,6 +41,7 @@ func TestSizePartsPrintTheirTables(t *testing.T) {
 			`stored / changed: \d`, `during a point +[1-9]`, `without points: \d`, `memory of dht restore: [1-9]`, `chain to 5 points`, `chain / full: \d`,
 		},
 		"scrub,repair": {`during the scrub +\d`, `from [1-9]\d* turns`, `repaired / peer: \d`},
+		"compare":      {`values of 100B, .*\n.*a pass takes \d`, `PUT, during the pass +\d`, `peer3 +[1-9]\d+ +0\.\d\d`},
 		"import":       {`\ndocuments +[1-9][\d.]* +[\d.]+ +[\d.]+ +\d`, `other build: objects, by --key +[1-9]`},
 		"pieces":       {`with S3: [1-9]`, `in intervals: \d`, `without: \d`, `undisturbed [1-9].*: \d`},
 		"operator":     {`three replicas to five +[\d.]+ +[\d.]+[kM]B`, `restore them`, `linearizable`, `the counter is exact: [1-9]`, `all 66 keys`},

@@ -1,0 +1,117 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"pipelinedht/cmd/dht/loadgen"
+	"pipelinedht/tests/harness"
+)
+
+// maxComparedData is several times the cache of a node of 256 MiB, and takes a pass over a minute. Small values get a
+// third of it, which takes as long.
+const maxComparedData = 300 * megabyte
+
+// comparisonBench has two clusters with the same data. The reference runs the other build.
+type comparisonBench struct {
+	*sizeBench
+	keys             dataset
+	nodes, reference []*harness.Node
+}
+
+// comparisonPhase has the turns during a pass, or after it.
+type comparisonPhase struct{ gets, puts turns }
+
+// measureComparison measures what clients lose while the nodes compare their replicas. The clusters take turns as in
+// measureScrub. A frozen node's timers go on, so the comparison gets more than its real share of each turn.
+func measureComparison(s *sizeBench) {
+	if s.otherProgram == "" {
+		s.Fatalf("compare needs -other: a release that does not compare its replicas, such as 0.23.4")
+	}
+
+	size := min(s.data, maxComparedData)
+	for _, keys := range []dataset{newDataset("key-", size/3, 100), newDataset("key-", size, kilobyte)} {
+		s.scope(fmt.Sprint(keys.valueBytes), func(s *sizeBench) {
+			b := &comparisonBench{sizeBench: s, keys: keys}
+			b.nodes, b.reference = b.loadCluster(""), b.loadCluster(s.otherProgram)
+			b.measure()
+		})
+	}
+}
+
+func (b *comparisonBench) loadCluster(program string) []*harness.Node {
+	nodes := b.startCluster(3, harness.Spec{Program: program}, b.partitions)
+	b.loadDataset(b.keys, nodes...)
+	for _, n := range nodes {
+		b.must(n.Stop())
+	}
+	return nodes
+}
+
+func (b *comparisonBench) measure() {
+	for _, cluster := range [][]*harness.Node{b.reference, b.nodes} { // a start begins a pass
+		b.warmPageCache(cluster...)
+		for _, n := range cluster {
+			n.Launch(n.Port)
+		}
+		b.must(b.awaitSettled(cluster))
+	}
+	b.must(b.await("the pass begins", func() error {
+		b.takeTurns(new(comparisonPhase)) // this fills the caches
+		return b.checkPositive("dht_compared_pages_total")
+	}))
+
+	var during, after comparisonPhase
+	start := time.Now()
+	b.must(harness.PollEvery(time.Millisecond, b.timeout, func() error {
+		for range 5 {
+			b.takeTurns(&during)
+		}
+		return b.checkPositive("dht_compare_oldest_timestamp_seconds")
+	}))
+	took := time.Since(start)
+	for range len(during.gets.node.samples) / 2 {
+		b.takeTurns(&after)
+	}
+
+	b.printf("\nvalues of %v, %v on each of three nodes\n", byteSize(b.keys.valueBytes), b.keys.size())
+	b.printf("under load, a pass takes %.0f s for %d keys\n", took.Seconds(), b.keys.Count())
+	b.printf("%-44s%12s  this build / the other, with 95 %% confidence\n", "", "requests/s")
+	b.printTurns("GET, during the pass", &during.gets)
+	b.printTurns("GET, after it", &after.gets)
+	b.printTurns("PUT, during the pass", &during.puts)
+	b.printTurns("PUT, after it", &after.puts)
+	b.printPeakMemory(b.nodes...)
+}
+
+// checkPositive fails while a metric is 0 at any of the nodes.
+func (b *comparisonBench) checkPositive(metric string) error {
+	for _, n := range b.nodes {
+		value, err := n.Metric(metric)
+		if err != nil || value == 0 {
+			return errors.Join(err, fmt.Errorf("%s is 0 at %s", metric, n.Name))
+		}
+	}
+	return nil
+}
+
+// takeTurns adds a round of GETs and one of PUTs at each cluster.
+func (b *comparisonBench) takeTurns(phase *comparisonPhase) {
+	for reads, t := range []*turns{&phase.puts, &phase.gets} {
+		clients := func(nodes []*harness.Node) loadgen.Load {
+			load := b.load(b.keys, float64(reads), servers(nodes...)...)
+			load.ValueBytes = b.keys.valueBytes
+			return load
+		}
+		t.node.samples = append(t.node.samples, b.runTurn(clients(b.nodes), b.nodes, b.reference...))
+		t.reference.samples = append(t.reference.samples, b.runTurn(clients(b.reference), b.reference, b.nodes...))
+	}
+}
+
+func (b *comparisonBench) printTurns(name string, t *turns) {
+	mean, standardError := t.meanLogRatio(rate)
+	margin := 2 * standardError
+	b.printf("%-44s%12.0f  %.3f (%.3f to %.3f)\n", name, t.node.median(rate), math.Exp(mean), math.Exp(mean-margin), math.Exp(mean+margin))
+}

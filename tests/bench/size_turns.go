@@ -1,0 +1,38 @@
+package main
+
+import (
+	"math"
+	"time"
+
+	"pipelinedht/cmd/dht/loadgen"
+	"pipelinedht/tests/harness"
+)
+
+// turnTime is shorter than most drift of a machine's speed, and longer than the scrub's pause between two reads.
+const turnTime = 100 * time.Millisecond
+
+// turns has short rounds of some nodes, each followed by one of their reference.
+type turns struct{ node, reference row }
+
+// runTurn runs a round at some nodes while others are frozen, whose background work would slow them too.
+func (s *sizeBench) runTurn(clients loadgen.Load, running []*harness.Node, frozen ...*harness.Node) sample {
+	for _, n := range frozen {
+		s.must(n.Freeze())
+		defer func() { s.must(n.Thaw()) }()
+	}
+	return s.runRound(&row{load: clients, servers: servers(running...)}, turnTime)
+}
+
+// meanLogRatio compares a metric of the node with the reference's. A median would hide a cost that hits only some turns.
+func (t *turns) meanLogRatio(metric func(sample) float64) (mean, standardError float64) {
+	var sum, squares float64
+	for i, round := range t.node.samples {
+		x := math.Log(metric(round) / metric(t.reference.samples[i]))
+		sum += x
+		squares += x * x
+	}
+
+	n := float64(len(t.node.samples))
+	mean = sum / n
+	return mean, math.Sqrt((squares/n - mean*mean) / (n - 1))
+}
