@@ -138,6 +138,26 @@ func TestConsoleReportsOverdueBackups(t *testing.T) {
 	p.Await("#health:not(.overdue)", "last restore point is")
 }
 
+// The tests of runbooks have a real difference. Here a proxy adds one to the status.
+func TestConsoleShowsDifferencesAtItsTop(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1")
+	const addition = `{"differences":[{"node":"<b>"}],"notes":["<b> differs from peer1; search the log","another risk"],`
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/dht/status" {
+			proxy.ServeHTTP(w, r)
+		} else if resp, err := n.Do("GET", "/dht/status", nil, "Accept", "application/json"); err == nil {
+			fmt.Fprint(w, strings.Replace(resp.Body, "{", addition, 1))
+		}
+	}))
+	t.Cleanup(server.Close)
+
+	p := chromium.OpenPage(t, server.URL)
+	p.Await("#health.differs", "differs from peer1")
+	p.AwaitTrue(`byID("more-health").textContent.startsWith("<b> differs") && byID("notes").textContent === "another risk"`)
+}
+
 // startConsoleProxy returns the URL of a proxy that serves the node under /store/. Like Apache, it rejects %2F in
 // paths and rewrites ETags.
 func startConsoleProxy(t *testing.T, n *harness.Node) string {

@@ -1,0 +1,100 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+	"pipelinedht/tests/harness"
+)
+
+// One node has two wrong values, and a key that nobody has written. They are mended in both of the runbook's ways.
+func TestReplicasDiffer(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 3})
+	point := p.awaitPoint()
+	odd := p.nodes[1]
+	p.roll(p.nodes, func(n *node) {
+		if n == odd {
+			plantValues(t, n.dataDir, catalogKey(1), "shop/surplus \xff", catalogKey(2))
+		}
+	})
+
+	p.awaitDifferingKeys(3)
+	p.awaitOutput(odd.name+" differs from", "status")
+	p.run("status") // its exit status stays 0
+	logs := p.nodes[0].log() + p.nodes[1].log() + p.nodes[2].log()
+
+	for _, key := range []string{catalogKey(1), "shop/surplus%20%FF"} {
+		if !strings.Contains(logs, key) {
+			t.Errorf("no log names %s", key)
+		}
+		p.run("put", "--encoded", key, "mending")
+		p.run("restore", p.repository, "--at", point, "--encoded", "--key", key, "--exact", "--yes")
+	}
+	p.awaitDifferingKeys(1)
+
+	destroy(odd)
+	odd.start()
+	p.awaitSettled()
+	p.awaitDifferingKeys(0)
+
+	p.audit()
+}
+
+// awaitDifferingKeys waits until each node has compared all its partitions, and they have found that many keys.
+func (p *production) awaitDifferingKeys(want int) {
+	p.t.Helper()
+	must(p.t, harness.PollEvery(300*time.Millisecond, patience, func() error {
+		type node struct {
+			ComparedAt *time.Time `json:"compared_at"`
+		}
+		var status struct {
+			Differences []struct{ Keys int }
+			Nodes       []node
+		}
+		if err := json.Unmarshal([]byte(p.try("status", "-o", "json").Stdout), &status); err != nil {
+			return err
+		}
+
+		keys := 0
+		for _, d := range status.Differences {
+			keys += d.Keys
+		}
+		if keys != want || slices.Contains(status.Nodes, node{}) {
+			return fmt.Errorf("got %+v, want %d keys", status, want)
+		}
+		return nil
+	}))
+}
+
+// plantValues gives keys a wrong value in the store of a stopped node, with valid checksums. No fault of a disk does that.
+func plantValues(t *testing.T, dataDir string, keys ...string) {
+	store, err := storage.Open(storage.Options{Dir: filepath.Join(dataDir, "store"), Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	defer func() { must(t, store.Close()) }()
+
+	batch := store.NewBatch()
+	const maxGeneration = 10
+	for generation := range storage.Generation(maxGeneration) {
+		replicas, err := store.Replicas(generation)
+		must(t, err)
+		for _, r := range replicas {
+			for _, key := range keys {
+				if partition.Of([]byte(key), partitions) == r.Partition {
+					batch.Put(r.Slot, partition.KeyState{Key: []byte(key), Found: true, Record: partition.Record{Stamp: 1, Value: []byte("wrong")}})
+				}
+			}
+		}
+	}
+	must(t, batch.Commit())
+}
