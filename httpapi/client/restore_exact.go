@@ -43,7 +43,8 @@ type ExactOptions struct {
 // RestoreExactly makes the cluster's keys what they were in the backup. It touches only keys that have both opts.Prefix
 // and the backup's Prefix. It yields a result for each of them, in any order, whose Status is:
 //
-//   - 200 if the key was written, with a new version, because its value, media type or expiry differed.
+//   - 200 if the key was written, with a new version, because its value, media type or expiry differed, or because
+//     its version was older than the saved one.
 //   - 204 if it was deleted, because the backup lacks it, or has a value that has expired since.
 //   - 304 if it was as in the backup. It keeps its version.
 //
@@ -200,7 +201,7 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 		switch {
 		case current.Status != http.StatusOK && !current.Missing:
 			results = append(results, current)
-		case !current.Missing && s.hasSameContent(&current.Record) && s.hasSameExpiry():
+		case !current.Missing && s.hasSameContent(&current.Record) && s.hasSameExpiry() && !s.isNewerThanCurrent():
 			current.Status = http.StatusNotModified
 			current.Value = nil
 			results = append(results, current)
@@ -222,6 +223,18 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 
 func (s *savedRecord) hasSameContent(other *record.Record) bool {
 	return other.Type == s.Type && bytes.Equal(other.Value, s.Value)
+}
+
+// maxRestoreLead is how far ahead of its clock a node accepts a restored version. It repeats the limit of package kv.
+const maxRestoreLead = 24 * time.Hour
+
+// isNewerThanCurrent reports whether the saved version has superseded the cluster's, which an earlier restore may have
+// brought. The key then needs a new version even if its content is the same, or an outdated If-Match would hold again.
+//
+// A version from the far future does not count. No write gets past it, so every restore would write the key again.
+func (s *savedRecord) isNewerThanCurrent() bool {
+	limit := uint64(time.Now().Add(maxRestoreLead).UnixMicro())
+	return s.current.version < s.Version && s.Version <= limit
 }
 
 // apply executes puts and deletes, unless this is a dry run. It returns their results; after an error, only some.

@@ -133,6 +133,32 @@ func TestExactRestoreComparesExpiries(t *testing.T) {
 	}
 }
 
+// An earlier restore has written the key. At the source it has changed since, and then got the same value again.
+func TestExactRestoreTakesNoETagBack(t *testing.T) {
+	const day = 24 * time.Hour
+	for name, c := range map[string]struct {
+		saved, current time.Duration // the versions, relative to now
+		status         int
+	}{
+		"the saved version":                {-time.Hour, -time.Hour, 304},
+		"an earlier version":               {-time.Hour, -day, 200},
+		"a later version":                  {-time.Hour, -time.Minute, 304},
+		"from a clock that is a bit ahead": {time.Minute, -day, 200},
+		"a version that no write reaches":  {365 * day, -time.Minute, 304},
+	} {
+		simulated(t, func(t *testing.T) {
+			line := func(version time.Duration) string {
+				return fmt.Sprintf(`{"key":"k","value":"v","etag":"%d"}`, time.Now().Add(version).UnixMicro())
+			}
+
+			statuses, err := newFakeTable(line(c.current)).restore(t, client.ExactOptions{}, "", line(c.saved))
+			if err != nil || statuses["k"] != c.status {
+				t.Errorf("%s: got %v and %v, want %d", name, statuses, err, c.status)
+			}
+		})
+	}
+}
+
 func TestExactRestoreSurvivesTheLossOfEachResponse(t *testing.T) {
 	for abortAt, more := 1, true; more; abortAt++ {
 		simulated(t, func(t *testing.T) {
