@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"pipelinedht/transport/reload"
 )
@@ -34,12 +35,13 @@ var (
 
 // verify returns nil if the first certificate is a node's. Intermediates may follow it.
 func (a *trustStore) verify(certificates []*x509.Certificate) error {
-	_, err := a.nodeChain(certificates)
+	_, err := a.nodeChains(certificates, time.Now())
 	return err
 }
 
-// nodeChain returns a chain from the first certificate to a node CA that contains no key of a client CA.
-func (a *trustStore) nodeChain(certificates []*x509.Certificate) ([]*x509.Certificate, error) {
+// nodeChains returns the chains from the first certificate to a node CA that are valid at a time, and contain no key of a
+// client CA. It fails if there is none.
+func (a *trustStore) nodeChains(certificates []*x509.Certificate, at time.Time) ([][]*x509.Certificate, error) {
 	roots, intermediates := x509.NewCertPool(), x509.NewCertPool()
 	for _, authority := range a.nodeCAs {
 		roots.AddCert(authority)
@@ -49,27 +51,46 @@ func (a *trustStore) nodeChain(certificates []*x509.Certificate) ([]*x509.Certif
 	}
 
 	chains, err := certificates[0].Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+		Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, CurrentTime: at,
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	for _, chain := range chains {
-		if !slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return containsKey(a.clientCAs, c) }) {
-			return chain, nil
-		}
+	chains = slices.DeleteFunc(chains, func(chain []*x509.Certificate) bool {
+		return slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return containsKey(a.clientCAs, c) })
+	})
+	if len(chains) == 0 {
+		return nil, errClientCertificate
 	}
-	return nil, errClientCertificate
+	return chains, nil
 }
 
-// ownChain is nodeChain for this node's own certificate. An error means that nodes with the same CAs would reject it.
-func (a *trustStore) ownChain() ([]*x509.Certificate, error) {
+// ownChains is nodeChains for this node's own certificate. An error means that nodes with the same CAs would reject it.
+func (a *trustStore) ownChains(at time.Time) ([][]*x509.Certificate, error) {
 	certificates, err := x509.ParseCertificates(slices.Concat(a.own.Certificate...))
 	if err != nil || certificates == nil {
 		return nil, cmp.Or(err, errors.New("there is none"))
 	}
-	return a.nodeChain(certificates)
+	return a.nodeChains(certificates, at)
+}
+
+// caExpiry returns when the last of the chains loses one of its CAs. One valid chain is enough for a node.
+func caExpiry(chains [][]*x509.Certificate) time.Time {
+	var latest time.Time
+	for _, chain := range chains {
+		end := chain[len(chain)-1].NotAfter // a self-signed certificate is its own CA
+		for _, authority := range chain[1:] {
+			if authority.NotAfter.Before(end) {
+				end = authority.NotAfter
+			}
+		}
+
+		if end.After(latest) {
+			latest = end
+		}
+	}
+	return latest
 }
 
 // containsKey reports whether one of the certificates has c's public key. All else may change in a renewal.
@@ -113,9 +134,10 @@ const (
 // previous CAs that it needs. If the node's own CA also becomes a client CA, the certificates of nodes and clients
 // cannot be told apart. Then the nodes go on as before, and IsNodes keeps those clients out.
 func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
+	now := time.Now()
 	next, fileErr := readTrustStore(files, prev == nil)
 	if fileErr == nil {
-		if _, err := next.ownChain(); err != nil {
+		if _, err := next.ownChains(now); err != nil {
 			fileErr = files[ownCertFile].WrapError(0, fmt.Errorf("no other node would accept it: %w", err))
 		}
 	}
@@ -123,7 +145,7 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 		fileErr = files[clientCAFile].WrapError(0, errSharedCA)
 	}
 	if prev == nil {
-		return &nodeKeys{own: next.own, verify: next.verify, trust: next}, fileErr
+		return &nodeKeys{own: next.own, verify: next.verify, trust: next, validAt: now}, fileErr
 	}
 
 	old := (*prev).trust
@@ -137,8 +159,8 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	for _, a := range []*trustStore{
 		next, {old.own, next.nodeCAs, next.clientCAs}, {next.own, next.nodeCAs, old.clientCAs}, {old.own, next.nodeCAs, old.clientCAs},
 	} {
-		if _, err := a.ownChain(); err == nil {
-			return &nodeKeys{own: a.own, verify: a.verify, trust: a}, fileErr
+		if _, err := a.ownChains(now); err == nil {
+			return &nodeKeys{own: a.own, verify: a.verify, trust: a, validAt: now}, fileErr
 		}
 	}
 	return *prev, fileErr
@@ -170,6 +192,6 @@ func (c *Credentials) IsNodes(authority *x509.Certificate) bool {
 	if c == nil || c.cfg.CertDir == "" {
 		return false
 	}
-	own, _ := c.keys.Current().trust.ownChain()
-	return containsKey(own, authority)
+	chains, err := c.keys.Current().trust.ownChains(time.Now())
+	return err == nil && containsKey(chains[0], authority)
 }

@@ -41,8 +41,9 @@ type Credentials struct {
 type nodeKeys struct {
 	own tls.Certificate
 	// verify returns nil if the first certificate is a node's. Intermediates may follow it.
-	verify func(certificates []*x509.Certificate) error
-	trust  *trustStore // nil if nodes have a secret
+	verify  func(certificates []*x509.Certificate) error
+	trust   *trustStore // nil if nodes have a secret
+	validAt time.Time   // when trust was loaded, and accepted own
 
 	comments    Comments
 	legacy      *nodeKeys          // the reading in which comments are secrets; nil if there is no second reading
@@ -124,4 +125,19 @@ func (c *Credentials) Expires() time.Time {
 		return time.Time{}
 	}
 	return c.keys.Current().own.Leaf.NotAfter
+}
+
+// CAExpires returns until when the CAs vouch for the node's own certificate, or zero if it has none from CertDir. A
+// certificate can outlive its CA or an intermediate, and other nodes then refuse it all the same.
+func (c *Credentials) CAExpires() time.Time {
+	if c == nil || c.cfg.CertDir == "" {
+		return time.Time{}
+	}
+
+	keys := c.keys.Current()
+	chains, err := keys.trust.ownChains(time.Now())
+	if err != nil { // something has expired, and an alert must go on firing
+		chains, _ = keys.trust.ownChains(keys.validAt)
+	}
+	return caExpiry(chains)
 }

@@ -88,11 +88,14 @@ func (c *Certificate) Counts(client *tls.ConnectionState) bool {
 	return slices.ContainsFunc(client.VerifiedChains, func(chain []*x509.Certificate) bool {
 		below, top := chain[:len(chain)-1], chain[len(chain)-1]
 		return !slices.ContainsFunc(below, expired) && slices.ContainsFunc(cas, func(a *x509.Certificate) bool {
-			// Compare keys, because the CA's certificate may have been renewed.
-			return !expired(a) && bytes.Equal(a.RawSubjectPublicKeyInfo, top.RawSubjectPublicKeyInfo) &&
-				(c.isNodeCA == nil || !c.isNodeCA(a))
+			return !expired(a) && hasSameKey(a, top) && (c.isNodeCA == nil || !c.isNodeCA(a))
 		})
 	})
+}
+
+// hasSameKey reports whether two certificates are of the same CA. All else may change in a renewal.
+func hasSameKey(a, b *x509.Certificate) bool {
+	return bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo)
 }
 
 // Expires returns when the certificate expires.

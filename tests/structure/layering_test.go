@@ -120,7 +120,7 @@ var layers = []layer{
 		"cmd/internal/limits", "cmd/internal/member", "cmd/internal/shell", "cmd/internal/status", "fsm", "httpapi", "partition",
 		"partition/admin", "partition/health", "partition/host", "partition/kv", "partition/legacy",
 		"partition/replica", "partition/spread", "partition/storage", "partition/txn", "partition/wire",
-		"transport", "transport/reload", "httpapi/errcode", "httpapi/record", "httpapi/record/backupfile"},
+		"transport", "transport/reload", "httpapi/auth", "httpapi/errcode", "httpapi/record", "httpapi/record/backupfile"},
 		"node wires the parts: it needs no command and no client"},
 	{"cmd/embedded", []string{"cmd/internal/node", "cmd/internal/status", "httpapi/client", "partition/admin"},
 		"embedded translates its Config and calls cmd/internal/node: put the rest there"},

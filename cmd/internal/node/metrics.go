@@ -271,14 +271,8 @@ func (c collector) collectSecurity(s metricSink) {
 			float64(f.Line), prometheus.Labels{"file": f.Kind, "path": f.Path})
 	}
 
-	expires := func(of string, expiry time.Time) {
-		s.send(prometheus.GaugeValue, "dht_certificate_days_left", "Days until the certificate for clients, or the one for nodes, expires.",
+	for of, expiry := range sec.Expiries() {
+		s.send(prometheus.GaugeValue, "dht_certificate_days_left", "Days until a certificate of this node, or a CA, expires.",
 			time.Until(expiry).Hours()/24, prometheus.Labels{"for": of})
-	}
-	if expiry := sec.Credentials.Expires(); !expiry.IsZero() {
-		expires("nodes", expiry)
-	}
-	if sec.Certificate != nil {
-		expires("clients", sec.Certificate.Expires())
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/auth"
 	"pipelinedht/transport"
 	"pipelinedht/transport/reload"
 )
@@ -107,6 +109,19 @@ func (g *Guard) InvalidFiles() (all []status.InvalidFile) {
 	if g.Certificate != nil {
 		add("certificate", g.Certificate.Fault())
 	}
+	return all
+}
+
+// Expiries returns when the node's certificates and their CAs expire, by the label of their metric.
+func (g *Guard) Expiries() map[string]time.Time {
+	all := map[string]time.Time{"nodes": g.Credentials.Expires(), "node_ca": g.Credentials.CAExpires()}
+	if g.Certificate != nil {
+		all["clients"] = g.Certificate.Expires()
+		all["https_ca"] = auth.IssuerExpiry(g.Certificate)
+		all["client_ca"] = auth.ClientCAExpiry(g.Certificate)
+	}
+
+	maps.DeleteFunc(all, func(_ string, expiry time.Time) bool { return expiry.IsZero() })
 	return all
 }
 
