@@ -61,6 +61,8 @@ func TestHelmRemovesOnlyPodsThatHaveLeft(t *testing.T) {
 	}
 
 	const mark = `"pipelinedht/left-at-restart": "2"`
+	const unscheduled = `{"apiVersion": "v1", "kind": "Pod", "metadata": {"annotations": {"pipelinedht/left-at-restart": "0"}},
+		"status": {"conditions": [{"type": "PodScheduled", "status": "False"}]}}`
 	for name, c := range map[string]struct{ pod, claimPhase, refusal string }{
 		"a member":                        {pod("True", 2, ""), "Bound", "kubectl -n prod exec dht-3 -- dht leave &&"},
 		"an interrupted leave":            {pod("False", 2, ""), "Bound", "pod dht-3 pipelinedht/left-at-restart=2"},
@@ -69,6 +71,7 @@ func TestHelmRemovesOnlyPodsThatHaveLeft(t *testing.T) {
 		"a join after the leave":          {pod("True", 2, mark), "Bound", "would remove dht-3"},
 		"a pod that is being replaced":    {"", "Bound", "would remove dht-3"},
 		"a pod that never had its volume": {`{"apiVersion": "v1", "kind": "Pod"}`, "Pending", ""},
+		"a pod that cannot be scheduled":  {unscheduled, "Bound", ""},
 		"a pod that was never created":    {"", "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

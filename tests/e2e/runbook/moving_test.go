@@ -1,0 +1,45 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"strings"
+	"testing"
+)
+
+// The last node is added when no founder is left. The test runs alone, because it has six nodes.
+func TestMoveByJoinsAndLeaves(t *testing.T) {
+	p := startProduction(t, shape{nodes: founders, replicas: 3})
+	for range founders {
+		p.addNode()
+	}
+	p.startNodes()
+	p.awaitSettled()
+	later := p.addNode() // now, while its name is still the next one
+	p.nodes = p.nodes[:2*founders]
+
+	newSite := &deployment{t: t, tokens: p.tokens, nodes: p.nodes[founders:]}
+	p.shop.pause()
+	p.shop.connect(newSite)
+	p.shop.resume()
+	p.backup.stop()
+	p.backup.env["DHT_ADDR"] = strings.Join(newSite.addresses(), ",")
+	p.backup.start()
+	lock, err := p.shop.client.Lock(t.Context(), "shop/lock", patience)
+	must(t, err)
+
+	for _, n := range p.nodes[:founders] {
+		p.run("leave", n.name)
+		n.stop()
+		p.nodes = p.nodes[1:]
+		p.awaitSettled()
+	}
+	must(t, lock.Unlock(t.Context()))
+
+	later.env["DHT_BOOTSTRAP_EXPECT"] = "peer4,peer5,peer6"
+	p.nodes = append(p.nodes, later)
+	p.startNodes()
+	p.awaitSettled()
+
+	p.audit()
+}
