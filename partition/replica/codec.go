@@ -110,7 +110,7 @@ func newMessage(k kind) Message {
 		return new(Commits)
 	case kindSuspect:
 		return new(Suspect)
-	case kindWitness:
+	case kindIndirectProbe:
 		return new(Witness)
 	}
 	return nil

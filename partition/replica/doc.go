@@ -22,7 +22,7 @@
 // follower.go and commit.go. A read needs only read.go and lease.go. The other topics:
 //
 //	the caller's side    config.go, ready.go, job.go, errors.go, changefeed.go, status.go, blockers.go
-//	between nodes        messages.go, codec.go, outbox.go, path_probe.go, witness.go, ttl_clock.go
+//	between nodes        messages.go, codec.go, outbox.go, path_probe.go, indirect_probe.go, ttl_clock.go
 //	a primary fails      failover.go, succession.go, recovery.go
 //	a follower fails     drop_follower.go, failure_domains.go
 //	a node is sick       bypass.go

@@ -30,11 +30,11 @@ const (
 	kindDetached
 	kindDrop
 	kindCommits
-	kindSuspect  // from partition.SpreadLevel on
-	kindAhead    // from partition.RollbackLevel on
-	kindNotAhead // likewise
-	kindWitness  // from partition.LinkLevel on
-	kindEnd      // one past the last kind
+	kindSuspect       // from partition.SpreadLevel on
+	kindAhead         // from partition.RollbackLevel on
+	kindNotAhead      // likewise
+	kindIndirectProbe // from partition.LinkLevel on
+	kindEnd           // one past the last kind
 )
 
 // partitionMessage is a message about one partition. It carries its sender's term, and a receiver in another term
@@ -355,7 +355,8 @@ func (m *Commits) code(c *wire.Coder) {
 	}
 }
 
-// Witness asks whether the receiver hears peers that the sender does not. The response names those that it does.
+// Witness is an indirect probe, as in SWIM. It asks whether the receiver hears peers that the sender does not. The
+// response names those that it does.
 type Witness struct {
 	IsResponse bool
 	Peers      []partition.NodeID
@@ -385,7 +386,7 @@ func (*Detached) kind() kind    { return kindDetached }
 func (*Drop) kind() kind        { return kindDrop }
 func (*Commits) kind() kind     { return kindCommits }
 func (*Suspect) kind() kind     { return kindSuspect }
-func (*Witness) kind() kind     { return kindWitness }
+func (*Witness) kind() kind     { return kindIndirectProbe }
 
 func (m *Query) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
 func (m *Report) header() (partition.ID, partition.Term)   { return m.Partition, m.Term }

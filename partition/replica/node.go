@@ -211,7 +211,7 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 	case *LeaseGrant:
 		p.onGrant(m)
 	case *Witness:
-		p.onWitness(m)
+		p.onIndirectProbe(m)
 	case *AppendBatch:
 		for i := range m.Appends {
 			n.receive(from, &m.Appends[i])

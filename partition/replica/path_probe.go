@@ -21,7 +21,7 @@ func (n *Node) probePaths() {
 			p.sendHeartbeat()
 		}
 	}
-	n.askWitnesses()
+	n.probeIndirectly()
 }
 
 // probePath sends a large message, and a heartbeat behind it on the same connection. The heartbeat arrives only if the

@@ -164,7 +164,7 @@ func (p *primary) receive(from partition.NodeID, m partitionMessage) {
 	case *Report:
 		pr.onReport(m)
 	case *NotAhead:
-		pr.isNotAhead = true
+		pr.saidNotAhead = true
 		p.advanceRecovery()
 	}
 }

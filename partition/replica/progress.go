@@ -24,7 +24,9 @@ type progress struct {
 	// Invariant: it is never set for a replica that is in sync.
 	promoting bool
 
-	isNotAhead bool // it is detached, and has said so: see rollback.go
+	// saidNotAhead marks a detached replica that has answered the Query with NotAhead: it has no committed entry that
+	// the primary lacks. It sends no Report, so recovery must not wait for one (see rollback.go).
+	saidNotAhead bool
 
 	// The last Query, and the Report for it. A transfer also advances last.
 	queryNumber   uint64

@@ -60,7 +60,7 @@ func (p *primary) awaitsLearners() bool {
 	// If this node has completed Raft's quorum, nodes that started earlier come up only now.
 	peersAreStarting := p.row.Term == partition.Term(n.upAt) && waited < n.cfg.TakeoverDelay
 	return slices.ContainsFunc(p.others, func(pr *progress) bool {
-		hasResponded := pr.state != probing || pr.isNotAhead
+		hasResponded := pr.state != probing || pr.saidNotAhead
 		if hasResponded || pr.health.IsUnreachable() || pr.isFullLearner() {
 			return false
 		}

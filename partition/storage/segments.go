@@ -28,7 +28,7 @@ func decodeSegment(buf []byte, want partition.Stamp) ([]byte, error) {
 		return nil, err
 	}
 	if stamp := partition.Stamp(binary.BigEndian.Uint64(buf[stampOffset:])); stamp != want {
-		return nil, fmt.Errorf("%w: a chunk of version %d in the value of version %d", ErrCorrupt, stamp, want)
+		return nil, fmt.Errorf("%w: a segment of version %d in the value of version %d", ErrCorrupt, stamp, want)
 	}
 	return buf[segmentHeaderLen:], nil
 }
@@ -139,7 +139,7 @@ func (r reader) appendSegment(value []byte, s Slot, key []byte, index int, stamp
 	buf, closer, found, err := r.from.get(appendSegmentKey(nil, s, key, index))
 	defer closer.Close()
 	if err == nil && !found {
-		err = fmt.Errorf("%w: piece %d of its value is missing", ErrCorrupt, index)
+		err = fmt.Errorf("%w: segment %d of its value is missing", ErrCorrupt, index)
 	}
 	if err != nil {
 		return value, err
@@ -147,7 +147,7 @@ func (r reader) appendSegment(value []byte, s Slot, key []byte, index int, stamp
 
 	segment, err := decodeSegment(buf, stamp)
 	if err == nil && (len(segment) == 0 || len(value)+len(segment) > cap(value)) {
-		err = fmt.Errorf("%w: piece %d of its value has %d bytes", ErrCorrupt, index, len(segment))
+		err = fmt.Errorf("%w: segment %d of its value has %d bytes", ErrCorrupt, index, len(segment))
 	}
 	return append(value, segment...), err
 }

@@ -8,7 +8,10 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// A join or leave does not wait for a consistent backup, which loses its views then.
+// These methods serve consistent backups. A backup can take hours, and must not hold up a join or leave of this node,
+// so each method leaves the gate before it calls the host. If the node then changes its cluster, the backup loses its
+// views, and has to begin anew.
+
 var _ interface {
 	kv.Cutter
 	kv.IncrementalCutter

@@ -6,9 +6,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// askWitnesses asks the peers that this node hears about those that it does not. That tells a broken link from a dead
-// node: see health/link.go.
-func (n *Node) askWitnesses() {
+// probeIndirectly asks the peers that this node hears about those that it does not. That tells a broken link from a
+// dead node: see health/link.go.
+func (n *Node) probeIndirectly() {
 	if n.m.Level < partition.LinkLevel {
 		return
 	}
@@ -33,7 +33,7 @@ func (n *Node) askWitnesses() {
 	}
 }
 
-func (p *peer) onWitness(m *Witness) {
+func (p *peer) onIndirectProbe(m *Witness) {
 	n := p.node
 	known := slices.DeleteFunc(slices.Clone(m.Peers), func(id partition.NodeID) bool { return n.peers[id] == nil || !n.m.HasPeer(id) })
 	if m.IsResponse {
