@@ -149,8 +149,8 @@ var layers = []layer{
 	{"tests/rehearsal", []string{"httpapi/client", "httpapi/record", "tests/harness"},
 		"the rehearsal has what an operator and an application have: the binary, the manual and the clients"},
 	{"tests/e2e/runbook", []string{"cmd/dht/objstore", "cmd/dht/repository", "httpapi/client", "httpapi/record",
-		"partition", "tests/harness"},
-		"a runbook has what an operator and an application have: the binary and a client"},
+		"partition", "partition/storage", "tests/harness"},
+		"a runbook has what an operator and an application have: the binary and a client; the store is only for planting faults"},
 	{"tests", []string{"httpapi/errcode", "partition/lincheck", "tests/clients", "tests/harness"},
 		"tests see what a user sees: use the node over HTTP, or test the package beside its code"},
 }
