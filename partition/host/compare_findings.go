@@ -41,15 +41,15 @@ type Difference struct {
 	Keys int
 }
 
-// add records disputed keys, and logs the new ones. It reports whether it had room for all.
+// add records disputed keys, and logs each new vote. It reports whether it had room for all.
 func (fs *findings) add(m *partition.Map, p partition.ID, term partition.Term, disputed []disputedKey) bool {
 	for _, d := range disputed {
 		f := finding{disputedKey: d, partition: p, term: term, checkedAt: time.Now()}
-		isNew, fits := fs.put(f)
+		isNewVote, fits := fs.put(f)
 		if !fits {
 			return false
 		}
-		if isNew {
+		if isNewVote {
 			outvoted := strings.Join(namesOf(m, f.outvoted()), ",")
 			fs.logger.Error("replicas differ", append(f.logAttrs(), "outvoted", outvoted, "versions", f.versions(m))...)
 		}
@@ -59,19 +59,22 @@ func (fs *findings) add(m *partition.Map, p partition.ID, term partition.Term, d
 
 // put appends a new finding to the queue, or updates the vote of a known one. It keeps a vote of more replicas, which has
 // a majority where the remaining two may have none.
-func (fs *findings) put(f finding) (isNew, fits bool) {
+//
+// A vote is also new if it goes against other nodes, as after a rebuild from a spoiled primary.
+func (fs *findings) put(f finding) (isNewVote, fits bool) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 
 	if i := slices.IndexFunc(fs.queue, f.isSame); i >= 0 {
 		if known := &fs.queue[i]; len(f.nodes) >= len(known.nodes) {
+			isNewVote = !slices.Equal(known.outvoted(), f.outvoted())
 			known.disputedKey = f.disputedKey
 		}
-		return false, true
+		return isNewVote, true
 	}
 
 	if len(fs.queue) >= maxFindings {
-		return true, false
+		return false, false
 	}
 	fs.queue = append(fs.queue, f)
 	return true, true

@@ -373,6 +373,18 @@ func TestPartitionIsDueDailyAndAfterItsReplicasChange(t *testing.T) {
 	})
 }
 
+func TestPartitionIsDueAgainIfReplicaHasMissedAPage(t *testing.T) {
+	row := &partition.Row{InSync: threeOfOne.ids()}
+	progress := comparisonProgress{running: coverage{time.Now(), row.InSync}}
+
+	progress.moveBeyond(rpc.KeyRange{}, twoOfOne.ids())
+	progress.moveBeyond(rpc.KeyRange{Hidden: true}, row.InSync)
+
+	if c := (&comparer{period: comparePeriod}); progress.last.began.IsZero() || !c.isDue(progress.last, row) {
+		t.Errorf("got %+v, want a finished comparison that does not count for the third node", progress.last)
+	}
+}
+
 // Each run here lasts for one partition of four.
 func TestNodeThatKeepsRestartingComparesEveryPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -444,6 +456,26 @@ func TestFindingEndsWithItsReplicaOrItsTerm(t *testing.T) {
 		w.wait(10*time.Second, "no findings are left", func() bool {
 			return w.node(n1).comparer.findings.len()+w.node(n3).comparer.findings.len() == 0
 		})
+	})
+}
+
+// A replica that is rebuilt from a spoiled primary turns the vote against the only right one. The log must show both votes.
+func TestVoteThatTurnsIsLoggedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := startComparing(t, threeOfOne, time.Second)
+		defer w.close()
+		w.put(n1, "k", "v")
+		w.plant(n1, 0, "k", lose)
+		w.awaitPass()
+
+		w.plant(n2, 0, "k", lose)
+		w.awaitPass()
+		w.awaitPass()
+
+		w.expectDifferences(Difference{"peer3", []string{"peer1", "peer2"}, 1})
+		if w.log.count("outvoted=peer1 ") != 1 || w.log.count("outvoted=peer3 ") != 1 {
+			t.Errorf("want one line for each vote, got %s", w.log.lines)
+		}
 	})
 }
 
