@@ -82,12 +82,16 @@ const refOffsetBits = 32
 
 // A record is, in little-endian,
 //
-//	key length 4 | value length 4 | version 4 | key | value
+//	key length and version 8 | value length 4 | key | value
+//
+// The key length has the lower keyLenBits, and the version the other 44. These last for 500 years if a replica is scanned
+// a thousand times a second.
 //
 // A free slot begins with 4 bytes that hold the offset of the next free slot, plus one, or 0 if there is none.
 const (
-	valueLenOffset = 4
-	versionOffset  = 8
+	keyLenBits     = 20
+	maxKeyLen      = 1<<keyLenBits - 1 // no release has stored a key of more than 64 KiB
+	valueLenOffset = 8
 	headerLen      = 12
 )
 
@@ -100,19 +104,19 @@ func (a *Arena) at(r ref) (*chunk, []byte) {
 // key returns the key of a record.
 func (a *Arena) key(r ref) []byte {
 	_, b := a.at(r)
-	return b[headerLen : headerLen+binary.LittleEndian.Uint32(b)]
+	return b[headerLen : headerLen+binary.LittleEndian.Uint32(b)&maxKeyLen]
 }
 
 // version returns the version that the map had when the record was created.
-func (a *Arena) version(r ref) uint32 {
+func (a *Arena) version(r ref) uint64 {
 	_, b := a.at(r)
-	return binary.LittleEndian.Uint32(b[versionOffset:])
+	return binary.LittleEndian.Uint64(b) >> keyLenBits
 }
 
 // record returns key and value of a record.
 func (a *Arena) record(r ref) (key, val []byte) {
 	_, b := a.at(r)
-	keyLen := binary.LittleEndian.Uint32(b)
+	keyLen := binary.LittleEndian.Uint32(b) & maxKeyLen
 	valueLen := binary.LittleEndian.Uint32(b[valueLenOffset:])
 	b = b[headerLen : headerLen+keyLen+valueLen]
 	return b[:keyLen:keyLen], b[keyLen:]
@@ -122,8 +126,12 @@ func (a *Arena) record(r ref) (key, val []byte) {
 // until it is released.
 func (a *Arena) ResidentBytes() int64 { return a.residentBytes.Load() }
 
-// put creates a record whose value is the concatenation of val. An error means that the machine is out of memory.
-func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
+// put creates a record whose value is the concatenation of val. It fails if the machine is out of memory.
+func (a *Arena) put(key []byte, val [][]byte, version uint64) (ref, error) {
+	if len(key) > maxKeyLen {
+		return 0, fmt.Errorf("a key of %d bytes does not fit into a record", len(key))
+	}
+
 	size := 0
 	for _, part := range val {
 		size += len(part)
@@ -134,9 +142,8 @@ func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
 		return 0, fmt.Errorf("%d bytes of memory for a record: %w", n, err)
 	}
 
-	binary.LittleEndian.PutUint32(b, uint32(len(key)))
+	binary.LittleEndian.PutUint64(b, version<<keyLenBits|uint64(len(key)))
 	binary.LittleEndian.PutUint32(b[valueLenOffset:], uint32(size))
-	binary.LittleEndian.PutUint32(b[versionOffset:], version)
 	b = b[headerLen+copy(b[headerLen:], key):]
 	for _, part := range val {
 		b = b[copy(b, part):]

@@ -19,7 +19,7 @@ const (
 type tree struct {
 	arena   *Arena
 	root    *node  // nil if the tree is empty
-	version uint32 // of the nodes that may be changed in place
+	version uint64 // of the nodes that may be changed in place
 	// The number of records, and the bytes of their keys and values.
 	records, bytes int64
 }
@@ -45,7 +45,7 @@ func (t *tree) account(r ref, sign int64) {
 // Invariant: refs ascend by key. In a leaf they are its records, in an inner node the first record below each child.
 // Only a new root may be empty.
 type node struct {
-	version  uint32
+	version  uint64
 	prefix   []byte // common to all keys; never modified in place
 	heads    []uint32
 	refs     []ref

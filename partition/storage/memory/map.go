@@ -31,8 +31,8 @@ type Map struct {
 	mu     sync.RWMutex // guards the following
 	shards shards
 	// version is incremented by each Snapshot. Nodes and records with the current version are in no snapshot.
-	version uint32
-	open    []uint32  // versions of the open snapshots, ascending
+	version uint64
+	open    []uint64  // versions of the open snapshots, ascending
 	removed []removed // ascending by version
 }
 
@@ -41,7 +41,7 @@ type Map struct {
 type removed struct {
 	record  ref
 	tree    *node // if not nil, record is unused
-	version uint32
+	version uint64
 }
 
 // New returns an empty map with its records in a.
@@ -102,7 +102,7 @@ func (m *Map) Lock() { m.mu.Lock() }
 func (m *Map) Unlock() { m.mu.Unlock() }
 
 // Set sets key to the concatenation of val, and copies both. The map must be locked. An error means that the machine
-// is out of memory; nothing is changed then.
+// is out of memory, or that the key has 1 MiB or more; nothing is changed then.
 func (m *Map) Set(key []byte, val ...[]byte) error {
 	r, err := m.arena.put(key, val, m.version)
 	if err != nil {

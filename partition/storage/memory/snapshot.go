@@ -6,7 +6,7 @@ import "slices"
 type Snapshot struct {
 	m       *Map
 	shards  shards
-	version uint32
+	version uint64
 }
 
 // Snapshot returns the map's current content. Close it after use.

@@ -1,6 +1,10 @@
 package memory
 
-import "testing"
+import (
+	"math"
+	"strconv"
+	"testing"
+)
 
 // However often a key is overwritten, a snapshot pins only the one value that it sees.
 func TestSnapshotPinsOnlyItsOwnRecords(t *testing.T) {
@@ -55,5 +59,32 @@ func TestAscendStops(t *testing.T) {
 		if seen != want {
 			t.Errorf("shown %d keys, want %d", seen, want)
 		}
+	}
+}
+
+// Each scan of a replica takes a snapshot, so a thousand a second count beyond 32 bits in 50 days.
+func TestSnapshotsOutlastFourBillionOthers(t *testing.T) {
+	m := New(new(Arena))
+	set := func(value string) {
+		m.Lock()
+		defer m.Unlock()
+		if err := m.Set([]byte("key"), []byte(value)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	set("0")
+	m.version = math.MaxUint32
+	var snapshots []*Snapshot
+	for _, value := range []string{"1", "2", "3"} {
+		snapshots = append(snapshots, m.Snapshot())
+		set(value)
+	}
+
+	for i, s := range snapshots {
+		if got, _ := s.Get([]byte("key")); string(got) != strconv.Itoa(i) {
+			t.Errorf("snapshot %d has %q, want %d", i, got, i)
+		}
+		s.Close()
 	}
 }
