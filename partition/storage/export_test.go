@@ -109,3 +109,6 @@ func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error 
 	})
 	return errors.Join(err, readErr)
 }
+
+// WALBytes returns how much a start after a crash would replay.
+func (s *Store) WALBytes() uint64 { return s.engine.(*diskEngine).db.Metrics().WAL.Size }

@@ -134,14 +134,18 @@ func (d *diskEngine) compact(ctx context.Context, start, end []byte) error {
 	return nil
 }
 
-// flushGarbage flushes the memtable if it deletes enough to be worth it.
+// flushGarbage flushes the memtable if it deletes enough to be worth it, or the WAL has outgrown it. Probes lengthen the
+// WAL without filling the memtable, so on a node without writes it would grow for months.
 func (d *diskEngine) flushGarbage(lowSpace bool, written int64) error {
 	garbage := d.unflushedGarbage.Load()
 	threshold := min(max(d.inventory().rawBytes/flushDivisor, minGarbageBytes), maxUnflushedGarbage)
 	if written > busyBytes {
 		threshold = maxUnflushedGarbage
 	}
-	isWorthIt := garbage >= threshold || (lowSpace && garbage+written > 0)
+
+	m := d.db.Metrics()
+	isWALLong := m.WAL.Size > m.MemTable.Size
+	isWorthIt := garbage >= threshold || (lowSpace && garbage+written > 0) || isWALLong
 	if !isWorthIt || !d.mayFlush() {
 		return nil
 	}

@@ -19,6 +19,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/storage/storagetest"
 )
 
 func TestOpenRefusesUnusableDirectory(t *testing.T) {
@@ -240,4 +241,24 @@ func TestProbeIsSkippedOnFullDisk(t *testing.T) {
 		}
 	}
 	s.Close()
+}
+
+// A node without writes still probes its disk, and a start after a crash reads the whole WAL.
+func TestProbesDoNotLengthenWALWithoutBound(t *testing.T) {
+	const probeBytes, memTableBytes = 38, 64 << 10
+	o := options(storagetest.ShortWALs(vfs.NewMem()))
+	o.Memory = 6 * memTableBytes
+	s, err := storage.Open(o)
+	must(t, err)
+	defer closeStore(t, s)
+
+	for range 4 {
+		for range memTableBytes / probeBytes / 2 {
+			must(t, s.Probe())
+		}
+		must(t, s.Reclaim(t.Context(), false))
+		if size := s.WALBytes(); size > memTableBytes {
+			t.Fatalf("the WAL has %d bytes, want no more than the memtable's %d", size, memTableBytes)
+		}
+	}
 }
