@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -21,7 +20,8 @@ import (
 //	4. Repair cuts the slots out of all tables.                                              excise.go
 //	5. Reclaim rewrites the rest of the table, and so its file goes.                         reclaim_pinned.go
 //
-// Nothing can replace the node's own slot, or the manifest. Damage says so, until the file is gone or a scrub finds it whole.
+// Nothing can replace the node's own slot, or the manifest. Damage says so, until the file is obsolete or a scrub
+// finds it whole.
 
 // asCorruption reports whether a Pebble error means that a file is corrupt. cause names the file, if it is known.
 func asCorruption(err error) (cause error, corrupt bool) {
@@ -45,14 +45,19 @@ func (r SlotRange) union(o SlotRange) SlotRange {
 
 // knownDamage is what an open store has learned of the damage in its files.
 type knownDamage struct {
-	files    atomic.Uint64               // see Damage.Files
-	manifest atomic.Pointer[error]       // what the last scrub has found there
-	ownSlot  atomic.Pointer[error]       // what the last Repair has found in the node's own slot
-	slots    atomic.Pointer[[]SlotRange] // that had damage at the last Repair
-	blocksL0 atomic.Bool                 // the last compaction of level 0 has failed at damage
+	files    atomic.Uint64                   // see Damage.Files
+	manifest atomic.Pointer[damagedManifest] // what the last scrub has found there
+	ownSlot  atomic.Pointer[error]           // what the last Repair has found in the node's own slot
+	slots    atomic.Pointer[[]SlotRange]     // that had damage at the last Repair
+	blocksL0 atomic.Bool                     // the last compaction of level 0 has failed at damage
 
 	mu     sync.Mutex
 	tables map[string]damagedTable // by path
+}
+
+type damagedManifest struct {
+	name string
+	err  error
 }
 
 type damagedTable struct {
@@ -163,7 +168,9 @@ func (s *Store) Damage() Damage {
 	d := Damage{Files: k.files.Load(), BlocksWrites: k.blocksL0.Load() && s.CompactionDebt() >= maxBlockedDebt}
 	if d.BlocksWrites {
 		d.Err = errBlocked
-	} else if err := cmp.Or(k.manifest.Load(), k.ownSlot.Load()); err != nil {
+	} else if m := k.manifest.Load(); m != nil && s.failure.isCurrentManifest(m.name) {
+		d.Err = m.err
+	} else if err := k.ownSlot.Load(); err != nil {
 		d.Err = *err
 	}
 	return d

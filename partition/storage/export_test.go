@@ -23,6 +23,13 @@ func (s *Store) walked(lower, upper []byte) (entries uint64, err error) {
 	return it.Stats().InternalStats.PointCount, it.Close()
 }
 
+// ManifestLimit returns the size from which a store with these options begins a new manifest.
+func ManifestLimit(o Options) int64 {
+	p := pebbleOptions(o, new(failure))
+	p.EnsureDefaults()
+	return p.MaxManifestFileSize
+}
+
 // Flush flushes the memtable.
 func (s *Store) Flush() error { return s.engine.(*diskEngine).db.Flush() }
 

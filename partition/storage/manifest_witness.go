@@ -112,6 +112,9 @@ func checkManifest(fsys vfs.FS, dir, manifest string) error {
 	return nil
 }
 
+// isCurrentManifest reports whether a manifest that has had an fsync is still being written.
+func (f *failure) isCurrentManifest(name string) bool { return f.witness.Load().manifest == name }
+
 // witnessedManifest is a manifest that is being written. Pebble uses it from one goroutine at a time.
 type witnessedManifest struct {
 	vfs.File
@@ -139,8 +142,13 @@ func removeStaleWitnesses(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
 	for _, name := range names {
 		file, _, isWitness := parseWitnessName(name)
-		if isWitness && !slices.Contains(names, file) {
-			err = errors.Join(err, fsys.Remove(fsys.PathJoin(dir, name)))
+		if !isWitness || slices.Contains(names, file) {
+			continue
+		}
+
+		// The witness of an obsolete WAL may be removed meanwhile, together with that.
+		if removeErr := fsys.Remove(fsys.PathJoin(dir, name)); !errors.Is(removeErr, fs.ErrNotExist) {
+			err = errors.Join(err, removeErr)
 		}
 	}
 	return err

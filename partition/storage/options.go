@@ -32,6 +32,12 @@ const (
 	// not step over them. With its default of 0.1, the steady deletes of receipts add half to the work of compactions.
 	denseDeletesShare = 0.4
 
+	// manifestBytes is the size from which Pebble begins a new manifest. A start holds every table that the manifest has
+	// ever named in memory, also the deleted ones, so with Pebble's default of 128 MiB it would exceed a small node's limit.
+	// The list of a large store's live tables may be longer than this. Pebble then waits until as many tables have come
+	// or gone, so it does not write that list again at each flush.
+	manifestBytes = 1 << 20
+
 	// The defaults of Options.Memory and Options.OpenFiles.
 	defaultDiskMemory = memTableMemoryDivisor * memTableBytes
 	defaultOpenFiles  = 512
@@ -93,6 +99,7 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 		MemTableStopWritesThreshold: maxMemTables,
 		L0CompactionThreshold:       l0CompactionThreshold,
 		L0StopWritesThreshold:       l0StopWritesThreshold,
+		MaxManifestFileSize:         cmp.Or(o.ManifestBytes, manifestBytes),
 		MaxOpenFiles:                cmp.Or(o.OpenFiles, defaultOpenFiles),
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, min(runtime.GOMAXPROCS(0), runtime.NumCPU())/2) },
 		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{newTallyCollector},

@@ -130,8 +130,7 @@ func (d *diskEngine) scrubManifest(pace PaceFunc) error {
 
 	path := d.fs.PathJoin(d.dir, witness.manifest)
 	err := d.readUncached(path, pace, witness.verify)
-	isObsolete := d.failure.witness.Load().manifest != witness.manifest
-	if err == nil || isObsolete {
+	if err == nil || !d.failure.isCurrentManifest(witness.manifest) {
 		d.failure.damage.manifest.Store(nil)
 		return nil
 	}
@@ -140,7 +139,7 @@ func (d *diskEngine) scrubManifest(pace PaceFunc) error {
 	}
 
 	d.failure.reportDamagedFile(path, err)
-	d.failure.damage.manifest.Store(new(corruptStoreError("%s will fail the next start: %w", path, err)))
+	d.failure.damage.manifest.Store(&damagedManifest{witness.manifest, corruptStoreError("%s will fail the next start: %w", path, err)})
 	return nil
 }
 

@@ -47,6 +47,8 @@ type Options struct {
 	OpenFiles int
 	// SegmentBytes overrides the constant of the same name, so that tests can use small values. 0 means the default.
 	SegmentBytes int
+	// ManifestBytes is the size from which Pebble begins a new manifest, so that tests can see many. 0 means the default.
+	ManifestBytes int64
 	// AwaitSync, if not nil, is called after each fsync that a write waits for. A simulation spends the fsync's time
 	// there. It cannot do so in FS, because Pebble may hold a mutex meanwhile, which stops simulated time.
 	AwaitSync func() error

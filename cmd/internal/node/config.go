@@ -130,6 +130,7 @@ type Config struct {
 	FS             vfs.FS                                                       // of the store, with DataDir; vfs.Default
 	AwaitSync      func() error                                                 // see storage.Options
 	StoreMemory    int64                                                        // storage.Options.Memory; it follows the memory limit
+	ManifestBytes  int64                                                        // see storage.Options
 	WrapRaftCommit func(commit func() error) error                              // see fsm.Config.WrapCommit
 	Dial           func(ctx context.Context, address string) (net.Conn, error)  // nil: TCP
 	MonotonicClock func() time.Duration                                         // see host.Config

@@ -249,6 +249,7 @@ func (n *Node) openStore() (err error) {
 
 	o := n.memory.ForStore(storage.Options{FS: n.cfg.FS, AwaitSync: n.cfg.AwaitSync, Logger: n.log, Fatal: n.fail}, n.cfg.CacheSize)
 	o.Memory = cmp.Or(n.cfg.StoreMemory, o.Memory)
+	o.ManifestBytes = n.cfg.ManifestBytes
 	if n.cfg.DataDir != "" {
 		if err := datadir.UpgradeLegacy(n.cfg.DataDir, o); err != nil {
 			return err
