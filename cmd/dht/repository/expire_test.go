@@ -171,3 +171,31 @@ func TestKeepSparesAChainThatIsPinnedDuringTheReadBack(t *testing.T) {
 
 	w.expectExpires(time.Second, 0)
 }
+
+// Chains end by themselves here, as they do under a backup that runs for years.
+func TestKeepBoundsRepositoryOfEndlessBackup(t *testing.T) {
+	const keep, chains, maxPoints = time.Minute, 10, 1000
+	w := newWorld(t)
+	w.keys = state{"ballast": w.noise(1000)}
+
+	var peaks []int // of the objects, while each chain was the newest
+	for points := 0; len(peaks) <= chains; points++ {
+		if points == maxPoints {
+			t.Fatalf("%d points have made only %d chains", points, len(peaks))
+		}
+		added, err := w.add(AddOptions{})
+		must(t, err)
+		if added.Full {
+			peaks = append(peaks, 0)
+		}
+
+		peaks[len(peaks)-1] = max(peaks[len(peaks)-1], len(w.store.objects))
+		_, err = w.writer.Expire(t.Context(), keep, nil)
+		must(t, err)
+	}
+
+	w.expectWhole()
+	if young, old := peaks[1], peaks[chains-1]; old > 2*young || len(w.writer.verdicts) > 2 {
+		t.Errorf("the objects beside each chain are %v, with %d verdicts in the end: want no growth", peaks, len(w.writer.verdicts))
+	}
+}
