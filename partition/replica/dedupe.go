@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"maps"
 	"slices"
 
 	"pipelinedht/partition"
@@ -38,8 +39,8 @@ import (
 type dedupe struct {
 	from partition.Seq // entries up to here are unknown
 	ops  []executedOp  // of the entries from+1, from+2, ...
-	// highest is the highest counter seen from each origin. An operation with a higher one is new and needs no search.
-	highest map[origin]uint64
+	// highest has the origins of ops. An operation with a higher counter than its origin's is new, and needs no search.
+	highest map[origin]highWater
 	loading bool // a JobLog is running
 	// unchanged has the retries that got an outcome without an entry.
 	unchanged map[partition.OpID]unchangedAttempt
@@ -60,6 +61,12 @@ type origin struct {
 	incarnation partition.Incarnation
 }
 
+// highWater has the highest counter and the last entry among the operations of an origin.
+type highWater struct {
+	counter uint64
+	seq     partition.Seq
+}
+
 // unchangedAttempt is a retry that changed nothing. No earlier attempt may be executed after it.
 type unchangedAttempt struct {
 	attempt int
@@ -68,12 +75,13 @@ type unchangedAttempt struct {
 
 // newDedupe returns a dedupe for a term whose first entry comes after last.
 func newDedupe(last partition.Seq) dedupe {
-	return dedupe{from: last, highest: make(map[origin]uint64), unchanged: make(map[partition.OpID]unchangedAttempt)}
+	return dedupe{from: last, highest: make(map[origin]highWater), unchanged: make(map[partition.OpID]unchangedAttempt)}
 }
 
 func (d *dedupe) remember(r *partition.LogRecord) executedOp {
 	o := origin{r.Op.Node, r.Op.Incarnation}
-	d.highest[o] = max(d.highest[o], r.Op.Counter)
+	seen := d.highest[o]
+	d.highest[o] = highWater{max(seen.counter, r.Op.Counter), max(seen.seq, r.ID.Seq)}
 	return executedOp{id: r.Op, stamp: r.Stamp, sum: r.Sum, kind: r.Kind, existed: r.Existed}
 }
 
@@ -82,7 +90,7 @@ func (d *dedupe) add(r *partition.LogRecord) { d.ops = append(d.ops, d.remember(
 
 // find returns the sequence of the entry that an operation made, and its outcome.
 func (d *dedupe) find(op *partition.Op, commit partition.Seq) (partition.Seq, partition.Outcome, bool) {
-	if op.ID.Counter == 0 || op.ID.Counter > d.highest[origin{op.ID.Node, op.ID.Incarnation}] {
+	if op.ID.Counter == 0 || op.ID.Counter > d.highest[origin{op.ID.Node, op.ID.Incarnation}].counter {
 		return 0, partition.Outcome{}, false
 	}
 
@@ -160,6 +168,8 @@ func (d *dedupe) trim(upto partition.Seq) {
 		d.ops = append(make([]executedOp, 0, len(rest)+len(rest)/2), rest...)
 		d.from = upto
 	}
+
+	maps.DeleteFunc(d.highest, func(_ origin, seen highWater) bool { return seen.seq <= upto }) // each start of a peer adds one
 	for id, a := range d.unchanged {
 		if a.last < upto { // MadeAfter is at most a.last, so an earlier attempt is too old
 			delete(d.unchanged, id)

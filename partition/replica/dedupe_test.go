@@ -252,3 +252,20 @@ func TestNewReplicaLogReachesBackToBroadcastCommit(t *testing.T) {
 		}
 	}
 }
+
+func TestDedupeForgetsOriginsWithTheirEntries(t *testing.T) {
+	const starts = 100
+	d := newDedupe(0)
+	idOf := func(seq partition.Seq) partition.OpID {
+		return partition.OpID{Node: 2, Incarnation: partition.Incarnation((seq + 1) / 2), Counter: uint64(seq)}
+	}
+	for seq := partition.Seq(1); seq <= 2*starts; seq++ {
+		d.add(&partition.LogRecord{ID: partition.EntryID{Term: 1, Seq: seq}, Op: idOf(seq)})
+	}
+
+	d.trim(2*starts - 1)
+
+	if seq, _, found := d.find(&partition.Op{ID: idOf(2 * starts)}, 0); !found || seq != 2*starts || len(d.highest) != 1 {
+		t.Errorf("found %t at %d, with %d origins; want the last entry, and only its origin", found, seq, len(d.highest))
+	}
+}
