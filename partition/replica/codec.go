@@ -111,7 +111,7 @@ func newMessage(k kind) Message {
 	case kindSuspect:
 		return new(Suspect)
 	case kindIndirectProbe:
-		return new(Witness)
+		return new(IndirectProbe)
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func sampleMessages() []Message {
 		&NotAhead{Partition: 1, Term: 7},
 		&Ahead{Partition: 1, Term: 7, Of: partition.EntryID{Term: 5, Seq: 40}},
 		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), StepsAside: true},
-		&Witness{IsResponse: true, Peers: []partition.NodeID{3, 1 << 63}},
+		&IndirectProbe{IsResponse: true, Peers: []partition.NodeID{3, 1 << 63}},
 		&Chunk{Partition: 1, Term: 7, Index: 1, Values: []partition.KeyState{}, Journal: [][]byte{[]byte("block"), {0}}},
 		&Chunk{Partition: 1, Term: 7, Transfer: 3, Values: []partition.KeyState{}, Head: &partition.TransferHead{
 			Since: partition.EntryID{Term: 5, Seq: 9}, After: partition.EntryID{Term: 7, Seq: 301},

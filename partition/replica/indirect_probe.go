@@ -27,13 +27,13 @@ func (n *Node) probeIndirectly() {
 		return
 	}
 
-	question := &Witness{Peers: unheard}
+	question := &IndirectProbe{Peers: unheard}
 	for _, id := range heard {
 		n.out.send(id, partition.Control, question)
 	}
 }
 
-func (p *peer) onIndirectProbe(m *Witness) {
+func (p *peer) onIndirectProbe(m *IndirectProbe) {
 	n := p.node
 	known := slices.DeleteFunc(slices.Clone(m.Peers), func(id partition.NodeID) bool { return n.peers[id] == nil || !n.m.HasPeer(id) })
 	if m.IsResponse {
@@ -45,6 +45,6 @@ func (p *peer) onIndirectProbe(m *Witness) {
 
 	heard := slices.DeleteFunc(known, func(id partition.NodeID) bool { return !n.peer(id).health.CanVouchFor(n.now) })
 	if len(heard) > 0 {
-		n.out.send(p.id, partition.Control, &Witness{IsResponse: true, Peers: heard})
+		n.out.send(p.id, partition.Control, &IndirectProbe{IsResponse: true, Peers: heard})
 	}
 }

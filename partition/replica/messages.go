@@ -355,14 +355,14 @@ func (m *Commits) code(c *wire.Coder) {
 	}
 }
 
-// Witness is an indirect probe, as in SWIM. It asks whether the receiver hears peers that the sender does not. The
-// response names those that it does.
-type Witness struct {
+// IndirectProbe asks whether the receiver hears peers that the sender does not, as in SWIM. The response names those
+// that it does.
+type IndirectProbe struct {
 	IsResponse bool
 	Peers      []partition.NodeID
 }
 
-func (m *Witness) code(c *wire.Coder) {
+func (m *IndirectProbe) code(c *wire.Coder) {
 	c.Flags(&m.IsResponse)
 	wire.List(c, &m.Peers, 1)
 	for i := range m.Peers {
@@ -370,23 +370,23 @@ func (m *Witness) code(c *wire.Coder) {
 	}
 }
 
-func (*Heartbeat) kind() kind   { return kindHeartbeat }
-func (*LeaseGrant) kind() kind  { return kindLeaseGrant }
-func (*Query) kind() kind       { return kindQuery }
-func (*Report) kind() kind      { return kindReport }
-func (*Ahead) kind() kind       { return kindAhead }
-func (*NotAhead) kind() kind    { return kindNotAhead }
-func (*Fetch) kind() kind       { return kindFetch }
-func (*Chunk) kind() kind       { return kindChunk }
-func (*ChunkAck) kind() kind    { return kindChunkAck }
-func (*AppendBatch) kind() kind { return kindAppendBatch }
-func (*AckBatch) kind() kind    { return kindAckBatch }
-func (*StepDown) kind() kind    { return kindStepDown }
-func (*Detached) kind() kind    { return kindDetached }
-func (*Drop) kind() kind        { return kindDrop }
-func (*Commits) kind() kind     { return kindCommits }
-func (*Suspect) kind() kind     { return kindSuspect }
-func (*Witness) kind() kind     { return kindIndirectProbe }
+func (*Heartbeat) kind() kind     { return kindHeartbeat }
+func (*LeaseGrant) kind() kind    { return kindLeaseGrant }
+func (*Query) kind() kind         { return kindQuery }
+func (*Report) kind() kind        { return kindReport }
+func (*Ahead) kind() kind         { return kindAhead }
+func (*NotAhead) kind() kind      { return kindNotAhead }
+func (*Fetch) kind() kind         { return kindFetch }
+func (*Chunk) kind() kind         { return kindChunk }
+func (*ChunkAck) kind() kind      { return kindChunkAck }
+func (*AppendBatch) kind() kind   { return kindAppendBatch }
+func (*AckBatch) kind() kind      { return kindAckBatch }
+func (*StepDown) kind() kind      { return kindStepDown }
+func (*Detached) kind() kind      { return kindDetached }
+func (*Drop) kind() kind          { return kindDrop }
+func (*Commits) kind() kind       { return kindCommits }
+func (*Suspect) kind() kind       { return kindSuspect }
+func (*IndirectProbe) kind() kind { return kindIndirectProbe }
 
 func (m *Query) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
 func (m *Report) header() (partition.ID, partition.Term)   { return m.Partition, m.Term }

@@ -210,7 +210,7 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 		p.onHeartbeat(m)
 	case *LeaseGrant:
 		p.onGrant(m)
-	case *Witness:
+	case *IndirectProbe:
 		p.onIndirectProbe(m)
 	case *AppendBatch:
 		for i := range m.Appends {
