@@ -14,9 +14,8 @@
 # make chaos      kills, freezes and cuts real nodes under traffic, and checks the history: SEED=… TIME=… FLAGS=…
 # make rehearsal  an hour of production in network namespaces, as root: LENGTH=5m for a short one
 # make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
-# make bench-peers   the same beside etcd, NATS and Redis, which it installs first (Redis: Debian, as root)
 # make bench-clients our clients beside those of etcd, NATS, PostgreSQL, Redis and the last release: FLAGS=… (-h lists them)
-# make bench-size    nodes with far more data than memory, and an operator's run; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
+# make bench-size    nodes with far more data than memory; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
 # make bench-sessions its last part alone: sessions on a simulated cloud disk; it needs 6 GB in TMPDIR: SESSIONS=…
 # make bench-faults  what applications feel of a sick machine, beside etcd: FLAGS=… (tests/chaos/README.md lists them)
 
@@ -46,7 +45,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim score chaos rehearsal bench bench-peers bench-clients bench-size bench-sessions bench-faults
+.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim score chaos rehearsal bench bench-clients bench-size bench-sessions bench-faults
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -92,7 +91,7 @@ lint:
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
 	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht tests/e2e/deploy/testdata/app.py \
 		$(addprefix docs/examples/,from_redis.py heartbeat.py leader.py) tests/bench/app/scripts/load.py \
-		tests/bench/python_cpu.py tests/chaos/testdata/caller.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py \
+		tests/chaos/testdata/caller.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py \
 		tests/e2e/sessions/testdata/*.py)
 	@$(call check,flake8,--max-line-length 110 httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
@@ -191,19 +190,14 @@ rehearsal: build
 bench: build
 	$(GO) run ./tests/bench
 
-bench-peers: build
-	sh tests/bench/install-peers.sh
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) run ./tests/bench -only peers
-
 bench-clients: build
-	sh tests/bench/install-peers.sh --no-redis
+	sh tests/bench/install-peers.sh
 	sh tests/bench/install-rivals.sh
 	sh tests/bench/build-apps.sh $(LAST_RELEASE)
 	PATH="$(CURDIR)/bin:$(CURDIR)/bin/rivals/bin:$$PATH" $(GO) run ./tests/bench clients $(FLAGS)
 
-# etcd and NATS take part if make bench-peers has installed them.
 bench-size: build
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) run ./tests/bench size -other $(LAST_RELEASE) $(FLAGS)
+	$(GO) run ./tests/bench size -other $(LAST_RELEASE) $(FLAGS)
 	$(if $(FLAGS),,$(MAKE) bench-sessions)
 
 # The part of bench-size that needs a simulated disk, and so cannot start the binary.

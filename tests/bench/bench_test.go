@@ -25,29 +25,11 @@ func TestMain(m *testing.M) {
 func TestPartsPrintTheirTables(t *testing.T) {
 	patterns := map[string][]string{
 		"requests": {`GET through another node +\d+ .* GET at the primary  \d.* bare`, `PUT, three replicas, fsynced +\d+ .* bare PUT, fsynced`},
-		"mixed":    {`PUT of 256 KiB beside small ones +[1-9]`, `small PUT beside ones of 256 KiB +[1-9]`},
-		"secured":  {`GET with a token, over TLS +[1-9]\d+ .* GET\n`, `PUT with a secret +[1-9]\d+ .* PUT\n`},
-		"client":   {`GET with all addresses +[1-9].* GET at the primary  \d.* GET with one address`, `PUT at all primaries +[1-9]`},
-		"add":      {`GET and PUT with If-Match +[1-9]`, `POST \?add=1 +[1-9]\d* /s +[1-9].* times`},
-		"list":     {`the first page of 1,000 keys +\d`, `all keys with values +\d`},
-		"prefix":   {`on disk, 1000 keys`, `that has listed / GET: \d`, `listing of ten keys / GET: \d`},
-		"queue":    {`stuck first job / a fresh one: \d`},
-		"ranges":   {`deletes / the first 20: \d`, `limit=20: 2\d{4} bytes`, `before=\S+: 2\d{4} bytes`},
-		"du":       {`dht du, 100 folders +\d`, `dht du, 1000 folders +\d`},
-		"backup":   {`saved in \d`, `during the backup +[1-9]`, `while it is restored +[1-9]`},
 		"join":     {`a fourth node joins +\d.* s`, `during the leave +[1-9]`},
 		"failover": {`kill -9 +\d`, `SIGTERM +\d`},
-		"wait":     {`waiting for one key +\d`, `until all have the value +\d`, `next owner +\d`},
-		"feed":     {`until the event arrives +[1-9]`, `events meanwhile +[1-9]`, `client that resumes +[1-9]`},
-		"resume":   {`a new watch +\d`, `a resume +\d.* times`},
 		"quiet":    {`PUT beside 2 quiet watches +[1-9].* PUT without watches`, `2 quiet watches, 4 nodes +-?\d`},
-		"expiry":   {`while the keys expire +[1-9]`, `[1-9]\d* keys were read after their expiry: 0 were found`, `memory: \d+ MB`, `those due: \d`},
-		"txn":      {`PUT with Idempotency-Key +[1-9].* PUT\n`, `transfer, 10,000 accounts +[1-9]`, `ten accounts: [1-9]\d* transfers/s, 0 failed`, `under transfers: the slowest took \d`},
-		"receipts": {`\n +1 +[1-9]\d* +[\d.]+ +0 +[1-9]`},
 		"builds":   {`GET at the primary +[1-9].*  \d\.\d\d, \d`, `a join, for each key +[1-9]`},
 		"moves":    {`2 watches, 0 waits: the third restarts +\d\.\d\d +0 `, `33 waits: a fourth joins +\d\.\d\d +0 `},
-		"idle":     {`peer5 +\d+\.\d\d % of a core`},
-		"headers":  {`GET from nginx +[1-9].*  \d\.\d\d`},
 		"growth":   {`\| 3 \| \d+\.\d % \| .* MB \| [1-9]`},
 	}
 
@@ -57,9 +39,9 @@ func TestPartsPrintTheirTables(t *testing.T) {
 			if i < 0 {
 				t.Fatal("there is no such part")
 			}
-			s, err := parseFlags(strings.Fields("-rounds 1 -time 200ms -keys 1000 -list-keys 1000 -join-keys 1000 -failovers 1 " +
-				"-idle 100ms -connections 8 -waiting 100 -feeds 2 -feed-nodes 4 -nodes 3 -expire-keys 1000 -expire-within 3s " +
-				"-pairs 1 -receipt-time 1s -partitions 16"))
+			s, err := parseFlags(strings.Fields("-rounds 1 -time 200ms -keys 1000 -join-keys 1000 -failovers 1 " +
+				"-idle 100ms -connections 8 -waiting 100 -feeds 2 -feed-nodes 4 -nodes 3 " +
+				"-pairs 1 -partitions 16"))
 			harness.Must(t, err)
 
 			var out bytes.Buffer

@@ -3,6 +3,7 @@ package main
 import (
 	"flag"
 	"fmt"
+	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -44,10 +45,17 @@ var otherStores = []string{etcdStore, natsStore, postgresStore, redisStore, rele
 func measureClients(b *bench) {
 	for _, name := range b.beside {
 		if program, ok := serverPrograms[name]; ok {
-			b.reportPeerVersion(b.builtProgram(program))
+			b.printVersion(b.builtProgram(program))
 		}
 	}
 	runSelected(clientParts)(b)
+}
+
+func (b *bench) printVersion(program string) {
+	version, err := exec.Command(program, "--version").Output()
+	b.must(err)
+	first, _, _ := strings.Cut(string(version), "\n")
+	b.printf("\n%s\n", first)
 }
 
 func parseClientsFlags(args []string) (settings, error) {

@@ -44,3 +44,11 @@ func checkRedisReplica(replica server) error {
 	}
 	return nil
 }
+
+func (b *bench) startRedis(args ...string) server {
+	b.Helper()
+	dir := b.dataDir("redis")
+	return b.startServer(func(port string) []string {
+		return append([]string{"redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", ""}, args...)
+	})
+}

@@ -73,9 +73,9 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 
 	switch name {
 	case etcdStore:
-		s.servers = b.startEtcdWith(ca)
+		s.servers = b.startEtcd(ca)
 	case natsStore:
-		s.servers = b.startNATSWith(ca)
+		s.servers = b.startNATS(ca)
 		s.Bucket = natsBucket
 	case postgresStore:
 		s.servers = b.startPostgres()

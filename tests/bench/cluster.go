@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"strconv"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -48,7 +47,7 @@ func (b *bench) keysServedBy(n *harness.Node) loadgen.Keys {
 func (b *bench) preload(keys loadgen.Keys, dst ...server) {
 	b.Helper()
 	b.forEachBatch(keys.Count(), func(batch, from, end int) error {
-		return b.putBatch(dst[batch%len(dst)], keys, from, end, 0)
+		return b.putBatch(dst[batch%len(dst)], keys, from, end)
 	})
 }
 
@@ -73,16 +72,12 @@ func (b *bench) forEachBatch(count int, f func(batch, from, end int) error) {
 // batchKeys returns how many keys a batch of forEachBatch has.
 func (b *bench) batchKeys() int { return min(preloadBatchKeys, max(1, preloadBatchBytes/b.valueBytes)) }
 
-// putBatch writes the keys in [from, end) with one request. With a ttl of 0 they do not expire.
-func (b *bench) putBatch(dst server, keys loadgen.Keys, from, end int, ttl time.Duration) error {
+// putBatch writes the keys in [from, end) with one request.
+func (b *bench) putBatch(dst server, keys loadgen.Keys, from, end int) error {
 	value := base64.RawStdEncoding.EncodeToString(loadgen.RandomValue(b.valueBytes))[:b.valueBytes]
 	var lines bytes.Buffer
 	for i := from; i < end; i++ {
-		fmt.Fprintf(&lines, `{"key":"%s","value":"%s"`, keys.Append(nil, i), value)
-		if ttl > 0 {
-			fmt.Fprintf(&lines, `,"ttl":%d`, ttl/time.Second)
-		}
-		lines.WriteString("}\n")
+		fmt.Fprintf(&lines, `{"key":"%s","value":"%s"}`+"\n", keys.Append(nil, i), value)
 	}
 	return b.postBatch(dst, lines.Bytes())
 }

@@ -19,7 +19,6 @@ type settings struct {
 	roundTime    time.Duration // of one row
 	connections  int
 	keys         int
-	listKeys     int
 	joinKeys     int
 	valueBytes   int
 	failovers    int
@@ -29,9 +28,6 @@ type settings struct {
 	watchNodes   int
 	maxNodes     int // for the part growth
 	partitions   int
-	expireKeys   int
-	expireWithin time.Duration
-	receiptTime  time.Duration
 	otherProgram string   // a build to compare with
 	pairs        int      // of runs, for the part builds
 	beside       []string // the stores that the subcommand clients compares with
@@ -68,26 +64,22 @@ func parseFlags(args []string) (s settings, err error) {
 	names := partNames(parts)
 
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
-	only := flags.String("only", strings.Join(names[:len(names)-optionalParts], ","), "parts to run, separated by commas; there are also builds, peers and receipts")
-	flags.Func("rows", "`regexp` that selects among the rows of builds and headers, and the tables of prefix", s.setRows)
+	only := flags.String("only", strings.Join(names[:len(names)-optionalParts], ","), "parts to run, separated by commas; there is also builds")
+	flags.Func("rows", "`regexp` that selects among the rows of builds and moves", s.setRows)
 	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each row; its figures are their medians")
 	flags.DurationVar(&s.roundTime, "time", time.Second, "length of one round of one row")
 	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request in flight")
 	flags.IntVar(&s.keys, "keys", 100_000, "keys in a cluster for requests")
-	flags.IntVar(&s.listKeys, "list-keys", 1_000_000, "keys in a cluster for list and ranges, and in the larger nodes of prefix")
 	flags.IntVar(&s.joinKeys, "join-keys", 300_000, "keys in a cluster for join")
 	flags.IntVar(&s.valueBytes, "value", 100, "bytes of a value, at least 8")
 	flags.IntVar(&s.failovers, "failovers", 3, "times that a node is killed, and as many that one is stopped")
 	flags.DurationVar(&s.idleTime, "idle", 10*time.Second, "how long idle nodes are measured")
-	flags.IntVar(&s.waiters, "waiting", 10_000, "clients that wait for a key")
-	flags.IntVar(&s.watches, "feeds", 500, "quiet watches")
+	flags.IntVar(&s.waiters, "waiting", 10_000, "clients that wait for keys, in moves")
+	flags.IntVar(&s.watches, "feeds", 500, "quiet watches, or in moves the watches at each node")
 	flags.IntVar(&s.watchNodes, "feed-nodes", 20, "nodes of the larger cluster with quiet watches")
 	flags.IntVar(&s.maxNodes, "nodes", 40, "nodes up to which a cluster grows, at least 3")
 	flags.IntVar(&s.partitions, "partitions", 1024, "partitions of every cluster")
-	flags.IntVar(&s.expireKeys, "expire-keys", 300_000, "keys with a time to live")
-	flags.DurationVar(&s.expireWithin, "expire-within", 20*time.Second, "time in which all of them expire")
-	flags.DurationVar(&s.receiptTime, "receipt-time", 10*time.Minute, "how long the part receipts writes")
-	flags.StringVar(&s.otherProgram, "other", "", "program that builds compares this one with; none: with itself")
+	flags.StringVar(&s.otherProgram, "other", "", "program that builds and moves compare this one with; without it, builds compares this one with itself")
 	flags.IntVar(&s.pairs, "pairs", 20, "pairs of runs in builds")
 	if err := flags.Parse(args); err != nil {
 		return s, err
@@ -99,8 +91,8 @@ func parseFlags(args []string) (s settings, err error) {
 	}
 
 	leastCount := min(s.rounds, s.connections, s.failovers, s.waiters, s.partitions, s.pairs)
-	leastTime := min(s.roundTime, s.idleTime, s.expireWithin, s.receiptTime)
-	leastKeys := min(s.keys, s.listKeys, s.joinKeys, s.expireKeys)
+	leastTime := min(s.roundTime, s.idleTime)
+	leastKeys := min(s.keys, s.joinKeys)
 	isTooSmall := leastCount < 1 || leastTime <= 0 || leastKeys < 1000 || s.maxNodes < growthSizes[0] || s.valueBytes < loadgen.NonceBytes
 	if flags.NArg() > 0 || isTooSmall {
 		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least 1000 keys and %d bytes in a value", loadgen.NonceBytes)

@@ -7,10 +7,9 @@
 // cores, whose speed drifts. So the rows of a table take turns in short rounds, and the ratio of two rows is the
 // median of their per-round ratios (table.go). Ratios carry over to other machines much better than absolute figures.
 //
-// Without -only all parts run, except three. The part builds compares this build with another one. The part peers
-// compares it with etcd, NATS and Redis, which make bench-peers installs. The part receipts takes ten minutes.
+// Without -only all parts run except builds, which compares this build with another one.
 //
-//	go run ./tests/bench size [-only ycsb,operator] [-data 2.7GB] ...
+//	go run ./tests/bench size [-only ycsb,backup] [-data 2.7GB] ...
 //
 // The subcommand size measures nodes with far more data than memory. It has its own parts and flags: see size.go.
 //
@@ -46,17 +45,12 @@ type part struct {
 }
 
 var parts = []part{
-	{"requests", measureRequests}, {"large", measureLarge}, {"mixed", measureMixed}, {"secured", measureSecured},
-	{"client", measureClient}, {"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
-	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth},
-	{"wait", measureLongPoll}, {"feed", measureWatch}, {"quiet", measureQuietWatches}, {"expiry", measureExpiry},
-	{"txn", measureTransactions}, {"prefix", measurePrefix}, {"python", measurePython}, {"resume", measureResume}, {"headers", measureHeaders},
-	{"queue", measureQueue}, {"ranges", measureRanges}, {"du", measureDu}, {"moves", measureMoves},
-	{"builds", measureBuilds}, {"peers", measurePeers}, {"receipts", measureReceipts},
+	{"requests", measureRequests}, {"large", measureLarge}, {"join", measureJoin}, {"failover", measureFailover},
+	{"growth", measureGrowth}, {"quiet", measureQuietWatches}, {"moves", measureMoves}, {"builds", measureBuilds},
 }
 
 // optionalParts is how many parts, at the end, run only if -only names them.
-const optionalParts = 3
+const optionalParts = 1
 
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == bareCommand {

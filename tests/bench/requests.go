@@ -1,15 +1,6 @@
 package main
 
-import (
-	"context"
-	"errors"
-	"time"
-
-	"golang.org/x/sync/errgroup"
-
-	"pipelinedht/cmd/dht/loadgen"
-	"pipelinedht/tests/harness"
-)
+import "pipelinedht/tests/harness"
 
 // measureRequests measures GET and PUT in clusters of three nodes, against the bare server: at the primary and
 // forwarded, with one replica and with three, in memory and fsynced.
@@ -41,28 +32,4 @@ func measureLarge(b *bench) {
 	b.valueBytes, b.keys, b.connections = 1<<20, 64, min(b.connections, 16)
 	b.printf("\n%d connections, values of 1 MiB\n", b.connections)
 	measureRequests(b)
-}
-
-// measureMixed writes small and large values to the same keys concurrently. The two sizes are replicated over different
-// connections, yet each partition has to keep them in order.
-func measureMixed(b *bench) {
-	b.keys = 64
-	b.connections = min(b.connections, 32)
-	nodes := servers(b.startPreloaded(false)...)
-	small, large := b.load(b.numberedKeys(), 0, nodes...), b.load(b.numberedKeys(), 0, nodes...)
-	large.ValueBytes = 256 << 10
-
-	beside := func(measured, other loadgen.Load) func(context.Context, time.Duration) (*loadgen.Result, error) {
-		return func(ctx context.Context, d time.Duration) (*loadgen.Result, error) {
-			var others errgroup.Group
-			others.Go(func() error { _, err := other.Run(ctx, d); return err })
-			result, err := measured.Run(ctx, d)
-			return result, errors.Join(err, others.Wait())
-		}
-	}
-
-	alone := &row{name: "PUT of 256 KiB", load: large, servers: nodes}
-	b.report("64 keys, three replicas, in memory", alone,
-		&row{name: "PUT of 256 KiB beside small ones", run: beside(large, small), servers: nodes, baselines: []*row{alone}},
-		&row{name: "small PUT beside ones of 256 KiB", run: beside(small, large), servers: nodes, baselines: []*row{alone}})
 }

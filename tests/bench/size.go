@@ -41,23 +41,12 @@ var sizeStages = []struct {
 	{"cluster", []sizePart{
 		{"backup", measureBackupRate, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
 		{"ycsb", measureYCSB, func(ss sizeSettings) byteSize { return ss.clusterBytes() + ss.pebbleBytes(ss.data) }},
-		{"etcd", measureEtcdAtSize, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 5*ss.data + 3*gigabyte }},
-		{"nats", measureNATSAtSize, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 4*ss.data }},
 		{"rebuild", measureRebuildRate, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
-		{"repair", measureRepair, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
 		{"points", measurePoints, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 3*ss.data }},
 	}},
 	{"own", []sizePart{
-		{"catchup", measureCatchUp, func(ss sizeSettings) byteSize { return 4 * catchUpPartitions * ss.partitionData }},
-		{"export", measureExport, func(ss sizeSettings) byteSize { return ss.exportData }},
-		{"bulk", measureBulk, func(ss sizeSettings) byteSize { return byteSize(ss.bulkKeys) * 10 * bulkValueBytes }},
-		{"import", measureImport, func(ss sizeSettings) byteSize { return byteSize(ss.bulkKeys) * 20 * bulkValueBytes }},
-		{"space", measureSpace, func(ss sizeSettings) byteSize { return 2 * ss.spaceData }},
 		{"scrub", measureScrub, func(sizeSettings) byteSize { return maxScrubData }},
 		{"compare", measureComparison, func(sizeSettings) byteSize { return 9 * maxComparedData }},
-		{"pieces", measurePieces, func(ss sizeSettings) byteSize { return byteSize(3*ss.pointNodes+5) * ss.data }},
-		{"operator", runOperator, func(ss sizeSettings) byteSize { return 6 * ss.operatorData }},
-		{"upgrade", runUpgrade, func(ss sizeSettings) byteSize { return 3 * ss.upgradeData }},
 	}},
 }
 
@@ -76,7 +65,7 @@ func (ss sizeSettings) measure(b *bench) {
 	b.must(unix.Statfs(os.TempDir(), &disk))
 	free := byteSize(disk.Bavail) * byteSize(disk.Bsize)
 	if ss.keep {
-		kept, _ := b.diskInUse(keptDir())
+		kept := b.diskInUse(keptDir())
 		free += kept // it need not be loaded again
 	}
 	b.must(ss.checkDisk(b.only, free))

@@ -5,62 +5,50 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"pipelinedht/tests/harness"
 )
-
-// command returns a dht command that talks to the node at. The program "" is the one under test.
-func command(ctx context.Context, program string, at *harness.Node, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, cmp.Or(program, harness.Program()), append(args, "--addr", at.Address())...)
-	cmd.Env = envWithoutSettings()
-	return cmd
-}
 
 // envWithoutSettings returns the environment without the variables by which a user configures clients.
 func envWithoutSettings() []string {
 	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DHT_") })
 }
 
-// commandResult is the size of a command's output, and what the command has used.
+// commandResult is what a command has used.
 type commandResult struct {
-	printed   byteSize
-	memory    byteSize // resident, at its peak
-	cpu, took time.Duration
+	memory byteSize // resident, at its peak
+	took   time.Duration
 }
 
-// runDHT runs a command, which has to succeed within the timeout.
+// runDHT runs a command that talks to the node at, and discards its output. It has to succeed within the timeout.
+// The program "" is the one under test.
 func (s *sizeBench) runDHT(program string, at *harness.Node, args ...string) commandResult {
 	s.Helper()
-	return s.runCommand(s.timeout, program, at, args...)
-}
-
-func (b *bench) runCommand(timeout time.Duration, program string, at *harness.Node, args ...string) commandResult {
-	b.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, timeout)
+	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
 	defer cancel()
 
-	var printed atomic.Int64
 	var stderr bytes.Buffer
-	cmd := command(ctx, program, at, args...)
-	cmd.Stdout, cmd.Stderr = countingWriter{&printed}, &stderr
+	cmd := exec.CommandContext(ctx, cmp.Or(program, harness.Program()), append(args, "--addr", at.Address())...)
+	cmd.Env = envWithoutSettings()
+	cmd.Stdout = io.Discard // unlike nil this is a pipe, so a backup pays for its writes
+	cmd.Stderr = &stderr
 
 	start := time.Now()
-	b.must(cmd.Start())
+	s.must(cmd.Start())
 	memory := make(chan byteSize, 1)
 	go func() { memory <- peakMemory(cmd.Process.Pid) }()
 	if err := cmd.Wait(); err != nil {
-		b.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
+		s.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
 	}
 
 	took := time.Since(start)
-	cpu := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	return commandResult{printed: byteSize(printed.Load()), memory: <-memory, cpu: cpu, took: took}
+	return commandResult{memory: <-memory, took: took}
 }
 
 // peakMemory polls a process until it exits. The figure from wait(2) would include the memory of its parent.
@@ -74,12 +62,4 @@ func peakMemory(pid int) (peak byteSize) {
 		peak = size
 		time.Sleep(10 * time.Millisecond)
 	}
-}
-
-// countingWriter counts bytes and discards them.
-type countingWriter struct{ bytes *atomic.Int64 }
-
-func (c countingWriter) Write(p []byte) (int, error) {
-	c.bytes.Add(int64(len(p)))
-	return len(p), nil
 }

@@ -14,8 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// dataset is a set of numbered keys with incompressible values. A value is derived from its key and a version, so it can
-// be verified without being stored.
+// dataset is a set of numbered keys with incompressible values. A value is derived from its key, so every store
+// gets the same data.
 type dataset struct {
 	loadgen.Keys
 	prefix     string
@@ -35,11 +35,10 @@ func (d dataset) recordBytes() byteSize { return byteSize(len(d.key(0)) + d.valu
 // size returns the bytes of all values.
 func (d dataset) size() byteSize { return byteSize(d.Count()) * byteSize(d.valueBytes) }
 
-// value returns a key's value at a version, reusing the buffer dst. loadDataset writes version 0.
-func (d dataset) value(dst []byte, number int, version uint64) []byte {
+// value returns a key's value, reusing the buffer dst.
+func (d dataset) value(dst []byte, number int) []byte {
 	var seed [32]byte
 	binary.LittleEndian.PutUint64(seed[:], uint64(number))
-	binary.LittleEndian.PutUint64(seed[8:], version)
 	copy(seed[16:], d.prefix)
 	dst = slices.Grow(dst[:0], d.valueBytes)[:d.valueBytes]
 	var random rand.ChaCha8
@@ -53,7 +52,7 @@ func (d dataset) appendBatch(lines []byte, numbers []int) []byte {
 	var value []byte
 	lines = slices.Grow(lines, len(numbers)*(int(d.recordBytes())*4/3+32))
 	for _, number := range numbers {
-		value = d.value(value, number, 0)
+		value = d.value(value, number)
 		lines = append(d.Append(append(lines, `{"key":"`...), number), `","value64":"`...)
 		lines = append(base64.StdEncoding.AppendEncode(lines, value), "\"}\n"...)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"pipelinedht/tests/harness"
 )
@@ -27,7 +26,7 @@ type fixtureCache struct {
 // fixture returns a cluster of count nodes that run program, with size bytes of data in values of 1 kB.
 func (s *sizeBench) fixture(count int, program string, size byteSize) fixture {
 	s.Helper()
-	data := newDataset("key-", size-size%byteSize(batchSize*s.valueBytes), byteSize(s.valueBytes)) // peers are loaded in whole batches
+	data := newDataset("key-", size, byteSize(s.valueBytes))
 	for _, f := range s.fixtures.clusters {
 		if len(f.nodes) == count && f.program == program && f.data == data {
 			s.must(s.awaitSettled(f.nodes))
@@ -111,9 +110,6 @@ func (s *sizeBench) awaitIndex(n *harness.Node) {
 		return nil
 	}))
 }
-
-// builds returns the programs to measure: the one under test, and the other one if there is one.
-func (s *sizeBench) builds() []string { return slices.Compact([]string{"", s.otherProgram}) }
 
 // buildPrefix returns the prefix that marks the rows of the other build.
 func buildPrefix(program string) string {

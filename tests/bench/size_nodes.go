@@ -27,10 +27,10 @@ func (s *sizeBench) newNode(spec harness.Spec, partitions int) *harness.Node {
 	return harness.NewNode(s, spec)
 }
 
-// startNode starts a standalone node. The program "" is the one under test.
-func (s *sizeBench) startNode(name, program string, partitions int) *harness.Node {
+// startNode starts a standalone node.
+func (s *sizeBench) startNode(name string, partitions int) *harness.Node {
 	s.Helper()
-	n := s.newNode(harness.Spec{Name: name, Program: program}, partitions)
+	n := s.newNode(harness.Spec{Name: name}, partitions)
 	n.Launch(harness.FreePort(s))
 	n.AwaitReady()
 	return n
@@ -119,7 +119,7 @@ func (s *sizeBench) printPeakMemory(nodes ...*harness.Node) {
 	s.printf("\n%-44s%12s%12s%12s\n", fmt.Sprintf("memory, with a limit of %d MiB", s.memoryMiB), "peak MiB", "peak/limit", "disk/limit")
 	for _, n := range nodes {
 		peak := s.procBytes(servers(n), "status", "VmHWM")
-		tables, _ := s.diskInUse(n.DataDir)
+		tables := s.diskInUse(n.DataDir)
 		s.printf("%-44s%12d%12.2f%12.1f\n", n.Name, peak>>20, peak.per(limit), tables.per(limit))
 	}
 }

@@ -39,7 +39,7 @@ func (s *sizeBench) startPebble(d dataset) *barePebble {
 	start, batch := time.Now(), db.NewBatch()
 	var key, value []byte
 	for _, number := range d.loadOrder() {
-		key, value = d.Append(key[:0], number), d.value(value, number, 0)
+		key, value = d.Append(key[:0], number), d.value(value, number)
 		s.must(batch.Set(key, value, nil))
 		if batch.Count() == preloadBatchKeys {
 			s.must(batch.Commit(pebble.NoSync))

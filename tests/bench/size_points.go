@@ -114,17 +114,17 @@ func (s *sizeBench) reportChain(repo *repository, full commandResult) {
 // addPoint adds a restore point, and returns by how much the repository has grown.
 func (s *sizeBench) addPoint(repo *repository) (result commandResult, stored byteSize) {
 	s.Helper()
-	before, _ := s.diskInUse(repo.dir)
+	before := s.diskInUse(repo.dir)
 	result = s.runDHT("", repo.nodes[0], "backup", repo.dir)
 	repo.points++
-	after, _ := s.diskInUse(repo.dir)
+	after := s.diskInUse(repo.dir)
 	return result, after - before
 }
 
 // restoreIntoNewNode restores the last point into an empty node, which is removed afterwards.
 func (s *sizeBench) restoreIntoNewNode(repo *repository) (result commandResult) {
 	s.scope("restore", func(s *sizeBench) {
-		n := s.startNode("restored", "", s.partitions)
+		n := s.startNode("restored", s.partitions)
 		result = s.runDHT("", n, "restore", repo.dir)
 		_, _, err := n.Get(repo.data.key(repo.data.Count() - 1))
 		s.must(err)

@@ -71,7 +71,7 @@ func measureScrub(s *sizeBench) {
 }
 
 func (s *sizeBench) startLoaded(name string, size byteSize) loadedNode {
-	n := s.startNode(name, "", s.partitions)
+	n := s.startNode(name, s.partitions)
 	data := newDataset("key-", size, byteSize(s.valueBytes))
 	s.loadDataset(data, n)
 	return loadedNode{n, s.load(data, 1, servers(n)...)}

@@ -18,14 +18,12 @@ import (
 func newTinyBench(t *testing.T, args ...string) (*sizeBench, *bytes.Buffer) {
 	t.Helper()
 	s, ss, err := parseSizeFlags(append(strings.Fields("-rounds 1 -time 50ms -idle 200ms -connections 3 -partitions 8 -single-data 1MB,2MB -data 1MB "+
-		"-partition-data 300kB -export-data 1MB -bulk-keys 500 -space-data 2MB -space-wait 100ms -operator-data 2MB -upgrade-data 1MB "+
-		"-writes 40 -adds 40 -away 300ms -every 100ms -chain 5 -timeout 2m"), args...))
+		"-every 100ms -chain 5 -timeout 2m"), args...))
 	harness.Must(t, err)
 	out := new(bytes.Buffer)
 	return &sizeBench{bench: &bench{T: t, settings: s, ctx: t.Context(), out: out}, sizeSettings: ss}, out
 }
 
-// The parts etcd and nats are omitted, because those programs need not be installed.
 func TestSizePartsPrintTheirTables(t *testing.T) {
 	for only, patterns := range map[string][]string{
 		"get,single": {`CPU of a GET, 2MB / 1MB: \d`, `other build: 1MB +[1-9]`, `YCSB E, uniform.*\nbare Pebble +[1-9].*\none node +[1-9]`},
@@ -33,26 +31,14 @@ func TestSizePartsPrintTheirTables(t *testing.T) {
 			`backup beside \d+ GETs a second: .* of the idle rate`, `other build: rebuild, idle: \d`, `during the rebuild +[1-9]`,
 			`YCSB A, Zipfian.*\nother build +[1-9].*\nbare Pebble +[1-9].*\nthree nodes +[1-9].*\d other build`, `peer3 +[1-9]\d+ +0\.\d\d`,
 		},
-		"catchup,export,bulk,space": {
-			`needs the changed keys .*B  \d`, `needs its partitions .*B  \d`, `values of 1MB: .* read / printed: \d`, `export +\d.*\d other build`,
-			`del -r +\d.*  \d`, `deleted in values of 1MB .*  \d`,
-		},
 		"points": {
 			`stored / changed: \d`, `during a point +[1-9]`, `without points: \d`, `memory of dht restore: [1-9]`, `chain to 5 points`, `chain / full: \d`,
 		},
-		"scrub,repair": {`during the scrub +\d`, `from [1-9]\d* turns`, `repaired / peer: \d`},
-		"compare":      {`values of 100B, .*\n.*a pass takes \d`, `PUT, during the pass +\d`, `peer3 +[1-9]\d+ +0\.\d\d`},
-		"import":       {`\ndocuments +[1-9][\d.]* +[\d.]+ +[\d.]+ +\d`, `other build: objects, by --key +[1-9]`},
-		"pieces":       {`with S3: [1-9]`, `in intervals: \d`, `without: \d`, `undisturbed [1-9].*: \d`},
-		"operator":     {`three replicas to five +[\d.]+ +[\d.]+[kM]B`, `restore them`, `linearizable`, `the counter is exact: [1-9]`, `all 66 keys`},
-		"upgrade":      {`rolling upgrade of 3 nodes`, `feature level: \d+ before`, `the counter is exact: [1-9]`},
+		"scrub":   {`during the scrub +\d`, `from [1-9]\d* turns`},
+		"compare": {`values of 100B, .*\n.*a pass takes \d`, `PUT, during the pass +\d`, `peer3 +[1-9]\d+ +0\.\d\d`},
 	} {
 		t.Run(only, func(t *testing.T) {
 			t.Parallel()
-			if only == "pieces" {
-				harness.Need(t, "rclone")
-			}
-
 			s, out := newTinyBench(t, "-only", only, "-other", harness.Program())
 			s.measure(s.bench)
 			expectRows(t, out.String(), patterns)
@@ -90,7 +76,7 @@ func TestScopeCleansUpAfterFailureOrInterrupt(t *testing.T) {
 		var n *harness.Node
 		var dir string
 		failed := fails(t, s, func(s *sizeBench) {
-			n, dir = s.startNode("peer1", "", 1), s.dataDir("files")
+			n, dir = s.startNode("peer1", 1), s.dataDir("files")
 			if interrupted {
 				interrupt()
 				s.sleep(time.Hour)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"pipelinedht/cmd/dht/loadgen"
-	"pipelinedht/tests/harness"
 )
 
 // row is one row of a table: a load, the servers that handle it, and the samples so far.
@@ -156,11 +155,4 @@ func medianRatio(numerators, denominators []float64) float64 {
 func median(values []float64) float64 {
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[len(sorted)/2]
-}
-
-// putGetRows returns the rows for PUT and GET through all nodes of a cluster.
-func (b *bench) putGetRows(nodes []*harness.Node) (put, get *row) {
-	all := servers(nodes...)
-	return &row{name: "PUT", load: b.load(b.numberedKeys(), 0, all...), servers: all},
-		&row{name: "GET", load: b.load(b.numberedKeys(), 1, all...), servers: all}
 }

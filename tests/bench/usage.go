@@ -101,22 +101,19 @@ func procField(content, field string) (byteSize, error) {
 	return byteSize(n), err
 }
 
-// diskInUse returns the size of the files below dir. The WAL is counted separately.
-func (b *bench) diskInUse(dir string) (files, wal byteSize) {
+// diskInUse returns the size of the files below dir, without the WAL, which is preallocated.
+func (b *bench) diskInUse(dir string) (files byteSize) {
 	b.Helper()
 	b.must(filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
 		switch {
 		case os.IsNotExist(err): // a compaction has just deleted it
 			return nil
-		case err != nil || info.IsDir():
-		case filepath.Ext(path) == ".log":
-			wal += byteSize(info.Size())
-		default:
+		case err == nil && !info.IsDir() && filepath.Ext(path) != ".log":
 			files += byteSize(info.Size())
 		}
 		return err
 	}))
-	return files, wal
+	return files
 }
 
 func (b *bench) openFiles(s server) float64 {

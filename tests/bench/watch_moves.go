@@ -129,7 +129,7 @@ type audience struct {
 
 func (b *bench) startAudience(ctx context.Context, n *harness.Node, count int) *audience {
 	a := &audience{address: n.Address(), pending: make(map[string]time.Time)}
-	since := b.syncWatch(n, "now")
+	since := b.currentCheckpoint(n)
 	for i := range count {
 		prefix := fmt.Sprintf("%d-%s/", i, n.Name)
 		a.prefixes = append(a.prefixes, prefix)
@@ -142,6 +142,24 @@ func (b *bench) startAudience(ctx context.Context, n *harness.Node, count int) *
 		}(since)
 	}
 	return a
+}
+
+// currentCheckpoint watches a prefix without keys up to its first checkpoint, and returns that.
+func (b *bench) currentCheckpoint(n *harness.Node) string {
+	b.Helper()
+	request, err := http.NewRequestWithContext(b.ctx, http.MethodGet, "http://"+n.Address()+"/db?watch&since=now&prefix=quiet/", nil)
+	b.must(err)
+	resp, err := http.DefaultClient.Do(request)
+	b.must(err)
+	defer resp.Body.Close()
+
+	line, err := bufio.NewReader(resp.Body).ReadBytes('\n')
+	b.must(err)
+	e, err := record.ParseEvent(line)
+	if err != nil || e.Kind != record.EventSynced {
+		b.Fatalf("a new watch begins with %s", line)
+	}
+	return e.ID
 }
 
 // watch reads one watch to its end, and returns the checkpoint to resume from.
