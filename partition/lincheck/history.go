@@ -8,11 +8,10 @@
 //	model.go, prepare.go     the Porcupine model, and the pruning that keeps its search fast
 //	explain.go               a readable account of a violation
 //
-// Two workloads check that transactions are strictly serializable. Their caller passes in the Executor that sends them.
+// A workload checks that transactions are strictly serializable. Its caller passes in the Executor that sends them.
 //
 //	txn.go                   transactions and their outcomes
 //	lists.go, graph.go       list-append, with a search for cycles of dependencies
-//	groups.go                three keys as one object for Porcupine
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package lincheck

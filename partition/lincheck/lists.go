@@ -94,7 +94,7 @@ func (l *Lists) update(rng *rand.Rand, keys []string, lists []Value) *Txn {
 
 // Execute executes a transaction on the lists, and records it.
 func (l *Lists) Execute(t *Txn, execute Executor) {
-	if t.run(execute, l.start); t.Status == Committed || t.Writes() {
+	if t.Run(execute, l.start); t.Status == Committed || t.Writes() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.history = append(l.history, t)

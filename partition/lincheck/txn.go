@@ -80,8 +80,8 @@ func (t *Txn) Writes() bool {
 	return slices.ContainsFunc(t.Ops, func(op Op) bool { return op.Kind != Read })
 }
 
-// run executes the transaction, and times it on a clock that began at start.
-func (t *Txn) run(execute Executor, start time.Time) {
+// Run executes the transaction, and times it on a clock that began at start.
+func (t *Txn) Run(execute Executor, start time.Time) {
 	t.Called = time.Since(start)
 	execute(t)
 	t.Returned = time.Since(start)

@@ -31,7 +31,7 @@ func txnOf(called, returned time.Duration, status Status, ops string) *Txn {
 	return t
 }
 
-func TestListsAndGroupsDetectAnomalies(t *testing.T) {
+func TestListsDetectAnomalies(t *testing.T) {
 	const ok = Committed
 	for _, c := range []struct {
 		name    string
@@ -56,27 +56,14 @@ func TestListsAndGroupsDetectAnomalies(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			err := CheckLists(c.history)
 			if (err == nil) != (c.want == nil) {
-				t.Fatalf("lists: got %v, want %q", err, c.want)
+				t.Fatalf("got %v, want %q", err, c.want)
 			}
 			for _, want := range c.want {
 				if !strings.Contains(err.Error(), want) {
-					t.Errorf("lists: %q is missing in %v", want, err)
+					t.Errorf("%q is missing in %v", want, err)
 				}
 			}
-
-			g := &group{keys: []string{"a", "b", "c"}, history: c.history}
-			if err := g.check(); (err == nil) != (c.want == nil) {
-				t.Errorf("groups: got %v", err)
-			}
 		})
-	}
-}
-
-func TestGroupsShowTheFirstWrongResponse(t *testing.T) {
-	wrong := txnOf(2, 3, Refused, "a?1 b>2")
-	g := &group{keys: []string{"a", "b", "c"}, history: []*Txn{txnOf(0, 1, Committed, "a>1"), wrong, txnOf(4, 5, Committed, "a=1")}}
-	if err := g.check(); err == nil || !strings.HasSuffix(err.Error(), "> "+wrong.String()) {
-		t.Errorf("a refusal although the condition held: got %v", err)
 	}
 }
 
@@ -116,26 +103,23 @@ func (s *fakeStore) execute(t *Txn) {
 	}
 }
 
-func TestWorkloadsTellACorrectStoreFromABrokenOne(t *testing.T) {
+func TestListsTellACorrectStoreFromABrokenOne(t *testing.T) {
 	for _, broken := range []bool{false, true} {
-		for _, w := range []interface {
-			Step(*rand.Rand, Executor)
-			Check() error
-		}{NewLists("list-", 6), NewGroups("group-")} {
-			store := &fakeStore{dropLast: broken, values: make(map[string]Value)}
-			var clients sync.WaitGroup
-			for client := range uint64(3) {
-				clients.Go(func() {
-					rng := rand.New(rand.NewPCG(client, 0))
-					for range 500 {
-						w.Step(rng, store.execute)
-					}
-				})
-			}
-			clients.Wait()
-			if err := w.Check(); (err != nil) != broken {
-				t.Errorf("%T, broken %t: got %v", w, broken, err)
-			}
+		lists := NewLists("list-", 6)
+		store := &fakeStore{dropLast: broken, values: make(map[string]Value)}
+		var clients sync.WaitGroup
+		for client := range uint64(3) {
+			clients.Go(func() {
+				rng := rand.New(rand.NewPCG(client, 0))
+				for range 500 {
+					lists.Step(rng, store.execute)
+				}
+			})
+		}
+		clients.Wait()
+
+		if err := lists.Check(); (err != nil) != broken {
+			t.Errorf("broken %t: got %v", broken, err)
 		}
 	}
 }

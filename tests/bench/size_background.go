@@ -44,7 +44,7 @@ func (s *sizeBench) compareWithIdle(name string, prepare func(fixture) (work fun
 	s.awaitCompacted(servers(f.nodes...)...)
 	work, busy := prepare(f), 0.0
 	during := s.sampleDuring(clients, func() error { busy = timed(f, work); return nil })
-	s.printf("%s beside %.0f GETs a second: %.1f MB/s, %.2f of the idle rate\n", name, during.Rate(), busy, busy/idle)
+	s.printf("%s beside %.0f GETs a second: %.1f MB/s, %.2f of the idle rate\n", name, rate(during), busy, busy/idle)
 	s.reportImpact(&row{name: "at rest", samples: []sample{baseline}}, &row{name: "during the " + name, samples: []sample{during}})
 	s.printPeakMemory(f.nodes...)
 

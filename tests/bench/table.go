@@ -32,7 +32,7 @@ type sample struct {
 }
 
 // rate is the metric of operations per second.
-func rate(s sample) float64 { return s.Rate() * float64(s.opsPerRequest) }
+func rate(s sample) float64 { return float64(s.Done()*s.opsPerRequest) / s.Elapsed.Seconds() }
 
 // cpuPerOp is the metric of the servers' CPU time per operation, in microseconds.
 func cpuPerOp(s sample) float64 { return s.perOp(s.cpu) }

@@ -41,7 +41,7 @@ type workload struct {
 
 	bank     *bank
 	lists    *lincheck.Lists
-	groups   *lincheck.Groups
+	groups   *keyGroups
 	counters *idempotentCounters
 	hidden   *hiddenKeys
 	trees    treeListings
@@ -79,7 +79,7 @@ func newWorkload(seed uint64) *workload {
 		waits:    &clients.Waits{NotifyTimeout: notifyTimeout},
 		bank:     newBank(),
 		lists:    lincheck.NewLists(txnPrefix+"list-", listKeys),
-		groups:   lincheck.NewGroups(txnPrefix + "group-"),
+		groups:   newKeyGroups(txnPrefix + "group-"),
 		counters: newIdempotentCounters(),
 		hidden:   &hiddenKeys{mirror: harness.NewMirror(hiddenPrefix)},
 		seed:     seed,

@@ -54,9 +54,6 @@ type Result struct {
 	Elapsed time.Duration // from the first request to the last response
 }
 
-// Rate returns the number of successful requests per second.
-func (r *Result) Rate() float64 { return float64(r.Done()) / r.Elapsed.Seconds() }
-
 // Run generates the load for d. If ctx is done first, it returns the result so far, without an error. If a
 // connection breaks, Run counts a failed request and reconnects. It returns an error only if the Load is invalid
 // or the initial connections fail.

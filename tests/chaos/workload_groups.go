@@ -1,4 +1,4 @@
-package lincheck
+package chaos
 
 import (
 	"cmp"
@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"pipelinedht/partition/lincheck"
 )
 
 // A group is three keys that the linearizability checker treats as one object. Transactions and plain requests are its
@@ -23,30 +25,32 @@ const (
 	maxGroupUnknown = 3
 	// groupTimeout bounds the search for one group. A correct history takes milliseconds.
 	groupTimeout = 20 * time.Second
+	// groupContextLines is how many responses a violation shows before the wrong one.
+	groupContextLines = 5
 )
 
-// Groups is a workload on groups of keys, with its history. It is safe for concurrent use.
-type Groups struct {
+// keyGroups is a workload on groups of keys, with its history. It is safe for concurrent use.
+type keyGroups struct {
 	prefix string
 	start  time.Time
 
-	mu        sync.Mutex // also guards the groups
-	groups    []*group   // clients use the last one
+	mu        sync.Mutex  // also guards the groups
+	groups    []*keyGroup // clients use the last one
 	lastValue int
 }
 
-type group struct {
+type keyGroup struct {
 	keys    []string // ascending
-	history []*Txn
+	history []*lincheck.Txn
 	unknown int
-	latest  map[string]Value // by key, from the latest response; for conditions
+	latest  map[string]lincheck.Value // by key, from the latest response; for conditions
 }
 
-// NewGroups returns a workload whose keys have a prefix.
-func NewGroups(prefix string) *Groups { return &Groups{prefix: prefix, start: time.Now()} }
+// newKeyGroups returns a workload whose keys have a prefix.
+func newKeyGroups(prefix string) *keyGroups { return &keyGroups{prefix: prefix, start: time.Now()} }
 
 // Keys returns the keys of each group so far.
-func (gs *Groups) Keys() (keys [][]string) {
+func (gs *keyGroups) Keys() (keys [][]string) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	for _, g := range gs.groups {
@@ -56,7 +60,7 @@ func (gs *Groups) Keys() (keys [][]string) {
 }
 
 // Step sends a random transaction, a plain write, or plain reads of all keys of a group.
-func (gs *Groups) Step(rng *rand.Rand, execute Executor) {
+func (gs *keyGroups) Step(rng *rand.Rand, execute lincheck.Executor) {
 	g, txns := gs.plan(rng)
 	for _, t := range txns {
 		gs.execute(g, t, execute)
@@ -65,7 +69,7 @@ func (gs *Groups) Step(rng *rand.Rand, execute Executor) {
 
 // Chase polls the lowest key of a group, which a transaction writes first. When that changes, it reads the other keys at
 // once, to catch the transaction half done.
-func (gs *Groups) Chase(_ *rand.Rand, execute Executor) {
+func (gs *keyGroups) Chase(_ *rand.Rand, execute lincheck.Executor) {
 	const maxPolls = 8
 	gs.mu.Lock()
 	g := gs.current()
@@ -73,30 +77,30 @@ func (gs *Groups) Chase(_ *rand.Rand, execute Executor) {
 	gs.mu.Unlock()
 
 	for range maxPolls {
-		poll := Get(g.keys[0])
+		poll := lincheck.Get(g.keys[0])
 		gs.execute(g, poll, execute)
-		if poll.Status != Committed {
+		if poll.Status != lincheck.Committed {
 			return
 		}
 		if poll.Results[0] != last {
-			gs.execute(g, Get(g.keys[1]), execute)
-			gs.execute(g, Get(g.keys[2]), execute)
+			gs.execute(g, lincheck.Get(g.keys[1]), execute)
+			gs.execute(g, lincheck.Get(g.keys[2]), execute)
 			return
 		}
 	}
 }
 
 // Read reads the nth group of Keys in one transaction.
-func (gs *Groups) Read(n int, execute Executor) *Txn {
+func (gs *keyGroups) Read(n int, execute lincheck.Executor) *lincheck.Txn {
 	gs.mu.Lock()
 	g := gs.groups[n]
 	gs.mu.Unlock()
-	t := ReadAll(g.keys...)
+	t := lincheck.ReadAll(g.keys...)
 	gs.execute(g, t, execute)
 	return t
 }
 
-func (gs *Groups) plan(rng *rand.Rand) (g *group, txns []*Txn) {
+func (gs *keyGroups) plan(rng *rand.Rand) (g *keyGroup, txns []*lincheck.Txn) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 
@@ -104,31 +108,31 @@ func (gs *Groups) plan(rng *rand.Rand) (g *group, txns []*Txn) {
 	switch dice := rng.IntN(10); {
 	case dice < 2:
 		for _, key := range g.keys {
-			txns = append(txns, Get(key))
+			txns = append(txns, lincheck.Get(key))
 		}
 		return g, txns
 	case dice < 4:
 		op := gs.randomOp(rng, g, g.keys[rng.IntN(groupSize)])
-		if op.Kind == Read {
+		if op.Kind == lincheck.Read {
 			op.If = nil
 		}
-		return g, []*Txn{{Ops: []Op{op}, Plain: op.If == nil || op.Kind == Write}}
+		return g, []*lincheck.Txn{{Ops: []lincheck.Op{op}, Plain: op.If == nil || op.Kind == lincheck.Write}}
 	}
 
-	t := new(Txn)
+	t := new(lincheck.Txn)
 	for _, i := range rng.Perm(groupSize)[rng.IntN(2):] {
 		t.Ops = append(t.Ops, gs.randomOp(rng, g, g.keys[i]))
 	}
-	return g, []*Txn{t}
+	return g, []*lincheck.Txn{t}
 }
 
 // current returns the group that clients use now.
-func (gs *Groups) current() *group {
+func (gs *keyGroups) current() *keyGroup {
 	n := len(gs.groups)
 	if n > 0 && len(gs.groups[n-1].history) < maxGroupOps && gs.groups[n-1].unknown < maxGroupUnknown {
 		return gs.groups[n-1]
 	}
-	g := &group{latest: make(map[string]Value)}
+	g := &keyGroup{latest: make(map[string]lincheck.Value)}
 	for i := range groupSize {
 		g.keys = append(g.keys, fmt.Sprintf("%s%d-%c", gs.prefix, n, 'a'+i))
 	}
@@ -136,45 +140,45 @@ func (gs *Groups) current() *group {
 	return g
 }
 
-func (gs *Groups) randomOp(rng *rand.Rand, g *group, key string) Op {
-	op := Op{Kind: Read, Key: key}
+func (gs *keyGroups) randomOp(rng *rand.Rand, g *keyGroup, key string) lincheck.Op {
+	op := lincheck.Op{Kind: lincheck.Read, Key: key}
 	switch dice := rng.IntN(10); {
 	case dice < 6:
 		gs.lastValue++
-		op.Kind = Write
+		op.Kind = lincheck.Write
 		op.Value = strconv.Itoa(gs.lastValue)
 	case dice < 7:
-		op.Kind = Remove
+		op.Kind = lincheck.Remove
 	}
 
-	if latest := g.latest[key]; rng.IntN(4) == 0 && (op.Kind != Remove || latest.Text != "") {
+	if latest := g.latest[key]; rng.IntN(4) == 0 && (op.Kind != lincheck.Remove || latest.Text != "") {
 		op.If = &latest
 	}
 	return op
 }
 
-func (gs *Groups) execute(g *group, t *Txn, execute Executor) {
-	t.run(execute, gs.start)
-	if t.Status == Failed || (t.Status == Unknown && !t.Writes()) {
+func (gs *keyGroups) execute(g *keyGroup, t *lincheck.Txn, execute lincheck.Executor) {
+	t.Run(execute, gs.start)
+	if t.Status == lincheck.Failed || (t.Status == lincheck.Unknown && !t.Writes()) {
 		return
 	}
 
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	g.history = append(g.history, t)
-	if t.Status == Unknown {
+	if t.Status == lincheck.Unknown {
 		g.unknown++
 	}
 
 	for i, result := range t.Results {
-		if op := t.Ops[i]; op.Kind != Read || op.If == nil {
-			g.latest[op.Key] = Value{cmp.Or(op.Value, result.Text), result.Tag}
+		if op := t.Ops[i]; op.Kind != lincheck.Read || op.If == nil {
+			g.latest[op.Key] = lincheck.Value{cmp.Or(op.Value, result.Text), result.Tag}
 		}
 	}
 }
 
 // History returns the transactions so far that say something about a group.
-func (gs *Groups) History() (all []*Txn) {
+func (gs *keyGroups) History() (all []*lincheck.Txn) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	for _, g := range gs.groups {
@@ -185,7 +189,7 @@ func (gs *Groups) History() (all []*Txn) {
 
 // Check returns an error for the first group whose history is not linearizable, or could not be checked in time. No
 // transaction may be in flight.
-func (gs *Groups) Check() error {
+func (gs *keyGroups) Check() error {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	for _, g := range gs.groups {
@@ -196,8 +200,8 @@ func (gs *Groups) Check() error {
 	return nil
 }
 
-func (g *group) check() error {
-	slices.SortFunc(g.history, func(a, b *Txn) int { return cmp.Compare(a.Returned, b.Returned) })
+func (g *keyGroup) check() error {
+	slices.SortFunc(g.history, func(a, b *lincheck.Txn) int { return cmp.Compare(a.Returned, b.Returned) })
 	switch g.checkUpTo(len(g.history) - 1) {
 	case porcupine.Ok:
 		return nil
@@ -212,7 +216,7 @@ func (g *group) check() error {
 
 	var text strings.Builder
 	for i, t := range g.history { // the last responses before it, and the writes that were under way
-		isContext := i < wrong && (i >= wrong-contextLines || t.Status == Unknown)
+		isContext := i < wrong && (i >= wrong-groupContextLines || t.Status == lincheck.Unknown)
 		wasUnderWay := i > wrong && t.Called < g.history[wrong].Returned
 		if isContext || wasUnderWay {
 			fmt.Fprintf(&text, "  %v\n", t)
@@ -222,15 +226,15 @@ func (g *group) check() error {
 }
 
 // checkUpTo checks the history, which is sorted by return time, as it was when history[last] returned.
-func (g *group) checkUpTo(last int) porcupine.CheckResult {
+func (g *keyGroup) checkUpTo(last int) porcupine.CheckResult {
 	var ops []porcupine.Operation
 	for i, t := range g.history {
 		op := porcupine.Operation{Input: t, Output: t.Status, Call: int64(t.Called), Return: int64(t.Returned)}
 		if i > last && (t.Called > g.history[last].Returned || !t.Writes()) {
 			continue
 		}
-		if i > last || t.Status == Unknown {
-			op.Output = Unknown
+		if i > last || t.Status == lincheck.Unknown {
+			op.Output = lincheck.Unknown
 			op.Return = math.MaxInt64
 		}
 		ops = append(ops, op)
@@ -238,7 +242,9 @@ func (g *group) checkUpTo(last int) porcupine.CheckResult {
 
 	return porcupine.CheckOperationsTimeout(porcupine.Model{
 		Init: func() any { return groupState{} },
-		Step: func(state, t, status any) (bool, any) { return g.step(state.(groupState), t.(*Txn), status.(Status)) },
+		Step: func(state, t, status any) (bool, any) {
+			return g.step(state.(groupState), t.(*lincheck.Txn), status.(lincheck.Status))
+		},
 	}, ops, groupTimeout)
 }
 
@@ -247,7 +253,7 @@ type groupState [groupSize]string
 
 // step is the sequential specification. A transaction of unknown outcome takes effect if it can. If it had no effect in
 // reality, it has a position at the end of the history.
-func (g *group) step(before groupState, t *Txn, status Status) (possible bool, after groupState) {
+func (g *keyGroup) step(before groupState, t *lincheck.Txn, status lincheck.Status) (possible bool, after groupState) {
 	after = before
 	holds := true
 	readsMatch := true
@@ -255,16 +261,16 @@ func (g *group) step(before groupState, t *Txn, status Status) (possible bool, a
 		k := slices.Index(g.keys, op.Key)
 		if op.If != nil {
 			holds = holds && op.If.Text == before[k]
-		} else if op.Kind == Read && status == Committed {
+		} else if op.Kind == lincheck.Read && status == lincheck.Committed {
 			readsMatch = readsMatch && t.Results[i].Text == before[k]
 		}
-		if op.Kind != Read {
+		if op.Kind != lincheck.Read {
 			after[k] = op.Value
 		}
 	}
 
 	if !holds {
-		return status != Committed, before
+		return status != lincheck.Committed, before
 	}
-	return status != Refused && readsMatch, after
+	return status != lincheck.Refused && readsMatch, after
 }
