@@ -5,7 +5,7 @@
 // connections. Each connection formats its requests once, and then overwrites only the key and the start of the
 // value. A request allocates nothing, and only the status and the length of a response are parsed.
 //
-// Of the store, the package knows only the URL path of a key. Other servers are measured through another Protocol.
+// Of the store, the package knows only the URL path of a key. A Protocol can change what is sent.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package loadgen
