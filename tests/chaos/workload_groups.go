@@ -172,7 +172,7 @@ func (gs *keyGroups) execute(g *keyGroup, t *lincheck.Txn, execute lincheck.Exec
 
 	for i, result := range t.Results {
 		if op := t.Ops[i]; op.Kind != lincheck.Read || op.If == nil {
-			g.latest[op.Key] = lincheck.Value{cmp.Or(op.Value, result.Text), result.Tag}
+			g.latest[op.Key] = lincheck.Value{Text: cmp.Or(op.Value, result.Text), Tag: result.Tag}
 		}
 	}
 }

@@ -92,7 +92,7 @@ func (s *fakeStore) execute(t *lincheck.Txn) {
 	for i, op := range t.Ops {
 		result := s.values[op.Key]
 		if op.Kind == lincheck.Write {
-			result = lincheck.Value{op.Value, strconv.Itoa(s.requests)}
+			result = lincheck.Value{Text: op.Value, Tag: strconv.Itoa(s.requests)}
 		} else if op.Kind == lincheck.Remove {
 			result = lincheck.Value{}
 		}
