@@ -91,6 +91,7 @@ type changefeed struct {
 	unsentBytes   int             // of the queue, and of the events that are being sent
 	parked        []*subscription // they are polled again once the queue has been sent
 	startErr      error           // some partition cannot be read, and a retry would not help
+	lastOwnRead   time.Time       // when the client last finished reading values for itself
 	// closed is the timestamp up to which the client has all changes, or 0 before its first checkpoint. Only the
 	// changefeed's goroutine writes it. Invariant: it never falls.
 	closed partition.Stamp
@@ -195,11 +196,13 @@ func (f *changefeed) flush(isCheckpointDue bool) error {
 			return err
 		}
 	}
-	f.markSent(d)
+	f.markSent(d, slices.ContainsFunc(events, makesClientRead))
 	return nil
 }
 
 func isReset(e partition.Event) bool { return e.Kind == partition.EventReset }
+
+func makesClientRead(e partition.Event) bool { return isReset(e) || e.Item.LeftOut }
 
 // take empties the queue.
 func (f *changefeed) take() (delivery, error) {
@@ -218,11 +221,14 @@ func (f *changefeed) take() (delivery, error) {
 }
 
 // markSent records that the client has a delivery, and lets the subscriptions go on that have waited for that.
-func (f *changefeed) markSent(d delivery) {
+func (f *changefeed) markSent(d delivery, clientHasRead bool) {
 	f.shared.mu.Lock()
 	defer f.shared.mu.Unlock()
 	f.unsentBytes -= d.bytes
 	f.closed = d.closed
+	if clientHasRead {
+		f.lastOwnRead = time.Now()
+	}
 
 	for _, s := range d.parked {
 		if !f.isSynced() && s.at.closed > 0 {
@@ -230,7 +236,7 @@ func (f *changefeed) markSent(d delivery) {
 			continue
 		}
 
-		s.poller.behind = append(s.poller.behind, s)
+		s.awaitPoll(&s.poller.behind)
 		s.poller.startPolls()
 	}
 }

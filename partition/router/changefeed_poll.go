@@ -17,18 +17,32 @@ import (
 // fetches more keys than are wanted.
 const maxPollPrefixBytes = 256 << 10
 
+// These estimate the memory of a poll beside its events: for each partition in the request and in each position that
+// the response leads to, and for each prefix.
+const (
+	partBytes         = 80
+	partPositionBytes = 40
+	prefixBytes       = 24
+)
+
 // poll is one request to a primary on behalf of some subscriptions, and then its response.
 type poll struct {
 	from          *position
-	subscriptions []*subscription
+	starts        []*position     // of its subscriptions
+	prefixes      rpc.Prefixes    // of its subscriptions
+	subscriptions []*subscription // they wait for the response
+	sentAt        time.Time
 	cancel        context.CancelFunc
+	isAnswered    bool // the poller has the response
 	req           rpc.Poll
 	parts         []*rpc.Part // those of req, in the order of from.parts; nil where it has no news
 
-	events   []*fetchedEvent
-	refused  []partition.ID          // the primary could not read these
-	end      *position               // the end of all logs, or nil if the poll has fallen short of that
-	advanced map[*position]*position // remembers the results of advance
+	fetchedAt time.Time
+	bytes     int // its memory, roughly
+	events    []*fetchedEvent
+	refused   []partition.ID          // the primary could not read these
+	end       *position               // the end of all logs, or nil if the poll has fallen short of that
+	advanced  map[*position]*position // remembers the results of advance
 }
 
 // fetchedEvent is an event of a response. The changefeeds that want it share it.
@@ -68,7 +82,10 @@ func (p *poller) newPoll(from *position, subscriptions []*subscription) *poll {
 	shares := max(len(prefixes), len(subscriptions)/4)
 	limit := min(shares*changefeedBufferBytes/len(routes.Peers), changefeedBufferBytes)
 
-	q := &poll{from: from, subscriptions: subscriptions, parts: make([]*rpc.Part, len(p.partitions))}
+	q := &poll{
+		from: from, starts: positionsOf(subscriptions), prefixes: prefixes, subscriptions: subscriptions,
+		parts: make([]*rpc.Part, len(p.partitions)),
+	}
 	q.req = rpc.Poll{Version: routes.Version, Prefix: prefixes.Common(), Bytes: limit, Parts: make([]rpc.Part, 0, len(p.partitions))}
 	if routes.Level >= partition.SharedPollLevel {
 		q.req.Prefixes = prefixes
@@ -102,14 +119,18 @@ func (q *poll) readResponse(err error, cluster partition.ClusterID) {
 		clear(q.parts)
 	}
 
-	now := time.Now()
+	q.fetchedAt = time.Now()
 	isComplete := q.req.Closed > 0
 	for i, part := range q.parts {
 		isComplete = isComplete && part != nil && part.State == rpc.Complete
 		if part != nil {
-			q.appendEvents(i, cluster, now)
+			q.appendEvents(i, cluster)
 		}
 	}
+	for i := range q.req.Parts {
+		q.req.Parts[i].Changes = nil // they would pin the response
+	}
+	q.bytes = q.estimateBytes()
 
 	q.advanced = make(map[*position]*position)
 	if isComplete {
@@ -117,8 +138,19 @@ func (q *poll) readResponse(err error, cluster partition.ClusterID) {
 	}
 }
 
+func (q *poll) estimateBytes() int {
+	size := len(q.parts) * (partBytes + len(q.starts)*partPositionBytes)
+	for _, prefix := range q.prefixes {
+		size += prefixBytes + len(prefix)
+	}
+	for _, e := range q.events {
+		size += e.bytes()
+	}
+	return size
+}
+
 // appendEvents appends the events for one partition of the response.
-func (q *poll) appendEvents(i int, cluster partition.ClusterID, now time.Time) {
+func (q *poll) appendEvents(i int, cluster partition.ClusterID) {
 	part := q.parts[i]
 	if part.State == rpc.Truncated {
 		reset := partition.Event{Kind: partition.EventReset, Partition: part.Partition, Checkpoint: partition.Checkpoint{Cluster: cluster}}
@@ -135,7 +167,7 @@ func (q *poll) appendEvents(i int, cluster partition.ClusterID, now time.Time) {
 		// Without a copy, one small event in a slow client's queue would pin the whole response.
 		e.Item.Key = bytes.Clone(e.Item.Key)
 		e.Item.Record.Value = bytes.Clone(e.Item.Record.Value)
-		q.events = append(q.events, &fetchedEvent{Event: e, part: i, seq: cmp.Or(change.Seq, part.At.Entry.Seq), fetchedAt: now})
+		q.events = append(q.events, &fetchedEvent{Event: e, part: i, seq: cmp.Or(change.Seq, part.At.Entry.Seq), fetchedAt: q.fetchedAt})
 	}
 }
 
@@ -153,6 +185,7 @@ func (q *poll) deliver(wasLive bool) {
 	for _, s := range atStart {
 		s.receive(q, wasLive)
 	}
+	q.subscriptions = nil
 }
 
 // isFull reports whether the response has some changes, and had no room for the others.

@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"slices"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/failpoint"
@@ -15,14 +16,16 @@ import (
 //	  └───── its queue is full, its client reads for itself, or a poll falls short
 //
 // The live ones share a single long poll. Those that are behind share a few polls that do not wait: after a restart or
-// a move they come in crowds, and at the same position. Two rules make that safe:
+// a move they come in crowds, and at the same position. One that comes late for a poll from its position still
+// gets that response (changefeed_recent.go). Two rules make all this safe:
 //
 //  1. No gap. A poll starts at the earliest position of its subscriptions. Each takes from the response only what
 //     continues from its own cursor (poll.continues).
 //
 //  2. No step back. A response has the current values of the keys, and a subscription is in one poll at a time, so its
 //     values only get newer. But a client also reads for itself: it lists after a reset, and gets large values. A poll
-//     in flight meanwhile could bring older ones. So the subscription is parked until the client has read.
+//     in flight meanwhile could bring older ones. So the subscription is parked until the client has read, and
+//     then takes only a poll that was sent later.
 
 // maxCatchUps limits a poller's open polls for the subscriptions that are behind. With only one, a client that resumes
 // from far back would hold up those that start. A live poll that comes back full may add one.
@@ -40,6 +43,7 @@ type poller struct {
 	livePoll *poll           // the open one, or nil
 	behind   []*subscription // they wait for a poll, in order of arrival
 	catchUps int             // open polls other than livePoll
+	recent   recentPolls
 
 	isPaused bool // after a failure, those that are behind wait for the backoff
 	backoff  Backoff
@@ -87,19 +91,15 @@ func (p *poller) startLivePoll() {
 	}
 	if open != nil {
 		open.cancel()
+		p.recent.remove(open)
 		p.live = append(slices.DeleteFunc(open.subscriptions, (*subscription).hasEnded), p.live...)
 	}
 
-	var positions []*position
-	from := p.live[0].at
-	for _, s := range p.live {
-		if slices.Contains(positions, s.at) {
-			continue
-		}
-
-		positions = append(positions, s.at)
-		if s.at.precedes(from) || failpoint.On(failpoint.ShareWithGap) {
-			from = s.at
+	positions := positionsOf(p.live)
+	from := positions[0]
+	for _, at := range positions {
+		if at.precedes(from) || failpoint.On(failpoint.ShareWithGap) {
+			from = at
 		}
 	}
 
@@ -139,6 +139,8 @@ func (p *poller) send(q *poll) {
 	routes := f.routes
 	ctx, cancel := context.WithCancel(p.ctx)
 	q.cancel = cancel
+	q.sentAt = time.Now()
+	p.recent.add(q)
 
 	f.wg.Go(func() {
 		defer cancel()
@@ -159,6 +161,9 @@ func (p *poller) handleResponse(q *poll) {
 	} else {
 		p.catchUps--
 	}
+
+	followers := len(p.feed.changefeeds) - 1
+	p.recent.keep(q, min(followers*recentBytesPerFollower, maxRecentBytes)/len(p.feed.pollers))
 
 	// Those for which a full response had nothing poll again at once, and by themselves. In the queue they would rejoin
 	// the ones that have filled it, and a quiet watch would lag as much as the busiest.

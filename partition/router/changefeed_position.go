@@ -1,6 +1,8 @@
 package router
 
 import (
+	"slices"
+
 	"pipelinedht/partition"
 	"pipelinedht/partition/rpc"
 )
@@ -24,6 +26,16 @@ func newPosition(parts []partPosition) *position {
 		closed = min(closed, parts[i].closed)
 	}
 	return &position{parts: parts, closed: closed}
+}
+
+// positionsOf returns the distinct positions of some subscriptions.
+func positionsOf(subscriptions []*subscription) (positions []*position) {
+	for _, s := range subscriptions {
+		if !slices.Contains(positions, s.at) {
+			positions = append(positions, s.at)
+		}
+	}
+	return positions
 }
 
 // needs reports whether to poll a part. A changefeed that starts does not poll a partition again until it has read all

@@ -171,7 +171,6 @@ func (f *sharedFeed) resubscribe(added []*poller) {
 	}
 	var known []regrouped
 	samePosition := func(a, b *subscription) bool { return a.at == b.at }
-	isReplaced := func(s *subscription) bool { return !slices.Contains(f.pollers, s.poller) }
 
 	for cf := range f.changefeeds {
 		before := cf.subscriptions
@@ -181,8 +180,11 @@ func (f *sharedFeed) resubscribe(added []*poller) {
 			known = append(known, regrouped{before, f.regroup(before, added)})
 		}
 
-		cf.subscriptions = slices.DeleteFunc(slices.Clone(before), isReplaced)
-		cf.parked = slices.DeleteFunc(cf.parked, isReplaced)
+		for _, s := range before {
+			s.ended = !slices.Contains(f.pollers, s.poller) // a flush may still hold it
+		}
+		cf.subscriptions = slices.DeleteFunc(slices.Clone(before), (*subscription).hasEnded)
+		cf.parked = slices.DeleteFunc(cf.parked, (*subscription).hasEnded)
 		for j, p := range added {
 			cf.subscriptions = append(cf.subscriptions, p.subscribe(cf, known[i].after[j]))
 		}

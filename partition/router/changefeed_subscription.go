@@ -60,14 +60,27 @@ func (s *subscription) receive(q *poll, wasLive bool) {
 		s.fallBehind()
 		return
 	}
-	s.poller.live = append(s.poller.live, s)
+	s.awaitPoll(&s.poller.live)
+}
+
+// awaitPoll has the subscription take a recent poll from its position. If there is none, it queues for a new one.
+func (s *subscription) awaitPoll(queue *[]*subscription) {
+	q := s.poller.recent.find(s)
+	switch {
+	case q == nil:
+		*queue = append(*queue, s)
+	case q.isAnswered:
+		s.receive(q, false)
+	default:
+		q.subscriptions = append(q.subscriptions, s)
+	}
 }
 
 // fallBehind has the subscription catch up, as soon as the client has all that is in the queue now.
 func (s *subscription) fallBehind() {
 	cf := s.changefeed
 	if cf.isSynced() && cf.unsentBytes == 0 {
-		s.poller.behind = append(s.poller.behind, s)
+		s.awaitPoll(&s.poller.behind)
 		return
 	}
 
