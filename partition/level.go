@@ -83,6 +83,9 @@ const SharedPollLevel Level = 10
 // CompareLevel introduces the RPC by which a primary compares its replica with a follower's.
 const CompareLevel Level = 11
 
+// PrefixSetLevel introduces polls that name the prefixes of an earlier one, and do not repeat them.
+const PrefixSetLevel Level = 11
+
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
 // both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
 func (m *Map) CheckLevel(level Level) error {

@@ -43,6 +43,7 @@ type changefeeds struct {
 	waitForRoutes func(context.Context, func(*router.Routes) bool) (*router.Routes, bool)
 	timeout       time.Duration // Config.Timeout
 	lastSearches  lastSearches
+	prefixSets    prefixSets
 	readers       chan struct{} // a semaphore of maxLogReaders
 
 	// lockedCore.mu guards these fields.
@@ -69,6 +70,11 @@ func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.P
 		if err := routes.CheckPartitions(req.Parts[i].Partition); err != nil {
 			return err
 		}
+	}
+
+	req.SetUnknown = !cf.prefixSets.resolve(routes, req)
+	if req.SetUnknown {
+		return nil
 	}
 
 	limit := rpc.PollTimeout

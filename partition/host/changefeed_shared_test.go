@@ -26,6 +26,8 @@ type pollTap struct {
 	rand    *rand.Rand
 	tracers int
 	polls   int
+	bytes   int // of requests and responses
+	named   int // polls with a set ID
 }
 
 type tappedEndpoint struct {
@@ -35,14 +37,19 @@ type tappedEndpoint struct {
 
 func (e tappedEndpoint) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
 	resp, err := e.endpoint.Wait(ctx, to, body)
-	time.Sleep(e.tap.see(resp))
+	time.Sleep(e.tap.see(body, resp))
 	return resp, err
 }
 
-func (tap *pollTap) see(resp []byte) (delay time.Duration) {
+func (tap *pollTap) see(req, resp []byte) (delay time.Duration) {
 	tap.mu.Lock()
 	defer tap.mu.Unlock()
 	tap.polls++
+	tap.bytes += len(req) + len(resp)
+	call, _ := rpc.DecodeRequest(req)
+	if poll, ok := call.(*rpc.Poll); ok && poll.SetID != 0 {
+		tap.named++
+	}
 	tap.tracers += bytes.Count(resp, []byte(tracer))
 	if tap.jitter == 0 {
 		return 0
@@ -56,6 +63,14 @@ func (tap *pollTap) takePolls() int {
 	polls := tap.polls
 	tap.polls = 0
 	return polls
+}
+
+func (tap *pollTap) takeBytes() int {
+	tap.mu.Lock()
+	defer tap.mu.Unlock()
+	n := tap.bytes
+	tap.bytes = 0
+	return n
 }
 
 // threeNodesWithPolls is threeNodes with a tap.
@@ -118,7 +133,7 @@ func TestNodeFetchesChangeOnceForNewAndResumedWatchers(t *testing.T) {
 
 // A poll with several prefixes must not fetch the keys between them, which their common prefix has.
 func TestNodeFetchesOnlyWatchedKeysAtEachLevel(t *testing.T) {
-	for _, level := range []partition.Level{1, partition.SharedPollLevel - 1, partition.NewestLevel} {
+	for _, level := range []partition.Level{1, partition.SharedPollLevel - 1, partition.SharedPollLevel, partition.NewestLevel} {
 		synctest.Test(t, func(t *testing.T) {
 			tap := new(pollTap)
 			w := threeNodesWithPolls(t, tap)
@@ -133,6 +148,12 @@ func TestNodeFetchesOnlyWatchedKeysAtEachLevel(t *testing.T) {
 			mirrors, stop := watchPrefixes(w, "k", "k")
 			defer stop()
 			tap.expectFetches(w, 1, append(mirrors, others...)...)
+
+			tap.mu.Lock()
+			defer tap.mu.Unlock()
+			if (tap.named > 0) != (level >= partition.PrefixSetLevel) {
+				t.Errorf("at level %d, %d polls have a set ID", level, tap.named)
+			}
 		})
 	}
 }

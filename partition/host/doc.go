@@ -17,7 +17,7 @@
 //	executor.go         reads and writes of single keys; batch.go: of many keys
 //	key_wait.go         long polls for a key, and the queue for a lock
 //	changefeed.go       long polls for changes under a prefix; changefeed_read.go reads them from the log, and
-//	                    changefeed_resume.go finds a checkpoint there
+//	                    changefeed_resume.go finds a checkpoint there; changefeed_prefixes.go remembers their prefixes
 //	listing.go          pages of keys, by listing_index.go, or by listing_partitions.go and readahead.go; count.go counts
 //	listing_waits.go    how a page waits for intents and pending writes
 //	snapshot.go         point-in-time reads of a partition, for backups; snapshot_cut.go: of all, for consistent ones

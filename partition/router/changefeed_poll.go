@@ -106,6 +106,10 @@ func (q *poll) call(ctx context.Context, r *Router, routes *Routes) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.PollTimeout+r.cfg.Timeout)
 	defer cancel()
 	err := r.call(rpc.NewCaller(ctx), routes, q.req.Parts[0].Partition, &q.req)
+	if err == nil && q.req.SetUnknown {
+		q.req.Prefixes = q.prefixes
+		err = r.call(rpc.NewCaller(ctx), routes, q.req.Parts[0].Partition, &q.req)
+	}
 	q.readResponse(err, routes.Cluster)
 }
 

@@ -1,12 +1,15 @@
 package router
 
 import (
+	"bytes"
 	"context"
+	"math/rand/v2"
 	"slices"
 	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/failpoint"
+	"pipelinedht/partition/rpc"
 )
 
 // A poller fetches the changes at one primary for many changefeeds. Each of them is in one of three states with it:
@@ -44,6 +47,9 @@ type poller struct {
 	behind   []*subscription // they wait for a poll, in order of arrival
 	catchUps int             // open polls other than livePoll
 	recent   recentPolls
+
+	livePrefixes rpc.Prefixes // of the last live poll
+	liveSetID    uint64       // the primary knows them by this
 
 	isPaused bool // after a failure, those that are behind wait for the backoff
 	backoff  Backoff
@@ -106,7 +112,28 @@ func (p *poller) startLivePoll() {
 	p.livePoll = p.newPoll(from, p.live)
 	p.livePoll.req.Wait = len(positions) == 1
 	p.live = nil
+	p.nameLivePrefixes()
 	p.send(p.livePoll)
+}
+
+// nameLivePrefixes leaves the prefixes out of the live poll if they are those of the last one. Each change ends a live
+// poll, and would otherwise pay for all idle watches.
+func (p *poller) nameLivePrefixes() {
+	f := p.feed
+	isMainFeed := f.topic == topic{} // a primary remembers only one set for this node
+	if f.routes.Level < partition.PrefixSetLevel || !isMainFeed {
+		return
+	}
+
+	q := p.livePoll
+	if slices.EqualFunc(q.prefixes, p.livePrefixes, bytes.Equal) {
+		q.req.Prefixes = nil
+	} else {
+		p.livePrefixes = q.prefixes
+		p.liveSetID = max(rand.Uint64(), 1)
+	}
+	q.req.Sender = f.r.cfg.Self
+	q.req.SetID = p.liveSetID
 }
 
 // startCatchUp polls for the subscription that has waited longest, and for all others that the same poll can serve.

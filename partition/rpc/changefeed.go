@@ -33,13 +33,19 @@ type Poll struct {
 	Prefixes    Prefixes
 	KnownClosed partition.Stamp
 
+	// These need partition.PrefixSetLevel. SetID, unless 0, is a random name for Prefixes. The primary remembers the last
+	// set of each Sender, so later polls leave Prefixes out. If it lacks the set, its response says only SetUnknown.
+	Sender     partition.NodeID
+	SetID      uint64
+	SetUnknown bool
+
 	// Closed, in the response, is a closed timestamp: every later change in a Complete partition has a higher
 	// one. Only imports are exempt, since they keep their original timestamps.
 	Closed partition.Stamp
 }
 
 // IsShared reports whether the poll has the fields of partition.SharedPollLevel.
-func (q *Poll) IsShared() bool { return len(q.Prefixes) > 0 }
+func (q *Poll) IsShared() bool { return len(q.Prefixes) > 0 || q.SetID != 0 }
 
 // Wants reports whether the poll fetches the changes of a key.
 func (q *Poll) Wants(key []byte) bool {
@@ -109,7 +115,8 @@ func (q *Poll) Lane() (lane partition.Lane, longPoll bool) { return partition.Sm
 func (q *Poll) request(c *wire.Coder) {
 	hasID := q.ID != 0
 	isShared := q.IsShared()
-	c.Flags(&q.Wait, &hasID, &isShared)
+	hasSet := q.SetID != 0
+	c.Flags(&q.Wait, &hasID, &isShared, &hasSet)
 	wire.Number(c, &q.Version)
 	wire.Number(c, &q.Bytes)
 
@@ -134,6 +141,11 @@ func (q *Poll) request(c *wire.Coder) {
 	c.Bytes(&q.Prefix)
 	if hasID {
 		wire.Number(c, &q.ID)
+	}
+	if hasSet {
+		wire.Number(c, &q.Sender)
+		wire.Number(c, &q.SetID)
+		c.Check(isShared && q.SetID != 0)
 	}
 	if isShared {
 		wire.Number(c, &q.KnownClosed)
@@ -165,6 +177,10 @@ func codeEntry(c *wire.Coder, id *partition.EntryID) {
 
 // response codes only the partitions that have an update.
 func (q *Poll) response(c *wire.Coder) {
+	if q.SetID != 0 {
+		c.Flags(&q.SetUnknown)
+	}
+
 	wire.Number(c, &q.Closed)
 	updated := make([]int, 0, len(q.Parts))
 	for i := range q.Parts {

@@ -44,6 +44,30 @@ func TestSharedPollKeepsItsFormat(t *testing.T) {
 	}
 }
 
+func TestPollWithSetIDKeepsItsFormat(t *testing.T) {
+	var messages []string
+	for _, prefixes := range []Prefixes{{[]byte("ab")}, nil} {
+		sent := &Poll{Version: 41, Prefix: []byte("a"), Prefixes: prefixes, Sender: 3, SetID: 9, KnownClosed: 7, Parts: []Part{{}}}
+		request := join(EncodeRequest(sent))
+		got, err := DecodeRequest(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		sent.SetUnknown = prefixes == nil
+		response := join(EncodeResponse(sent, nil))
+		if err := DecodeResponse(got, response); err != nil || fmt.Sprint(got) != fmt.Sprint(sent) {
+			t.Errorf("%+v comes back as %+v, %v", sent, got, err)
+		}
+		messages = append(messages, fmt.Sprintf("%x %x", request, response))
+	}
+
+	const want = "[700c2900010000016103090701026162 00000000 700c2900010000016103090700 00010000]"
+	if got := fmt.Sprint(messages); got != want {
+		t.Errorf("got the messages %s, want %s", got, want)
+	}
+}
+
 func TestPrefixesMatchAsEachWouldAlone(t *testing.T) {
 	var set Prefixes
 	for _, prefix := range []string{"ka", "ka", "kab", "kc/", "kd\xff"} {

@@ -1,0 +1,98 @@
+package router
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
+)
+
+// keepResponse has another watcher of a prefix fetch the change 11, from the position of s.
+func (s *subscription) keepResponse(prefix string, limit int) {
+	p := s.poller
+	leader := &subscription{changefeed: &changefeed{prefix: []byte(prefix)}, poller: p, at: s.at}
+	q := p.newPoll(s.at, []*subscription{leader})
+	q.sentAt = time.Now()
+	p.recent.add(q)
+
+	q.req.Closed = 2
+	q.req.Parts[0].MoveTo(partition.EntryID{Term: 1, Seq: 11})
+	q.req.Parts[0].Changes = []rpc.Change{{Listed: partition.Listed{Key: []byte(prefix + "ey")}, Seq: 11}}
+	q.readResponse(nil, 1)
+	p.recent.keep(q, limit)
+}
+
+func TestSubscriptionTakesRecentResponseOnlyIfItFits(t *testing.T) {
+	const taken, notTaken = "[11] cursor 11 closed 2 live", "[] cursor 10 closed 1 behind"
+	for name, c := range map[string]struct {
+		prefix        string
+		age           time.Duration
+		clientHasRead bool
+		want          string
+	}{
+		"same prefix":     {prefix: "k", want: taken},
+		"longer prefix":   {prefix: "ke", want: taken},
+		"shorter prefix":  {prefix: "", want: notTaken},
+		"too old":         {prefix: "k", age: maxResponseAge + 1, want: notTaken},
+		"client has read": {prefix: "k", age: 1, clientHasRead: true, want: notTaken},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := subscriptionAt(afterEntry(1, 10))
+				s.changefeed.prefix = []byte(c.prefix)
+				s.changefeed.shared = s.poller.feed
+				s.keepResponse("k", maxRecentBytes)
+
+				time.Sleep(c.age)
+				s.changefeed.markSent(delivery{closed: 1}, c.clientHasRead)
+				s.fallBehind()
+
+				s.expect(t, c.want)
+			})
+		})
+	}
+}
+
+// Its successor starts at the same position, and would deliver the events again.
+func TestReplacedSubscriptionTakesNoRecentResponse(t *testing.T) {
+	s := subscriptionAt(afterEntry(1, 10))
+	cf := s.changefeed
+	cf.prefix = []byte("k")
+	cf.subscriptions = []*subscription{s}
+	s.keepResponse("k", maxRecentBytes)
+
+	feed := s.poller.feed
+	feed.changefeeds = map[*changefeed]struct{}{cf: {}}
+	feed.pollers = []*poller{{feed: feed, partitions: s.poller.partitions}}
+	feed.resubscribe(feed.pollers)
+	s.fallBehind()
+
+	s.expect(t, "[] cursor 10 closed 1 behind")
+}
+
+func TestRecentResponsesAreLimitedInBytesAndAge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 10_000
+		s := subscriptionAt(nil)
+		recent := &s.poller.recent
+		fetch := func() {
+			s.at = afterEntry(1, 10)
+			s.keepResponse("k", limit)
+		}
+
+		for range 1000 {
+			fetch()
+		}
+		if n := len(recent.byStart); n == 0 || n > limit/partBytes {
+			t.Errorf("%d responses are kept in %d bytes", n, limit)
+		}
+
+		time.Sleep(2 * maxResponseAge)
+		fetch()
+		if n := len(recent.byStart); n != 1 {
+			t.Errorf("%d responses are kept after a pause, want the new one", n)
+		}
+	})
+}
