@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -124,6 +125,9 @@ func (f *changefeed) run(ctx context.Context) error {
 		select {
 		case <-f.woken:
 			err = f.flush(false)
+			// One that follows recent responses never blocks. A hundred of them, each with a full time slice, would delay
+			// the node's writes and heartbeats, and drift far apart.
+			runtime.Gosched()
 		case <-checkpoint.C:
 			err = f.cutOffErr()
 			if err == nil {
