@@ -27,12 +27,16 @@ type ward struct {
 }
 
 // runWard runs f twice: the sick node is the Raft leader, or it is not.
-func runWard(t *testing.T, f func(c *cluster, w ward)) {
+func runWard(t *testing.T, f func(c *cluster, w ward)) { runWardComparing(t, 0, f) }
+
+// runWardComparing is runWard with a Config.CompareEvery.
+func runWardComparing(t *testing.T, every time.Duration, f func(c *cluster, w ward)) {
 	for _, leads := range []bool{true, false} {
 		t.Run(fmt.Sprint("leader=", leads), func(t *testing.T) {
 			dir := memoryDir(t)
 			runSim(t, func(c *cluster) {
 				names := []string{"a", "b", "c"}
+				c.compareEvery = every
 				m := startMachines(c, dir, names...)
 				m.gather(names...)
 				time.Sleep(longRunning)
@@ -159,7 +163,8 @@ func TestHungWritesCostOneFailover(t *testing.T) {
 }
 
 func TestHungReadsCostOneFailoverAndEndTheNode(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	const never = time.Hour // a comparison would bring all keys into the cache, and no read would reach the disk
+	runWardComparing(t, never, func(c *cluster, w ward) {
 		large := strings.Repeat("v", 20<<10) // so that each lies in a block of its own
 		keys := numbered("k", 160)
 		c.putAll(w.sick, keys, large)
