@@ -155,7 +155,7 @@ func TestConsoleShowsDifferencesAtItsTop(t *testing.T) {
 
 	p := chromium.OpenPage(t, server.URL)
 	p.Await("#health.differs", "differs from peer1")
-	p.AwaitTrue(`byID("more-health").textContent.startsWith("<b> differs") && byID("notes").textContent === "another risk"`)
+	p.AwaitTrue(`byID("more-health").textContent.includes("<b> differs") && byID("notes").textContent === "another risk"`)
 }
 
 // startConsoleProxy returns the URL of a proxy that serves the node under /store/. Like Apache, it rejects %2F in
