@@ -108,10 +108,11 @@ class Batch {
 		const part = [...this.#part.values()]
 		const body = bytesOf(part.map(({ line }) => line).join(""))
 		const headers = { "Content-Type": ndjson }
+		const keys = [...this.#part.keys()]
 		const isSafeToRepeat = part.every(({ operation }) => operation.op === "get")
 		const operations = isSafeToRepeat ? part.map(({ operation }) => operation) : undefined
 
-		const batch = await this.#nodes.ask({ method: "POST", path: "/db", headers, body, operations, stream: true, signal: this.#signal })
+		const batch = await this.#nodes.ask({ method: "POST", path: "/db", headers, body, keys, operations, stream: true, signal: this.#signal })
 		this.#started = true
 
 		const lines = []

@@ -10,18 +10,25 @@ const maxActive = 256 // requests that are not stalled; more would make a near n
 const maxPerKey = 192 // The rest is left for other keys.
 const maxRequests = 2048 // with the stalled ones; a node takes up to 4,096 connections
 const stalledAfter = 1 // seconds
+const smallBatchKeys = 32
+const batchPath = "/db"
 
 /**
  * Makes calls wait for their turn. Otherwise Promise.all of ten thousand would open as many connections.
  *
  * A call queues for its keys first, so that the backlog of a hot key holds up no call on another one. A stalled request no longer
- * counts as active: it may be at a frozen node, perhaps behind a balancer, while the next one would succeed.
+ * counts as active: it may be at a frozen node, perhaps behind a balancer, while the next one would succeed. It keeps the places of
+ * its keys, or else one locked key would fill all others.
+ *
+ * Batches, listings and counts also share the places of one key, so that an import leaves room for single calls.
  */
 class Queue {
 	/** @type {Map<string, Semaphore>} */
 	#ofKeys = new Map() // only those that are held
 	#active = new Semaphore(maxActive)
 	#all = new Semaphore(maxRequests)
+	/** @type {Map<Request, Set<Semaphore>>} */
+	#held = new Map()
 
 	/**
 	 * Calls send when it is the request's turn, or throws if the timeout is over before that.
@@ -33,50 +40,74 @@ class Queue {
 	async run(request, timeout, send) {
 		const begun = now()
 		const until = begun + timeout
-		/** @type {Semaphore[]} */
-		const held = []
-		let isActive = false
-		const stopCounting = () => {
-			if (isActive) this.#active.release()
-			isActive = false
-		}
+		/** @type {Set<Semaphore>} */
+		const held = new Set()
+		this.#held.set(request, held)
 
 		let timer
 		try {
-			for (const path of pathsOf(request)) {
-				const ofKey = this.#ofKey(path)
+			for (const name of namesOf(request)) {
+				const ofKey = this.#ofKey(name)
 				if (!ofKey.tryAcquire() && !(await ofKey.wait(until, request.signal))) throw timedOutInQueue(request)
-				held.push(ofKey)
+				held.add(ofKey)
 			}
 
 			// A far node needs more requests at once. So this limit may take only the first quarter of a call's time.
-			isActive = this.#active.tryAcquire() || (await this.#active.wait(begun + timeout / 4, request.signal))
+			if (this.#active.tryAcquire() || (await this.#active.wait(begun + timeout / 4, request.signal))) held.add(this.#active)
 			if (!this.#all.tryAcquire() && !(await this.#all.wait(until, request.signal))) throw timedOutInQueue(request)
-			held.push(this.#all)
+			held.add(this.#all)
 
-			timer = after(stalledAfter, stopCounting)
+			timer = after(stalledAfter, () => this.#noteStall(request, held))
 			return await send()
 		} finally {
 			clearTimeout(timer)
-			stopCounting()
-			for (const semaphore of held) semaphore.release()
+			this.release(request)
 		}
 	}
 
-	/** @param {string} path */
-	#ofKey(path) {
-		const semaphore = this.#ofKeys.get(path) ?? new Semaphore(maxPerKey, () => this.#ofKeys.delete(path))
-		this.#ofKeys.set(path, semaphore)
+	/**
+	 * Stops counting a request towards any limit.
+	 * @param {Request} request
+	 */
+	release(request) {
+		const held = this.#held.get(request)
+		this.#held.delete(request)
+		held?.forEach(semaphore => semaphore.release())
+		held?.clear()
+	}
+
+	/**
+	 * A small batch that stalls waits for a key or a node, so the next batch may pass. A large one may just be that much work.
+	 * @param {Request} request
+	 * @param {Set<Semaphore>} held
+	 */
+	#noteStall(request, held) {
+		const ofBatches = this.#ofKeys.get(batchPath)
+		if (ofBatches && isSmallBatch(request) && held.delete(ofBatches)) ofBatches.release()
+		if (held.delete(this.#active)) this.#active.release()
+	}
+
+	/** @param {string} name */
+	#ofKey(name) {
+		const semaphore = this.#ofKeys.get(name) ?? new Semaphore(maxPerKey, () => this.#ofKeys.delete(name))
+		this.#ofKeys.set(name, semaphore)
 		return semaphore
 	}
 }
 
+/** @param {Request} request */
+const isSmallBatch = ({ path, keys }) => path === batchPath && keys !== undefined && keys.length <= smallBatchKeys
+
 /**
- * Returns the paths of a request's keys, in an order without deadlocks.
+ * Returns the names under which a request queues for its keys, in an order without deadlocks.
  * @param {Request} request
  */
-function pathsOf({ path, deletes, operations = [] }) {
-	if (path === atomicPath) return new Set(operations.map(({ key }) => `/db/${key}`).sort())
+function namesOf(request) {
+	const { path, deletes, keys = [] } = request
+	if (path === atomicPath) return new Set(keys.map(key => `/db/${key}`).sort())
+	// A batch has names of its own, since it would otherwise hold up the single calls of all its keys while it waits for one.
+	if (isSmallBatch(request)) return new Set([...keys.map(key => `batch ${key}`).sort(), batchPath])
+
 	const query = path.indexOf("?")
 	return [deletes ?? (query < 0 ? path : path.slice(0, query))]
 }

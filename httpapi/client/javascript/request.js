@@ -20,15 +20,15 @@ const getReady = { method: "GET", path: "/readyz" }
  * @typedef {{
  *     method: string, path: string, headers?: {[name: string]: string}, body?: Uint8Array,
  *     wait?: number, idempotent?: boolean, stream?: boolean, timeout?: number, signal?: AbortSignal,
- *     deletes?: string, operations?: Operation[], idempotencyKey?: string, cluster?: string, needsUpgrade?: boolean,
- *     onWait?: (error: TableError) => void,
+ *     deletes?: string, keys?: string[], operations?: Operation[], idempotencyKey?: string, cluster?: string,
+ *     needsUpgrade?: boolean, onWait?: (error: TableError) => void,
  * }} Request
  * method is a method of HTTP, or the operation of a batch. wait is how long the node may wait before it
  * answers. idempotent marks a renewal that may be sent twice. With stream, the caller reads the
- * answer line by line. deletes is the path of the key, for a batch of one delete. operations are those of a body
- * whose lines succeed or fail together. cluster is the only one that knows the idempotencyKey. needsUpgrade says
- * that the cluster's feature level is too low, so an older node's 503 will last. With onWait, retries outlast a lost
- * quorum.
+ * answer line by line. deletes is the path of the key, for a batch of one delete. keys are those of any other batch or
+ * transaction. operations are those of a body whose lines succeed or fail together. cluster is the only one that knows
+ * the idempotencyKey. needsUpgrade says that the cluster's feature level is too low, so an older node's 503 will last.
+ * With onWait, retries outlast a lost quorum.
  */
 
 /** @param {Request} request */
@@ -59,7 +59,8 @@ const isUrgent = ({ idempotent, headers }) => idempotent === true && headers?.["
  */
 function linesRequest(path, operations, signal) {
 	const body = bytesOf(operations.map(lineOf).join(""))
-	return { method: "POST", path, headers: { "Content-Type": ndjson }, body, operations, signal }
+	const keys = operations.map(({ key }) => key)
+	return { method: "POST", path, headers: { "Content-Type": ndjson }, body, keys, operations, signal }
 }
 
 /** The outcome of one attempt. */

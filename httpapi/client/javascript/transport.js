@@ -79,19 +79,21 @@ class Watchdog {
 	#control
 	#mayLeave
 	#isWatch
+	#onStuck
 
 	/**
 	 * @param {Balancer} balancer
 	 * @param {Endpoint} endpoint
 	 * @param {Control} control
-	 * @param {{mayLeave: boolean, isWatch: boolean}} attempt
+	 * @param {{mayLeave: boolean, isWatch: boolean, onStuck: () => void}} attempt onStuck is called while it has to stay at a silent node
 	 */
-	constructor(balancer, endpoint, control, { mayLeave, isWatch }) {
+	constructor(balancer, endpoint, control, { mayLeave, isWatch, onStuck }) {
 		this.#balancer = balancer
 		this.#endpoint = endpoint
 		this.#control = control
 		this.#mayLeave = mayLeave
 		this.#isWatch = isWatch
+		this.#onStuck = onStuck
 	}
 
 	/**
@@ -108,7 +110,10 @@ class Watchdog {
 			return left > step ? after(step, check) : after(Math.max(0, left), () => this.#fire(`timed out after ${seconds.toFixed(1)} s`))
 		}
 		const check = () => {
-			if (this.#mayLeave && this.#balancer.shouldLeave(this.#endpoint)) return this.#fire("the node is silent")
+			if (this.#balancer.shouldLeave(this.#endpoint)) {
+				if (this.#mayLeave) return this.#fire("the node is silent")
+				this.#onStuck()
+			}
 			if (this.#isWatch && this.#balancer.shouldMoveWatch(this.#endpoint)) return this.#fire("the node is sick")
 			this.#balancer.probeFor(this.#endpoint, this.#control.signal)
 			timer = schedule(probeAfter / 2)

@@ -225,6 +225,24 @@ test("queues the calls of a hot key, but no others", patience, async t => {
 	await Promise.all(puts)
 })
 
+test("lets no writes at a silent node hold up the calls behind them", patience, async t => {
+	const large = Array.from({ length: 100 }, (_, i) => ({ op: "put", key: `k${i}`, value: "v" }))
+	const writes = { put: table => table.put("hot", "v"), batch: async table => (await table.batch(large))[0] }
+
+	for (const [name, write] of Object.entries(writes)) {
+		const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+		const table = new Table([first.address, second.address], never)
+		await table.get("k")
+		let stuck = 0
+		first.serve = ({ method }) => (stuck += method === "POST")
+
+		const calls = Array.from({ length: 200 }, () => write(table).catch(() => {}))
+
+		assert.deepEqual(await Promise.all(calls.slice(192)), Array(8).fill(2), name)
+		assert.equal(stuck, 192, name)
+	}
+})
+
 // Node warns of a leak from the eleventh on.
 test("puts one listener on a signal that many calls share", patience, async t => {
 	const node = await startNode(t, 1)

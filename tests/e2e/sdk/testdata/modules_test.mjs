@@ -32,7 +32,8 @@ test("stays spread over the near nodes through a rolling restart", async t => {
 	assert.deepEqual(await nodesAfterCalls(63), before)
 })
 
-test("lets calls pass stalled requests up to a limit, and ends the others on time", async t => {
+/** Replaces the timers, and returns a function that fires those up to some seconds. */
+function fakeTimers(t) {
 	const timers = new Set()
 	const real = { setTimeout, clearTimeout }
 	t.after(() => Object.assign(globalThis, real))
@@ -42,12 +43,17 @@ test("lets calls pass stalled requests up to a limit, and ends the others on tim
 		timers.add(timer)
 		return timer
 	}
-	const calls = { sent: 0, failed: 0 }
-	async function afterTimersUpTo(seconds) {
+
+	return async seconds => {
 		for (const timer of timers) if (timer.ms <= seconds * 1000 && timers.delete(timer)) timer.fire()
 		await new Promise(setImmediate)
-		return calls
 	}
+}
+
+test("lets calls pass stalled requests up to a limit, and ends the others on time", async t => {
+	const fireUpTo = fakeTimers(t)
+	const calls = { sent: 0, failed: 0 }
+	const afterTimersUpTo = seconds => fireUpTo(seconds).then(() => calls)
 
 	const queue = new Queue()
 	const hang = () => new Promise(() => calls.sent++)
@@ -59,9 +65,30 @@ test("lets calls pass stalled requests up to a limit, and ends the others on tim
 	assert.deepEqual(await afterTimersUpTo(4001), { sent: 2048, failed: 52 })
 })
 
+test("lets other calls pass the batches of a locked key, but not one import another", async t => {
+	const fireUpTo = fakeTimers(t)
+	const queue = new Queue()
+	const sent = {}
+	function start(name, count, requestOf) {
+		const hang = () => new Promise(() => (sent[name] = (sent[name] ?? 0) + 1))
+		for (let i = 0; i < count; i++) void queue.run({ method: "POST", path: "/db", ...requestOf(i) }, 4000, hang)
+	}
+
+	start("locked", 3000, i => ({ keys: ["common", "locked", `own${i}`] }))
+	await fireUpTo(0)
+	start("other", 10, i => ({ keys: [`other${i}`] }))
+	start("count", 10, () => ({ method: "GET", path: "/db?count=true" }))
+	start("single", 10, () => ({ path: "/db/common" }))
+	start("import", 500, i => ({ keys: Array.from({ length: 100 }, (_, line) => `${i}/${line}`) }))
+	for (let second = 0; second < 5; second++) await fireUpTo(1)
+
+	// The counts and the imports share 192 places.
+	assert.deepEqual(sent, { locked: 192, other: 10, count: 10, single: 10, import: 182 })
+})
+
 test("queues transactions for their keys without deadlock", async () => {
 	const queue = new Queue()
-	const transact = keys => queue.run({ method: "POST", path: "/db?atomic", operations: keys.map(key => ({ key })) }, 30, async () => {})
+	const transact = keys => queue.run({ method: "POST", path: "/db?atomic", keys }, 30, async () => {})
 
 	// The first two groups take all places of their keys, so the others get one key at a time.
 	const groups = [["a"], ["b"], ["a", "b"], ["b", "a"]]
