@@ -117,6 +117,8 @@ class Nodes {
 		// A node or a connection may hang, so others get a turn. But a large value may take long to send.
 		const isQuick = mayRepeat(request) && (request.body?.length ?? 0) < 1 << 20
 		const turn = wait + timeout / (isQuick ? 4 : 1)
+		// A write that has queued for nearly all its time would end as Unknown, so its response may come after the timeout.
+		const earliestEnd = isRead(request) ? 0 : now() + timeout / 4
 
 		for (let attempts = 1, repeated = false; ; attempts++) {
 			/** @type {Answer | undefined} */
@@ -127,8 +129,9 @@ class Nodes {
 				if (attempts > 1 || !isUrgent(request)) await this.#balancer.recheck(age(), request.signal)
 				/** @type {string} */
 				const node = answer ? this.#balancer.current : this.#balancer.pick(attempts > 1)
-				answer = request.cluster ? await this.#confirmCluster(node, request, until, repeated) : undefined
-				answer ??= await hedge.run(turn, hedged => this.#attempt(node, request, until, repeated, hedged))
+				const end = Math.max(until, earliestEnd)
+				answer = request.cluster ? await this.#confirmCluster(node, request, end, repeated) : undefined
+				answer ??= await hedge.run(turn, hedged => this.#attempt(node, request, end, repeated, hedged))
 			}
 
 			// A proxy in front of a cluster of one has no other node that could have got the write before.

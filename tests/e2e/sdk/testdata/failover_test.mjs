@@ -243,6 +243,24 @@ test("lets no writes at a silent node hold up the calls behind them", patience, 
 	}
 })
 
+test("waits for the response to a write that has left the queue at the last moment", patience, async t => {
+	const node = await startNode(t, 1)
+	const table = new Table(node.address, never)
+	const { serve } = node
+	const held = []
+	const isFull = new Promise(resolve => (node.serve = (_, response) => held.push(response) === 192 && resolve()))
+	const puts = Array.from({ length: 200 }, () => table.put("hot", "v").catch(error => error.name))
+	await isFull
+
+	const late = performance.now() + never.timeout * 1000
+	Object.defineProperty(performance, "now", { value: () => late, configurable: true })
+	t.after(() => delete performance.now)
+	node.serve = (request, response) => setTimeout(serve, 300, request, response)
+	held.forEach(response => response.end())
+
+	assert.deepEqual(await Promise.all(puts), Array(200).fill(1))
+})
+
 // Node warns of a leak from the eleventh on.
 test("puts one listener on a signal that many calls share", patience, async t => {
 	const node = await startNode(t, 1)
