@@ -157,6 +157,7 @@ class Endpoint {
 class Balancer {
 	hasConnected = false
 	sinceKeyRefused = () => Infinity // seconds since the nodes were too old for Nodes.askOnce
+	#given
 	#urls // in the order of failover: as given, until the table has spread
 	#preferred // in an order that each table draws for itself
 	/** @type {number | undefined} */
@@ -168,6 +169,7 @@ class Balancer {
 	 * @param {Transport} transport
 	 */
 	constructor(urls, transport) {
+		this.#given = urls
 		this.#urls = urls
 		this.#preferred = shuffled(urls)
 		this.size = urls.length
@@ -290,8 +292,7 @@ class Balancer {
 	}
 
 	/**
-	 * Puts the nearest nodes first, in the order that this table prefers, and moves to the first. If all tables failed over in
-	 * one order, a rolling restart would sweep them onto one node.
+	 * Sorts the nodes by distance, and moves to the first. Those that have not responded in time come last, in the given order.
 	 * @param {string} cluster
 	 * @param {number} elapsed the time of the call that does this, which is at least one round trip
 	 * @param {AbortSignal} [signal]
@@ -303,12 +304,25 @@ class Balancer {
 		const until = now() + Math.min(9 * elapsed + spreadSlack, spreadTimeout)
 		const roundTrips = await Promise.all(this.#preferred.map(node => this.endpoints[node].roundTrip(cluster, until, signal)))
 
-		const limit = 2 * Math.min(...roundTrips) + 0.002
-		const near = this.#preferred.filter((_, i) => roundTrips[i] < limit)
-		const others = this.#preferred.filter(node => !near.includes(node))
-		this.#urls = [...near, ...others]
-		if (near.length > 0 && this.current === before) this.current = near[0]
+		const measured = byDistance(this.#preferred.map((node, i) => ({ node, seconds: roundTrips[i] })))
+		this.#urls = [...measured, ...this.#given.filter(node => !measured.includes(node))]
+		if (measured.length > 0 && this.current === before) this.current = measured[0]
 	}
+}
+
+/**
+ * Returns the nodes that have a round trip, nearest first. Those that are about as near keep their order, which each table draws for
+ * itself. If all tables failed over in one order, a rolling restart would sweep them onto one node.
+ * @param {{node: string, seconds: number}[]} roundTrips
+ * @returns {string[]}
+ */
+function byDistance(roundTrips) {
+	const limit = 2 * Math.min(...roundTrips.map(({ seconds }) => seconds)) + 0.002
+	if (limit === Infinity) return []
+
+	const near = roundTrips.filter(({ seconds }) => seconds < limit)
+	const farther = roundTrips.filter(({ seconds }) => seconds >= limit)
+	return [...near.map(({ node }) => node), ...byDistance(farther)]
 }
 
 /** @param {string[]} urls */

@@ -86,6 +86,21 @@ def _is_silence(error: Exception) -> bool:
     return isinstance(error, socket.timeout) or getattr(error, "errno", None) in unreachable
 
 
+def _by_distance(round_trips: Mapping[str, float]) -> list[str]:
+    """Returns the nodes, nearest first.
+
+    Those that are about as near keep their order, which each process draws for itself. If all processes
+    failed over in one order, a rolling restart would sweep them onto one node.
+    """
+    if not round_trips:
+        return []
+
+    limit = 2 * min(round_trips.values()) + 0.002
+    near = [node for node, seconds in round_trips.items() if seconds < limit]
+    farther = {node: seconds for node, seconds in round_trips.items() if seconds >= limit}
+    return near + _by_distance(farther)
+
+
 class _Balancer:
     """Picks the node for each attempt. It keeps to one for as long as that one is well.
 
@@ -219,18 +234,17 @@ class _Balancer:
         return self._calls > _SPREAD_CALLS and time.monotonic() > self._spread_at and cluster not in ("", "*")
 
     async def spread(self, cluster: str) -> None:
-        """Puts the nearest nodes first, in the order that this process prefers, and moves to the first.
+        """Sorts the nodes by distance, and moves to the first.
 
-        If all processes failed over in one order, a rolling restart would sweep them onto one node.
+        Those that have not responded in time come last, in the given order.
         """
         self._spread_at = math.inf
         before = self.current
         round_trips = await self._round_trips(cluster)
 
-        limit = 2 * min(round_trips.values(), default=0) + 0.002
-        near = [node for node, seconds in round_trips.items() if seconds < limit]
-        self._addresses = sorted(self._preferred, key=lambda node: node not in near)
-        if near and self.current == before:
+        measured = _by_distance({node: round_trips[node] for node in self._preferred if node in round_trips})
+        self._addresses = measured + [node for node in self.endpoints if node not in round_trips]
+        if measured and self.current == before:
             self.current = self._addresses[0]
 
         for endpoint in self.endpoints.values():

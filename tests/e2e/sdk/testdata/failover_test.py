@@ -270,6 +270,25 @@ class FailoverTest(unittest.TestCase):
         self.assertLess(max(shares.values()), 400, shares)
         self.assertEqual(nodes_after_calls(at=time.monotonic() + 61), before)
 
+    def test_fails_over_by_distance_and_spreads_over_nodes_that_are_equally_far(self) -> None:
+        round_trips = {"far": 0.08, "b": 0.015, "c": 0.016, "home": 0.001}
+        addresses = ["beyond", *round_trips, "last"]
+        orders = set()
+
+        for _ in range(100):
+            balancer = dht._Balancer(addresses, self.table._core._nodes.network)
+            balancer.is_due_to_spread("c")  # It draws its order.
+            with mock.patch("dht._Balancer._round_trips", return_value=round_trips):
+                dht._waiting._run(balancer.spread("c"))
+
+            order = []
+            for _ in addresses:
+                order.append(balancer.pick(is_retry=True))
+                balancer.leave(order[-1])
+            orders.add(" ".join(order))
+
+        self.assertEqual(orders, {"home b c far beyond last", "home c b far beyond last"})
+
     def test_watch_says_once_per_outage_that_it_waits(self) -> None:
         lost = '{"status": 503, "code": "nodes_missing", "detail": "no quorum"}\n'
         synced = '{"event": "synced", "id": "1"}\n'

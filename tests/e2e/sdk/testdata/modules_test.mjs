@@ -32,6 +32,26 @@ test("stays spread over the near nodes through a rolling restart", async t => {
 	assert.deepEqual(await nodesAfterCalls(63), before)
 })
 
+test("fails over by distance, and spreads over the nodes that are equally far", async () => {
+	const roundTrips = { beyond: Infinity, far: 0.08, b: 0.015, c: 0.016, home: 0.001, last: Infinity }
+	const orders = new Set()
+
+	for (let table = 0; table < 100; table++) {
+		const balancer = new Balancer(Object.keys(roundTrips))
+		for (const endpoint of Object.values(balancer.endpoints)) endpoint.roundTrip = () => roundTrips[endpoint.node]
+		await balancer.spread("c", 0)
+
+		const order = Object.keys(roundTrips).map(() => {
+			const node = balancer.pick(true)
+			balancer.leave(node)
+			return node
+		})
+		orders.add(order.join(" "))
+	}
+
+	assert.deepEqual(orders, new Set(["home b c far beyond last", "home c b far beyond last"]))
+})
+
 /** Replaces the timers, and returns a function that fires those up to some seconds. */
 function fakeTimers(t) {
 	const timers = new Set()
