@@ -242,6 +242,42 @@ class Nodes {
 	}
 
 	/**
+	 * Sends a renewal without a version so that it can be retried. The oldest releases ignore an idempotency key instead of
+	 * refusing it, so only their level tells. If reading that uses up the timeout, the renewal gets one short attempt.
+	 * @param {Request} request
+	 * @param {string} key
+	 */
+	async askToRenew(request, key) {
+		const { timeout = this.timeout, signal } = request
+		const level = this.#knownLevel ?? (await this.#levelWithin(timeout, key, signal))
+		if (!level) return this.ask({ ...request, timeout: timeout / 4 })
+		return hasIdempotency(level) ? this.askOnce(request, newIdempotencyKey()) : this.ask(request)
+	}
+
+	/**
+	 * Returns the feature level, or undefined if the time is over first. Other calls may still wait for the same lookup.
+	 * @param {number} seconds
+	 * @param {string} key
+	 * @param {AbortSignal} [signal]
+	 */
+	async #levelWithin(seconds, key, signal) {
+		signal?.throwIfAborted()
+		const control = new Control()
+		control.follow(signal)
+		const timer = afterRunning(Math.max(seconds, 0.1), () => control.abort())
+
+		try {
+			return await this.level(key, control.signal)
+		} catch (error) {
+			if (signal?.aborted || !control.isAborted) throw error
+			return undefined
+		} finally {
+			clearInterval(timer)
+			control.abort()
+		}
+	}
+
+	/**
 	 * Sends a write with an idempotency key, so that it can be retried, if the cluster honours those. Older releases
 	 * ignore it, and would apply the write twice. A write that waits cannot have one. A request that has the caller's
 	 * idempotency key is never sent without it.

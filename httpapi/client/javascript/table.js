@@ -164,9 +164,8 @@ export class Table {
 		const headers = { "If-Match": version ?? "*", "DHT-TTL": ttl === "none" ? ttl : String(secondsOf(ttl, "ttl")) }
 		const request = { method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, timeout, signal }
 
-		// The oldest releases ignore an idempotency key instead of refusing it, so only their level tells.
-		const isRetried = request.idempotent || (this.#retryAllWrites && hasIdempotency(await this.#nodes.level(key, signal)))
-		if (isRetried && !this.#nodes.isOfLock) await this.#nodes.askOnce(request, newIdempotencyKey())
+		if (request.idempotent && !this.#nodes.isOfLock) await this.#nodes.askOnce(request, newIdempotencyKey())
+		else if (this.#retryAllWrites) await this.#nodes.askToRenew(request, key)
 		else await this.#nodes.ask(request)
 	}
 

@@ -164,6 +164,24 @@ class _Nodes:
         self.balancer.key_refused = refused  # Nothing else was wrong with the request.
         return answer
 
+    async def ask_to_renew(self, request: _Request) -> _Answer:
+        """Sends a renewal without a version so that it can be retried.
+
+        The oldest releases ignore an idempotency key instead of refusing it, so only their level tells. If
+        reading that uses up the timeout, the renewal gets one short attempt.
+        """
+        timeout = request.timeout or self.timeout
+        until = time.monotonic() + timeout
+        level = await self.level(timeout)
+        if level.has_idempotency():
+            return await self.ask_once(request, _new_idempotency_key())
+
+        if level.failure and time.monotonic() >= until:
+            if not self._cluster:  # The renewal would only look for it again.
+                raise level.failure.error(request)
+            request = request._replace(timeout=timeout / 4)
+        return await self.ask(request)
+
     async def ask_idempotent(self, request: _Request) -> _Answer:
         """Sends a write with an idempotency key, so that it can be retried, if the cluster honours those.
 
@@ -206,29 +224,32 @@ class _Nodes:
             raise TableError(f"an idempotency key {_NEEDS_UPGRADE}", code="unsupported")
         return level
 
-    async def level(self) -> _Level:
-        """Returns the feature level of the cluster. It asks each node at most once."""
+    async def level(self, timeout: float = math.inf) -> _Level:
+        """Returns the feature level of the cluster. It asks each node at most once, while there is time."""
         known = self._known_level()
         if known:
             return known
-        return await self.network.in_slot(_GET_RING, self._read_level)
+        return await self.network.in_slot(_GET_RING, self._read_level, timeout)
 
     def _known_level(self) -> Optional[_Level]:
         level, age = self._levels.get(self._cluster, (None, None))
         # A level never falls, but it rises with an upgrade.
         return level if level and age and (level.has_idempotency() or age.elapsed() < _LEVEL_TTL) else None
 
-    async def _read_level(self) -> _Level:
+    async def _read_level(self, timeout: float) -> _Level:
         answer = None if self._cluster else await self._find_cluster()
         if answer:
             return _Level(failure=answer)
 
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
+        until = time.monotonic() + max(timeout, 0.1)
+        get_ring = _GET_RING._replace(timeout=min(timeout, self.timeout))  # It limits a first dial, too.
         for node in self.balancer.in_order():
-            if self._known_level():
+            left = until - time.monotonic()
+            if self._known_level() or left <= 0:
                 break
 
-            answer = await self._attempt(node, _GET_RING, min(self.timeout, 5))
+            answer = await self._attempt(node, get_ring, min(self.timeout, 5, left))
             if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
                 level = answer.level()
                 if self._cluster == "*" and level.cluster:

@@ -401,13 +401,12 @@ class AsyncTable:
         request = _Request("PATCH", _path(key), headers, timeout=_wait("timeout", timeout),
                            idempotent=version is not None)
 
-        # The oldest releases ignore an idempotency key instead of refusing it, so only their level tells.
-        is_retried = request.idempotent
-        if self._retry_all_writes and not is_retried:
-            is_retried = (await self._nodes.level()).has_idempotency()
-
-        if is_retried and not self._nodes.is_of_lock:
+        if self._nodes.is_of_lock:
+            await self._nodes.ask(request)
+        elif request.idempotent:
             await self._nodes.ask_once(request, _new_idempotency_key())
+        elif self._retry_all_writes:
+            await self._nodes.ask_to_renew(request)
         else:
             await self._nodes.ask(request)
 

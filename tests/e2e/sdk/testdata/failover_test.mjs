@@ -66,6 +66,18 @@ test("joins no lookup that an earlier call has given up", patience, async t => {
 	}
 })
 
+test("reads the level for a renewal within its timeout", patience, async t => {
+	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+	const table = new Table([first.address, second.address], { ...never, retryAllWrites: true })
+	await table.get("k")
+	let rings = 0
+	first.serve = second.serve = ({ url }) => (rings += url === "/dht/ring")
+
+	await assert.rejects(table.renew("k", 60, { timeout: 0.5 }), { message: /^PATCH .* timed out/ })
+
+	assert.ok(rings <= 1, `${rings} nodes were asked for the level`)
+})
+
 test("takes a busy event loop for no silence", patience, async t => {
 	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
 	const { serve } = first
