@@ -57,21 +57,11 @@ func hasSameCertificates(a, b *tls.Config) bool {
 	return a.RootCAs.Equal(b.RootCAs) && slices.EqualFunc(a.Certificates, b.Certificates, isSameChain)
 }
 
-// readPEM reads the file that an environment variable names. It removes byte-order marks, because encoding/pem
-// would silently skip the block after one.
+// readPEM reads the file that an environment variable names.
 func readPEM(variable string) ([]byte, error) {
-	file, err := os.Open(getenv(variable))
+	text, err := lines.ReadTextFile(getenv(variable))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", variable, err)
 	}
-	defer file.Close()
-
-	text, err := lines.ReadAll(file)
-	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
-		err = errors.New("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %s: %w", variable, file.Name(), err)
-	}
-	return bytes.ReplaceAll(text, []byte(byteOrderMark), nil), nil
+	return text, nil
 }

@@ -3,7 +3,6 @@ package data
 import (
 	"bytes"
 	"fmt"
-	"os"
 	"strings"
 
 	"pipelinedht/httpapi/client"
@@ -27,13 +26,7 @@ func (b *backup) loadToken(c *client.Client) error {
 		return nil
 	}
 
-	file, err := os.Open(name)
-	if err != nil {
-		return fmt.Errorf("DHT_TOKEN_FILE: %w", err)
-	}
-	defer file.Close()
-
-	token, err := lines.ReadAll(file)
+	token, err := lines.ReadTextFile(name)
 	if err != nil {
 		return fmt.Errorf("DHT_TOKEN_FILE: %w", err)
 	}

@@ -99,8 +99,13 @@ func TestServiceOutlivesRotationOfItsCredentials(t *testing.T) {
 func TestBackupRefusesUnusableTokenFile(t *testing.T) {
 	t.Chdir(t.TempDir())
 	harness.Must(t, os.WriteFile("tokens", []byte("backup sha256:00 read:\n"), 0o600))
+	harness.Must(t, os.WriteFile("wide", []byte("\xff\xfet\x00\r\x00\n\x00"), 0o600))
 
-	for name, want := range map[string]string{"missing": "DHT_TOKEN_FILE: there is no file", "tokens": "must hold one token"} {
+	for name, want := range map[string]string{
+		"missing": "DHT_TOKEN_FILE: there is no file",
+		"tokens":  "must hold one token",
+		"wide":    "DHT_TOKEN_FILE: wide: it is UTF-16",
+	} {
 		got := dht.Run(t, "", []string{"DHT_TOKEN_FILE=" + name}, "backup", "repository/", "--addr", harness.DeadAddress(t))
 		expectMessages(t, got, cli.ExitError, want)
 	}

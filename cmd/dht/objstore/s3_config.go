@@ -14,6 +14,8 @@ import (
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"gopkg.in/ini.v1"
+
+	"pipelinedht/httpapi/record/lines"
 )
 
 // s3Config says how to reach S3.
@@ -150,6 +152,9 @@ func readAWSFile(getenv func(string) string, variable, base string) (*ini.File, 
 	}
 	if _, ok := errors.AsType[*fs.PathError](err); ok || err == nil {
 		return file, err
+	}
+	if _, err := lines.ReadTextFile(name); errors.Is(err, lines.ErrUTF16) {
+		return nil, err
 	}
 	return nil, fmt.Errorf("%s has a line that is neither [SECTION] nor NAME = VALUE", name)
 }

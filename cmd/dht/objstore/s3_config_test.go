@@ -166,3 +166,13 @@ func TestSystemWithoutCAsGetsBuiltInOnes(t *testing.T) {
 		t.Errorf("got no CAs: %v", err)
 	}
 }
+
+func TestAWSFilesInUTF16AreRefusedWithThatCause(t *testing.T) {
+	name := writeFile(t, "\xff\xfe[\x00a\x00]\x00\r\x00\n\x00")
+
+	_, profileErr := readProfile(func(string) string { return name })
+	_, rootsErr := loadRoots(name, nil)
+
+	expectMessage(t, profileErr, "it is UTF-16")
+	expectMessage(t, rootsErr, "it is UTF-16")
+}

@@ -7,10 +7,11 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"time"
 
 	"golang.org/x/crypto/x509roots/fallback/bundle"
+
+	"pipelinedht/httpapi/record/lines"
 )
 
 // stallTimeout ends a request that makes no progress. One that is merely slow may take any time.
@@ -43,7 +44,7 @@ func newTransport(cfg s3Config) (*http.Transport, error) {
 func loadRoots(file string, systemPool func() (*x509.CertPool, error)) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if file != "" {
-		text, err := os.ReadFile(file)
+		text, err := lines.ReadTextFile(file)
 		if err != nil {
 			return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
 		}

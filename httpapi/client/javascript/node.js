@@ -238,7 +238,10 @@ class SecureAgent extends https.Agent {
 function fileOf(variable) {
 	const name = process.env[variable]?.trim()
 	try {
-		return name ? readFileSync(name) : undefined
+		const text = name ? readFileSync(name) : undefined
+		const isUTF16 = ["fffe", "feff"].includes(text?.toString("hex", 0, 2) ?? "") // as Windows PowerShell writes it
+		if (isUTF16) throw new Error("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")
+		return text
 	} catch (error) {
 		throw new Error(`${variable} names a file that cannot be read: ${/** @type {Error} */ (error).message}`)
 	}

@@ -58,8 +58,11 @@ class _Network(abc.ABC):
     def _tls_context(self) -> Optional[ssl.SSLContext]:
         # gevent may replace the class after the table was made, and an older context fails on its sockets.
         if self.tls and ssl.SSLContext not in self._contexts:
-            context = ssl.create_default_context(cafile=self._ca or None)
             certificate, key = self._client_files
+            for name in self._ca, certificate, certificate and key:
+                _refuse_utf16(name)
+
+            context = ssl.create_default_context(cafile=self._ca or None)
             if certificate:
                 context.load_cert_chain(certificate, key or None)
             self._contexts[ssl.SSLContext] = context
@@ -115,6 +118,16 @@ class _Network(abc.ABC):
     def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
         """Runs a cleanup to its end, even if the caller is cancelled again."""
         return cleanup
+
+
+def _refuse_utf16(name: str) -> None:
+    """Raises for a file such as Windows PowerShell writes, since the error of ssl would not say why."""
+    if not os.path.isfile(name):  # A pipe can be read only once.
+        return
+    with open(name, "rb") as file:
+        if file.read(2) in (b"\xff\xfe", b"\xfe\xff"):
+            reason = "it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it"
+            raise ssl.SSLError(ssl.SSL_ERROR_SSL, f"{name}: {reason}")
 
 
 def _close_all(pool: list[_Connection]) -> None:

@@ -7,7 +7,9 @@ import os
 import pickle
 import signal
 import socket
+import ssl
 import sys
+import tempfile
 import threading
 import time
 import unittest
@@ -63,6 +65,13 @@ class TableTest(unittest.TestCase):
         self.assertEqual(repr(secure), "Table('https://localhost:1')")
         error = pickle.loads(pickle.dumps(dht.Unknown("why", 504)))
         self.assertEqual((type(error), str(error), error.status), (dht.Unknown, "why", 504))
+
+    def test_says_that_a_file_for_tls_is_utf16(self) -> None:
+        with tempfile.NamedTemporaryFile("w", encoding="utf-16") as file:
+            print("-----BEGIN", file=file, flush=True)
+            for files in {"DHT_CA": file.name}, {"DHT_CERT": __file__, "DHT_KEY": file.name}:
+                with mock.patch.dict(os.environ, files), self.assertRaisesRegex(ssl.SSLError, "is UTF-16"):
+                    dht.Table("https://localhost")
 
     def test_blocks_also_inside_an_event_loop(self):
         async def main():

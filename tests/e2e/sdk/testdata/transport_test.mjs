@@ -4,7 +4,7 @@ import assert from "node:assert/strict"
 import { execFile } from "node:child_process"
 import { channel } from "node:diagnostics_channel"
 import { getEventListeners, once } from "node:events"
-import { readFileSync } from "node:fs"
+import { readFileSync, writeFileSync } from "node:fs"
 import http, { createServer } from "node:http"
 import { createServer as createSecureServer } from "node:https"
 import { test } from "node:test"
@@ -161,6 +161,15 @@ test("names DHT_CA if it does not trust a node", patience, async t => {
 	const { server } = await startNode(t, undefined, createSecureServer({ cert, key }))
 
 	await assert.rejects(new Table(`https://localhost:${server.address().port}`).get("k"), /DHT_CA/)
+})
+
+test("says that a file for TLS is UTF-16", patience, async t => {
+	const { server } = await startNode(t)
+	process.env.DHT_CA = `${process.env.CERTIFICATES}/wide.crt`
+	t.after(() => (process.env.DHT_CA = ""))
+	writeFileSync(process.env.DHT_CA, "\uFEFF-----BEGIN", "utf16le")
+
+	await assert.rejects(new Table(`https://localhost:${server.address().port}`).get("k"), /DHT_CA .* is UTF-16/)
 })
 
 test("shows a renewed certificate on its next connection", patience, async t => {
