@@ -239,7 +239,8 @@ test("queues the calls of a hot key, but no others", patience, async t => {
 
 test("lets no writes at a silent node hold up the calls behind them", patience, async t => {
 	const large = Array.from({ length: 100 }, (_, i) => ({ op: "put", key: `k${i}`, value: "v" }))
-	const writes = { put: table => table.put("hot", "v"), batch: async table => (await table.batch(large))[0] }
+	const { signal } = t
+	const writes = { put: table => table.put("hot", "v", { signal }), batch: async table => (await table.batch(large, { signal }))[0] }
 
 	for (const [name, write] of Object.entries(writes)) {
 		const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
