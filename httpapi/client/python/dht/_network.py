@@ -11,7 +11,7 @@ import select
 import socket
 import ssl
 import time
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable, Hashable, Iterator
 from typing import Optional, Union, cast
 from urllib.parse import urlsplit
 
@@ -22,6 +22,16 @@ from ._request import _Request
 from ._waiting import _T, _Call, _within
 
 _Bytes = Union[bytes, memoryview]
+
+
+@contextlib.contextmanager
+def _naming(files: str) -> Iterator[None]:
+    """Adds the files to an error of the module ssl, which does not name them."""
+    try:
+        yield
+    except OSError as error:
+        error.strerror = f"cannot load {files}: {error.strerror}"
+        raise
 
 
 class _Connection(abc.ABC):
@@ -62,9 +72,11 @@ class _Network(abc.ABC):
             for name in self._ca, certificate, certificate and key:
                 _refuse_utf16(name)
 
-            context = ssl.create_default_context(cafile=self._ca or None)
+            with _naming(f"the CA's file {self._ca} (from ca or DHT_CA)"):
+                context = ssl.create_default_context(cafile=self._ca or None)
             if certificate:
-                context.load_cert_chain(certificate, key or None)
+                with _naming(f"{certificate} (DHT_CERT) with the key in {key or certificate} (DHT_KEY)"):
+                    context.load_cert_chain(certificate, key or None)
             self._contexts[ssl.SSLContext] = context
         return self._contexts.get(ssl.SSLContext)
 

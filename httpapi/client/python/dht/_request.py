@@ -104,7 +104,7 @@ class _Answer(NamedTuple):
         return not self.is_refusal() and (self.had_no_effect(request) or request.may_repeat())
 
     def error(self, request: _Request) -> TableError:
-        reason = self.body.decode(errors="replace").strip()
+        reason = self.body.decode(errors="replace").strip() or self.code()  # HEAD gets no body.
         with contextlib.suppress(ValueError, KeyError, TypeError):
             reason = str(json.loads(reason)["detail"])  # A request for JSON gets its error as JSON.
         reason = reason[:500]  # A proxy may have sent a page.

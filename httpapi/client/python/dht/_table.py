@@ -292,7 +292,14 @@ class AsyncTable:
 
     async def contains(self, key: str) -> bool:
         """Returns whether a key has a value, as `key in table` does for a Table."""
-        return (await self._nodes.ask(_Request("HEAD", _path(key)))).found()
+        try:
+            return (await self._nodes.ask(_Request("HEAD", _path(key)))).found()
+        except TableError as error:
+            if error.status not in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+                raise
+
+        # A response to HEAD has no body, so it does not say what is wrong with the token.
+        return (await self._nodes.ask(_Request("GET", _path(key)))).found()
 
     @overload
     async def get(self, key: str) -> Optional[bytes]: ...
