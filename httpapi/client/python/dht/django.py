@@ -1,11 +1,15 @@
-"""A session engine for Django, under WSGI and ASGI. See docs/guides/sessions.md.
+"""A session engine and a cache backend for Django, under WSGI and ASGI. See docs/guides/sessions.md.
 
     SESSION_ENGINE = "dht.django"
+    CACHES = {"default": {"BACKEND": "dht.django.Cache"}}
     DHT = {"NODES": ["a:9876", "b:9876"], "PREFIX": "sessions/", "OPTIONS": {"timeout": 10}}    # optional
 
 A session's key is the prefix and the SHA-256 of its ID in hex, because keys show in logs and errors. Its
 value is the signed text that Django's database engine would store. Both are a stored format: a change would
 log every user out.
+
+So are those of the cache. A key is its prefix and the SHA-256 of what Django's make_key returns. A value is a
+pickle, but an int of 64 bits is in decimal, so that the nodes can add to it.
 """
 
 # Django has no type annotations.
@@ -13,27 +17,45 @@ log every user out.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import hashlib
+import itertools
 import os
+import pickle
+import re
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from http import HTTPStatus
 from typing import Any, NamedTuple, Optional
 
+from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 
-from . import ConditionFailed, Record, Table, TableError
+from . import Add, CheckFailed, ConditionFailed, Op, Record, Table, TableError
 
-__all__ = ["SessionStore"]
+__all__ = ["Cache", "SessionStore"]
 
 # Ten seconds outlast a failover, and end well before gunicorn kills a worker, after 30.
 _DEFAULT_OPTIONS = {"timeout": 10, "retry_all_writes": True}
 
 _MAX_TTL = 100 * 365 * 24 * 3600  # Nodes refuse more.
 _FAILURE_TTL = 5  # seconds: enough for the rest of a request, while a WebSocket's session must recover
+
+_MIN_TTL = 0.001  # seconds; a shorter one could be rounded to 0, which nodes refuse
+_MAX_OPERATIONS = 128  # of a transaction
+_PICKLE_PROTOCOL = 5  # A newer Python must write what an older one in the same site can read.
+_HASH = re.compile(r"[0-9a-f]{64}")
+
+_ADVICE = {  # by the status of an error, which is 0 if no node has responded
+    0: "NODES and OPTIONS in the setting DHT, or DHT_ADDR and DHT_CA",
+    HTTPStatus.UNAUTHORIZED: "the token in OPTIONS of the setting DHT, or DHT_TOKEN",
+    HTTPStatus.FORBIDDEN: "that the token covers PREFIX in the setting DHT, and each cache's LOCATION",
+}
 
 
 class SessionStore(SessionBase):
@@ -63,14 +85,16 @@ class SessionStore(SessionBase):
             raise self._failure
 
         try:
-            return _config().table.read(_key(self.session_key))
+            with _table() as table:
+                return table.read(_key(self.session_key))
         except TableError as error:
             self._failure = error
             self._failed_at = time.monotonic()
             raise
 
     def exists(self, session_key: Optional[str]) -> bool:
-        return session_key is not None and _key(session_key) in _config().table
+        with _table() as table:
+            return session_key is not None and _key(session_key) in table
 
     def create(self) -> None:
         self._session_key = self._get_new_session_key()
@@ -88,14 +112,14 @@ class SessionStore(SessionBase):
             self.delete()
             return
 
-        table = _config().table
         key = _key(self.session_key)
         try:
-            if must_create:
-                table.put(key, self.encode(data), ttl=ttl, absent=True)
-            else:
-                # The key must still exist, or a slow request would undo a logout.
-                table.put(key, self.encode(data), ttl=ttl, version="*")
+            with _table() as table:
+                if must_create:
+                    table.put(key, self.encode(data), ttl=ttl, absent=True)
+                else:
+                    # The key must still exist, or a slow request would undo a logout.
+                    table.put(key, self.encode(data), ttl=ttl, version="*")
         except ConditionFailed as error:
             raise (CreateError if must_create else UpdateError) from error
 
@@ -103,7 +127,8 @@ class SessionStore(SessionBase):
         if session_key is None:
             session_key = self.session_key
         if session_key is not None:
-            _config().table.delete(_key(session_key))
+            with _table() as table:
+                table.delete(_key(session_key))
 
     @classmethod
     def clear_expired(cls) -> None:
@@ -111,7 +136,146 @@ class SessionStore(SessionBase):
 
 
 def _key(session_key: str) -> str:
-    return _config().prefix + hashlib.sha256(session_key.encode()).hexdigest()
+    return _config().prefix + _hash(session_key)
+
+
+class Cache(BaseCache):
+    """A cache whose add and incr are atomic across processes. Django derives the methods that are not here.
+
+    A TableError passes through. If it counted as a miss, an outage would lift every limit.
+    """
+
+    def __init__(self, location: str, params: Mapping[str, Any]) -> None:
+        super().__init__(params)
+        if not isinstance(location, str) or "://" in location:
+            raise ImproperlyConfigured('LOCATION in the setting CACHES must be a prefix of keys, such as '
+                                       '"cache/": the addresses of nodes belong in the setting DHT')
+        self._prefix = location or "cache/"
+
+    def get(self, key: object, default: Any = None, version: Optional[int] = None) -> Any:
+        with _table() as table:
+            value = table.get(self._key(key, version))
+        return default if value is None else _decode(value)
+
+    def get_many(self, keys: Iterable[object], version: Optional[int] = None) -> dict[object, Any]:
+        wanted = list(keys)
+        with _table() as table:
+            results = table.batch([Op("get", self._key(key, version)) for key in wanted])
+            for result in results:
+                if isinstance(result, TableError):
+                    raise result
+
+        return {key: _decode(found.value) for key, found in zip(wanted, results) if isinstance(found, Record)}
+
+    def set(self, key: object, value: object, timeout: Optional[float] = DEFAULT_TIMEOUT,
+            version: Optional[int] = None) -> None:
+        ttl = self._ttl(timeout)
+        with _table() as table:
+            if ttl == 0:
+                table.delete(self._key(key, version))
+            else:
+                table.put(self._key(key, version), _encode(value), ttl=ttl)
+
+    def add(self, key: object, value: object, timeout: Optional[float] = DEFAULT_TIMEOUT,
+            version: Optional[int] = None) -> bool:
+        ttl = self._ttl(timeout)
+        with _table() as table:
+            if ttl == 0:
+                return self._key(key, version) not in table
+
+            try:
+                table.put(self._key(key, version), _encode(value), ttl=ttl, absent=True)
+            except ConditionFailed:
+                return False
+        return True
+
+    def touch(self, key: object, timeout: Optional[float] = DEFAULT_TIMEOUT,
+              version: Optional[int] = None) -> bool:
+        ttl = self._ttl(timeout)
+        with _table() as table:
+            if ttl == 0:
+                return table.delete(self._key(key, version))
+
+            try:
+                table.renew(self._key(key, version), ttl, version="*")
+            except ConditionFailed:
+                return False
+        return True
+
+    def incr(self, key: object, delta: int = 1, version: Optional[int] = None) -> int:
+        # Table.add would create a missing counter, which would then never expire.
+        add_if_present = Add(self._key(key, version), delta, version="*")
+        try:
+            with _table() as table:
+                [total] = table.atomic([add_if_present])
+        except CheckFailed as failed:
+            if failed.version is None:
+                raise ValueError(f"the cache has no key {key!r}") from None
+            raise
+
+        assert isinstance(total, int)
+        return total
+
+    def delete(self, key: object, version: Optional[int] = None) -> bool:
+        with _table() as table:
+            return table.delete(self._key(key, version))
+
+    def delete_many(self, keys: Iterable[object], version: Optional[int] = None) -> None:
+        with _table() as table:
+            _delete_all(table, {self._key(key, version) for key in keys})
+
+    def clear(self) -> None:
+        # The prefix of another cache may begin with ours.
+        with _table() as table:
+            own = (key for key in table.keys(self._prefix) if _HASH.fullmatch(key, len(self._prefix)))
+            _delete_all(table, own)
+
+    async def aincr(self, key: object, delta: int = 1, version: Optional[int] = None) -> int:
+        # Django's own would get and set, and so lose increments and the expiry.
+        total: int = await sync_to_async(self.incr)(key, delta, version)
+        return total
+
+    def _key(self, key: object, version: Optional[int]) -> str:
+        return self._prefix + _hash(self.make_and_validate_key(key, version))
+
+    def _ttl(self, timeout: Optional[float]) -> Optional[float]:
+        """Returns seconds, None for a value that never expires, or 0 for one that has expired already."""
+        if timeout is DEFAULT_TIMEOUT:
+            timeout = self.default_timeout
+        if timeout is None:
+            return None
+        return min(max(timeout, _MIN_TTL), _MAX_TTL) if timeout > 0 else 0
+
+
+def _encode(value: object) -> bytes:
+    is_counter = type(value) is int and -2**63 <= value < 2**63  # A bool or an enum must keep its type.
+    return str(value).encode() if is_counter else pickle.dumps(value, _PICKLE_PROTOCOL)
+
+
+def _decode(value: bytes) -> Any:
+    return pickle.loads(value) if value.startswith(pickle.PROTO) else int(value)
+
+
+def _delete_all(table: Table, keys: Iterable[str]) -> None:
+    """Deletes distinct keys in transactions, which unlike batches are retried through a failover."""
+    deletes = (Op("delete", key) for key in keys)
+    while transaction := list(itertools.islice(deletes, _MAX_OPERATIONS)):
+        table.atomic(transaction)
+
+
+def _hash(name: str) -> str:
+    return hashlib.sha256(name.encode()).hexdigest()
+
+
+@contextlib.contextmanager
+def _table() -> Iterator[Table]:
+    """Provides the table, and adds to its errors which setting to check."""
+    try:
+        yield _config().table
+    except TableError as error:
+        if error.status in _ADVICE:
+            error.args = (f"{error}: check {_ADVICE[error.status]}",)
+        raise
 
 
 class _Config(NamedTuple):
@@ -130,7 +294,7 @@ def _config() -> _Config:
     if isinstance(nodes, str):
         nodes = nodes.replace(",", " ").split()
     if not nodes:
-        raise ImproperlyConfigured('sessions need the addresses of nodes: add DHT = {"NODES": ["host:9876"]} '
+        raise ImproperlyConfigured('dht.django needs the nodes: add DHT = {"NODES": ["host:9876"]} '
                                    "to the settings, or set the environment variable DHT_ADDR")
 
     prefix = setting.get("PREFIX", "sessions/")
