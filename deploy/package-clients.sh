@@ -21,8 +21,9 @@ python_version=$(echo "$version" | sed -E '
 copy=$(mktemp -d)
 trap 'rm -rf "$copy"' EXIT
 cd "$(dirname "$0")/.."
-mkdir -p "$copy/httpapi/client/javascript" "$copy/httpapi/client/python/dht"
+mkdir -p "$copy/deploy" "$copy/httpapi/client/javascript" "$copy/httpapi/client/python/dht"
 cp LICENSE README.md package.json pyproject.toml "$copy"
+cp deploy/build-javascript.mjs "$copy/deploy"
 cp httpapi/client/javascript/*.js httpapi/client/javascript/*.d.ts "$copy/httpapi/client/javascript"
 package=httpapi/client/python/dht
 cp $package/*.py $package/py.typed "$copy/$package"

@@ -1,7 +1,7 @@
 // The types of express.js. They are not generated, because each installation from git would then download those of Express.
 
 import { Store, type SessionData } from "express-session"
-import type { Table } from "pipelinedht"
+import type { Table } from "./dht.js"
 
 export interface StoreOptions {
 	/** The prefix of the keys: by default "sessions/" or "limits/". Each application and each limiter needs its own. */
@@ -11,20 +11,30 @@ export interface StoreOptions {
 }
 
 export interface SessionStoreOptions extends StoreOptions {
-	/** Seconds that an unused session lives if its cookie has no maxAge, a day by default. */
+	/** Seconds that an unused session lives if its cookie has neither maxAge nor expires, a day by default. */
 	ttl?: number
+	/**
+	 * Skips a renewal that would gain less than these seconds, and less than a tenth of the session's life. An unused session can
+	 * then end that much before its cookie. By default, each page renews its session.
+	 */
+	touchAfter?: number
 }
 
-/** A store for express-session. No save or renewal brings back a session that has ended. */
+/**
+ * A store for express-session. No save or renewal of a session that it has read brings it back after its end. But
+ * express-openid-connect saves a new object each time, so there a slow request can undo a logout.
+ *
+ * A call without a callback returns a promise, and logs its failure. The type is any, so that a subclass may return nothing.
+ */
 export class SessionStore extends Store {
 	constructor(table: Table, options?: SessionStoreOptions)
-	get(id: string, callback: (error: any, session?: SessionData | null) => void): void
-	set(id: string, session: SessionData, callback?: (error?: any) => void): void
-	touch(id: string, session: SessionData, callback?: (error?: any) => void): void
-	destroy(id: string, callback?: (error?: any) => void): void
+	get(id: string, callback?: (error: any, session?: SessionData | null) => void): any
+	set(id: string, session: SessionData, callback?: (error?: any) => void): any
+	touch(id: string, session: SessionData, callback?: (error?: any) => void): any
+	destroy(id: string, callback?: (error?: any) => void): any
 }
 
-/** A store for express-rate-limit. A client's window begins with its first hit. */
+/** A store for express-rate-limit. A client's window begins with its first hit. decrement and resetKey log their failures. */
 export class LimitStore {
 	constructor(table: Table, options?: StoreOptions)
 	readonly prefix: string

@@ -14,13 +14,13 @@ import { createHash, randomUUID } from "node:crypto"
 
 import expressSession from "express-session"
 
-import { ConditionFailed, Table, TableError } from "./dht.js"
-
+/** @import { Table, TableError } from "./dht.js" */
 /** @import { SessionData, Store } from "express-session" */
 
 const defaultTimeout = 10 // seconds, which outlast a failover
 const oneDay = 24 * 60 * 60
 const maxTTL = 100 * 365 * oneDay // Nodes refuse more.
+const ttlRounding = 0.5 // seconds, since nodes report a TTL to the nearest one
 
 /** A store for express-session. */
 export class SessionStore extends expressSession.Store {
@@ -29,36 +29,40 @@ export class SessionStore extends expressSession.Store {
 
 	/**
 	 * The sessions that were read or written, with their IDs. express-session does not tell a store which ones are new.
-	 * @type {WeakMap<SessionData, string | undefined>}
+	 * After a read, expiresAt is the time in ms at which the key expires.
+	 * @type {WeakMap<SessionData, {id: string, expiresAt?: number} | undefined>}
 	 */
-	#storedAs = new WeakMap()
+	#stored = new WeakMap()
 
 	/** @type {Map<string, Promise<unknown>>} */
 	#lastWrites = new Map() // by ID, while they are under way
 
 	/**
 	 * @param {Table} table
-	 * @param {{prefix?: string, ttl?: number, timeout?: number}} [options]
+	 * @param {{prefix?: string, ttl?: number, timeout?: number, touchAfter?: number}} [options]
 	 */
 	constructor(table, options = {}) {
 		super()
 		this.#table = checkedTable(table)
-		this.#options = checkedOptions(options, { prefix: "sessions/", ttl: oneDay, timeout: defaultTimeout })
+		this.#options = checkedOptions(options, { prefix: "sessions/", ttl: oneDay, timeout: defaultTimeout, touchAfter: 0 })
 	}
 
 	/**
 	 * @param {string} id
-	 * @param {(error: any, session?: SessionData | null) => void} callback
+	 * @param {(error: any, session?: SessionData | null) => void} [callback]
 	 */
 	get(id, callback) {
-		this.#call(id, callback, async (key, signal) => {
+		const outcome = this.#call(id, async (key, signal) => {
+			const askedAt = Date.now()
 			const record = await this.#table.get(key, { signal })
 			if (!record) return null
 
 			const session = JSON.parse(record.text)
-			this.#storedAs.set(session, id)
+			const expiresAt = record.ttl ? askedAt + record.ttl * 1000 : undefined
+			this.#stored.set(session, { id, expiresAt })
 			return session
 		})
+		return deliver(outcome, callback)
 	}
 
 	/**
@@ -69,7 +73,7 @@ export class SessionStore extends expressSession.Store {
 	 */
 	createSession(request, data) {
 		const session = super.createSession(request, data)
-		this.#storedAs.set(session, this.#storedAs.get(data))
+		this.#stored.set(session, this.#stored.get(data))
 		return session
 	}
 
@@ -87,14 +91,15 @@ export class SessionStore extends expressSession.Store {
 		try {
 			value = JSON.stringify(session) // now, since it may change while the write waits for its turn
 		} catch (error) {
-			return callback?.(error)
+			return deliver(Promise.reject(error), callback)
 		}
 
-		this.#write(id, callback, async (key, signal) => {
-			const version = this.#storedAs.get(session) === id ? "*" : undefined
+		const outcome = this.#write(id, async (key, signal) => {
+			const version = this.#stored.get(session)?.id === id ? "*" : undefined
 			await this.#table.put(key, value, { ttl, version, ...retried(signal) }).catch(ignoreFailedCondition)
-			this.#storedAs.set(session, id)
+			this.#stored.set(session, { id })
 		})
+		return deliver(outcome, callback)
 	}
 
 	/**
@@ -106,9 +111,13 @@ export class SessionStore extends expressSession.Store {
 	touch(id, session, callback) {
 		const ttl = this.#ttlOf(session)
 		if (ttl <= 0) return this.destroy(id, callback)
+		if (this.#gainsLittle(id, session, ttl)) return deliver(Promise.resolve(), callback)
 
-		// With a version, a renewal is retried whatever the table's options are.
-		this.#call(id, callback, (key, signal) => this.#table.renew(key, ttl, { version: "*", signal }).catch(ignoreFailedCondition))
+		const outcome = this.#call(id, async (key, signal) => {
+			// With a version, a renewal is retried whatever the table's options are.
+			await this.#table.renew(key, ttl, { version: "*", signal }).catch(ignoreFailedCondition)
+		})
+		return deliver(outcome, callback)
 	}
 
 	/**
@@ -116,31 +125,54 @@ export class SessionStore extends expressSession.Store {
 	 * @param {(error?: any) => void} [callback]
 	 */
 	destroy(id, callback) {
-		this.#write(id, callback, (key, signal) => this.#table.delete(key, retried(signal)))
+		const outcome = this.#write(id, async (key, signal) => {
+			await this.#table.delete(key, retried(signal))
+		})
+		return deliver(outcome, callback)
 	}
 
 	/**
-	 * Returns the seconds that a session lives from now. The cookie's date of expiry is of no use: a renewal leaves the stored
-	 * one as it is, so in a live session it may have passed.
+	 * Reports whether touchAfter lets a renewal be skipped. One that shortens the session's life never is.
+	 * @param {string} id
+	 * @param {SessionData} session
+	 * @param {number} ttl
+	 */
+	#gainsLittle(id, session, ttl) {
+		const stored = this.#stored.get(session)
+		if (stored?.id !== id || !stored.expiresAt || this.#lastWrites.has(id)) return false
+
+		// Without the tenth, a session that is shorter than touchAfter would end while it is in use.
+		const limit = Math.min(this.#options.touchAfter, ttl / 10)
+		const gain = ttl - (stored.expiresAt - Date.now()) / 1000
+		return gain >= -ttlRounding && gain + ttlRounding < limit
+	}
+
+	/**
+	 * Returns the seconds that a session lives from now. The cookie's date of expiry comes second: a renewal leaves the stored
+	 * one as it is, so in a live session it may have passed. But express-openid-connect gives no originalMaxAge.
 	 * @param {SessionData} session
 	 */
 	#ttlOf(session) {
-		const maxAge = session.cookie?.originalMaxAge
-		const ttl = typeof maxAge === "number" ? maxAge / 1000 : this.#options.ttl
+		const { originalMaxAge, expires } = session.cookie ?? {}
+		const untilExpiry = expires ? new Date(expires).getTime() - Date.now() : NaN
+		const maxAge = typeof originalMaxAge === "number" ? originalMaxAge : untilExpiry
+
+		const ttl = Number.isNaN(maxAge) ? this.#options.ttl : maxAge / 1000
 		return Math.min(ttl, maxTTL)
 	}
 
 	/**
 	 * Runs an operation that later calls on the session wait for.
 	 * @param {string} id
-	 * @param {((error?: any) => void) | undefined} callback
-	 * @param {(key: string, signal: AbortSignal) => Promise<unknown>} operation
+	 * @param {(key: string, signal: AbortSignal) => Promise<void>} operation
 	 */
-	#write(id, callback, operation) {
-		const ended = Promise.allSettled([this.#call(id, callback, operation)]).then(() => {
+	#write(id, operation) {
+		const outcome = this.#call(id, operation)
+		const ended = Promise.allSettled([outcome]).then(() => {
 			if (this.#lastWrites.get(id) === ended) this.#lastWrites.delete(id)
 		})
 		this.#lastWrites.set(id, ended)
+		return outcome
 	}
 
 	/**
@@ -148,18 +180,14 @@ export class SessionStore extends expressSession.Store {
 	 * call save without waiting, and browsers follow a redirect before express-session has saved.
 	 * @template T
 	 * @param {string} id
-	 * @param {((error: any, result?: T) => void) | undefined} callback
 	 * @param {(key: string, signal: AbortSignal) => Promise<T>} operation
 	 */
-	#call(id, callback, operation) {
+	#call(id, operation) {
 		const lastWrite = this.#lastWrites.get(id)
-		const outcome = withKey(id, this.#options, async (key, signal) => {
+		return withKey(id, this.#options, async (key, signal) => {
 			await lastWrite // Its deadline comes before ours.
 			return operation(key, signal)
 		})
-
-		outcome.then(result => callback?.(null, result), error => callback?.(error))
-		return outcome
 	}
 }
 
@@ -205,13 +233,19 @@ export class LimitStore {
 	 * Refunds a hit. Without the bound, a late refund would create a counter that never expires.
 	 * @param {string} client
 	 */
-	async decrement(client) {
-		await withKey(client, this.#options, (key, signal) => this.#table.add(key, -1, { min: 0, signal }).catch(ignoreFailedCondition))
+	decrement(client) {
+		const outcome = withKey(client, this.#options, async (key, signal) => {
+			await this.#table.add(key, -1, { min: 0, signal }).catch(ignoreFailedCondition)
+		})
+		return logFailure(outcome)
 	}
 
 	/** @param {string} client */
-	async resetKey(client) {
-		await withKey(client, this.#options, (key, signal) => this.#table.delete(key, retried(signal)))
+	resetKey(client) {
+		const outcome = withKey(client, this.#options, async (key, signal) => {
+			await this.#table.delete(key, retried(signal))
+		})
+		return logFailure(outcome)
 	}
 
 	/**
@@ -222,6 +256,28 @@ export class LimitStore {
 		// Nodes round a TTL to the nearest second, and whoever obeys Retry-After must not come too early.
 		return { totalHits, resetTime: new Date(Date.now() + (ttl + 1) * 1000) }
 	}
+}
+
+/**
+ * Passes an outcome to the callback, or returns it if there is none.
+ * @template T
+ * @param {Promise<T>} outcome
+ * @param {((error: any, result?: T) => void) | undefined} callback
+ */
+function deliver(outcome, callback) {
+	if (!callback) return logFailure(outcome)
+	outcome.then(result => callback(null, result), error => callback(error))
+}
+
+/**
+ * Handles the failure of a call that applications often do not await, where it would end the process. One that does await it
+ * still gets the error.
+ * @template T
+ * @param {Promise<T>} outcome
+ */
+function logFailure(outcome) {
+	outcome.catch(error => console.error("pipelinedht/express:", error))
+	return outcome
 }
 
 /**
@@ -239,7 +295,7 @@ async function withKey(id, { prefix, timeout }, operation) {
 		return await operation(key, signal)
 	} catch (cause) {
 		if (signal.aborted) throw unavailable(`the cluster has not served ${key} within ${timeout} s: see dht status`, cause)
-		if (!(cause instanceof TableError)) throw cause
+		if (!isTableError(cause)) throw cause
 
 		const advice = cause.status ? "" : " (check DHT_ADDR, or the addresses given to the Table)"
 		throw unavailable(cause.message + advice, cause)
@@ -263,14 +319,24 @@ function retried(signal) {
 	return { idempotencyKey: randomUUID(), signal }
 }
 
-/** @param {unknown} error */
+// The next three do without instanceof. A program that mixes import and require can have two copies of each class.
+
+/** @param {any} error */
 function ignoreFailedCondition(error) {
-	if (!(error instanceof ConditionFailed)) throw error
+	if (error?.name !== "ConditionFailed") throw error
 }
 
-/** @param {unknown} table */
+/**
+ * @param {any} error
+ * @returns {error is TableError}
+ */
+function isTableError(error) {
+	return ["TableError", "Unknown", "ConditionFailed"].includes(error?.name)
+}
+
+/** @param {Table} table */
 function checkedTable(table) {
-	if (table instanceof Table) return table
+	if (typeof table?.renew === "function") return table
 	throw new TypeError('the first argument of a store must be a Table from "pipelinedht/node", such as new Table(["host:9876"])')
 }
 
@@ -287,7 +353,8 @@ function checkedOptions(options, defaults) {
 		if (name === "prefix" && typeof value !== "string") throw new TypeError("prefix must be a string")
 
 		const isSeconds = Number.isFinite(value) && Number(value) > 0
-		if (name !== "prefix" && !isSeconds) throw new TypeError(`${name} must be a number of seconds above 0`)
+		const isOff = name === "touchAfter" && value === 0
+		if (name !== "prefix" && !isSeconds && !isOff) throw new TypeError(`${name} must be a number of seconds above 0`)
 	}
 	return { ...defaults, ...Object.fromEntries(given) }
 }

@@ -1,0 +1,23 @@
+// Writes the folder build of the npm package: the type declarations, and a CommonJS copy of the modules. npm runs it as the
+// script "prepare", with tsc in PATH.
+//
+// The copy is for loaders that cannot require a module, such as Jest and Node 18. The conditions in package.json give all others
+// the modules, so that a program that mixes import and require has each class once. For the same reason both share one set of
+// declarations. They count as CommonJS, which TypeScript lets either kind of file import.
+
+import { execSync } from "node:child_process"
+import { copyFileSync, writeFileSync } from "node:fs"
+
+const source = "httpapi/client/javascript"
+
+/** @param {string} line */
+function tsc(line) {
+	execSync(`tsc --target es2022 --lib es2022,dom --skipDefaultLibCheck --outDir build ${line}`, { stdio: "inherit" })
+}
+
+tsc(`--strict --checkJs --declaration --emitDeclarationOnly ${source}/dht.js`)
+copyFileSync(`${source}/express.d.ts`, "build/express.d.ts")
+
+// A check of these two would need the types of Node and Express.
+tsc(`--allowJs --noCheck --module commonjs --esModuleInterop ${source}/node.js ${source}/express.js`)
+writeFileSync("build/package.json", JSON.stringify({ type: "commonjs" }))
