@@ -31,26 +31,30 @@ type site struct {
 
 func deploy(t *testing.T) *deployment {
 	t.Helper()
-	harness.Need(t, "django-admin", "node", "npm", "tsc")
-	d := &deployment{dir: harness.Dir(t, "project"), python: pythonOfDjango(t)}
+	harness.Need(t, "django-admin", "node", "npm", "tsc", "jest", "esbuild")
+	d := &deployment{dir: harness.Dir(t, "project"), python: pythonOf(t, "django-admin")}
 	d.writeProject(t)
 	d.installPackages(t)
 	d.startCluster(t)
 
-	const express = `node website.mjs $PORT`
 	d.sites = []site{
 		{"Django", [2]*harness.Client{
 			d.serve(t, `"$PYTHON" -m gunicorn --preload --threads 8 --bind localhost:$PORT website:wsgi`),
 			d.serve(t, `"$PYTHON" -m uvicorn --loop uvloop --host localhost --port $PORT website:asgi`),
 		}},
-		{"Express", [2]*harness.Client{d.serve(t, express), d.serve(t, express)}},
+		{"Express", [2]*harness.Client{
+			d.serve(t, `node website.mjs $PORT ./guide.mjs`),
+			d.serve(t, `node website.mjs $PORT ./guide_renewing.mjs`),
+		}},
 	}
 	return d
 }
 
-func pythonOfDjango(t *testing.T) string {
+// pythonOf returns the Python of an installation of Django.
+func pythonOf(t *testing.T, djangoAdmin string) string {
 	t.Helper()
-	link, err := exec.LookPath("django-admin")
+	harness.Need(t, djangoAdmin)
+	link, err := exec.LookPath(djangoAdmin)
 	must(t, err)
 	program, err := filepath.EvalSymlinks(link)
 	must(t, err)
@@ -64,10 +68,26 @@ func (d *deployment) writeProject(t *testing.T) {
 
 	code := make(map[string]string)
 	for _, block := range harness.ReadPage(t, "docs/guides/sessions.md").Blocks {
-		code[block.Language] += block.Text
+		switch {
+		case strings.Contains(block.Text, "Session.objects"):
+			code["copy_sessions.py"] = block.Text
+		case block.Language == "python":
+			code["guide.py"] += block.Text
+		case block.Language == "js":
+			code["guide.mjs"] += block.Text
+		}
 	}
-	must(t, os.WriteFile(filepath.Join(d.dir, "guide.py"), []byte(code["python"]), 0o600))
-	must(t, os.WriteFile(filepath.Join(d.dir, "guide.mjs"), []byte(code["js"]), 0o600))
+
+	// With touchAfter, no view of these tests would renew its session. So one of the two servers runs without it.
+	before, after, found := strings.Cut(code["guide.mjs"], "touchAfter: 60")
+	if !found {
+		t.Fatal("the guide does not set touchAfter to 60")
+	}
+	code["guide_renewing.mjs"] = before + after
+
+	for name, text := range code {
+		must(t, os.WriteFile(filepath.Join(d.dir, name), []byte(text), 0o600))
+	}
 }
 
 // installPackages installs what make dist builds. The npm packages of Express are the global ones.
@@ -92,7 +112,7 @@ func (d *deployment) startCluster(t *testing.T) {
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
 	tokens := harness.NewTokenFile(t)
-	tokens.Add(t, "shop", "read:sessions/", "write:sessions/", "read:limits/", "write:limits/")
+	tokens.Add(t, "shop", "read:sessions/", "write:sessions/", "read:limits/", "write:limits/", "read:cache/", "write:cache/")
 
 	d.nodes = harness.ClusterOf(t, 3, harness.Spec{Durable: true, Token: tokens.ByName["admin"], Args: []string{
 		"--partitions", "16", "--access-log", "all", "--tokens", tokens.Path,

@@ -4,6 +4,7 @@ package sessions_test
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -22,10 +23,15 @@ func TestSessions(t *testing.T) {
 	d := deploy(t)
 
 	t.Run("Django's engine", func(t *testing.T) { d.run(t, d.python, "engine_test.py") })
+	for _, release := range []string{"4.2", "6.0"} {
+		t.Run("Django's cache in "+release, func(t *testing.T) { d.run(t, pythonOf(t, "django-admin@"+release), "cache_test.py") })
+	}
 	t.Run("Express's stores", func(t *testing.T) { d.run(t, "node", "stores_test.mjs", harness.DeadAddress(t)) })
 	t.Run("Express's types", func(t *testing.T) {
-		d.run(t, "tsc", "--strict", "--noEmit", "--skipDefaultLibCheck", "--module", "nodenext", "--types", "express", "types.mts")
+		d.run(t, "tsc", "--strict", "--noEmit", "--skipDefaultLibCheck", "--module", "node16", "--types", "express", "types.mts", "types.cts")
 	})
+	t.Run("Jest loads the stores", func(t *testing.T) { d.run(t, "jest", "--cacheDirectory", "jest-cache", "commonjs.test.js") })
+	t.Run("a bundle mixes import and require", d.testBundle)
 
 	for _, s := range d.sites {
 		t.Run(s.name+"/a logout stands", s.testLogoutStands)
@@ -37,23 +43,42 @@ func TestSessions(t *testing.T) {
 	t.Run("an outage logs nobody out", d.testOutage)
 }
 
-// A slow page has loaded the session when its user logs out at the other server. Then it renews or changes the session.
-func (s site) testLogoutStands(t *testing.T) {
-	wantStatus := map[string]int{"Django": http.StatusBadRequest, "Express": http.StatusOK}[s.name]
-
-	for i, server := range s.servers {
-		for _, then := range []string{"renew", "change"} {
-			v := s.logIn(t)
-			thief := *v // who keeps the cookie
-
-			resp, err := v.post(server, fmt.Sprintf("/slow?meanwhile=http://%s/leave&then=%s", s.servers[1-i].Address(), then))
-			if resp.Status != wantStatus {
-				t.Errorf("%s: got status %d, %v, want %d", then, resp.Status, err, wantStatus)
-			}
-			must(t, v.expect(server, "/user", "nobody"))
-			must(t, thief.expect(server, "/user", "nobody"))
+// esbuild drops the condition "module" if it is given others. Then require gets the CommonJS copy.
+func (d *deployment) testBundle(t *testing.T) {
+	for flag, want := range map[string]string{"--minify": "one copy\n", "--conditions=production": "two copies\n"} {
+		d.run(t, "esbuild", "--bundle", "--platform=node", "--log-level=error", "--outfile=bundle.cjs", flag, "mixed.js")
+		if got := d.run(t, "node", "bundle.cjs"); got != want {
+			t.Errorf("%s: got %q, want %q", flag, got, want)
 		}
 	}
+}
+
+func (s site) testLogoutStands(t *testing.T) {
+	for variant := range logoutVariants {
+		must(t, s.logOutDuringSlowPage(variant))
+	}
+}
+
+const logoutVariants = 4 // two servers, and two things that the slow page does
+
+// logOutDuringSlowPage logs a new user in. A slow page has loaded the session when the user logs out at the other server.
+// Then it renews or changes the session.
+func (s site) logOutDuringSlowPage(variant int) error {
+	wantStatus := map[string]int{"Django": http.StatusBadRequest, "Express": http.StatusOK}[s.name]
+	server, other := s.servers[variant%2], s.servers[1-variant%2]
+	then := []string{"renew", "change"}[variant/2]
+
+	v := &visitor{site: s}
+	if err := v.expect(server, "/enter?user=leaver", "welcome"); err != nil {
+		return err
+	}
+	thief := *v // who keeps the cookie
+
+	resp, err := v.post(server, fmt.Sprintf("/slow?meanwhile=http://%s/leave&then=%s", other.Address(), then))
+	if resp.Status != wantStatus {
+		return fmt.Errorf("%s, a slow page that does a %s: got status %d, %v, want %d", s.name, then, resp.Status, err, wantStatus)
+	}
+	return errors.Join(v.expect(server, "/user", "nobody"), thief.expect(server, "/user", "nobody"))
 }
 
 func (s site) testLimitsAreExact(t *testing.T) {
@@ -123,7 +148,8 @@ func (d *deployment) testFailover(t *testing.T) {
 	awaitProgress()
 }
 
-// keepBrowsing lets the visitors browse until the test ends. The function that it returns waits for a whole round of each.
+// keepBrowsing lets the visitors browse, and others log out, until the test ends. The function that it returns waits for a
+// whole round of each.
 func keepBrowsing(t *testing.T, visitors []*visitor) (awaitProgress func()) {
 	rounds := make([]atomic.Int64, len(visitors))
 	var wg sync.WaitGroup
@@ -132,7 +158,7 @@ func keepBrowsing(t *testing.T, visitors []*visitor) (awaitProgress func()) {
 	for i, v := range visitors {
 		wg.Go(func() {
 			for t.Context().Err() == nil {
-				if err := v.browse(); err != nil {
+				if err := errors.Join(v.browse(), v.site.logOutDuringSlowPage(i%logoutVariants)); err != nil {
 					t.Error(err)
 				}
 				rounds[i].Add(1)
@@ -166,6 +192,7 @@ func (d *deployment) testOutage(t *testing.T) {
 
 	// A visitor gives up long before the default timeout of a Table.
 	var wg sync.WaitGroup
+	defer wg.Wait() // also if the test ends early
 	for i, v := range visitors {
 		wg.Go(func() {
 			if resp, err := v.post(v.site.servers[i%2], "/user"); resp.Status != wantStatus[v.site.name] {
@@ -173,6 +200,7 @@ func (d *deployment) testOutage(t *testing.T) {
 			}
 		})
 	}
+	d.run(t, d.python, "cache_outage_test.py")
 	wg.Wait()
 
 	d.nodes[0].Restart()

@@ -1,10 +1,12 @@
 """Tests dht.django without a web server, on the cluster of DHT_ADDR."""
 import os
+import runpy
 import time
 import unittest
 from unittest import mock
 
 import dht
+import django
 import guide
 from dht.django import SessionStore
 from django.conf import settings
@@ -12,9 +14,15 @@ from django.contrib.auth.decorators import login_not_required
 from django.contrib.sessions.backends import db
 from django.contrib.sessions.backends.base import CreateError
 from django.core.exceptions import ImproperlyConfigured
+from django.core.management import call_command
 from django.test import override_settings
 
-settings.configure(SECRET_KEY="a secret")
+settings.configure(
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
+    INSTALLED_APPS=["django.contrib.sessions"],
+    SECRET_KEY="a secret",
+)
+django.setup()
 table = dht.Table()
 
 # Users have stored sessions in this format. Never change these lines.
@@ -120,8 +128,34 @@ class Engine(unittest.TestCase):
             with override_settings(DHT=setting), mock.patch.dict(os.environ, clear=True):
                 self.assertRaisesRegex(ImproperlyConfigured, message, self.session.load)
 
+    def test_refusals_name_their_cause_and_the_setting(self) -> None:
+        for setting, message in (
+            ({"OPTIONS": {"token": "wrong"}}, r"token.*\(status 401\).*OPTIONS.*DHT_TOKEN"),
+            ({"PREFIX": "forbidden/"}, r"read:.*\(status 403\).*PREFIX"),
+        ):
+            with override_settings(DHT=setting):
+                self.assertRaisesRegex(dht.TableError, message, SessionStore().create)
+
+    def test_errors_name_the_file(self) -> None:
+        for variable in ("DHT_CA", "DHT_CERT"):
+            for file in ("missing.crt", "guide.py"):
+                with override_settings(DHT={}), mock.patch.dict(os.environ, {variable: file}):
+                    self.assertRaisesRegex(OSError, f"{file}.*{variable}", self.session.load)
+
 
 class Guide(unittest.TestCase):
+    def test_copy_keeps_live_sessions(self) -> None:
+        call_command("migrate", verbosity=0)
+        live, expired = db.SessionStore(), db.SessionStore()
+        for session, seconds in ((live, 3600), (expired, -1)):
+            session["user"] = "anna"
+            session.set_expiry(seconds)
+            session.save()
+
+        runpy.run_path("copy_sessions.py")
+        self.assertEqual(SessionStore(live.session_key)["user"], "anna")
+        self.assertFalse(SessionStore().exists(expired.session_key))
+
     def test_limited_login_page_needs_no_login(self) -> None:
         view = guide.limited(login_not_required(lambda request: None))
         self.assertFalse(view.login_required)

@@ -8,6 +8,8 @@ import { promisify } from "node:util"
 import { LimitStore, SessionStore } from "pipelinedht/express"
 import { Table } from "pipelinedht/node"
 
+import { logOutEverywhere } from "./guide.mjs"
+
 // Users have stored sessions in this format. Never change these lines.
 const id = "express-id"
 const hash = "4210dfdaeab43670e64970a324c5c9b06e0e8bcb8c284cae435b8a967d285078"
@@ -37,6 +39,90 @@ test("a session without maxAge lives for the option ttl", async () => {
 
 	await call(new SessionStore(table, { ttl: 3 * 3600 }), "touch", session)
 	assert.equal(await hoursLeft(), 3)
+})
+
+test("without originalMaxAge, a session lives until its cookie expires", async () => {
+	const inAWeek = Date.now() + 7 * 24 * 3_600_000
+	for (const expires of [inAWeek, new Date(inAWeek), new Date(inAWeek).toISOString()]) {
+		await call(sessions, "set", { cookie: { expires } })
+		assert.equal(await hoursLeft(), 7 * 24)
+	}
+})
+
+test("touchAfter skips only a renewal that gains little", async t => {
+	const renew = t.mock.method(table, "renew")
+	for (const [touchAfter, ttl, renewals] of [
+		// The cookie asks for 7200 s.
+		[600, 7000, 0],
+		[600, 6500, 1],
+		[600, 9000, 1],
+		[600, undefined, 1],
+		[7200, 7000, 0],
+		[7200, 6400, 1],
+		[0, 7200, 1],
+		[undefined, 7200, 1],
+	]) {
+		const store = new SessionStore(table, { touchAfter })
+		await table.put(key, value, { ttl })
+		renew.mock.resetCalls()
+
+		await call(store, "touch", await call(store, "load"))
+		assert.equal(renew.mock.callCount(), renewals, `touchAfter ${touchAfter}, with ${ttl} s left`)
+	}
+})
+
+test("touchAfter forgets the expiry that a save has replaced", async () => {
+	const store = new SessionStore(table, { touchAfter: 600 })
+	await table.put(key, value, { ttl: 7200 })
+	const session = await store.get(id)
+
+	session.cookie.originalMaxAge = 3_600_000
+	store.set(id, session)
+	session.cookie.originalMaxAge = 7_200_000
+	await store.touch(id, session)
+	assert.equal(await hoursLeft(), 2)
+})
+
+test("a call without a callback returns a promise", async () => {
+	await sessions.set(id, { user: "anna" })
+	assert.deepEqual(await sessions.get(id), { user: "anna" })
+
+	await sessions.destroy(id)
+	assert.equal(await table.get(key), null)
+})
+
+test("a failure is logged if nobody may be waiting for it, and ends no process", async t => {
+	const log = t.mock.method(console, "error", () => {})
+	const store = new SessionStore(table, { prefix: "forbidden/" })
+	const limits = new LimitStore(table, { prefix: "forbidden/" })
+
+	for (const fail of [
+		() => store.get(id),
+		() => store.set(id, {}),
+		() => store.set(id, { notJSON: 1n }),
+		() => store.set(id, { cookie: { originalMaxAge: -1 } }),
+		() => store.touch(id, {}),
+		() => store.destroy(id),
+		() => limits.decrement(id),
+		() => limits.resetKey(id),
+	]) {
+		// The test runner fails if a rejection is not handled.
+		const logged = new Promise(resolve => log.mock.mockImplementation((_, error) => resolve(error)))
+		const outcome = fail()
+		const error = await logged
+		await setTimeout()
+		await assert.rejects(outcome, error)
+	}
+})
+
+test("the guide ends all sessions of one user", async () => {
+	for await (const ofDjango of table.keys("sessions/")) await table.delete(ofDjango) // They are not JSON.
+
+	const users = ["carl", "carl", "dora"]
+	await Promise.all(users.map((user, i) => sessions.set(`device ${i}`, { user })))
+	await logOutEverywhere("carl")
+
+	assert.deepEqual(await Promise.all(users.map((_, i) => sessions.get(`device ${i}`))), [null, null, { user: "dora" }])
 })
 
 test("a cookie may outlast the longest TTL", async () => {
@@ -130,6 +216,7 @@ test("a later hit reports what is left of its window", async () => {
 test("wrong arguments are refused at once", () => {
 	assert.throws(() => new SessionStore({ client: table }), /must be a Table/)
 	assert.throws(() => new SessionStore(table, { ttl: 0 }), /ttl must be a number of seconds/)
+	assert.throws(() => new SessionStore(table, { touchAfter: -1 }), /touchAfter must be a number of seconds/)
 	assert.throws(() => new LimitStore(table, { prefix: 7 }), /prefix must be a string/)
 	assert.throws(() => new LimitStore(table, { ttl: 60 }), /no option ttl, only prefix, timeout/)
 })

@@ -2,12 +2,22 @@
 import { rateLimit } from "express-rate-limit"
 import session from "express-session"
 import { LimitStore, SessionStore } from "pipelinedht/express"
-import { Table } from "pipelinedht/node"
+import type { Table } from "pipelinedht/node"
 
-declare const table: Table
+import { table as required } from "./types.cjs"
 
-session({ store: new SessionStore(table, { prefix: "shop/", ttl: 60, timeout: 5 }), secret: "a secret" })
+const table: Table = required
+
+session({ store: new SessionStore(table, { prefix: "shop/", ttl: 60, timeout: 5, touchAfter: 5 }), secret: "a secret" })
 rateLimit({ store: new LimitStore(table, { prefix: "logins/", timeout: 5 }) })
+
+await new SessionStore(table).get("id")
+
+export class Subclass extends SessionStore {
+	override get(id: string, callback: (error: unknown) => void): void {
+		super.get(id, callback)
+	}
+}
 
 // @ts-expect-error: an address is no table
 rateLimit({ store: new LimitStore("host:9876") })

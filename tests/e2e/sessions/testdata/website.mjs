@@ -1,8 +1,8 @@
-// An Express site with the same pages as website.py. guide.mjs has the guide's code.
+// An Express site with the same pages as website.py. The arguments are a port, and a module with the guide's code.
 import { rateLimit } from "express-rate-limit"
 import { LimitStore } from "pipelinedht/express"
 
-import { app, table } from "./guide.mjs"
+const { app, table } = await import(process.argv[3])
 
 app.post("/enter", (request, response, next) => {
 	request.session.regenerate(error => {

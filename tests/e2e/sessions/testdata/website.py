@@ -5,12 +5,14 @@ from urllib.request import Request, urlopen
 import guide
 from django.conf import settings
 from django.core.asgi import get_asgi_application
+from django.core.cache import cache
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
 
 settings.configure(
     ALLOWED_HOSTS=["localhost"],
+    CACHES=guide.CACHES,
     LOGGING_CONFIG=None,  # Errors then go to standard error.
     MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
     ROOT_URLCONF=__name__,
@@ -38,6 +40,11 @@ def user(request: HttpRequest) -> HttpResponse:
 async def visit(request: HttpRequest) -> HttpResponse:
     visits = await request.session.aget("visits", 0) + 1
     await request.session.aset("visits", visits)
+
+    # A counter in the cache must agree, whatever happens to the nodes.
+    name = await request.session.aget("user")
+    await cache.aadd(name, 0, timeout=None)
+    assert await cache.aincr(name) == visits
     return HttpResponse(visits)
 
 

@@ -1,0 +1,213 @@
+"""Tests dht.django.Cache on the cluster of DHT_ADDR, by Django's documentation of its cache API."""
+import hashlib
+import multiprocessing
+import time
+import unittest
+from http import HTTPStatus
+from typing import Any, Optional
+
+import dht
+import django
+import guide
+from asgiref.sync import async_to_sync
+from dht.django import Cache
+from django.conf import settings
+from django.core.cache import CacheKeyWarning, cache
+from django.core.exceptions import ImproperlyConfigured
+from django.test import RequestFactory
+
+settings.configure(CACHES=guide.CACHES, REST_FRAMEWORK={"UNAUTHENTICATED_USER": None}, USE_I18N=False)
+django.setup()
+table = dht.Table()
+
+# Users have stored values in this format. Never change these lines.
+NAME = "greeting"
+KEY = "cache/348e23ccead96d6b448d2c4f4cdd03e9b779ad62414a736cec3af14183ed725f"
+VALUE = {"text": "hello"}
+PICKLE = b'\x80\x05\x95\x13\x00\x00\x00\x00\x00\x00\x00}\x94\x8c\x04text\x94\x8c\x05hello\x94s.'
+
+
+def minutes_left(name: str = NAME) -> Optional[int]:
+    record = table.read("cache/" + hashlib.sha256(f":1:{name}".encode()).hexdigest())
+    assert record
+    return None if record.ttl is None else round(record.ttl / 60)
+
+
+class AsyncMethods:
+    """Calls the cache's aget for get, and so on."""
+
+    def __getattr__(self, name: str) -> Any:
+        return async_to_sync(getattr(cache, "a" + name))
+
+
+class Sync(unittest.TestCase):
+    cache: Any = cache
+
+    def setUp(self) -> None:
+        cache.clear()
+
+    def test_stored_format(self) -> None:
+        for value, stored in ((VALUE, PICKLE), (-42, b"-42")):
+            self.cache.set(NAME, value)
+            self.assertEqual(table[KEY], stored)
+            self.assertEqual(self.cache.get(NAME), value)
+
+    def test_values_keep_their_types(self) -> None:
+        for value in (None, True, "7", b"7", b"", 1.5, 2**63, HTTPStatus.OK):
+            self.cache.set(NAME, value)
+            self.assertEqual(repr(self.cache.get(NAME, "missing")), repr(value))
+            self.assertIs(self.cache.has_key(NAME), True)
+
+    def test_missing_key(self) -> None:
+        self.assertIsNone(self.cache.get(NAME))
+        self.assertEqual(self.cache.get(NAME, "default"), "default")
+        for method in (self.cache.has_key, self.cache.touch, self.cache.delete):
+            self.assertIs(method(NAME), False)
+        for method in (self.cache.incr, self.cache.decr, self.cache.incr_version, self.cache.decr_version):
+            self.assertRaises(ValueError, method, NAME)
+        self.assertIsNone(table.get(KEY))
+
+    def test_timeouts(self) -> None:
+        writes: dict[str, Any] = {
+            "set": lambda **timeout: self.cache.set(NAME, 1, **timeout),
+            "add": lambda **timeout: self.cache.add(NAME, 1, **timeout),
+            "set_many": lambda **timeout: self.cache.set_many({NAME: 1}, **timeout),
+            "get_or_set": lambda **timeout: self.cache.get_or_set(NAME, 1, **timeout),
+            "touch": lambda **timeout: (cache.set(NAME, 1, 9999), self.cache.touch(NAME, **timeout)),
+        }
+        for name, write in writes.items():
+            with self.subTest(name):
+                write()
+                self.assertEqual(minutes_left(), 5)
+
+                for timeout, minutes in ((3600.5, 60), (None, None), (10**10, 100 * 365 * 24 * 60)):
+                    cache.delete(NAME)
+                    write(timeout=timeout)
+                    self.assertEqual(minutes_left(), minutes)
+
+                for timeout in (0, -1, 1e-9):
+                    cache.delete(NAME)
+                    write(timeout=timeout)
+                    await_expiry()
+
+    def test_timeout_of_zero_ends_the_old_value(self) -> None:
+        cache.set(NAME, "old")
+        self.assertIs(self.cache.add(NAME, "new", 0), False)
+        self.cache.set(NAME, "new", 0)
+        self.assertIsNone(table.get(KEY))
+
+    def test_add_touch_and_delete_report_success(self) -> None:
+        self.assertIs(self.cache.add(NAME, "first"), True)
+        self.assertIs(self.cache.add(NAME, "second"), False)
+        self.assertIs(self.cache.touch(NAME), True)
+        self.assertEqual(self.cache.get_or_set(NAME, lambda: "third"), "first")
+        self.assertIs(self.cache.delete(NAME), True)
+        self.assertEqual(self.cache.get_or_set(NAME, lambda: "fourth"), "fourth")
+
+    def test_many(self) -> None:
+        self.assertEqual(self.cache.set_many({"a": 1, "b": None, 3: "c"}), [])
+        self.assertEqual(self.cache.get_many(iter(["a", "b", 3, "a", "d"])), {"a": 1, "b": None, 3: "c"})
+
+        self.cache.delete_many(["a", "b", "a", "d"])
+        self.cache.delete_many([])
+        self.assertEqual(self.cache.get_many(["a", "b", 3]), {3: "c"})
+        self.assertEqual(self.cache.get_many([]), {})
+
+    def test_versions(self) -> None:
+        self.cache.set(NAME, 7, version=2)
+        self.assertIsNone(self.cache.get(NAME))
+        self.assertIs(self.cache.add(NAME, 0, version=2), False)
+        self.assertIs(self.cache.touch(NAME, version=2), True)
+        self.assertEqual(self.cache.incr(NAME, version=2), 8)
+
+        self.assertEqual(self.cache.incr_version(NAME, version=2), 3)
+        self.assertIsNone(self.cache.get(NAME, version=2))
+        self.assertEqual(self.cache.get_many([NAME], version=3), {NAME: 8})
+
+        self.cache.delete_many([NAME], version=3)
+        self.assertEqual(table.count("cache/"), 0)
+
+    def test_counter_keeps_its_expiry(self) -> None:
+        self.cache.add(NAME, 0, 3600)
+        self.assertEqual([self.cache.incr(NAME), self.cache.incr(NAME, 10)], [1, 11])
+        self.assertEqual([self.cache.decr(NAME), self.cache.decr(NAME, 15)], [10, -5])
+        self.assertEqual(self.cache.incr(NAME, 0), -5)
+        self.assertEqual(minutes_left(), 60)
+
+    def test_failed_incr_is_not_a_missing_key(self) -> None:
+        for value in ("text", 2**63 - 1):
+            cache.set(NAME, value)
+            self.assertRaises(dht.TableError, self.cache.incr, NAME)
+            self.assertEqual(cache.get(NAME), value)
+
+    def test_counter_is_exact_across_processes(self) -> None:
+        with multiprocessing.get_context("fork").Pool(4) as pool:
+            added, totals = zip(*pool.map(count, [type(self)] * 100, chunksize=1))
+
+        self.assertEqual(added.count(True), 1)
+        self.assertEqual(sorted(totals), list(range(1, 101)))
+        self.assertEqual(minutes_left(), 60)
+
+    def test_clear_spares_other_prefixes(self) -> None:
+        others = [Cache(location, {}) for location in ("cache/pages/", "cache/a", "limits/")]
+        for other in others:
+            self.addCleanup(other.clear)
+            other.set(NAME, "kept")
+        table.batch(dht.Op("put", f"cache/{i:064x}", "1") for i in range(300))
+
+        self.cache.clear()
+        self.cache.close()
+        self.assertEqual(table.count("cache/"), 2)
+        self.assertEqual([other.get(NAME) for other in others], ["kept"] * 3)
+
+
+class Async(Sync):
+    cache = AsyncMethods()
+
+
+def count(case: type[Sync]) -> tuple[bool, int]:
+    return case.cache.add(NAME, 0, 3600), case.cache.incr(NAME)
+
+
+def await_expiry() -> None:
+    deadline = time.monotonic() + 30
+    while KEY in table:
+        assert time.monotonic() < deadline, "the key has not expired"
+
+
+class Settings(unittest.TestCase):
+    def test_key_prefix_version_and_timeout(self) -> None:
+        Cache("", {"KEY_PREFIX": "shop", "VERSION": 2, "TIMEOUT": None}).set(NAME, 1)
+        record = table.read("cache/" + hashlib.sha256(b"shop:2:greeting").hexdigest())
+        assert record
+        self.assertIsNone(record.ttl)
+
+    def test_key_that_memcached_would_refuse(self) -> None:
+        with self.assertWarns(CacheKeyWarning):
+            self.assertEqual(cache.get_or_set("é /" * 9999, 1), 1)
+
+    def test_location_is_no_address(self) -> None:
+        self.assertRaisesRegex(ImproperlyConfigured, "LOCATION", Cache, "redis://localhost", {})
+
+    def test_refusal_is_no_miss(self) -> None:
+        forbidden = Cache("forbidden/", {})
+        self.assertRaisesRegex(dht.TableError, "LOCATION", forbidden.get, NAME)
+        self.assertRaisesRegex(dht.TableError, "LOCATION", forbidden.get_many, [NAME])
+
+
+class RestFramework(unittest.TestCase):
+    def test_throttle(self) -> None:
+        # These modules read the settings as they load.
+        from rest_framework.throttling import AnonRateThrottle
+        from rest_framework.views import APIView
+
+        throttle = type("Throttle", (AnonRateThrottle,), {"rate": "3/hour"})
+        view = APIView.as_view(authentication_classes=[], throttle_classes=[throttle])
+
+        cache.clear()
+        statuses = [view(RequestFactory().options("/")).status_code for _ in range(4)]
+        self.assertEqual(statuses, [200, 200, 200, 429])
+        self.assertEqual(minutes_left("throttle_anon_127.0.0.1"), 60)
+
+
+unittest.main()

@@ -1,0 +1,16 @@
+// A CommonJS application's test for Jest, whose require cannot load a module.
+const { TableError } = require("pipelinedht")
+const { LimitStore, SessionStore } = require("pipelinedht/express")
+const { Table } = require("pipelinedht/node")
+
+jest.setTimeout(60_000)
+
+test("the stores work", async () => {
+	const table = new Table()
+	const sessions = new SessionStore(table)
+	await sessions.set("jest", { user: "anna" })
+
+	expect(await sessions.get("jest")).toEqual({ user: "anna" })
+	expect(await new LimitStore(table).increment("jest")).toMatchObject({ totalHits: 1 })
+	await expect(table.get("forbidden")).rejects.toBeInstanceOf(TableError)
+})
