@@ -18,6 +18,7 @@
 # make bench-size    nodes with far more data than memory; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
 # make bench-sessions its last part alone: sessions on a simulated cloud disk; it needs 6 GB in TMPDIR: SESSIONS=…
 # make bench-faults  what applications feel of a sick machine, beside etcd: FLAGS=… (tests/chaos/README.md lists them)
+# make bench-worse   what has got worse since the last release, for clients under faults: FLAGS=… (the same page lists them)
 
 GO ?= go
 
@@ -45,7 +46,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim score chaos rehearsal bench bench-clients bench-size bench-sessions bench-faults
+.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim score chaos rehearsal bench bench-clients bench-size bench-sessions bench-faults bench-worse
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -208,3 +209,6 @@ bench-sessions:
 # etcd takes part if make bench-peers has installed it. In the package's own directory, go test prints each row at once.
 bench-faults: build
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) -C tests/chaos test -tags=e2e,bench -vet=off -run '^TestBenchFaults$$' -timeout 0 $(FLAGS)
+
+bench-worse: build
+	$(GO) -C tests/chaos test -tags=e2e,bench -vet=off -run '^TestBenchWorse$$' -timeout 0 $(FLAGS)

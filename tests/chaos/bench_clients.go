@@ -12,8 +12,9 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
-	"pipelinedht/httpapi/client"
 	"pipelinedht/tests/harness"
 )
 
@@ -30,10 +31,6 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 	if first != nil {
 		members = append([]*member{first}, members...)
 	}
-	var addresses []string
-	for _, m := range members {
-		addresses = append(addresses, "https://"+m.proxy.address)
-	}
 
 	// The scripts use the libraries that a node serves, so an earlier release is measured with its own.
 	for served, name := range map[string]string{"dht.py": "dht.py", "dht.js": "dht.mjs"} {
@@ -41,11 +38,12 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 		harness.Must(l.t, err)
 		harness.Must(l.t, os.WriteFile(filepath.Join(c.dir, name), []byte(resp.Body), 0o644))
 	}
+	libs := libraries{buildGoCaller(l.t, harness.Path(l.t, ".")), c.dir, filepath.Join(c.dir, "dht.mjs")}
 
-	callers := map[string]caller{
-		viaGo:         l.startGoClients(addresses),
-		viaPython:     l.startScript(viaPython, "python3", "caller.py", c.dir, addresses),
-		viaJavaScript: l.startScript(viaJavaScript, "node", "caller.mjs", c.dir, addresses),
+	options := scriptOptions{libs, c.dir, proxyURLs(members), instancesPerNode * len(members), callDeadline}
+	callers := make(map[string]caller)
+	for _, via := range []string{viaGo, viaPython, viaJavaScript} {
+		callers[via] = l.startScript(via, options)
 	}
 
 	// Calls that queued up while an interpreter starts would all open a connection at once.
@@ -55,64 +53,98 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 	}
 }
 
-func (l *openLoad) startGoClients(addresses []string) caller {
-	instances := make([]*client.Client, instancesPerNode*len(addresses))
-	for i := range instances {
-		instances[i] = client.New(addresses[0], addresses[1:]...)
-		l.t.Cleanup(instances[i].Close)
-		saw := l.addWatch(viaGo)
-		l.running.Go(func() {
-			for event, err := range instances[i].Watch(l.ctx, client.Watching{Prefix: tickPrefix}) {
-				if err == nil && len(event.Key) > 0 {
-					saw(string(event.Key))
-				}
-			}
-		})
-	}
-
-	return func(c call) (err error) {
-		ctx, cancel := context.WithTimeout(context.Background(), callDeadline)
-		defer cancel()
-		instance := instances[c.number%len(instances)]
-		if c.isPut() {
-			_, err = instance.Put(ctx, c.key, c.value(), client.PutOptions{})
-		} else {
-			_, err = instance.Get(ctx, c.key)
+func proxyURLs(members []*member) (urls []string) {
+	for _, m := range members {
+		scheme := "http://"
+		if m.credentials != nil {
+			scheme = "https://"
 		}
-		return err
+		urls = append(urls, scheme+m.proxy.address)
 	}
+	return urls
+}
+
+// libraries are the three clients of one version.
+type libraries struct {
+	goCaller   string // testdata/caller.go, built with the Go client
+	pythonPath string
+	javaScript string // the module
+}
+
+// librariesOf returns the clients in a directory with the project's source.
+func librariesOf(t harness.T, source string) libraries {
+	t.Helper()
+	clients := filepath.Join(source, "httpapi/client")
+	return libraries{buildGoCaller(t, source), filepath.Join(clients, "python"), filepath.Join(clients, "javascript/node.js")}
+}
+
+// buildGoCaller builds today's program within any source of the project, and so with its client.
+func buildGoCaller(t harness.T, source string) string {
+	t.Helper()
+	program := filepath.Join(harness.Dir(t, "caller"), "caller")
+	build := exec.Command("go", "-C", source, "build", "-ldflags=-w", "-o", program, harness.Path(t, "tests/chaos/testdata/caller.go"))
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build caller.go in %s: %v\n%s", source, err, out)
+	}
+	return program
 }
 
 // script is a program in testdata that has several instances of a client library, each with a watch. It keeps neither a
 // schedule nor a clock, so all ways are timed alike. It exits at the end of its input.
 //
-//	arguments  INSTANCES DEADLINE_SECONDS WATCHED_PREFIX ADDRESS...
-//	input      NUMBER KEY SIZE        a call
-//	output     done NUMBER [ERROR]
+//	arguments  INSTANCES DEADLINE_SECONDS WATCHED_PREFIX ADDRESS...    a deadline of 0 is none
+//	input      NUMBER KIND KEY SIZE                                    a call; the instances take turns by NUMBER
+//	output     done NUMBER
+//	           failed NUMBER ERROR
+//	           unknown NUMBER ERROR                                    the client says that it may have taken effect
 //	           saw INSTANCE KEY
 type script struct {
 	input   io.Writer
 	watches []func(key string) // by instance
+	calls   atomic.Int64       // so far
 	pending sync.Map           // a chan error for each call, by number
 	exited  chan struct{}
 }
 
-// startScript runs a script in dir, which has its library.
-func (l *openLoad) startScript(via, interpreter, file, dir string, addresses []string) caller {
+var (
+	errUnknown    = errors.New("unknown outcome")
+	errUnfinished = errors.New("the call has not returned")
+)
+
+type scriptOptions struct {
+	libraries
+	logDir    string
+	addresses []string
+	instances int
+	deadline  time.Duration // 0: none
+}
+
+func (o scriptOptions) command(ctx context.Context, via, testdata string) *exec.Cmd {
+	line := map[string][]string{
+		viaGo:         {o.goCaller},
+		viaPython:     {"python3", "-B", filepath.Join(testdata, "caller.py"), "asyncio"},
+		viaThreads:    {"python3", "-B", filepath.Join(testdata, "caller.py"), "threads"},
+		viaJavaScript: {"node", filepath.Join(testdata, "caller.mjs"), o.javaScript},
+	}[via]
+	line = append(line, fmt.Sprint(o.instances), fmt.Sprint(o.deadline.Seconds()), tickPrefix)
+
+	cmd := exec.CommandContext(ctx, line[0], append(line[1:], o.addresses...)...)
+	cmd.Env = append(os.Environ(), "PYTHONPATH="+o.pythonPath, "NODE_EXTRA_CA_CERTS="+os.Getenv("DHT_CA"))
+	return cmd
+}
+
+// startScript runs the script of a way until the load stops.
+func (l *openLoad) startScript(via string, o scriptOptions) caller {
 	l.t.Helper()
 	s := &script{exited: make(chan struct{})}
-	for range instancesPerNode * len(addresses) {
+	for range o.instances {
 		s.watches = append(s.watches, l.addWatch(via))
 	}
-	log, err := os.Create(filepath.Join(dir, file+".log"))
+	log, err := os.Create(filepath.Join(o.logDir, via+".log"))
 	harness.Must(l.t, err)
 	defer log.Close()
 
-	path := harness.Path(l.t, "tests/chaos/testdata/"+file)
-	args := []string{path, fmt.Sprint(len(s.watches)), fmt.Sprint(callDeadline.Seconds()), tickPrefix}
-	cmd := exec.CommandContext(l.ctx, interpreter, append(args, addresses...)...)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "PYTHONPATH=.", "NODE_EXTRA_CA_CERTS="+os.Getenv("DHT_CA"))
+	cmd := o.command(l.ctx, via, harness.Path(l.t, "tests/chaos/testdata"))
 	cmd.Stderr = log
 	s.input, err = cmd.StdinPipe()
 	harness.Must(l.t, err)
@@ -124,20 +156,21 @@ func (l *openLoad) startScript(via, interpreter, file, dir string, addresses []s
 		defer close(s.exited)
 		for lines := bufio.NewScanner(output); lines.Scan(); {
 			if !s.handle(lines.Text()) && l.ctx.Err() == nil {
-				l.t.Errorf("%s prints %q", file, lines.Text())
+				l.t.Errorf("%s prints %q", via, lines.Text())
 			}
 		}
 		if err := cmd.Wait(); l.ctx.Err() == nil {
-			l.t.Errorf("%s has exited: %v; see %s", file, err, log.Name())
+			l.t.Errorf("%s has exited: %v; see %s", via, err, log.Name())
 		}
 	})
 	return s.call
 }
 
 func (s *script) call(c call) error {
+	number := int(s.calls.Add(1))
 	done := make(chan error, 1)
-	s.pending.Store(c.number, done)
-	if _, err := fmt.Fprintln(s.input, c.number, c.key, c.size); err != nil {
+	s.pending.Store(number, done)
+	if _, err := fmt.Fprintln(s.input, number, c.kind, c.key, c.size); err != nil {
 		return err
 	}
 
@@ -145,7 +178,7 @@ func (s *script) call(c call) error {
 	case err := <-done:
 		return err
 	case <-s.exited:
-		return errors.New("the call has not returned")
+		return errUnfinished
 	}
 }
 
@@ -166,8 +199,11 @@ func (s *script) handle(line string) bool {
 	if !ok {
 		return false
 	}
-	if text != "" {
+	switch verb {
+	case "failed":
 		err = errors.New(text)
+	case "unknown":
+		err = fmt.Errorf("%w: %s", errUnknown, text)
 	}
 	done.(chan error) <- err
 	return true

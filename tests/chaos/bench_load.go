@@ -39,7 +39,8 @@ const (
 const (
 	viaHTTP       = "HTTP"
 	viaGo         = "Go"
-	viaPython     = "Python"
+	viaPython     = "Python" // with asyncio
+	viaThreads    = "Python threads"
 	viaJavaScript = "JavaScript"
 
 	// These go over plain HTTP too, but have figures of their own.
@@ -49,9 +50,13 @@ const (
 
 func benchKey(i int) string { return fmt.Sprint("load/", i) }
 
-// call is a GET or a PUT.
+// watchKind stands beside the kinds of call in the names of rows.
+const watchKind = "watch"
+
+// call is a GET or a PUT over plain HTTP, or a call of a client library.
 type call struct {
-	number int // in its loop; it chooses the node, or the instance of a library
+	number int    // in its loop; it chooses the node for plain HTTP
+	kind   string // the library's method, as the programs in testdata name it
 	key    string
 	size   int // of the value; 0: a GET
 }
@@ -69,7 +74,7 @@ var noise = sync.OnceValue(func() []byte {
 	return bytes
 })
 
-// A caller makes a call, and gives up at a deadline.
+// A caller makes a call, and gives up at its deadline if it has one.
 type caller func(call) error
 
 // httpCaller sends each call once, to the next of the members. Like a load balancer, it skips one that is restarting.
@@ -148,17 +153,24 @@ func (l *openLoad) every(period time.Duration, f func(n int, due time.Time)) {
 
 // startCalls makes rate calls a second, half of them PUTs.
 func (l *openLoad) startCalls(via string, rate int, do caller) {
-	l.record(func(r *recording) { r.calls[via] = nil })
-	l.every(time.Second/time.Duration(rate), func(n int, due time.Time) {
-		c := call{number: n, key: benchKey(rand.IntN(benchKeys))}
+	l.startLoop(via, rate, do, func(n int) call {
+		c := call{number: n, kind: "put", key: benchKey(rand.IntN(benchKeys))}
 		switch percent := rand.IntN(100); {
 		case percent < 5:
 			c.size = largeValueSize
 		case percent < 50:
 			c.size = smallValueSize
+		default:
+			c.kind = "get"
 		}
-		l.timeCall(via, c, due, do)
+		return c
 	})
+}
+
+// startLoop makes rate calls a second, and records them under a name.
+func (l *openLoad) startLoop(name string, rate int, do caller, next func(n int) call) {
+	l.record(func(r *recording) { r.calls[name] = nil })
+	l.every(time.Second/time.Duration(rate), func(n int, due time.Time) { l.timeCall(name, next(n), due, do) })
 }
 
 func (l *openLoad) timeCall(via string, c call, due time.Time, do caller) {

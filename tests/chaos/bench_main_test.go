@@ -32,6 +32,7 @@ var (
 	rateFlag    = flag.Int("rate", 20, "calls a second through each library; plain HTTP gets three times as many")
 	trafficFlag = flag.Float64("traffic", 5, "megabytes a second of further PUTs in the background")
 	jobsFlag    = flag.Int("jobs", 1, "rows that run side by side")
+	commitFlag  = flag.String("commit", "", "the release that TestBenchWorse compares with; \"\": the last one")
 	logsFlag    = flag.String("logs", "", "absolute path of a directory in which to keep the logs of each row")
 )
 
@@ -72,11 +73,7 @@ func printRow(t *testing.T, row benchRow, creds *credentials) {
 	words := strings.Fields(fmt.Sprintln(row.system.name, row.nodes, row.fault(), row.role))
 	name := strings.Join(words, "-")
 	passed := t.Run(name, func(t *testing.T) {
-		dir := harness.Dir(t, "row")
-		if *logsFlag != "" {
-			t.Cleanup(func() { copyLogs(t, dir, filepath.Join(*logsFlag, name)) })
-		}
-		fmt.Print(row.line(row.measure(t, creds, dir)))
+		fmt.Print(row.line(row.measure(t, creds, rowDir(t))))
 	})
 	if !passed {
 		fmt.Print(row.unmeasuredLine("FAILED: see below"))
@@ -86,6 +83,16 @@ func printRow(t *testing.T, row benchRow, creds *credentials) {
 // unmeasuredLine returns a line of the table that says why it has no figures.
 func (r benchRow) unmeasuredLine(reason string) string {
 	return tableLine(r.system.name, fmt.Sprint(r.nodes), r.fault(), r.role, strings.ReplaceAll(reason, "\n", "; "))
+}
+
+// rowDir returns a directory for the cluster of a subtest, whose logs are kept if -logs says so.
+func rowDir(t *testing.T) string {
+	dir := harness.Dir(t, "row")
+	if *logsFlag != "" {
+		_, subtest, _ := strings.Cut(t.Name(), "/")
+		t.Cleanup(func() { copyLogs(t, dir, filepath.Join(*logsFlag, subtest)) })
+	}
+	return dir
 }
 
 func copyLogs(t *testing.T, from, to string) {
@@ -184,6 +191,10 @@ func lastRelease(t *testing.T) string {
 	if *releaseFlag != "" {
 		return *releaseFlag
 	}
+	return harness.BuildCommit(t, lastReleasedCommit(t))
+}
+
+func lastReleasedCommit(t *testing.T) string {
 	releases := harness.Releases(t)
-	return harness.BuildCommit(t, releases[len(releases)-1])
+	return releases[len(releases)-1]
 }

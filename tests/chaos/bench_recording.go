@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"errors"
 	"slices"
 	"time"
 )
@@ -56,6 +57,7 @@ type callResult struct {
 }
 
 func (c callResult) hasFailed() bool { return c.err != nil }
+func (c callResult) isUnknown() bool { return errors.Is(c.err, errUnknown) }
 func (c callResult) isSlow() bool    { return c.took > slowCall }
 
 // late is the part of the fault that should cost nothing.

@@ -1,0 +1,144 @@
+package chaos
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// worseFactor is how many times the release's figure today's must be to count as worse.
+const worseFactor = 1.5
+
+// measure is something of which less is better.
+type measure struct {
+	name  string
+	floor float64 // A smaller difference is noise, whatever the factor.
+}
+
+var (
+	failedCalls     = measure{"failed or unfinished", 10}
+	unknownOutcomes = measure{"unknown outcomes", 10}
+	megabytes       = measure{"MB", 2}
+
+	// The upper quartile shows what lasts, such as a far node, since a failover holds up less than a quarter of the calls.
+	// The mean shows the stalls, whose length varies by a second or two.
+	upperQuartile = measure{"ms, upper quartile", 30}
+	meanTime      = measure{"ms, mean", 500}
+)
+
+// figure names one measure of one row.
+type figure struct {
+	row string
+	measure
+}
+
+// figures are what one side has shown in one run.
+type figures map[figure]float64
+
+// addCalls adds the figures of a row of calls. One that has not finished counts with the time that it has had.
+func (f figures) addCalls(row string, calls []callResult) {
+	if len(calls) == 0 {
+		return
+	}
+
+	var failed, unknown, total float64
+	times := make([]float64, len(calls))
+	for i, c := range calls {
+		if c.hasFailed() {
+			failed++
+		}
+		if c.isUnknown() {
+			unknown++
+		}
+		times[i] = float64(c.took) / float64(time.Millisecond)
+		total += times[i]
+	}
+	slices.Sort(times)
+
+	f[figure{row, failedCalls}] = failed
+	f[figure{row, unknownOutcomes}] = unknown
+	f[figure{row, upperQuartile}] = times[len(times)*3/4]
+	f[figure{row, meanTime}] = total / float64(len(times))
+}
+
+// figures returns those of the calls that were due during the fault, and of the watches. They end at the given time.
+func (r *recording) figures(end time.Time) figures {
+	f := make(figures)
+	for via, calls := range r.calls {
+		f.addCalls(via, slices.DeleteFunc(slices.Clone(calls), func(c callResult) bool { return !r.during.contains(c.due) }))
+	}
+	for via, watches := range r.watches {
+		f.addCalls(via+"/"+watchKind, r.deliveries(watches, end))
+	}
+	return f
+}
+
+// deliveries returns a call for each watch and each key that was written during the fault. It lasts until the watch sees it.
+func (r *recording) deliveries(watches []keyTimes, end time.Time) (calls []callResult) {
+	for key, written := range r.ticks {
+		if !r.during.contains(written) {
+			continue
+		}
+		for _, watch := range watches {
+			if seen, ok := watch[key]; ok {
+				calls = append(calls, callResult{took: max(seen.Sub(written), 0)})
+			} else {
+				calls = append(calls, callResult{took: end.Sub(written), err: errUnfinished})
+			}
+		}
+	}
+	return calls
+}
+
+// checkCalmBefore fails if calls were stuck before the fault. If that happened to both sides, nothing would look worse.
+func (r *recording) checkCalmBefore() error {
+	var stuck, all int
+	for via := range r.calls {
+		matching, due := r.count(via, r.before, func(c callResult) bool { return c.hasFailed() || c.took > callDeadline })
+		stuck += matching
+		all += due
+	}
+
+	if stuck > all/2 {
+		return fmt.Errorf("%d of %d calls before the incident failed or took over %v: is the machine busy?", stuck, all, callDeadline)
+	}
+	return nil
+}
+
+// comparison is one run of each side.
+type comparison struct{ release, today figures }
+
+func (c comparison) isWorse(f figure) bool {
+	release, today := c.release[f], c.today[f]
+	return today >= worseFactor*release && today-release >= f.floor
+}
+
+// worseInAll returns the figures that are worse today in each of the comparisons, in order.
+func worseInAll(comparisons ...comparison) []figure {
+	return slices.DeleteFunc(comparisons[0].today.sorted(), func(f figure) bool {
+		return slices.ContainsFunc(comparisons, func(c comparison) bool { return !c.isWorse(f) })
+	})
+}
+
+func (f figures) sorted() []figure {
+	return slices.SortedFunc(maps.Keys(f), func(a, b figure) int {
+		return cmp.Or(strings.Compare(a.row, b.row), strings.Compare(a.name, b.name))
+	})
+}
+
+func worseHeader() string {
+	return tableLine("row", "measure", "release", "today") + tableLine("---", "---", "---", "---")
+}
+
+// line returns a line of the table, whose cells have the figure of each comparison.
+func (f figure) line(rowPrefix string, comparisons ...comparison) string {
+	var release, today []string
+	for _, c := range comparisons {
+		release = append(release, fmt.Sprintf("%.0f", c.release[f]))
+		today = append(today, fmt.Sprintf("%.0f", c.today[f]))
+	}
+	return tableLine(rowPrefix+f.row, f.name, strings.Join(release, ", "), strings.Join(today, ", "))
+}

@@ -1,0 +1,121 @@
+// Calls and watches through the Go client. The type script in bench_clients.go describes its lines.
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+func main() {
+	instances, _ := strconv.Atoi(os.Args[1])
+	deadline, _ := time.ParseDuration(os.Args[2] + "s")
+	prefix, addresses := os.Args[3], os.Args[4:]
+
+	clients := make([]*client.Client, instances)
+	for i := range clients {
+		clients[i] = client.New(addresses[0], addresses[1:]...)
+		go watch(clients[i], i, prefix)
+	}
+
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		var number, size int
+		var kind, key string
+		if _, err := fmt.Sscan(lines.Text(), &number, &kind, &key, &size); err != nil {
+			log.Fatal(err)
+		}
+
+		go func() {
+			ctx := context.Background()
+			if deadline > 0 {
+				var cancel func()
+				ctx, cancel = context.WithTimeout(ctx, deadline)
+				defer cancel()
+			}
+			report(number, call(ctx, clients[number%instances], kind, key, make([]byte, size)))
+		}()
+	}
+}
+
+func call(ctx context.Context, c *client.Client, kind, key string, value []byte) (err error) {
+	puts := []record.Operation{{Record: record.Record{Key: key, Value: value}}, {Record: record.Record{Key: key + "+", Value: value}}}
+
+	switch kind {
+	case "get":
+		_, err = c.Get(ctx, key)
+	case "wait":
+		_, err = c.Wait(ctx, key, 0)
+	case "count":
+		_, err = c.Count(ctx, key)
+	case "list":
+		for _, err = range c.List(ctx, client.Listing{Prefix: key}) {
+		}
+	case "put":
+		_, err = c.Put(ctx, key, value, client.PutOptions{})
+	case "renew":
+		err = c.Renew(ctx, key, time.Hour, client.Condition{})
+	case "delete":
+		_, err = c.Delete(ctx, key, client.Condition{})
+	case "add":
+		_, _, err = c.Add(ctx, key, 1, client.AddOptions{})
+	case "batch":
+		err = batch(ctx, c, puts)
+	case "atomic":
+		_, err = c.Atomic(ctx, puts)
+	case "update":
+		err = c.Update(ctx, []string{key}, func(map[string]client.Value) ([]record.Operation, error) { return puts, nil })
+	case "lock":
+		var lock *client.Lock
+		if lock, err = c.Lock(ctx, key, 30*time.Second); err == nil {
+			err = lock.Unlock(ctx)
+		}
+	default:
+		log.Fatalf("no such kind of call: %s", kind)
+	}
+	return err
+}
+
+func batch(ctx context.Context, c *client.Client, operations []record.Operation) error {
+	for answer, err := range c.Batch(ctx, slices.Values(operations)) {
+		switch {
+		case err != nil:
+			return err
+		case answer.Unknown:
+			return fmt.Errorf("%w: %s", client.ErrUnknown, answer.Detail)
+		case answer.Status != http.StatusOK:
+			return errors.New(answer.Detail)
+		}
+	}
+	return nil
+}
+
+func report(number int, err error) {
+	switch {
+	case err == nil:
+		fmt.Println("done", number)
+	case errors.Is(err, client.ErrUnknown):
+		fmt.Printf("unknown %d %q\n", number, err)
+	default:
+		fmt.Printf("failed %d %q\n", number, err)
+	}
+}
+
+func watch(c *client.Client, instance int, prefix string) {
+	for event, err := range c.Watch(context.Background(), client.Watching{Prefix: prefix}) {
+		if err != nil {
+			log.Print(err) // The watch counts as blind from here on.
+		} else if event.Key != "" {
+			fmt.Println("saw", instance, event.Key)
+		}
+	}
+}
