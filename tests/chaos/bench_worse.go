@@ -93,21 +93,6 @@ func (r *recording) deliveries(watches []keyTimes, end time.Time) (calls []callR
 	return calls
 }
 
-// checkCalmBefore fails if calls were stuck before the fault. If that happened to both sides, nothing would look worse.
-func (r *recording) checkCalmBefore() error {
-	var stuck, all int
-	for via := range r.calls {
-		matching, due := r.count(via, r.before, func(c callResult) bool { return c.hasFailed() || c.took > callDeadline })
-		stuck += matching
-		all += due
-	}
-
-	if stuck > all/2 {
-		return fmt.Errorf("%d of %d calls before the incident failed or took over %v: is the machine busy?", stuck, all, callDeadline)
-	}
-	return nil
-}
-
 // comparison is one run of each side.
 type comparison struct{ release, today figures }
 

@@ -25,38 +25,20 @@ func TestBenchWorse(t *testing.T) {
 	release := side{"release", harness.BuildCommit(t, commit), librariesOf(t, harness.SourceOfCommit(t, commit))}
 	today := side{"today", harness.Program(), librariesOf(t, harness.Path(t, "."))}
 
-	// measure returns nil if it has failed.
-	measure := func(tr trial, of side) (f figures) {
-		t.Run(tr.rowPrefix()+of.name, func(t *testing.T) { f = tr.measure(t, of, rowDir(t)) })
-		return f
-	}
-
 	var table string
 	for _, tr := range trials {
-		first := comparison{release: measure(tr, release), today: measure(tr, today)}
-		if first.release == nil || first.today == nil {
+		first := comparison{release: measureSide(t, tr, release), today: measureSide(t, tr, today)}
+		if !reportComparison(tr, first) || len(worseInAll(first)) == 0 {
 			continue
 		}
-		runs := []comparison{first}
 
 		// The rerun has the other order, so that a machine that is getting busier does not count against one side.
-		suspected := worseInAll(first)
-		if len(suspected) > 0 {
-			runs = append(runs, comparison{today: measure(tr, today), release: measure(tr, release)})
-			if runs[1].release == nil || runs[1].today == nil {
-				continue
-			}
+		rerun := comparison{today: measureSide(t, tr, today), release: measureSide(t, tr, release)}
+		if !reportComparison(tr, rerun) {
+			continue
 		}
-
-		confirmed := worseInAll(runs...)
-		fmt.Printf("%s: %d figures, %d worse, %d of them again\n", tr.rowPrefix(), len(first.today), len(suspected), len(confirmed))
-		for _, f := range confirmed {
-			table += f.line(tr.rowPrefix(), runs...)
-		}
-		if testing.Verbose() {
-			for _, f := range first.today.sorted() {
-				fmt.Print(f.line(tr.rowPrefix(), runs...))
-			}
+		for _, f := range worseInAll(first, rerun) {
+			table += f.line(tr.rowPrefix(), first, rerun)
 		}
 	}
 
@@ -64,4 +46,26 @@ func TestBenchWorse(t *testing.T) {
 		fmt.Printf("\nWorse than in %s. Cells have the first run and the rerun.\n\n%s%s\n", commit, worseHeader(), table)
 		t.Fail()
 	}
+}
+
+// measureSide returns nil if it has failed.
+func measureSide(t *testing.T, tr trial, of side) (f figures) {
+	t.Run(tr.rowPrefix()+of.name, func(t *testing.T) { f = tr.measure(t, of, rowDir(t)) })
+	return f
+}
+
+// reportComparison prints the progress, and reports whether both sides were measured.
+func reportComparison(tr trial, c comparison) bool {
+	if c.release == nil || c.today == nil {
+		fmt.Printf("%s FAILED: see below\n", tr.rowPrefix())
+		return false
+	}
+
+	fmt.Printf("%s has %d of %d figures worse in this run\n", tr.rowPrefix(), len(worseInAll(c)), len(c.today))
+	if testing.Verbose() {
+		for _, f := range c.today.sorted() {
+			fmt.Print(f.line(tr.rowPrefix(), c))
+		}
+	}
+	return true
 }

@@ -79,17 +79,3 @@ func TestFiguresCountWhatWasDueDuringTheFault(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
-
-func TestRunIsVoidIfCallsWereStuckBeforeTheFault(t *testing.T) {
-	r := emptyRecording()
-	inFlight := callResult{due: atSecond(-0.01), took: time.Minute, err: errUnfinished}
-	r.calls["Go/put"] = []callResult{{due: atSecond(-2)}, {due: atSecond(-1)}, inFlight}
-	if err := r.checkCalmBefore(); err != nil {
-		t.Errorf("the fault has hit a call in flight: got %v, want no error", err)
-	}
-
-	r.calls["Go/get"] = []callResult{{due: atSecond(-2), took: 5 * time.Second}, {due: atSecond(-1), err: errUnknown}}
-	if r.checkCalmBefore() == nil {
-		t.Error("three of five calls were stuck: got no error")
-	}
-}

@@ -1,0 +1,178 @@
+package chaos
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// side is the nodes and the clients of one version.
+type side struct {
+	name      string
+	program   string // as in shape
+	libraries libraries
+}
+
+// trial is a scenario with its load. Each client and kind of call in it is a row.
+type trial struct {
+	scenario
+	deadline       time.Duration       // the caller's own; 0: none
+	kinds          map[string][]string // by client
+	before, length time.Duration       // as in benchRow
+}
+
+// rowPrefix begins the names of the trial's rows.
+func (tr trial) rowPrefix() string {
+	if tr.deadline == 0 {
+		return tr.name + "/patient/"
+	}
+	return tr.name + "/deadline/"
+}
+
+// chooseTrials returns the trials that have rows with a matching name, and in them only those rows.
+func chooseTrials(matches func(row string) bool, before, length time.Duration) (trials []trial) {
+	for _, s := range scenarios {
+		for _, deadline := range []time.Duration{0, callDeadline} {
+			tr := trial{scenario: s, deadline: deadline, kinds: make(map[string][]string), before: before, length: length}
+			for _, via := range comparedClients {
+				for _, kind := range s.rowKinds() {
+					if matches(tr.rowPrefix() + via + "/" + kind) {
+						tr.kinds[via] = append(tr.kinds[via], kind)
+					}
+				}
+			}
+			if len(tr.kinds) > 0 {
+				trials = append(trials, tr)
+			}
+		}
+	}
+	return trials
+}
+
+// measure runs one side on a new cluster. It leaves the logs in dir, as benchRow.measure does. There is no TLS,
+// because the handshakes of thousands of waiting calls would take all the CPU.
+func (tr trial) measure(t harness.T, of side, dir string) figures {
+	t.Helper()
+	c := startCluster(t, shape{nodes: 3, durable: true, proxied: true, partitions: 1024, program: of.program}, dir, nil)
+	harness.Must(t, c.awaitSettled())
+	harness.Must(t, importKeys(c.members[0], benchKeys, benchKey))
+
+	s := stage{pickVictim(c, "follower"), newOpenLoad(t)}
+	callers := tr.startClients(s, of.libraries)
+	tr.startSparseRows(s.load, callers)
+	time.Sleep(tr.before)
+	harness.Must(t, s.load.awaitCalm())
+
+	ctx, cancel := context.WithTimeout(context.Background(), tr.length+graceTime)
+	defer cancel()
+	var betweenNodes, withClients uint64
+	s.load.running.Go(func() { betweenNodes, withClients = c.net.countBytes(ctx) })
+	began := time.Now()
+	tr.startDenseRows(s.load, callers)
+	harness.Must(t, tr.incident(ctx, s))
+	<-ctx.Done()
+
+	end := time.Now()
+	rec := s.load.stop()
+	rec.before = interval{began.Add(-tr.before), began}
+	rec.during = interval{began, began.Add(tr.length)}
+	rec.victim = s.Name
+	harness.Must(t, os.WriteFile(filepath.Join(dir, "calls.log"), []byte(rec.callLog()), 0o644))
+
+	f := rec.figures(end)
+	f[figure{"between nodes", megabytes}] = float64(betweenNodes) / 1e6
+	f[figure{"between clients and nodes", megabytes}] = float64(withClients) / 1e6
+	return f
+}
+
+// startClients returns a caller for each client, once its instances have chosen their nodes and watch.
+func (tr trial) startClients(s stage, libs libraries) map[string]caller {
+	c, load := s.cluster, s.load
+	c.t.Helper()
+	others := c.healthy(s.member)
+	for i, roundTrip := range tr.roundTrips {
+		c.net.set(rule{delay: roundTrip / 2}, routesBetween([]string{outsiders}, names(others[i]))...)
+	}
+
+	load.startTicks(c.httpCaller(others, callDeadline))
+	options := scriptOptions{libs, c.dir, proxyURLs(append([]*member{s.member}, others...)), tr.instances, tr.deadline}
+	callers := make(map[string]caller)
+	for via := range tr.kinds {
+		callers[via] = load.startScript(via, options)
+	}
+	harness.Must(c.t, load.awaitWatches())
+	harness.Must(c.t, harness.Concurrently(slices.Collect(maps.Values(callers)), tr.letSpread))
+	return callers
+}
+
+// letSpread makes enough calls, over enough time, that each instance of a client has measured its nodes and chosen one.
+func (tr trial) letSpread(do caller) error {
+	const rounds, pause = 8, 200 * time.Millisecond
+	gets := slices.Repeat([]call{{kind: "get", key: benchKey(0)}}, tr.instances)
+	for range rounds {
+		if err := harness.Poll(readyTimeout, func() error { return harness.Concurrently(gets, do) }); err != nil {
+			return err
+		}
+		time.Sleep(pause)
+	}
+	return nil
+}
+
+func (tr trial) startSparseRows(load *openLoad, callers map[string]caller) {
+	for via, kinds := range tr.kinds {
+		for _, kind := range kinds {
+			if kind != watchKind && !strings.HasPrefix(kind, densePrefix) {
+				load.startLoop(via+"/"+kind, sparseRate, callers[via], func(int) call { return callOfKind(kind) })
+			}
+		}
+	}
+}
+
+func (tr trial) startDenseRows(load *openLoad, callers map[string]caller) {
+	for via, kinds := range tr.kinds {
+		if !slices.Contains(kinds, densePrefix+tr.denseKind) {
+			continue
+		}
+		load.every(time.Second/denseRate, func(n int, due time.Time) {
+			if n < denseRate*int(denseTime.Seconds()) {
+				c := callOfKind(tr.denseKind)
+				c.key = cmp.Or(tr.denseKey, c.key)
+				load.timeCall(via+"/"+densePrefix+c.kind, c, due, callers[via])
+			}
+		})
+	}
+}
+
+func callOfKind(kind string) call {
+	key := fmt.Sprint("new/", rand.Uint64())
+	if slices.Contains(kindsOfOldKeys, kind) {
+		key = benchKey(rand.IntN(benchKeys))
+	}
+	return call{kind: kind, key: key, size: smallValueSize}
+}
+
+// awaitCalm waits until the calls of each row succeed without a backlog. If both sides began with one, none would look worse.
+func (l *openLoad) awaitCalm() error {
+	const recent = time.Second
+	return harness.PollEvery(100*time.Millisecond, readyTimeout, func() error {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+
+		now := time.Now()
+		for row := range l.rec.calls {
+			if failed, ended := l.rec.count(row, interval{now.Add(-recent), now}, callResult.hasFailed); failed > 0 || ended == 0 {
+				return fmt.Errorf("%s, before the incident: of the last second's calls, %d have ended and %d failed", row, ended, failed)
+			}
+		}
+		return nil
+	})
+}
