@@ -40,7 +40,10 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 	}
 	libs := libraries{buildGoCaller(l.t, harness.Path(l.t, ".")), c.dir, filepath.Join(c.dir, "dht.mjs")}
 
-	options := scriptOptions{libs, c.dir, proxyURLs(members), instancesPerNode * len(members), callDeadline}
+	instances := instancesPerNode * len(members)
+	options := scriptOptions{
+		libraries: libs, logDir: c.dir, addresses: proxyURLs(members), instances: instances, watches: instances, deadline: callDeadline,
+	}
 	callers := make(map[string]caller)
 	for _, via := range []string{viaGo, viaPython, viaJavaScript} {
 		callers[via] = l.startScript(via, options)
@@ -89,10 +92,10 @@ func buildGoCaller(t harness.T, source string) string {
 	return program
 }
 
-// script is a program in testdata that has several instances of a client library, each with a watch. It keeps neither a
-// schedule nor a clock, so all ways are timed alike. It exits at the end of its input.
+// script is a program in testdata that has several instances of a client library, and a watch in the first ones. It keeps
+// neither a schedule nor a clock, so all ways are timed alike. It exits at the end of its input.
 //
-//	arguments  INSTANCES DEADLINE_SECONDS WATCHED_PREFIX ADDRESS...    a deadline of 0 is none
+//	arguments  INSTANCES WATCHES DEADLINE_SECONDS PREFIX ADDRESS...    a deadline of 0 is none
 //	input      NUMBER KIND KEY SIZE                                    a call; the instances take turns by NUMBER
 //	output     done NUMBER
 //	           failed NUMBER ERROR
@@ -116,6 +119,7 @@ type scriptOptions struct {
 	logDir    string
 	addresses []string
 	instances int
+	watches   int
 	deadline  time.Duration // 0: none
 }
 
@@ -126,7 +130,7 @@ func (o scriptOptions) command(ctx context.Context, via, testdata string) *exec.
 		viaThreads:    {"python3", "-B", filepath.Join(testdata, "caller.py"), "threads"},
 		viaJavaScript: {"node", filepath.Join(testdata, "caller.mjs"), o.javaScript},
 	}[via]
-	line = append(line, fmt.Sprint(o.instances), fmt.Sprint(o.deadline.Seconds()), tickPrefix)
+	line = append(line, fmt.Sprint(o.instances), fmt.Sprint(o.watches), fmt.Sprint(o.deadline.Seconds()), tickPrefix)
 
 	cmd := exec.CommandContext(ctx, line[0], append(line[1:], o.addresses...)...)
 	cmd.Env = append(os.Environ(), "PYTHONPATH="+o.pythonPath, "NODE_EXTRA_CA_CERTS="+os.Getenv("DHT_CA"))
@@ -137,7 +141,7 @@ func (o scriptOptions) command(ctx context.Context, via, testdata string) *exec.
 func (l *openLoad) startScript(via string, o scriptOptions) caller {
 	l.t.Helper()
 	s := &script{exited: make(chan struct{})}
-	for range o.instances {
+	for range o.watches {
 		s.watches = append(s.watches, l.addWatch(via))
 	}
 	log, err := os.Create(filepath.Join(o.logDir, via+".log"))

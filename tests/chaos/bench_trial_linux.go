@@ -104,7 +104,10 @@ func (tr trial) startClients(s stage, libs libraries) map[string]caller {
 	}
 
 	load.startTicks(c.httpCaller(others, callDeadline))
-	options := scriptOptions{libs, c.dir, proxyURLs(append([]*member{s.member}, others...)), tr.instances, tr.deadline}
+	options := scriptOptions{
+		libraries: libs, logDir: c.dir, addresses: proxyURLs(append([]*member{s.member}, others...)),
+		instances: tr.instances, watches: max(tr.watches, 1), deadline: tr.deadline,
+	}
 	callers := make(map[string]caller)
 	for via := range tr.kinds {
 		callers[via] = load.startScript(via, options)

@@ -19,13 +19,16 @@ import (
 
 func main() {
 	instances, _ := strconv.Atoi(os.Args[1])
-	deadline, _ := time.ParseDuration(os.Args[2] + "s")
-	prefix, addresses := os.Args[3], os.Args[4:]
+	watches, _ := strconv.Atoi(os.Args[2])
+	deadline, _ := time.ParseDuration(os.Args[3] + "s")
+	prefix, addresses := os.Args[4], os.Args[5:]
 
 	clients := make([]*client.Client, instances)
 	for i := range clients {
 		clients[i] = client.New(addresses[0], addresses[1:]...)
-		go watch(clients[i], i, prefix)
+	}
+	for i, c := range clients[:watches] {
+		go watch(c, i, prefix)
 	}
 
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {

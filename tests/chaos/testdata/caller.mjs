@@ -4,7 +4,7 @@
 /** @typedef {import("../../../httpapi/client/javascript/dht.js").Table} Table */
 
 const process = /** @type {any} */ (globalThis).process
-const [library, instances, deadline, prefix, ...addresses] = process.argv.slice(2)
+const [library, instances, watches, deadline, prefix, ...addresses] = process.argv.slice(2)
 const dht = await import(library)
 
 /** @typedef {{key: string, value: Uint8Array, options: {signal?: AbortSignal}}} Arguments */
@@ -68,7 +68,7 @@ async function watch(table, instance) {
 
 /** @type {Table[]} */
 const tables = Array.from({ length: Number(instances) }, () => new dht.Table(addresses))
-for (const [instance, table] of tables.entries()) {
+for (const [instance, table] of tables.slice(0, Number(watches)).entries()) {
 	watch(table, instance).catch(console.error) // A watch that has failed counts as blind.
 }
 

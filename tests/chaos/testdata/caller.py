@@ -12,7 +12,7 @@ from typing import Any, Callable, Optional, Union
 
 import dht
 
-STYLE, INSTANCES, SECONDS, PREFIX, *ADDRESSES = sys.argv[1:]
+STYLE, INSTANCES, WATCHES, SECONDS, PREFIX, *ADDRESSES = sys.argv[1:]
 DEADLINE = float(SECONDS) or None
 
 
@@ -78,7 +78,7 @@ def run_threads() -> None:
     # Nothing can interrupt a thread, so the table's timeout is the nearest thing to a deadline.
     options: dict[str, Any] = {"timeout": DEADLINE} if DEADLINE else {}
     tables = [dht.Table(*ADDRESSES, **options) for _ in range(int(INSTANCES))]
-    for instance, table in enumerate(tables):
+    for instance, table in enumerate(tables[:int(WATCHES)]):
         threading.Thread(target=watch, args=(table, instance), daemon=True).start()
 
     for line in sys.stdin:
@@ -116,7 +116,7 @@ async def watch_async(table: dht.AsyncTable, instance: int) -> None:
 async def run_asyncio() -> None:
     tables = [dht.AsyncTable(*ADDRESSES) for _ in range(int(INSTANCES))]
     # The event loop keeps only weak references to its tasks.
-    tasks = {asyncio.create_task(watch_async(table, instance)) for instance, table in enumerate(tables)}
+    tasks = {asyncio.create_task(watch_async(tables[instance], instance)) for instance in range(int(WATCHES))}
 
     lines = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
