@@ -38,7 +38,7 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 		harness.Must(l.t, err)
 		harness.Must(l.t, os.WriteFile(filepath.Join(c.dir, name), []byte(resp.Body), 0o644))
 	}
-	libs := libraries{buildGoCaller(l.t, harness.Path(l.t, ".")), c.dir, filepath.Join(c.dir, "dht.mjs")}
+	libs := libraries{buildGoCaller(l.t, harness.Path(l.t, "."), c.dir), c.dir, filepath.Join(c.dir, "dht.mjs")}
 
 	instances := instancesPerNode * len(members)
 	options := scriptOptions{
@@ -74,17 +74,17 @@ type libraries struct {
 	javaScript string // the module
 }
 
-// librariesOf returns the clients in a directory with the project's source.
-func librariesOf(t harness.T, source string) libraries {
+// librariesOf returns the clients in a directory with the project's source. It builds into dir.
+func librariesOf(t harness.T, source, dir string) libraries {
 	t.Helper()
 	clients := filepath.Join(source, "httpapi/client")
-	return libraries{buildGoCaller(t, source), filepath.Join(clients, "python"), filepath.Join(clients, "javascript/node.js")}
+	return libraries{buildGoCaller(t, source, dir), filepath.Join(clients, "python"), filepath.Join(clients, "javascript/node.js")}
 }
 
 // buildGoCaller builds today's program within any source of the project, and so with its client.
-func buildGoCaller(t harness.T, source string) string {
+func buildGoCaller(t harness.T, source, dir string) string {
 	t.Helper()
-	program := filepath.Join(harness.Dir(t, "caller"), "caller")
+	program := filepath.Join(dir, "caller")
 	build := exec.Command("go", "-C", source, "build", "-ldflags=-w", "-o", program, harness.Path(t, "tests/chaos/testdata/caller.go"))
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build caller.go in %s: %v\n%s", source, err, out)

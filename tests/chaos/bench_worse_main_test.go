@@ -22,8 +22,8 @@ func TestBenchWorse(t *testing.T) {
 
 	commit := cmp.Or(*commitFlag, lastReleasedCommit(t))
 	harness.Need(t, "python3", "node")
-	release := side{"release", harness.BuildCommit(t, commit), librariesOf(t, harness.SourceOfCommit(t, commit))}
-	today := side{"today", harness.Program(), librariesOf(t, harness.Path(t, "."))}
+	release := side{"release", harness.BuildCommit(t, commit), librariesOf(t, harness.SourceOfCommit(t, commit), t.TempDir())}
+	today := side{"today", harness.Program(), librariesOf(t, harness.Path(t, "."), t.TempDir())}
 
 	var table string
 	for _, tr := range trials {
