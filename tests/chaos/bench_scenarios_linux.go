@@ -11,10 +11,10 @@ import (
 const (
 	sparseRate = 5 // calls a second of each kind
 
-	// denseRate fills a client's queue before it has found a node silent. That takes 3 s, and JavaScript has 192 places a key.
+	// denseRate fills a client's queue before it has found a node silent. That takes 2 s, and JavaScript has 256 places.
 	// Two cores cannot take it for long, so one kind of call has it, and only at the start of an incident.
-	denseRate   = 80
-	denseTime   = 10 * time.Second
+	denseRate   = 160
+	denseTime   = 5 * time.Second
 	densePrefix = "dense " // of that kind, in the name of its row
 
 	manyInstances = 25 // of each client
