@@ -11,10 +11,10 @@ import (
 const (
 	sparseRate = 5 // calls a second of each kind
 
-	// denseRate fills a client's queue before it has found a node silent. That takes 2 s, and JavaScript has 256 places.
+	// denseRate fills a client's queue before it has found a node silent. That takes 2 s, and JavaScript has 192 places a key.
 	// Two cores cannot take it for long, so one kind of call has it, and only at the start of an incident.
-	denseRate   = 160
-	denseTime   = 5 * time.Second
+	denseRate   = 120
+	denseTime   = 8 * time.Second
 	densePrefix = "dense " // of that kind, in the name of its row
 
 	manyInstances = 25 // of each client
@@ -38,6 +38,8 @@ type scenario struct {
 	watches   int    // of each client; 0: one. Many make a failover of 0.21.0 so slow that nothing looks worse beside it.
 	denseKind string // "": none
 	denseKey  string // of all dense calls; "": as for the others
+	// isPure leaves out all that would free places in a full queue: other kinds of call, which fail over, and deadlines.
+	isPure bool
 	// roundTrips are those from the clients to the second and third node. The first is the victim, which they all prefer.
 	roundTrips [2]time.Duration
 	// incident may return before ctx is done.
@@ -51,6 +53,7 @@ var (
 
 var scenarios = []scenario{
 	{name: "frozen node", instances: 1, denseKind: "batch", roundTrips: equallyFar, incident: freezeNearest},
+	{name: "frozen node, one kind", instances: 1, denseKind: "batch", isPure: true, roundTrips: equallyFar, incident: freezeNearest},
 	{name: "nearest node dies", instances: manyInstances, denseKind: "get", roundTrips: nearAndFar, incident: killNearest},
 	{name: "rolling restart", instances: 1, denseKind: "put", roundTrips: equallyFar, incident: restartAll},
 	{name: "locked key", instances: 1, denseKind: "atomic", denseKey: "hot", roundTrips: equallyFar, incident: prolongLocks},
@@ -59,6 +62,10 @@ var scenarios = []scenario{
 
 // rowKinds returns the last parts of the names of its rows.
 func (s scenario) rowKinds() []string {
+	if s.isPure {
+		return []string{densePrefix + s.denseKind}
+	}
+
 	kinds := slices.Concat(kindsOfOldKeys, kindsOfNewKeys, []string{watchKind})
 	if s.denseKind != "" {
 		kinds = append(kinds, densePrefix+s.denseKind)

@@ -42,6 +42,10 @@ func (tr trial) rowPrefix() string {
 func chooseTrials(matches func(row string) bool, before, length time.Duration) (trials []trial) {
 	for _, s := range scenarios {
 		for _, deadline := range []time.Duration{0, callDeadline} {
+			if s.isPure && deadline > 0 {
+				continue
+			}
+
 			tr := trial{scenario: s, deadline: deadline, kinds: make(map[string][]string), before: before, length: length}
 			for _, via := range comparedClients {
 				for _, kind := range s.rowKinds() {
