@@ -78,6 +78,8 @@ func (tr trial) measure(t harness.T, of side, dir string) figures {
 
 	ctx, cancel := context.WithTimeout(context.Background(), tr.length+graceTime)
 	defer cancel()
+	context.AfterFunc(ctx, s.load.cancel) // An incident may overrun, and calls must not pile up meanwhile.
+
 	var betweenNodes, withClients uint64
 	s.load.running.Go(func() { betweenNodes, withClients = c.net.countBytes(ctx) })
 	began := time.Now()
@@ -85,14 +87,13 @@ func (tr trial) measure(t harness.T, of side, dir string) figures {
 	harness.Must(t, tr.incident(ctx, s))
 	<-ctx.Done()
 
-	end := time.Now()
 	rec := s.load.stop()
 	rec.before = interval{began.Add(-tr.before), began}
 	rec.during = interval{began, began.Add(tr.length)}
 	rec.victim = s.Name
 	harness.Must(t, os.WriteFile(filepath.Join(dir, "calls.log"), []byte(rec.callLog()), 0o644))
 
-	f := rec.figures(end)
+	f := rec.figures(rec.during.to.Add(graceTime))
 	f[figure{"between nodes", megabytes}] = float64(betweenNodes) / 1e6
 	f[figure{"between clients and nodes", megabytes}] = float64(withClients) / 1e6
 	return f
@@ -169,8 +170,8 @@ func callOfKind(kind string) call {
 
 // awaitCalm waits until the calls of each row succeed without a backlog. If both sides began with one, none would look worse.
 func (l *openLoad) awaitCalm() error {
-	const recent = time.Second
-	return harness.PollEvery(100*time.Millisecond, readyTimeout, func() error {
+	const recent, timeout = time.Second, 15 * time.Second
+	return harness.PollEvery(100*time.Millisecond, timeout, func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 
