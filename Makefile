@@ -206,7 +206,7 @@ SESSIONS ?= 20000000
 bench-sessions:
 	$(GO) -C partition/host test -tags=bench -vet=off -run '^TestSessionsOnColdDisk$$' -timeout 0 -sessions $(SESSIONS)
 
-# etcd takes part if make bench-peers has installed it. In the package's own directory, go test prints each row at once.
+# etcd takes part if make bench-clients has installed it. In the package's own directory, go test prints each row at once.
 bench-faults: build
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) -C tests/chaos test -tags=e2e,bench -vet=off -run '^TestBenchFaults$$' -timeout 0 $(FLAGS)
 
