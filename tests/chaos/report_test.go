@@ -18,7 +18,8 @@ func TestReportSummarizesSavedRuns(t *testing.T) {
 	for _, r := range []*report{
 		{Nodes: 3, Storage: "disk", Network: "direct", Took: time.Minute, Done: 100, Failed: 2, Unknown: 1, Registers: 5, Once: 10,
 			Faults:       []faultReport{fault(true, 0), fault(false, 9)},
-			Transactions: lincheck.TxnCounts{Committed: 40, Refused: 3, Failed: 2, Unknown: 1}, Repeats: 6, Listings: 70, Points: 9, Increments: 8},
+			Transactions: lincheck.TxnCounts{Committed: 40, Refused: 3, Failed: 2, Unknown: 1}, Repeats: 6, Listings: 70, Points: 9, Increments: 8,
+			Pages: 11},
 		{Nodes: 3, Storage: "disk", Network: "direct", Took: time.Minute, Done: 100, Registers: 5, Once: 10,
 			Faults: []faultReport{fault(true, 3)}, Violations: []string{"lost"}},
 		{Nodes: 5, Zones: 3, Storage: "memory", Network: "proxies", Took: time.Minute, Done: 7},
@@ -35,9 +36,9 @@ func TestReportSummarizesSavedRuns(t *testing.T) {
 	text := summaryTables(runs)
 
 	for _, line := range []string{
-		"| 3 nodes, disk, direct | 2 | 2m0s | 3 | 203 | 2 | 1 | 10 | 20 | 40, 3, 2, 1 | 6 | 70 | 9, 8 | 1 |",
-		"| 5 nodes in 3 zones, memory, proxies | 1 | 1m0s | 0 | 7 | 0 | 0 | 0 | 0 | 0, 0, 0, 0 | 0 | 0 | 0, 0 | 0 |",
-		"| **all** | 3 | 3m0s | 3 | 210 | 2 | 1 | 10 | 20 | 40, 3, 2, 1 | 6 | 70 | 9, 8 | 1 |",
+		"| 3 nodes, disk, direct | 2 | 2m0s | 3 | 203 | 2 | 1 | 10 | 20 | 40, 3, 2, 1 | 6 | 70 | 9, 8 | 11 | 1 |",
+		"| 5 nodes in 3 zones, memory, proxies | 1 | 1m0s | 0 | 7 | 0 | 0 | 0 | 0 | 0, 0, 0, 0 | 0 | 0 | 0, 0 | 0 | 0 |",
+		"| **all** | 3 | 3m0s | 3 | 210 | 2 | 1 | 10 | 20 | 40, 3, 2, 1 | 6 | 70 | 9, 8 | 11 | 1 |",
 		"| kill one | 3 | 3, 3 |",
 	} {
 		if !strings.Contains(text, line+"\n") {
