@@ -96,8 +96,9 @@ func (c *comparer) run(ctx context.Context) {
 	}
 }
 
-// advance compares the next page of a partition, if this node leads it and it is due. It reports whether it has.
-func (c *comparer) advance(ctx context.Context, p partition.ID) bool {
+// advance compares the next page of a partition, if this node leads it and it is due. It reports whether to go on
+// with that partition: not after a failure, and not after its last page, even if it is due again by then.
+func (c *comparer) advance(ctx context.Context, p partition.ID) (more bool) {
 	row := &c.routes().Table[p]
 	if row.Primary != c.self || len(row.InSync) < 2 || c.findings.len() >= maxFindings {
 		return false
@@ -123,7 +124,7 @@ func (c *comparer) advance(ctx context.Context, p partition.ID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.progress[p] = progress
-	return true
+	return !progress.running.began.IsZero()
 }
 
 // isDue reports whether the last comparison of a partition is old, or has missed a replica that is in sync now.

@@ -552,3 +552,13 @@ func TestComparisonYieldsToPacedWork(t *testing.T) {
 		})
 	}
 }
+
+func TestPartitionThatIsAlwaysDueStarvesNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const lessThanAPage = time.Millisecond
+		w := startComparing(t, shape{partitions: 2, replicas: 2, nodes: 2}, lessThanAPage)
+		defer w.close()
+
+		w.awaitPass()
+	})
+}
