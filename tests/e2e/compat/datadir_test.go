@@ -150,8 +150,8 @@ func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 	t.Parallel()
 	program := harness.Build(t, "failpoints")
-	spec := func(name, dir string, args ...string) harness.Spec {
-		return harness.Spec{Name: name, Dir: dir, Durable: true, Args: args, Program: program, Env: []string{"DHT_TEST_COMPARE=200ms"}}
+	spec := func(name, dir string) harness.Spec {
+		return harness.Spec{Name: name, Dir: dir, Durable: true, Program: program, Env: []string{"DHT_TEST_COMPARE=200ms"}}
 	}
 
 	for i, release := range storedReleases {
@@ -186,7 +186,11 @@ func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 			t.Errorf("%s: zones: got %v, want %v", release, zones, want)
 		}
 
-		joiner := harness.StartSpec(t, spec("peer4", dir, "--zone="+want["peer1"]))
+		fourth := spec("peer4", dir)
+		if zone := want["peer1"]; zone != "" {
+			fourth.Args = []string{"--zone", zone}
+		}
+		joiner := harness.StartSpec(t, fourth)
 		must(t, joiner.Join(nodes[0].Contact()))
 		nodes = append(nodes, joiner)
 		harness.AwaitSettled(t, nodes)
