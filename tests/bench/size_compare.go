@@ -72,7 +72,7 @@ func (b *comparisonBench) measure() {
 		return b.checkPositive("dht_compare_oldest_timestamp_seconds")
 	}))
 	took := time.Since(start)
-	for range len(during.gets.node.samples) / 2 {
+	for range len(during.gets.node.samples) {
 		b.takeTurns(&after)
 	}
 
@@ -83,6 +83,13 @@ func (b *comparisonBench) measure() {
 	b.printTurns("GET, after it", &after.gets)
 	b.printTurns("PUT, during the pass", &during.puts)
 	b.printTurns("PUT, after it", &after.puts)
+
+	// Two clusters of one program differ by several percent for their whole lifetime, which this cancels.
+	b.printf("during the pass / after it, from %d turns each:\n", len(during.gets.node.samples))
+	b.printChange("rate of GETs", rate, &during.gets, &after.gets)
+	b.printChange("CPU of a GET", cpuPerOp, &during.gets, &after.gets)
+	b.printChange("rate of PUTs", rate, &during.puts, &after.puts)
+	b.printChange("CPU of a PUT", cpuPerOp, &during.puts, &after.puts)
 	b.printPeakMemory(b.nodes...)
 }
 

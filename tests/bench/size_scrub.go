@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"math"
 	"time"
 
 	"pipelinedht/cmd/dht/loadgen"
@@ -65,9 +64,9 @@ func measureScrub(s *sizeBench) {
 	s.printPhase("during the scrub", &during)
 
 	s.printf("during / at rest, from %d turns each, with 95 %% confidence:\n", len(during.node.samples))
-	s.printChange("rate", rate, &during, &atRest)
-	s.printChange("p99", latency(0.99), &during, &atRest)
-	s.printChange("CPU of a GET", cpuPerOp, &during, &atRest)
+	s.printChange("rate", rate, &during.turns, &atRest.turns)
+	s.printChange("p99", latency(0.99), &during.turns, &atRest.turns)
+	s.printChange("CPU of a GET", cpuPerOp, &during.turns, &atRest.turns)
 }
 
 func (s *sizeBench) startLoaded(name string, size byteSize) loadedNode {
@@ -115,11 +114,4 @@ func (s *sizeBench) printPhase(name string, phase *scrubPhase) {
 	r := &phase.node
 	s.printf("%-44s%12.0f%9.2f%9.1f  %d\n", name, r.median(rate), r.median(latency(0.99)), r.median(cpuPerOp),
 		int(phase.cachedRead)/max(phase.requests, 1))
-}
-
-func (s *sizeBench) printChange(name string, metric func(sample) float64, during, atRest *scrubPhase) {
-	with, errorWith := during.meanLogRatio(metric)
-	without, errorWithout := atRest.meanLogRatio(metric)
-	change, margin := with-without, 2*math.Hypot(errorWith, errorWithout)
-	s.printf("  %-14s%.3f (%.3f to %.3f)\n", name, math.Exp(change), math.Exp(change-margin), math.Exp(change+margin))
 }

@@ -23,6 +23,14 @@ func (s *sizeBench) runTurn(clients loadgen.Load, running []*harness.Node, froze
 	return s.runRound(&row{load: clients, servers: servers(running...)}, turnTime)
 }
 
+// printChange prints the ratio of a metric with some background work and without. The reference cancels the machine's drift.
+func (s *sizeBench) printChange(name string, metric func(sample) float64, during, atRest *turns) {
+	with, errorWith := during.meanLogRatio(metric)
+	without, errorWithout := atRest.meanLogRatio(metric)
+	change, margin := with-without, 2*math.Hypot(errorWith, errorWithout)
+	s.printf("  %-14s%.3f (%.3f to %.3f)\n", name, math.Exp(change), math.Exp(change-margin), math.Exp(change+margin))
+}
+
 // meanLogRatio compares a metric of the node with the reference's. A median would hide a cost that hits only some turns.
 func (t *turns) meanLogRatio(metric func(sample) float64) (mean, standardError float64) {
 	var sum, squares float64
