@@ -24,9 +24,13 @@ type failureDetector struct {
 
 // watchedPeer is reset when partition.Peer.Silent changes, so that earlier replies do not undo that mark. They can be
 // very recent if the node has just restarted with an empty directory, and taken over its own name.
+//
+// It is also reset by a restart. A node can announce that before Raft has reached it again, and the silence of its last
+// incarnation would then mark the new one down.
 type watchedPeer struct {
 	*health.RaftFollower
-	silent bool
+	silent      bool
+	incarnation partition.Incarnation // 0 until the peer is first looked at
 }
 
 // newFailureDetector returns the detector for a leadership that starts now. previous is the last leader other than this
@@ -45,10 +49,14 @@ func (r *Raft) newFailureDetector(previous partition.NodeID, started, now time.T
 
 func (d *failureDetector) contact(p partition.Peer, now time.Time) health.Contact {
 	w, ok := d.peers[p.ID]
-	if !ok || w.silent != p.Silent {
-		w = watchedPeer{health.NewRaftFollower(0, d.grace, now), p.Silent}
-		d.peers[p.ID] = w
+	switch {
+	case !ok || w.silent != p.Silent:
+		w.RaftFollower = health.NewRaftFollower(0, d.grace, now)
+	case w.incarnation != 0 && w.incarnation != p.Incarnation:
+		w.RaftFollower = health.NewRaftFollower(0, 0, now)
 	}
+	d.peers[p.ID] = watchedPeer{w.RaftFollower, p.Silent, p.Incarnation}
+
 	at, lastLog := d.lastReply(p.ID)
 	return w.Observe(at, lastLog, d.lastLog(), now)
 }

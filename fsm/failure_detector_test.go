@@ -160,6 +160,31 @@ func TestSilenceCountsFromLastReply(t *testing.T) {
 	}
 }
 
+// With a single replica, a wrong mark would move all partitions of the node away, and back.
+func TestRestartedPeerIsNotDownForItsEarlierSilence(t *testing.T) {
+	start := time.Unix(1000, 0)
+	replied := start.Add(time.Second)
+	d := &failureDetector{
+		grace: health.StartGrace, peers: make(map[partition.NodeID]watchedPeer),
+		lastReply: func(partition.NodeID) (time.Time, uint64) { return replied, 7 },
+		lastLog:   func() uint64 { return 7 },
+	}
+	peer := partition.Peer{ID: 1, Incarnation: 1}
+	expect := func(at time.Time, wantDown bool) {
+		t.Helper()
+		if got := d.contact(peer, at).IsDown(&partition.Map{}, peer.ID, nil); got != wantDown {
+			t.Errorf("incarnation %d, %v after the last reply: down is %v, want %v", peer.Incarnation, at.Sub(replied), got, wantDown)
+		}
+	}
+	expect(start, false)
+	restarted := replied.Add(health.DownTimeout)
+	expect(restarted, true)
+
+	peer.Incarnation++
+	expect(restarted, false)
+	expect(restarted.Add(health.DownTimeout), true)
+}
+
 // Three nodes in three zones. One is marked down after a second only if a partition is blocked until then.
 func TestPeerIsDownSoonerIfPartitionWaitsForIt(t *testing.T) {
 	for _, c := range []struct {
