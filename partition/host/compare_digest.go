@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -42,12 +43,11 @@ func (c *comparer) hashPrimary(q *rpc.Digest) (records []rpc.Hashed, size int, e
 	if err != nil {
 		return nil, 0, err
 	}
-	pos, err := view.position()
+	q.At, err = view.lastEntry(math.MaxUint64)
 	if err != nil {
 		return nil, 0, err
 	}
 
-	q.At = pos.Last
 	q.Horizon = now.After(receiptHorizon)
 	return view.hashPage(q)
 }
@@ -109,25 +109,25 @@ func (c *comparer) closeView(p partition.ID, view *replicaView, err error) {
 	}
 }
 
-// position returns the state of the log in the view. It fails for an incomplete replica, whose data is not that of its log.
-func (v *replicaView) position() (partition.Position, error) {
+// lastEntry is storage.View.LastEntry. It fails for an incomplete replica, whose data is not that of its log.
+func (v *replicaView) lastEntry(upTo partition.Seq) (partition.EntryID, error) {
 	if v.slot == noSlot {
-		return partition.PositionAfter(partition.EntryID{}), nil
+		return partition.EntryID{}, nil
 	}
-	pos, err := v.Position(v.slot)
-	if err == nil && pos.Missing != nil {
+	last, isComplete, err := v.LastEntry(v.slot, upTo)
+	if err == nil && !isComplete {
 		err = errIncomplete
 	}
-	return pos, err
+	return last, err
 }
 
 // changedSince returns the keys in a range that have an entry after the given one, ascending.
 func (v *replicaView) changedSince(entry partition.EntryID, within *rpc.KeyRange) ([][]byte, error) {
-	pos, err := v.position()
+	last, err := v.lastEntry(entry.Seq)
 	if err != nil {
 		return nil, err
 	}
-	if id, ok := pos.IDAt(entry.Seq); !ok || id != entry {
+	if last != entry {
 		return nil, errOtherLog
 	}
 

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -337,6 +338,17 @@ func (o oldViews) Tombstones(s storage.Slot, after []byte, f func([]byte) bool) 
 	return o.views[s].Tombstones(s, after, f)
 }
 
+// expectLastEntries compares View.LastEntry with the position, before the log, at its ends and beyond it.
+func expectLastEntries(r *rapid.T, view *storage.View, s storage.Slot, pos partition.Position) {
+	for _, upTo := range []partition.Seq{0, pos.LogStart - 1, pos.LogStart, (pos.LogStart + pos.Last.Seq) / 2, pos.Last.Seq, math.MaxUint64} {
+		want, _ := pos.IDAt(min(max(upTo, pos.LogStart-1), pos.Last.Seq))
+		got, isComplete, err := view.LastEntry(s, upTo)
+		if err != nil || got != want || isComplete != (pos.Missing == nil) {
+			r.Fatalf("the last entry up to %d is %s, complete: %t, %v; want %s of %+v", upTo, got, isComplete, err, want, pos)
+		}
+	}
+}
+
 // close checks the views and closes them.
 func (o oldViews) close(r *rapid.T) {
 	for _, replicas := range o.catalog {
@@ -346,6 +358,7 @@ func (o oldViews) close(r *rapid.T) {
 				r.Fatal(err)
 			}
 			replicas[i].Position = pos
+			expectLastEntries(r, o.views[replicas[i].Slot], replicas[i].Slot, pos)
 		}
 	}
 	if got := dumpReplicas(r, o, o.catalog); got != o.want {

@@ -74,6 +74,23 @@ func (p *positionCache) set(staged []stagedReplica) {
 
 // position computes a replica's position from its base record, its missing record and its log.
 func (r reader) position(s Slot) (partition.Position, error) {
+	pos, err := r.positionBeforeLog(s)
+	if err != nil {
+		return pos, err
+	}
+
+	err = r.scanLog(s, 0, func(rec partition.LogRecord, commit partition.Seq) (bool, error) {
+		if !pos.Extend(&rec) {
+			return false, fmt.Errorf("slot %d: %w: log record %s after %s", s, ErrCorrupt, rec.ID, pos.Last)
+		}
+		pos.Commit = max(pos.Commit, commit)
+		return true, nil
+	})
+	return pos, err
+}
+
+// positionBeforeLog reads the base record and the missing record.
+func (r reader) positionBeforeLog(s Slot) (partition.Position, error) {
 	var pos partition.Position
 	var missing *partition.Missing
 	known := false
@@ -98,13 +115,5 @@ func (r reader) position(s Slot) (partition.Position, error) {
 		return pos, fmt.Errorf("slot %d: %w", s, err)
 	}
 	pos.Missing = missing
-
-	err = r.scanLog(s, 0, func(rec partition.LogRecord, commit partition.Seq) (bool, error) {
-		if !pos.Extend(&rec) {
-			return false, fmt.Errorf("slot %d: %w: log record %s after %s", s, ErrCorrupt, rec.ID, pos.Last)
-		}
-		pos.Commit = max(pos.Commit, commit)
-		return true, nil
-	})
-	return pos, err
+	return pos, nil
 }

@@ -167,18 +167,24 @@ func (r reader) Log(s Slot, after partition.Seq, f func(partition.LogRecord) boo
 // scanLog is Log with the commit sequence of each record.
 func (r reader) scanLog(s Slot, after partition.Seq, f func(partition.LogRecord, partition.Seq) (bool, error)) error {
 	return r.scan(appendLogKey(nil, s, after+1), appendPrefix(nil, s, kindLog+1), func(k, v []byte) (bool, error) {
-		if len(k) != logKeyLen {
-			return false, fmt.Errorf("slot %d: %w: log key of %d bytes", s, ErrCorrupt, len(k))
-		}
-
-		var rec partition.LogRecord
-		var commit partition.Seq
-		c := wire.Decoder(v)
-		codeLogRecord(&c, &rec, &commit)
-		rec.ID.Seq = partition.Seq(binary.BigEndian.Uint64(k[prefixLen:]))
-		if c.End() != nil {
-			return false, fmt.Errorf("slot %d: %w: log record %d: %x", s, ErrCorrupt, rec.ID.Seq, v)
+		rec, commit, err := decodeLogRecord(s, k, v)
+		if err != nil {
+			return false, err
 		}
 		return f(rec, commit)
 	})
+}
+
+func decodeLogRecord(s Slot, k, v []byte) (rec partition.LogRecord, commit partition.Seq, err error) {
+	if len(k) != logKeyLen {
+		return rec, 0, fmt.Errorf("slot %d: %w: log key of %d bytes", s, ErrCorrupt, len(k))
+	}
+
+	c := wire.Decoder(v)
+	codeLogRecord(&c, &rec, &commit)
+	rec.ID.Seq = partition.Seq(binary.BigEndian.Uint64(k[prefixLen:]))
+	if c.End() != nil {
+		return rec, 0, fmt.Errorf("slot %d: %w: log record %d: %x", s, ErrCorrupt, rec.ID.Seq, v)
+	}
+	return rec, commit, nil
 }

@@ -24,6 +24,26 @@ func (s *Store) View(slot Slot) *View {
 // Position returns the replica's position in the snapshot, or ErrNoReplica.
 func (v *View) Position(s Slot) (partition.Position, error) { return v.position(s) }
 
+// LastEntry returns the newest entry up to a sequence, and whether the replica is complete. If the log has no such
+// record, it returns the entry before the log. Unlike Position, it does not read the whole log.
+func (v *View) LastEntry(s Slot, upTo partition.Seq) (last partition.EntryID, isComplete bool, err error) {
+	pos, err := v.positionBeforeLog(s)
+	if err != nil {
+		return last, false, err
+	}
+
+	last = pos.Last
+	lower, upper := appendLogKey(nil, s, last.Seq+1), KeyAfter(appendLogKey(nil, s, upTo))
+	if last.Seq < upTo {
+		err = v.from.scan(lower, upper, Descending, func(k, value []byte) (bool, error) {
+			rec, _, err := decodeLogRecord(s, k, value)
+			last = rec.ID
+			return false, err
+		})
+	}
+	return last, pos.Missing == nil, err
+}
+
 // StreamValue calls f with the parts of a key's value, in order, so that a large one takes no more memory than a segment.
 // A part is valid only during the call.
 func (v *View) StreamValue(s Slot, key []byte, f func(part []byte)) error {

@@ -25,7 +25,7 @@ type comparisonBench struct {
 type comparisonPhase struct{ gets, puts turns }
 
 // measureComparison measures what clients lose while the nodes compare their replicas. The clusters take turns as in
-// measureScrub. A frozen node's timers go on, so the comparison gets more than its real share of each turn.
+// measureScrub.
 func measureComparison(s *sizeBench) {
 	if s.otherProgram == "" {
 		s.Fatalf("compare needs -other: a release that does not compare its replicas, such as 0.23.4")
@@ -66,9 +66,7 @@ func (b *comparisonBench) measure() {
 	var during, after comparisonPhase
 	start := time.Now()
 	b.must(harness.PollEvery(time.Millisecond, b.timeout, func() error {
-		for range 5 {
-			b.takeTurns(&during)
-		}
+		b.takeTurns(&during)
 		return b.checkPositive("dht_compare_oldest_timestamp_seconds")
 	}))
 	took := time.Since(start)
@@ -112,8 +110,8 @@ func (b *comparisonBench) takeTurns(phase *comparisonPhase) {
 			load.ValueBytes = b.keys.valueBytes
 			return load
 		}
-		t.node.samples = append(t.node.samples, b.runTurn(clients(b.nodes), b.nodes, b.reference...))
-		t.reference.samples = append(t.reference.samples, b.runTurn(clients(b.reference), b.reference, b.nodes...))
+		t.node.samples = append(t.node.samples, b.runTurn(comparisonTurn, clients(b.nodes), b.nodes, b.reference...))
+		t.reference.samples = append(t.reference.samples, b.runTurn(comparisonTurn, clients(b.reference), b.reference, b.nodes...))
 	}
 }
 

@@ -87,7 +87,7 @@ func checkScrubbed(n *harness.Node, since time.Time) error {
 // takeTurn adds a round of each node to a phase.
 func (s *sizeBench) takeTurn(phase *scrubPhase, node, reference loadedNode) {
 	runAlone := func(running, frozen loadedNode) sample {
-		return s.runTurn(running.clients, []*harness.Node{running.Node}, frozen.Node)
+		return s.runTurn(scrubTurn, running.clients, []*harness.Node{running.Node}, frozen.Node)
 	}
 	cachedRead := func() byteSize { // only the scrub reads from the device
 		return s.procBytes(servers(node.Node), "io", "rchar") - s.procBytes(servers(node.Node), "io", "read_bytes")

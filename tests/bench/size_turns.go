@@ -8,19 +8,23 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// turnTime is shorter than most drift of a machine's speed, and longer than the scrub's pause between two reads.
-const turnTime = 100 * time.Millisecond
+// A turn is shorter than most drift of a machine's speed, and longer than the pause between two steps of the background
+// work. A frozen node's timers go on, so that work can get one step too many in each turn.
+const (
+	scrubTurn      = 100 * time.Millisecond
+	comparisonTurn = 250 * time.Millisecond
+)
 
 // turns has short rounds of some nodes, each followed by one of their reference.
 type turns struct{ node, reference row }
 
 // runTurn runs a round at some nodes while others are frozen, whose background work would slow them too.
-func (s *sizeBench) runTurn(clients loadgen.Load, running []*harness.Node, frozen ...*harness.Node) sample {
+func (s *sizeBench) runTurn(length time.Duration, clients loadgen.Load, running []*harness.Node, frozen ...*harness.Node) sample {
 	for _, n := range frozen {
 		s.must(n.Freeze())
 		defer func() { s.must(n.Thaw()) }()
 	}
-	return s.runRound(&row{load: clients, servers: servers(running...)}, turnTime)
+	return s.runRound(&row{load: clients, servers: servers(running...)}, length)
 }
 
 // printChange prints the ratio of a metric with some background work and without. The reference cancels the machine's drift.
