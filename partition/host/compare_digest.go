@@ -49,7 +49,8 @@ func (c *comparer) hashPrimary(q *rpc.Digest) (records []rpc.Hashed, size int, e
 	}
 
 	q.Horizon = now.After(receiptHorizon)
-	return view.hashPage(q)
+	size, err = view.hashPage(q, func(r rpc.Hashed) { records = appendHashed(records, r) })
+	return records, size, err
 }
 
 // serveDigest is the follower's side of a comparison.
@@ -77,11 +78,12 @@ func (c *comparer) serveDigest(caller rpc.Caller, routes *router.Routes, q *rpc.
 		return err
 	}
 
-	records, _, err := view.hashPage(q)
-	q.Sum = sumOf(records)
-	if q.ByKey {
-		q.Records = records
-	}
+	_, err = view.hashPage(q, func(r rpc.Hashed) {
+		q.Sum += r.Hash
+		if q.ByKey {
+			q.Records = appendHashed(q.Records, r)
+		}
+	})
 	return err
 }
 
@@ -136,11 +138,11 @@ func (v *replicaView) changedSince(entry partition.EntryID, within *rpc.KeyRange
 	return keysOf(later, nil), err
 }
 
-// hashPage hashes the records of q.Range that count, and returns how much it has read. If the page is full before the
-// range ends, it lowers q.Range.To.
-func (v *replicaView) hashPage(q *rpc.Digest) (records []rpc.Hashed, size int, err error) {
+// hashPage calls f with the records of q.Range that count, and returns how much it has read. A key is valid only during
+// the call. If the page is full before the range ends, it lowers q.Range.To.
+func (v *replicaView) hashPage(q *rpc.Digest, f func(rpc.Hashed)) (size int, err error) {
 	if v.slot == noSlot {
-		return nil, 0, nil
+		return 0, nil
 	}
 	scan := v.KeysBetween
 	if q.Range.Hidden {
@@ -158,11 +160,16 @@ func (v *replicaView) hashPage(q *rpc.Digest) (records []rpc.Hashed, size int, e
 		if isCompared(q, key, &rec) {
 			var hash uint64
 			hash, valueErr = v.hashRecord(key, &rec)
-			records = append(records, rpc.Hashed{Key: bytes.Clone(key), Stamp: rec.Stamp, Hash: hash})
+			f(rpc.Hashed{Key: key, Stamp: rec.Stamp, Hash: hash})
 		}
 		return valueErr == nil
 	})
-	return records, size, errors.Join(err, valueErr)
+	return size, errors.Join(err, valueErr)
+}
+
+func appendHashed(records []rpc.Hashed, r rpc.Hashed) []rpc.Hashed {
+	r.Key = bytes.Clone(r.Key)
+	return append(records, r)
 }
 
 // isCompared reports whether all replicas must agree on a record. Each deletes expired receipts by itself. And if a
@@ -198,14 +205,6 @@ func (v *replicaView) hashRecord(key []byte, rec *partition.Record) (uint64, err
 		err = v.StreamValue(v.slot, key, add)
 	}
 	return hash.Sum64(), err
-}
-
-// sumOf adds up hashes.
-func sumOf(records []rpc.Hashed) (sum uint64) {
-	for _, r := range records {
-		sum += r.Hash
-	}
-	return sum
 }
 
 func hasKey(sorted [][]byte, key []byte) bool {

@@ -89,8 +89,13 @@ func (c *comparer) askFollower(ctx context.Context, node partition.NodeID, q rpc
 // hasEqualSums reports whether each follower has the primary's sum for the records that it has hashed.
 func (page *comparedPage) hasEqualSums() bool {
 	for _, reply := range page.replies {
-		isLeftOut := func(r rpc.Hashed) bool { return !reply.Range.Contains(r.Key) || hasKey(reply.Changed, r.Key) }
-		if sumOf(slices.DeleteFunc(slices.Clone(page.own), isLeftOut)) != reply.Sum {
+		var sum uint64
+		for _, r := range page.own {
+			if reply.Range.Contains(r.Key) && !hasKey(reply.Changed, r.Key) {
+				sum += r.Hash
+			}
+		}
+		if sum != reply.Sum {
 			return false
 		}
 	}
