@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -99,6 +100,36 @@ func TestNewcomersDelayNoWatcher(t *testing.T) {
 		}
 
 		expectLagWithin(mirrors[0], 200*time.Millisecond)
+	})
+}
+
+// A slow watcher follows the responses of a quick one up to its long poll, which a newcomer has replaced meanwhile.
+func TestSlowWatcherJoinsNoCancelledPoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := remotePrimary(t, 0)
+		defer w.close()
+		defer newMirror(w).start(1)()
+		slow := newMirror(w)
+		stallsAt := time.Now().Add(time.Second)
+		resumesAt := stallsAt.Add(3 * time.Second)
+		slow.stall = func() {
+			if time.Now().After(stallsAt) {
+				time.Sleep(time.Until(resumesAt))
+			}
+		}
+		defer slow.start(1)()
+		time.Sleep(2 * time.Second)
+
+		for i := range 20 { // a little more than its queue holds
+			w.put(2, fmt.Sprint("key", i), strings.Repeat("v", 4000))
+		}
+		time.Sleep(time.Second)
+		_, stop := watchPrefixes(w, "other/")
+		defer stop()
+		time.Sleep(2 * time.Second)
+
+		w.put(2, "last", "v")
+		slow.expectSameAs(2)
 	})
 }
 

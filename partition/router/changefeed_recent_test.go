@@ -1,6 +1,7 @@
 package router
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -95,4 +96,38 @@ func TestRecentResponsesAreLimitedInBytesAndAge(t *testing.T) {
 			t.Errorf("%d responses are kept after a pause, want the new one", n)
 		}
 	})
+}
+
+func TestKeptValuesFollowNumberOfWatchersUpToLimit(t *testing.T) {
+	const valueBytes = 60 << 10
+	value := partition.Listed{Record: partition.Record{Value: make([]byte, valueBytes)}}
+	stopped, stop := context.WithCancel(t.Context()) // so that the poller sends nothing
+	stop()
+
+	for watchers, limit := range map[int]int{1: 0, 2: recentBytesPerFollower, 1000: maxRecentBytes} {
+		synctest.Test(t, func(t *testing.T) {
+			p := subscriptionAt(nil).poller
+			p.ctx = stopped
+			p.feed.pollers = []*poller{p}
+			p.feed.changefeeds = make(map[*changefeed]struct{})
+			for range watchers {
+				p.feed.changefeeds[new(changefeed)] = struct{}{}
+			}
+
+			for range 2 * maxRecentBytes / valueBytes {
+				gone := &subscription{changefeed: new(changefeed), at: afterEntry(1, 10), ended: true}
+				q := p.newPoll(gone.at, []*subscription{gone})
+				p.recent.add(q)
+				q.req.Closed = 2
+				q.req.Parts[0].Changes = []rpc.Change{{Listed: value}}
+				q.readResponse(nil, 1)
+				p.handleResponse(q)
+			}
+
+			kept := len(p.recent.byStart) * valueBytes
+			if kept < limit/2 || kept > limit {
+				t.Errorf("%d bytes of values are kept for %d watchers, want nearly %d", kept, watchers, limit)
+			}
+		})
+	}
 }
