@@ -114,7 +114,7 @@ class _Balancer:
         self.current = addresses[0]
         self.has_connected = False
         self.quickest_dial = 0.0  # in seconds; no response can be expected much sooner
-        self.key_refused: Optional[_Stopwatch] = None  # since the nodes were too old for _Nodes.ask_once
+        self.key_refused: Optional[_Stopwatch] = None  # since the nodes were too old for an optional receipt
         self.network = network
         self._addresses = addresses  # in the order of failover: as given, until the process has spread
         self._preferred = addresses  # in an order that each process draws for itself

@@ -110,7 +110,7 @@ class _Batch:
         if all(operation.kind == "get" for _, operation, _ in self._part.values()):  # It is safe to repeat.
             request = request._replace(operations=[operation for _, operation, _ in self._part.values()])
 
-        batch = await self._nodes.ask(request)
+        batch = await self._nodes.send(request)
         assert batch.stream is not None
         self._started = True
 

@@ -94,7 +94,7 @@ class _Nodes:
         if self.is_released and request.idempotent:
             raise Unknown(f"{request.path}: the lock was released during its renewal")
 
-    def ask(self, request: _Request) -> _Call[_Answer]:
+    def send(self, request: _Request) -> _Call[_Answer]:
         """Sends a request to one node after another until one of them has run or refused it."""
         if request.wait or request.is_urgent():  # A long poll would hold its slot for long.
             return self._call(request)
@@ -108,15 +108,15 @@ class _Nodes:
             await self.await_cluster()
             is_retried = (await self.level()).has_idempotency()
             if not is_retried and not earlier:
-                return await self.ask(request)
+                return await self.send(request)
 
         keyed = self.in_doubt = earlier or request._replace(idempotency_key=_new_idempotency_key())
         try:
             if is_retried:
-                answer = await self.ask_idempotent(keyed._replace(wait=0))
+                answer = await self.send_with_receipt(keyed._replace(wait=0))
             else:
                 poll = keyed._replace(wait=request.wait, idempotency_key="")
-                answer = await self.ask_once(poll, keyed.idempotency_key)
+                answer = await self.send_with_optional_receipt(poll, keyed.idempotency_key)
         except TableError as error:
             had_no_effect = not earlier and not isinstance(error, Unknown)
             if had_no_effect or error.status == HTTPStatus.PRECONDITION_FAILED:
@@ -140,7 +140,7 @@ class _Nodes:
             if error.status // 100 != 4 and error.code != "no_space":
                 raise
 
-    async def ask_once(self, request: _Request, idempotency_key: str) -> _Answer:
+    async def send_with_optional_receipt(self, request: _Request, idempotency_key: str) -> _Answer:
         """Sends a renewal or a waiting write with an idempotency key, unless the cluster refuses that.
 
         Below feature level 9 it does so at once, and the request goes as it is. With the key, any renewal is
@@ -150,21 +150,22 @@ class _Nodes:
         if not refused or refused.elapsed() > _LEVEL_TTL:
             # A proxy that saw Idempotency-Key might repeat the write, and a 503 would prove nothing.
             headers = {**request.headers, "DHT-Idempotency": f"key={idempotency_key}"}
+            is_renewal = request.method == "PATCH"
             try:
-                return await self.ask(request._replace(headers=headers, idempotent=request.method == "PATCH"))
+                return await self.send(request._replace(headers=headers, idempotent=is_renewal))
             except TableError as error:
-                if error.code == "no_space" and request.method == "PATCH" and not isinstance(error, Unknown):
-                    return await self.ask(request._replace(idempotent=False))
+                if error.code == "no_space" and is_renewal and not isinstance(error, Unknown):
+                    return await self.send(request._replace(idempotent=False))
                 if error.status != HTTPStatus.BAD_REQUEST and error.code != "unsupported":
                     raise
             refused = _Stopwatch()
 
         self.in_doubt = None  # Without a key, there is nothing to keep or to revoke.
-        answer = await self.ask(request)
+        answer = await self.send(request)
         self.balancer.key_refused = refused  # Nothing else was wrong with the request.
         return answer
 
-    async def ask_to_renew(self, request: _Request) -> _Answer:
+    async def send_renewal(self, request: _Request) -> _Answer:
         """Sends a renewal without a version so that it can be retried.
 
         The oldest releases ignore an idempotency key instead of refusing it, so only their level tells. If
@@ -174,40 +175,40 @@ class _Nodes:
         until = time.monotonic() + timeout
         level = await self.level(timeout)
         if level.has_idempotency():
-            return await self.ask_once(request, _new_idempotency_key())
+            return await self.send_with_optional_receipt(request, _new_idempotency_key())
 
         if level.failure and time.monotonic() >= until:
             if not self._cluster:  # The renewal would only look for it again.
                 raise level.failure.error(request)
             request = request._replace(timeout=timeout / 4)
-        return await self.ask(request)
+        return await self.send(request)
 
-    async def ask_idempotent(self, request: _Request) -> _Answer:
+    async def send_with_receipt(self, request: _Request) -> _Answer:
         """Sends a write with an idempotency key, so that it can be retried, if the cluster honours those.
 
         Older releases ignore it, and would apply the write twice. A write that waits cannot have one.
         A request that has the caller's idempotency key is never sent without it.
         """
         if request.wait:
-            return await self.ask(request)
+            return await self.send(request)
         try:
-            return await self._ask_at_level(request)
+            return await self._send_at_level(request)
         except TableError as error:
             if isinstance(error, Unknown) or error.status != _ELSEWHERE:
                 raise
         # All nodes had moved to another cluster before the write was sent, so it may follow them.
-        return await self._ask_at_level(request)
+        return await self._send_at_level(request)
 
-    async def _ask_at_level(self, request: _Request) -> _Answer:
+    async def _send_at_level(self, request: _Request) -> _Answer:
         if not request.is_read():
             await self.await_cluster()
         level = await (self._required_level() if request.idempotency_key else self.level())
         is_plain_read = request.is_read() and not request.idempotency_key
         if is_plain_read or not level.has_idempotency():
             needs_upgrade = request.path == _ATOMIC and level.is_too_low()
-            return await self.ask(request._replace(needs_upgrade=needs_upgrade))
+            return await self.send(request._replace(needs_upgrade=needs_upgrade))
         idempotency_key = request.idempotency_key or _new_idempotency_key()
-        return await self.ask(request._replace(idempotency_key=idempotency_key, cluster=level.cluster))
+        return await self.send(request._replace(idempotency_key=idempotency_key, cluster=level.cluster))
 
     async def _required_level(self) -> _Level:
         """Returns a level that has idempotency keys. It retries and fails as the write itself would."""

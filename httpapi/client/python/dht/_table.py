@@ -293,13 +293,13 @@ class AsyncTable:
     async def contains(self, key: str) -> bool:
         """Returns whether a key has a value, as `key in table` does for a Table."""
         try:
-            return (await self._nodes.ask(_Request("HEAD", _path(key)))).found()
+            return (await self._nodes.send(_Request("HEAD", _path(key)))).found()
         except TableError as error:
             if error.status not in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
                 raise
 
         # A response to HEAD has no body, so it does not say what is wrong with the token.
-        return (await self._nodes.ask(_Request("GET", _path(key)))).found()
+        return (await self._nodes.send(_Request("GET", _path(key)))).found()
 
     @overload
     async def get(self, key: str) -> Optional[bytes]: ...
@@ -314,7 +314,7 @@ class AsyncTable:
 
     async def read(self, key: str) -> Optional[Record]:
         """See Table.read."""
-        return (await self._nodes.ask(_Request("GET", _path(key)))).record(key)
+        return (await self._nodes.send(_Request("GET", _path(key)))).record(key)
 
     async def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
                   version: _Version = None, absent: bool = False, wait: _Time = 0,
@@ -329,7 +329,7 @@ class AsyncTable:
 
         headers = put.condition()
         is_retried = headers or idempotency_key or self._retry_all_writes
-        ask = self._nodes.ask_idempotent if is_retried else self._nodes.ask
+        send = self._nodes.send_with_receipt if is_retried else self._nodes.send
         if put.ttl is not None:
             headers["DHT-TTL"] = "keep" if put.ttl == "keep" else f"{put.ttl:f}"
         if put.media_type:
@@ -338,19 +338,19 @@ class AsyncTable:
         # POST does the same as PUT here, but proxies do not send it a second time.
         request = _Request("POST", _path(put.key), headers, put.value, idempotency_key=idempotency_key)
         if self._nodes.is_of_lock and put.absent and not idempotency_key:
-            ask = self._nodes.ask_for_lock
+            send = self._nodes.ask_for_lock
         if not wait:
-            return (await ask(request)).version()
+            return (await send(request)).version()
 
         left = wait
         until = time.monotonic() + left
         while put.absent and not put.if_match and left > _NODE_MAX_WAIT:
             begun = time.monotonic()
             with contextlib.suppress(ConditionFailed):
-                return (await ask(request._replace(wait=_NODE_MAX_WAIT))).version()
+                return (await send(request._replace(wait=_NODE_MAX_WAIT))).version()
             await self._nodes.pause_since(begun)
             left = until - time.monotonic()
-        return (await ask(request._replace(wait=max(0, min(left, _NODE_MAX_WAIT))))).version()
+        return (await send(request._replace(wait=max(0, min(left, _NODE_MAX_WAIT))))).version()
 
     async def add(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
                   ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> int:
@@ -366,7 +366,7 @@ class AsyncTable:
             query["ttl"] = f"{add.ttl:f}"
         path = f"{_path(key)}?{urlencode(query)}"
         request = _Request("POST", path, idempotency_key=_idempotency_key(idempotency_key))
-        answer = await self._nodes.ask_idempotent(request)
+        answer = await self._nodes.send_with_receipt(request)
         return Counter(int(answer.body), answer.version(), answer.ttl())
 
     async def delete(self, key: str, *, version: _Version = None,
@@ -379,26 +379,26 @@ class AsyncTable:
                           idempotency_key=_idempotency_key(idempotency_key))
 
         if second.idempotency_key:
-            return (await self._nodes.ask_idempotent(second)).found()
+            return (await self._nodes.send_with_receipt(second)).found()
 
-        ask = self._nodes.ask
+        send = self._nodes.send
         is_retried = delete.if_match or self._retry_all_writes
         if is_retried:
             await self._nodes.await_cluster()
         if is_retried and (await self._nodes.level()).has_idempotency():
             # A batch cannot have an idempotency key.
-            ask = self._nodes.ask_idempotent
+            send = self._nodes.send_with_receipt
             first, second = second, first
 
         try:
-            return (await ask(first)).found()
+            return (await send(first)).found()
         except TableError as error:
             is_blocked = error.status // 100 == 3 or error.status in (403, 404, 405)
             if isinstance(error, Unknown) or not is_blocked:
                 raise
 
         # The node has no batches, or a proxy passes on only some paths or methods.
-        return (await self._nodes.ask(second)).found()
+        return (await self._nodes.send(second)).found()
 
     async def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *,
                     version: _Version = None, timeout: _Time = 0) -> None:
@@ -409,13 +409,13 @@ class AsyncTable:
                            idempotent=version is not None)
 
         if self._nodes.is_of_lock:
-            await self._nodes.ask(request)
+            await self._nodes.send(request)
         elif request.idempotent:
-            await self._nodes.ask_once(request, _new_idempotency_key())
+            await self._nodes.send_with_optional_receipt(request, _new_idempotency_key())
         elif self._retry_all_writes:
-            await self._nodes.ask_to_renew(request)
+            await self._nodes.send_renewal(request)
         else:
-            await self._nodes.ask(request)
+            await self._nodes.send(request)
 
     async def wait(self, key: str, seen: Optional[Record] = None, *,
                    timeout: Optional[_Time] = None) -> Optional[Record]:
@@ -428,7 +428,7 @@ class AsyncTable:
             now = seen
             try:
                 request = _Request("GET", _path(key), headers, wait=_seconds_until(until))
-                answer = await self._nodes.ask(request)
+                answer = await self._nodes.send(request)
                 if answer.status != HTTPStatus.NOT_MODIFIED:
                     now = answer.record(key)
             except TableError as error:
@@ -480,7 +480,7 @@ class AsyncTable:
     async def count(self, prefix: str = "") -> int:
         """See Table.count."""
         path = "/db?" + _query(prefix=prefix, count="true")
-        return int((await self._nodes.ask(_Request("GET", path, {"Accept": _NDJSON}))).body)
+        return int((await self._nodes.send(_Request("GET", path, {"Accept": _NDJSON}))).body)
 
     async def batch(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
         """See Table.batch."""
@@ -495,7 +495,7 @@ class AsyncTable:
             return []
 
         try:
-            answer = await self._nodes.ask_idempotent(request)
+            answer = await self._nodes.send_with_receipt(request)
         except TableError as error:
             may_be_too_old = error.status == HTTPStatus.BAD_REQUEST and not error.code
             if may_be_too_old and (await self._nodes.level()).is_too_low():
@@ -542,7 +542,7 @@ class _Listing:
         return bool(self._path) and self._left > 0
 
     async def next_page(self) -> Iterator[dict[str, Any]]:
-        page = await self._nodes.ask(_Request("GET", self._path, {"Accept": _NDJSON}))
+        page = await self._nodes.send(_Request("GET", self._path, {"Accept": _NDJSON}))
         _, more, following = page.headers.get("link", "").partition(">")[0].partition("?")
         self._path = more and "/db?" + following
         lines = page.body.splitlines()

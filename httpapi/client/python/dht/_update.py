@@ -44,7 +44,7 @@ class _Update:
 
     async def _attempt(self) -> Optional[CheckFailed]:
         """Returns the conflict, if a key was changed meanwhile."""
-        lines = (await self._table._nodes.ask(_lines_request("/db", self._gets))).lines if self._gets else []
+        lines = (await self._table._nodes.send(_lines_request("/db", self._gets))).lines if self._gets else []
         self._read = {get.key: _found(get.key, line) for get, line in zip(self._gets, lines)}
 
         try:

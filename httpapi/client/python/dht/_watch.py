@@ -48,7 +48,7 @@ class _Feed:
         path = "/db?" + _query(watch="true", prefix=self._prefix, since=self.since)
         on_wait = self._report_wait if self._has_begun else None
         request = _Request("GET", path, {"Accept": _NDJSON}, stream=True, on_wait=on_wait)
-        self._answer = await self._nodes.ask(request)
+        self._answer = await self._nodes.send(request)
 
     def close(self) -> None:
         if self._answer and self._answer.stream:
