@@ -16,7 +16,7 @@ from typing import Literal, Optional
 from ._errors import _raise_if_from_signal
 from ._network import _Network, _close_all
 from ._request import _ELSEWHERE, _GET_READY, _Answer
-from ._transport import _PROBE_AFTER, _Response, _target
+from ._transport import _PROBE_AFTER, _Exchange, _probe_head
 from ._waiting import _T, _Stopwatch
 
 _PROBE_TIMEOUT = 2  # seconds after which a node that has not answered a probe is silent
@@ -177,7 +177,7 @@ class _Balancer:
         others = self.endpoints.values()
         return endpoint.is_sick() and any(other.state == "up" and not other.is_sick() for other in others)
 
-    async def probe_for(self, waiting: _Response, timeout: float) -> None:
+    async def probe_for(self, waiting: _Exchange, timeout: float) -> None:
         """Finds out whether the node of a quiet request responds, or else whether another one does."""
         if waiting.endpoint.state != "silent":
             await self._probe_one([waiting.endpoint], timeout, waiting)
@@ -196,7 +196,7 @@ class _Balancer:
         return [self.endpoints[node] for node in self.in_order() if self.endpoints[node].state != "up"]
 
     async def _probe_one(self, endpoints: list[_Endpoint], timeout: float,
-                         waiting: Optional[_Response] = None) -> None:
+                         waiting: Optional[_Exchange] = None) -> None:
         """Probes the node whose turn it is, unless its state is known or being found out."""
         if not endpoints or len(self._addresses) == 1:
             return
@@ -283,7 +283,7 @@ class _Balancer:
         return seconds if ready.is_success() and ready.cluster() == cluster and endpoint.is_well() else None
 
     async def _send_probe(self, endpoint: _Endpoint, path: str, timeout: float,
-                          waiting: Optional[_Response] = None) -> tuple[_Answer, float]:
+                          waiting: Optional[_Exchange] = None) -> tuple[_Answer, float]:
         """Returns the answer and its round trip. It gives up when the waiting request hears something."""
         async def in_steps(wait: Callable[[float], Awaitable[_T]], step: float) -> _T:
             # The steps are counted, so that a pause of this process cannot use up all the time.
@@ -302,12 +302,9 @@ class _Balancer:
         if not connection:
             connection = await in_steps(functools.partial(self.network.connect, endpoint.host), 1)
 
-        folder, host = _target(endpoint.node)
-        # Prefer marks the connection as a client's, so that the node gives notice before it closes it.
-        head = f"GET {folder}{path} HTTP/1.1\r\nHost: {host}\r\nPrefer: handling=lenient\r\n\r\n"
         begun = time.monotonic()
-        with contextlib.closing(_Response(connection, pool, endpoint)) as response:
-            await response.send_request(head.encode(), b"", timeout)
-            await in_steps(functools.partial(response.read_head, "GET"), 0.05)
-            body = await response.read_all(timeout)
-        return _Answer(endpoint.node, response.status, body, response.headers), time.monotonic() - begun
+        with contextlib.closing(_Exchange(connection, pool, endpoint)) as exchange:
+            await exchange.send_request(_probe_head(endpoint.node, path), b"", timeout)
+            await in_steps(functools.partial(exchange.read_head, "GET"), 0.05)
+            body = await exchange.read_all(timeout)
+        return _Answer(endpoint.node, exchange.status, body, exchange.headers), time.monotonic() - begun

@@ -20,7 +20,7 @@ from ._errors import TableError, Unknown, _raise_if_from_signal
 from ._network import _Connection, _Network
 from ._request import (_ATOMIC, _ELSEWHERE, _FROM_PROXY, _GET_READY, _GET_RING, _NEEDS_UPGRADE, _NO_QUORUM,
                        _Answer, _Level, _Request)
-from ._transport import _PROBE_AFTER, _Response, _target
+from ._transport import _PROBE_AFTER, _Exchange, _head
 from ._waiting import _Call, _Stopwatch
 
 _LEVEL_TTL = 10  # seconds for which a level that is too low is believed
@@ -269,14 +269,14 @@ class _Nodes:
         if not request.is_urgent() and self.balancer.is_due_to_spread(self._cluster):
             await self.balancer.spread(self._cluster)
 
-        overdue: list[_Response] = []
+        overdue: list[_Exchange] = []
         try:
             return await self._retry(request, overdue)
         finally:
             while overdue:  # The stream of a watch goes on to look at this list.
                 overdue.pop().close()
 
-    async def _retry(self, request: _Request, overdue: list[_Response]) -> _Answer:
+    async def _retry(self, request: _Request, overdue: list[_Exchange]) -> _Answer:
         """Makes the attempts of a call. Those that are overdue stay open, and their answers still count.
 
         An attempt that was given up may arrive at any later time. So only these writes are sent again when
@@ -315,7 +315,7 @@ class _Nodes:
 
             while not (answer.is_success() or answer.is_refusal()) and (late := await _with_input(overdue)):
                 overdue.remove(late)
-                answer = await self._exchange(late, request, min(per_attempt, _MAX_TIMEOUT))
+                answer = await self._complete(late, request, min(per_attempt, _MAX_TIMEOUT))
             if answer.is_success():
                 if self._cluster == "*":
                     self._cluster = answer.cluster()
@@ -420,7 +420,7 @@ class _Nodes:
         self._cluster = clusters.pop()
 
     async def _attempt(self, node: str, request: _Request, timeout: float,
-                       overdue: Optional[list[_Response]] = None) -> _Answer:
+                       overdue: Optional[list[_Exchange]] = None) -> _Answer:
         """Sends a request to one node. If no response begins in time, it may stay open in overdue."""
         endpoint = self.balancer.endpoints[node]
         pool = self.network.pool(endpoint.host)
@@ -447,8 +447,8 @@ class _Nodes:
                 return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
 
             on_quiet = functools.partial(self._check_silence, request, overdue)
-            response = _Response(connection, pool, endpoint, on_quiet)
-            return await self._exchange(response, request, timeout, overdue)
+            exchange = _Exchange(connection, pool, endpoint, on_quiet)
+            return await self._complete(exchange, request, timeout, overdue)
         except BaseException as error:
             if not isinstance(error, GeneratorExit):  # a cancellation, an alarm, or a timeout of gevent
                 self.balancer.abandon(endpoint, was_long_poll=request.wait > 0)
@@ -476,16 +476,16 @@ class _Nodes:
             return _Answer(endpoint.node, 0, ready.body, sent=False)
         return None
 
-    async def _check_silence(self, request: _Request, overdue: Optional[list[_Response]], response: _Response,
+    async def _check_silence(self, request: _Request, overdue: Optional[list[_Exchange]], exchange: _Exchange,
                              left: float) -> None:
         """Runs while a request hears nothing. It raises socket.timeout if the request should go elsewhere."""
         self._end_needless_renewal(request)
         if overdue and await _with_input(overdue):
             raise socket.timeout("an earlier attempt has a response")
 
-        endpoint = response.endpoint
-        await self.balancer.probe_for(response, min(left, _PROBE_TIMEOUT))
-        if await response.has_input():
+        endpoint = exchange.endpoint
+        await self.balancer.probe_for(exchange, min(left, _PROBE_TIMEOUT))
+        if await exchange.has_input():
             return
 
         if self.balancer.should_leave(endpoint):
@@ -495,64 +495,46 @@ class _Nodes:
         if request.stream and request.method == "GET" and self.balancer.should_move_watch(endpoint):
             raise socket.timeout("the node is sick")
 
-    async def _exchange(self, response: _Response, request: _Request, timeout: float,
-                        overdue: Optional[list[_Response]] = None) -> _Answer:
-        """Sends a request on the connection of a response, unless that is done, and reads the response."""
-        node = response.endpoint.node
+    async def _complete(self, exchange: _Exchange, request: _Request, timeout: float,
+                        overdue: Optional[list[_Exchange]] = None) -> _Answer:
+        """Sends the request of an exchange, unless that is done, and reads the response."""
+        node = exchange.endpoint.node
         stays_open = False
         try:
-            if not response.is_requested:
-                await response.send_request(self._head(node, request), request.body, timeout)
-            await response.read_head(request.method, timeout)
-            if response.is_misleading() and request.path not in (_GET_READY.path, _GET_RING.path):
+            if not exchange.is_requested:
+                head = _head(node, request, request.cluster or self._cluster, self._token)
+                await exchange.send_request(head, request.body, timeout)
+            await exchange.read_head(request.method, timeout)
+            if exchange.is_misleading() and request.path not in (_GET_READY.path, _GET_RING.path):
                 return _Answer(node, 0, _FROM_PROXY)
 
-            stays_open = request.stream and response.status < 300
+            stays_open = request.stream and exchange.status < 300
             if stays_open:
-                return _Answer(node, response.status, headers=response.headers, stream=response)
-            answer = _Answer(node, response.status, await response.read_all(timeout), response.headers)
+                return _Answer(node, exchange.status, headers=exchange.headers, stream=exchange)
+            answer = _Answer(node, exchange.status, await exchange.read_all(timeout), exchange.headers)
         except (OSError, ValueError) as error:
             _raise_if_from_signal(error)
-            response.endpoint.note_failure(error)
-            is_overdue = isinstance(error, socket.timeout) and response.is_requested and not response.status
+            exchange.endpoint.note_failure(error)
+            is_overdue = isinstance(error, socket.timeout) and exchange.is_requested and not exchange.status
             if is_overdue and overdue is not None and len(overdue) < _MAX_OVERDUE:
-                overdue.append(response)
+                overdue.append(exchange)
                 stays_open = True
             return _Answer(node, 0, f"no response: {error}".encode())
         finally:
             # Also after Ctrl-C or a cancellation: a node drops a waiting write when its connection closes.
             if not stays_open:
-                response.close()
+                exchange.close()
 
         if request.operations and (answer.is_success() or answer.status in _ABORTED):
             return answer.with_lines(request.operations)
         return answer.only_line() if request.deletes and answer.is_success() else answer
 
-    def _head(self, node: str, request: _Request) -> bytes:
-        folder, host = _target(node)
-        wait = f", wait={math.ceil(request.wait)}" if request.wait else ""
-        head = (f"{request.method} {folder}{request.path} HTTP/1.1\r\nHost: {host}\r\n"
-                f"Accept-Encoding: identity\r\n"
-                f"Prefer: handling=lenient{wait}\r\n")  # A missing key is no error.
 
-        for name, text in request.headers.items():
-            head += f"{name}: {text}\r\n"
-        if request.method in ("POST", "PATCH"):
-            head += f"Content-Length: {len(request.body)}\r\n"
-        if request.cluster or self._cluster:
-            head += f"DHT-Cluster: {request.cluster or self._cluster}\r\n"
-        if request.idempotency_key:  # With "required", a node that cannot honour it refuses the write.
-            head += f"Idempotency-Key: {request.idempotency_key}\r\nDHT-Idempotency: required\r\n"
-        if self._token:
-            head += f"Authorization: Bearer {self._token}\r\n"
-        return (head + "\r\n").encode("utf-8", "surrogateescape")
-
-
-async def _with_input(responses: list[_Response]) -> Optional[_Response]:
-    """Returns the first response that has begun, or whose connection has broken."""
-    for response in responses:
-        if await response.has_input():
-            return response
+async def _with_input(exchanges: list[_Exchange]) -> Optional[_Exchange]:
+    """Returns the first exchange whose response has begun, or whose connection has broken."""
+    for exchange in exchanges:
+        if await exchange.has_input():
+            return exchange
     return None
 
 

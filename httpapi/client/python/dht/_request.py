@@ -15,7 +15,7 @@ from ._lines import _NDJSON, _line
 from ._records import Record
 
 if TYPE_CHECKING:
-    from ._transport import _Response
+    from ._transport import _Exchange
 
 _ATOMIC = "/db?atomic"
 _ELSEWHERE = HTTPStatus.MISDIRECTED_REQUEST  # The node is in another cluster, and has done nothing.
@@ -73,7 +73,7 @@ class _Answer(NamedTuple):
     status: int  # 0: there was no response
     body: bytes = b""  # or the reason why there was none
     headers: Mapping[str, str] = {}  # those of _HEADER, with names in lower case
-    stream: Optional[_Response] = None
+    stream: Optional[_Exchange] = None
     sent: bool = True  # The request may have reached the node.
     repeated: bool = False  # So may an earlier attempt.
     lines: Sequence[Mapping[str, Any]] = ()  # the results of operations; after a failure, only that one

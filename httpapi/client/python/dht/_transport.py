@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Optional, Union
 from ._errors import _raise_if_from_signal
 from ._lines import _NDJSON, _parse_lines
 from ._network import _Bytes, _Connection
+from ._request import _Request
 
 if TYPE_CHECKING:
     from ._balancer import _Endpoint
@@ -43,6 +44,32 @@ def _target(node: str) -> tuple[str, str]:
     return slash + folder, re.sub(r"%.*]", "]", host)  # The zone of an IPv6 address is not sent.
 
 
+def _head(node: str, request: _Request, cluster: str, token: str) -> bytes:
+    folder, host = _target(node)
+    wait = f", wait={math.ceil(request.wait)}" if request.wait else ""
+    head = (f"{request.method} {folder}{request.path} HTTP/1.1\r\nHost: {host}\r\n"
+            f"Accept-Encoding: identity\r\n"
+            f"Prefer: handling=lenient{wait}\r\n")  # A missing key is no error.
+
+    for name, text in request.headers.items():
+        head += f"{name}: {text}\r\n"
+    if request.method in ("POST", "PATCH"):
+        head += f"Content-Length: {len(request.body)}\r\n"
+    if cluster:
+        head += f"DHT-Cluster: {cluster}\r\n"
+    if request.idempotency_key:  # With "required", a node that cannot honour it refuses the write.
+        head += f"Idempotency-Key: {request.idempotency_key}\r\nDHT-Idempotency: required\r\n"
+    if token:
+        head += f"Authorization: Bearer {token}\r\n"
+    return (head + "\r\n").encode("utf-8", "surrogateescape")
+
+
+def _probe_head(node: str, path: str) -> bytes:
+    folder, host = _target(node)
+    # Prefer marks the connection as a client's, so that the node gives notice before it closes it.
+    return f"GET {folder}{path} HTTP/1.1\r\nHost: {host}\r\nPrefer: handling=lenient\r\n\r\n".encode()
+
+
 @functools.lru_cache
 def _parse_status(line: str) -> tuple[int, bool]:
     """Returns the status in a response's first line, and whether its version of HTTP keeps connections."""
@@ -52,11 +79,11 @@ def _parse_status(line: str) -> tuple[int, bool]:
     return int(start[2]), start[1] == "1"
 
 
-class _Response:
-    """Reads a response of HTTP/1.1 (RFC 9112). A truncated one raises OSError, a malformed one ValueError."""
+class _Exchange:
+    """A request and its response (RFC 9112). A truncated one raises OSError, a malformed one ValueError."""
 
     def __init__(self, connection: _Connection, pool: list[_Connection], endpoint: _Endpoint,
-                 on_quiet: Optional[Callable[[_Response, float], Awaitable[None]]] = None) -> None:
+                 on_quiet: Optional[Callable[[_Exchange, float], Awaitable[None]]] = None) -> None:
         self.endpoint = endpoint
         self._on_quiet = on_quiet  # gets the time left while nothing moves, and may raise to end the wait
         self.is_requested = False

@@ -120,10 +120,10 @@ class FailoverTest(unittest.TestCase):
             table.get("k")
             self.first.is_frozen = self.second.is_frozen = True
 
-            with mock.patch("dht._Nodes._head", autospec=True, side_effect=dht._Nodes._head) as head:
+            with mock.patch("dht._nodes._head", wraps=dht._transport._head) as head:
                 self.assertRaises(dht.Unknown, table.renew, "k", 60, timeout=0.5)
 
-        self.assertEqual([call.args[2].path for call in head.call_args_list], ["/dht/ring", "/db/k"])
+        self.assertEqual([call.args[1].path for call in head.call_args_list], ["/dht/ring", "/db/k"])
 
     def test_second_lock_outlasts_a_restart(self) -> None:
         with dht.Table(self.first.address) as table, table.lock("k"):
