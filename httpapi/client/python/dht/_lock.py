@@ -14,13 +14,17 @@ from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Optional, Union
 
-from ._arguments import _deadline, _lock_ttl
+from ._arguments import _deadline, _if_match, _lock_ttl
 from ._errors import ConditionFailed, LockLost, TableError, Unknown
+from ._nodes import _Nodes, _new_idempotency_key
 from ._records import _Time, _Value, Record
+from ._request import _Answer, _Request
 from ._waiting import _Stopwatch, _awaited, _run, _seconds_until, _within
 
 if TYPE_CHECKING:
     from ._table import AsyncTable, Table
+
+_CLEANUP_TIMEOUT = 5  # most seconds for each step of giving up a lock
 
 
 class Lock:
@@ -133,15 +137,15 @@ class AsyncLock:
 
 
 class _Lease:
-    """One acquisition of a lock. A late response to its renewal cannot count for the next one."""
+    """One tenure of a lock. A late response to its renewal cannot count for the next one."""
 
     def __init__(self, table: Union[Table, AsyncTable], key: str, ttl: _Time, wait: Optional[_Time]) -> None:
         self.token = 0
         self.pid = os.getpid()
         self._table = table.in_one_cluster()  # Another client may have the lock in another one.
+        self._acquisition = self._table._begin_acquisition()
         self._bypass = self._table._without_overrides()
         self._nodes = self._bypass._nodes
-        self._nodes.is_of_lock = True
         self._key = key
         self._ttl = _lock_ttl(ttl)
         self._until = _deadline("wait", wait)
@@ -172,7 +176,7 @@ class _Lease:
         except GeneratorExit:
             raise
         except TableError:
-            if self._nodes.in_doubt:
+            if self._acquisition.is_in_doubt():
                 await self._nodes.network.shield(self._abandon())
             raise
         except BaseException:  # Ctrl-C or a cancellation. The node may have granted the lock just then.
@@ -181,9 +185,9 @@ class _Lease:
 
     async def _abandon(self, token: int = 0) -> None:
         """Releases the lock after an interruption, if this lease has it. If that fails, the lock expires."""
-        self._nodes.hurry()
+        self._nodes.hurry(_CLEANUP_TIMEOUT)
         with contextlib.suppress(Exception):
-            await self._nodes.revoke_acquisition()
+            await self._acquisition.revoke()
             if not token:
                 found = await self._find()
                 token = found.version if found else 0
@@ -194,7 +198,7 @@ class _Lease:
         begun = time.monotonic()
         sent = _Stopwatch()
         wait = _seconds_until(self._until)
-        is_repeat = self._nodes.in_doubt is not None
+        is_repeat = self._acquisition.is_in_doubt()
 
         try:
             self.token = await self._put(wait)
@@ -215,7 +219,7 @@ class _Lease:
                 raise unknown from error
 
             if found and found.version:
-                self._nodes.in_doubt = None
+                self._acquisition.settle()
                 self.token = found.version
                 return await self._renew(self._ttl)
             if found or wait == 0:
@@ -288,7 +292,77 @@ class _Lease:
             await self._nodes.network.shield(self._abandon(self.token))
             raise
         finally:
-            self._nodes.is_released = True
+            self._acquisition.end()
 
         if lost and report_loss:
             raise LockLost(f"{self._key}: another client may have held the lock before the block ended")
+
+
+class _Acquisition:
+    """Sends the write that takes a lock, and its renewals. The lease's table hands them over."""
+
+    def __init__(self, nodes: _Nodes) -> None:
+        self._nodes = nodes
+        self._in_doubt: Optional[_Request] = None  # the write, while it has no definite answer
+        self._is_released = False
+
+    def is_in_doubt(self) -> bool:
+        return self._in_doubt is not None
+
+    def settle(self) -> None:
+        """Ends the doubt, so that the next write gets a new idempotency key."""
+        self._in_doubt = None
+
+    async def send(self, request: _Request) -> _Answer:
+        """Sends the write. It keeps its idempotency key until it has a definite answer."""
+        nodes = self._nodes
+        earlier = self._in_doubt
+        is_retried = False  # The lease repeats a long poll itself, with what is left of its wait.
+        if not request.wait:
+            await nodes.await_cluster()
+            is_retried = (await nodes.level()).has_idempotency()
+            if not is_retried and not earlier:
+                return await nodes.send(request)
+
+        keyed = self._in_doubt = earlier or request._replace(idempotency_key=_new_idempotency_key())
+        try:
+            if is_retried:
+                answer = await nodes.send_with_receipt(keyed._replace(wait=0))
+            else:  # If the write goes without its key, there is nothing to keep or to revoke.
+                poll = keyed._replace(wait=request.wait, idempotency_key="", is_verified=request.wait > 0)
+                answer = await nodes.send_with_optional_receipt(poll, keyed.idempotency_key, self.settle)
+        except TableError as error:
+            had_no_effect = not earlier and not isinstance(error, Unknown)
+            if had_no_effect or error.status == HTTPStatus.PRECONDITION_FAILED:
+                self.settle()
+            raise
+        self.settle()
+        return answer
+
+    async def revoke(self) -> None:
+        """Uses up the idempotency key that is in doubt, so that no late copy can take the lock.
+
+        It raises if the cluster is out of reach, since the next step of the cleanup would only wait as long.
+        """
+        write = self._in_doubt
+        if not write:
+            return
+        never = {"If-Match": _if_match(0)}
+        request = _Request("DELETE", write.path, never, idempotency_key=write.idempotency_key)
+        try:
+            await self._nodes.send_unqueued(request)
+        except TableError as error:  # It gets 412, or 422 if the write came first.
+            if error.status // 100 != 4 and error.code != "no_space":
+                raise
+
+    async def renew(self, request: _Request) -> None:
+        """Sends a renewal. It needs no receipt, since each asks for the same TTL."""
+        def raise_if_needless() -> None:  # Unlike a task, a thread cannot be cancelled.
+            if self._is_released and request.idempotent:
+                raise Unknown(f"{request.path}: the lock was released during its renewal")
+
+        await self._nodes.send(request._replace(raise_if_needless=raise_if_needless))
+
+    def end(self) -> None:
+        """Stops a renewal that has outlived the lock."""
+        self._is_released = True

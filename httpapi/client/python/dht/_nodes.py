@@ -10,11 +10,11 @@ import os
 import random
 import socket
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from http import HTTPStatus
 from typing import Any, Optional
 
-from ._arguments import _if_match, _url
+from ._arguments import _url
 from ._balancer import _PROBE_TIMEOUT, _Balancer, _Endpoint
 from ._errors import TableError, Unknown, _raise_if_from_signal
 from ._network import _Connection, _Network
@@ -28,7 +28,6 @@ _MAX_RETRY_AGE = 120  # seconds; the cluster forgets an idempotency key after 30
 _MAX_TIMEOUT = 24 * 3600  # seconds; a socket takes 24 days at most
 _RESUME_TIMEOUT = 15  # least seconds for a node to resume a watch, or to find that the quorum is lost
 _DIAL_TIMEOUT = 5  # seconds
-_CLEANUP_TIMEOUT = 5  # most seconds for each step of giving up a lock
 _MAX_OVERDUE = 4  # attempts that a call keeps open; only a watch waits for more turns than that
 _ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
 
@@ -50,23 +49,20 @@ class _Nodes:
         self._token = token
 
         self.balancer = _Balancer(self._addresses, self.network)  # Copies share it.
-        self.is_of_lock = False  # After Unknown, the caller finds out whether its write took effect.
         self._is_hurried = False
         # The ID of the cluster. A response to "*" has it. But the first one of several nodes may have left.
         self._cluster = "" if len(self._addresses) > 1 else "*"
         self._may_move = True  # If all nodes are in another cluster, requests go there.
         self._levels: dict[str, tuple[_Level, _Stopwatch]] = {}  # by cluster; copies share them
-        self.in_doubt: Optional[_Request] = None  # a lock's acquisition that has no definite answer yet
-        self.is_released = False  # The block of that lock has ended.
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "is_of_lock": False}  # Earlier releases need it.
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        self.in_doubt = None  # Older pickles lack these two.
-        self.is_released = False
         vars(self).update(state)
         if "balancer" not in state:  # It was pickled by 0.15.0 or earlier.
             self.balancer = _Balancer(self._addresses, self.network)
             self.balancer.has_connected = state["_reached"]
-            self.is_of_lock = False
             self._is_hurried = False
         self.balancer.network = self.network
 
@@ -80,67 +76,23 @@ class _Nodes:
         nodes._may_move = False
         return nodes
 
-    def hurry(self) -> None:
+    def hurry(self, timeout: float) -> None:
         """Makes requests fail soon, and at once if no node can be reached, for a caller that has given up."""
-        self.timeout = min(self.timeout, _CLEANUP_TIMEOUT)
+        self.timeout = min(self.timeout, timeout)
         self._is_hurried = True
 
     def _is_worth_waiting(self) -> bool:
         """Reports whether to go on after all nodes have failed. Addresses that never worked may be wrong."""
         return self.balancer.is_any_up() if self._is_hurried else self.balancer.has_connected
 
-    def _end_needless_renewal(self, request: _Request) -> None:
-        """Raises if a renewal has outlived its lock. Unlike a task, its thread cannot be cancelled."""
-        if self.is_released and request.idempotent:
-            raise Unknown(f"{request.path}: the lock was released during its renewal")
-
     def send(self, request: _Request) -> _Call[_Answer]:
         """Sends a request to one node after another until one of them has run or refused it."""
         if request.wait or request.is_urgent():  # A long poll would hold its slot for long.
-            return self._call(request)
-        return self.network.in_slot(request, self._call, request)
+            return self.send_unqueued(request)
+        return self.network.in_slot(request, self.send_unqueued, request)
 
-    async def ask_for_lock(self, request: _Request) -> _Answer:
-        """Sends a lock's acquisition. It keeps its idempotency key until it has a definite answer."""
-        earlier = self.in_doubt
-        is_retried = False  # The lock repeats a long poll itself, with what is left of its wait.
-        if not request.wait:
-            await self.await_cluster()
-            is_retried = (await self.level()).has_idempotency()
-            if not is_retried and not earlier:
-                return await self.send(request)
-
-        keyed = self.in_doubt = earlier or request._replace(idempotency_key=_new_idempotency_key())
-        try:
-            if is_retried:
-                answer = await self.send_with_receipt(keyed._replace(wait=0))
-            else:
-                poll = keyed._replace(wait=request.wait, idempotency_key="")
-                answer = await self.send_with_optional_receipt(poll, keyed.idempotency_key)
-        except TableError as error:
-            had_no_effect = not earlier and not isinstance(error, Unknown)
-            if had_no_effect or error.status == HTTPStatus.PRECONDITION_FAILED:
-                self.in_doubt = None
-            raise
-        self.in_doubt = None
-        return answer
-
-    async def revoke_acquisition(self) -> None:
-        """Uses up the idempotency key of an acquisition in doubt, so that no late copy can take the lock.
-
-        It raises if the cluster is out of reach, since the next step of the cleanup would only wait as long.
-        """
-        if not self.in_doubt:
-            return
-        never = {"If-Match": _if_match(0)}
-        request = _Request("DELETE", self.in_doubt.path, never, idempotency_key=self.in_doubt.idempotency_key)
-        try:
-            await self._call(request)
-        except TableError as error:  # It gets 412, or 422 if the acquisition came first.
-            if error.status // 100 != 4 and error.code != "no_space":
-                raise
-
-    async def send_with_optional_receipt(self, request: _Request, idempotency_key: str) -> _Answer:
+    async def send_with_optional_receipt(self, request: _Request, idempotency_key: str,
+                                         on_without_key: Callable[[], None] = lambda: None) -> _Answer:
         """Sends a renewal or a waiting write with an idempotency key, unless the cluster refuses that.
 
         Below feature level 9 it does so at once, and the request goes as it is. With the key, any renewal is
@@ -160,7 +112,7 @@ class _Nodes:
                     raise
             refused = _Stopwatch()
 
-        self.in_doubt = None  # Without a key, there is nothing to keep or to revoke.
+        on_without_key()
         answer = await self.send(request)
         self.balancer.key_refused = refused  # Nothing else was wrong with the request.
         return answer
@@ -265,7 +217,7 @@ class _Nodes:
         self._follow(elsewhere)
         return self._known_level() or _Level(failure=answer)
 
-    async def _call(self, request: _Request) -> _Answer:
+    async def send_unqueued(self, request: _Request) -> _Answer:
         if not request.is_urgent() and self.balancer.is_due_to_spread(self._cluster):
             await self.balancer.spread(self._cluster)
 
@@ -303,7 +255,8 @@ class _Nodes:
         min_attempts = len(self._addresses) if request.on_wait else 1
 
         for attempts in itertools.count(1):
-            self._end_needless_renewal(request)
+            if request.raise_if_needless:
+                request.raise_if_needless()
             answer = None if self._cluster else await self._find_cluster()
             if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
                 if attempts > 1 or not request.is_urgent():
@@ -479,7 +432,8 @@ class _Nodes:
     async def _check_silence(self, request: _Request, overdue: Optional[list[_Exchange]], exchange: _Exchange,
                              left: float) -> None:
         """Runs while a request hears nothing. It raises socket.timeout if the request should go elsewhere."""
-        self._end_needless_renewal(request)
+        if request.raise_if_needless:
+            request.raise_if_needless()
         if overdue and await _with_input(overdue):
             raise socket.timeout("an earlier attempt has a response")
 
@@ -489,7 +443,7 @@ class _Nodes:
             return
 
         if self.balancer.should_leave(endpoint):
-            if request.may_repeat() or (self.is_of_lock and request.wait):
+            if request.may_repeat() or request.is_verified:
                 raise socket.timeout("the node is silent")
             self.network.free_slot()  # This write has to wait, but the calls behind it can use another node.
         if request.stream and request.method == "GET" and self.balancer.should_move_watch(endpoint):

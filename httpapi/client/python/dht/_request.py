@@ -41,6 +41,8 @@ class _Request(NamedTuple):
     cluster: str = ""  # the only one that knows this idempotency key
     needs_upgrade: bool = False  # The feature level is too low, so an older node's 503 will last.
     on_wait: Optional[Callable[[_Answer], None]] = None  # With it, retries outlast a lost quorum.
+    is_verified: bool = False  # After Unknown, the caller finds out whether this write took effect.
+    raise_if_needless: Optional[Callable[[], None]] = None  # runs before each attempt, and during a silence
 
     def is_read(self) -> bool:
         if self.operations:

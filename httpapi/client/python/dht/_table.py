@@ -21,7 +21,7 @@ from ._arguments import (_Operation, _checked, _checked_put, _deadline, _header,
 from ._batch import _Batch
 from ._errors import ConditionFailed, TableError, Unknown
 from ._lines import _NDJSON, _key_or_prefix, _line, _record, _result
-from ._lock import AsyncLock, Lock
+from ._lock import AsyncLock, Lock, _Acquisition
 from ._network import _AsyncNetwork, _BlockingNetwork, _Network
 from ._nodes import _Nodes, _new_idempotency_key
 from ._records import _Time, _Value, _Version, Add, Changes, Counter, Event, Op, Record, Records, Result
@@ -165,6 +165,9 @@ class Table:
         """
         return Lock(self, key, ttl, wait)
 
+    def _begin_acquisition(self) -> _Acquisition:
+        return self._core._begin_acquisition()
+
     def _without_overrides(self) -> AsyncTable:
         return self._core._without_overrides()
 
@@ -262,6 +265,8 @@ class AsyncTable:
     effect. If the node had not responded, the next call goes to another one.
     """
 
+    _acquisition: Optional[_Acquisition] = None  # Only a lock's own copy of a table has one.
+
     def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
                  timeout: _Time = 60, retry_all_writes: bool = False) -> None:
         if not all(isinstance(node, str) for node in nodes):
@@ -337,8 +342,8 @@ class AsyncTable:
 
         # POST does the same as PUT here, but proxies do not send it a second time.
         request = _Request("POST", _path(put.key), headers, put.value, idempotency_key=idempotency_key)
-        if self._nodes.is_of_lock and put.absent and not idempotency_key:
-            send = self._nodes.ask_for_lock
+        if self._acquisition and put.absent and not idempotency_key:
+            send = self._acquisition.send
         if not wait:
             return (await send(request)).version()
 
@@ -408,8 +413,8 @@ class AsyncTable:
         request = _Request("PATCH", _path(key), headers, timeout=_wait("timeout", timeout),
                            idempotent=version is not None)
 
-        if self._nodes.is_of_lock:
-            await self._nodes.send(request)
+        if self._acquisition:
+            await self._acquisition.renew(request)
         elif request.idempotent:
             await self._nodes.send_with_optional_receipt(request, _new_idempotency_key())
         elif self._retry_all_writes:
@@ -450,10 +455,16 @@ class AsyncTable:
         """Returns a lock for an `async with` block. See Table.lock."""
         return AsyncLock(self, key, ttl, wait)
 
+    def _begin_acquisition(self) -> _Acquisition:
+        """Makes this table a lock's own."""
+        self._acquisition = _Acquisition(self._nodes)
+        return self._acquisition
+
     def _without_overrides(self) -> AsyncTable:
         """Returns a table with the same nodes, for a lock that cannot use the methods of a subclass."""
         table = object.__new__(AsyncTable)
         table._nodes = self._nodes
+        table._acquisition = self._acquisition
         table._retry_all_writes = False
         return table
 
