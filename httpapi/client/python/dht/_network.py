@@ -23,6 +23,8 @@ from ._waiting import _T, _Call, _within
 
 _Bytes = Union[bytes, memoryview]
 
+_DIAL_TIMEOUT = 5  # seconds
+
 
 @contextlib.contextmanager
 def _naming(files: str) -> Iterator[None]:

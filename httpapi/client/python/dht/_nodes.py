@@ -10,34 +10,29 @@ import os
 import random
 import socket
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from typing import Any, Optional
 
 from ._arguments import _url
 from ._balancer import _PROBE_TIMEOUT, _Balancer, _Endpoint
+from ._cluster import _LEVEL_TTL, _Cluster
 from ._errors import TableError, Unknown, _raise_if_from_signal
-from ._network import _Connection, _Network
+from ._network import _DIAL_TIMEOUT, _Connection, _Network
 from ._request import (_ATOMIC, _ELSEWHERE, _FROM_PROXY, _GET_READY, _GET_RING, _NEEDS_UPGRADE, _NO_QUORUM,
                        _Answer, _Level, _Request)
 from ._transport import _PROBE_AFTER, _Exchange, _head
 from ._waiting import _Call, _Stopwatch
 
-_LEVEL_TTL = 10  # seconds for which a level that is too low is believed
 _MAX_RETRY_AGE = 120  # seconds; the cluster forgets an idempotency key after 300
 _MAX_TIMEOUT = 24 * 3600  # seconds; a socket takes 24 days at most
 _RESUME_TIMEOUT = 15  # least seconds for a node to resume a watch, or to find that the quorum is lost
-_DIAL_TIMEOUT = 5  # seconds
 _MAX_OVERDUE = 4  # attempts that a call keeps open; only a watch waits for more turns than that
 _ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
 
 
 class _Nodes:
-    """The nodes of a cluster. A request goes to the one that the balancer picks, and then to the next ones.
-
-    Each request names the cluster. A node that has left this cluster responds with 421 and does nothing.
-    Otherwise it would run the request alone, and the cluster would never know.
-    """
+    """The nodes of a cluster. A request goes to the one that the balancer picks, and then to the others."""
 
     def __init__(self, addresses: Iterable[str], token: str, ca: str, timeout: float,
                  network: type[_Network]) -> None:
@@ -49,14 +44,12 @@ class _Nodes:
         self._token = token
 
         self.balancer = _Balancer(self._addresses, self.network)  # Copies share it.
+        self._cluster = _Cluster(self.balancer)
         self._is_hurried = False
-        # The ID of the cluster. A response to "*" has it. But the first one of several nodes may have left.
-        self._cluster = "" if len(self._addresses) > 1 else "*"
-        self._may_move = True  # If all nodes are in another cluster, requests go there.
-        self._levels: dict[str, tuple[_Level, _Stopwatch]] = {}  # by cluster; copies share them
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "is_of_lock": False}  # Earlier releases need it.
+        """Returns the fields as earlier releases have them, so that those can load the pickle."""
+        return {**vars(self), **self._cluster.pickled_fields(), "is_of_lock": False}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
@@ -65,6 +58,7 @@ class _Nodes:
             self.balancer.has_connected = state["_reached"]
             self._is_hurried = False
         self.balancer.network = self.network
+        self._cluster = _Cluster.from_pickled_fields(self.balancer, state)
 
     def __str__(self) -> str:
         scheme = "https" if self.network.tls else "http"
@@ -73,7 +67,7 @@ class _Nodes:
     def in_one_cluster(self) -> _Nodes:
         """Returns the same nodes for requests that must all run in the same cluster."""
         nodes = copy.copy(self)
-        nodes._may_move = False
+        nodes._cluster = self._cluster.pinned()
         return nodes
 
     def hurry(self, timeout: float) -> None:
@@ -130,7 +124,7 @@ class _Nodes:
             return await self.send_with_optional_receipt(request, _new_idempotency_key())
 
         if level.failure and time.monotonic() >= until:
-            if not self._cluster:  # The renewal would only look for it again.
+            if not self._cluster.id:  # The renewal would only look for it again.
                 raise level.failure.error(request)
             request = request._replace(timeout=timeout / 4)
         return await self.send(request)
@@ -167,7 +161,7 @@ class _Nodes:
         until = time.monotonic() + self.timeout
         level = await self.level()
         while level.failure:
-            self._levels.pop(self._cluster, None)
+            self._cluster.forget_level(self._cluster.id)
             if level.failure.is_refusal() or not self._is_worth_waiting() or time.monotonic() > until:
                 raise level.failure.error(_GET_RING)
             await self._back_off()
@@ -179,47 +173,15 @@ class _Nodes:
 
     async def level(self, timeout: float = math.inf) -> _Level:
         """Returns the feature level of the cluster. It asks each node at most once, while there is time."""
-        known = self._known_level()
+        known = self._cluster.known_level()
         if known:
             return known
-        return await self.network.in_slot(_GET_RING, self._read_level, timeout)
-
-    def _known_level(self) -> Optional[_Level]:
-        level, age = self._levels.get(self._cluster, (None, None))
-        # A level never falls, but it rises with an upgrade.
-        return level if level and age and (level.has_idempotency() or age.elapsed() < _LEVEL_TTL) else None
-
-    async def _read_level(self, timeout: float) -> _Level:
-        answer = None if self._cluster else await self._find_cluster()
-        if answer:
-            return _Level(failure=answer)
-
-        elsewhere: dict[str, str] = {}  # nodes that are in other clusters
-        until = time.monotonic() + max(timeout, 0.1)
-        get_ring = _GET_RING._replace(timeout=min(timeout, self.timeout))  # It limits a first dial, too.
-        for node in self.balancer.in_order():
-            left = until - time.monotonic()
-            if self._known_level() or left <= 0:
-                break
-
-            answer = await self._attempt(node, get_ring, min(self.timeout, 5, left))
-            if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
-                level = answer.level()
-                if self._cluster == "*" and level.cluster:
-                    self._cluster = level.cluster
-                self._levels[level.cluster or self._cluster] = level, _Stopwatch()
-                if self._known_level():
-                    break
-                elsewhere[answer.node] = level.cluster
-                answer = _Answer(answer.node, _ELSEWHERE, b"the node is in another cluster")
-            await self.leave(answer.node, pause=False)
-
-        self._follow(elsewhere)
-        return self._known_level() or _Level(failure=answer)
+        read_level = self._cluster.read_level
+        return await self.network.in_slot(_GET_RING, read_level, self._attempt, self.timeout, timeout)
 
     async def send_unqueued(self, request: _Request) -> _Answer:
-        if not request.is_urgent() and self.balancer.is_due_to_spread(self._cluster):
-            await self.balancer.spread(self._cluster)
+        if not request.is_urgent() and self.balancer.is_due_to_spread(self._cluster.id):
+            await self.balancer.spread(self._cluster.id)
 
         overdue: list[_Exchange] = []
         try:
@@ -257,7 +219,7 @@ class _Nodes:
         for attempts in itertools.count(1):
             if request.raise_if_needless:
                 request.raise_if_needless()
-            answer = None if self._cluster else await self._find_cluster()
+            answer = None if self._cluster.id else await self._cluster.find(self._attempt, self.timeout)
             if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
                 if attempts > 1 or not request.is_urgent():
                     await self.balancer.recheck(time.monotonic() - begun)
@@ -270,8 +232,7 @@ class _Nodes:
                 overdue.remove(late)
                 answer = await self._complete(late, request, min(per_attempt, _MAX_TIMEOUT))
             if answer.is_success():
-                if self._cluster == "*":
-                    self._cluster = answer.cluster()
+                self._cluster.learn(answer.cluster())
                 return answer
 
             answer = answer._replace(repeated=repeated)
@@ -283,10 +244,10 @@ class _Nodes:
             if answer.status == _ELSEWHERE:
                 elsewhere[answer.node] = answer.cluster()
                 if not request.cluster:
-                    self._follow(elsewhere)
+                    self._cluster.follow(elsewhere)
                 elif len(elsewhere) == len(self._addresses):
                     # No other cluster knows the idempotency key. The next write looks where the nodes are.
-                    self._levels.pop(request.cluster, None)
+                    self._cluster.forget_level(request.cluster)
                     raise answer.error(request)
 
             if request.on_wait and answer.code() == _NO_QUORUM:
@@ -298,16 +259,17 @@ class _Nodes:
             is_hopeless = asked_all and not self._is_worth_waiting()
             is_late = time.monotonic() > until and attempts >= min_attempts
             is_last = is_hopeless or is_late or not answer.allows_another(request)
-            await self.leave(answer.node, pause=asked_all and not is_last)
+            self.balancer.leave(answer.node)
+            if asked_all and not is_last:
+                await self._back_off()
             if is_last or (age and repeated and age.elapsed() > _MAX_RETRY_AGE):
                 raise answer.error(request)
         raise AssertionError("the loop has no end")
 
-    async def leave(self, node: str, pause: bool = True) -> None:
+    async def leave(self, node: str) -> None:
         """Makes the next request go to the next node, unless another request has done so."""
         self.balancer.leave(node)
-        if pause:
-            await self._back_off()
+        await self._back_off()
 
     async def _back_off(self) -> None:
         """Waits for a random time, so that clients that lose a node together come back one by one."""
@@ -320,57 +282,10 @@ class _Nodes:
     async def await_cluster(self) -> None:
         """Waits for the cluster as a write would. Without it, the write could get no idempotency key."""
         until = time.monotonic() + self.timeout
-        while not self._cluster and (failure := await self._find_cluster()):
+        while not self._cluster.id and (failure := await self._cluster.find(self._attempt, self.timeout)):
             if not self._is_worth_waiting() or time.monotonic() > until:
                 raise failure.error(_GET_READY)
             await self._back_off()
-
-    async def _find_cluster(self) -> Optional[_Answer]:
-        """Learns the cluster from a node that is ready. If none is, the answer of one says why.
-
-        A node that has left its cluster is not ready, and a read that goes on regardless must skip it.
-        """
-        clusters = set()
-        members: list[str] = []  # the nodes that do not say that they have left
-        for node, limit in self._lookups():
-            answer = await self._attempt(node, _GET_READY, limit)
-            if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
-                self._cluster = answer.cluster()
-                self.balancer.current = node
-                return None
-
-            clusters.add(answer.cluster() if answer.status else "")
-            if not answer.has_left():
-                members.append(answer.node)
-            await self.leave(answer.node, pause=False)
-
-        if members:
-            self.balancer.current = members[0]
-        if len(clusters) > 1 or "" in clusters:
-            return answer._replace(sent=False)  # The caller's request was not sent.
-        self._cluster = clusters.pop()
-        return None
-
-    def _lookups(self) -> Iterator[tuple[str, float]]:
-        """Yields each node with a second to respond. If none has, one gets the time of an only address."""
-        until = time.monotonic() + self.timeout
-        for node in self.balancer.in_order():
-            yield node, 1
-
-        best = self.balancer.in_order()[0]
-        left = until - time.monotonic()
-        if self.balancer.endpoints[best].state == "suspect" and left > 1:
-            yield best, min(left, _DIAL_TIMEOUT)
-
-    def _follow(self, elsewhere: Mapping[str, str]) -> None:
-        """Goes on in another cluster if all nodes are there."""
-        if len(elsewhere) < len(self._addresses):
-            return
-        clusters = set(elsewhere.values())
-        if len(clusters) > 1 or not self._may_move:
-            reason = "no given node is in the cluster of your earlier requests: give other addresses"
-            raise TableError(reason, _ELSEWHERE, "wrong_cluster")
-        self._cluster = clusters.pop()
 
     async def _attempt(self, node: str, request: _Request, timeout: float,
                        overdue: Optional[list[_Exchange]] = None) -> _Answer:
@@ -456,7 +371,7 @@ class _Nodes:
         stays_open = False
         try:
             if not exchange.is_requested:
-                head = _head(node, request, request.cluster or self._cluster, self._token)
+                head = _head(node, request, request.cluster or self._cluster.id, self._token)
                 await exchange.send_request(head, request.body, timeout)
             await exchange.read_head(request.method, timeout)
             if exchange.is_misleading() and request.path not in (_GET_READY.path, _GET_RING.path):
