@@ -42,7 +42,7 @@ var clientSources embed.FS
 // clientModules are those of both clients, without the adapters for frameworks. They are in the order for reading, so a
 // module may use a later one only inside its functions.
 var clientModules = []string{
-	"errors", "records", "table", "lock", "watch", "batch", "update", "nodes", "balancer", "queue",
+	"errors", "records", "table", "lock", "watch", "batch", "update", "nodes", "balancer", "queue", "cluster",
 	"request", "transport", "network", "waiting", "lines", "arguments",
 }
 
