@@ -165,6 +165,15 @@ def _keep_alive(connected: socket.socket) -> None:
         _raise_if_from_signal(error)
 
 
+def _poll_for_input(connected: socket.socket) -> Optional[select.poll]:
+    """poll is much cheaper than a read that fails. But Windows has none, and gevent only imitates it."""
+    if not inspect.isbuiltin(getattr(select, "poll", None)):
+        return None
+    poll = select.poll()
+    poll.register(connected, select.POLLIN)
+    return poll
+
+
 class _BlockingNetwork(_Network):
     def __del__(self) -> None:
         # This uses no global name, since an interpreter that exits may have cleared them.
@@ -191,10 +200,7 @@ class _BlockingConnection(_Connection):
     def __init__(self, connected: socket.socket) -> None:
         self._socket = connected
         self._timeout = connected.gettimeout()  # Setting it is a system call.
-        # poll is much cheaper than a read that fails. But Windows has none, and gevent only imitates it.
-        self._poll = select.poll() if inspect.isbuiltin(getattr(select, "poll", None)) else None
-        if self._poll:
-            self._poll.register(connected, select.POLLIN)
+        self._poll = _poll_for_input(connected)
 
     def _set_timeout(self, timeout: float) -> None:
         self._socket.settimeout(timeout)
@@ -284,24 +290,39 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._received: list[bytes] = []
+        self._is_paused = False
         self._closed = False
         self._error: Optional[Exception] = None
-        self._changed = asyncio.Event()
+        self._changed: Optional[asyncio.Future[None]] = None  # while receive waits
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        _keep_alive(transport.get_extra_info("socket"))
+        self._socket: socket.socket = transport.get_extra_info("socket")
+        _keep_alive(self._socket)
+        self._poll = _poll_for_input(self._socket) if self._is_open() else None
+
+    def _is_open(self) -> bool:
+        return not self._closed and not self._transport.is_closing() and self._has_socket()
+
+    def _has_socket(self) -> bool:
+        """With TLS, older Pythons close the socket before they say so, and another one may get its number."""
+        return self._socket.fileno() >= 0
+
+    def _wake(self) -> None:
+        if self._changed and not self._changed.done():
+            self._changed.set_result(None)
 
     def data_received(self, data: bytes) -> None:
         if self._received:  # The reader is behind.
             self._transport.pause_reading()
+            self._is_paused = True
         self._received.append(data)
-        self._changed.set()
+        self._wake()
 
     def connection_lost(self, exc: Optional[Exception]) -> None:
         self._closed = True
         self._error = exc
-        self._changed.set()
+        self._wake()
 
     def send(self, data: _Bytes, timeout: float) -> int:
         if self._transport.is_closing():  # asyncio would drop the data, but uvloop raises RuntimeError.
@@ -311,11 +332,13 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
 
     async def receive(self, timeout: float) -> bytes:
         if not self._received and not self._closed:
-            self._changed.clear()
-            self._transport.resume_reading()
-            timer = self._loop.call_later(timeout, self._changed.set)
+            if self._is_paused and self._has_socket():
+                self._transport.resume_reading()
+                self._is_paused = False
+            self._changed = self._loop.create_future()
+            timer = self._loop.call_later(timeout, self._wake)
             try:
-                await self._changed.wait()
+                await self._changed
             finally:
                 timer.cancel()
 
@@ -328,12 +351,14 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
         return data
 
     async def is_quiet(self) -> bool:
-        try:
-            await self.receive(0)  # gives the event loop a turn to look
-        except OSError as error:
-            _raise_if_from_signal(error)
-            return isinstance(error, socket.timeout)
-        return False
+        # poll is cheaper than a turn of the event loop. But it cannot see what a paused TLS has read ahead.
+        if not self._poll or self._is_paused:
+            try:
+                await self.receive(0)
+                return False
+            except OSError as error:
+                _raise_if_from_signal(error)
+        return self._is_open() and not self._received and not (self._poll and self._poll.poll(0))
 
     def close(self) -> None:
         if not self._closed and not self._loop.is_closed():
