@@ -112,7 +112,7 @@ class Batch {
 		const isSafeToRepeat = part.every(({ operation }) => operation.op === "get")
 		const operations = isSafeToRepeat ? part.map(({ operation }) => operation) : undefined
 
-		const batch = await this.#nodes.ask({ method: "POST", path: "/db", headers, body, keys, operations, stream: true, signal: this.#signal })
+		const batch = await this.#nodes.send({ method: "POST", path: "/db", headers, body, keys, operations, stream: true, signal: this.#signal })
 		this.#started = true
 
 		const lines = []

@@ -1,15 +1,19 @@
 // Locks: taking one, renewing it while it is held, and releasing it.
 
-import { environment } from "./arguments.js"
+import { conditionOf, environment, ifMatchOf } from "./arguments.js"
 import { ConditionFailed, LockLost, TableError, Unknown } from "./errors.js"
-import { cleanupTimeout } from "./nodes.js"
+import { newIdempotencyKey } from "./nodes.js"
+import { hasIdempotency } from "./request.js"
 import { after, now, pauseSince, secondsUntil, sleep, stopwatch } from "./waiting.js"
 
 /** @import { Nodes } from "./nodes.js" */
+/** @import { Request } from "./request.js" */
 /** @import { Table } from "./table.js" */
 
-/** @type {WeakMap<Table, Nodes>} */
-const nodesOfLocks = new WeakMap() // This keeps Nodes out of the exported constructor of Lock.
+const cleanupTimeout = 5 // most seconds for each step of giving up a lock
+
+/** @type {WeakMap<Table, Acquisition>} */
+const acquisitions = new WeakMap() // by a lock's own table; this keeps them out of the exported constructor of Lock.
 
 /**
  * A lock that this client has while a task runs. It is renewed all the while.
@@ -20,7 +24,7 @@ const nodesOfLocks = new WeakMap() // This keeps Nodes out of the exported const
 export class Lock {
 	token = 0
 	#table
-	#nodes
+	#acquisition
 	#key
 	#ttl
 	#age = () => Infinity // seconds since the last successful request was sent
@@ -36,7 +40,7 @@ export class Lock {
 	 */
 	constructor(table, key, ttl) {
 		this.#table = table
-		this.#nodes = nodesOfLocks.get(table)
+		this.#acquisition = acquisitions.get(table)
 		this.#key = key
 		this.#ttl = ttl
 	}
@@ -66,7 +70,7 @@ export class Lock {
 			while (!this.held) await this.#attempt(owner, until, signal)
 		} catch (error) {
 			if (signal?.aborted) void this.#abandon(owner).catch(() => {}) // Otherwise it expires.
-			else if (this.#nodes?.inDoubt) await this.#abandon(owner).catch(() => {})
+			else if (this.#acquisition?.isInDoubt) await this.#abandon(owner).catch(() => {})
 			throw error
 		}
 
@@ -100,7 +104,7 @@ export class Lock {
 		const begun = now()
 		const age = stopwatch()
 		const wait = secondsUntil(until)
-		const isRepeat = Boolean(this.#nodes?.inDoubt)
+		const isRepeat = this.#acquisition?.isInDoubt
 
 		try {
 			this.token = await this.#table.put(this.#key, owner, { ttl: this.#ttl, absent: true, wait, signal })
@@ -117,7 +121,7 @@ export class Lock {
 				throw error instanceof Unknown || wait === 0 ? error : failure
 			})
 			if (found?.version) {
-				if (this.#nodes) this.#nodes.inDoubt = undefined
+				this.#acquisition?.settle()
 				this.token = found.version
 				return await this.#renew(this.#ttl, signal)
 			}
@@ -146,7 +150,7 @@ export class Lock {
 	 * @param {string} owner
 	 */
 	async #abandon(owner) {
-		await this.#nodes?.revokeAcquisition()
+		await this.#acquisition?.revoke()
 
 		const signal = AbortSignal.timeout(cleanupTimeout * 1000)
 		const found = await this.#find(owner, signal)
@@ -198,4 +202,70 @@ export class Lock {
 	}
 }
 
-export { nodesOfLocks }
+/** The write that takes a lock. It keeps its idempotency key until it has a definite answer. */
+class Acquisition {
+	#nodes
+	/** @type {Request & {idempotencyKey: string} | undefined} */
+	#inDoubt
+
+	/** @param {Nodes} nodes */
+	constructor(nodes) {
+		this.#nodes = nodes
+	}
+
+	get isInDoubt() {
+		return this.#inDoubt !== undefined
+	}
+
+	/**
+	 * @param {Request} request
+	 * @param {string} key
+	 */
+	async send(request, key) {
+		const nodes = this.#nodes
+		const earlier = this.#inDoubt
+		let isRetried = false // The lock repeats a long poll itself, with what is left of its wait.
+		if (!request.wait) {
+			await nodes.awaitCluster(request.signal)
+			isRetried = hasIdempotency(await nodes.level(key, request.signal))
+			if (!isRetried && !earlier) return nodes.send(request)
+		}
+
+		const idempotencyKey = earlier?.idempotencyKey ?? newIdempotencyKey()
+		this.#inDoubt = { ...request, idempotencyKey }
+		const onWithoutKey = () => this.settle() // There is nothing to keep or to revoke.
+		try {
+			const answer = isRetried
+				? await nodes.sendWithReceipt(this.#inDoubt, key)
+				: await nodes.sendWithOptionalReceipt(request, idempotencyKey, onWithoutKey)
+			this.settle()
+			return answer
+		} catch (error) {
+			const hadNoEffect = !earlier && !(error instanceof Unknown)
+			if (error instanceof TableError && (hadNoEffect || error.status === 412)) this.settle()
+			throw error
+		}
+	}
+
+	/** Ends the doubt, so that the next request gets a new idempotency key. */
+	settle() {
+		this.#inDoubt = undefined
+	}
+
+	/**
+	 * Uses up the idempotency key that is in doubt, so that no late copy can take the lock. It throws if the cluster is out of
+	 * reach, since the next step of the cleanup would only wait as long.
+	 */
+	async revoke() {
+		if (!this.#inDoubt) return
+		const { path, idempotencyKey } = this.#inDoubt
+		const never = conditionOf(ifMatchOf(0))
+		const timeout = Math.min(this.#nodes.timeout, cleanupTimeout)
+		await this.#nodes.send({ method: "DELETE", path, headers: never, idempotencyKey, timeout }).catch(error => {
+			// It gets 412, or 422 if the acquisition came first.
+			if (Math.floor(error.status / 100) !== 4 && error.code !== "no_space") throw error
+		})
+	}
+}
+
+export { Acquisition, acquisitions }

@@ -1,6 +1,6 @@
 // The path of every request: retries and failover.
 
-import { bytesOf, conditionOf, ifMatchOf } from "./arguments.js"
+import { bytesOf } from "./arguments.js"
 import { TableError, Unknown } from "./errors.js"
 import { countUntil, inFlight, isCrossOrigin, isOfConnecting, reserveConnection, unreachable, untrusted } from "./network.js"
 import { Queue } from "./queue.js"
@@ -8,7 +8,7 @@ import {
 	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isOK, isRead, isTooLow,
 	isUrgent, isWatch, linesRequest, mayRepeat, needsUpgrade, noQuorum,
 } from "./request.js"
-import { Control, Lines, Watchdog, isMisleading, probeAfter, silence, statusOf } from "./transport.js"
+import { Control, Lines, Watchdog, headersOf, isMisleading, probeAfter, silence, statusOf } from "./transport.js"
 import { after, afterRunning, backOff, now, stopwatch, whenAborted } from "./waiting.js"
 
 /** @import { Balancer } from "./balancer.js" */
@@ -18,7 +18,6 @@ const levelTTL = 10 // seconds for which a level that is too low is believed
 const maxRetryAge = 120 // seconds; the cluster forgets an idempotency key after 300
 const resumeTimeout = 15 // least seconds for a node to resume a watch, or to find that the quorum is lost
 const dialTimeout = 10 // seconds after which Node gives up a dial
-const cleanupTimeout = 5 // most seconds for each step of giving up a lock
 const quickestRestart = 4 // seconds, of a whole cluster; after these, Node needs a new connection anyway
 const maxOverdue = 4 // attempts that a call keeps open; only a watch or a lookup waits for more turns than that
 const superseded = new Error("another attempt has taken its place")
@@ -35,15 +34,13 @@ class Nodes {
 	#queue = new Queue()
 	#token
 	#cluster // its ID; an answer to "*" tells it
-	isOfLock = false // Requests stay in one cluster, and after Unknown the caller finds out whether its write took effect.
+	#isOfLock = false // Requests stay in one cluster, and after Unknown the caller finds out whether its write took effect.
 	/** @type {Lookup<Answer | undefined> | undefined} */
 	#looking // for the cluster
 	/** @type {Map<string, Level & {age: () => number}>} */
 	#levels = new Map() // by cluster; copies share them
 	/** @type {Lookup<Level> | undefined} */
 	#readingLevel
-	/** @type {Request & {idempotencyKey: string} | undefined} */
-	inDoubt // a lock's acquisition that has no definite answer yet
 
 	/**
 	 * @param {Balancer} balancer
@@ -63,7 +60,7 @@ class Nodes {
 		const nodes = new Nodes(this.#balancer, this.#token, this.timeout)
 		nodes.#cluster = this.#cluster
 		nodes.#levels = this.#levels
-		nodes.isOfLock = true
+		nodes.#isOfLock = true
 		return nodes
 	}
 
@@ -71,16 +68,16 @@ class Nodes {
 	 * Sends a request to one node after another until one of them has carried it out or refused it.
 	 * @param {Request} request
 	 */
-	async ask(request) {
+	async send(request) {
 		const begun = now()
 		const hedge = new Hedge()
-		const send = () => this.#retry(request, hedge, begun)
+		const retry = () => this.#retry(request, hedge, begun)
 		// A long poll or a watch would keep its place for long. A lock has its own Nodes, and so waits behind nothing.
 		const skipsQueue = request.wait || isWatch(request) || isUrgent(request)
 
 		let answer
 		try {
-			answer = await (skipsQueue ? send() : this.#queue.run(request, request.timeout ?? this.timeout, send))
+			answer = await (skipsQueue ? retry() : this.#queue.run(request, request.timeout ?? this.timeout, retry))
 		} finally {
 			hedge.close()
 		}
@@ -169,55 +166,14 @@ class Nodes {
 	}
 
 	/**
-	 * Sends a lock's acquisition. It keeps its idempotency key until it has a definite answer.
-	 * @param {Request} request
-	 * @param {string} key
-	 */
-	async askForLock(request, key) {
-		const earlier = this.inDoubt
-		let isRetried = false // The lock repeats a long poll itself, with what is left of its wait.
-		if (!request.wait) {
-			await this.awaitCluster(request.signal)
-			isRetried = hasIdempotency(await this.level(key, request.signal))
-			if (!isRetried && !earlier) return this.ask(request)
-		}
-
-		const idempotencyKey = earlier?.idempotencyKey ?? newIdempotencyKey()
-		this.inDoubt = { ...request, idempotencyKey }
-		try {
-			const answer = await (isRetried ? this.askIdempotent(this.inDoubt, key) : this.askOnce(request, idempotencyKey))
-			this.inDoubt = undefined
-			return answer
-		} catch (error) {
-			const hadNoEffect = !earlier && !(error instanceof Unknown)
-			if (error instanceof TableError && (hadNoEffect || error.status === 412)) this.inDoubt = undefined
-			throw error
-		}
-	}
-
-	/**
-	 * Uses up the idempotency key of an acquisition in doubt, so that no late copy can take the lock. It throws if the cluster is
-	 * out of reach, since the next step of the cleanup would only wait as long.
-	 */
-	async revokeAcquisition() {
-		if (!this.inDoubt) return
-		const { path, idempotencyKey } = this.inDoubt
-		const never = conditionOf(ifMatchOf(0))
-		const timeout = Math.min(this.timeout, cleanupTimeout)
-		await this.ask({ method: "DELETE", path, headers: never, idempotencyKey, timeout }).catch(error => {
-			// It gets 412, or 422 if the acquisition came first.
-			if (Math.floor(error.status / 100) !== 4 && error.code !== "no_space") throw error
-		})
-	}
-
-	/**
 	 * Sends a renewal or a waiting write with an idempotency key, unless the cluster refuses that. Below feature level 9 it does
 	 * so at once, and the request goes as it is. With the key, any renewal is retried. A waiting write is not, since the oldest
 	 * releases ignore the key.
 	 * @param {Request} request
 	 * @param {string} idempotencyKey
+	 * @param {() => void} [onWithoutKey] is called before the request goes as it is
 	 */
-	async askOnce(request, idempotencyKey) {
+	async sendWithOptionalReceipt(request, idempotencyKey, onWithoutKey) {
 		let sinceRefused = this.#balancer.sinceKeyRefused
 		// Those releases do not let a page of another origin send the headers.
 		const mayFailPreflight = isCrossOrigin(this.#balancer.current) && ![...this.#levels.values()].some(hasIdempotency)
@@ -225,18 +181,18 @@ class Nodes {
 			// A proxy that saw Idempotency-Key might repeat the write, and a 503 would prove nothing.
 			const headers = { ...request.headers, "DHT-Idempotency": `key=${idempotencyKey}` }
 			try {
-				return await this.ask({ ...request, headers, idempotent: request.method === "PATCH" })
+				return await this.send({ ...request, headers, idempotent: request.method === "PATCH" })
 			} catch (error) {
 				const lacksSpace = error instanceof TableError && error.code === "no_space" && !(error instanceof Unknown)
-				if (lacksSpace && request.method === "PATCH") return this.ask({ ...request, idempotent: false })
+				if (lacksSpace && request.method === "PATCH") return this.send({ ...request, idempotent: false })
 				const isRefused = error instanceof TableError && (error.status === 400 || error.code === "unsupported")
 				if (!isRefused) throw error
 			}
 			sinceRefused = stopwatch()
 		}
 
-		this.inDoubt = undefined // Without a key, there is nothing to keep or to revoke.
-		const answer = await this.ask(request)
+		onWithoutKey?.()
+		const answer = await this.send(request)
 		this.#balancer.sinceKeyRefused = sinceRefused // Nothing else was wrong with the request.
 		return answer
 	}
@@ -247,11 +203,11 @@ class Nodes {
 	 * @param {Request} request
 	 * @param {string} key
 	 */
-	async askToRenew(request, key) {
+	async sendRenewal(request, key) {
 		const { timeout = this.timeout, signal } = request
 		const level = this.#knownLevel ?? (await this.#levelWithin(timeout, key, signal))
-		if (!level) return this.ask({ ...request, timeout: timeout / 4 })
-		return hasIdempotency(level) ? this.askOnce(request, newIdempotencyKey()) : this.ask(request)
+		if (!level) return this.send({ ...request, timeout: timeout / 4 })
+		return hasIdempotency(level) ? this.sendWithOptionalReceipt(request, newIdempotencyKey()) : this.send(request)
 	}
 
 	/**
@@ -284,28 +240,28 @@ class Nodes {
 	 * @param {Request} request
 	 * @param {string} key one that the request is about
 	 */
-	async askIdempotent(request, key) {
-		if (request.wait) return this.ask(request)
+	async sendWithReceipt(request, key) {
+		if (request.wait) return this.send(request)
 		try {
-			return await this.#askAtLevel(request, key)
+			return await this.#sendAtLevel(request, key)
 		} catch (error) {
 			if (!(error instanceof TableError) || error instanceof Unknown || error.status !== elsewhere) throw error
 		}
 		// All nodes had moved to another cluster before the write was sent, so it may follow them.
-		return this.#askAtLevel(request, key)
+		return this.#sendAtLevel(request, key)
 	}
 
 	/**
 	 * @param {Request} request
 	 * @param {string} key
 	 */
-	async #askAtLevel(request, key) {
+	async #sendAtLevel(request, key) {
 		const { idempotencyKey, signal } = request
 		if (!isRead(request)) await this.awaitCluster(signal)
 		const level = await (idempotencyKey ? this.#requiredLevel(key, signal) : this.level(key, signal))
 		const isPlainRead = isRead(request) && !idempotencyKey
-		if (isPlainRead || !hasIdempotency(level)) return this.ask({ ...request, needsUpgrade: request.path === atomicPath && isTooLow(level) })
-		return this.ask({ ...request, cluster: level.cluster, idempotencyKey: idempotencyKey ?? newIdempotencyKey() })
+		if (isPlainRead || !hasIdempotency(level)) return this.send({ ...request, needsUpgrade: request.path === atomicPath && isTooLow(level) })
+		return this.send({ ...request, cluster: level.cluster, idempotencyKey: idempotencyKey ?? newIdempotencyKey() })
 	}
 
 	/**
@@ -505,7 +461,7 @@ class Nodes {
 	#follow(others) {
 		if (others.size < this.#balancer.size) return
 		const clusters = new Set(others.values())
-		if (clusters.size > 1 || this.isOfLock) {
+		if (clusters.size > 1 || this.#isOfLock) {
 			const reason = "no given node is in the cluster of your earlier requests: give other addresses"
 			throw new TableError(reason, elsewhere, "wrong_cluster")
 		}
@@ -539,24 +495,6 @@ class Nodes {
 		return !ready.sent || this.#balancer.shouldLeave(endpoint) ? new Answer(request, node, 0, ready.body, unsent) : undefined
 	}
 
-	/** @param {Request} request */
-	#headersOf(request) {
-		/** @type {{[name: string]: string}} */
-		const headers = {
-			Prefer: "handling=lenient", // A missing key is no error.
-			// A compressed answer does not say how long it is, and then Node may not notice that its end is missing.
-			"Accept-Encoding": "identity",
-			...request.headers,
-		}
-		if (request.cluster || this.#cluster) headers["DHT-Cluster"] = request.cluster || this.#cluster
-		if (request.idempotencyKey) {
-			headers["Idempotency-Key"] = request.idempotencyKey
-			headers["DHT-Idempotency"] = "required" // A node that cannot honour it refuses the request.
-		}
-		if (this.#token) headers.Authorization = `Bearer ${this.#token}`
-		return headers
-	}
-
 	/**
 	 * Sends a request to one node.
 	 * @param {string} node
@@ -570,17 +508,16 @@ class Nodes {
 		const { method, path, body, wait = 0, signal } = request
 		const limit = Math.max(request.onWait ? resumeTimeout : 0.1, until - now())
 		const turn = Math.max(request.onWait ? resumeTimeout : 0.1, Math.min(limit, hedged?.turn ?? limit))
-		const headers = this.#headersOf(request)
 
 		const control = hedged?.control ?? new Control()
 		signal?.throwIfAborted()
 		control.follow(signal)
 		const isLong = wait > 0 || isWatch(request)
 		const isBrief = isLong && !reserveConnection(node, control.signal)
-		if (wait > 0 && !isBrief) headers.Prefer += `, wait=${Math.ceil(wait)}`
+		const headers = headersOf(request, this.#cluster, this.#token, isBrief ? 0 : wait)
 
 		const endpoint = this.#balancer.endpoints[node]
-		const mayLeave = mayRepeat(request) || (this.isOfLock && wait > 0)
+		const mayLeave = mayRepeat(request) || (this.#isOfLock && wait > 0)
 		const onStuck = () => this.#queue.release(request) // This write has to wait, but the calls behind it can use another node.
 		const watchdog = new Watchdog(this.#balancer, endpoint, control, { mayLeave, isWatch: isWatch(request), onStuck })
 		if (globalThis.location) countUntil(inFlight, node, control.signal)
@@ -733,4 +670,4 @@ function newIdempotencyKey() {
 	return [...parts].map(part => part.toString(36)).join("-")
 }
 
-export { Nodes, cleanupTimeout, newIdempotencyKey }
+export { Nodes, newIdempotencyKey }

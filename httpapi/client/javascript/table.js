@@ -8,7 +8,7 @@ import { Balancer } from "./balancer.js"
 import { Batch } from "./batch.js"
 import { ConditionFailed, LockLost, TableError, Unknown } from "./errors.js"
 import { lineOf, ndjson, recordOf, resultOf, sumOf, textOf } from "./lines.js"
-import { Lock, nodesOfLocks } from "./lock.js"
+import { Acquisition, Lock, acquisitions } from "./lock.js"
 import { sendByFetch } from "./network.js"
 import { Nodes, newIdempotencyKey } from "./nodes.js"
 import { atomicPath, hasIdempotency, isTooLow, linesRequest, needsUpgrade } from "./request.js"
@@ -24,6 +24,8 @@ const longestFetch = 240 // seconds; Node and browsers end a request after 300
 export class Table {
 	#nodes
 	#retryAllWrites
+	/** @type {Acquisition | undefined} */
+	#acquisition // if this is a lock's own table
 
 	/**
 	 * Each node is host:port, https://host:port or a URL. Without any, it is the server that a page came from,
@@ -53,7 +55,7 @@ export class Table {
 	 */
 	async get(key, options = {}) {
 		const signal = signalOnly("get", options)
-		return (await this.#nodes.ask({ method: "GET", path: pathOf(key), signal })).record(key)
+		return (await this.#nodes.send({ method: "GET", path: pathOf(key), signal })).record(key)
 	}
 
 	/**
@@ -79,9 +81,9 @@ export class Table {
 			try {
 				// POST does the same as PUT here, but proxies do not send it a second time.
 				const attempt = { method: "POST", path, headers, body, idempotencyKey, signal, wait: secondsUntil(until, longestFetch) }
-				if (this.#nodes.isOfLock) return (await this.#nodes.askForLock(attempt, key)).version
+				if (this.#acquisition) return (await this.#acquisition.send(attempt, key)).version
 				const isRetried = absent || version !== undefined || idempotencyKey || this.#retryAllWrites
-				return (await (isRetried ? this.#nodes.askIdempotent(attempt, key) : this.#nodes.ask(attempt))).version
+				return (await (isRetried ? this.#nodes.sendWithReceipt(attempt, key) : this.#nodes.send(attempt))).version
 			} catch (error) {
 				// The request was shorter than the wait if that is long, or if a page is short of connections.
 				const waits = absent && version === undefined && now() < until
@@ -119,7 +121,7 @@ export class Table {
 		const { min, max, ttl, idempotencyKey, signal } = checked(rules.add, options)
 		const query = queryOf({ add: by === undefined ? "1" : integerOf(by, "by"), min, max, ttl: ttl?.toString() })
 		const request = { method: "POST", path: pathOf(key) + query, idempotencyKey, signal }
-		const answer = await this.#nodes.askIdempotent(request, key)
+		const answer = await this.#nodes.sendWithReceipt(request, key)
 		return { sum: /** @type {any} */ (sumOf(answer.text)), version: answer.version, ttl: answer.ttl }
 	}
 
@@ -136,20 +138,20 @@ export class Table {
 		const body = bytesOf(lineOf({ op: "delete", key, version }))
 		const batch = { method: "POST", path: "/db", headers: { "Content-Type": ndjson }, body, deletes: `/db/${escapeKey(key)}`, signal }
 		const plain = () => ({ method: "DELETE", path: pathOf(key), headers: conditionOf(version), signal })
-		if (idempotencyKey) return (await this.#nodes.askIdempotent({ ...plain(), idempotencyKey }, key)).found
+		if (idempotencyKey) return (await this.#nodes.sendWithReceipt({ ...plain(), idempotencyKey }, key)).found
 
 		const isRetried = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
 		if (isRetried) await this.#nodes.awaitCluster(signal)
 		const isIdempotent = isRetried && hasIdempotency(await this.#nodes.level(key, signal)) // A batch cannot be.
 		try {
-			return (await (isIdempotent ? this.#nodes.askIdempotent(plain(), key) : this.#nodes.ask(batch))).found
+			return (await (isIdempotent ? this.#nodes.sendWithReceipt(plain(), key) : this.#nodes.send(batch))).found
 		} catch (error) {
 			const status = error instanceof TableError && !(error instanceof Unknown) ? error.status : 0
 			if (Math.floor(status / 100) !== 3 && ![403, 404, 405].includes(status)) throw error
 		}
 
 		// The node has no batches, or a proxy passes on only some paths or methods.
-		return (await this.#nodes.ask(isIdempotent ? batch : plain())).found
+		return (await this.#nodes.send(isIdempotent ? batch : plain())).found
 	}
 
 	/**
@@ -164,9 +166,9 @@ export class Table {
 		const headers = { "If-Match": version ?? "*", "DHT-TTL": ttl === "none" ? ttl : String(secondsOf(ttl, "ttl")) }
 		const request = { method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, timeout, signal }
 
-		if (request.idempotent && !this.#nodes.isOfLock) await this.#nodes.askOnce(request, newIdempotencyKey())
-		else if (this.#retryAllWrites) await this.#nodes.askToRenew(request, key)
-		else await this.#nodes.ask(request)
+		if (request.idempotent && !this.#acquisition) await this.#nodes.sendWithOptionalReceipt(request, newIdempotencyKey())
+		else if (this.#retryAllWrites) await this.#nodes.sendRenewal(request, key)
+		else await this.#nodes.send(request)
 	}
 
 	/**
@@ -189,7 +191,7 @@ export class Table {
 			let found = seen
 			try {
 				const wait = secondsUntil(until)
-				const answer = await this.#nodes.ask({ method: "GET", path: pathOf(key), headers, wait, signal })
+				const answer = await this.#nodes.send({ method: "GET", path: pathOf(key), headers, wait, signal })
 				if (answer.status !== 304) found = answer.record(key)
 			} catch (error) {
 				// A proxy may have a shorter timeout.
@@ -219,7 +221,8 @@ export class Table {
 
 		const table = new Table("localhost", { token: "" }) // Another client may have the lock in another cluster.
 		table.#nodes = this.#nodes.forLock()
-		nodesOfLocks.set(table, table.#nodes)
+		table.#acquisition = new Acquisition(table.#nodes)
+		acquisitions.set(table, table.#acquisition)
 		const lock = new Lock(table, key, ttl)
 		await lock.take(now() + wait, signal)
 
@@ -274,7 +277,7 @@ export class Table {
 	async count(prefix = "", options = {}) {
 		const signal = signalOnly("count", options, ["after", "delimiter"])
 		const path = "/db" + queryOf({ prefix: prefixOf(prefix), count: "true" })
-		return JSON.parse((await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, signal })).text)
+		return JSON.parse((await this.#nodes.send({ method: "GET", path, headers: { Accept: ndjson }, signal })).text)
 	}
 
 	/**
@@ -285,7 +288,7 @@ export class Table {
 	async *#list(query, limit = Infinity, signal) {
 		let left = limit
 		for (let path = left && "/db" + queryOf({ ...query, limit: String(Math.min(left, 1000)) }); path;) {
-			const page = await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, signal })
+			const page = await this.#nodes.send({ method: "GET", path, headers: { Accept: ndjson }, signal })
 			for (const line of page.text.split("\n").slice(0, -1)) {
 				if (left-- <= 0) return
 				signal?.throwIfAborted()
@@ -344,7 +347,7 @@ export class Table {
 
 		try {
 			const request = { ...linesRequest(atomicPath, all, signal), idempotencyKey }
-			const { lines } = await this.#nodes.askIdempotent(request, all[0].key)
+			const { lines } = await this.#nodes.sendWithReceipt(request, all[0].key)
 			return all.map((operation, i) => resultOf(operation, lines[i]))
 		} catch (error) {
 			const mayBeTooOld = error instanceof TableError && error.status === 400 && !error.code

@@ -1,10 +1,11 @@
-// One exchange with a node: what a transport must do, and reading its response in time.
+// One exchange with a node: its headers, what a transport must do, and reading its response in time.
 
 import { ndjson } from "./lines.js"
 import { isOK } from "./request.js"
 import { after, now, sleep, whenAborted } from "./waiting.js"
 
 /** @import { Balancer, Endpoint } from "./balancer.js" */
+/** @import { Request } from "./request.js" */
 
 const probeAfter = 1 // seconds that a request hears nothing before its node is probed
 const silence = 45 // seconds that a feed may be silent; a node sends a line every 15
@@ -30,6 +31,30 @@ const lineFeed = 10
  */
 
 /** @typedef {{get(name: string): string | null}} Fields */
+
+/**
+ * @param {Request} request
+ * @param {string} cluster the ID to name unless the request has its own; empty if it is not known
+ * @param {string} token
+ * @param {number} wait seconds that the node may wait before it responds
+ */
+function headersOf(request, cluster, token, wait) {
+	/** @type {{[name: string]: string}} */
+	const headers = {
+		Prefer: "handling=lenient", // A missing key is no error.
+		// A compressed answer does not say how long it is, and then Node may not notice that its end is missing.
+		"Accept-Encoding": "identity",
+		...request.headers,
+	}
+	if (wait > 0) headers.Prefer += `, wait=${Math.ceil(wait)}`
+	if (request.cluster || cluster) headers["DHT-Cluster"] = request.cluster || cluster
+	if (request.idempotencyKey) {
+		headers["Idempotency-Key"] = request.idempotencyKey
+		headers["DHT-Idempotency"] = "required" // A node that cannot honour it refuses the request.
+	}
+	if (token) headers.Authorization = `Bearer ${token}`
+	return headers
+}
 
 /** Ends one attempt. It is an AbortController that makes its signal only on demand, since that costs Node as much as a request. */
 class Control {
@@ -282,4 +307,4 @@ function statusOf({ status, headers }) {
 	return isDismissal ? 503 : status
 }
 
-export { Control, Lines, Watchdog, isMisleading, probeAfter, silence, statusOf, tooLong }
+export { Control, Lines, Watchdog, headersOf, isMisleading, probeAfter, silence, statusOf, tooLong }

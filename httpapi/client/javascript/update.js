@@ -37,7 +37,7 @@ class Update {
 	 */
 	async attempt(change) {
 		const gets = linesRequest("/db", this.#keys.map(key => ({ op: "get", key })), this.#signal)
-		const lines = this.#keys.length > 0 ? (await this.#nodes.ask(gets)).lines : []
+		const lines = this.#keys.length > 0 ? (await this.#nodes.send(gets)).lines : []
 		this.#read = new Map(this.#keys.map((key, i) => [key, foundOf(key, lines[i])]))
 
 		let operations

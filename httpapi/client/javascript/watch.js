@@ -61,7 +61,7 @@ class Feed {
 		if (now() < this.#polled + 1) await sleep(this.#polled + 1 - now(), this.#signal)
 		const path = "/db" + queryOf({ watch: "true", prefix: this.#prefix, since: this.since })
 		const onWait = this.#hasBegun ? this.#reportWait.bind(this) : undefined
-		this.#answer = await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, stream: true, onWait, signal: this.#signal })
+		this.#answer = await this.#nodes.send({ method: "GET", path, headers: { Accept: ndjson }, stream: true, onWait, signal: this.#signal })
 	}
 
 	close() {
