@@ -45,6 +45,7 @@
 //   table                           the API
 //   lock, watch, batch, update      what takes more than one request
 //   nodes, balancer, queue          which node, when to send, and when to send again
+//   cluster                         which cluster the nodes are in, and its feature level
 //   request, transport, network     one request
 //   waiting, lines                  timers, and the format of bodies
 //   arguments                       what callers may pass

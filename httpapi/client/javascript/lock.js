@@ -226,8 +226,8 @@ class Acquisition {
 		const earlier = this.#inDoubt
 		let isRetried = false // The lock repeats a long poll itself, with what is left of its wait.
 		if (!request.wait) {
-			await nodes.awaitCluster(request.signal)
-			isRetried = hasIdempotency(await nodes.level(key, request.signal))
+			await nodes.cluster.awaitFound(request.signal)
+			isRetried = hasIdempotency(await nodes.cluster.level(key, request.signal))
 			if (!isRetried && !earlier) return nodes.send(request)
 		}
 

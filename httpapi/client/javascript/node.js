@@ -24,7 +24,7 @@ export * from "./dht.js"
 /** @import { Socket } from "node:net" */
 /** @import { Reply, Transport } from "./transport.js" */
 
-// nodes.js relies on these two being those of fetch.
+// The other modules rely on these two being those of fetch.
 const dialTimeout = 10_000 // ms
 const idleTimeout = 4_000 // ms; proxies close idle connections from 5 s on
 

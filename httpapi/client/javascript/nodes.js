@@ -1,67 +1,49 @@
 // The path of every request: retries and failover.
 
 import { bytesOf } from "./arguments.js"
+import { Cluster, levelTTL } from "./cluster.js"
 import { TableError, Unknown } from "./errors.js"
 import { countUntil, inFlight, isCrossOrigin, isOfConnecting, reserveConnection, unreachable, untrusted } from "./network.js"
 import { Queue } from "./queue.js"
 import {
-	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isOK, isRead, isTooLow,
-	isUrgent, isWatch, linesRequest, mayRepeat, needsUpgrade, noQuorum,
+	Answer, atomicPath, elsewhere, getReady, getRing, hasIdempotency, isOK, isRead, isTooLow, isUrgent, isWatch, mayRepeat, noQuorum,
 } from "./request.js"
-import { Control, Lines, Watchdog, headersOf, isMisleading, probeAfter, silence, statusOf } from "./transport.js"
-import { after, afterRunning, backOff, now, stopwatch, whenAborted } from "./waiting.js"
+import { Control, Hedge, Lines, Watchdog, dialTimeout, headersOf, isMisleading, silence, statusOf, superseded } from "./transport.js"
+import { afterRunning, backOff, now, stopwatch } from "./waiting.js"
 
 /** @import { Balancer } from "./balancer.js" */
-/** @import { Level, Request } from "./request.js" */
+/** @import { Request } from "./request.js" */
+/** @import { Hedged } from "./transport.js" */
 
-const levelTTL = 10 // seconds for which a level that is too low is believed
 const maxRetryAge = 120 // seconds; the cluster forgets an idempotency key after 300
 const resumeTimeout = 15 // least seconds for a node to resume a watch, or to find that the quorum is lost
-const dialTimeout = 10 // seconds after which Node gives up a dial
-const quickestRestart = 4 // seconds, of a whole cluster; after these, Node needs a new connection anyway
-const maxOverdue = 4 // attempts that a call keeps open; only a watch or a lookup waits for more turns than that
-const superseded = new Error("another attempt has taken its place")
 const nothing = new Uint8Array()
 
-/**
- * The nodes of a cluster. A request goes to the one that the balancer picks, and then to the next ones.
- *
- * Each request names the cluster. A node that has left this cluster answers 421 and does nothing. Otherwise
- * it would carry the request out alone, and the cluster would never know.
- */
+/** The nodes of a cluster. A request goes to the one that the balancer picks, and then to the next ones. */
 class Nodes {
 	#balancer // Copies share it.
 	#queue = new Queue()
 	#token
-	#cluster // its ID; an answer to "*" tells it
-	#isOfLock = false // Requests stay in one cluster, and after Unknown the caller finds out whether its write took effect.
-	/** @type {Lookup<Answer | undefined> | undefined} */
-	#looking // for the cluster
-	/** @type {Map<string, Level & {age: () => number}>} */
-	#levels = new Map() // by cluster; copies share them
-	/** @type {Lookup<Level> | undefined} */
-	#readingLevel
+	#isOfLock // Requests stay in one cluster, and after Unknown the caller finds out whether its write took effect.
 
 	/**
 	 * @param {Balancer} balancer
 	 * @param {string} token
 	 * @param {number} timeout
+	 * @param {Cluster} [clusterOfLock]
 	 */
-	constructor(balancer, token, timeout) {
+	constructor(balancer, token, timeout, clusterOfLock) {
 		this.#balancer = balancer
 		this.#token = token
+		this.#isOfLock = clusterOfLock !== undefined
 		this.timeout = timeout
-		// The first one of several nodes may have left. Pages of other sites cannot look whether it is ready.
-		this.#cluster = this.#balancer.size > 1 && !globalThis.location ? "" : "*"
+		/** @type {Cluster} */
+		this.cluster = new Cluster(balancer, timeout, this.#attempt.bind(this), clusterOfLock)
 	}
 
 	/** Returns the same nodes for the requests of one lock. */
 	forLock() {
-		const nodes = new Nodes(this.#balancer, this.#token, this.timeout)
-		nodes.#cluster = this.#cluster
-		nodes.#levels = this.#levels
-		nodes.#isOfLock = true
-		return nodes
+		return new Nodes(this.#balancer, this.#token, this.timeout, this.cluster)
 	}
 
 	/**
@@ -82,8 +64,8 @@ class Nodes {
 			hedge.close()
 		}
 
-		if (!isUrgent(request) && this.#balancer.isDueToSpread(this.#cluster)) {
-			await this.#balancer.spread(this.#cluster, now() - begun, request.signal)
+		if (!isUrgent(request) && this.#balancer.isDueToSpread(this.cluster.id)) {
+			await this.#balancer.spread(this.cluster.id, now() - begun, request.signal)
 		}
 		return answer
 	}
@@ -121,30 +103,30 @@ class Nodes {
 			/** @type {Answer | undefined} */
 			let answer
 			request.signal?.throwIfAborted()
-			if (!this.#cluster) answer = await this.#awaitLookup(this.#lookForCluster(), request.signal)
+			if (!this.cluster.id) answer = await this.cluster.find(request.signal)
 			if (!answer || isRead(request)) { // Any node may have the value, also if none is ready.
 				if (attempts > 1 || !isUrgent(request)) await this.#balancer.recheck(age(), request.signal)
 				/** @type {string} */
 				const node = answer ? this.#balancer.current : this.#balancer.pick(attempts > 1)
 				const end = Math.max(until, earliestEnd)
-				answer = request.cluster ? await this.#confirmCluster(node, request, end, repeated) : undefined
+				answer = request.cluster ? await this.cluster.confirmAt(node, request, end, repeated) : undefined
 				answer ??= await hedge.run(turn, hedged => this.#attempt(node, request, end, repeated, hedged))
 			}
 
 			// A proxy in front of a cluster of one has no other node that could have got the write before.
-			if (answer.status === elsewhere && request.cluster && this.#knownLevel?.isStandalone) answer.sent = false
+			if (answer.status === elsewhere && request.cluster && this.cluster.knownLevel?.isStandalone) answer.sent = false
 			repeated ||= mayRepeat(request) ? !answer.hadNoEffect : answer.sent
 			if (answer.isSuccess) {
-				if (this.#cluster === "*") this.#cluster = answer.cluster
+				this.cluster.learn(answer.cluster)
 				return answer
 			}
 
 			if (answer.isRefusal) throw answer.error
 			if (answer.status === elsewhere) others.set(answer.node, answer.cluster)
-			if (answer.status === elsewhere && !request.cluster) this.#follow(others)
+			if (answer.status === elsewhere && !request.cluster) this.cluster.follow(others)
 			if (request.cluster && others.size === this.#balancer.size) {
 				// No other cluster knows the idempotency key. The next write looks where the nodes are.
-				this.#levels.delete(request.cluster)
+				this.cluster.forgetLevel(request.cluster)
 				throw answer.error
 			}
 
@@ -176,7 +158,7 @@ class Nodes {
 	async sendWithOptionalReceipt(request, idempotencyKey, onWithoutKey) {
 		let sinceRefused = this.#balancer.sinceKeyRefused
 		// Those releases do not let a page of another origin send the headers.
-		const mayFailPreflight = isCrossOrigin(this.#balancer.current) && ![...this.#levels.values()].some(hasIdempotency)
+		const mayFailPreflight = isCrossOrigin(this.#balancer.current) && !this.cluster.hasHadIdempotency
 		if (sinceRefused() > levelTTL && !mayFailPreflight) {
 			// A proxy that saw Idempotency-Key might repeat the write, and a 503 would prove nothing.
 			const headers = { ...request.headers, "DHT-Idempotency": `key=${idempotencyKey}` }
@@ -205,32 +187,9 @@ class Nodes {
 	 */
 	async sendRenewal(request, key) {
 		const { timeout = this.timeout, signal } = request
-		const level = this.#knownLevel ?? (await this.#levelWithin(timeout, key, signal))
+		const level = this.cluster.knownLevel ?? (await this.cluster.levelWithin(timeout, key, signal))
 		if (!level) return this.send({ ...request, timeout: timeout / 4 })
 		return hasIdempotency(level) ? this.sendWithOptionalReceipt(request, newIdempotencyKey()) : this.send(request)
-	}
-
-	/**
-	 * Returns the feature level, or undefined if the time is over first. Other calls may still wait for the same lookup.
-	 * @param {number} seconds
-	 * @param {string} key
-	 * @param {AbortSignal} [signal]
-	 */
-	async #levelWithin(seconds, key, signal) {
-		signal?.throwIfAborted()
-		const control = new Control()
-		control.follow(signal)
-		const timer = afterRunning(Math.max(seconds, 0.1), () => control.abort())
-
-		try {
-			return await this.level(key, control.signal)
-		} catch (error) {
-			if (signal?.aborted || !control.isAborted) throw error
-			return undefined
-		} finally {
-			clearInterval(timer)
-			control.abort()
-		}
 	}
 
 	/**
@@ -257,119 +216,11 @@ class Nodes {
 	 */
 	async #sendAtLevel(request, key) {
 		const { idempotencyKey, signal } = request
-		if (!isRead(request)) await this.awaitCluster(signal)
-		const level = await (idempotencyKey ? this.#requiredLevel(key, signal) : this.level(key, signal))
+		if (!isRead(request)) await this.cluster.awaitFound(signal)
+		const level = await (idempotencyKey ? this.cluster.requiredLevel(key, signal) : this.cluster.level(key, signal))
 		const isPlainRead = isRead(request) && !idempotencyKey
 		if (isPlainRead || !hasIdempotency(level)) return this.send({ ...request, needsUpgrade: request.path === atomicPath && isTooLow(level) })
 		return this.send({ ...request, cluster: level.cluster, idempotencyKey: idempotencyKey ?? newIdempotencyKey() })
-	}
-
-	/**
-	 * Returns a level that has idempotency keys. It retries and fails as the write itself would.
-	 * @param {string} key
-	 * @param {AbortSignal} [signal]
-	 */
-	async #requiredLevel(key, signal) {
-		const until = now() + this.timeout
-		let level = await this.level(key, signal)
-		while (level.failure) {
-			this.#levels.delete(this.#cluster)
-			if (!level.failure.allowsAnother || !this.#balancer.hasConnected || now() > until) throw level.failure.error
-			await backOff(signal)
-			level = await this.level(key, signal)
-		}
-		if (!hasIdempotency(level)) throw new TableError(`an idempotency key ${needsUpgrade}`, 0, "unsupported")
-		return level
-	}
-
-	/**
-	 * Returns the feature level of the cluster. It asks each node at most once.
-	 * @param {string} key one that the caller is going to use
-	 * @param {AbortSignal} [signal]
-	 * @returns {Promise<Level>}
-	 */
-	async level(key, signal) {
-		signal?.throwIfAborted()
-		const known = this.#knownLevel
-		if (known) return known
-		this.#readingLevel ??= new Lookup(needless => this.#readLevel(key, needless).finally(() => (this.#readingLevel = undefined)))
-		return this.#awaitLookup(this.#readingLevel, signal)
-	}
-
-	/**
-	 * Waits for a lookup that calls share. If the caller gives up, the next call starts a new one at another node.
-	 * @template T
-	 * @param {Lookup<T>} lookup
-	 * @param {AbortSignal} [signal]
-	 */
-	async #awaitLookup(lookup, signal) {
-		const [node] = this.#balancer.inOrder()
-		try {
-			return await lookup.join(signal)
-		} catch (error) {
-			if (signal?.aborted) {
-				this.#balancer.abandon(this.#balancer.endpoints[node], false)
-				this.#looking = this.#readingLevel = undefined
-			}
-			throw error
-		}
-	}
-
-	get #knownLevel() {
-		const known = this.#levels.get(this.#cluster)
-		// A level never falls, but it rises with an upgrade. And a cluster of one may grow.
-		const lasts = known && hasIdempotency(known) && !known.isStandalone
-		return known && (lasts || known.age() < levelTTL) ? known : undefined
-	}
-
-	/**
-	 * @param {string} key
-	 * @param {AbortSignal} signal
-	 */
-	async #readLevel(key, signal) {
-		let failure = this.#cluster ? undefined : await this.#lookForCluster().join(signal)
-		if (failure) return { failure }
-
-		/** @type {Map<string, string>} */
-		const others = new Map() // nodes that are in other clusters
-		for (const node of this.#balancer.inOrder()) {
-			if (this.#knownLevel) break
-			const level = await this.#levelAt(node, key, signal)
-			if (level.cluster && this.#cluster === "*") this.#cluster = level.cluster
-			const isFinal = !level.failure || level.failure.isSuccess || !level.failure.allowsAnother // A proxy may refuse the path.
-			if (isFinal) this.#levels.set(level.cluster ?? this.#cluster, { ...level, age: stopwatch() })
-			if (this.#knownLevel) break
-
-			failure = level.failure ?? new Answer(getRing, node, elsewhere, bytesOf("the node is in another cluster"), {})
-			if (failure.status === elsewhere) others.set(node, level.cluster ?? failure.cluster)
-			await this.leave(node, false)
-		}
-
-		this.#follow(others)
-		const earlier = this.#levels.get(this.#cluster)
-		return this.#knownLevel ?? (earlier && hasIdempotency(earlier) ? earlier : { failure })
-	}
-
-	/**
-	 * Asks one node for the feature level.
-	 * @param {string} node
-	 * @param {string} key
-	 * @param {AbortSignal} signal
-	 * @returns {Promise<Level>}
-	 */
-	async #levelAt(node, key, signal) {
-		const until = now() + Math.min(this.timeout, 5)
-		if (isCrossOrigin(node)) {
-			// A page of another origin may not read the ring. But any transaction that is decided proves the level.
-			const check = linesRequest(atomicPath, [{ op: "check", key, absent: true }])
-			const answer = await this.#attempt(node, { ...check, needsUpgrade: true, signal }, until, false)
-			if (![200, 412].includes(answer.status)) return { failure: answer }
-			return answer.cluster === "*" ? {} : { cluster: answer.cluster, level: idempotencyLevel }
-		}
-
-		const answer = await this.#attempt(node, { ...getRing, signal }, until, false)
-		const { cluster, level, peers } = answer.json ?? {}
-		return answer.isSuccess && cluster ? { cluster, level, isStandalone: peers?.length === 1 } : { failure: answer }
 	}
 
 	/**
@@ -381,118 +232,6 @@ class Nodes {
 	async leave(node, pause, signal) {
 		this.#balancer.leave(node)
 		if (pause) await backOff(signal)
-	}
-
-	/**
-	 * Waits for the cluster as a write would. Without it, the write could get no idempotency key.
-	 * @param {AbortSignal} [signal]
-	 */
-	async awaitCluster(signal) {
-		const until = now() + this.timeout
-		for (;;) {
-			signal?.throwIfAborted()
-			const failure = this.#cluster ? undefined : await this.#awaitLookup(this.#lookForCluster(), signal)
-			if (!failure) return
-			if (!this.#balancer.hasConnected || now() > until) throw failure.error
-			await backOff(signal)
-		}
-	}
-
-	/** Runs findCluster once for all who need it now. */
-	#lookForCluster() {
-		const hedge = new Hedge()
-		this.#looking ??= new Lookup(needless => this.#findCluster(hedge, needless).finally(() => {
-			hedge.close()
-			this.#looking = undefined
-		}))
-		return this.#looking
-	}
-
-	/**
-	 * Yields what each node says of its readiness within a second. If none responds, the first gets the time of an only address.
-	 * @param {Hedge} hedge
-	 * @param {AbortSignal} signal
-	 */
-	async *#readiness(hedge, signal) {
-		const turn = Math.min(this.timeout / 4, probeAfter)
-		for (const node of this.#balancer.inOrder()) {
-			const until = now() + Math.min(this.timeout, dialTimeout)
-			yield hedge.run(turn, hedged => this.#attempt(node, { ...getReady, signal }, until, false, hedged))
-		}
-		if (hedge.firstOverdue && !this.#balancer.isAnyUp) yield hedge.firstOverdue
-	}
-
-	/**
-	 * Learns the cluster from a node that is ready. If none is, the answer of one says why. A node that has left
-	 * its cluster is not ready, and a read that goes on regardless must skip it.
-	 * @param {Hedge} hedge
-	 * @param {AbortSignal} signal
-	 */
-	async #findCluster(hedge, signal) {
-		const clusters = new Set()
-		/** @type {string[]} */
-		const members = [] // the nodes that do not say that they have left
-		let answer
-		for await (answer of this.#readiness(hedge, signal)) {
-			if (this.#cluster) return undefined // Another lookup was faster.
-			if (answer.isFinal) { // A proxy may refuse this path.
-				this.#cluster = answer.cluster
-				this.#balancer.current = answer.node
-				return
-			}
-
-			clusters.add(answer.status ? answer.cluster : "")
-			if (!answer.hasLeft) members.push(answer.node)
-			await this.leave(answer.node, false)
-		}
-
-		if (members.length > 0) this.#balancer.current = members[0]
-		if (answer && (clusters.size > 1 || clusters.has(""))) {
-			answer.sent = false // The caller's request was not sent.
-			return answer
-		}
-		this.#cluster = [...clusters][0]
-	}
-
-	/**
-	 * Goes on in another cluster if all nodes are there.
-	 * @param {Map<string, string>} others
-	 */
-	#follow(others) {
-		if (others.size < this.#balancer.size) return
-		const clusters = new Set(others.values())
-		if (clusters.size > 1 || this.#isOfLock) {
-			const reason = "no given node is in the cluster of your earlier requests: give other addresses"
-			throw new TableError(reason, elsewhere, "wrong_cluster")
-		}
-		this.#cluster = [...clusters][0]
-	}
-
-	/**
-	 * Returns why a write with an idempotency key should not be sent to a node, if there is a reason. A node in memory
-	 * restarts as a new cluster. Its 421 to the write itself would leave the outcome open.
-	 *
-	 * fetch does not tell whether a connection is new. So the node is asked if it has failed or closed one, or if its whole
-	 * cluster can have restarted since it was last heard.
-	 * @param {string} node
-	 * @param {Request} request
-	 * @param {number} until
-	 * @param {boolean} repeated
-	 */
-	async #confirmCluster(node, request, until, repeated) {
-		const endpoint = this.#balancer.endpoints[node]
-		const mayHaveRestarted = endpoint.state !== "up" || endpoint.hasClosed || now() - endpoint.heardAt > quickestRestart
-		if (!mayHaveRestarted || isCrossOrigin(node)) return undefined
-
-		const limit = Math.min(until - now(), this.timeout / 4, 5)
-		const ready = await this.#attempt(node, { ...getReady, signal: request.signal }, now() + limit, false)
-		const unsent = { sent: false, repeated }
-		if (ready.cluster !== request.cluster && ready.cluster !== "*") {
-			endpoint.state = "down"
-			const headers = fieldsOf({ "DHT-Cluster": ready.cluster, "DHT-Error": "wrong_cluster" })
-			return new Answer(request, node, elsewhere, bytesOf("the node is in another cluster"), { ...unsent, headers })
-		}
-		return !ready.sent || this.#balancer.shouldLeave(endpoint) ? new Answer(request, node, 0, ready.body, unsent) : undefined
 	}
 
 	/**
@@ -514,7 +253,7 @@ class Nodes {
 		control.follow(signal)
 		const isLong = wait > 0 || isWatch(request)
 		const isBrief = isLong && !reserveConnection(node, control.signal)
-		const headers = headersOf(request, this.#cluster, this.#token, isBrief ? 0 : wait)
+		const headers = headersOf(request, this.cluster.id, this.#token, isBrief ? 0 : wait)
 
 		const endpoint = this.#balancer.endpoints[node]
 		const mayLeave = mayRepeat(request) || (this.#isOfLock && wait > 0)
@@ -567,100 +306,6 @@ class Nodes {
 			const reason = bytesOf(`no response: ${cause.message || cause.code || cause}${hint}`)
 			return new Answer(request, node, 0, reason, { sent: !isUnsent && !isOfConnecting(cause, request), repeated })
 		}
-	}
-}
-
-/**
- * A lookup that calls share. It ends a second after the last of them has given up, so that a silent node holds up no exit.
- * If it ended at once, calls with less time than the first handshake takes would never get a connection.
- * @template T
- */
-class Lookup {
-	#needless = new AbortController()
-	#callers = 0
-	#result
-	/** @type {ReturnType<typeof after> | undefined} */
-	#timer
-
-	/** @param {(needless: AbortSignal) => Promise<T>} look */
-	constructor(look) {
-		this.#result = look(this.#needless.signal).finally(() => clearTimeout(this.#timer))
-	}
-
-	/**
-	 * Waits for the result, or throws when the signal aborts.
-	 * @param {AbortSignal} [signal]
-	 * @returns {Promise<T>}
-	 */
-	join(signal) {
-		this.#callers++
-		clearTimeout(this.#timer)
-		return new Promise((resolve, reject) => {
-			const stopListening = whenAborted(signal, () => {
-				reject(signal?.reason)
-				if (--this.#callers === 0) this.#timer = after(probeAfter, () => this.#needless.abort())
-			})
-			this.#result.then(resolve, reject).finally(stopListening)
-		})
-	}
-}
-
-/**
- * An attempt that calls onOverdue if no response has begun after `turn` seconds, and goes on until control aborts.
- * @typedef {{turn: number, control: Control, onOverdue: (timeout: Answer) => void}} Hedged
- */
-
-/** The attempts of one call. Those that are overdue stay open, and their answers still count. */
-class Hedge {
-	/** @type {Map<Control, Promise<Answer>>} */
-	#overdue = new Map() // without those that have failed
-
-	/** @returns {Promise<Answer> | undefined} */
-	get firstOverdue() {
-		return this.#overdue.values().next().value
-	}
-
-	/**
-	 * Starts an attempt, and returns its answer, its timeout, or the answer to an overdue one.
-	 * @param {number} turn
-	 * @param {(hedged: Hedged) => Promise<Answer>} start
-	 * @returns {Promise<Answer>}
-	 */
-	run(turn, start) {
-		return new Promise((resolve, reject) => {
-			const control = new Control()
-			let hasEnded = false
-			/** @param {Answer} answer */
-			const end = answer => {
-				hasEnded = true
-				resolve(answer)
-			}
-
-			/** @param {Answer} timeout */
-			const onOverdue = timeout => {
-				if (this.#overdue.size < maxOverdue) this.#overdue.set(control, attempt)
-				else control.abort(superseded)
-				end(timeout)
-			}
-			const attempt = start({ turn, control, onOverdue })
-			attempt.then(answer => {
-				if (!answer.isFinal) this.#overdue.delete(control)
-				end(answer)
-			}, reject)
-
-			for (const [earlier, pending] of this.#overdue) {
-				pending.then(answer => {
-					if (hasEnded || !answer.isFinal) return
-					control.abort(superseded)
-					this.#overdue.delete(earlier) // The caller may go on to read its stream.
-					end(Object.assign(answer, { repeated: true }))
-				}, reject)
-			}
-		})
-	}
-
-	close() {
-		for (const control of this.#overdue.keys()) control.abort(superseded)
 	}
 }
 

@@ -141,8 +141,8 @@ export class Table {
 		if (idempotencyKey) return (await this.#nodes.sendWithReceipt({ ...plain(), idempotencyKey }, key)).found
 
 		const isRetried = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
-		if (isRetried) await this.#nodes.awaitCluster(signal)
-		const isIdempotent = isRetried && hasIdempotency(await this.#nodes.level(key, signal)) // A batch cannot be.
+		if (isRetried) await this.#nodes.cluster.awaitFound(signal)
+		const isIdempotent = isRetried && hasIdempotency(await this.#nodes.cluster.level(key, signal)) // A batch cannot be.
 		try {
 			return (await (isIdempotent ? this.#nodes.sendWithReceipt(plain(), key) : this.#nodes.send(batch))).found
 		} catch (error) {
@@ -351,7 +351,7 @@ export class Table {
 			return all.map((operation, i) => resultOf(operation, lines[i]))
 		} catch (error) {
 			const mayBeTooOld = error instanceof TableError && error.status === 400 && !error.code
-			if (mayBeTooOld && isTooLow(await this.#nodes.level(all[0].key, signal))) {
+			if (mayBeTooOld && isTooLow(await this.#nodes.cluster.level(all[0].key, signal))) {
 				error.message += `: a transaction ${needsUpgrade}`
 			}
 			throw error

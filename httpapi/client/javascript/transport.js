@@ -1,18 +1,21 @@
-// One exchange with a node: its headers, what a transport must do, and reading its response in time.
+// The exchanges with a node: their headers, what a transport must do, and waiting for responses in time.
 
 import { ndjson } from "./lines.js"
 import { isOK } from "./request.js"
 import { after, now, sleep, whenAborted } from "./waiting.js"
 
 /** @import { Balancer, Endpoint } from "./balancer.js" */
-/** @import { Request } from "./request.js" */
+/** @import { Answer, Request } from "./request.js" */
 
 const probeAfter = 1 // seconds that a request hears nothing before its node is probed
+const dialTimeout = 10 // seconds after which Node gives up a dial
 const silence = 45 // seconds that a feed may be silent; a node sends a line every 15
 const maxBytes = 193 << 20 // of a line or a whole body; no node sends more
 // Takes the place of a longer line, and of all after it.
 const tooLong = { status: 0, ended: true, detail: `the response is longer than the limit of ${maxBytes >> 20} MiB` }
 const lineFeed = 10
+const maxOverdue = 4 // attempts that a call keeps open; only a watch or a lookup waits for more turns than that
+const superseded = new Error("another attempt has taken its place")
 
 /**
  * Sends one request to a node, and returns once the response has begun. It follows no redirect. Its error has the network's as
@@ -199,6 +202,65 @@ class Watchdog {
 	}
 }
 
+/**
+ * An attempt that calls onOverdue if no response has begun after `turn` seconds, and goes on until control aborts.
+ * @typedef {{turn: number, control: Control, onOverdue: (timeout: Answer) => void}} Hedged
+ */
+
+/** The attempts of one call. Those that are overdue stay open, and their answers still count. */
+class Hedge {
+	/** @type {Map<Control, Promise<Answer>>} */
+	#overdue = new Map() // without those that have failed
+
+	/** @returns {Promise<Answer> | undefined} */
+	get firstOverdue() {
+		return this.#overdue.values().next().value
+	}
+
+	/**
+	 * Starts an attempt, and returns its answer, its timeout, or the answer to an overdue one.
+	 * @param {number} turn
+	 * @param {(hedged: Hedged) => Promise<Answer>} start
+	 * @returns {Promise<Answer>}
+	 */
+	run(turn, start) {
+		return new Promise((resolve, reject) => {
+			const control = new Control()
+			let hasEnded = false
+			/** @param {Answer} answer */
+			const end = answer => {
+				hasEnded = true
+				resolve(answer)
+			}
+
+			/** @param {Answer} timeout */
+			const onOverdue = timeout => {
+				if (this.#overdue.size < maxOverdue) this.#overdue.set(control, attempt)
+				else control.abort(superseded)
+				end(timeout)
+			}
+			const attempt = start({ turn, control, onOverdue })
+			attempt.then(answer => {
+				if (!answer.isFinal) this.#overdue.delete(control)
+				end(answer)
+			}, reject)
+
+			for (const [earlier, pending] of this.#overdue) {
+				pending.then(answer => {
+					if (hasEnded || !answer.isFinal) return
+					control.abort(superseded)
+					this.#overdue.delete(earlier) // The caller may go on to read its stream.
+					end(Object.assign(answer, { repeated: true }))
+				}, reject)
+			}
+		})
+	}
+
+	close() {
+		for (const control of this.#overdue.keys()) control.abort(superseded)
+	}
+}
+
 /** Reads a response line by line. */
 class Lines {
 	ended = false // by its end, or because the connection broke
@@ -307,4 +369,4 @@ function statusOf({ status, headers }) {
 	return isDismissal ? 503 : status
 }
 
-export { Control, Lines, Watchdog, headersOf, isMisleading, probeAfter, silence, statusOf, tooLong }
+export { Control, Hedge, Lines, Watchdog, dialTimeout, headersOf, isMisleading, probeAfter, silence, statusOf, superseded, tooLong }
