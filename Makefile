@@ -101,7 +101,7 @@ lint:
 	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js sizes.js))
 	@$(call check,tsc,$(CHECK_JS) --module nodenext tests/rehearsal/testdata/shop.mjs tests/chaos/testdata/caller.mjs)
 	@$(call check,tsc,--noEmit --project tests/e2e/deploy/testdata)
-	@$(call check,oxlint,--deny-warnings $(addprefix httpapi/client/javascript/,express.js node.js) deploy tests/bench tests/chaos tests/e2e tests/rehearsal)
+	@$(call check,oxlint,--deny-warnings $(addprefix httpapi/client/javascript/,express.js node.js sharedconn.js frames.js) deploy tests/bench tests/chaos tests/e2e tests/rehearsal)
 
 # check runs a tool for Python or JavaScript. Only CI insists on it.
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi

@@ -12,7 +12,7 @@ const environment = /** @type {any} */ (globalThis).process?.env ?? {} // of Nod
 
 /** The options of each call, and the fields of an operation, each with its rule. */
 const rules = {
-	table: { token: tokenOf, timeout: timeoutOf, retryAllWrites: Boolean },
+	table: { token: tokenOf, timeout: timeoutOf, retryAllWrites: Boolean, merge: Boolean },
 	put: { ttl: putTTLOf, version: ifMatchOf, absent: Boolean, wait: waitOf, mediaType: headerOf, idempotencyKey: idempotencyKeyOf, signal: signalOf },
 	add: { min: boundOf, max: boundOf, ttl: ttlOf, idempotencyKey: idempotencyKeyOf, signal: signalOf },
 	delete: { version: ifMatchOf, idempotencyKey: idempotencyKeyOf, signal: signalOf },

@@ -5,7 +5,7 @@ import { elsewhere, getReady, isOK } from "./request.js"
 import { Control, probeAfter } from "./transport.js"
 import { afterRunning, now } from "./waiting.js"
 
-/** @import { Reply, Transport } from "./transport.js" */
+/** @import { Message, Reply, Transport } from "./transport.js" */
 
 const probeTimeout = 2 // seconds after which a node that has not answered a probe is silent
 const probeInterval = 2.4 // least seconds from one probe of a node to the next
@@ -43,7 +43,7 @@ class Endpoint {
 	}
 
 	/**
-	 * @param {Parameters<Transport>[1]} message
+	 * @param {Message} message
 	 * @param {Control} control
 	 */
 	send(message, control) {
@@ -78,10 +78,10 @@ class Endpoint {
 	}
 
 	/** @param {Reply} response */
-	noteResponse({ status, headers }) {
+	noteResponse({ status, headers, isLeaving }) {
 		this.#sickUntil = headers.get("DHT-Sick") ? now() + avoidSick : -Infinity
 		if (this.isSick) this.avoid(avoidSick)
-		this.state = status === elsewhere ? "down" : "up"
+		this.state = status === elsewhere || isLeaving ? "down" : "up"
 		this.hasClosed = headers.get("Connection") === "close"
 		this.heardAt = now()
 	}

@@ -13,11 +13,16 @@
 import { readFileSync } from "node:fs"
 import http from "node:http"
 import https from "node:https"
+import net from "node:net"
 import process from "node:process"
 import { setImmediate } from "node:timers"
+import tls from "node:tls"
 import { urlToHttpOptions } from "node:url"
 
 import { Table as FetchTable } from "./dht.js"
+import { SharedConnection } from "./sharedconn.js"
+import { failureOf } from "./transport.js"
+import { now } from "./waiting.js"
 
 export * from "./dht.js"
 
@@ -30,14 +35,38 @@ const idleTimeout = 4_000 // ms; proxies close idle connections from 5 s on
 
 const socketsName = "node" // under which an agent keeps its connections
 
+const offersToMerge = 16 // So many calls go alone before a shared connection is opened, since a short program needs none.
+const pauseAfterFailure = 5 // seconds without another try, if a shared connection has not opened
+const pauseAfterRefusal = 600 // the same if a proxy has passed on the offer, but refuses the connection; it logs each
+
 /** The table of a cluster. */
 export class Table extends FetchTable {}
 
 // Bun and Deno build node:http on their fetch, which resends writes unless network.js prevents it.
-if (!("Bun" in globalThis || "Deno" in globalThis)) Reflect.set(Table, Symbol.for("pipelinedht.transport"), send)
+if (!("Bun" in globalThis || "Deno" in globalThis)) {
+	Reflect.set(Table, Symbol.for("pipelinedht.transport"), sendAlone)
+	Reflect.set(Table, Symbol.for("pipelinedht.mergingTransport"), sendMerged)
+}
 
 /** @type {Transport} */
-function send(node, { method, path, headers, body }, control) {
+async function sendMerged(node, message, control) {
+	const pool = poolOf(node)
+	const shared = message.mayMerge ? pool.sharedConnection() : undefined
+	const merged = shared && (await shared.send(message, control))
+	if (merged) return merged
+
+	// A node answers this header with an offer. HTTP proxies do not pass it on, and older nodes ignore it.
+	const reply = await sendAlone(node, { ...message, headers: { ...message.headers, Connection: "dht-merge" } }, control)
+	if (reply.headers.get("DHT-Merge")) {
+		reply.isLeaving = reply.headers.get("Connection") === "close"
+		if (reply.isLeaving) pool.offers = 0
+		else if (message.mayMerge && !shared) pool.offers++
+	}
+	return reply
+}
+
+/** @type {Transport} */
+function sendAlone(node, { method, path, headers, body }, control) {
 	return new Promise((resolve, reject) => {
 		let hasConnected = false
 		let isWritten = false
@@ -45,7 +74,7 @@ function send(node, { method, path, headers, body }, control) {
 		/** @param {unknown} cause */
 		const fail = cause => {
 			hasEnded = true
-			reject(Object.assign(new Error("the request has failed", { cause }), { isUnsent: !hasConnected || !isWritten }))
+			reject(failureOf(cause, !hasConnected || !isWritten))
 		}
 
 		/** @type {http.ClientRequest} */
@@ -146,8 +175,15 @@ function poolOf(node) {
 	return pool
 }
 
-/** The connections to one node. Each request has its own, so none queues behind a long poll. Idle ones hold up no exit. */
+/**
+ * The connections to one node. Unless it is merged, each request has its own, so none queues behind a long poll. Idle ones hold up
+ * no exit.
+ */
 class Pool {
+	offers = 0 // to merge, in responses since the last shared connection was dialled
+	/** @type {SharedConnection | undefined} */
+	#shared
+	#dialledAt = -Infinity // of the last shared connection
 	#library
 	#agent
 	#address
@@ -176,6 +212,38 @@ class Pool {
 		// lose its condition.
 		const { hostname, port } = this.#address
 		return this.#library.request({ agent: this.#agent, hostname, port, method, path: this.#prefix + path, headers })
+	}
+
+	/** Returns the shared connection if a request can use it now, or a new one if that is due. */
+	sharedConnection() {
+		if (this.#shared?.takesRequest()) return this.#shared
+		if (!this.#isDueToShare) return undefined
+
+		this.offers = 0
+		this.#dialledAt = now()
+		try {
+			return (this.#shared = new SharedConnection(this.#dial(), idleTimeout))
+		} catch {
+			return undefined // A file for TLS is bad. Calls fail once they need a new connection themselves.
+		}
+	}
+
+	get #isDueToShare() {
+		const last = this.#shared
+		const hasProxy = this.#prefix !== ""
+		if (hasProxy || this.offers < offersToMerge) return false
+		if (!last) return true
+
+		const pause = last.wasRefused ? pauseAfterRefusal : pauseAfterFailure
+		return last.isRetired && (last.hasOpened || now() - this.#dialledAt >= pause)
+	}
+
+	#dial() {
+		const isSecure = this.#library === https
+		const host = this.#address.hostname ?? ""
+		const port = Number(this.#address.port ?? (isSecure ? 443 : 80))
+		if (!isSecure) return net.connect({ host, port })
+		return tls.connect({ host, port, servername: net.isIP(host) ? undefined : host, ...filesForTLS() })
 	}
 
 	/** Closes idle connections until the newest, which the agent takes, is usable. A write on a stale one would end with Unknown. */
@@ -228,10 +296,14 @@ function newAgent(isSecure) {
 class SecureAgent extends https.Agent {
 	/** @param {https.RequestOptions} options */
 	createConnection(options) {
-		const cert = fileOf("DHT_CERT")
-		const key = cert && (fileOf("DHT_KEY") ?? cert)
-		return Reflect.get(https.Agent.prototype, "createConnection").call(this, { ...options, ca: fileOf("DHT_CA"), cert, key })
+		return Reflect.get(https.Agent.prototype, "createConnection").call(this, { ...options, ...filesForTLS() })
 	}
+}
+
+function filesForTLS() {
+	const cert = fileOf("DHT_CERT")
+	const key = cert && (fileOf("DHT_KEY") ?? cert)
+	return { ca: fileOf("DHT_CA"), cert, key }
 }
 
 /** @param {string} variable of the environment, with the name of a file */

@@ -6,7 +6,8 @@ import { TableError, Unknown } from "./errors.js"
 import { countUntil, inFlight, isCrossOrigin, isOfConnecting, reserveConnection, unreachable, untrusted } from "./network.js"
 import { Queue } from "./queue.js"
 import {
-	Answer, atomicPath, elsewhere, getReady, getRing, hasIdempotency, isOK, isRead, isTooLow, isUrgent, isWatch, mayRepeat, noQuorum,
+	Answer, atomicPath, elsewhere, getReady, getRing, hasIdempotency, isMergeable, isOK, isRead, isTooLow, isUrgent, isWatch,
+	mayRepeat, noQuorum,
 } from "./request.js"
 import { Control, Hedge, Lines, Watchdog, dialTimeout, headersOf, isMisleading, silence, statusOf, superseded } from "./transport.js"
 import { afterRunning, backOff, now, stopwatch } from "./waiting.js"
@@ -268,10 +269,12 @@ class Nodes {
 		const turnTimer = turn < limit ? afterRunning(turn, endTurn) : undefined
 
 		try {
-			const message = { method, path, headers, body, mayResend: mayRepeat(request) }
+			const mayMerge = isMergeable(request) && !repeated // It may be the shared connection that is silent.
+			const message = { method, path, headers, body, mayResend: mayRepeat(request), mayMerge }
 			const response = await watchdog.within(limit, endpoint.send(message, control))
 			clearInterval(turnTimer)
 			endpoint.noteResponse(response)
+			if (response.isLeaving) this.#balancer.leave(node)
 
 			const status = statusOf(response)
 			if (isMisleading(response) && ![getReady.path, getRing.path].includes(path)) throw new Error("the response is from a proxy, not from a node")

@@ -13,6 +13,7 @@ const elsewhere = 421 // status of a node that is in another cluster, and has do
 const noQuorum = "nodes_missing" // the code by which a node says so
 const idempotencyLevel = 5 // the feature level that brings transactions and idempotency keys
 const needsUpgrade = `needs feature level ${idempotencyLevel}: upgrade all nodes`
+const maxMergedBody = 16 << 10 // A larger one gains little, and would delay the others.
 const getRing = { method: "GET", path: "/dht/ring", headers: { Accept: "application/json" } }
 const getReady = { method: "GET", path: "/readyz" }
 
@@ -49,6 +50,16 @@ const isWatch = ({ method, stream }) => stream === true && method === "GET"
  * @param {Request} request
  */
 const isUrgent = ({ idempotent, headers }) => idempotent === true && headers?.["If-Match"] !== "*"
+
+/**
+ * Reports whether a request may share a connection: it is small, for one key, and normally answered at once.
+ * @param {Request} request
+ */
+function isMergeable(request) {
+	const { path, deletes, body, wait } = request
+	const isForOneKey = deletes !== undefined || path.startsWith("/db/")
+	return isForOneKey && (body?.length ?? 0) <= maxMergedBody && !wait && !isUrgent(request)
+}
 
 /**
  * Returns the request for operations that succeed or fail together.
@@ -241,6 +252,6 @@ const hasIdempotency = ({ level = 0 }) => level >= idempotencyLevel
 const isTooLow = known => Boolean(known.cluster) && !hasIdempotency(known)
 
 export {
-	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isOK, isRead, isTooLow,
-	isUrgent, isWatch, linesRequest, mayRepeat, needsUpgrade, noQuorum,
+	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isMergeable, isOK, isRead,
+	isTooLow, isUrgent, isWatch, linesRequest, mayRepeat, needsUpgrade, noQuorum,
 }

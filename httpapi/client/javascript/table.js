@@ -35,13 +35,17 @@ export class Table {
 	 *
 	 * retryAllWrites gives an idempotency key to puts, deletes and renewals without a condition, too. The cluster stores a
 	 * receipt for each for some minutes, so they cost more.
+	 *
+	 * With merge, "pipelinedht/node" sends small calls for one key on one connection to each node, which takes far less CPU.
+	 * Tracers and mocks of node:http do not see those calls. It has no effect on fetch, or behind an HTTP proxy.
 	 * @param {string | URL | Iterable<string | URL>} [nodes]
-	 * @param {{token?: string, timeout?: Duration, retryAllWrites?: boolean}} [options]
+	 * @param {{token?: string, timeout?: Duration, retryAllWrites?: boolean, merge?: boolean}} [options]
 	 */
 	constructor(nodes = [], options = {}) {
-		const { token = tokenOf(environment.DHT_TOKEN), timeout = 60, retryAllWrites = false } = checked(rules.table, options)
+		const { token = tokenOf(environment.DHT_TOKEN), timeout = 60, retryAllWrites = false, merge } = checked(rules.table, options)
 		this.#retryAllWrites = retryAllWrites
-		const send = Reflect.get(new.target, Symbol.for("pipelinedht.transport")) ?? sendByFetch // node.js has another
+		const transport = Symbol.for(merge ? "pipelinedht.mergingTransport" : "pipelinedht.transport") // node.js sets both
+		const send = Reflect.get(new.target, transport) ?? sendByFetch
 		this.#nodes = new Nodes(new Balancer(urlsOf(nodes), send), token, timeout)
 	}
 

@@ -22,18 +22,34 @@ const superseded = new Error("another attempt has taken its place")
  * its cause, and `isUnsent` if the node has certainly got nothing. Unless mayResend is set, it sends the request once at most.
  * @callback Transport
  * @param {string} node
- * @param {{method: string, path: string, headers: {[name: string]: string}, body?: Uint8Array, mayResend: boolean}} message
+ * @param {Message} message
  * @param {Control} control
  * @returns {Promise<Reply>}
  */
 
 /**
+ * With mayMerge, it may share its connection with other requests.
+ * @typedef {{
+ *     method: string, path: string, headers: {[name: string]: string}, body?: Uint8Array, mayResend: boolean, mayMerge?: boolean,
+ * }} Message
+ */
+
+/**
  * A response that has begun. read returns the next part of its body, and undefined after the last. If hasArrived is true, that
- * no longer waits for the network.
- * @typedef {{status: number, headers: Fields, hasArrived?: boolean, read(): Promise<Uint8Array | undefined>}} Reply
+ * no longer waits for the network. isLeaving means that the node sends its clients away, as it does before it stops.
+ * @typedef {{
+ *     status: number, headers: Fields, hasArrived?: boolean, isLeaving?: boolean, read(): Promise<Uint8Array | undefined>,
+ * }} Reply
  */
 
 /** @typedef {{get(name: string): string | null}} Fields */
+
+/**
+ * Returns the error of a Transport.
+ * @param {unknown} cause
+ * @param {boolean} isUnsent
+ */
+const failureOf = (cause, isUnsent) => Object.assign(new Error("the request has failed", { cause }), { isUnsent })
 
 /**
  * @param {Request} request
@@ -369,4 +385,7 @@ function statusOf({ status, headers }) {
 	return isDismissal ? 503 : status
 }
 
-export { Control, Hedge, Lines, Watchdog, dialTimeout, headersOf, isMisleading, probeAfter, silence, statusOf, superseded, tooLong }
+export {
+	Control, Hedge, Lines, Watchdog, dialTimeout, failureOf, headersOf, isMisleading, probeAfter, silence, statusOf, superseded,
+	tooLong,
+}
