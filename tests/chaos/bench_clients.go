@@ -38,7 +38,7 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 		harness.Must(l.t, err)
 		harness.Must(l.t, os.WriteFile(filepath.Join(c.dir, name), []byte(resp.Body), 0o644))
 	}
-	libs := libraries{buildGoCaller(l.t, harness.Path(l.t, "."), c.dir), c.dir, filepath.Join(c.dir, "dht.mjs")}
+	libs := libraries{buildGoCaller(l.t, harness.Path(l.t, "."), c.dir), c.dir, filepath.Join(c.dir, "dht.mjs"), false}
 
 	instances := instancesPerNode * len(members)
 	options := scriptOptions{
@@ -72,13 +72,14 @@ type libraries struct {
 	goCaller   string // testdata/caller.go, built with the Go client
 	pythonPath string
 	javaScript string // the module
+	merges     bool   // JavaScript's tables get the option merge
 }
 
 // librariesOf returns the clients in a directory with the project's source. It builds into dir.
 func librariesOf(t harness.T, source, dir string) libraries {
 	t.Helper()
 	clients := filepath.Join(source, "httpapi/client")
-	return libraries{buildGoCaller(t, source, dir), filepath.Join(clients, "python"), filepath.Join(clients, "javascript/node.js")}
+	return libraries{buildGoCaller(t, source, dir), filepath.Join(clients, "python"), filepath.Join(clients, "javascript/node.js"), false}
 }
 
 // buildGoCaller builds today's program within any source of the project, and so with its client.
@@ -128,7 +129,7 @@ func (o scriptOptions) command(ctx context.Context, via, testdata string) *exec.
 		viaGo:         {o.goCaller},
 		viaPython:     {"python3", "-B", filepath.Join(testdata, "caller.py"), "asyncio"},
 		viaThreads:    {"python3", "-B", filepath.Join(testdata, "caller.py"), "threads"},
-		viaJavaScript: {"node", filepath.Join(testdata, "caller.mjs"), o.javaScript},
+		viaJavaScript: {"node", filepath.Join(testdata, "caller.mjs"), o.javaScript, fmt.Sprint(o.merges)},
 	}[via]
 	line = append(line, fmt.Sprint(o.instances), fmt.Sprint(o.watches), fmt.Sprint(o.deadline.Seconds()), tickPrefix)
 

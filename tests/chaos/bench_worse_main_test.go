@@ -4,12 +4,15 @@ package chaos
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
 	"regexp"
 	"testing"
 
 	"pipelinedht/tests/harness"
 )
+
+var mergeFlag = flag.Bool("merge", false, "in TestBenchWorse, give today's JavaScript client the option merge")
 
 // TestBenchWorse is make bench-worse. It fails if a row has got worse, or cannot be measured.
 func TestBenchWorse(t *testing.T) {
@@ -24,6 +27,7 @@ func TestBenchWorse(t *testing.T) {
 	harness.Need(t, "python3", "node")
 	release := side{"release", harness.BuildCommit(t, commit), librariesOf(t, harness.SourceOfCommit(t, commit), t.TempDir())}
 	today := side{"today", harness.Program(), librariesOf(t, harness.Path(t, "."), t.TempDir())}
+	today.libraries.merges = *mergeFlag
 
 	var table string
 	for _, tr := range trials {
