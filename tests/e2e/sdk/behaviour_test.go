@@ -127,9 +127,10 @@ func TestSDKsBehaveAlike(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	dst := target{Nodes: []string{n.Address()}}
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+	inEachLanguage(t, allLanguages+" "+merging, nil, func(t *testing.T, d *driver) {
+		language := strings.Replace(d.language, merging, "node_http", 1)
 		for i, b := range slices.Concat(inEachForm(argumentRules), behaviours) {
-			if b.languages == "" || slices.Contains(strings.Fields(b.languages), d.language) {
+			if b.languages == "" || slices.Contains(strings.Fields(b.languages), language) {
 				t.Run(b.call+": "+b.name, func(t *testing.T) { b.run(t, d, dst, fmt.Sprint(d.language, i)) })
 			}
 		}

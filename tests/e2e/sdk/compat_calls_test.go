@@ -60,9 +60,15 @@ func TestSDKsDoWhatReleasesDid(t *testing.T) {
 			}
 
 			today := outcomes(servedClients(t), "today")
-			for call, got := range outcomes(packagedClients(t), "package") {
-				if got != today[call] {
-					t.Errorf("%s\n    package: %s\nserved file: %s", call, got, today[call])
+			forms := map[string]string{"package": packagedClients(t)}
+			if script == "calls.mjs" {
+				forms["merging"] = mergingClient(t)
+			}
+			for form, clients := range forms {
+				for call, got := range outcomes(clients, form) {
+					if got != today[call] {
+						t.Errorf("%s\n    %s: %s\nserved file: %s", call, form, got, today[call])
+					}
 				}
 			}
 

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -36,6 +37,7 @@ type target struct {
 	Timeout float64  `json:"timeout,omitempty"` // seconds
 
 	RetryAllWrites bool `json:"retryAllWrites,omitempty"`
+	Merge          bool `json:"merge,omitempty"` // only for JavaScript
 }
 
 // args are the arguments of a call.
@@ -159,6 +161,15 @@ func (d *driver) expect(t *testing.T, dst target, name string, with args, want s
 	if kind, _, _ := strings.Cut(end, ":"); result+kind != want {
 		t.Errorf("%s %v: got %s %s, want %s", name, with, result, end, want)
 	}
+}
+
+// mergedCalls returns how many responses the driver of the language merging has got on shared connections.
+func (d *driver) mergedCalls(t *testing.T) int {
+	t.Helper()
+	result, _ := d.do(t, target{Nodes: []string{}}, "merged", args{})
+	count, err := strconv.Atoi(result)
+	must(t, err)
+	return count
 }
 
 // await waits until a watch shows this state.

@@ -224,7 +224,7 @@ func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
 	t.Parallel()
 	const workers = 20
 	rounds, addsPerRound := soak.Size(1, 5), soak.Size(20, 100)
-	withClusterEach(t, func(t *testing.T, d *driver) {
+	withClusterEachMerging(t, func(t *testing.T, d *driver) {
 		nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 		dst := target{Nodes: harness.Addresses(nodes)}
 

@@ -27,6 +27,9 @@ const (
 
 	// allRuntimes is for tests of failing connections, which each implementation of fetch reports in its own way.
 	allRuntimes = allLanguages + " bun"
+
+	// merging is pipelinedht/node with the option merge. It needs real nodes, and fails a test in which no call was merged.
+	merging = "node_merge"
 )
 
 // inEachLanguage runs a test with each client. They mostly wait for timers, so they run at once, whatever -parallel
@@ -46,7 +49,18 @@ func inEachLanguage(t *testing.T, languages string, env []string, test func(t *t
 // tables have the same code for failover, so only a soak takes both.
 func withClusterEach(t *testing.T, test func(t *testing.T, d *driver)) {
 	t.Helper()
-	for language := range strings.FieldsSeq(soak.Size("go python3 "+nodeEntries, allLanguages)) {
+	withClusterFor(t, soak.Size("go python3 "+nodeEntries, allLanguages), test)
+}
+
+// withClusterEachMerging takes merging in place of node_http, whose connections it also uses. A soak takes both.
+func withClusterEachMerging(t *testing.T, test func(t *testing.T, d *driver)) {
+	t.Helper()
+	withClusterFor(t, soak.Size("go python3 node", allLanguages)+" "+merging, test)
+}
+
+func withClusterFor(t *testing.T, languages string, test func(t *testing.T, d *driver)) {
+	t.Helper()
+	for language := range strings.FieldsSeq(languages) {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
 			test(t, driverOf(t, language, nil))
@@ -67,7 +81,7 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 	case "python3", "asyncio":
 		// Without the site's packages (-S), the client shows that it needs none.
 		program = []string{python(t), "-S", "-W", "error", "testdata/driver.py", language}
-	case "node_http":
+	case "node_http", merging:
 		harness.Need(t, "node")
 		program = []string{"node", "testdata/driver.mjs", filepath.Join(clients, "dht.mjs")}
 	default:
@@ -76,6 +90,13 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 	}
 	d := startDriver(t, program, slices.Concat(env, []string{"PYTHONPATH=" + clients}))
 	d.language = language
+	if language == merging {
+		t.Cleanup(func() {
+			if d.mergedCalls(t) == 0 {
+				t.Error("no call was merged")
+			}
+		})
+	}
 	return d
 }
 
@@ -108,6 +129,9 @@ func clientsIn(t *testing.T, language string) string {
 	if language == "python3" || language == "node" {
 		return servedClients(t)
 	}
+	if language == merging {
+		return mergingClient(t)
+	}
 	return packagedClients(t)
 }
 
@@ -132,6 +156,14 @@ var downloadClients sync.Once
 func packagedClients(t *testing.T) string {
 	t.Helper()
 	return linkClients(t, moduleRoot, "node.js")
+}
+
+// mergingClient returns a folder with testdata/merging.mjs as dht.mjs.
+func mergingClient(t *testing.T) string {
+	t.Helper()
+	folder := t.TempDir()
+	must(t, os.Symlink(harness.Path(t, "tests/e2e/sdk/testdata/merging.mjs"), filepath.Join(folder, "dht.mjs")))
+	return folder
 }
 
 // linkClients returns a folder with links to the clients in the source of a module. dht.mjs is the given entry.

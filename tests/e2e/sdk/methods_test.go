@@ -29,7 +29,7 @@ func TestSDKMethods(t *testing.T) {
 	tokens := harness.NewTokenFile(t)
 	tokens.Add(t, "web", "read:", "write:")
 	env := []string{"DHT_CA=" + ca.File("ca.crt"), "NODE_EXTRA_CA_CERTS=" + ca.File("ca.crt"), "DHT_TOKEN=" + tokens.ByName["web"]}
-	inEachLanguage(t, scriptLanguages, env, func(t *testing.T, d *driver) {
+	inEachLanguage(t, scriptLanguages+" "+merging, env, func(t *testing.T, d *driver) {
 		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{
 			"--partitions", "4", "--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
 		dst := target{Nodes: []string{"https://" + n.Address()}}
@@ -54,7 +54,7 @@ func TestSDKMethods(t *testing.T) {
 		expectTTL := func(version json.RawMessage, ttl int, setAt time.Time, name string, with args) {
 			t.Helper()
 			got, end := d.do(t, dst, name, with)
-			for elapsed := range int(time.Since(setAt).Seconds()) + 1 {
+			for elapsed := range int(time.Since(setAt).Round(time.Second).Seconds()) + 1 { // as nodes round it
 				if got == record("k", "v2", version, strconv.Itoa(ttl-elapsed)) {
 					return
 				}

@@ -5,6 +5,7 @@ package sdk_test
 import (
 	"crypto/tls"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,11 +55,13 @@ func TestNodeEntryShowsItsCertificate(t *testing.T) {
 	driverOf(t, "node_http", own).expect(t, dst, "put", put, "TableError")
 }
 
+var denoRun = []string{"deno", "run", "--no-config", "--allow-net", "--allow-env", "--allow-read"}
+
 func startDeno(t *testing.T) *driver {
 	t.Helper()
 	harness.Need(t, "deno")
 	client := filepath.Join(servedClients(t), "dht.mjs")
-	program := []string{"deno", "run", "--no-config", "--allow-net", "--allow-env", "--allow-read", "testdata/driver.mjs", client}
+	program := slices.Concat(denoRun, []string{"testdata/driver.mjs", client})
 	return startDriver(t, program, []string{"DENO_NO_UPDATE_CHECK=1"})
 }
 

@@ -23,6 +23,16 @@ async function transfer(records, from, to, amount) {
 	return { [from]: balance(from) === amount ? null : String(balance(from) - amount), [to]: String(balance(to) + amount) }
 }
 
+/** Makes a plain put and an add in turns, and returns the number of adds. */
+async function writeUntil(signal, table, key) {
+	let adds = 0
+	for (; !signal.aborted; adds++) {
+		await table.put(`${key}/plain`, "v")
+		await table.add(key)
+	}
+	return adds
+}
+
 async function* run(table, id, call, args, tell) {
 	const { key, value, by, ttl, prefix, seen, operations, ...options } = args
 	const { signal } = waits[id] = new AbortController()
@@ -46,6 +56,8 @@ async function* run(table, id, call, args, tell) {
 	else if (call === "atomic") yield (await table.atomic(operations, options)).map(shown)
 	else if (call === "window") yield (await table.increment(key, by, { ttl })).ttl
 	else if (call === "count-up") for (let i = 0; i < by; i++) yield await table.add(key)
+	else if (call === "merged") yield table.constructor.merged
+	else if (call === "write-on") yield await writeUntil(signal, table, key)
 	else if (call === "transfer") yield await table.update([key, options.to], records => transfer(records, key, options.to, by))
 	else if (call === "follow") {
 		for await (const records of table.follow(prefix)) {

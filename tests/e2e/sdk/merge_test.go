@@ -1,0 +1,113 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"fmt"
+	"net/http/httputil"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// TestNodeEntryMerges runs the tests of the option merge that bring their own fake nodes, and fuzzes the parser of frames.
+func TestNodeEntryMerges(t *testing.T) {
+	t.Parallel()
+	runScript(t, packagedClients(t), nil, "merge_test.mjs")
+	runScript(t, packagedClients(t), nil, "frames_test.mjs")
+}
+
+// A plain put is never sent twice, so it ends as Unknown unless the client leaves a stopping node in time.
+func TestMergedWritesOutlastRollingRestart(t *testing.T) {
+	t.Parallel()
+	const writers = 16
+	d := driverOf(t, merging, nil)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "8")
+	harness.AwaitSettled(t, nodes)
+	dst := target{Nodes: harness.Addresses(nodes)}
+	var calls []*call
+	for i := range writers {
+		calls = append(calls, d.start(t, dst, "write-on", args{"key": strconv.Itoa(i)}))
+	}
+
+	for _, n := range nodes {
+		awaitMergedCall(t, d)
+		must(t, n.Stop())
+		n.Restart()
+		harness.AwaitSettled(t, nodes)
+	}
+	awaitMergedCall(t, d)
+
+	for i, c := range calls {
+		d.expect(t, dst, "cancel", args{"id": c.id}, "")
+		adds, end := c.next(t)
+		sum, _, err := nodes[0].Get(strconv.Itoa(i))
+		must(t, err)
+		if adds != sum {
+			t.Errorf("writer %d has ended with %s%s, want its counter's sum %s", i, adds, end, sum)
+		}
+	}
+}
+
+func awaitMergedCall(t *testing.T, d *driver) {
+	t.Helper()
+	before := d.mergedCalls(t)
+	harness.Await(t, time.Minute, "a further call is merged", func() error {
+		if d.mergedCalls(t) == before {
+			return fmt.Errorf("there are still %d", before)
+		}
+		return nil
+	})
+}
+
+func TestMergedCallLeavesFrozenNode(t *testing.T) {
+	t.Parallel()
+	d := driverOf(t, merging, nil)
+	nodes := harness.Cluster(t, 3, "--partitions", "4")
+	harness.AwaitSettled(t, nodes)
+	dst := target{Nodes: harness.Addresses(nodes), Timeout: 3600} // so that only a probe can cause the failover
+	add := args{"key": "k", "by": 1}
+	d.expect(t, dst, "add", add, "1")
+
+	must(t, nodes[0].Freeze())
+	d.expect(t, dst, "add", add, "2")
+
+	must(t, nodes[0].Thaw()) // it now reads the first copy
+	harness.AwaitSettled(t, nodes)
+	d.expect(t, dst, "add", add, "3")
+}
+
+func TestMergeIsIgnoredWhereItCannotWork(t *testing.T) {
+	t.Parallel()
+	const level4 = "329308d1a48a61e9252433f7f655deb6b75d5aa1" // it knows no shared connections
+	old := harness.StartSpec(t, harness.Spec{Name: "peer1", Program: harness.BuildCommit(t, level4), Args: []string{"--partitions", "4"}})
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	proxy := harness.NewServer(t, httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()}))
+
+	for _, c := range []struct {
+		name, address string
+		program       []string
+		clients       string
+	}{
+		{"HTTP proxy", proxy.URL, []string{"node"}, packagedClients(t)},
+		{"older node", old.Address(), []string{"node"}, packagedClients(t)},
+		{"fetch", n.Address(), []string{"node"}, servedClients(t)},
+		{"Bun", n.Address(), []string{"bun"}, packagedClients(t)},
+		{"Deno", n.Address(), denoRun, packagedClients(t)},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			harness.Need(t, c.program[0])
+			program := slices.Concat(c.program, []string{"testdata/driver.mjs", filepath.Join(c.clients, "dht.mjs")})
+			d := startDriver(t, program, []string{"DENO_NO_UPDATE_CHECK=1"})
+
+			for sum := 1; sum <= 40; sum++ { // more than go alone in any case
+				d.expect(t, target{Nodes: []string{c.address}, Merge: true}, "add", args{"key": c.name, "by": 1}, strconv.Itoa(sum))
+			}
+		})
+	}
+}

@@ -1,0 +1,328 @@
+// Tests the option merge of pipelinedht/node with fake nodes. See merge_test.go.
+
+import assert from "node:assert/strict"
+import { execFile } from "node:child_process"
+import { once } from "node:events"
+import http from "node:http"
+import net from "node:net"
+import { test } from "node:test"
+import { promisify } from "node:util"
+
+import { encode, kinds, preface } from "../../../../httpapi/client/javascript/frames.js"
+
+const { Table } = await import(process.argv[2])
+const patience = { timeout: 60_000 }
+const callsAlone = 16 // before a shared connection is opened
+const usedPorts = new Set() // The client remembers each address.
+
+/** It gives each key the value "alone" by HTTP, and "merged" on a shared connection. */
+class FakeNode {
+	offers = true
+	alone = [] // the first lines of requests
+	merged = []
+	connections = 0
+	sharedConnections = 0
+	onPreface = socket => socket.write(preface)
+	onFrame = (frame, socket) => socket.write(responseTo(frame))
+	onRequest = (_, response) => response.end("alone")
+
+	static async start(t) {
+		const node = new FakeNode()
+		const web = http.createServer({ keepAliveTimeout: 0 }, (request, response) => node.#serve(request, response))
+		const server = net.createServer(socket => {
+			t.after(() => socket.destroy())
+			node.#accept(socket, web)
+		})
+		t.after(() => server.close())
+
+		await once(server.listen(0, "127.0.0.1"), "listening")
+		const { port } = server.address()
+		if (usedPorts.has(port)) return FakeNode.start(t)
+		usedPorts.add(port)
+		return Object.assign(node, { address: `127.0.0.1:${port}` })
+	}
+
+	#accept(socket, web) {
+		this.connections++
+		socket.on("error", () => {})
+		socket.once("readable", () => {
+			const first = socket.read()
+			if (String(first) === preface) return this.#serveShared(socket)
+			if (first) socket.unshift(first)
+			web.emit("connection", socket)
+		})
+	}
+
+	#serve(request, response) {
+		response.setHeader("DHT-Served-By", "a").setHeader("DHT-Cluster", "c").setHeader("ETag", '"7"')
+		if (this.offers && request.headers.connection === "dht-merge") response.setHeader("DHT-Merge", "true")
+		if (!request.url.includes("/db")) return response.end()
+
+		this.alone.push(`${request.method} ${request.url}`)
+		this.onRequest(request, response)
+	}
+
+	#serveShared(socket) {
+		this.sharedConnections++
+		this.onPreface(socket)
+
+		let bytes = Buffer.alloc(0)
+		socket.on("data", chunk => {
+			bytes = Buffer.concat([bytes, chunk])
+			while (bytes.length >= 17) {
+				const headEnd = 17 + bytes.readUInt32BE(9)
+				const end = headEnd + bytes.readUInt32BE(13)
+				if (end > bytes.length) break
+
+				const frame = { kind: bytes[0], id: bytes.readUInt32BE(5), line: bytes.toString("latin1", 17, headEnd).split("\n")[0] }
+				bytes = bytes.subarray(end)
+				this.merged.push(frame.kind === kinds.cancel ? "cancel" : frame.line)
+				this.onFrame(frame, socket)
+			}
+		})
+	}
+
+	/** Returns the next frames without answering them, and their socket. */
+	hold(count) {
+		const usual = this.onFrame
+		const frames = []
+		return new Promise(resolve => {
+			this.onFrame = (frame, socket) => {
+				if (frames.push(frame) < count) return
+				this.onFrame = usual
+				resolve({ frames, socket })
+			}
+		})
+	}
+}
+
+const frameOf = (kind, id) => encode([{ kind, id, head: "" }])
+const responseTo = ({ id }, value = "merged") =>
+	encode([{ kind: kinds.response, id, head: '200\nDHT-Served-By:a\nDht-Cluster:c\nETag:"7"\n', body: Buffer.from(value) }])
+
+async function getMany(table, count) {
+	for (let i = 0; i < count; i++) await table.get("k")
+}
+
+/** Returns a node whose shared connection is open, and a table that has this node first. */
+async function startMerging(t, { others = [], ...options } = {}) {
+	const node = await FakeNode.start(t)
+	await getMany(new Table(node.address, { merge: true }), callsAlone + 1)
+	assert.deepEqual(node.merged, ["GET /db/k"])
+
+	Object.assign(node, { alone: [], merged: [] })
+	return { node, table: new Table([node.address, ...others], { merge: true, ...options }) }
+}
+
+function stopClockIn(t, seconds) {
+	const time = performance.now() + seconds * 1000
+	Object.defineProperty(performance, "now", { value: () => time, configurable: true })
+	t.after(() => delete performance.now)
+}
+
+test("gives each caller its own response, in any order", patience, async t => {
+	const { node, table } = await startMerging(t)
+	const keys = ["a", "b", "c"]
+
+	const gets = Promise.all(keys.map(key => table.get(key)))
+	const { frames, socket } = await node.hold(keys.length)
+	socket.write(Buffer.concat(frames.reverse().map(frame => responseTo(frame, frame.line.at(-1)))))
+
+	const records = await gets
+	assert.deepEqual(records.map(({ text, bytes }) => [text, bytes.buffer.byteLength]), keys.map(key => [key, 1]))
+})
+
+test("sends each call through node:http without the option, even beside a table that merges", patience, async t => {
+	const { node } = await startMerging(t)
+	const request = t.mock.method(http, "request")
+
+	await getMany(new Table(node.address), 2 * callsAlone)
+
+	assert.equal(request.mock.callCount(), 2 * callsAlone)
+	assert.deepEqual(node.merged, [])
+})
+
+test("opens one connection in a short program", patience, async t => {
+	const node = await FakeNode.start(t)
+
+	await getMany(new Table(node.address, { merge: true }), callsAlone)
+
+	assert.equal(node.connections, 1)
+})
+
+test("merges only small calls for one key, and no renewal of a lock", patience, async t => {
+	const { node, table } = await startMerging(t)
+	node.onRequest = (_, response) => response.end("1")
+	node.onFrame = (frame, socket) => socket.write(responseTo(frame, '{"status":200}'))
+
+	await table.put("small", "v")
+	await table.renew("any", 60)
+	await table.delete("k")
+	await table.put("large", new Uint8Array(17 << 10))
+	await table.renew("lock", 60, { version: 7 })
+	await table.wait("poll", null)
+	await table.count("")
+
+	assert.deepEqual(node.merged, ["POST /db/small", "PATCH /db/any", "POST /db"])
+	assert.deepEqual(node.alone, ["POST /db/large", "PATCH /db/lock", "GET /db/poll", "GET /db?count=true"])
+})
+
+test("opens no shared connection without an offer, or through a proxy's path", patience, async t => {
+	const node = await FakeNode.start(t)
+
+	await getMany(new Table(`http://${node.address}/proxy`, { merge: true }), 2 * callsAlone)
+	node.offers = false
+	await getMany(new Table(node.address, { merge: true }), 2 * callsAlone)
+
+	assert.equal(node.sharedConnections, 0)
+})
+
+for (const [what, onPreface] of Object.entries({
+	refuses: socket => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n"),
+	closes: socket => socket.destroy(),
+	ignores: () => {},
+})) {
+	test(`goes on alone if a proxy passes on the offer, but ${what} the connection`, patience, async t => {
+		const node = Object.assign(await FakeNode.start(t), { onPreface })
+		const table = new Table(node.address, { merge: true })
+		stopClockIn(t, 0)
+
+		for (let i = 0; i < 3 * callsAlone; i++) await table.put("k", "v")
+
+		assert.deepEqual([node.alone.length, node.merged.length, node.sharedConnections], [3 * callsAlone, 0, 1])
+	})
+}
+
+test("sends a declined request alone", patience, async t => {
+	const { node, table } = await startMerging(t)
+	node.onFrame = ({ id }, socket) => socket.write(frameOf(kinds.declined, id))
+
+	assert.equal(await table.put("k", "v"), 7)
+
+	assert.deepEqual([node.merged, node.alone], [["POST /db/k"], ["POST /db/k"]])
+})
+
+for (const [what, breakOff] of Object.entries({
+	breaks: socket => socket.destroy(),
+	"is garbled": socket => socket.write(frameOf(0, 0)),
+})) {
+	test(`repeats a read but no plain write if the connection ${what}`, patience, async t => {
+		const { node, table } = await startMerging(t)
+		await table.get("k") // A table that has never had a response takes its address for wrong.
+
+		const outcomes = Promise.allSettled([table.put("k", "v"), table.get("k")])
+		breakOff((await node.hold(2)).socket)
+
+		const [put, get] = await outcomes
+		assert.deepEqual([put.reason?.name, get.value?.text, node.alone], ["Unknown", "alone", ["GET /db/k"]])
+	})
+}
+
+test("takes what a leaving node has not begun to the next one, and stays there", patience, async t => {
+	const next = await FakeNode.start(t)
+	const { node, table } = await startMerging(t, { others: [next.address] })
+
+	const puts = Promise.all([table.put("begun", "v"), table.put("late", "v")])
+	const { frames: [begun], socket } = await node.hold(2)
+	socket.write(Buffer.concat([frameOf(kinds.goAway, begun.id), responseTo(begun)]))
+	await puts
+	await table.put("later", "v")
+
+	assert.deepEqual([node.alone, next.alone], [[], ["POST /db/late", "POST /db/later"]])
+})
+
+for (const way of ["merged", "alone"]) {
+	test(`dials no node that has said with a response that it is leaving: ${way}`, patience, async t => {
+		const next = await FakeNode.start(t)
+		const { node, table } = await startMerging(t, { others: [next.address] })
+		node.onFrame = (frame, socket) => socket.write(Buffer.concat([frameOf(kinds.goAway, frame.id), responseTo(frame)]))
+		node.onRequest = (_, response) => response.setHeader("Connection", "close").end()
+
+		await table.put("first", new Uint8Array(way === "merged" ? 1 : 17 << 10))
+		await table.put("second", "v")
+
+		assert.deepEqual([node[way], next.alone], [["POST /db/first"], ["POST /db/second"]])
+	})
+}
+
+test("cancels one call, and lets the others go on", patience, async t => {
+	const { node, table } = await startMerging(t)
+	const controller = new AbortController()
+	const [cancelled, other] = [table.get("a", { signal: controller.signal }), table.get("b")]
+	const { frames, socket } = await node.hold(2)
+
+	const cancellation = node.hold(1)
+	controller.abort()
+	await assert.rejects(cancelled, { name: "AbortError" })
+	assert.deepEqual((await cancellation).frames, [{ kind: kinds.cancel, id: frames[0].id, line: "" }])
+	socket.write(Buffer.concat(frames.map(frame => responseTo(frame, frame.line))))
+
+	assert.equal((await other).text, "GET /db/b")
+})
+
+// A write that the node does not read would hold up the exit.
+test("closes the connection when its last caller gives up", patience, async t => {
+	const { node, table } = await startMerging(t)
+	const controller = new AbortController()
+	const get = table.get("k", { signal: controller.signal })
+	await node.hold(1)
+
+	controller.abort()
+	await assert.rejects(get, { name: "AbortError" })
+
+	assert.equal((await table.get("k")).text, "alone")
+})
+
+test("repeats a read on another connection if the shared one is silent", patience, async t => {
+	const { node, table } = await startMerging(t, { timeout: 3.6 }) // It retries before the connection is retired.
+	node.onFrame = () => {}
+
+	assert.equal((await table.get("k")).text, "alone")
+})
+
+test("sends no further call on a silent connection, but still takes its answers", patience, async t => {
+	const { node, table } = await startMerging(t)
+	const first = table.put("first", "v")
+	const { frames, socket } = await node.hold(1)
+
+	stopClockIn(t, 2)
+	await table.put("second", "v")
+	socket.write(responseTo(frames[0]))
+
+	assert.equal(await first, 7)
+	assert.deepEqual(node.alone, ["POST /db/second"])
+})
+
+test("writes on no connection that has been idle while it was frozen, and merges again later", patience, async t => {
+	const { node, table } = await startMerging(t)
+	const later = Date.now() + 5000
+	t.mock.method(Date, "now", () => later)
+
+	await table.put("k", "v")
+	await getMany(table, callsAlone)
+
+	assert.deepEqual([node.merged, node.sharedConnections], [["GET /db/k"], 2])
+})
+
+for (const [what, silences] of Object.entries({ "an idle connection": "", "an unanswered preface": "onPreface", "a frozen node": "onFrame" })) {
+	test(`holds up no exit with ${what}`, patience, async t => {
+		const node = await FakeNode.start(t)
+		// The program gives up its last call at the end of its input.
+		const program = `
+			const { Table } = await import(process.argv[1])
+			const table = new Table(process.argv[2], { merge: true })
+			for (let i = 0; i < ${callsAlone}; i++) await table.get("k")
+			const controller = new AbortController()
+			process.stdin.on("end", () => controller.abort()).resume()
+			await table.get("last", { signal: controller.signal }).catch(() => {})
+			process.stdin.destroy()
+			for (let i = 0; i < 2; i++) await new Promise(setImmediate)
+			console.log(process.getActiveResourcesInfo().filter(name => /TCP|Timeout|Write|Connect/.test(name)))`
+
+		const running = promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program, process.argv[2], node.address])
+		if (silences) node[silences] = () => running.child.stdin.end()
+
+		assert.equal((await running).stdout, "[]\n")
+		assert.equal(node.sharedConnections, 1)
+	})
+}
