@@ -59,9 +59,9 @@ class Cluster {
 		return this.#id
 	}
 
-	/** @param {string} id which a node has told */
-	learn(id) {
-		if (this.#id === "*") this.#id = id
+	/** @param {Answer | Level} told by a node */
+	learn(told) {
+		if (this.#id === "*") this.#id = told.cluster || "*"
 	}
 
 	/**
@@ -269,7 +269,7 @@ class Cluster {
 		for (const node of this.#balancer.inOrder()) {
 			if (this.knownLevel) break
 			const level = await this.#levelAt(node, key, signal)
-			if (level.cluster) this.learn(level.cluster)
+			this.learn(level)
 			const isFinal = !level.failure || level.failure.isSuccess || !level.failure.allowsAnother // A proxy may refuse the path.
 			if (isFinal) this.#levels.set(level.cluster ?? this.#id, { ...level, age: stopwatch() })
 			if (this.knownLevel) break

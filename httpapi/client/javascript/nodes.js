@@ -118,7 +118,7 @@ class Nodes {
 			if (answer.status === elsewhere && request.cluster && this.cluster.knownLevel?.isStandalone) answer.sent = false
 			repeated ||= mayRepeat(request) ? !answer.hadNoEffect : answer.sent
 			if (answer.isSuccess) {
-				this.cluster.learn(answer.cluster)
+				this.cluster.learn(answer)
 				return answer
 			}
 

@@ -354,9 +354,11 @@ class Lines {
  * @param {Reply} response
  */
 function isMisleading({ status, headers }) {
+	if (headers.get("DHT-Served-By") !== null) return false
+
 	const kind = headers.get("Content-Type") ?? ""
 	const isBusy = kind.startsWith("text/plain") && headers.get("Retry-After") // an older node
-	const isOfNode = headers.get("DHT-Served-By") !== null || headers.get("DHT-Error") || kind.startsWith(ndjson) || isBusy
+	const isOfNode = headers.get("DHT-Error") || kind.startsWith(ndjson) || isBusy
 	return !isOfNode && (isOK(status) || status === 304 || status === 503)
 }
 
