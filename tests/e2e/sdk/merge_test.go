@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http/httputil"
 	"net/url"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"testing"
@@ -92,17 +91,17 @@ func TestMergeIsIgnoredWhereItCannotWork(t *testing.T) {
 	for _, c := range []struct {
 		name, address string
 		program       []string
-		clients       string
+		entry         string
 	}{
-		{"HTTP proxy", proxy.URL, []string{"node"}, packagedClients(t)},
-		{"older node", old.Address(), []string{"node"}, packagedClients(t)},
-		{"fetch", n.Address(), []string{"node"}, servedClients(t)},
-		{"Bun", n.Address(), []string{"bun"}, packagedClients(t)},
-		{"Deno", n.Address(), denoRun, packagedClients(t)},
+		{"HTTP proxy", proxy.URL, []string{"node"}, "node.js"},
+		{"older node", old.Address(), []string{"node"}, "node.js"},
+		{"fetch", n.Address(), []string{"node"}, "dht.js"},
+		{"Bun", n.Address(), []string{"bun"}, "node.js"},
+		{"Deno", n.Address(), denoRun, "node.js"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			harness.Need(t, c.program[0])
-			program := slices.Concat(c.program, []string{"testdata/driver.mjs", filepath.Join(c.clients, "dht.mjs")})
+			program := slices.Concat(c.program, []string{"testdata/driver.mjs", harness.Path(t, "httpapi/client/javascript/"+c.entry)})
 			d := startDriver(t, program, []string{"DENO_NO_UPDATE_CHECK=1"})
 
 			for sum := 1; sum <= 40; sum++ { // more than go alone in any case
