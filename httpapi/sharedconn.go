@@ -14,7 +14,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// sharedConn serves a connection on which a Go client merges its concurrent requests. Package frame has the format.
+// sharedConn serves a connection on which a client merges its concurrent requests. Package frame has the format.
 //
 // The connection's goroutine reads requests, and gives each to a worker (sharedconn_worker.go). Another goroutine sends
 // all answers that are ready with one system call. For eviction and shutdown it is a connection like any other: active

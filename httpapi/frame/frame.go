@@ -1,4 +1,4 @@
-// Package frame is the format of a shared connection, on which the Go client merges concurrent requests to one node.
+// Package frame is the format of a shared connection, on which a client merges concurrent requests to one node.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it. The format itself
 // is fixed, because clients and nodes of different releases meet. Another format needs another Option and Preface.
