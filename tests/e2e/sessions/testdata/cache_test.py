@@ -5,6 +5,7 @@ import time
 import unittest
 from http import HTTPStatus
 from typing import Any, Optional
+from unittest import mock
 
 import dht
 import django
@@ -96,6 +97,14 @@ class Sync(unittest.TestCase):
         self.cache.set(NAME, "new", 0)
         self.assertIsNone(table.get(KEY))
 
+        self.assertIs(self.cache.add(NAME, "new", 0), True)
+        self.assertIs(self.cache.touch(NAME, 0), False)
+
+    def test_timeout_keeps_its_fraction(self) -> None:
+        with mock.patch.object(dht.Table, "put") as put:
+            self.cache.set(NAME, 1, 0.5)
+        self.assertEqual(put.call_args.kwargs["ttl"], 0.5)
+
     def test_add_touch_and_delete_report_success(self) -> None:
         self.assertIs(self.cache.add(NAME, "first"), True)
         self.assertIs(self.cache.add(NAME, "second"), False)
@@ -110,6 +119,7 @@ class Sync(unittest.TestCase):
 
         self.cache.delete_many(["a", "b", "a", "d"])
         self.cache.delete_many([])
+        self.assertEqual(self.cache.set_many({}), [])
         self.assertEqual(self.cache.get_many(["a", "b", 3]), {3: "c"})
         self.assertEqual(self.cache.get_many([]), {})
 
@@ -181,6 +191,10 @@ class Settings(unittest.TestCase):
         record = table.read("cache/" + hashlib.sha256(b"shop:2:greeting").hexdigest())
         assert record
         self.assertIsNone(record.ttl)
+
+    def test_key_function(self) -> None:
+        Cache("", {"KEY_FUNCTION": lambda key, *_: f":1:{key.lower()}"}).set(NAME.upper(), 7)
+        self.assertEqual(table[KEY], b"7")
 
     def test_key_that_memcached_would_refuse(self) -> None:
         with self.assertWarns(CacheKeyWarning):

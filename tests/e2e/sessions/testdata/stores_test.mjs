@@ -71,15 +71,46 @@ test("touchAfter skips only a renewal that gains little", async t => {
 	}
 })
 
+test("touchAfter counts the time that the page took, and allows for the rounding of a TTL", async t => {
+	const store = new SessionStore(table, { touchAfter: 600 })
+	const clock = t.mock.method(Date, "now")
+	const renew = t.mock.method(table, "renew", async () => {})
+	t.mock.method(table, "get", async () => ({ text: value, ttl: 7200 }))
+
+	for (const [pageSeconds, originalMaxAge, renewals] of [[599, 7_200_000, 0], [599.6, 7_200_000, 1], [0, 7_199_600, 0]]) {
+		clock.mock.mockImplementation(() => 0)
+		const session = await store.get(id)
+		session.cookie.originalMaxAge = originalMaxAge
+
+		clock.mock.mockImplementation(() => pageSeconds * 1000)
+		renew.mock.resetCalls()
+		await store.touch(id, session)
+		assert.equal(renew.mock.callCount(), renewals, `after ${pageSeconds} s, with a cookie for ${originalMaxAge} ms`)
+	}
+})
+
 test("touchAfter forgets the expiry that a save has replaced", async () => {
 	const store = new SessionStore(table, { touchAfter: 600 })
-	await table.put(key, value, { ttl: 7200 })
-	const session = await store.get(id)
+	for (const awaitsSave of [true, false]) {
+		await table.put(key, value, { ttl: 7200 })
+		const session = await store.get(id)
 
-	session.cookie.originalMaxAge = 3_600_000
-	store.set(id, session)
-	session.cookie.originalMaxAge = 7_200_000
-	await store.touch(id, session)
+		session.cookie.originalMaxAge = 3_600_000
+		const saved = store.set(id, session)
+		if (awaitsSave) await saved.then(() => setTimeout())
+
+		session.cookie.originalMaxAge = 7_200_000
+		await store.touch(id, session)
+		assert.equal(await hoursLeft(), 2)
+	}
+})
+
+test("touchAfter does not take one session's expiry for another's", async () => {
+	const store = new SessionStore(table, { touchAfter: 600 })
+	await table.put(key, value, { ttl: 3600 })
+	await store.set("another", JSON.parse(value))
+
+	await store.touch(id, await store.get("another"))
 	assert.equal(await hoursLeft(), 2)
 })
 
