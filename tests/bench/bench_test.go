@@ -53,15 +53,16 @@ func TestPartsPrintTheirTables(t *testing.T) {
 
 // The other stores are left out, because they take minutes to build.
 func TestClientsPrintTheirTables(t *testing.T) {
-	harness.Need(t, "node", "python3")
+	harness.Need(t, "node", "npm", "python3")
 	bin := t.TempDir()
 	built, err := exec.Command("go", "build", "-o", bin+"/"+appPrograms[ourStore], "./app/dht").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, built)
 	}
+	installScriptPackages(t, bin)
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
-	s, measure, err := parseCommand(strings.Fields("clients -only calls,tls,scripts,documents,watchers,scale " +
-		"-rows 64.*TLS|(batch|Transfer),.64|scan|Get.(from|of)|List|Watch,.8|(prefix|Transfer),.6.nodes " +
+	s, measure, err := parseCommand(strings.Fields("clients -only calls,tls,scripts,pages,documents,watchers,scale " +
+		"-rows 64.*TLS|(batch|Transfer),.64|scan|Get.(from.*64|of)|Save|List|Watch,.8|(prefix|Transfer),.6.nodes " +
 		"-beside control -rounds 1 -time 40ms -keys 200 -watchers 3"))
 	harness.Must(t, err)
 	s.partitions = 16
@@ -69,10 +70,24 @@ func TestClientsPrintTheirTables(t *testing.T) {
 	var out bytes.Buffer
 	measure(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
 
-	for _, title := range []string{"Get, 64", "Put, 64", "Zipfian", "small values", "20 keys", "Short scan", "Transfer", "from Node", "from Python", "List", "Watch"} {
+	for _, title := range []string{"Get, 64", "Put, 64", "Zipfian", "small values", "20 keys", "Short scan", "Transfer", "from Python", "List", "Watch"} {
 		expectRows(t, out.String(), []string{title + `.*\ndht +\d`})
 	}
 	expectRows(t, out.String(), []string{`Latest 20 of a prefix, 6 nodes +[1-9]`, `Transfer, 6 nodes +[1-9]`})
+	for _, title := range []string{"Get from Node", "Save from Express"} {
+		expectRows(t, out.String(), []string{title + `.*\ndht with options +\d.*\ndht +\d`})
+	}
+}
+
+// installScriptPackages puts our clients into bin as build-apps.sh does, and takes Express from the global packages.
+func installScriptPackages(t *testing.T, bin string) {
+	t.Helper()
+	harness.Must(t, os.CopyFS(bin+"/clients/"+ourStore, os.DirFS(harness.Path(t, "httpapi/client"))))
+	harness.Must(t, os.WriteFile(bin+"/clients/package.json", []byte(`{"type": "module"}`), 0o600))
+
+	global, err := exec.Command("npm", "root", "--global").Output()
+	harness.Must(t, err)
+	harness.Must(t, os.Symlink(strings.TrimSpace(string(global)), bin+"/node_modules"))
 }
 
 func expectRows(t *testing.T, out string, patterns []string) {

@@ -14,3 +14,10 @@ rm -rf "$source/tests/bench/app"
 cp -R tests/bench/app "$source/tests/bench"
 go -C "$source" build -o "$bin/bench-app-release" ./tests/bench/app/dht
 go -C "$source" build -o "$bin/dht-release" ./cmd/dht
+
+# The scripts load our clients from bin, where the store for Express finds express-session.
+rm -rf "$bin/clients"
+mkdir "$bin/clients"
+cp -R httpapi/client "$bin/clients/dht"
+cp -R "$source/httpapi/client" "$bin/clients/release"
+echo '{"type": "module"}' >"$bin/clients/package.json"

@@ -16,7 +16,7 @@ const clientsCommand = "clients"
 
 var clientParts = []part{
 	{"calls", measureCalls}, {"tls", measureTLS}, {"release", measureRelease},
-	{"scripts", withFewKeys(measureScripts)}, {"cloud", withFewKeys(measureCloud)},
+	{"scripts", withFewKeys(measureScripts)}, {"pages", withFewKeys(measurePages)}, {"cloud", withFewKeys(measureCloud)},
 	{"documents", withFewKeys(measureDocuments)}, {"watchers", withFewKeys(measureWatchers)},
 	{"crowd", withFewKeys(measureCrowd)}, {"surge", withFewKeys(measureSurge)}, {"scale", withFewKeys(measureScale)},
 }
@@ -113,14 +113,27 @@ func measureTLS(b *bench) {
 
 // measureScripts compares single reads and writes from Node and Python.
 func measureScripts(b *bench) {
-	var loads []app.Load
-	for _, language := range []string{inNode, inPython} {
-		for _, load := range b.appLoads(64, app.Get, app.Put) {
-			load.Language = language
-			loads = append(loads, load)
-		}
+	loads := slices.Concat(
+		inLanguage(inNode, b.appLoads(64, app.Get, app.Put)),
+		inLanguage(inNode, b.appLoads(1, app.Get, app.Put)),
+		inLanguage(inPython, b.appLoads(64, app.Get, app.Put)),
+	)
+	b.compareClients(plainLink, loads, releaseStore, postgresStore, redisStore)
+}
+
+// measurePages compares the session stores of an Express site. Its rounds are longer, and so is its warm-up, which takes
+// thousands of pages.
+func measurePages(b *bench) {
+	slow := *b
+	slow.roundTime *= 3
+	slow.compareClients(plainLink, inLanguage(inExpress, b.appLoads(64, app.View, app.Save)), releaseStore, postgresStore, redisStore)
+}
+
+func inLanguage(language string, loads []app.Load) []app.Load {
+	for i := range loads {
+		loads[i].Language = language
 	}
-	b.compareClients(plainLink, loads, postgresStore, redisStore)
+	return loads
 }
 
 // measureCloud shows what loopback hides: for how many round trips and fsyncs a call waits, or holds a lock. It has no

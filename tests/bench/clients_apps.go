@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/rpc"
 	"net/rpc/jsonrpc"
+	"path/filepath"
 	"time"
 
 	"pipelinedht/cmd/dht/loadgen"
@@ -19,8 +20,9 @@ var appPrograms = map[string]string{
 
 // The languages that have an application in app/scripts.
 const (
-	inNode   = "Node"
-	inPython = "Python"
+	inNode    = "Node"
+	inPython  = "Python"
+	inExpress = "Express"
 )
 
 // scriptWarmup is for how many rounds a script runs before it is measured. Node has to compile its hot paths, and some
@@ -41,10 +43,10 @@ func (b *bench) startAppFor(load app.Load, cluster app.Cluster) *rpc.Client {
 	var script *rpc.Client
 	switch load.Language {
 	case inNode:
-		script = b.startRPC(jsonrpc.Dial, "node", harness.Path(b, "tests/bench/app/scripts/load.mjs"))
+		script = b.startRPC(jsonrpc.Dial, "node", b.script("load.mjs"), b.clientDir(cluster))
 	case inPython:
-		ourClient := "PYTHONPATH=" + harness.Path(b, "httpapi/client/python")
-		script = b.startRPC(jsonrpc.Dial, "env", ourClient, "python3", "-B", harness.Path(b, "tests/bench/app/scripts/load.py"))
+		ourClient := "PYTHONPATH=" + filepath.Join(b.clientDir(cluster), "python")
+		script = b.startRPC(jsonrpc.Dial, "env", ourClient, "python3", "-B", b.script("load.py"))
 	default:
 		return b.startApp(cluster)
 	}
@@ -58,6 +60,17 @@ func (b *bench) startAppFor(load app.Load, cluster app.Cluster) *rpc.Client {
 	}{cluster, keys, values}
 	b.callApp(script, "App.Connect", setup, nil)
 	return script
+}
+
+func (b *bench) script(name string) string { return harness.Path(b, "tests/bench/app/scripts/"+name) }
+
+// clientDir returns where build-apps.sh has put our clients for scripts: the last release's for its cluster, or else today's.
+func (b *bench) clientDir(cluster app.Cluster) string {
+	version := ourStore
+	if cluster.Store == releaseStore {
+		version = releaseStore
+	}
+	return filepath.Join(filepath.Dir(b.builtProgram(appPrograms[ourStore])), "clients", version)
 }
 
 // startRPC starts a program whose last argument is a port, and connects to it there.
@@ -116,7 +129,13 @@ func (b *bench) appRow(name string, s *store, load app.Load) *row {
 		load.Profile = b.profile
 	}
 
-	r := b.rowOfApps(name, s.servers, load, storeApp{b.startAppFor(load, s.Cluster), s})
+	var r *row
+	if load.Language == inExpress {
+		r = b.pageRow(name, s, load)
+	} else {
+		r = b.rowOfApps(name, s.servers, load, storeApp{b.startAppFor(load, s.Cluster), s})
+	}
+
 	if load.Language != "" {
 		b.runRound(r, scriptWarmup*b.roundTime)
 	}

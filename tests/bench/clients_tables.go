@@ -82,6 +82,12 @@ func (b *bench) storeRows(s *store, load app.Load) (rows []*row) {
 		return rows
 	}
 
+	if s.Store == ourStore && (load.Language == inNode || load.Language == inExpress) {
+		tuned := *s
+		tuned.Tuned = true
+		rows = append(rows, b.appRow("dht with options", &tuned, load))
+	}
+
 	rows = append(rows, b.appRow(s.Store, s, load))
 	if other, ok := contrasts[load.Op]; ok && s.Store == ourStore {
 		load.Op = other

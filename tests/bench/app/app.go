@@ -41,6 +41,7 @@ type Cluster struct {
 	Token     string   // for our store
 	Bucket    string   // for NATS
 	Pool      int      // connections to PostgreSQL
+	Tuned     bool     // our client for Node has the option merge, and our store for Express has touchAfter
 }
 
 // Op is what the callers of a Load do.
@@ -59,6 +60,9 @@ const (
 	GetAtomic Op = "20 keys by a transaction"
 	Latest    Op = "Latest 20 of a prefix"
 	Scan      Op = "Short scan" // YCSB's workload E: read up to 100 keys in order, or now and then insert one
+
+	View Op = "View" // request a page that reads its session
+	Save Op = "Save" // request a page that changes its session
 
 	Open       Op = "Open"               // pay into each account once, however long that takes
 	Transfer   Op = "Transfer"           // between two random accounts
@@ -147,7 +151,7 @@ func (a *App) Run(load Load, report *Report) error {
 
 	start := time.Now()
 	before := cpuTime()
-	report.Latencies, err = load.loop(call)
+	report.Latencies, err = load.Loop(call)
 	report.CPU = cpuTime() - before
 	report.Elapsed = time.Since(start)
 	report.Changes = a.changes

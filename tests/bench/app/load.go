@@ -93,8 +93,8 @@ func (a *App) prepare(load Load) (call, error) {
 	return nil, fmt.Errorf("unknown operation %q", load.Op)
 }
 
-// loop runs the callers, and returns the latencies of their calls. A caller stops at its first error.
-func (l Load) loop(do call) ([]time.Duration, error) {
+// Loop runs the callers, and returns the latencies of their calls. A caller stops at its first error.
+func (l Load) Loop(do call) ([]time.Duration, error) {
 	end := time.Now().Add(l.Duration)
 	isOver := func(n int, now time.Time) bool {
 		if l.Op == Fill || l.Op == Warm || l.Op == Open {

@@ -1,25 +1,29 @@
 // The benchmark's application for Node: Get and Put of ../app.go, served by JSON-RPC. ../peers explains how the other
-// stores are used.
+// stores are used. The arguments are the directory of our clients, and a port.
 
 import { createRequire } from "node:module"
 import { createServer } from "node:net"
 import { createInterface } from "node:readline"
 
-import { Table } from "../../../../httpapi/client/javascript/node.js" // pipelinedht/node
-
-/** @typedef {{Store: string, Addresses: string[], Pool: number}} Cluster */
+/** @typedef {{Store: string, Addresses: string[], Pool: number, Tuned: boolean}} Cluster */
 /** @typedef {{Op: "Get" | "Put", Callers: number, Duration: number}} Load */
 /** @typedef {{get(key: string): Promise<Uint8Array | undefined>, put(key: string, value: Uint8Array): Promise<unknown>}} Client */
 
-// install-rivals.sh puts the drivers there. Each is loaded only when its store takes part.
-const requireDriver = createRequire(new URL("../../../../bin/", import.meta.url))
+const [clientDir, port] = process.argv.slice(2)
+
+// install-rivals.sh puts the drivers above that directory. Each is loaded only when its store takes part.
+const requireDriver = createRequire(clientDir)
 
 const redisReplicas = 2
 
 /** @type {{[store: string]: (cluster: Cluster) => Promise<Client>}} */
 const connectors = {
-	async dht({ Addresses }) {
-		const table = new Table(Addresses)
+	release: cluster => connectors.dht(cluster),
+
+	async dht({ Addresses, Tuned }) {
+		/** @type {typeof import("../../../../httpapi/client/javascript/node.js")} */
+		const { Table } = await import(`${clientDir}/javascript/node.js`)
+		const table = new Table(Addresses, Tuned ? { merge: true } : {})
 		return {
 			get: async key => (await table.get(key))?.bytes,
 			put: (key, value) => table.put(key, value),
@@ -109,4 +113,4 @@ async function serve(socket) {
 	}
 }
 
-createServer(serve).listen(Number(process.argv[2]), "127.0.0.1")
+createServer(serve).listen(Number(port), "127.0.0.1")
