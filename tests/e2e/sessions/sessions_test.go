@@ -126,13 +126,16 @@ func (d *deployment) testFailover(t *testing.T) {
 	awaitProgress := keepBrowsing(t, d.logIn(t, visitorsPerSite))
 	awaitProgress()
 
+	express := d.sites[1]
 	t.Log("freeze")
+	express.awaitMerging(t)
 	must(t, d.nodes[0].Freeze())
 	awaitProgress()
 	must(t, d.nodes[0].Thaw())
 	d.awaitHealthy(t)
 
 	t.Log("kill")
+	express.awaitMerging(t)
 	d.nodes[1].Kill()
 	awaitProgress()
 	d.nodes[1].Restart()
@@ -140,12 +143,26 @@ func (d *deployment) testFailover(t *testing.T) {
 
 	t.Log("rolling restart")
 	for _, n := range d.nodes {
+		express.awaitMerging(t)
 		must(t, n.Stop())
 		awaitProgress()
 		n.Restart()
 		d.awaitHealthy(t)
 	}
 	awaitProgress()
+}
+
+// awaitMerging waits until each server of Express merges all its calls for as long as a visitor browses. A table begins
+// to merge only after some calls to a node, and the next fault must hit merged ones.
+func (s site) awaitMerging(t *testing.T) {
+	t.Helper()
+	v := s.logIn(t)
+	for _, server := range s.servers {
+		harness.Await(t, time.Minute, "Express merges its calls", func() error {
+			must(t, v.browse())
+			return (&visitor{site: s}).expect(server, "/unmerged", "0")
+		})
+	}
 }
 
 // keepBrowsing lets the visitors browse, and others log out, until the test ends. The function that it returns waits for a

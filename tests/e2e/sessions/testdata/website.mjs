@@ -1,4 +1,6 @@
 // An Express site with the same pages as website.py. The arguments are a port, and a module with the guide's code.
+import { subscribe } from "node:diagnostics_channel"
+
 import { rateLimit } from "express-rate-limit"
 import { LimitStore } from "pipelinedht/express"
 
@@ -31,5 +33,13 @@ app.post("/slow", async (request, response) => {
 app.post("/hundred", rateLimit({ store: new LimitStore(table, { prefix: "limits/hundred/" }), limit: 100, windowMs: 900_000 }))
 app.post("/one", rateLimit({ store: new LimitStore(table, { prefix: "limits/one/" }), limit: 1, windowMs: 1450 }))
 app.post(["/user", "/login", "/hundred", "/one"], (request, response) => response.send(request.session.user ?? "nobody"))
+
+// This page is not in website.py. It tells how many calls have gone through node:http since it was last asked.
+let unmerged = 0
+subscribe("http.client.request.start", () => unmerged++)
+app.post("/unmerged", (_, response) => {
+	response.send(String(unmerged))
+	unmerged = 0
+})
 
 app.listen(Number(process.argv[2]), "localhost")
