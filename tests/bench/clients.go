@@ -121,8 +121,8 @@ func measureScripts(b *bench) {
 	b.compareClients(plainLink, loads, releaseStore, postgresStore, redisStore)
 }
 
-// measurePages compares the session stores of an Express site. Its rounds are longer, and so is its warm-up, which takes
-// thousands of pages.
+// measurePages compares the session stores of an Express site. Its rounds are longer, since a page can wait 0.2 s for
+// those of the other visitors.
 func measurePages(b *bench) {
 	slow := *b
 	slow.roundTime *= 3

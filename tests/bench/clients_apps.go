@@ -25,9 +25,12 @@ const (
 	inExpress = "Express"
 )
 
-// scriptWarmup is for how many rounds a script runs before it is measured. Node has to compile its hot paths, and some
-// drivers are slow to fill their pools.
-const scriptWarmup = 5
+// A script runs for at least so many rounds and calls before it is measured. Some drivers are slow to fill their pools, and
+// Node has to compile its hot paths: the first 2,000 pages of Express take twice the CPU of later ones.
+const (
+	warmupRounds = 5
+	warmupCalls  = 5000 // or as many as there are keys, so that a small trial stays short
+)
 
 // startApp starts a Go application with a client of the cluster.
 func (b *bench) startApp(cluster app.Cluster) *rpc.Client {
@@ -137,7 +140,9 @@ func (b *bench) appRow(name string, s *store, load app.Load) *row {
 	}
 
 	if load.Language != "" {
-		b.runRound(r, scriptWarmup*b.roundTime)
+		for rounds, calls := 0, 0; rounds < warmupRounds || calls < min(warmupCalls, b.keys); rounds++ {
+			calls += b.runRound(r, b.roundTime).Done()
+		}
 	}
 	return r
 }
