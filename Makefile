@@ -97,7 +97,7 @@ lint:
 	@$(call check,flake8,--max-line-length 110 httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
 	@$(call check,tsc,$(CHECK_JS) --module nodenext --typeRoots $$(npm root --global)/@types --types node httpapi/client/javascript/node.js \
-		httpapi/client/javascript/express.js tests/bench/app/scripts/load.mjs deploy/build-javascript.mjs)
+		httpapi/client/javascript/express.js $(addprefix tests/bench/app/scripts/,load.mjs site.mjs) deploy/build-javascript.mjs)
 	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js sizes.js))
 	@$(call check,tsc,$(CHECK_JS) --module nodenext tests/rehearsal/testdata/shop.mjs tests/chaos/testdata/caller.mjs)
 	@$(call check,tsc,--noEmit --project tests/e2e/deploy/testdata)
