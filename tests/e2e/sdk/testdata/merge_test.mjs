@@ -8,7 +8,7 @@ import net from "node:net"
 import { test } from "node:test"
 import { promisify } from "node:util"
 
-import { encode, kinds, preface } from "../../../../httpapi/client/javascript/frames.js"
+import { encode, kinds, maxHead, preface } from "../../../../httpapi/client/javascript/frames.js"
 
 const { Table } = await import(process.argv[2])
 const patience = { timeout: 60_000 }
@@ -28,7 +28,8 @@ class FakeNode {
 
 	static async start(t) {
 		const node = new FakeNode()
-		const web = http.createServer({ keepAliveTimeout: 0 }, (request, response) => node.#serve(request, response))
+		const limits = { keepAliveTimeout: 0, maxHeaderSize: 2 * maxHead }
+		const web = http.createServer(limits, (request, response) => node.#serve(request, response))
 		const server = net.createServer(socket => {
 			t.after(() => socket.destroy())
 			node.#accept(socket, web)
@@ -167,6 +168,15 @@ test("merges only small calls for one key, and no renewal of a lock", patience, 
 	assert.deepEqual(node.alone, ["POST /db/large", "PATCH /db/lock", "GET /db/poll", "GET /db?count=true"])
 })
 
+// A node would close the connection, and fail the other calls on it.
+test("sends a request alone if its head is too long for a frame", patience, async t => {
+	const { node } = await startMerging(t)
+
+	await new Table(node.address, { merge: true, token: "t".repeat(maxHead) }).get("k")
+
+	assert.deepEqual([node.merged, node.alone], [[], ["GET /db/k"]])
+})
+
 test("opens no shared connection without an offer, or through a proxy's path", patience, async t => {
 	const node = await FakeNode.start(t)
 
@@ -217,6 +227,13 @@ for (const [what, breakOff] of Object.entries({
 		assert.deepEqual([put.reason?.name, get.value?.text, node.alone], ["Unknown", "alone", ["GET /db/k"]])
 	})
 }
+
+test("ends a plain write without a response as Unknown", patience, async t => {
+	const { node, table } = await startMerging(t, { timeout: 0.1 })
+	node.onFrame = () => {}
+
+	await assert.rejects(table.put("k", "v"), { name: "Unknown" })
+})
 
 test("takes what a leaving node has not begun to the next one, and stays there", patience, async t => {
 	const next = await FakeNode.start(t)
@@ -281,6 +298,7 @@ test("repeats a read on another connection if the shared one is silent", patienc
 })
 
 test("sends no further call on a silent connection, but still takes its answers", patience, async t => {
+	const connect = t.mock.method(net, "connect")
 	const { node, table } = await startMerging(t)
 	const first = table.put("first", "v")
 	const { frames, socket } = await node.hold(1)
@@ -291,6 +309,15 @@ test("sends no further call on a silent connection, but still takes its answers"
 
 	assert.equal(await first, 7)
 	assert.deepEqual(node.alone, ["POST /db/second"])
+	assert.ok(connect.mock.calls[0].result.destroyed, "the connection is still open after its last answer")
+})
+
+test("does not take a connection for silent once it has answered", patience, async t => {
+	const { table } = await startMerging(t)
+
+	stopClockIn(t, 2)
+
+	assert.equal((await table.get("k")).text, "merged")
 })
 
 test("writes on no connection that has been idle while it was frozen, and merges again later", patience, async t => {
