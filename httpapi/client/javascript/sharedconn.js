@@ -18,8 +18,8 @@ import { afterRunning, now } from "./waiting.js"
 const maxInFlight = 1024 // A node reads no further requests.
 
 /**
- * The socket holds up no exit: each call's own timers keep the program alive. But a dial or a blocked write would do so. So the
- * call that opens the connection waits for it, and it closes when its last caller gives up.
+ * The socket keeps the program alive only while a caller waits. A dial or a blocked write would hold up the exit in any case. So
+ * the call that opens the connection waits for it, and it closes when its last caller gives up.
  */
 class SharedConnection {
 	isRetired = false // It takes no more requests, and closes when its last caller has left.
@@ -49,7 +49,7 @@ class SharedConnection {
 		socket.on("error", error => this.#break(error))
 		socket.on("end", () => this.#break(new Error("the connection has closed")))
 		socket.on("timeout", () => this.#retire())
-		socket.setNoDelay().setTimeout(idleTimeout).unref()
+		socket.setNoDelay().setTimeout(idleTimeout)
 		socket.write(preface)
 	}
 
@@ -88,6 +88,7 @@ class SharedConnection {
 
 			const call = { kind: kinds.request, id: 0, head, body, resolve, reject }
 			this.#queued.add(call)
+			if (this.#callers === 1) this.#socket.ref() // The call's own timers may be fake, in a user's test.
 			// The requests of one turn of the event loop leave together.
 			if (this.#queued.size === 1) setImmediate(() => this.#flush())
 			control.onAbort(() => this.#abandon(call, control.reason))
@@ -140,6 +141,7 @@ class SharedConnection {
 			this.#flush()
 		}
 		if (this.isRetired) this.#closeIfUnused()
+		else if (this.#callers === 0) this.#socket.unref()
 	}
 
 	/** @param {Frame} frame */

@@ -353,3 +353,35 @@ for (const [what, silences] of Object.entries({ "an idle connection": "", "an un
 		assert.equal(node.sharedConnections, 1)
 	})
 }
+
+/** Runs a program whose last calls are merged, with `host` as the node's name, and returns what then holds up its exit. */
+async function resourcesAfter(t, setUp, host) {
+	const node = await FakeNode.start(t)
+	const program = `
+		${setUp}
+		const { Table } = await import(process.argv[1])
+		const table = new Table(process.argv[2], { merge: true })
+		for (let i = 0; i < ${callsAlone + 2}; i++) await table.get("k")
+		console.log(process.getActiveResourcesInfo().filter(name => /TCP/.test(name)))`
+
+	const address = node.address.replace("127.0.0.1", host)
+	const { stdout } = await promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program, process.argv[2], address])
+	assert.equal(node.merged.length, 2)
+	return stdout
+}
+
+test("keeps a program with fake timers alive until its calls have ended", patience, async t => {
+	const setUp = "globalThis.setTimeout = globalThis.setInterval = () => 0"
+
+	assert.equal(await resourcesAfter(t, setUp, "127.0.0.1"), "[]\n")
+})
+
+// Node dials each address with a new handle, which forgets an earlier unref.
+test("holds up no exit if the first address of a name refuses", patience, async t => {
+	const setUp = `
+		import dns from "node:dns"
+		const addresses = [{ address: "::1", family: 6 }, { address: "127.0.0.1", family: 4 }]
+		dns.lookup = (name, { all }, callBack) => process.nextTick(callBack, null, all ? addresses : "127.0.0.1", 4)`
+
+	assert.equal(await resourcesAfter(t, setUp, "localhost"), "[]\n")
+})
