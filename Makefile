@@ -115,7 +115,7 @@ lint test e2e soak: export GOGC = 300
 
 # This is go test ./... in two halves that run side by side. make lint runs go vet.
 # The tests of whole nodes use one processor. The other half gives way to them, or they would end alone, long after it.
-WHOLE_NODES = pipelinedht/cmd/internal/node
+WHOLE_NODES = pipelinedht/cmd/internal/simulation
 test: build
 	$(GO) test -vet=off $(WHOLE_NODES) & \
 	nice -n 5 $(GO) test -vet=off -p 3 $$($(GO) list ./... | grep -Fvx $(WHOLE_NODES)); status=$$?; wait $$! && exit $$status
@@ -144,7 +144,7 @@ soak: build
 RACE = CGO_ENABLED=1 $(GO) test -exec 'env GOGC=100' -count=1 -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
 
 # Of these packages it sees the tests that have the line //test:race above them.
-RACE_PARTLY = ./cmd/embedded ./cmd/internal/node ./partition/host
+RACE_PARTLY = ./cmd/embedded ./cmd/internal/node ./cmd/internal/simulation ./partition/host
 RACE_MARKED = $(shell sed -n '\,^//test:race$$,{n;s/^func \([^ ]*\).t .*/\1/p;}' $(addsuffix /*_test.go,$(RACE_PARTLY)) | paste -s -d '|' -)
 race:
 	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... \
@@ -175,12 +175,12 @@ fuzz:
 # with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters or restart.
 sim:
 	$(GO) test -tags=soak -run 'EveryHistory|AuditsSeeNoTornState' -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
-	$(GO) test -tags=soak -count=1 -run AtRandom -timeout 0 ./cmd/internal/node -seed $(SEED) -worlds $(WORLDS)
-	$(GO) test -tags=soak -count=1 -cpu 2 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
-	$(GO) test -tags=soak -count=16 -cpu 2 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
+	$(GO) test -tags=soak -count=1 -run AtRandom -timeout 0 ./cmd/internal/simulation -seed $(SEED) -worlds $(WORLDS)
+	$(GO) test -tags=soak -count=1 -cpu 2 -run AnyStep -timeout 0 ./cmd/internal/simulation -every-step
+	$(GO) test -tags=soak -count=16 -cpu 2 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/simulation
 
 score:
-	$(GO) -C cmd/internal/node test -tags=failpoints,bench -vet=off -run '^TestScore$$' -timeout 0 -seed $(SEED) -bugs "$(BUGS)"
+	$(GO) -C cmd/internal/simulation test -tags=failpoints,bench -vet=off -run '^TestScore$$' -timeout 0 -seed $(SEED) -bugs "$(BUGS)"
 
 chaos: build
 	$(GO) test -tags=e2e,soak -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT) $(FLAGS)

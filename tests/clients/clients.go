@@ -1,7 +1,7 @@
 // Package clients has workloads that use the store as applications do, each with its checker.
 //
-// These run under faults against both real processes (tests/chaos) and simulated nodes (cmd/internal/node). Every
-// operation also goes into a lincheck.History, which the caller checks for linearizability.
+// These run under faults against both real processes (tests/chaos) and simulated nodes (cmd/internal/simulation).
+// Every operation also goes into a lincheck.History, which the caller checks for linearizability.
 //
 //	locks.go  clients contend for a lock and update a resource that is guarded by its fencing token
 //	waits.go  clients long-poll for keys that others change

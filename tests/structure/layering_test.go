@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +18,7 @@ import (
 const (
 	module     = "pipelinedht"
 	moduleRoot = "../.." // seen from this directory
+	simulation = "cmd/internal/simulation"
 )
 
 // layer is a package, together with those below its directory that have no row of their own.
@@ -119,9 +121,13 @@ var layers = []layer{
 	{"cmd/internal/node", []string{"cmd/internal/build", "cmd/internal/clock", "cmd/internal/english", "cmd/internal/joinrpc",
 		"cmd/internal/limits", "cmd/internal/member", "cmd/internal/shell", "cmd/internal/status", "fsm", "httpapi", "partition",
 		"partition/admin", "partition/health", "partition/host", "partition/kv", "partition/legacy",
-		"partition/replica", "partition/spread", "partition/storage", "partition/txn", "partition/wire",
-		"transport", "transport/reload", "httpapi/auth", "httpapi/errcode", "httpapi/record", "httpapi/record/backupfile"},
+		"partition/spread", "partition/storage", "partition/txn", "partition/wire", "transport", "transport/reload", "httpapi/auth"},
 		"node wires the parts: it needs no command and no client"},
+	{simulation, []string{"cmd/internal/build", "cmd/internal/clock", "cmd/internal/joinrpc", "cmd/internal/member",
+		"cmd/internal/node", "cmd/internal/node/datadir", "cmd/internal/status", "fsm", "httpapi", "httpapi/errcode", "httpapi/record",
+		"httpapi/record/backupfile", "partition", "partition/admin", "partition/kv", "partition/replica", "partition/storage",
+		"partition/txn", "transport"},
+		"the simulation runs whole nodes: test a part beside its code"},
 	{"cmd/embedded", []string{"cmd/internal/node", "cmd/internal/status", "httpapi/client", "partition/admin"},
 		"embedded translates its Config and calls cmd/internal/node: put the rest there"},
 	{"cmd/dht/loadgen", nil,
@@ -226,6 +232,31 @@ func TestPurePackagesTouchNoClockDiskOrNetwork(t *testing.T) {
 			if slices.Contains(pure, name) && slices.Contains(imports.program, bad) {
 				t.Errorf("%s imports %s: let the caller pass in what comes from there, and do the work outside", name, bad)
 			}
+		}
+	}
+}
+
+// Nothing of the simulation can get into the binary, and the product does not use the way in that it has into a node.
+func TestSimulationIsOnlyTestCode(t *testing.T) {
+	t.Parallel()
+	const page, wayIn = simulation + "/doc.go", "cmd/internal/node/whitebox.go"
+	sources := readSources(t)
+	if !strings.HasSuffix(sources[page], "\npackage simulation\n") {
+		t.Errorf("%s must end with its package clause: put code into a _test.go file", page)
+	}
+
+	use := regexp.MustCompile(`\bWhiteBox\b`)
+	if !use.MatchString(sources[wayIn]) {
+		t.Fatalf("%s has nothing that matches %s", wayIn, use)
+	}
+	for name, text := range sources {
+		isTest := strings.HasSuffix(name, "_test.go")
+		switch {
+		case name == page, name == wayIn:
+		case within(name, simulation) && !isTest:
+			t.Errorf("%s could be linked into a program: make it a _test.go file", name)
+		case !within(name, simulation) && use.MatchString(text):
+			t.Errorf("%s uses the node's white box, which is only for %s", name, simulation)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // The joiner is killed as soon as the cluster has admitted it, and finishes the join after its restart.
-// cmd/internal/node/join_kill_test.go tries every step of a join, in simulated time.
+// cmd/internal/simulation/scenario_join_kill_test.go tries every step of a join, in simulated time.
 func TestJoinerThatIsKilledLosesNoKey(t *testing.T) {
 	t.Parallel()
 	contact := harness.StartDurable(t, "contact")

@@ -2,7 +2,7 @@
 
 // Package cluster_test tests joins, leaves, failovers, crashes and the loss of a quorum with real nodes.
 //
-// Faults that must hit an exact step, such as a kill during a join, are tested in simulated time in cmd/internal/node.
+// Faults that must hit an exact step, such as a kill during a join, are tested in cmd/internal/simulation.
 // tests/chaos combines faults at random.
 package cluster_test
 

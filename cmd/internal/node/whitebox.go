@@ -1,0 +1,61 @@
+package node
+
+import (
+	"context"
+	"sync"
+
+	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/limits"
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/cmd/internal/node/merger"
+	"pipelinedht/partition/kv"
+	"pipelinedht/partition/storage"
+)
+
+// WhiteBox is a node with its parts in view. It is the one way in for cmd/internal/simulation, and nothing else may use
+// it. Before you add to it, see whether a route or the status shows the same, or whether the test can be in this package.
+type WhiteBox struct{ *Node }
+
+func (w WhiteBox) Membership() *member.Member { return w.membership() }
+func (w WhiteBox) Store() *storage.Store      { return w.store }
+func (w WhiteBox) State() *datadir.StateStore { return w.state }
+func (w WhiteBox) Table() kv.Table            { return w.table }
+func (w WhiteBox) Service() *kv.Service       { return w.service }
+func (w WhiteBox) Clock() *clock.Clock        { return w.clock }
+func (w WhiteBox) Memory() *limits.Memory     { return &w.memory }
+func (w WhiteBox) Merger() *merger.Merger     { return w.merger.Load() }
+func (w WhiteBox) DataDir() string            { return w.cfg.DataDir }
+func (w WhiteBox) Context() context.Context   { return w.ctx }
+func (w WhiteBox) Tasks() *sync.WaitGroup     { return &w.wg }
+func (w WhiteBox) RecentCallers() int         { return len(w.discovery.recentCallers()) }
+func (w WhiteBox) GateReason() string         { return w.gate.closedReason() }
+func (w WhiteBox) Fail(err error)             { w.fail(err) }
+
+// EnterGate acts as a request in flight until leave is called. closing is closed once the gate no longer lets others in.
+func (w WhiteBox) EnterGate(ctx context.Context) (leave func(), closing <-chan struct{}, err error) {
+	if _, err := w.gate.enter(ctx); err != nil {
+		return nil, nil, err
+	}
+	return w.gate.leave, w.gate.whileOpen().Done(), nil
+}
+
+// HoldGate makes requests wait until open is called, even if the node lacks its quorum at present.
+func (w WhiteBox) HoldGate(ctx context.Context) (open func()) {
+	w.gate.hold(ctx, "a test holds the gate")
+	w.gate.stall(nil)
+	return func() { w.gate.open(w.membership()) }
+}
+
+// The durations by which the simulation times its steps.
+const (
+	AdmissionTimeout  = admissionTimeout
+	BootstrapDelay    = bootstrapDelay
+	DiscoveryInterval = discoveryInterval
+	HoldDuration      = holdDuration
+	ProofInterval     = proofInterval
+	ReportLocksAfter  = reportLocksAfter
+	ReportStallAfter  = reportStallAfter
+	RequestTimeout    = requestTimeout
+	ShedDuration      = shedDuration
+)

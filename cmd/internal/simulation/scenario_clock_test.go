@@ -1,0 +1,245 @@
+package simulation
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
+)
+
+// bootingTime is how long after its machine's start a node waits for its clock.
+const (
+	bootingTime = 2 * time.Minute
+	year        = 365 * 24 * time.Hour
+)
+
+func (c *cluster) putWithTTL(name, key string, ttl time.Duration) {
+	c.t.Helper()
+	op := partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v"), TTL: ttl}
+	if _, _, err := c.node(name).Table().Write(c.t.Context(), op); err != nil {
+		c.t.Fatalf("put %s through %s: %v", key, name, err)
+	}
+}
+
+// All nodes lose power for two hours. Their machines boot with a wrong clock, which NTP corrects a while later.
+// Values that have expired meanwhile are gone, the others stay, and so it is after the next restart.
+func TestClockWrongAtBootIsNotTrusted(t *testing.T) {
+	for i, w := range []struct {
+		name       string
+		wrong, set time.Duration
+	}{
+		{"behind by years, for seconds", -27*year + 5*time.Second, 2 * time.Second},
+		{"behind by years, for minutes", -9 * year, 5 * time.Minute},
+		{"ahead by years, for seconds", 20 * year, 40 * time.Second},
+		{"where it stopped, for seconds", -2 * time.Hour, 15 * time.Second},
+		{"right", 0, time.Second},
+	} {
+		for _, nodes := range []int{1, 3} {
+			if !soak.Enabled && nodes > 1 && i > 0 {
+				continue
+			}
+			t.Run(fmt.Sprintf("%s, %d nodes", w.name, nodes), func(t *testing.T) {
+				t.Parallel()
+				dir := memoryDir(t)
+				runSim(t, func(c *cluster) { c.bootWith(dir, numbered("n", nodes), w.wrong, w.set) })
+			})
+		}
+	}
+}
+
+// powerCycle powers the nodes off for the given time, and waits until they are ready again.
+func (m *machines) powerCycle(names []string, stop time.Duration) {
+	start := m.powerOff(names)
+	time.Sleep(stop)
+	for _, name := range names {
+		start(name)
+	}
+	for _, name := range names {
+		m.c.awaitReady(m.c.node(name))
+	}
+}
+
+// bootWith powers all machines off for two hours. They boot with a clock that is off by wrong, until set has passed.
+func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration) {
+	c.t.Helper()
+	const stop = 2 * time.Hour
+	m := startMachines(c, dir, names...)
+	c.joinFirst(names)
+	c.justBooted = true
+
+	locks := numbered("lock", 8)
+	for _, key := range locks {
+		c.putWithTTL("n1", key, 10*time.Second)
+	}
+	c.putWithTTL("n1", "an hour", time.Hour)
+	c.putWithTTL("n1", "until after it", stop+set+time.Minute)
+	c.putWithTTL("n1", "a day", 24*time.Hour)
+	expiry := time.Now().Add(stop + set + time.Minute)
+
+	start := m.powerOff(names)
+	time.Sleep(stop)
+	for _, name := range names {
+		c.setClock(name, wrong)
+		start(name)
+	}
+
+	time.Sleep(set)
+	for _, name := range names {
+		c.setClock(name, 0)
+	}
+	time.Sleep(5 * time.Second)
+	for _, name := range names {
+		c.awaitReady(c.node(name))
+	}
+
+	c.expectAll(append(locks, "an hour"), "-", names...)
+	c.expectAll([]string{"until after it", "a day"}, "v", names...)
+	time.Sleep(time.Until(expiry.Add(10 * time.Second)))
+	c.expect("until after it", "-", names...)
+
+	m.powerCycle(names, stop) // the wrong time was not saved
+	c.expect("a day", "v", names...)
+	m.powerCycle(names, 24*time.Hour-2*stop)
+	c.expect("a day", "-", names...)
+}
+
+// A node joins while the others still wait for the last one to tell them the time. It is cut off when they give up.
+func TestJoinJustAfterFullOutageExpiresNoKey(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, "a", "b", "c")
+		m.gather(m.names...)
+		c.putWithTTL("a", "lock", 5*time.Minute)
+		c.setClock("ahead", 10*time.Minute)
+		joiner := c.start("ahead")
+
+		start := m.powerOff(m.names)
+		start("a")
+		start("b")
+		c.eventually(time.Minute, "serving", c.node("a").Serving)
+		c.tasks.Go(func() {
+			if _, err := c.tryJoinOf(joiner, "a"); err != nil && !errors.Is(err, partition.ErrUnknown) { // then it goes on
+				c.t.Error(err)
+			}
+		})
+		time.Sleep(3 * time.Second)
+
+		heal := c.net.partition("ahead:1", "")
+		time.Sleep(5 * time.Second)
+		heal()
+		start("c")
+		time.Sleep(10 * time.Second)
+
+		m.expectCluster(map[string]string{"lock": "v"}, "a", "ahead", "b", "c")
+	})
+}
+
+// Timestamps order writes, and never go back. A machine with a wrong clock must neither assign low ones nor push them
+// years ahead.
+func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		expectAccurate := func(what string, keys []string, names ...string) {
+			t.Helper()
+			c.putAll(names[0], keys, "v")
+			for _, key := range keys {
+				if wrong := time.Until(time.UnixMicro(int64(c.stamp(names[0], key)))); wrong.Abs() > 5*time.Minute {
+					c.t.Fatalf("%s: the version of %s is off by %v", what, key, wrong)
+				}
+			}
+		}
+		m := startMachines(c, dir, "a")
+		time.Sleep(time.Second) // until the node has stored what time it is
+		c.justBooted = true
+		start := m.powerOff(m.names)
+		c.setClock("a", -8*year)
+		start("a")
+		time.Sleep(bootingTime)
+		c.awaitReady(c.node("a"))
+		expectAccurate("behind at boot", numbered("behind", 32), "a")
+		c.setClock("a", 0)
+
+		c.justBooted = false
+		c.setClock("b", 12*year)
+		c.start("b")
+		c.join("b", "a")
+		time.Sleep(time.Second)
+		expectAccurate("a node that joins is ahead", numbered("ahead", 64), "b", "a")
+		c.setClock("b", 0)
+		expectAccurate("and is set right", numbered("right", 64), "b", "a")
+	})
+}
+
+// Nodes that were off for long start again, and the clock of one is far behind. The others must not follow
+// it.
+func TestClockBehindDoesNotOutvoteOthers(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, booted := range []string{"", "a", "b", "c"} { // the machine that has just booted
+		t.Run("booted="+booted, func(t *testing.T) {
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				c.setClock("c", -50*day)
+				m := startMachines(c, dir, "a", "b", "c")
+				c.joinFirst(m.names)
+				start := m.powerOff(m.names)
+				time.Sleep(40 * day)
+				for _, name := range m.names {
+					c.justBooted = name == booted
+					start(name)
+				}
+				time.Sleep(bootingTime) // after such a stop they wait for their clocks
+				for _, name := range []string{"a", "b"} {
+					c.awaitReady(c.node(name))
+					if wrong := time.Since(c.node(name).Clock().Now()); wrong.Abs() > time.Minute {
+						t.Errorf("%s does not believe its clock, which is right, and takes it to be %v ago", name, wrong)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A node waits for its clock, and then for its cluster. Then it must not name the clock as the reason any
+// more.
+func TestClockIsNotBlamedOnceCorrected(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, "a", "b", "c")
+		c.joinFirst(m.names)
+		c.justBooted = true
+		start := m.powerOff(m.names)
+		c.setClock("a", -8*year)
+		start("a")
+		time.Sleep(time.Second)
+		if err := c.node("a").Ready(); err == nil || !strings.Contains(err.Error(), "clock says") {
+			t.Errorf("with a wrong clock: got %v, want an error that names it", err)
+		}
+		c.setClock("a", 0)
+		time.Sleep(30 * time.Second)
+		if err := c.node("a").Ready(); err == nil || strings.Contains(err.Error(), "clock says") {
+			t.Errorf("with a clock that was set, alone: got %v, want what the node waits for", err)
+		}
+	})
+}
+
+// An older release did not store when its node last ran. The timestamps of its records show it.
+func TestClockBehindStoredTimestampsIsNotTrusted(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, "a")
+		c.putWithTTL("a", "lock", 10*time.Second)
+		if err := c.node("a").Store().SetMeta(map[string][]byte{"clock": nil}); err != nil {
+			t.Fatal(err)
+		}
+		start := m.powerOff(m.names)
+		c.setClock("a", -8*year)
+		start("a")
+		c.awaitReady(c.node("a"))
+		time.Sleep(15 * time.Second)
+		c.expect("lock", "-", "a")
+	})
+}

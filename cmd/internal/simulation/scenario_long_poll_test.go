@@ -1,0 +1,95 @@
+package simulation
+
+import (
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/internal/node"
+	"pipelinedht/partition"
+)
+
+// A primary that is cut off learns of no change, and not even that it was deposed. Its waiters must turn to another
+// node, as its readers do.
+//
+//test:race
+func TestCutOffNodeEndsItsLongPollsAndWatches(t *testing.T) {
+	for how, cutOff := range map[string]func(*network, string, string) func(){
+		"connections hang": (*network).stall, "connections break": (*network).partition,
+	} {
+		runSim(t, func(c *cluster) {
+			c.startThree()
+			c.awaitVoters(abc)
+			responses := map[string]chan string{"c": c.longPoll("c", c.keyAt("c", "awaited")), "a": c.longPoll("c", c.keyAt("a", "awaited"))}
+			watch := background(c, func() string {
+				resp, _ := c.client("c").DoContext(c.ctx, "GET", "/db?watch&since=now", nil) // the body is checked below
+				return resp.Body
+			})
+			time.Sleep(time.Second)
+
+			defer cutOff(c.net, "c:1", "")()
+			c.awaitQuorumLoss("c")
+			for primary, response := range responses {
+				select {
+				case got := <-response:
+					expectWords(t, got, "503", partition.ErrNodesMissing.Error())
+				case <-time.After(node.RequestTimeout):
+					t.Errorf("%s: a long poll for a key of %s still waits, although the node serves no key", how, primary)
+				}
+			}
+
+			select {
+			case got := <-watch:
+				expectWords(t, got, `"synced"`, `"status":503`, partition.ErrNodesMissing.Error())
+			case <-time.After(node.RequestTimeout):
+				t.Errorf("%s: a watch is still open, although no change can reach it", how)
+			}
+		})
+	}
+}
+
+// Clients keep a watch for as long as they hear that nodes are missing. So the node must say it before they time out.
+func TestWatchThatResumesWithoutQuorumLearnsWhySoon(t *testing.T) {
+	for how, cutOff := range map[string]func(*network, string, string) func(){
+		"connections hang": (*network).stall, "connections break": (*network).partition,
+	} {
+		runSim(t, func(c *cluster) {
+			c.startThree()
+			c.awaitVoters(abc)
+			defer cutOff(c.net, "c:1", "")()
+			c.awaitQuorumLoss("c")
+
+			for range 4 {
+				start := time.Now()
+				got := describe(c.client("c").DoContext(c.ctx, "GET", "/db?watch&since=00000000000000c1-7", nil, "DHT-Cluster", "*"))
+				expectWords(t, got, "200 ", `"code":"nodes_missing"`)
+				if took := time.Since(start); took > 2*time.Second {
+					t.Errorf("%s: the response took %v", how, took)
+				}
+				time.Sleep(10 * time.Second)
+			}
+		})
+	}
+}
+
+func TestLongPollInServedPartitionOutlastsQuorumLoss(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startUnreplicated()
+		c.awaitVoters(abc)
+		key := c.keyAt("c", "awaited")
+		response := c.longPoll("c", key)
+		c.kill("a", "b")
+		c.awaitQuorumLoss("c")
+		time.Sleep(10 * time.Second)
+		c.send("c", "PUT", "/db/"+key, "changed")
+		expectWords(t, <-response, "200 changed")
+	})
+}
+
+// longPoll returns when a client waits at a node for a key to exist.
+func (c *cluster) longPoll(name, key string) (response chan string) {
+	response = background(c, func() string {
+		return describe(c.client(name).DoContext(c.ctx, "GET", "/db/"+key, nil, "Prefer", "wait=600"))
+	})
+	time.Sleep(time.Second)
+	return response
+}

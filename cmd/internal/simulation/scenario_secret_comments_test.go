@@ -1,0 +1,233 @@
+package simulation
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/internal/node"
+	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+// commentedCluster has machines whose secret files begin with fileComment.
+type commentedCluster struct{ *machines }
+
+// startCommented starts a cluster that takes the comment for its secret, as older releases did. Its nodes n1, n2, ...
+// have these secrets below the comment.
+func startCommented(c *cluster, dir string, secrets ...string) commentedCluster {
+	m := commentedCluster{newMachines(c, dir, numbered("n", len(secrets))...)}
+	for i, name := range m.names {
+		m.writeSecret(name, secrets[i])
+		m.openAt(name, partition.CommentLevel-1)
+	}
+	m.gather(m.names...)
+	return m
+}
+
+func (m commentedCluster) secretFile(name string) string { return filepath.Join(m.dir, name+".secret") }
+
+func (m commentedCluster) writeSecret(name, secret string) {
+	harness.Must(m.c.t, os.WriteFile(m.secretFile(name), []byte(fileComment+"\n"+secret+"\n"), 0o600))
+}
+
+func (m commentedCluster) openAt(name string, level partition.Level) {
+	m.open(name, func(cfg *Config) {
+		cfg.SecretFile = m.secretFile(name)
+		cfg.Level = level
+	})
+	m.c.awaitReady(m.c.node(name))
+}
+
+func (m commentedCluster) restartAt(level partition.Level, names ...string) {
+	for _, name := range names {
+		m.shutDown(name)
+		m.openAt(name, level)
+	}
+}
+
+// awaitRetired waits until the status names no comment, and checks that it admits nobody any more.
+func (m commentedCluster) awaitRetired() {
+	m.c.t.Helper()
+	m.c.eventually(time.Minute, "no note on a comment", func() error {
+		if notes := fmt.Sprint(m.c.status(m.names[0]).Notes); strings.Contains(notes, "comment") {
+			return fmt.Errorf("notes: %s", notes)
+		}
+		return nil
+	})
+	m.expectCommentRefused(m.names...)
+}
+
+func (m commentedCluster) expectCommentRefused(names ...string) {
+	m.c.t.Helper()
+	m.c.start("stranger", withSecrets(fileComment))
+	defer m.c.stop("stranger")
+
+	for _, name := range names {
+		_, err := m.c.tryJoin("stranger", name)
+		expectWords(m.c.t, err, "wrong cluster secret")
+	}
+}
+
+func withSecrets(lines ...string) func(*Config) {
+	return func(cfg *Config) { cfg.Secret = strings.Join(lines, "\n") }
+}
+
+func TestCommentIsNoSecretOfNewCluster(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.start("a", withSecrets(fileComment, sharedSecret))
+		c.start("b", withSecrets(fileComment, otherSecret))
+		c.start("c", withSecrets(sharedSecret))
+
+		_, err := c.tryJoin("b", "a")
+		errIs(t, err, admin.ErrConflict)
+		c.join("c", "a")
+	})
+}
+
+func TestCommentIsRetiredByUpgrade(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startCommented(c, dir, sharedSecret, sharedSecret, sharedSecret)
+		first, last := m.names[0], m.names[2]
+		c.put(first, "k", "v")
+		oldImage := m.copyDisk(last, func(cfg *Config) {
+			cfg.SecretFile = m.secretFile(last)
+			cfg.Level = partition.CommentLevel - 1
+		})
+
+		// Until the level rises, a node may be rolled back.
+		m.restartAt(partition.CommentLevel, m.names[:2]...)
+		time.Sleep(2 * node.ProofInterval)
+		expectWords(t, c.status(last).Notes, first, "line 1 of "+m.secretFile(first), "same secret")
+		m.restartAt(partition.CommentLevel-1, first)
+		m.restartAt(partition.CommentLevel, first, last)
+		m.awaitRetired()
+
+		// A disk from before the upgrade finds its way back.
+		m.shutDown(last)
+		c.start(last, oldImage, withSecrets(fileComment, sharedSecret))
+		c.expect("k", "v", m.names...)
+		m.awaitRetired()
+
+		// The proof is stored, so a restart without peers does not bring the comment back.
+		m.stop(m.names)
+		m.open(first, withSecrets(fileComment, sharedSecret))
+		m.expectCommentRefused(first)
+	})
+}
+
+func TestCommentCountsUntilSecretsAgree(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	seed := soak.Seed(t)
+	runSim(t, func(c *cluster) {
+		m := startCommented(c, dir, sharedSecret, sharedSecret, otherSecret)
+		first, odd := m.names[0], m.names[2]
+		m.restartAt(partition.CommentLevel, m.names...)
+		w := startWorkload(c, seed, 3*workInterval, m.names...)
+		time.Sleep(2 * node.ProofInterval)
+		expectWords(t, c.status(first).Notes, "line 1 of "+m.secretFile(first))
+
+		// A new node would reach only some of the members.
+		c.start("new", withSecrets(fileComment, sharedSecret))
+		_, err := c.tryJoin("new", first)
+		expectWords(t, err, odd, "secret")
+
+		m.writeSecret(odd, sharedSecret)
+		m.awaitRetired()
+		w.end()
+		for _, err := range w.failed {
+			t.Errorf("failed: %v", err)
+		}
+		w.expectOnce(m.names...)
+		c.join("new", first)
+	})
+}
+
+func TestCommentIsRetiredByReplacementOfDeadNode(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startCommented(c, dir, sharedSecret, sharedSecret, otherSecret)
+		dead := m.names[2]
+		m.restartAt(partition.CommentLevel, m.names...)
+		c.put(dead, "k", "v")
+		m.kill([]string{dead})
+
+		c.start(dead, withSecrets(fileComment, sharedSecret), withJoin(m.names[0]+":1"))
+
+		m.awaitRetired()
+		c.expect("k", "v", m.names...)
+	})
+}
+
+// If it were ready, a rolling upgrade of nodes without data directories would go on, and lose all keys.
+func TestEmptyNodeDoesNotServeBesideClusterOnComment(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startCommented(c, dir, sharedSecret, sharedSecret, otherSecret)
+		empty := m.names[2]
+		c.put(empty, "k", "v")
+		m.shutDown(empty)
+
+		c.open(empty, withSecrets(fileComment, otherSecret))
+		time.Sleep(3 * node.BootstrapDelay)
+		c.expectErrorWithin(0, "ready", c.node(empty).Ready, "comment")
+
+		c.stop(empty)
+		c.start(empty, withSecrets(fileComment, sharedSecret))
+		c.expect("k", "v", empty)
+	})
+}
+
+// A file without another line leaves no choice. The first step of a rotation must not split that cluster.
+func TestCommentAloneIsRotatedAway(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := commentedCluster{newMachines(c, dir, "a", "b")}
+		for _, name := range m.names {
+			m.writeSecret(name, "")
+			m.openAt(name, partition.CommentLevel)
+		}
+		c.joinFirst(m.names)
+		expectWords(t, c.status("a").Notes, "comment")
+
+		for _, name := range m.names {
+			m.writeSecret(name, sharedSecret)
+			time.Sleep(2 * node.ProofInterval)
+			c.put(name, "k", name)
+		}
+		m.awaitRetired()
+	})
+}
+
+func TestCommentInUseIsLogged(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		var log logBuffer
+		c.start("a", withSecrets(fileComment), func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+		time.Sleep(3 * time.Second)
+
+		log.expect(t, "comment", "line 1 of the secret", "same secret")
+	})
+}
+
+// A secret that was commented out cannot be told from a generated one.
+func TestCommentThatMayBeSecretIsLogged(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		var log logBuffer
+		c.start("a", withSecrets(sharedSecret, "#"+otherSecret), func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+		time.Sleep(3 * time.Second)
+
+		log.expect(t, "may be meant as a comment", "line 2 of the secret")
+	})
+}

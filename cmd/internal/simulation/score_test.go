@@ -1,0 +1,125 @@
+//go:build failpoints && bench
+
+package simulation
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"pipelinedht/partition/failpoint"
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+var bugsFlag = flag.String("bugs", "", "the failpoints to score, or groups such as expiry, separated by commas; all by default")
+
+const maxScoredWorlds = 30
+
+// TestScore measures the worth of the random worlds. It prints how many of them it takes to catch each failpoint.
+func TestScore(t *testing.T) {
+	bugs, err := failpointsNamed(*bugsFlag)
+	harness.Must(t, err)
+	s := &scorer{t: t, firstSeed: soak.Seed(t), isSound: make(map[uint64]bool)}
+
+	caught := 0
+	for _, bug := range bugs {
+		worlds, objection := s.search(bug)
+		if objection == "" {
+			fmt.Printf("%-24s missed by %d worlds\n", bug, worlds)
+			continue
+		}
+		fmt.Printf("%-24s world %2d  %.140s\n", bug, worlds, objection)
+		caught++
+	}
+	fmt.Printf("caught %d of %d, from seed %d\n", caught, len(bugs), s.firstSeed)
+}
+
+// failpointsNamed reads the names from the source, so that the score cannot overlook a new failpoint.
+func failpointsNamed(list string) ([]failpoint.Rule, error) {
+	const path = "partition/failpoint/rules.go"
+	source, err := os.ReadFile("../../../" + path)
+	if err != nil {
+		return nil, err
+	}
+
+	var group string
+	byName := make(map[string][]failpoint.Rule)
+	groupOrRule := regexp.MustCompile(`// The rules of ([^.,]+)|Rule = "([^"]+)"`)
+	for _, match := range groupOrRule.FindAllStringSubmatch(string(source), -1) {
+		if match[1] != "" {
+			group = match[1]
+			continue
+		}
+		for _, name := range []string{match[2], group, ""} {
+			byName[name] = append(byName[name], failpoint.Rule(match[2]))
+		}
+	}
+
+	var bugs []failpoint.Rule
+	for name := range strings.SplitSeq(list, ",") {
+		found := byName[strings.TrimSpace(name)]
+		if found == nil {
+			return nil, fmt.Errorf("%q is neither a failpoint nor a group of them: see %s", name, path)
+		}
+		bugs = slices.Concat(bugs, found)
+	}
+	return bugs, nil
+}
+
+type scorer struct {
+	t         *testing.T
+	firstSeed uint64
+	isSound   map[uint64]bool // the seeds that have passed without a failpoint
+}
+
+// search runs worlds until one objects to the bug.
+func (s *scorer) search(bug failpoint.Rule) (worlds uint64, objection string) {
+	for i := range uint64(maxScoredWorlds) {
+		seed := s.firstSeed + i
+		if objection := s.run(seed, bug); objection != "" && s.passesWithoutBug(seed) {
+			return i + 1, objection
+		}
+	}
+	return maxScoredWorlds, ""
+}
+
+// passesWithoutBug keeps a world that fails anyway from raising the score.
+func (s *scorer) passesWithoutBug(seed uint64) bool {
+	if s.isSound[seed] {
+		return true
+	}
+	if objection := s.run(seed, failpoint.None); objection != "" {
+		s.t.Errorf("seed %d fails without a failpoint: %s", seed, objection)
+		return false
+	}
+
+	s.isSound[seed] = true
+	return true
+}
+
+// objectionLine matches an error of a world, or a crash. What a world only notes has no position: see note.
+var objectionLine = regexp.MustCompile(`(?m)^ {8}\w+\.go:\d+: .*|^(panic|fatal error): .*`)
+
+// run returns the first objection of a world, or "". Each gets a process of its own, because a bug may end in a panic.
+func (s *scorer) run(seed uint64, bug failpoint.Rule) (objection string) {
+	cmd := exec.Command(os.Args[0], "-test.run=^TestWorldsAtRandom$", "-worlds=1", fmt.Sprint("-seed=", seed))
+	cmd.Env = append(os.Environ(), "DHT_FAILPOINT="+string(bug))
+	output, err := cmd.CombinedOutput()
+	if err == nil {
+		return ""
+	}
+
+	// A world that hangs has checked nothing, so it is no catch.
+	line := string(objectionLine.Find(output))
+	if _, hasRun := errors.AsType[*exec.ExitError](err); !hasRun || line == "" || strings.Contains(line, standstill) {
+		s.t.Fatalf("seed %d with %q: %v\n%s", seed, bug, err, output)
+	}
+	return strings.TrimSpace(line)
+}

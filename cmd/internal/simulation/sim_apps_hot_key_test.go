@@ -1,0 +1,77 @@
+package simulation
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+// purchase returns a transaction whose hot key sorts last, and so is locked by an intent.
+func purchase(buyer int) []record.Operation {
+	return []record.Operation{
+		{Record: record.Record{Key: fmt.Sprint("buyer/", buyer), Value: []byte("v")}},
+		{Record: record.Record{Key: "stock", Value: []byte("v")}},
+	}
+}
+
+// heatKey lets many callers queue for one key, each for seconds.
+func (a *apps) heatKey(c *client.Client) {
+	const callers, length = 100, 15 * time.Second
+	end := time.Now().Add(length)
+	for i := range callers {
+		writes := purchase(i)
+		a.load.spawn(func() {
+			time.Sleep(time.Duration(i) * length / callers / 4) // the client first sees what is usual
+			for time.Now().Before(end) && a.load.sleep(workInterval) {
+				if _, err := c.Atomic(a.load.c.ctx, writes); err != nil {
+					a.complain(err, delaysWrites)
+				}
+			}
+		})
+	}
+}
+
+// buyImpatiently keeps one key busy with thirty programs, each of which has its own client and a deadline. They begin
+// during the faults. Once those are over, the key's queue must drain, and not stay full of calls that were given up.
+func (a *apps) buyImpatiently() {
+	const programs, interval, deadline, aftermath = 30, 333 * time.Millisecond, time.Second, 20 * time.Second
+	if !a.world.buyers {
+		return
+	}
+
+	var all sync.WaitGroup
+	var succeeded atomic.Int32 // in a row, since the workload has halted
+	var isOver atomic.Bool
+	for i := range programs {
+		c := a.newClient(a.addresses(i, a.world.nodes)...)
+		all.Add(1)
+		a.load.c.tasks.Go(func() {
+			defer all.Done()
+			a.load.sleep(a.world.length - 5*time.Second + time.Duration(i)*interval/programs)
+			for ticks := time.Tick(interval); !isOver.Load() && a.load.c.ctx.Err() == nil; <-ticks {
+				ctx, cancel := timeout(deadline)
+				_, err := c.Atomic(ctx, purchase(i))
+				cancel()
+
+				if err != nil || a.load.ctx.Err() == nil {
+					succeeded.Store(0)
+				} else if succeeded.Add(1) == 3*programs {
+					isOver.Store(true)
+				}
+			}
+		})
+	}
+
+	a.promise(func() error {
+		giveUp := time.AfterFunc(aftermath, func() { isOver.Store(true) })
+		all.Wait()
+		if !giveUp.Stop() {
+			return fmt.Errorf("calls on a hot key still fail %v after the faults", aftermath)
+		}
+		return nil
+	})
+}

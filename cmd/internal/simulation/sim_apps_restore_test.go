@@ -1,0 +1,92 @@
+package simulation
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http/httptrace"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/client/private"
+)
+
+// restoreKeys restores a key, and then writes it. That write must stay, unless the restore has warned.
+func (a *apps) restoreKeys() {
+	if !a.world.restores {
+		return
+	}
+
+	c := a.newClient(a.addresses(0, a.world.nodes)...)
+	c.RetryAllWrites = true
+	r := a.world.random("restores")
+
+	a.load.spawn(func() {
+		for n := 0; a.load.next(r, 20*time.Second); n++ {
+			key := fmt.Sprintf("restored/%d.", n)
+			if a.restoreAndWrite(c, key, r) == nil {
+				a.promiseKey(key, "newer", "written after its restore")
+			}
+		}
+	})
+}
+
+func (a *apps) restoreAndWrite(c *client.Client, key string, r *rand.Rand) error {
+	ctx, cancel := timeout(time.Minute)
+	defer cancel()
+	put := func(value string) error {
+		_, err := c.Put(ctx, key, []byte(value), client.PutOptions{})
+		return err
+	}
+
+	var file bytes.Buffer
+	putErr := put("saved")
+	_, backupErr := c.BackupWith(ctx, &file, client.BackupOptions{Prefix: key})
+	backup, openErr := client.OpenBackup(bytes.NewReader(file.Bytes()))
+	if err := cmp.Or(putErr, backupErr, openErr, put("mistake")); err != nil {
+		return err
+	}
+
+	var warnings restoreWarnings
+	restoreCtx := a.withHeldRequest(private.WithRestoreObserver(ctx, &warnings), 1+r.Int32N(8))
+	for _, err := range c.Restore(restoreCtx, backup, client.Restoring{Overwrite: true}) {
+		if err != nil {
+			return err
+		}
+	}
+	if warnings.mayOverwrite.Load() {
+		return client.ErrUnknown
+	}
+	return put("newer")
+}
+
+// withHeldRequest returns a context whose nth request, if there is one, finds the way to its node held for some seconds.
+// A small restore is over in milliseconds, so a fault at a random time would hardly ever strike between its steps.
+func (a *apps) withHeldRequest(ctx context.Context, nth int32) context.Context {
+	var requests atomic.Int32
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GetConn: func(address string) {
+		if requests.Add(1) != nth {
+			return
+		}
+
+		release := a.load.c.net.hold(appAddress, address)
+		over := a.timeline.begin(incident{what: address + " held during a restore", effect: holdsApps})
+		a.load.spawn(func() {
+			time.Sleep(6 * time.Second)
+			release()
+			over()
+		})
+	}})
+}
+
+// restoreWarnings implements private.RestoreObserver.
+type restoreWarnings struct{ mayOverwrite atomic.Bool }
+
+func (w *restoreWarnings) Abandoned(_ string, harm private.LateHarm) {
+	w.mayOverwrite.CompareAndSwap(false, harm == private.Overwrites)
+}
+
+func (*restoreWarnings) AwaitsSpace(error) {}

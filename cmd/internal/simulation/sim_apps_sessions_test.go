@@ -1,0 +1,124 @@
+package simulation
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+const (
+	sessionTTL = 20 * time.Second
+	// unreadSessions is the prefix of keys that no client touches again, so only the expirer can delete them.
+	unreadSessions = "unread/"
+)
+
+// expireSessions checks P18. Thousands of keys fall due at once, while others are extended at the last moment.
+func (a *apps) expireSessions() {
+	if !a.world.sessions {
+		return
+	}
+
+	// Each round may add all its keys to the journals again, so a long world has no more rounds than a short one.
+	const maxRounds = 4
+	pause := max(sessionTTL, a.world.length/maxRounds)
+
+	c := a.newClient(a.addresses(0, a.world.nodes)...)
+	a.load.spawn(func() {
+		for a.load.sleep(time.Second) {
+			a.leaveSessions(c)
+			a.load.sleep(pause)
+		}
+	})
+	a.repeat("sliding", time.Second, a.extendAtLastMoment)
+}
+
+// leaveSessions writes sessions, and checks that they are gone soon after their expiry.
+func (a *apps) leaveSessions(c *client.Client) {
+	const grace = 5 * time.Second // for the deletes, and for a clock that runs slow
+
+	// More would overflow a small partition's journal, and the next restore point could be no increment.
+	const maxPerPartition = 250
+	count := min(soak.Size(2000, 4000), maxPerPartition*a.load.c.partitions)
+
+	if a.putSessions(c, numbered(unreadSessions, count)) != nil || !a.load.sleep(sessionTTL+grace) {
+		return
+	}
+	if len(a.world.faults) == 0 && !a.world.upgrades {
+		err := a.checkNoSessionsStored()
+		a.promise(func() error { return err })
+	}
+}
+
+func (a *apps) putSessions(c *client.Client, keys []string) error {
+	value := bytes.Repeat([]byte("s"), 1000)
+	var puts []record.Operation
+	for _, key := range keys {
+		puts = append(puts, record.Operation{Op: "put", Record: record.Record{Key: key, Value: value, TTL: sessionTTL}})
+	}
+	for _, err := range c.Batch(a.load.ctx, slices.Values(puts)) {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkNoSessionsStored looks into the stores, because a request would itself delete what has expired. So no node may
+// stop meanwhile.
+func (a *apps) checkNoSessionsStored() error {
+	c := a.load.c
+	for _, name := range c.members(a.load.main) {
+		left := 0
+		for _, r := range c.storedReplicas(name) {
+			harness.Must(c.t, c.node(name).Store().Keys(r.Slot, []byte(unreadSessions), func(key []byte, rec partition.Record) bool {
+				isSession := bytes.HasPrefix(key, []byte(unreadSessions))
+				if isSession && !rec.Tombstone {
+					left++
+				}
+				return isSession
+			}))
+		}
+		if left > 0 {
+			return fmt.Errorf("%s still stores %d expired sessions at %v", name, left, a.timeline.now())
+		}
+	}
+	return nil
+}
+
+// extendAtLastMoment races the expirer with a renewal or a transaction. The key must stay if that wins, and must not come
+// back if it loses.
+func (a *apps) extendAtLastMoment(ctx context.Context, c *client.Client, key string) {
+	const ttl = 2 * time.Second
+	r := a.world.random(key)
+	start := time.Now()
+	if _, err := c.Put(ctx, key, []byte("v"), client.PutOptions{TTL: ttl, Condition: client.Condition{IfAbsent: true}}); err != nil {
+		return
+	}
+	time.Sleep(between(r, ttl-100*time.Millisecond, ttl+20*time.Millisecond) - time.Since(start))
+
+	if extend(ctx, c, key, r.IntN(2) == 0) == nil {
+		a.promiseKey(key, "v", "extended in time")
+	} else if value, err := c.Get(ctx, key); err == nil && !value.Found {
+		a.promiseKey(key, "", "seen to have expired")
+	}
+}
+
+// extend removes the TTL of a key that exists.
+func extend(ctx context.Context, c *client.Client, key string, byRenewal bool) error {
+	if byRenewal {
+		return c.Renew(ctx, key, 0, client.Condition{})
+	}
+	_, err := c.Atomic(ctx, []record.Operation{
+		{Op: "delete", Record: record.Record{Key: "other/" + key}},
+		{Op: "put", IfMatch: "*", Record: record.Record{Key: key, Value: []byte("v")}},
+	})
+	return err
+}

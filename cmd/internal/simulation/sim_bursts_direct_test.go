@@ -1,0 +1,58 @@
+package simulation
+
+import (
+	"context"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+	"pipelinedht/partition/txn"
+)
+
+// directClient calls a node's table without the HTTP server. So it has that server's duty at a stop: to cancel the calls
+// in flight, and keep the store open until they have returned.
+type directClient struct{ node *Node }
+
+func (d *directClient) serve(ctx context.Context, call func(context.Context, kv.Table) error) error {
+	n := d.node
+	if n.Context().Err() != nil {
+		return partition.ErrUnavailable
+	}
+	n.Tasks().Add(1)
+	defer n.Tasks().Done()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.Context(), cancel)()
+	return call(ctx, n.Table())
+}
+
+func (d *directClient) Write(ctx context.Context, op partition.Op) (out partition.Outcome, info partition.Info, err error) {
+	err = d.serve(ctx, func(ctx context.Context, t kv.Table) error {
+		out, info, err = t.Write(ctx, op)
+		return err
+	})
+	return out, info, err
+}
+
+func (d *directClient) Transact(ctx context.Context, req *txn.Request) (resp txn.Response, err error) {
+	err = d.serve(ctx, func(ctx context.Context, t kv.Table) error {
+		resp, err = t.(kv.Transactor).Transact(ctx, req)
+		return err
+	})
+	return resp, err
+}
+
+// Sum reads a counter.
+func (d *directClient) Sum(ctx context.Context, key string) (sum int, found bool, err error) {
+	err = d.serve(ctx, func(ctx context.Context, t kv.Table) error {
+		result, err := t.Get(ctx, []byte(key), 64)
+		if err != nil {
+			return err
+		}
+		defer result.Close()
+
+		sum, found = sumOf(result.Record.Value), result.Found
+		return nil
+	})
+	return sum, found, err
+}

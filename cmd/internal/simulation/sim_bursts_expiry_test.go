@@ -1,0 +1,61 @@
+package simulation
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// raceExpiry lets keys fall due during the fault that follows. Some are renewed at about that moment. Nobody touches
+// the others again, so only an expirer can delete them.
+func (s *rushes) raceExpiry(r *rand.Rand) {
+	for range 3 {
+		r := fork(r)
+		s.load.spawn(func() {
+			if via := s.client(r); via != nil {
+				_, _, _ = s.createWithTTL(via, fmt.Sprint(unreadSessions, r.Uint64()), between(r, time.Millisecond, 2*time.Second))
+				s.renewAtExpiry(r, via)
+			}
+		})
+	}
+}
+
+// createWithTTL uses an add, whose outcome tells the TTL that the key has really got.
+func (s *rushes) createWithTTL(via *directClient, key string, ttl time.Duration) (partition.Outcome, partition.Info, error) {
+	op := addOne(key)
+	op.TTL = ttl
+	return via.Write(s.ctx, op)
+}
+
+// renewAtExpiry checks that a key stays if its renewal succeeds, and that a late renewal does not.
+func (s *rushes) renewAtExpiry(r *rand.Rand, via *directClient) {
+	t := s.load.c.t
+	key, ttl := fmt.Sprint("renewed/", r.Uint64()), oneOf(r, 100*time.Millisecond, time.Second)
+	sent := time.Now()
+	created, creation, err := s.createWithTTL(via, key, ttl)
+	if err != nil || created.TTL == 0 {
+		return
+	}
+
+	isLate := r.IntN(3) == 0
+	if isLate {
+		time.Sleep(created.TTL + created.TTL/16) // the primary's clock may run slow
+	} else {
+		took := time.Since(sent)
+		time.Sleep(created.TTL - took - between(r, 0, took/2+time.Millisecond))
+	}
+	out, renewal, err := via.Write(s.ctx, partition.Op{Kind: partition.OpRenew, Key: []byte(key)})
+	if err != nil || out.Failed || !out.Existed {
+		return
+	}
+
+	if isLate && renewal.Version == creation.Version { // another primary's clock may be behind
+		t.Errorf("check of expiry: %s was renewed %v after it got a TTL of %v", key, time.Since(sent), ttl)
+	}
+	time.Sleep(time.Second)
+	if _, found, err := via.Sum(s.ctx, key); err == nil && !found {
+		t.Errorf("check of expiry: %s is gone at %v, although it was renewed in time", key, s.timeline.now())
+	}
+}

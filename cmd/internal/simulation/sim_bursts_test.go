@@ -1,0 +1,134 @@
+package simulation
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// rushes put the load where the bugs are.
+//
+// Most rules of the protocol matter for a few milliseconds around a fault, and a load that is always dense enough for
+// that would take minutes of CPU for each world. So just before each fault, some clients make a few calls each without
+// a pause, and the fault strikes as one of them is acknowledged. The calls that it holds up are also the first to reach
+// the next primary. To save more CPU, these clients call a node's table, and not its HTTP server.
+type rushes struct {
+	world    *world
+	load     *workload
+	timeline *timeline
+	ctx      context.Context // makes a node refuse calls while it is in another cluster
+	counters *counters
+	running  atomic.Int32 // clients
+}
+
+const (
+	callsInRush = 5 // of each client
+	// maxRushes is how many may run at once, as they would pile up during an outage.
+	maxRushes = 3
+	// trickleInterval is the time between two calls outside of the rushes. Those meet the replicas that catch up.
+	trickleInterval = 100 * time.Millisecond
+)
+
+func newRushes(w *world, load *workload, tl *timeline, stored *invariants) *rushes {
+	ctx, err := load.runningMembers()[0].Service().ExpectCluster(load.c.ctx, load.main)
+	harness.Must(load.c.t, err)
+
+	s := &rushes{world: w, load: load, timeline: tl, ctx: ctx}
+	s.counters = newCounters(s, stored)
+	return s
+}
+
+// start runs a first rush, which no fault disturbs, and then the trickle.
+func (s *rushes) start() {
+	if s.world.rushClients == 0 {
+		return
+	}
+
+	r := s.world.random("rushes")
+	s.checkQueues(r)
+	s.watchHiddenKeys(fork(r))
+	s.load.openLoop(trickleInterval, func() func() {
+		call, r := oneOf(r, s.counters.add, s.counters.readSeveral), fork(r)
+		return func() { call(r) }
+	})
+	s.counters.stored.onChange(s.counters.addAtNewPrimaries)
+}
+
+// checkQueues checks that transactions on the same keys take their turns. Only a timeout would end a deadlock.
+func (s *rushes) checkQueues(r *rand.Rand) {
+	const clients, stepsOfTurn = 8, 30
+	limit := clients * stepsOfTurn * (s.world.usualFsync() + s.world.roundTrip())
+
+	var all sync.WaitGroup
+	for range clients {
+		r := fork(r)
+		all.Go(func() {
+			start := time.Now()
+			s.counters.addToSeveral(r)
+			if took := time.Since(start); took > limit && s.world.retransmissions == 0 {
+				s.load.c.t.Errorf("check of queues: without a fault, a transaction took %v, want %v at most", took, limit)
+			}
+		})
+	}
+	all.Wait()
+}
+
+// strike starts a rush, and returns in its midst, at the instant of an acknowledgement.
+func (s *rushes) strike(r *rand.Rand) {
+	clients := s.world.rushClients
+	if int(s.running.Load()) >= maxRushes*clients {
+		return
+	}
+
+	answered := make(chan struct{}, clients*callsInRush)
+	for range clients {
+		r := fork(r)
+		s.running.Add(1)
+		s.load.spawn(func() {
+			defer s.running.Add(-1)
+			for range callsInRush {
+				s.call(r)
+				answered <- struct{}{}
+			}
+		})
+	}
+	s.raceExpiry(fork(r))
+
+	outage := time.After(time.Second)
+	for range 1 + r.IntN(2*clients) {
+		select {
+		case <-answered:
+		case <-outage:
+			return
+		}
+	}
+}
+
+func (s *rushes) call(r *rand.Rand) {
+	switch lot := r.IntN(20); {
+	case lot < 7:
+		s.counters.add(r)
+	case lot < 13:
+		s.counters.addToSeveral(r)
+	case lot < 17:
+		s.counters.readSeveral(r)
+	case lot < 19:
+		s.counters.readInTurn(r)
+	default:
+		s.tryHiddenKeys(r)
+	}
+}
+
+// client returns one for a random node; nil if none runs.
+func (s *rushes) client(r *rand.Rand) *directClient {
+	for range s.world.nodes {
+		if n, _ := s.load.pick(r); n != nil {
+			return &directClient{n}
+		}
+	}
+	return nil
+}

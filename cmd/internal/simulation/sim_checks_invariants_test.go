@@ -1,0 +1,225 @@
+package simulation
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+// invariants looks into the nodes. Replication hides most bugs from clients until a second fault comes at the right
+// moment, but the stores and the map show them at once.
+type invariants struct {
+	world    *world
+	load     *workload
+	machines *machines
+	timeline *timeline
+
+	mu           sync.Mutex
+	acknowledged map[string]int // the highest sum of each counter
+	latest       *partition.Map
+	lone         []loneReplica
+	changed      func(before, after *partition.Map) // may be nil
+}
+
+// loneReplica is a change of the map that has left one replica in sync.
+type loneReplica struct {
+	at       time.Duration
+	stays    string
+	dropped  []string
+	learners []string // were out of sync already
+}
+
+func rowOf(m *partition.Map, key string) partition.Row {
+	return m.Table[partition.Of([]byte(key), len(m.Table))]
+}
+
+// startInvariants follows the map at each node, until the workload halts.
+func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invariants {
+	v := &invariants{world: w, load: load, machines: m, timeline: tl, acknowledged: make(map[string]int)}
+	v.latest = load.runningMembers()[0].Ring()
+	for _, name := range w.names() {
+		load.spawn(func() {
+			for load.sleep(workInterval) {
+				if n := load.c.node(name); n != nil {
+					_, _ = n.Membership().Raft.WaitFor(load.ctx, v.seeMap) // it ends with the membership
+				}
+			}
+		})
+	}
+	return v
+}
+
+// onChange sets a function that gets each change of the map, as soon as any node has applied it. It must not block.
+func (v *invariants) onChange(f func(before, after *partition.Map)) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.changed = f
+}
+
+func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if m.Cluster != v.load.main || m.Version <= v.latest.Version {
+		return false
+	}
+
+	for p, row := range m.Table {
+		if before := v.latest.Table[p]; len(row.InSync) == 1 && len(before.InSync) > 1 && len(row.Target) > 2 {
+			v.noteLoneLocked(before, row)
+		}
+	}
+
+	if v.changed != nil {
+		v.changed(v.latest, m)
+	}
+	v.latest = m
+	v.checkStoredLocked(v.acknowledged)
+	return false
+}
+
+func (v *invariants) noteLoneLocked(before, after partition.Row) {
+	lone := loneReplica{at: v.timeline.now()}
+	for _, peer := range v.latest.Peers {
+		switch {
+		case peer.ID == after.Primary:
+			lone.stays = peer.Name
+		case slices.Contains(before.InSync, peer.ID):
+			lone.dropped = append(lone.dropped, peer.Name)
+		case slices.Contains(after.Target, peer.ID):
+			lone.learners = append(lone.learners, peer.Name)
+		}
+	}
+	v.lone = append(v.lone, lone)
+}
+
+// isMember reports whether a node is in the latest map, and in its own.
+func (v *invariants) isMember(n *Node) bool {
+	id := n.Membership().Record.Node
+	own := n.Ring()
+
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.latest.HasPeer(id) && own != nil && own.HasPeer(id)
+}
+
+// acknowledge takes in the sums that a write has just returned.
+func (v *invariants) acknowledge(sums map[string]int) {
+	for _, n := range v.load.runningMembers() {
+		if m := n.Membership().Raft.Map(); m != nil {
+			v.seeMap(m)
+		}
+	}
+
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for key, sum := range sums {
+		v.acknowledged[key] = max(v.acknowledged[key], sum)
+	}
+	v.checkStoredLocked(sums)
+}
+
+// checkStoredLocked checks that each in-sync replica has what was acknowledged.
+func (v *invariants) checkStoredLocked(sums map[string]int) {
+	t := v.load.c.t
+	if len(sums) == 0 || !v.world.hasPlainReads() || t.Failed() {
+		return
+	}
+
+	v.machines.mu.Lock() // so that no fault takes a node, and closes its store
+	defer v.machines.mu.Unlock()
+	for _, n := range v.load.runningMembers() {
+		if n.Context().Err() != nil || v.machines.down[n.Name()] {
+			continue
+		}
+		if err := checkStore(n, v.latest, sums); err != nil {
+			t.Errorf("check of replicas: %s at %v: %v", n.Name(), v.timeline.now(), err)
+		}
+	}
+}
+
+func checkStore(n *Node, m *partition.Map, sums map[string]int) error {
+	record := n.Membership().Record
+	replicas, err := n.Store().Replicas(record.Generation)
+	if err != nil {
+		return err
+	}
+
+	for key, want := range sums {
+		p := partition.Of([]byte(key), len(m.Table))
+		if !slices.Contains(m.Table[p].InSync, record.Node) {
+			continue
+		}
+		i := slices.IndexFunc(replicas, func(r storage.Replica) bool { return r.Partition == p })
+		if i < 0 {
+			return fmt.Errorf("it is in sync without a replica of partition %d", p)
+		}
+
+		stored, _, closer, err := n.Store().Get(replicas[i].Slot, []byte(key), 64)
+		if err != nil {
+			return err
+		}
+		got := sumOf(stored.Value)
+		closer.Close()
+		if got < want {
+			return fmt.Errorf("it is in sync with %s = %d, but %d was acknowledged", key, got, want)
+		}
+	}
+	return nil
+}
+
+// checkMinority checks that no node has made itself the only in-sync replica by dropping others that were well.
+// One well node is no majority, though. If the third replica has an outage too, the last two may break their tie, or the
+// third may second a takeover: see failure_domains.go in package replica.
+func (v *invariants) checkMinority() error {
+	for _, lone := range v.lone {
+		recently := span{lone.at - bypassedWithin, lone.at}
+		stopsLearner := func(i *incident) bool { return i.isOutage() && slices.ContainsFunc(lone.learners, i.hits) }
+		if len(lone.dropped) == 1 && len(v.timeline.during(recently, stopsLearner)) > 0 {
+			continue
+		}
+
+		for _, name := range lone.dropped {
+			explains := func(i *incident) bool { return i.isFault() && (i.hits(name) || len(i.nodes) == 0) }
+			if len(v.timeline.during(recently, explains)) == 0 {
+				return fmt.Errorf("%s went on alone at %v, and dropped %s, which had no fault", lone.stays, lone.at, name)
+			}
+		}
+	}
+	return nil
+}
+
+// noteVote returns a check for the time after a node's crash. A leader has voted for itself, and must not
+// vote again in that term.
+func (m *machines) noteVote(name string) (check func() error) {
+	n := m.c.node(name)
+	if n == nil || m.isTaken(name) || !m.c.isLeader(name) {
+		return func() error { return nil }
+	}
+	term := n.Membership().Raft.Status().Term
+	dir := datadir.RaftDir(n.DataDir(), n.Membership().Record.Generation)
+
+	return func() error {
+		if exists, _ := fsm.Exists(dir); !exists { // it has just changed its cluster
+			return nil
+		}
+		store, err := raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db"))
+		if err != nil {
+			return err
+		}
+		defer store.Close()
+
+		if voted, err := store.GetUint64([]byte("LastVoteTerm")); voted < term {
+			return fmt.Errorf("%s led term %d, but its stored vote is of term %d (error: %v)", name, term, voted, err)
+		}
+		return nil
+	}
+}

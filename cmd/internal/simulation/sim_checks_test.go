@@ -1,0 +1,203 @@
+package simulation
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/internal/status"
+)
+
+// trial is what happened in a world, and what was seen of it.
+type trial struct {
+	world *world
+	*observer
+}
+
+// everyCheck has the checks of progress and truth. Each returns its first objection. Those of safety belong to the
+// clients, and those of the end are in sim_checks_end_test.go.
+var everyCheck = []struct {
+	name  string
+	check func(trial) error
+}{
+	{"progress", func(t trial) error { return t.checkWaits(t.calls) }},
+	{"readiness", func(t trial) error { return t.checkWaits(t.unready) }},
+	{"speed", trial.checkSpeed},
+	{"exits", trial.checkExits},
+	{"health", trial.checkHealth},
+	{"naming", trial.checkNaming},
+	{"blame", trial.checkBlame},
+	{"rest", trial.checkRest},
+}
+
+const (
+	// stepsToRecover is how many fsyncs or round trips a recovery may take in a row. An election and each of half a dozen
+	// changes of the map take two fsyncs at the leader and two at a follower, and may queue behind another change.
+	stepsToRecover = 50
+	// suspicionsLast is how long a fault may weigh on the verdicts about other nodes.
+	suspicionsLast = 35 * time.Second
+)
+
+// patience returns how long the cluster may take to get over a fault, at the delays during s.
+func (t trial) patience(s span) time.Duration {
+	slowest := t.world.usualFsync()
+	for _, i := range t.timeline.during(s, (*incident).isFault) {
+		slowest = max(slowest, i.delay)
+	}
+	return bypassedWithin + stepsToRecover*(slowest+t.world.roundTrip())
+}
+
+// isTolerable reports whether the other nodes must go on beside an outage. It must hit one node, and the cluster must have
+// got over those of other nodes.
+func (t trial) isTolerable(outage *incident) bool {
+	recent := span{outage.from - t.patience(outage.span), outage.to}
+	return !slices.ContainsFunc(t.timeline.during(recent, (*incident).isOutage), func(i *incident) bool {
+		return len(i.nodes) > 1 || !slices.Equal(i.nodes, outage.nodes)
+	})
+}
+
+// checkWaits checks that no node that works keeps a client waiting, while enough others work.
+func (t trial) checkWaits(waits []wait) error {
+	for _, w := range waits {
+		var longest time.Duration
+		since := w.from
+		for _, outage := range t.timeline.during(w.span, (*incident).isOutage) {
+			longest = max(longest, outage.from-since)
+			since = max(since, outage.from)
+			if outage.hits(w.via) || !t.isTolerable(outage) {
+				since = max(since, outage.to)
+			}
+		}
+
+		longest = max(longest, w.to-since)
+		if limit := t.patience(w.span); longest > limit {
+			return fmt.Errorf("%s through %s took from %v, %v of that without an excuse, want %v at most; last error: %v",
+				w.what, w.via, w.span, longest.Round(time.Second), limit, w.err)
+		}
+	}
+	return nil
+}
+
+// checkSpeed checks that writes soon stop waiting for a disk that is far slower than all else.
+func (t trial) checkSpeed() error {
+	const window, minCalls = 20 * time.Second, 20
+
+	for _, slow := range t.timeline.incidents {
+		if !t.standsOut(slow) {
+			continue
+		}
+		for from := slow.from + 2*bypassedWithin; from+window <= slow.to; from += window {
+			took, count := t.putTime(span{from, from + window}, 0.75)
+			unrest := t.timeline.during(span{from - suspicionsLast - t.patience(slow.span), from + window}, (*incident).isUnrest)
+			if count >= minCalls && len(unrest) == 0 && took >= slow.delay {
+				return fmt.Errorf("from %v a quarter of the PUTs took %v or more, as if they waited for %s", span{from, from + window}, took, slow.nodes)
+			}
+		}
+	}
+	return nil
+}
+
+// standsOut reports whether an incident is a slow disk that is well worth a replica.
+func (t trial) standsOut(slow *incident) bool {
+	next := max(t.world.usualFsync(), t.world.roundTrip())
+	for _, other := range t.timeline.during(slow.span, func(i *incident) bool { return i.effect == slowsDisk && i != slow }) {
+		next = max(next, other.delay)
+	}
+	return slow.effect == slowsDisk && t.world.replicas != 2 && slow.delay >= max(100*time.Millisecond, 6*next)
+}
+
+// checkExits checks that a hung disk ends its node if the disks of its peers work, and only then.
+func (t trial) checkExits() error {
+	for _, stall := range t.timeline.incidents {
+		if stall.effect != stallsDisk {
+			continue
+		}
+
+		exited := t.timeline.during(stall.span, func(i *incident) bool { return i.effect == exits && i.hits(stall.nodes[0]) })
+		if len(exited) > 0 && t.stallsMost(stall, exited[0].members) {
+			return fmt.Errorf("%s has exited while most disks of its cluster stalled", stall.nodes)
+		}
+
+		isAlone := len(t.timeline.during(span{stall.from - suspicionsLast, stall.to}, (*incident).isUnrest)) == 1
+		hasPeers := len(t.timeline.during(stall.span, func(i *incident) bool { return i.effect == lacksPeers && i.hits(stall.nodes[0]) })) == 0
+		if len(exited) == 0 && isAlone && hasPeers && stall.length() > t.patience(stall.span) {
+			return fmt.Errorf("%s has outlived its hung disk, from %v", stall.nodes, stall.span)
+		}
+	}
+	return nil
+}
+
+// stallsMost reports whether most members share a stall.
+func (t trial) stallsMost(stall *incident, members map[string]bool) bool {
+	together := t.timeline.during(stall.span, func(i *incident) bool {
+		spread := max((i.from - stall.from).Abs(), (i.to - stall.to).Abs())
+		return i.effect == stallsDisk && members[i.nodes[0]] && spread <= 2*maxStallSpread
+	})
+	return 2*len(together) > len(members)
+}
+
+// checkHealth checks that no node calls the cluster healthy while calls through it keep failing.
+func (t trial) checkHealth() error {
+	for _, s := range t.statuses {
+		if s.Health != status.Healthy {
+			continue
+		}
+
+		around := span{s.at - t.patience(span{s.at, s.at})/2, s.at + 3*time.Second}
+		isNew := func(i *incident) bool { return i.isOutage() && i.from > s.at-time.Second }
+		if len(t.timeline.during(around, isNew)) > 0 { // a call that was about to succeed may meet a fault of which no node knows yet
+			continue
+		}
+
+		for _, call := range t.calls {
+			if call.via == s.AnsweredBy && call.covers(around) {
+				return fmt.Errorf("%s said %q at %v, while a %s took from %v: %v", s.AnsweredBy, s.Summary, s.at, call.what, call.span, call.err)
+			}
+		}
+	}
+	return nil
+}
+
+// checkNaming checks that the other nodes name one that has long had the only fault, if only in a note.
+func (t trial) checkNaming() error {
+	for _, s := range t.statuses {
+		faults := t.timeline.during(span{s.at - 2*suspicionsLast, s.at + statusInterval}, (*incident).isFault)
+		if len(faults) != 1 || len(faults[0].nodes) != 1 {
+			continue
+		}
+
+		f := faults[0]
+		isPlain := f.effect == stops || (f.effect == slowsDisk && !t.world.bursts)
+		isOld := f.covers(span{s.at - 2*bypassedWithin, s.at + statusInterval})
+		said := fmt.Sprint(s.Reasons, s.Notes)
+		if isPlain && isOld && !f.hits(s.AnsweredBy) && !strings.Contains(said, f.nodes[0]) {
+			return fmt.Errorf("%s does not name %s at %v: %s", s.AnsweredBy, f.nodes, s.at, said)
+		}
+	}
+	return nil
+}
+
+// checkBlame checks that a node is called sick only after a fault of its own, or one that has disturbed the cluster.
+func (t trial) checkBlame() error {
+	for _, s := range t.statuses {
+		for _, sick := range s.Sick {
+			explains := func(i *incident) bool { return i.isUnrest() || (i.isFault() && i.hits(sick.Node)) }
+			if len(t.timeline.during(span{0, s.at + statusInterval}, explains)) == 0 {
+				return fmt.Errorf("%s blames %+v at %v", s.AnsweredBy, sick, s.at)
+			}
+		}
+	}
+	return nil
+}
+
+// checkRest checks that the cluster is healthy, and no partition changes hands, before the first fault.
+func (t trial) checkRest() error {
+	for _, s := range t.statuses {
+		isCalm := len(t.timeline.during(span{0, s.at + statusInterval}, (*incident).isFault)) == 0
+		if isCalm && (s.Health != status.Healthy || s.epochs != t.statuses[0].epochs) {
+			return fmt.Errorf("without a fault, the map has changed or the cluster is not healthy at %v: %s %s", s.at, s.Reasons, s.Notes)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,275 @@
+package simulation
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
+	"pipelinedht/partition/lincheck"
+)
+
+// churn makes nodes join and leave, up to three at once.
+type churn struct {
+	c     *cluster
+	w     *workload
+	f     *faults
+	names []string
+	r     *rand.Rand // of the current turn
+
+	mu                      sync.Mutex
+	joins, leaves, kills    int
+	rejoins, cutOff, copies int
+	pauses                  int
+	refused                 []error
+	refusalsInARow          int
+	own                     map[string]string // what standalone nodes wrote and brought to the cluster
+}
+
+func (h *churn) String() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d restarted empty, %d of them cut off, %d copied, %d paused, %d refused",
+		h.joins, h.leaves, h.kills, h.rejoins, h.cutOff, h.copies, h.pauses, len(h.refused))
+}
+
+const (
+	minMembers  = 3  // stay in the cluster
+	maxRefusals = 20 // in a row, before the cluster counts as stuck
+)
+
+// run takes turns for about that long.
+func (h *churn) run(length time.Duration) {
+	start := time.Now()
+	turns := h.f.world.random("turns")
+	nextPause := between(turns, 0, pauseLength/2)
+	for time.Since(start) < length {
+		time.Sleep(between(turns, time.Second, min(length/4, time.Minute)))
+		h.r = fork(turns)
+		h.f.rushes.strike(fork(turns))
+		h.turn()
+
+		// The pause comes about once an hour, if it fits, because it keeps joins and leaves from their turns.
+		elapsed := time.Since(start)
+		if elapsed >= nextPause && elapsed+pauseLength <= length && h.pauseMember() {
+			nextPause = elapsed + time.Hour
+		}
+
+		if h.refusalsInARow > maxRefusals {
+			h.c.t.Fatalf("%d joins and leaves in a row refused, after %v; %v; %v", h.refusalsInARow, elapsed, h, h.refused[len(h.refused)-1])
+		}
+	}
+	note(h.c.t, "%v", h)
+}
+
+// turn makes some standalone nodes join and some members leave, all at once. Sometimes it then kills a node that has
+// no disk, or starts a copy of one that has.
+func (h *churn) turn() {
+	members := h.c.members(h.w.main)
+	using := slices.Clone(members)
+	staying := slices.DeleteFunc(slices.Clone(members), func(name string) bool {
+		n := h.c.node(name)
+		return n == nil || n.State().Get().Leave != nil // a kill has interrupted the last leave
+	})
+
+	var joining []string
+	var wg sync.WaitGroup
+	for _, i := range h.r.Perm(len(h.names))[:1+h.r.IntN(3)] {
+		name := h.names[i]
+		n, alone := h.c.node(name), !slices.Contains(members, name)
+		switch {
+		case n == nil:
+		case alone:
+			joining = append(joining, name)
+		case len(staying) > minMembers && !(h.f.world.apps && name == "n1"): // some applications know no other address
+			staying = slices.DeleteFunc(staying, func(other string) bool { return other == name })
+			wg.Go(func() { h.record(n, h.leave(n)) })
+		}
+	}
+
+	for _, name := range joining {
+		// The targets are only nodes that stay. Through a leaver, the joiner would later merge that node's stale
+		// replicas, and resurrect deleted keys.
+		using = append(using, name)
+		n, targets, keys := h.c.node(name), shuffled(h.r, staying), []string{h.w.key(h.r), h.w.key(h.r)}
+		wg.Go(func() { h.record(n, h.join(n, targets, keys)) })
+	}
+
+	h.w.use(using)
+	wg.Wait()
+	// A node whose join was refused is no longer used. Each write there stays open, and hundreds overwhelm the checker.
+	h.w.use(h.c.members(h.w.main))
+
+	switch h.r.IntN(6) {
+	case 0, 1:
+		h.lose()
+	case 2:
+		h.copyMember()
+	}
+	h.w.use(h.c.members(h.w.main))
+}
+
+// record counts the result of a join or leave. At a node that was killed, any result is fine.
+func (h *churn) record(n *Node, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	select {
+	case <-n.Done():
+		return
+	default:
+	}
+	h.refusalsInARow++
+	switch {
+	case err == nil:
+		h.refusalsInARow = 0
+	case errors.Is(err, admin.ErrConflict), errors.Is(err, partition.ErrUnavailable), errors.Is(err, partition.ErrUnknown):
+		h.refused = append(h.refused, err)
+	default:
+		h.c.t.Errorf("%s: %v", n.Name(), err)
+	}
+}
+
+// join writes a key to n, and changes two keys of the workload there, which may take effect with the join.
+// Then n joins the first member that responds.
+func (h *churn) join(n *Node, members, registers []string) error {
+	defer h.f.timeline.begin(incident{what: "joins", nodes: []string{n.Name()}, effect: moves})()
+	h.mu.Lock()
+	own := fmt.Sprintf("own-%s-%d", n.Name(), h.joins)
+	h.mu.Unlock()
+	stored := execute(n, request{kind: put, key: own, value: contentOf(own)}).err == nil
+	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Write, Key: registers[0], Value: own})
+	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Remove, Key: registers[1]})
+	_, err := h.c.tryJoinOf(n, members...)
+	if err != nil {
+		return err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.joins++
+	if stored {
+		h.own[own] = contentOf(own)
+	}
+	return nil
+}
+
+func (h *churn) leave(n *Node) error {
+	defer h.f.timeline.begin(incident{what: "leaves", nodes: []string{n.Name()}, effect: moves})()
+	ctx, cancel := timeout(10 * time.Minute)
+	defer cancel()
+	err := n.Leave(ctx, false)
+	if err == nil {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.leaves++
+	}
+	return err
+}
+
+// lose kills a member that has no disk, so its data is gone. A new node takes its name some time later. It first
+// waits until all partitions are fully replicated, so that no last replica is lost.
+//
+// Every other time the node is only restarted, and has to rejoin by itself. No other fault is injected then,
+// because a node that no peer reaches may bootstrap a cluster.
+func (h *churn) lose() {
+	over := sync.OnceFunc(h.f.pause())
+	defer over()           // also when the test fails, or the faults would wait for ever
+	h.c.awaitDone(h.names) // with what a crash interrupted
+	members := h.c.members(h.w.main)
+	i := slices.IndexFunc(members, func(name string) bool { return !slices.Contains(h.f.machines.names, name) })
+	if i < 0 || len(members) <= minMembers {
+		return
+	}
+	victim := members[i]
+	if len(h.c.node(victim).Ring().Peers) > len(members) {
+		return // an earlier one is not replaced yet
+	}
+	h.c.awaitOneMap(members)
+	h.c.awaitVoters(members)
+	defer h.f.timeline.outage("lost", victim)()
+	if h.rejoins <= h.kills {
+		h.restartEmpty(victim)
+		return
+	}
+	h.c.net.kill(victim + ":1")
+	h.c.crash(victim)
+	h.kills++
+	over()
+	time.Sleep(time.Duration(h.r.IntN(30)) * time.Second)
+	n := h.c.open(victim)
+	h.record(n, h.join(n, shuffled(h.r, slices.Delete(members, i, i+1)), []string{h.w.key(h.r), h.w.key(h.r)}))
+}
+
+// restartEmpty restarts a member that has no disk, half of the time cut off from the others.
+func (h *churn) restartEmpty(name string) {
+	h.rejoins++
+	if h.r.IntN(2) == 0 {
+		h.w.restartEmpty(h.r, name)
+		return
+	}
+	h.cutOff++
+	if err := h.w.startEmptyAndCutOff(name); err != nil {
+		h.c.t.Error(err)
+	}
+}
+
+// copyMember runs a copy of a member that has a disk. No other fault is injected then, because the copy of a node
+// that does not respond may take its place.
+func (h *churn) copyMember() {
+	defer h.f.pause()()
+	h.c.awaitDone(h.names)
+	members := shuffled(h.r, h.c.members(h.w.main))
+	i := slices.IndexFunc(members, func(name string) bool { return slices.Contains(h.f.machines.names, name) })
+	if i < 0 {
+		return
+	}
+	original := h.c.node(members[i])
+	h.c.awaitReady(original)
+	if len(original.Ring().Peers) > len(members) {
+		return // a lost node is not replaced yet
+	}
+	h.c.awaitOneMap(members)
+	h.c.awaitVoters(members)
+	h.copies++
+	defer h.f.timeline.outage("copied", members[i])()
+	if err := h.w.runCopy(h.f.machines, members[i]); err != nil {
+		h.c.t.Fatal(err)
+	}
+}
+
+// pauseMember pauses a member for pauseLength, and reports whether it did. That is longer than clients wait for a
+// notification, so the cluster must be able to do without the member: other faults stop until it has failed over.
+func (h *churn) pauseMember() bool {
+	over := sync.OnceFunc(h.f.pause())
+	defer over()
+	h.c.awaitDone(h.names)
+	members := shuffled(h.r, h.c.members(h.w.main))
+	victim, other := members[0], members[1]
+	h.c.awaitReady(h.c.node(victim))
+	if len(h.c.node(victim).Ring().Peers) > len(members) {
+		return false // a lost node is not replaced yet
+	}
+	h.c.awaitOneMap(members)
+	h.c.awaitVoters(members)
+	h.f.machines.take([]string{victim}) // a restart would end the pause
+	defer h.f.machines.release(victim)
+	h.pauses++
+	defer h.f.timeline.outage("paused", victim)()
+	h.c.pauseWithAddInBacklog(victim, other, fmt.Sprint("paused/", h.pauses), over)
+	return true
+}
+
+// bringBack lets the nodes join that still have to replace lost ones.
+func (h *churn) bringBack() {
+	h.c.awaitDone(h.names)
+	members := h.c.members(h.w.main)
+	h.c.eventually(time.Minute, "there", func() error { return h.c.node(members[0]).Serving() })
+	for _, p := range h.c.node(members[0]).Ring().Peers {
+		if !slices.Contains(members, p.Name) {
+			h.c.join(p.Name, members...)
+		}
+	}
+}

@@ -1,0 +1,567 @@
+package simulation
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
+	"pipelinedht/partition/lincheck"
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+// The simulation sees each node as a white box.
+type (
+	Node   = node.WhiteBox
+	Config = node.Config
+)
+
+// cluster is all nodes of one test, in a bubble of simulated time (testing/synctest), on a network in memory.
+type cluster struct {
+	t         *testing.T
+	net       *network
+	startedAt time.Time
+	log       *slog.Logger
+	mu        sync.Mutex // guards nodes, where goroutines of the test use it
+	nodes     map[string]*Node
+	// partitions is Config.Partitions of new nodes.
+	partitions int
+	// replicas and shortLogs are those of their Config too.
+	replicas  int
+	shortLogs bool
+	// indexStepDelay and compareEvery are too.
+	indexStepDelay, compareEvery time.Duration
+	// zones has the names of the nodes in each zone. Other nodes have none.
+	zones [][]string
+	// hosts are the names with several addresses.
+	hosts map[string][]netip.Addr
+	// ctx ends with the test, even if it failed, so that its tasks end, too.
+	ctx     context.Context
+	tasks   sync.WaitGroup
+	clients map[string]*harness.Client // by the name of the node that they use; guarded by mu
+	// justBooted makes the machine of a starting node look as if it had booted seconds ago.
+	justBooted bool
+	// drift is how much faster or slower a node's clock may run: 0.05 is 5 %.
+	drift           float64
+	monotonicClocks sync.Map // the *driftingClock of each node's latest start, by name
+	// maxClockOffset is how far the wall clocks of two machines may differ.
+	maxClockOffset time.Duration
+	clockOffsets   map[string]time.Duration // the error of each machine's wall clock; guarded by mu
+	clockRandom    *rand.Rand               // draws the errors of all clocks; guarded by mu
+	// histories of workloads that have ended.
+	histories []*lincheck.History
+}
+
+// runSim runs f with a cluster that has no nodes yet, in simulated time. Then it closes all nodes and
+// checks the histories of the workloads for linearizability.
+func runSim(t *testing.T, f func(c *cluster)) {
+	t.Helper()
+	for _, violation := range runSimUnchecked(t, f) {
+		t.Error(violation)
+	}
+}
+
+// runSimUnchecked is like runSim, but returns the violations instead of failing the test.
+func runSimUnchecked(t *testing.T, f func(c *cluster)) (violations []lincheck.Violation) {
+	t.Helper()
+	return runSeed(t, soak.Seed(t), f)
+}
+
+// runSeed is runSimUnchecked with a given seed.
+func runSeed(t *testing.T, seed uint64, f func(c *cluster)) (violations []lincheck.Violation) {
+	t.Helper()
+	var histories []*lincheck.History
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{
+			t: t, net: newNetwork(seed), startedAt: time.Now(), nodes: make(map[string]*Node), clients: make(map[string]*harness.Client),
+			clockOffsets: make(map[string]time.Duration), clockRandom: rand.New(rand.NewPCG(seed, 1)), partitions: 16,
+		}
+		var end func()
+		c.ctx, end = context.WithCancel(context.Background())
+		c.log = slog.New(slog.DiscardHandler)
+		if testing.Verbose() && os.Getenv("NODE_LOG") != "" {
+			c.log = slog.New(slog.NewTextHandler(os.Stderr, nil))
+		}
+
+		defer func() {
+			end()
+			c.tasks.Wait()
+			for _, user := range c.clients {
+				user.Close()
+			}
+			for name := range c.nodes {
+				c.stop(name)
+			}
+			histories = c.histories
+		}()
+
+		f(c)
+	})
+
+	for _, h := range histories {
+		found, err := h.Check()
+		if err != nil {
+			t.Error(err)
+		}
+		violations = append(violations, found...)
+	}
+	return violations
+}
+
+// client returns an HTTP client for a node. It stays valid across the node's restarts.
+func (c *cluster) client(of string) *harness.Client {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.clients[of] == nil {
+		station := c.net.listen(clientPrefix + of)
+		dial := func(ctx context.Context, _, address string) (net.Conn, error) { return station.dial(ctx, address) }
+		c.clients[of] = harness.NewClientVia(dial, of+":1")
+	}
+	return c.clients[of]
+}
+
+// lifetime returns the bounds of a TTL as clients see it under clock drift. A node gets the others' time at least
+// once a minute.
+func (c *cluster) lifetime(ttl time.Duration) (shortest, longest time.Duration) {
+	wrong := time.Duration(c.drift * float64(ttl))
+	return ttl - 2*wrong - time.Duration(c.drift*float64(time.Minute)), ttl + 2*wrong + 20*time.Second
+}
+
+// config of the node with that name; its address is NAME:1.
+func (c *cluster) config(name string) Config {
+	station := c.net.listen(name + ":1")
+	zone := ""
+	for i, names := range c.zones {
+		if slices.Contains(names, name) {
+			zone = fmt.Sprint("zone", i)
+		}
+	}
+	return Config{
+		Name:           name,
+		Zone:           zone,
+		Listener:       station,
+		Partitions:     c.partitions,
+		Replicas:       c.replicas,
+		ShortLogs:      c.shortLogs,
+		IndexStepDelay: c.indexStepDelay,
+		CompareEvery:   c.compareEvery,
+		Logger:         c.log,
+		Dial:           station.dial,
+		MonotonicClock: c.startMonotonicClock(name).read,
+		RawWallClock:   c.wallClock(name),
+		Lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
+			if addresses, ok := c.hosts[host]; ok {
+				return addresses, nil
+			}
+			return nil, errors.New("no such host")
+		},
+	}
+}
+
+// wallClock returns the machine's raw wall clock. It is off by up to c.maxClockOffset, until a test sets it.
+func (c *cluster) wallClock(name string) func() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, known := c.clockOffsets[name]; !known && c.maxClockOffset > 0 { // else a test has set it
+		c.clockOffsets[name] = time.Duration(c.clockRandom.Int64N(int64(c.maxClockOffset)))
+	}
+	return func() time.Time {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return time.Now().Add(c.clockOffsets[name])
+	}
+}
+
+// setClock sets the offset of the machine's wall clock.
+func (c *cluster) setClock(name string, wrong time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clockOffsets[name] = wrong
+}
+
+// start starts a node and waits until it is ready.
+func (c *cluster) start(name string, options ...func(*Config)) *Node {
+	c.t.Helper()
+	n := c.open(name, options...)
+	c.awaitReady(n)
+	return n
+}
+
+// open starts a node, and does not wait until it is ready.
+func (c *cluster) open(name string, options ...func(*Config)) *Node {
+	c.t.Helper()
+	n, err := c.tryOpen(name, options...)
+	if err != nil {
+		c.t.Fatalf("start %s: %v", name, err)
+	}
+	return n
+}
+
+func (c *cluster) tryOpen(name string, options ...func(*Config)) (*Node, error) {
+	cfg := c.config(name)
+	for _, option := range options {
+		option(&cfg)
+	}
+	if cfg.Secret != "" || cfg.SecretFile != "" {
+		_, err := keepSecretsInUse()
+		harness.Must(c.t, err)
+	}
+
+	opened, err := node.Open(c.t.Context(), cfg)
+	if err != nil {
+		return nil, err
+	}
+
+	n := &Node{Node: opened}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.nodes[name] = n
+	return n, nil
+}
+
+// at has a node listen at another address than NAME:1.
+func (c *cluster) at(address string) func(*Config) {
+	return func(cfg *Config) {
+		cfg.Listener.Close()
+		station := c.net.listen(address)
+		cfg.Listener, cfg.Dial = station, station.dial
+	}
+}
+
+func (c *cluster) startAll(names ...string) {
+	for _, name := range names {
+		c.start(name)
+	}
+}
+
+// startCluster starts nodes, and has all others join the first.
+func (c *cluster) startCluster(names ...string) {
+	c.t.Helper()
+	c.startAll(names...)
+	c.joinFirst(names)
+}
+
+// joinFirst has all others join the first, one after another.
+func (c *cluster) joinFirst(names []string) {
+	c.t.Helper()
+	for _, name := range names[1:] {
+		c.join(name, names[0])
+	}
+}
+
+// node returns the node with that name, nil if it does not run.
+func (c *cluster) node(name string) *Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.nodes[name]
+}
+
+// take removes a node from the list, and returns it.
+func (c *cluster) take(name string) *Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := c.nodes[name]
+	delete(c.nodes, name)
+	return n
+}
+
+// stop closes a node, with one second to hand over.
+func (c *cluster) stop(name string) {
+	c.t.Helper()
+	n := c.take(name)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	if err := n.Close(ctx); err != nil {
+		c.t.Errorf("close %s: %v", name, err)
+	}
+}
+
+// crash closes a node without a handover.
+func (c *cluster) crash(name string) {
+	n := c.take(name)
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	n.Close(ctx) // errors are expected
+}
+
+// join has a node join the first of others that responds.
+func (c *cluster) join(name string, others ...string) admin.JoinReport {
+	c.t.Helper()
+	report, err := c.tryJoin(name, others...)
+	if err != nil {
+		c.t.Fatalf("%s joins %v: %v", name, others, err)
+	}
+	return report
+}
+
+func (c *cluster) tryJoin(name string, others ...string) (admin.JoinReport, error) {
+	return c.tryJoinOf(c.node(name), others...)
+}
+
+func (c *cluster) tryJoinOf(n *Node, others ...string) (admin.JoinReport, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	defer cancel()
+	var contacts []admin.Contact
+	for _, o := range others {
+		contacts = append(contacts, admin.Contact{Name: o, Address: o + ":1"})
+	}
+	return n.Join(ctx, contacts)
+}
+
+func (c *cluster) leave(name string) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	defer cancel()
+	if err := c.nodes[name].Leave(ctx, false); err != nil {
+		c.t.Fatalf("%s leaves: %v", name, err)
+	}
+}
+
+func timeout(d time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), d)
+}
+
+// put writes through a node.
+func (c *cluster) put(name, key, value string) {
+	c.t.Helper()
+	op := partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(value)}
+	if _, _, err := c.nodes[name].Table().Write(context.Background(), op); err != nil {
+		c.t.Fatalf("put %s through %s: %v", key, name, err)
+	}
+}
+
+// putAll writes the same value to all keys through a node.
+func (c *cluster) putAll(name string, keys []string, value string) {
+	c.t.Helper()
+	for _, k := range keys {
+		c.put(name, k, value)
+	}
+}
+
+// del deletes through a node.
+func (c *cluster) del(name, key string) {
+	c.t.Helper()
+	op := partition.Op{Kind: partition.OpDelete, Key: []byte(key)}
+	if _, _, err := c.nodes[name].Table().Write(context.Background(), op); err != nil {
+		c.t.Fatalf("delete %s through %s: %v", key, name, err)
+	}
+}
+
+// get reads through a node; missing keys read as "-".
+func (c *cluster) get(name, key string) string {
+	c.t.Helper()
+	value, err := read(context.Background(), c.nodes[name], key)
+	if err != nil {
+		c.t.Fatalf("get %s through %s: %v", key, name, err)
+	}
+	return value
+}
+
+// kind says what a request does.
+type kind uint8
+
+const (
+	get kind = iota
+	put
+)
+
+// request is one operation on a key.
+type request struct {
+	kind       kind
+	key, value string
+}
+
+// outcome is what a request has returned.
+type outcome struct {
+	value string // get
+	err   error
+}
+
+// execute sends a request through n.
+func execute(n *Node, s request) outcome {
+	if s.kind == get {
+		value, err := read(context.Background(), n, s.key)
+		return outcome{value, err}
+	}
+	_, _, err := n.Table().Write(context.Background(), partition.Op{Kind: partition.OpPut, Key: []byte(s.key), Value: []byte(s.value)})
+	return outcome{err: err}
+}
+
+func read(ctx context.Context, n *Node, key string) (string, error) {
+	r, err := n.Table().Get(ctx, []byte(key), 64<<10)
+	if err != nil {
+		return "", err
+	}
+	defer r.Close()
+	if !r.Found {
+		return "-", nil
+	}
+	return string(r.Record.Value), nil
+}
+
+// keys lists the keys that a node is primary for, sorted.
+func (c *cluster) keys(name string) []string {
+	c.t.Helper()
+	var keys []string
+	page, err := c.nodes[name].Table().List(context.Background(), partition.Listing{Own: true, Bytes: 1 << 20})
+	if err != nil || page.Next != nil {
+		c.t.Fatalf("keys of %s: up to %q, %v", name, page.Next, err)
+	}
+	for _, item := range page.Items {
+		keys = append(keys, string(item.Key))
+	}
+	return keys
+}
+
+// numbered returns prefix1 to prefixN.
+func numbered(prefix string, n int) []string {
+	keys := make([]string, n)
+	for i := range keys {
+		keys[i] = fmt.Sprintf("%s%d", prefix, i+1)
+	}
+	return keys
+}
+
+// members lists the nodes that are in a cluster, sorted.
+func (c *cluster) members(id partition.ClusterID) []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var names []string
+	for name, n := range c.nodes {
+		if n.Membership().Record.Cluster == id {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// isLeader reports whether the node runs and believes to be Raft's leader.
+func (c *cluster) isLeader(name string) bool {
+	n := c.node(name)
+	if n == nil {
+		return false
+	}
+	l := n.Membership()
+	id, ok := l.Raft.Leader()
+	return ok && id == l.Record.Node
+}
+
+func (c *cluster) forget(by, name string, loseData bool) (admin.ForgetReport, error) {
+	ctx, cancel := timeout(time.Minute)
+	defer cancel()
+	return c.nodes[by].Forget(ctx, name, loseData)
+}
+
+// cutOff partitions a node from others, until heal is called.
+func (c *cluster) cutOff(name string, others ...string) (heal func()) {
+	var heals []func()
+	for _, other := range others {
+		heals = append(heals, c.net.partition(name+":1", other+":1"))
+	}
+	return func() {
+		for _, f := range heals {
+			f()
+		}
+	}
+}
+
+// startUnreplicated starts a cluster of a, b and c with one replica. It returns its keys, whose value is v.
+func (c *cluster) startUnreplicated() []string {
+	c.t.Helper()
+	c.start("a", func(cfg *Config) { cfg.Replicas = 1 })
+	c.startAll("b", "c")
+	c.join("b", "a")
+	c.join("c", "a")
+	all := numbered("k", 60)
+	c.putAll("a", all, "v")
+	return all
+}
+
+// startThree starts a cluster of a, b and c with three replicas. It returns its keys, whose value is v.
+func (c *cluster) startThree() []string {
+	c.t.Helper()
+	c.startCluster("a", "b", "c")
+	all := numbered("k", 30)
+	c.putAll("a", all, "v")
+	return all
+}
+
+// kill ends nodes as kill -9 would.
+func (c *cluster) kill(names ...string) {
+	for _, name := range names {
+		c.net.kill(name + ":1")
+		c.crash(name)
+	}
+}
+
+// withJoin is the option of a node that was started with --join.
+func withJoin(addresses ...string) func(*Config) {
+	return func(cfg *Config) {
+		for _, a := range addresses {
+			cfg.Join = append(cfg.Join, admin.Contact{Address: a})
+		}
+	}
+}
+
+// status returns what a node says of its cluster.
+func (c *cluster) status(name string) *status.Status {
+	c.t.Helper()
+	s, ok := c.node(name).Status(context.Background(), func(string) bool { return true }).(*status.Status)
+	if !ok {
+		c.t.Fatalf("the status of %s is none", name)
+	}
+	return s
+}
+
+// recoveryPlan returns what a recovery of the node would keep, as its route shows it.
+func (c *cluster) recoveryPlan(name string) (plan status.Recovery) {
+	c.t.Helper()
+	found, err := c.node(name).Recovery()
+	if err != nil {
+		c.t.Fatalf("what %s would keep: %v", name, err)
+	}
+
+	encoded, err := json.Marshal(found)
+	harness.Must(c.t, err)
+	harness.Must(c.t, json.Unmarshal(encoded, &plan))
+	return plan
+}
+
+// scrubbedAt returns when a node last finished reading all its files; nil if it never has.
+func (c *cluster) scrubbedAt(name string) *time.Time {
+	if h := c.node(name).Membership().Host(); h != nil {
+		return h.Status().ScrubbedAt
+	}
+	return nil
+}
+
+// remove has a node propose the removal of a peer until its map has it no more.
+func (c *cluster) remove(by string, peer partition.NodeID) {
+	c.t.Helper()
+	c.eventually(time.Minute, "rid of the peer", func() error {
+		ctx, cancel := timeout(time.Second)
+		defer cancel()
+		c.nodes[by].Membership().Raft.Propose(ctx, &fsm.RemovePeer{ID: peer})
+		if _, there := c.nodes[by].Ring().Peer(peer); there {
+			return errors.New("it is still a peer")
+		}
+		return nil
+	})
+}

@@ -1,0 +1,210 @@
+package simulation
+
+import (
+	"bytes"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/tests/harness"
+)
+
+// fileKind is a pattern for the names of one kind of a node's files.
+type fileKind string
+
+const (
+	tableFiles    fileKind = "*.sst"
+	walFiles      fileKind = "*.log"
+	manifestFiles fileKind = "MANIFEST-*"
+	optionsFiles  fileKind = "OPTIONS-*"
+	raftFiles     fileKind = "raft.db"
+)
+
+type damageKind string
+
+const (
+	flippedBit  damageKind = "flipped bit"
+	zeroedBlock damageKind = "zeroed block"
+	readError   damageKind = "read error"
+	shortFile   damageKind = "short file"
+)
+
+var (
+	everyFileKind   = []fileKind{tableFiles, walFiles, manifestFiles, optionsFiles, raftFiles}
+	everyDamageKind = []damageKind{flippedBit, zeroedBlock, readError, shortFile}
+)
+
+const sectorBytes = 512
+
+// flaw is damage at one place of a file. In the store it is applied to each read, so it can come at any moment.
+type flaw struct {
+	kind damageKind
+	path string
+	at   int64
+}
+
+// unreadableDisk is the flaw that fails every read of the store.
+var unreadableDisk = new(flaw)
+
+// failReads makes a device unreadable until heal is called.
+func (d *device) failReads() (heal func()) {
+	former := d.flaw.Swap(unreadableDisk)
+	return func() { d.flaw.Store(former) }
+}
+
+// apply damages p, which was read at an offset, and returns the result of that read.
+func (f *flaw) apply(p []byte, off int64, err error) (int, error) {
+	index := func(at int64) int { return int(min(max(at-off, 0), int64(len(p)))) }
+	sector := f.at - f.at%sectorBytes
+	from, to := index(sector), index(sector+sectorBytes)
+
+	switch {
+	case f.kind == flippedBit && index(f.at) < index(f.at+1):
+		p[index(f.at)] ^= 1 << (f.at % 8)
+	case f.kind == zeroedBlock:
+		clear(p[from:to])
+	case f.kind == readError && from < to:
+		return from, syscall.EIO
+	case f.kind == shortFile && index(f.at) < len(p):
+		return index(f.at), io.EOF
+	}
+	return len(p), err
+}
+
+// flawedFS shows the flaw of a device.
+type flawedFS struct {
+	vfs.FS
+	device *device
+}
+
+func (s flawedFS) Open(path string, o ...vfs.OpenOption) (vfs.File, error) {
+	file, err := s.FS.Open(path, o...)
+	if err != nil {
+		return nil, err
+	}
+	return &flawedFile{File: file, device: s.device, path: path}, nil
+}
+
+func (s flawedFS) Stat(path string) (vfs.FileInfo, error) {
+	info, err := s.FS.Stat(path)
+	if f := s.device.flaw.Load(); err == nil && f != nil && f.path == path && f.kind == shortFile {
+		info = shortInfo{info, f.at}
+	}
+	return info, err
+}
+
+type shortInfo struct {
+	vfs.FileInfo
+	size int64
+}
+
+func (i shortInfo) Size() int64 { return i.size }
+
+type flawedFile struct {
+	vfs.File
+	device *device
+	path   string
+	next   int64 // the offset of Read
+}
+
+func (f *flawedFile) ReadAt(p []byte, off int64) (int, error) {
+	flaw := f.device.flaw.Load()
+	if flaw == unreadableDisk {
+		return 0, syscall.EIO
+	}
+
+	n, err := f.File.ReadAt(p, off)
+	if flaw != nil && flaw.path == f.path {
+		return flaw.apply(p[:n], off, err)
+	}
+	return n, err
+}
+
+func (f *flawedFile) Read(p []byte) (int, error) {
+	n, err := f.ReadAt(p, f.next)
+	f.next += int64(n)
+	return n, err
+}
+
+// damage damages one of a node's files at a random place. It returns nil if there is no such file with content.
+func (m *machines) damage(r *rand.Rand, name string, files fileKind, kind damageKind) *flaw {
+	if files == raftFiles {
+		return m.damageRaft(r, name, kind)
+	}
+
+	d := m.disk(name)
+	dir := datadir.StoreDir(filepath.Join(m.dir, name))
+	names, err := d.files.List(dir)
+	harness.Must(m.c.t, err)
+	names = slices.DeleteFunc(names, func(name string) bool {
+		matches, _ := filepath.Match(string(files), name)
+		return !matches
+	})
+	if len(names) == 0 {
+		return nil
+	}
+
+	slices.Sort(names)
+	if files != tableFiles {
+		names = names[len(names)-1:] // the older ones are obsolete
+	}
+	path := filepath.Join(dir, oneOf(r, names...))
+	file, err := d.files.Open(path)
+	if err != nil {
+		return nil // it has just become obsolete
+	}
+	defer file.Close()
+
+	content, err := io.ReadAll(file)
+	harness.Must(m.c.t, err)
+	f := drawFlaw(r, kind, path, content)
+	d.flaw.Store(f)
+	return f
+}
+
+// damageRaft changes Raft's file itself, which bbolt maps into memory. There a read error is the same fault as a read
+// beyond the end.
+func (m *machines) damageRaft(r *rand.Rand, name string, kind damageKind) *flaw {
+	dir := filepath.Join(m.dir, name)
+	generations, err := datadir.RaftGenerations(dir)
+	harness.Must(m.c.t, err)
+	path := filepath.Join(datadir.RaftDir(dir, slices.Max(generations)), string(raftFiles))
+	content, err := os.ReadFile(path)
+	harness.Must(m.c.t, err)
+
+	f := drawFlaw(r, kind, path, content)
+	if kind == readError || kind == shortFile {
+		harness.Must(m.c.t, os.Truncate(path, f.at))
+		return f
+	}
+
+	file, err := os.OpenFile(path, os.O_WRONLY, 0)
+	harness.Must(m.c.t, err)
+	defer file.Close()
+
+	f.apply(content, 0, nil)
+	sector := f.at - f.at%sectorBytes
+	_, err = file.WriteAt(content[sector:][:sectorBytes], sector)
+	harness.Must(m.c.t, err)
+	return f
+}
+
+// drawFlaw picks a byte that is not zero. It favours the end, where a log has its last record and a table its metadata.
+func drawFlaw(r *rand.Rand, kind damageKind, path string, content []byte) *flaw {
+	length := len(bytes.TrimRight(content, "\x00"))
+	if length == 0 {
+		return nil
+	}
+
+	at := length - 1 - r.IntN(oneOf(r, length, length, min(length, 100)))
+	for content[at] == 0 {
+		at++
+	}
+	return &flaw{kind, path, int64(at)}
+}

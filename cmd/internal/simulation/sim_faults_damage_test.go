@@ -1,0 +1,215 @@
+package simulation
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition/storage"
+	"pipelinedht/tests/harness"
+)
+
+// nodeState is what a node is when its file gets damaged.
+type nodeState string
+
+const (
+	whileRunning nodeState = "running"
+	whileStopped nodeState = "stopped"
+	whileKilled  nodeState = "killed"
+)
+
+var everyNodeState = []nodeState{whileRunning, whileStopped, whileKilled}
+
+const (
+	// damageAdvice is in the last words of each node that gives up on its files.
+	damageAdvice = "start the node under its name"
+	// scrubbedWithin is when a node has read a store as small as most here, after its start.
+	scrubbedWithin = 20 * time.Second
+	// healedWithin leaves time for the scrub of a store under heavy load, and for faults of the network.
+	healedWithin = 5 * time.Minute
+)
+
+func hasFixedDisks(w *world) bool { return hasDisks(w) && !w.churn }
+
+// failReads fails all reads for a moment, on one node or on all at once.
+func (f *faults) failReads(r *rand.Rand) {
+	all := f.machines.names
+	names := oneOf(r, all, []string{oneOf(r, all...)})
+	length := between(r, 300*time.Millisecond, 3*time.Second)
+
+	var nodes sync.WaitGroup
+	for _, name := range f.machines.take(names) {
+		nodes.Go(func() {
+			defer f.machines.release(name)
+			f.failReadsDuringScrub(name, length)
+		})
+	}
+	nodes.Wait()
+}
+
+// failReadsDuringScrub checks that a node takes no such error for damage. It starts a scrub, because the node's own is
+// over within milliseconds here.
+func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
+	defer f.timeline.begin(incident{what: "reads failed", nodes: []string{name}, effect: disturbs})()
+	store := f.c.node(name).Store()
+	before := store.Damage().Files
+
+	// The extra second lets each waiting read succeed, before the next such fault can begin.
+	ctx, cancel := timeout(length + time.Second)
+	defer cancel()
+	time.AfterFunc(length, f.machines.disk(name).failReads())
+	_ = store.Scrub(func(int) error { return ctx.Err() }) // it need not finish
+	<-ctx.Done()
+
+	if store.Damage().Files > before {
+		f.c.t.Errorf("%s takes read errors of %v for damage", name, length)
+	}
+}
+
+// damageSomeFile damages one file of one node. P17 holds while the other replicas are whole, so no other fault may end a
+// node meanwhile.
+func (f *faults) damageSomeFile(r *rand.Rand) {
+	names := f.world.names()
+	taken := f.machines.take(names)
+	for _, name := range taken {
+		defer f.machines.release(name)
+	}
+	if len(taken) < len(names) || slices.ContainsFunc(names, f.lacksRedundancy) {
+		return
+	}
+
+	files := oneOf(r, tableFiles, oneOf(r, everyFileKind...)) // tables are nearly all of a real disk
+	f.damageFile(r, oneOf(r, names...), files, oneOf(r, everyDamageKind...), oneOf(r, everyNodeState...))
+}
+
+// damageFile damages a file, and returns when the node has healed, or has given advice and been replaced.
+func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind damageKind, state nodeState) {
+	what := fmt.Sprintf("%s in %s while %s", kind, files, state)
+	defer f.timeline.begin(incident{what: what, nodes: []string{name}, effect: disturbs})()
+
+	// A restart flushes, so that there are tables, and writes on top of them. After a kill that flush is the manifest's last
+	// record, and its WAL is gone.
+	f.restartOrReplace(name, oneOf(r, whileStopped, whileKilled), func() {})
+	f.supervise(name, between(r, time.Second, 5*time.Second))
+	f.awaitRedundancy(name)
+
+	var damaged *flaw
+	place := fork(r)
+	damage := func() { damaged = f.machines.damage(place, name, files, kind) }
+	if state == whileRunning {
+		damage()
+		f.supervise(name, between(r, time.Second, scrubbedWithin))
+		f.awaitRedundancy(name)
+		f.restartOrReplace(name, oneOf(r, whileStopped, whileKilled), func() {}) // the next scrub would be a day away
+	} else {
+		f.restartOrReplace(name, state, damage)
+	}
+
+	f.superviseScrub(name)
+	if files == tableFiles && damaged != nil {
+		f.superviseUntil(name, fmt.Sprintf("rid of its table with %+v", *damaged), func() bool {
+			d := f.machines.disk(name)
+			_, err := d.files.Stat(damaged.path)
+			return err != nil || d.flaw.Load() == nil
+		})
+	}
+	f.awaitRedundancy(name)
+}
+
+// awaitRedundancy waits until each partition can spare the node again, and the node is ready.
+func (f *faults) awaitRedundancy(name string) {
+	f.superviseUntil(name, "back in its cluster", func() bool {
+		n := f.c.node(name)
+		if n.Ready() != nil || len(n.Membership().Raft.Status().Voters) < f.world.nodes {
+			return false
+		}
+		for _, row := range n.Ring().Table {
+			if len(row.InSync) < 2 {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// restartOrReplace ends a node, calls meanwhile, and starts the node again.
+func (f *faults) restartOrReplace(name string, state nodeState, meanwhile func()) {
+	defer f.timeline.outage(string(state), name)()
+	if state == whileKilled {
+		f.machines.crash([]string{name}, f.machines.hangUp)
+	} else {
+		f.machines.shutDown(name)
+	}
+
+	meanwhile()
+	if err := f.machines.tryOpen(name); err != nil {
+		f.replaceDisk(name, err)
+	}
+}
+
+// supervise waits, and replaces the node's disk if the node exits meanwhile, or its status asks for that.
+func (f *faults) supervise(name string, d time.Duration) {
+	n := f.c.node(name)
+	select {
+	case <-time.After(d):
+		if cause := irreparableDamage(n); cause != nil {
+			f.machines.crash([]string{name}, f.machines.hangUp)
+			f.replaceDisk(name, cause)
+		}
+	case <-n.Done():
+		f.machines.crash([]string{name}, f.machines.hangUp)
+		f.replaceDisk(name, n.Wait())
+	}
+}
+
+// irreparableDamage returns the damage with which a node serves on, or nil.
+func irreparableDamage(n *Node) error {
+	h := n.Membership().Host()
+	if h == nil || h.Status().Damage.BlocksWrites { // that one must exit by itself
+		return nil
+	}
+	return h.Status().Damage.Err
+}
+
+// superviseScrub waits for the scrub that follows a start. Of a large store it waits only for the part with Raft's file.
+func (f *faults) superviseScrub(name string) {
+	start := time.Now()
+	f.superviseUntil(name, "scrubbed", func() bool {
+		ended := f.c.scrubbedAt(name)
+		return (ended != nil && ended.After(start)) || time.Since(start) > scrubbedWithin+storage.ScrubPatience
+	})
+}
+
+func (f *faults) superviseUntil(name, what string, isDone func() bool) {
+	for start := time.Now(); !isDone(); f.supervise(name, time.Second) {
+		if time.Since(start) > healedWithin {
+			f.c.t.Errorf("%s is not %s after %v: %s", name, what, healedWithin, f.c.status(name).Reasons)
+			return
+		}
+	}
+}
+
+// replaceDisk follows the advice of a node that cannot heal.
+func (f *faults) replaceDisk(name string, cause error) {
+	defer f.timeline.outage("started empty", name)()
+	note(f.c.t, "%s has given up: %v", name, cause)
+	if !strings.Contains(cause.Error(), damageAdvice) {
+		f.c.t.Errorf("%s does not say what to do", name)
+	}
+
+	m := f.machines
+	harness.Must(f.c.t, os.RemoveAll(filepath.Join(m.dir, name)))
+	m.setDisk(name, vfs.NewCrashableMem())
+	m.disk(name).flaw.Store(nil)
+
+	f.workload.rejoining.Store(name, true)
+	m.open(name, asOneOf(f.world.names()...))
+	f.superviseUntil(name, "ready", func() bool { return f.c.node(name).Ready() == nil })
+}

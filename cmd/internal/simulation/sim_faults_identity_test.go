@@ -1,0 +1,74 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/internal/node"
+)
+
+// The faults against P13. Each needs a settled cluster without other faults, and returns the violation that it has
+// seen, if any.
+
+// startEmptyAndCutOff restarts a member that has no disk, as the first of its cluster's founders. It reaches nobody for
+// much longer than a bootstrap takes, while clients keep using it.
+func (w *workload) startEmptyAndCutOff(name string) (violation error) {
+	c := w.c
+	others := slices.DeleteFunc(c.members(w.main), func(other string) bool { return other == name })
+	c.kill(name)
+	heal := c.net.partition(name+":1", "")
+	w.rejoining.Store(name, true)
+	defer w.rejoining.Delete(name)
+	n := c.open(name, asOneOf(append([]string{name}, others...)...))
+	time.Sleep(4 * node.BootstrapDelay)
+	if n.Serving() == nil {
+		violation = fmt.Errorf("%s has started empty and cut off, and serves a cluster of its own", name)
+	}
+	heal()
+	c.eventually(time.Minute, name+" back in its cluster", func() error {
+		if id := n.Membership().Record.Cluster; id != w.main {
+			return fmt.Errorf("it is in cluster %v", id)
+		}
+		return n.Ready()
+	})
+	return violation
+}
+
+// runCopy runs a process on a copy of a member's disk, at another address. The original restarts meanwhile.
+func (w *workload) runCopy(m *machines, name string) (violation error) {
+	c := w.c
+	members := c.members(w.main)
+	others := slices.DeleteFunc(slices.Clone(members), func(other string) bool { return other == name })
+	onCopy := m.copyDisk(name)
+	c.awaitReady(c.node(name))
+	c.awaitOneMap(members)
+
+	cfg := c.config("copy-of-" + name)
+	onCopy(&cfg)
+	clone, err := node.Open(c.ctx, cfg) // not by c.open, which would count it as a member
+	if err != nil {
+		c.t.Fatalf("start a copy of %s: %v", name, err)
+	}
+	defer clone.Close(context.Background())
+	checkAfter := func(d time.Duration) error {
+		time.Sleep(d)
+		for _, member := range others {
+			p, _ := c.node(member).Ring().PeerNamed(name)
+			if strings.HasPrefix(p.Address, "copy-of-") {
+				return fmt.Errorf("a copy has displaced %s in the map of %s", name, member)
+			}
+		}
+		return nil
+	}
+	if err := checkAfter(10 * time.Second); err != nil {
+		return err
+	}
+	start := m.kill([]string{name})
+	violation = checkAfter(10 * time.Second)
+	start(name)
+	c.awaitReady(c.node(name))
+	return violation
+}

@@ -1,0 +1,93 @@
+package simulation
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// cut breaks one connection in five.
+func (f *faults) cut(r *rand.Rand) {
+	defer f.timeline.begin(incident{what: "connections cut", effect: disturbs})()
+	f.c.net.cut(func(string, string) bool { return r.IntN(5) == 0 })
+}
+
+// separate cuts the network between two addresses, or, with b "", between a and all others. It picks one of
+// these: connections break; what is sent arrives later; or that in one direction only.
+func (f *faults) separate(r *rand.Rand, a, b string) (how string, heal func()) {
+	switch r.IntN(4) {
+	case 0:
+		return "by resets", f.c.net.partition(a, b)
+	case 1:
+		return "outwards", f.c.net.hold(a, b)
+	case 2:
+		return "inwards", f.c.net.hold(b, a)
+	}
+	return "silently", f.c.net.stall(a, b)
+}
+
+// split keeps two members apart.
+func (f *faults) split(r *rand.Rand) {
+	members := f.members(r)
+	a, b := members[0], members[1]
+
+	how, heal := f.separate(r, a+":1", b+":1")
+	defer heal()
+	defer f.timeline.outage("split "+how, a, b)()
+	f.last(r)
+}
+
+// cutOff cuts a member off from all others.
+func (f *faults) cutOff(r *rand.Rand) { f.isolate(r, f.member(r)) }
+
+// isolateLeader does the same to Raft's leader.
+func (f *faults) isolateLeader(r *rand.Rand) {
+	if leader := f.leader(); leader != "" {
+		f.isolate(r, leader)
+	}
+}
+
+func (f *faults) isolate(r *rand.Rand, name string) {
+	how, heal := f.separate(r, name+":1", "")
+	defer heal()
+	defer f.timeline.outage("cut off "+how, name)()
+	f.last(r)
+}
+
+// firewall drops a member's outgoing connections, while incoming ones work.
+func (f *faults) firewall(r *rand.Rand) {
+	name := f.member(r)
+	defer f.c.net.firewall(name + ":1")()
+	defer f.timeline.outage("firewalled", name)()
+	f.last(r)
+}
+
+// slowLink delays what one member sends another one.
+func (f *faults) slowLink(r *rand.Rand) {
+	members := f.members(r)
+	a, b := members[0], members[1]
+
+	delay := between(r, time.Millisecond, 500*time.Millisecond)
+	defer f.c.net.delay(a+":1", b+":1", delay)()
+	defer f.timeline.begin(incident{what: "link slow", nodes: []string{a, b}, effect: disturbs, delay: delay})()
+	f.last(r)
+}
+
+// starve makes every message late by up to seconds. That is what nodes see of each other when all lack CPU.
+func (f *faults) starve(r *rand.Rand) {
+	defer f.timeline.outage("starved", f.world.names()...)()
+	f.c.net.slow(between(r, 300*time.Millisecond, 2*time.Second))
+	f.last(r)
+	f.c.net.slow(0)
+}
+
+// holdApps holds what the applications send to a node, or its responses, or both. All of it arrives in the end, also
+// on connections that were closed meanwhile.
+func (f *faults) holdApps(r *rand.Rand) {
+	name := f.member(r)
+	there, back := route{appAddress, name + ":1"}, route{name + ":1", appAddress}
+	for _, way := range oneOf(r, []route{there}, []route{back}, []route{there, back}) {
+		defer f.c.net.hold(way.from, way.to)()
+	}
+	defer f.timeline.begin(incident{what: "held for the applications", nodes: []string{name}, effect: holdsApps})()
+	f.last(r)
+}

@@ -1,0 +1,142 @@
+package simulation
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+// stopOne stops one node or two as SIGTERM does.
+func (f *faults) stopOne(r *rand.Rand) { f.restart(r, "stopped", f.some(r), f.machines.stop) }
+
+// killOne kills one node or two.
+func (f *faults) killOne(r *rand.Rand) { f.kill(r, f.some(r)...) }
+
+// killLeader kills Raft's leader, if it has a disk.
+func (f *faults) killLeader(r *rand.Rand) {
+	if leader := f.leader(); slices.Contains(f.machines.names, leader) {
+		f.restart(r, "killed as leader", []string{leader}, f.crash(r))
+	}
+}
+
+// stopZone ends all nodes of a zone at once. Those without a disk would lose their data, so they are cut off
+// from all others instead, until the zone is back.
+func (f *faults) stopZone(r *rand.Rand) {
+	var victims []string
+	for _, name := range oneOf(r, f.c.zones...) {
+		if slices.Contains(f.machines.names, name) {
+			victims = append(victims, name)
+			continue
+		}
+		defer f.c.net.partition(name+":1", "")()
+		defer f.timeline.outage("cut off with its zone", name)()
+	}
+	f.kill(r, victims...)
+}
+
+// killAll kills all nodes that have disks.
+func (f *faults) killAll(r *rand.Rand) { f.kill(r, f.machines.names...) }
+
+func (f *faults) kill(r *rand.Rand, victims ...string) {
+	f.restart(r, "killed", victims, f.crash(r))
+}
+
+// crash returns a function that kills nodes or cuts their power, and checks the votes that they have stored.
+func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name string)) {
+	end := f.machines.killOrPowerOff(r)
+	return func(names []string) func(string) {
+		var checks []func() error
+		for _, name := range names {
+			checks = append(checks, f.machines.noteVote(name))
+		}
+
+		start := end(names)
+		for _, check := range checks {
+			if err := check(); err != nil {
+				f.c.t.Errorf("check of votes: %v", err)
+			}
+		}
+		return start
+	}
+}
+
+// restartInTurn restarts one node after the other, as an operator does.
+func (f *faults) restartInTurn(r *rand.Rand) {
+	for _, name := range shuffled(r, f.machines.names) {
+		victims, over := f.beginOutage("restarted in turn", name)
+		f.machines.stop(victims)(name)
+		over()
+
+		for f.c.client(name).CheckReady() != nil {
+			if !f.wait(attemptInterval) {
+				return
+			}
+		}
+		f.rushes.strike(fork(r))
+	}
+}
+
+// upgrade restarts the nodes beside the other faults, so that the feature level rises.
+func (f *faults) upgrade(r *rand.Rand) {
+	if f.sleep(r, f.world.calm, f.world.calm+f.world.length/4) {
+		f.restartInTurn(r)
+	}
+}
+
+// restart ends nodes that have disks, and starts them again in any order.
+func (f *faults) restart(r *rand.Rand, what string, names []string, end func(names []string) (start func(name string))) {
+	victims, over := f.beginOutage(what, names...)
+	defer over()
+
+	start := end(victims)
+	for _, name := range shuffled(r, names) { // spared ones too, so that a seed keeps its pauses
+		f.sleep(r, 10*time.Millisecond, 2*f.world.longestFault/time.Duration(1+len(names)))
+		start(name)
+	}
+}
+
+// beginOutage records an outage until over is called. It spares the nodes that another fault has taken.
+func (f *faults) beginOutage(what string, names ...string) (victims []string, over func()) {
+	victims = slices.DeleteFunc(slices.Clone(names), f.machines.isTaken)
+	if len(victims) == 0 {
+		return nil, func() {}
+	}
+	return victims, f.timeline.outage(what, victims...)
+}
+
+// loseMemory kills a node of a cluster in memory, and restarts it empty. It spares a cluster that has not yet made up
+// for the last loss, because that might lose a partition or its quorum for good.
+func (f *faults) loseMemory(r *rand.Rand) {
+	names := f.world.names()
+	taken := f.machines.take(names)
+	for _, name := range taken {
+		defer f.machines.release(name)
+	}
+	if len(taken) < len(names) || slices.ContainsFunc(names, f.lacksRedundancy) {
+		return
+	}
+
+	victim := oneOf(r, names...)
+	defer f.timeline.outage("killed in memory", victim)()
+	f.c.kill(victim)
+	f.last(r)
+	f.workload.rejoining.Store(victim, true)
+	f.c.open(victim, asOneOf(names...))
+}
+
+func (f *faults) lacksRedundancy(name string) bool {
+	n := f.c.node(name)
+	return n.Ready() != nil || !n.Ring().Settled() || len(n.Membership().Raft.Status().Voters) < f.world.nodes
+}
+
+// dropIndex makes one node or two build their key indexes again.
+func (f *faults) dropIndex(r *rand.Rand) {
+	running := f.machines.take(f.some(r))
+	defer f.timeline.begin(incident{what: "index dropped", nodes: running, effect: harmless})()
+	for _, name := range running {
+		if err := f.c.node(name).Store().DropIndex(f.c.ctx); err != nil {
+			f.c.t.Errorf("drop the index of %s: %v", name, err)
+		}
+		f.machines.release(name)
+	}
+}

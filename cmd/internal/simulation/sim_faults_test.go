@@ -1,0 +1,174 @@
+package simulation
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+// faults injects the faults of a world at random until end is called, up to maxConcurrentFaults at a time.
+type faults struct {
+	c        *cluster
+	world    *world
+	workload *workload
+	rushes   *rushes
+	machines *machines // the nodes with disks
+	timeline *timeline // each fault records there what it does
+	stop     chan struct{}
+	wg       sync.WaitGroup
+	// active has a token for each present fault. It is not a mutex, because simulated time stands still
+	// while a goroutine waits for one.
+	active chan struct{}
+}
+
+const maxConcurrentFaults = 2
+
+// fault is a kind of fault. inject returns when the fault is over.
+type fault struct {
+	name                    string
+	calmChance, stormChance float64           // that such a world has this kind
+	share                   int               // among the faults of a world, or forGood
+	needs                   func(*world) bool // nil: any world will do
+	inject                  func(*faults, *rand.Rand)
+}
+
+// forGood is the share of a fault that comes once, stays until the end, and keeps no other fault away.
+const forGood = 0
+
+var everyFault = []fault{
+	{"connections cut", 0.1, 0.4, 4, nil, (*faults).cut},
+	{"pairs split", 0.15, 0.6, 5, nil, (*faults).split},
+	{"leaders isolated", 0.15, 0.4, 2, nil, (*faults).isolateLeader},
+	{"members cut off", 0.4, 0.8, 8, nil, (*faults).cutOff},
+	{"members firewalled", 0.1, 0.2, 2, canDropLiveReplica, (*faults).firewall},
+	{"links slow", 0.1, 0.5, 4, nil, (*faults).slowLink},
+	{"late delivery", 0.7, 0.6, 6, hasApps, (*faults).holdApps},
+	{"all starved", 0.1, 0.2, 1, nil, (*faults).starve},
+	{"nodes stopped", 0.2, 0.3, 2, hasDisks, (*faults).stopOne},
+	{"rolling restarts", 0.15, 0.2, 2, hasFixedDisks, (*faults).restartInTurn},
+	{"nodes killed", 0.4, 0.8, 6, hasDisks, (*faults).killOne},
+	{"leaders killed", 0.2, 0.5, 2, hasDisks, (*faults).killLeader},
+	{"zones stopped", 0.1, 0.4, 2, hasZones, (*faults).stopZone},
+	{"all killed", 0.2, 0.6, 2, hasDisks, (*faults).killAll},
+	{"memory lost", 0.7, 0.7, 3, isInMemory, (*faults).loseMemory},
+	{"indexes dropped", 0.1, 0.2, 2, hasDisks, (*faults).dropIndex},
+	{"files damaged", 0.25, 0, 6, canSpareAnyDisk, (*faults).damageSomeFile},
+	{"reads failing", 0.2, 0.08, 3, hasDisks, (*faults).failReads},
+	{"disks full", 0.15, 0.25, 2, canDropFullReplica, (*faults).fillSomeDisk},
+	{"disks stalled", 0.25, 0.3, 2, hasDisks, (*faults).stallSomeDisks},
+	{"disks slow at times", 0.1, 0.5, 3, hasDisks, (*faults).slowDisksForAWhile},
+	{"disks slow for good", 0.5, 0.2, forGood, hasDisks, (*faults).slowDisksForGood},
+}
+
+func startFaults(w *world, s *rushes, m *machines) *faults {
+	f := &faults{
+		c: m.c, world: w, workload: s.load, rushes: s, machines: m, timeline: s.timeline,
+		stop: make(chan struct{}), active: make(chan struct{}, maxConcurrentFaults),
+	}
+
+	var lots []fault
+	for _, kind := range w.faults {
+		lots = append(lots, slices.Repeat([]fault{kind}, kind.share)...)
+		if kind.share == forGood {
+			f.spawn(func() { kind.inject(f, w.random("course of "+kind.name)) })
+		}
+	}
+	if w.upgrades {
+		f.spawn(func() { f.upgrade(w.random("course of the upgrade")) })
+	}
+	for i := range w.concurrentFaults {
+		f.spawn(func() { f.run(lots, w.random(fmt.Sprint("faults ", i))) })
+	}
+	return f
+}
+
+// spawn runs a task that end waits for.
+func (f *faults) spawn(task func()) {
+	f.wg.Add(1)
+	f.c.tasks.Go(func() {
+		defer f.wg.Done()
+		task()
+	})
+}
+
+// run injects one fault after the other. Each draws from numbers of its own, so whatever the cluster does, a seed has
+// the same faults in the same order, with the same pauses between them.
+func (f *faults) run(lots []fault, r *rand.Rand) {
+	f.wait(f.world.calm)
+	for len(lots) > 0 && f.sleep(r, 100*time.Millisecond, f.world.longestPause) {
+		f.inject(oneOf(r, lots...), fork(r))
+	}
+}
+
+func (f *faults) inject(kind fault, r *rand.Rand) {
+	f.active <- struct{}{}
+	defer func() { <-f.active }()
+	f.rushes.strike(fork(r))
+	kind.inject(f, r)
+}
+
+// member returns the name of a node, but not of one that runs outside the cluster.
+func (f *faults) member(r *rand.Rand) string { return f.members(r)[0] }
+
+// members returns all those names, in a random order.
+func (f *faults) members(r *rand.Rand) []string {
+	return slices.DeleteFunc(shuffled(r, f.world.names()), f.workload.isOutside)
+}
+
+// leader returns the name of Raft's leader; "" if there is none.
+func (f *faults) leader() string {
+	for _, name := range f.c.members(f.workload.main) {
+		if f.c.isLeader(name) {
+			return name
+		}
+	}
+	return ""
+}
+
+// some returns one or two of the nodes that have disks.
+func (f *faults) some(r *rand.Rand) []string {
+	return shuffled(r, f.machines.names)[:oneOf(r, 1, 1, 2)]
+}
+
+// pause waits until there is no fault, and keeps new ones from happening until over is called.
+func (f *faults) pause() (over func()) {
+	for range maxConcurrentFaults {
+		f.active <- struct{}{}
+	}
+	return func() {
+		for range maxConcurrentFaults {
+			<-f.active
+		}
+	}
+}
+
+// last waits for as long as a fault lasts in this world. Most outlast a failover.
+func (f *faults) last(r *rand.Rand) {
+	shortest := oneOf(r, 100*time.Millisecond, 1500*time.Millisecond)
+	f.sleep(r, shortest, f.world.longestFault)
+}
+
+// sleep waits between from and to, and reports whether to go on.
+func (f *faults) sleep(r *rand.Rand, from, to time.Duration) bool {
+	return f.wait(between(r, from, to))
+}
+
+// wait waits for d or until the faults end, and reports whether to go on.
+func (f *faults) wait(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-f.stop:
+		return false
+	case <-f.c.ctx.Done():
+		return false
+	}
+}
+
+// end ends the faults. When it returns, the network is whole and every node runs.
+func (f *faults) end() {
+	close(f.stop)
+	f.wg.Wait()
+}

@@ -1,0 +1,269 @@
+package simulation
+
+import (
+	"errors"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/partition/storage/storagetest"
+)
+
+// machines are nodes with simulated disks. They can be stopped, killed or powered off, and restarted.
+type machines struct {
+	c     *cluster
+	names []string
+	dir   string // of Raft's directories, which are on this machine's disk
+
+	replaceAfter  time.Duration // of all nodes; 0: the default
+	retireOnLeave bool          // of all nodes
+	coldReads     bool          // as in world
+
+	mu    sync.Mutex
+	disks map[string]*disk
+	down  map[string]bool // nodes that a task has ended, and is about to start again
+	// beforeSync, if set, is called before a node makes something durable.
+	beforeSync func(name string)
+}
+
+// memoryDir returns a new directory in memory, if this machine has such a file system: Raft syncs its file
+// with every entry, which takes ten times as long as all the rest of these tests.
+func memoryDir(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("/dev/shm", "dht-test-")
+	if err != nil {
+		return t.TempDir()
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
+}
+
+// startMachines starts nodes with empty disks.
+func startMachines(c *cluster, dir string, names ...string) *machines {
+	m := newMachines(c, dir, names...)
+	m.openAll()
+	return m
+}
+
+func (m *machines) openAll(options ...func(*Config)) {
+	for _, name := range m.names {
+		m.open(name, options...)
+		m.c.awaitReady(m.c.node(name))
+	}
+}
+
+func newMachines(c *cluster, dir string, names ...string) *machines {
+	m := &machines{c: c, names: names, dir: dir, disks: make(map[string]*disk), down: make(map[string]bool)}
+	for _, name := range names {
+		m.setDisk(name, vfs.NewCrashableMem())
+	}
+	return m
+}
+
+// setDisk gives a node a disk with these files.
+func (m *machines) setDisk(name string, files *vfs.MemFS) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	d := newDisk(files)
+	if former := m.disks[name]; former != nil {
+		d.device = former.device
+	}
+	if storing := m.beforeSync; storing != nil {
+		d.beforeSync = func() { storing(name) }
+	}
+	m.disks[name] = d
+}
+
+func (m *machines) disk(name string) *disk {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.disks[name]
+}
+
+func (m *machines) open(name string, options ...func(*Config)) {
+	if err := m.tryOpen(name, options...); err != nil {
+		m.c.t.Fatalf("start %s: %v", name, err)
+	}
+}
+
+func (m *machines) tryOpen(name string, options ...func(*Config)) error {
+	d := m.disk(name)
+	cold := &storagetest.ColdFS{FS: d.fs()}
+	defer cold.IsCold.Store(true) // only afterwards, because Pebble reads under a mutex while it opens
+
+	disk := func(cfg *Config) {
+		cfg.DataDir, cfg.FS, cfg.ReplaceAfter = filepath.Join(m.dir, name), d.fs(), m.replaceAfter
+		cfg.AwaitSync, cfg.WrapRaftCommit = d.syncWALs, d.commitRaft
+		cfg.RetireOnLeave = m.retireOnLeave
+		if m.coldReads {
+			cfg.FS, cfg.StoreMemory = cold, 3<<20
+		}
+	}
+	_, err := m.c.tryOpen(name, append(options, disk)...)
+	return err
+}
+
+// copyDisk copies a node's data directory, for which it restarts the node with the given options. The option that it
+// returns starts a process on the copy.
+func (m *machines) copyDisk(name string, options ...func(*Config)) (option func(*Config)) {
+	stopped := m.take([]string{name})
+	for _, name := range stopped {
+		m.shutDown(name)
+	}
+
+	from, files := filepath.Join(m.dir, name), vfs.NewMem()
+	to, err := os.MkdirTemp(m.dir, "copy")
+	if err == nil {
+		_, err = vfs.Clone(m.disk(name).files, files, datadir.StoreDir(from), datadir.StoreDir(to))
+	}
+	if err := errors.Join(err, os.CopyFS(to, os.DirFS(from))); err != nil {
+		m.c.t.Error(err)
+	}
+
+	for _, name := range stopped {
+		m.open(name, options...)
+		m.release(name)
+	}
+	return func(cfg *Config) { cfg.Name, cfg.DataDir, cfg.FS = name, to, files }
+}
+
+// stopTimeout is how long a node that is stopped may take to hand its roles over.
+const stopTimeout = 30 * time.Second
+
+// stop ends the nodes that run, at once, as SIGTERM does. start starts one of them again; it does nothing
+// for a node that did not run.
+func (m *machines) stop(names []string) (start func(name string)) {
+	names = m.take(names)
+	var wg sync.WaitGroup
+	for _, name := range names {
+		wg.Go(func() { m.shutDown(name) })
+	}
+	wg.Wait()
+	return func(name string) {
+		if slices.Contains(names, name) {
+			m.open(name)
+			m.release(name)
+		}
+	}
+}
+
+func (m *machines) shutDown(name string) {
+	ctx, cancel := timeout(stopTimeout)
+	defer cancel()
+	if err := m.c.node(name).Close(ctx); err != nil && ctx.Err() == nil {
+		m.c.t.Errorf("stop %s: %v", name, err)
+	}
+	m.c.take(name)
+}
+
+// killOrPowerOff returns kill or powerOff at random.
+func (m *machines) killOrPowerOff(random *rand.Rand) func(names []string) (start func(name string)) {
+	if random.IntN(2) == 0 {
+		return m.powerOff
+	}
+	return m.kill
+}
+
+// kill ends nodes at once, as kill -9 would. What they have sent arrives.
+func (m *machines) kill(names []string) (start func(name string)) {
+	return m.end(names, m.hangUp)
+}
+
+func (m *machines) hangUp(address string) (back func()) {
+	m.c.net.kill(address)
+	return func() {}
+}
+
+// powerOff is like kill, but the peers get no connection errors.
+func (m *machines) powerOff(names []string) (start func(name string)) {
+	return m.end(names, m.c.net.powerOff)
+}
+
+func (m *machines) end(names []string, silence func(address string) (back func())) (start func(name string)) {
+	back := m.crash(m.take(names), silence)
+	return func(name string) {
+		if back[name] != nil {
+			back[name]()
+			m.open(name)
+			m.release(name)
+		}
+	}
+}
+
+// crash ends nodes that the caller has taken. It returns what silence has returned for each.
+func (m *machines) crash(names []string, silence func(address string) (back func())) map[string]func() {
+	for _, name := range names {
+		m.disk(name).cutPower()
+	}
+	time.Sleep(time.Millisecond) // what the disk had let through is done
+	back := make(map[string]func())
+	for _, name := range names {
+		back[name] = silence(name + ":1")
+		m.setDisk(name, m.disk(name).survivingFiles())
+	}
+	for _, name := range names {
+		m.c.crash(name)
+	}
+	return back
+}
+
+// take returns the nodes that no other task is about to start again.
+func (m *machines) take(names []string) []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var taken []string
+	for _, name := range names {
+		if !m.down[name] {
+			m.down[name] = true
+			taken = append(taken, name)
+		}
+	}
+	return taken
+}
+
+func (m *machines) isTaken(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.down[name]
+}
+
+func (m *machines) release(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.down, name)
+}
+
+// expectCluster checks that the nodes are one cluster that has all of the data.
+func (m *machines) expectCluster(data map[string]string, names ...string) {
+	m.c.t.Helper()
+	m.c.awaitOneMap(names)
+	m.c.expectPeers(names...)
+	for key, value := range data {
+		m.c.expect(key, value, names...)
+	}
+}
+
+// fill writes keys through a node, and adds them to data.
+func (m *machines) fill(name string, data map[string]string, keys ...string) {
+	m.c.t.Helper()
+	for _, key := range keys {
+		data[key] = "of " + name
+		m.c.put(name, key, data[key])
+	}
+}
+
+// gather has all nodes join the first.
+func (m *machines) gather(names ...string) {
+	m.c.t.Helper()
+	for _, name := range names[1:] {
+		m.c.join(name, names[0])
+	}
+	m.c.awaitVoters(names)
+}

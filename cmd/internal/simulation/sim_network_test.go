@@ -1,0 +1,578 @@
+package simulation
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// network connects the nodes of one test in memory, as TCP does. What a node writes arrives in order and some
+// time later, or never if the connection breaks before. Each connection has a buffer of limited size.
+type network struct {
+	mu        sync.Mutex
+	endpoints map[string]*endpoint    // of the processes that run, keyed by address
+	links     map[*link]bool          // with an end that is open
+	held      map[route]int           // how many faults hold what goes that way
+	moved     chan struct{}           // closed, and replaced, when something in held is healed
+	delays    map[route]time.Duration // the longest that bytes are on their way
+	latency   time.Duration           // for routes without a delay
+	random    *rand.Rand              // draws the delays
+	window    int                     // how many bytes may be on their way in one direction of a connection
+	sent      atomic.Int64            // bytes, by all
+	// transit, if set, returns how long the way itself takes, on top of the delays.
+	transit func(route, *rand.Rand) time.Duration
+	// firewalled counts the faults that keep an address from opening connections. Others can still connect to it.
+	firewalled map[string]int
+	// sending, if set, is called before a node writes to a connection.
+	sending func(from string)
+}
+
+// route is one direction between two addresses; "" stands for every other one.
+type route struct{ from, to string }
+
+// link is one connection, from the node at one address to that at another.
+type link struct {
+	from, to string
+	there    *flow // from the dialler
+	back     *flow
+}
+
+func newNetwork(seed uint64) *network {
+	return &network{
+		random:     rand.New(rand.NewPCG(seed, 0)),
+		endpoints:  make(map[string]*endpoint),
+		links:      make(map[*link]bool),
+		held:       make(map[route]int),
+		moved:      make(chan struct{}),
+		delays:     make(map[route]time.Duration),
+		window:     64 << 10,
+		firewalled: make(map[string]int),
+	}
+}
+
+// endpoint is one process on the network. Once killed it sends nothing, whatever its goroutines still do.
+type endpoint struct {
+	nw      *network
+	address string
+	arrived chan net.Conn
+	once    sync.Once
+	closed  chan struct{} // when it does not listen any more
+	dead    bool          // guarded by nw.mu
+}
+
+// listen opens address for a process that starts.
+func (nw *network) listen(address string) *endpoint {
+	nw.mu.Lock()
+	defer nw.mu.Unlock()
+	s := &endpoint{nw: nw, address: address, arrived: make(chan net.Conn), closed: make(chan struct{})}
+	nw.endpoints[address] = s
+	return s
+}
+
+// onSend sets a function that is called before a node writes to a connection.
+func (nw *network) onSend(f func(from string)) {
+	nw.mu.Lock()
+	defer nw.mu.Unlock()
+	nw.sending = f
+}
+
+// slow delays everything by up to latency.
+func (nw *network) slow(latency time.Duration) {
+	nw.mu.Lock()
+	defer nw.mu.Unlock()
+	nw.latency = latency
+}
+
+// delay delays what one node sends another by up to latency, until heal is called.
+func (nw *network) delay(from, to string, latency time.Duration) (heal func()) {
+	nw.mu.Lock()
+	defer nw.mu.Unlock()
+	nw.delays[route{from, to}] = latency
+	return func() {
+		nw.mu.Lock()
+		defer nw.mu.Unlock()
+		delete(nw.delays, route{from, to})
+	}
+}
+
+// dueLocked returns when something sent now arrives.
+func (nw *network) dueLocked(r route) time.Time {
+	latency := nw.latency
+	if d, ok := nw.delays[r]; ok {
+		latency = d
+	}
+
+	due := time.Now()
+	if nw.transit != nil {
+		due = due.Add(nw.transit(r, nw.random))
+	}
+	if latency > 0 {
+		due = due.Add(time.Duration(nw.random.Int64N(int64(latency))))
+	}
+	return due
+}
+
+// firewall breaks the connections that a node has opened, and leaves its dials unanswered until heal is called.
+func (nw *network) firewall(address string) (heal func()) {
+	nw.mu.Lock()
+	nw.firewalled[address]++
+	nw.mu.Unlock()
+	nw.cut(func(from, _ string) bool { return from == address })
+
+	return func() {
+		nw.mu.Lock()
+		defer nw.mu.Unlock()
+		nw.firewalled[address]--
+		nw.announceHealLocked()
+	}
+}
+
+// hold stops what one node sends another, without an error, until heal is called. Then it arrives, if the
+// connection still exists. "" stands for all other nodes.
+func (nw *network) hold(from, to string) (heal func()) {
+	nw.mu.Lock()
+	defer nw.mu.Unlock()
+	r := route{from, to}
+	nw.held[r]++
+	return func() {
+		nw.mu.Lock()
+		defer nw.mu.Unlock()
+		nw.held[r]--
+		if nw.held[r] == 0 {
+			delete(nw.held, r) // lookups in an empty map are free
+		}
+		nw.announceHealLocked()
+	}
+}
+
+// announceHealLocked wakes all that wait for a way to be free.
+func (nw *network) announceHealLocked() {
+	close(nw.moved)
+	nw.moved = make(chan struct{})
+	for k := range nw.links {
+		k.there.wakeLocked()
+		k.back.wakeLocked()
+	}
+}
+
+// clientPrefix begins the addresses of clients. Those reach every node that runs, also one that is cut off from
+// all others. Only a hold that names a client stops its bytes.
+const clientPrefix = "user of "
+
+// lateClose is how long the end of a client's connection follows its last bytes, if those were held. A proxy passes it on
+// when it gets to it, so a node may execute a request whose sender has long gone.
+const lateClose = time.Second
+
+func (r route) isClient() bool {
+	return strings.HasPrefix(r.from, clientPrefix) || strings.HasPrefix(r.to, clientPrefix)
+}
+
+func (nw *network) heldLocked(r route) bool {
+	if r.isClient() {
+		return nw.held[r] > 0
+	}
+	return r.from != r.to && nw.held[r]+nw.held[route{r.from, ""}]+nw.held[route{"", r.to}] > 0
+}
+
+// stall is hold in both directions.
+func (nw *network) stall(a, b string) (heal func()) {
+	there, back := nw.hold(a, b), nw.hold(b, a)
+	return func() {
+		there()
+		back()
+	}
+}
+
+// partition is stall, and breaks the connections, so both nodes get an error.
+func (nw *network) partition(a, b string) (heal func()) {
+	heal = nw.stall(a, b)
+	nw.cut(func(from, to string) bool {
+		return (route{from, to}).between(a, b)
+	})
+	return heal
+}
+
+func (r route) between(a, b string) bool {
+	is := func(x, want string) bool { return want == "" || x == want }
+	return is(r.from, a) && is(r.to, b) || is(r.from, b) && is(r.to, a)
+}
+
+// cut breaks the open connections that which picks; what is on its way is lost. It returns their number.
+func (nw *network) cut(which func(from, to string) bool) int {
+	nw.mu.Lock()
+	defer nw.mu.Unlock()
+	n := 0
+	for k := range nw.links {
+		if !k.there.route.isClient() && which(k.from, k.to) {
+			nw.resetLocked(k)
+			n++
+		}
+	}
+	return n
+}
+
+func (nw *network) resetLocked(k *link) {
+	delete(nw.links, k)
+	k.there.resetLocked()
+	k.back.resetLocked()
+}
+
+// kill ends the process at an address, if one runs. What it has sent arrives; then the others see that the
+// connection is closed.
+func (nw *network) kill(address string) {
+	nw.mu.Lock()
+	s := nw.endpoints[address]
+	if s == nil {
+		nw.mu.Unlock()
+		return
+	}
+	s.dead = true
+	for k := range nw.links {
+		if k.from == address {
+			k.hangUpLocked(k.there, k.back)
+		}
+		if k.to == address {
+			k.hangUpLocked(k.back, k.there)
+		}
+	}
+	nw.mu.Unlock()
+	s.Close()
+}
+
+// powerOff ends the process at an address together with its machine. Nothing more arrives from it, and the others
+// get no error before it is back.
+func (nw *network) powerOff(address string) (back func()) {
+	heal := nw.stall(address, "")
+	nw.kill(address)
+	return func() {
+		nw.cut(func(from, to string) bool { return from == address || to == address })
+		heal()
+	}
+}
+
+// dial is how the process reaches others.
+func (s *endpoint) dial(ctx context.Context, to string) (net.Conn, error) {
+	if err := s.passes(ctx, to); err != nil {
+		return nil, err
+	}
+	k, target := s.link(to)
+	if k == nil {
+		return nil, errRefused
+	}
+	select {
+	case target.arrived <- newConn(s.nw, target, k, k.there, k.back):
+		return newConn(s.nw, s, k, k.back, k.there), nil
+	case <-target.closed:
+	case <-ctx.Done():
+	}
+	s.nw.mu.Lock()
+	s.nw.resetLocked(k)
+	s.nw.mu.Unlock()
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	return nil, errRefused
+}
+
+var errRefused = &net.OpError{Op: "dial", Net: "mem", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
+
+// passes waits until the way to another node and back is free.
+func (s *endpoint) passes(ctx context.Context, to string) error {
+	for {
+		s.nw.mu.Lock()
+		held := s.nw.heldLocked(route{s.address, to}) || s.nw.heldLocked(route{to, s.address}) || s.nw.firewalled[s.address] > 0
+		moved := s.nw.moved
+		s.nw.mu.Unlock()
+		if !held || (route{s.address, to}).isClient() { // a proxy, or the kernel of a frozen node, still accepts
+			return nil
+		}
+		select {
+		case <-moved:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// link returns a new link to the process at an address; nil if there is none.
+func (s *endpoint) link(to string) (*link, *endpoint) {
+	s.nw.mu.Lock()
+	defer s.nw.mu.Unlock()
+	target := s.nw.endpoints[to]
+	if s.dead || target == nil || target.dead {
+		return nil, nil
+	}
+	k := &link{from: s.address, to: to, there: s.nw.newFlow(s.address, to), back: s.nw.newFlow(to, s.address)}
+	s.nw.links[k] = true
+	return k, target
+}
+
+func (s *endpoint) Accept() (net.Conn, error) {
+	select {
+	case c := <-s.arrived:
+		return c, nil
+	case <-s.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close ends the listening. A second call returns an error.
+func (s *endpoint) Close() error {
+	err := error(net.ErrClosed)
+	s.once.Do(func() {
+		err = nil
+		close(s.closed)
+		s.nw.mu.Lock()
+		defer s.nw.mu.Unlock()
+		if s.nw.endpoints[s.address] == s {
+			delete(s.nw.endpoints, s.address)
+		}
+	})
+	return err
+}
+
+func (s *endpoint) Addr() net.Addr { return address(s.address) }
+
+type address string
+
+func (address) Network() string  { return "mem" }
+func (a address) String() string { return string(a) }
+
+// flow is one direction of a connection. The network's mutex guards it.
+type flow struct {
+	route        route
+	packets      []packet
+	buffer       bytes.Buffer // the bytes of the packets
+	end          error        // what the reader gets after the packets; nil while there may be more
+	endAt        time.Time    // and not before this
+	readerClosed bool         // the other end reads no more
+	changed      *sync.Cond
+	// alarm wakes the waiters at alarmAt, which is zero unless it is set. Nodes move their deadlines with every frame,
+	// and a timer for each wait would cost more than the frame.
+	alarm   *time.Timer
+	alarmAt time.Time
+}
+
+type packet struct {
+	due  time.Time
+	size int
+}
+
+func (nw *network) newFlow(from, to string) *flow {
+	return &flow{route: route{from, to}, changed: sync.NewCond(&nw.mu)}
+}
+
+func (f *flow) wakeLocked() { f.changed.Broadcast() }
+
+// wakeAtLocked wakes the waiters at that time or earlier. The zero time stands for never.
+func (f *flow) wakeAtLocked(at time.Time) {
+	if expired(at) {
+		f.wakeLocked()
+		return
+	}
+	isSetEarlier := !f.alarmAt.IsZero() && !f.alarmAt.After(at)
+	if at.IsZero() || isSetEarlier {
+		return
+	}
+	f.alarmAt = at
+	if f.alarm != nil {
+		f.alarm.Reset(time.Until(at))
+		return
+	}
+	f.alarm = time.AfterFunc(time.Until(at), func() {
+		f.changed.L.Lock()
+		defer f.changed.L.Unlock()
+		f.alarmAt = time.Time{}
+		f.wakeLocked()
+	})
+}
+
+// resetLocked breaks the flow, for both its ends.
+func (f *flow) resetLocked() {
+	f.buffer.Reset()
+	f.packets, f.end, f.readerClosed = nil, syscall.ECONNRESET, true
+	f.wakeLocked()
+}
+
+// hangUpLocked closes one end. What it has sent still arrives.
+func (k *link) hangUpLocked(out, in *flow) {
+	if out.end == nil {
+		out.end = io.EOF
+		out.wakeLocked()
+	}
+	in.buffer.Reset()
+	in.packets, in.readerClosed = nil, true
+	in.wakeLocked()
+}
+
+// conn is one end of a link.
+type conn struct {
+	nw       *network
+	endpoint *endpoint
+	link     *link
+	in, out  *flow
+	// Guarded by nw.mu.
+	closed        bool
+	readDeadline  time.Time
+	writeDeadline time.Time
+}
+
+func newConn(nw *network, s *endpoint, k *link, in, out *flow) *conn {
+	return &conn{nw: nw, endpoint: s, link: k, in: in, out: out}
+}
+
+func (c *conn) Read(b []byte) (int, error) {
+	c.nw.mu.Lock()
+	defer c.nw.mu.Unlock()
+	for {
+		n, due, err := c.takeLocked(b)
+		if n > 0 || err != nil {
+			return n, err
+		}
+		c.in.wakeAtLocked(due)
+		c.in.wakeAtLocked(c.readDeadline)
+		c.in.changed.Wait()
+	}
+}
+
+// takeLocked moves what has arrived into b. If nothing has, due is when something will; zero if that is not
+// known.
+func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
+	f := c.in
+	switch {
+	case c.closed || c.endpoint.dead:
+		return 0, due, net.ErrClosed
+	case expired(c.readDeadline):
+		return 0, due, os.ErrDeadlineExceeded
+	case f.end == syscall.ECONNRESET:
+		return 0, due, f.end
+	case c.nw.heldLocked(f.route):
+		return 0, due, nil
+	case len(f.packets) == 0 && time.Now().Before(f.endAt):
+		return 0, f.endAt, nil
+	case len(f.packets) == 0:
+		return 0, due, f.end
+	case time.Now().Before(f.packets[0].due):
+		return 0, f.packets[0].due, nil
+	}
+
+	if f.end != nil && f.route.isClient() && time.Since(f.packets[0].due) > lateClose {
+		f.endAt = time.Now().Add(lateClose)
+	}
+	for n < len(b) && len(f.packets) > 0 && !time.Now().Before(f.packets[0].due) {
+		p := &f.packets[0]
+		moved := copy(b[n:], f.buffer.Next(min(p.size, len(b)-n)))
+		n += moved
+		p.size -= moved
+		if p.size == 0 {
+			f.packets = slices.Delete(f.packets, 0, 1)
+		}
+	}
+
+	if n > 0 && f.buffer.Len() < c.nw.window && f.buffer.Len()+n >= c.nw.window {
+		f.wakeLocked()
+	}
+	return n, due, nil
+}
+
+func (c *conn) Write(b []byte) (n int, err error) {
+	c.nw.mu.Lock()
+	sending := c.nw.sending
+	c.nw.mu.Unlock()
+	if sending != nil {
+		sending(c.endpoint.address)
+	}
+	c.nw.mu.Lock()
+	defer c.nw.mu.Unlock()
+	for {
+		moved, err := c.putLocked(b[n:])
+		n += moved
+		if n == len(b) || err != nil {
+			return n, err
+		}
+		c.out.wakeAtLocked(c.writeDeadline)
+		c.out.changed.Wait()
+	}
+}
+
+// putLocked sends as much of b as the buffer takes.
+func (c *conn) putLocked(b []byte) (int, error) {
+	f := c.out
+	switch {
+	case c.closed || c.endpoint.dead:
+		return 0, net.ErrClosed
+	case expired(c.writeDeadline):
+		return 0, os.ErrDeadlineExceeded
+	case f.end == syscall.ECONNRESET:
+		return 0, f.end
+	case f.readerClosed && !c.nw.heldLocked(f.route) && !c.nw.heldLocked(c.in.route):
+		return 0, syscall.ECONNRESET
+	}
+	n := min(len(b), c.nw.window-f.buffer.Len())
+	if n == 0 {
+		return 0, nil
+	}
+	due := c.nw.dueLocked(f.route)
+	if last := len(f.packets) - 1; last >= 0 && due.Before(f.packets[last].due) {
+		due = f.packets[last].due
+	}
+	f.packets = append(f.packets, packet{due, n})
+	f.buffer.Write(b[:n])
+	c.nw.sent.Add(int64(n))
+	f.wakeAtLocked(due)
+	return n, nil
+}
+
+func expired(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
+
+func (c *conn) Close() error {
+	c.nw.mu.Lock()
+	defer c.nw.mu.Unlock()
+	if c.closed {
+		return net.ErrClosed
+	}
+	c.closed = true
+	c.link.hangUpLocked(c.out, c.in)
+	if c.in.end != nil {
+		delete(c.nw.links, c.link)
+	}
+	return nil
+}
+
+func (c *conn) LocalAddr() net.Addr { return address(c.out.route.from) }
+
+func (c *conn) RemoteAddr() net.Addr { return address(c.out.route.to) }
+
+func (c *conn) SetDeadline(t time.Time) error {
+	return c.setDeadlines(&t, &t)
+}
+
+func (c *conn) SetReadDeadline(t time.Time) error { return c.setDeadlines(&t, nil) }
+
+func (c *conn) SetWriteDeadline(t time.Time) error { return c.setDeadlines(nil, &t) }
+
+func (c *conn) setDeadlines(read, write *time.Time) error {
+	c.nw.mu.Lock()
+	defer c.nw.mu.Unlock()
+	if c.closed {
+		return net.ErrClosed
+	}
+	if read != nil {
+		c.readDeadline = *read
+		c.in.wakeAtLocked(*read)
+	}
+	if write != nil {
+		c.writeDeadline = *write
+		c.out.wakeAtLocked(*write)
+	}
+	return nil
+}

@@ -1,0 +1,162 @@
+package simulation
+
+import (
+	"encoding/json"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+)
+
+// observer watches a cluster from the seats of an application, a load balancer and an operator. It only records. The
+// checks in sim_checks_test.go compare that with the timeline.
+type observer struct {
+	w        *workload
+	timeline *timeline
+
+	mu       sync.Mutex
+	calls    []wait // each until it has succeeded
+	unready  []wait
+	statuses []statusSample
+}
+
+// wait is a time for which a client has waited for a node.
+type wait struct {
+	span
+	what string // GET, PUT or /readyz
+	via  string
+	err  error // the last one; nil if the first attempt succeeded
+}
+
+// statusSample is what one node has said of the cluster.
+type statusSample struct {
+	*status.Status
+	at     time.Duration
+	epochs partition.Epoch // the sum over all partitions, which rises when any changes its primary or in-sync set
+}
+
+const (
+	callInterval     = 200 * time.Millisecond
+	idleCallInterval = 20 * time.Second
+	attemptInterval  = 250 * time.Millisecond
+	statusInterval   = 2 * time.Second
+	// maxOpenCalls limits an open loop, as an application's connection pool does.
+	maxOpenCalls = 64
+)
+
+// start observes until the workload halts.
+func (o *observer) start(world *world) {
+	w := o.w
+	names := world.names()
+	keys := w.c.keyOfEach()
+	interval := callInterval
+	if world.idle {
+		interval = idleCallInterval
+	}
+
+	for _, name := range names {
+		r := world.random("calls through " + name)
+		w.openLoop(interval*time.Duration(len(names)), func() func() {
+			method, key := oneOf(r, "GET", "PUT", "PUT"), oneOf(r, keys...)
+			lag := between(r, 0, interval*time.Duration(len(names)))
+			return func() {
+				if w.sleep(lag) && !w.isOutside(name) {
+					o.call(name, method, key)
+				}
+			}
+		})
+		w.spawn(func() { o.pollReady(name) })
+	}
+	w.spawn(func() { o.pollStatus(world.random("status")) })
+}
+
+// await repeats an attempt until it succeeds, the node is outside the cluster, or the workload halts.
+func (o *observer) await(what, via string, attempt func() error) wait {
+	result := wait{what: what, via: via}
+	result.from = o.timeline.now()
+	for {
+		err := attempt()
+		if err != nil && o.w.ctx.Err() == nil {
+			result.err = err
+		}
+		if err == nil || o.w.isOutside(via) || !o.w.sleep(attemptInterval) {
+			result.to = o.timeline.now()
+			return result
+		}
+	}
+}
+
+func (o *observer) call(via, method, key string) {
+	result := o.await(method, via, func() error {
+		_, err := o.w.c.client(via).DoContext(o.w.ctx, method, "/db/"+key, nil, "DHT-Cluster", o.w.main.String())
+		return err
+	})
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.calls = append(o.calls, result)
+}
+
+func (o *observer) pollReady(name string) {
+	for o.w.sleep(time.Second) {
+		result := o.await("/readyz", name, func() error { return o.checkReady(name) })
+		if result.err != nil {
+			o.mu.Lock()
+			o.unready = append(o.unready, result)
+			o.mu.Unlock()
+		}
+	}
+}
+
+// checkReady excuses a node that is changing its cluster.
+func (o *observer) checkReady(name string) error {
+	if n := o.w.c.node(name); n != nil {
+		if s := n.State().Get(); s.Join != nil || s.Merge != nil || s.Leave != nil {
+			return nil
+		}
+	}
+	return o.w.c.client(name).CheckReady()
+}
+
+func (o *observer) pollStatus(r *rand.Rand) {
+	for o.w.sleep(statusInterval) {
+		n, _ := o.w.pick(r)
+		if n == nil || n.Ring() == nil || o.w.isOutside(n.Name()) {
+			continue
+		}
+
+		sample := statusSample{at: o.timeline.now()}
+		for _, row := range n.Ring().Table {
+			sample.epochs += row.Epoch
+		}
+		resp, _ := o.w.c.client(n.Name()).DoContext(o.w.ctx, "GET", "/dht/status", nil, "Accept", "application/json")
+		if json.Unmarshal([]byte(resp.Body), &sample.Status) != nil || sample.Health == "" || o.w.isOutside(n.Name()) { // it has just ended, or left
+			continue
+		}
+
+		o.mu.Lock()
+		o.statuses = append(o.statuses, sample)
+		o.mu.Unlock()
+	}
+}
+
+// putTime returns a quantile of the times of the PUTs that began during s, and how many those are.
+func (o *observer) putTime(s span, quantile float64) (took time.Duration, count int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	var times []time.Duration
+	for _, call := range o.calls {
+		if call.what == "PUT" && s.covers(span{call.from, call.from}) {
+			times = append(times, call.length())
+		}
+	}
+	if len(times) == 0 {
+		return 0, 0
+	}
+	slices.Sort(times)
+	return times[int(quantile*float64(len(times)-1))], len(times)
+}

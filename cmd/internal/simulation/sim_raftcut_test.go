@@ -1,0 +1,78 @@
+package simulation
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+)
+
+// raftCut breaks Raft's streams from and to one node, and nothing else.
+type raftCut struct {
+	mu   sync.Mutex
+	cut  string // address of the node; "" if there is none
+	open map[*raftCutConn]bool
+}
+
+// raftCutConn is the dialling end of a connection. Its first write says what the connection is for.
+type raftCutConn struct {
+	net.Conn
+	cutter  *raftCut
+	ends    [2]string
+	written atomic.Bool
+	raft    atomic.Bool
+}
+
+// option makes a node dial through r.
+func (r *raftCut) option(cfg *Config) {
+	dial, from := cfg.Dial, cfg.Name+":1"
+	cfg.Dial = func(ctx context.Context, to string) (net.Conn, error) {
+		conn, err := dial(ctx, to)
+		if err != nil {
+			return nil, err
+		}
+		c := &raftCutConn{Conn: conn, cutter: r, ends: [2]string{from, to}}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.open[c] = true
+		return c, nil
+	}
+}
+
+// isolate breaks the streams of the node at address, and heals those of the previous one. "" heals all.
+func (r *raftCut) isolate(address string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.cut = address
+	for c := range r.open {
+		if c.barredLocked() {
+			delete(r.open, c)
+			c.Conn.Close()
+		}
+	}
+}
+
+func (c *raftCutConn) barredLocked() bool {
+	return c.raft.Load() && (c.ends[0] == c.cutter.cut || c.ends[1] == c.cutter.cut)
+}
+
+func (c *raftCutConn) Write(b []byte) (int, error) {
+	if !c.written.Swap(true) {
+		c.raft.Store(bytes.Contains(b, []byte(`"kind":"raft"`)))
+	}
+	c.cutter.mu.Lock()
+	barred := c.barredLocked()
+	c.cutter.mu.Unlock()
+	if barred {
+		return 0, net.ErrClosed
+	}
+	return c.Conn.Write(b)
+}
+
+func (c *raftCutConn) Close() error {
+	c.cutter.mu.Lock()
+	delete(c.cutter.open, c)
+	c.cutter.mu.Unlock()
+	return c.Conn.Close()
+}

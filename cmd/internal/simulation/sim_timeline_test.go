@@ -1,0 +1,101 @@
+package simulation
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// timeline records what the faults have done, and so what can be asked of the cluster at any moment. Its times count
+// from start. Ask it only when the faults are over.
+type timeline struct {
+	start     time.Time
+	mu        sync.Mutex  // guards incidents
+	incidents []*incident // in the order in which they began
+}
+
+// span is a stretch of a timeline.
+type span struct{ from, to time.Duration }
+
+func (s span) overlaps(other span) bool { return s.from <= other.to && other.from <= s.to }
+func (s span) covers(other span) bool   { return s.from <= other.from && other.to <= s.to }
+func (s span) length() time.Duration    { return s.to - s.from }
+func (s span) String() string           { return fmt.Sprintf("%.1f to %.1f s", s.from.Seconds(), s.to.Seconds()) }
+
+// incident is one fault.
+type incident struct {
+	span
+	what   string
+	nodes  []string
+	effect effect
+	delay  time.Duration // of what is slow
+
+	members map[string]bool // of the cluster of a node that exits
+}
+
+// effect is what an incident does to its nodes.
+type effect int
+
+const (
+	harmless   effect = iota // no client or status may notice
+	holdsApps                // only the applications may
+	moves                    // they join or leave, so partitions change hands
+	slowsDisk                // they work, at the disk's speed
+	disturbs                 // they work, but may lose roles
+	stallsDisk               // they do not work
+	stallsRaft               // likewise, from the next change of the map on
+	stops                    // likewise
+	exits                    // this is no fault, but what a node has made of one
+	lacksPeers               // nor is this: the node is outside the cluster during a fault
+)
+
+func (i *incident) isOutage() bool {
+	return i.effect == stallsDisk || i.effect == stallsRaft || i.effect == stops
+}
+func (i *incident) isUnrest() bool        { return i.isOutage() || i.effect == disturbs }
+func (i *incident) isFault() bool         { return i.effect != harmless && i.effect != holdsApps }
+func (i *incident) hits(node string) bool { return slices.Contains(i.nodes, node) }
+
+func (tl *timeline) now() time.Duration { return time.Since(tl.start) }
+
+// begin records an incident that lasts until over is called.
+func (tl *timeline) begin(i incident) (over func()) {
+	tl.mu.Lock()
+	defer tl.mu.Unlock()
+	i.span = span{tl.now(), tl.now()}
+	tl.incidents = append(tl.incidents, &i)
+
+	return func() {
+		tl.mu.Lock()
+		defer tl.mu.Unlock()
+		i.to = tl.now()
+	}
+}
+
+// outage records that nodes do not work until over is called.
+func (tl *timeline) outage(what string, nodes ...string) (over func()) {
+	return tl.begin(incident{what: what, nodes: nodes, effect: stops})
+}
+
+// during returns the matching incidents that overlap s.
+func (tl *timeline) during(s span, matches func(*incident) bool) (found []*incident) {
+	for _, i := range tl.incidents {
+		if i.overlaps(s) && matches(i) {
+			found = append(found, i)
+		}
+	}
+	return found
+}
+
+func (tl *timeline) String() string {
+	var text strings.Builder
+	for _, i := range tl.incidents {
+		fmt.Fprintf(&text, "\n%18s  %s", i.span, strings.Join(append(slices.Clone(i.nodes), i.what), " "))
+		if i.delay > 0 {
+			fmt.Fprint(&text, ", ", i.delay.Round(time.Millisecond))
+		}
+	}
+	return text.String()
+}

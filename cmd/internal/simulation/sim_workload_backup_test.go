@@ -1,0 +1,258 @@
+package simulation
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+
+	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/record"
+	"pipelinedht/httpapi/record/backupfile"
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// chain is the oracle of incremental backups. It applies each increment to its copy of the data, which must then equal the
+// full snapshot of the same cut.
+type chain struct {
+	c        *cluster
+	prefix   string
+	position string
+	saved    []savedKeys // by partition
+}
+
+type savedKeys map[string]savedRecord
+
+type savedRecord struct {
+	record.Record
+	expires time.Time // zero: never
+	// transit is how long its request has taken. A TTL does not run while it travels, so expires may be that much too late.
+	transit time.Duration
+}
+
+// point says what a restore point has cost.
+type point struct {
+	whyFull        string
+	whole, changed int // partitions
+	lines          int // of the changed partitions
+
+	hasGivenUp, isBehind bool // beside the point before
+}
+
+var errWrongPoint = errors.New("the restore point is wrong")
+
+func (c *cluster) newChain(prefix string) *chain {
+	return &chain{c: c, prefix: prefix, saved: make([]savedKeys, c.partitions)}
+}
+
+// add adds a point through a node. After an error the chain is as it was.
+func (ch *chain) add(name string, headers ...string) (cost point, err error) {
+	client := ch.c.client(name)
+	resp, err := client.Do("POST", "/dht/backup?incremental=true", []byte(ch.position), headers...)
+	if err != nil {
+		return cost, err
+	}
+
+	var cut struct {
+		ID, Position   string
+		Views, Changes []string
+		WhyFull        string `json:"why_full"`
+	}
+	if err := json.Unmarshal([]byte(resp.Body), &cut); err != nil {
+		return cost, errors.Join(errWrongPoint, err)
+	}
+	defer client.Do("DELETE", "/dht/backup?id="+cut.ID, nil)
+
+	cost.whyFull = cut.WhyFull
+	next := make([]savedKeys, len(cut.Views))
+	for p, view := range cut.Views {
+		whole := make(savedKeys)
+		if _, err := ch.apply(name, p, view, whole); err != nil {
+			return cost, err
+		}
+
+		next[p] = maps.Clone(ch.saved[p])
+		isWhole := cut.Changes == nil
+		if !isWhole && cut.Changes[p] != "" {
+			lines, err := ch.apply(name, p, cut.Changes[p], next[p])
+			isWhole = err == errChangesLost
+			if err != nil && !isWhole {
+				return cost, err
+			}
+			cost.changed++
+			cost.lines += lines
+		}
+		if isWhole {
+			next[p] = whole
+			cost.whole++
+		}
+
+		if err := ch.compare(next[p], whole); err != nil {
+			return cost, err
+		}
+	}
+
+	if earlier, ok := txn.ParseCutPosition(ch.position); ok {
+		later, _ := txn.ParseCutPosition(cut.Position)
+		cost.hasGivenUp = later.HasGivenUpSince(earlier)
+		cost.isBehind = later.IsBehind(earlier)
+	}
+
+	ch.position = cut.Position
+	ch.saved = next
+	return cost, nil
+}
+
+var errChangesLost = errors.New(errcode.ChangesLost)
+
+// apply reads a view of a partition into keys.
+func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines int, err error) {
+	path := fmt.Sprintf("/db?snapshot&partition=%d&view=%s&prefix=%s", p, view, ch.prefix)
+	sent := time.Now()
+	resp, err := ch.c.client(name).Do("GET", path, nil)
+	if resp.Header.Get(errcode.Header) == errcode.ChangesLost {
+		return 0, errChangesLost
+	}
+	if err != nil {
+		return 0, err
+	}
+
+	head, records, _ := strings.Cut(resp.Body, "\n")
+	var marker backupfile.Marker
+	if err := json.Unmarshal([]byte(head), &marker); err != nil {
+		return 0, errors.Join(errWrongPoint, err)
+	}
+	if !marker.IsChanges() {
+		clear(keys)
+	}
+
+	previous := ""
+	for line := range strings.Lines(records) {
+		o, err := record.ParseOperation([]byte(line))
+		if err != nil || o.Key <= previous || !strings.HasPrefix(o.Key, ch.prefix) {
+			return 0, fmt.Errorf("%w: %.200q after the key %q: %v", errWrongPoint, line, previous, err)
+		}
+		previous = o.Key
+		lines++
+
+		switch {
+		case backupfile.IsDelete([]byte(line)):
+			delete(keys, o.Key)
+		case o.TTL != 0:
+			keys[o.Key] = savedRecord{o.Record, marker.Time.Add(o.TTL), time.Since(sent)}
+		default:
+			keys[o.Key] = savedRecord{Record: o.Record}
+		}
+	}
+	return lines, nil
+}
+
+// compare allows only for clocks: TTLs are in whole seconds, and a snapshot omits what has expired by the time it is read.
+func (ch *chain) compare(got, want savedKeys) error {
+	c := ch.c
+	slack := 3*time.Second + 2*c.maxClockOffset + time.Duration(2*c.drift*float64(time.Since(c.startedAt)))
+	mayBeGone := func(r savedRecord) bool { return r.TTL != 0 && time.Until(r.expires) < slack+r.transit }
+	for _, keys := range []savedKeys{got, want} {
+		for key, r := range keys {
+			g, inGot := got[key]
+			w, inWant := want[key]
+			expireTogether := g.expires.Sub(w.expires) < slack+g.transit && w.expires.Sub(g.expires) < slack+w.transit
+			isSame := g.Version == w.Version && bytes.Equal(g.Value, w.Value) && g.Type == w.Type && expireTogether
+			if inGot != inWant {
+				isSame = mayBeGone(r)
+			}
+			if !isSame {
+				return fmt.Errorf("%w: key %q is %.40q, version %d, until %v; the snapshot has %.40q, version %d, until %v",
+					errWrongPoint, key, g.Value, g.Version, g.expires, w.Value, w.Version, w.expires)
+			}
+		}
+	}
+	return nil
+}
+
+// numbers returns the saved values of some keys. A missing one is 0.
+func (ch *chain) numbers(keys []string) (all []int) {
+	for _, key := range keys {
+		n, _ := strconv.Atoi(string(ch.saved[partition.Of([]byte(key), len(ch.saved))][key].Value))
+		all = append(all, n)
+	}
+	return all
+}
+
+// backups adds two chains of restore points to a workload with a bank. For the rare one, the logs are too short.
+type backups struct {
+	bank           *bank
+	frequent, rare *chain
+
+	points, failed, full int
+	changed              int // partitions
+}
+
+// rareEvery says which of the points go to the rare chain.
+const rareEvery = 20
+
+func startBackups(b *bank, seed uint64, longestPause time.Duration) *backups {
+	w := b.w
+	bs := &backups{bank: b, frequent: w.c.newChain(""), rare: w.c.newChain("")}
+	bs.rare.mustAdd(w.c.members(w.main)[0])
+	*bs.frequent = *bs.rare
+	w.spawn(func() {
+		for r := rand.New(rand.NewPCG(seed, 1100)); w.next(r, longestPause) && !w.c.t.Failed(); {
+			ch := bs.frequent
+			if (bs.points+1)%rareEvery == 0 {
+				ch = bs.rare
+			}
+			n, _ := w.pick(r)
+			if n != nil && bs.add(ch, n.Name()) != nil {
+				bs.failed++
+			}
+		}
+	})
+	return bs
+}
+
+// add tries to add a point, which must be right, and an increment.
+func (bs *backups) add(ch *chain, name string) error {
+	t := ch.c.t
+	cost, err := ch.add(name, "DHT-Cluster", bs.bank.w.main.String())
+	if errors.Is(err, errWrongPoint) {
+		t.Error(err)
+	}
+	if err != nil {
+		return err
+	}
+	bs.bank.checkSum("a restore point", ch.numbers(bs.bank.accounts))
+	bs.points++
+	bs.changed += cost.changed
+	if strings.Contains(cost.whyFull, "without a Raft quorum") {
+		bs.full++
+	} else if cost.whole > 0 && !bs.bank.w.hasLackedSpace.Load() {
+		t.Errorf("point %d is no increment: %+v", bs.points, cost)
+	}
+	return nil
+}
+
+// check adds a last point to both chains. The workload must have ended.
+func (bs *backups) check(members []string) {
+	c := bs.bank.w.c
+	c.t.Helper()
+	for _, ch := range []*chain{bs.frequent, bs.rare} {
+		c.eventually(5*time.Minute, "backed up", func() error { return bs.add(ch, members[0]) })
+	}
+	note(c.t, "%d restore points, %d of them full, and %d that failed; %d changed partitions", bs.points, bs.full, bs.failed, bs.changed)
+	if bs.changed == 0 {
+		c.t.Error("no increment has had a change")
+	}
+}
+
+// contentOf returns a value as the HTTP API stores it. A snapshot cannot read the bare ones that cluster.put writes.
+func contentOf(text string) string {
+	content := partition.Content{Bytes: []byte(text)}
+	return string(content.Value())
+}

@@ -1,0 +1,494 @@
+package simulation
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/partition"
+	"pipelinedht/partition/lincheck"
+	"pipelinedht/tests/clients"
+	"pipelinedht/tests/harness"
+)
+
+// workload runs HTTP clients against all nodes of a cluster, including those that are joining or leaving. They read
+// and write registers, share a lock, long-poll and watch. One more client writes each key only once, and all of these
+// keys must be there in the end.
+type workload struct {
+	c     *cluster
+	main  partition.ClusterID
+	pause time.Duration   // the longest between two operations of a client
+	ctx   context.Context // of the clients
+	stop  context.CancelFunc
+	wg    sync.WaitGroup
+	start time.Time
+	// history is checked outside the bubble, because the checker has a timeout in real time.
+	history *lincheck.History
+	lock    clients.Lock
+	waits   clients.Waits
+	mirrors []*harness.Mirror // two of the registers, which share a feed when they meet, and one of the keys that are written once
+	// rejoining has the names of nodes that have restarted empty. They must never serve another cluster.
+	rejoining sync.Map
+	// hasLackedSpace says that a disk has been full. Its node then gives up its journals, which increments need.
+	hasLackedSpace atomic.Bool
+
+	mu     sync.Mutex
+	nodes  []*usedNode
+	failed []error  // operations that failed without any effect
+	once   []string // keys whose write was acknowledged; the value is the key
+}
+
+// usedNode is a node that clients use.
+type usedNode struct {
+	name   string
+	stay   context.Context // ends when they are to use it no more
+	hangUp func()
+}
+
+const (
+	workClients = 6
+	workKeys    = 6
+	// workWindow is how long a key is in use. The limit is there because operations whose outcome is unknown
+	// stay open in its history for ever.
+	workWindow = 2 * time.Minute
+	// workInterval is a pause for tests of a few minutes.
+	workInterval = 100 * time.Millisecond
+	// onceInterval is the longest pause between keys that are written only once.
+	onceInterval = 2 * time.Second
+	// slowdown multiplies the TTLs and waits that clients of real processes use, because requests are rarer here.
+	slowdown = 10
+	// notifyTimeout is how soon after a change a long poll must return.
+	notifyTimeout = 5 * time.Minute
+	// maxWatchDuration is how long a client watches before it hangs up.
+	maxWatchDuration = time.Minute
+)
+
+// newWorkload returns a workload that has no clients yet. The nodes belong to one cluster.
+func newWorkload(c *cluster, pause time.Duration, nodes ...string) *workload {
+	w := &workload{
+		c:       c,
+		main:    c.nodes[nodes[0]].Membership().Record.Cluster,
+		pause:   pause,
+		start:   time.Now(),
+		history: lincheck.NewHistory(),
+		lock:    clients.Lock{Key: "lock", TTL: slowdown * time.Second},
+		waits:   clients.Waits{NotifyTimeout: notifyTimeout},
+		mirrors: []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("w"), harness.NewMirror("once-")},
+	}
+	w.history.Lifetime = c.lifetime
+	// Lock.MinTTL is not set, because no holder is sure of any time. A joiner may merge a lock that was taken
+	// while it was standalone, and that replaces an older one. The key's history models this.
+	w.ctx, w.stop = context.WithCancel(c.ctx)
+	w.use(nodes)
+	return w
+}
+
+// startWorkload is newWorkload with the usual clients.
+func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string) *workload {
+	w := newWorkload(c, pause, nodes...)
+	next := uint64(0)
+	run := func(count int, use func(context.Context, *clients.Client)) {
+		for range count {
+			one := &clients.Client{Rand: rand.New(rand.NewPCG(seed, next)), Send: w.send}
+			next++
+			w.spawn(func() { use(w.ctx, one) })
+		}
+	}
+	run(workClients, w.useRegisters)
+	run(1, w.writeOnce)
+	run(1, w.list)
+	run(3, w.lock.Run)
+	run(1, w.waits.Run)
+	for _, mirror := range w.mirrors {
+		mirror.AllowOlderVersions = true
+		run(1, func(ctx context.Context, c *clients.Client) { w.watch(ctx, c, mirror) })
+	}
+	return w
+}
+
+// use sets the nodes that the clients use from now on. Requests that wait at any other node are cancelled.
+func (w *workload) use(names []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.nodes = slices.DeleteFunc(w.nodes, func(n *usedNode) bool {
+		gone := !slices.Contains(names, n.name)
+		if gone {
+			n.hangUp()
+		}
+		return gone
+	})
+	for _, name := range names {
+		if !slices.ContainsFunc(w.nodes, func(n *usedNode) bool { return n.name == name }) {
+			n := &usedNode{name: name}
+			n.stay, n.hangUp = context.WithCancel(context.Background())
+			w.nodes = append(w.nodes, n)
+		}
+	}
+}
+
+// pick returns one of the nodes in use; nil if that one does not run, or none is. stay ends when it must not
+// be used any more.
+func (w *workload) pick(r *rand.Rand) (n *Node, stay context.Context) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.nodes) == 0 {
+		return nil, nil
+	}
+	one := w.nodes[r.IntN(len(w.nodes))]
+	return w.c.node(one.name), one.stay
+}
+
+// runningMembers returns the nodes that run, and are in the workload's cluster.
+func (w *workload) runningMembers() (nodes []*Node) {
+	for _, name := range w.c.members(w.main) {
+		if n := w.c.node(name); n != nil {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
+}
+
+// isOutside reports whether a node runs outside the workload's cluster, and may do so.
+func (w *workload) isOutside(name string) bool {
+	n := w.c.node(name)
+	return n != nil && w.record(n).away()
+}
+
+// next waits for up to longest, and reports whether to go on.
+func (w *workload) next(r *rand.Rand, longest time.Duration) bool {
+	return w.sleep(between(r, 0, longest))
+}
+
+// spawn runs a client that halt waits for.
+func (w *workload) spawn(client func()) {
+	w.wg.Add(1)
+	w.c.tasks.Go(func() {
+		defer w.wg.Done()
+		client()
+	})
+}
+
+// sleep waits for d, and reports whether to go on.
+func (w *workload) sleep(d time.Duration) bool {
+	select {
+	case <-w.ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// send implements clients.Client.
+func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Outcome) {
+	v = harness.Failed
+	if n, stay := w.pick(c.Rand); n != nil {
+		ctx, hangUp := context.WithCancel(ctx)
+		defer hangUp()
+		defer context.AfterFunc(stay, hangUp)()
+		out, v = w.do(ctx, n, c.Rand.IntN(workClients), in)
+	}
+	if v != harness.Done {
+		time.Sleep(workInterval)
+	}
+	return out, v
+}
+
+// do sends a request through n, and records the response in the history. If n was not in the cluster then, the
+// outcome is unknown.
+func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Input) (lincheck.Output, harness.Outcome) {
+	v := w.record(n)
+	reply, result, err := harness.SendContext(ctx, v, client, w.c.client(n.Name()), in)
+	if result == harness.Failed && ctx.Err() == nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.failed = append(w.failed, fmt.Errorf("%+v at %v through %s: %w", in, w.history.Now(), n.Name(), err))
+	}
+	if result == harness.Invalid {
+		w.c.t.Errorf("through %s: %v", n.Name(), err)
+	}
+	if v.away() {
+		return lincheck.Output{}, harness.Unknown
+	}
+	return reply.Output, result
+}
+
+// recorded is a request to a node, which may join or leave meanwhile. It implements harness.Recorder.
+type recorded struct {
+	w          *workload
+	n          *Node
+	membership *member.Member // nil if the node must serve the workload's cluster, whichever it is in
+}
+
+func (w *workload) record(n *Node) *recorded {
+	if _, ok := w.rejoining.Load(n.Name()); ok {
+		return &recorded{w: w, n: n}
+	}
+	return &recorded{w: w, n: n, membership: n.Membership()}
+}
+
+// away reports whether the node was not in the workload's cluster all the while.
+func (v *recorded) away() bool {
+	return v.membership != nil && (v.n.Membership() != v.membership || v.membership.Record.Cluster != v.w.main)
+}
+
+func (v *recorded) Now() time.Duration { return v.w.history.Now() }
+
+func (v *recorded) Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration) {
+	in.Node = v.n.Name()
+	ok := true
+	if v.away() {
+		in, out, ok = fromElsewhere(in, out)
+	}
+	if ok {
+		v.w.history.Record(client, in, out, called)
+	}
+}
+
+// fromElsewhere returns the history's entry for a request to a node outside the workload's cluster. The request used
+// other registers, but a later join may merge its write. So that write stays open: it takes effect at any later
+// time, without its condition, or never. ok is false if the response says nothing about the registers.
+func fromElsewhere(in lincheck.Input, out lincheck.Output) (_ lincheck.Input, _ lincheck.Output, ok bool) {
+	if in.Kind == lincheck.Read || out.Refused {
+		return in, out, false
+	}
+	return in.Unconditional(), lincheck.Output{Unknown: true}, true
+}
+
+// useRegisters reads and writes registers.
+func (w *workload) useRegisters(_ context.Context, c *clients.Client) {
+	tags := make(map[string]string) // of each key, the last one seen
+	name := c.Rand.Uint64()
+	for i := 0; w.next(c.Rand, w.pause); i++ {
+		key := w.key(c.Rand)
+		in := lincheck.Random(c.Rand, key, tags[key], fmt.Sprintf("%x.%d", name, i))
+		in.TTL, in.Wait = slowdown*in.TTL, slowdown*in.Wait
+		if out, _ := w.send(context.Background(), c, in); out.Tag != "" {
+			tags[key] = out.Tag
+		}
+	}
+}
+
+// key returns one of the keys that are in use now.
+func (w *workload) key(r *rand.Rand) string {
+	return w.prefix() + strconv.Itoa(r.IntN(workKeys))
+}
+
+// prefix is what these keys begin with.
+func (w *workload) prefix() string { return fmt.Sprintf("w%d-", time.Since(w.start)/workWindow) }
+
+// list lists the keys that are in use, one page after the other, each through another node. A page is a read
+// of every key in its range, listed or not.
+func (w *workload) list(_ context.Context, c *clients.Client) {
+	prefix, after := "", ""
+	for w.next(c.Rand, w.pause) {
+		n, _ := w.pick(c.Rand)
+		if n == nil {
+			continue
+		}
+		if now := w.prefix(); now != prefix {
+			prefix, after = now, ""
+		}
+
+		query := url.Values{"prefix": {prefix}, "after": {after}, "values": {""}, "limit": {strconv.Itoa(1 + c.Rand.IntN(workKeys))}}
+		v, called := w.record(n), w.history.Now()
+		a, err := w.c.client(n.Name()).Do("GET", "/db?"+query.Encode(), nil, "Accept", "application/json")
+		if err != nil || v.away() {
+			continue // another node goes on from the same key
+		}
+
+		var page struct {
+			Records []harness.Record
+			Next    string
+		}
+		if err := json.Unmarshal([]byte(a.Body), &page); err != nil {
+			w.c.t.Errorf("a page of a listing: %v: %s", err, a.Body)
+		}
+
+		found := make(map[string]lincheck.Output)
+		for _, r := range page.Records {
+			found[r.Key] = lincheck.Output{Found: true, Value: r.Value, Tag: strconv.Quote(r.ETag)}
+		}
+		for i := range workKeys {
+			if key := prefix + strconv.Itoa(i); key > after && (page.Next == "" || key <= page.Next) {
+				w.history.Record(workClients, lincheck.Input{Kind: lincheck.Read, Key: key, Node: n.Name()}, found[key], called)
+			}
+		}
+		after = page.Next
+	}
+}
+
+// writeOnce writes one key after the other.
+func (w *workload) writeOnce(_ context.Context, c *clients.Client) {
+	for i := 0; w.next(c.Rand, onceInterval); i++ {
+		n, _ := w.pick(c.Rand)
+		if n == nil {
+			continue
+		}
+		v := w.record(n)
+		key := fmt.Sprintf("once-%d", i)
+		if err := w.c.client(n.Name()).Put(key, key); err == nil && !v.away() {
+			w.mu.Lock()
+			w.once = append(w.once, key)
+			w.mu.Unlock()
+		}
+	}
+}
+
+// watch keeps a mirror up to date by one watch after another, each at a random node, with a gap between them.
+func (w *workload) watch(ctx context.Context, c *clients.Client, mirror *harness.Mirror) {
+	for ctx.Err() == nil {
+		if n, stay := w.pick(c.Rand); n != nil {
+			following, hangUp := context.WithTimeout(ctx, time.Duration(c.Rand.Int64N(int64(maxWatchDuration))))
+			stop := context.AfterFunc(stay, hangUp)
+			_ = mirror.Follow(following, w.c.client(n.Name())) // it breaks when something happens to the node
+			stop()
+			hangUp()
+		}
+		time.Sleep(time.Duration(c.Rand.Int64N(int64(maxWatchDuration / 4))))
+	}
+}
+
+// halt stops the clients, and checks nothing.
+func (w *workload) halt() {
+	w.stop()
+	w.wg.Wait()
+}
+
+// end stops the clients. The history is checked after the bubble.
+func (w *workload) end() {
+	w.c.t.Helper()
+	for _, text := range w.finish() {
+		w.c.t.Error(text)
+	}
+}
+
+// finish is like end, but returns the violations instead of failing the test.
+func (w *workload) finish() (wrong []string) {
+	w.c.t.Helper()
+	w.halt()
+	all, open := w.history.Size()
+	note(w.c.t, "%d operations, %d of them left open, %d failed", all, open, len(w.failed))
+	w.c.histories = append(w.c.histories, w.history)
+	for _, mirror := range w.mirrors {
+		if err := w.awaitMirror(mirror); err != nil {
+			wrong = append(wrong, fmt.Sprintf("the mirror differs from what a reader sees: %v", err))
+		}
+		events, resets, problems := mirror.Received()
+		note(w.c.t, "a watch has received %d events, %d of them resets", events, resets)
+		wrong = append(wrong, problems...)
+	}
+	for _, check := range []func() ([]string, string){w.lock.Check, w.waits.Check} {
+		found, summary := check()
+		note(w.c.t, "%v", summary)
+		wrong = append(wrong, found...)
+	}
+	return wrong
+}
+
+// awaitMirror waits until the mirror equals what a reader sees.
+func (w *workload) awaitMirror(mirror *harness.Mirror) error {
+	ctx, cancel := context.WithCancel(w.c.ctx)
+	one := &clients.Client{Rand: rand.New(rand.NewPCG(0, 0))}
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel()
+	watching.Go(func() { w.watch(ctx, one, mirror) })
+	return harness.PollEvery(100*time.Millisecond, time.Minute, func() error { return mirror.Compare(w.c.client(w.nodes[0].name)) })
+}
+
+// expectOnce checks that all that was written once is there.
+func (w *workload) expectOnce(names ...string) {
+	w.c.t.Helper()
+	for i, key := range w.once {
+		if value, found, err := w.c.client(names[i%len(names)]).Get(key); err != nil || value != key {
+			w.c.t.Errorf("%s, written once: got %q, %t, %v", key, value, found, err)
+		}
+	}
+}
+
+func TestHistoryModelsMergedWrites(t *testing.T) {
+	type one struct {
+		in   lincheck.Input
+		out  lincheck.Output
+		away bool
+	}
+
+	const tag = "7" // of the value "1"
+	unknown, refused := lincheck.Output{Unknown: true}, lincheck.Output{Refused: true, Tag: tag}
+	first := one{in: lincheck.Input{Kind: lincheck.Write, Value: "1"}, out: lincheck.Output{Tag: tag}}
+	reads := func(value string) one {
+		tags := map[string]string{"1": tag, "2": "8"}
+		return one{in: lincheck.Input{Kind: lincheck.Read}, out: lincheck.Output{Found: value != "", Value: value, Tag: tags[value]}}
+	}
+	elsewhere := func(kind lincheck.Kind, demanded string, out lincheck.Output) one {
+		in := lincheck.Input{Kind: kind, Tag: demanded}
+		if kind.Unconditional() == lincheck.Write {
+			in.Value = "2"
+		}
+		return one{in, out, true}
+	}
+	done := lincheck.Output{Tag: "8"}
+
+	for _, test := range []struct {
+		name string
+		ops  []one
+		want bool
+	}{
+		{"a value nobody wrote", []one{first, reads("2")}, false},
+		{"a create that came along", []one{first, elsewhere(lincheck.Create, "", done), reads("2")}, true},
+		{"an unknown create that came along", []one{first, elsewhere(lincheck.Create, "", unknown), reads("2")}, true},
+		{"a create that was refused", []one{first, elsewhere(lincheck.Create, "", refused), reads("2")}, false},
+		{"a create that did not come along", []one{first, elsewhere(lincheck.Create, "", done), reads("1")}, true},
+		{"a read", []one{first, {in: lincheck.Input{Kind: lincheck.Read}, out: lincheck.Output{Found: true, Value: "2"}, away: true}}, true},
+		{"a delete that came along", []one{first, elsewhere(lincheck.Remove, "", lincheck.Output{Found: true}), reads("")}, true},
+		{"a write that came and went", []one{first, elsewhere(lincheck.Write, "", done), reads("2"), reads("1")}, false},
+		{"a replacement that came along", []one{first, elsewhere(lincheck.Replace, "6", done), reads("2")}, true},
+	} {
+		h := lincheck.NewHistory()
+		for i, op := range test.ops {
+			in, out, ok := op.in, op.out, true
+			if op.away {
+				in, out, ok = fromElsewhere(in, out)
+			}
+			if ok {
+				h.Record(i, in, out, h.Now())
+			}
+		}
+
+		violations, err := h.Check()
+		if got := len(violations) == 0; err != nil || got != test.want {
+			t.Errorf("%s: got linearizable %v, want %v; %v", test.name, got, test.want, err)
+		}
+	}
+}
+
+// restartEmpty kills or powers off a node in memory, and restarts it while clients keep using it. All its responses
+// count for the history. restartEmpty returns when the node has rejoined.
+func (w *workload) restartEmpty(r *rand.Rand, name string) {
+	w.c.t.Helper()
+	back := func() {}
+	if r.IntN(2) == 0 {
+		back = w.c.net.powerOff(name + ":1")
+	}
+	w.c.kill(name)
+	time.Sleep([]time.Duration{0, 500 * time.Millisecond, 2 * time.Second, 10 * time.Second}[r.IntN(4)])
+	back()
+	w.rejoining.Store(name, true)
+	defer w.rejoining.Delete(name)
+	n := w.c.open(name)
+	w.c.eventually(time.Minute, name+" back in its cluster", func() error {
+		if id := n.Membership().Record.Cluster; id != w.main {
+			return fmt.Errorf("it is in cluster %v", id)
+		}
+		return n.Ready()
+	})
+}

@@ -1,0 +1,339 @@
+package simulation
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+)
+
+// world is what a seed draws: machines, their network, the load, and the kinds of fault. It is an ordinary cloud with a
+// few traits switched on, so that rare pairs of them meet (swarm testing; Groce et al., 2012).
+type world struct {
+	seed   uint64
+	traits []string
+	length time.Duration // of the time with faults
+
+	nodes, onDisk    int // the first onDisk nodes have disks
+	zones            bool
+	bursts           bool // each disk is at burstFsync for burstLength, about every burstInterval
+	coldReads        bool // the caches are small, and reads take the time of a cloud disk
+	wrongClocks      bool
+	survivingPercent int // of the unsynced bytes, at a crash
+
+	replicas, partitions int  // 0: the defaults of the simulation
+	shortLogs            bool // Raft takes snapshots, and replicas trim their logs, all the time
+	upgrades             bool // the nodes begin at the previous feature level, and each restart upgrades one
+
+	jitter          time.Duration // on each way
+	farZone         time.Duration // the round trip to the zone of n3
+	retransmissions float64       // the share of the packets of that zone that are lost once
+
+	idle     bool // there are no clients, apart from the observer's rare calls
+	loadRate int  // of further PUTs, in bytes a second
+	churn    bool // nodes join and leave
+
+	rushClients int  // see rushes
+	largeValues bool // in their transactions
+
+	apps         bool          // programs use the Go client
+	appRoundTrip time.Duration // between them and each node
+	sessions     bool          // one of them lets thousands of keys expire at once
+	restores     bool          // one of them restores keys, over connections that deliver late
+	hotKey       bool          // one of them queues transactions at one key, for a while
+	buyers       bool          // dozens of them do so with deadlines
+
+	faults                     []fault
+	storm                      bool // many short faults of many kinds
+	concurrentFaults           int
+	longestFault, longestPause time.Duration
+	calm                       time.Duration // before the first fault that passes, so that one which stays is seen alone
+}
+
+// An ordinary cloud.
+const (
+	cloudFsync     = 2 * time.Millisecond
+	cloudRoundTrip = time.Millisecond
+	cloudWindow    = 4 << 20
+
+	burstFsync    = 80 * time.Millisecond
+	burstLength   = 6 * time.Second
+	burstInterval = 2 * time.Minute
+
+	retransmissionTimeout = 200 * time.Millisecond // Linux's least
+)
+
+// trait is one way in which a world differs from three nodes in an ordinary cloud.
+type trait struct {
+	name   string
+	chance float64
+	needs  func(*world) bool // of the traits before it; nil: nothing
+	apply  func(*world)
+}
+
+var everyTrait = []trait{
+	{"five nodes", 0.35, nil, func(w *world) { w.nodes, w.onDisk = 5, 5 }},
+	{"in memory", 0.06, nil, func(w *world) { w.onDisk = 0 }},
+	{"zones", 0.4, nil, func(w *world) { w.zones = true }},
+	{"churn", 0.15, hasDisks, (*world).addChurn},
+	{"long churn", 0.03, hasChurn, func(w *world) { w.length, w.longestPause = 2*pauseLength, 30*time.Second }},
+	{"twelve nodes", 0.02, hasFixedDisks, func(w *world) { w.nodes, w.onDisk = 12, 12 }},
+	{"two replicas", 0.12, hasFixedDisks, func(w *world) { w.replicas = 2 }},
+	{"five replicas", 0.25, hasRoomForFiveReplicas, func(w *world) { w.replicas = 5 }},
+	{"few partitions", 0.3, nil, func(w *world) { w.partitions = w.nodes + 1 }},
+	{"many partitions", 0.05, func(w *world) bool { return w.partitions == 0 }, func(w *world) { w.partitions = 64 }},
+	{"short logs", 0.5, nil, func(w *world) { w.shortLogs = true }},
+	{"torn writes", 0.4, hasDisks, func(w *world) { w.survivingPercent = oneOf(w.random("survivors"), 30, 70, 100) }},
+	{"an upgrade", 0.2, hasFixedDisks, func(w *world) { w.upgrades = true }},
+	{"bursts", 0.2, hasDisks, func(w *world) { w.bursts = true }},
+	{"wrong clocks", 0.4, nil, func(w *world) { w.wrongClocks = true }},
+	{"jitter", 0.3, nil, func(w *world) { w.jitter = 5 * time.Millisecond }},
+	{"a far zone", 0.3, hasZones, func(w *world) { w.farZone = 50 * time.Millisecond }},
+	{"retransmissions", 0.25, hasZones, func(w *world) { w.retransmissions = 0.005 }},
+	{"idle", 0.06, hasPlainLoad, func(w *world) { w.idle = true }},
+	{"heavy load", 0.06, hasPlainLoad, func(w *world) { w.loadRate = 5e6 }},
+	{"rushes", 1, canAffordRushes, func(w *world) { w.rushClients = 8 }},
+	{"a crowd", 0.06, hasRushes, func(w *world) { w.rushClients = 24 }},
+	{"large values", 0.2, hasRushes, func(w *world) { w.largeValues = true }},
+	{"applications", 0.3, hasClients, func(w *world) { w.apps = true }},
+	{"far applications", 0.2, hasApps, func(w *world) { w.appRoundTrip = 400 * time.Millisecond }},
+	{"restores", 0.4, hasApps, func(w *world) { w.restores = true }},
+	{"a hot key", 0.15, hasApps, func(w *world) { w.hotKey, w.jitter = true, 15*time.Millisecond }},
+	{"impatient buyers", 0.4, hasNearApps, func(w *world) { w.buyers = true }},
+	{"sessions", 0.2, hasApps, func(w *world) { w.sessions = true }},
+	{"cold reads", 0.7, hasSessionsAloneOnDisks, func(w *world) { w.coldReads = true }},
+	{"a storm", 0.8, hasPlainLoad, (*world).addStorm},
+	{"late faults", 0.4, isCalm, func(w *world) { w.calm, w.length = 40*time.Second, w.length+30*time.Second }},
+	{"long faults", 0.6, isCalm, func(w *world) { w.longestFault = time.Minute }},
+	{"overlapping faults", 0.5, nil, func(w *world) { w.concurrentFaults = maxConcurrentFaults }},
+}
+
+func hasDisks(w *world) bool     { return w.onDisk > 0 }
+func isInMemory(w *world) bool   { return w.onDisk == 0 }
+func hasZones(w *world) bool     { return w.zones }
+func hasClients(w *world) bool   { return !w.idle }
+func hasRushes(w *world) bool    { return w.rushClients > 0 }
+func hasApps(w *world) bool      { return w.apps }
+func hasChurn(w *world) bool     { return w.churn }
+func hasPlainLoad(w *world) bool { return !w.churn && !w.idle }
+
+// isCalm reports whether faults are rare. Only then do the checks of progress have much to say, because outages that
+// follow each other closely excuse a wait.
+func isCalm(w *world) bool { return !w.storm && !w.churn }
+
+func canAffordRushes(w *world) bool { return hasClients(w) && w.length < pauseLength }
+
+// hasNearApps reports whether a transaction takes only milliseconds, unless there is a fault.
+func hasNearApps(w *world) bool {
+	return w.apps && !w.churn && !w.bursts && w.retransmissions == 0 && w.appRoundTrip+w.roundTrip() == cloudRoundTrip
+}
+
+func hasRoomForFiveReplicas(w *world) bool { return w.nodes >= 5 && !w.churn && w.replicas == 0 }
+
+// canSpareAnyDisk reports whether each key, and each vote in Raft, has enough copies for a fault that destroys one.
+func canSpareAnyDisk(w *world) bool { return hasFixedDisks(w) && w.replicas != 2 && w.nodes <= 5 }
+
+// canDropLiveReplica excludes two replicas in two zones. By design, writes there need both for as long as their nodes are
+// up: see failure_domains.go in package replica.
+func canDropLiveReplica(w *world) bool { return w.replicas != 2 || !w.zones }
+func canDropFullReplica(w *world) bool { return hasDisks(w) && canDropLiveReplica(w) }
+
+// hasPlainReads reports whether a check can read a store at once, and expect it to be whole.
+func (w *world) hasPlainReads() bool {
+	return !w.coldReads && !slices.ContainsFunc(w.faults, func(f fault) bool { return f.name == "files damaged" })
+}
+
+// hasSessionsAloneOnDisks excludes a heavy load, for which the memtables of a small cache are too small.
+func hasSessionsAloneOnDisks(w *world) bool { return w.sessions && hasDisks(w) && w.loadRate == 0 }
+
+// addChurn lets seven nodes join and leave, some of them in memory, under every fault that passes.
+func (w *world) addChurn() {
+	w.churn = true
+	w.nodes, w.onDisk = 7, 4
+	w.zones = true
+	w.length = time.Minute
+}
+
+// addStorm packs faults closely, because a calm second costs as much CPU as a troubled one.
+func (w *world) addStorm() {
+	w.storm = true
+	w.length = 25 * time.Second
+	w.longestFault, w.longestPause = 4*time.Second, 1500*time.Millisecond
+}
+
+// drawWorld returns the world of a seed.
+func drawWorld(seed uint64) *world {
+	dice := &world{seed: seed}
+	return newWorld(seed, func(name string, chance float64) bool { return dice.random(name).Float64() < chance })
+}
+
+// worldWith returns a world with just these traits and kinds of fault.
+func worldWith(seed uint64, names ...string) *world {
+	w := newWorld(seed, func(name string, _ float64) bool { return slices.Contains(names, name) })
+	for _, name := range names {
+		if !strings.Contains(w.String(), name) {
+			panic("the world cannot have " + name)
+		}
+	}
+	return w
+}
+
+func newWorld(seed uint64, has func(name string, chance float64) bool) *world {
+	w := &world{
+		seed: seed, length: 70 * time.Second, nodes: 3, onDisk: 3,
+		concurrentFaults: 1, longestFault: 15 * time.Second, longestPause: 15 * time.Second,
+	}
+	for _, t := range everyTrait {
+		if has(t.name, t.chance) && (t.needs == nil || t.needs(w)) {
+			w.traits = append(w.traits, t.name)
+			t.apply(w)
+		}
+	}
+
+	for _, f := range everyFault {
+		chance := f.calmChance
+		if w.storm {
+			chance = f.stormChance
+		}
+
+		isOn := has(f.name, chance)
+		if w.churn {
+			isOn = f.share != forGood // its turns wait for a cluster that has all its replicas
+		}
+		if isOn && (f.needs == nil || f.needs(w)) {
+			w.faults = append(w.faults, f)
+		}
+	}
+	return w
+}
+
+// random returns the seed's numbers for one purpose. So a new trait or fault leaves the other draws of a seed alone.
+func (w *world) random(purpose string) *rand.Rand {
+	return rand.New(rand.NewPCG(w.seed, xxhash.Sum64String(purpose)))
+}
+
+// fork returns numbers for another goroutine, or for a step that draws more or fewer of them as the cluster behaves.
+func fork(r *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(r.Uint64(), r.Uint64())) }
+
+func shuffled(r *rand.Rand, names []string) []string {
+	names = slices.Clone(names)
+	r.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	return names
+}
+
+func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
+
+func between(r *rand.Rand, from, to time.Duration) time.Duration {
+	return from + time.Duration(r.Int64N(int64(to-from)))
+}
+
+func (w *world) String() string {
+	var kinds []string
+	for _, f := range w.faults {
+		kinds = append(kinds, f.name)
+	}
+	return fmt.Sprintf("%d nodes; traits: %s; faults: %s",
+		w.nodes, cmp.Or(strings.Join(w.traits, ", "), "none"), cmp.Or(strings.Join(kinds, ", "), "none"))
+}
+
+func (w *world) names() []string { return numbered("n", w.nodes) }
+
+// usualFsync returns the longest that an fsync takes without a fault.
+func (w *world) usualFsync() time.Duration {
+	if w.bursts {
+		return burstFsync
+	}
+	return cloudFsync
+}
+
+// roundTrip returns the longest round trip without a fault or a retransmission.
+func (w *world) roundTrip() time.Duration { return cloudRoundTrip + 2*w.jitter + w.farZone }
+
+// build starts the world's machines, and makes a cluster of them. With churn, two stay outside.
+func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
+	names := w.names()
+	c.indexStepDelay = 300 * time.Millisecond
+	c.compareEvery = 2 * time.Second
+	c.partitions, c.replicas, c.shortLogs = cmp.Or(w.partitions, c.partitions), w.replicas, w.shortLogs
+	c.net.window = cloudWindow
+	c.net.transit = w.transit
+	if w.wrongClocks {
+		c.drift, c.maxClockOffset = 0.05, 5*time.Minute
+		c.setClock("n6", 2*c.maxClockOffset) // with churn it joins under load, and by its clock all values have expired
+	}
+	if w.zones {
+		c.zones = make([][]string, 3)
+		for i, name := range names {
+			c.zones[i%3] = append(c.zones[i%3], name)
+		}
+	}
+
+	m = newMachines(c, dir, names[:w.onDisk]...)
+	m.coldReads = w.coldReads
+	m.retireOnLeave = w.churn && w.apps
+	for _, name := range m.names {
+		m.disk(name).freeBytes.Store(roomyDisk) // a node does not watch a disk that had no size at its start
+	}
+	m.openAll(func(cfg *Config) {
+		if w.upgrades {
+			cfg.Level = partition.NewestLevel - 1
+		}
+	})
+	c.startAll(names[w.onDisk:]...)
+	for _, name := range m.names {
+		device := m.disk(name).device
+		device.syncTime.Store(int64(cloudFsync))
+		device.survivors = vfs.CrashCloneCfg{UnsyncedDataPercent: w.survivingPercent, RNG: w.random("torn writes of " + name)}
+		if w.bursts {
+			c.tasks.Go(func() { runBursts(c.ctx, device, w.random("bursts of "+name)) })
+		}
+	}
+
+	members = names
+	if w.churn {
+		members = names[:w.nodes-2]
+	}
+	m.gather(members...)
+	c.awaitOneMap(members)
+	return m, members
+}
+
+// transit is network.transit. Each client but the applications is beside its node.
+func (w *world) transit(r route, random *rand.Rand) time.Duration {
+	took := cloudRoundTrip/2 + between(random, 0, w.jitter+cloudRoundTrip/10)
+	if r.between(appAddress, "") {
+		return took + w.appRoundTrip/2
+	}
+
+	isInThirdZone := func(address string) bool { return slices.Contains([]string{"n3:1", "n6:1", "n9:1", "n12:1"}, address) }
+	if r.isClient() || isInThirdZone(r.from) == isInThirdZone(r.to) {
+		return took
+	}
+
+	if random.Float64() < w.retransmissions {
+		took += retransmissionTimeout
+	}
+	return took + w.farZone/2
+}
+
+func runBursts(ctx context.Context, d *device, r *rand.Rand) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(between(r, 2*burstLength, 2*burstInterval-2*burstLength)):
+		}
+
+		d.burstTime.Store(int64(burstFsync))
+		time.Sleep(burstLength)
+		d.burstTime.Store(0)
+	}
+}
