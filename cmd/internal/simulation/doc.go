@@ -14,7 +14,7 @@
 //  2. world.build starts the machines, and joins them into a cluster.
 //  3. The workloads start, and an observer records the calls, the readiness and the status that it sees.
 //  4. Faults are injected for a minute or two, each amid a burst of calls. Each records itself in the timeline.
-//  5. The faults end. The cluster must come to rest, with equal replicas that hold what the clients were told.
+//  5. The faults end. The cluster must become quiescent, with equal replicas that hold what the clients were told.
 //  6. The histories must be linearizable. The checks of progress and truth compare the observations with the timeline.
 //
 // To widen the worlds, add a line to one of these lists:

@@ -182,7 +182,7 @@ func TestDiskHangStopsNodeWhileOthersServe(t *testing.T) {
 }
 
 func TestDiskHangIsDetectedWhenIdle(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		defer w.disk(w.sick).stall(wholeDisk)()
 		c.expectFailure(w.sick, 16*time.Second, "a write to the store", "the disk hangs")
 	})

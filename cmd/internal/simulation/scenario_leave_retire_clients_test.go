@@ -17,9 +17,9 @@ import (
 
 // balancedClient returns a Go client of a load balancer, which hands each new connection to the node that pick names.
 func (c *cluster) balancedClient(pick func() string) *client.Client {
-	station := c.net.listen(appAddress)
+	endpoint := c.net.listen(appAddress)
 	app := client.New(balancer)
-	private.Of(app).DialWith(func(ctx context.Context, _, _ string) (net.Conn, error) { return station.dial(ctx, pick()+":1") })
+	private.Of(app).DialWith(func(ctx context.Context, _, _ string) (net.Conn, error) { return endpoint.dial(ctx, pick()+":1") })
 	return app
 }
 

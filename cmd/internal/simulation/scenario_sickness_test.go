@@ -19,18 +19,20 @@ const (
 	failoverTime = 2500 * time.Millisecond
 )
 
-// ward is a cluster on disks, one of whose nodes is about to fall sick.
-type ward struct {
+// sickCluster is a cluster on disks, one of whose nodes is about to fall sick.
+type sickCluster struct {
 	*machines
 	sick    string
 	healthy []string
 }
 
-// runWard runs f twice: the sick node is the Raft leader, or it is not.
-func runWard(t *testing.T, f func(c *cluster, w ward)) { runWardComparing(t, 0, f) }
+// runWithSickNode runs f twice: the sick node is the Raft leader, or it is not.
+func runWithSickNode(t *testing.T, f func(c *cluster, w sickCluster)) {
+	runWithSickNodeComparing(t, 0, f)
+}
 
-// runWardComparing is runWard with a Config.CompareEvery.
-func runWardComparing(t *testing.T, every time.Duration, f func(c *cluster, w ward)) {
+// runWithSickNodeComparing is runWithSickNode with a Config.CompareEvery.
+func runWithSickNodeComparing(t *testing.T, every time.Duration, f func(c *cluster, w sickCluster)) {
 	for _, leads := range []bool{true, false} {
 		t.Run(fmt.Sprint("leader=", leads), func(t *testing.T) {
 			dir := memoryDir(t)
@@ -42,7 +44,7 @@ func runWardComparing(t *testing.T, every time.Duration, f func(c *cluster, w wa
 				time.Sleep(longRunning)
 
 				i := slices.IndexFunc(names, func(name string) bool { return c.isLeader(name) == leads })
-				f(c, ward{m, names[i], slices.Delete(slices.Clone(names), i, i+1)})
+				f(c, sickCluster{m, names[i], slices.Delete(slices.Clone(names), i, i+1)})
 			})
 		})
 	}
@@ -124,14 +126,14 @@ func (c *cluster) flap(name string, down, period time.Duration) {
 func TestSickMachineIsBypassedAndNamed(t *testing.T) {
 	for _, tt := range []struct {
 		name, cause, advice string
-		afflict             func(w ward)
+		afflict             func(w sickCluster)
 	}{
-		{"slow fsyncs", "disk", "iostat", func(w ward) { w.disk(w.sick).syncTime.Store(int64(90 * time.Millisecond)) }},
-		{"stalls", "network", "packet loss", func(w ward) { w.c.flap(w.sick, 800*time.Millisecond, 3*time.Second) }},
-		{"flaps", "network", "flaps", func(w ward) { w.c.flap(w.sick, 2*time.Second, 6*time.Second) }},
+		{"slow fsyncs", "disk", "iostat", func(w sickCluster) { w.disk(w.sick).syncTime.Store(int64(90 * time.Millisecond)) }},
+		{"stalls", "network", "packet loss", func(w sickCluster) { w.c.flap(w.sick, 800*time.Millisecond, 3*time.Second) }},
+		{"flaps", "network", "flaps", func(w sickCluster) { w.c.flap(w.sick, 2*time.Second, 6*time.Second) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			runWard(t, func(c *cluster, w ward) {
+			runWithSickNode(t, func(c *cluster, w sickCluster) {
 				tt.afflict(w)
 				c.slowestRequest(bypassedWithin, w.healthy...)
 
@@ -148,7 +150,7 @@ func TestSickMachineIsBypassedAndNamed(t *testing.T) {
 }
 
 func TestHungWritesCostOneFailover(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		w.disk(w.sick).syncTime.Store(int64(8 * time.Second))
 		defer w.disk(w.sick).syncTime.Store(0)
 
@@ -164,7 +166,7 @@ func TestHungWritesCostOneFailover(t *testing.T) {
 
 func TestHungReadsCostOneFailoverAndEndTheNode(t *testing.T) {
 	const never = time.Hour // a comparison would bring all keys into the cache, and no read would reach the disk
-	runWardComparing(t, never, func(c *cluster, w ward) {
+	runWithSickNodeComparing(t, never, func(c *cluster, w sickCluster) {
 		large := strings.Repeat("v", 20<<10) // so that each lies in a block of its own
 		keys := numbered("k", 160)
 		c.putAll(w.sick, keys, large)
@@ -194,7 +196,7 @@ func TestHungReadsCostOneFailoverAndEndTheNode(t *testing.T) {
 }
 
 func TestFailedNodeGivesUpRaftLeadershipAtOnce(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		c.net.slow(time.Millisecond)
 		c.node(w.sick).Fail(errKilled)
 
@@ -208,7 +210,7 @@ func TestFailedNodeGivesUpRaftLeadershipAtOnce(t *testing.T) {
 }
 
 func TestPartialPartitionIsRoutedAroundAndNamed(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		other := w.healthy[slices.IndexFunc(w.healthy, func(name string) bool { return !c.isLeader(name) })]
 
 		heal := c.cutOff(w.sick, other)
@@ -249,7 +251,7 @@ func TestOneComplaintIsOnlyANote(t *testing.T) {
 
 // Under systemd an operator waits for the node that has restarted. The rollout in Kubernetes waits for all nodes.
 func TestRollingRestartGoesOnBesideSickNode(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		c.flap(w.sick, 600*time.Millisecond, 2*time.Second)
 		c.slowestRequest(bypassedWithin, w.healthy...)
 		c.expectSick(status.Sickness{Node: w.sick, Cause: "network", Bypassed: true}, "packet loss", w.healthy...)
@@ -270,7 +272,7 @@ func TestRollingRestartGoesOnBesideSickNode(t *testing.T) {
 
 // The replicas that the joins have moved also stay where they were, until the sick node is in sync again.
 func TestMembershipChangesGoOnBesideSickNode(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		c.flap(w.sick, 600*time.Millisecond, 2*time.Second)
 		time.Sleep(bypassedWithin)
 
@@ -289,7 +291,7 @@ func TestMembershipChangesGoOnBesideSickNode(t *testing.T) {
 }
 
 func TestNodeThatCannotDialIsNamed(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		defer c.net.firewall(w.sick + ":1")()
 		time.Sleep(bypassedWithin)
 

@@ -17,7 +17,7 @@ import (
 )
 
 // runScript runs a world that has only the faults of a script, under all of the simulation's checks.
-func runScript(t *testing.T, traits []string, script func(f *faults, leader string, followers []string)) trial {
+func runScript(t *testing.T, traits []string, script func(f *faults, leader string, followers []string)) worldRun {
 	w := worldWith(soak.Seed(t), traits...)
 	return runWorld(t, w, func(f *faults) {
 		time.Sleep(longRunning)
@@ -144,7 +144,7 @@ func TestLeaderHangsBesideSlowDisks(t *testing.T) {
 }
 
 func TestHungDiskIsAwaitedBesideDeadNode(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		w.kill(w.healthy[:1])
 		time.Sleep(longRunning)
 
@@ -157,7 +157,7 @@ func TestHungDiskIsAwaitedBesideDeadNode(t *testing.T) {
 }
 
 func TestDiskThatStaysHungAfterSharedStallEndsItsNode(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		defer w.disk(w.sick).stall(wholeDisk)()
 		for _, name := range w.healthy {
 			time.AfterFunc(15*time.Second, w.disk(name).stall(wholeDisk))
@@ -189,7 +189,7 @@ func TestStatusKnowsOfStalledPrimariesOnOtherNodes(t *testing.T) {
 }
 
 func TestHungRaftFileEndsItsNode(t *testing.T) {
-	runWard(t, func(c *cluster, w ward) {
+	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		defer w.disk(w.sick).stall(raftFile)()
 		raft := c.node(w.healthy[0]).Membership().Raft
 

@@ -310,12 +310,12 @@ func TestSlowClientsHarmNobody(t *testing.T) {
 			runSim(t, func(cl *cluster) {
 				w := cl.startSmall()
 				w.send("b", "PUT", "/db/k", string(largeValue))
-				station := cl.net.listen(clientPrefix + "slow")
+				endpoint := cl.net.listen(clientPrefix + "slow")
 				slow, speedUp := context.WithCancel(cl.ctx)
 				defer speedUp()
 
 				w.add(smallNodeLargeBytes/len(largeValue), func(int) int {
-					conn, err := station.dial(cl.ctx, "b:1")
+					conn, err := endpoint.dial(cl.ctx, "b:1")
 					if err != nil {
 						t.Error(err)
 						return 0

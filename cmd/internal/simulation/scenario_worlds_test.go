@@ -45,7 +45,7 @@ func TestWorldsAtRandom(t *testing.T) {
 // Few seeds draw this world, and every run of the tests should have it.
 func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	t.Parallel()
-	w := worldWith(soak.Seed(t), "churn", "wrong clocks", "overlapping faults", "short logs", soak.Size("rushes", "long churn"))
+	w := worldWith(soak.Seed(t), "churn", "wrong clocks", "overlapping faults", "short logs", soak.Size("bursty load", "long churn"))
 	runWorld(t, w, nil)
 }
 
@@ -84,9 +84,9 @@ func TestSparedNodesHaveNoOutage(t *testing.T) {
 }
 
 // runWorld runs a world, and checks it. If there is a script, the faults last until that returns.
-func runWorld(t *testing.T, w *world, script func(*faults)) trial {
+func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 	dir := memoryDir(t)
-	result := trial{world: w}
+	result := worldRun{world: w}
 	snapshots := new(installedSnapshots)
 	defer func() {
 		note(t, "the world: %v", w)
@@ -95,7 +95,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 			note(t, "its faults:%v", result.timeline)
 		}
 	}()
-	defer reportStandstill(t.Name(), w)()
+	defer reportHang(t.Name(), w)()
 
 	violations := runSeed(t, w.seed, func(c *cluster) {
 		if w.shortLogs {
@@ -107,8 +107,8 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 		snapshots.Store(0) // those of the first joins prove little
 		tl := &timeline{start: time.Now()}
 		inside := startInvariants(w, load, m, tl)
-		rush := newRushes(w, load, tl, inside)
-		rush.start()
+		bursts := newLoadBursts(w, load, tl, inside)
+		bursts.start()
 		programs := newApps(w, load, tl)
 		if w.apps {
 			programs.start(everyApp...)
@@ -116,7 +116,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 		result.observer = &observer{w: load, timeline: tl}
 		result.start(w)
 
-		f := startFaults(w, rush, m)
+		f := startFaults(w, bursts, m)
 		h := &churn{c: c, w: load, f: f, names: w.names(), own: make(map[string]string)}
 		switch {
 		case w.churn:
@@ -139,7 +139,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 		c.awaitDone(h.names)
 
 		checkClients(members)
-		rush.counters.check(members[0])
+		bursts.counters.check(members[0])
 		if err := inside.checkMinority(); err != nil {
 			c.t.Errorf("check of minorities: %v", err)
 		}
@@ -153,7 +153,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 			c.t.Errorf("check of expiry: %v", err)
 		}
 		c.awaitNoIntents(h.names...)
-		c.awaitRest(members)
+		c.awaitQuiescence(members)
 		note(c.t, "the nodes have compared %d pages since their last starts", c.awaitComparison(members))
 		note(c.t, "the feature level is %d", c.node(members[0]).Ring().Level)
 		if slices.ContainsFunc(c.node(members[0]).Ring().Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {
@@ -212,14 +212,14 @@ func (s *installedSnapshots) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-const standstill = "hangs; if a goroutine waits for a mutex, simulated time stands still"
+const hangMessage = "hangs; if a goroutine waits for a mutex, simulated time stands still"
 
-// reportStandstill ends the process with all stacks if a world hangs, unless stop is called first. A long search has no
+// reportHang ends the process with all stacks if a world hangs, unless stop is called first. A long search has no
 // other timeout.
-func reportStandstill(test string, w *world) (stop func() bool) {
+func reportHang(test string, w *world) (stop func() bool) {
 	return time.AfterFunc(10*time.Minute, func() {
 		debug.SetTraceback("all")
-		panic(fmt.Sprintf("%s %s: seed %d, %v", test, standstill, w.seed, w))
+		panic(fmt.Sprintf("%s %s: seed %d, %v", test, hangMessage, w.seed, w))
 	}).Stop
 }
 
@@ -235,7 +235,7 @@ func TestSeedRepeatsItsFaults(t *testing.T) {
 		}
 
 		runSim(t, func(c *cluster) {
-			f := startFaults(w, &rushes{world: w, load: &workload{c: c}, timeline: &timeline{start: time.Now()}}, &machines{c: c})
+			f := startFaults(w, &loadBursts{world: w, load: &workload{c: c}, timeline: &timeline{start: time.Now()}}, &machines{c: c})
 			time.Sleep(w.length)
 			f.end()
 		})
@@ -247,7 +247,7 @@ func TestSeedRepeatsItsFaults(t *testing.T) {
 	}
 }
 
-func TestEveryCheckCanObject(t *testing.T) {
+func TestEveryCheckCanFail(t *testing.T) {
 	const s = time.Second
 	minutes := span{10 * s, 200 * s}
 	on := func(node string, e effect) *incident {
@@ -270,13 +270,13 @@ func TestEveryCheckCanObject(t *testing.T) {
 		"health":    {&observer{calls: waits, statuses: says(status.Healthy)}, nil},
 		"naming":    {&observer{statuses: says(status.Degraded)}, []*incident{on("n2", stops)}},
 		"blame":     {&observer{statuses: says(status.Degraded, status.Sickness{Node: "n3"})}, []*incident{on("n2", slowsDisk)}},
-		"rest":      {&observer{statuses: says(status.Degraded)}, nil},
+		"stability": {&observer{statuses: says(status.Degraded)}, nil},
 	}
 	for _, c := range everyCheck {
 		tt := cases[c.name]
 		tt.seen.timeline = &timeline{incidents: tt.incidents}
-		if c.check(trial{worldWith(1), tt.seen}) == nil {
-			t.Errorf("the check of %s has no objection", c.name)
+		if c.check(worldRun{worldWith(1), tt.seen}) == nil {
+			t.Errorf("the check of %s has passed, want a violation", c.name)
 		}
 	}
 }
@@ -301,7 +301,7 @@ func TestCheckOfExitsCountsOnlyMembers(t *testing.T) {
 		"it exits while a peer hangs":      {[]*incident{on("n2", stallsDisk), on("n1", exits, "n1", "n2", "n3")}, true},
 	} {
 		seen := &observer{timeline: &timeline{incidents: append(tt.besideStall, on("n1", stallsDisk))}}
-		if err := (trial{worldWith(1), seen}).checkExits(); (err != nil) != tt.isWrong {
+		if err := (worldRun{worldWith(1), seen}).checkExits(); (err != nil) != tt.isWrong {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

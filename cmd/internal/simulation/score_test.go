@@ -30,12 +30,12 @@ func TestScore(t *testing.T) {
 
 	caught := 0
 	for _, bug := range bugs {
-		worlds, objection := s.search(bug)
-		if objection == "" {
+		worlds, violation := s.search(bug)
+		if violation == "" {
 			fmt.Printf("%-24s missed by %d worlds\n", bug, worlds)
 			continue
 		}
-		fmt.Printf("%-24s world %2d  %.140s\n", bug, worlds, objection)
+		fmt.Printf("%-24s world %2d  %.140s\n", bug, worlds, violation)
 		caught++
 	}
 	fmt.Printf("caught %d of %d, from seed %d\n", caught, len(bugs), s.firstSeed)
@@ -79,12 +79,12 @@ type scorer struct {
 	isSound   map[uint64]bool // the seeds that have passed without a failpoint
 }
 
-// search runs worlds until one objects to the bug.
-func (s *scorer) search(bug failpoint.Rule) (worlds uint64, objection string) {
+// search runs worlds until one catches the bug.
+func (s *scorer) search(bug failpoint.Rule) (worlds uint64, violation string) {
 	for i := range uint64(maxScoredWorlds) {
 		seed := s.firstSeed + i
-		if objection := s.run(seed, bug); objection != "" && s.passesWithoutBug(seed) {
-			return i + 1, objection
+		if violation := s.run(seed, bug); violation != "" && s.passesWithoutBug(seed) {
+			return i + 1, violation
 		}
 	}
 	return maxScoredWorlds, ""
@@ -95,8 +95,8 @@ func (s *scorer) passesWithoutBug(seed uint64) bool {
 	if s.isSound[seed] {
 		return true
 	}
-	if objection := s.run(seed, failpoint.None); objection != "" {
-		s.t.Errorf("seed %d fails without a failpoint: %s", seed, objection)
+	if violation := s.run(seed, failpoint.None); violation != "" {
+		s.t.Errorf("seed %d fails without a failpoint: %s", seed, violation)
 		return false
 	}
 
@@ -104,11 +104,11 @@ func (s *scorer) passesWithoutBug(seed uint64) bool {
 	return true
 }
 
-// objectionLine matches an error of a world, or a crash. What a world only notes has no position: see note.
-var objectionLine = regexp.MustCompile(`(?m)^ {8}\w+\.go:\d+: .*|^(panic|fatal error): .*`)
+// violationLine matches an error of a world, or a crash. What a world only notes has no position: see note.
+var violationLine = regexp.MustCompile(`(?m)^ {8}\w+\.go:\d+: .*|^(panic|fatal error): .*`)
 
-// run returns the first objection of a world, or "". Each gets a process of its own, because a bug may end in a panic.
-func (s *scorer) run(seed uint64, bug failpoint.Rule) (objection string) {
+// run returns the first violation of a world, or "". Each gets a process of its own, because a bug may end in a panic.
+func (s *scorer) run(seed uint64, bug failpoint.Rule) (violation string) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestWorldsAtRandom$", "-worlds=1", fmt.Sprint("-seed=", seed))
 	cmd.Env = append(os.Environ(), "DHT_FAILPOINT="+string(bug))
 	output, err := cmd.CombinedOutput()
@@ -117,8 +117,8 @@ func (s *scorer) run(seed uint64, bug failpoint.Rule) (objection string) {
 	}
 
 	// A world that hangs has checked nothing, so it is no catch.
-	line := string(objectionLine.Find(output))
-	if _, hasRun := errors.AsType[*exec.ExitError](err); !hasRun || line == "" || strings.Contains(line, standstill) {
+	line := string(violationLine.Find(output))
+	if _, hasRun := errors.AsType[*exec.ExitError](err); !hasRun || line == "" || strings.Contains(line, hangMessage) {
 		s.t.Fatalf("seed %d with %q: %v\n%s", seed, bug, err, output)
 	}
 	return strings.TrimSpace(line)

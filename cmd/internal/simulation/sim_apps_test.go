@@ -20,7 +20,7 @@ type apps struct {
 	world    *world
 	load     *workload
 	timeline *timeline
-	station  *endpoint
+	endpoint *endpoint
 	turn     atomic.Uint32 // of the balancer
 
 	mu       sync.Mutex
@@ -40,7 +40,7 @@ const (
 )
 
 func newApps(w *world, load *workload, tl *timeline) *apps {
-	return &apps{world: w, load: load, timeline: tl, station: load.c.net.listen(appAddress)}
+	return &apps{world: w, load: load, timeline: tl, endpoint: load.c.net.listen(appAddress)}
 }
 
 func (a *apps) start(programs ...func(*apps)) {
@@ -96,17 +96,17 @@ func (a *apps) complain(failure error, excuses func(*incident) bool) {
 
 // delaysSomeReads reports whether an incident may strike one read, and spare another at the same moment.
 func delaysSomeReads(i *incident) bool {
-	return i.isUnrest() || i.effect == holdsApps || i.effect == moves
+	return i.isDisruption() || i.effect == holdsApps || i.effect == moves
 }
 
 func delaysWrites(i *incident) bool { return delaysSomeReads(i) || i.effect == slowsDisk }
 
 func (a *apps) dial(ctx context.Context, _, address string) (conn net.Conn, err error) {
 	if address != balancer {
-		return a.station.dial(ctx, address)
+		return a.endpoint.dial(ctx, address)
 	}
 	for _, node := range a.addresses(int(a.turn.Add(1)), a.world.nodes) {
-		if conn, err = a.station.dial(ctx, node); err == nil {
+		if conn, err = a.endpoint.dial(ctx, node); err == nil {
 			break
 		}
 	}

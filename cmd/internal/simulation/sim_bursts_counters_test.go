@@ -15,11 +15,11 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// counters is the workload of the rushes: single calls and transactions on a few counters, each of which only ever gets
+// counters is the workload of the bursts: single calls and transactions on a few counters, each of which only ever gets
 // 1 added. So every response tells the call's place in the history of its keys, and strict serializability (P12) can
 // be checked without a search.
 type counters struct {
-	rushes *rushes
+	bursts *loadBursts
 	stored *invariants
 	keys   []string
 
@@ -39,8 +39,8 @@ func (c counterCall) String() string {
 	return fmt.Sprintf("{%v to %v, writes: %t, %v}", c.from, c.to, c.writes, c.sums)
 }
 
-func newCounters(s *rushes, stored *invariants) *counters {
-	return &counters{rushes: s, stored: stored, keys: numbered("counter/", 9), sure: make(map[string]int), unknown: make(map[string]int)}
+func newCounters(s *loadBursts, stored *invariants) *counters {
+	return &counters{bursts: s, stored: stored, keys: numbered("counter/", 9), sure: make(map[string]int), unknown: make(map[string]int)}
 }
 
 func addOne(key string) partition.Op {
@@ -61,14 +61,14 @@ func (c *counters) several(r *rand.Rand) []string {
 
 // add sends a single add once.
 func (c *counters) add(r *rand.Rand) {
-	if via := c.rushes.client(r); via != nil {
+	if via := c.bursts.client(r); via != nil {
 		c.addAt(via, oneOf(r, c.keys...))
 	}
 }
 
 // addAtNewPrimaries makes a term's first write as early as can be, while the former primary may not know of it.
 func (c *counters) addAtNewPrimaries(before, after *partition.Map) {
-	load := c.rushes.load
+	load := c.bursts.load
 	for _, key := range c.keys {
 		primary, _ := after.Peer(rowOf(after, key).Primary)
 		if n := load.c.node(primary.Name); n != nil && primary.ID != rowOf(before, key).Primary {
@@ -78,8 +78,8 @@ func (c *counters) addAtNewPrimaries(before, after *partition.Map) {
 }
 
 func (c *counters) addAt(via *directClient, key string) {
-	start := c.rushes.timeline.now()
-	out, _, err := via.Write(c.rushes.ctx, addOne(key))
+	start := c.bursts.timeline.now()
+	out, _, err := via.Write(c.bursts.ctx, addOne(key))
 	switch {
 	case err == nil:
 		c.record(start, map[string]int{key: int(out.Sum)}, true)
@@ -90,7 +90,7 @@ func (c *counters) addAt(via *directClient, key string) {
 
 // addToSeveral sends a transaction, through one node after the other, until it has a response.
 func (c *counters) addToSeveral(r *rand.Rand) {
-	s := c.rushes
+	s := c.bursts
 	keys, id, start := c.several(r), fmt.Sprint(r.Uint64()), s.timeline.now()
 	var lines []txn.Line
 	for _, key := range keys {
@@ -136,7 +136,7 @@ func createLarge(key string) txn.Line {
 
 // readSeveral reads in one transaction.
 func (c *counters) readSeveral(r *rand.Rand) {
-	keys, via, start := c.several(r), c.rushes.client(r), c.rushes.timeline.now()
+	keys, via, start := c.several(r), c.bursts.client(r), c.bursts.timeline.now()
 	if via == nil {
 		return
 	}
@@ -145,7 +145,7 @@ func (c *counters) readSeveral(r *rand.Rand) {
 	for _, key := range keys {
 		req.Lines = append(req.Lines, txn.Line{Op: partition.Op{Key: []byte(key)}, Get: true})
 	}
-	resp, err := via.Transact(c.rushes.ctx, &req)
+	resp, err := via.Transact(c.bursts.ctx, &req)
 	if err != nil {
 		return
 	}
@@ -159,7 +159,7 @@ func (c *counters) readSeveral(r *rand.Rand) {
 
 // readInTurn reads the keys in the order in which a transaction writes them: its lowest key comes first.
 func (c *counters) readInTurn(r *rand.Rand) {
-	via := c.rushes.client(r)
+	via := c.bursts.client(r)
 	for _, key := range c.keys {
 		if via == nil || c.read(via, key) != nil {
 			return
@@ -168,8 +168,8 @@ func (c *counters) readInTurn(r *rand.Rand) {
 }
 
 func (c *counters) read(via *directClient, key string) error {
-	start := c.rushes.timeline.now()
-	sum, _, err := via.Sum(c.rushes.ctx, key)
+	start := c.bursts.timeline.now()
+	sum, _, err := via.Sum(c.bursts.ctx, key)
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (c *counters) read(via *directClient, key string) error {
 
 // readAtEachPrimary reads a key at every node that takes itself for its primary. After a failover those can be two.
 func (c *counters) readAtEachPrimary(key string) {
-	load := c.rushes.load
+	load := c.bursts.load
 	for _, n := range load.runningMembers() {
 		if m := n.Ring(); m != nil && rowOf(m, key).Primary == n.Membership().Record.Node {
 			load.spawn(func() { _ = c.read(&directClient{n}, key) }) // a deposed primary may refuse
@@ -190,7 +190,7 @@ func (c *counters) readAtEachPrimary(key string) {
 
 func (c *counters) record(start time.Duration, sums map[string]int, writes bool) {
 	c.mu.Lock()
-	c.calls = append(c.calls, counterCall{span{start, c.rushes.timeline.now()}, sums, writes})
+	c.calls = append(c.calls, counterCall{span{start, c.bursts.timeline.now()}, sums, writes})
 	for key := range sums {
 		if writes {
 			c.sure[key]++
@@ -202,7 +202,7 @@ func (c *counters) record(start time.Duration, sums map[string]int, writes bool)
 	}
 
 	c.stored.acknowledge(sums)
-	c.rushes.load.spawn(func() {
+	c.bursts.load.spawn(func() {
 		time.Sleep(time.Microsecond) // so that these reads begin after the write's end
 		for key := range sums {
 			c.readAtEachPrimary(key)
@@ -220,10 +220,10 @@ func (c *counters) doubt(keys ...string) {
 
 // check checks the history, and the final sums. The workload must have halted.
 func (c *counters) check(via string) {
-	cluster := c.rushes.load.c
-	note(cluster.t, "the rushes have made %d calls", len(c.calls))
+	cluster := c.bursts.load.c
+	note(cluster.t, "the bursts have made %d calls", len(c.calls))
 
-	now := c.rushes.timeline.now()
+	now := c.bursts.timeline.now()
 	for _, key := range c.keys {
 		sum := sumOf([]byte(cluster.get(via, key)))
 		c.calls = append(c.calls, counterCall{span: span{now + 1, now + 1}, sums: map[string]int{key: sum}})

@@ -10,7 +10,7 @@ import (
 
 // raceExpiry lets keys fall due during the fault that follows. Some are renewed at about that moment. Nobody touches
 // the others again, so only an expirer can delete them.
-func (s *rushes) raceExpiry(r *rand.Rand) {
+func (s *loadBursts) raceExpiry(r *rand.Rand) {
 	for range 3 {
 		r := fork(r)
 		s.load.spawn(func() {
@@ -23,14 +23,14 @@ func (s *rushes) raceExpiry(r *rand.Rand) {
 }
 
 // createWithTTL uses an add, whose outcome tells the TTL that the key has really got.
-func (s *rushes) createWithTTL(via *directClient, key string, ttl time.Duration) (partition.Outcome, partition.Info, error) {
+func (s *loadBursts) createWithTTL(via *directClient, key string, ttl time.Duration) (partition.Outcome, partition.Info, error) {
 	op := addOne(key)
 	op.TTL = ttl
 	return via.Write(s.ctx, op)
 }
 
 // renewAtExpiry checks that a key stays if its renewal succeeds, and that a late renewal does not.
-func (s *rushes) renewAtExpiry(r *rand.Rand, via *directClient) {
+func (s *loadBursts) renewAtExpiry(r *rand.Rand, via *directClient) {
 	t := s.load.c.t
 	key, ttl := fmt.Sprint("renewed/", r.Uint64()), oneOf(r, 100*time.Millisecond, time.Second)
 	sent := time.Now()

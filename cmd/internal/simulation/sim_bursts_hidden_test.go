@@ -11,7 +11,7 @@ import (
 
 // These calls check T11 while transactions are at work: clients can neither name nor see intents and receipts.
 
-func (s *rushes) tryHiddenKeys(r *rand.Rand) {
+func (s *loadBursts) tryHiddenKeys(r *rand.Rand) {
 	via := s.client(r)
 	if via == nil {
 		return
@@ -31,7 +31,7 @@ func (s *rushes) tryHiddenKeys(r *rand.Rand) {
 	}
 }
 
-func (s *rushes) watchHiddenKeys(r *rand.Rand) {
+func (s *loadBursts) watchHiddenKeys(r *rand.Rand) {
 	check := func(events []partition.Event) error {
 		for _, e := range events {
 			if txn.IsHidden(e.Item.Key) {

@@ -10,13 +10,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// rushes put the load where the bugs are.
+// loadBursts put the load where the bugs are.
 //
 // Most rules of the protocol matter for a few milliseconds around a fault, and a load that is always dense enough for
 // that would take minutes of CPU for each world. So just before each fault, some clients make a few calls each without
 // a pause, and the fault strikes as one of them is acknowledged. The calls that it holds up are also the first to reach
 // the next primary. To save more CPU, these clients call a node's table, and not its HTTP server.
-type rushes struct {
+type loadBursts struct {
 	world    *world
 	load     *workload
 	timeline *timeline
@@ -26,32 +26,32 @@ type rushes struct {
 }
 
 const (
-	callsInRush = 5 // of each client
-	// maxRushes is how many may run at once, as they would pile up during an outage.
-	maxRushes = 3
-	// trickleInterval is the time between two calls outside of the rushes. Those meet the replicas that catch up.
-	trickleInterval = 100 * time.Millisecond
+	callsInBurst = 5 // of each client
+	// maxBursts is how many may run at once, as they would pile up during an outage.
+	maxBursts = 3
+	// backgroundInterval is the time between two calls of the background load. Those meet the replicas that catch up.
+	backgroundInterval = 100 * time.Millisecond
 )
 
-func newRushes(w *world, load *workload, tl *timeline, stored *invariants) *rushes {
+func newLoadBursts(w *world, load *workload, tl *timeline, stored *invariants) *loadBursts {
 	ctx, err := load.runningMembers()[0].Service().ExpectCluster(load.c.ctx, load.main)
 	harness.Must(load.c.t, err)
 
-	s := &rushes{world: w, load: load, timeline: tl, ctx: ctx}
+	s := &loadBursts{world: w, load: load, timeline: tl, ctx: ctx}
 	s.counters = newCounters(s, stored)
 	return s
 }
 
-// start runs a first rush, which no fault disturbs, and then the trickle.
-func (s *rushes) start() {
-	if s.world.rushClients == 0 {
+// start runs a first burst, which no fault disturbs, and then the background load.
+func (s *loadBursts) start() {
+	if s.world.burstClients == 0 {
 		return
 	}
 
-	r := s.world.random("rushes")
+	r := s.world.random("rushes") // another name would change the calls of every seed
 	s.checkQueues(r)
 	s.watchHiddenKeys(fork(r))
-	s.load.openLoop(trickleInterval, func() func() {
+	s.load.openLoop(backgroundInterval, func() func() {
 		call, r := oneOf(r, s.counters.add, s.counters.readSeveral), fork(r)
 		return func() { call(r) }
 	})
@@ -59,7 +59,7 @@ func (s *rushes) start() {
 }
 
 // checkQueues checks that transactions on the same keys take their turns. Only a timeout would end a deadlock.
-func (s *rushes) checkQueues(r *rand.Rand) {
+func (s *loadBursts) checkQueues(r *rand.Rand) {
 	const clients, stepsOfTurn = 8, 30
 	limit := clients * stepsOfTurn * (s.world.usualFsync() + s.world.roundTrip())
 
@@ -77,20 +77,20 @@ func (s *rushes) checkQueues(r *rand.Rand) {
 	all.Wait()
 }
 
-// strike starts a rush, and returns in its midst, at the instant of an acknowledgement.
-func (s *rushes) strike(r *rand.Rand) {
-	clients := s.world.rushClients
-	if int(s.running.Load()) >= maxRushes*clients {
+// launch starts a burst, and returns in its midst, at the instant of an acknowledgement.
+func (s *loadBursts) launch(r *rand.Rand) {
+	clients := s.world.burstClients
+	if int(s.running.Load()) >= maxBursts*clients {
 		return
 	}
 
-	answered := make(chan struct{}, clients*callsInRush)
+	answered := make(chan struct{}, clients*callsInBurst)
 	for range clients {
 		r := fork(r)
 		s.running.Add(1)
 		s.load.spawn(func() {
 			defer s.running.Add(-1)
-			for range callsInRush {
+			for range callsInBurst {
 				s.call(r)
 				answered <- struct{}{}
 			}
@@ -108,15 +108,15 @@ func (s *rushes) strike(r *rand.Rand) {
 	}
 }
 
-func (s *rushes) call(r *rand.Rand) {
-	switch lot := r.IntN(20); {
-	case lot < 7:
+func (s *loadBursts) call(r *rand.Rand) {
+	switch draw := r.IntN(20); {
+	case draw < 7:
 		s.counters.add(r)
-	case lot < 13:
+	case draw < 13:
 		s.counters.addToSeveral(r)
-	case lot < 17:
+	case draw < 17:
 		s.counters.readSeveral(r)
-	case lot < 19:
+	case draw < 19:
 		s.counters.readInTurn(r)
 	default:
 		s.tryHiddenKeys(r)
@@ -124,7 +124,7 @@ func (s *rushes) call(r *rand.Rand) {
 }
 
 // client returns one for a random node; nil if none runs.
-func (s *rushes) client(r *rand.Rand) *directClient {
+func (s *loadBursts) client(r *rand.Rand) *directClient {
 	for range s.world.nodes {
 		if n, _ := s.load.pick(r); n != nil {
 			return &directClient{n}

@@ -15,11 +15,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// awaitRest checks the end of a run, when faults and clients are gone: the cluster is healthy, nothing is retried, and
+// awaitQuiescence checks the end of a run, when faults and clients are gone: the cluster is healthy, nothing is retried, and
 // the replicas are equal. It takes some minutes at most, because keys still expire and verdicts cool down.
-func (c *cluster) awaitRest(members []string) {
+func (c *cluster) awaitQuiescence(members []string) {
 	c.t.Helper()
-	c.eventually(6*time.Minute, "at rest", func() error {
+	c.eventually(6*time.Minute, "quiescent", func() error {
 		before := c.activity(members)
 		time.Sleep(5 * time.Second)
 		if after := c.activity(members); after != before {

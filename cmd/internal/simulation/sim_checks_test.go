@@ -9,26 +9,26 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-// trial is what happened in a world, and what was seen of it.
-type trial struct {
+// worldRun is what happened in a world, and what was seen of it.
+type worldRun struct {
 	world *world
 	*observer
 }
 
-// everyCheck has the checks of progress and truth. Each returns its first objection. Those of safety belong to the
+// everyCheck has the checks of progress and truth. Each returns its first violation. Those of safety belong to the
 // clients, and those of the end are in sim_checks_end_test.go.
 var everyCheck = []struct {
 	name  string
-	check func(trial) error
+	check func(worldRun) error
 }{
-	{"progress", func(t trial) error { return t.checkWaits(t.calls) }},
-	{"readiness", func(t trial) error { return t.checkWaits(t.unready) }},
-	{"speed", trial.checkSpeed},
-	{"exits", trial.checkExits},
-	{"health", trial.checkHealth},
-	{"naming", trial.checkNaming},
-	{"blame", trial.checkBlame},
-	{"rest", trial.checkRest},
+	{"progress", func(r worldRun) error { return r.checkWaits(r.calls) }},
+	{"readiness", func(r worldRun) error { return r.checkWaits(r.unready) }},
+	{"speed", worldRun.checkSpeed},
+	{"exits", worldRun.checkExits},
+	{"health", worldRun.checkHealth},
+	{"naming", worldRun.checkNaming},
+	{"blame", worldRun.checkBlame},
+	{"stability", worldRun.checkStability},
 }
 
 const (
@@ -39,39 +39,39 @@ const (
 	suspicionsLast = 35 * time.Second
 )
 
-// patience returns how long the cluster may take to get over a fault, at the delays during s.
-func (t trial) patience(s span) time.Duration {
-	slowest := t.world.usualFsync()
-	for _, i := range t.timeline.during(s, (*incident).isFault) {
+// recoveryTimeout returns how long the cluster may take to get over a fault, at the delays during s.
+func (r worldRun) recoveryTimeout(s span) time.Duration {
+	slowest := r.world.usualFsync()
+	for _, i := range r.timeline.during(s, (*incident).isFault) {
 		slowest = max(slowest, i.delay)
 	}
-	return bypassedWithin + stepsToRecover*(slowest+t.world.roundTrip())
+	return bypassedWithin + stepsToRecover*(slowest+r.world.roundTrip())
 }
 
 // isTolerable reports whether the other nodes must go on beside an outage. It must hit one node, and the cluster must have
 // got over those of other nodes.
-func (t trial) isTolerable(outage *incident) bool {
-	recent := span{outage.from - t.patience(outage.span), outage.to}
-	return !slices.ContainsFunc(t.timeline.during(recent, (*incident).isOutage), func(i *incident) bool {
+func (r worldRun) isTolerable(outage *incident) bool {
+	recent := span{outage.from - r.recoveryTimeout(outage.span), outage.to}
+	return !slices.ContainsFunc(r.timeline.during(recent, (*incident).isOutage), func(i *incident) bool {
 		return len(i.nodes) > 1 || !slices.Equal(i.nodes, outage.nodes)
 	})
 }
 
 // checkWaits checks that no node that works keeps a client waiting, while enough others work.
-func (t trial) checkWaits(waits []wait) error {
+func (r worldRun) checkWaits(waits []wait) error {
 	for _, w := range waits {
 		var longest time.Duration
 		since := w.from
-		for _, outage := range t.timeline.during(w.span, (*incident).isOutage) {
+		for _, outage := range r.timeline.during(w.span, (*incident).isOutage) {
 			longest = max(longest, outage.from-since)
 			since = max(since, outage.from)
-			if outage.hits(w.via) || !t.isTolerable(outage) {
+			if outage.hits(w.via) || !r.isTolerable(outage) {
 				since = max(since, outage.to)
 			}
 		}
 
 		longest = max(longest, w.to-since)
-		if limit := t.patience(w.span); longest > limit {
+		if limit := r.recoveryTimeout(w.span); longest > limit {
 			return fmt.Errorf("%s through %s took from %v, %v of that without an excuse, want %v at most; last error: %v",
 				w.what, w.via, w.span, longest.Round(time.Second), limit, w.err)
 		}
@@ -80,17 +80,17 @@ func (t trial) checkWaits(waits []wait) error {
 }
 
 // checkSpeed checks that writes soon stop waiting for a disk that is far slower than all else.
-func (t trial) checkSpeed() error {
+func (r worldRun) checkSpeed() error {
 	const window, minCalls = 20 * time.Second, 20
 
-	for _, slow := range t.timeline.incidents {
-		if !t.standsOut(slow) {
+	for _, slow := range r.timeline.incidents {
+		if !r.standsOut(slow) {
 			continue
 		}
 		for from := slow.from + 2*bypassedWithin; from+window <= slow.to; from += window {
-			took, count := t.putTime(span{from, from + window}, 0.75)
-			unrest := t.timeline.during(span{from - suspicionsLast - t.patience(slow.span), from + window}, (*incident).isUnrest)
-			if count >= minCalls && len(unrest) == 0 && took >= slow.delay {
+			took, count := r.putTime(span{from, from + window}, 0.75)
+			disruptions := r.timeline.during(span{from - suspicionsLast - r.recoveryTimeout(slow.span), from + window}, (*incident).isDisruption)
+			if count >= minCalls && len(disruptions) == 0 && took >= slow.delay {
 				return fmt.Errorf("from %v a quarter of the PUTs took %v or more, as if they waited for %s", span{from, from + window}, took, slow.nodes)
 			}
 		}
@@ -99,29 +99,29 @@ func (t trial) checkSpeed() error {
 }
 
 // standsOut reports whether an incident is a slow disk that is well worth a replica.
-func (t trial) standsOut(slow *incident) bool {
-	next := max(t.world.usualFsync(), t.world.roundTrip())
-	for _, other := range t.timeline.during(slow.span, func(i *incident) bool { return i.effect == slowsDisk && i != slow }) {
+func (r worldRun) standsOut(slow *incident) bool {
+	next := max(r.world.usualFsync(), r.world.roundTrip())
+	for _, other := range r.timeline.during(slow.span, func(i *incident) bool { return i.effect == slowsDisk && i != slow }) {
 		next = max(next, other.delay)
 	}
-	return slow.effect == slowsDisk && t.world.replicas != 2 && slow.delay >= max(100*time.Millisecond, 6*next)
+	return slow.effect == slowsDisk && r.world.replicas != 2 && slow.delay >= max(100*time.Millisecond, 6*next)
 }
 
 // checkExits checks that a hung disk ends its node if the disks of its peers work, and only then.
-func (t trial) checkExits() error {
-	for _, stall := range t.timeline.incidents {
+func (r worldRun) checkExits() error {
+	for _, stall := range r.timeline.incidents {
 		if stall.effect != stallsDisk {
 			continue
 		}
 
-		exited := t.timeline.during(stall.span, func(i *incident) bool { return i.effect == exits && i.hits(stall.nodes[0]) })
-		if len(exited) > 0 && t.stallsMost(stall, exited[0].members) {
+		exited := r.timeline.during(stall.span, func(i *incident) bool { return i.effect == exits && i.hits(stall.nodes[0]) })
+		if len(exited) > 0 && r.stallsMost(stall, exited[0].members) {
 			return fmt.Errorf("%s has exited while most disks of its cluster stalled", stall.nodes)
 		}
 
-		isAlone := len(t.timeline.during(span{stall.from - suspicionsLast, stall.to}, (*incident).isUnrest)) == 1
-		hasPeers := len(t.timeline.during(stall.span, func(i *incident) bool { return i.effect == lacksPeers && i.hits(stall.nodes[0]) })) == 0
-		if len(exited) == 0 && isAlone && hasPeers && stall.length() > t.patience(stall.span) {
+		isAlone := len(r.timeline.during(span{stall.from - suspicionsLast, stall.to}, (*incident).isDisruption)) == 1
+		hasPeers := len(r.timeline.during(stall.span, func(i *incident) bool { return i.effect == lacksPeers && i.hits(stall.nodes[0]) })) == 0
+		if len(exited) == 0 && isAlone && hasPeers && stall.length() > r.recoveryTimeout(stall.span) {
 			return fmt.Errorf("%s has outlived its hung disk, from %v", stall.nodes, stall.span)
 		}
 	}
@@ -129,8 +129,8 @@ func (t trial) checkExits() error {
 }
 
 // stallsMost reports whether most members share a stall.
-func (t trial) stallsMost(stall *incident, members map[string]bool) bool {
-	together := t.timeline.during(stall.span, func(i *incident) bool {
+func (r worldRun) stallsMost(stall *incident, members map[string]bool) bool {
+	together := r.timeline.during(stall.span, func(i *incident) bool {
 		spread := max((i.from - stall.from).Abs(), (i.to - stall.to).Abs())
 		return i.effect == stallsDisk && members[i.nodes[0]] && spread <= 2*maxStallSpread
 	})
@@ -138,19 +138,19 @@ func (t trial) stallsMost(stall *incident, members map[string]bool) bool {
 }
 
 // checkHealth checks that no node calls the cluster healthy while calls through it keep failing.
-func (t trial) checkHealth() error {
-	for _, s := range t.statuses {
+func (r worldRun) checkHealth() error {
+	for _, s := range r.statuses {
 		if s.Health != status.Healthy {
 			continue
 		}
 
-		around := span{s.at - t.patience(span{s.at, s.at})/2, s.at + 3*time.Second}
+		around := span{s.at - r.recoveryTimeout(span{s.at, s.at})/2, s.at + 3*time.Second}
 		isNew := func(i *incident) bool { return i.isOutage() && i.from > s.at-time.Second }
-		if len(t.timeline.during(around, isNew)) > 0 { // a call that was about to succeed may meet a fault of which no node knows yet
+		if len(r.timeline.during(around, isNew)) > 0 { // a call that was about to succeed may meet a fault of which no node knows yet
 			continue
 		}
 
-		for _, call := range t.calls {
+		for _, call := range r.calls {
 			if call.via == s.AnsweredBy && call.covers(around) {
 				return fmt.Errorf("%s said %q at %v, while a %s took from %v: %v", s.AnsweredBy, s.Summary, s.at, call.what, call.span, call.err)
 			}
@@ -160,15 +160,15 @@ func (t trial) checkHealth() error {
 }
 
 // checkNaming checks that the other nodes name one that has long had the only fault, if only in a note.
-func (t trial) checkNaming() error {
-	for _, s := range t.statuses {
-		faults := t.timeline.during(span{s.at - 2*suspicionsLast, s.at + statusInterval}, (*incident).isFault)
+func (r worldRun) checkNaming() error {
+	for _, s := range r.statuses {
+		faults := r.timeline.during(span{s.at - 2*suspicionsLast, s.at + statusInterval}, (*incident).isFault)
 		if len(faults) != 1 || len(faults[0].nodes) != 1 {
 			continue
 		}
 
 		f := faults[0]
-		isPlain := f.effect == stops || (f.effect == slowsDisk && !t.world.bursts)
+		isPlain := f.effect == stops || (f.effect == slowsDisk && !r.world.fsyncBursts)
 		isOld := f.covers(span{s.at - 2*bypassedWithin, s.at + statusInterval})
 		said := fmt.Sprint(s.Reasons, s.Notes)
 		if isPlain && isOld && !f.hits(s.AnsweredBy) && !strings.Contains(said, f.nodes[0]) {
@@ -179,11 +179,11 @@ func (t trial) checkNaming() error {
 }
 
 // checkBlame checks that a node is called sick only after a fault of its own, or one that has disturbed the cluster.
-func (t trial) checkBlame() error {
-	for _, s := range t.statuses {
+func (r worldRun) checkBlame() error {
+	for _, s := range r.statuses {
 		for _, sick := range s.Sick {
-			explains := func(i *incident) bool { return i.isUnrest() || (i.isFault() && i.hits(sick.Node)) }
-			if len(t.timeline.during(span{0, s.at + statusInterval}, explains)) == 0 {
+			explains := func(i *incident) bool { return i.isDisruption() || (i.isFault() && i.hits(sick.Node)) }
+			if len(r.timeline.during(span{0, s.at + statusInterval}, explains)) == 0 {
 				return fmt.Errorf("%s blames %+v at %v", s.AnsweredBy, sick, s.at)
 			}
 		}
@@ -191,11 +191,11 @@ func (t trial) checkBlame() error {
 	return nil
 }
 
-// checkRest checks that the cluster is healthy, and no partition changes hands, before the first fault.
-func (t trial) checkRest() error {
-	for _, s := range t.statuses {
-		isCalm := len(t.timeline.during(span{0, s.at + statusInterval}, (*incident).isFault)) == 0
-		if isCalm && (s.Health != status.Healthy || s.epochs != t.statuses[0].epochs) {
+// checkStability checks that the cluster is healthy, and no partition changes hands, before the first fault.
+func (r worldRun) checkStability() error {
+	for _, s := range r.statuses {
+		isCalm := len(r.timeline.during(span{0, s.at + statusInterval}, (*incident).isFault)) == 0
+		if isCalm && (s.Health != status.Healthy || s.epochs != r.statuses[0].epochs) {
 			return fmt.Errorf("without a fault, the map has changed or the cluster is not healthy at %v: %s %s", s.at, s.Reasons, s.Notes)
 		}
 	}

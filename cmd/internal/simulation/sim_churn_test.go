@@ -50,7 +50,7 @@ func (h *churn) run(length time.Duration) {
 	for time.Since(start) < length {
 		time.Sleep(between(turns, time.Second, min(length/4, time.Minute)))
 		h.r = fork(turns)
-		h.f.rushes.strike(fork(turns))
+		h.f.bursts.launch(fork(turns))
 		h.turn()
 
 		// The pause comes about once an hour, if it fits, because it keeps joins and leaves from their turns.

@@ -129,8 +129,8 @@ func (c *cluster) client(of string) *harness.Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.clients[of] == nil {
-		station := c.net.listen(clientPrefix + of)
-		dial := func(ctx context.Context, _, address string) (net.Conn, error) { return station.dial(ctx, address) }
+		endpoint := c.net.listen(clientPrefix + of)
+		dial := func(ctx context.Context, _, address string) (net.Conn, error) { return endpoint.dial(ctx, address) }
 		c.clients[of] = harness.NewClientVia(dial, of+":1")
 	}
 	return c.clients[of]
@@ -145,7 +145,7 @@ func (c *cluster) lifetime(ttl time.Duration) (shortest, longest time.Duration) 
 
 // config of the node with that name; its address is NAME:1.
 func (c *cluster) config(name string) Config {
-	station := c.net.listen(name + ":1")
+	endpoint := c.net.listen(name + ":1")
 	zone := ""
 	for i, names := range c.zones {
 		if slices.Contains(names, name) {
@@ -155,14 +155,14 @@ func (c *cluster) config(name string) Config {
 	return Config{
 		Name:           name,
 		Zone:           zone,
-		Listener:       station,
+		Listener:       endpoint,
 		Partitions:     c.partitions,
 		Replicas:       c.replicas,
 		ShortLogs:      c.shortLogs,
 		IndexStepDelay: c.indexStepDelay,
 		CompareEvery:   c.compareEvery,
 		Logger:         c.log,
-		Dial:           station.dial,
+		Dial:           endpoint.dial,
 		MonotonicClock: c.startMonotonicClock(name).read,
 		RawWallClock:   c.wallClock(name),
 		Lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
@@ -239,8 +239,8 @@ func (c *cluster) tryOpen(name string, options ...func(*Config)) (*Node, error) 
 func (c *cluster) at(address string) func(*Config) {
 	return func(cfg *Config) {
 		cfg.Listener.Close()
-		station := c.net.listen(address)
-		cfg.Listener, cfg.Dial = station, station.dial
+		endpoint := c.net.listen(address)
+		cfg.Listener, cfg.Dial = endpoint, endpoint.dial
 	}
 }
 

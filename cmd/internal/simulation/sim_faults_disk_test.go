@@ -117,7 +117,7 @@ func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) 
 
 // noteOutsider records that a node has left the cluster, or has yet to join it.
 func (f *faults) noteOutsider(n *Node) {
-	if f.world.churn && !f.rushes.counters.stored.isMember(n) {
+	if f.world.churn && !f.bursts.counters.stored.isMember(n) {
 		f.timeline.begin(incident{what: "is no member", nodes: []string{n.Name()}, effect: lacksPeers})()
 	}
 }

@@ -72,7 +72,7 @@ func (f *faults) restartInTurn(r *rand.Rand) {
 				return
 			}
 		}
-		f.rushes.strike(fork(r))
+		f.bursts.launch(fork(r))
 	}
 }
 

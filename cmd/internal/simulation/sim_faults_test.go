@@ -13,7 +13,7 @@ type faults struct {
 	c        *cluster
 	world    *world
 	workload *workload
-	rushes   *rushes
+	bursts   *loadBursts
 	machines *machines // the nodes with disks
 	timeline *timeline // each fault records there what it does
 	stop     chan struct{}
@@ -29,13 +29,13 @@ const maxConcurrentFaults = 2
 type fault struct {
 	name                    string
 	calmChance, stormChance float64           // that such a world has this kind
-	share                   int               // among the faults of a world, or forGood
+	share                   int               // among the faults of a world, or permanent
 	needs                   func(*world) bool // nil: any world will do
 	inject                  func(*faults, *rand.Rand)
 }
 
-// forGood is the share of a fault that comes once, stays until the end, and keeps no other fault away.
-const forGood = 0
+// permanent is the share of a fault that comes once, stays until the end, and keeps no other fault away.
+const permanent = 0
 
 var everyFault = []fault{
 	{"connections cut", 0.1, 0.4, 4, nil, (*faults).cut},
@@ -59,19 +59,19 @@ var everyFault = []fault{
 	{"disks full", 0.15, 0.25, 2, canDropFullReplica, (*faults).fillSomeDisk},
 	{"disks stalled", 0.25, 0.3, 2, hasDisks, (*faults).stallSomeDisks},
 	{"disks slow at times", 0.1, 0.5, 3, hasDisks, (*faults).slowDisksForAWhile},
-	{"disks slow for good", 0.5, 0.2, forGood, hasDisks, (*faults).slowDisksForGood},
+	{"disks slow for good", 0.5, 0.2, permanent, hasDisks, (*faults).slowDisksForGood},
 }
 
-func startFaults(w *world, s *rushes, m *machines) *faults {
+func startFaults(w *world, s *loadBursts, m *machines) *faults {
 	f := &faults{
-		c: m.c, world: w, workload: s.load, rushes: s, machines: m, timeline: s.timeline,
+		c: m.c, world: w, workload: s.load, bursts: s, machines: m, timeline: s.timeline,
 		stop: make(chan struct{}), active: make(chan struct{}, maxConcurrentFaults),
 	}
 
-	var lots []fault
+	var weighted []fault
 	for _, kind := range w.faults {
-		lots = append(lots, slices.Repeat([]fault{kind}, kind.share)...)
-		if kind.share == forGood {
+		weighted = append(weighted, slices.Repeat([]fault{kind}, kind.share)...)
+		if kind.share == permanent {
 			f.spawn(func() { kind.inject(f, w.random("course of "+kind.name)) })
 		}
 	}
@@ -79,7 +79,7 @@ func startFaults(w *world, s *rushes, m *machines) *faults {
 		f.spawn(func() { f.upgrade(w.random("course of the upgrade")) })
 	}
 	for i := range w.concurrentFaults {
-		f.spawn(func() { f.run(lots, w.random(fmt.Sprint("faults ", i))) })
+		f.spawn(func() { f.run(weighted, w.random(fmt.Sprint("faults ", i))) })
 	}
 	return f
 }
@@ -95,17 +95,17 @@ func (f *faults) spawn(task func()) {
 
 // run injects one fault after the other. Each draws from numbers of its own, so whatever the cluster does, a seed has
 // the same faults in the same order, with the same pauses between them.
-func (f *faults) run(lots []fault, r *rand.Rand) {
+func (f *faults) run(weighted []fault, r *rand.Rand) {
 	f.wait(f.world.calm)
-	for len(lots) > 0 && f.sleep(r, 100*time.Millisecond, f.world.longestPause) {
-		f.inject(oneOf(r, lots...), fork(r))
+	for len(weighted) > 0 && f.sleep(r, 100*time.Millisecond, f.world.longestPause) {
+		f.inject(oneOf(r, weighted...), fork(r))
 	}
 }
 
 func (f *faults) inject(kind fault, r *rand.Rand) {
 	f.active <- struct{}{}
 	defer func() { <-f.active }()
-	f.rushes.strike(fork(r))
+	f.bursts.launch(fork(r))
 	kind.inject(f, r)
 }
 

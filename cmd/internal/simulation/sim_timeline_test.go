@@ -54,7 +54,7 @@ const (
 func (i *incident) isOutage() bool {
 	return i.effect == stallsDisk || i.effect == stallsRaft || i.effect == stops
 }
-func (i *incident) isUnrest() bool        { return i.isOutage() || i.effect == disturbs }
+func (i *incident) isDisruption() bool    { return i.isOutage() || i.effect == disturbs }
 func (i *incident) isFault() bool         { return i.effect != harmless && i.effect != holdsApps }
 func (i *incident) hits(node string) bool { return slices.Contains(i.nodes, node) }
 

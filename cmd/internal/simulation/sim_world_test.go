@@ -24,7 +24,7 @@ type world struct {
 
 	nodes, onDisk    int // the first onDisk nodes have disks
 	zones            bool
-	bursts           bool // each disk is at burstFsync for burstLength, about every burstInterval
+	fsyncBursts      bool // each disk is at burstFsync for fsyncBurstLength, about every fsyncBurstInterval
 	coldReads        bool // the caches are small, and reads take the time of a cloud disk
 	wrongClocks      bool
 	survivingPercent int // of the unsynced bytes, at a crash
@@ -41,8 +41,8 @@ type world struct {
 	loadRate int  // of further PUTs, in bytes a second
 	churn    bool // nodes join and leave
 
-	rushClients int  // see rushes
-	largeValues bool // in their transactions
+	burstClients int  // see loadBursts
+	largeValues  bool // in their transactions
 
 	apps         bool          // programs use the Go client
 	appRoundTrip time.Duration // between them and each node
@@ -64,9 +64,9 @@ const (
 	cloudRoundTrip = time.Millisecond
 	cloudWindow    = 4 << 20
 
-	burstFsync    = 80 * time.Millisecond
-	burstLength   = 6 * time.Second
-	burstInterval = 2 * time.Minute
+	burstFsync         = 80 * time.Millisecond
+	fsyncBurstLength   = 6 * time.Second
+	fsyncBurstInterval = 2 * time.Minute
 
 	retransmissionTimeout = 200 * time.Millisecond // Linux's least
 )
@@ -93,16 +93,16 @@ var everyTrait = []trait{
 	{"short logs", 0.5, nil, func(w *world) { w.shortLogs = true }},
 	{"torn writes", 0.4, hasDisks, func(w *world) { w.survivingPercent = oneOf(w.random("survivors"), 30, 70, 100) }},
 	{"an upgrade", 0.2, hasFixedDisks, func(w *world) { w.upgrades = true }},
-	{"bursts", 0.2, hasDisks, func(w *world) { w.bursts = true }},
+	{"bursts", 0.2, hasDisks, func(w *world) { w.fsyncBursts = true }},
 	{"wrong clocks", 0.4, nil, func(w *world) { w.wrongClocks = true }},
 	{"jitter", 0.3, nil, func(w *world) { w.jitter = 5 * time.Millisecond }},
 	{"a far zone", 0.3, hasZones, func(w *world) { w.farZone = 50 * time.Millisecond }},
 	{"retransmissions", 0.25, hasZones, func(w *world) { w.retransmissions = 0.005 }},
 	{"idle", 0.06, hasPlainLoad, func(w *world) { w.idle = true }},
 	{"heavy load", 0.06, hasPlainLoad, func(w *world) { w.loadRate = 5e6 }},
-	{"rushes", 1, canAffordRushes, func(w *world) { w.rushClients = 8 }},
-	{"a crowd", 0.06, hasRushes, func(w *world) { w.rushClients = 24 }},
-	{"large values", 0.2, hasRushes, func(w *world) { w.largeValues = true }},
+	{"bursty load", 1, canAffordLoadBursts, func(w *world) { w.burstClients = 8 }},
+	{"a crowd", 0.06, hasLoadBursts, func(w *world) { w.burstClients = 24 }},
+	{"large values", 0.2, hasLoadBursts, func(w *world) { w.largeValues = true }},
 	{"applications", 0.3, hasClients, func(w *world) { w.apps = true }},
 	{"far applications", 0.2, hasApps, func(w *world) { w.appRoundTrip = 400 * time.Millisecond }},
 	{"restores", 0.4, hasApps, func(w *world) { w.restores = true }},
@@ -116,24 +116,24 @@ var everyTrait = []trait{
 	{"overlapping faults", 0.5, nil, func(w *world) { w.concurrentFaults = maxConcurrentFaults }},
 }
 
-func hasDisks(w *world) bool     { return w.onDisk > 0 }
-func isInMemory(w *world) bool   { return w.onDisk == 0 }
-func hasZones(w *world) bool     { return w.zones }
-func hasClients(w *world) bool   { return !w.idle }
-func hasRushes(w *world) bool    { return w.rushClients > 0 }
-func hasApps(w *world) bool      { return w.apps }
-func hasChurn(w *world) bool     { return w.churn }
-func hasPlainLoad(w *world) bool { return !w.churn && !w.idle }
+func hasDisks(w *world) bool      { return w.onDisk > 0 }
+func isInMemory(w *world) bool    { return w.onDisk == 0 }
+func hasZones(w *world) bool      { return w.zones }
+func hasClients(w *world) bool    { return !w.idle }
+func hasLoadBursts(w *world) bool { return w.burstClients > 0 }
+func hasApps(w *world) bool       { return w.apps }
+func hasChurn(w *world) bool      { return w.churn }
+func hasPlainLoad(w *world) bool  { return !w.churn && !w.idle }
 
 // isCalm reports whether faults are rare. Only then do the checks of progress have much to say, because outages that
 // follow each other closely excuse a wait.
 func isCalm(w *world) bool { return !w.storm && !w.churn }
 
-func canAffordRushes(w *world) bool { return hasClients(w) && w.length < pauseLength }
+func canAffordLoadBursts(w *world) bool { return hasClients(w) && w.length < pauseLength }
 
 // hasNearApps reports whether a transaction takes only milliseconds, unless there is a fault.
 func hasNearApps(w *world) bool {
-	return w.apps && !w.churn && !w.bursts && w.retransmissions == 0 && w.appRoundTrip+w.roundTrip() == cloudRoundTrip
+	return w.apps && !w.churn && !w.fsyncBursts && w.retransmissions == 0 && w.appRoundTrip+w.roundTrip() == cloudRoundTrip
 }
 
 func hasRoomForFiveReplicas(w *world) bool { return w.nodes >= 5 && !w.churn && w.replicas == 0 }
@@ -206,7 +206,7 @@ func newWorld(seed uint64, has func(name string, chance float64) bool) *world {
 
 		isOn := has(f.name, chance)
 		if w.churn {
-			isOn = f.share != forGood // its turns wait for a cluster that has all its replicas
+			isOn = f.share != permanent // its turns wait for a cluster that has all its replicas
 		}
 		if isOn && (f.needs == nil || f.needs(w)) {
 			w.faults = append(w.faults, f)
@@ -248,7 +248,7 @@ func (w *world) names() []string { return numbered("n", w.nodes) }
 
 // usualFsync returns the longest that an fsync takes without a fault.
 func (w *world) usualFsync() time.Duration {
-	if w.bursts {
+	if w.fsyncBursts {
 		return burstFsync
 	}
 	return cloudFsync
@@ -292,8 +292,8 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 		device := m.disk(name).device
 		device.syncTime.Store(int64(cloudFsync))
 		device.survivors = vfs.CrashCloneCfg{UnsyncedDataPercent: w.survivingPercent, RNG: w.random("torn writes of " + name)}
-		if w.bursts {
-			c.tasks.Go(func() { runBursts(c.ctx, device, w.random("bursts of "+name)) })
+		if w.fsyncBursts {
+			c.tasks.Go(func() { runFsyncBursts(c.ctx, device, w.random("bursts of "+name)) })
 		}
 	}
 
@@ -324,16 +324,16 @@ func (w *world) transit(r route, random *rand.Rand) time.Duration {
 	return took + w.farZone/2
 }
 
-func runBursts(ctx context.Context, d *device, r *rand.Rand) {
+func runFsyncBursts(ctx context.Context, d *device, r *rand.Rand) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(between(r, 2*burstLength, 2*burstInterval-2*burstLength)):
+		case <-time.After(between(r, 2*fsyncBurstLength, 2*fsyncBurstInterval-2*fsyncBurstLength)):
 		}
 
 		d.burstTime.Store(int64(burstFsync))
-		time.Sleep(burstLength)
+		time.Sleep(fsyncBurstLength)
 		d.burstTime.Store(0)
 	}
 }
