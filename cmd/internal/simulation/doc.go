@@ -4,7 +4,8 @@
 // # Files
 //
 // The files sim_* are the simulator, and scenario_* are the tests that run on it. A scripted scenario calls runSim,
-// starts nodes on the empty cluster that it gets, and injects its own faults. A random one calls runWorld.
+// starts nodes on the empty cluster that it gets, and injects its own faults. A random one calls runWorld. With
+// runScript, a scenario gets a world with its workloads and checks, and injects the faults itself.
 //
 // # How a world is built
 //

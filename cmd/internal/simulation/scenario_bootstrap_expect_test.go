@@ -38,16 +38,6 @@ func TestBootstrapWaitsForAllFounders(t *testing.T) {
 	}
 }
 
-// asOneOf is the option of a node that is deployed as one of these founders.
-func asOneOf(names ...string) func(*Config) {
-	return func(cfg *Config) {
-		cfg.Founders = node.Founders{Count: len(names), Names: names}
-		for _, name := range names {
-			withJoin(name + ":1")(cfg)
-		}
-	}
-}
-
 func TestLeaveDoesNotMakeWaitingFounderServeAlone(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		n := c.open("a", asOneOf("a", "b", "c"))

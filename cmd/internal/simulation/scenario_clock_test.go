@@ -11,11 +11,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// bootingTime is how long after its machine's start a node waits for its clock.
-const (
-	bootingTime = 2 * time.Minute
-	year        = 365 * 24 * time.Hour
-)
+const year = 365 * 24 * time.Hour
 
 func (c *cluster) putWithTTL(name, key string, ttl time.Duration) {
 	c.t.Helper()

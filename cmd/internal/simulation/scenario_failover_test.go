@@ -106,24 +106,7 @@ func (c *cluster) requestEachPartition(names ...string) []outcome {
 	return outcomes
 }
 
-const (
-	twoLostLatency = 2 * time.Millisecond // of a write to a connection, at most
-	// longRunning is how long a leader waits for a peer that it has never heard from, before it marks it down.
-	longRunning = 11 * time.Second
-)
-
-// keyOfEach returns one key for every partition.
-func (c *cluster) keyOfEach() []string {
-	keys := make([]string, c.partitions)
-	for i, missing := 0, c.partitions; missing > 0; i++ {
-		key := fmt.Sprint("key-", i)
-		if p := partition.Of([]byte(key), c.partitions); keys[p] == "" {
-			keys[p] = key
-			missing--
-		}
-	}
-	return keys
-}
+const twoLostLatency = 2 * time.Millisecond // of a write to a connection, at most
 
 // timeUntilServed returns how long it takes until a key of every partition is read, and until one is written,
 // through these nodes in turn.

@@ -12,11 +12,8 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// Free space on a disk of 100 GiB: enough for clients but not for new replicas, and enough for both.
-const (
-	tightDisk = node.DefaultDiskReserve * 3 / 2
-	roomyDisk = 50 << 30
-)
+// tightDisk is free space on a disk of 100 GiB that is enough for clients, but not for new replicas.
+const tightDisk = node.DefaultDiskReserve * 3 / 2
 
 func withRepairReserve(cfg *Config) { cfg.RepairReserve = node.DefaultDiskReserve }
 

@@ -1,14 +1,10 @@
 package simulation
 
 import (
-	"bufio"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -17,108 +13,6 @@ import (
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
-
-// The simulation cannot stop a node's goroutines. So a paused node is one that is cut off, and whose clocks stand still.
-// What waits for it meanwhile is delivered when the pause ends.
-
-// pauseLength outlasts every receipt.
-const pauseLength = 10 * time.Minute
-
-// pauseKind says which of a machine's clocks make up for a pause when it ends.
-type pauseKind struct{ monotonic, wall bool }
-
-var pauseKinds = map[string]pauseKind{
-	"a stopped process or a suspend":           {monotonic: true, wall: true},
-	"a virtual machine whose clock is set":     {wall: true},
-	"a virtual machine whose clock is not set": {},
-}
-
-// pausableClocks are the clocks of one machine.
-type pausableClocks struct {
-	mu                    sync.Mutex
-	pausedAt              time.Time // zero while they run
-	monotonicLag, wallLag time.Duration
-}
-
-func (p *pausableClocks) install(cfg *Config) {
-	boot := time.Now().Add(-time.Hour)
-	cfg.MonotonicClock = func() time.Duration { return p.read(&p.monotonicLag).Sub(boot) }
-	cfg.RawWallClock = func() time.Time { return p.read(&p.wallLag) }
-}
-
-func (p *pausableClocks) read(lag *time.Duration) time.Time {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.pausedAt.IsZero() {
-		return time.Now().Add(-*lag)
-	}
-	return p.pausedAt.Add(-*lag)
-}
-
-func (p *pausableClocks) pause() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.pausedAt = time.Now()
-}
-
-func (p *pausableClocks) resume(kind pauseKind) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !kind.monotonic {
-		p.monotonicLag += time.Since(p.pausedAt)
-	}
-	if !kind.wall {
-		p.wallLag += time.Since(p.pausedAt)
-	}
-	p.pausedAt = time.Time{}
-}
-
-// keyedAdd adds 1 to a counter, whose key is its idempotency key too. It can be sent in parts.
-type keyedAdd struct {
-	counter string
-	unsent  string
-	conn    net.Conn
-}
-
-// newKeyedAdd returns an add with further header lines.
-func newKeyedAdd(counter, headers string) *keyedAdd {
-	body := addLine(counter, 1)
-	text := fmt.Sprintf("POST /db?atomic HTTP/1.1\r\nHost: node\r\nContent-Type: application/x-ndjson\r\nIdempotency-Key: %s\r\n"+
-		"%sContent-Length: %d\r\n\r\n%s", counter, headers, len(body), body)
-	return &keyedAdd{counter: counter, unsent: text}
-}
-
-func (a *keyedAdd) connect(c *cluster, name string) (err error) {
-	a.conn, err = c.net.listen(clientPrefix+a.counter).dial(c.ctx, name+":1")
-	return err
-}
-
-// sendAllBut sends the request up to its last bytes. An error shows in the status.
-func (a *keyedAdd) sendAllBut(last int) {
-	end := max(len(a.unsent)-last, 0)
-	io.WriteString(a.conn, a.unsent[:end])
-	a.unsent = a.unsent[end:]
-}
-
-// status returns that of the response, or 0 if there is none, and closes the connection.
-func (a *keyedAdd) status() int {
-	defer a.conn.Close()
-	resp, err := http.ReadResponse(bufio.NewReader(a.conn), nil)
-	if err != nil {
-		return 0
-	}
-	defer resp.Body.Close()
-	return resp.StatusCode
-}
-
-// sendTo sends a copy of the request on a new connection, and returns the status.
-func (a keyedAdd) sendTo(c *cluster, name string) int {
-	if a.connect(c, name) != nil {
-		return 0
-	}
-	a.sendAllBut(0)
-	return a.status()
-}
 
 // appliedTwiceAfterPause has adds wait at a paused node in every way, while their retries succeed at another. It returns
 // the ways in which an add took effect again.
@@ -240,45 +134,4 @@ func TestJoinIsNoPause(t *testing.T) {
 			t.Errorf("got status %d, want 200", status)
 		}
 	})
-}
-
-// pauseWithAddInBacklog pauses a member like a virtual machine whose clock is set afterwards. An add to a counter waits
-// in its listen backlog, and is retried at another member. failedOver is called when the others do without the victim.
-func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOver func()) {
-	c.t.Helper()
-	add, id := newKeyedAdd(counter, ""), c.node(victim).Membership().Record.Node
-	defer c.holdClockBack(victim)()
-	heal := c.net.partition(victim+":1", "")
-	c.eventually(time.Minute, "failed over", func() error {
-		if slices.ContainsFunc(c.node(other).Ring().Table, func(row partition.Row) bool { return slices.Contains(row.InSync, id) }) {
-			return fmt.Errorf("%s is still in sync", victim)
-		}
-		if status := add.sendTo(c, other); status != http.StatusOK {
-			return fmt.Errorf("the retry got status %d", status)
-		}
-		return nil
-	})
-	failedOver()
-	c.stopWallClock(victim, pauseLength)
-	heal()
-	if err := add.connect(c, victim); err != nil {
-		c.t.Fatal(err)
-	}
-	time.Sleep(5 * time.Second) // without its peers the node would refuse the add anyway
-	add.sendAllBut(0)
-	if add.status() == http.StatusOK { // the receipt is gone, so this is a second effect
-		c.t.Errorf("%s has applied the add to %s again after its pause", victim, counter)
-	}
-}
-
-// stopWallClock keeps a machine's wall clock still for some time, and then sets it.
-func (c *cluster) stopWallClock(name string, length time.Duration) {
-	c.mu.Lock()
-	offset := c.clockOffsets[name]
-	c.mu.Unlock()
-	defer c.setClock(name, offset)
-	for start := time.Now(); time.Since(start) < length; {
-		time.Sleep(300 * time.Millisecond)
-		c.setClock(name, offset-time.Since(start))
-	}
 }

@@ -12,12 +12,8 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-const (
-	// bypassedWithin is how long a sick node may go on delaying requests, and go unnamed.
-	bypassedWithin = 15 * time.Second
-	// failoverTime is how long a request may wait for a failover.
-	failoverTime = 2500 * time.Millisecond
-)
+// failoverTime is how long a request may wait for a failover.
+const failoverTime = 2500 * time.Millisecond
 
 // sickCluster is a cluster on disks, one of whose nodes is about to fall sick.
 type sickCluster struct {

@@ -13,20 +13,7 @@ import (
 	"pipelinedht/cmd/internal/node"
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
-	"pipelinedht/tests/soak"
 )
-
-// runScript runs a world that has only the faults of a script, under all of the simulation's checks.
-func runScript(t *testing.T, traits []string, script func(f *faults, leader string, followers []string)) worldRun {
-	w := worldWith(soak.Seed(t), traits...)
-	return runWorld(t, w, func(f *faults) {
-		time.Sleep(longRunning)
-		leader := f.leader()
-		script(f, leader, slices.DeleteFunc(w.names(), func(name string) bool { return name == leader }))
-	})
-}
-
-var idleWorld = []string{"idle"}
 
 // expectWritable checks how soon every partition takes a write.
 func (c *cluster) expectWritable(within time.Duration, via ...string) {

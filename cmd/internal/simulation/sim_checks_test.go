@@ -32,6 +32,8 @@ var everyCheck = []struct {
 }
 
 const (
+	// bypassedWithin is how long a sick node may go on delaying requests, and go unnamed.
+	bypassedWithin = 15 * time.Second
 	// stepsToRecover is how many fsyncs or round trips a recovery may take in a row. An election and each of half a dozen
 	// changes of the map take two fsyncs at the leader and two at a follower, and may queue behind another change.
 	stepsToRecover = 50

@@ -565,3 +565,26 @@ func (c *cluster) remove(by string, peer partition.NodeID) {
 		return nil
 	})
 }
+
+// keyOfEach returns one key for every partition.
+func (c *cluster) keyOfEach() []string {
+	keys := make([]string, c.partitions)
+	for i, missing := 0, c.partitions; missing > 0; i++ {
+		key := fmt.Sprint("key-", i)
+		if p := partition.Of([]byte(key), c.partitions); keys[p] == "" {
+			keys[p] = key
+			missing--
+		}
+	}
+	return keys
+}
+
+// asOneOf is the option of a node that is deployed as one of these founders.
+func asOneOf(names ...string) func(*Config) {
+	return func(cfg *Config) {
+		cfg.Founders = node.Founders{Count: len(names), Names: names}
+		for _, name := range names {
+			withJoin(name + ":1")(cfg)
+		}
+	}
+}

@@ -15,6 +15,9 @@ import (
 	"pipelinedht/partition/storage/storagetest"
 )
 
+// roomyDisk is free space on a disk of 100 GiB that is enough for clients and for new replicas.
+const roomyDisk = 50 << 30
+
 // device is the speed and the state of a machine's disk. It outlives the node's restarts.
 type device struct {
 	// The time that each fsync of data, and each read of a table, takes.

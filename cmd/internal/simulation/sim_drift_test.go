@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// bootingTime is how long after its machine's start a node waits for its clock.
+const bootingTime = 2 * time.Minute
+
 // driftingClock is a machine's monotonic clock, which runs faster or slower than simulated time.
 type driftingClock struct {
 	mu      sync.Mutex

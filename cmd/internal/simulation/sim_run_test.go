@@ -1,0 +1,172 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+// runWorld runs a world, and checks it. If there is a script, the faults last until that returns.
+func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
+	dir := memoryDir(t)
+	result := worldRun{world: w}
+	snapshots := new(installedSnapshots)
+	defer func() {
+		note(t, "the world: %v", w)
+		note(t, "Raft has installed %d snapshots", snapshots.Load())
+		if result.observer != nil {
+			note(t, "its faults:%v", result.timeline)
+		}
+	}()
+	defer reportHang(t.Name(), w)()
+
+	violations := runSeed(t, w.seed, func(c *cluster) {
+		if w.shortLogs {
+			c.log = slog.New(slog.NewMultiHandler(c.log.Handler(), snapshots))
+		}
+		c.log = slog.New(slog.NewMultiHandler(c.log.Handler(), differenceAlarm{c.t}))
+		m, members := w.build(c, dir)
+		load, checkClients := startClients(c, w, members)
+		snapshots.Store(0) // those of the first joins prove little
+		tl := &timeline{start: time.Now()}
+		inside := startInvariants(w, load, m, tl)
+		bursts := newLoadBursts(w, load, tl, inside)
+		bursts.start()
+		programs := newApps(w, load, tl)
+		if w.apps {
+			programs.start(everyApp...)
+		}
+		result.observer = &observer{w: load, timeline: tl}
+		result.start(w)
+
+		f := startFaults(w, bursts, m)
+		h := &churn{c: c, w: load, f: f, names: w.names(), own: make(map[string]string)}
+		switch {
+		case w.churn:
+			h.run(w.length)
+		case script != nil:
+			script(f)
+		default:
+			time.Sleep(w.length)
+		}
+
+		f.end()
+		if w.churn {
+			h.bringBack()
+			members = c.members(load.main)
+			load.use(members) // at the last turn all of them may have been down
+		}
+		for _, name := range members {
+			c.awaitReady(c.node(name))
+		}
+		c.awaitDone(h.names)
+
+		checkClients(members)
+		bursts.counters.check(members[0])
+		if err := inside.checkMinority(); err != nil {
+			c.t.Errorf("check of minorities: %v", err)
+		}
+		if err := programs.check(); err != nil {
+			c.t.Error(err)
+		}
+		for key, value := range h.own {
+			c.expect(key, value, members...)
+		}
+		if err := harness.PollEvery(time.Second, 2*sessionTTL, programs.checkNoSessionsStored); err != nil {
+			c.t.Errorf("check of expiry: %v", err)
+		}
+		c.awaitNoIntents(h.names...)
+		c.awaitQuiescence(members)
+		note(c.t, "the nodes have compared %d pages since their last starts", c.awaitComparison(members))
+		note(c.t, "the feature level is %d", c.node(members[0]).Ring().Level)
+		if slices.ContainsFunc(c.node(members[0]).Ring().Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {
+			c.t.Error("a partition was given up, and nobody has said so")
+		}
+	})
+
+	for _, violation := range violations {
+		t.Error(violation)
+	}
+	for _, c := range everyCheck {
+		if err := c.check(result); err != nil {
+			t.Errorf("check of %s: %v", c.name, err)
+		}
+	}
+	return result
+}
+
+// longRunning is how long a leader waits for a peer that it has never heard from, before it marks it down.
+const longRunning = 11 * time.Second
+
+// runScript runs a world that has only the faults of a script, under all of the simulation's checks.
+func runScript(t *testing.T, traits []string, script func(f *faults, leader string, followers []string)) worldRun {
+	w := worldWith(soak.Seed(t), traits...)
+	return runWorld(t, w, func(f *faults) {
+		time.Sleep(longRunning)
+		leader := f.leader()
+		script(f, leader, slices.DeleteFunc(w.names(), func(name string) bool { return name == leader }))
+	})
+}
+
+var idleWorld = []string{"idle"}
+
+// startClients starts the workloads of a world. check stops them, and compares the keys with what they were told.
+func startClients(c *cluster, w *world, members []string) (load *workload, check func(members []string)) {
+	const pause = time.Second
+	if w.idle {
+		load = newWorkload(c, pause, members...)
+		return load, func([]string) { load.halt() }
+	}
+
+	load = startWorkload(c, w.seed, pause, members...)
+	accounts := startBank(load, w.seed)
+	keys := startTree(load, w.seed, 100)
+	backups := startBackups(accounts, w.seed, 30*time.Second)
+	if w.loadRate > 0 {
+		load.startLoad(w.random("load"), w.loadRate)
+	}
+
+	return load, func(members []string) {
+		load.end()
+		keys.check()
+		c.awaitOneMap(members)
+		load.expectOnce(members...)
+		accounts.check(members)
+		backups.check(members)
+	}
+}
+
+// installedSnapshots is a log handler that counts them.
+type installedSnapshots struct{ atomic.Int32 }
+
+func (s *installedSnapshots) Enabled(context.Context, slog.Level) bool { return true }
+func (s *installedSnapshots) WithAttrs([]slog.Attr) slog.Handler       { return s }
+func (s *installedSnapshots) WithGroup(string) slog.Handler            { return s }
+
+func (s *installedSnapshots) Handle(_ context.Context, r slog.Record) error {
+	if strings.Contains(r.Message, "Installed remote snapshot") {
+		s.Add(1)
+	}
+	return nil
+}
+
+const hangMessage = "hangs; if a goroutine waits for a mutex, simulated time stands still"
+
+// reportHang ends the process with all stacks if a world hangs, unless stop is called first. A long search has no
+// other timeout.
+func reportHang(test string, w *world) (stop func() bool) {
+	return time.AfterFunc(10*time.Minute, func() {
+		debug.SetTraceback("all")
+		panic(fmt.Sprintf("%s %s: seed %d, %v", test, hangMessage, w.seed, w))
+	}).Stop
+}
