@@ -19,6 +19,9 @@ import (
 // usually shows one. Even at one in three, a test would fail by chance less than once in 100,000 runs.
 const maxInjections = 30
 
+// Only the tests that stop their workload are parallel. One workload takes most of two cores, and several starve the nodes
+// of all tests that run beside them, also in other packages.
+
 // TestPlantedFaultsAreCaught runs nodes with one rule of the replication protocol disabled. The history of the
 // matching fault must show a violation.
 //
@@ -78,7 +81,6 @@ func TestPlantedFaultsAreCaught(t *testing.T) {
 // TestPlantedTransactionFaultsAreCaught runs nodes with one rule of the transaction protocol disabled. The ordinary
 // workloads must show a violation.
 func TestPlantedTransactionFaultsAreCaught(t *testing.T) {
-	t.Parallel()
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for rule, symptom := range map[string]string{
 		"skip barrier":    "groups of keys: no order",
@@ -117,7 +119,6 @@ func txnViolations(t *testing.T, seed uint64, s shape) []string {
 // TestPlantedDropByMinorityIsCaught runs nodes that drop followers on their own suspicion alone. The history stays
 // linearizable, but a node that flaps and dies leaves its partitions unavailable.
 func TestPlantedDropByMinorityIsCaught(t *testing.T) {
-	t.Parallel()
 	seed := soak.Seed(t)
 	r := newFailingRun(t, seed, shape{
 		nodes: 3, partitions: 64, durable: true, proxied: true, startTogether: true, zoned: true, zonesConfigured: true, failOnDataLoss: true,
@@ -155,7 +156,6 @@ func TestPlantedIdentityFaultsAreCaught(t *testing.T) {
 // truncation, or an operator who configures no zones. The checks must notice each. Otherwise the faults that involve
 // them would prove nothing.
 func TestFaultyEnvironmentIsCaught(t *testing.T) {
-	t.Parallel()
 	seed := soak.Seed(t)
 
 	for _, p := range []struct {
@@ -168,7 +168,6 @@ func TestFaultyEnvironmentIsCaught(t *testing.T) {
 		{"kill a zone, whose disks are lost", maxInjections, shape{nodes: 9, partitions: 512, zoned: true, startTogether: true, failOnDataLoss: true}},
 	} {
 		t.Run(p.fault, func(t *testing.T) {
-			t.Parallel()
 			p.shape.durable = true
 			p.shape.faultyEnv = true
 			r := newFailingRun(t, seed, p.shape)
