@@ -225,6 +225,11 @@ func (e *endpoint) sendRequest(served context.Context, r *request, lane partitio
 		}
 
 		e.wg.Go(func() {
+			// A transport ends its requests when it closes, and only then may the store be closed.
+			served, cancel := context.WithCancel(served)
+			defer cancel()
+			defer context.AfterFunc(h.ctx, cancel)()
+
 			later := make(chan [][]byte, 1)
 			reply, taken := h.ServeAtOnce(served, body, func(parts [][]byte) { later <- parts })
 			if !taken {
