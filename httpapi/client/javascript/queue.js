@@ -57,7 +57,7 @@ class Queue {
 			if (!this.#all.tryAcquire() && !(await this.#all.wait(until, request.signal))) throw timedOutInQueue(request)
 			held.add(this.#all)
 
-			timer = after(stalledAfter, () => this.#noteStall(request, held))
+			timer = after(stalledAfter, () => held.delete(this.#active) && this.#active.release())
 			return await send()
 		} finally {
 			clearTimeout(timer)
@@ -77,14 +77,13 @@ class Queue {
 	}
 
 	/**
-	 * A small batch that stalls waits for a key or a node, so the next batch may pass. A large one may just be that much work.
+	 * Notes that a request is late, although its address responds to others. A small batch then waits for a key, or for one node
+	 * behind a balancer, so the next batch may pass. A large one may just be that much work.
 	 * @param {Request} request
-	 * @param {Set<Semaphore>} held
 	 */
-	#noteStall(request, held) {
+	noteOvertaken(request) {
 		const ofBatches = this.#ofKeys.get(batchPath)
-		if (ofBatches && isSmallBatch(request) && held.delete(ofBatches)) ofBatches.release()
-		if (held.delete(this.#active)) this.#active.release()
+		if (ofBatches && isSmallBatch(request) && this.#held.get(request)?.delete(ofBatches)) ofBatches.release()
 	}
 
 	/** @param {string} name */

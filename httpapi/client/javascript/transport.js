@@ -124,20 +124,23 @@ class Watchdog {
 	#mayLeave
 	#isWatch
 	#onStuck
+	#onOvertaken
 
 	/**
 	 * @param {Balancer} balancer
 	 * @param {Endpoint} endpoint
 	 * @param {Control} control
-	 * @param {{mayLeave: boolean, isWatch: boolean, onStuck: () => void}} attempt onStuck is called while it has to stay at a silent node
+	 * @param {{mayLeave: boolean, isWatch: boolean, onStuck: () => void, onOvertaken: () => void}} attempt onStuck is called while
+	 * it has to stay at a silent node, and onOvertaken while it is late at one that responds to others
 	 */
-	constructor(balancer, endpoint, control, { mayLeave, isWatch, onStuck }) {
+	constructor(balancer, endpoint, control, { mayLeave, isWatch, onStuck, onOvertaken }) {
 		this.#balancer = balancer
 		this.#endpoint = endpoint
 		this.#control = control
 		this.#mayLeave = mayLeave
 		this.#isWatch = isWatch
 		this.#onStuck = onStuck
+		this.#onOvertaken = onOvertaken
 	}
 
 	/**
@@ -158,6 +161,7 @@ class Watchdog {
 				if (this.#mayLeave) return this.#fire("the node is silent")
 				this.#onStuck()
 			}
+			if (this.#endpoint.showsLife) this.#onOvertaken()
 			if (this.#isWatch && this.#balancer.shouldMoveWatch(this.#endpoint)) return this.#fire("the node is sick")
 			this.#balancer.probeFor(this.#endpoint, this.#control.signal)
 			timer = schedule(probeAfter / 2)

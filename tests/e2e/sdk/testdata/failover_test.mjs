@@ -240,7 +240,11 @@ test("queues the calls of a hot key, but no others", patience, async t => {
 test("lets no writes at a silent node hold up the calls behind them", patience, async t => {
 	const large = Array.from({ length: 100 }, (_, i) => ({ op: "put", key: `k${i}`, value: "v" }))
 	const { signal } = t
-	const writes = { put: table => table.put("hot", "v", { signal }), batch: async table => (await table.batch(large, { signal }))[0] }
+	const writes = {
+		put: table => table.put("hot", "v", { signal }),
+		"large batch": async table => (await table.batch(large, { signal }))[0],
+		"small batch": async (table, i) => (await table.batch([{ op: "put", key: `k${i}`, value: "v" }], { signal }))[0],
+	}
 
 	for (const [name, write] of Object.entries(writes)) {
 		const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
@@ -249,11 +253,28 @@ test("lets no writes at a silent node hold up the calls behind them", patience, 
 		let stuck = 0
 		first.serve = ({ method }) => (stuck += method === "POST")
 
-		const calls = Array.from({ length: 200 }, () => write(table).catch(() => {}))
+		const calls = Array.from({ length: 200 }, (_, i) => write(table, i).catch(() => {}))
 
 		assert.deepEqual(await Promise.all(calls.slice(192)), Array(8).fill(2), name)
 		assert.equal(stuck, 192, name)
 	}
+})
+
+test("lets a batch pass those that wait for a locked key", patience, async t => {
+	const node = await startNode(t, 1)
+	const table = new Table(node.address, never)
+	const put = key => table.batch([{ op: "put", key, value: "v" }], { signal: t.signal })
+	const { serve } = node
+	let waiting = 0
+	const isFull = new Promise(resolve => {
+		node.serve = (request, response) => (request.method === "POST" ? ++waiting === 192 && resolve() : serve(request, response))
+	})
+	for (let i = 0; i < 200; i++) put("locked").catch(() => {})
+	await isFull
+
+	node.serve = serve
+
+	assert.deepEqual(await put("other"), [1])
 })
 
 test("waits for the response to a write that has left the queue at the last moment", patience, async t => {

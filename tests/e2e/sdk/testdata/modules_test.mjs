@@ -90,8 +90,14 @@ test("lets other calls pass the batches of a locked key, but not one import anot
 	const queue = new Queue()
 	const sent = {}
 	function start(name, count, requestOf) {
-		const hang = () => new Promise(() => (sent[name] = (sent[name] ?? 0) + 1))
-		for (let i = 0; i < count; i++) void queue.run({ method: "POST", path: "/db", ...requestOf(i) }, 4000, hang)
+		function hang(request) {
+			sent[name] = (sent[name] ?? 0) + 1
+			return new Promise(() => setTimeout(() => queue.noteOvertaken(request), 1000))
+		}
+		for (let i = 0; i < count; i++) {
+			const request = { method: "POST", path: "/db", ...requestOf(i) }
+			void queue.run(request, 4000, () => hang(request))
+		}
 	}
 
 	start("locked", 3000, i => ({ keys: ["common", "locked", `own${i}`] }))
