@@ -183,9 +183,11 @@ export class Lock {
 	 */
 	async #renew(timeout, signal) {
 		const age = stopwatch()
+		const wasHeld = this.held
 		try {
 			await this.#table.renew(this.#key, this.#ttl, { version: this.token, timeout, signal })
-			this.#hold(age)
+			const hasRunOut = wasHeld && !this.held // The task may have heard of that, so it stays lost.
+			if (!hasRunOut) this.#hold(age)
 		} catch (error) {
 			if (!(error instanceof ConditionFailed)) throw error
 			this.#lose()

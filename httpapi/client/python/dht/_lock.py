@@ -50,7 +50,7 @@ class Lock:
     @property
     def held(self) -> bool:
         """Whether it is certain that no other client has the lock."""
-        return self._lease is not None and self._lease.held()
+        return self._lease is not None and self._lease.end_unless_held()
 
     def __enter__(self) -> Lock:
         lease = _Lease(self._table, self._key, self._ttl, self._wait)
@@ -101,7 +101,7 @@ class AsyncLock:
     @property
     def held(self) -> bool:
         """Whether it is certain that no other client has the lock."""
-        return self._lease is not None and self._lease.held()
+        return self._lease is not None and self._lease.end_unless_held()
 
     async def __aenter__(self) -> AsyncLock:
         lease = _Lease(self._table, self._key, self._ttl, self._wait)
@@ -164,6 +164,12 @@ class _Lease:
 
     def held(self) -> bool:
         return not self._ended and self.pid == os.getpid() and self._age() < self._ttl
+
+    def end_unless_held(self) -> bool:
+        """Is held, for the application. Once that has heard of a loss, no late renewal may take it back."""
+        if not self.held():
+            self.end()
+        return not self._ended
 
     def _age(self) -> float:
         renewed = self._renewed

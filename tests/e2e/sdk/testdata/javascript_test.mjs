@@ -216,3 +216,22 @@ test("follows large values", async t => {
 		else return assert.ok(Buffer.from(value).equals(records.get(t.name).bytes))
 	}
 })
+
+test("keeps a lock lost after a late renewal", async () => {
+	let lost
+	class Late extends Table {
+		async renew(...args) {
+			await super.renew(...args)
+			await lost
+		}
+	}
+
+	async function task(lock) {
+		lost = lock.signal.aborted || once(lock.signal, "abort")
+		await lost
+		await new Promise(setImmediate)
+		assert.equal(lock.held, false)
+	}
+
+	await assert.rejects(new Late().lock("late renewal", task, { ttl: 1 }), { name: "LockLost" })
+})

@@ -192,6 +192,24 @@ class TableTest(unittest.TestCase):
                 pass
         self.assertNotIn(self.key, self.table)
 
+    def test_lock_stays_lost_after_a_late_renewal(self):
+        entered, lost = threading.Event(), threading.Event()
+
+        class Late(dht.Table):
+            def renew(self, *arguments, **options):
+                super().renew(*arguments, **options)
+                if entered.is_set():
+                    lost.wait(60)
+
+        with Late() as table, self.assertRaises(dht.LockLost), table.lock(self.key, ttl=1) as lock:
+            entered.set()
+            while lock.held:
+                time.sleep(0.01)
+
+            lost.set()
+            time.sleep(0.05)
+            self.assertFalse(lock.held)
+
     def test_subclass_that_encodes_values_locks(self) -> None:
         class Shop(dht.Table):
             def put(self, key, value, **options):
