@@ -49,6 +49,21 @@ func TestRaceMarksStandAboveTests(t *testing.T) {
 	}
 }
 
+// Plain go test does not say which tests it has skipped, so .ci/run could not report those of the gate. harness.Need may
+// be used there, since it fails in CI.
+func TestGateSkipsNothing(t *testing.T) {
+	t.Parallel()
+	skips := regexp.MustCompile(`\b[tf]\.Skip(f|Now)?\(|harness\.NeedPermission\(`)
+	hasOtherTarget := regexp.MustCompile(`^//go:build (e2e|soak|failpoints|rehearsal|bench)\b`)
+	for name, text := range readSources(t) {
+		isOfGate := strings.HasSuffix(name, "_test.go") && !hasOtherTarget.MatchString(text)
+		isFake := name == "tests/harness/need_test.go" || strings.Contains(text, "t *rapid.T") // rapid's Skip discards an input
+		if isOfGate && skips.MatchString(text) && !isFake {
+			t.Errorf("%s can skip a test of the gate: let it run everywhere, or give the file the tag e2e", name)
+		}
+	}
+}
+
 // readSources returns the text of each Go file, by its path in the module.
 func readSources(t *testing.T) map[string]string {
 	t.Helper()

@@ -29,9 +29,8 @@ func TestDuplicateSignalInterruptsOnce(t *testing.T) {
 
 // A closed terminal must not leave the partial file of a backup, or the lock of a bucket.
 func TestHangupInterrupts(t *testing.T) {
-	if isUnderNohup {
-		t.Skip("the test runs under nohup")
-	}
+	defer func(was bool) { isUnderNohup = was }(isUnderNohup)
+	isUnderNohup = false
 	ctx, stop := Interruptible(t.Context())
 	defer stop()
 
