@@ -243,3 +243,18 @@ func TestDeltaForInSyncReplicaFitsOneMessage(t *testing.T) {
 		})
 	}
 }
+
+// The receiver would take the half for the whole.
+func TestIncompleteReplicaIsNoSourceOfTransfer(t *testing.T) {
+	h := openTransferSource(t)
+	h.do(t, partition.OpPut, "k", []byte("v"))
+	b := h.cfg.Store.NewBatch()
+	b.SetMissing(h.replicas.slot(0), &partition.Missing{Everything: true})
+	succeed(t, b.Commit())
+	tr := &transferReader{job: replica.Job{Partition: 0, Term: 1, Snapshot: true}}
+	defer func() { succeed(t, tr.view.Close()) }()
+
+	if chunk, err := tr.next(h.replicas, chunkBytes); err != errIncomplete {
+		t.Errorf("got %+v, %v, want %v", chunk, err, errIncomplete)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
 )
 
 // A renewal writes the value again, so it takes as much memory as a PUT. But its client sends no value, and can request
@@ -56,4 +57,22 @@ func TestRenewalLeavesOneExpiryIndexEntry(t *testing.T) {
 			return w.indexedExpiries(1) == 2 && w.indexedExpiries(2) == 2 && w.indexedExpiries(3) == 2
 		})
 	})
+}
+
+// A renewal reads a large value in a second step. If a put has come between, that value is not the one of the record.
+func TestRenewalLoadsNoValueOfAnotherVersion(t *testing.T) {
+	h := openTransferSource(t)
+	key, op := []byte("k"), &partition.Op{Kind: partition.OpRenew, Key: []byte("k")}
+	h.do(t, partition.OpPut, "k", make([]byte, 1<<20))
+	seen, err := h.executor.readForWrite(0, op)
+	if err != nil || seen.Record.LeftOut == 0 {
+		t.Fatalf("the first read has left out %d bytes, error %v; want the value left out", seen.Record.LeftOut, err)
+	}
+	h.do(t, partition.OpPut, "k", []byte("newer"))
+	var renewed renewedValue
+	defer renewed.release(h.replies)
+
+	if err := renewed.load(h.executor, rpc.NewCaller(t.Context()), 0, key, &seen); err != errBusyKey {
+		t.Errorf("got the value %.20q and %v, want %v", seen.Record.Value, err, errBusyKey)
+	}
 }

@@ -61,6 +61,35 @@ func TestRecreatedReplicaReportsOnlyAfterDeletionIsDurable(t *testing.T) {
 	}
 }
 
+// The map takes a replica away and gives it back within one term, while the primary's Drop is on its way.
+func TestLateDropSparesReplica(t *testing.T) {
+	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
+	n.SetMap(inSync(1, 2), start)
+	place := func(on ...partition.NodeID) {
+		n.SetMap(nextMap(n, func(row *partition.Row) { row.InSync, row.Target = on, on }), start)
+	}
+	deletes := func(since partition.Version) bool {
+		n.Receive(1, 1, &Drop{Term: 10, Since: since, Log: had}, start)
+		return slices.ContainsFunc(n.Writes(0), func(w Write) bool { return w.Drop })
+	}
+
+	place(1)
+	first := n.m.Version
+	place(1, 2)
+	if deletes(first) {
+		t.Fatal("a replica that is in sync again has deleted itself")
+	}
+
+	place(1)
+	if deletes(first) {
+		t.Fatal("the Drop for an earlier detachment has deleted the replica")
+	}
+	if !deletes(n.m.Version) {
+		t.Error("the Drop for the present detachment has deleted nothing")
+	}
+}
+
 func TestRemovalKeepsFormerReplica(t *testing.T) {
 	for _, former := range [][]partition.NodeID{nil, {3}} {
 		m := inSync(1, 2, 3)

@@ -187,3 +187,28 @@ func TestTransferIntoReplica(t *testing.T) {
 	}
 	closeStore(t, s)
 }
+
+func TestBatchRefusesWhatWouldSpoilReplica(t *testing.T) {
+	empty := &partition.TransferHead{Reset: true, Position: partition.PositionAfter(partition.EntryID{})}
+	withoutValue := partition.KeyState{Key: []byte("k"), Found: true, Record: partition.Record{Stamp: 2000, LeftOut: 5}}
+
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		slot := create(t, s, 1, 0)
+		commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "k", "v"), 0) })
+		before := dumpReplica(t, s, slot)
+
+		for name, fill := range map[string]func(*storage.Batch){
+			"a snapshot on top of old keys":     func(b *storage.Batch) { b.BeginTransfer(slot, empty) },
+			"a record whose value was left out": func(b *storage.Batch) { b.Put(slot, withoutValue) },
+		} {
+			b := s.NewBatch()
+			fill(b)
+			if err := b.Commit(); !errors.Is(err, storage.ErrLogMismatch) {
+				t.Errorf("%s: got %v, want %v", name, err, storage.ErrLogMismatch)
+			}
+			if after := dumpReplica(t, s, slot); after != before {
+				t.Errorf("%s has changed the replica from\n%sto\n%s", name, before, after)
+			}
+		}
+	})
+}

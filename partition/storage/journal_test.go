@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
 	"pipelinedht/partition/txn"
@@ -220,4 +222,26 @@ func TestJournalOutlastsSlowSnapshot(t *testing.T) {
 			t.Errorf("after the snapshot, the journal is not bounded: %v", err)
 		}
 	})
+}
+
+// The position may be older than the view. An increment without the trimmed entries would silently lack their keys.
+func TestChangedKeysNoticeLogThatWasTrimmedMeanwhile(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	slot := create(t, s, 1, 0)
+	commit(t, s, func(b *storage.Batch) {
+		for seq := range partition.Seq(4) {
+			b.Append(slot, put(1, seq+1, fmt.Sprint("k", seq+1), "v"), seq)
+		}
+	})
+	outdated := position(t, s, 1, slot)
+	commit(t, s, func(b *storage.Batch) { b.Trim(slot, 2) })
+	v := s.View(slot)
+	defer v.Close()
+
+	for since, want := range map[partition.Seq]error{2: nil, 1: txn.ErrChangesLost} {
+		keys, _, err := v.ChangedKeys(slot, &outdated, storage.ChangeQuery{Since: partition.EntryID{Term: 1, Seq: since}, MaxBytes: 1 << 10})
+		if err != want || (err == nil && len(keys) != 2) {
+			t.Errorf("since entry %d: got %q, %v, want the error %v", since, keys, err, want)
+		}
+	}
 }
