@@ -43,6 +43,10 @@ CHAOS_REPORT ?= $(CURDIR)/bin/chaos.jsonl
 export CGO_ENABLED = 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -ldflags=-w
 
+# Half of a first make test is compiling and linking. Go already runs a tool on each processor, and each takes a quarter less
+# CPU with one thread and without collecting garbage.
+THRIFTY = -toolexec 'env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=600MiB'
+
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
@@ -51,7 +55,7 @@ build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
 	@echo "build bin/dht (the first time this takes some minutes)"
-	@$(GO) build -o $@ ./cmd/dht
+	@$(GO) build $(THRIFTY) -o $@ ./cmd/dht
 
 run: build
 	@sh tests/local/cluster.sh bin/dht
@@ -113,12 +117,13 @@ CHECK_JS = --strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es
 # The tools and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
 lint test e2e soak: export GOGC = 300
 
-# This is go test ./... in two halves that run side by side. make lint runs go vet.
+# This is go test ./... in two halves that run side by side. make lint runs go vet, and make e2e the tests of the harnesses.
 # The tests of whole nodes use one processor. The other half gives way to them, or they would end alone, long after it.
 WHOLE_NODES = pipelinedht/cmd/internal/simulation
+OTHERS = $(filter-out $(WHOLE_NODES) pipelinedht/tests/bench pipelinedht/tests/chaos,$(shell $(GO) list ./...))
 test: build
-	$(GO) test -vet=off $(WHOLE_NODES) & \
-	nice -n 5 $(GO) test -vet=off -p 3 $$($(GO) list ./... | grep -Fvx $(WHOLE_NODES)); status=$$?; wait $$! && exit $$status
+	@$(GO) test $(THRIFTY) -vet=off $(WHOLE_NODES) & \
+	nice -n 5 $(GO) test $(THRIFTY) -vet=off -p 3 $(OTHERS); status=$$?; wait $$! && exit $$status
 
 # This is go test, but it ends with the tests that failed or were skipped, and why.
 LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off -timeout 30m

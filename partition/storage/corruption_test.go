@@ -17,6 +17,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
+	"pipelinedht/tests/soak"
 	"pipelinedht/tests/harness"
 )
 
@@ -412,7 +413,7 @@ func TestBitFlipNeverYieldsWrongValue(t *testing.T) {
 				continue
 			}
 			size := len(bytes.TrimRight(fileBuffer(t, pristine, name), "\x00"))
-			for range 3 {
+			for range soak.Size(1, 3) {
 				fs := cloneDir(t, pristine)
 				bit := rng.IntN(size * 8)
 				fileBuffer(t, fs, name)[bit/8] ^= 1 << (bit % 8)

@@ -27,6 +27,9 @@ func TestJoinCycleEndsInOneCluster(t *testing.T) {
 		{"a cycle, and others that join it", "abcdefg", "bcdaaef"},
 		{"a row", "abcde", "bcde-"},
 	} {
+		if len(tt.nodes) > soak.Size(7, 9) {
+			continue
+		}
 		t.Run(tt.name, func(t *testing.T) {
 			runSim(t, func(c *cluster) {
 				names := strings.Split(tt.nodes, "")

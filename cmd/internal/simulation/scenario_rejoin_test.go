@@ -97,8 +97,10 @@ func TestRejoinAfterEmptyRestart(t *testing.T) {
 		"voter":     func(c *cluster, name string) bool { return votes(c, name) && !c.isLeader(name) },
 		"non-voter": func(c *cluster, name string) bool { return !votes(c, name) },
 	}
-	for role, has := range roles {
-		for _, down := range []time.Duration{0, 4 * time.Second, time.Minute} { // the last is long enough to be replaced
+	downtimes := []time.Duration{0, 4 * time.Second, time.Minute} // the last is long enough to be replaced
+	for i, role := range []string{"leader", "voter", "non-voter"} {
+		has := roles[role]
+		for _, down := range soak.Size(downtimes[i:i+1], downtimes) {
 			t.Run(fmt.Sprint(role, " after ", down), func(t *testing.T) {
 				runSim(t, func(c *cluster) {
 					c.startMembers(names, func(cfg *Config) { cfg.ReplaceAfter = 20 * time.Second })
