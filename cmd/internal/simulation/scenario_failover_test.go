@@ -183,23 +183,23 @@ func TestFailoverWhenTwoNodesAreLostAtOnce(t *testing.T) {
 }
 
 // expectMostlyInTime repeats a failover until the rounds that were in time clearly outnumber the others. No seed fixes
-// Raft's election timeouts, and up to one round in six is late. A sequential test tolerates that, and seldom needs
-// more than a few rounds.
+// Raft's election timeouts, and up to one round in six is late. A sequential probability ratio test tolerates that. If half
+// of all rounds were late, it would pass one time in eleven, and in the soak one in 120.
 func expectMostlyInTime(t *testing.T, isInTime func(round int) bool) {
 	t.Helper()
-	const maxRounds = 50
-	lead := 0
+	const maxRounds, weightOfLate = 120, 2
+	var timely, late int
 	for round := range maxRounds {
 		if isInTime(round) {
-			lead++
+			timely++
 		} else {
-			lead--
+			late++
 		}
-		if lead == soak.Size(3, 7) {
+		if timely-weightOfLate*late == soak.Size(5, 10) {
 			return
 		}
 	}
-	t.Errorf("%d of %d failovers were late", (maxRounds-lead)/2, maxRounds)
+	t.Errorf("%d of %d failovers were late, want one in six at most", late, maxRounds)
 }
 
 // isolatePair cuts two of the nodes off from the rest, until heal is called.
