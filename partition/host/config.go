@@ -62,6 +62,10 @@ type Config struct {
 	IndexStepDelay time.Duration
 	// ShortLogs is for simulations too. Logs are then trimmed after a few dozen writes.
 	ShortLogs bool
+	// ChunkBytes and FeedBytes, if not 0, shrink a transfer's chunks and a changefeed's queue for simulations.
+	ChunkBytes, FeedBytes int
+	// AfterRead, if not nil, is called when a request has read its key from the store. A simulation waits in it.
+	AfterRead func()
 	// CompareEvery is for tests. If it is not 0, replicas are compared this often, and not daily.
 	CompareEvery time.Duration
 	// IsBackedUp reports whether the cluster gets incremental backups, for which replicas keep change journals. It must
@@ -109,6 +113,12 @@ func (c Config) withDefaults() Config {
 	}
 	if c.ReplyBytes == 0 {
 		c.ReplyBytes = 64 << 20
+	}
+	if c.ChunkBytes == 0 {
+		c.ChunkBytes = chunkBytes
+	}
+	if c.AfterRead == nil {
+		c.AfterRead = func() {}
 	}
 	if c.UnservedErr == nil {
 		c.UnservedErr = func(partition.ID, time.Duration) error { return nil }

@@ -186,6 +186,7 @@ func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Look
 	}
 
 	rec, found, closer, err := ex.store.Get(slot, op.Key, 0)
+	ex.replicas.afterRead()
 	mayBeNumber := len(rec.Value) <= partition.MaxNumber+partition.MaxFields
 	if op.Kind == partition.OpRenew || (op.Kind == partition.OpAdd && mayBeNumber) {
 		rec.Value = bytes.Clone(rec.Value) // the memory belongs to the store

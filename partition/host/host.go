@@ -90,14 +90,14 @@ func Open(cfg Config) (*Host, error) {
 	h.router = router.New(h.ctx, router.Config{
 		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Local: h, CloseStamp: h.closeStamp,
 		UnservedErr: cfg.UnservedErr, Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
-		TTLClock: func() (partition.Time, error) { return h.ttlClock.now() },
+		TTLClock: func() (partition.Time, error) { return h.ttlClock.now() }, FeedBytes: cfg.FeedBytes,
 	})
 
 	h.core = newLockedCore(&cfg, found, ttlOffset, h.dispatch)
 	h.ttlClock = &ttlClock{core: h.core, store: cfg.Store, trustedWall: cfg.TrustedWallClock, savedOffset: ttlOffset}
 	h.replicas = &replicas{
 		store: cfg.Store, core: h.core, currentMap: h.Map, logger: cfg.Logger, found: found,
-		self: cfg.Self, keepsJournals: cfg.keepsJournals,
+		self: cfg.Self, keepsJournals: cfg.keepsJournals, afterRead: cfg.AfterRead,
 	}
 
 	h.expirer = &expirer{
@@ -164,7 +164,7 @@ func (h *Host) initWorkers() {
 	h.drops = newQueue[[]replica.DroppedReplica]()
 
 	h.transfers = &transfers{
-		store: cfg.Store, replicas: h.replicas, jobDone: h.core.jobDone, logger: cfg.Logger,
+		store: cfg.Store, replicas: h.replicas, jobDone: h.core.jobDone, logger: cfg.Logger, chunkBytes: cfg.ChunkBytes,
 		pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transferReader),
 		chunked: newQueue[replica.Job](), recovery: newQueue[replica.Job](),
 	}

@@ -20,6 +20,7 @@ type replicas struct {
 	core          *lockedCore // for reportDamage
 	currentMap    func() *partition.Map
 	keepsJournals func() bool
+	afterRead     func() // Config.AfterRead
 	logger        *slog.Logger
 
 	damages atomic.Uint64     // replicas found damaged since Open
@@ -67,6 +68,7 @@ func (rs *replicas) get(p partition.ID, key []byte, maxBytes int) (partition.Res
 	}
 
 	rec, found, closer, err := rs.store.Get(slot, key, maxBytes)
+	rs.afterRead()
 	if err != nil {
 		return partition.Result{}, rs.failRead(p, slot, err)
 	}

@@ -33,6 +33,8 @@ type transfers struct {
 	pacer    *pacer
 	totals   *totals
 
+	chunkBytes int // Config.ChunkBytes
+
 	chunked  *queue[replica.Job] // of transfers that take several chunks
 	recovery *queue[replica.Job] // of recoveries, which take one read each
 
@@ -111,7 +113,7 @@ func (ts *transfers) send(ctx context.Context, t *transferReader) {
 			return
 		}
 
-		bytes, more := ts.sendNext(ctx, t, chunkBytes)
+		bytes, more := ts.sendNext(ctx, t, ts.chunkBytes)
 		if isPaced {
 			ts.pacer.charge(bytes, transferWork)
 		}

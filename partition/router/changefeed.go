@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime"
@@ -31,6 +32,8 @@ import (
 
 // changefeedBufferBytes is the size at which a changefeed's queue is full. It also limits one response.
 const changefeedBufferBytes = 64 << 10
+
+func (r *Router) feedBytes() int { return cmp.Or(r.cfg.FeedBytes, changefeedBufferBytes) }
 
 // checkpointInterval is how often a changefeed sends its checkpoint, and how often the closed timestamp advances
 // for it. The checkpoint doubles as a keepalive, by which a broken connection is detected.
@@ -100,7 +103,7 @@ type changefeed struct {
 
 func (f *changefeed) isSynced() bool { return f.closed > 0 }
 
-func (f *changefeed) isFull() bool { return f.unsentBytes >= changefeedBufferBytes }
+func (f *changefeed) isFull() bool { return f.unsentBytes >= f.r.feedBytes() }
 
 func (f *changefeed) wake() {
 	select {

@@ -80,7 +80,8 @@ func (p *poller) newPoll(from *position, subscriptions []*subscription) *poll {
 	// fewer values out.
 	routes := p.feed.routes
 	shares := max(len(prefixes), len(subscriptions)/4)
-	limit := min(shares*changefeedBufferBytes/len(routes.Peers), changefeedBufferBytes)
+	queueBytes := p.feed.r.feedBytes()
+	limit := min(shares*queueBytes/len(routes.Peers), queueBytes)
 
 	q := &poll{
 		from: from, starts: positionsOf(subscriptions), prefixes: prefixes, subscriptions: subscriptions,

@@ -20,8 +20,9 @@ func afterEntry(term partition.Term, seq partition.Seq) *position {
 // subscriptionAt returns a subscription of a poller that sends nothing.
 func subscriptionAt(at *position) *subscription {
 	routes := &Routes{Map: &partition.Map{Level: partition.NewestLevel, Peers: make([]partition.Peer, 1)}}
-	p := &poller{feed: &sharedFeed{routes: routes}, partitions: []partition.ID{0}}
-	return &subscription{changefeed: &changefeed{closed: 1}, poller: p, at: at}
+	r := new(Router)
+	p := &poller{feed: &sharedFeed{r: r, routes: routes}, partitions: []partition.ID{0}}
+	return &subscription{changefeed: &changefeed{r: r, closed: 1}, poller: p, at: at}
 }
 
 // respond gives s the response to a live poll, with a change for each sequence.

@@ -49,6 +49,7 @@ type Config struct {
 	TrustedWallClock func() time.Time
 	TTLClock         func() (partition.Time, error)
 	Logger           *slog.Logger
+	FeedBytes        int // as in host.Config
 }
 
 // Router routes the requests of one node in one cluster. It is safe for concurrent use.

@@ -140,6 +140,9 @@ type Config struct {
 	Level          partition.Level                                              // to simulate another release; partition.NewestLevel
 	IndexStepDelay time.Duration                                                // as in host.Config; none
 	CompareEvery   time.Duration                                                // as in host.Config; daily
+	ChunkBytes     int                                                          // as in host.Config
+	FeedBytes      int                                                          // likewise
+	AfterRead      func()                                                       // likewise
 	ShortLogs      bool                                                         // as in host.Config and fsm.Config
 }
 

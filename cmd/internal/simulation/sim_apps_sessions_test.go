@@ -26,29 +26,29 @@ func (a *apps) expireSessions() {
 		return
 	}
 
-	// Each round may add all its keys to the journals again, so a long world has no more rounds than a short one.
-	const maxRounds = 4
-	pause := max(sessionTTL, a.world.length/maxRounds)
+	// A small partition's journal ends at 32 KiB, and the other workloads need some of that. A session's key may get there
+	// twice in each round, by its write and by its expiry.
+	const journalBytes, bytesPerSession = 24 << 10, 2 * 14
+	keys := numbered(unreadSessions, soak.Size(2000, 4000))
 
 	c := a.newClient(a.addresses(0, a.world.nodes)...)
 	a.load.spawn(func() {
-		for a.load.sleep(time.Second) {
-			a.leaveSessions(c)
-			a.load.sleep(pause)
+		for round := 1; a.load.sleep(time.Second); round++ {
+			if round*len(keys)*bytesPerSession > a.load.c.partitions*journalBytes {
+				a.load.mayLackJournals.Store(true)
+			}
+			a.leaveSessions(c, keys)
+			a.load.sleep(sessionTTL)
 		}
 	})
 	a.repeat("sliding", time.Second, a.extendAtLastMoment)
 }
 
 // leaveSessions writes sessions, and checks that they are gone soon after their expiry.
-func (a *apps) leaveSessions(c *client.Client) {
+func (a *apps) leaveSessions(c *client.Client, keys []string) {
 	const grace = 5 * time.Second // for the deletes, and for a clock that runs slow
 
-	// More would overflow a small partition's journal, and the next restore point could be no increment.
-	const maxPerPartition = 250
-	count := min(soak.Size(2000, 4000), maxPerPartition*a.load.c.partitions)
-
-	if a.putSessions(c, numbered(unreadSessions, count)) != nil || !a.load.sleep(sessionTTL+grace) {
+	if a.putSessions(c, keys) != nil || !a.load.sleep(sessionTTL+grace) {
 		return
 	}
 	if len(a.world.faults) == 0 && !a.world.upgrades {

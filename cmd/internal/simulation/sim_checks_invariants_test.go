@@ -177,18 +177,19 @@ func checkStore(n *Node, m *partition.Map, sums map[string]int) error {
 }
 
 // checkMinority checks that no node has made itself the only in-sync replica by dropping others that were well.
-// One well node is no majority, though. If the third replica has an outage too, the last two may break their tie, or the
-// third may second a takeover: see failure_domains.go in package replica.
+// One well node is no majority, though. If the third replica has an outage, and the last two cannot reach each other, either
+// may break their tie: see failure_domains.go in package replica.
 func (v *invariants) checkMinority() error {
 	for _, lone := range v.lone {
 		recently := span{lone.at - bypassedWithin, lone.at}
 		stopsLearner := func(i *incident) bool { return i.isOutage() && slices.ContainsFunc(lone.learners, i.hits) }
-		if len(lone.dropped) == 1 && len(v.timeline.during(recently, stopsLearner)) > 0 {
-			continue
-		}
+		isTie := len(lone.dropped) == 1 && len(v.timeline.during(recently, stopsLearner)) > 0
 
 		for _, name := range lone.dropped {
-			explains := func(i *incident) bool { return i.isFault() && (i.hits(name) || len(i.nodes) == 0) }
+			explains := func(i *incident) bool {
+				hitsDropped := i.isFault() && (i.hits(name) || len(i.nodes) == 0)
+				return hitsDropped || (isTie && i.isolates && i.hits(lone.stays))
+			}
 			if len(v.timeline.during(recently, explains)) == 0 {
 				return fmt.Errorf("%s went on alone at %v, and dropped %s, which had no fault", lone.stays, lone.at, name)
 			}

@@ -53,6 +53,11 @@ func (r worldRun) recoveryTimeout(s span) time.Duration {
 // isTolerable reports whether the other nodes must go on beside an outage. It must hit one node, and the cluster must have
 // got over those of other nodes.
 func (r worldRun) isTolerable(outage *incident) bool {
+	// By design, two replicas in two zones are both needed while their nodes are up: see failure_domains.go in package replica.
+	if outage.staysUp && r.world.replicas == 2 && r.world.zones {
+		return false
+	}
+
 	recent := span{outage.from - r.recoveryTimeout(outage.span), outage.to}
 	return !slices.ContainsFunc(r.timeline.during(recent, (*incident).isOutage), func(i *incident) bool {
 		return len(i.nodes) > 1 || !slices.Equal(i.nodes, outage.nodes)

@@ -1,10 +1,12 @@
 package simulation
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -28,6 +30,7 @@ type churn struct {
 	refused                 []error
 	refusalsInARow          int
 	own                     map[string]string // what standalone nodes wrote and brought to the cluster
+	expiring                []string          // the keys that they brought with joinerTTL
 }
 
 func (h *churn) String() string {
@@ -40,6 +43,7 @@ func (h *churn) String() string {
 const (
 	minMembers  = 3  // stay in the cluster
 	maxRefusals = 20 // in a row, before the cluster counts as stuck
+	joinerTTL   = 24 * time.Hour
 )
 
 // run takes turns for about that long.
@@ -133,7 +137,7 @@ func (h *churn) record(n *Node, err error) {
 	}
 }
 
-// join writes a key to n, and changes two keys of the workload there, which may take effect with the join.
+// join writes two keys to n, and changes two keys of the workload there, which may take effect with the join.
 // Then n joins the first member that responds.
 func (h *churn) join(n *Node, members, registers []string) error {
 	defer h.f.timeline.begin(incident{what: "joins", nodes: []string{n.Name()}, effect: moves})()
@@ -141,6 +145,8 @@ func (h *churn) join(n *Node, members, registers []string) error {
 	own := fmt.Sprintf("own-%s-%d", n.Name(), h.joins)
 	h.mu.Unlock()
 	stored := execute(n, request{kind: put, key: own, value: contentOf(own)}).err == nil
+	expiring := partition.Op{Kind: partition.OpPut, Key: []byte(own + "-expiring"), Value: []byte(contentOf(own)), TTL: joinerTTL}
+	_, _, expiringErr := n.Table().Write(context.Background(), expiring)
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Write, Key: registers[0], Value: own})
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Remove, Key: registers[1]})
 	_, err := h.c.tryJoinOf(n, members...)
@@ -153,7 +159,25 @@ func (h *churn) join(n *Node, members, registers []string) error {
 	if stored {
 		h.own[own] = contentOf(own)
 	}
+	if expiringErr == nil {
+		h.expiring = append(h.expiring, string(expiring.Key))
+	}
 	return nil
+}
+
+// check expects what the joiners have brought along.
+func (h *churn) check(members []string) {
+	for key, value := range h.own {
+		h.c.expect(key, value, members...)
+	}
+
+	for _, key := range h.expiring {
+		resp, err := h.c.client(members[0]).Do("GET", "/db/"+key, nil)
+		seconds, _ := strconv.Atoi(resp.Header.Get("DHT-TTL"))
+		if ttl := time.Duration(seconds) * time.Second; ttl < joinerTTL/2 || ttl > joinerTTL {
+			h.c.t.Errorf("check of joins: %s came with a TTL of %v, and has one of %v (error: %v)", key, joinerTTL, ttl, err)
+		}
+	}
 }
 
 func (h *churn) leave(n *Node) error {

@@ -47,6 +47,8 @@ type cluster struct {
 	shortLogs bool
 	// indexStepDelay and compareEvery are too.
 	indexStepDelay, compareEvery time.Duration
+	// options change the Config of every node.
+	options []func(*Config)
 	// zones has the names of the nodes in each zone. Other nodes have none.
 	zones [][]string
 	// hosts are the names with several addresses.
@@ -152,7 +154,7 @@ func (c *cluster) config(name string) Config {
 			zone = fmt.Sprint("zone", i)
 		}
 	}
-	return Config{
+	cfg := Config{
 		Name:           name,
 		Zone:           zone,
 		Listener:       endpoint,
@@ -172,6 +174,10 @@ func (c *cluster) config(name string) Config {
 			return nil, errors.New("no such host")
 		},
 	}
+	for _, option := range c.options {
+		option(&cfg)
+	}
+	return cfg
 }
 
 // wallClock returns the machine's raw wall clock. It is off by up to c.maxClockOffset, until a test sets it.

@@ -58,8 +58,8 @@ func (f *faults) fillDisk(name string) (heal func()) {
 		return func() {}
 	}
 
-	f.workload.hasLackedSpace.Store(true)
-	over := f.timeline.outage("disk full", name)
+	f.workload.mayLackJournals.Store(true)
+	over := f.timeline.begin(incident{what: "disk full", nodes: []string{name}, effect: stops, staysUp: true})
 	return func() {
 		free.Store(roomyDisk)
 		over()

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -49,7 +50,7 @@ func (f *faults) isolateLeader(r *rand.Rand) {
 func (f *faults) isolate(r *rand.Rand, name string) {
 	how, heal := f.separate(r, name+":1", "")
 	defer heal()
-	defer f.timeline.outage("cut off "+how, name)()
+	defer f.timeline.begin(incident{what: "cut off " + how, nodes: []string{name}, effect: stops, isolates: true})()
 	f.last(r)
 }
 
@@ -57,8 +58,25 @@ func (f *faults) isolate(r *rand.Rand, name string) {
 func (f *faults) firewall(r *rand.Rand) {
 	name := f.member(r)
 	defer f.c.net.firewall(name + ":1")()
-	defer f.timeline.outage("firewalled", name)()
+	defer f.timeline.begin(incident{what: "firewalled", nodes: []string{name}, effect: stops, isolates: true, staysUp: true})()
 	f.last(r)
+}
+
+// holdConnections holds what one member sends another on some or all of their open connections, while new ones work. At
+// times the sender restarts meanwhile.
+func (f *faults) holdConnections(r *rand.Rand) {
+	members := f.members(r)
+	a, b := members[0], members[1]
+	oneIn, picks := oneOf(r, 1, 2), fork(r)
+
+	defer f.c.net.holdOpen(a+":1", b+":1", func() bool { return picks.IntN(oneIn) == 0 })()
+	defer f.timeline.outage("held on their open connections", a, b)()
+	f.last(r)
+
+	if r.IntN(3) == 0 && slices.Contains(f.machines.names, a) {
+		f.restart(r, "killed", []string{a}, f.machines.kill)
+		f.last(r)
+	}
 }
 
 // slowLink delays what one member sends another one.

@@ -29,7 +29,7 @@ func (f *faults) stopZone(r *rand.Rand) {
 			continue
 		}
 		defer f.c.net.partition(name+":1", "")()
-		defer f.timeline.outage("cut off with its zone", name)()
+		defer f.timeline.begin(incident{what: "cut off with its zone", nodes: []string{name}, effect: stops, isolates: true})()
 	}
 	f.kill(r, victims...)
 }

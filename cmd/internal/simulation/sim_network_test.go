@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"io"
 	"math/rand/v2"
@@ -67,6 +68,7 @@ type endpoint struct {
 	once    sync.Once
 	closed  chan struct{} // when it does not listen any more
 	dead    bool          // guarded by nw.mu
+	window  int           // for what it receives on the connections that it dials; 0: the network's
 }
 
 // listen opens address for a process that starts.
@@ -154,6 +156,31 @@ func (nw *network) hold(from, to string) (heal func()) {
 	}
 }
 
+// holdOpen is hold for the open connections that which picks. Others pass, so what was held arrives after later messages,
+// and perhaps after its sender has closed the connection or restarted.
+func (nw *network) holdOpen(from, to string, which func() bool) (heal func()) {
+	nw.mu.Lock()
+	defer nw.mu.Unlock()
+	var held []*flow
+	for k := range nw.links {
+		for _, f := range []*flow{k.there, k.back} {
+			if f.route == (route{from, to}) && which() {
+				f.holds++
+				held = append(held, f)
+			}
+		}
+	}
+
+	return func() {
+		nw.mu.Lock()
+		defer nw.mu.Unlock()
+		for _, f := range held {
+			f.holds--
+			f.wakeLocked()
+		}
+	}
+}
+
 // announceHealLocked wakes all that wait for a way to be free.
 func (nw *network) announceHealLocked() {
 	close(nw.moved)
@@ -182,6 +209,8 @@ func (nw *network) heldLocked(r route) bool {
 	}
 	return r.from != r.to && nw.held[r]+nw.held[route{r.from, ""}]+nw.held[route{"", r.to}] > 0
 }
+
+func (nw *network) isHeldLocked(f *flow) bool { return f.holds > 0 || nw.heldLocked(f.route) }
 
 // stall is hold in both directions.
 func (nw *network) stall(a, b string) (heal func()) {
@@ -312,6 +341,7 @@ func (s *endpoint) link(to string) (*link, *endpoint) {
 		return nil, nil
 	}
 	k := &link{from: s.address, to: to, there: s.nw.newFlow(s.address, to), back: s.nw.newFlow(to, s.address)}
+	k.back.window = s.window
 	s.nw.links[k] = true
 	return k, target
 }
@@ -355,6 +385,8 @@ type flow struct {
 	end          error        // what the reader gets after the packets; nil while there may be more
 	endAt        time.Time    // and not before this
 	readerClosed bool         // the other end reads no more
+	holds        int          // by holdOpen
+	window       int          // of its reader, if that is not the network's
 	changed      *sync.Cond
 	// alarm wakes the waiters at alarmAt, which is zero unless it is set. Nodes move their deadlines with every frame,
 	// and a timer for each wait would cost more than the frame.
@@ -455,7 +487,7 @@ func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 		return 0, due, os.ErrDeadlineExceeded
 	case f.end == syscall.ECONNRESET:
 		return 0, due, f.end
-	case c.nw.heldLocked(f.route):
+	case c.nw.isHeldLocked(f):
 		return 0, due, nil
 	case len(f.packets) == 0 && time.Now().Before(f.endAt):
 		return 0, f.endAt, nil
@@ -478,7 +510,7 @@ func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 		}
 	}
 
-	if n > 0 && f.buffer.Len() < c.nw.window && f.buffer.Len()+n >= c.nw.window {
+	if window := cmp.Or(f.window, c.nw.window); n > 0 && f.buffer.Len() < window && f.buffer.Len()+n >= window {
 		f.wakeLocked()
 	}
 	return n, due, nil
@@ -514,10 +546,10 @@ func (c *conn) putLocked(b []byte) (int, error) {
 		return 0, os.ErrDeadlineExceeded
 	case f.end == syscall.ECONNRESET:
 		return 0, f.end
-	case f.readerClosed && !c.nw.heldLocked(f.route) && !c.nw.heldLocked(c.in.route):
+	case f.readerClosed && !c.nw.isHeldLocked(f) && !c.nw.isHeldLocked(c.in):
 		return 0, syscall.ECONNRESET
 	}
-	n := min(len(b), c.nw.window-f.buffer.Len())
+	n := min(len(b), cmp.Or(f.window, c.nw.window)-f.buffer.Len())
 	if n == 0 {
 		return 0, nil
 	}

@@ -46,6 +46,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 		if w.apps {
 			programs.start(everyApp...)
 		}
+		watches := startWatchers(bursts)
 		result.observer = &observer{w: load, timeline: tl}
 		result.start(w)
 
@@ -73,15 +74,16 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 
 		checkClients(members)
 		bursts.counters.check(members[0])
+		if err := watches.check(); err != nil {
+			c.t.Errorf("check of watchers: %v", err)
+		}
 		if err := inside.checkMinority(); err != nil {
 			c.t.Errorf("check of minorities: %v", err)
 		}
 		if err := programs.check(); err != nil {
 			c.t.Error(err)
 		}
-		for key, value := range h.own {
-			c.expect(key, value, members...)
-		}
+		h.check(members)
 		if err := harness.PollEvery(time.Second, 2*sessionTTL, programs.checkNoSessionsStored); err != nil {
 			c.t.Errorf("check of expiry: %v", err)
 		}

@@ -100,20 +100,21 @@ func TestCheckOfMinoritiesProtectsAWellMajority(t *testing.T) {
 	lastTwo := loneReplica{stays: "n1", dropped: []string{"n2"}, learners: []string{"n3"}}
 	allThree := loneReplica{stays: "n1", dropped: []string{"n2", "n3"}}
 	for _, tt := range []struct {
-		change  loneReplica
-		down    string
-		isWrong bool
+		change       loneReplica
+		down, cutOff string
+		isWrong      bool
 	}{
-		{lastTwo, "n1", true},
-		{lastTwo, "n2", false},
-		{lastTwo, "n3", false},
-		{lastTwo, "n4", true},
-		{allThree, "n3", true},
+		{lastTwo, "n2", "", false},
+		{lastTwo, "n3", "n1", false},
+		{lastTwo, "n3", "", true},
+		{lastTwo, "n3", "n4", true},
+		{lastTwo, "n4", "n1", true},
+		{allThree, "n3", "n1", true},
 	} {
-		outage := &incident{nodes: []string{tt.down}, effect: stops}
-		v := &invariants{lone: []loneReplica{tt.change}, timeline: &timeline{incidents: []*incident{outage}}}
+		outages := []*incident{{nodes: []string{tt.down}, effect: stops}, {nodes: []string{tt.cutOff}, effect: stops, isolates: true}}
+		v := &invariants{lone: []loneReplica{tt.change}, timeline: &timeline{incidents: outages}}
 		if err := v.checkMinority(); (err != nil) != tt.isWrong {
-			t.Errorf("%+v while %s is down: got %v", tt.change, tt.down, err)
+			t.Errorf("%+v while %s is down, and %q cut off: got %v, want a violation: %v", tt.change, tt.down, tt.cutOff, err, tt.isWrong)
 		}
 	}
 }

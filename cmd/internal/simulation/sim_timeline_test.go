@@ -32,6 +32,9 @@ type incident struct {
 	effect effect
 	delay  time.Duration // of what is slow
 
+	isolates bool // the node cannot reach the others
+	staysUp  bool // Raft's leader goes on hearing the node
+
 	members map[string]bool // of the cluster of a node that exits
 }
 

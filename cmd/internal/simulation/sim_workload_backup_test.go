@@ -232,7 +232,7 @@ func (bs *backups) add(ch *chain, name string) error {
 	bs.changed += cost.changed
 	if strings.Contains(cost.whyFull, "without a Raft quorum") {
 		bs.full++
-	} else if cost.whole > 0 && !bs.bank.w.hasLackedSpace.Load() {
+	} else if cost.whole > 0 && !bs.bank.w.mayLackJournals.Load() {
 		t.Errorf("point %d is no increment: %+v", bs.points, cost)
 	}
 	return nil

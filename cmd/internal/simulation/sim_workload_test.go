@@ -38,8 +38,9 @@ type workload struct {
 	mirrors []*harness.Mirror // two of the registers, which share a feed when they meet, and one of the keys that are written once
 	// rejoining has the names of nodes that have restarted empty. They must never serve another cluster.
 	rejoining sync.Map
-	// hasLackedSpace says that a disk has been full. Its node then gives up its journals, which increments need.
-	hasLackedSpace atomic.Bool
+	// mayLackJournals says that a disk has been full, or that more keys have changed than a journal keeps. Increments need
+	// the journals, so a restore point may then have whole partitions.
+	mayLackJournals atomic.Bool
 
 	mu     sync.Mutex
 	nodes  []*usedNode
@@ -336,11 +337,16 @@ func (w *workload) writeOnce(_ context.Context, c *clients.Client) {
 		v := w.record(n)
 		key := fmt.Sprintf("once-%d", i)
 		if err := w.c.client(n.Name()).Put(key, key); err == nil && !v.away() {
-			w.mu.Lock()
-			w.once = append(w.once, key)
-			w.mu.Unlock()
+			w.noteOnce(key)
 		}
 	}
+}
+
+// noteOnce records a key whose only write was acknowledged.
+func (w *workload) noteOnce(key string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.once = append(w.once, key)
 }
 
 // watch keeps a mirror up to date by one watch after another, each at a random node, with a gap between them.

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -26,12 +27,17 @@ type world struct {
 	zones            bool
 	fsyncBursts      bool // each disk is at burstFsync for fsyncBurstLength, about every fsyncBurstInterval
 	coldReads        bool // the caches are small, and reads take the time of a cloud disk
+	slowReads        bool // some reads of a key take longer than a commit, even from memory
 	wrongClocks      bool
 	survivingPercent int // of the unsynced bytes, at a crash
 
 	replicas, partitions int  // 0: the defaults of the simulation
 	shortLogs            bool // Raft takes snapshots, and replicas trim their logs, all the time
 	upgrades             bool // the nodes begin at the previous feature level, and each restart upgrades one
+
+	// These shrink the limits of the same names in Config.
+	chunkBytes, feedBytes int
+	manifestBytes         int64
 
 	jitter          time.Duration // on each way
 	farZone         time.Duration // the round trip to the zone of n3
@@ -40,6 +46,7 @@ type world struct {
 	idle     bool // there are no clients, apart from the observer's rare calls
 	loadRate int  // of further PUTs, in bytes a second
 	churn    bool // nodes join and leave
+	watchers bool // see watchers
 
 	burstClients int  // see loadBursts
 	largeValues  bool // in their transactions
@@ -110,6 +117,11 @@ var everyTrait = []trait{
 	{"impatient buyers", 0.4, hasNearApps, func(w *world) { w.buyers = true }},
 	{"sessions", 0.2, hasApps, func(w *world) { w.sessions = true }},
 	{"cold reads", 0.7, hasSessionsAloneOnDisks, func(w *world) { w.coldReads = true }},
+	{"slow reads", 0.3, hasLoadBursts, func(w *world) { w.slowReads = true }},
+	{"small chunks", 0.7, nil, (*world).shrinkChunks},
+	{"small feeds", 0.6, nil, func(w *world) { w.feedBytes = oneOf(w.random("feeds"), 256, 1<<10, 4<<10) }},
+	{"small manifests", 0.3, hasDisks, func(w *world) { w.manifestBytes = 1 }},
+	{"watchers", 0.4, canBeWatched, func(w *world) { w.watchers = true }},
 	{"a storm", 0.8, hasPlainLoad, (*world).addStorm},
 	{"late faults", 0.4, isCalm, func(w *world) { w.calm, w.length = 40*time.Second, w.length+30*time.Second }},
 	{"long faults", 0.6, isCalm, func(w *world) { w.longestFault = time.Minute }},
@@ -141,10 +153,10 @@ func hasRoomForFiveReplicas(w *world) bool { return w.nodes >= 5 && !w.churn && 
 // canSpareAnyDisk reports whether each key, and each vote in Raft, has enough copies for a fault that destroys one.
 func canSpareAnyDisk(w *world) bool { return hasFixedDisks(w) && w.replicas != 2 && w.nodes <= 5 }
 
-// canDropLiveReplica excludes two replicas in two zones. By design, writes there need both for as long as their nodes are
-// up: see failure_domains.go in package replica.
-func canDropLiveReplica(w *world) bool { return w.replicas != 2 || !w.zones }
-func canDropFullReplica(w *world) bool { return hasDisks(w) && canDropLiveReplica(w) }
+// canBeWatched excludes the worlds whose leavers go on alone at an address that a watcher uses.
+func canBeWatched(w *world) bool { return hasLoadBursts(w) && (!w.churn || w.apps) }
+
+func hasLongTransfers(w *world) bool { return hasDisks(w) && hasLoadBursts(w) && w.chunkBytes > 0 }
 
 // hasPlainReads reports whether a check can read a store at once, and expect it to be whole.
 func (w *world) hasPlainReads() bool {
@@ -160,6 +172,19 @@ func (w *world) addChurn() {
 	w.nodes, w.onDisk = 7, 4
 	w.zones = true
 	w.length = time.Minute
+}
+
+// shrinkChunks makes most transfers take several chunks. Their size follows that of the data, since a transfer of thousands
+// would take minutes on a slow disk.
+func (w *world) shrinkChunks() {
+	switch {
+	case w.loadRate > 0:
+		w.chunkBytes = 64 << 10
+	case w.sessions:
+		w.chunkBytes = 16 << 10
+	default:
+		w.chunkBytes = oneOf(w.random("chunks"), 64, 256, 1<<10)
+	}
 }
 
 // addStorm packs faults closely, because a calm second costs as much CPU as a troubled one.
@@ -263,6 +288,7 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	c.indexStepDelay = 300 * time.Millisecond
 	c.compareEvery = 2 * time.Second
 	c.partitions, c.replicas, c.shortLogs = cmp.Or(w.partitions, c.partitions), w.replicas, w.shortLogs
+	c.options = append(c.options, w.configure)
 	c.net.window = cloudWindow
 	c.net.transit = w.transit
 	if w.wrongClocks {
@@ -304,6 +330,22 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	m.gather(members...)
 	c.awaitOneMap(members)
 	return m, members
+}
+
+// configure gives a node the world's limits, and the delay of its reads.
+func (w *world) configure(cfg *Config) {
+	cfg.ChunkBytes, cfg.FeedBytes, cfg.ManifestBytes = w.chunkBytes, w.feedBytes, w.manifestBytes
+	if !w.slowReads {
+		return
+	}
+
+	const oneIn, delay = 8, 3 * cloudFsync
+	var reads atomic.Uint64
+	cfg.AfterRead = func() {
+		if reads.Add(1)%oneIn == 0 {
+			time.Sleep(delay)
+		}
+	}
 }
 
 // transit is network.transit. Each client but the applications is beside its node.

@@ -1,0 +1,77 @@
+package simulation
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// interruptTransfer kills the sender or the receiver of a transfer between two of its chunks.
+func (f *faults) interruptTransfer(r *rand.Rand) {
+	if !f.world.churn { // there, joins and leaves cause transfers
+		f.leaveBehind(fork(r))
+	}
+
+	isSender := r.IntN(3) == 0
+	if victim := f.awaitTransfer(isSender); victim != "" {
+		f.restart(r, "killed in a transfer", []string{victim}, f.crash(r))
+	}
+}
+
+// leaveBehind restarts a node that has missed some writes in each partition.
+func (f *faults) leaveBehind(r *rand.Rand) {
+	const keys, untilDropped = 100, 3 * time.Second
+
+	f.restart(r, "killed and left behind", []string{oneOf(r, f.machines.names...)}, func(victims []string) func(string) {
+		start := f.crash(r)(victims)
+		for range keys {
+			r := fork(r)
+			f.workload.spawn(func() { f.writeOnce(r) })
+		}
+		time.Sleep(untilDropped)
+		return start
+	})
+}
+
+// writeOnce adds a key to those that must be there in the end.
+func (f *faults) writeOnce(r *rand.Rand) {
+	key := fmt.Sprintf("missed/%x", r.Uint32())
+	via := f.bursts.client(r)
+	if via == nil {
+		return
+	}
+
+	_, _, err := via.Write(f.bursts.ctx, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(contentOf(key))})
+	if err == nil {
+		f.workload.noteOnce(key)
+	}
+}
+
+// awaitTransfer returns the sender or the receiver of a transfer that has begun and has more chunks to send. It returns ""
+// if it sees none whose node has a disk.
+func (f *faults) awaitTransfer(wantsSender bool) (name string) {
+	const within = 5 * time.Second
+
+	for start := time.Now(); time.Since(start) < within; time.Sleep(cloudFsync) {
+		for _, n := range f.workload.runningMembers() {
+			host := n.Membership().Host()
+			if host == nil || f.machines.isTaken(n.Name()) {
+				continue
+			}
+
+			for _, transfer := range host.Status().Transfers {
+				name = transfer.To
+				if wantsSender {
+					name = n.Name()
+				}
+				if transfer.Chunks > 0 && slices.Contains(f.machines.names, name) {
+					return name
+				}
+			}
+		}
+	}
+	return ""
+}
