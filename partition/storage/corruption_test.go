@@ -17,8 +17,8 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
-	"pipelinedht/tests/soak"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 func TestChecksumDetectsEveryBitFlipInDataRecord(t *testing.T) {

@@ -226,6 +226,14 @@ class Balancer {
 	}
 
 	/**
+	 * Reports whether further requests should follow a late one. The only address is never probed, and may be a balancer.
+	 * @param {Endpoint} endpoint
+	 */
+	isWorthTrying(endpoint) {
+		return this.size === 1 || endpoint.showsLife
+	}
+
+	/**
 	 * Reports whether a node is silent while another one is up.
 	 * @param {Endpoint} endpoint
 	 */

@@ -259,8 +259,8 @@ class Nodes {
 		const endpoint = this.#balancer.endpoints[node]
 		const mayLeave = mayRepeat(request) || (this.#isOfLock && wait > 0)
 		const onStuck = () => this.#queue.release(request) // This write has to wait, but the calls behind it can use another node.
-		const onOvertaken = () => this.#queue.noteOvertaken(request)
-		const watchdog = new Watchdog(this.#balancer, endpoint, control, { mayLeave, isWatch: isWatch(request), onStuck, onOvertaken })
+		const onStalled = () => this.#queue.noteStall(request)
+		const watchdog = new Watchdog(this.#balancer, endpoint, control, { mayLeave, isWatch: isWatch(request), onStuck, onStalled })
 		if (globalThis.location) countUntil(inFlight, node, control.signal)
 
 		const endTurn = () => {

@@ -77,11 +77,11 @@ class Queue {
 	}
 
 	/**
-	 * Notes that a request is late, although its address responds to others. A small batch then waits for a key, or for one node
+	 * Notes that a request is late at an address that is still worth trying. A small batch then waits for a key, or for one node
 	 * behind a balancer, so the next batch may pass. A large one may just be that much work.
 	 * @param {Request} request
 	 */
-	noteOvertaken(request) {
+	noteStall(request) {
 		const ofBatches = this.#ofKeys.get(batchPath)
 		if (ofBatches && isSmallBatch(request) && this.#held.get(request)?.delete(ofBatches)) ofBatches.release()
 	}

@@ -124,23 +124,23 @@ class Watchdog {
 	#mayLeave
 	#isWatch
 	#onStuck
-	#onOvertaken
+	#onStalled
 
 	/**
 	 * @param {Balancer} balancer
 	 * @param {Endpoint} endpoint
 	 * @param {Control} control
-	 * @param {{mayLeave: boolean, isWatch: boolean, onStuck: () => void, onOvertaken: () => void}} attempt onStuck is called while
-	 * it has to stay at a silent node, and onOvertaken while it is late at one that responds to others
+	 * @param {{mayLeave: boolean, isWatch: boolean, onStuck: () => void, onStalled: () => void}} attempt onStuck is called while
+	 * it has to stay at a silent node, and onStalled while it is late at one that is still worth trying
 	 */
-	constructor(balancer, endpoint, control, { mayLeave, isWatch, onStuck, onOvertaken }) {
+	constructor(balancer, endpoint, control, { mayLeave, isWatch, onStuck, onStalled }) {
 		this.#balancer = balancer
 		this.#endpoint = endpoint
 		this.#control = control
 		this.#mayLeave = mayLeave
 		this.#isWatch = isWatch
 		this.#onStuck = onStuck
-		this.#onOvertaken = onOvertaken
+		this.#onStalled = onStalled
 	}
 
 	/**
@@ -161,7 +161,7 @@ class Watchdog {
 				if (this.#mayLeave) return this.#fire("the node is silent")
 				this.#onStuck()
 			}
-			if (this.#endpoint.showsLife) this.#onOvertaken()
+			if (this.#balancer.isWorthTrying(this.#endpoint)) this.#onStalled()
 			if (this.#isWatch && this.#balancer.shouldMoveWatch(this.#endpoint)) return this.#fire("the node is sick")
 			this.#balancer.probeFor(this.#endpoint, this.#control.signal)
 			timer = schedule(probeAfter / 2)

@@ -217,14 +217,14 @@ test("follows large values", async t => {
 	}
 })
 
-test("keeps a lock lost after a late renewal", async () => {
+test("keeps a lock lost after a late renewal", { timeout: 30_000 }, async t => {
 	let lost
-	class Late extends Table {
-		async renew(...args) {
-			await super.renew(...args)
-			await lost
-		}
-	}
+	const { prototype } = Object.hasOwn(Table.prototype, "renew") ? Table : Object.getPrototypeOf(Table) // A lock uses no subclass.
+	const { renew } = prototype
+	t.mock.method(prototype, "renew", async function (...args) {
+		await renew.apply(this, args)
+		await lost
+	})
 
 	async function task(lock) {
 		lost = lock.signal.aborted || once(lock.signal, "abort")
@@ -233,5 +233,5 @@ test("keeps a lock lost after a late renewal", async () => {
 		assert.equal(lock.held, false)
 	}
 
-	await assert.rejects(new Late().lock("late renewal", task, { ttl: 1 }), { name: "LockLost" })
+	await assert.rejects(table.lock(t.name, task, { ttl: 1 }), { name: "LockLost" })
 })

@@ -92,7 +92,7 @@ test("lets other calls pass the batches of a locked key, but not one import anot
 	function start(name, count, requestOf) {
 		function hang(request) {
 			sent[name] = (sent[name] ?? 0) + 1
-			return new Promise(() => setTimeout(() => queue.noteOvertaken(request), 1000))
+			return new Promise(() => setTimeout(() => queue.noteStall(request), 1000))
 		}
 		for (let i = 0; i < count; i++) {
 			const request = { method: "POST", path: "/db", ...requestOf(i) }
