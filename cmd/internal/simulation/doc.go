@@ -20,7 +20,7 @@
 //
 // To widen the worlds, add a line to one of these lists:
 //
-//	everyTrait        sim_world_test.go    machines, distance and load
+//	everyTrait        sim_world_test.go    machines, limits, distance and load
 //	everyFault        sim_faults_test.go   what goes wrong
 //	startClients      sim_run_test.go      workloads, with their checks of safety
 //	loadBursts.call   sim_bursts_test.go   the calls that each fault strikes
@@ -31,6 +31,9 @@
 //
 //   - Judge a change by make score, which counts the planted bugs that the worlds catch. No world may ask which one is
 //     planted. A world logs by note, because the score takes any line of t.Log for a violation.
+//   - Steer by what is reached. Most bugs that the worlds miss lie on a branch that none of them runs. With -coverpkg and
+//     -coverprofile, TestWorldsAtRandom shows those. Give each that guards data a trait, a fault or a test of its own.
+//   - If a check cannot judge a world, waive that check there, and keep the world's faults and load.
 //   - The name of a trait or a fault, and each argument of world.random, is hashed with the seed. So a new name leaves
 //     the other draws of a seed alone, and a changed one changes its worlds.
 //   - Simulated time stands still while a goroutine waits for a mutex, so no delay may be served under one.
