@@ -36,6 +36,9 @@ func (c *cluster) expectRetryTakesEffectOnce(name string, accounts []string, ste
 	c.expectBalances(accounts, afterTransfer, name)
 }
 
+// locksReleasedWithin is what guarantees.md calls about 3 s.
+const locksReleasedWithin = 3500 * time.Millisecond
+
 func TestTransactionSurvivesCoordinatorCrashAfterEachStep(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
@@ -50,9 +53,13 @@ func TestTransactionSurvivesCoordinatorCrashAfterEachStep(t *testing.T) {
 				accounts := c.openAccounts(fmt.Sprint(strings.Join(primaries, ""), steps), primaries...)
 				keys = append(keys, accounts...)
 				p := c.pauseAfter(steps, "a", transferOf(accounts))
+				hadLed, diedAt := c.isLeader("a"), time.Now()
 				start := m.powerOff([]string{"a"})
 				p.abandon()
 				c.expectBalances(accounts, finalAfter(steps), "b")
+				if took := time.Since(diedAt); took > locksReleasedWithin && !hadLed { // no seed fixes an election's time
+					c.t.Errorf("after %d steps the keys were locked for %v, want %v at most", steps, took, locksReleasedWithin)
+				}
 				c.awaitNoIntents("b", "c")
 				c.expectRetryTakesEffectOnce("c", accounts, steps)
 				start("a")
