@@ -11,9 +11,7 @@ import (
 const (
 	sparseRate = 5 // calls a second of each kind
 
-	// denseRate fills a client's queue before it has found a node silent. That takes 2 s, and JavaScript has 192 places a key.
-	// Two cores cannot take it for long, so one kind of call has it, and only at the start of an incident.
-	denseRate   = 120
+	// Two cores cannot take a dense load for long, so one kind of call has it, and only at the start of an incident.
 	denseTime   = 8 * time.Second
 	densePrefix = "dense " // of that kind, in the name of its row
 
@@ -30,6 +28,18 @@ var (
 	kindsOfOldKeys = []string{"get", "wait", "count", "list", "put", "renew"} // count and list take the key as a prefix
 	kindsOfNewKeys = []string{"delete", "add", "batch", "atomic", "update", "lock"}
 )
+
+// denseRateOf returns the calls a second that fill a client's queue before it has found a node silent, which takes 2 s.
+// JavaScript has 192 places for a key, and Python 48. More would saturate two cores, and then all figures are noise.
+func denseRateOf(via string) int {
+	switch via {
+	case viaJavaScript:
+		return 120
+	case viaGo:
+		return 60
+	}
+	return 30
+}
 
 // scenario is an incident in which today's clients and nodes are compared with those of a release.
 type scenario struct {

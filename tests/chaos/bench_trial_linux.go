@@ -150,8 +150,9 @@ func (tr trial) startDenseRows(load *openLoad, callers map[string]caller) {
 		if !slices.Contains(kinds, densePrefix+tr.denseKind) {
 			continue
 		}
-		load.every(time.Second/denseRate, func(n int, due time.Time) {
-			if n < denseRate*int(denseTime.Seconds()) {
+		rate := denseRateOf(via)
+		load.every(time.Second/time.Duration(rate), func(n int, due time.Time) {
+			if n < rate*int(denseTime.Seconds()) {
 				c := callOfKind(tr.denseKind)
 				c.key = cmp.Or(tr.denseKey, c.key)
 				load.timeCall(via+"/"+densePrefix+c.kind, c, due, callers[via])
