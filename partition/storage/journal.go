@@ -214,11 +214,24 @@ func (w *journalWriter) appendKey(key []byte) *keyChange {
 // flush stores the block if it covers any entry, and begins the next.
 func (w *journalWriter) flush() {
 	last := w.block.last
-	if last != w.block.after {
+	if last != w.block.after && !w.wouldReplaceLonger() {
 		w.encoded = w.block.appendTo(w.encoded[:0], &w.batch.value)
 		w.batch.putJournalBlock(w.slot, last.Seq, w.encoded)
 	}
 	w.begin(last)
+}
+
+// wouldReplaceLonger reports whether a stored block ends where this one does, and begins earlier. After an unfinished delta the
+// journal can reach into the log, and blocks often end at the same entry, namely the last of a term.
+func (w *journalWriter) wouldReplaceLonger() bool {
+	encoded, closer, _, err := w.batch.store.from.get(appendJournalKey(nil, w.slot, w.block.last.Seq))
+	if err != nil {
+		return false
+	}
+	defer closer.Close()
+
+	stored, ok := decodeJournalBlock(encoded)
+	return ok && stored.last == w.block.last && stored.after.Seq < w.block.after.Seq
 }
 
 // BoundJournal deletes the oldest blocks of a journal that is over its limit. Call it every few seconds, from one

@@ -141,6 +141,39 @@ func TestGapInJournalLosesChangesUntilAnotherReplicaFillsIt(t *testing.T) {
 	})
 }
 
+// A delta that skips records journals the receiver's log. After an unfinished delta that log may stay, and is journaled again.
+func TestJournalingRecordsAgainLeavesNoGap(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		j := newJournaled(t, s, 0)
+		j.write(1, "a", "b", "c", "d")
+		j.trim(2)
+		j.write(2, "e")
+
+		commit(t, s, func(b *storage.Batch) { b.Journal(j.slot, 4) })
+		j.trim(0)
+		j.expectKnown(entryID(1, 1))
+	})
+}
+
+// Likewise, a block of the sender may end inside the log that stays.
+func TestOwnBlockDoesNotReplaceLongerCopy(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		j, sender := newJournaled(t, s, 0), newJournaled(t, s, 1)
+		for _, replica := range []*journaled{j, sender} {
+			replica.write(1, "a", "b", "c", "d")
+			replica.write(2, "e")
+		}
+		sender.trim(0)
+
+		commit(t, s, func(b *storage.Batch) {
+			b.Trim(j.slot, 2)
+			b.PutJournalBlock(j.slot, sender.blocks()[0])
+		})
+		j.trim(0)
+		j.expectKnown(entryID(1, 1))
+	})
+}
+
 func TestOneBatchJournalsSeveralReplicas(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		replicas := []*journaled{newJournaled(t, s, 0), newJournaled(t, s, 1)}
