@@ -15,10 +15,18 @@ func (s *loadBursts) raceExpiry(r *rand.Rand) {
 		r := fork(r)
 		s.load.spawn(func() {
 			if via := s.client(r); via != nil {
-				_, _, _ = s.createWithTTL(via, fmt.Sprint(unreadSessions, r.Uint64()), between(r, time.Millisecond, 2*time.Second))
+				s.leaveToExpire(r, via)
 				s.renewAtExpiry(r, via)
 			}
 		})
+	}
+}
+
+// leaveToExpire creates a key that the check of expiry looks for. At times a second add keeps its TTL.
+func (s *loadBursts) leaveToExpire(r *rand.Rand, via *directClient) {
+	key, ttl := fmt.Sprint(unreadSessions, r.Uint64()), between(r, time.Millisecond, 2*time.Second)
+	for range oneOf(r, 1, 2) {
+		_, _, _ = s.createWithTTL(via, key, ttl) // whatever the outcome, the key must go
 	}
 }
 
