@@ -42,6 +42,22 @@ func (d *directClient) Transact(ctx context.Context, req *txn.Request) (resp txn
 	return resp, err
 }
 
+// withSession lets f coordinate a transaction itself, if the node is in the cluster of the bursts.
+func (d *directClient) withSession(bursts *loadBursts, f func(txn.Cluster) error) error {
+	return d.serve(bursts.ctx, func(ctx context.Context, _ kv.Table) error {
+		membership := d.node.Membership()
+		if membership.Record.Cluster != bursts.load.main || membership.Host() == nil {
+			return partition.ErrUnavailable
+		}
+
+		session, err := membership.Host().NewSession(ctx)
+		if err != nil {
+			return err
+		}
+		return f(session)
+	})
+}
+
 // Sum reads a counter.
 func (d *directClient) Sum(ctx context.Context, key string) (sum int, found bool, err error) {
 	err = d.serve(ctx, func(ctx context.Context, t kv.Table) error {

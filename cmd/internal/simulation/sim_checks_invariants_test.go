@@ -27,6 +27,7 @@ type invariants struct {
 	acknowledged map[string]int // the highest sum of each counter
 	latest       *partition.Map
 	lone         []loneReplica
+	hasMoved     map[partition.ID]bool              // its target has had other nodes
 	changed      func(before, after *partition.Map) // may be nil
 }
 
@@ -44,7 +45,10 @@ func rowOf(m *partition.Map, key string) partition.Row {
 
 // startInvariants follows the map at each node, until the workload halts.
 func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invariants {
-	v := &invariants{world: w, load: load, machines: m, timeline: tl, acknowledged: make(map[string]int)}
+	v := &invariants{
+		world: w, load: load, machines: m, timeline: tl,
+		acknowledged: make(map[string]int), hasMoved: make(map[partition.ID]bool),
+	}
 	v.latest = load.runningMembers()[0].Ring()
 	for _, name := range w.names() {
 		load.spawn(func() {
@@ -73,8 +77,12 @@ func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
 	}
 
 	for p, row := range m.Table {
-		if before := v.latest.Table[p]; len(row.InSync) == 1 && len(before.InSync) > 1 && len(row.Target) > 2 {
+		before := v.latest.Table[p]
+		if len(row.InSync) == 1 && len(before.InSync) > 1 && len(row.Target) > 2 {
 			v.noteLoneLocked(before, row)
+		}
+		if slices.ContainsFunc(before.Target, func(id partition.NodeID) bool { return !slices.Contains(row.Target, id) }) {
+			v.hasMoved[partition.ID(p)] = true
 		}
 	}
 

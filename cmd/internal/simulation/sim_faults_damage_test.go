@@ -56,7 +56,7 @@ func (f *faults) failReads(r *rand.Rand) {
 // failReadsDuringScrub checks that a node takes no such error for damage. It starts a scrub, because the node's own is
 // over within milliseconds here.
 func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
-	defer f.timeline.begin(incident{what: "reads failed", nodes: []string{name}, effect: disturbs})()
+	defer f.timeline.begin(incident{what: "reads failed", nodes: []string{name}, effect: disturbs, spoils: true})()
 	store := f.c.node(name).Store()
 	before := store.Damage().Files
 
@@ -88,7 +88,7 @@ func (f *faults) damageSomeFile(r *rand.Rand) {
 // damageFile damages a file, and returns when the node has healed, or has given advice and been replaced.
 func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind damageKind, state nodeState) {
 	what := fmt.Sprintf("%s in %s while %s", kind, files, state)
-	defer f.timeline.begin(incident{what: what, nodes: []string{name}, effect: disturbs})()
+	defer f.timeline.begin(incident{what: what, nodes: []string{name}, effect: disturbs, spoils: true})()
 
 	// A restart flushes, so that there are tables, and writes on top of them. After a kill that flush is the manifest's last
 	// record, and its WAL is gone.

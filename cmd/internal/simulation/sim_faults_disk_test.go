@@ -59,7 +59,7 @@ func (f *faults) fillDisk(name string) (heal func()) {
 	}
 
 	f.workload.mayLackJournals.Store(true)
-	over := f.timeline.begin(incident{what: "disk full", nodes: []string{name}, effect: stops, staysUp: true})
+	over := f.timeline.begin(incident{what: "disk full", nodes: []string{name}, effect: stops, staysUp: true, spoils: true})
 	return func() {
 		free.Store(roomyDisk)
 		over()

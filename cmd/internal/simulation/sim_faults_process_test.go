@@ -115,7 +115,7 @@ func (f *faults) loseMemory(r *rand.Rand) {
 
 	names := f.world.names()
 	victim := oneOf(r, names...)
-	defer f.timeline.outage("killed in memory", victim)()
+	defer f.timeline.begin(incident{what: "killed in memory", nodes: []string{victim}, effect: stops, spoils: true})()
 	f.c.kill(victim)
 	f.last(r)
 	f.workload.rejoining.Store(victim, true)

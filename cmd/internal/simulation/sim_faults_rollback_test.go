@@ -30,7 +30,7 @@ func (f *faults) rollBackDisk(r *rand.Rand) {
 
 	names := shuffled(r, f.world.names())
 	victim := names[len(names)-1]
-	defer f.timeline.begin(incident{what: "rolled back", nodes: []string{victim}, effect: disturbs})()
+	defer f.timeline.begin(incident{what: "rolled back", nodes: []string{victim}, effect: disturbs, spoils: true})()
 	f.workload.mayLackJournals.Store(true)
 
 	var restore func()

@@ -47,6 +47,8 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 			programs.start(everyApp...)
 		}
 		watches := startWatchers(bursts)
+		late := startLateDecides(bursts)
+		checkCatchUp := inside.noteReplicas(members)
 		result.observer = &observer{w: load, timeline: tl}
 		result.start(w)
 
@@ -89,6 +91,8 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 		}
 		c.awaitNoIntents(h.names...)
 		c.awaitQuiescence(members)
+		checkCatchUp()
+		late.check(members[0])
 		note(c.t, "the nodes have compared %d pages since their last starts", c.awaitComparison(members))
 		note(c.t, "the feature level is %d", c.node(members[0]).Ring().Level)
 		if slices.ContainsFunc(c.node(members[0]).Ring().Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {

@@ -34,6 +34,7 @@ type incident struct {
 
 	isolates bool // the node cannot reach the others
 	staysUp  bool // Raft's leader goes on hearing the node
+	spoils   bool // it may cost a replica, or the log from which one catches up
 
 	members map[string]bool // of the cluster of a node that exits
 }

@@ -24,6 +24,7 @@ type watchedKey struct {
 	inDoubt    string                     // the value of the last put, until that is acknowledged
 	deleteSent time.Duration              // 0: not yet
 	deletedBy  partition.Stamp            // the acknowledged delete has this timestamp or a lower one; 0: there is none
+	resolvedBy partition.Stamp            // likewise for the one put of a transaction, whose version is that of its intent
 }
 
 // replay applies a watcher's events to a cache. It compares that with the model at each checkpoint, and in the end.
@@ -147,7 +148,7 @@ func (c *watchCache) compare(upTo partition.Stamp, at time.Duration) error {
 
 		var want partition.Stamp
 		for version := range k.values {
-			if version <= upTo {
+			if max(version, k.resolvedBy) <= upTo {
 				want = max(want, version)
 			}
 		}

@@ -15,8 +15,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// watchers checks the guarantees of a watch from the seat of the Go client. Some of them stall, and some hang up and resume.
-// They only record their events. In the end those are replayed against the model, which by then has all writes.
+// watchers checks the guarantees of a watch from the seat of the Go client. Some of them stall, some hang up and resume, and
+// one connects only now and then. They only record their events. In the end those are replayed against the model, which by
+// then has all writes.
 type watchers struct {
 	bursts *loadBursts
 	stop   func() // returns when the watches have ended
@@ -64,7 +65,7 @@ func startWatchers(bursts *loadBursts) *watchers {
 	}
 
 	// Most begin at the same node, where they share its polls.
-	for i, suffix := range []string{"", "", "", "0/", "", "1/"} {
+	for i, suffix := range []string{"", "", "", "0/", "", "1/", ""} {
 		log := &watchLog{name: fmt.Sprint("watcher ", i), prefix: watchedPrefix + suffix}
 		ws.logs = append(ws.logs, log)
 
@@ -73,7 +74,7 @@ func startWatchers(bursts *loadBursts) *watchers {
 		load.c.tasks.Go(func() {
 			defer watching.Done()
 			defer c.Close()
-			ws.watch(ctx, c, log, watchHabits{stalls: i%2 == 1, hangsUp: i%3 == 2}, world.random(log.name))
+			ws.watch(ctx, c, log, watchHabits{stalls: i%2 == 1, hangsUp: i%3 == 2, visits: i == 6}, world.random(log.name))
 		})
 	}
 	return ws
@@ -116,7 +117,7 @@ func (ws *watchers) raceNewcomers(r *rand.Rand) {
 			key, r := fmt.Sprintf("%sonce/%d/%d", watchedPrefix, round, i), fork(r)
 			if i%keysPerNewcomer == 0 {
 				via := ws.bursts.client(r)
-				all.Go(func() { ws.watchBriefly(via) })
+				all.Go(func() { ws.watchBriefly(via, 0, 50*cloudRoundTrip) })
 			}
 			all.Go(func() { ws.put(key, 0, r) })
 			time.Sleep(stagger)
@@ -125,15 +126,16 @@ func (ws *watchers) raceNewcomers(r *rand.Rand) {
 	}
 }
 
-func (ws *watchers) watchBriefly(via *directClient) {
+func (ws *watchers) watchBriefly(via *directClient, since partition.Stamp, length time.Duration) {
 	if via == nil {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ws.bursts.ctx, 50*cloudRoundTrip)
+	ctx, cancel := context.WithTimeout(ws.bursts.ctx, length)
 	defer cancel()
+	feed := partition.Feed{Prefix: []byte(watchedPrefix), FromNow: true, Since: partition.Checkpoint{Stamp: since}}
 	_ = via.serve(ctx, func(ctx context.Context, t kv.Table) error { // it ends at its timeout
-		return t.Feed(ctx, partition.Feed{Prefix: []byte(watchedPrefix), FromNow: true}, func([]partition.Event) error { return nil })
+		return t.Feed(ctx, feed, func([]partition.Event) error { return nil })
 	})
 }
 
@@ -149,13 +151,19 @@ func (ws *watchers) put(key string, padding int, r *rand.Rand) bool {
 	return ok
 }
 
-// delete deletes a key. That tells no timestamp, but a later write to its partition gets a higher one.
+// delete deletes a key.
 func (ws *watchers) delete(key string, r *rand.Rand) {
 	ws.edit(key, func(k *watchedKey) { k.deleteSent = ws.bursts.timeline.now() })
 	if _, ok := ws.send(r, partition.Op{Kind: partition.OpDelete, Key: []byte(key)}); !ok {
 		return
 	}
 
+	stamp := ws.stampAfter(key, r)
+	ws.edit(key, func(k *watchedKey) { k.deletedBy = stamp })
+}
+
+// stampAfter returns a timestamp that covers all that has happened to a key: that of a later write to its partition.
+func (ws *watchers) stampAfter(key string, r *rand.Rand) partition.Stamp {
 	partitions := ws.bursts.load.c.partitions
 	neighbor := "unseen/"
 	for i := 0; partition.Of([]byte(neighbor), partitions) != partition.Of([]byte(key), partitions); i++ {
@@ -164,9 +172,9 @@ func (ws *watchers) delete(key string, r *rand.Rand) {
 
 	stamp, ok := ws.send(r, partition.Op{Kind: partition.OpPut, Key: []byte(neighbor), Value: []byte(contentOf(""))})
 	if !ok {
-		stamp = endOfTime
+		return endOfTime
 	}
-	ws.edit(key, func(k *watchedKey) { k.deletedBy = stamp })
+	return stamp
 }
 
 func (ws *watchers) send(r *rand.Rand, op partition.Op) (_ partition.Stamp, isAcknowledged bool) {
@@ -189,7 +197,10 @@ func (ws *watchers) edit(key string, change func(*watchedKey)) {
 }
 
 // watchHabits apply while the workload runs.
-type watchHabits struct{ stalls, hangsUp bool }
+type watchHabits struct {
+	stalls, hangsUp bool
+	visits          bool // it hangs up at its first checkpoint, which straddleCheckpoint puts amid writes
+}
 
 // watch records events until ctx is done. It resumes as docs/guides/watch.md tells an application to.
 func (ws *watchers) watch(ctx context.Context, c *client.Client, log *watchLog, habits watchHabits, r *rand.Rand) {
@@ -198,6 +209,10 @@ func (ws *watchers) watch(ctx context.Context, c *client.Client, log *watchLog, 
 	for ; ctx.Err() == nil; time.Sleep(between(r, 0, 2*time.Second)) {
 		if since == "" {
 			ws.note(log, record.Event{Kind: record.EventReset, Partition: -1})
+		}
+
+		if habits.visits && load.next(r, 4*time.Second) {
+			ws.straddleCheckpoint(fork(r))
 		}
 
 		for e, err := range c.Watch(ctx, client.Watching{Prefix: log.prefix, Since: since}) {
@@ -216,7 +231,8 @@ func (ws *watchers) watch(ctx context.Context, c *client.Client, log *watchLog, 
 			if habits.stalls && r.IntN(16) == 0 {
 				load.sleep(oneOf(r, 50*time.Millisecond, time.Second, 5*time.Second))
 			}
-			if habits.hangsUp && r.IntN(64) == 0 && load.ctx.Err() == nil {
+			wantsToGo := (habits.hangsUp && r.IntN(64) == 0) || (habits.visits && e.Kind == record.EventSynced)
+			if wantsToGo && load.ctx.Err() == nil {
 				break
 			}
 		}

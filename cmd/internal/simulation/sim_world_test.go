@@ -50,6 +50,7 @@ type world struct {
 
 	burstClients int  // see loadBursts
 	largeValues  bool // in their transactions
+	lateDecides  bool // see lateDecides
 
 	apps         bool          // programs use the Go client
 	appRoundTrip time.Duration // between them and each node
@@ -110,6 +111,7 @@ var everyTrait = []trait{
 	{"bursty load", 1, canAffordLoadBursts, func(w *world) { w.burstClients = 8 }},
 	{"a crowd", 0.06, hasLoadBursts, func(w *world) { w.burstClients = 24 }},
 	{"large values", 0.2, hasLoadBursts, func(w *world) { w.largeValues = true }},
+	{"late decides", 0.4, hasLoadBursts, func(w *world) { w.lateDecides = true }},
 	{"applications", 0.3, hasClients, func(w *world) { w.apps = true }},
 	{"far applications", 0.2, hasApps, func(w *world) { w.appRoundTrip = 400 * time.Millisecond }},
 	{"restores", 0.4, hasApps, func(w *world) { w.restores = true }},

@@ -1,0 +1,135 @@
+package simulation
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// lateDecides is a workload of transactions that create two keys, and whose Decide arrives after their coordinator has given
+// up. By then the intent may be gone, the anchor may have another primary, and the deadline may have passed. The faults of
+// the network hardly get that far, because a node closes a connection that has been silent for seconds.
+type lateDecides struct {
+	bursts   *loadBursts
+	hurry    chan struct{} // closed when all that is in flight must arrive
+	inFlight sync.WaitGroup
+
+	mu   sync.Mutex
+	sent []lateTxn
+}
+
+type lateTxn struct {
+	anchor, other string
+	err           error // what its client was told
+}
+
+// startLateDecides starts the workload, if the world has it.
+func startLateDecides(bursts *loadBursts) *lateDecides {
+	l := &lateDecides{bursts: bursts, hurry: make(chan struct{})}
+	if !bursts.world.lateDecides {
+		return l
+	}
+
+	bursts.load.spawn(func() {
+		for r := bursts.world.random("course of the late decides"); bursts.load.next(r, time.Second); {
+			r := fork(r)
+			bursts.load.spawn(func() { l.transact(r) })
+		}
+	})
+	return l
+}
+
+func (l *lateDecides) transact(r *rand.Rand) {
+	id := fmt.Sprint(r.Uint64())
+	one := lateTxn{anchor: "late/a/" + id, other: "late/b/" + id}
+	req := &txn.Request{Lines: []txn.Line{{Op: addOne(one.anchor)}, {Op: addOne(one.other)}}, IdempotencyKey: oneOf(r, id, "")}
+	delay := oneOf(r, 0, time.Second, 5*time.Second, 15*time.Second, txn.Timeout+time.Second)
+
+	via := l.bursts.client(r)
+	if via == nil {
+		return
+	}
+	one.err = via.withSession(l.bursts, func(session txn.Cluster) error {
+		_, err := txn.Execute(&lossySession{session, func(decide txn.Step) { l.deliverAfter(delay, decide, r) }}, req)
+		return err
+	})
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sent = append(l.sent, one)
+}
+
+// deliverAfter sends a Decide later, once, to whichever node is the anchor's primary then.
+func (l *lateDecides) deliverAfter(delay time.Duration, decide txn.Step, r *rand.Rand) {
+	c := l.bursts.load.c
+	l.inFlight.Add(1)
+	c.tasks.Go(func() {
+		defer l.inFlight.Done()
+		select {
+		case <-time.After(delay):
+		case <-l.hurry:
+		case <-c.ctx.Done():
+			return
+		}
+
+		if via := l.bursts.client(r); via != nil {
+			_ = via.withSession(l.bursts, func(session txn.Cluster) error { // nobody waits for the reply
+				session.Send(&decide)
+				return nil
+			})
+		}
+	})
+}
+
+// check delivers what is still in flight. Each transaction must then have created both of its keys or neither, as its client
+// was told. The workload must have halted.
+func (l *lateDecides) check(via string) {
+	c := l.bursts.load.c
+	close(l.hurry)
+	l.inFlight.Wait()
+
+	committed := 0
+	for _, one := range l.sent {
+		hasAnchor, hasOther := c.get(via, one.anchor) != "-", c.get(via, one.other) != "-"
+		isInDoubt := errors.Is(one.err, partition.ErrUnknown)
+		if hasAnchor != hasOther || (!isInDoubt && hasAnchor != (one.err == nil)) {
+			c.t.Errorf("check of late decides: %s exists: %t, and %s: %t; their transaction returned %v",
+				one.anchor, hasAnchor, one.other, hasOther, one.err)
+			return
+		}
+		if hasAnchor {
+			committed++
+		}
+	}
+
+	if len(l.sent) > 0 {
+		note(c.t, "%d of %d transactions with a late decide have committed", committed, len(l.sent))
+	}
+}
+
+// lossySession is a txn.Cluster whose connection breaks under the Decide, and whose client does not wait for a retry.
+type lossySession struct {
+	txn.Cluster
+	hold func(decide txn.Step)
+}
+
+func (s *lossySession) Send(steps ...*txn.Step) {
+	if !isDecide(steps) {
+		s.Cluster.Send(steps...)
+		return
+	}
+
+	s.hold(*steps[0])
+	steps[0].Err = fmt.Errorf("%w: the connection has broken", partition.ErrUnknown)
+}
+
+func (s *lossySession) Retry(_ partition.ID, cause, outcome error) error {
+	return fmt.Errorf("%w: %v", outcome, cause)
+}
+
+func isDecide(steps []*txn.Step) bool { return len(steps) == 1 && steps[0].Kind == txn.Decide }
