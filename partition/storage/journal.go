@@ -222,7 +222,7 @@ func (w *journalWriter) flush() {
 }
 
 // wouldReplaceLonger reports whether a stored block ends where this one does, and begins earlier. After an unfinished delta the
-// journal can reach into the log, and blocks often end at the same entry, namely the last of a term.
+// journal can cover entries that the log still has. Their blocks often end at the same entry, namely the last of a term.
 func (w *journalWriter) wouldReplaceLonger() bool {
 	encoded, closer, _, err := w.batch.store.from.get(appendJournalKey(nil, w.slot, w.block.last.Seq))
 	if err != nil {

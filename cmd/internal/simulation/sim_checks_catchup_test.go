@@ -15,7 +15,6 @@ type replicaOf struct {
 
 // noteReplicas returns a check for the end of a world: a node that has only been away must have caught up by deltas. At
 // 100 GB a snapshot for each restart would take hours, but in a world it is as quick as a delta. It shows as a new slot.
-// A partition that is short of replicas may move to other nodes and back, which takes snapshots.
 func (v *invariants) noteReplicas(members []string) (check func()) {
 	c := v.load.c
 	before := c.slotsWithEntries(members)
@@ -29,12 +28,19 @@ func (v *invariants) noteReplicas(members []string) (check func()) {
 		defer v.mu.Unlock()
 
 		for replica, slot := range after {
-			if first, ok := before[replica]; ok && slot != first && !v.hasMoved[replica.partition] {
+			if first, ok := before[replica]; ok && slot != first && !v.mayBeCopied[replica.partition] {
 				c.t.Errorf("check of catch-up: %s has got a snapshot of partition %d, want deltas only", replica.node, replica.partition)
 				return
 			}
 		}
 	}
+}
+
+// justifiesSnapshot reports whether a replica may need one after this change of its partition. If a node leaves the target,
+// it deletes its replica. If two replicas are away, the first to return lacks the compacted log, and may then be primary.
+func justifiesSnapshot(before, after partition.Row) bool {
+	hasLeft := func(id partition.NodeID) bool { return !slices.Contains(after.Target, id) }
+	return slices.ContainsFunc(before.Target, hasLeft) || len(after.Target)-len(after.InSync) > 1
 }
 
 // slotsWithEntries omits the replicas with an empty log, which no delta can follow.

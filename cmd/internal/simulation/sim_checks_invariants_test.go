@@ -27,7 +27,7 @@ type invariants struct {
 	acknowledged map[string]int // the highest sum of each counter
 	latest       *partition.Map
 	lone         []loneReplica
-	hasMoved     map[partition.ID]bool              // its target has had other nodes
+	mayBeCopied  map[partition.ID]bool              // see justifiesSnapshot
 	changed      func(before, after *partition.Map) // may be nil
 }
 
@@ -47,7 +47,7 @@ func rowOf(m *partition.Map, key string) partition.Row {
 func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invariants {
 	v := &invariants{
 		world: w, load: load, machines: m, timeline: tl,
-		acknowledged: make(map[string]int), hasMoved: make(map[partition.ID]bool),
+		acknowledged: make(map[string]int), mayBeCopied: make(map[partition.ID]bool),
 	}
 	v.latest = load.runningMembers()[0].Ring()
 	for _, name := range w.names() {
@@ -81,8 +81,8 @@ func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
 		if len(row.InSync) == 1 && len(before.InSync) > 1 && len(row.Target) > 2 {
 			v.noteLoneLocked(before, row)
 		}
-		if slices.ContainsFunc(before.Target, func(id partition.NodeID) bool { return !slices.Contains(row.Target, id) }) {
-			v.hasMoved[partition.ID(p)] = true
+		if justifiesSnapshot(before, row) {
+			v.mayBeCopied[partition.ID(p)] = true
 		}
 	}
 

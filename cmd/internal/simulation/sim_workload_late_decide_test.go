@@ -11,9 +11,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// lateDecides is a workload of transactions that create two keys, and whose Decide arrives after their coordinator has given
-// up. By then the intent may be gone, the anchor may have another primary, and the deadline may have passed. The faults of
-// the network hardly get that far, because a node closes a connection that has been silent for seconds.
+// lateDecides is a workload of transactions that create two keys, and whose Decide is delayed. The coordinator sees a broken
+// connection, and sends an Abort at once, which mostly arrives first. When the Decide follows, the intent may be gone, the
+// anchor may have another primary, and the deadline may have passed. The faults of the network hardly ever get that far.
 type lateDecides struct {
 	bursts   *loadBursts
 	hurry    chan struct{} // closed when all that is in flight must arrive

@@ -10,8 +10,8 @@ import (
 )
 
 // straddleCheckpoint lets the map close a timestamp while writes with lower ones are on their way: a transaction between its
-// intent and its Decide, and puts that wait for their followers. A watcher that resumes from that checkpoint must get them all.
-// Left alone, the map closes one only every 15 seconds.
+// intent and its Decide, and puts if a fault holds their followers up. A watcher that resumes from that checkpoint must get
+// them all. Left alone, the map closes a timestamp only every 15 seconds.
 func (ws *watchers) straddleCheckpoint(r *rand.Rand) {
 	const puts = 4
 	world, load := ws.bursts.world, ws.bursts.load

@@ -24,7 +24,7 @@ type watchedKey struct {
 	inDoubt    string                     // the value of the last put, until that is acknowledged
 	deleteSent time.Duration              // 0: not yet
 	deletedBy  partition.Stamp            // the acknowledged delete has this timestamp or a lower one; 0: there is none
-	resolvedBy partition.Stamp            // likewise for the one put of a transaction, whose version is that of its intent
+	resolvedBy partition.Stamp            // a transaction's put has its intent's version, but is due only at checkpoints from here on
 }
 
 // replay applies a watcher's events to a cache. It compares that with the model at each checkpoint, and in the end.
@@ -222,6 +222,17 @@ func TestModelOfWatchersCanFail(t *testing.T) {
 
 		if _, err := replay(log, model, 16, time.Hour); (err != nil) != tt.isWrong {
 			t.Errorf("%s: got %v, want a violation: %v", name, err, tt.isWrong)
+		}
+	}
+}
+
+func TestModelOfWatchersExpectsTransactionsOnceResolved(t *testing.T) {
+	model := map[string]*watchedKey{"k": {values: map[partition.Stamp]string{10: "v"}, resolvedBy: 30}}
+	cache := &watchCache{model: model}
+
+	for checkpoint, isDue := range map[partition.Stamp]bool{29: false, 30: true} {
+		if err := cache.compare(checkpoint, time.Minute); (err != nil) != isDue {
+			t.Errorf("without an event at checkpoint %d: got %v, want a violation: %v", checkpoint, err, isDue)
 		}
 	}
 }
