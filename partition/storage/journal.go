@@ -157,24 +157,28 @@ func (w *journalWriter) begin(after partition.EntryID) {
 // resume starts after an entry. It takes over the stored block that ends there, so that a hot key stays in one block.
 func (w *journalWriter) resume(base partition.EntryID) {
 	w.begin(base)
-	key := appendJournalKey(nil, w.slot, base.Seq)
-	stored, closer, _, err := w.batch.store.from.get(key)
+	w.withStoredBlock(base, func(block journalBlock, size int) {
+		w.block.after = block.after
+		for _, change := range block.changes {
+			w.appendKey(change.key).offset = change.offset
+		}
+		w.batch.deleteKey(appendJournalKey(nil, w.slot, base.Seq))
+		w.batch.store.positions.journals.add(w.slot, -size)
+	})
+}
+
+// withStoredBlock calls f if the store has a readable block that ends at an entry. Its keys are valid only during the call.
+func (w *journalWriter) withStoredBlock(last partition.EntryID, f func(block journalBlock, size int)) {
+	encoded, closer, _, err := w.batch.store.from.get(appendJournalKey(nil, w.slot, last.Seq))
 	if err != nil {
 		return
 	}
 	defer closer.Close()
 
-	block, ok := decodeJournalBlock(stored)
-	if !ok || block.last != base {
-		return
+	block, ok := decodeJournalBlock(encoded)
+	if ok && block.last == last {
+		f(block, len(encoded))
 	}
-
-	w.block.after = block.after
-	for _, change := range block.changes {
-		w.appendKey(change.key).offset = change.offset
-	}
-	w.batch.deleteKey(key)
-	w.batch.store.positions.journals.add(w.slot, -len(stored))
 }
 
 func (w *journalWriter) add(r *partition.LogRecord) {
@@ -223,15 +227,9 @@ func (w *journalWriter) flush() {
 
 // wouldReplaceLonger reports whether a stored block ends where this one does, and begins earlier. After an unfinished delta the
 // journal can cover entries that the log still has. Their blocks often end at the same entry, namely the last of a term.
-func (w *journalWriter) wouldReplaceLonger() bool {
-	encoded, closer, _, err := w.batch.store.from.get(appendJournalKey(nil, w.slot, w.block.last.Seq))
-	if err != nil {
-		return false
-	}
-	defer closer.Close()
-
-	stored, ok := decodeJournalBlock(encoded)
-	return ok && stored.last == w.block.last && stored.after.Seq < w.block.after.Seq
+func (w *journalWriter) wouldReplaceLonger() (isLonger bool) {
+	w.withStoredBlock(w.block.last, func(stored journalBlock, _ int) { isLonger = stored.after.Seq < w.block.after.Seq })
+	return isLonger
 }
 
 // BoundJournal deletes the oldest blocks of a journal that is over its limit. Call it every few seconds, from one
