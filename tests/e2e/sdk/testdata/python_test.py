@@ -372,13 +372,14 @@ class AsyncTableTest(unittest.TestCase):
                 for cancellations in [1, 5, 0]:  # AnyIO cancels in each turn of the event loop.
                     ending = asyncio.Event()
                     task = asyncio.create_task(hold(table, ending))
-                    await asyncio.wait_for(ending.wait(), 20)  # for the release of the lock before
+                    # With wait_for, this would wake some turns later, when the task may have ended.
+                    await ending.wait()
                     for _ in range(cancellations):
                         task.cancel()
                         await asyncio.sleep(0)
                     await asyncio.wait([task])
                     self.assertEqual(task.cancelled(), cancellations > 0)
-        asyncio.run(main())
+        asyncio.run(asyncio.wait_for(main(), 20))  # Each round waits for the release in the one before.
 
     def test_is_cancelled_at_each_step_of_connecting(self) -> None:
         async def main() -> None:
