@@ -109,8 +109,8 @@ type Info struct {
 	CallbackError string `json:"unreached,omitempty"`
 	// Recovered lists the clusters that were abandoned by a recovery with this node's data.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
-	// Stamp is the timestamp of router.Router.NextStamp, or an estimate of it until the replicas are open. A joiner merges
-	// its records with this version at most. Members compare their clocks with it.
+	// Stamp is the timestamp of router.Router.NextStamp, or an estimate of it until the replicas are open. A joiner derives
+	// Request.Stamp from it. Members compare their clocks with it.
 	Stamp partition.Stamp `json:"stamp"`
 	// AwaitingClock is true while the node waits for its wall clock to be set. Stamp may be old then.
 	AwaitingClock bool `json:"clock_waits,omitempty"`

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// How a node joins a cluster. It serves requests throughout, but in steps 5 to 8 they are held, usually for less
+// How a node joins a cluster. It serves requests throughout, but in steps 4 to 8 they are held, usually for less
 // than a second. After a crash, Node.resumeChange resumes at the step in the third column, provided that the second
 // column was stored.
 //
@@ -23,7 +23,7 @@ import (
 //	 1 findCluster calls the contacts                     nothing               nothing: there is no join
 //	 2 leave the current cluster, if it has other nodes   see leave.go          nothing: this node is standalone
 //	 3 fsm.Departing: others cannot join this node        own Raft log          admitJoiners: others can join again
-//	 4 choose a new node ID                               State.Join            step 5
+//	 4 choose a new node ID, and the timestamp S          State.Join            step 5
 //	 5 openMembership under the new ID                    new Raft directory    step 5
 //	 6 becomePeer: the other cluster adds the new ID      its Raft log          step 5; step 6 finds out
 //	 7 switchOver: the new membership is the current one, State.Membership,     step 8
@@ -44,7 +44,8 @@ import (
 // If both sides have a key, the last write wins. Versions are timestamps, so the clocks of both sides matter. The
 // join has a timestamp S from the other cluster's clock. Merged records get at most S, and every write after step
 // 6 gets more than S. Example: S is 1000, and this node's clock is ahead. Its record of version 1700 is merged as
-// 1000, and loses to a write after the join, which gets 1001 or more.
+// 1000, and loses to a write after the join, which gets 1001 or more. S is chosen once requests are held. A write
+// that this node took after S would be merged as S, and lose to an earlier write in the other cluster.
 
 const (
 	// retryInterval is the approximate time between two attempts of a join.
@@ -192,7 +193,6 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 		Name:     j.node.cfg.Name,
 		Address:  j.node.port.address,
 		Zone:     j.node.cfg.zoneIn(j.node.port.address, &c.Info),
-		Stamp:    c.Stamp,
 		Contacts: c.addresses,
 		Membership: member.Record{
 			Generation:  j.node.state.Get().LastGeneration + 1,
@@ -211,6 +211,8 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 		return fmt.Errorf("keep others from joining this node: %w", err)
 	}
 
+	j.node.drainForJoin(ctx, old)
+	intent.Stamp = c.joinStamp(j.node.nextStamp(old))
 	err := j.node.state.Update(func(s *datadir.State) {
 		s.Join = &intent
 		s.LastGeneration = intent.Membership.Generation

@@ -22,7 +22,15 @@ import (
 // remoteCluster is a cluster that this node can join, as one of its peers has described it.
 type remoteCluster struct {
 	joinrpc.Info
-	addresses []string // of its peers; the first one has responded
+	addresses []string  // of its peers; the first one has responded
+	askedAt   time.Time // when the request for Info was sent
+}
+
+// joinStamp returns the timestamp S for a join that stops taking writes now. own is the joiner's next timestamp. S covers
+// it as far as the cluster's clock can have run since Info, so a joiner's wrong clock does not spread.
+func (c *remoteCluster) joinStamp(own partition.Stamp) partition.Stamp {
+	latest := c.Stamp + partition.Stamp(time.Since(c.askedAt).Microseconds())
+	return min(max(own, c.Stamp), latest)
 }
 
 func (c *remoteCluster) address() string {
@@ -106,6 +114,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 	}
 
 	for _, address := range addresses {
+		askedAt := time.Now()
 		info, err := mbr.JoinRPC.Info(ctx, address, joinrpc.Request{CallbackAddress: j.node.port.address})
 		switch {
 		case ctx.Err() != nil:
@@ -134,7 +143,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 		if err := j.node.cfg.checkCluster(mbr, info); err != nil {
 			return nil, false, err
 		}
-		c := &remoteCluster{Info: *info, addresses: []string{address}}
+		c := &remoteCluster{Info: *info, addresses: []string{address}, askedAt: askedAt}
 		if reason := unreachableReason(ctx, mbr, c); reason != "" {
 			retry = true
 			failures = append(failures, reason)

@@ -29,14 +29,17 @@ type joinSwitch struct {
 	old, next *member.Member // next is nil before it is open
 }
 
-// run runs steps 5 to 8. Requests are held until it is known which membership they are for.
-func (sw *joinSwitch) run(ctx context.Context) error {
-	sw.node.gate.holdRequests(ctx, "the node is joining another cluster")
+// drainForJoin holds new requests, and waits for the last writes of the old membership.
+func (n *Node) drainForJoin(ctx context.Context, old *member.Member) {
+	n.gate.holdRequests(ctx, "the node is joining another cluster")
 	// The merge reads records, so it would miss the writes that a crash has left in intents.
-	if err := sw.old.Host().AwaitNoIntents(ctx); err != nil && ctx.Err() == nil {
-		sw.node.log.Warn("the join goes on although a transaction is not finished: it may take effect in part")
+	if err := old.Host().AwaitNoIntents(ctx); err != nil && ctx.Err() == nil {
+		n.log.Warn("the join goes on although a transaction is not finished: it may take effect in part")
 	}
+}
 
+// run runs steps 5 to 8, after drainForJoin. Requests stay held until it is known which membership they are for.
+func (sw *joinSwitch) run(ctx context.Context) error {
 	var err error
 	if sw.next, err = sw.node.openMembership(sw.intent.Membership); err != nil {
 		return sw.rollBack(ctx, err)

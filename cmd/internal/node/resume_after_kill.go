@@ -23,6 +23,7 @@ func (n *Node) resumeChange(ctx context.Context) error {
 	switch {
 	case s.Join != nil:
 		if err = n.startReplicas(ctx, mbr); err == nil {
+			n.drainForJoin(ctx, mbr)
 			err = (&joinSwitch{node: n, old: mbr, intent: *s.Join}).run(ctx)
 		}
 	case s.Leave != nil:

@@ -67,19 +67,25 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 		HasLeader:     hasLeader,
 		Peers:         mbr.Peers.Locate(m.Peers),
 		Recovered:     n.state.Get().Recovered,
-		Stamp:         max(m.Stamp+1, partition.Stamp(n.clock.Now().UnixMicro())),
+		Stamp:         n.nextStamp(mbr),
 		AwaitingClock: n.clock.IsWaiting(),
 	}
 
-	if h := mbr.Host(); h != nil && h.Map() != nil {
-		info.Stamp = max(info.Stamp, h.NextStamp())
-	}
 	if err := mbr.Quorum.Err(); err != nil {
 		info.QuorumLoss = err.Error()
 	}
 	info.AcceptsComment = n.security.AcceptedComment() != ""
 	info.Joining, info.Bootstraps = n.discovery.destination()
 	return joinrpc.Response{Result: joinrpc.Done, Info: info}
+}
+
+// nextStamp is router.Router.NextStamp, or an estimate of it until the replicas are open. mbr must have a map.
+func (n *Node) nextStamp(mbr *member.Member) partition.Stamp {
+	next := max(mbr.Raft.Map().Stamp+1, partition.Stamp(n.clock.Now().UnixMicro()))
+	if h := mbr.Host(); h != nil && h.Map() != nil {
+		next = max(next, h.NextStamp())
+	}
+	return next
 }
 
 // reportResponse returns this node's report, for another node's cluster status.

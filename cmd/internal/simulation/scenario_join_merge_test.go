@@ -94,6 +94,36 @@ func TestMergeOfExpiredValuesDeletesNothing(t *testing.T) {
 	})
 }
 
+// A joiner still takes writes after it has read the other cluster's clock. These, too, win over earlier ones there.
+func TestLaterWriteWinsAtEachMomentOfAJoin(t *testing.T) {
+	t.Parallel()
+	for earlier, later := range map[string]string{"target": "joiner", "joiner": "target"} {
+		t.Run("later through the "+later, func(t *testing.T) {
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				m := startMachines(c, dir, "target", "joiner")
+				m.disk("joiner").syncTime.Store(int64(10 * time.Millisecond)) // so that each step takes time
+				c.net.slow(10 * time.Millisecond)
+
+				keys := numbered("k", 100)
+				var writers sync.WaitGroup
+				for i, key := range keys {
+					writers.Go(func() {
+						time.Sleep(time.Duration(3*i) * time.Millisecond)
+						c.put(earlier, key, "earlier")
+						time.Sleep(time.Millisecond)
+						c.put(later, key, "later")
+					})
+				}
+				c.join("joiner", "target")
+				writers.Wait()
+
+				c.expectAll(keys, "later", "target")
+			})
+		})
+	}
+}
+
 // No two values of a key may have the same version, or a conditional write could replace a value that its client has
 // never seen. a's clock is behind that of a former peer, so all versions that a assigns are just above the closed
 // timestamp.
