@@ -40,7 +40,7 @@ func TestRandomAdminLosesNothing(t *testing.T) {
 	s := soak.Seed(t)
 	for round := range uint64(soak.Size(1, 6)) {
 		dir := memoryDir(t)
-		runSim(t, func(c *cluster) {
+		runSeed(t, s, func(c *cluster) {
 			w := &randomAdmin{
 				c: c, r: rand.New(rand.NewPCG(s, round)), names: []string{"a", "b", "c", "d"},
 				dead: make(map[string]func(string)), cut: make(map[string]func()), allowed: make(map[string][]string),
@@ -72,6 +72,7 @@ func TestRandomAdminLosesNothing(t *testing.T) {
 			for range 25 {
 				for range 10 {
 					w.write(fmt.Sprint("k", w.r.IntN(40)))
+					w.writeNewKeyTwice()
 					time.Sleep(time.Duration(1+w.r.IntN(50)) * time.Millisecond)
 				}
 				w.step()
@@ -118,6 +119,14 @@ func (w *randomAdmin) write(key string) {
 	case errors.Is(err, partition.ErrUnknown):
 		w.allowed[key] = append(w.allowed[key], value)
 	}
+}
+
+// writeNewKeyTwice makes two writes in quick succession, often in different clusters. No further write hides which wins.
+func (w *randomAdmin) writeNewKeyTwice() {
+	key := fmt.Sprint("twice", len(w.allowed))
+	w.write(key)
+	time.Sleep(time.Millisecond)
+	w.write(key)
 }
 
 // step does one thing to one node. A change of membership continues in the background.
