@@ -231,6 +231,37 @@ func TestJoinerSettlesItsIntentsBeforeTheMerge(t *testing.T) {
 	})
 }
 
+func TestResumedJoinSettlesItsIntentsBeforeTheMerge(t *testing.T) {
+	forEachOutcome(t, func(c *cluster, dir string, steps int) {
+		m := startMachines(c, dir, "a", "c")
+		accounts := c.openAccounts("account", "c", "c", "c")
+		c.pauseAfter(steps, "c", transferOf(accounts))
+		joiner := c.node("c")
+		c.tasks.Go(func() { c.tryJoinOf(joiner, "a") })
+		time.Sleep(time.Second)
+
+		m.stop([]string{"c"})("c")
+		c.awaitOneCluster("a", "c")
+
+		c.expectBalances(accounts, finalAfter(steps), "c", "a")
+	})
+}
+
+func TestTransactionThatAJoinWaitsForWinsOverEarlierWrite(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		c.startAll("a", "c")
+		accounts := c.openAccounts("account", "c", "c", "c")
+		p := c.pauseAfter(prepared, "c", transferOf(accounts))
+		time.AfterFunc(time.Second, func() { c.send("a", "PUT", "/db/"+accounts[0], "7") })
+		time.AfterFunc(2*time.Second, p.finish)
+
+		c.join("c", "a")
+
+		c.expectBalances(accounts, afterTransfer, "a", "c")
+	})
+}
+
 // The joiner's value is newer than the account's, and older than the intent's.
 func TestMergeWaitsForIntent(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, _ string, steps int) {
