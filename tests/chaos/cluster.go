@@ -326,6 +326,9 @@ func (c *cluster) leader() (*member, error) {
 	return nil, errors.New("no healthy member is the Raft leader")
 }
 
+// maxVoters is how many nodes vote in Raft at most.
+const maxVoters = 5
+
 // awaitSettled waits until all members agree on a settled partition map that lists exactly them, all active and none
 // bypassed, and Raft has the right number of voters. Where the loss of a zone must be survivable, it checks the zone
 // spread too.
@@ -364,7 +367,7 @@ func (c *cluster) checkSettled() error {
 	if err != nil {
 		return err
 	}
-	want := min(len(nodes), 5) // at most five voters, and never four
+	want := min(len(nodes), maxVoters) // but never four
 	if want == 4 {
 		want = 3
 	}

@@ -84,8 +84,14 @@ var processFaults = []fault{
 	}},
 	{"stop all, a majority comes back first", isDurable, func(s *scene) {
 		all := s.shuffled()
+		if len(all) > maxVoters {
+			s.must(s.awaitSettled()) // after a fault, fewer nodes may vote
+		}
 		defer markFaulty(all...)() // requests through the first ones may fail too
-		first := s.shuffled()[:len(all)/2+1]
+
+		// The first ones need a majority of the voters, even if all the late ones vote.
+		late := (min(len(all), maxVoters) - 1) / 2
+		first := s.shuffled()[:len(all)-late]
 		if s.stopOrKill(all...) {
 			s.must(s.restart(s.rng, first...))
 			if len(all)-len(first) < replicas { // every partition has a running replica

@@ -52,7 +52,7 @@ func canLoseZone(c *cluster) bool {
 		}
 		voters += min(size, 2)
 	}
-	return len(sizes) == zones && voters >= min(len(c.members), 5)
+	return len(sizes) == zones && voters >= min(len(c.members), maxVoters)
 }
 
 // randomZone returns the members in a random zone.
