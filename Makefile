@@ -28,7 +28,7 @@ WORLDS ?= 500
 TIME ?= 10m
 LENGTH ?= 1h
 FUZZ ?= 2000000x
-E2E ?= ./tests/chaos ./tests/bench ./tests/e2e/...
+E2E ?= ./tests/chaos ./tests/faultinject ./tests/bench ./tests/e2e/...
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 NFPM = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.3
 GOTESTSUM = gotest.tools/gotestsum@v1.13.0
@@ -120,7 +120,7 @@ lint test e2e soak: export GOGC = 300
 # This is go test ./... in two halves that run side by side. make lint runs go vet, and make e2e the tests of the harnesses.
 # The tests of whole nodes use one processor. The other half gives way to them, or they would end alone, long after it.
 WHOLE_NODES = pipelinedht/cmd/internal/simulation
-OTHERS = $(filter-out $(WHOLE_NODES) pipelinedht/tests/bench pipelinedht/tests/chaos,$(shell $(GO) list ./...))
+OTHERS = $(filter-out $(WHOLE_NODES) pipelinedht/tests/bench pipelinedht/tests/chaos pipelinedht/tests/faultinject,$(shell $(GO) list ./...))
 test: build
 	@$(GO) test $(THRIFTY) -vet=off $(WHOLE_NODES) & \
 	nice -n 5 $(GO) test $(THRIFTY) -vet=off -p 3 $(OTHERS); status=$$?; wait $$! && exit $$status

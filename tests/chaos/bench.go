@@ -201,7 +201,7 @@ func (r benchRow) inject(ctx context.Context, c *cluster, v victim) (note string
 	if err := r.sickness.course(ctx, v); err != nil {
 		return "", err
 	}
-	if r.sickness.part == inDisk && v.disk.hits.Load() == 0 {
+	if r.sickness.part == inDisk && v.disk.Hits() == 0 {
 		return "", fmt.Errorf("%s: the fault has hit no system call of %s", r.fault(), v.Name)
 	}
 	if others := slices.DeleteFunc(c.stopped(), func(m *member) bool { return m == v.member }); len(others) > 0 {

@@ -62,7 +62,7 @@ func proxyURLs(members []*member) (urls []string) {
 		if m.credentials != nil {
 			scheme = "https://"
 		}
-		urls = append(urls, scheme+m.proxy.address)
+		urls = append(urls, scheme+m.proxy.Address)
 	}
 	return urls
 }

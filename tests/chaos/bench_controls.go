@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/partition/notify"
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -108,9 +109,9 @@ func burstAllDisks(ctx context.Context, c *cluster) (string, error) {
 			pause := rand.N(meanPause) // the row begins somewhere within a pause
 			for notify.Sleep(ctx, pause) {
 				bursts.Add(1)
-				m.disk.set(syncDelay(delay))
+				m.disk.Set(faultinject.SyncDelay(delay))
 				notify.Sleep(ctx, length)
-				m.disk.heal()
+				m.disk.Heal()
 				pause = meanPause/2 + rand.N(meanPause)
 			}
 		})

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -18,16 +19,16 @@ const etcdQuota int64 = 8 << 30
 // startEtcd starts etcd with its default timeouts, as members of a cluster on which any sickness can act.
 func startEtcd(t harness.T, s shape, dir string) *cluster {
 	t.Helper()
-	c := &cluster{shape: s, t: t, dir: dir, net: newNetwork(), isEtcd: true}
-	c.net.opaque = true
-	t.Cleanup(c.net.close)
+	c := &cluster{shape: s, t: t, dir: dir, net: faultinject.NewNetwork(), isEtcd: true}
+	c.net.Opaque = true
+	t.Cleanup(c.net.Close)
 
-	var proxies []*proxy
+	var proxies []*faultinject.Proxy
 	var founders []string
 	for i := range s.nodes {
-		p := c.net.newProxy(fmt.Sprint("peer", i+1), fmt.Sprint("127.0.0.1:", harness.FreePort(t)))
+		p := c.net.NewProxy(fmt.Sprint("peer", i+1), fmt.Sprint("127.0.0.1:", harness.FreePort(t)))
 		proxies = append(proxies, p)
-		founders = append(founders, p.name+"=http://"+p.address)
+		founders = append(founders, p.Name+"=http://"+p.Address)
 	}
 
 	for _, p := range proxies {
@@ -45,26 +46,26 @@ func startEtcd(t harness.T, s shape, dir string) *cluster {
 	return c
 }
 
-func (c *cluster) newEtcdMember(p *proxy, founders string) *member {
+func (c *cluster) newEtcdMember(p *faultinject.Proxy, founders string) *member {
 	c.t.Helper()
 	m := &member{proxy: p, peerAddr: fmt.Sprint("127.0.0.1:", harness.FreePort(c.t))}
 	start := harness.StartProcess
 	if c.faultyDisks {
-		m.disk = newDisk(c.t, c.dir)
-		start = m.disk.startProcess
+		m.disk = faultinject.NewDisk(c.t, c.dir)
+		start = m.disk.StartProcess
 	}
 
 	// The harness fails a test whose node logs a panic, but that is how etcd may stop on a disk error.
-	output, err := os.Create(filepath.Join(c.dir, p.name+".etcd.log"))
+	output, err := os.Create(filepath.Join(c.dir, p.Name+".etcd.log"))
 	harness.Must(c.t, err)
 	c.t.Cleanup(func() { output.Close() })
 
-	spec := harness.Spec{Name: p.name, Dir: c.dir, Durable: true, Host: "127.0.0.1", Output: output}
+	spec := harness.Spec{Name: p.Name, Dir: c.dir, Durable: true, Host: "127.0.0.1", Output: output}
 	spec.Start = func(_, env []string, log *os.File) (*harness.Process, error) {
 		return start([]string{
 			"etcd", "--name", m.Name, "--data-dir", m.DataDir, "--initial-cluster", founders, "--log-level", "warn",
 			"--listen-client-urls", "http://" + m.Address(), "--advertise-client-urls", "http://" + m.Address(),
-			"--listen-peer-urls", "http://" + m.peerAddr, "--initial-advertise-peer-urls", "http://" + p.address,
+			"--listen-peer-urls", "http://" + m.peerAddr, "--initial-advertise-peer-urls", "http://" + p.Address,
 			"--quota-backend-bytes", fmt.Sprint(etcdQuota),
 		}, env, log)
 	}

@@ -6,13 +6,15 @@ import (
 	"fmt"
 	"os/exec"
 	"time"
+
+	"pipelinedht/tests/faultinject"
 )
 
 // incident is a row of the benchmark in two steps. Disks are faulty for a while, and then comes the event from which the
 // row's times count.
 type incident struct {
 	name     string
-	disk     diskRule
+	disk     faultinject.DiskRule
 	allDisks bool // otherwise only that of the victim, a Raft follower
 	leadTime time.Duration
 	event    func(c *cluster, slow *member) error
@@ -22,8 +24,8 @@ type incident struct {
 const bypassTime = 30 * time.Second
 
 var incidents = []incident{
-	{name: "disk at 300 ms, leader killed", disk: syncDelay(300 * time.Millisecond), leadTime: bypassTime, event: killWellLeader},
-	{name: "disk at 500 ms, follower stopped", disk: syncDelay(500 * time.Millisecond), leadTime: bypassTime, event: stopWellFollower},
+	{name: "disk at 300 ms, leader killed", disk: faultinject.SyncDelay(300 * time.Millisecond), leadTime: bypassTime, event: killWellLeader},
+	{name: "disk at 500 ms, follower stopped", disk: faultinject.SyncDelay(500 * time.Millisecond), leadTime: bypassTime, event: stopWellFollower},
 	{name: "all disks stall 60 s", disk: hungWrites, allDisks: true, leadTime: time.Minute, event: endStall},
 }
 
@@ -32,7 +34,7 @@ func (i *incident) prepare(c *cluster, slow *member) {
 	if i.allDisks {
 		c.setDisks(i.disk)
 	} else {
-		slow.disk.set(i.disk)
+		slow.disk.Set(i.disk)
 	}
 	time.Sleep(i.leadTime)
 }

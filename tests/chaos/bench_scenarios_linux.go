@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"pipelinedht/tests/faultinject"
 )
 
 const (
@@ -97,7 +99,7 @@ func restartAll(_ context.Context, s stage) error      { return restartInTurn(s.
 func prolongLocks(_ context.Context, s stage) error {
 	const roundTrip = 40 * time.Millisecond
 	nodes := names(s.cluster.members...)
-	s.cluster.net.set(rule{delay: roundTrip / 2}, routesBetween(nodes, nodes)...)
+	s.cluster.net.Set(faultinject.Rule{Delay: roundTrip / 2}, faultinject.RoutesBetween(nodes, nodes)...)
 	return nil
 }
 

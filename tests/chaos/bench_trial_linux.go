@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -81,7 +82,7 @@ func (tr trial) measure(t harness.T, of side, dir string) figures {
 	context.AfterFunc(ctx, s.load.cancel) // An incident may overrun, and calls must not pile up meanwhile.
 
 	var betweenNodes, withClients uint64
-	s.load.running.Go(func() { betweenNodes, withClients = c.net.countBytes(ctx) })
+	s.load.running.Go(func() { betweenNodes, withClients = c.net.CountBytes(ctx) })
 	began := time.Now()
 	tr.startDenseRows(s.load, callers)
 	harness.Must(t, tr.incident(ctx, s))
@@ -105,7 +106,7 @@ func (tr trial) startClients(s stage, libs libraries) map[string]caller {
 	c.t.Helper()
 	others := c.healthy(s.member)
 	for i, roundTrip := range tr.roundTrips {
-		c.net.set(rule{delay: roundTrip / 2}, routesBetween([]string{outsiders}, names(others[i]))...)
+		c.net.Set(faultinject.Rule{Delay: roundTrip / 2}, faultinject.RoutesBetween([]string{faultinject.Outsiders}, names(others[i]))...)
 	}
 
 	load.startTicks(c.httpCaller(others, callDeadline))

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
@@ -94,7 +95,7 @@ func shapesOf(seed uint64) []shape {
 		s.nodes, s.partitions, s.lastFault = 3, 64, nil // settling after a gray fault can take a minute
 		s.brief = *faultFlag == ""
 	}
-	s.faultyDisks = s.durable && !s.brief && checkDiskFaults() == nil
+	s.faultyDisks = s.durable && !s.brief && faultinject.CheckDiskFaults() == nil
 	if *faultFlag != "" {
 		s.lastFault = nil
 	}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -35,7 +36,7 @@ type cluster struct {
 	members  []*member // the current members, running or not
 	launched []*member // every node that was ever started
 
-	net    *network // nil: the nodes connect directly, so there are no network faults
+	net    *faultinject.Network // nil: the nodes connect directly, so there are no network faults
 	onJoin func(*member)
 	isEtcd bool // only in the benchmark
 }
@@ -45,9 +46,9 @@ func startCluster(t harness.T, s shape, dir string, onJoin func(*member)) *clust
 	t.Helper()
 	c := &cluster{shape: s, t: t, dir: dir, onJoin: onJoin}
 	if s.proxied {
-		c.net = newNetwork()
-		c.net.opaque = s.credentials != nil
-		t.Cleanup(c.net.close)
+		c.net = faultinject.NewNetwork()
+		c.net.Opaque = s.credentials != nil
+		t.Cleanup(c.net.Close)
 	}
 
 	if s.startTogether {
@@ -123,8 +124,8 @@ func (c *cluster) newNode() *member {
 		spec.Program = c.otherProgram
 	}
 	if c.faultyDisks {
-		m.disk = newDisk(c.t, c.dir)
-		spec.Start = m.disk.startProcess
+		m.disk = faultinject.NewDisk(c.t, c.dir)
+		spec.Start = m.disk.StartProcess
 	}
 
 	host := "127.0.0.1"
@@ -135,7 +136,7 @@ func (c *cluster) newNode() *member {
 	}
 	if c.net != nil {
 		spec.Advertise = fmt.Sprintf("%s:%d", host, harness.FreePort(c.t))
-		m.proxy = c.net.newProxy(spec.Name, spec.Advertise)
+		m.proxy = c.net.NewProxy(spec.Name, spec.Advertise)
 	}
 
 	m.Node = harness.NewNode(c.t, spec)
@@ -150,7 +151,7 @@ func (c *cluster) newNode() *member {
 func (c *cluster) delayFarZone() {
 	const lastZone = string(rune('a' + zones - 1))
 	var far []string
-	near := []string{outsiders}
+	near := []string{faultinject.Outsiders}
 	for _, m := range c.launched {
 		if m.zone == lastZone {
 			far = append(far, m.Name)
@@ -158,7 +159,7 @@ func (c *cluster) delayFarZone() {
 			near = append(near, m.Name)
 		}
 	}
-	c.net.set(rule{delay: c.farZone / 2}, routesBetween(far, near)...)
+	c.net.Set(faultinject.Rule{Delay: c.farZone / 2}, faultinject.RoutesBetween(far, near)...)
 }
 
 // args returns the flags for every start of a node.
@@ -298,13 +299,13 @@ func (c *cluster) restartOnNewPorts() error {
 }
 
 // setDisks applies a rule to the disks of all members.
-func (c *cluster) setDisks(r diskRule) {
+func (c *cluster) setDisks(r faultinject.DiskRule) {
 	for _, m := range c.members {
-		m.disk.set(r)
+		m.disk.Set(r)
 	}
 }
 
-func (c *cluster) healDisks() { c.setDisks(diskRule{}) }
+func (c *cluster) healDisks() { c.setDisks(faultinject.DiskRule{}) }
 
 // stopped returns the members whose process has exited.
 func (c *cluster) stopped() []*member {

@@ -5,9 +5,6 @@
 //	check.go, comparison.go   the checks at the end of a run; that of the nodes' own comparison of replicas
 //	shape.go, sizes.go        the kinds of clusters, among them large and nearly full ones
 //	cluster.go, member.go     the nodes, and which of them clients may use
-//	network*.go               proxies between the nodes that cut, hold and delay traffic
-//	disk*.go                  disks that fail, hang or are slow, beneath any program
-//	cloud.go, sleep_linux.go  the delays of both, for the servers of tests/bench
 //	quota.go                  CPU quotas, as containers have them
 //	credentials.go, status.go a secured cluster; whom a node's status blames
 //	workload*.go              the clients, each kind with its checker; packages clients and lincheck have more

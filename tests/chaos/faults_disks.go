@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -33,8 +34,8 @@ func killLeaderBesideSlowDisk(s *scene) {
 	s.must(s.awaitSettled()) // only one node is bypassed at a time
 	slow := s.randomMember(s.mustLeader())
 	defer markFaulty(slow)()
-	slow.disk.set(syncDelay(300 * time.Millisecond))
-	defer slow.disk.heal()
+	slow.disk.Set(faultinject.SyncDelay(300 * time.Millisecond))
+	defer slow.disk.Heal()
 	s.awaitBypass(slow, s.randomMember())
 
 	var leader *member
@@ -48,6 +49,6 @@ func killLeaderBesideSlowDisk(s *scene) {
 	const writers = 128 // a few would take minutes for all partitions on this disk
 	s.awaitWritesBy(writers, s.healthy())
 
-	slow.disk.heal()
+	slow.disk.Heal()
 	s.must(s.restart(s.rng, leader))
 }

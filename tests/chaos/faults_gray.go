@@ -1,6 +1,10 @@
 package chaos
 
-import "time"
+import (
+	"time"
+
+	"pipelinedht/tests/faultinject"
+)
 
 const (
 	mtuBlackhole = iota
@@ -17,19 +21,19 @@ var grayFaults = [...]fault{
 		}
 		primary, follower := t.replicas[0], t.replicas[1]
 		defer markFaulty(primary, follower)()
-		routes := routesBetween(names(primary), names(follower))
-		s.net.set(rule{dropLarge: true}, routes[:1+s.rng.IntN(2)]...)
+		routes := faultinject.RoutesBetween(names(primary), names(follower))
+		s.net.Set(faultinject.Rule{DropLarge: true}, routes[:1+s.rng.IntN(2)]...)
 		s.fillPartition(t.partition) // succeeds only if the partition drops one of the two
 		s.sleep(4*time.Second, 10*time.Second)
-		s.net.heal()
+		s.net.Heal()
 	}},
 	slowDisk: {"a slow disk", hasFaultyDisks, func(s *scene) {
 		victim := s.randomMember()
 		defer markFaulty(victim)()
-		victim.disk.set(syncDelay(700 * time.Millisecond))
+		victim.disk.Set(faultinject.SyncDelay(700 * time.Millisecond))
 		s.awaitFailover()
 		s.sleep(4*time.Second, 10*time.Second)
-		victim.disk.heal()
+		victim.disk.Heal()
 	}},
 	proxyRetries: {"a proxy repeats requests", nil, func(s *scene) {
 		s.withRetryingProxies(func() {

@@ -25,13 +25,13 @@ func (s *scene) startEmptyAndCutOff() {
 	flags := append(joinFlags(contacts(founders...)...), "--bootstrap-expect", strings.Join(names(founders...), ","))
 	s.kill(victim)
 	s.must(os.RemoveAll(victim.DataDir))
-	s.net.set(s.cutOrHold(), s.routesAround(victim)...)
+	s.net.Set(s.cutOrHold(), s.routesAround(victim)...)
 	s.must(victim.launch(victim.Port, flags...))
 	s.sleep(10*time.Second, 14*time.Second)
 	if victim.CheckReady() == nil {
 		s.must(fmt.Errorf("%s is ready as a cluster of its own", victim.Name))
 	}
-	s.net.heal()
+	s.net.Heal()
 	s.must(victim.WaitReady(readyTimeout))
 	victim.endFault()
 }

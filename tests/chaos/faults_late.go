@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -43,15 +44,15 @@ func deliverLate(s *scene) {
 	eachLateKey(keys, (*lateKey).create)
 
 	defer markFaulty(victim)()
-	requests := route{outsiders, victim.Name}
-	s.net.set(rule{hold: true}, requests)
+	requests := faultinject.Route{From: faultinject.Outsiders, To: victim.Name}
+	s.net.Set(faultinject.Rule{Hold: true}, requests)
 	shortestHold := time.After(s.randDuration(4*time.Second, 7*time.Second))
 	eachLateKey(keys, (*lateKey).makePermanent)
 	<-shortestHold
 
-	s.net.set(rule{holdClose: true}, requests)
+	s.net.Set(faultinject.Rule{HoldClose: true}, requests)
 	s.sleep(time.Second, 2*time.Second)
-	s.net.heal()
+	s.net.Heal()
 
 	eachLateKey(keys, (*lateKey).read)
 	checked := 0

@@ -3,6 +3,8 @@ package chaos
 import (
 	"slices"
 	"time"
+
+	"pipelinedht/tests/faultinject"
 )
 
 // minorityFaults hit the links of one node or one zone. They last until the other nodes have served every partition,
@@ -30,9 +32,9 @@ func canCutZone(c *cluster) bool { return hasProxies(c) && canLoseZone(c) }
 // that their proposals to drop those nodes reach Raft, and kills the victims.
 func (s *scene) flapAndDie(victims ...*member) {
 	defer markFaulty(victims...)()
-	s.net.set(rule{hold: true}, s.routesAcross(victims...)...)
+	s.net.Set(faultinject.Rule{Hold: true}, s.routesAcross(victims...)...)
 	s.sleep(1100*time.Millisecond, 1500*time.Millisecond)
-	s.net.heal()
+	s.net.Heal()
 	s.sleep(10*time.Millisecond, 80*time.Millisecond)
 	s.killForAWhile(victims...)
 }
@@ -41,9 +43,9 @@ func (s *scene) flap(victims ...*member) {
 	defer markFaulty(victims...)()
 	border := s.routesAcross(victims...)
 	s.repeatUntilServed(6, func() {
-		s.net.set(s.cutOrHold(), border...)
+		s.net.Set(s.cutOrHold(), border...)
 		s.sleep(50*time.Millisecond, 2*time.Second)
-		s.net.heal()
+		s.net.Heal()
 		s.sleep(20*time.Millisecond, 600*time.Millisecond)
 	})
 }
@@ -65,23 +67,23 @@ func (s *scene) stutter(victims ...*member) {
 
 // holdOneWay is an asymmetric partition: it holds the victims' outbound traffic if sent, else their inbound traffic.
 func (s *scene) holdOneWay(sent bool, victims ...*member) {
-	routes := slices.DeleteFunc(s.routesAcross(victims...), func(w route) bool { return slices.Contains(names(victims...), w.from) != sent })
-	s.disturbUntilServed(rule{hold: true}, routes, victims...)
+	routes := slices.DeleteFunc(s.routesAcross(victims...), func(w faultinject.Route) bool { return slices.Contains(names(victims...), w.From) != sent })
+	s.disturbUntilServed(faultinject.Rule{Hold: true}, routes, victims...)
 }
 
 // cutData cuts all connections but Raft's, so the Raft leader never marks the victims down.
 func (s *scene) cutData(victims ...*member) {
 	r := s.cutOrHold()
-	r.filter = allButRaft
+	r.Filter = faultinject.AllButRaft
 	s.disturbUntilServed(r, s.routesAcross(victims...), victims...)
 }
 
-func (s *scene) disturbUntilServed(r rule, routes []route, victims ...*member) {
+func (s *scene) disturbUntilServed(r faultinject.Rule, routes []faultinject.Route, victims ...*member) {
 	defer markFaulty(victims...)()
-	s.net.set(r, routes...)
+	s.net.Set(r, routes...)
 	s.sleep(2*time.Second, 10*time.Second)
 	s.awaitFailover()
-	s.net.heal()
+	s.net.Heal()
 }
 
 // repeatUntilServed repeats round at least the given number of times, and until the healthy nodes have served every

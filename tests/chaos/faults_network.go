@@ -1,6 +1,10 @@
 package chaos
 
-import "time"
+import (
+	"time"
+
+	"pipelinedht/tests/faultinject"
+)
 
 // networkFaults cut, hold or delay the connections between nodes. Clients still reach every node.
 var networkFaults = []fault{
@@ -14,73 +18,75 @@ var networkFaults = []fault{
 			return
 		}
 		others := s.healthy(victims...) // affected too: a partition may have all its replicas on the victims
-		s.disturb(s.cutOrHold(), routesBetween(names(victims...), names(others...)), s.members...)
+		s.disturb(s.cutOrHold(), faultinject.RoutesBetween(names(victims...), names(others...)), s.members...)
 	}},
 	{"kill one while another is cut off", func(c *cluster) bool { return hasProxies(c) && hasFiveNodes(c) }, func(s *scene) {
 		dead := s.randomMember()
 		isolated := s.randomMember(dead)
 		defer markFaulty(isolated)()
-		s.net.set(s.cutOrHold(), s.routesAround(isolated)...)
+		s.net.Set(s.cutOrHold(), s.routesAround(isolated)...)
 		s.sleep(0, 3*time.Second)
 		s.kill(dead)
 		s.sleep(0, 4*time.Second)
-		s.net.heal()
+		s.net.Heal()
 		s.must(s.restart(s.rng, dead))
 	}},
 	{"cut between two nodes", hasProxies, func(s *scene) {
 		a := s.randomMember()
 		b := s.randomMember(a)
-		s.disturb(s.cutOrHold(), routesBetween(names(a), names(b)), a, b)
+		s.disturb(s.cutOrHold(), faultinject.RoutesBetween(names(a), names(b)), a, b)
 	}},
 	{"hold one way between two nodes", hasProxies, func(s *scene) {
 		a := s.randomMember()
 		b := s.randomMember(a)
-		s.disturb(rule{hold: true}, []route{{a.Name, b.Name}}, a, b)
+		s.disturb(faultinject.Rule{Hold: true}, []faultinject.Route{{From: a.Name, To: b.Name}}, a, b)
 	}},
 	{"cut one node's Raft only", hasProxies, func(s *scene) {
 		r := s.cutOrHold()
-		r.filter = onlyRaft
+		r.Filter = faultinject.OnlyRaft
 		s.disturb(r, s.routesAround(s.randomMember())) // no request should fail
 	}},
 	{"slow network everywhere", hasProxies, func(s *scene) {
 		all := names(s.members...)
-		s.disturb(rule{delay: s.randDuration(time.Millisecond, 60*time.Millisecond)}, routesBetween(all, all))
+		s.disturb(faultinject.Rule{Delay: s.randDuration(time.Millisecond, 60*time.Millisecond)}, faultinject.RoutesBetween(all, all))
 	}},
 	{"slow network around one node", hasProxies, func(s *scene) {
 		a := s.randomMember()
-		s.disturb(rule{delay: s.randDuration(50*time.Millisecond, time.Second)}, s.routesAround(a), a)
+		s.disturb(faultinject.Rule{Delay: s.randDuration(50*time.Millisecond, time.Second)}, s.routesAround(a), a)
 	}},
 }
 
 // disturb applies a rule to some routes for a while. Requests through the affected nodes may fail meanwhile.
-func (s *scene) disturb(r rule, routes []route, affected ...*member) {
+func (s *scene) disturb(r faultinject.Rule, routes []faultinject.Route, affected ...*member) {
 	defer markFaulty(affected...)()
-	s.net.set(r, routes...)
+	s.net.Set(r, routes...)
 	s.sleep(2*time.Second, 10*time.Second)
-	s.net.heal()
+	s.net.Heal()
 }
 
 // isolate cuts the victims off from the other nodes, which must have a replica of every partition and take over.
 func (s *scene) isolate(victims ...*member) {
 	defer markFaulty(victims...)()
-	s.net.set(s.cutOrHold(), s.routesAcross(victims...)...)
+	s.net.Set(s.cutOrHold(), s.routesAcross(victims...)...)
 	s.sleep(4*time.Second, 10*time.Second)
 	s.awaitFailover()
-	s.net.heal()
+	s.net.Heal()
 }
 
 // routesAround returns the routes between a node and all other members, in both directions.
-func (s *scene) routesAround(m *member) []route { return routesBetween(names(m), names(s.members...)) }
+func (s *scene) routesAround(m *member) []faultinject.Route {
+	return faultinject.RoutesBetween(names(m), names(s.members...))
+}
 
 // cutOrHold returns one of the two rules that block all traffic, at random.
-func (s *scene) cutOrHold() rule {
+func (s *scene) cutOrHold() faultinject.Rule {
 	if s.rng.IntN(2) == 0 {
-		return rule{cut: true}
+		return faultinject.Rule{Cut: true}
 	}
-	return rule{hold: true}
+	return faultinject.Rule{Hold: true}
 }
 
 // routesAcross returns the routes between the victims and the other healthy members, in both directions.
-func (s *scene) routesAcross(victims ...*member) []route {
-	return routesBetween(names(victims...), names(s.healthy(victims...)...))
+func (s *scene) routesAcross(victims ...*member) []faultinject.Route {
+	return faultinject.RoutesBetween(names(victims...), names(s.healthy(victims...)...))
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -19,14 +20,14 @@ var replicationFaults = []fault{
 		}
 		defer markFaulty(t.replicas...)()
 		primary, key := t.replicas[0], t.newKey("register")
-		s.net.set(rule{hold: true}, s.routesAround(primary)...)
+		s.net.Set(faultinject.Rule{Hold: true}, s.routesAround(primary)...)
 		s.must(primary.Freeze())
 		t.await(primary.Name+" is replaced", func(p *harness.Placement) bool { return p.Primary.Name != primary.Name })
 		t.write(t.witness.Client, key, "without "+primary.Name)
 		s.must(primary.Thaw())
 		defer t.startLoop(primary, func(client *harness.Client, _ int) { t.read(client, key) })()
 		s.sleep(2*time.Second, 4*time.Second)
-		s.net.heal()
+		s.net.Heal()
 	}},
 	{"cut two copies off as the third comes back", hasFiveWithProxies, func(s *scene) {
 		// The third replica rejoins over a slow link. As soon as it is in sync, the other two are cut off, so it must
@@ -39,17 +40,17 @@ var replicationFaults = []fault{
 		primary, other, late := t.replicas[0], t.replicas[1], t.replicas[2]
 		t.drop(late)
 		defer t.startLoop(primary, t.writeNew)()
-		slow := route{primary.Name, late.Name}
-		s.net.set(rule{delay: 500 * time.Millisecond, filter: allButRaft}, slow)
+		slow := faultinject.Route{From: primary.Name, To: late.Name}
+		s.net.Set(faultinject.Rule{Delay: 500 * time.Millisecond, Filter: faultinject.AllButRaft}, slow)
 		if !t.reconnect(late, slow) {
-			s.net.heal()
+			s.net.Heal()
 			return
 		}
 		rest := slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m == primary || m == other })
-		s.net.set(rule{cut: true}, routesBetween(names(primary, other), names(rest...))...)
+		s.net.Set(faultinject.Rule{Cut: true}, faultinject.RoutesBetween(names(primary, other), names(rest...))...)
 		t.awaitServed()
 		t.readAll()
-		s.net.heal()
+		s.net.Heal()
 	}},
 	{"cut a copy off that its primary does not know to be back", hasFiveWithProxies, func(s *scene) {
 		// The map has the replica in sync, so it may take over. The primary must therefore acknowledge nothing
@@ -61,26 +62,26 @@ var replicationFaults = []fault{
 		defer markFaulty(t.replicas...)()
 		primary, other, late := t.replicas[0], t.replicas[1], t.replicas[2]
 		t.drop(late)
-		var toReplicas []route
+		var toReplicas []faultinject.Route
 		for _, m := range s.members {
 			if !slices.Contains(t.replicas, m) {
-				toReplicas = append(toReplicas, route{m.Name, primary.Name}, route{m.Name, other.Name})
+				toReplicas = append(toReplicas, faultinject.Route{From: m.Name, To: primary.Name}, faultinject.Route{From: m.Name, To: other.Name})
 			}
 		}
-		s.net.set(rule{delay: 350 * time.Millisecond, filter: onlyRaft}, toReplicas...)
+		s.net.Set(faultinject.Rule{Delay: 350 * time.Millisecond, Filter: faultinject.OnlyRaft}, toReplicas...)
 		if !t.reconnect(late) {
-			s.net.heal()
+			s.net.Heal()
 			return
 		}
-		s.net.set(rule{hold: true, filter: onlyRaft}, toReplicas...)
-		s.net.set(rule{cut: true}, routesBetween(names(late), names(primary, other))...)
+		s.net.Set(faultinject.Rule{Hold: true, Filter: faultinject.OnlyRaft}, toReplicas...)
+		s.net.Set(faultinject.Rule{Cut: true}, faultinject.RoutesBetween(names(late), names(primary, other))...)
 		defer t.startLoop(primary, t.writeNew)()
 		t.await(late.Name+" takes over, or is dropped", func(p *harness.Placement) bool {
 			return p.Primary.Name == late.Name || !p.InSyncOn(late.Name)
 		})
 		t.awaitServed()
 		t.readAll()
-		s.net.heal()
+		s.net.Heal()
 	}},
 	{"restart a new primary that Raft does not hear, thaw the old one", func(c *cluster) bool { return hasProxies(c) && c.durable },
 		func(s *scene) { s.restartSuccessorWithoutRaft() }},
@@ -106,19 +107,19 @@ func (s *scene) restartSuccessorWithoutRaft() {
 	t.witness = s.moveLeaderOff(former, successor)
 	key := t.newKey("register")
 	t.write(former.Client, key, "by the former primary")
-	s.net.set(rule{cut: true, filter: onlyRaft}, s.routesAround(former)...)
+	s.net.Set(faultinject.Rule{Cut: true, Filter: faultinject.OnlyRaft}, s.routesAround(former)...)
 	s.must(former.Freeze())
 	t.await(former.Name+" is replaced", func(p *harness.Placement) bool { return p.Primary.Name != former.Name })
 	t.write(successor.Client, key, "by its successor")
 
 	// Only Raft's streams reach the successor, so it learns of changes to the map, but cannot propose any.
-	var routes []route
+	var routes []faultinject.Route
 	for _, other := range s.members {
 		if other != successor && other != former {
-			routes = append(routes, routesBetween(names(successor), names(other))...)
+			routes = append(routes, faultinject.RoutesBetween(names(successor), names(other))...)
 		}
 	}
-	s.net.set(rule{cut: true, filter: allButRaft}, routes...)
+	s.net.Set(faultinject.Rule{Cut: true, Filter: faultinject.AllButRaft}, routes...)
 	s.kill(successor)
 	s.must(successor.launch(successor.Port))
 	s.must(harness.Poll(mapChangeTimeout, func() error {
@@ -129,7 +130,7 @@ func (s *scene) restartSuccessorWithoutRaft() {
 	s.must(former.Thaw())
 	defer t.startLoop(former, func(client *harness.Client, _ int) { t.read(client, key) })()
 	s.sleep(2*time.Second, 4*time.Second)
-	s.net.heal()
+	s.net.Heal()
 	s.must(successor.WaitReady(mapChangeTimeout))
 }
 
@@ -140,9 +141,9 @@ func (s *scene) moveLeaderOff(excluded ...*member) *member {
 		if !slices.Contains(excluded, leader) {
 			return leader
 		}
-		s.net.set(rule{cut: true, filter: onlyRaft}, s.routesAround(leader)...)
+		s.net.Set(faultinject.Rule{Cut: true, Filter: faultinject.OnlyRaft}, s.routesAround(leader)...)
 		s.awaitLeader(slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m == leader }))
-		s.net.heal()
+		s.net.Heal()
 	}
 }
 

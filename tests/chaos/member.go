@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -35,9 +36,9 @@ type member struct {
 	*harness.Node
 	listenAddr   atomic.Pointer[string] // host:port of its last start
 	sharedClient *harness.Client        // for the clients that pick a random node
-	proxy        *proxy                 // in front of the node; nil: none
+	proxy        *faultinject.Proxy     // in front of the node; nil: none
 	peerAddr     string                 // where the proxy forwards to; "": the address for clients
-	disk         *disk                  // nil: it has no disk faults
+	disk         *faultinject.Disk      // nil: it has no disk faults
 	credentials  *credentials           // nil: it serves plain HTTP to anyone
 	zone         string                 // its real zone, even if it is not configured; "": no zones
 	weight       int
@@ -67,7 +68,7 @@ func (m *member) addressViaProxy() string {
 	if m.proxy == nil {
 		return *m.listenAddr.Load()
 	}
-	return m.proxy.address
+	return m.proxy.Address
 }
 
 // launch starts the node's process and does not wait for it.
@@ -78,8 +79,8 @@ func (m *member) launch(port int, flags ...string) error {
 	if m.proxy == nil {
 		return nil
 	}
-	m.proxy.pid.Store(int64(m.PID()))
-	return m.proxy.serve(cmp.Or(m.peerAddr, address)) // makes it reachable for the other nodes
+	m.proxy.SetPID(m.PID())
+	return m.proxy.Serve(cmp.Or(m.peerAddr, address)) // makes it reachable for the other nodes
 }
 
 // beginFault marks the node as affected by a fault. Requests through it may fail until endFault.
@@ -151,7 +152,7 @@ func (m *member) rollBackDataDir() error {
 // disconnect makes the proxy refuse connections, as the kernel would for a stopped node without a proxy.
 func (m *member) disconnect() {
 	if m.proxy != nil {
-		m.proxy.refuse()
+		m.proxy.Refuse()
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
@@ -109,7 +110,7 @@ func txnViolations(t *testing.T, seed uint64, s shape) []string {
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
 	// One slow link spreads the steps of a transaction over time, so that other requests get between them.
 	members := r.cluster.members
-	r.cluster.net.set(rule{delay: 20 * time.Millisecond}, routesBetween(names(members[0]), names(members[1]))...)
+	r.cluster.net.Set(faultinject.Rule{Delay: 20 * time.Millisecond}, faultinject.RoutesBetween(names(members[0]), names(members[1]))...)
 	time.Sleep(8 * time.Second)
 	r.workload.stop()
 	r.checkTxnHistories()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition/notify"
+	"pipelinedht/tests/faultinject"
 )
 
 // part is what a sickness affects.
@@ -36,10 +37,10 @@ type victim struct {
 }
 
 var (
-	hungWrites = diskRule{ops: diskWrite | diskSync, hang: true}
-	slowSyncs  = syncDelay(120 * time.Millisecond)
+	hungWrites = faultinject.DiskRule{Ops: faultinject.DiskWrite | faultinject.DiskSync, Hang: true}
+	slowSyncs  = faultinject.SyncDelay(120 * time.Millisecond)
 
-	hungReads   = sickness{"hung reads", inDisk, withDisk(diskRule{ops: diskRead, hang: true})}
+	hungReads   = sickness{"hung reads", inDisk, withDisk(faultinject.DiskRule{Ops: faultinject.DiskRead, Hang: true})}
 	stuttering  = sickness{"freeze 0.8 s of 3", inProcess, periodic(800*time.Millisecond, 3*time.Second, frozen)}
 	stalledDisk = sickness{"disk stalls 0.8 s of 3", inDisk, periodic(800*time.Millisecond, 3*time.Second, withDisk(hungWrites))}
 )
@@ -52,17 +53,17 @@ var sicknesses = []sickness{
 	stuttering,
 	{"crash loop", inProcess, periodic(2*time.Second, 5*time.Second, crashed)},
 
-	{"disk errors", inDisk, withDisk(diskRule{ops: diskRead | diskWrite | diskSync, fail: true})},
+	{"disk errors", inDisk, withDisk(faultinject.DiskRule{Ops: faultinject.DiskRead | faultinject.DiskWrite | faultinject.DiskSync, Fail: true})},
 	{"hung writes", inDisk, withDisk(hungWrites)},
 	hungReads,
 	{"fsync +120 ms", inDisk, withDisk(slowSyncs)},
 	stalledDisk,
 
-	{"cable pulled", inNetwork, withNetwork(rule{hold: true})},
-	{"delay 200 ms", inNetwork, withNetwork(rule{delay: 100 * time.Millisecond})}, // each way
-	{"link down 2 s of 6", inNetwork, periodic(2*time.Second, 6*time.Second, withNetwork(rule{hold: true}))},
+	{"cable pulled", inNetwork, withNetwork(faultinject.Rule{Hold: true})},
+	{"delay 200 ms", inNetwork, withNetwork(faultinject.Rule{Delay: 100 * time.Millisecond})}, // each way
+	{"link down 2 s of 6", inNetwork, periodic(2*time.Second, 6*time.Second, withNetwork(faultinject.Rule{Hold: true}))},
 	{"partial partition", inLink, cutFromPeer},
-	{"large packets lost", inNetwork, withNetwork(rule{dropLarge: true})},
+	{"large packets lost", inNetwork, withNetwork(faultinject.Rule{DropLarge: true})},
 }
 
 func (k sickness) isPossible(c *cluster) bool {
@@ -98,11 +99,11 @@ func frozen(ctx context.Context, v victim) error {
 }
 
 // withDisk applies a rule to the victim's disk. If the victim exits, it is restarted on that disk, as by a supervisor.
-func withDisk(r diskRule) course {
+func withDisk(r faultinject.DiskRule) course {
 	const restartDelay = 2 * time.Second
 	return func(ctx context.Context, v victim) error {
-		v.disk.set(r)
-		defer v.disk.heal()
+		v.disk.Set(r)
+		defer v.disk.Heal()
 
 		for notify.Sleep(ctx, 50*time.Millisecond) {
 			if v.Running() {
@@ -121,16 +122,16 @@ func withDisk(r diskRule) course {
 }
 
 // withNetwork applies a rule to all traffic of the victim.
-func withNetwork(r rule) course {
+func withNetwork(r faultinject.Rule) course {
 	return func(ctx context.Context, v victim) error {
-		everyone := append(names(v.cluster.members...), outsiders)
-		v.cluster.net.setUntil(ctx, r, routesBetween(names(v.member), everyone))
+		everyone := append(names(v.cluster.members...), faultinject.Outsiders)
+		v.cluster.net.SetUntil(ctx, r, faultinject.RoutesBetween(names(v.member), everyone))
 		return nil
 	}
 }
 
 func cutFromPeer(ctx context.Context, v victim) error {
-	v.cluster.net.setUntil(ctx, rule{hold: true}, routesBetween(names(v.member), names(v.peer)))
+	v.cluster.net.SetUntil(ctx, faultinject.Rule{Hold: true}, faultinject.RoutesBetween(names(v.member), names(v.peer)))
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -93,7 +94,7 @@ func (t *target) awaitServed() {
 
 // drop cuts a replica off, and waits until it has left the in-sync set.
 func (t *target) drop(m *member) {
-	t.net.set(rule{cut: true}, t.routesAround(m)...)
+	t.net.Set(faultinject.Rule{Cut: true}, t.routesAround(m)...)
 	t.await(m.Name+" is dropped", func(p *harness.Placement) bool { return !p.InSyncOn(m.Name) })
 }
 
@@ -101,9 +102,9 @@ func (t *target) drop(m *member) {
 // if the partition has moved meanwhile, so that the fault has lost its aim. That is no violation: a node that is down is
 // replaced at once if any partition needs that, and gets other partitions when it returns. A primary at one end of a slow
 // link hands over.
-func (t *target) reconnect(m *member, except ...route) bool {
-	routes := slices.DeleteFunc(t.routesAround(m), func(rt route) bool { return slices.Contains(except, rt) })
-	t.net.set(rule{}, routes...)
+func (t *target) reconnect(m *member, except ...faultinject.Route) bool {
+	routes := slices.DeleteFunc(t.routesAround(m), func(rt faultinject.Route) bool { return slices.Contains(except, rt) })
+	t.net.Set(faultinject.Rule{}, routes...)
 	moved := false
 	t.await(m.Name+" is back", func(p *harness.Placement) bool {
 		moved = p.Primary.Name != t.replicas[0].Name || !t.isPlannedOn(m)

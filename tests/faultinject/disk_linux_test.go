@@ -1,6 +1,6 @@
 //go:build e2e
 
-package chaos
+package faultinject
 
 import (
 	"errors"
@@ -13,15 +13,15 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func newTestDisk(t *testing.T) *disk {
-	if err := checkDiskFaults(); err != nil {
+func newTestDisk(t *testing.T) *Disk {
+	if err := CheckDiskFaults(); err != nil {
 		t.Skip(err)
 	}
-	return newDisk(t, t.TempDir())
+	return NewDisk(t, t.TempDir())
 }
 
 // startSync syncs a new file in dir, on the thread that the disk intercepts.
-func startSync(t *testing.T, d *disk, dir string) <-chan error {
+func startSync(t *testing.T, d *Disk, dir string) <-chan error {
 	file, err := os.Create(filepath.Join(dir, "file"))
 	harness.Must(t, err)
 	result := make(chan error, 1)
@@ -32,7 +32,7 @@ func startSync(t *testing.T, d *disk, dir string) <-chan error {
 func TestDiskFailsOnlyMatchingCallsOnItsOwnFiles(t *testing.T) {
 	d := newTestDisk(t)
 
-	d.set(diskRule{ops: diskSync, fail: true})
+	d.Set(DiskRule{Ops: DiskSync, Fail: true})
 	if err := <-startSync(t, d, d.dir); !errors.Is(err, syscall.EIO) {
 		t.Errorf("a file on the disk: got %v, want EIO", err)
 	}
@@ -40,7 +40,7 @@ func TestDiskFailsOnlyMatchingCallsOnItsOwnFiles(t *testing.T) {
 		t.Errorf("a file elsewhere: %v", err)
 	}
 
-	d.set(diskRule{ops: diskRead, fail: true})
+	d.Set(DiskRule{Ops: DiskRead, Fail: true})
 	if err := <-startSync(t, d, d.dir); err != nil {
 		t.Errorf("while only reads fail: %v", err)
 	}
@@ -48,7 +48,7 @@ func TestDiskFailsOnlyMatchingCallsOnItsOwnFiles(t *testing.T) {
 
 func TestDiskHangsUntilItIsHealed(t *testing.T) {
 	d := newTestDisk(t)
-	d.set(hungWrites)
+	d.Set(DiskRule{Ops: DiskWrite | DiskSync, Hang: true})
 
 	result := startSync(t, d, d.dir)
 	select {
@@ -57,6 +57,6 @@ func TestDiskHangsUntilItIsHealed(t *testing.T) {
 	case <-time.After(quietPeriod):
 	}
 
-	d.heal()
+	d.Heal()
 	harness.Must(t, <-result)
 }

@@ -1,4 +1,4 @@
-package chaos
+package faultinject
 
 import (
 	"os"
@@ -6,9 +6,9 @@ import (
 )
 
 func TestOpaqueNetworkKnowsCallersByTheirProcess(t *testing.T) {
-	n := newNetwork()
-	n.opaque = true
-	t.Cleanup(n.close)
+	n := NewNetwork()
+	n.Opaque = true
+	t.Cleanup(n.Close)
 	a := startProxy(t, n, "a")
 	b := startProxy(t, n, "b")
 
@@ -17,8 +17,8 @@ func TestOpaqueNetworkKnowsCallersByTheirProcess(t *testing.T) {
 	if echoed, err := ping(t, fromOutsider, echoTimeout); !echoed {
 		t.Fatalf("no echo: %v", err)
 	}
-	a.pid.Store(int64(os.Getpid()))
-	n.set(rule{hold: true}, route{outsiders, "b"})
+	a.SetPID(os.Getpid())
+	n.Set(Rule{Hold: true}, Route{Outsiders, "b"})
 	fromA := dialAsPeer(t, b, a, "raft")
 
 	if echoed, err := ping(t, fromA, echoTimeout); !echoed {

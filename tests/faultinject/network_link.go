@@ -1,4 +1,4 @@
-package chaos
+package faultinject
 
 import (
 	"bytes"
@@ -9,9 +9,9 @@ import (
 
 // link is a proxied connection to a node.
 type link struct {
-	network *network
+	network *Network
 	caller  string // the address that the calling node advertises
-	from    string // the caller's name, or outsiders
+	from    string // the caller's name, or Outsiders
 	to      string
 	kind    string
 	in, out net.Conn // in is the caller's side
@@ -43,8 +43,8 @@ func (l *link) forward(head []byte) {
 	outbound <- chunk{head, time.Now()}
 	wg.Go(func() { l.receive(l.in, outbound) })
 	wg.Go(func() { l.receive(l.out, inbound) })
-	wg.Go(func() { l.send(l.out, route{l.from, l.to}, outbound) })
-	wg.Go(func() { l.send(l.in, route{l.to, l.from}, inbound) })
+	wg.Go(func() { l.send(l.out, Route{l.from, l.to}, outbound) })
+	wg.Go(func() { l.send(l.in, Route{l.to, l.from}, inbound) })
 	wg.Wait()
 }
 
@@ -74,7 +74,7 @@ func (l *link) push(to chan<- chunk, c chunk) bool {
 
 // send delivers the chunks of one direction as the rules allow. EOF is subject to the rules too, so during a hold a
 // node does not learn that the other side has closed.
-func (l *link) send(dst net.Conn, rt route, from <-chan chunk) {
+func (l *link) send(dst net.Conn, rt Route, from <-chan chunk) {
 	for {
 		var c chunk
 		select {
@@ -100,15 +100,15 @@ func (l *link) send(dst net.Conn, rt route, from <-chan chunk) {
 	}
 }
 
-// pathMTU is the largest packet that passes under rule.dropLarge. Tunnels have an MTU between 1,280 and 1,480 bytes.
+// pathMTU is the largest packet that passes under Rule.DropLarge. Tunnels have an MTU between 1,280 and 1,480 bytes.
 const pathMTU = 1280
 
 // awaitDelivery waits until the rules let a chunk pass. It returns false if the link is closed first.
-func (l *link) awaitDelivery(rt route, c chunk) bool {
+func (l *link) awaitDelivery(rt Route, c chunk) bool {
 	for {
 		rule, changed := l.network.rule(rt, l.kind)
-		held := rule.hold || (rule.dropLarge && len(c.data) > pathMTU) || (rule.holdClose && c.data == nil)
-		wait := time.Until(c.at.Add(rule.delay))
+		held := rule.Hold || (rule.DropLarge && len(c.data) > pathMTU) || (rule.HoldClose && c.data == nil)
+		wait := time.Until(c.at.Add(rule.Delay))
 		if !held && wait < time.Millisecond {
 			sleepExactly(wait)
 			return true

@@ -1,4 +1,4 @@
-package chaos
+package faultinject
 
 import (
 	"bufio"
@@ -48,14 +48,14 @@ func startEchoNode(t *testing.T) string {
 }
 
 // dialAsPeer connects to p with the handshake of the node behind from.
-func dialAsPeer(t *testing.T, p *proxy, from *proxy, kind string) net.Conn {
+func dialAsPeer(t *testing.T, p *Proxy, from *Proxy, kind string) net.Conn {
 	t.Helper()
-	nc, err := net.Dial("tcp", p.address)
+	nc, err := net.Dial("tcp", p.Address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { nc.Close() })
-	fmt.Fprintf(nc, "GET /dht/peer HTTP/1.1\r\nHost: x\r\nDht-Hello: {\"from\":{\"address\":%q},\"kind\":%q}\r\n\r\n", from.address, kind)
+	fmt.Fprintf(nc, "GET /dht/peer HTTP/1.1\r\nHost: x\r\nDht-Hello: {\"from\":{\"address\":%q},\"kind\":%q}\r\n\r\n", from.Address, kind)
 	return nc
 }
 
@@ -85,20 +85,20 @@ func expectEcho(t *testing.T, what string, got bool, err error, want bool) {
 	}
 }
 
-func startProxyPair(t *testing.T) (n *network, a, b *proxy) {
+func startProxyPair(t *testing.T) (n *Network, a, b *Proxy) {
 	t.Helper()
-	n = newNetwork()
-	t.Cleanup(n.close)
+	n = NewNetwork()
+	t.Cleanup(n.Close)
 	return n, startProxy(t, n, "a"), startProxy(t, n, "b")
 }
 
 // startProxy starts a proxy in front of an echo node. It retries if another process has taken the port.
-func startProxy(t *testing.T, n *network, name string) *proxy {
+func startProxy(t *testing.T, n *Network, name string) *Proxy {
 	t.Helper()
 	to := startEchoNode(t)
 	for attempts := 5; ; attempts-- {
-		p := n.newProxy(name, fmt.Sprintf("127.0.0.1:%d", harness.FreePort(t)))
-		switch err := p.serve(to); {
+		p := n.NewProxy(name, fmt.Sprintf("127.0.0.1:%d", harness.FreePort(t)))
+		switch err := p.Serve(to); {
 		case err == nil:
 			return p
 		case attempts == 1 || !errors.Is(err, syscall.EADDRINUSE):
@@ -109,15 +109,15 @@ func startProxy(t *testing.T, n *network, name string) *proxy {
 
 func TestNetworkHoldDeliversAfterHeal(t *testing.T) {
 	t.Parallel()
-	for _, rt := range []route{{"a", "b"}, {"b", "a"}} {
+	for _, rt := range []Route{{"a", "b"}, {"b", "a"}} {
 		n, a, b := startProxyPair(t)
 		nc := dialAsPeer(t, b, a, "small")
 		got, err := ping(t, nc, echoTimeout)
 		expectEcho(t, "no rule", got, err, true)
-		n.set(rule{hold: true}, rt)
+		n.Set(Rule{Hold: true}, rt)
 		got, err = ping(t, nc, quietPeriod)
 		expectEcho(t, fmt.Sprintf("%v held", rt), got, err, false)
-		n.heal()
+		n.Heal()
 		got, err = awaitEcho(t, nc, echoTimeout)
 		expectEcho(t, "healed", got, err, true)
 	}
@@ -131,7 +131,7 @@ func TestNetworkCutClosesOnlyMatchingConnections(t *testing.T) {
 		got, err := ping(t, nc, echoTimeout)
 		expectEcho(t, "no rule", got, err, true)
 	}
-	n.set(rule{cut: true, filter: allButRaft}, route{"b", "a"})
+	n.Set(Rule{Cut: true, Filter: AllButRaft}, Route{"b", "a"})
 	if got, err := awaitEcho(t, small, echoTimeout); err == nil {
 		t.Fatalf("a connection that is cut: got an echo: %t; want it closed", got)
 	}
@@ -142,7 +142,7 @@ func TestNetworkCutClosesOnlyMatchingConnections(t *testing.T) {
 		got, err := ping(t, nc, echoTimeout)
 		expectEcho(t, "another kind", got, err, true)
 	}
-	n.heal()
+	n.Heal()
 	got, err := ping(t, dialAsPeer(t, b, a, "small"), echoTimeout)
 	expectEcho(t, "healed", got, err, true)
 }
@@ -152,7 +152,7 @@ func TestNetworkDelayAppliesInBothDirections(t *testing.T) {
 	n, a, b := startProxyPair(t)
 	nc := dialAsPeer(t, b, a, "small")
 	const delay = 30 * time.Millisecond
-	n.set(rule{delay: delay}, routesBetween([]string{"a"}, []string{"b"})...)
+	n.Set(Rule{Delay: delay}, RoutesBetween([]string{"a"}, []string{"b"})...)
 	start := time.Now()
 	got, err := ping(t, nc, echoTimeout)
 	expectEcho(t, "delayed", got, err, true)
@@ -165,7 +165,7 @@ func TestNetworkMTUBlackholePassesOnlySmallPackets(t *testing.T) {
 	t.Parallel()
 	n, a, b := startProxyPair(t)
 	small, large := dialAsPeer(t, b, a, "small"), dialAsPeer(t, b, a, "bulk")
-	n.set(rule{dropLarge: true}, route{"a", "b"})
+	n.Set(Rule{DropLarge: true}, Route{"a", "b"})
 	for range 3 {
 		got, err := ping(t, small, echoTimeout)
 		expectEcho(t, "small", got, err, true)
@@ -177,7 +177,7 @@ func TestNetworkMTUBlackholePassesOnlySmallPackets(t *testing.T) {
 	expectEcho(t, "large", got, err, false)
 	got, err = ping(t, large, quietPeriod)
 	expectEcho(t, "small, behind a large one", got, err, false)
-	n.heal()
+	n.Heal()
 	got, err = awaitEcho(t, large, echoTimeout)
 	expectEcho(t, "healed", got, err, true)
 }
@@ -185,12 +185,12 @@ func TestNetworkMTUBlackholePassesOnlySmallPackets(t *testing.T) {
 func TestProxyRefusesWhileNodeIsStopped(t *testing.T) {
 	t.Parallel()
 	_, a, b := startProxyPair(t)
-	b.refuse()
-	if nc, err := net.Dial("tcp", b.address); err == nil {
+	b.Refuse()
+	if nc, err := net.Dial("tcp", b.Address); err == nil {
 		nc.Close()
 		t.Fatal("connected to a stopped node")
 	}
-	if err := b.serve(startEchoNode(t)); err != nil {
+	if err := b.Serve(startEchoNode(t)); err != nil {
 		t.Fatal(err)
 	}
 	got, err := ping(t, dialAsPeer(t, b, a, "small"), echoTimeout)

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package chaos
+package faultinject
 
 import (
 	"errors"
@@ -11,7 +11,7 @@ import (
 
 var errNeedsLinux = errors.New("disk faults, and network faults under TLS, need Linux")
 
-func interceptDiskCalls(diskOps, func(diskCall) syscall.Errno) error { return errNeedsLinux }
+func interceptDiskCalls(DiskOps, func(diskCall) syscall.Errno) error { return errNeedsLinux }
 
 func remoteSocket(net.Conn) (uint32, error) { return 0, errNeedsLinux }
 

@@ -1,4 +1,4 @@
-package chaos
+package faultinject
 
 import (
 	"context"
@@ -12,9 +12,9 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// countBytes returns how many bytes pass the proxies until ctx is done. It polls the kernel's counters, so it misses the
+// CountBytes returns how many bytes pass the proxies until ctx is done. It polls the kernel's counters, so it misses the
 // last moments of a connection that closes.
-func (n *network) countBytes(ctx context.Context) (betweenNodes, withClients uint64) {
+func (n *Network) CountBytes(ctx context.Context) (betweenNodes, withClients uint64) {
 	const pollInterval = 250 * time.Millisecond
 
 	before := n.bytesOfLinks()
@@ -24,7 +24,7 @@ func (n *network) countBytes(ctx context.Context) (betweenNodes, withClients uin
 	}
 
 	for l, bytes := range latest {
-		if l.from == outsiders {
+		if l.from == Outsiders {
 			withClients += bytes - before[l]
 		} else {
 			betweenNodes += bytes - before[l]
@@ -34,7 +34,7 @@ func (n *network) countBytes(ctx context.Context) (betweenNodes, withClients uin
 }
 
 // bytesOfLinks returns how many bytes each open link has carried, in both directions.
-func (n *network) bytesOfLinks() map[*link]uint64 {
+func (n *Network) bytesOfLinks() map[*link]uint64 {
 	n.mu.Lock()
 	links := slices.Collect(maps.Keys(n.links))
 	n.mu.Unlock()

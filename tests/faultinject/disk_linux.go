@@ -1,4 +1,4 @@
-package chaos
+package faultinject
 
 import (
 	"fmt"
@@ -10,11 +10,11 @@ import (
 )
 
 // diskCalls are the system calls that are intercepted, by number.
-var diskCalls = map[uint32]diskOps{
-	unix.SYS_PREAD64:   diskRead,
-	unix.SYS_PWRITE64:  diskWrite,
-	unix.SYS_FSYNC:     diskSync,
-	unix.SYS_FDATASYNC: diskSync,
+var diskCalls = map[uint32]DiskOps{
+	unix.SYS_PREAD64:   DiskRead,
+	unix.SYS_PWRITE64:  DiskWrite,
+	unix.SYS_FSYNC:     DiskSync,
+	unix.SYS_FDATASYNC: DiskSync,
 }
 
 // seccompRequest is struct seccomp_notif of seccomp_unotify(2).
@@ -37,7 +37,7 @@ type seccompResponse struct {
 
 // interceptDiskCalls makes these disk calls of the current thread, and of the processes that it starts, wait for admit.
 // Other threads are not affected. It needs Linux 5.8.
-func interceptDiskCalls(ops diskOps, admit func(diskCall) syscall.Errno) error {
+func interceptDiskCalls(ops DiskOps, admit func(diskCall) syscall.Errno) error {
 	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // loads the call's number
 	for number, op := range diskCalls {
 		if ops&op == 0 {

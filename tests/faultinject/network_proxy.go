@@ -1,4 +1,4 @@
-package chaos
+package faultinject
 
 import (
 	"bufio"
@@ -13,25 +13,28 @@ import (
 	"time"
 )
 
-// proxy is the TCP proxy in front of one node. It keeps its address across the node's restarts.
-type proxy struct {
-	network *network
-	name    string
-	address string       // that the node advertises
+// Proxy is the TCP proxy in front of one node. It keeps its address across the node's restarts.
+type Proxy struct {
+	network *Network
+	Name    string
+	Address string       // that the node advertises
 	pid     atomic.Int64 // of the node's last start
 
 	mu sync.Mutex // guards ln
 	ln net.Listener
 }
 
-// serve starts forwarding connections to target, the node's real address.
-func (p *proxy) serve(target string) error {
+// SetPID records the process ID of the node, which an opaque Network needs to recognize the connections that the node opens.
+func (p *Proxy) SetPID(pid int) { p.pid.Store(int64(pid)) }
+
+// Serve starts forwarding connections to target, the node's real address.
+func (p *Proxy) Serve(target string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	ln, err := net.Listen("tcp", p.address)
+	ln, err := net.Listen("tcp", p.Address)
 	if err != nil {
-		return fmt.Errorf("proxy of %s: %w", p.name, err)
+		return fmt.Errorf("proxy of %s: %w", p.Name, err)
 	}
 	p.ln = ln
 
@@ -39,7 +42,7 @@ func (p *proxy) serve(target string) error {
 		for {
 			nc, err := ln.Accept()
 			if err != nil {
-				return // closed by refuse
+				return // closed by Refuse
 			}
 			p.network.running.Go(func() { p.forward(nc, target) })
 		}
@@ -47,8 +50,8 @@ func (p *proxy) serve(target string) error {
 	return nil
 }
 
-// refuse closes the listener, so that new connections are refused.
-func (p *proxy) refuse() {
+// Refuse closes the listener, so that new connections are refused.
+func (p *Proxy) Refuse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ln != nil {
@@ -61,9 +64,9 @@ func (p *proxy) refuse() {
 const handshakeTimeout = 5 * time.Second
 
 // forward proxies one connection until it is closed.
-func (p *proxy) forward(in net.Conn, target string) {
+func (p *Proxy) forward(in net.Conn, target string) {
 	defer in.Close()
-	l := &link{network: p.network, to: p.name, closed: make(chan struct{}), in: in}
+	l := &link{network: p.network, to: p.Name, closed: make(chan struct{}), in: in}
 	head, err := l.identify()
 	if err != nil {
 		return
@@ -83,7 +86,7 @@ func (p *proxy) forward(in net.Conn, target string) {
 
 // identify finds out the caller and the kind of a new link. It returns the bytes that it has consumed.
 func (l *link) identify() (head []byte, err error) {
-	if l.network.opaque {
+	if l.network.Opaque {
 		// The search for the caller is spared for clients. They connect by the hundred when their calls time out, and it
 		// would take the CPU that the cluster needs to recover.
 		head, err = readFirstPacket(l.in)
