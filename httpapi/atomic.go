@@ -19,11 +19,8 @@ import (
 // one bad line refuses the request. The response has one result for each line if the transaction was decided, and is an
 // ordinary error otherwise.
 
-const (
-	atomicQuery = "atomic"
-	// maxAtomicBody bounds the intents of one transaction, which primaries hold in memory.
-	maxAtomicBody = 1 << 20
-)
+// maxAtomicBody bounds the intents of one transaction, which primaries hold in memory.
+const maxAtomicBody = 1 << 20
 
 var errOtherLineFailed = httpErrorf(http.StatusFailedDependency, "another line has failed: nothing was changed")
 

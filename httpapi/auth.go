@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 
+	"pipelinedht/httpapi/internal/httpconn"
 	"pipelinedht/partition/kv"
 )
 
@@ -75,11 +76,7 @@ func identityOf(ctx context.Context) *kv.Identity {
 		return &o.identity
 	}
 
-	conn, hasConn := ctx.Value(connKey{}).(*clientConn)
-	if hasConn {
-		return &conn.identity
-	}
-	return nil
+	return httpconn.Identity(ctx)
 }
 
 // authorize returns nil if the client of a request has a permission; see kv.Service.Authorize.

@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"pipelinedht/httpapi/internal/httpconn"
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
@@ -62,7 +64,7 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 	b := &batch{
 		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(),
-		minimal: preference(r.Header, "return") == "minimal", strict: s.keys.missingIsError(preference(r.Header, "handling")),
+		minimal: syntax.Preference(r.Header, "return") == "minimal", strict: s.keys.missingIsError(syntax.Preference(r.Header, "handling")),
 	}
 
 	_ = http.NewResponseController(w).EnableFullDuplex() // fails only for the ResponseWriters of tests
@@ -79,8 +81,8 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	err = b.run()
-	if merged, ok := w.(*worker); ok && merged.hasOverflowed() && !b.hasWrites {
-		return merged.decline()
+	if httpconn.HasOverflowed(w) && !b.hasWrites {
+		return httpconn.Decline(w)
 	}
 	return err
 }
@@ -118,16 +120,16 @@ func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 		return p, httpErrorf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines uncompressed")
 	}
 
-	query, err := parseQuery(r, "op", atomicQuery)
+	query, err := parseQuery(r, "op", syntax.AtomicQuery)
 	if err != nil {
 		return p, err
 	}
 
 	p = lineParser{service: s.service, defaultOp: opPut}
-	if query.Has(atomicQuery) {
+	if query.Has(syntax.AtomicQuery) {
 		var ok bool
-		if p.atomic, ok = parseSwitch(query.Get(atomicQuery)); !ok {
-			return p, httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s alone, or leave it out", atomicQuery, excerpt.Of(query.Get(atomicQuery)))
+		if p.atomic, ok = parseSwitch(query.Get(syntax.AtomicQuery)); !ok {
+			return p, httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s alone, or leave it out", syntax.AtomicQuery, excerpt.Of(query.Get(syntax.AtomicQuery)))
 		}
 	}
 	if query.Has("op") {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
 	"pipelinedht/partition/excerpt"
@@ -47,7 +48,7 @@ func (p *lineParser) checkOp(op string) error {
 	case p.atomic:
 		return httpErrorf(http.StatusBadRequest, "unknown op %q: a transaction takes check, get, put, add and delete", excerpt.Of(op))
 	case op == opCheck:
-		return httpErrorf(http.StatusBadRequest, "a check is for transactions: POST /db?%s", atomicQuery)
+		return httpErrorf(http.StatusBadRequest, "a check is for transactions: POST /db?%s", syntax.AtomicQuery)
 	}
 	return httpErrorf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", excerpt.Of(op))
 }

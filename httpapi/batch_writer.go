@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/httpapi/internal/httpconn"
 	"pipelinedht/partition/kv"
 )
 
@@ -67,7 +68,7 @@ func (b *batchWriter) sendLoop() {
 		}
 
 		var err error
-		for quantum := range slices.Chunk(text, quantumBytes) {
+		for quantum := range slices.Chunk(text, httpconn.QuantumBytes) {
 			b.extendDeadline()
 			if _, err = b.w.Write(quantum); err != nil {
 				break
@@ -91,9 +92,9 @@ func (b *batchWriter) extendDeadline() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	timeout := responseTimeout
+	timeout := httpconn.ResponseTimeout
 	if b.throttled || (b.closed && b.memory.Bytes() > 0) {
-		timeout = quantumTimeout
+		timeout = httpconn.QuantumTimeout
 	}
 	_ = b.control.SetWriteDeadline(time.Now().Add(timeout))
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/internal/httpconn"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admission"
 	"pipelinedht/partition/kv"
@@ -100,7 +101,7 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 
 	// From now on the client waits for the server. Deadlines fail only for the ResponseWriters of tests.
 	_ = control.SetReadDeadline(time.Time{})
-	_ = control.SetWriteDeadline(time.Now().Add(responseTimeout))
+	_ = control.SetWriteDeadline(time.Now().Add(httpconn.ResponseTimeout))
 
 	switch {
 	case errors.Is(err, kv.ErrBusy):
@@ -124,8 +125,8 @@ type quantumReader struct {
 
 func (q *quantumReader) Read(b []byte) (int, error) {
 	if q.left == 0 {
-		q.left = quantumBytes
-		_ = q.control.SetReadDeadline(time.Now().Add(quantumTimeout))
+		q.left = httpconn.QuantumBytes
+		_ = q.control.SetReadDeadline(time.Now().Add(httpconn.QuantumTimeout))
 	}
 	n, err := q.body.Read(b[:min(len(b), q.left)])
 	q.left -= n
@@ -141,7 +142,7 @@ func (s *Server) discardBody(w http.ResponseWriter, r *http.Request) {
 	}
 	control := http.NewResponseController(w)
 	_ = control.Flush()
-	_ = control.SetReadDeadline(time.Now().Add(requestTimeout))
+	_ = control.SetReadDeadline(time.Now().Add(httpconn.RequestTimeout))
 	defer context.AfterFunc(s.service.Draining(), func() { _ = control.SetReadDeadline(time.Now()) })()
 	_, _ = io.Copy(io.Discard, r.Body)
 }
@@ -160,8 +161,8 @@ func bodyError(err error, what string, n int) error {
 // writeLarge writes a large value, and gives the client quantumTimeout for each quantumBytes.
 func writeLarge(w http.ResponseWriter, value []byte) {
 	control := http.NewResponseController(w)
-	for quantum := range slices.Chunk(value, quantumBytes) {
-		_ = control.SetWriteDeadline(time.Now().Add(quantumTimeout))
+	for quantum := range slices.Chunk(value, httpconn.QuantumBytes) {
+		_ = control.SetWriteDeadline(time.Now().Add(httpconn.QuantumTimeout))
 		if _, err := w.Write(quantum); err != nil {
 			return // net/http closes the connection, since the value is incomplete
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 )
@@ -75,28 +76,7 @@ func setContentHeaders(h http.Header, c partition.Content, stamp partition.Stamp
 	} else {
 		h[securityPolicy] = unframedSandbox
 	}
-	h["Last-Modified"] = []string{string(appendDate(make([]byte, 0, 32), lastModified(stamp)))}
-}
-
-// appendDate appends a time in http.TimeFormat. Time.AppendFormat would parse that layout for each response.
-func appendDate(b []byte, t time.Time) []byte {
-	t = t.UTC()
-	year, month, day := t.Date()
-	if year < 0 || year > 9999 {
-		return t.AppendFormat(b, http.TimeFormat)
-	}
-
-	hour, minute, second := t.Clock()
-	two := func(n int, after string) { b = append(append(b, byte('0'+n/10%10), byte('0'+n%10)), after...) }
-	b = append(append(b, t.Weekday().String()[:3]...), ", "...)
-	two(day, " ")
-	b = append(append(b, month.String()[:3]...), ' ')
-	two(year/100, "")
-	two(year, " ")
-	two(hour, ":")
-	two(minute, ":")
-	two(second, " GMT")
-	return b
+	h["Last-Modified"] = []string{string(syntax.AppendDate(make([]byte, 0, 32), lastModified(stamp)))}
 }
 
 // lastModified returns the time of a version. A version may be ahead of the clock, and Last-Modified must not be in

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/httpapi/internal/httpconn"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/kv"
@@ -29,49 +30,6 @@ var (
 
 	octetStream = []string{"application/octet-stream"}
 )
-
-// serveNetHTTP is ServeHTTP for requests that net/http has read. It works around two behaviours of net/http.
-//
-// If the handler has not read the whole body, net/http reads the rest so that the connection can be reused, and the
-// connection counts as busy meanwhile. So the client has to send the rest soon. Otherwise a few thousand anonymous
-// clients that send a byte a minute would lock out all others.
-//
-// Once a read deadline has passed during a request, net/http cancels the context of every later request on that
-// connection. But the client may only have read the response late, or this process may have been paused. So the
-// next request gets a fresh context, and the client is told to reconnect after it.
-func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
-	client := r.Context().Value(connKey{}).(*clientConn)
-	if !client.beginRequest(r) {
-		panic(http.ErrAbortHandler) // the dismissal is its response
-	}
-
-	client.bodyLeft = r.ContentLength
-	if r.Context().Err() != nil && client.connected.Err() == nil {
-		fresh := s.connContext(client.connected, client)
-		r = r.WithContext(txn.WithArrival(fresh, txn.ArrivalOf(r.Context()))) // the connection is as old as before
-		w.Header().Set("Connection", "close")
-	}
-
-	if r.ContentLength != 0 {
-		last := time.Now().Add(requestTimeout)
-		defer func() {
-			client.handlerReturned()
-			until := time.Now().Add(unreadBodyTimeout)
-			if until.After(last) {
-				until = last
-			}
-			_ = http.NewResponseController(w).SetReadDeadline(until)
-		}()
-	}
-
-	if r.ProtoMinor == 0 {
-		guard := guardTruncation(w, client)
-		s.ServeHTTP(guard, r)
-		guard.finish() // not after a panic
-		return
-	}
-	s.ServeHTTP(w, r)
-}
 
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -109,7 +67,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 
 	var err error
 	defer func() {
-		if err == errDeclined {
+		if err == httpconn.ErrDeclined {
 			return
 		}
 
@@ -127,8 +85,8 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	w.Header()["Cache-Control"] = noStore
 	w.Header()["X-Content-Type-Options"] = noSniff
 	s.setSickHeader(w)
-	announceMerging(w, r)
-	sendsClientsAway := s.conns.isShedding.Load() || s.service.Draining().Err() != nil || s.service.Retired() != nil
+	httpconn.AnnounceMultiplexing(w, r)
+	sendsClientsAway := s.conns.IsShedding() || s.service.Draining().Err() != nil || s.service.Retired() != nil
 	if sendsClientsAway || hasAmbiguousFraming(r) || predatesPause(r.Context()) {
 		w.Header().Set("Connection", "close")
 	}

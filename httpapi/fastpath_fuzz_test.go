@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/internal/httpconn"
 	"pipelinedht/tests/harness"
 )
 
@@ -165,7 +166,7 @@ func compareRequests(t *testing.T, text []byte) {
 		texts := []string{r.Method, r.RequestURI, r.Proto, r.URL.Path, r.URL.RawQuery, r.Host}
 		return fmt.Sprintf("%q %q, minor %d, length %d, close %v", texts, r.Header, r.ProtoMinor, r.ContentLength, r.Close)
 	}
-	httpapi.ParseFast(text, func(got *http.Request, raw []byte) {
+	httpconn.ParseFast(text, func(got *http.Request, raw []byte) {
 		want, rest := cutRequest(t, raw)
 		if describe(got) != describe(want) || len(rest) > 0 {
 			t.Errorf("%q:\nthe fast path reads %s\nnet/http reads %s, and leaves %q", text, describe(got), describe(want), rest)
@@ -182,7 +183,7 @@ func responseComparer(cfg httpapi.Config) func(t *testing.T, text []byte, size i
 	return func(t *testing.T, text []byte, size int) {
 		got := fast(text, size)
 		want := other(text, 1<<20)
-		if head, explained := bytes.CutSuffix(got, []byte(httpapi.BadEscape)); explained {
+		if head, explained := bytes.CutSuffix(got, []byte(httpconn.BadEscape)); explained {
 			got = append(head, notHTTP...)
 		}
 		if bytes.Equal(got, want) || string(got) == string(want)+notHTTP {

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/httpapi/internal/httpconn"
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition"
 	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
@@ -18,20 +20,17 @@ type keyHandler struct {
 	service *kv.Service
 	cluster Cluster
 	limiter *limiter
-	conns   *connections
+	conns   *httpconn.Server
 	metrics *metrics
 }
-
-// keyPrefix is in front of every key in a path.
-const keyPrefix = "/db/"
 
 // parseKey returns the key in the path of a request. net/url has unescaped the path once, and nothing has cleaned
 // it, so the bytes after the prefix are exactly the key. The prefix itself must not be escaped: "/db%2Fk" has no key.
 func parseKey(u *url.URL) (key string, ok bool) {
-	if u.RawPath != "" && !strings.HasPrefix(u.RawPath, keyPrefix) {
+	if u.RawPath != "" && !strings.HasPrefix(u.RawPath, syntax.KeyPrefix) {
 		return "", false
 	}
-	return strings.CutPrefix(u.Path, keyPrefix)
+	return strings.CutPrefix(u.Path, syntax.KeyPrefix)
 }
 
 // serve handles a request for one key.
@@ -41,7 +40,7 @@ func (k *keyHandler) serve(w http.ResponseWriter, r *http.Request, name string) 
 		return err
 	}
 	if name == "" {
-		return httpErrorf(http.StatusBadRequest, "empty key: write it after %s, percent-encoded; /db?prefix= lists the keys", keyPrefix)
+		return httpErrorf(http.StatusBadRequest, "empty key: write it after %s, percent-encoded; /db?prefix= lists the keys", syntax.KeyPrefix)
 	}
 
 	if r, err = expectCluster(w, r, k.service); err == nil {
@@ -133,7 +132,7 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	isKnown := func(stamp partition.Stamp) bool {
 		return noneMatch.given && noneMatch.matches(true, uint64(stamp))
 	}
-	merged, isMerged := w.(*worker) // which cannot send a large value
+	isMerged := httpconn.IsMultiplexed(w) // which cannot send a large value
 	wanted := func(stamp partition.Stamp) bool { return !isMerged && !fails(true, stamp) && !isKnown(stamp) }
 
 	var result kv.Value
@@ -165,7 +164,7 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 		return errNotModified
 	}
 	if isMerged && result.Record.LeftOut != 0 {
-		return merged.decline()
+		return httpconn.Decline(w)
 	}
 	return sendRecord(w, r, &result.Record)
 }
@@ -184,7 +183,7 @@ func sendRecord(w http.ResponseWriter, r *http.Request, rec *partition.Record) e
 // respondMissing responds for a key without a value: 200 without a body, or 404.
 func (k *keyHandler) respondMissing(w http.ResponseWriter, r *http.Request) error {
 	setHeader(w, "DHT-Found", "false")
-	handling := preference(r.Header, "handling")
+	handling := syntax.Preference(r.Header, "handling")
 	if handling == "strict" || handling == "lenient" {
 		w.Header().Add("Preference-Applied", "handling="+handling)
 	}
@@ -264,7 +263,7 @@ func (k *keyHandler) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) 
 	}
 
 	opts := kv.WriteOptions{Condition: condition, TTL: ttl, Poll: k.longPoll(w, r)}
-	if preference(r.Header, "return") == "representation" {
+	if syntax.Preference(r.Header, "return") == "representation" {
 		return k.renewAndRead(w, r, key, opts)
 	}
 	if opts.Idempotency, err = optionalIdempotency(w, r); err != nil {

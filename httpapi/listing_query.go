@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition"
 	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/txn"
@@ -31,8 +32,8 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 		return l, httpErrorf(http.StatusBadRequest, "the query cannot be parsed: %w; percent-encode its values", err)
 	}
 
-	l.Own = query == "" || (len(given) == 1 && given.Has(cacheBuster))
-	delete(given, cacheBuster)
+	l.Own = query == "" || (len(given) == 1 && given.Has(syntax.CacheBuster))
+	delete(given, syntax.CacheBuster)
 	// A switch that is off counts as absent. Only values can be on by default.
 	maps.DeleteFunc(given, func(name string, texts []string) bool {
 		return slices.Contains(modeSwitches, name) && len(texts) == 1 && isOff(texts[0])
@@ -85,7 +86,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			p, err = strconv.ParseUint(text, 10, 32)
 			l.Partitions = []partition.ID{partition.ID(p)}
 			ok = err == nil && (ring == nil || int(p) < len(ring.Table))
-		case atomicQuery:
+		case syntax.AtomicQuery:
 			return l, httpErrorf(http.StatusBadRequest, "a transaction needs POST, with one operation per line in its body")
 		default:
 			return l, httpErrorf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, before, reverse, limit, "+
@@ -155,7 +156,7 @@ func isListingAtRoot(r *http.Request) bool {
 	}
 
 	given := r.URL.Query()
-	delete(given, cacheBuster)
+	delete(given, syntax.CacheBuster)
 	for name := range given {
 		if !slices.Contains(listParameters, name) {
 			return false

@@ -11,6 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"pipelinedht/httpapi/internal/httpconn"
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition"
 	"pipelinedht/partition/txn"
 )
@@ -30,7 +32,7 @@ type metrics struct {
 	keySeries map[string]func() (prometheus.Counter, prometheus.Observer)
 }
 
-func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
+func newMetrics(registry *prometheus.Registry, conns *httpconn.Server) *metrics {
 	m := &metrics{
 		requestRegistry: prometheus.NewRegistry(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -77,11 +79,11 @@ func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "dht_http_connections",
 			Help: "Open client connections.",
-		}, func() float64 { return float64(conns.count()) }),
+		}, func() float64 { return float64(conns.NumConnections()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "dht_http_waiting",
 			Help: "Long polls: requests that wait for a key or a lock.",
-		}, func() float64 { return float64(conns.countWaiting()) }),
+		}, func() float64 { return float64(conns.NumLongPolls()) }),
 		// Without the 25 memstats series, which process_* sums up.
 		collectors.NewGoCollector(collectors.WithGoCollectorMemStatsMetricsDisabled()),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
@@ -131,7 +133,7 @@ func (m *metrics) recordTransaction(resp *txn.Response, err error) {
 
 // isLongRunning reports whether a request is a long poll or a watch.
 func isLongRunning(r *http.Request) bool {
-	return preferredWait(r.Header) > 0 || isWatch(r)
+	return syntax.PreferredWait(r.Header) > 0 || isWatch(r)
 }
 
 // statusClientClosed is the status in metrics, as in nginx, for a request whose client disconnected although

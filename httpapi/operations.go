@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 	"pipelinedht/partition/latency"
@@ -40,6 +41,11 @@ func (s *Server) newObservation(ctx context.Context, r *http.Request) *observati
 	return o
 }
 
+// prepareRequest attaches a reusable observation to a request that the connection layer will reuse.
+func (s *Server) prepareRequest(ctx context.Context, r *http.Request) *http.Request {
+	return s.newObservation(ctx, r).request
+}
+
 // observe begins the observation of a request, or returns nil if that is not about keys. Handlers must get the
 // observation's request instead of r.
 func (s *Server) observe(r *http.Request, route, key string) *observation {
@@ -59,7 +65,7 @@ func (s *Server) observe(r *http.Request, route, key string) *observation {
 	o.key = key
 
 	if route == keyRoute {
-		o.mayWait = preferredWait(r.Header) > 0
+		o.mayWait = syntax.PreferredWait(r.Header) > 0
 		if verb == kv.VerbPut && r.URL.RawQuery != "" && r.URL.Query().Has(addQuery) {
 			o.verb = kv.VerbAdd
 		}
@@ -70,7 +76,7 @@ func (s *Server) observe(r *http.Request, route, key string) *observation {
 	isOn := func(name string) bool { return query.Has(name) && !isOff(query.Get(name)) }
 	o.key = query.Get("prefix")
 	switch {
-	case verb != kv.VerbGet && isOn(atomicQuery):
+	case verb != kv.VerbGet && isOn(syntax.AtomicQuery):
 		o.verb = kv.VerbTransaction
 	case verb != kv.VerbGet:
 		o.verb = kv.VerbBatch

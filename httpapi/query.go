@@ -9,11 +9,9 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition/excerpt"
 )
-
-// cacheBuster is a parameter that every route ignores. Some libraries add it, with a timestamp, to bypass caches.
-const cacheBuster = "_"
 
 // parseQuery returns the parameters of a request. It refuses an unknown one, because its sender expected an effect.
 func parseQuery(r *http.Request, known ...string) (url.Values, error) {
@@ -25,7 +23,7 @@ func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 	if err != nil {
 		return nil, httpErrorf(http.StatusBadRequest, "the query cannot be parsed: %w; a '?' in a path is %%3F", err)
 	}
-	delete(query, cacheBuster)
+	delete(query, syntax.CacheBuster)
 
 	for _, name := range slices.Sorted(maps.Keys(query)) { // so that the same request always gets the same error
 		switch values := query[name]; {

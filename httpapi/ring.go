@@ -3,6 +3,7 @@ package httpapi
 import (
 	"net/http"
 
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 )
@@ -41,7 +42,7 @@ func (s *adminHandler) showRing(w http.ResponseWriter, r *http.Request) error {
 
 // ringFor leaves out for our Go client a setting that it does not need. That of 0.16.0 fails to read a ring with it.
 func ringFor(r *http.Request, m *partition.Map) *partition.Map {
-	if r.UserAgent() != goClientAgent {
+	if r.UserAgent() != syntax.GoClientAgent {
 		return m
 	}
 	without := *m

@@ -9,6 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/internal/httpconn"
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition/excerpt"
 )
 
@@ -17,7 +19,7 @@ type handler func(w http.ResponseWriter, r *http.Request) error
 
 // Routes that are not in the router.
 const (
-	keyRoute   = keyPrefix + "{key}"
+	keyRoute   = syntax.KeyPrefix + "{key}"
 	otherRoute = "other" // a path that does not exist
 )
 
@@ -79,7 +81,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 				s.dispatch(w, r, PeerPath, "", refuseBrowser)
 				return
 			}
-			peer.ServeHTTP(peerWriter{w}, r)
+			peer.ServeHTTP(httpconn.PeerWriter(w), r)
 		})
 	}
 

@@ -8,16 +8,14 @@ package httpapi
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
-	"sync"
 
 	"github.com/gorilla/mux"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"pipelinedht/httpapi/internal/httpconn"
 	"pipelinedht/partition/kv"
 )
 
@@ -64,11 +62,9 @@ type Server struct {
 	label        string
 	sickness     func() string
 
-	http    *http.Server
 	router  *mux.Router // every route but /db/{key}
 	metrics *metrics
-	conns   *connections
-	workers *workerPool
+	conns   *httpconn.Server
 	limiter *limiter
 	audit   *auditor
 
@@ -81,16 +77,7 @@ type Server struct {
 
 	profiles http.Handler // may be nil
 
-	base   context.Context         // of every request
-	cancel context.CancelCauseFunc // cancels base
-
-	mu       sync.Mutex
-	listener net.Listener  // nil before Serve
-	served   chan struct{} // closed when Serve returns
 }
-
-// errClosed is the cause with which Close cancels the requests in flight.
-var errClosed = errors.New("the node is stopping")
 
 // New returns a Server that has not started yet. Tests may use its ServeHTTP without Serve.
 func New(cfg Config) *Server {
@@ -114,13 +101,18 @@ func New(cfg Config) *Server {
 		profiles:     cfg.Profiles,
 		label:        cfg.ClusterLabel,
 		sickness:     cfg.Sickness,
-		conns:        newConnections(cfg.Service.Limits().Connections),
-		workers:      &workerPool{places: cfg.Service.Limits().Connections / 2},
 		limiter:      newLimiter(cfg.Service),
 		audit:        newAuditor(cfg.Service, cfg.Logger),
 	}
+	s.conns = httpconn.NewServer(httpconn.Config{
+		Handler:        s,
+		MaxConnections: s.service.Limits().Connections,
+		WithArrival:    s.withArrival,
+		PrepareRequest: s.prepareRequest,
+		Drain:          s.Drain,
+		Logger:         cfg.Logger,
+	})
 	s.metrics = newMetrics(cfg.Registry, s.conns)
-	s.base, s.cancel = context.WithCancelCause(context.Background())
 
 	s.keys = &keyHandler{cfg.Name, s.service, cfg.Cluster, s.limiter, s.conns, s.metrics}
 	s.lists = &listHandler{s.service}
@@ -129,39 +121,11 @@ func New(cfg Config) *Server {
 	s.admin = &adminHandler{cfg.Cluster, s.limiter}
 
 	s.router = s.routes(cfg.Registry, cfg.Peer)
-	s.http = &http.Server{
-		Handler:           http.HandlerFunc(s.serveNetHTTP),
-		ReadHeaderTimeout: headerTimeout,
-		ReadTimeout:       requestTimeout,
-		WriteTimeout:      responseTimeout,
-		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    maxHeaderBytes,
-		ConnState:         s.conns.onConnState,
-		BaseContext:       func(net.Listener) context.Context { return s.base },
-		ConnContext:       s.connContext,
-		ErrorLog:          newErrorLog(cfg.Logger),
-	}
 	return s
 }
 
-// connContext returns the context of the requests on a connection that has just been accepted.
-func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(s.withArrival(ctx), connKey{}, c)
-}
-
 // Serve serves requests from ln until Shutdown or Close, and then returns nil. It closes ln. Call it at most once.
-func (s *Server) Serve(ln net.Listener) error {
-	s.mu.Lock()
-	s.listener = ln
-	s.served = make(chan struct{})
-	s.mu.Unlock()
-	defer close(s.served)
-
-	if err := s.http.Serve(clientListener{ln, s}); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-		return err
-	}
-	return nil
-}
+func (s *Server) Serve(ln net.Listener) error { return s.conns.Serve(ln) }
 
 // Drain ends all watches and long polls, and closes each connection after its next response. Clients then move to
 // other nodes before Shutdown.
@@ -170,45 +134,11 @@ func (s *Server) Drain() { s.service.Drain() }
 // Shed makes clients reconnect, so that a load balancer can send them elsewhere. Each response closes its connection
 // until finish is called, which closes the connections that have stayed idle. Unlike Drain, it ends no request, and the
 // Server works as before afterwards. Calls must not overlap.
-func (s *Server) Shed() (finish func()) {
-	s.conns.isShedding.Store(true)
-	return func() {
-		s.conns.closeIdle(false)
-		s.conns.isShedding.Store(false)
-	}
-}
+func (s *Server) Shed() (finish func()) { return s.conns.Shed() }
 
 // Shutdown stops accepting connections and waits for the requests in flight. When ctx is done, it cancels the
 // remaining ones. It returns when no handler is running. Connections that Config.Peer has hijacked stay open.
-func (s *Server) Shutdown(ctx context.Context) error {
-	s.Drain()
-	err := s.stopListening()
-	late := s.conns.awaitClosed(ctx)
-	if late != nil {
-		late = fmt.Errorf("some requests took too long, and were cut off: %w", late)
-	}
-	return errors.Join(err, late, s.Close())
-}
-
-// stopListening returns when every accepted connection is in s.conns.
-func (s *Server) stopListening() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.listener == nil {
-		return nil
-	}
-	err := s.listener.Close()
-	<-s.served
-	if errors.Is(err, net.ErrClosed) {
-		return nil
-	}
-	return err
-}
+func (s *Server) Shutdown(ctx context.Context) error { return s.conns.Shutdown(ctx) }
 
 // Close cancels every request in flight, and returns when no handler is running.
-func (s *Server) Close() error {
-	s.cancel(errClosed)
-	s.Drain()
-	err := s.http.Close()
-	return errors.Join(err, s.conns.awaitClosed(context.Background()))
-}
+func (s *Server) Close() error { return s.conns.Close() }

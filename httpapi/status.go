@@ -71,9 +71,9 @@ func (s *Server) Load() map[string]*Load {
 // Usage returns the usage of this node, and how many clients are connected.
 func (s *Server) Usage() (u Usage, connections int) {
 	var connected []Client
-	for _, c := range s.conns.list() {
-		connected = append(connected, Client{Name: c.identity.Name(), Address: hostOf(c.RemoteAddr().String()), Connections: 1})
-	}
+	s.conns.EachClient(func(name, address string) {
+		connected = append(connected, Client{Name: name, Address: hostOf(address), Connections: 1})
+	})
 	return s.service.Usage(connected), len(connected)
 }
 

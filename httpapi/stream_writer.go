@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"pipelinedht/httpapi/internal/httpconn"
 )
 
 // streamWriter sets the write deadlines of a streamed response. The client has responseTimeout for each
@@ -105,15 +107,15 @@ func (s *streamWriter) finish() error {
 }
 
 func (s *streamWriter) send(b []byte) (int, error) {
-	if fast, ok := s.w.(*fastPath); ok && !s.started {
-		fast.beginStream()
+	if !s.started {
+		httpconn.BeginStream(s.w)
 	}
 	s.started = true
 
 	if s.left <= 0 {
-		quantum, timeout := listingBuffer, responseTimeout
+		quantum, timeout := listingBuffer, httpconn.ResponseTimeout
 		if s.urgent {
-			quantum, timeout = quantumBytes, quantumTimeout
+			quantum, timeout = httpconn.QuantumBytes, httpconn.QuantumTimeout
 		}
 		s.left = quantum
 		// Only the ResponseWriters of tests have no deadlines.

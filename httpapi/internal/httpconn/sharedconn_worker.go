@@ -1,9 +1,8 @@
-package httpapi
+package httpconn
 
 import (
 	"bytes"
 	"context"
-	"errors"
 	"net/http"
 	"net/url"
 	"runtime/debug"
@@ -12,6 +11,7 @@ import (
 	"sync"
 
 	"pipelinedht/httpapi/frame"
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition/txn"
 )
 
@@ -38,10 +38,6 @@ type worker struct {
 
 // bodyBuffers spares a batch of gets its largest allocation, while an idle worker keeps no buffer.
 var bodyBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
-
-// errDeclined ends a merged read whose value is too large for a frame. The client repeats it on a connection of its own,
-// and only that request counts.
-var errDeclined = errors.New("the value is too large for a shared connection")
 
 func newWorker(pool *workerPool) *worker {
 	w := &worker{requests: make(chan frame.Frame, 1), header: make(http.Header), disconnect: func() {}}
@@ -74,7 +70,7 @@ func (w *worker) connect(s *sharedConn) {
 
 	request := http.Request{Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, TLS: own.tlsState, RemoteAddr: s.address}
 	w.shared = s
-	w.request = own.server.newObservation(ctx, &request).request
+	w.request = own.server.cfg.PrepareRequest(ctx, &request)
 	w.disconnect = own.markDisconnected
 }
 
@@ -82,7 +78,7 @@ func (w *worker) serve(request frame.Frame) {
 	w.body = bodyBuffers.Get().(*bytes.Buffer)
 	clear(w.header)
 	w.status = http.StatusOK
-	w.err = errDeclined
+	w.err = ErrDeclined
 	hasCaller := w.request.Context().Err() == nil
 	if hasCaller && w.parse(request) {
 		w.err = nil
@@ -92,7 +88,7 @@ func (w *worker) serve(request frame.Frame) {
 	if w.err == nil {
 		w.shared.finish(frame.Response, request.ID, w.formatHead(), w.body.Bytes(), w.header["Connection"] != nil)
 	} else {
-		if w.err != errDeclined {
+		if w.err != ErrDeclined {
 			w.shared.abort() // the request may have had an effect, so the next frame must not arrive
 		}
 		w.shared.finish(frame.Declined, request.ID, nil, nil, false)
@@ -121,7 +117,7 @@ func (w *worker) parse(request frame.Frame) bool {
 	if r.Header == nil || fields != w.fields {
 		header := make(http.Header)
 		err = frame.ParseFields(header, fields)
-		if err != nil || preferredWait(header) > 0 {
+		if err != nil || syntax.PreferredWait(header) > 0 {
 			return false
 		}
 		r.Header = header
@@ -150,9 +146,9 @@ func (w *worker) parseTarget(target string) (*url.URL, error) {
 func isMergeable(method, target string) bool {
 	switch method {
 	case http.MethodPost:
-		return target == "/db" || target == frame.GetsTarget || target == "/db?"+atomicQuery || strings.HasPrefix(target, keyPrefix)
+		return target == "/db" || target == frame.GetsTarget || target == "/db?"+syntax.AtomicQuery || strings.HasPrefix(target, syntax.KeyPrefix)
 	case http.MethodGet, http.MethodPatch, http.MethodDelete:
-		return strings.HasPrefix(target, keyPrefix)
+		return strings.HasPrefix(target, syntax.KeyPrefix)
 	}
 	return false
 }
@@ -170,7 +166,7 @@ func (w *worker) execute() {
 			server.http.ErrorLog.Printf("http: panic serving %s: %v\n%s", w.shared.address, cause, debug.Stack())
 		}
 	}()
-	server.ServeHTTP(w, w.request)
+	server.cfg.Handler.ServeHTTP(w, w.request)
 }
 
 func (w *worker) formatHead() []byte {
@@ -179,7 +175,7 @@ func (w *worker) formatHead() []byte {
 	for name, values := range w.header {
 		switch name {
 		case "Connection", "Content-Length": // frames do their job
-		case "Cache-Control", "Last-Modified", "X-Content-Type-Options", "Cross-Origin-Resource-Policy", securityPolicy:
+		case "Cache-Control", "Last-Modified", "X-Content-Type-Options", "Cross-Origin-Resource-Policy", "Content-Security-Policy":
 			// No cache or browser sees the response.
 		default:
 			w.head = frame.AppendField(w.head, name, values...)
@@ -187,15 +183,6 @@ func (w *worker) formatHead() []byte {
 	}
 	return w.head
 }
-
-// decline withdraws a request that has had no effect. Its handler returns the result.
-func (w *worker) decline() error {
-	w.err = errDeclined
-	return w.err
-}
-
-// hasOverflowed reports whether the response is too long for a frame.
-func (w *worker) hasOverflowed() bool { return w.err == http.ErrContentLength }
 
 // Header implements http.ResponseWriter.
 func (w *worker) Header() http.Header { return w.header }

@@ -1,4 +1,4 @@
-package httpapi
+package httpconn
 
 import (
 	"bytes"
@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition/kv"
 )
 
@@ -115,9 +116,9 @@ func (h *fastHeader) derive() bool {
 
 	pragma := h.header["Pragma"]
 	if pragma != nil && pragma[0] == "no-cache" && h.header["Cache-Control"] == nil {
-		h.header["Cache-Control"] = noCache // as in net/http
+		h.header["Cache-Control"] = pragma[:1:1] // as in net/http
 	}
-	return h.host != "" && preferredWait(h.header) == 0
+	return h.host != "" && syntax.PreferredWait(h.header) == 0
 }
 
 // add takes in one field. Those that decide where a request or its connection ends are accepted only in a form that

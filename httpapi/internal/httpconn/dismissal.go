@@ -1,4 +1,4 @@
-package httpapi
+package httpconn
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/frame"
+	"pipelinedht/httpapi/internal/syntax"
 )
 
 // The server closes idle connections at shutdown, at the connection limit, and after idleTimeout. However long a
@@ -23,10 +24,8 @@ import (
 // connection, but not after an error response.
 
 const (
-	// goClientAgent is the User-Agent of our Go client since 0.16.0. Earlier versions send net/http's default, which
-	// starts with netHTTPAgent.
-	goClientAgent = "dht-go"
-	netHTTPAgent  = "Go-http-client/"
+	// netHTTPAgent starts net/http's default User-Agent, which our Go client sent before 0.16.0.
+	netHTTPAgent = "Go-http-client/"
 
 	// dismissalTimeout bounds the write of the dismissal response, which can block if the client has not read earlier
 	// responses.
@@ -42,7 +41,7 @@ func dismissalStatusFor(r *http.Request) int {
 	}
 
 	switch {
-	case agent == goClientAgent:
+	case agent == syntax.GoClientAgent:
 		return http.StatusRequestTimeout // net/http logs any other response that arrives on an idle connection
 	case isFromOwnClient(r) && !strings.HasPrefix(agent, netHTTPAgent):
 		return http.StatusServiceUnavailable
@@ -70,7 +69,7 @@ func isFromOwnClient(r *http.Request) bool {
 	if r.Header["Dht-Cluster"] == nil && !isHealthCheck {
 		return false
 	}
-	return preference(r.Header, "handling") == "lenient"
+	return syntax.Preference(r.Header, "handling") == "lenient"
 }
 
 // beginRequest marks the connection active and reports whether r may be executed. If it returns true, the connection will

@@ -1,13 +1,16 @@
-package httpapi
+package httpconn
 
 import (
 	"bytes"
 	"crypto/tls"
 	"errors"
 	"io"
+	"net/http"
 	"os"
 	"slices"
 	"time"
+
+	"pipelinedht/partition/txn"
 )
 
 // The fast path falls back to net/http for a request that it does not know, and takes the connection back afterwards. It
@@ -203,4 +206,47 @@ func (c *clientConn) resetHeaderCount(head bool) {
 	c.inHeader = head
 	c.lines = 0
 	c.line = lineEmpty
+}
+
+// serveNetHTTP is ServeHTTP for requests that net/http has read. It works around two behaviours of net/http.
+//
+// If the handler has not read the whole body, net/http reads the rest so that the connection can be reused, and the
+// connection counts as busy meanwhile. So the client has to send the rest soon. Otherwise a few thousand anonymous
+// clients that send a byte a minute would lock out all others.
+//
+// Once a read deadline has passed during a request, net/http cancels the context of every later request on that
+// connection. But the client may only have read the response late, or this process may have been paused. So the
+// next request gets a fresh context, and the client is told to reconnect after it.
+func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
+	client := r.Context().Value(connKey{}).(*clientConn)
+	if !client.beginRequest(r) {
+		panic(http.ErrAbortHandler) // the dismissal is its response
+	}
+
+	client.bodyLeft = r.ContentLength
+	if r.Context().Err() != nil && client.connected.Err() == nil {
+		fresh := s.connContext(client.connected, client)
+		r = r.WithContext(txn.WithArrival(fresh, txn.ArrivalOf(r.Context()))) // the connection is as old as before
+		w.Header().Set("Connection", "close")
+	}
+
+	if r.ContentLength != 0 {
+		last := time.Now().Add(RequestTimeout)
+		defer func() {
+			client.handlerReturned()
+			until := time.Now().Add(unreadBodyTimeout)
+			if until.After(last) {
+				until = last
+			}
+			_ = http.NewResponseController(w).SetReadDeadline(until)
+		}()
+	}
+
+	if r.ProtoMinor == 0 {
+		guard := guardTruncation(w, client)
+		s.cfg.Handler.ServeHTTP(guard, r)
+		guard.finish() // not after a panic
+		return
+	}
+	s.cfg.Handler.ServeHTTP(w, r)
 }

@@ -1,4 +1,4 @@
-package httpapi
+package httpconn
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/internal/syntax"
 )
 
 // form is how the fast path classifies a request.
@@ -125,7 +126,7 @@ func (f *fastPath) parseRequestLine(line []byte) form {
 	switch {
 	case proto == "HTTP/1.1":
 		r.ProtoMinor = 1
-	case proto == "HTTP/1.0" && strings.HasPrefix(target, keyPrefix):
+	case proto == "HTTP/1.0" && strings.HasPrefix(target, syntax.KeyPrefix):
 		r.ProtoMinor = 0 // a response for one key has a Content-Length, so it needs no truncationGuard
 	default:
 		return unsupported
@@ -150,10 +151,10 @@ func isPlainTarget(method, target string) bool {
 	switch {
 	case strings.Contains(target, "#"), strings.HasSuffix(target, "?"):
 		return false
-	case strings.HasPrefix(target, keyPrefix):
+	case strings.HasPrefix(target, syntax.KeyPrefix):
 		return true
 	case method == http.MethodPost:
-		return target == "/db?"+atomicQuery || target == "/db"
+		return target == "/db?"+syntax.AtomicQuery || target == "/db"
 	}
 	return method == http.MethodGet && isPlainListing(target)
 }
@@ -168,7 +169,7 @@ func isPlainListing(target string) bool {
 	for parameter := range strings.SplitSeq(query, "&") {
 		name, _, _ := strings.Cut(parameter, "=")
 		switch name {
-		case "prefix", "after", "before", "reverse", "limit", "delimiter", "values", "count", cacheBuster:
+		case "prefix", "after", "before", "reverse", "limit", "delimiter", "values", "count", syntax.CacheBuster:
 		default:
 			return false
 		}

@@ -1,4 +1,4 @@
-package httpapi
+package httpconn
 
 import (
 	"errors"
@@ -63,13 +63,6 @@ func (a *answers) recycle() {
 	}
 }
 
-// announceMerging tells a client that asks for it that it may open a shared connection.
-func announceMerging(w http.ResponseWriter, r *http.Request) {
-	if slices.Contains(r.Header["Connection"], frame.Option) {
-		setHeader(w, frame.Announcement, "true")
-	}
-}
-
 // serveIfShared serves the connection to its end, if it begins with the preface. After a request the preface does not
 // count, because it may have been smuggled through a proxy.
 func (c *clientConn) serveIfShared() {
@@ -84,7 +77,7 @@ func (c *clientConn) serveIfShared() {
 	}
 	c.isShared = true
 
-	_ = c.SetWriteDeadline(time.Now().Add(quantumTimeout))
+	_ = c.SetWriteDeadline(time.Now().Add(QuantumTimeout))
 	_, err := io.WriteString(c, frame.Preface)
 	if err != nil {
 		return
@@ -92,7 +85,7 @@ func (c *clientConn) serveIfShared() {
 
 	s := &sharedConn{
 		conn:    c,
-		arrival: txn.ArrivalOf(c.server.withArrival(c.connected)),
+		arrival: txn.ArrivalOf(c.server.cfg.WithArrival(c.connected)),
 		address: c.RemoteAddr().String(),
 		owed:    make(chan struct{}, frame.MaxInFlight),
 		ready:   make(chan struct{}, 1),
@@ -218,8 +211,8 @@ func (s *sharedConn) writeLoop() {
 }
 
 func (s *sharedConn) write(frames []byte) {
-	for quantum := range slices.Chunk(frames, quantumBytes) {
-		_ = s.conn.SetWriteDeadline(time.Now().Add(responseTimeout))
+	for quantum := range slices.Chunk(frames, QuantumBytes) {
+		_ = s.conn.SetWriteDeadline(time.Now().Add(ResponseTimeout))
 		_, err := s.conn.Write(quantum)
 		if err != nil {
 			s.abort()

@@ -1,4 +1,4 @@
-package httpapi
+package httpconn
 
 import (
 	"bufio"
@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"pipelinedht/httpapi/internal/syntax"
 )
 
 // fastPath serves plain requests for keys, listings and transactions without net/http. Most of the cost of a GET is in
@@ -73,7 +75,7 @@ func newFastPath(c *clientConn) *fastPath {
 	f.header = make(http.Header)
 
 	request := http.Request{ProtoMajor: 1, URL: &f.url, TLS: c.tlsState, RemoteAddr: c.RemoteAddr().String()}
-	f.request = c.server.newObservation(c.server.connContext(c.connected, c), &request).request
+	f.request = c.server.cfg.PrepareRequest(c.server.connContext(c.connected, c), &request)
 	return f
 }
 
@@ -165,7 +167,7 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 
 // refuse responds to a malformed request. Errors do not matter, because the connection ends in any case.
 func (f *fastPath) refuse(response string) {
-	_ = f.conn.SetWriteDeadline(time.Now().Add(responseTimeout))
+	_ = f.conn.SetWriteDeadline(time.Now().Add(ResponseTimeout))
 	_, _ = f.conn.Write([]byte(response))
 }
 
@@ -222,9 +224,9 @@ func (f *fastPath) handle(body []byte) (more bool) {
 	f.left = 0
 	f.chunked = false
 
-	_ = f.conn.SetDeadline(time.Now().Add(responseTimeout))
+	_ = f.conn.SetDeadline(time.Now().Add(ResponseTimeout))
 	f.detector.Reset(disconnectCheckDelay)
-	f.server.ServeHTTP(f, f.request)
+	f.server.cfg.Handler.ServeHTTP(f, f.request)
 
 	f.writeHead(nil)
 	if f.chunked {
@@ -255,9 +257,6 @@ func (f *fastPath) Write(p []byte) (int, error) {
 	f.left -= len(p)
 	return f.out.Write(p)
 }
-
-// beginStream announces that the body comes in several writes. Unless its length is known, each becomes a chunk.
-func (f *fastPath) beginStream() { f.chunked = f.header["Content-Length"] == nil }
 
 // writeChunk sends a chunk at once. A handler that aborts leaves the last chunk out, so the client sees the truncation.
 func (f *fastPath) writeChunk(p []byte) (int, error) {
@@ -311,7 +310,7 @@ func (f *fastPath) writeHead(p []byte) {
 	f.writeHeader()
 	out.WriteString("Date: ")
 	f.date = time.Now()
-	out.Write(appendDate(out.AvailableBuffer(), f.date))
+	out.Write(syntax.AppendDate(out.AvailableBuffer(), f.date))
 
 	head := f.request.Method == http.MethodHead
 	f.left = len(p)

@@ -1,4 +1,4 @@
-package httpapi
+package syntax
 
 import (
 	"net/http"
@@ -12,7 +12,7 @@ func TestAppendDateMatchesPackageTime(t *testing.T) {
 	const step = 9_876_543 // seconds
 	for second := int64(-2020 * 365 * 86400); second < 8090*365*86400; second += step {
 		at := time.Unix(second, 0).In(east)
-		if got, want := string(appendDate([]byte("x"), at)), "x"+at.UTC().Format(http.TimeFormat); got != want {
+		if got, want := string(AppendDate([]byte("x"), at)), "x"+at.UTC().Format(http.TimeFormat); got != want {
 			t.Fatalf("got %q, want %q", got, want)
 		}
 	}

@@ -1,0 +1,27 @@
+package syntax
+
+import (
+	"net/http"
+	"time"
+)
+
+// appendDate appends a time in http.TimeFormat. Time.AppendFormat would parse that layout for each response.
+func AppendDate(b []byte, t time.Time) []byte {
+	t = t.UTC()
+	year, month, day := t.Date()
+	if year < 0 || year > 9999 {
+		return t.AppendFormat(b, http.TimeFormat)
+	}
+
+	hour, minute, second := t.Clock()
+	two := func(n int, after string) { b = append(append(b, byte('0'+n/10%10), byte('0'+n%10)), after...) }
+	b = append(append(b, t.Weekday().String()[:3]...), ", "...)
+	two(day, " ")
+	b = append(append(b, month.String()[:3]...), ' ')
+	two(year/100, "")
+	two(year, " ")
+	two(hour, ":")
+	two(minute, ":")
+	two(second, " GMT")
+	return b
+}
