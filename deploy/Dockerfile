@@ -4,14 +4,14 @@
 FROM scratch
 ARG TARGETARCH
 COPY dht-linux-${TARGETARCH} /usr/bin/dht
-# In this order the directory belongs to the user.
+# USER comes before WORKDIR, so that the user owns the directory.
 USER 65532:65532
 WORKDIR /data
 VOLUME /data
 ENV DHT_DATA_DIR=/data
 # The image has no /tmp, and backups and restores need temporary files.
 ENV TMPDIR=/data
-# By this the node knows to warn if it listens on localhost only. docs/operations/install.md has a "docker run" line.
+# Makes the node warn if it listens only on localhost. docs/operations/install.md has a "docker run" line.
 ENV container=oci
 EXPOSE 9876
 # The health check asks localhost at the port in DHT_PORT, or else at 9876. So set another port with DHT_PORT,

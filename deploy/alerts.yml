@@ -5,7 +5,7 @@
 #       authorization: {credentials_file: /etc/prometheus/dht-token}  # dht token prometheus metrics
 #       static_configs: [{targets: ["10.0.0.1:9876", "10.0.0.2:9876", "10.0.0.3:9876"]}]
 #
-# "dht status" says more about each, and docs/operations/troubleshooting.md what to do.
+# "dht status" gives details on each alert, and docs/operations/troubleshooting.md says what to do.
 #
 # A node that is partitioned from the others reports them as down. So rules about the whole cluster use only the
 # metrics of nodes that are ready.
@@ -32,7 +32,7 @@ groups:
         annotations:
           summary: "Some keys cannot be written: {{ $value }} partitions have too few in-sync replicas. Start the nodes that are down."
       - alert: DHTRequestsFail
-        # In a quiet hour one failure is a large share of all. So more than five operations must fail.
+        # With little traffic, one failure can exceed 1%, so also require more than five failures.
         expr: |
           sum by (job) (rate(dht_operations_total{result="failed"}[5m])) / sum by (job) (rate(dht_operations_total[5m])) > 0.01
             and sum by (job) (increase(dht_operations_total{result="failed"}[10m])) > 5
@@ -60,15 +60,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is sick because of its {{ $labels.why }}. The other nodes take its roles where they can, which may leave a replica less. They do not replace a node that runs: 'dht status' says what to look at, and when to stop it so that they rebuild its replicas."
+          summary: "{{ $labels.instance }} is slow because of its {{ $labels.why }}. The other nodes bypass it where possible, but do not rebuild its replicas while it runs. 'dht status' says what to check, and whether to stop the node."
       - alert: DHTNodeDown
         expr: up{job="dht"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is down. Restart it, or remove it: dht forget NAME."
+          summary: "{{ $labels.instance }} is down. Restart it with its data directory. If it is lost, run dht forget NAME, and keep its disk until dht status says healthy."
       - alert: DHTCopiesMissing
-        # While replicas are being created, for example on a new node, the number falls. Then there is no alert.
+        # Do not alert while the number is falling, which means that replicas are being created.
         expr: |
           max by (job) (dht_partitions_lacking_copies and delta(dht_partitions_lacking_copies[15m]) >= 0 and dht_ready == 1) > 0
         for: 30m
@@ -82,7 +82,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions wait for a replica, because no node has room above its repair reserve. Add a node, free space or delete keys."
       - alert: DHTLossWouldNotFit
-        # Only the Raft leader reports it, so a change of leader leaves a gap.
+        # Only the Raft leader reports this metric. last_over_time covers the gap during an election.
         expr: max by (job, lost) (last_over_time(dht_repair_shortfall_bytes[5m])) > 0
         for: 30m
         labels: {severity: warning}
@@ -97,7 +97,7 @@ groups:
           summary: "{{ $labels.instance }} runs, but is not ready. Its /readyz says why."
       - alert: DHTDiskFillsUp
         # Six hours show the trend, and the last hour shows that it continues. A node that receives replicas is
-        # left out, because their space says nothing about the next day.
+        # excluded, because that growth is temporary.
         expr: |
           predict_linear(dht_disk_free_bytes[6h], 24 * 3600) < dht_disk_reserve_bytes
             and predict_linear(dht_disk_free_bytes[1h], 24 * 3600) < dht_disk_reserve_bytes
@@ -116,12 +116,12 @@ groups:
         expr: increase(dht_copies_found_damaged_total[1d]) > 0 or dht_damage_irreparable == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} found corrupt data. Check its disk. Read dht status before you restart it: a node that cannot repair the damage may not start again."
+          summary: "{{ $labels.instance }} found corrupt data. Check its disk. Read dht status before you restart it: a node that cannot repair the damage may not start again. Keep its data until the cluster is healthy."
       - alert: DHTReplicasDiffer
         expr: dht_differing_keys > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} found keys whose replicas differ, and its log names them. Read dht status before you restart or replace a node."
+          summary: "{{ $labels.instance }} found keys whose replicas differ, and its log names them. Do not restart or replace a node yet, because that can spread wrong values. Follow docs/operations/recovery.md#replicas-differ"
       - alert: DHTCertificateEnds
         expr: dht_certificate_days_left < 14
         labels: {severity: warning}

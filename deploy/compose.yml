@@ -13,7 +13,7 @@ x-node: &node
   environment: &environment
     DHT_HOST: 0.0.0.0
     DHT_JOIN: peer1:9876,peer2:9876,peer3:9876
-    DHT_BOOTSTRAP_EXPECT: peer1,peer2,peer3 # a node that has lost its volume founds no second cluster
+    DHT_BOOTSTRAP_EXPECT: peer1,peer2,peer3 # a node that has lost its volume cannot start a second cluster
     DHT_INSECURE: "true"
 
 services:

@@ -82,7 +82,7 @@ spec:
         app.kubernetes.io/instance: dht
         app.kubernetes.io/name: pipelinedht
     spec:
-      # The pause below, and up to 30 s in which a node hands its primaries over.
+      # Covers the preStop pause, plus up to 30 s for the node to hand over its primaries.
       terminationGracePeriodSeconds: 50
       securityContext:
         fsGroup: 65532
@@ -124,12 +124,12 @@ spec:
             # From version 1.35 on, Kubernetes copies the zone's label from the machine to the pod. In older versions the
             # node has no zone.
             - {name: DHT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
-            # A new cluster needs all of these pods, so one that has lost its volume cannot found a second cluster.
+            # A new cluster needs all of these pods, so one that has lost its volume cannot start a second cluster.
             - {name: DHT_BOOTSTRAP_EXPECT, value: "dht-0,dht-1,dht-2"}
             # Nodes with different labels refuse each other, so copies of the volumes in another namespace stay apart.
             - {name: LABEL_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: DHT_CLUSTER_LABEL, value: "$(LABEL_NAMESPACE).dht"}
-            # A Service keeps open connections at a pod that has left. Writes that it took would never reach the cluster.
+            # Clients stay connected to a pod that has left. It must reject their writes, which would be lost.
             - {name: DHT_RETIRE_ON_LEAVE, value: "true"}
             # The token for "kubectl exec POD -- dht status": the image has no shell that could pass one. Whoever may
             # run commands in the pod has the node's own credentials anyway.
@@ -149,7 +149,7 @@ spec:
             periodSeconds: 2
             failureThreshold: 2
           lifecycle:
-            preStop: {exec: {command: [/usr/bin/dht, pause, 5s]}} # until no new requests are sent here
+            preStop: {exec: {command: [/usr/bin/dht, pause, 5s]}} # wait for the Service to drop this pod
           resources: # the node detects the memory limit
             limits:
               memory: 1Gi

@@ -1,4 +1,4 @@
-# Packages for Debian and for Red Hat and its relatives. "make dist" sets VERSION, ARCH and MAINTAINER: who has made the last commit.
+# Packages for Debian and for Red Hat and its relatives. "make dist" sets VERSION, ARCH and MAINTAINER (from the last commit).
 name: dht
 version: ${VERSION}
 arch: ${ARCH}
@@ -26,7 +26,7 @@ contents:
 overrides:
   deb: {depends: [passwd]}
   rpm: {depends: [shadow-utils, systemd]}
-rpm: {buildhost: localhost} # else the name of the machine is in it, and the same commit does not give the same bytes
+rpm: {buildhost: localhost} # a fixed host name keeps the build reproducible
 scripts:
   preinstall: deploy/preinstall.sh
   postinstall: deploy/postinstall.sh

@@ -21,7 +21,7 @@ image:
 # Each node's volume. Kubernetes refuses to change these in an existing StatefulSet.
 storage:
   size: 10Gi
-  className: "" # by default the default class
+  className: "" # empty selects the default StorageClass
 
 # A node detects its memory limit, and sizes its cache by it.
 resources:
@@ -29,7 +29,7 @@ resources:
   limits: {memory: 1Gi}
 
 zones:
-  # The label of machines over whose values the pods are spread. A node takes its zone from the same label of its pod.
+  # The topology key for spreading pods. Each node reads its zone from the pod label of the same name.
   label: topology.kubernetes.io/zone
   # Leave a pod pending rather than use fewer than three zones, or use them unevenly. Needs Kubernetes 1.28.
   required: false
@@ -65,7 +65,7 @@ monitoring:
   podMonitor: false # scrape the nodes; needs the Prometheus Operator
   alerts: false # a PrometheusRule with the alerts of deploy/alerts.yml
   dashboard: false # a ConfigMap with deploy/grafana.json, for Grafana's sidecar
-  labels: {} # by which your Prometheus selects these objects
+  labels: {} # labels that your Prometheus uses to select these objects
   interval: 30s
   # A token with the permission "metrics". The default name is NAME-tokens.
   tokenSecret: {name: "", key: metrics}
@@ -93,10 +93,10 @@ backup:
     limits: {memory: 2Gi}
 
 rollout:
-  # An image with kubectl, sh, date, grep and sleep. With one, a Job runs deploy/kubernetes-rollout.sh after each
-  # "helm upgrade" and "helm rollback". Without, you run it.
+  # An image with kubectl, sh, date, grep and sleep. If set, a Job runs deploy/kubernetes-rollout.sh after each
+  # "helm upgrade" and "helm rollback". Otherwise run the script yourself.
   image: ""
-  timeoutSeconds: 900 # without progress
+  timeoutSeconds: 900 # the rollout fails after this long without progress
 
 # More flags and variables of "dht serve", such as --partitions=256. See docs/reference/configuration.md.
 extraArgs: []

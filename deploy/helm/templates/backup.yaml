@@ -49,7 +49,7 @@ spec:
   selector: {matchLabels: {pipelinedht/backup-of: {{ quote $name }}}}
   template:
     metadata:
-      # Without the label "app", or the Services and the disruption budget would take this pod for a node.
+      # Omit the label "app", so that the Services and the disruption budget do not select this pod.
       labels:
         pipelinedht/backup-of: {{ quote $name }}
         {{- merge (include "dht.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}

@@ -28,6 +28,6 @@ spec:
       {{- end }}
       relabelings:
         - {targetLabel: job, replacement: {{ include "dht.job" . | quote }}}
-        # A pod's address changes with each restart. Its name is the node's name.
+        # Identify nodes by pod name, because a pod's address changes with each restart.
         - {targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
 {{- end }}

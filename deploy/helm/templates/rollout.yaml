@@ -58,7 +58,7 @@ spec:
   backoffLimit: 0
   template:
     metadata:
-      # Without the label "app", or the Services and the disruption budget would take this pod for a node.
+      # Omit the label "app", so that the Services and the disruption budget do not select this pod.
       labels:
         {{- include "dht.labels" . | nindent 8 }}
     spec:

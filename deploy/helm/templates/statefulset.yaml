@@ -64,7 +64,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      # The pause below, and up to 30 s in which a node hands its primaries over.
+      # Covers the preStop pause, plus up to 30 s for the node to hand over its primaries.
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
       {{- include "dht.podSettings" . | trim | nindent 6 }}
       {{- with .Values.priorityClassName }}
@@ -122,7 +122,7 @@ spec:
             - {name: DHT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ .Values.zones.label }}']"}}}
             {{- /* A variable, unlike a flag, does not stop an older image that lacks the setting. */}}
             {{- if not $extraEnv.DHT_BOOTSTRAP_EXPECT }}
-            # A new cluster needs all of these pods, so one that has lost its volume cannot found a second cluster.
+            # A new cluster needs all of these pods, so one that has lost its volume cannot start a second cluster.
             - {name: DHT_BOOTSTRAP_EXPECT, value: {{ join "," $founders | quote }}}
             {{- end }}
             {{- if $hasDefaultLabel }}
@@ -133,7 +133,7 @@ spec:
             {{- end }}
             {{- /* After "helm upgrade --reuse-values" from an older chart the value is missing, which counts as true. */}}
             {{- if and (ne (toString .Values.retireOnLeave) "false") (not $extraEnv.DHT_RETIRE_ON_LEAVE) }}
-            # A Service keeps open connections at a pod that has left. Writes that it took would never reach the cluster.
+            # Clients stay connected to a pod that has left. It must reject their writes, which would be lost.
             - {name: DHT_RETIRE_ON_LEAVE, value: "true"}
             {{- end }}
             {{- if not $extraEnv.DHT_TOKEN }}
@@ -171,7 +171,7 @@ spec:
             periodSeconds: 2
             failureThreshold: 2
           lifecycle:
-            preStop: {exec: {command: [/usr/bin/dht, pause, 5s]}} # until no new requests are sent here
+            preStop: {exec: {command: [/usr/bin/dht, pause, 5s]}} # wait for the Service to drop this pod
           {{- with .Values.resources }}
           resources: # the node detects the memory limit
             {{- toYaml . | nindent 12 }}
