@@ -24,11 +24,13 @@ type Batch struct {
 	staged []stagedReplica
 	bySlot map[Slot]int // index in staged
 
-	segmentedLens map[string]int       // segmentedLen of the values that this batch has written, by segment key prefix
-	marks         map[segmentMark]bool // of those that have segments
+	// segmentedLens holds the segmentedLen of keys that this batch has written, by segment key prefix.
+	segmentedLens map[string]int
+	// marks holds the segment filter marks of this batch's segmented values. Commit adds them to the filter.
+	marks map[segmentMark]bool
 
-	// large holds the large values for the memory engine by reference, which saves a copy. Each belongs to a merge
-	// operation in b, in order. The merge carries the record without the value.
+	// large holds large values for the memory engine by reference, which saves a copy. The nth value belongs to the nth
+	// merge operation in b, which carries the rest of the record.
 	large      [][]byte
 	largeBytes int
 
@@ -106,7 +108,7 @@ func (b *Batch) commit(durable bool) error {
 	return b.apply(durable)
 }
 
-// apply writes the batch as it is.
+// apply writes the batch to the engine without adding key index changes.
 func (b *Batch) apply(durable bool) error {
 	s := b.store
 	if b.err != nil {
@@ -160,8 +162,8 @@ func (b *Batch) appendLog(c *stagedReplica, r *partition.LogRecord, commit parti
 	return true
 }
 
-// Trim deletes the compacted part of a log, and the records up to and including upto. It is a range delete, so trim
-// many records at a time: 64 cost hardly more than one.
+// Trim deletes the compacted part of a log, and the log records up to and including upto. It uses a range delete, so
+// trim many records at a time: 64 records cost hardly more than one.
 func (b *Batch) Trim(s Slot, upto partition.Seq) {
 	c := b.stage(s)
 	if c == nil || upto < c.pos.History().LogStart {
@@ -233,7 +235,7 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 		if h.After.Seq < last.Seq {
 			b.deleteLog(s, h.After.Seq+1, last.Seq)
 		}
-	case h.Since.Seq > 0 || c.pos.Missing != nil: // this transfer skips records, or an unfinished one did
+	case h.Since.Seq > 0 || c.pos.Missing != nil: // this transfer, or an earlier unfinished one, skips log records
 		b.deleteCompacted(s, c.pos.Compacted)
 		b.deleteLog(s, 0, last.Seq)
 		c.pos.Restart(h.After)

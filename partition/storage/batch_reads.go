@@ -7,8 +7,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// AppendReads appends the reads that a Batch will make to put or delete a key. Most writes need none. A Batch reads in
-// turn, so a caller with many writes runs these concurrently first, which leaves their blocks in the cache.
+// AppendReads appends a function for each read that a Batch will make to put or delete a key. Most writes need no
+// reads. A Batch reads sequentially, so a caller with many writes first runs these functions concurrently to warm the
+// block cache.
 func (s *Store) AppendReads(reads []func(), slot Slot, k partition.KeyState) []func() {
 	if s.InMemory() {
 		return reads
@@ -36,7 +37,7 @@ func (s *Store) AppendReads(reads []func(), slot Slot, k partition.KeyState) []f
 
 func (s *Store) readOf(key []byte) func() {
 	return func() {
-		_, closer, _, _ := s.from.get(key) // the Batch will meet the error again
+		_, closer, _, _ := s.from.get(key) // the Batch repeats this read and handles any error
 		closer.Close()
 	}
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/bloom"
 )
 
-// A table's Bloom filter saves a Get two reads of 4 KiB. But it is a single block of up to hundreds of KiB, so it pays
-// only while it stays cached. With 100 GB of 100-byte values, the filters above the last level take 150 MB. So levels
-// get filters from the top down, as long as these fit in 1/filterCacheDivisor of the block cache. Pebble's options are
-// fixed at the start while the store grows, so the choice is made each time a table is written.
+// An sstable's Bloom filter saves a Get two reads of 4 KiB. However, the filter is a single block of up to hundreds of
+// KiB, so it only helps while it stays cached. With 100 GB of 100-byte values, the filters above the last level take
+// 150 MB. Levels therefore get filters from the top down, until the filters fill 1/filterCacheDivisor of the block
+// cache. Pebble's options cannot change as the store grows, so the choice is made each time an sstable is written.
 const (
 	bloomFilter        = bloom.FilterPolicy(bloomBitsPerKey)
 	bloomBitsPerKey    = 10
@@ -26,18 +26,19 @@ type filterBudget struct {
 	cumulativeEntries [numLevels]atomic.Int64
 }
 
-// configure sets the filter policy of all levels. The last one gets no filters, because Get does not use them there.
+// configure sets the filter policy of all levels. The last level gets no filters, because Pebble's Get ignores them
+// there.
 func (b *filterBudget) configure(p *pebble.Options) {
 	b.maxKeys = (p.CacheSize - residentMemTables*int64(p.MemTableSize)) / filterCacheDivisor * 8 / bloomBitsPerKey
-	p.Filters = map[string]pebble.FilterPolicy{bloomFilter.Name(): bloomFilter} // for tables of earlier releases
+	p.Filters = map[string]pebble.FilterPolicy{bloomFilter.Name(): bloomFilter} // for sstables written by earlier releases
 	for level := range numLevels - 1 {
 		p.Levels[level].FilterPolicy = optionalFilter{b, level}
 	}
 	p.Levels[numLevels-1].FilterPolicy = pebble.NoFilterPolicy
 }
 
-// optionalFilter is a pebble.FilterPolicy that writes a Bloom filter if it fits the budget, and noFilter otherwise.
-// Earlier releases do not know its name, so they read such a table without a filter.
+// optionalFilter is a pebble.FilterPolicy that writes a Bloom filter if the budget allows, and noFilter otherwise.
+// Earlier releases do not recognize the policy's name, so they read these sstables without a filter.
 type optionalFilter struct {
 	budget *filterBudget
 	level  int

@@ -12,14 +12,14 @@ import (
 type ChangeQuery struct {
 	Since    partition.EntryID
 	From, To []byte
-	MaxBytes int // about how much memory the keys may take
+	MaxBytes int // approximate memory limit for the returned keys
 }
 
-// ChangedKeys returns the lowest keys that match q, ascending, and whether there are more. log is the replica's
-// position in the view, though its LogStart may be out of date.
+// ChangedKeys returns the lowest keys that match q in ascending order, and whether there are more. log is the replica's
+// position in the view; its LogStart may be out of date.
 //
-// It returns txn.ErrChangesLost if the journal and the log do not lead from q.Since to log.Last: they are too short, or
-// the entry is not in this replica's history.
+// It returns txn.ErrChangesLost if the journal and the log together do not cover the entries from q.Since to log.Last,
+// either because they were trimmed or because q.Since is not in this replica's history.
 func (v *View) ChangedKeys(s Slot, log *partition.Position, q ChangeQuery) (keys [][]byte, more bool, err error) {
 	found := lowestKeys{query: q}
 	err = v.followLog(s, log, q.Since, found.add)
@@ -34,7 +34,8 @@ func (v *View) ChangedKeys(s Slot, log *partition.Position, q ChangeQuery) (keys
 	return found.keys, found.more, nil
 }
 
-// followLog calls f with the users' keys of all entries after since, if the log has them.
+// followLog calls f with the user key of each log entry after since. It returns txn.ErrChangesLost if the log does not
+// contain all of these entries.
 func (v *View) followLog(s Slot, log *partition.Position, since partition.EntryID, f func(key []byte)) error {
 	id, ok := log.IDAt(since.Seq)
 	if !ok || id != since {
@@ -58,8 +59,8 @@ func (v *View) followLog(s Slot, log *partition.Position, since partition.EntryI
 	return err
 }
 
-// followJournal calls f with the keys of the entries after since, up to the first gap, and returns how far it has come. A
-// block that cannot be read is a gap like any other.
+// followJournal calls f with the keys that the journal records after since, up to the first gap, and returns the last
+// entry covered. An unreadable block counts as a gap.
 func (v *View) followJournal(s Slot, since partition.EntryID, f func(key []byte)) (reached partition.EntryID) {
 	reached = since
 	_ = v.JournalBlocks(s, since.Seq, func(_ partition.Seq, encoded []byte) bool {
@@ -67,7 +68,7 @@ func (v *View) followJournal(s Slot, since partition.EntryID, f func(key []byte)
 		isInside := reached.Term == block.last.Term && reached.Seq > block.after.Seq
 		continues := reached == block.after || isInside
 		if !ok || !continues {
-			return true // a block from another replica may end later, and still begin early enough
+			return true // keep looking: a later block, copied from another replica, may cover the gap
 		}
 
 		for _, change := range block.changes {
@@ -81,15 +82,15 @@ func (v *View) followJournal(s Slot, since partition.EntryID, f func(key []byte)
 	return reached
 }
 
-// sliceHeaderBytes is the memory that a key takes in a list, beside its bytes.
+// sliceHeaderBytes is the memory overhead of each key in a [][]byte.
 const sliceHeaderBytes = 24
 
-// lowestKeys selects the lowest of any number of keys, in twice the memory that the query allows for the result.
+// lowestKeys collects the lowest keys of an unsorted stream, using at most about twice query.MaxBytes of memory.
 type lowestKeys struct {
 	query ChangeQuery
 	keys  [][]byte
 	bytes int
-	more  bool // a key did not fit, and has become query.To
+	more  bool // keys were dropped for lack of space, and query.To is now the lowest of them
 }
 
 func (l *lowestKeys) add(key []byte) {

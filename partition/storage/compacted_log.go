@@ -11,15 +11,16 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// The compacted part of a log
+// Log compaction
 //
-// While a replica of a partition is away, the others compact their logs by key instead of trimming them, as Kafka
-// does. They keep each changed key once, with the sequence of its last change. A hot counter thus costs one record,
-// however long the replica is away, and the log proper stays short for all other readers.
+// While one replica of a partition is down, the other replicas compact their logs by key, as Kafka does, instead of
+// trimming them. The compacted part holds each changed key once, with the sequence of its last change. A hot counter
+// therefore costs one record however long the outage lasts, and the uncompacted log stays short for other readers.
 
 const (
-	// The compacted part is limited to 1/compactedDivisor of its replica's data. Beyond that, so much has changed that
-	// a snapshot costs little more. A disk that is 70 % full grows to 79 % at most.
+	// The compacted part of a log is limited to 1/compactedDivisor of the replica's data. If more than that has
+	// changed, sending a full snapshot costs little extra. With this limit, a disk that is 70 % full grows to at most
+	// 79 %.
 	compactedDivisor = 8
 	// minCompactedLimit is the limit for small replicas, in bytes.
 	minCompactedLimit = 16 << 10
@@ -27,8 +28,9 @@ const (
 	compactedOverhead = 8
 )
 
-// Compact is like Trim, but moves the records' keys to the compacted part. The records must have been written by an
-// earlier batch. If the compacted part is over its limit and not pinned, Compact trims instead, which discards it.
+// Compact is like Trim, but moves the records' keys to the compacted part of the log. The records must have been
+// written by an earlier batch. If the compacted part is over its limit and not pinned, Compact calls Trim instead,
+// which discards the compacted part.
 func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 	c := b.stage(s)
 	if c == nil || upto < c.pos.LogStart {
@@ -49,7 +51,8 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 		next++
 		return next <= upto
 	})
-	if err != nil || next <= upto { // a corrupt log costs a snapshot, but must not fail the batch's other writes
+	// A corrupt log must not fail the batch's other writes. After trimming, the absent replica needs a snapshot.
+	if err != nil || next <= upto {
 		b.Trim(s, upto)
 		return
 	}
@@ -66,9 +69,10 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 	b.putBase(s, &c.pos)
 }
 
-// measurement corrects Compacted.Bytes, which is an upper bound: it counts a key again with each Compact.
+// measurement is the result of measuring a log's compacted part. Compacted.Bytes alone is only an upper bound, because
+// each Compact call counts a repeatedly written key again.
 type measurement struct {
-	logStart  partition.Seq // where the measured part starts, which distinguishes it from a later one
+	logStart  partition.Seq // first sequence of the measured part, to detect that it was replaced
 	overcount int64         // Compacted.Bytes minus the real size
 	overLimit bool
 }
@@ -90,7 +94,7 @@ func (s *Store) BoundCompacted() {
 			return true, nil
 		})
 
-		// Three quarters count as over the limit: closer to it, the part would be measured again and again.
+		// Treat three quarters of the limit as full. A part that is closer to the limit would be measured too often.
 		m = measurement{pos.History().LogStart, pos.Compacted.Bytes - stored, err != nil || stored > limit*3/4}
 		s.positions.setMeasurement(slot, m)
 	}

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// damagePause is the least pause after background work has failed at a damaged table.
+	// damagePause is the minimum pause after background work fails on a corrupt sstable.
 	damagePause = time.Second
-	// grantInterval is how often a waiting compaction is looked for without a cause, as by Pebble's own scheduler.
+	// grantInterval is how often the scheduler polls for waiting compactions, as Pebble's own scheduler does.
 	grantInterval = 100 * time.Millisecond
 )
 
-// compactionScheduler limits the concurrency of compactions as Pebble's own scheduler does, and also pauses them after
-// one has failed at damage. Pebble would retry a compaction of level 0 at once, for ever. Its events cannot wait instead,
-// because they hold the mutex that commits need.
+// compactionScheduler limits the concurrency of compactions like Pebble's own scheduler, and also pauses compactions
+// after one fails on a corrupt sstable. Without the pause, Pebble would retry a failed L0 compaction in a tight loop.
+// Sleeping in the compaction's event handlers is not possible, because they run under the mutex that commits need.
 //
-// It is also the pebble.CompactionGrantHandle of all compactions.
+// The scheduler is also the pebble.CompactionGrantHandle of every compaction.
 type compactionScheduler struct {
 	db      pebble.DBForCompaction
 	woken   chan struct{}
@@ -32,14 +32,15 @@ type compactionScheduler struct {
 	isOpen      bool
 	running     int
 	pausedUntil time.Time
-	unreported  []error // of compactions that have failed at damage, until onBackgroundError gets them
+	unreported  []error // corruption errors from compactions that onBackgroundError has not seen yet
 }
 
 func newCompactionScheduler() *compactionScheduler {
 	return &compactionScheduler{woken: make(chan struct{}, 1), stop: func() {}}
 }
 
-// pauseAfter pauses compactions because one has failed at damage. They waste at most half of the time.
+// pauseAfter pauses compactions after one has failed on corruption. The pause lasts at least as long as the failed
+// compaction did, so retries use at most half of the time.
 func (s *compactionScheduler) pauseAfter(failed pebble.CompactionInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,8 +48,9 @@ func (s *compactionScheduler) pauseAfter(failed pebble.CompactionInfo) {
 	s.unreported = append(s.unreported, failed.Err)
 }
 
-// onBackgroundError pauses the only other work that reads tables, and that Pebble retries at once: the collection of
-// their statistics. That reports its errors without the mutex.
+// onBackgroundError sleeps after a corruption error that did not come from a compaction. Such an error comes from
+// Pebble's collection of sstable statistics, which would also retry in a tight loop. Sleeping is safe here, because the
+// collector reports errors without holding Pebble's mutex.
 func (s *compactionScheduler) onBackgroundError(err error) {
 	if pebble.IsCorruptionError(err) && !s.takeUnreported(err) {
 		time.Sleep(damagePause)
@@ -81,7 +83,8 @@ func (s *compactionScheduler) Unregister() {
 	s.granter.Wait()
 }
 
-// TrySchedule grants a compaction if it may start now. If not, Pebble does not ask again, but waits for grant.
+// TrySchedule reports whether a compaction may start now. Pebble does not retry after a rejection, so the grant method
+// starts the compaction later.
 func (s *compactionScheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,7 +136,7 @@ func (s *compactionScheduler) Done() {
 func (s *compactionScheduler) UpdateGetAllowedWithoutPermission() {
 	select {
 	case s.woken <- struct{}{}:
-	default: // there is a signal already
+	default: // a wake-up is already pending
 	}
 }
 

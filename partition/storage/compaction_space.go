@@ -8,12 +8,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// compactionFile is a table that a compaction is writing. It is the one file whose out-of-space errors Pebble gets to
-// see (compare failStopFS). That is safe because nothing refers to the table until the compaction succeeds: Pebble
-// removes it and retries later.
+// compactionFile is an sstable that a compaction is writing. Unlike other files in failStopFS, it passes out-of-space
+// errors on to Pebble. This is safe because nothing refers to the sstable until the compaction succeeds: Pebble removes
+// the file and retries later.
 //
-// A compaction must never use up the last free space. The WAL and flushes need it, and so do the deletes that would
-// free space.
+// A compaction must never use up the last free space, which the WAL and flushes need, even to store deletes.
 type compactionFile struct {
 	failStopFile
 	checkSpace     func() error
@@ -23,11 +22,12 @@ type compactionFile struct {
 const (
 	// compactionCategory is how Pebble labels the output files of compactions.
 	compactionCategory vfs.DiskWriteCategory = "pebble-compaction"
-	// A compaction leaves enough space free to flush all memtables. On a small disk that is a fraction of the disk.
+	// A compaction leaves enough free space to flush all memtables: compactionHeadroom bytes, or
+	// 1/compactionHeadroomDivisor of the disk if that is less.
 	compactionHeadroom        = maxMemTables * memTableBytes
 	compactionHeadroomDivisor = memTableDiskDivisor / maxMemTables
-	// spaceCheckBytes is how much is written to a table between two checks of the free space. A smaller table is never
-	// checked. So even on a full disk a compaction succeeds if its input is only deletes and the data that they delete.
+	// spaceCheckBytes is the number of bytes written to an sstable between checks of the free space. Smaller sstables
+	// are never checked, so a compaction that mostly drops deleted data can still run on a nearly full disk.
 	spaceCheckBytes = 1 << 20
 )
 
@@ -39,7 +39,7 @@ func (f failStopFS) createForCompaction(name string, c vfs.DiskWriteCategory) (v
 		if err == nil && usage.AvailBytes < min(compactionHeadroom, usage.TotalBytes/compactionHeadroomDivisor) {
 			return errNoCompactionSpace
 		}
-		return nil // if the free space is unknown, the write itself will fail
+		return nil // if the free space is unknown, rely on the write to report a full disk
 	}
 	file, err := f.openForWrite(func() (vfs.File, error) { return f.FS.Create(name, c) })
 	return &compactionFile{failStopFile: file.(failStopFile), checkSpace: checkSpace}, err

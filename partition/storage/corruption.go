@@ -12,16 +12,16 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// How a damaged table is repaired:
+// A corrupt sstable is repaired in five steps:
 //
-//	1. A read, a compaction or the scrub meets a bad block, and the table becomes suspect.   here, scrub.go
-//	2. Repair reads the table, and finds the slots that the block may have had keys of.      table_check.go
-//	3. The caller replaces the replicas in those slots, and drops the key index if it is one.
-//	4. Repair cuts the slots out of all tables.                                              excise.go
-//	5. Reclaim rewrites the rest of the table, and so its file goes.                         reclaim_pinned.go
+//	1. A read, a compaction or the scrub hits a bad block and marks the sstable suspect.     here, scrub.go
+//	2. Repair reads the sstable to find the slots whose keys the block may have held.        table_check.go
+//	3. The caller replaces the replicas in those slots, and drops the key index if affected.
+//	4. Repair excises the slots from all sstables.                                           excise.go
+//	5. Reclaim rewrites the rest of the sstable, after which Pebble deletes the file.        reclaim_pinned.go
 //
-// Nothing can replace the node's own slot, or the manifest. Damage says so, until the file is obsolete or a scrub
-// finds it whole.
+// Corruption in the node's own slot or in the manifest cannot be repaired. Store.Damage reports it until the file is
+// obsolete or a scrub finds the file intact.
 
 // asCorruption reports whether a Pebble error means that a file is corrupt. cause names the file, if it is known.
 func asCorruption(err error) (cause error, corrupt bool) {
@@ -43,13 +43,13 @@ func (r SlotRange) union(o SlotRange) SlotRange {
 	return SlotRange{min(r.First, o.First), max(r.Last, o.Last)}
 }
 
-// knownDamage is what an open store has learned of the damage in its files.
+// knownDamage tracks the corruption found in the store's files since Open.
 type knownDamage struct {
-	files    atomic.Uint64                   // see Damage.Files
-	manifest atomic.Pointer[damagedManifest] // what the last scrub has found there
-	ownSlot  atomic.Pointer[error]           // what the last Repair has found in the node's own slot
-	slots    atomic.Pointer[[]SlotRange]     // that had damage at the last Repair
-	blocksL0 atomic.Bool                     // the last compaction of level 0 has failed at damage
+	files    atomic.Uint64                   // number of corrupt files found
+	manifest atomic.Pointer[damagedManifest] // set if the last scrub found the manifest corrupt
+	ownSlot  atomic.Pointer[error]           // set if the last Repair found corruption in nodeSlot
+	slots    atomic.Pointer[[]SlotRange]     // slots in which the last Repair found corruption
+	blocksL0 atomic.Bool                     // the last L0 compaction failed on corruption
 
 	mu     sync.Mutex
 	tables map[string]damagedTable // by path
@@ -61,11 +61,11 @@ type damagedManifest struct {
 }
 
 type damagedTable struct {
-	isSuspect bool    // it has had an error that extent does not explain
+	isSuspect bool    // a read failed outside extent, so Repair must examine the file
 	extent    *extent // nil until Repair has found bad blocks
 }
 
-// has reports whether a table is damaged or suspect.
+// has reports whether an sstable is known or suspected to be corrupt.
 func (k *knownDamage) has(path string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -90,21 +90,22 @@ func (k *knownDamage) forget(path string) {
 	delete(k.tables, path)
 }
 
-// isBetween reports whether the keys from start to end include a slot with damage.
+// isBetween reports whether the key range from start to end overlaps a corrupt slot.
 func (k *knownDamage) isBetween(start, end []byte) bool {
 	slots := k.slots.Load()
 	return slots != nil && slices.ContainsFunc(*slots, SlotRange{slotOf(start), slotOf(end)}.overlaps)
 }
 
-// onTableCorruption is called by each of Pebble's reads that meets a bad block, before that read returns.
+// onTableCorruption is called by every Pebble read that hits a bad block, before the read returns.
 func (f *failure) onTableCorruption(info pebble.DataCorruptionInfo) {
 	if f.suspectTable(info.Path, info.Details) {
 		f.abortExcise(corruptStoreError("%s: %w", info.Path, info.Details))
 	}
 }
 
-// suspectTable records an error in reading a table, and reports whether it is news. Errors after a failure are ignored,
-// because a table whose writes were dropped, as on a full disk, looks corrupt too.
+// suspectTable records a read error in an sstable, and reports whether the error lies outside the file's known
+// corruption. It ignores errors once the store has failed: failStopFS then drops writes, so new sstables look corrupt
+// too.
 func (f *failure) suspectTable(path string, cause error) (isNews bool) {
 	k := &f.damage
 	k.mu.Lock()
@@ -128,13 +129,14 @@ func (f *failure) suspectTable(path string, cause error) (isNews bool) {
 
 func (f *failure) reportDamagedFile(path string, cause error) {
 	f.damage.files.Add(1)
-	f.log.Error("a file of the store is damaged: check the disk", "file", path, "error", cause.Error()) // the value has a stack trace
+	// Log only the text, because the error value would add a stack trace.
+	f.log.Error("a file of the store is damaged: check the disk", "file", path, "error", cause.Error())
 }
 
-// blockInError matches the offset and the length of a bad block, which Pebble has only in the text of its error.
+// blockInError extracts the offset of a bad block, which Pebble exposes only in the error's text.
 var blockInError = regexp.MustCompile(`block (\d+)/\d+`)
 
-// explains reports whether an error is about a block in e, which may be nil. In doubt it is not.
+// explains reports whether err concerns a block within e. It returns false if e is nil or the answer is uncertain.
 func (e *extent) explains(err error) bool {
 	if e == nil {
 		return false
@@ -147,22 +149,24 @@ func (e *extent) explains(err error) bool {
 	return err == nil && e.bytes.contains(offset)
 }
 
-// maxBlockedDebt is the CompactionDebt at which writes must end while level 0 cannot be compacted. A write stall would
-// then last for ever, and block Repair and Close too. The rest is for the memtables that wait, and for restarts.
+// maxBlockedDebt is the CompactionDebt at which the node must stop accepting writes while corruption blocks L0
+// compactions. In that state a write stall would never end, and would also block Repair and Close. The margin below 1
+// leaves space in L0 for queued memtables and for the flushes that restarts cause.
 const maxBlockedDebt = 0.75
 
 var errBlocked = corruptStoreError("a damaged table cannot be compacted, so there is no room for more writes")
 
-// Damage describes the damage in a store's files.
+// Damage describes the corruption in a store's files.
 type Damage struct {
-	Files uint64 // that were found damaged since Open
-	// Err is an ErrCorrupt with advice, if Repair cannot help, or not in time. All that is intact can still be read.
+	Files uint64 // number of files found corrupt since Open
+	// Err is set if Repair cannot remove the corruption, or cannot do so before writes stall. It wraps ErrCorrupt and
+	// includes advice for the operator. Intact data remains readable.
 	Err error
 	// BlocksWrites says that further writes would soon hang.
 	BlocksWrites bool
 }
 
-// Damage is cheap while there is none.
+// Damage reports the known corruption. The call is cheap if there is none.
 func (s *Store) Damage() Damage {
 	k := &s.failure.damage
 	d := Damage{Files: k.files.Load(), BlocksWrites: k.blocksL0.Load() && s.CompactionDebt() >= maxBlockedDebt}

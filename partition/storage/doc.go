@@ -18,9 +18,9 @@
 // they were at that moment.
 //
 // Corruption: every value has a checksum, and so has every block of Pebble's files. A checksum mismatch in a table, or a
-// read error that lasts (read_retry.go), returns ErrCorrupt, and the caller replaces the replica from another node. Scrub
-// looks for corruption, and Repair removes it (corruption.go). Open refuses a corrupt manifest (manifest_witness.go), and
-// a damaged or missing WAL that was closed (wal_witness.go). One kind of corruption looks like a crash: Pebble may take a
+// persistent read error (read_retry.go), returns ErrCorrupt, and the caller replaces the replica from another node. Scrub
+// looks for corruption, and Repair removes it (corruption.go). Open rejects a corrupt manifest (manifest_witness.go), and
+// a corrupt or missing WAL that was closed (wal_witness.go). One kind of corruption looks like a crash: Pebble may take a
 // corrupt record anywhere in its newest WAL for a torn write. So after a crash, a flipped bit there can lose the later
 // writes without an error. The other in-sync replicas still have them.
 //
@@ -70,8 +70,8 @@
 // and whose record was not deleted since; some may have a value again. The expiry index lists the keys that had a
 // value with that expiry; some may be deleted or overwritten.
 //
-// The record of the key index. The build continues at a key, which takes the rest, of the replica in the build's slot. It
-// has ended if that slot is the index's own. Another format of the index would take other kinds, and a feature level:
+// Key index record. The build resumes at the given key (the rest of the record) in the replica with the build's slot. The
+// build is complete if that slot is the index's own. A new index format would need new kinds and a new feature level:
 //
 //	generation | slot | dropped replicas whose entries may remain | the build's slot | key
 //

@@ -12,8 +12,9 @@ import (
 type engine interface {
 	source
 	newBatch() *pebble.Batch
-	// apply applies a batch, atomically for the readers of each slot. If durable is set, the batch is on disk when
-	// apply returns nil. After an error the outcome is unknown. large is Batch.large.
+	// apply applies a batch. Readers of a slot see all of the batch's changes to that slot or none. If durable is set,
+	// the batch is on disk when apply returns nil. After an error the outcome is unknown. large holds the values that
+	// the batch passes by reference (Batch.large).
 	apply(b *pebble.Batch, large [][]byte, durable bool) error
 	// view returns a snapshot of a slot, valid until it is closed.
 	view(s Slot) (source, io.Closer)
@@ -41,7 +42,7 @@ type source interface {
 // Order is the direction of a scan.
 type Order uint8
 
-// The directions, in byte order.
+// Scan directions. Keys are compared bytewise.
 const (
 	Ascending Order = iota
 	Descending

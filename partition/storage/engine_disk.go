@@ -20,7 +20,7 @@ import (
 	"pipelinedht/partition/failpoint"
 )
 
-// diskEngine is the engine on Pebble.
+// diskEngine implements engine with a Pebble database.
 type diskEngine struct {
 	pebbleSource
 	db       *pebble.DB
@@ -35,11 +35,12 @@ type diskEngine struct {
 
 	awaitSync func() error // Options.AwaitSync; never nil
 
-	indexSteps atomic.Uint64 // Pebble's internal keys that scans of the index have met, so that tests can bound them
+	indexSteps atomic.Uint64 // internal Pebble keys visited by key index scans; read by tests
 
 	// Inputs of reclaim: bytes written since its last call, and garbage created since its last flush.
 	written, unflushedGarbage atomic.Int64
-	// markedTables keeps markForRewrite from repeating itself while a compaction waits for space.
+	// markedTables holds the sstables that markForRewrite has marked, so that it does not mark them again while their
+	// compaction waits for free space.
 	markedTables map[pebble.TableNum]bool
 
 	usageCache    usageCache
@@ -54,7 +55,7 @@ type diskEngine struct {
 func openDisk(o Options, f *failure) (*diskEngine, error) {
 	exists, err := checkDirectory(o.FS, o.Dir)
 	if errors.Is(err, ErrCorrupt) && isLocked(o.FS, o.Dir) {
-		return nil, ErrLocked // the files of a running store have changed under the check
+		return nil, ErrLocked // not corruption: a running store changed its files during the check
 	}
 	if err != nil {
 		return nil, err
@@ -77,7 +78,8 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 	p.Experimental.CompactionScheduler = d.scheduler
 	d.filters.configure(p)
 
-	// The filters keep their share of the whole budget, because a large store gains more from them than from records.
+	// Size the Bloom filter budget (above) before the record cache takes its share of the memory, because a large store
+	// gains more from filters than from cached records.
 	extra := extraRecordCacheBytes(o)
 	d.cache = newRecordCache(baseRecordCacheBytes + extra)
 	p.CacheSize -= extra
@@ -114,8 +116,8 @@ func (d *diskEngine) onBackgroundError(err error) {
 // openError translates an error of pebble.Open. exists is the result of checkDirectory.
 func openError(err error, exists bool) error {
 	cause, corrupt := asCorruption(err)
-	// Pebble has no type for a table of the wrong size, or options that it cannot parse. But an error that is not the
-	// system's can only be about what the files contain.
+	// Pebble returns untyped errors for an sstable of the wrong size and for an unparsable OPTIONS file. Treat any
+	// error that does not come from the operating system as a problem with the files' contents.
 	errno, isSystemError := errors.AsType[syscall.Errno](err)
 	isUnreadable := errno == syscall.EIO || (!isSystemError && !errors.Is(err, ErrLocked))
 
@@ -217,7 +219,7 @@ func (d *diskEngine) scan(lower, upper []byte, order Order, f func(k, v []byte) 
 func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
 	durable = durable && !failpoint.On(failpoint.SkipFsync)
 	d.written.Add(int64(b.Len()))
-	ops := b.Reader() // before the commit, because a large batch gives its buffer away
+	ops := b.Reader() // take the reader first: committing a large batch hands its buffer to Pebble
 	err := b.Commit(&pebble.WriteOptions{Sync: durable})
 	if err == nil && durable {
 		err = d.awaitSync()
@@ -235,19 +237,20 @@ func (d *diskEngine) probe() error {
 
 type slotChange struct {
 	slot    Slot
-	usage   // written or deleted
+	usage   // keys and bytes written or deleted
 	dropped bool
 }
 
-// afterCommit updates the caches, the filter and the estimates. The keys of a dropped replica stay in the first two,
-// because its slot is never read again.
+// afterCommit applies a committed batch to the record cache, the receipt filter, the index gaps, and the usage and
+// garbage estimates. A dropped replica's keys stay in the cache and the filter, which is harmless because its slot is
+// never read again.
 func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
 	slots := make([]slotChange, 0, 32) // a slot may appear more than once
 	var garbage int64
 	for len(ops) > 0 {
 		op, key, value, ok, err := ops.Next()
 		if !ok || err != nil {
-			break // the commit has failed as well
+			break // a malformed batch has already failed the commit
 		}
 
 		slot, kind := slotOf(key), key[slotLen]
@@ -310,15 +313,17 @@ func (d *diskEngine) space() (free, total uint64, err error) {
 	return usage.AvailBytes, usage.TotalBytes, nil
 }
 
-// close flushes first, which the next Open would do anyway. Damage at the end of a WAL would pass for a torn write, while
-// damage in a table is noticed. Without room for the flush, a witness tells the two apart.
+// close flushes the memtables and closes Pebble. The next Open would flush anyway, and flushing now is safer:
+// corruption in an sstable is detected, whereas corruption at the end of a WAL looks like a torn write. If there is no
+// space to flush, close records the WAL's length in a witness file instead.
 func (d *diskEngine) close() error {
 	flushErr := d.flushIfRoom()
 	needsWAL := d.db.Metrics().WAL.Size > 0
 	err := errors.Join(flushErr, d.db.Close())
 
 	if needsWAL && err == nil && d.failure.err() == nil {
-		_ = witnessWAL(d.fs, d.failure.wal.Load()) // a full disk may refuse even that, and the stop then counts as a crash
+		// This can fail on a full disk. The next Open then treats the shutdown as a crash.
+		_ = witnessWAL(d.fs, d.failure.wal.Load())
 	}
 	return err
 }
@@ -365,7 +370,8 @@ func (p pebbleSource) scan(lower, upper []byte, order Order, f func(k, v []byte)
 		}
 	}()
 
-	if err := p.failure.checkAfterRead(slotOf(lower)); err != nil { // the iterator keeps the tables that it has now
+	// One check is enough, because the iterator keeps its sstables even if an excise follows.
+	if err := p.failure.checkAfterRead(slotOf(lower)); err != nil {
 		return err
 	}
 

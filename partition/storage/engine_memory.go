@@ -110,7 +110,7 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 		case pebble.InternalKeyKindDelete, pebble.InternalKeyKindDeleteSized:
 			m.Delete(key)
 		case pebble.InternalKeyKindRangeDelete:
-			if m == e.index { // its only range delete is the one that drops it
+			if m == e.index { // the only range delete on the key index drops the whole index
 				m.ClearWithArena()
 			} else {
 				m.DeleteRange(key, val[slotLen:])
@@ -204,7 +204,8 @@ func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
 		}
 	}
 
-	debug.FreeOSMemory() // the trees on the heap have shrunk too, and the runtime would take minutes to release that
+	// The B-trees on the heap have shrunk too, and the runtime would take minutes to release their memory.
+	debug.FreeOSMemory()
 	return nil
 }
 

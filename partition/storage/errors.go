@@ -7,7 +7,7 @@ import (
 
 // Errors of this package. They are wrapped with the directory, or the slot and key, that they concern.
 var (
-	// ErrLocked is returned by Open if another process, or another Store of this one, has the directory open.
+	// ErrLocked is returned by Open if another process, or another Store in this process, has the directory open.
 	ErrLocked = errors.New("another dht serve runs on this directory: stop it, or choose another directory")
 	// ErrNewerFormat is returned by Open if a newer release wrote the store. Nothing was changed.
 	ErrNewerFormat = errors.New("written by a newer version of this program: run that version, or choose another directory")
@@ -23,13 +23,14 @@ var (
 	// ErrFailed is returned by every call once a write has failed. It is unknown which of the last batches are durable.
 	// Restart the process.
 	ErrFailed = errors.New("store has failed and is closed to all use: restart the node")
-	// ErrExists is returned by Create and MoveReplicas.
+	// ErrExists is returned by Create and MoveReplicas if the generation already has a replica of the partition.
 	ErrExists = errors.New("the generation has a replica of that partition already")
-	// ErrNoReplica means that the slot has no replica, or that the generation has none of that partition.
+	// ErrNoReplica means that no replica exists in the given slot, or for the given generation and partition.
 	ErrNoReplica = errors.New("no such replica")
 	// ErrIncomplete is returned by MoveReplicas, which can keep only complete replicas.
 	ErrIncomplete = errors.New("the replica is incomplete")
-	// ErrNoIndex is returned by IndexedKeys if the key index is absent, unfinished or damaged. Read the replicas instead.
+	// ErrNoIndex is returned by IndexedKeys if the key index is absent, unfinished or corrupt. Read the replicas
+	// instead.
 	ErrNoIndex = errors.New("the key index is not usable")
 	// ErrLogMismatch is returned by Commit if a change is malformed or does not fit the replica's log, as with a gap in
 	// the sequences. Nothing was written.

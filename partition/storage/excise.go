@@ -10,25 +10,27 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// To drop a replica is a range delete, and a compaction has to read what that deletes. So a bad block would stay for ever,
-// and fail each compaction of its table. Pebble's Excise removes a range from all tables without reading it. It has two
-// hazards:
+// Dropping a replica writes a range delete, and a compaction still has to read the deleted data. A bad block would
+// therefore stay forever and fail every compaction of its sstable. Pebble's Excise removes a key range from all
+// sstables without reading the range, but it has two hazards:
 //
-//   - It also empties open views. So reads of an excised slot fail, lest a backup or a transfer look complete.
-//   - It seeks to both ends of the range in each table. If that read fails, Pebble 2.1.7 concludes that the table has no
-//     keys on that side, and drops them. So no end may lie within known damage, and any other failed read during an
-//     excise fails the store, before the manifest can change.
+//   - Excise also removes the range from open views. Reads of an excised slot must therefore fail, or a truncated
+//     backup or transfer would look complete.
+//   - Excise seeks to both ends of the range in each sstable. If a seek fails, Pebble 2.1.7 concludes that the sstable
+//     has no keys on that side, and drops them. Therefore neither end may lie within known corruption, and any other
+//     read error during an excise fails the store before the manifest can change.
 
-// excisions is what reads must know of excises.
+// excisions records the slot ranges that Pebble's Excise removed, so that reading them fails instead of returning no
+// keys.
 type excisions struct {
 	isRunning atomic.Bool
-	slots     atomic.Pointer[[]SlotRange] // since Open; nil if there are none
+	slots     atomic.Pointer[[]SlotRange] // excised since Open; nil if there are none
 }
 
 var errExcised = fmt.Errorf("%w: the replica has been replaced meanwhile", ErrCorrupt)
 
-// checkAfterRead returns an error if an excise may have hidden keys from a read of a slot. The read must have
-// chosen its tables by now.
+// checkAfterRead returns an error if an excise may have hidden keys from a read of slot s. Call it once the read's set
+// of sstables is fixed, that is, after Get or NewIter has returned.
 func (f *failure) checkAfterRead(s Slot) error {
 	excised := f.excisions.slots.Load()
 	if excised == nil {
@@ -40,16 +42,17 @@ func (f *failure) checkAfterRead(s Slot) error {
 	return f.err()
 }
 
-// abortExcise fails the store if an excise is running, because the failed read may be one of its own.
+// abortExcise is called after a read error. It fails the store if an excise is running, because the read may have been
+// one of the excise's seeks.
 func (f *failure) abortExcise(cause error) {
 	if f.excisions.isRunning.Load() {
 		f.fail(cause)
 	}
 }
 
-// Repair removes the damage that is in no replica any more, and returns the slots that still have some. The caller
-// should replace their replicas. If the key index is among them, it counts as damaged from now on. Call it every second
-// or so: without damage it does nothing.
+// Repair excises corrupt data from slots that are no longer in use, and returns the corrupt slot ranges that are still
+// in use. The caller should replace the replicas in those ranges. If the key index is affected, Repair marks it
+// corrupt. Call Repair about once a second; it does nothing unless corruption has been found.
 func (s *Store) Repair(ctx context.Context) (damaged []SlotRange, err error) {
 	d, onDisk := s.engine.(*diskEngine)
 	if !onDisk || len(s.failure.damage.cloneTables()) == 0 {
@@ -80,7 +83,7 @@ func (s *Store) Repair(ctx context.Context) (damaged []SlotRange, err error) {
 	return damaged, nil
 }
 
-// damagedSlots examines the suspect tables, and returns the slots of all damage, in ranges that do not overlap.
+// damagedSlots examines the suspect sstables, and returns all corrupt slots as disjoint ranges.
 func (d *diskEngine) damagedSlots(ctx context.Context) ([]SlotRange, error) {
 	known := &d.failure.damage
 	for path, t := range known.cloneTables() {
@@ -92,7 +95,8 @@ func (d *diskEngine) damagedSlots(ctx context.Context) ([]SlotRange, error) {
 		}
 	}
 
-	// The files are listed after the examination, to which one that a compaction has just deleted looks damaged.
+	// List the live files only after examining them. A file that a compaction has just deleted looks corrupt to
+	// examine, and must be filtered out here.
 	tables := known.cloneTables()
 	files, err := d.tableFiles()
 	if err != nil {
@@ -122,7 +126,7 @@ func (d *diskEngine) damagedSlots(ctx context.Context) ([]SlotRange, error) {
 	return ranges, d.failure.err()
 }
 
-// examine records where a table is damaged, if it is still in use.
+// examine locates and records the corruption in an sstable, unless the file is obsolete.
 func (d *diskEngine) examine(ctx context.Context, path string) error {
 	files, err := d.tableFiles()
 	file, isInUse := files[path]
@@ -149,8 +153,8 @@ func mergeOverlapping(ranges []SlotRange) (merged []SlotRange) {
 	return merged
 }
 
-// slotsInUse returns the slots of the node, its key index, and the replicas of all generations. Any other slot that a
-// table spans is free for good.
+// slotsInUse returns the slots of the node, the key index and the replicas of all generations. Any other slot that an
+// sstable spans will never be used again.
 func (s *Store) slotsInUse() ([]Slot, error) {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
@@ -168,7 +172,7 @@ func (s *Store) slotsInUse() ([]Slot, error) {
 	return slots, err
 }
 
-// excise removes free slots from all tables.
+// excise removes a range of unused slots from all sstables.
 func (d *diskEngine) excise(r SlotRange) error {
 	f := d.failure
 	excised := []SlotRange{r}
@@ -177,8 +181,9 @@ func (d *diskEngine) excise(r SlotRange) error {
 	}
 	f.excisions.slots.Store(&excised)
 
-	// The drops are range deletes in these slots, so Excise flushes them first, and no crash can undo them alone. It gets
-	// no context that could end, since that too would fail its reads.
+	// The range deletes that dropped the replicas overlap these slots, so Excise flushes them first. A crash therefore
+	// cannot keep the excise but undo the drops. The context must not be cancelable, because cancellation would make
+	// Excise's seeks fail.
 	f.excisions.isRunning.Store(true)
 	err := d.db.Excise(context.Background(), pebble.KeyRange{Start: appendPrefix(nil, r.First, 0), End: appendPrefix(nil, r.Last+1, 0)})
 	f.excisions.isRunning.Store(false)

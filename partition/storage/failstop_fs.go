@@ -72,7 +72,7 @@ type readFile struct {
 	failure *failure
 }
 
-// ReadAt is used by Pebble only to read tables.
+// ReadAt retries media errors, and reports a persistent error as corruption. Pebble calls it only for sstables.
 func (f readFile) ReadAt(p []byte, off int64) (n int, err error) {
 	watch := &f.failure.reads
 	defer watch.end(watch.begin())
@@ -86,14 +86,14 @@ func (f readFile) ReadAt(p []byte, off int64) (n int, err error) {
 	}
 
 	err = blockReadError(off, len(p), err)
-	if !pebble.IsCorruptionError(err) { // else onTableCorruption decides
+	if !pebble.IsCorruptionError(err) { // onTableCorruption handles corruption errors
 		f.failure.abortExcise(err)
 	}
 	return n, err
 }
 
-// blockReadError makes corruption of an unreadable sector, and of a file that ends too early. That is no failure of the
-// store, because the affected replicas can be replaced from other nodes.
+// blockReadError converts an unreadable sector or an unexpected end of file into a corruption error. Corruption does
+// not fail the store, because the affected replicas can be replaced from other nodes.
 func blockReadError(off int64, length int, err error) error {
 	if isBadSector(err) || errors.Is(err, io.EOF) {
 		return badBlockError(off, length, err)
@@ -101,8 +101,8 @@ func blockReadError(off int64, length int, err error) error {
 	return err
 }
 
-// badBlockError names the block as Pebble does, for blockInError. It does not wrap cause, lest a reader take that for the
-// proper end of its file.
+// badBlockError returns a corruption error that names the block in Pebble's format, so that blockInError matches it. It
+// does not wrap cause, because a reader could mistake a wrapped io.EOF for the normal end of the file.
 func badBlockError(off int64, length int, cause error) error {
 	return fmt.Errorf("%w: block %d/%d: %v", pebble.ErrCorruption, off, length, cause)
 }
@@ -199,7 +199,7 @@ func (f failStopFile) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// Preallocate does not fail the store: it is only a hint, which some file systems refuse.
+// Preallocate does not fail the store: it is only a hint, which some file systems reject.
 func (f failStopFile) Preallocate(off, length int64) error {
 	if f.failure.err() != nil {
 		return nil

@@ -23,8 +23,8 @@ type failure struct {
 
 	damage    knownDamage
 	excisions excisions
-	witness   atomic.Pointer[manifestWitness] // of the manifest that is being written; nil before its first fsync
-	wal       atomic.Pointer[preallocatedWAL] // the one that is being written
+	witness   atomic.Pointer[manifestWitness] // synced length of the current manifest; nil before the first fsync
+	wal       atomic.Pointer[preallocatedWAL] // the current WAL
 }
 
 // err returns ErrFailed with its cause after a failure, else nil.
@@ -54,7 +54,7 @@ func (f *failure) fail(cause error) {
 	}
 }
 
-// tryWrite runs a change of the disk, unless the store has failed. An error fails the store.
+// tryWrite runs an operation that modifies the disk, unless the store has failed. An error fails the store.
 func (f *failure) tryWrite(change func() error) {
 	if f.cause.Load() != nil {
 		return
@@ -65,9 +65,9 @@ func (f *failure) tryWrite(change func() error) {
 	f.stall.diskOps.Add(1)
 }
 
-// onBackgroundError handles an error of a flush or compaction. Two kinds do not fail the store: a corrupt table, which
-// onTableCorruption has recorded and whose reads return ErrCorrupt, and a compaction out of space, which Pebble retries. Any
-// other error means that the disk cannot be read.
+// onBackgroundError fails the store after a flush or compaction error, which normally means that the disk is
+// unreadable. There are two exceptions: a corrupt sstable, which onTableCorruption has already recorded, and a
+// compaction that ran out of space, which Pebble retries.
 func (f *failure) onBackgroundError(err error) {
 	if !pebble.IsCorruptionError(err) && !errors.Is(err, errNoCompactionSpace) {
 		f.fail(err)

@@ -89,8 +89,9 @@ func appendExpiryKey(buf []byte, s Slot, at partition.Time, key []byte) []byte {
 // keyBuffers pools the buffers for lookup keys, so that a Get does not allocate.
 var keyBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// codeBase codes a replica's base record. Decoding yields the position that the replica has if its log is empty. Stamp
-// and Commit cover the whole replica, so they stay valid whatever part of the log is trimmed later.
+// codeBase encodes or decodes a replica's base record, which says where its log starts. Decoding yields the position
+// that the replica would have with an empty log. Stamp and Commit cover the whole replica, so they stay valid when the
+// log is trimmed.
 func codeBase(c *wire.Coder, pos *partition.Position) {
 	var before partition.EntryID
 	if !c.Reading() {
@@ -109,10 +110,11 @@ func codeBase(c *wire.Coder, pos *partition.Position) {
 	codeCompacted(c, pos)
 }
 
-// everythingFlag is the only flag of the record that says what a replica lacks.
+// everythingFlag encodes partition.Missing.Everything. It is the only flag of that record.
 const everythingFlag = 1 << 0
 
-// codeMissing codes what a replica lacks. Decoded keys alias the input.
+// codeMissing encodes or decodes the record that says which data an incomplete replica lacks. Decoded keys alias the
+// input.
 func codeMissing(c *wire.Coder, m *partition.Missing) {
 	flags := wire.Flags(m.Everything)
 	wire.Byte(c, &flags)

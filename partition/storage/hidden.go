@@ -5,11 +5,13 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// The intents and receipts of transactions are records under hidden keys (txn.IsHidden). They are written and read like
-// any other record, but lie under a kind of their own. So no scan, count or estimate of users' keys meets them, or the
-// many deletes that they leave behind. They are not in the expiry index: see DeleteHidden.
+// Transactions store their intents (locks with a pending write) and receipts (decisions) under hidden keys; see
+// txn.IsHidden. These records are written and read like any other, but have their own key kind. Scans, counts and
+// estimates of user keys therefore never visit them, or the many deletes that they leave behind. Hidden records are not
+// in the expiry index; expired receipts are removed with DeleteHidden.
 
-// hiddenRecordBytes is the usual size of a hidden record without its key. Its delete does not read it to learn the real one.
+// hiddenRecordBytes is the typical size of a hidden record without its key. Deletes use this estimate instead of
+// reading the record.
 const hiddenRecordBytes = 64
 
 // appendRecordKey appends the engine's key for the record of a key.
@@ -40,8 +42,9 @@ func (r reader) Hidden(s Slot, from, to []byte, f func(key []byte, rec partition
 	})
 }
 
-// DeleteHidden deletes hidden records without log entries, and without waiting for the disk. It is for expired receipts,
-// which each replica deletes by itself, and again after a crash. No batch may change the replica meanwhile.
+// DeleteHidden deletes hidden records without log entries and without an fsync. It is meant for expired receipts: each
+// replica deletes its own, and deletes them again if a crash brings them back. No batch may change the replica
+// concurrently.
 func (s *Store) DeleteHidden(slot Slot, keys [][]byte) error {
 	b := s.NewBatch()
 	for _, key := range keys {

@@ -12,21 +12,23 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Records are ordered by replica first, so a listing of them would seek once in each replica. The key index has the keys
-// of all replicas in one order. It is derived data: a store may lack it, and may drop it at any time.
+// Records are ordered by replica first, so listing keys from the records needs one seek per replica. The key index
+// holds the keys of all replicas in a single order. It is derived data: a store may lack the index, and may drop it at
+// any time.
 //
-// An index belongs to one generation, for two reasons. Within a generation a key has one partition, and so one entry.
-// And a generation's feature level never falls: once it has reached partition.IndexLevel, no release that would write
-// without the index can write to these replicas again. Such a release can only move them to another generation, for
-// which this index does not count.
+// An index belongs to one generation (one cluster membership of the node), for two reasons. First, within a generation
+// a key belongs to one partition, and so has one entry. Second, a generation's feature level never falls. Once it has
+// reached partition.IndexLevel, older releases that do not maintain the index cannot write to its replicas. They can
+// only move the replicas to another generation, which this index does not cover.
 //
 // Three things write entries:
 //
 //	each commit  sets and deletes the entries of its own records, atomically with them   index_update.go
-//	the build    adds the records that are older than the index                          index_upkeep.go
-//	a sweep      deletes the entries of dropped replicas                                 index_upkeep.go
+//	the build    adds the records that are older than the index                          index_maintenance.go
+//	a sweep      deletes the entries of dropped replicas                                 index_maintenance.go
 //
-// Invariant: once the build has ended, a replica has a value for a key if and only if the key's entry names its slot.
+// Invariant: once the build has finished, a replica has a value for a key if and only if the key's entry names the
+// replica's slot.
 
 // IndexState tells operators whether a node's listings use the key index, or why they do not.
 type IndexState string
@@ -35,16 +37,16 @@ type IndexState string
 const (
 	IndexReady    IndexState = "ready"
 	IndexBuilding IndexState = "building"
-	IndexNoRoom   IndexState = "no_room" // it is postponed, or was dropped
-	IndexWaiting  IndexState = "waiting" // for partition.IndexLevel
+	IndexNoRoom   IndexState = "no_room" // postponed or dropped for lack of free space
+	IndexWaiting  IndexState = "waiting" // the cluster has not reached partition.IndexLevel
 )
 
 // keyIndex is the store's key index. Store.indexMu guards the fields that change and are not atomic.
 type keyIndex struct {
 	generation Generation
-	slot       Slot // of its entries; exactly the replicas in lower slots are older than the index
+	slot       Slot // holds the entries; a replica predates the index if and only if its slot is lower
 
-	// The build continues at this key of this replica. buildSlot equals slot when it has ended.
+	// The build resumes at buildKey in the replica with buildSlot. buildSlot equals slot once the build has finished.
 	buildSlot Slot
 	buildKey  []byte
 	unswept   int // replicas that were dropped since the start of the last finished sweep
@@ -52,11 +54,11 @@ type keyIndex struct {
 	// The fields above are stored, and those below are not.
 
 	sweepKey []byte // where the running sweep continues; nil if none is running
-	sweeping int    // unswept at its start
+	sweeping int    // value of unswept when the running sweep started
 
-	replicas map[Slot]bool   // of the generation
-	recent   recentEntries   // saves the writes of entries that exist
-	written  map[string]bool // the keys written since the running step of upkeep began; nil between steps
+	replicas map[Slot]bool   // slots of the generation's replicas
+	recent   recentEntries   // avoids rewriting entries that already exist
+	written  map[string]bool // keys committed during the running build or sweep step; nil between steps
 
 	isBuilt, isSwept, isDamaged atomic.Bool
 }
@@ -69,7 +71,7 @@ func (x *keyIndex) code(c *wire.Coder) {
 	c.Rest(&x.buildKey)
 }
 
-// publish shows the stored state to those who do not hold Store.indexMu.
+// publish updates isBuilt and isSwept, for readers that do not hold Store.indexMu.
 func (x *keyIndex) publish() {
 	x.isBuilt.Store(x.buildSlot == x.slot)
 	x.isSwept.Store(x.unswept == 0)
@@ -101,7 +103,7 @@ func (s *Store) loadIndex() error {
 	return s.openIndex(x)
 }
 
-// openIndex makes commits maintain x.
+// openIndex installs x as the store's key index, so that later commits keep it up to date.
 func (s *Store) openIndex(x *keyIndex) error {
 	replicas, err := s.catalogEntries(x.generation, 0)
 	if err != nil {
@@ -116,8 +118,8 @@ func (s *Store) openIndex(x *keyIndex) error {
 	return nil
 }
 
-// CreateIndex replaces the key index, if there is one, by an empty one for a generation. AdvanceIndex builds it. The
-// generation must have reached partition.IndexLevel.
+// CreateIndex creates an empty key index for generation g, replacing any existing index. Call AdvanceIndex to build it.
+// The generation must have reached partition.IndexLevel.
 func (s *Store) CreateIndex(g Generation) error {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
@@ -139,14 +141,15 @@ func (s *Store) CreateIndex(g Generation) error {
 	return b.apply(false)
 }
 
-// DropIndex deletes the key index, if there is one. It returns when the space is free, as far as open views allow.
+// DropIndex deletes the key index, if there is one. It waits until the space is reclaimed, except for data that open
+// views pin.
 func (s *Store) DropIndex(ctx context.Context) error {
 	x := s.index.Load()
 	if err := s.dropIndex(x); err != nil || x == nil {
 		return err
 	}
 	d, onDisk := s.engine.(*diskEngine)
-	if !onDisk || x.isDamaged.Load() || d.indexBytes(x) == 0 { // a damaged table cannot be compacted
+	if !onDisk || x.isDamaged.Load() || d.indexBytes(x) == 0 { // a corrupt sstable cannot be compacted
 		return nil
 	}
 	lower, upper := x.bounds()
@@ -162,7 +165,8 @@ func (s *Store) dropIndexOf(generations ...Generation) error {
 	return s.dropIndex(x)
 }
 
-// dropIndex deletes x, unless it is nil or gone. It needs no fsync: a crash that undoes it also undoes all later writes.
+// dropIndex deletes x, unless x is nil or already dropped. No fsync is needed: a crash that undoes the drop also undoes
+// all later writes, so the index is still consistent.
 func (s *Store) dropIndex(x *keyIndex) error {
 	if x == nil {
 		return nil
@@ -170,7 +174,8 @@ func (s *Store) dropIndex(x *keyIndex) error {
 
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
-	if !s.index.CompareAndSwap(x, nil) { // before the entries go, so that IndexedKeys notices
+	// Unpublish the index before deleting its entries, so that a concurrent IndexedKeys notices the drop.
+	if !s.index.CompareAndSwap(x, nil) {
 		return nil
 	}
 
@@ -187,7 +192,7 @@ type IndexInfo struct {
 	Generation Generation
 	IsBuilt    bool
 	NeedsSweep bool
-	IsDamaged  bool // it is not used any more, and should be dropped
+	IsDamaged  bool // the index is corrupt; listings ignore it, and it should be dropped
 }
 
 // Index describes the key index. It never blocks.
@@ -215,12 +220,12 @@ func (i IndexInfo) covers(g Generation) bool {
 // HasIndex reports whether IndexedKeys can list a generation.
 func (s *Store) HasIndex(g Generation) bool { return s.Index().covers(g) }
 
-// IndexedKeys calls f with the keys in [from, to) that have a value in any replica of a generation, in order, until f
-// returns false. A nil to means no bound. It may or may not see the commits that overlap the call. For a while after a
-// replica was dropped, f still gets its keys, with its slot. Unless mayExpire is set, the value has no expiry, so a listing
-// of names need not read its record. key is valid only during the call of f.
+// IndexedKeys calls f, in order, with the keys in [from, to) that have a value in any replica of generation g, until f
+// returns false. A nil to means no bound. key is valid only during the call of f. If mayExpire is false, the value has
+// no expiry, so a keys-only listing need not read the record.
 //
-// ErrNoIndex may come after calls of f, which may then have skipped keys.
+// The scan may or may not see concurrent commits. Until a sweep removes them, it also returns the keys of dropped
+// replicas, with their old slots. IndexedKeys can return ErrNoIndex after calling f; keys may then have been skipped.
 func (s *Store) IndexedKeys(g Generation, from, to []byte, order Order, f func(key []byte, slot Slot, mayExpire bool) (more bool)) error {
 	x := s.index.Load()
 	if !x.info().covers(g) {
@@ -233,7 +238,8 @@ func (s *Store) IndexedKeys(g Generation, from, to []byte, order Order, f func(k
 	return err
 }
 
-// scanIndex reads entries. It returns ErrNoIndex in place of ErrCorrupt, because no replica is to blame.
+// scanIndex reads key index entries. It reports corruption as ErrNoIndex instead of ErrCorrupt, because no replica
+// needs replacing.
 func (s *Store) scanIndex(x *keyIndex, from, to []byte, order Order, f func(key []byte, slot Slot, mayExpire bool) (more bool)) error {
 	err := s.scanKindInOrder(x.slot, kindIndexEntry, from, to, order, func(key, v []byte) (bool, error) {
 		number, n := binary.Uvarint(v)

@@ -10,36 +10,36 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// indexGaps remembers ranges of the key index that have no entry, so that scans can seek past them.
+// indexGaps remembers empty ranges of the key index, so that scans can seek past them.
 //
-// Pebble steps over each deleted key until a compaction has dropped it. The consumers of a queue list the first keys of
-// a prefix and delete them, so each listing would step over all that they have consumed lately. A scan therefore notes
-// the longest run of deleted keys that it has met as a gap. A commit that sets an entry within a gap splits it.
+// Pebble steps over each deleted key until a compaction drops it. Queue consumers list the first keys of a prefix and
+// then delete them, so each listing would step over all recently consumed keys. A scan therefore records the longest
+// run of deleted keys that it crossed as a gap. A commit that sets an entry within a gap splits the gap.
 //
-// A commit may come between a scan's read and its note. So the scan first proposes the gap, which commits then shorten,
-// and reads the range once more.
+// A commit could add an entry after the scan has read a range but before the gap is recorded. The scan therefore first
+// proposes the gap, so that concurrent commits shorten it, and then reads the range again before confirming the gap.
 type indexGaps struct {
 	mu       sync.Mutex
-	gaps     []indexGap // ascending and disjoint. Invariant: no finished commit has left an entry in one.
-	proposed *indexGap  // at most one, because the consumers of a queue all meet the same run
-	clock    uint64     // for indexGap.lastUsed
+	gaps     []indexGap // sorted and disjoint; no gap contains an entry of a finished commit
+	proposed *indexGap  // unconfirmed gap; one suffices, since a queue's consumers all cross the same run
+	clock    uint64     // logical clock for indexGap.lastUsed
 }
 
-// indexGap is a range [start, end) of the engine's keys. The bytes of both never change.
+// indexGap is a range [start, end) of engine keys. The contents of start and end are immutable.
 type indexGap struct {
 	start, end []byte
-	deleted    uint64 // roughly how many of Pebble's internal keys it has
+	deleted    uint64 // approximate number of internal Pebble keys in the range
 	lastUsed   uint64
 }
 
 const (
-	// maxIndexGaps and maxGapBytes, for the two keys of a gap, bound the memory.
+	// maxIndexGaps limits the number of gaps, and maxGapBytes the combined length of a gap's start and end keys.
 	maxIndexGaps, maxGapBytes = 1024, 8 << 10
-	// minGapKeys is how many of Pebble's internal keys make a gap worth its seek.
+	// minGapKeys is the number of internal Pebble keys from which seeking past a gap is worthwhile.
 	minGapKeys = 64
 )
 
-// scanIndex is scan for the key index.
+// scanIndex implements scan for the key index. It skips the known gaps, and may record a new gap.
 func (d *diskEngine) scanIndex(lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error)) error {
 	run, err := d.scanAroundGaps(lower, upper, order, f)
 	if err != nil || !d.gaps.propose(run) {
@@ -58,8 +58,8 @@ func (d *diskEngine) scanIndex(lower, upper []byte, order Order, f func(k, v []b
 	return err
 }
 
-// scanAroundGaps scans what lies between the gaps. It returns the range between two entries in which it has stepped over
-// the most deleted keys, if they are at least minGapKeys.
+// scanAroundGaps scans [lower, upper), skipping the known gaps. It returns the longest run of deleted keys that it
+// stepped over, or a zero indexGap if no run had minGapKeys.
 func (d *diskEngine) scanAroundGaps(
 	lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error),
 ) (longest indexGap, err error) {
@@ -118,7 +118,7 @@ func (d *diskEngine) scanAroundGaps(
 // stretches yields the parts of [lower, upper) that no gap covers.
 type stretches struct {
 	gaps         *indexGaps
-	lower, upper []byte // of what is left
+	lower, upper []byte // bounds of the remaining range
 	order        Order
 }
 
@@ -137,12 +137,12 @@ func (s *stretches) next() (from, to []byte) {
 // deletedRuns finds the longest run of deleted keys that an iterator steps over.
 type deletedRuns struct {
 	order      Order
-	start, end []byte // of the range that follows the latest entry
-	steps      uint64 // of the iterator, before the current run
+	start, end []byte // bounds of the range that the iterator has yet to scan
+	steps      uint64 // the iterator's step count when the current run began
 	longest    indexGap
 }
 
-// endAt ends the current run at an entry, and begins the next one beyond it.
+// endAt ends the current run of deleted keys at a live key, and starts the next run beyond that key.
 func (r *deletedRuns) endAt(key []byte, it *pebble.Iterator) {
 	if r.order == Descending {
 		r.measure(KeyAfter(key), r.end, it)
@@ -221,7 +221,7 @@ func (g *indexGaps) searchLocked(key []byte) int {
 	return sort.Search(len(g.gaps), func(i int) bool { return bytes.Compare(g.gaps[i].end, key) > 0 })
 }
 
-// propose reports whether the caller is to read a range again, and then call confirm.
+// propose registers an unconfirmed gap. If it returns true, the caller must read the range again and then call confirm.
 func (g *indexGaps) propose(gap indexGap) bool {
 	if !gap.isWorthKeeping() {
 		return false
@@ -236,7 +236,7 @@ func (g *indexGaps) propose(gap indexGap) bool {
 	return true
 }
 
-// confirm adds the proposed gap, as far as it was found empty. It absorbs the gaps that it overlaps.
+// confirm records the part of the proposed gap below emptyUpTo, and merges it with any overlapping gaps.
 func (g *indexGaps) confirm(emptyUpTo []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -263,9 +263,10 @@ func (g *indexGaps) confirm(emptyUpTo []byte) {
 	g.replaceLocked(first, end, gap)
 }
 
-// splitAt takes a key out of the gaps. Call it after its entry was set in Pebble.
+// splitAt splits the gap that contains key, if any. Call it after the key's index entry has been written to Pebble.
 //
-// Each part is assumed to have half of the deleted keys. So a range that fills again soon has no gaps left.
+// Each half is assumed to hold half of the deleted keys. As a range fills up again, its gaps therefore soon fall below
+// minGapKeys and are dropped.
 func (g *indexGaps) splitAt(key []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -285,7 +286,8 @@ func (g *indexGaps) splitAt(key []byte) {
 	g.replaceLocked(i, i+1, below, above)
 }
 
-// replaceLocked replaces g.gaps[first:end] by at most one gap more. It evicts the least recently used if needed.
+// replaceLocked replaces g.gaps[first:end] with gaps, which may grow the list by at most one. If the list exceeds
+// maxIndexGaps, the least recently used gap is evicted.
 func (g *indexGaps) replaceLocked(first, end int, gaps ...indexGap) {
 	gaps = slices.DeleteFunc(gaps, func(gap indexGap) bool { return !gap.isWorthKeeping() })
 	g.gaps = slices.Replace(g.gaps, first, end, gaps...)

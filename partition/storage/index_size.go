@@ -14,12 +14,12 @@ func (s *Store) IndexBytes() int64 {
 func (e *memoryEngine) indexBytes(*keyIndex) int64 { return e.indexArena.ResidentBytes() }
 
 func (d *diskEngine) indexBytes(x *keyIndex) int64 {
-	bytes, _ := d.db.EstimateDiskUsage(x.bounds()) // the readers of a corrupt table report it
+	bytes, _ := d.db.EstimateDiskUsage(x.bounds()) // if an sstable is corrupt, its readers report the error
 	return int64(bytes)
 }
 
 const (
-	// indexEntryOverhead bounds what an entry takes beyond its key, in either engine.
+	// indexEntryOverhead is an upper bound on the size of an index entry without its key, in either engine.
 	indexEntryOverhead = 32
 	// keySampleSize is how many keys EstimateIndex reads to learn their length.
 	keySampleSize = 1024
@@ -40,7 +40,7 @@ func (s *Store) EstimateIndex(g Generation) (int64, error) {
 			continue
 		}
 
-		// The build will meet the same error, and report it for its replica.
+		// Ignore errors. The index build hits the same error, and reports it for the affected replica.
 		_ = s.Keys(r.Slot, nil, func(key []byte, _ partition.Record) bool {
 			sampled++
 			sampledBytes += int64(len(key))

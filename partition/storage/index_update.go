@@ -9,10 +9,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// updateIndex adds to the batch what its changes mean for the key index. It reads them from the encoded batch, so no way
-// of writing a record can bypass it. The caller holds Store.indexMu until the batch is applied.
+// updateIndex appends the key index changes that the batch's writes require. It derives them from the encoded batch, so
+// that no write path can bypass the index. The caller holds Store.indexMu until the batch is applied.
 func (b *Batch) updateIndex(x *keyIndex) {
-	for ops := b.b.Reader(); len(ops) > 0; { // the reader does not see what is added meanwhile
+	for ops := b.b.Reader(); len(ops) > 0; { // the reader does not see operations appended later
 		op, recordKey, record, _, err := ops.Next()
 		if err != nil {
 			b.recordErr(err)
@@ -60,8 +60,8 @@ type indexChange struct {
 	isDelete bool
 }
 
-// writeIndexChanges encodes b.indexChanges in the order of their keys, because Pebble's memtable then finds each place
-// from the one before. The sort is stable, so the last change of a key still wins.
+// writeIndexChanges encodes b.indexChanges in key order, because sorted inserts into Pebble's memtable are faster. The
+// sort is stable, so the last change of a key still wins.
 func (b *Batch) writeIndexChanges(x *keyIndex) {
 	slices.SortStableFunc(b.indexChanges, func(c, d indexChange) int { return bytes.Compare(c.key, d.key) })
 	for _, c := range b.indexChanges {
@@ -75,7 +75,8 @@ func (b *Batch) writeIndexChanges(x *keyIndex) {
 	b.indexChanges = b.indexChanges[:0]
 }
 
-// setIndexed sets whether commits index the records of a replica, if the index belongs to its generation.
+// setIndexed sets whether commits index the records of the replica in slot. It does nothing unless the key index
+// belongs to generation g.
 func (s *Store) setIndexed(g Generation, slot Slot, isIndexed bool) {
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
@@ -96,18 +97,19 @@ func (b *Batch) deleteIndexEntry(x *keyIndex, key []byte) {
 	b.deleteKey(b.key)
 }
 
-// recentEntries remembers entries that were written lately, so that an overwrite need not write its entry again. A plain
-// PUT reads nothing, and so does not know whether its key exists. Without this, a hot key would also fill the memtable
-// with versions of its entry, which each listing would step over.
+// recentEntries remembers recently written index entries, so that overwriting a key need not rewrite its entry. A plain
+// PUT reads nothing, and so does not know whether the key exists. Without this cache, a hot key would also fill the
+// memtable with versions of its entry, which every listing would step over.
 //
-// It is a direct-mapped table of fingerprints. Bucket and fingerprint come from two hashes with secret seeds, so a new
-// key is mistaken for a known one with a chance of 2^-64: once in five million years, at 100,000 new keys a second.
+// The cache is a direct-mapped hash table of fingerprints. The bucket and the fingerprint come from two hashes with
+// secret seeds, so a new key is mistaken for a known key with probability 2^-64: once in five million years at 100,000
+// new keys a second.
 type recentEntries struct {
 	fingerprints []uint64 // the length is a power of two
-	added        int      // since the table last grew
+	added        int      // entries added since the hash table last grew
 }
 
-// The table grows with use, from 8 KiB to 4 MiB.
+// The hash table of recentEntries grows with use, from 8 KiB to 4 MiB.
 const (
 	minRecentEntries    = 1 << 10
 	maxRecentEntries    = 1 << 19
@@ -130,7 +132,8 @@ func (r *recentEntries) add(key []byte, value indexValue) bool {
 
 func (r *recentEntries) remove(key []byte) { *r.bucket(key) = 0 }
 
-// bucket returns a key's place. It first replaces a crowded table by a larger, empty one.
+// bucket returns the bucket for key. If the hash table is half full and may still grow, it is first replaced by a
+// larger, empty one.
 func (r *recentEntries) bucket(key []byte) *uint64 {
 	size := len(r.fingerprints)
 	if r.added >= size/2 && size < maxRecentEntries {

@@ -6,35 +6,37 @@ import (
 	"slices"
 )
 
-// The build and the sweeps of the key index work in steps. A step reads without a lock, because commits must not wait for
-// its disk reads. What it has read may thus be out of date when it writes:
+// The key index is built, and swept of dropped replicas' entries, in steps. A step reads without a lock, because
+// commits must not wait for its disk reads. Its results may therefore be stale by the time it writes:
 //
 //	step                               committer
 //	reads an entry of a dropped slot
 //	                                   writes that key to the partition's new replica, with its entry
 //	deletes the entry
 //
-// So commits record their keys while a step runs, and the step leaves these keys alone. Their entries are right already.
+// To prevent this, commits record their keys while a step runs. The step skips those keys, whose entries are already
+// correct.
 
 const (
-	// Each key that a step reads, and each seek, counts as stepEntryBytes beyond its own.
+	// stepEntryBytes is the fixed cost that each key read and each seek charge to a step's byte budget.
 	stepEntryBytes = 64
-	// maxStepEntries bounds what a step writes, because commits wait meanwhile.
+	// maxStepEntries limits the entries that one step writes, because commits wait for that write.
 	maxStepEntries = 2048
 )
 
 // indexStep is one step of the build or of a sweep.
 type indexStep struct {
 	index    *keyIndex
-	replicas []Slot // of the generation when the step began, ascending
+	replicas []Slot // sorted slots of the generation's replicas when the step began
 	isSweep  bool
 	budget   int // bytes left to read
 
-	// The cursor, which read advances. A sweep uses only the key, which is nil at its end.
+	// slot and key are the cursor, which the read method advances. A sweep uses only key, which is nil once the sweep
+	// is done.
 	slot Slot
 	key  []byte
 
-	entries []indexEntry // to add or, in a sweep, to delete
+	entries []indexEntry // entries that the build adds, or that a sweep deletes
 }
 
 type indexEntry struct {
@@ -42,9 +44,11 @@ type indexEntry struct {
 	value indexValue
 }
 
-// AdvanceIndex does the next step of the key index's build or, after that, of a sweep. It reads up to about maxBytes, and
-// returns how many it has read. more is false at the end of the build and of each sweep. A restart resumes the build, and
-// begins a sweep anew. ErrCorrupt concerns the replica in the slot at. Call it from one goroutine.
+// AdvanceIndex runs the next step of building the key index or, once the index is built, of sweeping out the entries of
+// dropped replicas. It reads up to about maxBytes, and returns the number of bytes read. more is false when the build
+// or sweep is complete. If err is ErrCorrupt, at is the slot of the corrupt replica.
+//
+// After a restart, a build resumes and a sweep starts over. Call AdvanceIndex from one goroutine.
 func (s *Store) AdvanceIndex(maxBytes int) (read int, more bool, at Slot, err error) {
 	step := s.beginIndexStep(maxBytes)
 	if step == nil {
@@ -105,7 +109,8 @@ func (step *indexStep) readOldRecords(s *Store) error {
 		err := s.scanKind(slot, kindData, step.key, nil, func(key, record []byte) (bool, error) {
 			rec, err := decodeData(record, 0)
 			if !rec.Tombstone {
-				// A corrupt record may have had an expiry. So a listing reads it, and reports the damage.
+				// A corrupt record may have had an expiry. Setting mayExpire makes listings read the record and report
+				// the corruption.
 				value := newIndexValue(slot, rec.Expires != 0 || err != nil)
 				step.entries = append(step.entries, indexEntry{bytes.Clone(key), value})
 			}
@@ -133,7 +138,8 @@ func (step *indexStep) readStaleEntries(s *Store) error {
 	})
 }
 
-// spend charges the budget for a key. If the step is full then, it moves the cursor behind the key and returns false.
+// spend charges a key to the step's budget. If that fills the step, spend moves the cursor past the key and returns
+// false.
 func (step *indexStep) spend(key []byte, valueBytes int) (more bool) {
 	step.budget -= len(key) + valueBytes + stepEntryBytes
 	if step.isFull() {
@@ -162,7 +168,7 @@ func (s *Store) endIndexStep(step *indexStep, readErr error) (more bool, err err
 		case written[string(e.key)]:
 		case step.isSweep:
 			b.deleteIndexEntry(x, e.key)
-		default: // if its replica was dropped meanwhile, a sweep is due
+		default: // if the key's replica was dropped meanwhile, a later sweep removes the entry
 			b.putIndexEntry(x, e.key, e.value)
 		}
 	}

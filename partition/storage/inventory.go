@@ -5,21 +5,21 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// inventory is an immutable summary of all tables at one moment. Usage and reclaim estimate from it.
+// inventory is an immutable summary of all sstables at one moment. Usage and reclaim base their estimates on it.
 type inventory struct {
-	version int64 // diskEngine.tablesChanged
+	version int64 // diskEngine.tablesChanged when the summary was made
 	tables  map[pebble.TableNum]*tableContent
 	bySlot  map[Slot]usage
-	// The size of all tables before and after compression, and the totals of their records and segments.
+	// The size of all sstables before and after compression, and the totals of their records and segments.
 	rawBytes, diskBytes int64
 	records, segments   usage
 }
 
-// tableContent summarizes one table, from its properties.
+// tableContent summarizes one sstable, based on its properties.
 type tableContent struct {
 	entries                          int64
 	tallies                          []tally
-	records, segments, hidden, index entryCount // of all slots
+	records, segments, hidden, index entryCount // totals over all slots
 	// rawBytes is the size of the table's keys and values before compression. recordBytes and segmentBytes are the
 	// average size of one record and of one segment.
 	rawBytes, recordBytes, segmentBytes int64
@@ -27,7 +27,7 @@ type tableContent struct {
 	pinnedBytes int64
 }
 
-// inventory returns the current inventory. It reads the properties only of tables that are new since the last call.
+// inventory returns the current inventory. It reads properties only from sstables that are new since the last call.
 func (d *diskEngine) inventory() *inventory {
 	d.inventoryMu.Lock()
 	defer d.inventoryMu.Unlock()
@@ -51,12 +51,12 @@ func (d *diskEngine) inventory() *inventory {
 			if content == nil {
 				p, err := d.readProperties(t)
 				if err != nil {
-					continue // a compaction has just replaced the table, or it is corrupt, which its readers report
+					continue // the sstable was just compacted away, or is corrupt (which its readers report)
 				}
 				content = contentOf(t, &p)
 			}
 			next.add(t, content)
-			entries += content.entries - content.index.sets - content.index.deletes // those in its Bloom filter
+			entries += content.entries - content.index.sets - content.index.deletes // Bloom filters omit index entries
 		}
 		d.filters.cumulativeEntries[number].Store(entries)
 	}

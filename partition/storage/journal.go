@@ -15,23 +15,24 @@ import (
 
 // The change journal
 //
-// An incremental backup asks which keys have changed after an entry, and the log reaches back only for seconds. So while
-// a cluster is being backed up, the keys of trimmed records go into a journal. That is a series of blocks, each with the
-// distinct keys of consecutive entries of one term:
+// An incremental backup asks which keys have changed since a given log entry, but the log covers only the last few
+// seconds. While a cluster is being backed up, the keys of trimmed log records therefore go into a journal. The journal
+// is a series of blocks, each holding the distinct keys of consecutive entries of one term:
 //
 //	after 7/100 up to 7/530    after 7/530 up to 7/1000530    after 7/1000530 up to 9/1000700    the log
 //	400 keys                   one hot counter                12 keys
 //
-// Unlike the compacted part of a log, the journal is ordered by sequence. So a reader skips what it has seen, the oldest
-// blocks can go alone, and no node needs to know who the readers are.
+// Unlike the compacted part of a log, the journal is ordered by sequence. A reader can skip the blocks that it has
+// seen, the oldest blocks can be deleted independently, and no node needs to track the readers.
 //
-// A block is true on any replica, because two logs that share an entry are equal up to it. So blocks may be copied, overlap
-// or be missing. A reader follows their entry IDs, and gets an answer only if they lead into the log without a gap.
+// A block is valid on any replica, because two logs that share an entry are equal up to that entry. Blocks may
+// therefore be copied between replicas, overlap or be missing. A reader chains blocks by their entry IDs, and succeeds
+// only if the chain reaches the log without a gap.
 
 const (
-	// journalBlockBytes is the size from which a block takes no new key. Each trim rewrites the last block.
+	// journalBlockBytes is the size at which a block stops accepting new keys. Every log trim rewrites the last block.
 	journalBlockBytes = 8 << 10
-	// journalKeyOverhead is about what a block stores for a key beside its bytes.
+	// journalKeyOverhead is the approximate encoding overhead of each key in a block, in bytes.
 	journalKeyOverhead = 3
 
 	// A journal is limited to 1/journalDivisor of its replica's data, within these bounds in bytes.
@@ -40,7 +41,8 @@ const (
 	maxJournalLimit = 16 << 20
 )
 
-// journalBlock has the users' keys of the entries in (after, last]. These all have the term of last.
+// journalBlock holds the user keys changed by the log entries in (after, last]. All of these entries have the term
+// last.Term.
 type journalBlock struct {
 	after, last partition.EntryID
 	changes     []keyChange
@@ -49,7 +51,7 @@ type journalBlock struct {
 // keyChange is the last change of a key in a block.
 type keyChange struct {
 	key    []byte
-	offset partition.Seq // from journalBlock.after
+	offset partition.Seq // the change's sequence minus journalBlock.after.Seq
 }
 
 func (j *journalBlock) code(c *wire.Coder) {
@@ -107,8 +109,9 @@ func (b *Batch) putJournalBlock(s Slot, last partition.Seq, block []byte) {
 	b.store.positions.journals.add(s, len(block))
 }
 
-// Journal adds the log's records up to upto to the journal. Call it before they are deleted. Records that cannot be read
-// leave a gap, which costs a backup of the whole partition, but must not fail the batch's other writes.
+// Journal adds the keys of the log records up to upto to the change journal. Call it before trimming the records.
+// Unreadable records do not fail the batch. They leave a gap in the journal, so the next backup copies the whole
+// partition.
 func (b *Batch) Journal(s Slot, upto partition.Seq) {
 	c := b.stage(s)
 	if c == nil || upto < c.pos.LogStart {
@@ -134,13 +137,14 @@ func (b *Batch) Journal(s Slot, upto partition.Seq) {
 	w.flush()
 }
 
-// journalWriter puts consecutive records into blocks. All writes of the node wait for it, so it reuses its memory.
+// journalWriter packs consecutive log records into journal blocks. It reuses its buffers, because all of the node's
+// writes wait while it runs.
 type journalWriter struct {
 	batch *Batch
 	slot  Slot
 	block journalBlock
-	index map[uint64]int // of each key in block.changes, by its hash; after a collision, a key may be in the block twice
-	bytes int            // of block.changes
+	index map[uint64]int // key hash to index in block.changes; a collision may add a key twice
+	bytes int            // approximate encoded size of block.changes
 
 	keys    []byte // holds the keys of block.changes
 	encoded []byte
@@ -154,7 +158,8 @@ func (w *journalWriter) begin(after partition.EntryID) {
 	w.keys = w.keys[:0]
 }
 
-// resume starts after an entry. It takes over the stored block that ends there, so that a hot key stays in one block.
+// resume prepares to add the records after base. If a stored block ends at base, resume extends that block, so that a
+// hot key is not repeated in many blocks.
 func (w *journalWriter) resume(base partition.EntryID) {
 	w.begin(base)
 	w.withStoredBlock(base, func(block journalBlock, size int) {
@@ -167,7 +172,8 @@ func (w *journalWriter) resume(base partition.EntryID) {
 	})
 }
 
-// withStoredBlock calls f if the store has a readable block that ends at an entry. Its keys are valid only during the call.
+// withStoredBlock calls f with the stored block that ends at last, if it exists and is readable. The block's keys are
+// valid only during the call.
 func (w *journalWriter) withStoredBlock(last partition.EntryID, f func(block journalBlock, size int)) {
 	encoded, closer, _, err := w.batch.store.from.get(appendJournalKey(nil, w.slot, last.Seq))
 	if err != nil {
@@ -192,7 +198,8 @@ func (w *journalWriter) add(r *partition.LogRecord) {
 	w.block.last = r.ID
 }
 
-// changeOf finds a key in the block, or adds it. That may begin the next block.
+// changeOf returns the current block's change for key, adding one if needed. If a new key does not fit, changeOf starts
+// the next block.
 func (w *journalWriter) changeOf(key []byte) *keyChange {
 	i, ok := w.index[xxhash.Sum64(key)]
 	if ok && bytes.Equal(w.block.changes[i].key, key) {
@@ -225,8 +232,9 @@ func (w *journalWriter) flush() {
 	w.begin(last)
 }
 
-// wouldReplaceLonger reports whether a stored block ends where this one does, and begins earlier. After an unfinished delta the
-// journal can cover entries that the log still has. Their blocks often end at the same entry, namely the last of a term.
+// wouldReplaceLonger reports whether storing the current block would overwrite a block that ends at the same entry but
+// starts earlier. This can happen after an unfinished delta transfer, when the journal covers entries that are still in
+// the log. Both blocks then often end at the last entry of a term.
 func (w *journalWriter) wouldReplaceLonger() (isLonger bool) {
 	w.withStoredBlock(w.block.last, func(stored journalBlock, _ int) { isLonger = stored.after.Seq < w.block.after.Seq })
 	return isLonger
@@ -243,7 +251,7 @@ func (s *Store) BoundJournal(slot Slot) error {
 	if err != nil {
 		return err
 	}
-	if pos.Missing != nil { // a transfer brings the journal before the data
+	if pos.Missing != nil { // a transfer sends the journal first, so the data size is not known yet
 		return s.shrinkJournal(slot, maxJournalLimit)
 	}
 	_, size := s.Usage(slot)
@@ -276,7 +284,7 @@ func (s *Store) shrinkJournal(slot Slot, limit int) error {
 	}
 
 	b := s.NewBatch()
-	for i := 0; total > limit*3/4; i++ { // closer to its limit, the journal would be read again and again
+	for i := 0; total > limit*3/4; i++ { // leave slack, or the journal would soon have to be scanned again
 		b.deleteSized(appendJournalKey(nil, slot, blocks[i].last), blocks[i].bytes)
 		total -= blocks[i].bytes
 	}

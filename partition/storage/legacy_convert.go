@@ -197,7 +197,7 @@ func (c *converter) convertKey(k, v []byte) error {
 		if rec, err := legacy.Data(v); err == nil {
 			c.b.putData(s, rest, &rec)
 		} else {
-			c.b.set(k, v) // it stays corrupt, and its replica will be replaced
+			c.b.set(k, v) // keep the record corrupt, so that its replica is replaced later
 		}
 	case kindTombstones:
 		c.b.set(k, nil)
@@ -210,7 +210,7 @@ func (c *converter) convertKey(k, v []byte) error {
 // convertNodeKey converts a key of nodeSlot.
 func (c *converter) convertNodeKey(kind byte, rest, v []byte) error {
 	switch kind {
-	case kindFormat: // the new store has its own
+	case kindFormat: // the new store has its own format version
 	case kindNextSlot:
 		next, err := legacy.Number(v)
 		if err != nil {

@@ -21,8 +21,8 @@ var errNoWitness = errors.New("the first release made this store, but one of its
 	"copy the directory here again, with all files; if the very first start was cut short, there is no such file, and " +
 	"nothing was ever stored")
 
-// IsLegacy reports whether a directory has a store in the legacy format. Only that release creates a witness, and it
-// does so before it stores anything.
+// IsLegacy reports whether a directory has a store in the legacy format. Only the first release creates the witness
+// marker, and it does so before it stores anything.
 func IsLegacy(fsys vfs.FS, dir string) (bool, error) {
 	witness, err := atomicfs.ReadMarker(fsys, dir, "witness")
 	if errors.Is(err, fs.ErrNotExist) {

@@ -12,8 +12,8 @@ import (
 
 // Lock locks a file until the result is closed. It returns ErrLocked if another process or Store holds the lock.
 //
-// Pebble has no error type for that: it returns EAGAIN or EACCES if another process holds the lock, and an untyped
-// error if this one does. So every error counts as ErrLocked, except for path errors and other errnos.
+// Pebble has no error type for a held lock. It returns EAGAIN or EACCES if another process holds the lock, and an
+// untyped error if this process does. Every error except path errors and other errnos therefore counts as ErrLocked.
 func Lock(fsys vfs.FS, name string) (io.Closer, error) {
 	l, err := fsys.Lock(name)
 	var pathErr *fs.PathError

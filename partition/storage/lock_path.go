@@ -22,7 +22,7 @@ type heldLock struct {
 	file fs.FileInfo
 }
 
-// watchLock remembers the file that was just locked. Only files of the operating system have an identity.
+// watchLock records the identity of the lock file for checkPath. It does nothing on a virtual file system.
 func (f *failure) watchLock(fsys vfs.FS, path string) {
 	if vfs.Root(fsys) != vfs.Default {
 		return
@@ -32,7 +32,8 @@ func (f *failure) watchLock(fsys vfs.FS, path string) {
 	}
 }
 
-// checkPath fails the store if its path has another lock file, or none. An error of the disk proves neither.
+// checkPath fails the store if its lock file has disappeared or been replaced. It ignores I/O errors, which prove
+// neither.
 func (f *failure) checkPath() {
 	held := f.lock.Load()
 	if held == nil {
@@ -45,7 +46,7 @@ func (f *failure) checkPath() {
 	switch {
 	case isGone, isReplaced:
 		f.fail(errPathLost)
-	case errors.Is(err, fs.ErrPermission): // the root of a new disk may be closed to this user
+	case errors.Is(err, fs.ErrPermission): // this user may have no access to a newly mounted disk
 		f.fail(errors.Join(errPathLost, err))
 	}
 }

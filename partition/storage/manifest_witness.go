@@ -15,16 +15,18 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Pebble takes a bad record in its manifest for a torn write. It then deletes the tables that the rest names, and replays
-// the later WALs over the hole. The replicas' logs can look complete afterwards, so no peer would notice.
+// Pebble treats a corrupt record in its manifest as a torn write, and ignores the rest of the manifest. It then deletes
+// the sstables listed there and replays the later WALs, which leaves a hole in the data. The replicas' logs can still
+// look complete, so no peer would notice.
 //
-// So an empty file, the witness, says in its name how much of the manifest was synced: "synced.MANIFEST-000005.1234". It
-// is renamed after each fsync, and needs none of its own: an older name is still true, and Pebble discards a WAL only
-// afterwards, in the same directory. An earlier release ignores the file, and begins a new manifest before it changes
-// anything. So no crash of any release can leave a witness that is wrong.
+// To detect this, the name of an empty file, the witness, records how many bytes of the manifest were synced:
+// "synced.MANIFEST-000005.1234". The witness is renamed after each fsync of the manifest. The rename needs no fsync: an
+// older name is still a valid lower bound, and Pebble discards a WAL only after the rename, in the same directory.
+// Earlier releases ignore the witness, but start a new manifest before they change anything. No crash of any release
+// can therefore leave an incorrect witness.
 //
-// A gap between the sequence numbers of the manifest and the WAL would need no file, but proves less: an excise leaves
-// one too, and an empty WAL shows none.
+// Looking for a gap between the sequence numbers of the manifest and the WAL would need no extra file, but is
+// unreliable: an excise also leaves a gap, and an empty WAL hides one.
 
 const (
 	manifestPrefix = "MANIFEST-"
@@ -32,7 +34,7 @@ const (
 )
 
 type manifestWitness struct {
-	manifest string // its name
+	manifest string // file name of the manifest
 	synced   int64  // bytes
 }
 
@@ -59,12 +61,13 @@ func witnessedBytes(fsys vfs.FS, dir, file string) (synced int64, err error) {
 	return synced, err
 }
 
-// verify returns a corruption error unless all that was synced of the manifest can be read.
+// verify returns a corruption error unless the first w.synced bytes of the manifest are readable.
 func (w *manifestWitness) verify(manifest io.Reader) error {
 	return verifyRecords(record.NewReader(io.LimitReader(manifest, w.synced), 0), w.synced, 0)
 }
 
-// verifyRecords returns a corruption error unless good records fill the synced bytes of a file, apart from its trailer.
+// verifyRecords returns a corruption error unless valid records fill the first synced bytes of a file, except for a
+// trailer of up to maxTrailer bytes.
 func verifyRecords(records *record.Reader, synced, maxTrailer int64) error {
 	end, err := readRecords(records)
 	if err == nil && end+maxTrailer < synced {
@@ -73,7 +76,8 @@ func verifyRecords(records *record.Reader, synced, maxTrailer int64) error {
 	return err
 }
 
-// readRecords returns where the last good record of a manifest or a WAL ends. What may be a torn write is no error.
+// readRecords returns the end offset of the last valid record in a manifest or WAL. A tail that could be a torn write
+// is not an error.
 func readRecords(records *record.Reader) (end int64, err error) {
 	for {
 		r, err := records.Next()
@@ -112,7 +116,7 @@ func checkManifest(fsys vfs.FS, dir, manifest string) error {
 	return nil
 }
 
-// isCurrentManifest reports whether a manifest that has had an fsync is still being written.
+// isCurrentManifest reports whether name is the manifest that was synced most recently.
 func (f *failure) isCurrentManifest(name string) bool { return f.witness.Load().manifest == name }
 
 // witnessedManifest is a manifest that is being written. Pebble uses it from one goroutine at a time.
@@ -120,8 +124,8 @@ type witnessedManifest struct {
 	vfs.File
 	fs      failStopFS
 	dir     string
-	written manifestWitness // what the next Sync makes true
-	path    string          // of the witness; "" if there is none yet
+	written manifestWitness // length written so far, which the next Sync records
+	path    string          // path of the witness file; "" if there is none yet
 }
 
 func (f failStopFS) createManifest(path string, c vfs.DiskWriteCategory) (vfs.File, error) {
@@ -136,8 +140,9 @@ func (f failStopFS) createManifest(path string, c vfs.DiskWriteCategory) (vfs.Fi
 	return m, nil
 }
 
-// removeStaleWitnesses removes those whose files are gone. A crash may have left one with the number of the new
-// manifest. The removal is durable before that is used, because failStopFS syncs the directory before it creates a marker.
+// removeStaleWitnesses removes the witnesses of files that no longer exist. A crash may have left a witness with the
+// same number as the manifest about to be created. The removal is durable before the new manifest is used, because
+// failStopFS syncs the directory before it creates a marker.
 func removeStaleWitnesses(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
 	for _, name := range names {
@@ -146,7 +151,7 @@ func removeStaleWitnesses(fsys vfs.FS, dir string) error {
 			continue
 		}
 
-		// The witness of an obsolete WAL may be removed meanwhile, together with that.
+		// Pebble may concurrently remove an obsolete WAL, which also removes its witness.
 		if removeErr := fsys.Remove(fsys.PathJoin(dir, name)); !errors.Is(removeErr, fs.ErrNotExist) {
 			err = errors.Join(err, removeErr)
 		}

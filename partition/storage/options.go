@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// memTableBytes is the size of a memtable. It is smaller if Options.Memory is, and on a disk below 3 GiB. A
-	// compaction of L0 may need the space of twelve memtables, which must fit in the node's disk reserve, an eighth of
-	// such a disk.
+	// memTableBytes is the maximum size of a memtable. Memtables are smaller if Options.Memory is low, or if the disk
+	// is smaller than 3 GiB. An L0 compaction may need the space of twelve memtables, and that must fit in the node's
+	// disk reserve, which is an eighth of a small disk.
 	memTableBytes         = 16 << 20
 	minMemTableBytes      = 1 << 20
 	memTableMemoryDivisor = 6
@@ -28,14 +28,16 @@ const (
 	l0CompactionThreshold = 8
 	// l0StopWritesThreshold is how many sublevels may wait for compaction before writes stall.
 	l0StopWritesThreshold = 24
-	// Pebble compacts a table ahead of its time if denseDeletesShare of its blocks are mostly deletes, so that scans need
-	// not step over them. With its default of 0.1, the steady deletes of receipts add half to the work of compactions.
+	// Pebble compacts an sstable early if denseDeletesShare of its blocks hold mostly deletes, so that scans need not
+	// step over them. With Pebble's default of 0.1, the steady deletion of receipts increases compaction work by half.
 	denseDeletesShare = 0.4
 
-	// manifestBytes is the size from which Pebble begins a new manifest. A start holds every table that the manifest has
-	// ever named in memory, also the deleted ones, so with Pebble's default of 128 MiB it would exceed a small node's limit.
-	// The list of a large store's live tables may be longer than this. Pebble then waits until as many tables have come
-	// or gone, so it does not write that list again at each flush.
+	// manifestBytes is the size at which Pebble starts a new manifest. At startup, Pebble loads the metadata of every
+	// sstable in the manifest, including deleted ones, so its default of 128 MiB would exceed a small node's memory
+	// limit.
+	//
+	// In a large store, the list of live sstables alone may exceed this size. Pebble then rotates the manifest only
+	// after a comparable number of sstables has been added or removed, not on every flush.
 	manifestBytes = 1 << 20
 
 	// The defaults of Options.Memory and Options.OpenFiles.
@@ -47,23 +49,25 @@ const (
 	dataBlockBytes  = 4 << 10
 	indexBlockBytes = 4 << 10
 
-	// The target size of a table doubles from level to level, up to maxTableBytes. A compaction reads up to 25 tables,
-	// and needs as much free space until it ends. tableDiskDivisor limits that to a twentieth of the disk.
+	// The target size of an sstable doubles from level to level, up to maxTableBytes. A compaction reads up to 25
+	// sstables, and needs their size in free space until it ends. tableDiskDivisor limits that space to a twentieth of
+	// the disk.
 	minTableBytes    = 2 << 20
 	maxTableBytes    = 64 << 20
 	tableDiskDivisor = 512
 )
 
-// The record cache always has baseRecordCacheBytes, beside Options.Memory. Of what that budget has above its default, it
-// gets 1/recordCacheDivisor. A node reads only the keys that it is primary for, so with three replicas, records that fill
-// this part are a third of a store that would fill the block cache.
+// The record cache always gets baseRecordCacheBytes in addition to Options.Memory. If Options.Memory exceeds its
+// default, the record cache also gets 1/recordCacheDivisor of the excess, and the block cache gets the rest. The ratio
+// of 1 to 3 suits three replicas, where a node is the primary, and so the reader, of a third of the keys that it
+// stores.
 const (
 	baseRecordCacheBytes = 16 << 20
 	recordCacheDivisor   = 4
 )
 
-// extraRecordCacheBytes returns what the record cache takes from the block cache. It takes nothing from one whose size
-// the user has chosen.
+// extraRecordCacheBytes returns the memory that the record cache takes from the block cache, or 0 if the user has set
+// the block cache's size.
 func extraRecordCacheBytes(o Options) int64 {
 	if o.CacheBytes != 0 {
 		return 0
@@ -108,7 +112,8 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 		},
 	}
 
-	// Otherwise an excise could be left to a later flush, or to the next Open, where nothing watches its reads (excise.go).
+	// Make excises synchronous. Otherwise Pebble could defer an excise to a later flush or the next Open, where
+	// abortExcise would not catch its read errors.
 	p.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	p.Experimental.TombstoneDenseCompactionThreshold = denseDeletesShare
 

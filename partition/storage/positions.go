@@ -14,12 +14,12 @@ import (
 // loaded on first use and updated by each commit.
 type positionCache struct {
 	reader        reader
-	hasTombstones sync.Map // Slot to bool: see mayHaveTombstones
+	hasTombstones sync.Map // Slot to bool; caches mayHaveTombstones
 	journals      journalSizes
 
 	mu       fairMutex
 	bySlot   map[Slot]partition.Position
-	measured map[Slot]measurement // see BoundCompacted
+	measured map[Slot]measurement // sizes of compacted logs, as measured by BoundCompacted
 }
 
 // Position returns the position of a replica after the last Commit that has returned, or ErrNoReplica.
@@ -27,8 +27,8 @@ func (s *Store) Position(slot Slot) (partition.Position, error) { return s.posit
 
 // get returns the position of a replica, or ErrNoReplica.
 func (p *positionCache) get(s Slot) (partition.Position, error) {
-	// The log is read with the lock held, or a commit could come between reading the position and caching it. That
-	// is a few hundred records, once for each replica.
+	// Hold the lock while reading the log, or a commit could make the position stale before it is cached. The read
+	// covers a few hundred records, and happens once per replica.
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if pos, ok := p.bySlot[s]; ok {
@@ -42,8 +42,8 @@ func (p *positionCache) get(s Slot) (partition.Position, error) {
 	return pos, err
 }
 
-// getOrIncomplete is like get, but gives a corrupt replica the position of one that is missing everything, so that it
-// can be dropped. corruption says what is wrong with it.
+// getOrIncomplete is like get, but gives a corrupt replica an empty position with Missing.Everything set, so that the
+// replica can be dropped. The read error is then returned as corruption instead of err.
 func (p *positionCache) getOrIncomplete(s Slot) (pos partition.Position, corruption, err error) {
 	pos, err = p.get(s)
 	if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNoReplica) {

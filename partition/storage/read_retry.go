@@ -2,20 +2,23 @@ package storage
 
 import "time"
 
-// A read error is damage only if it lasts. Shared storage can fail the reads of all nodes for a moment, and they would
-// then give up every replica at once. So a failed read is repeated below Pebble, where it merely looks slow.
+// A read error counts as corruption only if it persists. Shared storage can briefly fail the reads of all nodes, which
+// would otherwise discard every replica at once. Failed reads are therefore retried in the file system layer, so that
+// Pebble only sees a slow read.
 
 const (
-	// readPatience is for clients and compactions. It must end well before the host takes the disk for hung, at 10 s.
+	// readPatience is how long reads for clients and compactions are retried. It must be well below the 10 s after
+	// which the host considers the disk hung.
 	readPatience = 5 * time.Second
-	// ScrubPatience is how long the scrub repeats a failed read. Nobody waits for that one.
+	// ScrubPatience is the timeout for retrying a failed read during a scrub. It is longer because no client is
+	// waiting.
 	ScrubPatience = 30 * time.Second
 
 	readRetryDelay = 250 * time.Millisecond
 )
 
-// retryRead repeats a read while it fails at the medium. A table that is already known to be damaged gets one attempt, or
-// each of its bad blocks would hold up the repair.
+// retryRead retries a read that fails with a media error, until the timeout. It does not retry in an sstable that is
+// already considered corrupt, because each bad block would delay the repair.
 func (k *knownDamage) retryRead(path string, patience time.Duration, read func() error) error {
 	start := time.Now()
 	for {

@@ -5,13 +5,14 @@ import (
 	"time"
 )
 
-// readWatch times the reads from the store's files, so that a disk is noticed whose reads hang while its writes work.
+// readWatch times the reads from the store's files, to detect a disk whose reads hang while its writes still work.
 //
-// It keeps no list of the reads in flight. Each belongs to one of two generations, and a new generation begins only
-// when the one before the current has ended. So the generation stands still for as long as any read hangs.
+// Instead of listing the reads in flight, it counts them in two generations, the current and the previous. A new
+// generation starts only when all reads of the previous generation have finished, so a hung read stops the generation
+// from advancing.
 type readWatch struct {
 	generation atomic.Uint64
-	running    [2]atomic.Int64 // by the parity of the generation
+	running    [2]atomic.Int64 // reads in flight, indexed by generation%2
 	count      atomic.Int64
 	took       atomic.Int64 // in nanoseconds
 }
@@ -34,18 +35,20 @@ func (w *readWatch) end(read watchedRead) {
 	w.endUntimed(read)
 }
 
-// endUntimed is end for a large read that no client waits for. Its time would make a good disk look slow.
+// endUntimed is like end, but does not record the duration. It is for large background reads, which would make a
+// healthy disk look slow.
 func (w *readWatch) endUntimed(read watchedRead) { read.running.Add(-1) }
 
 // ReadProgress describes the reads from the store's files since it was opened.
 type ReadProgress struct {
-	Count int64         // that have finished
-	Took  time.Duration // in total
-	// Generation rises with each call of Store.ReadProgress, unless a read from before its last rise is still running.
+	Count int64         // number of finished reads
+	Took  time.Duration // total duration of the finished reads
+	// Generation increases with each call of Store.ReadProgress, unless a read that started before the last increase is
+	// still running. A Generation that stops increasing indicates a hung read.
 	Generation uint64
 }
 
-// ReadProgress never blocks.
+// ReadProgress returns statistics on the store's file reads. It never blocks.
 func (s *Store) ReadProgress() ReadProgress {
 	w := &s.failure.reads
 	current := w.generation.Load()

@@ -131,7 +131,7 @@ func (r reader) KeysInOrder(s Slot, from, to []byte, order Order, f func(key []b
 	})
 }
 
-// KeyAfter returns the successor of key. For an empty key it returns nil, the lowest of all.
+// KeyAfter returns the smallest key above key. For an empty key it returns nil, so that a scan starts at the beginning.
 func KeyAfter(key []byte) []byte {
 	if len(key) == 0 {
 		return nil

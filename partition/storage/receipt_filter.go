@@ -9,41 +9,41 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// receiptFilter is a Bloom filter of all receipts on disk. Each write with an idempotency key first looks for its receipt,
-// and nearly always finds none. That is the worst case for Pebble: it searches the memtables and every level, of which
-// the lower ones have no filters.
+// receiptFilter is a Bloom filter of all receipts (stored transaction outcomes) on disk. Each write with an idempotency
+// key first looks up its receipt, which almost never exists. A miss is Pebble's worst case: it searches the memtables
+// and every level, and the lower levels have no filters.
 //
-// A false negative would apply a write twice, so the filter only ever gains keys. Deleted receipts stay in it until
-// it is rebuilt from the store. That happens when its false positives have cost about as much as a rebuild. It also starts
-// that way, so a node that gets no such writes never has one.
+// A false negative would apply a write twice, so keys are never removed. Deleted receipts stay in the filter until it
+// is rebuilt from the store, which happens once false positives have cost about as much as a rebuild. The same rule
+// triggers the first build, so a node that sees no idempotency keys never allocates the filter.
 type receiptFilter struct {
 	mu             sync.Mutex
 	current        bloomWords // nil matches every key
 	next           bloomWords // not nil during a rebuild
-	receipts       int        // found by the last rebuild
-	falsePositives int        // since then
+	receipts       int        // number of receipts that the last rebuild found
+	falsePositives int        // false positives since the last rebuild
 }
 
 const (
-	// A search of Pebble costs as much as a scan of scannedPerSearch receipts.
+	// One Pebble lookup costs about as much as scanning scannedPerSearch receipts.
 	scannedPerSearch  = 32
 	minFalsePositives = 100
 
-	// With receiptsPerWord, one in 200 lookups is a false positive. A rebuild sizes the filter by the count of the one
-	// before. If that is too small, its false positives soon cause the next.
+	// receiptsPerWord gives a false positive rate of 1 in 200. A rebuild sizes the filter from the previous rebuild's
+	// receipt count. If the filter turns out too small, its false positives soon trigger another rebuild.
 	receiptsPerWord = 4
-	// minBloomWords take 4 MiB, and do for 5,000 writes a second.
+	// minBloomWords is the minimum filter size: 4 MiB, enough for 5,000 writes a second.
 	minBloomWords = 1 << 19
 )
 
-// receiptMarker starts the engine's key of a receipt, after the slot.
+// receiptMarker is the prefix that follows the slot in the engine key of every receipt.
 var receiptMarker = string(rune(kindHidden)) + txn.ReceiptPrefix[len(txn.HiddenPrefix):]
 
 func isReceipt(key []byte) bool {
 	return len(key) > prefixLen && string(key[slotLen:prefixLen+1]) == receiptMarker
 }
 
-// mayHave reports whether the store may have the key of a receipt. If it turns out not to, call missed.
+// mayHave reports whether a receipt may exist. If the lookup then finds nothing, call missed.
 func (f *receiptFilter) mayHave(key []byte) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -56,7 +56,8 @@ func (f *receiptFilter) missed() {
 	f.falsePositives++
 }
 
-// add adds the key of a receipt. Call it after the write to Pebble: then a rebuild either is under way, or will scan it.
+// add adds a receipt's key to the filter. Call it after the write to Pebble, so that a rebuild cannot miss the key: a
+// running rebuild gets it from add, and a later rebuild finds it in the store.
 func (f *receiptFilter) add(key []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -64,8 +65,8 @@ func (f *receiptFilter) add(key []byte) {
 	f.next.add(key)
 }
 
-// RefreshReceiptFilter rebuilds the Bloom filter of receipts, if that is worth it. Call it every few seconds. After an
-// error the old filter stays, which is only slower.
+// RefreshReceiptFilter rebuilds the Bloom filter of receipts if it has had enough false positives. Call it every few
+// seconds. After an error the old filter remains in use, which affects only performance.
 func (s *Store) RefreshReceiptFilter(ctx context.Context) error {
 	d, onDisk := s.engine.(*diskEngine)
 	if !onDisk || !d.receipts.beginRebuild() {

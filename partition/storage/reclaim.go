@@ -28,8 +28,8 @@ const (
 	maxUnflushedGarbage = 64 << 20
 	// deleteWeight is the extra bytes that a deleted key counts as, because scans have to step over it.
 	deleteWeight = 512
-	// A write does not say what it replaces, so 1/overwriteDivisor of the levels above the last one counts as garbage.
-	// A range is thus compacted when half of it may have been overwritten.
+	// The size of overwritten data is unknown, so 1/overwriteDivisor of the data above the last level counts as
+	// garbage. A range is therefore compacted when half of it may have been overwritten.
 	overwriteDivisor = 2
 	// With more than busyBytes written between two calls of reclaim, Pebble's own flushes and compactions take care of
 	// overwritten data.
@@ -54,8 +54,8 @@ func (b *Batch) deleteSized(key []byte, size int) {
 	b.recordErr(b.b.DeleteSized(key, uint32(size), nil))
 }
 
-// deleteSampled deletes a key whose value has an unknown size. A sampled delete is weighted to stand for the others,
-// so that the sum over many is right.
+// deleteSampled deletes a key whose value has an unknown size. For a sample of the keys, it reads the size and
+// multiplies it by sizeSampling, so that the total over many deletes is about right.
 func (b *Batch) deleteSampled(key []byte) {
 	size := 0
 	if isSampled(key) && !b.store.InMemory() {
@@ -123,7 +123,8 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 	return nil
 }
 
-// compact compacts a range, or leaves it for later if it has damage or space runs out. The next range may do better.
+// compact compacts a key range. It skips the range without an error if the range is corrupt or space runs out, because
+// other ranges may still succeed.
 func (d *diskEngine) compact(ctx context.Context, start, end []byte) error {
 	if d.failure.damage.isBetween(start, end) {
 		return nil
@@ -134,8 +135,9 @@ func (d *diskEngine) compact(ctx context.Context, start, end []byte) error {
 	return nil
 }
 
-// flushGarbage flushes the memtable if it deletes enough to be worth it, or the WAL has outgrown it. Probes lengthen the
-// WAL without filling the memtable, so on a node without writes it would grow for months.
+// flushGarbage flushes the memtable if its deletes would free enough space, or if the WAL has grown larger than the
+// memtable. Disk probes append to the WAL without filling the memtable, so an idle node's WAL would otherwise grow for
+// months.
 func (d *diskEngine) flushGarbage(lowSpace bool, written int64) error {
 	garbage := d.unflushedGarbage.Load()
 	threshold := min(max(d.inventory().rawBytes/flushDivisor, minGarbageBytes), maxUnflushedGarbage)
@@ -153,8 +155,8 @@ func (d *diskEngine) flushGarbage(lowSpace bool, written int64) error {
 	return d.db.Flush()
 }
 
-// mayFlush reports whether level 0 has room. When space is low, compactions may be failing, and too many flushes without
-// them would cause a write stall.
+// mayFlush reports whether L0 can accept another flush. Compactions may be failing for lack of free space, and
+// continued flushes would then cause a write stall.
 func (d *diskEngine) mayFlush() bool {
 	return d.db.Metrics().Levels[0].Sublevels < l0StopWritesThreshold/2
 }
@@ -164,12 +166,12 @@ func (d *diskEngine) mayFlush() bool {
 type keyRange struct {
 	end            []byte
 	lastLevel      int64 // bytes in the last level, at least 1
-	bytes, garbage int64 // in all levels
-	// unpinned has the tables of the last level that keep data for views that are closed by now.
+	bytes, garbage int64 // totals over all levels
+	// unpinned lists the last-level sstables that retain data for views that have since been closed.
 	unpinned []pebble.SSTableInfo
 }
 
-// rangesWithGarbage splits the key space into ranges, and attributes the tables above the last level to them.
+// rangesWithGarbage splits the key space into ranges along the last level, and estimates the garbage in each range.
 func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error) {
 	tables, err := d.db.SSTables()
 	if err != nil {
@@ -184,7 +186,8 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 	ranges := rangesOf(tables[last], min(maxStepBytes, free/stepDivisor))
 	all := d.inventory()
 	views := d.db.Metrics().Snapshots
-	// A compaction of a table that is newer than an open view would keep what the view can see.
+	// Skip sstables that are newer than an open view, because compacting them would not drop data that the view can
+	// see.
 	isCompactable := func(t pebble.SSTableInfo) bool {
 		isPinned := views.Count > 0 && views.EarliestSeqNum <= t.LargestSeqNum
 		return all.tables[t.FileNum] != nil && !isPinned
@@ -247,8 +250,8 @@ func spread(ranges []keyRange, bytes, garbage int64) {
 	}
 }
 
-// deletedBy estimates the garbage that a table's point deletes leave in lower levels. A delete that has lost its size
-// may still shadow an older value, which is counted with the average size.
+// deletedBy estimates the bytes in lower levels that an sstable's point deletes have made garbage. A delete without a
+// recorded size may still shadow an older value, so it counts with the average value size.
 func (v *inventory) deletedBy(c *tableContent) int64 {
 	below := func(in entryCount, all usage) int64 {
 		return in.sizedBytes + (in.deletes-in.sized)*(all.bytes/max(all.keys, 1))

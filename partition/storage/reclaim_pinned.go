@@ -10,13 +10,13 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// While a view is open, compactions take overwritten values to the last level. Pebble rewrites a table there only when
-// something above overlaps it, even in a manual compaction. So reclaim makes an overlap: it deletes a random key, which
-// does not exist, from within the table's range.
+// While a view is open, compactions carry overwritten values down to the last level. Pebble rewrites a last-level
+// sstable only if a higher level overlaps it, even in a manual compaction. To free those values, reclaim creates an
+// overlap by deleting a random, nonexistent key within the sstable's range.
 
-// markForRewrite makes the next compaction of their range rewrite some tables of the last level.
+// markForRewrite forces the next compaction that covers the given sstables to rewrite them, even in the last level.
 func (d *diskEngine) markForRewrite(tables []pebble.SSTableInfo) error {
-	if len(tables) == 0 || !d.mayFlush() { // the compaction flushes the deletes
+	if len(tables) == 0 || !d.mayFlush() { // the compaction will have to flush the marker deletes
 		return nil
 	}
 
@@ -37,7 +37,8 @@ func (d *diskEngine) markForRewrite(tables []pebble.SSTableInfo) error {
 	return nil
 }
 
-// rewriteRemnants rewrites what excises have left of tables. Each remnant pins its whole file, bad blocks included.
+// rewriteRemnants rewrites the virtual sstables that excises leave behind. Each of them keeps its whole backing file
+// alive, including the bad blocks.
 func (d *diskEngine) rewriteRemnants(ctx context.Context) error {
 	levels, err := d.db.SSTables()
 	if err != nil {
@@ -49,7 +50,8 @@ func (d *diskEngine) rewriteRemnants(ctx context.Context) error {
 	}
 
 	for _, t := range remnants {
-		// The range has only the first key and the mark, because a table of level 0 may span the whole store.
+		// Compact only the sstable's first key and the marker that follows it, because an L0 sstable may span the whole
+		// store.
 		if err := d.compact(ctx, t.Smallest.UserKey, slices.Concat(t.Smallest.UserKey, []byte{1})); err != nil {
 			return err
 		}

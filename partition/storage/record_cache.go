@@ -83,7 +83,8 @@ func (m cacheMiss) put(key, val []byte) {
 	m.shard.mu.Lock()
 	defer m.shard.mu.Unlock()
 
-	// Another reader may have missed at the same time. A second entry would escape the next update.
+	// A concurrent reader may already have added the key. A duplicate entry would go stale, because update changes only
+	// one.
 	if m.shard.commits == m.commits && m.shard.ring.find(m.hash, key) == nil {
 		m.shard.ring.add(m.hash, key, val)
 	}

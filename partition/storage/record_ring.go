@@ -2,14 +2,14 @@ package storage
 
 import "bytes"
 
-// recordRing holds the records of one shard of the record cache: a ring buffer of keys and values, and a 4-way
-// set-associative index into it. New records overwrite the oldest, whose entries then no longer count.
+// recordRing holds one shard of the record cache: a ring buffer of keys and values, and a 4-way set-associative index
+// into the buffer. New records overwrite the oldest records, which invalidates their index entries.
 //
-// An allocation for each record would be simpler. But in a store far larger than its cache nearly every read evicts a
-// record, which would then be garbage. Here it costs one copy, no mix of sizes can fragment the memory, and the garbage
-// collector has no pointers to follow.
+// Allocating each record separately would be simpler. However, in a store much larger than its cache, nearly every read
+// evicts a record and would create garbage. In the ring, an insert costs one copy, memory cannot fragment, and the
+// garbage collector has no pointers to follow.
 //
-// The ring doubles whenever it is full, and wraps around only once it has its final size.
+// The ring doubles whenever it is full, and wraps around only once it has reached its maximum size.
 type recordRing struct {
 	buffer  []byte
 	sets    []ringSet
@@ -100,7 +100,7 @@ func (r *recordRing) replace(e *ringEntry, key, val []byte) {
 	r.add(hash, key, val)
 }
 
-// index puts an entry into its set, in the place of an empty one or else of the oldest.
+// index adds an entry to its set. If the set is full, the oldest entry is evicted.
 func (r *recordRing) index(e ringEntry) {
 	set := r.setOf(e.hash)
 	victim := &set[0]

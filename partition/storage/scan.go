@@ -8,17 +8,16 @@ import (
 	"pipelinedht/partition"
 )
 
-// Cursor is a position in a generation. Before it are all records in lower partitions, and the records in
-// Partition up to and including Key. The zero Cursor is the start.
+// Cursor is a position among the records of a generation: just after Key in Partition. The zero Cursor is the start.
 type Cursor struct {
 	Partition partition.ID
 	Key       []byte
 }
 
-// Scan calls f with all records of a generation after the cursor, live and tombstones, ordered by partition and key,
-// until f returns false. f gets the record's cursor, from which another Scan can resume, and its replica's origin.
-// Values are never left out. Key and value are valid only during the call of f. Do not write to these replicas
-// meanwhile. It fails as Keys does, and then at is the partition that it could not read.
+// Scan calls f with all records of a generation after the cursor, including tombstones, ordered by partition and key,
+// until f returns false. f receives the record's cursor, from which another Scan can resume, and the replica's origin.
+// Records include their full values. Key and value are valid only during the call of f. Do not write to the replicas
+// during the scan. After an error, at is the partition that could not be read.
 func (s *Store) Scan(
 	g Generation, after Cursor, f func(at Cursor, origin partition.Origin, rec partition.Record) bool,
 ) (at partition.ID, err error) {

@@ -12,26 +12,28 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 )
 
-// The scrub reads files, not keys. A scan of keys would go through the block cache, and would skip filters and
-// overwritten values, which a compaction still has to read. Tables never change and their numbers only rise, so one
-// number says how far a pass has come. Tables that are written during a pass wait for the next one.
+// The scrub verifies files instead of scanning keys. A key scan would go through the block cache, and would skip filter
+// blocks and overwritten values, which compactions still have to read. Sstables are immutable and their file numbers
+// only increase, so a single number records the progress of a pass. Sstables written during a pass are verified in the
+// next pass.
 //
-// The WAL is left out. Only a start after a crash reads it, and the other replicas have its writes.
+// The scrub skips the WAL, which is read only after a crash, and whose writes the other replicas also have.
 
 const (
 	// scrubMeta is the name of the scrubState in the node's metadata. Earlier releases ignore it.
 	scrubMeta = "scrub"
-	// scrubSaveBytes is how much a pass reads before it saves its place. A smaller store is read whole after each start.
+	// scrubSaveBytes is the number of bytes that a pass reads between saves of its progress. In a smaller store, an
+	// interrupted pass starts over.
 	scrubSaveBytes = 32 << 20
 )
 
-// scrubState outlives a restart.
+// scrubState is the scrub's progress, which is stored so that it survives restarts.
 type scrubState struct {
 	// The running pass has yet to read the tables with numbers in (After, Through]. Both are 0 between passes.
 	After   uint64    `json:"after"`
 	Through uint64    `json:"through"`
-	Ended   time.Time `json:"ended"`   // the last pass
-	Damaged []string  `json:"damaged"` // the names of tables, which the pass may be beyond
+	Ended   time.Time `json:"ended"`   // when the last pass finished
+	Damaged []string  `json:"damaged"` // corrupt sstables, which a resumed pass might not revisit
 }
 
 var errDamagedBefore = errors.New("it was found damaged earlier")
@@ -39,8 +41,8 @@ var errDamagedBefore = errors.New("it was found damaged earlier")
 // ScrubbedAt returns when Scrub has last finished, also before a restart. It is zero if it never has.
 func (s *Store) ScrubbedAt() time.Time { return s.loadScrubState().Ended }
 
-// Scrub verifies the tables and the manifest on the disk, or the rest of them if the last call was cut short. Damage is no
-// error: Repair and Damage report it. A file that cannot be checked does not keep the others from it.
+// Scrub verifies the sstables and the manifest on disk, resuming the previous pass if it was interrupted. Corruption is
+// reported by Repair and Damage, not as an error. If one file cannot be checked, Scrub still checks the others.
 func (s *Store) Scrub(pace PaceFunc) error {
 	d, onDisk := s.engine.(*diskEngine)
 	if !onDisk {
@@ -95,7 +97,9 @@ func (s *Store) scrubTables(d *diskEngine, state *scrubState, pace PaceFunc) err
 }
 
 func (d *diskEngine) scrubTable(path string, pace PaceFunc) error {
-	isHealed := d.failure.damage.has(path) // damage that is found later may be in a block that this pass is beyond
+	// A clean pass can only clear corruption that was known before the pass began. Corruption reported later may be in
+	// a block that was already checked.
+	isHealed := d.failure.damage.has(path)
 	err := d.checkTable(path, pace, func(c *tableCheck) error {
 		return c.verifyData(func(_ block.Handle, cause error) {
 			isHealed = false
@@ -113,7 +117,8 @@ func (d *diskEngine) scrubTable(path string, pace PaceFunc) error {
 	return err
 }
 
-// suspectIfInUse is for a file that may be missing because a compaction has replaced it.
+// suspectIfInUse marks an sstable as suspect, unless a compaction has made it obsolete. An obsolete file is expected to
+// be missing.
 func (d *diskEngine) suspectIfInUse(path string, cause error) {
 	d.failure.checkPath()
 	if files, _ := d.tableFiles(); files[path].tables != nil {
@@ -121,7 +126,8 @@ func (d *diskEngine) suspectIfInUse(path string, cause error) {
 	}
 }
 
-// scrubManifest finds the damage that would fail the next Open. Pebble does not read its manifest until then.
+// scrubManifest checks the manifest for corruption that would fail the next Open. Pebble does not read the manifest
+// until then.
 func (d *diskEngine) scrubManifest(pace PaceFunc) error {
 	witness := d.failure.witness.Load()
 	if witness == nil {
@@ -143,7 +149,7 @@ func (d *diskEngine) scrubManifest(pace PaceFunc) error {
 	return nil
 }
 
-// readUncached calls read with the bytes that a file has now.
+// readUncached calls read with a file's current contents, bypassing the page cache where possible.
 func (d *diskEngine) readUncached(path string, pace PaceFunc, read func(io.Reader) error) error {
 	file, err := d.openUncached(path, pace)
 	if err != nil {
@@ -183,7 +189,8 @@ func (s *Store) saveScrubState(d *diskEngine, state scrubState) error {
 		return err
 	}
 
-	// Behind a commit that hangs, wait here and not at Pebble's mutex, which would stop simulated time.
+	// If a commit hangs, block on indexMu instead of Pebble's mutex. Blocking on a sync.Mutex would stop simulated time
+	// in tests.
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
 	b := s.NewBatch()

@@ -15,20 +15,20 @@ import (
 	"pipelinedht/partition"
 )
 
-// segmentFilter is a filter for the keys that may have segments. A write must delete the segments of the value that it
-// replaces, but most writes replace small values and must not pay for that.
+// segmentFilter tracks which keys may have values stored in segments, outside their records. A write must delete the
+// segments of the value that it replaces, but most writes replace small values and should not pay for a lookup.
 //
-// Keys are hashed into a million groups, and a group is marked if one of its keys has segments. With 10,000 large
-// values, for example, one in a hundred writes of other keys is a false positive. On a hit for large values, the write
-// reads the old record to learn the number of segments. A store may have so many medium values that all groups are
-// marked, so their single segment is deleted blindly.
+// Keys are hashed into a million groups, and a group is marked if any of its keys has segments. With 10,000 large
+// values, for example, one in a hundred writes to other keys is a false positive. If the group is marked for large
+// values, the write reads the old record to learn the number of segments. Medium values can be so common that all
+// groups are marked, so their single segment is deleted without a read.
 //
-// A false negative would leak segments, so a write never removes a mark. Instead the filter is rebuilt from the values
-// that exist, once its false positives have cost more than that. The filter starts with the stored marks, in all
-// releases. A value is stored together with its mark, and only a rebuild deletes those that no value needs.
+// A false negative would leak segments, so writes never remove marks. Instead, the filter is rebuilt from the existing
+// values once false positives have cost more than a rebuild. Every release loads the filter from the stored marks at
+// startup. A mark is stored atomically with its value, and only a rebuild deletes unused marks.
 type segmentFilter struct {
 	current atomic.Pointer[segmentMarks]
-	waste   atomic.Int64 // the cost of false positives since the last rebuild, in bytes that the next may read
+	waste   atomic.Int64 // cost of the false positives since the last rebuild, as a read budget in bytes
 
 	mu   sync.Mutex    // held to add marks, and to replace current
 	next *segmentMarks // not nil during a rebuild
@@ -37,10 +37,11 @@ type segmentFilter struct {
 const (
 	keyGroupBits = 20
 
-	// A lookup reads a block. Rebuilds may add a quarter to that, because they gain nothing while the values exist.
+	// A false positive reads one block, and adds a quarter of a block to the rebuild budget. The budget is kept small
+	// because a rebuild gains nothing if the marked values still exist.
 	lookupWaste      = dataBlockBytes / 4
 	blindDeleteWaste = lookupWaste / sizeSampling
-	// minRebuildWaste stands for the seeks of a rebuild, of which each replica needs one.
+	// minRebuildWaste is the fixed cost of a rebuild, which seeks once per replica.
 	minRebuildWaste = 1024 * lookupWaste
 
 	// marksPerStep is how many stored marks are deleted at a time. Commits wait meanwhile.
@@ -82,7 +83,8 @@ func (f *segmentFilter) has(m segmentMark) bool {
 	return word.Load()&bit != 0
 }
 
-// add adds a mark. Call it after the commit of the value: then a rebuild either is under way, or will scan that value.
+// add adds a mark. Call it after the value is committed, so that a rebuild cannot miss the mark: a running rebuild gets
+// it from add, and a later rebuild finds the value in the store.
 func (f *segmentFilter) add(m segmentMark) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -104,8 +106,8 @@ func (s *Store) scanSegmentMarks(f func(segmentMark)) error {
 	})
 }
 
-// RefreshSegmentFilter rebuilds the filter of keys with segments, if that is worth it. Call it every few seconds, from
-// one goroutine. After an error the old filter stays, which is only slower.
+// RefreshSegmentFilter rebuilds the filter of keys with segments if it has had enough false positives. Call it every
+// few seconds, from one goroutine. After an error the old filter remains in use, which affects only performance.
 func (s *Store) RefreshSegmentFilter(ctx context.Context) error {
 	d, onDisk := s.engine.(*diskEngine)
 	waste := s.segmented.waste.Load() - minRebuildWaste
@@ -113,7 +115,8 @@ func (s *Store) RefreshSegmentFilter(ctx context.Context) error {
 		return nil
 	}
 
-	// Segments and records both tell which keys have segments, and either may be nearly all of the store.
+	// The filter can be rebuilt from the segments or from the records. Either may make up most of the store, so scan
+	// the smaller set.
 	all := d.inventory()
 	switch {
 	case waste < min(all.segments.bytes, all.records.bytes):
@@ -124,7 +127,7 @@ func (s *Store) RefreshSegmentFilter(ctx context.Context) error {
 	return s.rebuildSegmentFilter(ctx, s.markFromRecords)
 }
 
-// rebuildSegmentFilter replaces the filter by what mark finds in the replicas of all generations.
+// rebuildSegmentFilter builds a new filter by calling mark for every replica of every generation.
 func (s *Store) rebuildSegmentFilter(ctx context.Context, mark func(context.Context, Slot, *segmentMarks) error) error {
 	f := &s.segmented
 	next := new(segmentMarks)
@@ -151,7 +154,8 @@ func (s *Store) rebuildSegmentFilter(ctx context.Context, mark func(context.Cont
 	return s.pruneSegmentMarks(ctx)
 }
 
-// pruneSegmentMarks deletes the stored marks that the filter has lost, so that a restart does not undo the rebuild.
+// pruneSegmentMarks deletes the stored marks that are no longer in the filter, so that a restart does not undo the
+// rebuild.
 func (s *Store) pruneSegmentMarks(ctx context.Context) error {
 	var stored []segmentMark
 	if err := s.scanSegmentMarks(func(m segmentMark) { stored = append(stored, m) }); err != nil {
@@ -169,7 +173,8 @@ func (s *Store) pruneSegmentMarks(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// deleteUnusedMarks takes indexMu, which the commit of a value holds until its mark is in the filter.
+// deleteUnusedMarks deletes the given marks from the store unless they are in the filter. It locks indexMu to exclude a
+// commit that has stored a mark but not yet added it to the filter.
 func (s *Store) deleteUnusedMarks(marks []segmentMark) error {
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
@@ -183,7 +188,8 @@ func (s *Store) deleteUnusedMarks(marks []segmentMark) error {
 	return b.apply(false)
 }
 
-// markFromSegments also marks a large value as medium, by its first segment, which does no harm.
+// markFromSegments marks the keys of a replica's segments. The first segment of a large value also sets the medium
+// mark, which is harmless.
 func (s *Store) markFromSegments(ctx context.Context, slot Slot, marks *segmentMarks) error {
 	const indexLen = 4
 	return s.scan(appendPrefix(nil, slot, kindSegments), appendPrefix(nil, slot, kindSegments+1), func(k, _ []byte) (bool, error) {

@@ -10,7 +10,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// On disk, a large value is stored in several segments, and a medium value in one. doc.go says why.
+// On disk, values above 4 KiB are stored outside their records, so that reading a record stays cheap. A medium value
+// (up to 64 KiB) has one segment, and a large value has several. See doc.go for the format.
 
 // segmentHeaderLen is the length of a segment's checksum and timestamp.
 const segmentHeaderLen = checksumLen + stampLen
@@ -49,7 +50,7 @@ func (b *Batch) putSegments(s Slot, key []byte, rec *partition.Record) {
 		written = b.writeSegments(s, key, group, rec)
 	}
 
-	// The old value may be large.
+	// If the old value was large, delete the segments that the new value does not overwrite.
 	oldLen := 0
 	if b.mayHave(segmentMark{kindLarge, group}) {
 		id := string(appendKey(b.key[:0], s, kindSegments, key))
@@ -65,14 +66,15 @@ func (b *Batch) putSegments(s Slot, key []byte, rec *partition.Record) {
 		}
 	}
 
-	// Or it may be medium, with a segment that is neither overwritten nor deleted yet.
+	// If the old value may have been medium, delete its single segment, unless the code above has replaced or deleted
+	// it.
 	if written == 0 && oldLen == 0 && b.mayHave(segmentMark{kindMedium, group}) {
 		b.store.segmented.waste.Add(blindDeleteWaste)
 		b.deleteSampled(appendSegmentKey(b.key[:0], s, key, 0))
 	}
 }
 
-// mayHave asks the filter, which learns of the batch's own segments only at the commit.
+// mayHave reports whether a mark is in the segment filter, or among this batch's uncommitted marks.
 func (b *Batch) mayHave(m segmentMark) bool { return b.store.segmented.has(m) || b.marks[m] }
 
 // writeSegments writes a medium or large value, marks the key's group, and returns the number of segments.
@@ -80,7 +82,7 @@ func (b *Batch) writeSegments(s Slot, key []byte, group uint32, rec *partition.R
 	size := b.store.segmentBytes
 	mark := segmentMark{kindMedium, group}
 	if len(rec.Value) > size {
-		const spareEntries = 8 // for the record and what follows
+		const spareEntries = 8 // space for the record and the entries written after it
 		mark.kind = kindLarge
 		b.grow(len(rec.Value) + (len(rec.Value)/size+spareEntries)*(len(key)+segmentOverhead))
 	}
@@ -126,8 +128,8 @@ func (s *Store) numSegments(bytes int) int {
 	return (bytes-1)/s.segmentBytes + 1
 }
 
-// grow extends the batch's buffer to take exactly n more bytes. Pebble would double it until they fit, which takes up to
-// twice the memory.
+// grow makes space for exactly n more bytes in the batch's buffer. Pebble would double the buffer instead, which uses
+// up to twice the memory.
 func (b *Batch) grow(n int) {
 	if buf := b.b.Repr(); len(buf)+n > cap(buf) {
 		b.recordErr(b.b.SetRepr(append(make([]byte, 0, len(buf)+n), buf...)))

@@ -19,8 +19,8 @@ import (
 // formatVersion is the version of the formats in doc.go. A release reads its own version and all earlier ones.
 const formatVersion = 1
 
-// SegmentBytes is the size of the segments in which large values are stored on disk; see doc.go. Get may leave out a
-// value that is longer than this or, on disk, longer than a sixteenth of it.
+// SegmentBytes is the size of the segments in which large values are stored on disk; see doc.go. Get may omit values
+// longer than SegmentBytes in memory, and values longer than SegmentBytes/16 on disk.
 const SegmentBytes = 64 << 10
 
 // A value stays inline, in its record, up to 1/inlineDivisor of a segment. A longer one would fill a data block.
@@ -47,10 +47,12 @@ type Options struct {
 	OpenFiles int
 	// SegmentBytes overrides the constant of the same name, so that tests can use small values. 0 means the default.
 	SegmentBytes int
-	// ManifestBytes is the size from which Pebble begins a new manifest, so that tests can see many. 0 means the default.
+	// ManifestBytes is the size at which Pebble starts a new manifest. Tests lower it to force rotations. 0 means the
+	// default.
 	ManifestBytes int64
-	// AwaitSync, if not nil, is called after each fsync that a write waits for. A simulation spends the fsync's time
-	// there. It cannot do so in FS, because Pebble may hold a mutex meanwhile, which stops simulated time.
+	// AwaitSync, if not nil, is called after each fsync that a write waits for. Simulations use it to add fsync
+	// latency. They cannot sleep in FS instead, because Pebble may hold a mutex during the fsync, which stops simulated
+	// time.
 	AwaitSync func() error
 }
 
@@ -100,7 +102,7 @@ func Open(o Options) (*Store, error) {
 	}
 	if err = s.failure.orCause(err); err != nil {
 		if s.engine != nil {
-			s.engine.close() // its error is err, or follows from it
+			s.engine.close() // any error here repeats err or is caused by it
 		}
 		return nil, fmt.Errorf("open store in %s: %w", s.failure.location, err)
 	}
@@ -121,8 +123,8 @@ func (s *Store) openDisk(o Options) error {
 		return err
 	}
 
-	// Pebble writes the first WAL of a new database in its oldest format, which has no sync offsets. A flipped bit
-	// anywhere in it would look like its end. A flush starts a new WAL.
+	// Pebble writes the first WAL of a new database in its oldest format, which has no sync offsets, so any flipped bit
+	// would look like the end of the WAL. Flush to start a new WAL.
 	return d.db.Flush()
 }
 
@@ -216,8 +218,8 @@ func (s *Store) Probe() error {
 	return s.failure.err()
 }
 
-// hasSpaceForUpkeep reports whether to make a small write that nobody has asked for. If it failed, it would stop a node
-// that can still serve reads.
+// hasSpaceForUpkeep reports whether the disk has space for a small background write. Such writes are skipped on a full
+// disk, because a failed write would stop a node that can still serve reads.
 func (s *Store) hasSpaceForUpkeep() bool {
 	free, _, err := s.Space()
 	return err == nil && free > 1<<20

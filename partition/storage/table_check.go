@@ -13,7 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 )
 
-// tableFile is a file with the tables that it backs: one, or after an excise what is left of that.
+// tableFile is an sstable file. It normally backs one sstable, but an excise can split that into several virtual
+// sstables.
 type tableFile struct {
 	number uint64
 	path   string
@@ -44,27 +45,28 @@ func slotsOf(t *pebble.SSTableInfo) SlotRange {
 	return slots
 }
 
-// extent says where a table is damaged, from its first bad block to its last.
+// extent is the corrupt part of an sstable, from the first bad block to the last.
 type extent struct {
 	bytes byteRange
-	// slots reach from the last key before those blocks to the first key after them. So a seek to the start of a slot
-	// can meet a bad block only if that slot and the one before it are both in the range.
+	// slots spans from the last key before the bad blocks to the first key after them. A seek to the start of a slot
+	// can therefore hit a bad block only if both that slot and the preceding slot are in the range.
 	slots SlotRange
 }
 
-// byteRange is a part of a file. It excludes to.
+// byteRange is the range [from, to) of a file.
 type byteRange struct{ from, to int64 }
 
 var wholeFile = byteRange{0, math.MaxInt64}
 
 func (r byteRange) contains(offset int64) bool { return r.from <= offset && offset < r.to }
 
-// isDamage tells damage from an error that says nothing about the file, such as a lack of file descriptors.
+// isDamage reports whether err means that a file is corrupt or missing, as opposed to an unrelated error such as
+// running out of file descriptors.
 func isDamage(err error) bool {
 	return pebble.IsCorruptionError(err) || errors.Is(err, fs.ErrNotExist)
 }
 
-// tableCheck reads one table's file from the disk, past all caches.
+// tableCheck verifies one sstable file, reading from the disk instead of the caches.
 type tableCheck struct {
 	file   *uncachedFile
 	reader *sstable.Reader
@@ -72,7 +74,7 @@ type tableCheck struct {
 	buf    []byte
 }
 
-// checkTable verifies all blocks of a file except those with data, and then calls checkData.
+// checkTable verifies an sstable's blocks other than the data blocks, and then calls checkData.
 func (d *diskEngine) checkTable(path string, pace PaceFunc, checkData func(*tableCheck) error) (err error) {
 	c := new(tableCheck)
 	if c.file, err = d.openUncached(path, pace); err != nil {
@@ -89,7 +91,7 @@ func (d *diskEngine) checkTable(path string, pace PaceFunc, checkData func(*tabl
 	}
 	defer c.reader.Close()
 
-	if c.layout, err = c.reader.Layout(); err != nil { // it reads all index blocks
+	if c.layout, err = c.reader.Layout(); err != nil { // Layout reads all index blocks
 		return err
 	}
 	others := append(c.layout.ValueBlock, c.layout.RangeDel, c.layout.Properties)
@@ -125,7 +127,7 @@ func (c *tableCheck) verifyBlock(h block.Handle) error {
 	return nil
 }
 
-// verifyData calls onDamage for each bad block of data, in their order.
+// verifyData calls onDamage for each corrupt data block, in file order.
 func (c *tableCheck) verifyData(onDamage func(h block.Handle, cause error)) error {
 	for _, h := range c.layout.Data {
 		err := c.verifyBlock(h.Handle)
@@ -138,7 +140,7 @@ func (c *tableCheck) verifyData(onDamage func(h block.Handle, cause error)) erro
 	return nil
 }
 
-// locateDamage reads a whole file at full speed. It returns nil if it finds no damage.
+// locateDamage reads a whole file without throttling, and returns its corrupt extent, or nil if the file is intact.
 func (d *diskEngine) locateDamage(ctx context.Context, file tableFile) (found *extent, err error) {
 	allSlots := file.tables[0]
 	for _, slots := range file.tables {
@@ -157,13 +159,13 @@ func (d *diskEngine) locateDamage(ctx context.Context, file tableFile) (found *e
 		}
 		return c.narrowSlots(found)
 	})
-	if isDamage(err) { // every read of a table needs its metadata
+	if isDamage(err) { // corrupt metadata makes the whole sstable unreadable
 		return &extent{wholeFile, allSlots}, nil
 	}
 	return found, err
 }
 
-// narrowSlots walks up to the bad blocks from both ends of the table.
+// narrowSlots sets e.slots by iterating from each end of the sstable until it reaches the bad blocks.
 func (c *tableCheck) narrowSlots(e *extent) error {
 	c.file.knownBad = e.bytes
 	it, err := c.reader.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)

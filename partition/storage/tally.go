@@ -11,17 +11,17 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Pebble counts a table's entries, but not by replica, and it mixes data with log records and indexes. So each table
-// gets a user property with a tally for each slot. Usage and reclaim work from these without reading any data. Earlier
-// releases ignore the property, and write tables without it.
+// Pebble counts an sstable's entries, but does not separate replicas, or data from log records and indexes. Each
+// sstable therefore gets a user property with entry counts (a tally) for each slot. Usage and reclaim use the tallies
+// instead of reading data. Earlier releases ignore the property, and write sstables without it.
 
 // tallyProperty is the name of the table property. Its value is the list of tallies.
 const tallyProperty = "pipelinedht.tallies"
 
-// tally counts the entries of one slot in one table.
+// tally counts the entries of one slot in one sstable.
 type tally struct {
 	slot       Slot
-	records    entryCount // of kindData
+	records    entryCount // entries of kindData
 	segments   entryCount
 	hidden     entryCount
 	index      entryCount
@@ -55,7 +55,8 @@ func codeTallies(c *wire.Coder, tallies *[]tally) {
 		(*tallies)[i].code(c)
 	}
 
-	// These occur only from partition.TxnLevel and IndexLevel on, so an earlier release can read all tallies until then.
+	// Hidden and index entries exist only from partition.TxnLevel and partition.IndexLevel on. Their counts are omitted
+	// if zero, so that earlier releases can decode the tallies until the level rises.
 	hasHidden := slices.ContainsFunc(*tallies, func(t tally) bool { return t.hidden != entryCount{} })
 	hasIndex := slices.ContainsFunc(*tallies, func(t tally) bool { return t.index != entryCount{} })
 	if c.Optional(hasHidden || hasIndex) {
@@ -160,8 +161,8 @@ func (d *diskEngine) readProperties(t *pebble.SSTableInfo) (p sstable.Properties
 	return r.ReadPropertiesBlock(context.Background(), nil)
 }
 
-// keepOpen ignores Close, so that whoever has opened the file closes it. An sstable.Reader would close it too, but not
-// if it fails to open.
+// keepOpen ignores Close, so that the code that opened the file always closes it. Otherwise ownership would vary: an
+// sstable.Reader closes its file, but a failed sstable.NewReader does not.
 type keepOpen struct{ sstable.ReadableFile }
 
 func (keepOpen) Close() error { return nil }

@@ -6,8 +6,9 @@ func (r reader) IndexedTombstones(s Slot, after []byte, f func(key []byte) bool)
 	return r.scanKind(s, kindTombstones, KeyAfter(after), nil, func(key, _ []byte) (bool, error) { return f(key), nil })
 }
 
-// mayHaveTombstones reports whether a replica's tombstone index may have entries. Most never have any, and then a
-// delete skips the index. That saves a third of its writes, and Pebble tombstones that each sweep would step over.
+// mayHaveTombstones reports whether a replica's tombstone index may have entries. In most replicas the index is always
+// empty, so deletes can skip it. That saves a third of a delete's writes, and avoids Pebble tombstones that every sweep
+// would step over.
 func (s *Store) mayHaveTombstones(slot Slot) bool {
 	if has, known := s.positions.hasTombstones.Load(slot); known {
 		return has.(bool)

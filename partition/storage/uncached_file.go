@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// windowBytes is the size of a read. Cloud disks count one of this size as a single operation.
+	// windowBytes is the size of each disk read. Cloud disks count a read of this size as a single operation.
 	windowBytes = 256 << 10
 	// sectorBytes is the alignment that direct I/O needs, of offsets, lengths and memory.
 	sectorBytes = 4 << 10
@@ -18,12 +18,12 @@ const (
 
 var errKnownBad = errors.New("the block is known to be bad")
 
-// PaceFunc is called after each read from the disk, with its size, and at times with 0. It may wait. To end the work, it
-// returns an error from then on.
+// PaceFunc throttles background reads. It is called with the size of each disk read, and sometimes with 0, and may
+// block. To cancel the work, it must return an error from this and all later calls.
 type PaceFunc func(bytes int) error
 
-// uncachedFile reads a file in large windows, where possible past the system's page cache. That cache would hide damage,
-// and would lose what clients need.
+// uncachedFile reads a file in large windows, bypassing the page cache where possible. Reading through the page cache
+// would hide corruption on the disk, and would evict pages that clients need.
 type uncachedFile struct {
 	vfs.File
 	path    string
@@ -33,8 +33,9 @@ type uncachedFile struct {
 	knownBad byteRange
 
 	window []byte
-	start  int64 // of window in the file
-	// isFailing says that a window could not be read. From then on reads are short, so that they fail only the bad blocks.
+	start  int64 // file offset of window
+	// isFailing is set once a window could not be read. Later reads cover one sector each, so that only the bad blocks
+	// fail.
 	isFailing bool
 }
 
@@ -47,7 +48,7 @@ func (d *diskEngine) openUncached(path string, pace PaceFunc) (*uncachedFile, er
 	return &uncachedFile{File: file, path: path, failure: d.failure, pace: pace}, nil
 }
 
-// ReadAt takes the end of the file for damage, as readFile does.
+// ReadAt reports reading past the end of the file as corruption, as readFile does.
 func (f *uncachedFile) ReadAt(p []byte, off int64) (int, error) {
 	if f.knownBad.contains(off) {
 		return 0, errKnownBad

@@ -17,14 +17,14 @@ func bypassPageCache(file vfs.File) {
 		return
 	}
 
-	// Some file systems take the flag, and then refuse the reads.
+	// Some file systems accept O_DIRECT but then reject the reads.
 	if _, err := unix.Pread(int(fd), alignedBuffer(sectorBytes), 0); err == unix.EINVAL {
 		_, _ = unix.FcntlInt(fd, unix.F_SETFL, 0) // if this fails, the next read says so
 	}
 }
 
-// isBadSector reports whether a read has failed at the medium. The page cache makes EIO of all such errors, but direct I/O
-// passes on the block layer's own: ENODATA for an unreadable sector, and EILSEQ for one that fails an integrity check.
+// isBadSector reports whether err is a media error. The page cache reports all media errors as EIO, but direct I/O
+// returns the block layer's codes: ENODATA for an unreadable sector, and EILSEQ for a failed integrity check.
 func isBadSector(err error) bool {
 	return errors.Is(err, unix.EIO) || errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EILSEQ)
 }

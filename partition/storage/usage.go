@@ -37,8 +37,9 @@ func (e *memoryEngine) usage(s Slot) usage {
 }
 
 const (
-	// A replica is counted key by key if all tables together are below maxCountedStoreBytes, or if its own part is
-	// below maxCountedReplicaBytes. At these sizes the memtable is too large a part to ignore.
+	// A replica is counted key by key if all sstables together are below maxCountedStoreBytes, or if the replica's
+	// share is below maxCountedReplicaBytes. At these sizes, an estimate that ignores the memtable would be too
+	// inaccurate.
 	maxCountedStoreBytes   = 64 << 20
 	maxCountedReplicaBytes = 64 << 10
 	// A replica is counted again once the changes exceed 1/recountDivisor of the last count, or after recountInterval if
@@ -87,7 +88,8 @@ type usageCount struct {
 	changed usage
 }
 
-// isFresh reports whether the count can still be used: nothing has changed since, or little in a short time.
+// isFresh reports whether the count is still usable: either nothing has changed, or the count is recent and little has
+// changed.
 func (n *usageCount) isFresh() bool {
 	if n.at.IsZero() {
 		return false

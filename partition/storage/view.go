@@ -24,8 +24,9 @@ func (s *Store) View(slot Slot) *View {
 // Position returns the replica's position in the snapshot, or ErrNoReplica.
 func (v *View) Position(s Slot) (partition.Position, error) { return v.position(s) }
 
-// LastEntry returns the newest entry up to a sequence, and whether the replica is complete. If the log has no such
-// record, it returns the entry before the log. Unlike Position, it does not read the whole log.
+// LastEntry returns the ID of the newest log entry with a sequence of at most upTo, and whether the replica is
+// complete. If the log has no such entry, it returns the ID that precedes the log's start. Unlike Position, it does not
+// read the whole log.
 func (v *View) LastEntry(s Slot, upTo partition.Seq) (last partition.EntryID, isComplete bool, err error) {
 	pos, err := v.positionBeforeLog(s)
 	if err != nil {
@@ -44,7 +45,7 @@ func (v *View) LastEntry(s Slot, upTo partition.Seq) (last partition.EntryID, is
 	return last, pos.Missing == nil, err
 }
 
-// StreamValue calls f with the parts of a key's value, in order, so that a large one takes no more memory than a segment.
+// StreamValue calls f with consecutive parts of a key's value, so that a large value needs only one segment of memory.
 // A part is valid only during the call.
 func (v *View) StreamValue(s Slot, key []byte, f func(part []byte)) error {
 	rec, _, closer, err := v.getRecord(s, key, math.MaxInt)

@@ -26,8 +26,8 @@ const walSuffix = ".log"
 
 func isWAL(path string) bool { return strings.HasSuffix(path, walSuffix) }
 
-// wrapIfWAL returns a wrapper for the result of opening a file that will be written from its start. It turns a WAL into a
-// preallocatedWAL, and gives the one before it a witness.
+// wrapIfWAL returns a function that wraps the result of creating or recycling the file at path. If the file is a WAL,
+// the function returns a preallocatedWAL, and records the previous WAL's length in a witness file.
 func (f failStopFS) wrapIfWAL(path string) func(vfs.File, error) (vfs.File, error) {
 	return func(file vfs.File, err error) (vfs.File, error) {
 		if err != nil || !isWAL(path) {

@@ -14,24 +14,28 @@ import (
 	"github.com/cockroachdb/pebble/v2/wal"
 )
 
-// A crash during a flush leaves several WALs. If an older one is cut short between two records, is empty or is missing,
-// Pebble replays the later ones over the hole, and no peer would notice. So a WAL gets a witness, as the manifest has, once
-// the next one begins, or the store closes without a flush: "synced.000012.log.5678". Pebble has synced and closed it by then,
-// and never uses its number again, so whichever release runs next, the witness stays true. After a crash the newest WAL has
-// none, but a replica that lacks its last writes says so.
+// A crash during a flush leaves several WALs. If an older WAL is missing, empty or truncated at a record boundary,
+// Pebble still replays the later WALs, and no peer would notice the lost writes.
+//
+// To detect this, a WAL gets a witness when the next WAL starts, or when the store closes without a flush. The witness
+// is an empty file whose name records the WAL's length: "synced.000012.log.5678". Pebble has synced and closed the WAL
+// by then, and never reuses its number, so the witness stays correct whichever release runs next. After a crash the
+// newest WAL has no witness, but a loss of the latest writes shows in the replicas' log positions.
 
-// maxWALTrailer is the most that follows the last record of a closed WAL: padding, and an end marker. Any record with that
-// marker is longer.
+// maxWALTrailer is the maximum number of bytes after the last record of a closed WAL: padding and an end marker. Any
+// record plus the end marker is longer, so a lost record cannot pass as the trailer.
 const maxWALTrailer = 32
 
-// witnessWAL records the length of a closed WAL. If another follows, Pebble syncs the directory before it writes to that.
+// witnessWAL records the length of a closed WAL in a witness file. If another WAL follows, Pebble syncs the directory,
+// and so the witness, before writing to the new WAL.
 func witnessWAL(fsys vfs.FS, closed *preallocatedWAL) error {
 	dir := fsys.PathDir(closed.path)
 	return createWitness(fsys, fsys.PathJoin(dir, witnessName(fsys.PathBase(closed.path), closed.written)))
 }
 
-// removeWALWitness is for a WAL that Pebble no longer needs. That a WAL is gone is not reason enough, because somebody else may
-// have deleted it. After an error the witness does no harm, and goes when the next manifest begins.
+// removeWALWitness removes the witness of a WAL that Pebble no longer needs. A WAL that is merely missing must keep its
+// witness, because something else may have deleted the WAL. Errors are ignored: a leftover witness is harmless, and is
+// removed when the next manifest starts.
 func removeWALWitness(fsys vfs.FS, path string) {
 	dir, name := fsys.PathDir(path), fsys.PathBase(path)
 	if synced, err := witnessedBytes(fsys, dir, name); err == nil {
@@ -97,7 +101,7 @@ func firstUnflushedWAL(fsys vfs.FS, manifestPath string) (first uint64, err erro
 			_, err = edit.ReadFrom(r)
 		}
 
-		if errors.Is(err, io.EOF) || record.IsInvalidRecord(err) { // where Pebble stops, too
+		if errors.Is(err, io.EOF) || record.IsInvalidRecord(err) { // Pebble also stops reading here
 			return first, nil
 		}
 		if err != nil {
@@ -107,12 +111,13 @@ func firstUnflushedWAL(fsys vfs.FS, manifestPath string) (first uint64, err erro
 	}
 }
 
-// logNumberOf returns the first unflushed WAL that a manifest's record names, or 0. The format is LevelDB's VersionEdit:
-// tagged fields of varints, where only the comparator's name comes before that number.
+// logNumberOf returns the number of the first unflushed WAL from a manifest record, or 0 if the record has none. The
+// record is a LevelDB VersionEdit, a series of tagged fields, in which only the comparator name can precede the log
+// number.
 func logNumberOf(edit *bytes.Buffer) uint64 {
 	const tagComparator, tagLogNumber = 1, 2
 	next := func() uint64 {
-		n, _ := binary.ReadUvarint(edit) // Pebble refuses a record that it cannot decode
+		n, _ := binary.ReadUvarint(edit) // Pebble itself rejects a malformed record
 		return n
 	}
 

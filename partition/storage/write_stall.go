@@ -31,8 +31,9 @@ func (f *failure) onWriteStallEnd() {
 	}
 }
 
-// StallProgress is 0 unless there is a write stall. During one it increases for as long as the disk makes progress,
-// which distinguishes the stall from a hung disk. Compactions that fail at damage are no progress. It never blocks.
+// StallProgress returns 0 unless Pebble is stalling writes. During a stall, the result increases as long as the disk
+// makes progress, which distinguishes a stall from a hung disk. It also returns 0 while corruption blocks L0
+// compactions. It never blocks.
 func (s *Store) StallProgress() uint64 {
 	if s.failure.stall.current.Load() == nil || s.failure.damage.blocksL0.Load() {
 		return 0

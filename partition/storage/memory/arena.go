@@ -25,7 +25,7 @@ import (
 //
 // Deletes leave sparse chunks behind. MarkSparse finds them, and Map.Defragment empties them.
 type Arena struct {
-	// table has the chunks by number; the first is nil. It only grows.
+	// table holds the chunks, indexed by chunk number. Element 0 is nil. The slice only grows.
 	table         atomic.Pointer[[]*chunk]
 	residentBytes atomic.Int64 // sum over all chunks
 
@@ -80,12 +80,12 @@ type ref uint64
 
 const refOffsetBits = 32
 
-// A record is, in little-endian,
+// A record has this little-endian layout:
 //
 //	key length and version 8 | value length 4 | key | value
 //
-// The key length has the lower keyLenBits, and the version the other 44. These last for 500 years if a replica is scanned
-// a thousand times a second.
+// The key length uses the low keyLenBits bits, and the version the other 44. The version does not overflow for 500
+// years, even if a replica is scanned a thousand times a second.
 //
 // A free slot begins with 4 bytes that hold the offset of the next free slot, plus one, or 0 if there is none.
 const (
@@ -290,7 +290,7 @@ func (a *Arena) releaseMemory(c *chunk) {
 	a.residentBytes.Add(-int64(c.residentBytes))
 	c.residentBytes = 0
 	if err := unix.Madvise(c.bytes, unix.MADV_DONTNEED); err != nil {
-		panic(fmt.Sprintf("give back %d bytes: %v", len(c.bytes), err)) // not a mapping, so an invariant is broken
+		panic(fmt.Sprintf("give back %d bytes: %v", len(c.bytes), err)) // fails only if c.bytes is not a mapping
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 const (
 	// maxFanout is the maximum number of records in a leaf, and of children in an inner node.
 	maxFanout = 64
-	// A node with fewer than minFanout is merged with a sibling, if they fit into one.
+	// A node with fewer than minFanout entries is merged with a sibling, if both fit into one node.
 	minFanout = maxFanout / 4
 )
 
@@ -19,7 +19,7 @@ const (
 type tree struct {
 	arena   *Arena
 	root    *node  // nil if the tree is empty
-	version uint64 // of the nodes that may be changed in place
+	version uint64 // nodes with this version may be changed in place
 	// The number of records, and the bytes of their keys and values.
 	records, bytes int64
 }

@@ -5,7 +5,7 @@
 // On the heap, ten million records would be ten million objects for the garbage collector to walk, and the runtime
 // would hold as much memory again in reserve.
 //
-//	Map       9 shards, chosen by the first byte of the key
+//	Map       10 shards, chosen by the first byte of the key
 //	shard     copy-on-write B+tree; its nodes are on Go's heap, one for about 40 records
 //	Arena     slab allocator on mapped memory, shared by many maps; holds the records, key and value together
 //	Snapshot  shares the tree nodes with its map, which from then on copies a node before it modifies it
@@ -53,9 +53,9 @@ func New(a *Arena) *Map {
 	return m
 }
 
-// shards are the trees of a map, in key order: one for the keys that start with 0, one for 1, and so on, and the last
-// for all others. The store's keys start with their kind. With all kinds in one tree, its upper nodes could not
-// distinguish keys by their heads, and a write would take 4 to 8 % longer.
+// shards holds the trees of a map in key order: one for keys whose first byte is 0, one for 1, and so on, and the last
+// for all remaining keys. The store's keys start with their kind. In a single tree, the upper nodes' abbreviated keys
+// could not distinguish keys of the same kind, and writes would take 4 to 8 % longer.
 type shards [10]tree
 
 // shardOf returns the index of a key's tree. It is monotonic in the key.
@@ -178,7 +178,7 @@ func (m *Map) freeRemoved() {
 
 	m.removed = slices.Delete(m.removed, 0, n)
 	if len(m.removed) == 0 {
-		m.removed = nil // it may have been large
+		m.removed = nil // release the backing array, which may be large
 	}
 }
 
@@ -210,9 +210,9 @@ func (m *Map) Get(key []byte) (val []byte, closer io.Closer) {
 // scanBatch is how many records Ascend and Descend copy at a time.
 const scanBatch = 32
 
-// Ascend is Snapshot.Ascend without a snapshot, for frequent short scans of small records: after each snapshot, writers
-// have to copy tree nodes. It may or may not see concurrent changes. f runs without the lock, and its arguments are valid
-// only during its call.
+// Ascend is like Snapshot.Ascend, but takes no snapshot, because each snapshot forces writers to copy tree nodes. Use
+// it for frequent short scans of small records. It may or may not see concurrent changes. f runs without the lock, and
+// its arguments are valid only during the call.
 func (m *Map) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 	m.scan(lower, upper, false, f)
 }

@@ -11,11 +11,11 @@ import (
 // Census counts the entries of a store that no client sees, and that could therefore leak unnoticed.
 type Census struct {
 	Segments int
-	Marks    int // of the groups of keys that may have segments
-	Expiries int // in the expiry index
+	Marks    int // segment filter marks
+	Expiries int // expiry index entries
 }
 
-// TakeCensus reads a closed store by the format in storage/doc.go.
+// TakeCensus counts the entries of a closed store, decoding its keys as storage/doc.go specifies.
 func TakeCensus(fs vfs.FS, dir string) (c Census, err error) {
 	const slotLen, largeMark, mediumMark, expiry, segment = 8, 5, 6, 6, 7
 

@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// An ordinary cloud disk.
+// The latency and IOPS limit of a typical cloud disk.
 const (
 	ReadLatency    = time.Millisecond
 	ReadsPerSecond = 3000
@@ -17,11 +17,11 @@ const (
 // readAheadBytes is how much Linux fetches at a time for a reader that goes through a file in order.
 const readAheadBytes = 128 << 10
 
-// ColdFS reads a store's tables as a cloud disk without a page cache would.
+// ColdFS delays sstable reads to simulate a cloud disk with an empty page cache.
 type ColdFS struct {
 	vfs.FS
-	IsCold atomic.Bool  // until it is set, reads are free
-	Reads  atomic.Int64 // that have reached the disk
+	IsCold atomic.Bool  // while false, reads are neither delayed nor counted
+	Reads  atomic.Int64 // reads that readahead did not serve
 
 	mu       sync.Mutex
 	nextTurn time.Time
@@ -36,7 +36,7 @@ func (c *ColdFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	return &coldFile{File: file, disk: c}, nil
 }
 
-// enqueue returns how long a read takes that begins now.
+// enqueue queues a read, and returns its latency including the time in the queue.
 func (c *ColdFS) enqueue() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,8 +50,8 @@ func (c *ColdFS) enqueue() time.Duration {
 type coldFile struct {
 	vfs.File
 	disk     *ColdFS
-	lastEnd  atomic.Int64 // of the previous read
-	aheadEnd atomic.Int64 // of what has been read ahead
+	lastEnd  atomic.Int64 // end offset of the previous read
+	aheadEnd atomic.Int64 // end offset of the readahead window
 }
 
 func (f *coldFile) ReadAt(p []byte, off int64) (int, error) {

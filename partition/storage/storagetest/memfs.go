@@ -6,12 +6,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Cloneable returns mem for a store that is still running when the test calls mem.CrashClone.
+// Cloneable wraps mem so that a test can call mem.CrashClone while a store is running on it.
 func Cloneable(mem *vfs.MemFS) vfs.FS { return cloneableFS{mem} }
 
 type cloneableFS struct{ vfs.FS }
 
-// ReuseForWrite replaces that of MemFS, which takes its read lock twice, and deadlocks if a clone begins in between.
+// ReuseForWrite overrides the MemFS method, which takes its read lock twice and deadlocks if a clone starts in between.
 func (fs cloneableFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := fs.Rename(old, name); err != nil {
 		return nil, err
@@ -19,8 +19,8 @@ func (fs cloneableFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (
 	return fs.OpenReadWrite(name, c)
 }
 
-// ShortWALs keeps only one page of the zeros that a store writes ahead of the records of a WAL. A MemFS would append
-// them byte by byte, and copy them again at each sync.
+// ShortWALs limits the zeros that a store preallocates in its WAL to one page. This speeds up tests, because a MemFS
+// appends the zeros byte by byte and copies them at each sync.
 func ShortWALs(fs vfs.FS) vfs.FS { return shortWALFS{fs} }
 
 type shortWALFS struct{ vfs.FS }
