@@ -13,11 +13,13 @@ import (
 
 // Backlogs
 //
-// A write that the core has accepted is stored even if its caller has given up. When clients offer more than a replica's
-// disk takes, such writes would fill maxInflightBytes, and each new one would wait a minute behind them. So a primary takes
-// no further writes for a replica that has a backlog. They wait at the nodes that took them, and end with their callers.
+// Once the core has accepted a write, the write is stored even if its caller times out. If clients write faster than a
+// replica's disk, abandoned writes would fill maxInflightBytes, and each new write would wait a minute behind them. A
+// primary therefore rejects writes while one of the partition's replicas has a backlog. The rejected writes wait at the
+// nodes that received them from clients, and are dropped when those clients time out.
 
-// A replica has a backlog while over maxBacklogBytes wait for it, and some of them for backlogAge.
+// A replica has a backlog if more than maxBacklogBytes of writes are waiting for it, and the oldest has waited for
+// backlogAge.
 const (
 	maxBacklogBytes = 4 << 20
 	backlogAge      = 3 * time.Second
@@ -25,27 +27,29 @@ const (
 
 var errBacklog = fmt.Errorf("%w: a replica is seconds behind with its writes", partition.ErrUnavailable)
 
-// writeQueue names the writes of one class that wait for one node, which may be this one.
+// writeQueue identifies the writes of one class that are waiting for one node, possibly the local node.
 type writeQueue struct {
 	node  partition.NodeID
 	class writeClass
 }
 
-// writeClass sets writes apart that must not be refused for each other's backlog. Each class has the same limit, so none
-// can pile up.
+// writeClass groups writes so that a backlog in one class does not cause rejections in another. The backlog limit
+// applies to each class separately.
 type writeClass struct {
-	// On a thin link a large value takes seconds, and small writes overtake it.
+	// isLarge separates large values, which take seconds on a slow link while small writes overtake them.
 	isLarge bool
-	// A transaction starts over if any step is refused. Its Prepares would have to find all their primaries without a
-	// backlog at once. And its Decide comes when they have waited through the queue, which is just when that is overdue.
+	// step separates transaction steps, because rejecting any step restarts the whole transaction. In a shared queue,
+	// the Prepare steps would succeed only if all of their primaries had no backlog at the same time. The Decide step
+	// would then arrive after the Prepares had waited in the queue, just when the queue is old enough to count as a
+	// backlog.
 	step txn.StepKind
 }
 
-// noStep is the step of an operation on a single key.
+// noStep is the step kind of an operation that is not part of a transaction.
 const noStep txn.StepKind = 0
 
-// backlogStep returns the step in the class of s. A write with an idempotency key is a Decide, but a refusal costs it no
-// more than any other write.
+// backlogStep returns the writeClass.step for s. A single write with an idempotency key is executed as a Decide, but is
+// classed with plain writes because it is just as cheap to retry.
 func backlogStep(s *txn.Step) txn.StepKind {
 	isSingleWrite := s.Kind == txn.Decide && s.Line.Writes() && len(s.Receipt.Partitions) == 0
 	if isSingleWrite {
@@ -58,7 +62,7 @@ func (w *inflightOp) class() writeClass {
 	return writeClass{isLarge: w.bytes > rpc.MaxBatchedValue, step: w.step}
 }
 
-// tickBacklogs ages the operations, and finds the queues that have a backlog.
+// tickBacklogs advances uptime by one tick, and recomputes which queues have a backlog.
 func (ops *inflightOps) tickBacklogs(core *replica.Node, m *partition.Map) {
 	ops.uptime += tickInterval
 	ops.backlogged, ops.backlogMap = nil, m

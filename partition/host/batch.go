@@ -22,7 +22,8 @@ import (
 // pass through the core as a second group, so that they do not delay the others. A renewal may wait for memory, so it
 // runs singly.
 
-// expirySample is how many of a batch's puts with a TTL are read to tell whether its keys are new: see readRecords.
+// expirySample is the number of puts with a TTL whose records readRecords reads, to guess whether a batch overwrites
+// expiring values.
 const expirySample = 16
 
 // batch makes one attempt at operations for which this node is the primary.
@@ -55,8 +56,8 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 		}
 	}
 
-	// A new goroutine has to grow its stack, which costs more than a few cached reads. It only keeps the disk's reads from
-	// delaying writes.
+	// Start a goroutine for the reads only if disk reads could delay the batch's writes. A new goroutine has to grow
+	// its stack, which costs more than a few cached reads.
 	if inMemory || len(reads) == 0 || len(writes)+len(afterReading) == 0 {
 		ex.readBatch(routes, reads, budget, runSingly)
 	} else {
@@ -82,7 +83,7 @@ func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request,
 		budget.Fit(&req.Result)
 	})
 
-	now := ex.core.clock() // as in checkRead
+	now := ex.core.clock() // outside the lock, which is safe because the values are already read
 	closedErr := ex.core.query(func(core *replica.Node) error {
 		for _, req := range reads {
 			if req.Err == nil {
@@ -108,8 +109,8 @@ func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request,
 	}
 }
 
-// writeBatch is write for many operations. It reads their current records with that many readers, and then proposes
-// all of them under one lock. Operations that need a second attempt go to runSingly.
+// writeBatch is like write, for many operations. It reads their current records with the given number of concurrent
+// readers, and then proposes all operations under one lock. Operations that need a second attempt go to runSingly.
 func (ex *executor) writeBatch(
 	caller rpc.Caller, routes *router.Routes, writes []*partition.Request, readers int, runSingly func(*partition.Request),
 ) {
@@ -136,11 +137,13 @@ func (ex *executor) writeBatch(
 	}
 }
 
-// readRecords reads what the core needs to evaluate writes, and sets the errors of those that cannot go on.
+// readRecords reads the current records that the core needs to evaluate writes. It sets Err on the writes that cannot
+// proceed.
 //
-// A put with a TTL reads only to remove the old value's entry from the expiry index, so an import of new keys would read
-// the disk for nothing. If a random sample of such puts finds no expiry, the others are not read. With a share s of
-// overwrites, that leaves stale entries for s(1-s)^16 of the puts, at most 2.3 %, which pruneIndex removes.
+// A put with a TTL reads its record only to remove the old value's expiry index entry, which is wasted I/O when
+// importing new keys. So readRecords first reads a random sample of these puts, and skips the rest if no sampled record
+// has an expiry. If a fraction s of the puts are overwrites, a fraction s(1-s)^16, at most 2.3 %, leaves stale entries
+// for pruneIndex to remove.
 func (ex *executor) readRecords(routes *router.Routes, writes []*partition.Request, readers int) []replica.Lookup {
 	var needed, optional []int
 	for i, req := range writes {
@@ -161,7 +164,7 @@ func (ex *executor) readRecords(routes *router.Routes, writes []*partition.Reque
 			req := writes[indexes[i]]
 			lookup, err := ex.readForWrite(routes.PartitionOf(req.Op.Key), &req.Op)
 			seen[indexes[i]] = lookup
-			if req.Op.NeedsRecord() { // any other put can replace a damaged record
+			if req.Op.NeedsRecord() { // an unconditional put may overwrite a corrupt record
 				req.Err = err
 			}
 		})
@@ -175,6 +178,6 @@ func (ex *executor) readRecords(routes *router.Routes, writes []*partition.Reque
 		read(optional[len(sample):])
 	}
 
-	read(needed) // These come last, because a commit in their partition outdates them.
+	read(needed) // last, because any commit in the partition invalidates these reads
 	return seen
 }

@@ -12,8 +12,8 @@ import (
 // stopped or the machine sleeps. Go's own monotonic clock stops during sleep, so a primary that wakes up would serve
 // reads under an expired lease.
 //
-// It is a raw system call, because it never blocks. For an ordinary one, Go's scheduler prepares for a wait, which
-// takes longer than the call and wakes a thread on an idle node.
+// It uses RawSyscall, because the call never blocks. With Syscall, Go's scheduler prepares for blocking, which takes
+// longer than the call itself and wakes a thread on an idle node.
 func BootTime() time.Duration {
 	var ts unix.Timespec
 	_, _, errno := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0)

@@ -20,13 +20,14 @@ import (
 // end of the log.
 
 const (
-	// refreshCommits is after how many commits the waiting polls return without a change, for the sake of their cursors.
-	// Only an open poll can skip unrelated writes. The one that replaces it, as after a move, must read them, and the
-	// logs must still have them. With many polls it is refreshCommitsPerPoll for each, which bounds the cost of a write.
+	// After refreshCommits commits, waiting polls return even without a matching change, to advance their cursors. Only
+	// an open poll can skip unrelated writes. A new poll, for example after a partition has moved, must read the log
+	// from the cursor, so the cursor must not fall behind the start of the log. With many polls, the interval grows to
+	// refreshCommitsPerPoll commits per poll, which bounds the cost per write.
 	refreshCommits        = 512
 	refreshCommitsPerPoll = 128
-	// maxLogReaders limits the polls that read a log, or queue for the core's lock, at one time. A node of an older
-	// release sends one for each watched prefix, and thousands at once would delay the heartbeats until leases lapse.
+	// maxLogReaders limits the number of polls that are reading a log or waiting for the core's lock. Older releases
+	// send one poll per watched prefix, and thousands of concurrent polls would delay heartbeats until leases expire.
 	maxLogReaders = 4
 	// watchLinger is how long partitions stay watched after the last poll. Otherwise each poll of a single changefeed
 	// would register and unregister hundreds of watches.
@@ -48,9 +49,9 @@ type changefeeds struct {
 
 	// lockedCore.mu guards these fields.
 	waiting       map[string][]*pollWaiter // by prefix
-	prefixLengths map[int]int              // how many polls wait with a prefix of that length
-	polls         int                      // how many wait
-	commits       int                      // since the last refresh
+	prefixLengths map[int]int              // number of waiting polls, by prefix length
+	polls         int                      // number of waiting polls
+	commits       int                      // commits since the last refreshLocked
 	lastPollEnd   time.Time                // when the last poll ended; zero: no partition is watched
 }
 
@@ -149,7 +150,8 @@ func (cf *changefeeds) committed(c replica.CommittedEntry) {
 	}
 }
 
-// refreshLocked makes the polls return with their cursors and the closed timestamp. Those with an ID stay open.
+// refreshLocked wakes the waiting polls, so that they return their cursors and the closed timestamp. Polls with an ID
+// keep waiting, because rpc.Progress advances their checkpoints.
 func (cf *changefeeds) refreshLocked() {
 	cf.commits = 0
 	for _, ws := range cf.waiting {
@@ -161,7 +163,7 @@ func (cf *changefeeds) refreshLocked() {
 	}
 }
 
-// termEnded implements watcher. The polls then read the partition again, and report it as refused.
+// termEnded implements watcher. It wakes all polls, which then report the partition as rpc.Refused.
 func (cf *changefeeds) termEnded() {
 	for _, ws := range cf.waiting {
 		for _, w := range ws {

@@ -22,8 +22,8 @@ type prefixSet struct {
 	prefixes rpc.Prefixes
 }
 
-// resolve remembers the prefixes of a poll, or fills them in if it has only their ID. It reports whether the poll is
-// complete then.
+// resolve caches the prefixes of a poll, or fills them in if the poll carries only a SetID. It returns false if that ID
+// is not cached.
 func (p *prefixSets) resolve(routes *router.Routes, req *rpc.Poll) bool {
 	if req.SetID == 0 {
 		return true
@@ -44,7 +44,7 @@ func (p *prefixSets) resolve(routes *router.Routes, req *rpc.Poll) bool {
 	return true
 }
 
-// storeLocked replaces the sender's set, and drops those of the nodes that have left.
+// storeLocked replaces the sender's prefix set, and drops the sets of nodes that have left the cluster.
 func (p *prefixSets) storeLocked(routes *router.Routes, req *rpc.Poll) {
 	if p.bySender == nil {
 		p.bySender = make(map[partition.NodeID]prefixSet)
@@ -53,7 +53,7 @@ func (p *prefixSets) storeLocked(routes *router.Routes, req *rpc.Poll) {
 
 	prefixes := make(rpc.Prefixes, len(req.Prefixes))
 	for i, prefix := range req.Prefixes {
-		prefixes[i] = bytes.Clone(prefix) // it aliases the request
+		prefixes[i] = bytes.Clone(prefix) // prefix aliases the request's buffer
 	}
 	p.bySender[req.Sender] = prefixSet{id: req.SetID, prefixes: prefixes}
 }

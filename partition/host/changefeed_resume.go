@@ -7,22 +7,26 @@ import (
 	"pipelinedht/partition/failpoint"
 )
 
-// A client with a checkpoint has a partition's log up to the last write with a timestamp at or below it. An import
-// proves nothing of the kind: it keeps an old timestamp, however late it was appended. For the same reason the log's
-// highest timestamp does not show that nothing has changed. So if a trimmed log holds only imports, such as renewals,
-// expiries and restores, a client that resumes gets the partition's watched keys again.
+// A client resumes a changefeed from a checkpoint, which is a timestamp. The client has seen a partition's log up to
+// the last write with a timestamp at or below the checkpoint.
+//
+// Imports (such as renewals, expiries and restores) cannot locate a checkpoint, because they keep an old timestamp
+// however late they are appended. For the same reason, the log's highest timestamp does not prove that nothing has
+// changed. If a trimmed log holds only imports, a resuming client therefore receives all watched keys of the partition
+// again.
 
-// firstResumeSpan is how many records the search for a checkpoint reads first. They cost about as much as the seek.
+// firstResumeSpan is the number of log records that findWrite reads first. Reading them costs about as much as the
+// seek.
 const firstResumeSpan = 8
 
-// loggedWrite is a committed entry that is no import.
+// loggedWrite identifies a committed log entry that is not an import.
 type loggedWrite struct {
 	id    partition.EntryID
 	stamp partition.Stamp
 }
 
-// resumePoint returns the entry up to which a client with a checkpoint has a partition's log. covered is false if the
-// log does not reach back to there.
+// resumePoint returns the sequence up to which a client with the given checkpoint has seen a partition's log. covered
+// is false if the log no longer reaches back that far.
 func (cf *changefeeds) resumePoint(
 	p partition.ID, row *partition.Row, log *partition.Position, checkpoint partition.Stamp,
 ) (after partition.Seq, covered bool, err error) {
@@ -44,8 +48,8 @@ func (cf *changefeeds) resumePoint(
 	return write.id.Seq, write.id.Term >= partition.Term(row.LostAt()), nil
 }
 
-// findWrite returns the last write at or below a checkpoint, or zero if the log has none. It searches from the end in
-// spans that double, so its cost follows what was appended since, and not the length of the log.
+// findWrite returns the last write at or below a checkpoint, or zero if the log has none. It searches backwards in
+// doubling spans, so the cost depends on the entries appended since the checkpoint, not on the length of the log.
 func (cf *changefeeds) findWrite(p partition.ID, log *partition.Position, checkpoint partition.Stamp) (loggedWrite, error) {
 	var found loggedWrite
 	upto := log.Commit
@@ -65,15 +69,16 @@ func (cf *changefeeds) findWrite(p partition.ID, log *partition.Position, checkp
 	return found, nil
 }
 
-// logSearch is a call of findWrite. It holds for one term, because between two the log may have been replaced.
+// logSearch is a cached result of findWrite. It is valid for one term only, because the log may be replaced between
+// terms.
 type logSearch struct {
 	term       partition.Term
 	checkpoint partition.Stamp
 	found      loggedWrite
 }
 
-// answers reports whether a search for a checkpoint would find the same write now. No write at or below a checkpoint is
-// committed after it.
+// answers reports whether findWrite would still return s.found for checkpoint. It relies on checkpoints being closed
+// timestamps: no later commit adds a write at or below a checkpoint.
 func (s *logSearch) answers(log *partition.Position, checkpoint partition.Stamp) bool {
 	seq := s.found.id.Seq
 	isTrimmed := seq != 0 && seq < log.LogStart
@@ -81,7 +86,8 @@ func (s *logSearch) answers(log *partition.Position, checkpoint partition.Stamp)
 	return !isTrimmed && (isStillLast || checkpoint == s.checkpoint)
 }
 
-// lastSearches remembers one search for each partition. Clients resume in crowds, mostly from the same checkpoint.
+// lastSearches caches the latest logSearch of each partition. Many clients tend to resume at once, mostly from the same
+// checkpoint.
 type lastSearches struct {
 	mu          sync.Mutex
 	byPartition map[partition.ID]logSearch

@@ -23,12 +23,12 @@ type valueReader struct {
 // slowRead is a read that runs in the background.
 type slowRead struct {
 	part   *rpc.Part
-	before rpc.Part // the part without this change and later ones
+	before rpc.Part // state of the part before this change was appended
 	change rpc.Change
 	err    error
 }
 
-// endPart takes the read's change, and all later ones, out of its part.
+// endPart truncates the partition's part of the response just before this read's change, and sets the part's state.
 func (s *slowRead) endPart(state rpc.PartState) {
 	s.part.Changes = s.part.Changes[:len(s.before.Changes)]
 	s.part.At = s.before.At
@@ -36,10 +36,12 @@ func (s *slowRead) endPart(state rpc.PartState) {
 	s.part.State = state
 }
 
-// maxValue returns the size above which a value is left out. It is then fetched when the client is sent it.
+// maxValue returns the size above which a value is omitted from the response. An omitted value is fetched when the
+// change is sent to the client.
 func (r *valueReader) maxValue() int { return min(max(r.limit, maxEagerValue), maxListedValue) }
 
-// read returns the next change of a part, or a placeholder that finish replaces.
+// read returns the change for a log record. If the key cannot be read immediately, it starts a slow read and returns a
+// placeholder, which finish replaces.
 func (r *valueReader) read(part *rpc.Part, rec partition.LogRecord) rpc.Change {
 	var change rpc.Change
 	res, err := r.executor.tryRead(r.routes, part.Partition, rec.Key, r.maxValue())
@@ -65,15 +67,15 @@ func (r *valueReader) startSlowRead(part *rpc.Part, rec partition.LogRecord) {
 	})
 }
 
-// changeOf copies a result, and closes it.
+// changeOf copies res into a change, and closes res.
 func (r *valueReader) changeOf(rec partition.LogRecord, res partition.Result) (rpc.Change, error) {
 	listed := listedOf(rec.Key, res.Record, res.TTL, r.maxValue())
 	change := rpc.Change{Deleted: !res.Found, Listed: listed, Seq: rec.ID.Seq}
 	return change, res.Close()
 }
 
-// finish waits for the slow reads. A part ends before the first one that has failed or does not fit. They have the limit
-// to themselves, since the keys behind one must not crowd it out.
+// finish waits for the slow reads and fills in their changes. A part is truncated at its first slow read that failed or
+// exceeds the byte limit. Slow reads have their own byte budget, so that later keys in the part cannot starve them.
 func (r *valueReader) finish() {
 	r.wg.Wait()
 
@@ -81,7 +83,7 @@ func (r *valueReader) finish() {
 	for _, s := range r.slow {
 		i := len(s.before.Changes)
 		if i >= len(s.part.Changes) {
-			continue // the part has ended earlier
+			continue // an earlier slow read already truncated the part
 		}
 
 		switch {

@@ -11,9 +11,10 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// chunkAdmission is the admission control for incoming chunks of transfers. Several senders can fill a store faster
-// than it compacts. All its writes, those of clients included, would then stall for many seconds. So chunks wait here
-// while compactions are behind. A sender keeps few chunks unacknowledged, so this slows it down and bounds the queue.
+// chunkAdmission is the admission control for incoming transfer chunks. Several senders can fill a store faster than it
+// compacts, which would stall all writes, including clients' writes, for many seconds. Chunks therefore wait here while
+// compactions are behind. A sender has only a few unacknowledged chunks, so the wait slows the sender and bounds the
+// queue.
 type chunkAdmission struct {
 	core       *lockedCore
 	admits     func(m *partition.Map, p partition.ID, bytes int) bool // Config.AdmitChunk
@@ -21,8 +22,8 @@ type chunkAdmission struct {
 	debt       func() float64 // Store.CompactionDebt
 	queue      *queue[receivedChunk]
 
-	// mu is held from the check of a chunk until the core counts it. First chunks arrive in their connections'
-	// goroutines, and would otherwise all be given the same free space.
+	// mu is held from a chunk's free space check until the core has counted its bytes. The first chunks of transfers
+	// are admitted concurrently, and would otherwise all claim the same free space.
 	mu sync.Mutex
 }
 
@@ -34,14 +35,16 @@ type receivedChunk struct {
 }
 
 const (
-	// maxToleratedDebt is twice the debt at which compactions start.
+	// maxToleratedDebt is the compaction debt from which background writes wait. It is twice the debt at which
+	// compactions start.
 	maxToleratedDebt = 1.0 / 3
-	// maxChunkWait is how long a chunk waits at the highest debt. Its sender gives up after twice as long.
+	// maxChunkWait is how long a chunk waits at the highest compaction debt. It is half of the sender's timeout.
 	maxChunkWait     = 5 * time.Second
 	debtPollInterval = 50 * time.Millisecond
 )
 
-// add queues a chunk. The first of a transfer skips the queue: it may be a recovery, and it is never resent.
+// add queues a chunk. The first chunk of a transfer skips the queue, because it may belong to a recovery and is never
+// resent.
 func (ca *chunkAdmission) add(a receivedChunk) {
 	if a.chunk.Head != nil {
 		ca.admit(a)

@@ -13,10 +13,11 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// This file is the door through which clients' requests enter the Host. Each kind calls route, and so has to say what
-// the pacer is to learn from it. Requests that another node has taken enter through rpc_server.go.
+// This file has the entry points for requests from this node's clients. Each calls route, and so must declare how its
+// latency is reported to the pacer, which throttles background work. Requests forwarded by other nodes enter through
+// rpc_server.go.
 
-// routed is a client's request on its way through the router.
+// routed gives one client request access to the router, and measures the request's latency.
 type routed struct {
 	*router.Router
 	pacer *pacer
@@ -24,7 +25,7 @@ type routed struct {
 	start time.Time
 }
 
-// route admits a client's request to the router. Unless it is untimed, the caller ends it with done.
+// route starts a client request. Unless kind is untimed, the caller must call done on the result.
 func (h *Host) route(kind latencyKind) routed {
 	return routed{Router: h.router, pacer: h.pacer, kind: kind, start: time.Now()}
 }
@@ -92,7 +93,7 @@ func (h *Host) backgroundBatch(ctx context.Context, requests []*partition.Reques
 	h.route(untimed).Batch(ctx, requests)
 }
 
-// paceBatch waits for the pacer. A batch holds slots meanwhile, so it may be shed.
+// paceBatch waits for the pacer. The batch holds admission slots while it waits, so admission control may shed it.
 func (h *Host) paceBatch(caller rpc.Caller) error {
 	ctx, endWait := admission.Waiting(caller.Context)
 	defer endWait()
@@ -123,7 +124,7 @@ func (h *Host) Count(ctx context.Context, l partition.Listing, add func(keys int
 	return h.route(untimed).Count(ctx, l, add)
 }
 
-// SnapshotOf is router.Router.SnapshotOf. The node that reads a page paces it.
+// SnapshotOf is router.Router.SnapshotOf. Each page is throttled by the node that reads it.
 func (h *Host) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte,
 	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
@@ -141,7 +142,7 @@ func (h *Host) OpenLocatedCut(ctx context.Context) (txn.Increment, error) {
 	return h.route(untimed).OpenLocatedCut(ctx)
 }
 
-// ReadCut is router.Router.ReadCut. The node that reads a page paces it.
+// ReadCut is router.Router.ReadCut. Each page is throttled by the node that reads it.
 func (h *Host) ReadCut(
 	ctx context.Context, view txn.View, p partition.ID, prefix []byte,
 	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,

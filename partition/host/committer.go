@@ -37,26 +37,27 @@ type committer struct {
 	keep       func(partition.ID) bool // Config.KeepReplica
 	stored     func(bytes int)         // called after each batch
 	fail       func(error)             // stops the Host
-	woken      chan struct{}           // the core has writes
-	chores     chan func()             // see betweenCommits
+	woken      chan struct{}           // signalled when the core has writes to store
+	chores     chan func()             // functions submitted by betweenCommits
 
 	// Only run uses these fields.
 	// Invariant: between rounds batch, dropped and expiries are empty, unless the store has failed.
 	batch    *storage.Batch
 	queue    []replica.Write               // not stored yet, in the core's order
 	dropped  map[partition.ID]bool         // partitions whose replicas the batch deletes
-	expiries []batchedExpiry               // of the values in the batch
+	expiries []batchedExpiry               // expiries of the values in the batch
 	kept     map[partition.ID]storage.Slot // dropped replicas that Config.KeepReplica retains
 
 	watchdog diskWatchdog
-	fsyncs   latency.Histogram // of batches and probes
+	fsyncs   latency.Histogram // latency of batch commits and disk probes
 }
 
 const (
 	// maxBatchBytes is the size at which a batch is committed before more is added. A replica with a large backlog
 	// stores and acknowledges it in steps, so that the other nodes see progress.
 	maxBatchBytes = 8 << 20
-	// committerReaders is above readConcurrency, because all writes of the node wait for these reads.
+	// committerReaders is the concurrency of the committer's prefetch. It exceeds readConcurrency, because all of the
+	// node's writes wait for these reads.
 	committerReaders = 32
 	// probeInterval is how often the disk is written to even without clients. Reads from memory would not reveal a
 	// hung disk.
@@ -165,7 +166,7 @@ func (c *committer) round() error {
 	return nil
 }
 
-// prefetch does concurrently the few reads that add would do in turn.
+// prefetch warms the cache concurrently for the few reads that add will make sequentially.
 func (c *committer) prefetch(writes []replica.Write) {
 	var reads []func()
 	for i := range writes {
@@ -253,11 +254,12 @@ func (c *committer) add(w *replica.Write) error {
 // batchedExpiry is the expiry of a value in the batch. It lowers nextExpiry only after the commit, so that the
 // expirer's scan finds the value.
 type batchedExpiry struct {
-	next   *nextExpiry // of its partition
+	next   *nextExpiry // the bound to lower after the commit
 	expiry partition.Time
 }
 
-// addExpiry records the expiry of a value in the batch; 0: never. It also tells a sweep that a receipt is new.
+// addExpiry records the expiry of a value in the batch; 0 means none. During a receipt sweep it also records hidden
+// keys as rewritten, so that the sweep does not delete them.
 func (c *committer) addExpiry(state *replicaState, key []byte, expiry partition.Time) {
 	if state.rewritten != nil && txn.IsHidden(key) {
 		state.rewritten[string(key)] = true

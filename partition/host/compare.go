@@ -18,21 +18,23 @@ import (
 )
 
 const (
-	// compareInterval is how often the comparer looks for partitions that are due, and compares its findings again.
+	// compareInterval is how often the comparer looks for partitions to compare, and rechecks the keys known to differ.
 	compareInterval = 10 * time.Second
 	// comparePeriod is how often each partition is compared.
 	comparePeriod = 24 * time.Hour
 )
 
-// comparer finds replicas that differ although their checksums are valid. It only reports them, because a majority can be
-// wrong, as after a rebuild from a spoiled primary.
+// comparer finds replicas whose data differ although their checksums are valid. It reports differences but does not
+// repair them, because the majority can be wrong, for example after a replica was rebuilt from a corrupt primary.
 //
-// Replicas whose logs share an entry are equal up to it (invariants 6 and 7 of package replica's simulation). So the
-// primary hashes a page of records in a view, whose log ends at some entry. Each follower waits for that entry, and hashes
-// the same range without the keys that its log has changed since. Any other difference is a fault, whatever the timing.
-// No write waits, and the log gets no entry.
+// Replicas whose logs share an entry have equal data up to that entry (invariants 6 and 7 of package replica's
+// simulation). The primary hashes a page of records in a view, and sends the ID of the view's last log entry. Each
+// follower waits for that entry, and hashes the same key range, skipping the keys that later entries have changed. Any
+// remaining difference is a real fault, regardless of timing. The comparison neither blocks writes nor adds log
+// entries.
 //
-// What it knows is in memory, and holds for one term. So a new primary compares a partition at once.
+// Progress and findings are kept in memory and are valid for one term, so a new primary starts comparing its partition
+// immediately.
 type comparer struct {
 	self     partition.NodeID
 	replicas *replicas
@@ -46,7 +48,7 @@ type comparer struct {
 	interval, period time.Duration // compareInterval and comparePeriod, unless Config.CompareEvery replaces them
 
 	budget   leakyBucket  // only run uses it
-	pages    atomic.Int64 // compared since Open
+	pages    atomic.Int64 // pages compared since Open
 	findings findings
 
 	mu       sync.Mutex // guards progress
@@ -56,14 +58,14 @@ type comparer struct {
 // comparisonProgress says how far the comparison of one partition has come in a term.
 type comparisonProgress struct {
 	term          partition.Term
-	last, running coverage     // zero if none has ended, or none runs
-	next          rpc.KeyRange // what the running one has yet to read: first the users' keys, then the hidden ones
+	last, running coverage     // the last finished and the current comparison; zero if none
+	next          rpc.KeyRange // remaining range of the current comparison: user keys, then hidden keys
 }
 
 // coverage describes one comparison of a whole partition.
 type coverage struct {
 	began time.Time
-	nodes []partition.NodeID // that were in sync for each page
+	nodes []partition.NodeID // nodes that were in sync during every page
 }
 
 func newComparer(h *Host) *comparer {
@@ -77,8 +79,8 @@ func newComparer(h *Host) *comparer {
 	}
 }
 
-// run compares the partitions that are due. Their order is random, so that a node which restarts before the end of each
-// pass still gets round to all.
+// run compares the partitions that are due. It uses a random order, so that all partitions are eventually compared even
+// if the node restarts during every pass.
 func (c *comparer) run(ctx context.Context) {
 	routes := c.routes()
 	if !routes.Up || routes.Level < partition.CompareLevel {
@@ -86,7 +88,8 @@ func (c *comparer) run(ctx context.Context) {
 	}
 
 	for _, p := range rand.Perm(len(routes.Table)) {
-		// A pass takes hours, and a finding must end soon after its key is written again.
+		// Recheck findings between pages. A pass takes hours, and a finding should clear soon after its key is
+		// rewritten.
 		for ctx.Err() == nil && c.advance(ctx, partition.ID(p)) {
 			c.recheckOldest(ctx)
 		}
@@ -96,8 +99,9 @@ func (c *comparer) run(ctx context.Context) {
 	}
 }
 
-// advance compares the next page of a partition, if this node leads it and it is due. It reports whether to go on
-// with that partition: not after a failure, and not after its last page, even if it is due again by then.
+// advance compares the next page of a partition, if this node is its primary and a comparison is due. It reports
+// whether to continue with the partition. The result is false after a failure and after the last page, even if the next
+// comparison is already due.
 func (c *comparer) advance(ctx context.Context, p partition.ID) (more bool) {
 	row := &c.routes().Table[p]
 	if row.Primary != c.self || len(row.InSync) < 2 || c.findings.len() >= maxFindings {
@@ -133,7 +137,7 @@ func (c *comparer) isDue(last coverage, row *partition.Row) bool {
 	return time.Since(last.began) >= c.period || slices.ContainsFunc(row.InSync, wasMissed)
 }
 
-// progressOf returns the progress in the row's term.
+// progressOf returns the partition's comparison progress in its current term.
 func (c *comparer) progressOf(p partition.ID, row *partition.Row) comparisonProgress {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,7 +147,7 @@ func (c *comparer) progressOf(p partition.ID, row *partition.Row) comparisonProg
 	return comparisonProgress{term: row.Term}
 }
 
-// moveBeyond records that these nodes have compared a page.
+// moveBeyond advances the progress past a page that the given nodes have compared.
 func (pr *comparisonProgress) moveBeyond(page rpc.KeyRange, nodes []partition.NodeID) {
 	isAbsent := func(node partition.NodeID) bool { return !slices.Contains(nodes, node) }
 	pr.running.nodes = slices.DeleteFunc(slices.Clone(pr.running.nodes), isAbsent)
@@ -158,7 +162,7 @@ func (pr *comparisonProgress) moveBeyond(page rpc.KeyRange, nodes []partition.No
 	}
 }
 
-// recheckOldest compares the key of one finding again, unless all are recent.
+// recheckOldest compares the key of the least recently checked finding again, unless it was checked within c.interval.
 func (c *comparer) recheckOldest(ctx context.Context) {
 	f, ok := c.findings.next(c.interval)
 	if !ok || ctx.Err() != nil {
@@ -172,7 +176,7 @@ func (c *comparer) recheckOldest(ctx context.Context) {
 	}
 	isAway := func(node partition.NodeID) bool { return row.HasCopy(node) && !slices.Contains(row.InSync, node) }
 	if slices.ContainsFunc(f.outvoted(), isAway) {
-		return // the others would agree
+		return // without the outvoted replica, the rest would agree and clear the finding
 	}
 
 	key := []byte(f.key)
@@ -188,13 +192,14 @@ func (c *comparer) recheckOldest(ctx context.Context) {
 	}
 }
 
-// Comparison is what a node knows of the replicas of the partitions that it leads.
+// Comparison is the state of the replica comparison for the partitions where this node is the primary.
 type Comparison struct {
-	Differences []Difference // by node
-	Keys        int          // in which any replicas differ
-	Pages       int64        // compared since Open
-	// Oldest is when the oldest of the partitions' last comparisons began. It is nil until each has had one, so that a
-	// comparison which keeps failing does not pass for a good one. Partitions that should have one replica do not count.
+	Differences []Difference // one for each outvoted node
+	Keys        int          // number of keys on which replicas disagree
+	Pages       int64        // pages compared since Open
+	// Oldest is the earliest start time among the partitions' last finished comparisons. It is nil until every
+	// partition has been compared, so that a comparison that keeps failing cannot go unnoticed. Partitions with a
+	// target of one replica are ignored.
 	Oldest *time.Time
 }
 

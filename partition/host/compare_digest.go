@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	// comparePageBytes ends a page, so that its view is open for milliseconds.
+	// comparePageBytes limits the size of a compared page, so that its view stays open for only milliseconds.
 	comparePageBytes = 512 << 10
-	// minComparedRecordBytes is what a record counts as at least, because small ones cost CPU out of proportion to their
-	// size. With it, 300 million keys take as long as 100 GB.
+	// minComparedRecordBytes is the minimum size charged for a record, because small records cost CPU out of proportion
+	// to their size. Comparing 300 million small keys therefore takes as long as comparing 100 GB.
 	minComparedRecordBytes = 333
-	// entryPollInterval is how often a follower looks whether the primary's last entry has arrived.
+	// entryPollInterval is how often a follower checks whether the primary's last entry has arrived.
 	entryPollInterval = 10 * time.Millisecond
 )
 
@@ -34,7 +34,8 @@ var (
 	errClockAhead = errors.New("the follower may have deleted receipts that the primary takes for live")
 )
 
-// hashPrimary hashes a page from the start of q.Range. It completes q for the followers, and returns the page's size.
+// hashPrimary hashes one page from the start of q.Range, and returns the hashes and the page's size. It also prepares q
+// for the followers by setting At, Horizon and the end of the range.
 func (c *comparer) hashPrimary(q *rpc.Digest) (records []rpc.Hashed, size int, err error) {
 	view := c.replicas.view(q.Partition)
 	defer func() { c.closeView(q.Partition, &view, err) }()
@@ -103,7 +104,7 @@ func (c *comparer) lastStored(p partition.ID) partition.Seq {
 	return pos.Last.Seq
 }
 
-// closeView ends a read with the result err. Damage is reported, as by any other reader.
+// closeView closes a view. If the read's error err indicates corruption, it reports the replica as corrupt.
 func (c *comparer) closeView(p partition.ID, view *replicaView, err error) {
 	c.replicas.reportDamage(p, view.slot, err)
 	if err := view.Close(); err != nil {
@@ -111,7 +112,7 @@ func (c *comparer) closeView(p partition.ID, view *replicaView, err error) {
 	}
 }
 
-// lastEntry is storage.View.LastEntry. It fails for an incomplete replica, whose data is not that of its log.
+// lastEntry is like storage.View.LastEntry, but fails for an incomplete replica, whose data does not match its log.
 func (v *replicaView) lastEntry(upTo partition.Seq) (partition.EntryID, error) {
 	if v.slot == noSlot {
 		return partition.EntryID{}, nil
@@ -123,7 +124,7 @@ func (v *replicaView) lastEntry(upTo partition.Seq) (partition.EntryID, error) {
 	return last, err
 }
 
-// changedSince returns the keys in a range that have an entry after the given one, ascending.
+// changedSince returns the sorted keys in a range that were changed after the given log entry.
 func (v *replicaView) changedSince(entry partition.EntryID, within *rpc.KeyRange) ([][]byte, error) {
 	last, err := v.lastEntry(entry.Seq)
 	if err != nil {
@@ -138,8 +139,9 @@ func (v *replicaView) changedSince(entry partition.EntryID, within *rpc.KeyRange
 	return keysOf(later, nil), err
 }
 
-// hashPage calls f with the records of q.Range that count, and returns how much it has read. A key is valid only during
-// the call. If the page is full before the range ends, it lowers q.Range.To.
+// hashPage calls f with the hash of each record in q.Range that satisfies isCompared, and returns the page's size. The
+// key is valid only during the call. If the page fills up before the range ends, hashPage lowers q.Range.To to the end
+// of the page.
 func (v *replicaView) hashPage(q *rpc.Digest, f func(rpc.Hashed)) (size int, err error) {
 	if v.slot == noSlot {
 		return 0, nil
@@ -172,8 +174,12 @@ func appendHashed(records []rpc.Hashed, r rpc.Hashed) []rpc.Hashed {
 	return append(records, r)
 }
 
-// isCompared reports whether all replicas must agree on a record. Each deletes expired receipts by itself. And if a
-// release before partition.TxnLevel has stored a user's key with the hidden prefix, a transfer puts it among the hidden keys.
+// isCompared reports whether all replicas must agree on a record. It excludes:
+//
+//   - keys in q.Changed, which were written after the primary's view;
+//   - receipts that are expired or about to expire, because each replica deletes those independently;
+//   - user keys with the hidden prefix, which releases before partition.TxnLevel could store, and which a transfer
+//     moves among the hidden keys.
 func isCompared(q *rpc.Digest, key []byte, rec *partition.Record) bool {
 	switch {
 	case hasKey(q.Changed, key):
@@ -186,7 +192,8 @@ func isCompared(q *rpc.Digest, key []byte, rec *partition.Record) bool {
 	return bytes.HasPrefix(key, []byte(txn.IntentPrefix))
 }
 
-// hashRecord hashes all that the log decides about a key. How a node stores the value makes no difference.
+// hashRecord hashes a record's key, timestamp, expiry, tombstone flag and value. The hash is the same whether the value
+// is stored inline or in segments.
 func (v *replicaView) hashRecord(key []byte, rec *partition.Record) (uint64, error) {
 	head := make([]byte, 0, 32)
 	head = binary.BigEndian.AppendUint64(head, uint64(rec.Stamp))

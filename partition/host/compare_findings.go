@@ -16,7 +16,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// maxFindings limits the memory, the log lines and the rechecks of a node. Its comparison pauses while it has that many.
+// maxFindings limits the differing keys that a node tracks, which bounds its memory, log lines and rechecks. The
+// comparison pauses while the limit is reached.
 const maxFindings = 100
 
 // findings are the keys in which the replicas of this node's partitions are known to differ.
@@ -24,24 +25,25 @@ type findings struct {
 	logger *slog.Logger
 
 	mu    sync.Mutex
-	queue []finding // by checkedAt
+	queue []finding // ordered by checkedAt
 }
 
 type finding struct {
 	disputedKey
 	partition partition.ID
 	term      partition.Term
-	checkedAt time.Time // when it was found, or last had its turn for a recheck
+	checkedAt time.Time // when the difference was found, or last selected for a recheck
 }
 
-// Difference says that a node's replicas have no majority for some keys.
+// Difference describes a node whose records for some keys are not shared by a majority of the replicas.
 type Difference struct {
 	Node string
-	From []string // the nodes that have other records
+	From []string // the nodes that disagree with Node
 	Keys int
 }
 
-// add records disputed keys, and logs each new vote. It reports whether it had room for all.
+// add records disputed keys, and logs each key that is new or whose outvoted nodes have changed. It returns false if
+// the keys did not all fit within maxFindings.
 func (fs *findings) add(m *partition.Map, p partition.ID, term partition.Term, disputed []disputedKey) bool {
 	for _, d := range disputed {
 		f := finding{disputedKey: d, partition: p, term: term, checkedAt: time.Now()}
@@ -57,10 +59,11 @@ func (fs *findings) add(m *partition.Map, p partition.ID, term partition.Term, d
 	return true
 }
 
-// put appends a new finding to the queue, or updates the vote of a known one. It keeps a vote of more replicas, which has
-// a majority where the remaining two may have none.
+// put adds a finding, or updates the existing finding for its key. A result from fewer replicas does not replace the
+// existing one, because three replicas can have a majority where two cannot.
 //
-// A vote is also new if it goes against other nodes, as after a rebuild from a spoiled primary.
+// isNewVote is true for a new finding, and when the outvoted nodes change, for example after a replica was rebuilt from
+// a corrupt primary.
 func (fs *findings) put(f finding) (isNewVote, fits bool) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -86,7 +89,8 @@ func (fs *findings) remove(f finding) {
 	fs.queue = slices.DeleteFunc(fs.queue, f.isSame)
 }
 
-// next returns the finding whose turn it is, and moves it to the end. It returns none that was checked within minAge.
+// next returns the least recently checked finding, and moves it to the end of the queue. ok is false if all findings
+// were checked within minAge.
 func (fs *findings) next(minAge time.Duration) (f finding, ok bool) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -106,7 +110,7 @@ func (fs *findings) len() int {
 	return len(fs.queue)
 }
 
-// summary adds up the findings of the current terms.
+// summary groups the findings by outvoted node, and counts their keys. It ignores findings from earlier terms.
 func (fs *findings) summary(m *partition.Map) (differences []Difference, keys int) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

@@ -12,22 +12,23 @@ import (
 )
 
 const (
-	// receiptHorizon is how long a receipt must have yet to live, to be compared. It covers the time of a page, and the
-	// minute by which the TTL clock can go back if all nodes restart with wrong wall clocks.
+	// receiptHorizon is the minimum remaining lifetime of a receipt that is compared. It covers the time to compare a
+	// page, plus the minute by which the TTL clock can go back if all nodes restart with wrong wall clocks.
 	receiptHorizon = 2 * time.Minute
-	// minComparedPageBytes is what a page counts as at least, since even an empty one takes RPCs, and a read of each log.
+	// minComparedPageBytes is the minimum size charged for a page. Even an empty page costs RPCs and a log read on each
+	// replica.
 	minComparedPageBytes = 64 << 10
 )
 
-// comparedPage is what the replicas of a partition have in a range of keys.
+// comparedPage holds every replica's hashes for one key range of a partition.
 type comparedPage struct {
-	within  rpc.KeyRange // the part of the range that all of them have read
+	within  rpc.KeyRange // the range that every replica has hashed
 	own     []rpc.Hashed
 	replies map[partition.NodeID]*rpc.Digest
 }
 
-// comparePage compares the first page of a range. It returns the part of the range that this was, and the keys in which
-// the replicas differ. Only a second comparison, of key by key, finds those: the first has just sums.
+// comparePage compares the first page of a key range. It returns the range that the page covered, and the keys on which
+// the replicas disagree. It first compares sums of hashes, and fetches the hash of each key only if the sums differ.
 func (c *comparer) comparePage(
 	ctx context.Context, p partition.ID, nodes []partition.NodeID, within rpc.KeyRange,
 ) (rpc.KeyRange, []disputedKey, error) {
@@ -43,10 +44,10 @@ func (c *comparer) comparePage(
 	return page.within, page.disputedKeys(c.self), nil
 }
 
-// fetchPage has the nodes hash a page, and then waits for as long as that has cost.
+// fetchPage collects the hashes of one page from all nodes, and then sleeps to stay within the comparison's rate limit.
 //
-// Like the scrub, it gives way to the work that the pacer throttles, but is not charged there. Each node also reads for
-// the other primaries, so a page counts once for each replica.
+// Like the scrub, the comparison yields to other background work but is not charged to the pacer. A page is charged
+// once per replica, because this node also reads pages for the other primaries.
 func (c *comparer) fetchPage(ctx context.Context, nodes []partition.NodeID, q rpc.Digest) (comparedPage, error) {
 	own, size, err := c.hashPrimary(&q)
 	page := comparedPage{within: q.Range, own: own, replies: make(map[partition.NodeID]*rpc.Digest)}
@@ -86,7 +87,7 @@ func (c *comparer) askFollower(ctx context.Context, node partition.NodeID, q rpc
 	return nil
 }
 
-// hasEqualSums reports whether each follower has the primary's sum for the records that it has hashed.
+// hasEqualSums reports whether each follower's sum equals the primary's sum over the same keys.
 func (page *comparedPage) hasEqualSums() bool {
 	for _, reply := range page.replies {
 		var sum uint64
@@ -102,8 +103,8 @@ func (page *comparedPage) hasEqualSums() bool {
 	return true
 }
 
-// disputedKeys returns the keys in which the replicas differ, ascending. A key that any follower has changed since is not
-// judged: an entry has the key's whole record, so it ends any difference.
+// disputedKeys returns the sorted keys on which the replicas disagree. It skips keys that any follower has changed
+// since the primary's view, because a write replaces the whole record and so removes any difference.
 func (page *comparedPage) disputedKeys(self partition.NodeID) (disputed []disputedKey) {
 	recordsByNode := map[partition.NodeID][]rpc.Hashed{self: page.own}
 	for node, reply := range page.replies {
@@ -138,22 +139,22 @@ func (page *comparedPage) disputedKeys(self partition.NodeID) (disputed []disput
 // disputedKey is a key on whose record the replicas disagree.
 type disputedKey struct {
 	key     string
-	nodes   []partition.NodeID            // whose replicas were compared
-	records map[partition.NodeID]recordID // of those that have one
+	nodes   []partition.NodeID            // nodes whose replicas were compared
+	records map[partition.NodeID]recordID // omits nodes that have no record for the key
 }
 
-// recordID tells the records of one key apart.
+// recordID identifies the contents of a key's record on one replica.
 type recordID struct {
 	stamp partition.Stamp
 	hash  uint64
 }
 
-// opponents returns the nodes whose record is not that of the given one.
+// opponents returns the nodes whose record differs from node's record.
 func (d *disputedKey) opponents(node partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(d.nodes), func(other partition.NodeID) bool { return d.records[other] == d.records[node] })
 }
 
-// outvoted returns the nodes that have no majority for their record. That is all of them if there is none.
+// outvoted returns the nodes whose record is not shared by a majority. If there is no majority, it returns all nodes.
 func (d *disputedKey) outvoted() []partition.NodeID {
 	hasMajority := func(node partition.NodeID) bool { return 2*len(d.opponents(node)) < len(d.nodes) }
 	return slices.DeleteFunc(slices.Clone(d.nodes), hasMajority)

@@ -46,37 +46,42 @@ type Config struct {
 	Net         Net
 	Cluster     Cluster
 
-	// KeepReplica reports whether a replica stays in the store when the map no longer places it on this node. A node
-	// that leaves keeps those of which it was primary. Nil: none stays. It is called from any goroutine.
+	// KeepReplica reports whether to keep a replica in the store after the map no longer places it on this node. A
+	// leaving node keeps the replicas for which it was the primary. If nil, no replica is kept. It is called from any
+	// goroutine.
 	KeepReplica func(partition.ID) bool
-	// AdmitChunk reports whether a chunk of that size may be stored in a partition's replica. A refused chunk is
-	// dropped, as if the network had lost it. Nil: all are admitted. It is called from any goroutine.
+	// AdmitChunk reports whether a transfer chunk of the given size may be stored in a partition's replica. A rejected
+	// chunk is dropped, as if the network had lost it. If nil, all chunks are admitted. It is called from any
+	// goroutine.
 	AdmitChunk func(m *partition.Map, p partition.ID, bytes int) bool
-	// HasSpareSpace reports whether more is free than clients and urgent repairs need. Only then does the node keep views
-	// for consistent backups. Nil: always. It is called from any goroutine.
+	// HasSpareSpace reports whether the node has more free space than clients and urgent repairs need. Only then does
+	// the node keep views and journals for backups. If nil, there is always spare space. It is called from any
+	// goroutine.
 	HasSpareSpace func() bool
-	// IndexRoom returns by how many bytes the key index may grow. Below 0, the index is dropped. Nil: there is no limit.
+	// IndexRoom returns the number of bytes by which the key index may grow. If the result is negative, the index is
+	// dropped. If nil, there is no limit.
 	IndexRoom func() int64
 	// IndexStepDelay is for simulations, which have few keys. If it is not 0, the key index is built and swept a few keys at
 	// a time, with this delay in between.
 	IndexStepDelay time.Duration
-	// ShortLogs is for simulations too. Logs are then trimmed after a few dozen writes.
+	// ShortLogs makes the node trim its logs after a few dozen writes. It is for simulations.
 	ShortLogs bool
 	// ChunkBytes and FeedBytes, if not 0, shrink a transfer's chunks and a changefeed's queue for simulations.
 	ChunkBytes, FeedBytes int
-	// AfterRead, if not nil, is called when a request has read its key from the store. A simulation waits in it.
+	// AfterRead, if not nil, is called after a request has read its key from the store. Simulations use it to inject
+	// delays.
 	AfterRead func()
 	// CompareEvery is for tests. If it is not 0, replicas are compared this often, and not daily.
 	CompareEvery time.Duration
 	// IsBackedUp reports whether the cluster gets incremental backups, for which replicas keep change journals. It must
-	// not before partition.IncrementLevel. Nil: never. It is called from any goroutine.
+	// return false below partition.IncrementLevel. If nil, no journals are kept. It is called from any goroutine.
 	IsBackedUp func() bool
-	// KeepTombstonesUpTo is the number of peers up to which every delete leaves a tombstone and none is swept. A
-	// standalone node that has left a cluster needs the tombstones when it rejoins.
+	// KeepTombstonesUpTo is a cluster size. With at most this many peers, every delete leaves a tombstone, and
+	// tombstones are not swept. A standalone node that has left a cluster needs the tombstones when it rejoins.
 	KeepTombstonesUpTo int
-	// UnservedErr returns an error if no node can serve a partition until an operator acts, such as by starting a
-	// node. elapsed is how long the operation has been tried. With an error it fails at once, without waiting for
-	// Timeout. Nil: a retry may always help. It is called from any goroutine.
+	// UnservedErr returns an error if no node can serve a partition until an operator intervenes, for example by
+	// starting a node. The operation then fails immediately instead of waiting for Timeout. elapsed is the operation's
+	// age. If nil, operations are always retried. It is called from any goroutine.
 	UnservedErr func(p partition.ID, elapsed time.Duration) error
 	// Timeout limits every operation; its context may end it earlier. 0: DefaultTimeout.
 	Timeout time.Duration
@@ -87,8 +92,8 @@ type Config struct {
 	// takes in for restores. Transfers that writes wait for are exempt. 0: no cap.
 	BackgroundRate int
 
-	// Fatal is called once, from a goroutine of the Host, when the store has failed, or hangs while others work.
-	// Nothing is acknowledged after that. The process should end.
+	// Fatal is called once, from one of the Host's goroutines, when the store has failed, or when the disk hangs while
+	// other nodes' disks work. Nothing is acknowledged afterwards, and the process should exit.
 	Fatal func(error)
 	// MonotonicClock must keep running while the process is stopped or the machine sleeps. Nil: BootTime.
 	MonotonicClock func() time.Duration
@@ -96,7 +101,7 @@ type Config struct {
 	CPUTime func() time.Duration
 	// RaftStall returns how long the running write to Raft's file has taken. It may be nil.
 	RaftStall func() time.Duration
-	// VerifyRaft reads all of Raft's file, and returns an error if it is damaged. It may be nil.
+	// VerifyRaft reads all of Raft's file, and returns an error if it is corrupt. It may be nil.
 	VerifyRaft func() error
 	// TrustedWallClock is the source of timestamps, and the initial value of the TTL clock. It may differ between
 	// machines by minutes. Nil: time.Now.

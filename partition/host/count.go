@@ -12,12 +12,12 @@ import (
 const (
 	// maxCountScanned limits the records scanned for one response, because other listings may be waiting.
 	maxCountScanned = 32 << 10
-	// countReadKeys and countReadBytes limit one read, in records and in bytes of keys.
+	// countReadKeys and countReadBytes limit the number of records and the total key size of one partition read.
 	countReadKeys, countReadBytes = 1024, 1 << 20
 )
 
-// count counts keys in partitions of which this node is primary. It reads them as a listing does, so it counts exactly
-// those that would be listed. It returns an error only if it has made no progress.
+// count counts the keys in partitions where this node is the primary. It shares the listing's read path, so it counts
+// exactly the keys that would be listed. It returns an error only if it has made no progress.
 func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Count) error {
 	l := partition.Listing{
 		Partitions: req.Partitions, Prefix: req.Prefix, After: req.After, Before: req.Before,
@@ -47,7 +47,7 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 		return r.countPartitions(req)
 	case index.stream.Done:
 		req.Finished = len(req.Partitions)
-	case req.LedAt == 0: // the response cannot say how far the index was read
+	case req.LedAt == 0: // without LedAt, the response cannot carry a key index cursor
 		return r.countPartitions(req)
 	default:
 		req.After = index.stream.After

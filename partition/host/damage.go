@@ -15,7 +15,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// repairInterval is short, because damage may block compactions, and writes pile up meanwhile.
+// repairInterval is how often the store is repaired. It is short, because corruption can block compactions while writes
+// accumulate.
 const repairInterval = time.Second
 
 var errInDamagedTable = fmt.Errorf("%w: the replica lies in the bad part of a table", storage.ErrCorrupt)
@@ -23,7 +24,7 @@ var errInDamagedTable = fmt.Errorf("%w: the replica lies in the bad part of a ta
 // reportDamage takes a replica out of service if err, from a read of slot, indicates corruption. Other errors and nil
 // are ignored. The reader then retries, and another replica serves it.
 func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
-	// If the slot has changed, the damaged replica is gone already.
+	// If the slot has changed, the corrupt replica has already been dropped.
 	if !errors.Is(err, storage.ErrCorrupt) || slot == noSlot || rs.slot(p) != slot {
 		return
 	}
@@ -36,7 +37,8 @@ func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
 	}
 }
 
-// failRead reports the damage, if a client's read has failed at any, and returns the error for that client.
+// failRead handles a store error in a client's read. It reports any corruption, and returns the error for the client:
+// partition.ErrDamaged if the only in-sync replica is corrupt, and partition.ErrUnavailable otherwise.
 func (rs *replicas) failRead(p partition.ID, slot storage.Slot, err error) error {
 	rs.reportDamage(p, slot, err)
 
@@ -47,7 +49,8 @@ func (rs *replicas) failRead(p partition.ID, slot storage.Slot, err error) error
 	return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 }
 
-// repair has the replicas replaced that lie in damaged parts of the store, which can then remove those parts.
+// repair reports the replicas that overlap corrupt parts of the store, so that they are replaced. A later call then
+// removes the corrupt parts.
 func (rs *replicas) repair(ctx context.Context) {
 	damaged, err := rs.store.Repair(ctx)
 	for _, slots := range damaged {
@@ -65,7 +68,7 @@ func (rs *replicas) repair(ctx context.Context) {
 	}
 }
 
-// damage is that of the store and of Raft's file.
+// damage returns the known corruption in the store and in Raft's file.
 func (h *Host) damage() storage.Damage {
 	d := h.cfg.Store.Damage()
 	d.Files += h.scrubber.raftFindings.Load()
@@ -75,9 +78,9 @@ func (h *Host) damage() storage.Damage {
 	return d
 }
 
-// stepAsideIfDamaged ends a node whose writes are blocked by damage, as soon as the others can do without it. Until then
-// it acts like a full node. Other damage is only reported: each node decides alone, so all could exit at once, and none
-// might start again.
+// stepAsideIfDamaged stops the node if corruption blocks its writes and the cluster can operate without it. Until the
+// cluster can, the node behaves as if its disk were full. Other corruption is only reported: nodes decide
+// independently, so they could all exit at once and fail to restart.
 func (h *Host) stepAsideIfDamaged(context.Context) {
 	damage := h.cfg.Store.Damage()
 	if h.isBlocked.Swap(damage.BlocksWrites) != damage.BlocksWrites {
@@ -96,8 +99,8 @@ func (h *Host) stepAsideIfDamaged(context.Context) {
 	}
 }
 
-// canSpare reports whether Raft keeps its quorum without a node, and each of its partitions enough replicas for writes.
-// The map does not name the voters, so all other peers must be up.
+// canSpare reports whether, without node, Raft keeps its quorum and every partition has enough replicas for writes. The
+// map does not list the Raft voters, so canSpare requires all peers to be up.
 func canSpare(m *partition.Map, node partition.NodeID) bool {
 	const smallestTolerantCluster = 3
 	if len(m.Peers) < smallestTolerantCluster {
@@ -105,7 +108,8 @@ func canSpare(m *partition.Map, node partition.NodeID) bool {
 	}
 
 	for _, peer := range m.Peers {
-		if m.IsSilent(peer.ID) || (peer.ID == node && peer.Importing) { // no other node has the keys that it brings
+		// A joining node that is still importing has keys that no other node has.
+		if m.IsSilent(peer.ID) || (peer.ID == node && peer.Importing) {
 			return false
 		}
 	}

@@ -11,31 +11,32 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// HungDiskTimeout is how long a write or a read may take while other nodes' disks work. A node that kept running would
-// hold its clients' requests, and the roles that it could not give up.
+// HungDiskTimeout is how long a disk read or write may take before the node exits, provided that other nodes' disks
+// work. A node that kept running would block its clients' requests, and keep the roles that it cannot hand over.
 const HungDiskTimeout = 10 * time.Second
 
-// ErrDiskHung is why a node ends that no longer waits for its disk.
+// ErrDiskHung is the fatal error of a node whose disk has not responded within HungDiskTimeout.
 var ErrDiskHung = errors.New("the disk hangs: see the system's log, and start the node again once the disk works; " +
 	"if it keeps hanging, replace the disk")
 
-// fsyncsPerRaftWrite is the most that a commit of bbolt takes: for a file that grows, for the pages, and for their root.
+// fsyncsPerRaftWrite is the maximum number of fsyncs in a bbolt commit: one each for growing the file, the data pages
+// and the meta page.
 const fsyncsPerRaftWrite = 3
 
-// diskWatchdog notices that the disk hangs. It counts ticks, because none occur while the process is stopped or the
-// machine sleeps. So such a pause is not mistaken for a hung disk. Only Host.tick uses the fields that are not atomic.
+// diskWatchdog detects a hung disk. It measures time by counting ticks, which do not occur while the process is stopped
+// or the machine sleeps, so such a pause is not mistaken for a hang. Only Host.tick uses the non-atomic fields.
 type diskWatchdog struct {
 	store     *storage.Store
 	raftStall func() time.Duration // Config.RaftStall
 	writes    atomic.Uint64        // incremented before and after each write of the committer, so it is odd during one
-	stall     atomic.Int64         // see Host.DiskStall
+	stall     atomic.Int64         // the time.Duration that Host.DiskStall returns
 
 	// The values at the last tick.
 	lastWrites        uint64
 	lastStallProgress uint64
 	lastReads         storage.ReadProgress
 
-	// For how long the same write, or read, has been running.
+	// How long the current write and the oldest read have been running.
 	writeTime time.Duration
 	readTime  time.Duration
 }
@@ -47,7 +48,8 @@ func (w *diskWatchdog) watch(f func() error) error {
 	return f()
 }
 
-// tick returns what the disk has done since the last tick.
+// tick samples the disk. It returns whether compactions are delaying writes, the reads since the last tick, and how
+// long the slowest current fsync has been running.
 func (w *diskWatchdog) tick() (backpressure bool, reads health.Reads, hungSync time.Duration) {
 	backpressure = w.tickWrites()
 	reads = w.tickReads()
@@ -55,8 +57,8 @@ func (w *diskWatchdog) tick() (backpressure bool, reads health.Reads, hungSync t
 	return backpressure, reads, max(w.writeTime, w.raftStall()/fsyncsPerRaftWrite)
 }
 
-// tickWrites reports whether there is a write stall, during which compactions make progress. That is no hung disk, and a
-// restart would find them just as far behind.
+// tickWrites updates writeTime, and reports whether Pebble is stalling writes while its compactions make progress. Such
+// a stall does not count as a hung disk, and a restart would not help.
 func (w *diskWatchdog) tickWrites() (backpressure bool) {
 	writes := w.writes.Load()
 	stallProgress := w.store.StallProgress()
@@ -88,7 +90,7 @@ func (w *diskWatchdog) tickReads() health.Reads {
 	}
 }
 
-// err says what has hung for HungDiskTimeout; nil if nothing has.
+// err returns an ErrDiskHung naming the operation that has exceeded HungDiskTimeout, or nil if none has.
 func (w *diskWatchdog) err() error {
 	var what string
 	switch {
@@ -104,7 +106,7 @@ func (w *diskWatchdog) err() error {
 	return fmt.Errorf("%s has taken over %.0f s: %w", what, HungDiskTimeout.Seconds(), ErrDiskHung)
 }
 
-// DiskStall returns how long the store's oldest write or read has been running. It stands still during Close.
+// DiskStall returns how long the store's oldest write or read has been running. The value is not updated during Close.
 func (h *Host) DiskStall() time.Duration { return time.Duration(h.committer.watchdog.stall.Load()) }
 
 func (h *Host) otherDisksWork() (work bool) {

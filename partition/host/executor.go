@@ -40,7 +40,8 @@ func (ex *executor) read(caller rpc.Caller, routes *router.Routes, key []byte, m
 	return ex.readCommitted(caller, routes, p, key, maxBytes)
 }
 
-// readCommitted is read without the barrier of transactions, for callers that have passed it or need none.
+// readCommitted is like read, but does not wait for a transaction's intent (lock) on the key. It is for callers that
+// have already waited or need not wait.
 func (ex *executor) readCommitted(
 	caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte, maxBytes int,
 ) (partition.Result, error) {
@@ -68,12 +69,12 @@ func (ex *executor) readCommitted(
 	return partition.Result{}, errBusyKey
 }
 
-// tryRead is one attempt at a read, which waits for nothing but the store. Among its errors are replica.ErrPending
-// and replica.ErrExpired. A value above maxBytes may be left out.
+// tryRead makes one attempt to read a key, blocking only on the store. It returns replica.ErrPending if the key has a
+// pending write, and replica.ErrExpired if the value has expired. A value above maxBytes may be left out.
 //
-// It reads the store first, and then has the core check that this node is still the primary with valid leases, and
-// that the key has no pending write. In the other order, another node could take over and accept a write between the
-// check and the read.
+// It reads the store first, and then has the core check that this node is still the primary with valid leases, and that
+// the key has no pending write. In the other order, another node could take over and accept a write between the check
+// and the read.
 func (ex *executor) tryRead(routes *router.Routes, p partition.ID, key []byte, maxBytes int) (partition.Result, error) {
 	res, readErr := ex.replicas.get(p, key, maxBytes)
 	err := ex.core.checkRead(routes, p, key)
@@ -100,8 +101,8 @@ func (ex *executor) awaitWrite(caller rpc.Caller, routes *router.Routes, p parti
 	return resultOf(completion.Record.Found, completion.Record.Record), err
 }
 
-// write executes a write, and waits for its commit. If it times out first, the error is partition.ErrUnknown. A write
-// that is sure to time out is refused.
+// write executes a write and waits for its commit. It returns partition.ErrUnknown if the wait times out. A write that
+// is certain to time out is rejected immediately.
 func (ex *executor) write(caller rpc.Caller, routes *router.Routes, op *partition.Op) (partition.Outcome, error) {
 	p := routes.PartitionOf(op.Key)
 	if err := ex.checkServed(p); err != nil {
@@ -112,7 +113,7 @@ func (ex *executor) write(caller rpc.Caller, routes *router.Routes, op *partitio
 	defer renewed.release(ex.replies)
 	for range maxAttempts {
 		var seen replica.Lookup
-		if op.NeedsRecord() || op.TTL != 0 { // a write with a TTL reads the old expiry, for Entry.Ended
+		if op.NeedsRecord() || op.TTL != 0 { // a write with a TTL needs the old expiry, to remove its index entry
 			var err error
 			seen, err = ex.readForWrite(p, op)
 			if err == nil && seen.Record.LeftOut != 0 && op.Kind == partition.OpRenew {

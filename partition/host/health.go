@@ -14,15 +14,16 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// Sickness is what a node knows of gray failures. It is shared, and must not be changed.
+// Sickness describes the slow nodes (gray failures) that this node knows of. The value is shared, and must not be
+// modified.
 type Sickness struct {
-	// Nodes has the nodes that are sick or step aside, this one included.
+	// Nodes holds the nodes that are slow or are handing over their roles, possibly including this node.
 	Nodes map[partition.NodeID]health.Reason
 
 	// The other fields are about this node, and are set only if it is among Nodes.
 	Own      health.Reason
 	BadLinks []partition.NodeID
-	CaughtUp bool // see replica.Node.HasCaughtUp
+	CaughtUp bool // result of replica.Node.HasCaughtUp
 }
 
 // publishedSickness lets any goroutine read the Sickness of the last tick without a lock.
@@ -46,13 +47,13 @@ func (p *publishedSickness) update(s Sickness) {
 	}
 }
 
-// Sickness returns the gray failures as of the last tick. It is cheap enough for every request.
+// Sickness returns the slow nodes as of the last tick. It is cheap enough for every request.
 func (h *Host) Sickness() Sickness { return h.sickness.load() }
 
 // SicknessChanged returns a channel that is closed when Sickness changes.
 func (h *Host) SicknessChanged() <-chan struct{} { return h.sickness.changed.Next() }
 
-// sicknessLocked returns what the core knows, and adds this node if its clock stalls frequently.
+// sicknessLocked returns the slow nodes known to the core, plus this node if its clock stalls frequently.
 func (c *lockedCore) sicknessLocked(now health.Instant) Sickness {
 	s := Sickness{Nodes: c.node.DegradedNodes()}
 	if c.stalls.AreFrequent(now) && s.Nodes[c.cfg.Self] != health.DiskStuck {
@@ -72,7 +73,7 @@ func (c *lockedCore) sicknessLocked(now health.Instant) Sickness {
 	return s
 }
 
-// logOwnHealth logs when this node becomes degraded and when it recovers, until ctx is done.
+// logOwnHealth logs when this node becomes slow and when it recovers, until ctx is done.
 func (h *Host) logOwnHealth(ctx context.Context) {
 	logged := health.OK
 	for {

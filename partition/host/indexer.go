@@ -13,10 +13,11 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// indexer decides whether the store has a key index (storage/index.go), and paces its build and its sweeps.
+// indexer creates and drops the store's key index (storage/index.go), and throttles building and sweeping it.
 //
-// Listings are right without the index, only slower. So it gives way to data: it is created only if it fits, and dropped
-// when space runs short. That must not wait for the pacer, so deciding and working have a goroutine each.
+// Listings work without the index, only more slowly, so data has priority: the index is created only if it fits, and
+// dropped when space runs short. A drop must not wait for the pacer, so decisions (supervise) and throttled work (run)
+// use separate goroutines.
 type indexer struct {
 	store      *storage.Store
 	generation storage.Generation
@@ -27,28 +28,30 @@ type indexer struct {
 	pacer      *pacer
 	logger     *slog.Logger
 
-	woken     chan struct{} // the index needs a build or a sweep
-	grown     chan struct{} // the store has taken indexCheckBytes more
+	woken     chan struct{} // signalled when the index needs a build or a sweep
+	grown     chan struct{} // signalled after every indexCheckBytes stored
 	lacksRoom atomic.Bool
 
-	uncheckedBytes int // only noteStored uses it
+	uncheckedBytes int // bytes stored since grown was signalled; only noteStored uses it
 
 	// Only decide uses these fields.
-	notBefore time.Time     // of the next attempt to create the index
-	backoff   time.Duration // after the last drop
+	notBefore time.Time     // earliest time for the next attempt to create the index
+	backoff   time.Duration // delay that followed the last drop
 }
 
 const (
 	// indexInterval is how often decide runs. It also runs after each indexCheckBytes that are stored, because an import
 	// can use up the reserves of a small node within one interval.
 	indexInterval, indexCheckBytes = 200 * time.Millisecond, 256 << 10
-	// indexStepBytes is what one step reads, and simulatedStepBytes the same with Config.IndexStepDelay.
+	// indexStepBytes is the read budget of one build or sweep step. simulatedStepBytes replaces it if
+	// Config.IndexStepDelay is set.
 	indexStepBytes, simulatedStepBytes = 512 << 10, 512
-	// indexRetryDelay follows an error, and an estimate that does not fit. After each drop it doubles, up to
-	// maxIndexBackoff, because free space swings with compactions and a build reads all data.
+	// indexRetryDelay is the delay after an error, or after estimating that the index would not fit. After each drop of
+	// the index, the delay before rebuilding doubles, up to maxIndexBackoff, because free space fluctuates with
+	// compactions and every build reads all data.
 	indexRetryDelay, maxIndexBackoff = 10 * time.Second, time.Hour
-	// A sweep reads the whole index, and a rebalance drops one replica after the other. So a sweep is followed by a rest of
-	// sweepRestFactor times its duration, up to maxSweepRest.
+	// After a sweep, the indexer pauses for sweepRestFactor times the sweep's duration, up to maxSweepRest. Each sweep
+	// reads the whole index, and a rebalance that drops replicas one by one would otherwise cause continuous sweeps.
 	sweepRestFactor, maxSweepRest = 10, 10 * time.Minute
 )
 
@@ -100,7 +103,7 @@ func (ix *indexer) decide(ctx context.Context) {
 	index := ix.store.Index()
 	switch {
 	case routes.Level < partition.IndexLevel, index.Exists && index.Generation != ix.generation:
-		err = ix.store.DropIndex(ctx) // it is left over from a former cluster
+		err = ix.store.DropIndex(ctx) // any index is left over from a former cluster
 	case !index.Exists:
 		err = ix.createIfItFits()
 	case index.IsDamaged:
@@ -176,7 +179,7 @@ func (ix *indexer) run(ctx context.Context) {
 	}
 }
 
-// runPass runs the rest of the build, or one sweep. A build of a single step is not worth a line in the log.
+// runPass finishes the build, or runs one sweep. It logs only builds that take more than one step.
 func (ix *indexer) runPass(ctx context.Context, isSweep bool) error {
 	start := time.Now()
 	more, err := ix.step()
@@ -195,12 +198,12 @@ func (ix *indexer) runPass(ctx context.Context, isSweep bool) error {
 	return err
 }
 
-// awaitTurn waits for the pacer, and for compactions that are behind. It returns false if ctx is done.
+// awaitTurn waits for the pacer, and a little longer if compactions are behind. It returns false if ctx is done.
 func (ix *indexer) awaitTurn(ctx context.Context) bool {
 	notify.Sleep(ctx, ix.stepDelay)
 	ix.pacer.wait(ctx, bulkWork)
 	if ix.store.CompactionDebt() >= maxToleratedDebt {
-		notify.Sleep(ctx, debtPollInterval) // only once: clients alone may keep the debt high for ever
+		notify.Sleep(ctx, debtPollInterval) // no loop, because client writes may keep the debt high indefinitely
 	}
 	return ctx.Err() == nil
 }
@@ -215,7 +218,7 @@ func (ix *indexer) step() (more bool, err error) {
 	ix.pacer.charge(read, bulkWork)
 	if errors.Is(err, storage.ErrCorrupt) {
 		for p := range ix.replicas.states {
-			ix.replicas.reportDamage(partition.ID(p), at, err) // which ignores the partitions in other slots
+			ix.replicas.reportDamage(partition.ID(p), at, err) // affects only the partition stored in slot at
 		}
 	}
 	return more, err

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Limits on in-flight operations, in bytes of keys and values. Above them an operation is refused with
+// Limits on in-flight operations, in bytes of keys and values. An operation that would exceed a limit is rejected with
 // partition.ErrUnavailable, and its router retries. A single operation is always admitted, however large.
 const (
 	maxInflightBytes  = 256 << 20 // on this node
@@ -27,15 +27,15 @@ var (
 )
 
 // inflightOp is an operation that the core has accepted and will complete. It counts against the limits until then,
-// even if its caller has given up, because the core still holds its bytes.
+// even if its caller has timed out, because the core still holds its bytes.
 type inflightOp struct {
 	ticket     replica.Ticket
 	partition  partition.ID
 	bytes      int64
 	write      bool
-	step       txn.StepKind // see writeClass
+	step       txn.StepKind // transaction step, or noStep; part of the writeClass
 	caller     rpc.Caller
-	admittedAt time.Duration // by inflightOps.uptime
+	admittedAt time.Duration // value of inflightOps.uptime at admission
 
 	finished   bool            // lockedCore.mu guards it
 	done       *sync.WaitGroup // released by finish; the operations of a batch share one
@@ -72,18 +72,19 @@ type inflightOps struct {
 	partitionBytes []int64
 	lastTicket     replica.Ticket // only rises, so a ticket is never reused
 
-	// These change with each tick: see backlog.go.
+	// tickBacklogs updates these fields on every tick.
 	uptime     time.Duration // the sum of all ticks
 	backlogged []writeQueue
-	backlogMap *partition.Map // says whose queues a partition's writes enter
+	backlogMap *partition.Map // provides the in-sync nodes that a partition's writes wait for
 }
 
-// admit returns a new operation with that many bytes of key and value, or an error if it would exceed a limit. The
-// caller passes it to add if the core accepts it.
+// admit returns a new operation whose key and value have the given size, or an error if it would exceed a limit. If the
+// core accepts the operation, the caller passes it to add.
 func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, write bool, step txn.StepKind) (*inflightOp, error) {
 	ops.lastTicket++
 	w := &inflightOp{ticket: ops.lastTicket, partition: p, write: write, step: step, caller: caller, admittedAt: ops.uptime}
-	if step == txn.Resolve || step == txn.Abort { // they free a key, whose queue may be what fills the limits
+	// Always admit steps that unlock a key, because the operations waiting for that key may be filling the limits.
+	if step == txn.Resolve || step == txn.Abort {
 		return w, nil
 	}
 
@@ -138,7 +139,9 @@ func (c *lockedCore) abandonWaits(shouldAbandon func(*inflightOp) bool) {
 		}
 
 		c.mu.Lock()
-		if !w.finished { // if it only waits for a locked key, it leaves the queue, and is sure to have had no effect
+		// If the operation is only waiting for a locked key, cancelling removes it from the queue, so it certainly has
+		// no effect.
+		if !w.finished {
 			c.node.Cancel(w.ticket, w.partition)
 			c.dispatchLocked()
 		}

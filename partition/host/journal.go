@@ -17,12 +17,13 @@ import (
 // journalBoundInterval is how often journals are checked against their limits.
 const journalBoundInterval = 5 * time.Second
 
-// keepsJournals reports whether this node keeps journals now. They give way to clients and urgent repairs.
+// keepsJournals reports whether this node currently keeps change journals. It does not if clients and urgent repairs
+// need the free space.
 func (c *Config) keepsJournals() bool {
 	return c.IsBackedUp != nil && c.IsBackedUp() && c.HasSpareSpace()
 }
 
-// boundJournals shortens the journals that are over their limit, or deletes all if they are not to be kept.
+// boundJournals trims the journals that are over their limit, or deletes all journals if keepsJournals is false.
 func (h *Host) boundJournals(ctx context.Context) {
 	switch {
 	case !h.router.Routes().Up: // Raft's state may still be from before the first backup
@@ -33,7 +34,8 @@ func (h *Host) boundJournals(ctx context.Context) {
 	}
 }
 
-// journal adds to the batch what a write means for the journal. Call it before the write itself is added.
+// journal adds a write's journal changes to the batch: the keys of the log records that the write deletes, and any
+// journal blocks from a transfer. Call it before adding the write itself.
 func (c *committer) journal(slot storage.Slot, w *replica.Write) {
 	deletedUpTo := w.Trim
 	if w.Chunk != nil && w.Chunk.Head != nil {

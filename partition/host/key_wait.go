@@ -29,7 +29,8 @@ import (
 // turnTimeout is how long a woken writer has to write before the next one is woken. Its client may be gone.
 const turnTimeout = time.Second
 
-// expiryGrace is how long a waiter leaves an expired value to the expirer, and the time between its own attempts.
+// expiryGrace is how long a waiter lets the expirer delete an expired value before deleting the value itself. It is
+// also the waiter's retry interval.
 const expiryGrace = 150 * time.Millisecond
 
 // keyWaits lets clients wait for keys of which this node is the primary.
@@ -88,9 +89,9 @@ type awaitedKey struct {
 	waiters []*keyWaiter    // by queue position
 	turn    *time.Timer     // runs while a woken writer has not written yet; otherwise nil
 
-	expires partition.Time // of the value; 0: never
-	// overdue fires if the value outlives its expiry, as behind a backlog. The one waiter that receives from it deletes
-	// the value.
+	expires partition.Time // expiry of the key's value; 0 means none
+	// overdue fires if the value still exists expiryGrace after its expiry, for example because the expirer is behind.
+	// The waiter that receives from the timer deletes the value.
 	overdue *time.Timer
 }
 
@@ -153,8 +154,8 @@ func (kw *keyWaits) leave(pw *partitionWaiters, w *keyWaiter) {
 	})
 }
 
-// recordRead records the version that w has read after it joined the queue. It ignores a read that may be stale: if a
-// write has committed since, or if such a write has already woken w, and the queue now belongs to later waiters.
+// recordRead records the version that w read after joining the queue. It ignores the read if a write has committed
+// since. In that case either the key's version is already known, or w was woken and the queue belongs to later waiters.
 func (kw *keyWaits) recordRead(pw *partitionWaiters, w *keyWaiter, stamp partition.Stamp, expires partition.Time) {
 	pw.core.withWatchers(func() {
 		k := pw.keys[string(w.wait.Key)]
@@ -214,7 +215,7 @@ func (pw *partitionWaiters) setExpiry(k *awaitedKey, expires partition.Time) {
 		return
 	}
 
-	now := cmp.Or(pw.core.node.Time(pw.core.clock()), expires) // without the TTL clock, it looks again soon
+	now := cmp.Or(pw.core.node.Time(pw.core.clock()), expires) // if the TTL clock is unknown, check again after expiryGrace
 	k.overdue.Reset(max(now.Until(expires), 0) + expiryGrace)
 }
 
@@ -266,7 +267,8 @@ func (k *awaitedKey) endTurn() {
 	}
 }
 
-// deleteIfUnused deletes a key that has no waiters. It stays during a writer's turn, which also binds later waiters.
+// deleteIfUnused removes a key that has no waiters. It keeps the key during a woken writer's turn, so that newly
+// arriving writers also wait for the turn to end.
 func (pw *partitionWaiters) deleteIfUnused(key string) {
 	k := pw.keys[key]
 	if k != nil && len(k.waiters) == 0 && k.turn == nil {

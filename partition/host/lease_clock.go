@@ -10,9 +10,9 @@ import (
 // leaseClock reads the monotonic clock, on which leases run, and detects clock stalls.
 //
 // While a virtual machine is paused, all its clocks stop. When it resumes, its leases have expired, but its monotonic
-// clock does not show that. The only sign is the raw wall clock, which many hypervisors correct at once. So when that
-// jumps forward, the node gives up its leases. After an ordinary correction of the time, this costs one message to
-// each other node.
+// clock does not show that. The only sign is the raw wall clock, which many hypervisors correct at once. The node
+// therefore gives up its leases whenever the wall clock jumps forward. If the jump was an ordinary time correction,
+// this costs one message to each other node.
 type leaseClock struct {
 	monotonic  func() health.Instant // Config.MonotonicClock
 	rawWall    func() time.Time      // Config.RawWallClock
@@ -43,7 +43,7 @@ func (c *leaseClock) read() health.Instant {
 
 	jump := time.Duration(offset - before)
 	if jump >= clockStallThreshold {
-		c.stalls.Add(1) // first, so that no reader misses it
+		c.stalls.Add(1) // before wallOffset changes, so that no concurrent reader misses the stall
 	}
 	if jump.Abs() >= time.Millisecond { // skip the write for jitter, so that readers do not contend
 		c.wallOffset.CompareAndSwap(before, offset)

@@ -36,16 +36,17 @@ var errPageLimit = errors.New("the page ends here")
 
 // listings builds pages of keys.
 //
-// Keys are spread by hash, so every partition may have some of a page. There are two ways to find them:
+// Keys are partitioned by hash, so any partition may contribute to a page. There are two ways to find the keys:
 //
-//   - The node's index has all keys in order (listing_index.go). That costs nothing for each partition, and a lookup for
-//     each key that has a TTL, or whose version or value is wanted.
-//   - Each partition is read in order, and the results are merged (listing_partitions.go). That costs a seek for each
-//     partition, but little for each key. It serves ascending pages of over a thousand lookups, pages of only a few
-//     partitions, and nodes without an index.
+//   - Scan the node's key index, which has all keys in order (listing_index.go). This has no per-partition cost, but
+//     needs a lookup for each key that has a TTL, or whose version or value is wanted.
+//   - Scan each partition and merge the results (listing_partitions.go). This costs a seek per partition, but little
+//     per key. It is used for ascending pages that need over a thousand lookups, for pages of only a few partitions,
+//     and on nodes without an index.
 //
-// A long page takes milliseconds of CPU, and any client may request a thousand of them. So at most half of the
-// processors work on those. Otherwise a write, which passes through several goroutines, would queue behind them at each.
+// A long page takes milliseconds of CPU, and any client may request a thousand pages, so long pages may use at most
+// half of the processors. Otherwise a write, which passes through several goroutines, would wait for a processor at
+// every stage.
 type listings struct {
 	executor      *executor
 	core          *lockedCore
@@ -91,7 +92,8 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	}
 
 	for _, err := range r.refused {
-		if errors.Is(err, partition.ErrDamaged) { // a refusal would reach another node without its reason, and be retried
+		// Fail the whole request. req.Refused reaches other nodes without the reason, so they would keep retrying.
+		if errors.Is(err, partition.ErrDamaged) {
 			return err
 		}
 	}
@@ -104,8 +106,8 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	return nil
 }
 
-// bytesReadForSizes estimates what the store has read for a page of sizes. A small value lies in its record, and a large
-// one apart from it.
+// bytesReadForSizes estimates the bytes that the store read for a page of value sizes. Small values count, because they
+// are stored inside their records. Larger values are stored separately and were not read.
 func bytesReadForSizes(items []partition.Listed) (bytes int) {
 	for i := range items {
 		bytes += len(items[i].Key) + recordOverhead
@@ -137,18 +139,19 @@ type pageReader struct {
 	routes    *router.Routes
 	listing   *partition.Listing
 	keys      keyRange        // from the cursor to the end of the listing
-	hasAllLed bool            // the listing's partitions are those that this node leads in routes
+	hasAllLed bool            // the listing covers exactly the partitions where this node is the primary
 	refused   partitionErrors // the partitions that the page does not cover
-	scanned   int             // towards maxPageScanned
+	scanned   int             // keys scanned so far; limited by maxPageScanned
 	hasWorker bool
 
 	pageWaits
-	maySkip bool     // as in rpc.List
-	skipped [][]byte // keys that have not passed the barrier
+	maySkip bool     // rpc.List.MaySkip: skip keys that stay locked, instead of failing
+	skipped [][]byte // keys skipped because waiting for their intent failed
 }
 
-// newPageReader returns a reader, which the caller closes. It returns nil after an error, or if no key can follow the
-// cursor. ledAt is as in rpc.List, and sets l.Partitions.
+// newPageReader returns a reader, which the caller must close. It returns nil after an error, or if no key can follow
+// the cursor. A nonzero ledAt must equal the map's version, and sets l.Partitions to all partitions where this node is
+// the primary.
 func (ls *listings) newPageReader(
 	caller rpc.Caller, routes *router.Routes, l *partition.Listing, ledAt partition.Version,
 ) (*pageReader, error) {
@@ -215,8 +218,8 @@ func (r *pageReader) acquireWorker() error {
 	return nil
 }
 
-// contended returns the partitions that must be checked one by one. The core has passed all others at once: see
-// replica.Node.Contended.
+// contended returns the partitions that need individual lease, pending write and intent checks. Where possible,
+// replica.Node.Contended clears all other partitions in one call.
 func (r *pageReader) contended(now health.Instant) []partition.ID {
 	partitions := r.listing.Partitions
 	if r.hasAllLed {
@@ -242,8 +245,8 @@ func (r *pageReader) wants(p partition.ID) bool {
 	return found
 }
 
-// merge merges streams that have had their first read. The page's limits count only from here, or a page whose first
-// reads hit a slow disk would end after one key.
+// merge builds a page from streams whose first read is done. The scan and time limits restart here; otherwise slow
+// first reads would end the page after one key.
 func (r *pageReader) merge(streams []*merge.Stream, readMore func(*merge.Stream) error) partition.Page {
 	r.scanned = 0
 	start := time.Now()
@@ -260,8 +263,8 @@ func (r *pageReader) isSpent(maxScanned int, start time.Time) bool {
 	return r.scanned >= maxScanned || time.Since(start) >= pageTimeout
 }
 
-// deleteExpired deletes expired values. Until that has committed, a listing must not leave them out. Locked keys are
-// left to reread, because they cannot expire before their barrier.
+// deleteExpired deletes expired values, which a listing may omit only once the delete has committed. It skips keys
+// locked by a transaction, which cannot expire until the intent is resolved; reread handles those keys.
 func (r *pageReader) deleteExpired(keys [][]byte) error {
 	keys = slices.DeleteFunc(slices.Clone(keys), r.wasLocked)
 	if len(keys) == 0 {
@@ -272,8 +275,9 @@ func (r *pageReader) deleteExpired(keys [][]byte) error {
 	return r.withoutWorker(func() error { return r.removeExpired(ctx, keys) })
 }
 
-// Values up to maxEagerValue are read together with a partition's keys. Larger ones wait until the merge takes them,
-// because many partitions are read ahead. Values above maxListedValue are left out.
+// Values up to maxEagerValue are read together with a partition's keys. Larger values are read only when the merge
+// selects their key, because many keys are read ahead but never used. Values above maxListedValue are omitted from the
+// page.
 const (
 	maxEagerValue  = 4 << 10
 	maxListedValue = 64 << 10
@@ -338,9 +342,10 @@ func (read *rangeRead) putInto(s *merge.Stream) {
 	s.Done = read.last == nil
 }
 
-// passFolderKey keeps the range from ending at a key such as "a/", which as a cursor would skip the whole folder, even
-// if the key turns out not to exist. It extends the range to the next possible key, and then returns true. The caller
-// must read that key. In reverse such a key is the last of its folder, so nothing is skipped.
+// passFolderKey prevents the range from ending at a folder key such as "a/". Used as a cursor, that key would skip the
+// whole folder, even if the key turns out not to exist. If it returns true, it has extended the range to the next
+// possible key, which the caller must read. Reverse listings need no adjustment, because there the folder key comes
+// last in its folder.
 func (read *rangeRead) passFolderKey(l *partition.Listing) bool {
 	if l.Reverse || read.last == nil || !bytes.Equal(l.CommonPrefix(read.last), read.last) {
 		return false
@@ -349,8 +354,8 @@ func (read *rangeRead) passFolderKey(l *partition.Listing) bool {
 	return true
 }
 
-// reread reads a key of the range as a single read does, which waits for its intent and its pending write. That may
-// add an item, or remove one. Keys beyond the listing's end are ignored.
+// reread reads one key of the range again, waiting for its intent and pending write as a Get does. It then adds,
+// updates or removes the key's item. Keys beyond the end of the listing are ignored.
 func (r *pageReader) reread(read *rangeRead, key []byte) error {
 	if !r.keys.contains(key) {
 		return nil

@@ -14,19 +14,20 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// The index has the keys of all replicas on this node. A listing takes those of its partitions as candidates, looks up
-// the records that it needs, and then has the core check the range, as a read does for its key. An entry of the index
-// is stored and deleted together with its record. So unless a key has an intent or a pending write, the index says if
-// it exists.
+// The key index holds the keys of all replicas on this node. A listing takes the keys of its partitions as candidates,
+// looks up the records that it needs, and then has the core check the range for leases and pending writes, as a Get
+// does for one key. Index entries are written and deleted atomically with their records, so the index tells whether a
+// key exists, unless the key has an intent or a pending write.
 
 const (
-	// entriesPerSeek is how many entries of the index cost as much as a seek in a partition. Times the number of
-	// partitions, it limits one read of the index. A page that needs more is cheaper to read by partition.
+	// entriesPerSeek is the number of index entries that cost as much to scan as one seek in a partition. One index
+	// read is limited to entriesPerSeek entries per listed partition. A page that needs more is cheaper to read by
+	// partition.
 	entriesPerSeek = 64
-	// maxLookups limits the records that one read looks up, so that a page on a slow disk can end at pageTimeout. A page
-	// that needs this many at once, as those of an export do, is cheaper to read by partition.
+	// maxLookups limits the record lookups per index read, so that a page on a slow disk can end at pageTimeout. A page
+	// that reaches the limit, as in an export, is cheaper to read by partition.
 	maxLookups = 1024
-	// unthrottledWork is how much of maxPageScanned a page may use without a worker.
+	// unthrottledWork is the number of keys that a page may scan before it must acquire one of listings.workers.
 	unthrottledWork = 256
 )
 
@@ -34,17 +35,17 @@ const (
 type indexReader struct {
 	*pageReader
 	stream       merge.Stream
-	items, bytes int // that the stream has yielded
-	misses       int // candidates of the last read that had no value, or an expired one
+	items, bytes int // totals that the stream has yielded so far
+	misses       int // number of candidates in the last read whose value was absent or expired
 }
 
-// candidates is a range of the index.
+// candidates is the result of scanning a range of the key index.
 type candidates struct {
-	keys    []candidate // those of the page's partitions
+	keys    []candidate // keys that belong to the page's partitions
 	rest    keyRange    // from the start of the range to the end of the listing
 	last    []byte      // the last key of the range, of any partition; nil: it reaches the end of the listing
-	lookups int         // candidates that need one
-	tooMany bool        // it ends at the limit on entries, although the page needs more
+	lookups int         // number of keys with needsLookup
+	tooMany bool        // the scan hit its entry limit before it found enough keys
 }
 
 // candidate is a key in the index.
@@ -54,13 +55,14 @@ type candidate struct {
 	needsLookup bool
 }
 
-// openIndex makes the first read of a page from the index, and refuses the partitions that fail in it. It returns nil
-// if this node has no index, or if it is cheaper to read the partitions.
+// openIndex makes a page's first read from the key index, and adds any partitions that fail to r.refused. It returns
+// nil if this node has no index, or if reading by partition is cheaper.
 func (r *pageReader) openIndex() (*indexReader, error) {
 	ir := &indexReader{pageReader: r}
 	found, err := ir.findCandidates(r.keys)
 
-	// In reverse there is no readAhead, so each page of an export would seek in all partitions again.
+	// Reverse exports keep using the index. They bypass readAhead, so reading by partition would seek in every
+	// partition for every page.
 	isForwardExport := found.lookups == maxLookups && !r.listing.Reverse
 	if errors.Is(err, storage.ErrNoIndex) || found.tooMany || isForwardExport {
 		return nil, nil
@@ -84,8 +86,8 @@ func (r *pageReader) openIndex() (*indexReader, error) {
 	return ir, nil
 }
 
-// readMore reads the next keys into the stream. The page has keys of all partitions by now, so it must end if one
-// of them fails.
+// readMore reads the next keys into the stream. If any partition fails now, the page must end, because it may already
+// contain keys from that partition.
 func (ir *indexReader) readMore(s *merge.Stream) error {
 	rest, ok := rangeAfter(ir.listing, s.After)
 	if !ok {
@@ -114,7 +116,8 @@ func (ir *indexReader) yield(read rangeRead) {
 	}
 }
 
-// findCandidates is scanIndex, which it starts again with a worker if it turns out to be long.
+// findCandidates calls scanIndex. It first tries a short scan without a worker. If that is not enough, it acquires a
+// worker and scans again.
 func (ir *indexReader) findCandidates(rest keyRange) (candidates, error) {
 	maxEntries := entriesPerSeek * len(ir.listing.Partitions)
 	if !ir.hasWorker && ir.scanned < unthrottledWork {
@@ -129,9 +132,10 @@ func (ir *indexReader) findCandidates(rest keyRange) (candidates, error) {
 	return ir.scanIndex(rest, maxEntries)
 }
 
-// scanIndex reads the start of a range. It stops when the page would be full, with one key to spare, which
-// tells the merge that another page follows. It also stops within a folder, whose rest the merge will skip. After a
-// read with misses it takes more, so that a run of deleted or expired keys needs few reads.
+// scanIndex collects candidates from the start of a range. It stops one key after the page would be full; the extra key
+// tells the merge that another page follows. It also stops inside a folder, because the merge skips the rest of the
+// folder. If the previous read had misses, it collects more keys, so that a run of deleted or expired keys needs few
+// reads.
 func (ir *indexReader) scanIndex(rest keyRange, maxEntries int) (candidates, error) {
 	l := ir.listing
 	extra := 2 * ir.misses
@@ -179,7 +183,8 @@ func (ir *indexReader) scanIndex(rest keyRange, maxEntries int) (candidates, err
 		found.last = nil
 	}
 
-	// An early release may have stored a user's key with the prefix of hidden keys. Only a scan finds its record.
+	// Early releases could store user keys that start with the hidden prefix. A lookup would miss their records, so
+	// fall back to scanning the partitions.
 	if slices.ContainsFunc(found.keys, func(c candidate) bool { return txn.IsHidden(c.key) }) {
 		err = storage.ErrNoIndex
 	}
@@ -191,8 +196,8 @@ func (ir *indexReader) scanIndex(rest keyRange, maxEntries int) (candidates, err
 	return found, nil
 }
 
-// read looks candidates up, and has the core check their range. The result holds for all partitions that have not
-// failed.
+// read looks up the candidates' records, and has the core check their range. The result is valid for all partitions
+// that are not in failed.
 func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionErrors, err error) {
 	read, failed = ir.lookUp(found)
 	if err := ir.deleteExpired(read.expired); err != nil {
@@ -268,13 +273,13 @@ func (ir *indexReader) warm(c candidate) {
 	}
 }
 
-// itemOf returns a candidate as an item. Among the errors is replica.ErrExpired.
+// itemOf converts a candidate to a listing item. It returns replica.ErrExpired if the value has expired.
 func (ir *indexReader) itemOf(c candidate) (item partition.Listed, exists bool, err error) {
 	if !c.needsLookup {
 		return partition.Listed{Key: c.key}, true, nil
 	}
 
-	maxValue := -1 // as in listedOf
+	maxValue := -1 // no value is wanted
 	if ir.listing.Values && ir.listing.CommonPrefix(c.key) == nil {
 		maxValue = maxListedValue
 	}

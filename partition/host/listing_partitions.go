@@ -18,8 +18,8 @@ const (
 	maxReadAhead = 32 << 10
 )
 
-// openPartitions makes the first read of each partition of a page, and refuses those that fail. It returns the streams
-// of the others.
+// openPartitions makes the first read of each partition for a page. It adds the partitions that fail to r.refused, and
+// returns the streams of the others.
 func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
 	if err := r.acquireWorker(); err != nil {
 		return nil, err
@@ -47,7 +47,8 @@ func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
 		return nil, err
 	}
 
-	// Read the clock once for all partitions. For a partition without matching keys it would be half of the cost.
+	// Read the clock once for all partitions. A clock read would be half the cost of checking a partition without
+	// matching keys.
 	now := r.core.clock()
 	for i, p := range l.Partitions {
 		if r.refused[p] == nil {
@@ -66,7 +67,8 @@ func maxKeysOf(l *partition.Listing) int {
 }
 
 // eagerValueLimit returns the size up to which a value is read together with its key, or -1 if the caller wants no
-// values. If a partition's share of the page fits only a few values, it is cheaper to read just those that are taken.
+// values. If only a few values fit in a partition's share of the page, it is cheaper to read each value once the merge
+// selects its key.
 func eagerValueLimit(l *partition.Listing) int {
 	if l.Values {
 		return min(maxEagerValue, l.Bytes/len(l.Partitions)/4)
@@ -100,8 +102,8 @@ type partitionRead struct {
 	err       error
 }
 
-// confirm has the core check a range, resolves its pending writes and expired values, and puts it into the stream. The
-// store must have been read before now.
+// confirm has the core check a range, rereads its keys that are locked, pending or expired, and puts the result into
+// the stream. The clock reading now must have been taken after the store was read.
 func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Instant) error {
 	if read.exhausted {
 		s.Items = nil

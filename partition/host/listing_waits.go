@@ -10,27 +10,28 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// A page must wait for those of its keys that had an intent when it began, and for those with a pending write. It learns
-// only by and by which keys it has. If it waited for the whole range of its listing, a lock far beyond its end would hold
-// it up. If it began each wait on reaching the key, it would wait for one commit after the other.
+// A page must wait for each of its keys that has a pending write, or that had an intent (a transaction's lock) when the
+// page began. However, a page discovers its keys incrementally. If it waited for the listing's whole range up front, a
+// lock far beyond the page's end would delay it. If it started each wait on reaching the key, it would wait for many
+// commits in sequence.
 //
-// So when a page must wait for a key, it also enqueues for the contended keys that follow, without waiting for them.
-// Their results are there by the time it needs them. Each is that of a single read within the request.
+// Therefore, when a page must wait for a key, it also starts non-blocking waits for the contended keys that follow.
+// Their results are usually ready when the page needs them, and each is equivalent to a Get made during the request.
 
-// maxEnqueued limits the keys that a page enqueues for at once, because it holds the core's lock meanwhile.
+// maxEnqueued limits the waits that a page starts at once, because starting them holds the core's lock.
 const maxEnqueued = 512
 
 // pageWaits is the state of a page's waits.
 type pageWaits struct {
 	locked   map[partition.ID][][]byte // the keys that had an intent when the page began
-	barriers map[string]*inflightOp    // has exactly those keys; nil until the page has enqueued for the key
-	writes   map[string]*inflightOp    // each finishes with the result of a pending write
+	barriers map[string]*inflightOp    // intent wait for each key in locked; nil until the wait is started
+	writes   map[string]*inflightOp    // waits for pending writes, by key
 }
 
-// findLocked notes the keys that must pass the barrier of transactions. All others pass it hereby, so it must come
-// before any read of the store.
+// findLocked records the keys in the listing's range that have an intent. The page will not wait for intents on other
+// keys, so findLocked must run before the store is read.
 func (r *pageReader) findLocked() {
-	for _, p := range r.contended(0) { // the barrier needs no lease, so no time
+	for _, p := range r.contended(0) { // checking intents needs no lease, so no clock reading
 		if r.executor.isClear(r.routes, p) {
 			continue
 		}
@@ -85,7 +86,7 @@ func (r *pageReader) passBarrier(key []byte) error {
 	return barrierError(err)
 }
 
-// enqueueAtBarriers enqueues for the intent on a key, and for those that follow.
+// enqueueAtBarriers starts waits for the intents on first and the locked keys that follow it.
 func (r *pageReader) enqueueAtBarriers(first []byte) error {
 	var keys [][]byte
 	for key, w := range r.barriers {
@@ -103,7 +104,8 @@ func (r *pageReader) enqueueAtBarriers(first []byte) error {
 	})
 }
 
-// readKey is executor.readCommitted for a key that has passed the barrier. A value above maxBytes may be left out.
+// readKey is like executor.readCommitted, but reuses the page's waits for pending writes. The caller must already have
+// waited for the key's intent. A value above maxBytes may be left out.
 func (r *pageReader) readKey(key []byte, maxBytes int) (partition.Result, error) {
 	p := r.routes.PartitionOf(key)
 	res, err := r.tryReadKey(p, key, maxBytes)
@@ -121,7 +123,7 @@ func (r *pageReader) readKey(key []byte, maxBytes int) (partition.Result, error)
 	return res, err
 }
 
-// tryReadKey reads a key from the store, or from its pending write. Among its errors are replica.ErrRetry and
+// tryReadKey reads a key from the store, or from its pending write. It may return replica.ErrRetry or
 // replica.ErrExpired.
 func (r *pageReader) tryReadKey(p partition.ID, key []byte, maxBytes int) (partition.Result, error) {
 	if r.writes[string(key)] == nil {
@@ -146,8 +148,8 @@ func (r *pageReader) tryReadKey(p partition.ID, key []byte, maxBytes int) (parti
 	return res, err
 }
 
-// enqueueForWrites enqueues for the pending write of a key, and for those that follow. It ignores errors, because
-// the read of such a key will meet them again.
+// enqueueForWrites starts waits for the pending writes of first and the keys that follow it. It ignores errors, because
+// reading the affected key reports them.
 func (r *pageReader) enqueueForWrites(first []byte) {
 	now := r.core.clock()
 	partitions := r.contended(now)
@@ -186,15 +188,15 @@ func (r *pageReader) hasPassedBarrierLocked(key []byte) bool {
 	return !wasLocked || (w != nil && w.finished && w.completion.Err == nil)
 }
 
-// nextToEnqueue returns up to maxEnqueued keys, from first on. Earlier keys come last, since a page needs them only if
-// it reads partition by partition.
+// nextToEnqueue returns up to maxEnqueued of keys in listing order, starting at first. Keys before first come last,
+// because a page needs them only when it reads by partition.
 func (r *pageReader) nextToEnqueue(keys [][]byte, first []byte) [][]byte {
 	merge.Sort(r.listing, keys)
 	i, _ := slices.BinarySearchFunc(keys, first, func(a, b []byte) int { return merge.Compare(r.listing, a, b) })
 	return slices.Concat(keys[i:], keys[:i])[:min(len(keys), maxEnqueued)]
 }
 
-// await is inflightOp.wait, which gives up the worker if it would block.
+// await is like inflightOp.wait, but releases the page's worker while it blocks.
 func (r *pageReader) await(w *inflightOp) (replica.Completion, error) {
 	isFinished := false
 	_ = r.core.query(func(*replica.Node) error { // a core that has stopped finishes all operations
@@ -226,7 +228,7 @@ func (r *pageReader) withoutWorker(wait func() error) error {
 	return waitErr
 }
 
-// dropWaits ends the waits that the page has not needed, so that they do not count against the limits of writes.
+// dropWaits cancels the page's remaining waits, so that they no longer count against the in-flight limits.
 func (r *pageReader) dropWaits() {
 	if len(r.barriers)+len(r.writes) == 0 {
 		return

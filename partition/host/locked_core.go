@@ -15,8 +15,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// lockedCore is the protocol core (replica.Node) with its lock. Most inputs go through do, and most queries through
-// query. Hot paths, such as propose and checkRead, have methods of their own. Only this file takes mu.
+// lockedCore is the core (replica.Node, the replication state machine) with its lock. Most inputs go through do, and
+// most queries through query. Hot paths, such as propose and checkRead, have their own methods.
 type lockedCore struct {
 	cfg        *Config
 	clock      func() health.Instant // leaseClock.read
@@ -105,8 +105,8 @@ func (c *lockedCore) query(f func(core *replica.Node) error) error {
 	return f(c.node)
 }
 
-// withWatchers calls f, which may use the state of the watchers. Unlike query it does so after a stop too, because
-// waiters still have to leave.
+// withWatchers calls f under the lock that guards the watchers' state. Unlike query, it also calls f after the Host has
+// stopped, because waiters must still unregister.
 func (c *lockedCore) withWatchers(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,7 +125,7 @@ func (c *lockedCore) dispatchLocked() {
 	c.deliver(ready)
 }
 
-// stop makes the core refuse all new input, and fails all in-flight operations and watches.
+// stop makes the core reject all new input, and fails all in-flight operations and watches.
 func (c *lockedCore) stop(reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -190,8 +190,8 @@ func (c *lockedCore) jobDone(job replica.Job, result replica.JobResult) {
 	c.do(func(core *replica.Node, now health.Instant) { core.JobDone(job, result, now) })
 }
 
-// checkRead returns nil if a value may be served that was read from the store after routes was loaded. It returns
-// replica.ErrPending if the key has a pending write.
+// checkRead returns nil if a value that the caller has read from the store may be served. routes must have been loaded
+// before that read. checkRead returns replica.ErrPending if the key has a pending write.
 func (c *lockedCore) checkRead(routes *router.Routes, p partition.ID, key []byte) error {
 	// The clock is read outside the lock, because that is a system call. This is safe: the value was read before the
 	// clock, so a lease that is valid at this time covers the value.
@@ -205,15 +205,15 @@ func (c *lockedCore) checkRead(routes *router.Routes, p partition.ID, key []byte
 	return c.node.CheckRead(p, routes.Table[p].Term, key, now)
 }
 
-// pending is checkRead for the keys of a range. It returns those that have a pending write. The others may be
-// served as they were read before now, unless there is an error.
+// pending is like checkRead for a key range, and returns the keys that have a pending write. If err is nil, the range's
+// other keys may be served, provided that they were read before the clock reading now.
 func (c *lockedCore) pending(routes *router.Routes, p partition.ID, within keyRange, now health.Instant) (keys [][]byte, err error) {
 	err = c.query(func(core *replica.Node) error {
 		// Check only term and leases. No key is empty, so the empty key has no pending write.
 		if err := core.CheckRead(p, routes.Table[p].Term, nil, now); err != nil {
 			return err
 		}
-		keys = core.Pending(p, within.from, within.to) // which includes its upper bound
+		keys = core.Pending(p, within.from, within.to) // includes the upper bound, which is filtered out below
 		return nil
 	})
 	return slices.DeleteFunc(keys, func(key []byte) bool { return !within.contains(key) }), err
@@ -240,7 +240,7 @@ func (c *lockedCore) awaitRead(caller rpc.Caller, routes *router.Routes, p parti
 // propose passes a write to the core. If the core accepts it, propose returns the in-flight operation to wait for.
 // Otherwise nothing took effect, and the outcome or the error is the core's response.
 func (c *lockedCore) propose(caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Lookup) (*inflightOp, partition.Outcome, error) {
-	var now health.Instant // zero stands for the last tick, which is enough if the outcome needs no lease
+	var now health.Instant // zero means the last tick, which suffices if the outcome needs no lease
 	if op.NeedsRecord() || op.TTL != 0 {
 		now = c.clock()
 	}
@@ -252,8 +252,9 @@ func (c *lockedCore) propose(caller rpc.Caller, p partition.ID, op *partition.Op
 	return w, out, err
 }
 
-// proposeAll is propose for each of the writes that has no error yet, under one lock. It returns their in-flight
-// operations, which it adds to done. Where one is nil, the request has the core's response.
+// proposeAll proposes every write whose Err is nil, under one lock. It returns the in-flight operation of each accepted
+// write, and adds those operations to done. For the other writes the element is nil, and the request holds the outcome
+// or error.
 func (c *lockedCore) proposeAll(
 	caller rpc.Caller, routes *router.Routes, writes []*partition.Request, seen []replica.Lookup, done *sync.WaitGroup,
 ) []*inflightOp {
@@ -273,8 +274,9 @@ func (c *lockedCore) proposeAll(
 	return waiters
 }
 
-// proposeBlind is propose for a write that needs neither the current record nor the time. It reports whether the core
-// has accepted it, and so will call onComplete. If not, nothing took effect, and propose can tell why.
+// proposeBlind is like propose, for a write that needs neither the current record nor the time. If it returns true, the
+// core has accepted the write and onComplete will be called. Otherwise nothing took effect, and the caller can use
+// propose to get the error.
 func (c *lockedCore) proposeBlind(caller rpc.Caller, p partition.ID, op *partition.Op, onComplete func(replica.Completion)) bool {
 	wall := c.wallStamp()
 	c.mu.Lock()

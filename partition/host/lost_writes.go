@@ -17,15 +17,16 @@ import (
 
 const (
 	rescueConcurrency = 16
-	// rescueBatch is how many imports lie between two checkpoints, and so may be repeated after a restart.
+	// rescueBatch is the number of imports between two checkpoints. Up to that many may be repeated after a restart.
 	rescueBatch = 4 * rescueConcurrency
 )
 
-// rescuer rewrites acknowledged writes that only this node still has, because another node was started with an old
-// data directory: see rescue.go in package replica.
+// rescuer rewrites acknowledged writes that only this node still has, because another node was started from an old data
+// directory. Package replica detects the rollback and requests the rescue.
 //
-// It reads a replica as a transfer does, but writes the chunks to the partition as imports. The replica does not
-// change until that is done. So after a restart the core asks for the rescue again, which resumes at its checkpoint.
+// The rescuer reads the local replica in chunks, like a transfer, and writes the records to the partition as imports,
+// which keep their timestamps. The local replica does not change until the rescue is done. After a restart, the core
+// therefore requests the rescue again, and it resumes from a stored checkpoint.
 type rescuer struct {
 	replicas *replicas
 	ttlNow   func() (partition.Time, error)
@@ -34,11 +35,11 @@ type rescuer struct {
 	jobDone  func(replica.Job, replica.JobResult)
 	logger   *slog.Logger
 	jobs     *queue[replica.Job] // one for each replica
-	proofs   *queue[time.Time]   // when a rollback was found
+	proofs   *queue[time.Time]   // times at which rollbacks were detected
 
 	// For the status:
 	provedAt  atomic.Pointer[time.Time]
-	rewritten atomic.Int64 // partitions
+	rewritten atomic.Int64 // number of rescued partitions
 
 	// Since the last report to the operator:
 	partitions int
@@ -46,7 +47,7 @@ type rescuer struct {
 	superseded atomic.Int64 // keys for which the cluster has a later write, which stays
 }
 
-// reportProofs tells the operator of each rollback, also of one that needs no rescue.
+// reportProofs logs each detected rollback, even if it needs no rescue.
 func (r *rescuer) reportProofs(ctx context.Context) {
 	for at := range r.proofs.all(ctx) {
 		r.provedAt.Store(&at)
@@ -120,8 +121,8 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 	return nil
 }
 
-// rescueChunk rewrites what a chunk has beyond the checkpoint, and advances that. The deletes come first, and then the
-// users' keys in ascending order. It fails only when ctx is done.
+// rescueChunk rewrites the chunk's records that follow the checkpoint, and advances the checkpoint. It writes the
+// deletes first, then the user keys in ascending order. It fails only when ctx is done.
 func (r *rescuer) rescueChunk(ctx context.Context, chunk *replica.Chunk, checkpoint *rescueCheckpoint, now partition.Time) error {
 	if chunk.Head != nil && checkpoint.UpTo == nil {
 		err := forEachParallel(ctx, rescueConcurrency, deletesOf(chunk.Head.Records), r.writeWithRetry)
@@ -153,8 +154,8 @@ func (r *rescuer) rescueChunk(ctx context.Context, chunk *replica.Chunk, checkpo
 	return r.rescueReceipts(ctx, chunk.Partition, hidden)
 }
 
-// rescueReceipts stores the receipts among hidden records again. Intents are left out, or they would lock their keys
-// again. It fails only when ctx is done.
+// rescueReceipts rewrites the transaction receipts among the hidden records. It skips intents, which would lock their
+// keys again. It fails only when ctx is done.
 func (r *rescuer) rescueReceipts(ctx context.Context, p partition.ID, hidden []partition.KeyState) error {
 	return forEachParallel(ctx, rescueConcurrency, hidden, func(ctx context.Context, s partition.KeyState) error {
 		var backoff router.Backoff

@@ -8,10 +8,11 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// rescueCheckpoint is how far the rescue of a replica has come. It is stored, because a second import of a record would
-// undo a delete that came after the first. The store's metadata has one for each partition that was ever rescued.
+// rescueCheckpoint is the progress of rewriting a replica's lost writes. It must survive restarts, because importing a
+// record a second time would undo a client's delete made in between. The store's metadata holds a checkpoint for each
+// partition that was ever rescued.
 type rescueCheckpoint struct {
-	// Slot and Last identify the replica's state. The checkpoint is void once that changes.
+	// Slot and Last identify the local replica's state. The checkpoint is invalid if either has changed.
 	Slot storage.Slot      `json:"slot"`
 	Last partition.EntryID `json:"last"`
 	// PrimaryLast is the primary's last entry when the rescue began or resumed.
@@ -23,7 +24,8 @@ type rescueCheckpoint struct {
 
 func rescueCheckpointName(p partition.ID) string { return fmt.Sprintf("rescue/%d", p) }
 
-// loadCheckpoint returns where the rescue of a replica continues. In doubt that is the beginning, which loses no write.
+// loadCheckpoint returns the checkpoint from which a rescue resumes. If the stored checkpoint is missing or may be
+// invalid, the rescue starts over, which cannot lose a write.
 func (r *rescuer) loadCheckpoint(p partition.ID, slot storage.Slot, log, primaryLog *partition.Position) rescueCheckpoint {
 	beginning := rescueCheckpoint{Slot: slot, Last: log.Last, PrimaryLast: primaryLog.Last}
 	var stored rescueCheckpoint
@@ -32,7 +34,8 @@ func (r *rescuer) loadCheckpoint(p partition.ID, slot storage.Slot, log, primary
 		return beginning
 	}
 
-	// The old image may have been put back again, without the imports. An entry from after the rollback rules that out.
+	// The old disk image may have been restored a second time, discarding the earlier imports. Trust the checkpoint
+	// only if the primary still has an entry that it wrote after the first rollback.
 	hasImports := log.Lacks(stored.PrimaryLast) && !primaryLog.Lacks(stored.PrimaryLast)
 	if stored.Slot != slot || stored.Last != log.Last || !hasImports {
 		return beginning

@@ -6,15 +6,16 @@ import (
 	"time"
 )
 
-// overrun runs a periodic job, and tells how much longer than its interval a round takes. What the job removes is late by
-// that much. The age of what it has met would say less: that is known only afterwards, and is large after any downtime.
+// overrun runs a periodic cleanup job, and measures how much longer than its interval a round takes. A round consists
+// of one or more turns. The overrun is the delay with which the job removes items. The age of the removed items would
+// be a worse measure: it is known only afterwards, and is large after any downtime.
 type overrun struct {
 	interval time.Duration
 
 	mu    sync.Mutex
-	took  []time.Duration // for each turn of a round, the last time
+	took  []time.Duration // latest duration of each turn
 	turn  int
-	began time.Time // zero between turns
+	began time.Time // start of the running turn; zero between turns
 }
 
 func newOverrun(interval time.Duration, turns int) *overrun {
@@ -44,7 +45,8 @@ func (o *overrun) endTurn() {
 	o.began = time.Time{}
 }
 
-// lag also rises during a turn that does not end.
+// lag returns the amount by which a round exceeds the interval. It includes the running turn, so it keeps rising if a
+// turn hangs.
 func (o *overrun) lag() time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()

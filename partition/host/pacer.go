@@ -11,64 +11,67 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// pacer is the admission control for a node's background work: the transfers, backups and sizes that it reads, and
-// the restores that it takes in. Work waits before each step, and is charged for its bytes.
+// pacer throttles a node's background work, such as transfers, backups, restores and size listings. The work waits
+// before each step, and is then charged for the step's bytes.
 //
 // Background work runs at full speed until it degrades client latency. The pacer learns the baseline latency while
-// there is next to no background work. In each interval in which requests take over twice as long, allowing for
-// jitter, it cuts the rate by a third. In any other interval it raises the rate by an eighth. If even
-// minBackgroundRate does not help, the cause is elsewhere: that latency becomes the baseline, and the rate rises again.
+// there is almost no background work. In each interval in which requests take over twice the baseline, allowing for
+// jitter, it cuts the rate by a third. In any other interval it raises the rate by an eighth. If latency stays high at
+// minBackgroundRate, background work is not the cause: that latency becomes the baseline, and the rate rises again.
 //
-// Transfers and the increments of backups grow with each write, so below the rate of writes they would never catch up.
-// Writes therefore earn each of the two a credit beyond the adaptive rate. Increments also have a right to half of the
-// rate in bytes, or each of their many small steps would wait for large ones of other work.
+// Transfers and incremental backups grow with every client write, so they would never catch up if throttled below the
+// write rate. Client writes therefore earn both kinds of work a credit on top of the adaptive rate. Incremental backups
+// are also guaranteed half of the byte rate; otherwise each of their many small steps would wait behind other work's
+// large steps.
 //
-// Only the sender of a transfer paces it. An overloaded receiver acknowledges writes late, which shows in the latency
+// Only the sender of a transfer throttles it. An overloaded receiver acknowledges writes late, which raises the latency
 // of the sender's clients.
 type pacer struct {
 	latencies [latencyKinds]latencyTracker
-	written   atomic.Int64 // bytes of writes at this primary in this interval
+	written   atomic.Int64 // bytes written through this primary in the current interval
 
 	mu          sync.Mutex
 	fixed       leakyBucket    // Config.BackgroundRate
 	adaptive    leakyBucket    // follows the clients' latency
-	fairShare   leakyBucket    // of increments alone, at half the rate
-	charged     int            // bytes in this interval
+	fairShare   leakyBucket    // charged only for incremental backups, at half the rate
+	charged     int            // bytes charged in the current interval
 	rate        float64        // moving average of the bytes charged a second
 	meanWritten float64        // moving average of written
-	credit      [workKinds]int // bytes in this interval beyond the adaptive rate
+	credit      [workKinds]int // bytes left in this interval that are exempt from the adaptive rate
 }
 
 const (
 	paceInterval = 100 * time.Millisecond
 	// minBackgroundRate is the lowest adaptive rate, in bytes a second.
 	minBackgroundRate = 1 << 20
-	// catchUpFactor is the credit for each byte written. So a replica or a backup gains on the writes, even if several
-	// catch up at once.
+	// catchUpFactor is the credit, in bytes, that each byte written by clients earns. It lets replicas and backups
+	// catch up with the writes, even if several do so at once.
 	catchUpFactor = 4
-	// latencySlack is a delay too small to count, because timers are no more precise.
+	// latencySlack is a latency increase that is ignored, because it is within the precision of timers.
 	latencySlack = time.Millisecond
 	// maxAdaptiveDebt limits the wait after a large value, because the adaptive rate soon changes again.
 	maxAdaptiveDebt = time.Second
-	// maxSharedDebt is the debt up to which increments get their share. Beyond it pace stops waiting, so other work would
-	// not make up for them, and the cap would be exceeded.
+	// maxSharedDebt is the debt against Config.BackgroundRate above which incremental backups lose their guaranteed
+	// share. pace never waits longer than this, so other work could not slow down to compensate, and the cap would be
+	// exceeded.
 	maxSharedDebt = DefaultTimeout / 2
 )
 
 // The constants of the control loop, which the comment on pacer describes.
 const (
-	degradedFactor  = 2     // latency above this multiple of the usual one is degraded
+	degradedFactor  = 2     // latency above this multiple of the baseline is degraded
 	slowDownDivisor = 1.5   // cuts the rate by a third
 	speedUpFactor   = 1.125 // raises it by an eighth
 
-	// Below idleRate there is next to no background work. An adaptive rate above recoveredRate is then lifted.
+	// Below idleRate, background work counts as idle. The adaptive limit is then removed once it has risen above
+	// recoveredRate.
 	idleRate      = minBackgroundRate / 2
 	recoveredRate = 2 * minBackgroundRate
 
 	// The moving averages span about this many intervals.
 	rateSmoothing    = 4
 	latencySmoothing = 8
-	writeSmoothing   = 16 // a burst of writes earns more credit than one interval can use
+	writeSmoothing   = 16 // longer, to spread the credit from a burst of writes over several intervals
 )
 
 // workKind separates work that the pacer treats differently.
@@ -87,16 +90,16 @@ type latencyKind int
 const (
 	readLatency latencyKind = iota
 	writeLatency
-	batchLatency       // also of transactions that read without locks, which wait for no fsync
-	transactionLatency // also of writes with an idempotency key
-	stepLatency        // of one round of a transaction that another node coordinates
-	// schedulerLatency is how late the pacer's own timer fires. A request waits as long for a processor before it can
-	// be timed here.
+	batchLatency       // includes optimistic reads, which wait for no fsync
+	transactionLatency // includes writes with an idempotency key
+	stepLatency        // one round of a transaction that another node coordinates
+	// schedulerLatency is how late the pacer's own timer fires. It estimates how long requests wait for a processor
+	// before their timing starts.
 	schedulerLatency
 	latencyKinds
 
-	// untimed is a request whose duration says nothing about the load: it waits for an event, follows its client's
-	// speed, grows with the data that it covers, or is background work itself.
+	// untimed marks requests whose duration does not reflect the load: they wait for an event, depend on the client's
+	// speed or the amount of data, or are background work themselves.
 	untimed latencyKind = -1
 )
 
@@ -123,7 +126,7 @@ func (p *pacer) observeRequest(kind latencyKind, start time.Time, valueBytes int
 	}
 }
 
-// wrote records a write, which earns credit: see catchUpFactor.
+// wrote records a write at this primary, which earns credit for transfers and incremental backups.
 func (p *pacer) wrote(bytes int) { p.written.Add(int64(bytes)) }
 
 // pace waits for the pacer on behalf of a request, for at most half the timeout, so that the caller does not time out.
@@ -133,21 +136,22 @@ func (p *pacer) pace(caller rpc.Caller, timeout time.Duration, kind workKind) {
 	p.wait(ctx, kind)
 }
 
-// pacePage is pace for a page of a snapshot. The request for a large value holds memory for it, on both nodes, so it
-// does not wait: the request that has asked for that memory has just done so.
+// pacePage is like pace, for a page of a snapshot. A request for a large value does not wait, because it holds reserved
+// memory on both nodes, and the preceding request, which discovered the value's size, has just waited.
 func (p *pacer) pacePage(caller rpc.Caller, maxBytes int, timeout time.Duration, kind workKind) {
 	if maxBytes <= rpc.SnapshotPageBytes {
 		p.pace(caller, timeout, kind)
 	}
 }
 
-// stepsPerSecond returns how many steps of a size Config.BackgroundRate pays for in a second, at least 1. A request
-// that did far more would leave a debt that pace does not wait for, and that transfers would have to pay.
+// stepsPerSecond returns how many steps of stepBytes fit in one second of Config.BackgroundRate, at least 1. Requests
+// use it to limit their work. pace waits only for a limited time, so the debt of a much larger request would delay
+// transfers instead.
 func (p *pacer) stepsPerSecond(stepBytes int) int {
 	return int(min(max(p.fixed.rate/float64(stepBytes), 1), math.MaxInt32))
 }
 
-// wait returns when the work charged so far is paid for, or when ctx is done.
+// wait blocks until the work charged so far is within the rate limits, or until ctx is done.
 func (p *pacer) wait(ctx context.Context, kind workKind) {
 	p.mu.Lock()
 	fixed, adaptive := p.fixed, p.adaptive
@@ -172,7 +176,7 @@ func (p *pacer) hasCredit(kind workKind) bool {
 	return p.credit[kind] > 0
 }
 
-// charge records a step.
+// charge counts the bytes of one step of background work against the rate limits.
 func (p *pacer) charge(bytes int, kind workKind) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -189,7 +193,7 @@ func (p *pacer) charge(bytes int, kind workKind) {
 		p.fairShare.rate = min(p.fixed.rate, p.adaptive.rate) / 2
 		p.fairShare.add(bytes, now)
 		debt := max(p.fixed.paidAt.Sub(now), p.adaptive.paidAt.Sub(now))
-		p.fairShare.limitDebt(now.Add(debt)) // using a half that nobody else wanted leaves no debt
+		p.fairShare.limitDebt(now.Add(debt)) // exceeding the share is free while no other work competes
 	}
 }
 
@@ -207,7 +211,8 @@ func (p *pacer) run(ctx context.Context) {
 	}
 }
 
-// adjust ends an interval. late is how long after its end adjust was called.
+// adjust updates the adaptive rate and the credits at the end of an interval. late is how late the interval's timer
+// fired.
 func (p *pacer) adjust(late time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -247,13 +252,13 @@ func (p *pacer) adjust(late time.Duration) {
 
 // latencyTracker follows the latency of one kind of request.
 type latencyTracker struct {
-	sum, count atomic.Int64  // of this interval
+	sum, count atomic.Int64  // total latency and number of requests in the current interval
 	baseline   time.Duration // moving average of the intervals without background work; guarded by pacer.mu
-	jitter     time.Duration // their mean deviation from the baseline, like TCP's RTTVAR
+	jitter     time.Duration // mean deviation from the baseline, like TCP's RTTVAR
 }
 
-// endInterval reports whether latency was degraded in this interval. With learn, it also updates the baseline. It uses
-// the mean, which is cheap to keep, and which a few long delays raise as much as many short ones.
+// endInterval reports whether latency was degraded in this interval. If learn is set, it also updates the baseline. It
+// uses the mean latency, which is cheap to compute and reflects a few long delays as well as many short ones.
 func (l *latencyTracker) endInterval(learn bool) (degraded bool) {
 	count := l.count.Swap(0)
 	if count == 0 {
@@ -276,7 +281,7 @@ type leakyBucket struct {
 }
 
 func (b *leakyBucket) add(bytes int, now time.Time) {
-	const burst = 20 * time.Millisecond // so that the time of a step and late timers do not lower the rate
+	const burst = 20 * time.Millisecond // keeps a step's own duration and late timers from lowering the rate
 	earliest := now.Add(-burst)
 	if b.paidAt.Before(earliest) {
 		b.paidAt = earliest
@@ -284,7 +289,7 @@ func (b *leakyBucket) add(bytes int, now time.Time) {
 	b.paidAt = b.paidAt.Add(time.Duration(float64(bytes) / b.rate * float64(time.Second)))
 }
 
-// limitDebt forgives what would be paid after a time.
+// limitDebt caps the debt, so that it is paid off by latest.
 func (b *leakyBucket) limitDebt(latest time.Time) {
 	if b.paidAt.After(latest) {
 		b.paidAt = latest

@@ -29,8 +29,8 @@ func (h *Host) watchMap(ctx context.Context) {
 	}
 }
 
-// adoptMap gives the latest map to the core and then to the router, unless they have it already. Both happen under the
-// core's lock, so operations are routed by the map before the core's reaction to it is dispatched.
+// adoptMap passes the latest map to the core and then to the router, unless they already have it. Both happen under the
+// core's lock, so the router uses the new map before any output that the map causes is dispatched.
 func (h *Host) adoptMap() {
 	m := h.cfg.Cluster.Map()
 	if m == nil {
@@ -61,9 +61,9 @@ func (h *Host) adoptMap() {
 	})
 }
 
-// proposeChanges proposes the core's changes to Raft, one list at a time, and reports to the core when the outcome is
-// known. While it is unknown, it retries. That is safe, because a change is a compare-and-swap on the epoch: a retry
-// does nothing if the first proposal was applied, and its outcome tells that of the first.
+// proposeChanges proposes the core's changes to Raft, one list at a time, and notifies the core once the outcome is
+// known. It retries while the outcome is unknown. Retrying is safe, because each change is a compare-and-swap on the
+// partition's epoch: at most one attempt is applied, and a completed retry also settles the earlier attempts.
 func (h *Host) proposeChanges(ctx context.Context) {
 	for changes := range h.changes.all(ctx) {
 		var backoff router.Backoff

@@ -6,19 +6,20 @@ import (
 	"time"
 )
 
-// In a store far larger than its cache, each key costs a read of the disk. A cloud disk takes a millisecond for one,
-// but serves many at a time. So no loop reads its keys in turn.
+// In a store much larger than its cache, each key costs a disk read. A cloud disk takes a millisecond per read, but
+// serves many reads in parallel. The helpers in this file let loops over keys read concurrently.
 
 const (
 	// readConcurrency is how many reads of one request or loop wait for the disk at the same time.
 	readConcurrency = 8
-	// coldStep is longer than a step of a loop takes if it reads from a cache.
+	// coldStep is the duration from which a read is assumed to have missed the caches.
 	coldStep = 200 * time.Microsecond
-	// prefetchSteps keeps what is read ahead well within the smallest block cache.
+	// prefetchSteps is the maximum number of keys to prefetch at once. Their blocks fit easily in the smallest block
+	// cache.
 	prefetchSteps = 64
 )
 
-// readConcurrently calls read for 0 to n-1 from that many goroutines, of which the caller's is one.
+// readConcurrently calls read(i) for i in [0, n), using up to readers goroutines including the caller's.
 func readConcurrently(n, readers int, read func(i int)) {
 	var taken atomic.Int64
 	work := func() {
@@ -35,8 +36,8 @@ func readConcurrently(n, readers int, read func(i int)) {
 	others.Wait()
 }
 
-// readAll calls read for 0 to n-1: in turn while a cache serves them, which takes only one core, and otherwise
-// concurrently.
+// readAll calls read(i) for i in [0, n). It reads sequentially, using one processor, while reads hit the cache, and
+// concurrently after a slow read.
 func readAll(n int, read func(i int)) {
 	for next := 0; next < n; {
 		start := time.Now()
@@ -51,14 +52,15 @@ func readAll(n int, read func(i int)) {
 	}
 }
 
-// prefetcher reads ahead for a loop that must take its keys in order, or may end early. It acts only after a step has
-// waited, so a loop over cached keys pays nothing but a reading of the clock.
+// prefetcher warms the cache for a loop that must process its keys in order or may stop early. It prefetches only after
+// a slow iteration, so a loop over cached keys pays just one clock reading per iteration.
 type prefetcher struct {
 	stepStart time.Time
-	ahead     int // steps whose reads are done
+	ahead     int // number of upcoming iterations that are already prefetched
 }
 
-// step begins a step, of which that many remain. It may call read for this one, 0, and some that follow.
+// step must be called at the start of each iteration. remaining is the number of iterations left, including the current
+// one. step may call read concurrently with offsets from the current iteration, starting at 0.
 func (p *prefetcher) step(remaining int, read func(ahead int)) {
 	now := time.Now()
 	hasWaited := !p.stepStart.IsZero() && now.Sub(p.stepStart) >= coldStep

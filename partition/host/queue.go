@@ -11,7 +11,7 @@ import (
 type queue[T any] struct {
 	mu       sync.Mutex
 	items    []T
-	nonEmpty chan struct{} // see wake
+	nonEmpty chan struct{} // capacity 1; signalled when items are available
 }
 
 func newQueue[T any]() *queue[T] { return &queue[T]{nonEmpty: make(chan struct{}, 1)} }

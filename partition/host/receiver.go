@@ -12,7 +12,7 @@ import (
 // block.
 func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte) {
 	current := h.Map()
-	if current != nil && !current.IsUpIn(from, inc) { // as in replica.Node.Receive
+	if current != nil && !current.IsUpIn(from, inc) { // replica.Node.Receive would drop the message too
 		return
 	}
 

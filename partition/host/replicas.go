@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// noSlot is the slot of a partition of which this node stores no replica.
+// noSlot is the slot (key prefix in the store) of a partition that has no replica on this node.
 const noSlot storage.Slot = 0
 
 // replicas maps partitions to this node's replicas in the store, and holds their in-memory state.
@@ -23,7 +23,7 @@ type replicas struct {
 	afterRead     func() // Config.AfterRead
 	logger        *slog.Logger
 
-	damages atomic.Uint64     // replicas found damaged since Open
+	damages atomic.Uint64     // replicas found corrupt since Open
 	found   []storage.Replica // in the store at Open; consumed by init
 	// states is indexed by partition. init creates it before the router gets its first map, so only code that has a
 	// map may use it.
@@ -34,11 +34,11 @@ type replicas struct {
 type replicaState struct {
 	slot        atomic.Uint64 // storage.Slot; 0: no replica. After init only the committer changes it
 	nextExpiry  nextExpiry
-	expiryScan  *expiryScan // unfinished, or nil; only expirer.run uses it
+	expiryScan  *expiryScan // unfinished scan, or nil; only expirer.run uses it
 	nextStale   nextExpiry  // like nextExpiry, for entries of the expiry index that may be stale
-	nextReceipt nextExpiry  // the same for receipts
-	// rewritten has the hidden keys that were written during a step of the receipts' sweep, and is otherwise nil. Only
-	// the committer's goroutine uses it.
+	nextReceipt nextExpiry  // like nextExpiry, for transaction receipts
+	// rewritten holds the hidden keys written during the current step of the receipt sweep, and is nil between steps.
+	// Only the committer's goroutine uses it.
 	rewritten map[string]bool
 	clearTerm clearTerm
 	readAhead readAhead
@@ -115,12 +115,13 @@ const storeUpkeepInterval = 2 * time.Second
 // keepUpStore bounds the compacted logs, and refreshes the filter of receipts.
 func (rs *replicas) keepUpStore(ctx context.Context) {
 	rs.store.BoundCompacted()
-	_ = rs.store.RefreshReceiptFilter(ctx) // lookups then go to the disk, and report the damage that they meet
+	_ = rs.store.RefreshReceiptFilter(ctx) // the old filter stays valid, and lookups report any corruption
 }
 
-// refreshSegmentFilter may take minutes, so it is no part of keepUpStore.
+// refreshSegmentFilter rebuilds the store's segment filter if needed. It runs separately from keepUpStore, because it
+// may take minutes.
 func (rs *replicas) refreshSegmentFilter(ctx context.Context) {
-	_ = rs.store.RefreshSegmentFilter(ctx) // the old filter is only slower, and the scrub reports damage
+	_ = rs.store.RefreshSegmentFilter(ctx) // the old filter stays valid, and the scrub reports any corruption
 }
 
 // Usage estimates the live keys of this node's replica of a partition, and the bytes of these keys and their

@@ -20,8 +20,8 @@ type replyMemory struct {
 
 var errReplyMemoryFull = fmt.Errorf("%w: the primary sends as many large values to other nodes as it can", partition.ErrUnavailable)
 
-// reserve waits until that many bytes are free, and returns the amount to pass to release. A value above the limit
-// reserves all of it, so that it can proceed alone.
+// reserve waits until the given number of bytes is free, and returns the amount to pass to release. A value larger than
+// the limit reserves the whole limit, so that it can proceed alone.
 func (m *replyMemory) reserve(caller rpc.Caller, bytes int) (reserved int64, err error) {
 	ctx, cancel := caller.WithTimeout(m.timeout)
 	defer cancel()

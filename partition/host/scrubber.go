@@ -11,25 +11,28 @@ import (
 )
 
 const (
-	// scrubDelay lets a node catch up after its start. It scrubs then, since files may have suffered while it was down.
+	// scrubDelay is the delay before the first scrub, which lets a starting node catch up. Every start scrubs, because
+	// files may have been corrupted while the node was down.
 	scrubDelay = 10 * time.Second
-	// scrubRate, in bytes a second, reads 100 GB in seven hours, with a thirtieth of a small cloud disk's throughput.
+	// scrubRate is the scrub's read rate in bytes a second. It covers 100 GB in seven hours, using a thirtieth of a
+	// small cloud disk's throughput.
 	scrubRate = 4 << 20
-	// scrubRest follows a pass, and scrubRetryDelay one that could not check every file.
+	// scrubRest is the pause after a complete pass, and scrubRetryDelay the pause after a pass that could not check
+	// every file.
 	scrubRest, scrubRetryDelay = 24 * time.Hour, time.Hour
 )
 
-// scrubber reads all that the node has on its disk, to find damage while other replicas are still whole. Nothing else
-// ever reads a follower's cold data.
+// scrubber periodically verifies the node's files, to find corruption while the other replicas are still intact.
+// Clients never read a follower's data, so they would not find it.
 type scrubber struct {
 	store      *storage.Store
 	verifyRaft func() error // Config.VerifyRaft
 	pacer      *pacer
 	logger     *slog.Logger
 
-	endedAt      atomic.Pointer[time.Time] // of the last pass; nil if none has ended
-	raftDamage   atomic.Pointer[error]     // nil unless the last pass has found some
-	raftFindings atomic.Uint64             // passes that have found some
+	endedAt      atomic.Pointer[time.Time] // when the last pass finished; nil if none has
+	raftDamage   atomic.Pointer[error]     // corruption that the last pass found in Raft's file, or nil
+	raftFindings atomic.Uint64             // number of passes that found Raft's file corrupt
 }
 
 // run scrubs until ctx is done.
@@ -52,8 +55,8 @@ func (s *scrubber) run(ctx context.Context) {
 	}
 }
 
-// runPass gives way to work that the pacer throttles, but is not charged there. The pacer learns the clients' usual
-// latency only while it has next to no work, and a pass takes hours.
+// runPass scrubs Raft's file and the store once. It yields to other background work, but is not charged to the pacer: a
+// pass takes hours, and the pacer learns the baseline latency only while almost nothing is charged.
 func (s *scrubber) runPass(ctx context.Context) error {
 	s.scrubRaft(ctx)
 
@@ -70,7 +73,8 @@ func (s *scrubber) runPass(ctx context.Context) error {
 	return err
 }
 
-// scrubRaft reports only an error that lasts. In bbolt's memory mapping, a failed read looks like any other damage.
+// scrubRaft verifies Raft's file, and reports an error only if it persists. bbolt reads through a memory mapping, where
+// a transient read error is indistinguishable from corruption.
 func (s *scrubber) scrubRaft(ctx context.Context) {
 	for start := time.Now(); ctx.Err() == nil; notify.Sleep(ctx, time.Second) {
 		err := s.verifyRaft()

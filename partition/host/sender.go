@@ -15,7 +15,7 @@ type sender struct {
 	core   *lockedCore
 	net    Net
 	totals *totals
-	woken  chan struct{} // the core has messages
+	woken  chan struct{} // signalled when the core has messages to send
 }
 
 // run sends the core's messages until ctx is done.
@@ -26,15 +26,15 @@ func (s *sender) run(ctx context.Context) {
 			return
 		case <-s.woken:
 		}
-		runtime.Gosched() // as in committer.run
+		runtime.Gosched() // let runnable goroutines add their writes first, for larger messages
 		messages := s.core.messages()
 		s.totals.countEntries(messages)
 		s.send(messages)
 	}
 }
 
-// send sends each message separately, because Net coalesces them into few system calls. A message that Net refuses is
-// lost, as on a broken connection. The protocol resends what matters.
+// send sends each message separately, because Net coalesces them into few system calls. A message that Net rejects is
+// lost, as on a broken connection, and the protocol resends it if necessary.
 func (s *sender) send(messages []replica.Outbound) {
 	var body [][]byte
 	for i, m := range messages {

@@ -22,7 +22,8 @@ const (
 	// viewGracePeriod, plus one second for each minReadRate bytes that it has read.
 	viewGracePeriod = 10 * time.Minute
 	minReadRate     = 16 << 10
-	// maxViews limits the views that stay open between pages. A further one evicts an arbitrary other.
+	// maxViews limits the views that stay open between pages. At the limit, a new view evicts an arbitrary existing
+	// view.
 	maxViews = 32
 )
 
@@ -47,9 +48,9 @@ type snapshots struct {
 	ttlClock *ttlClock
 	timeout  time.Duration // Config.Timeout
 	pacer    *pacer
-	lastTxn  atomic.Int64 // a health.Instant, or 0: see recordSteps
+	lastTxn  atomic.Int64 // health.Instant of the last multi-key transaction step; 0 if none
 
-	views viewRegistry[uint64, *openView] // those that wait for the next page
+	views viewRegistry[uint64, *openView] // views that are waiting for their next page request
 }
 
 // openView is the view of one snapshot. It is not in snapshots.views while a page is being read.
@@ -126,7 +127,8 @@ func (ss *snapshots) awaitCommits(caller rpc.Caller, routes *router.Routes, p pa
 	return nil
 }
 
-// recordSteps notes the time if steps belong to a transaction of several keys, which plain snapshots may tear.
+// recordSteps records the time if the steps belong to a multi-key transaction. Per-partition snapshots may contain only
+// part of such a transaction.
 func (ss *snapshots) recordSteps(steps []*txn.Step) {
 	s := steps[0]
 	if s.Kind == txn.Prepare || s.Kind == txn.Resolve || len(s.Receipt.Partitions) > 0 {
@@ -134,7 +136,7 @@ func (ss *snapshots) recordSteps(steps []*txn.Step) {
 	}
 }
 
-// txnAge returns partition.Page.TxnAge.
+// txnAge returns the time since the last multi-key transaction step, encoded as partition.Page.TxnAge specifies.
 func (ss *snapshots) txnAge() time.Duration {
 	last := health.Instant(ss.lastTxn.Load())
 	switch {
@@ -158,7 +160,8 @@ func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err er
 	return last, err
 }
 
-// beginPage empties a page, and returns the test of whether the next value fits into it.
+// beginPage resets a page, and returns a function that reports whether the next value fits. If even the first value
+// does not fit, the function stores its size in req.NeededBytes.
 func beginPage(req *rpc.SnapshotPage) (fits func(size, value int) bool) {
 	req.NeededBytes = 0
 	req.Items = nil

@@ -13,19 +13,22 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// This file reads increments from a cut: where its views are, and the records that have changed since an earlier cut.
+// This file serves incremental backups from a cut (a transactionally consistent set of views). It finds each view's log
+// position, and reads the records that have changed since an earlier cut.
 
 const (
-	// changedKeysBytes is the memory for the keys that one pass over a journal finds. A reader of more makes several.
+	// changedKeysBytes limits the memory for the keys collected in one pass over a journal. More keys require more
+	// passes.
 	changedKeysBytes = 1 << 20
-	// maxChangeCursors is how many readers of a cut keep their keys between pages. A backup has at most that many streams.
+	// maxChangeCursors is the number of cursors that a cut caches between pages. A backup has at most that many
+	// streams.
 	maxChangeCursors = 16
 )
 
 // cutView is a partition's view in a cut.
 type cutView struct {
 	replicaView
-	// log is the replica's position. Until locate, it is from a moment before the view was opened.
+	// log is the replica's log position. Until locate is called, it may be slightly older than the view.
 	log partition.Position
 }
 
@@ -39,8 +42,8 @@ func (rs *replicas) cutView(p partition.ID) *cutView {
 	return &cutView{replicaView{View: rs.store.View(slot), slot: slot}, log}
 }
 
-// locate brings log up to the view. The users' writes in the view must be committed by now, so that the store's position
-// shows them. An idle partition then costs no read.
+// locate updates v.log to the view's exact position. If the replica has not changed since v.log was taken, this needs
+// no read. The user writes in the view must already be committed, so that the store's cached position includes them.
 func (v *cutView) locate(store *storage.Store) error {
 	if v.slot == noSlot {
 		return nil
@@ -53,7 +56,8 @@ func (v *cutView) locate(store *storage.Store) error {
 	return err
 }
 
-// locate returns the last entry in each of some views of a cut. No page of its changes may be read before.
+// locate stores the last log entry of each requested partition's view in req.Last. It must be called before any changes
+// are read from the cut.
 func (cs *cuts) locate(req *rpc.CutStep) error {
 	c, _ := cs.use(req.Cut)
 	if c == nil {
@@ -82,8 +86,8 @@ type changeCursor struct {
 	prefix []byte
 	after  []byte // the last key read
 
-	keys     [][]byte // the next ones
-	isLoaded bool     // keys has all that are left
+	keys     [][]byte // changed keys that are loaded but not yet read
+	isLoaded bool     // keys holds all remaining changed keys
 }
 
 // next is like replicaView.next. A key that the view does not have is returned as a tombstone.
@@ -137,14 +141,14 @@ func (c *changeCursor) load() error {
 	return err
 }
 
-// changeCursors keeps cursors between pages, so that not every page scans the journal. It is only a cache: each request
-// says where to go on.
+// changeCursors caches cursors between pages, so that the journal is not scanned for every page. Losing a cursor is
+// harmless, because each request says where to resume.
 type changeCursors struct {
 	mu   sync.Mutex
 	idle []*changeCursor // oldest first
 }
 
-// take removes and returns the cursor at which a request goes on, or returns a new one.
+// take removes and returns the cached cursor at the request's position, or returns a new cursor.
 func (cs *changeCursors) take(view *cutView, req *rpc.CutPage) *changeCursor {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

@@ -19,20 +19,24 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// This file is a primary's side of a consistent cut. cut.go in package txn has the protocol, and why it is right.
+// This file implements the primary's side of a cut: a view of each partition, opened while transactions are paused so
+// that no transaction is partly included. Package txn describes the protocol and why it is correct.
 
 const (
-	// maxPause ends a pause, or a reservation, whose coordinator is gone. It is half of DefaultTimeout, so transactions
-	// wait and do not fail. An intent of a dead coordinator takes about 1.5 s to finish.
+	// maxPause is the timeout of a reservation or transaction pause, in case the cut's coordinator has died. It is half
+	// of DefaultTimeout, so paused transactions do not fail. It also leaves time to finish an abandoned intent, which
+	// takes about 1.5 s.
 	maxPause = 5 * time.Second
-	// After a pause, a node takes no other for restFactor times as long, and at least for minRest. So whatever clients
-	// request, transactions have three quarters of the time, in stretches that are long enough to finish.
+	// After a pause, a node rejects new cuts for restFactor times the pause's duration, and for at least minRest.
+	// However many cuts clients request, transactions can therefore run three quarters of the time, in periods long
+	// enough to finish.
 	restFactor = 3
 	minRest    = time.Second
 	// drainInterval is how often a paused node looks for intents.
 	drainInterval = 2 * time.Millisecond
 
-	// maxCuts limits the cuts of a node. A further one evicts one that has been idle for cutEvictableAfter, or is refused.
+	// maxCuts limits the open cuts on a node. At the limit, a new cut evicts a cut that has been idle for
+	// cutEvictableAfter, or is rejected if there is none.
 	maxCuts           = 4
 	cutEvictableAfter = time.Minute
 	// cutIdleTimeout is how long a cut stays open without being read or renewed.
@@ -41,7 +45,7 @@ const (
 	cutSweepInterval = 100 * time.Millisecond
 )
 
-// Why a node does not have a cut. Each follows the node's name in an error.
+// Reasons why a node no longer has a cut. In error messages they follow the node's name.
 const (
 	lostUnknown  = "does not have it: it has restarted, or the backup has ended"
 	lostIdle     = "has closed it, because the backup has not read on for too long"
@@ -59,10 +63,10 @@ var (
 	errIntents    = fmt.Errorf("%w: a transaction is not decided yet", partition.ErrUnavailable)
 )
 
-// cuts holds this node's parts of consistent cuts.
+// cuts holds this node's views for consistent backups.
 //
-// A view on disk pins all that is overwritten in the whole store, which in a long backup may be more than is free. So
-// the views go before a client would be refused for lack of space.
+// On disk, an open view pins everything that is overwritten in the whole store, which can fill the disk during a long
+// backup. The views are therefore closed before client writes would be rejected for lack of space.
 type cuts struct {
 	snapshots *snapshots
 	core      *lockedCore
@@ -70,26 +74,25 @@ type cuts struct {
 	hasSpace  func() bool // Config.HasSpareSpace
 	logger    *slog.Logger
 
-	// views has the open cuts. They are added under mu.
-	// Invariant: together with starting they are at most maxCuts.
+	// views holds the open cuts, which are added under mu. Invariant: there are at most maxCuts, including starting.
 	views viewRegistry[txn.CutID, *cut]
 
 	mu        sync.Mutex   // guards the fields below; taken before lockedCore.mu
 	starting  *startingCut // nil if there is none
-	restUntil time.Time    // no cut is reserved before
-	dropped   []droppedCut // the last maxCuts that this node has closed by itself
+	restUntil time.Time    // new cuts are rejected until this time
+	dropped   []droppedCut // the last maxCuts cuts that this node has evicted
 }
 
 // startingCut is a cut between Reserve and Open. A node has at most one.
 type startingCut struct {
 	id         txn.CutID
-	routes     *router.Routes // has the terms that must last
+	routes     *router.Routes // the partitions must keep these terms until the views are open
 	partitions []partition.ID
-	since      time.Time      // of the reservation, and then of the pause
-	pauseEnd   health.Instant // 0 before the pause
+	since      time.Time      // start of the reservation; reset when the pause starts
+	pauseEnd   health.Instant // when the pause times out; 0 before the pause
 }
 
-// cut is the views of an open cut.
+// cut holds this node's views for one open cut.
 type cut struct {
 	mu      viewLock                  // held for reading while a page is read
 	views   map[partition.ID]*cutView // nil: closed
@@ -212,8 +215,8 @@ func (cs *cuts) resumeLocked() {
 	cs.starting = nil
 }
 
-// openViews opens the views and ends the pause. Then it waits for the uncommitted writes that they may contain, which a
-// failover would undo.
+// openViews opens the cut's views and resumes transactions. The views may contain uncommitted writes, which a failover
+// would undo, so openViews then waits until those writes are committed.
 func (cs *cuts) openViews(caller rpc.Caller, id txn.CutID) error {
 	s, err := cs.openAndResume(id)
 	if err != nil {
@@ -222,7 +225,8 @@ func (cs *cuts) openViews(caller rpc.Caller, id txn.CutID) error {
 
 	pending := make([][][]byte, len(s.partitions))
 	now := cs.core.clock()
-	for i, p := range s.partitions { // all at once, so that they commit while the first is waited for
+	// Collect the pending keys of all partitions first, so that they all commit during the first wait.
+	for i, p := range s.partitions {
 		pending[i], err = cs.core.pending(s.routes, p, keyRange{}, now)
 		if err != nil {
 			return err
@@ -253,7 +257,7 @@ func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 	}
 
 	err := cs.checkDrained(s)
-	if err == nil && cs.core.clock() >= s.pauseEnd { // by the clock with which the core has refused steps
+	if err == nil && cs.core.clock() >= s.pauseEnd { // the pause has timed out by the core's own clock
 		err = errCutTooLate
 	}
 	if err != nil {
@@ -266,7 +270,7 @@ func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 	return s, nil
 }
 
-// use returns an open cut, which is then not idle, or else why there is none.
+// use returns an open cut and resets its idle time. If the cut is not open, it returns nil and the reason.
 func (cs *cuts) use(id txn.CutID) (c *cut, lost string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -304,7 +308,7 @@ func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 	}
 
 	last, err := cs.read(c, view, req)
-	if errors.Is(err, storage.ErrCorrupt) { // no repair reaches a view, so only a new cut can succeed
+	if errors.Is(err, storage.ErrCorrupt) { // repairs do not affect an open view, so the backup needs a new cut
 		cs.replicas.reportDamage(req.Partition, view.slot, err)
 		req.Lost = []byte(lostToDamage)
 		return nil
@@ -344,7 +348,7 @@ func (cs *cuts) release(id txn.CutID) error {
 	return c.Close()
 }
 
-// sweep ends what coordinators and readers have abandoned, and closes all cuts if space is low.
+// sweep ends a timed-out pause and closes idle cuts. If space is low, it closes all cuts.
 func (cs *cuts) sweep(context.Context) {
 	cs.mu.Lock()
 	if cs.starting != nil && time.Since(cs.starting.since) >= maxPause {
@@ -357,7 +361,8 @@ func (cs *cuts) sweep(context.Context) {
 	cs.drop(lostIdle, 0, cutIdleTimeout)
 }
 
-// drop closes cuts that have been idle for minIdle, as long as more than keep are open, and remembers why.
+// drop closes cuts that have been idle for at least minIdle, until only keep remain. It records the reason for later
+// requests.
 func (cs *cuts) drop(why string, keep int, minIdle time.Duration) {
 	cs.mu.Lock()
 	evicted := cs.views.evict(keep, func(_ *cut, idle time.Duration) bool { return idle >= minIdle })
@@ -377,7 +382,7 @@ func (cs *cuts) drop(why string, keep int, minIdle time.Duration) {
 	}
 }
 
-// Close waits for the pages that are being read.
+// Close waits for running page reads, and closes the cut's views.
 func (c *cut) Close() (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,35 +12,35 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// Status describes this node's replicas, for operators. It repeats nothing that the map has.
+// Status describes this node's replicas, for operators. It omits information that is in the partition map.
 type Status struct {
 	Up           bool               // the map shows this incarnation of the node
 	Serving      int                // partitions that this node serves as primary
-	Stalled      int                // as in replica.Status
-	Damaged      int                // replicas that are damaged or incomplete, and not being replaced yet
-	Irreparable  int                // of those, the ones that no other node has in sync
-	DamagedTotal uint64             // replicas found damaged since Open
-	Damage       storage.Damage     // of the node's files
-	ScrubbedAt   *time.Time         // when the last scrub ended; nil: none has
-	Comparison   Comparison         // of the replicas
-	Transfers    []TransferStatus   // outgoing, in progress
+	Stalled      int                // replica.Status.Stalled
+	Damaged      int                // replicas that are corrupt or incomplete, and not being replaced yet
+	Irreparable  int                // subset of Damaged that has no other in-sync replica
+	DamagedTotal uint64             // replicas found corrupt since Open
+	Damage       storage.Damage     // corruption in the node's files
+	ScrubbedAt   *time.Time         // when the last scrub finished; nil if none has
+	Comparison   Comparison         // state of the replica comparison
+	Transfers    []TransferStatus   // running outgoing transfers
 	Waiting      int                // in-flight operations, which wait for other replicas
-	WaitingBytes int64              // their bytes
+	WaitingBytes int64              // total size of the Waiting operations
 	Intents      int                // keys that transactions have locked at this node's primaries
-	StuckLocks   int                // of those, the ones that one transaction has held for a second or more
-	OldestLock   replica.StuckLock  // of those, as in replica.Status; zero if there is none
-	ExpiryLag    time.Duration      // how late expired values, their index entries or receipts are deleted, at worst
+	StuckLocks   int                // subset of Intents that one transaction has held for a second or more
+	OldestLock   replica.StuckLock  // the oldest of StuckLocks; zero if there is none
+	ExpiryLag    time.Duration      // worst delay in deleting expired values, expiry index entries or receipts
 	LongestBatch time.Duration      // the slowest commit of a batch of writes
-	Index        storage.IndexState // of the key index
-	RollbackAt   *time.Time         // when this node last found that another had started from an old disk; nil: never
-	Rewritten    int                // partitions whose lost writes it had to merge with newer ones
+	Index        storage.IndexState // state of the key index
+	RollbackAt   *time.Time         // when a peer was last found to run on an old disk image; nil if never
+	Rewritten    int                // partitions whose lost writes this node has rescued
 	Totals       Totals             // since Open
 
 	Fsyncs     latency.Counts            // how long the store has taken to make writes durable
-	Acks       map[string]latency.Counts // as in replica.Status
-	LockQueues map[string]int            // likewise
-	DiskDelay  time.Duration             // likewise
-	SlowFor    time.Duration             // likewise
+	Acks       map[string]latency.Counts // replica.Status.Acks
+	LockQueues map[string]int            // replica.Status.LockQueues
+	DiskDelay  time.Duration             // replica.Status.DiskDelay
+	SlowFor    time.Duration             // replica.Status.SlowFor
 }
 
 // TransferStatus describes an outgoing transfer.
@@ -48,15 +48,15 @@ type TransferStatus struct {
 	Partition partition.ID `json:"partition"`
 	To        string       `json:"to"`       // the peer's name
 	Snapshot  bool         `json:"snapshot"` // false: a delta
-	Chunks    int          `json:"chunks"`   // sent
-	Keys      int64        `json:"keys"`     // in them
+	Chunks    int          `json:"chunks"`   // chunks sent so far
+	Keys      int64        `json:"keys"`     // keys sent so far
 	Bytes     int64        `json:"bytes"`
 	// Total estimates the Bytes of the whole transfer. It is 0 if unknown, as for a delta.
 	Total int64         `json:"total_bytes"`
 	Age   time.Duration `json:"age_ns"`
 }
 
-// Status is cheap enough to be called often.
+// Status returns the current status. It is cheap enough to be called often.
 func (h *Host) Status() Status {
 	routes := h.router.Routes()
 	s := Status{Up: routes.Up, DamagedTotal: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
@@ -93,7 +93,7 @@ func (h *Host) Status() Status {
 type Totals struct {
 	EntriesSent   int64 // log entries replicated, counted once for each receiver
 	TransferKeys  int64 // keys sent in transfers
-	TransferBytes int64 // their size, with values
+	TransferBytes int64 // size of the transferred keys and values
 	TakenOver     int64 // partitions that this node took over from a failed primary
 	LongestStall  int64 // the longest gap between ticks, in milliseconds; above 100, the process could not run
 
@@ -107,7 +107,7 @@ type totals struct {
 
 	longestStall atomic.Int64
 	// Only countTick uses these.
-	lastTick health.Instant       // zero before the first one
+	lastTick health.Instant       // zero before the first tick
 	pauses   health.PauseDetector // without a threshold: every gap counts for longestStall
 }
 
@@ -119,7 +119,8 @@ func (t *totals) read() Totals {
 	}
 }
 
-// countTakenOver counts the failovers to this node between two maps. After a handover the old primary is still in sync.
+// countTakenOver counts the failovers to this node between two maps. It ignores handovers, after which the old primary
+// is still in sync.
 func (t *totals) countTakenOver(self partition.NodeID, old, next *partition.Map) {
 	if old == nil {
 		return

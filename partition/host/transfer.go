@@ -20,11 +20,11 @@ import (
 // chunkBytes is the usual size of a chunk.
 const chunkBytes = 256 << 10
 
-// transfers reads from the store what replicas on other nodes lack, chunk by chunk. The core sends the chunks.
+// transfers reads the data that replicas on other nodes lack from the store, chunk by chunk. The core sends the chunks.
 //
-// A transfer that clients may be waiting for, such as the recovery after a failover, runs at full speed. Any other is
-// background work, and waits for the pacer before each chunk. The core starts a chunk's timeout only once it has been
-// read, so pacing never makes a chunk count as lost.
+// A transfer that clients may be waiting for, such as the recovery after a failover, runs at full speed. Other
+// transfers are background work, and wait for the pacer before each chunk. The core starts a chunk's timeout only after
+// the chunk has been read, so throttling never makes a chunk count as lost.
 type transfers struct {
 	store    *storage.Store
 	replicas *replicas
@@ -35,14 +35,14 @@ type transfers struct {
 
 	chunkBytes int // Config.ChunkBytes
 
-	chunked  *queue[replica.Job] // of transfers that take several chunks
-	recovery *queue[replica.Job] // of recoveries, which take one read each
+	chunked  *queue[replica.Job] // jobs of transfers with several chunks
+	recovery *queue[replica.Job] // recovery jobs, which need a single read each
 
 	mu   sync.Mutex                 // guards open, and transferReader.sent
 	open map[uint64]*transferReader // in progress, by ID; only its own goroutine changes a transfer
 }
 
-// add queues a job of the core. The core limits their number: a few transfers a node, and a few jobs a partition.
+// add queues a job from the core. The core limits the jobs to a few transfers per node and a few jobs per partition.
 func (ts *transfers) add(job replica.Job) {
 	if job.SingleChunk || job.Kind == replica.JobKeys || job.Kind == replica.JobLog || job.Kind == replica.JobIntents {
 		ts.recovery.push(job)
@@ -72,8 +72,8 @@ func (ts *transfers) runRecovery(ctx context.Context) {
 	}
 }
 
-// runChunked gives each transfer a goroutine, so that one which waits for the pacer delays no urgent one. It returns
-// when ctx is done and all of them have exited.
+// runChunked runs each transfer in its own goroutine, so that a throttled transfer cannot delay an urgent transfer. It
+// returns when ctx is done and all of the goroutines have exited.
 func (ts *transfers) runChunked(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -135,8 +135,9 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 	return records, err
 }
 
-// readIntents reads the intents of a replica. Damage is no error: it makes the primary step down, unless it has the only
-// in-sync replica. That one must go on with what it can read, or all its intact keys would be unavailable.
+// readIntents reads a replica's intents. On corruption, it reports the replica and returns the readable intents without
+// an error. The report makes the primary step down, unless it has the only in-sync replica. In that case the primary
+// must keep serving, or its intact keys would be unavailable too.
 func (ts *transfers) readIntents(p partition.ID) ([]partition.KeyState, error) {
 	view := ts.replicas.view(p)
 	view.hidden = true
@@ -242,9 +243,9 @@ func (ts *transfers) status(m *partition.Map) []TransferStatus {
 // transferReader reads the chunks of one transfer, all from one view: the whole replica (a snapshot), or only what the
 // receiver lacks (a delta), which is log records and the current values of their keys.
 type transferReader struct {
-	job   replica.Job // the job that started it
+	job   replica.Job // the job that started the transfer
 	view  replicaView
-	index int // of the next chunk
+	index int // index of the next chunk
 	cursor
 
 	steps  *queue[replica.Job] // one for each chunk that the core requests

@@ -28,7 +28,7 @@ type cursor struct {
 	// A delta merges two sorted lists of keys that it has yet to send.
 	logged    [][]byte // from the log's records
 	compacted [][]byte // the next page of the compacted log
-	// since is the entry after which compacted keys are wanted; 0: there are no more pages.
+	// since selects the compacted keys that changed after this sequence. It is 0 once all of them are loaded.
 	since partition.Seq
 }
 
@@ -75,8 +75,8 @@ func (t *transferReader) next(from *replicas, limit int) (*replica.Chunk, error)
 	return chunk, err
 }
 
-// verifyRest reads all further chunks, and leaves the cursor where it is. It needs no pacing, because the transfer pays for
-// the same bytes before the next one can start.
+// verifyRest checks that all remaining chunks are readable, without moving the cursor. It needs no throttling, because
+// the transfer is charged for the same bytes before the next transfer can start.
 func (t *transferReader) verifyRest(ctx context.Context, from *replicas) error {
 	trial := &transferReader{job: t.job, view: t.view, index: t.index, cursor: t.cursor}
 	for ctx.Err() == nil {
@@ -209,10 +209,11 @@ func (t *transferReader) nextDeltaValues(limit int) (values []partition.KeyState
 
 func stateSize(s *partition.KeyState) int { return len(s.Key) + len(s.Value) + recordOverhead }
 
-// chunkSize estimates what a chunk's records cost to read and store, so it includes recordOverhead. The core's own
-// measure of a chunk has only keys and values: it must not exceed the size on the wire, because the acknowledgement of
-// a large chunk is taken as proof that large packets get through. chunkAdmission.admit adds the two, which is exact
-// enough for an estimate of free space.
+// chunkSize estimates the cost of reading and storing a chunk's records, including recordOverhead.
+//
+// The core's own chunk size counts only keys and values. That size must not exceed the size on the wire, because the
+// core treats an acknowledged large chunk as proof that large packets get through. chunkAdmission.admit adds both kinds
+// of size, which is accurate enough for a free space estimate.
 func chunkSize(c *replica.Chunk) (size int) {
 	size = wire.Length(c.Journal)
 	for i := range c.Values {

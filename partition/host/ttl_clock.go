@@ -39,7 +39,8 @@ func (c *ttlClock) now() (partition.Time, error) {
 	return now, nil
 }
 
-// setTTL sets the remaining TTL of a value that was read. It fails with replica.ErrExpired, or with the error of now.
+// setTTL sets the remaining TTL of a value that was read. It returns replica.ErrExpired if the value has expired, and
+// partition.ErrUnavailable if the TTL clock is not known yet.
 func (c *ttlClock) setTTL(res *partition.Result) error {
 	if res.Record.Expires == 0 {
 		return nil
@@ -75,8 +76,9 @@ func loadTTLOffset(s *storage.Store) (int64, error) {
 	return offset, nil
 }
 
-// save stores the current offset if it has drifted. But if the wall clock was corrected forward, the stored offset may
-// be the right one. If the core accepts that, it moves the TTL clock instead.
+// save stores the TTL clock's offset from the wall clock if the offset has drifted. If the drift comes from a forward
+// correction of the wall clock, the stored offset may be the correct one. save therefore first lets the core advance
+// the TTL clock to match, and stores the new offset only if the core declines.
 func (c *ttlClock) save(context.Context) {
 	now, err := c.now()
 	if err != nil {

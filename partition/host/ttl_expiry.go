@@ -16,9 +16,10 @@ import (
 const (
 	// maxExpiryInterval is the longest time between two passes over the partitions.
 	maxExpiryInterval = 500 * time.Millisecond
-	// minExpiryInterval is the shortest, so that values which expire at about the same time are deleted together.
+	// minExpiryInterval is the shortest time between two passes, so that values with similar expiries are deleted
+	// together.
 	minExpiryInterval = 20 * time.Millisecond
-	expiryConcurrency = 64 // deletes in flight for a listing that has met expired values
+	expiryConcurrency = 64 // concurrent deletes for a listing that has found expired values
 	// expiryTimeout limits the wait for a batch of deletes, so that partitions that cannot be written do not stop the
 	// rest. It begins when the batch's records have been read.
 	expiryTimeout = 5 * time.Second
@@ -26,15 +27,15 @@ const (
 
 // expirer deletes values whose TTL has expired.
 //
-// Expiry is a replicated delete: a value is gone when that delete is committed, and not before. So it cannot reappear
-// after a failover. There are two ways to it:
+// Expiry is a replicated delete: a value is gone only once the delete is committed, so it cannot reappear after a
+// failover. The delete is triggered in two ways:
 //
-//   - active: run scans the store's expiry index, and wakes up for the next expiry.
-//   - lazy: a request that finds an expired value calls remove, and waits for it. So does a client that waits for the
-//     key, which is why no backlog delays a lock.
+//   - Actively: run scans the store's expiry index, and wakes up for the next expiry.
+//   - Lazily: a request that finds an expired value calls remove and waits. Clients waiting for a key do the same, so
+//     an expiry backlog never delays the release of a lock.
 //
-// An entry of the index may be stale, because a plain put does not learn which expiry it replaces. So each due key
-// costs a read of its record, and on a large store the disk sets the rate (P18).
+// An index entry may be stale, because a plain put on disk does not read the expiry that it replaces. The expirer must
+// therefore read the record of each expired entry, and on a large store the disk limits its rate.
 type expirer struct {
 	self     partition.NodeID
 	store    *storage.Store
@@ -42,11 +43,11 @@ type expirer struct {
 	ttlClock *ttlClock
 	routes   func() *router.Routes
 	writeNow func(context.Context, partition.Op) error   // one attempt, without retries
-	batchNow func(context.Context, []*partition.Request) // likewise
+	batchNow func(context.Context, []*partition.Request) // one attempt per request, without retries
 	logger   *slog.Logger
 
 	pace expiryPace   // only run uses it
-	lag  atomic.Int64 // how overdue the oldest expired value was that it has lately met
+	lag  atomic.Int64 // time.Duration since the oldest value in the latest pass expired
 }
 
 // remove makes one attempt to delete an expired value. The delete is replicated like any write. The caller retries.
@@ -78,8 +79,9 @@ func (e *expirer) run(ctx context.Context) {
 	}
 }
 
-// removeExpired makes one pass over the partitions that have due keys, and returns the delay until the next pass. It
-// takes up to a batch from each. The keys of one partition share blocks, so a backlog takes fewer reads for each key.
+// removeExpired makes one pass over the partitions that have expired keys, and returns the delay until the next pass.
+// It takes up to a full batch from each partition. Keys of one partition share disk blocks, so this reduces the reads
+// per key when there is a backlog.
 func (e *expirer) removeExpired(ctx context.Context) time.Duration {
 	due, _ := e.duePartitions()
 	pass := expiryPass{expirer: e, partitions: len(due), batchStart: time.Now()}
@@ -108,7 +110,8 @@ func (e *expirer) removeExpired(ctx context.Context) time.Duration {
 	return max(delay, minExpiryInterval)
 }
 
-// duePartitions returns the partitions that may have keys to delete now, and the delay until any has.
+// duePartitions returns the partitions that may have expired keys, and the delay until the earliest expiry, capped at
+// maxExpiryInterval.
 func (e *expirer) duePartitions() (due []partition.ID, delay time.Duration) {
 	routes := e.routes()
 	now, err := e.ttlClock.now()
@@ -131,26 +134,26 @@ func (e *expirer) duePartitions() (due []partition.ID, delay time.Duration) {
 	return due, now.Until(next)
 }
 
-// isInCharge reports whether this node deletes a partition's expired values. Below the minimum in-sync set nobody does,
-// because each delete would be refused.
+// isInCharge reports whether this node should delete a partition's expired values. It returns false if the partition
+// has too few in-sync replicas, because every delete would be rejected.
 func (e *expirer) isInCharge(row *partition.Row) bool { return row.Primary == e.self && !row.IsShort() }
 
 // expiryPass is the state of one call of removeExpired.
 type expiryPass struct {
 	*expirer
-	partitions int // that it visits
+	partitions int // number of partitions in the pass
 
 	batch      dueKeys
 	batchStart time.Time
-	progress   time.Duration // by which the batch advances the average partition on the TTL clock
+	progress   time.Duration // span of expiry times that the batch covers, averaged over the partitions
 
-	lateness   time.Duration // of the oldest expired value so far
-	hasMore    bool          // a partition had more than a batch
+	lateness   time.Duration // time since the oldest value in this pass expired
+	hasMore    bool          // a partition had more expired keys than fit in a batch
 	hasRemoved bool
-	err        error // the last one
+	err        error // the latest error
 }
 
-// scan adds a partition's next due keys to the batch.
+// scan adds a partition's next expired index entries to the batch.
 func (ep *expiryPass) scan(p partition.ID) {
 	now, err := ep.ttlClock.now()
 	if err != nil || !ep.isInCharge(&ep.routes().Table[p]) {
@@ -178,15 +181,15 @@ func (ep *expiryPass) scan(p partition.ID) {
 
 // flush deletes the batch's expired values, and adjusts the pace.
 //
-// The deletes read their records again, by then from a cache. They cannot do the slow reads themselves, because the
-// core refuses a read that is older than the partition's last commit.
+// It reads the records first, so that the deletes find them in the cache. The deletes cannot do slow disk reads
+// themselves, because the core rejects a read that is older than the partition's last commit.
 func (ep *expiryPass) flush(ctx context.Context) {
 	ep.replicas.checkDue(ctx, ep.batch.keys, ep.pace.readers())
 	behind := ep.ageOfOldest(ep.batch.keys)
 	diskWait := medianDiskWait(ep.batch.keys)
 	expired := slices.DeleteFunc(ep.batch.keys, func(k dueKey) bool { return k.state != isCurrent })
 
-	// The lag rises at once, but only a whole pass can show that it has fallen.
+	// Raise the reported lag immediately. Only a complete pass can lower it.
 	ep.lateness = max(ep.lateness, ep.ageOfOldest(expired))
 	ep.lag.Store(max(ep.lag.Load(), int64(ep.lateness)))
 
@@ -200,9 +203,9 @@ func (ep *expiryPass) flush(ctx context.Context) {
 	ep.progress = 0
 }
 
-// ageOfOldest returns for how long the oldest of some keys has been due.
+// ageOfOldest returns the time since the earliest expiry among keys.
 func (e *expirer) ageOfOldest(keys []dueKey) (age time.Duration) {
-	now, _ := e.ttlClock.now() // without the clock, no age is positive
+	now, _ := e.ttlClock.now() // after an error now is 0, and so is the result
 	for _, k := range keys {
 		age = max(age, k.At.Until(now))
 	}

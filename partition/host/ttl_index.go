@@ -12,18 +12,19 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// This file finds the due keys in the store's expiry index. Each scan starts where the last has ended. From the
-// beginning it would step over the entries of all deleted values, until a compaction drops them.
+// This file finds expired keys in the store's expiry index. Each scan resumes where the previous scan ended. Scanning
+// from the start would step over every deleted entry that compactions have not dropped yet.
 
 const (
-	// expiryHorizon is how far ahead a scan looks for the next expiry. Deleted entries lie ahead, too.
+	// expiryHorizon limits how far into the future a scan looks for the next expiry, because that part of the index
+	// also contains deleted entries to step over.
 	expiryHorizon = time.Minute
 	// maxDueKeyBytes bounds the memory of a batch of long keys.
 	maxDueKeyBytes = 1 << 20
 )
 
-// nextExpiry is a lower bound on the expiries in one replica: all that expires earlier has been dealt with. It
-// starts at 0, so the first pass scans the index from its start.
+// nextExpiry is a lower bound on the unprocessed expiries in one replica. It starts at 0, so the first pass scans the
+// index from the beginning.
 type nextExpiry struct{ at atomic.Uint64 }
 
 // never is later than every expiry.
@@ -45,25 +46,25 @@ func (n *nextExpiry) lower(expiry partition.Time) {
 // remain.
 func (n *nextExpiry) take() partition.Time { return partition.Time(n.at.Swap(uint64(never))) }
 
-// dueKey is an entry of the expiry index whose time has come.
+// dueKey is an expiry index entry whose expiry has passed.
 type dueKey struct {
 	storage.Expiry
 	partition partition.ID
 	slot      storage.Slot
 	state     dueState
-	readTime  time.Duration // of its record
+	readTime  time.Duration // time taken to read the key's record
 }
 
-// dueState is what a key's record says about an entry of the index.
+// dueState is the result of checking an expiry index entry against the key's record.
 type dueState uint8
 
 const (
 	isUnread  dueState = iota
-	isCurrent          // the value has that expiry
+	isCurrent          // the value still has the entry's expiry
 	isStale            // the value was replaced, renewed or deleted
 )
 
-// dueKeys is a batch of them.
+// dueKeys is a batch of expired index entries.
 type dueKeys struct {
 	keys  []dueKey
 	bytes int
@@ -76,14 +77,14 @@ func (d *dueKeys) add(k dueKey) {
 
 func (d *dueKeys) isFull(limit int) bool { return len(d.keys) >= limit || d.bytes >= maxDueKeyBytes }
 
-// expiryScan is a scan of one replica's index, in batches. It goes on to its end even if nextExpiry falls meanwhile, so
-// keys that cannot be deleted do not hide those behind them.
+// expiryScan is the cursor of a batched scan of one replica's expiry index. The scan runs to its end even if nextExpiry
+// is lowered meanwhile, so keys that cannot be deleted do not block later keys.
 type expiryScan struct {
 	from  storage.Expiry
-	until partition.Time // the last expiry that it takes
+	until partition.Time // inclusive upper bound on the expiries to scan
 }
 
-// firstDue returns a lower bound on what nextDue has yet to return.
+// firstDue returns a lower bound on the expiries that nextDue has yet to return.
 func (s *replicaState) firstDue() partition.Time {
 	if s.expiryScan != nil {
 		return s.expiryScan.from.At
@@ -91,7 +92,8 @@ func (s *replicaState) firstDue() partition.Time {
 	return s.nextExpiry.load()
 }
 
-// nextDue returns a partition's next due keys. It returns each only once, unless the caller lowers nextExpiry to it.
+// nextDue returns a partition's next expired index entries. Each entry is returned once, unless the caller lowers
+// nextExpiry to the entry's time.
 func (rs *replicas) nextDue(p partition.ID, now partition.Time, limit int) (dueKeys, error) {
 	state := &rs.states[p]
 	if state.expiryScan == nil {
@@ -139,7 +141,7 @@ func (rs *replicas) advance(p partition.ID, scan *expiryScan, limit int) (due du
 	return due, nil
 }
 
-// checkDue sets the state of each key from its record, with that many reads in flight.
+// checkDue reads each key's record and sets the key's state, using the given number of concurrent readers.
 func (rs *replicas) checkDue(ctx context.Context, keys []dueKey, readers int) {
 	readConcurrently(len(keys), readers, func(i int) {
 		if ctx.Err() == nil {
@@ -155,7 +157,7 @@ func (rs *replicas) stateOf(k *dueKey) dueState {
 	defer closer.Close()
 
 	switch {
-	case errors.Is(err, storage.ErrCorrupt): // if this is the only replica, its other values must still expire
+	case errors.Is(err, storage.ErrCorrupt): // skip the key, so that a sole replica's other values still expire
 		rs.reportDamage(k.partition, k.slot, err)
 		return isUnread
 	case err != nil:

@@ -7,34 +7,38 @@ import (
 )
 
 const (
-	// minExpiryReaders take two thirds of a disk of 1 ms and 3,000 reads a second, so a client's read does not queue.
+	// minExpiryReaders is the minimum number of concurrent reads. On a disk with 1 ms latency and 3,000 IOPS, they use
+	// two thirds of the capacity, so client reads do not queue.
 	minExpiryReaders = 2
-	// A saturated disk is shared in proportion to the reads in flight, and a put with a TTL takes one, as its expiry does.
-	// So the expirer needs as many readers as there are writers. But each that waits for the disk takes a thread.
+	// maxExpiryReaders limits the concurrent reads, because each blocked read occupies a thread. The limit must be
+	// high: a saturated disk is shared in proportion to the reads in flight, and a put with a TTL and its expiry cost
+	// one read each, so the expirer needs as many readers as there are writers.
 	maxExpiryReaders = 512
-	// expiriesPerReader makes a batch's reads take far longer than its commit, during which the disk idles.
+	// expiriesPerReader is the base batch size per reader. It makes a batch's reads take far longer than its commit,
+	// during which the disk is idle.
 	expiriesPerReader = 256
-	// Larger batches still gain when more readers do not, because they share commits and blocks. But the pace changes
-	// only between batches, so maxExpiriesPerReader keeps them to seconds.
+	// When more readers do not help, larger batches still do, because they share commits and disk blocks. However, the
+	// pace is adjusted only between batches, so maxExpiriesPerReader limits a batch to seconds.
 	maxExpiriesPerReader = 4 * expiriesPerReader
 	maxExpiryBatch       = 16 << 10
-	// minCatchUpSpeed is how much faster than the clock the expirer must advance while it is behind.
+	// minCatchUpSpeed is how many seconds' worth of expiries the expirer must process per second while it is behind.
 	minCatchUpSpeed = 1.25
-	// maxWaitGrowth is how much longer a read may take with twice the readers. They then have four fifths of the disk.
+	// maxWaitGrowth is the largest acceptable factor by which read latency grows when the readers double. At that point
+	// the expirer uses four fifths of the disk.
 	maxWaitGrowth = 1.7
 	// Up to one in slowCachedReadDivisor reads may be slow only because its goroutine was preempted.
 	slowCachedReadDivisor = 64
 )
 
-// expiryPace decides how hard the expirer competes with clients: by its reads in flight for the disk, and by the size
-// of its batches for the committer. It takes as little as will shrink its backlog.
+// expiryPace controls how many resources the expirer takes from clients. Its concurrent reads compete for the disk, and
+// its batches compete for the committer. It uses just enough of both to shrink its backlog.
 //
-// The pacer would not do. It yields to clients without limit, and it is their writes that expiry has to keep up with.
+// The pacer is unsuitable for this, because it yields to clients, while expiry must keep up with their writes.
 type expiryPace struct {
 	extraReaders int
-	extraKeys    int // of a batch
+	extraKeys    int // keys per batch beyond expiriesPerReader for each reader
 
-	// These are of the previous batch.
+	// The reader count and median disk latency of the previous batch.
 	lastReaders  int
 	lastDiskWait time.Duration
 }
@@ -45,8 +49,8 @@ func (p *expiryPace) batchKeys() int {
 	return min(p.readers()*expiriesPerReader+p.extraKeys, maxExpiryBatch)
 }
 
-// adjust takes note of a batch whose oldest key was behind by so much, and which has made progress on the TTL clock.
-// diskWait is its medianDiskWait.
+// adjust updates the pace after a batch. behind is the time since the batch's oldest key expired, progress is the span
+// of expiry times that the batch covered, took is its duration, and diskWait is its medianDiskWait.
 func (p *expiryPace) adjust(behind, progress, took, diskWait time.Duration) {
 	readers, keys := p.readers(), p.batchKeys()
 	keepsUp := behind <= maxExpiryInterval || progress.Seconds() >= minCatchUpSpeed*took.Seconds()
@@ -68,22 +72,23 @@ func (p *expiryPace) adjust(behind, progress, took, diskWait time.Duration) {
 	p.extraKeys = max(keys-readers*expiriesPerReader, 0)
 }
 
-// fillsDisk reports whether the wait for a read has changed nearly in proportion to the readers. Then the disk's queue is
-// the expirer's own, and more readers would only make clients wait longer.
+// fillsDisk reports whether read latency has changed almost in proportion to the number of readers. If so, the
+// expirer's own reads saturate the disk, and more readers would only delay clients.
 func (p *expiryPace) fillsDisk(diskWait time.Duration) bool {
 	areTooFewToQueue := p.readers() <= 2*minExpiryReaders
 	if areTooFewToQueue || diskWait == 0 || p.lastDiskWait == 0 {
 		return false
 	}
 	if p.readers() == p.lastReaders {
-		return p.readers() == maxExpiryReaders // only a change can tell, and from there it must go down
+		// Only a change in readers gives a measurement, and at the maximum the only possible change is a decrease.
+		return p.readers() == maxExpiryReaders
 	}
 
 	doublings := math.Log2(float64(p.readers()) / float64(p.lastReaders))
 	return math.Pow(float64(diskWait)/float64(p.lastDiskWait), 1/doublings) > maxWaitGrowth
 }
 
-// medianDiskWait returns how long the reads took that went to the disk, or 0 if next to none did.
+// medianDiskWait returns the median latency of the reads that missed the cache, or 0 if almost none did.
 func medianDiskWait(keys []dueKey) time.Duration {
 	var waits []time.Duration
 	for _, k := range keys {

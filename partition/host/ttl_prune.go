@@ -37,12 +37,13 @@ func (e *expirer) pruneIndex(ctx context.Context) {
 	_ = stale.Commit() // a failed store stops the process anyway
 }
 
-// pruneReplica is pruneIndex for one replica, and returns where to go on next time.
+// pruneReplica prunes one replica's expiry index, and returns the time from which to resume.
 //
-// It stops at the first value that is still there. What follows is the primary's backlog, which would otherwise be read
-// on every replica once a minute. For the same reason its batches start with a single key.
+// It stops at the first expired value that still exists. The later entries belong to the primary's expiry backlog,
+// which every replica would otherwise read once a minute. For the same reason, the first batch has a single key.
 //
-// It passes a locked key, though. That can stay for hours, and each attempt to delete it reads the entries that follow.
+// It does not stop at a key that a transaction has locked. The lock can last for hours, and every attempt to expire
+// that key would rescan the unpruned entries after it.
 func (e *expirer) pruneReplica(ctx context.Context, p partition.ID, scan *expiryScan, stale *storage.Batch) partition.Time {
 	for limit := 1; !scan.isDone() && ctx.Err() == nil; limit = min(2*limit, maxPruneBatch) {
 		due, err := e.replicas.advance(p, scan, limit)
@@ -64,14 +65,15 @@ func (e *expirer) pruneReplica(ctx context.Context, p partition.ID, scan *expiry
 		}
 
 		if stale.Size() > maxBatchBytes {
-			_ = stale.Commit() // as in pruneIndex
+			_ = stale.Commit() // a failed store stops the process anyway
 			stale.Reset()
 		}
 	}
 	return scan.from.At
 }
 
-// isLocked reports whether a transaction has locked a key. It asks the store, because only a primary's core knows locks.
+// isLocked reports whether a transaction has locked a key. It reads the store, because the core tracks locks only on
+// the primary.
 func (e *expirer) isLocked(k *dueKey) bool {
 	_, found, closer, _ := e.store.Get(k.slot, txn.IntentKey(k.Key), 0) // after an error, pruning only stops early
 	closer.Close()

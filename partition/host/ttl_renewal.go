@@ -10,16 +10,16 @@ import (
 
 // renewedValue holds a large value while its TTL is renewed, because a renewal writes the value again.
 //
-// The client has sent no value, and can request hundreds of renewals at once. So the value counts against replyMemory.
-// It is read only once, even if the core needs the current record several times: a large value takes so long to read
-// that other writes to the partition would intervene in every attempt.
+// Renewal requests are small, so a client can send hundreds at once. The value therefore counts against replyMemory. It
+// is read only once, even if the write needs several attempts: reading a large value takes so long that other writes to
+// the partition would invalidate every attempt.
 type renewedValue struct {
 	stamp    partition.Stamp // 0: nothing is loaded
 	bytes    []byte
-	reserved int64 // of executor.replies
+	reserved int64 // bytes reserved in executor.replies
 }
 
-// load puts the value into seen, whose record lacks it.
+// load fills in the value that was left out of seen.Record. It reuses the loaded value if the timestamp is unchanged.
 func (v *renewedValue) load(ex *executor, caller rpc.Caller, p partition.ID, key []byte, seen *replica.Lookup) error {
 	size := seen.Record.LeftOut
 	if v.stamp != seen.Record.Stamp {

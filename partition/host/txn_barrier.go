@@ -12,18 +12,20 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Before a read of the store, a reader waits for the intents on its keys: see txn_barrier.go in package replica.
+// Before reading the store, a reader waits until the intents (transaction locks) on its keys are resolved. This wait is
+// called the barrier. Package replica has the core's side of it.
 
-// clearTerm is the term in which the core has last found a partition without intents, or 0 if there was a Prepare since.
-// It changes under lockedCore.mu. So where no transaction is at work, the barrier costs a read one atomic load.
+// clearTerm caches that a partition has no intents. It holds the term in which the core last found none, and each
+// Prepare resets it to 0. Without transactions, a read therefore checks for intents with one atomic load. clearTerm
+// changes under lockedCore.mu.
 type clearTerm struct{ atomic.Uint64 }
 
-// isClear reports whether reads of a partition need no barrier.
+// isClear reports whether a partition is known to have no intents, so that reads need not wait.
 func (ex *executor) isClear(routes *router.Routes, p partition.ID) bool {
 	return ex.replicas.states[p].clearTerm.Load() == uint64(routes.Table[p].Term)
 }
 
-// awaitIntent is the barrier for one key.
+// awaitIntent waits until the key's current intent, if any, is resolved.
 func (ex *executor) awaitIntent(caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) error {
 	if ex.isClear(routes, p) {
 		return nil
@@ -31,7 +33,7 @@ func (ex *executor) awaitIntent(caller rpc.Caller, routes *router.Routes, p part
 	return ex.awaitIntents(caller, routes, p, keyRange{key, append(key[:len(key):len(key)], 0)})
 }
 
-// awaitIntents is the barrier for a range of keys in a partition.
+// awaitIntents is like awaitIntent, for a range of keys in a partition.
 func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, p partition.ID, keys keyRange) error {
 	var waiters []*inflightOp
 	err := ex.core.query(func(core *replica.Node) error {
@@ -49,7 +51,8 @@ func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, p par
 	return barrierError(err)
 }
 
-// lockedKeys returns the keys of a range that may have to wait at the barrier.
+// lockedKeys returns the keys in a range that transactions have locked. If the partition has no intents, it sets
+// clearTerm.
 func (ex *executor) lockedKeys(core *replica.Node, routes *router.Routes, p partition.ID, keys keyRange) ([][]byte, error) {
 	term := routes.Table[p].Term
 	isClear, err := core.IsClear(p, term)
@@ -62,7 +65,8 @@ func (ex *executor) lockedKeys(core *replica.Node, routes *router.Routes, p part
 	return core.Locked(p, keys.from, keys.to), nil
 }
 
-// enqueueAtBarrier returns an operation that finishes when a key has passed the barrier, or cannot. That may be at once.
+// enqueueAtBarrier returns an operation that finishes when the key's intent is resolved or the wait fails. The
+// operation may already be finished.
 func (ex *executor) enqueueAtBarrier(core *replica.Node, caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) *inflightOp {
 	if _, err := core.IsClear(p, routes.Table[p].Term); err != nil {
 		return finishedOp(err)
@@ -84,7 +88,7 @@ func finishedOp(err error) *inflightOp {
 	return &inflightOp{finished: true, done: new(sync.WaitGroup), completion: replica.Completion{Err: err}}
 }
 
-// barrierError turns the core's request to start over into an error that a router retries.
+// barrierError converts replica.ErrRetry into an error that the router retries.
 func barrierError(err error) error {
 	if errors.Is(err, replica.ErrRetry) {
 		return errStepRetry

@@ -14,18 +14,18 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// finisher finishes the transactions that have left intents at this node's primaries, because their coordinators have
-// died or given up.
+// finisher commits or aborts transactions whose coordinators have died or timed out, leaving intents (locks) on this
+// node's primaries.
 type finisher struct {
 	finish   func(context.Context, txn.Attempt, [][]byte) (finished bool, err error) // router.Router.Finish
 	overdue  *queue[[]replica.OverdueIntent]                                         // filled by Host.tick
 	logger   *slog.Logger
 	active   sync.Map     // the IDs of the attempts that are being finished
-	finished atomic.Int64 // attempts since Open
+	finished atomic.Int64 // attempts finished since Open
 }
 
-// run gives each attempt a goroutine, so that one whose decision is out of reach delays no other. Limits.Requests of the
-// coordinators bounds their number.
+// run finishes each attempt in its own goroutine, so that an attempt whose home partition is unreachable does not delay
+// the others. The coordinators' Limits.Requests bounds the number of goroutines.
 func (s *finisher) run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -49,8 +49,8 @@ func (s *finisher) run(ctx context.Context) {
 	}
 }
 
-// AwaitNoIntents waits until no partition has an intent, or ctx is done. It is for a standalone node that admits no
-// requests, and whose records are about to be read without the protocol.
+// AwaitNoIntents waits until no partition has an intent, or ctx is done. A standalone node that has stopped admitting
+// requests calls it before reading its records directly from the store.
 func (h *Host) AwaitNoIntents(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()

@@ -11,9 +11,10 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// look executes the looks of a transaction that reads without locks. Second looks wait for nothing but the core.
+// look executes one round of an optimistic read, in which a read-only transaction takes no locks. The read round also
+// reads the records. The validation round only queries the core.
 func (ex *executor) look(routes *router.Routes, req *rpc.Looks) error {
-	now := ex.core.clock() // as in checkRead
+	now := ex.core.clock() // outside the lock, because it is a system call
 	err := ex.core.query(func(core *replica.Node) error {
 		for _, l := range req.Looks {
 			core.Look(l, now)
@@ -28,7 +29,8 @@ func (ex *executor) look(routes *router.Routes, req *rpc.Looks) error {
 	return ex.readForLooks(routes, req.Looks)
 }
 
-// readForLooks reads the records of first looks. It stops at the value that exceeds txn.MaxValueBytes.
+// readForLooks reads the records for the read round of an optimistic read. It stops once the values exceed
+// txn.MaxValueBytes in total.
 func (ex *executor) readForLooks(routes *router.Routes, looks []*txn.Look) error {
 	budget := txn.MaxValueBytes
 	var prefetch prefetcher

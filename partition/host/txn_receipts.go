@@ -21,19 +21,20 @@ const (
 	receiptSweepInterval = time.Minute
 	// receiptSweepTurns spreads the replicas over that interval, so that clients see an even load.
 	receiptSweepTurns = 20
-	// Commits wait while receipts are deleted, so a step takes few. But each step waits for commits in turn, and those take
-	// any number of new receipts. So it takes one for each waitPerReceipt that it has waited. It waits twice, which makes
-	// 100,000 a second, more than a node can write.
+	// Commits are blocked while receipts are deleted, so a sweep step normally deletes few. However, each step also
+	// waits for running commits, which can add any number of new receipts. To keep up, a step deletes one receipt per
+	// waitPerReceipt of its first wait. With two waits per step, that is 100,000 receipts a second, more than a node
+	// can write.
 	minReceiptsPerStep, maxReceiptsPerStep = 512, 32 << 10
 	waitPerReceipt                         = 5 * time.Microsecond
 )
 
-// receiptSweeper deletes the receipts of transactions and idempotent writes when they have expired.
+// receiptSweeper deletes expired receipts, the stored outcomes of transactions and idempotent writes.
 //
-// Each replica does that by itself. A replicated delete, as for users' values, would cost as much as the write did. It
-// is safe because no reader can tell whether an expired receipt is still there, but for one case: a partition that
-// was away for days may still have an intent that needs it (T6 in package txn). So the sweeper first asks all primaries
-// for their oldest intents.
+// Each replica deletes its receipts independently, because a replicated delete would cost as much as the original
+// write. This is safe because readers cannot tell whether an expired receipt still exists, with one exception: a
+// partition that was down for days may still have an intent that depends on the receipt (T6 in package txn). The
+// sweeper therefore first asks all primaries for their oldest intents.
 type receiptSweeper struct {
 	store          *storage.Store
 	replicas       *replicas
@@ -42,10 +43,10 @@ type receiptSweeper struct {
 	oldestIntents  func(context.Context) []partition.Time
 	betweenCommits func(context.Context, func()) bool // committer.betweenCommits
 
-	turn int // only sweep uses it
+	turn int // selects the next subset of partitions; only sweep uses it
 }
 
-// sweep sweeps the replicas whose turn it is.
+// sweep deletes the expired receipts of the next 1/receiptSweepTurns of the partitions.
 func (rs *receiptSweeper) sweep(ctx context.Context) {
 	rs.turn = (rs.turn + 1) % receiptSweepTurns
 	routes := rs.routes()
@@ -81,12 +82,12 @@ type receiptPass struct {
 	*receiptSweeper
 	p      partition.ID
 	now    partition.Time
-	oldest []partition.Time // asked for after now
+	oldest []partition.Time // deadline of each partition's oldest intent, fetched after now was read
 	from   []byte           // the next key; nil at the end
 }
 
-// step deletes the next expired receipts. Commits go on while it looks for them, so a new receipt may replace one that
-// it has found. The committer notes such keys, and they are spared.
+// step deletes the next batch of expired receipts. Commits continue during the scan, so a new receipt may overwrite an
+// expired receipt that the scan has found. The committer records such keys, and step does not delete them.
 func (rp *receiptPass) step(ctx context.Context) {
 	state := &rp.replicas.states[rp.p]
 	slot := rp.replicas.slot(rp.p)
@@ -139,7 +140,7 @@ func (rp *receiptPass) findGarbage(slot storage.Slot, limit int) (garbage [][]by
 	return garbage, errors.Join(err, readErr)
 }
 
-// isObsolete reports whether no intent needs an expired receipt.
+// isObsolete reports whether an expired receipt can be deleted, because no intent can still depend on it.
 func (rp *receiptPass) isObsolete(slot storage.Slot, key []byte, rec partition.Record) (bool, error) {
 	value, err := wholeValue(rp.store, slot, key, rec)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 var errStepRetry = fmt.Errorf("%w: the primary has lost its lease or its role", partition.ErrUnavailable)
 
-// steps executes steps of a transaction. It starts all before it waits for any, so they share an fsync.
+// steps executes a transaction's steps. It starts all of them before waiting, so that they share an fsync.
 func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn.Step) error {
 	for _, s := range steps {
 		if err := routes.CheckPartitions(s.Partition); err != nil {
@@ -24,7 +24,7 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 		}
 	}
 
-	budget := steps[0].MaxBytes // before startStep lowers it
+	budget := steps[0].MaxBytes // read before startStep overwrites MaxBytes
 	var done sync.WaitGroup
 	waiters := ex.startSteps(caller, steps, budget, &done)
 	done.Wait()
@@ -48,8 +48,8 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 	return nil
 }
 
-// startSteps returns a waiter for each step, or sets its error. Steps that find an expired value start again once all such
-// values are deleted, so the deletes share an fsync too.
+// startSteps starts each step and returns its in-flight operation, or sets the step's Err. If steps find expired
+// values, it deletes those values concurrently, so that the deletes share an fsync, and then retries the steps.
 func (ex *executor) startSteps(caller rpc.Caller, steps []*txn.Step, budget int, done *sync.WaitGroup) []*inflightOp {
 	waiters := make([]*inflightOp, len(steps))
 	var expired []int
@@ -70,15 +70,16 @@ func (ex *executor) startSteps(caller rpc.Caller, steps []*txn.Step, budget int,
 		if s.Err == nil {
 			waiters[i], s.Err = ex.startStep(caller, s, &budget, done)
 		}
-		if errors.Is(s.Err, replica.ErrExpired) { // it was written, and has expired again
+		if errors.Is(s.Err, replica.ErrExpired) { // the key was rewritten and has expired again
 			s.Err = errBusyKey
 		}
 	}
 	return waiters
 }
 
-// startStep reads what a step depends on, and passes it to the core. A get reads at most budget bytes, and reduces it.
-// Among its errors is replica.ErrExpired.
+// startStep reads the records that a step depends on, and passes the step to the core. A get reads at most *budget
+// bytes, and subtracts its value's size from *budget. startStep returns replica.ErrExpired if the key's value must be
+// deleted first.
 func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done *sync.WaitGroup) (*inflightOp, error) {
 	if err := ex.checkServed(s.Partition); err != nil {
 		return nil, err
@@ -111,7 +112,7 @@ func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done 
 	return nil, errBusyKey
 }
 
-// readForStep is readForWrite for a step.
+// readForStep reads the key's record and the receipt, if the step needs them.
 func (ex *executor) readForStep(s *txn.Step) (lookups replica.StepLookups, err error) {
 	if s.Kind == txn.Resolve {
 		return lookups, nil
@@ -143,7 +144,7 @@ func (ex *executor) readValue(p partition.ID, key []byte, maxBytes int) (replica
 		return seen, err
 	}
 
-	res, err := ex.replicas.get(p, key, maxBytes) // a tombstone reads as no record, which is the same to a get
+	res, err := ex.replicas.get(p, key, maxBytes) // a tombstone reads as not found, which is correct for a get
 	if err == nil {
 		err = res.LeaveOut(maxBytes)
 	}
@@ -162,7 +163,7 @@ func (ex *executor) oldestIntents(routes *router.Routes, req *rpc.OldestIntents)
 	now := ex.core.clock()
 	return ex.core.query(func(core *replica.Node) error {
 		for i, p := range req.Partitions {
-			req.Deadlines[i], _ = core.OldestIntent(p, routes.Table[p].Term, now) // 0 with an error
+			req.Deadlines[i], _ = core.OldestIntent(p, routes.Table[p].Term, now) // the deadline is 0 after an error
 		}
 		return nil
 	})

@@ -15,8 +15,8 @@ import (
 type replicaView struct {
 	*storage.View              // nil if slot is 0
 	slot          storage.Slot // 0: there is no replica, which reads like an empty one
-	from, to      []byte       // next reads only the keys in this range; nil: no bound
-	hidden        bool         // next reads intents and receipts, in place of users' keys
+	from, to      []byte       // key range for the next method; nil means no bound
+	hidden        bool         // the next method reads intents and receipts instead of user keys
 }
 
 // view opens a view of a partition's replica. The caller closes it.

@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// viewRegistry holds the views that stay open between the requests of a backup: those of a plain snapshot, or of a cut.
-// An open view keeps the store from reclaiming the space of overwritten values, so the registry knows how long each
-// has been idle. The zero value is ready to use.
+// viewRegistry holds the views that stay open between the requests of a backup. An open view prevents the store from
+// reclaiming the space of overwritten values, so the registry tracks how long each view has been idle. The zero value
+// is ready to use.
 //
-// Whoever takes a view out must close it. Closing may wait for a reader, so the registry never does it under its lock.
+// A caller that removes a view must close it. Closing may wait for a reader, so the registry never closes views under
+// its lock.
 type viewRegistry[ID comparable, V io.Closer] struct {
 	mu       sync.Mutex
 	open     map[ID]registeredView[V]
@@ -60,7 +61,7 @@ func (r *viewRegistry[ID, V]) take(id ID) (view V, idle time.Duration, ok bool) 
 	return found.view, time.Since(found.lastUsed), true
 }
 
-// evict removes views that match, in any order, as long as more than keep are registered. It returns them.
+// evict removes matching views, in arbitrary order, until at most keep views remain. It returns the removed views.
 func (r *viewRegistry[ID, V]) evict(keep int, matches func(view V, idle time.Duration) bool) (evicted map[ID]V) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,7 +89,7 @@ func (r *viewRegistry[ID, V]) len() int {
 	return len(r.open)
 }
 
-// close closes all views, and makes add refuse new ones.
+// close closes all views, and makes add reject new views.
 func (r *viewRegistry[ID, V]) close() error {
 	r.mu.Lock()
 	r.isClosed = true

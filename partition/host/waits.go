@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// traceWaits charges the last tick to whatever each older operation waits for now. It samples like a profiler, so an
-// operation that is done within a tick costs nothing.
+// traceWaits records, for the slow request log, what each operation older than one tick is waiting for. It samples once
+// per tick, like a profiler, so faster operations cost nothing.
 func (h *Host) traceWaits() {
 	since := time.Now().Add(-tickInterval)
 	blocked := h.core.blockedSince(since)
@@ -38,7 +38,7 @@ type blockedOp struct {
 	op *inflightOp
 }
 
-// blocked returns the operations that are wanted.
+// blocked returns the operations that satisfy isWanted, together with what each is waiting for.
 func (ops *inflightOps) blocked(core *replica.Node, isWanted func(*inflightOp) bool) (blocked []blockedOp) {
 	partitions := make(map[partition.ID]bool)
 	for _, w := range ops.byTicket {
@@ -58,7 +58,8 @@ func (ops *inflightOps) blocked(core *replica.Node, isWanted func(*inflightOp) b
 	return blocked
 }
 
-// encodeTraced is encodeResponse with what the request has waited for, if all nodes can read that.
+// encodeTraced is like encodeResponse, but includes the request's sampled waits if the cluster's feature level supports
+// them.
 func (h *Host) encodeTraced(trace *latency.Trace, req rpc.Call, err error) [][]byte {
 	reply := encodeResponse(req, err)
 	waits := trace.Waits()

@@ -77,7 +77,7 @@ func (ws watched) committed(c replica.CommittedEntry) {
 	}
 }
 
-// endOldTerms ends the watches of partitions that have another term in m. If m is nil, it ends all.
+// endOldTerms ends the watches of partitions whose term has changed in m. If m is nil, it ends all watches.
 func (ws watched) endOldTerms(m *partition.Map) {
 	for p, t := range ws {
 		if m != nil && m.Table[p].Term == t.term {
