@@ -11,6 +11,17 @@
  * @property {number} notBefore the earliest time of the next request, by performance.now
  */
 
+/**
+ * declaredSize returns a value's size in bytes, or undefined if the response headers do not give it. A compressing proxy
+ * drops Content-Length, or replaces it with the compressed size.
+ * @param {Headers} headers
+ * @returns {number | undefined}
+ */
+function declaredSize(headers) {
+	const length = headers.get("Content-Length")
+	return length === null || headers.has("Content-Encoding") ? undefined : Number(length)
+}
+
 class MetadataLoader {
 	// A browser has six connections to a node, and the status and the watch need theirs.
 	static #parallel = 3
@@ -97,8 +108,7 @@ class MetadataLoader {
 		const {key, version} = known, response = await this.#request(key, "HEAD")
 		known.notBefore = performance.now() + Math.min(MetadataLoader.#maxBackoff, MetadataLoader.#minBackoff * 2 ** known.requests++)
 		if (!response?.ok) return 0
-		const length = response.headers.get("Content-Length") // a proxy that compresses drops it
-		const size = length === null ? undefined : Number(length)
+		const size = declaredSize(response.headers)
 		const isSmall = size !== undefined && size <= MetadataLoader.#maxValueBytes
 		const value = isSmall ? await this.#readValue(key) : undefined
 		if (value || !isSmall) known.loaded = version

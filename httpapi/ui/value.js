@@ -24,25 +24,30 @@ const tell = text => setText(byID("told"), text)
 
 // showValue reads the opened key again and shows its value, if it is another one.
 async function showValue() {
-	const key = opened, condition = value ? {"If-None-Match": value.etag} : {}
+	const key = opened, condition = value ? {"If-None-Match": value.etag} : {}, wasEditing = !editor.hidden
 	const response = await ask(pathOf(key), {headers: {Prefer: "handling=strict", ...condition}, seconds: 60})
-	if (response.status === 304) return
+	if (response.status === 304) {
+		if (key === opened && value) showTTL(expiryOf(response.headers)) // a renewal keeps the ETag
+		return
+	}
 	const found = response.ok ? await readValue(response) : null
 	const refused = response.ok ? "" : response.status === 404 ? "This key has no value." : await refusal(response)
 	if (key !== opened) return // the user has opened another key
+	if (!wasEditing && !editor.hidden) return // the edit must stay conditional on the version that the user saw
 	value = found
 	byID("reading").hidden = !value
 	tell(refused)
 	if (!value) return
 	const {size, type, etag, modified, ends, primary} = value
 	const facts = Object.entries({
-		"Size": inBytes(size), "Type": type || "none",
+		"Size": size === undefined ? "at least " + inBytes(value.bytes.length) : inBytes(size), "Type": type || "none",
 		"ETag (version)": etag.replace(/^\D*(\d+).*/, '"$1"'), // without what a compressing proxy adds
 		"Written": modified.toLocaleString([], {dateStyle: "medium", timeStyle: "medium"}),
-		"TTL": ends ? element("span", {}, "expires in ", countDown(element("span"), ends)) : "none",
+		"TTL": element("span", {id: "expiry"}),
 		"Partition": primary.replace(/(.*); partition=(\d+).*/, "$2, primary $1"),
 	})
 	byID("facts").replaceChildren(...facts.map(([name, text]) => element("div", {}, element("dt", {}, name), element("dd", {}, text))))
+	showTTL(ends)
 	const text = textOf(value), isPicture = type.startsWith("image/") && value.whole
 	byID("picture").hidden = !isPicture
 	byID("text").hidden = isPicture
@@ -51,20 +56,38 @@ async function showValue() {
 	byID("cut").hidden = isPicture || value.whole && (text !== null || size <= 4096)
 }
 
+/**
+ * @param {Headers} headers
+ * @returns {number | null} when the value expires, in milliseconds since 1970; null if it has no TTL
+ */
+function expiryOf(headers) {
+	return headers.has("DHT-TTL") ? Date.now() + Number(headers.get("DHT-TTL")) * 1000 : null
+}
+
+/**
+ * showTTL records and displays the expiry of the opened value.
+ * @param {number | null} expiry
+ */
+function showTTL(expiry) {
+	value.ends = expiry
+	byID("expiry").replaceChildren(...expiry ? ["expires in ", countDown(element("span"), expiry)] : ["none"])
+}
+
 // readValue reads as much as the page can show. It does not load the rest of a large value.
 async function readValue({headers, body}) {
 	const parts = [], reader = body.getReader()
-	let type = headers.get("Content-Type").replace("application/octet-stream", ""), read = 0, part
+	const storedType = headers.get("Content-Type").replace(/^application\/octet-stream$/, "")
+	let type = storedType, read = 0, part
 	while (read < (type.startsWith("image/") ? 16 : 1) * shownAtMost && !(part = await answered(reader.read())).done) {
 		if (read === 0) type ||= pictureType(part.value)
 		parts.push(part.value)
 		read += part.value.length
 	}
 	reader.cancel()
-	const size = Number(headers.get("Content-Length")), ttl = headers.get("DHT-TTL")
+	const size = declaredSize(headers) ?? (part.done ? read : undefined)
 	return {
-		type, size, whole: read === size, bytes: new Uint8Array(await new Blob(parts).arrayBuffer()), etag: headers.get("ETag"),
-		modified: new Date(headers.get("Last-Modified")), ends: ttl && Date.now() + ttl * 1000, primary: headers.get("DHT-Served-By"),
+		type, storedType, size, whole: read === size, bytes: new Uint8Array(await new Blob(parts).arrayBuffer()), etag: headers.get("ETag"),
+		modified: new Date(headers.get("Last-Modified")), ends: expiryOf(headers), primary: headers.get("DHT-Served-By"),
 	}
 }
 
@@ -129,12 +152,11 @@ function jsonFault(text) {
 	}
 }
 
-// edit opens the editor with the value that the user sees.
-function edit() {
+/** fillText loads the current value into the editor's text field. */
+function fillText() {
 	const text = value && textOf(value)
 	editor.layout = inLayout(text ?? "")
-	editor.text.defaultValue = editor.layout.shown
-	editor.reset()
+	editor.text.value = editor.text.defaultValue = editor.layout.shown
 	editor.before = editor.text.value
 	// The browser changes all line ends to LF. If this cannot be undone, the user can replace the value, but
 	// not edit it.
@@ -143,9 +165,23 @@ function edit() {
 	editor.text.disabled = !changeable
 	editor.file.required = !changeable
 	editor.text.placeholder = changeable ? "" : "This value cannot be edited as text. Choose a file to replace it."
-	editor.type.value = value?.type ?? ""
-	editor.ends = value?.ends
-	editor.ttl.value = editor.ttl.defaultValue = editor.ends ? secondsUntil(editor.ends) + "s" : ""
+}
+
+/** @type {(field: HTMLInputElement) => boolean} */
+const isUntouched = field => field.value === field.defaultValue
+
+/** fillUntouchedFields loads the current value into the fields that the user has not changed. */
+function fillUntouchedFields() {
+	const {type, ttl, file} = editor
+	if (!isEdited()) fillText()
+	if (isUntouched(type) && file.files.length === 0) type.value = type.defaultValue = value?.storedType ?? ""
+	if (isUntouched(ttl)) ttl.value = ttl.defaultValue = value?.ends ? secondsUntil(value.ends) + "s" : ""
+}
+
+// edit opens the editor with the value that the user sees.
+function edit() {
+	editor.reset()
+	fillUntouchedFields()
 	editor.key.value = editor.key.defaultValue = readable(listed)
 	editor.key.disabled = byID("new-key").hidden = value !== null
 	editor.replace.hidden = true
@@ -186,7 +222,8 @@ editor.onsubmit = async event => {
 	const fault = file.files.length === 0 && isMeantAsJSON(editor.text.value) && jsonFault(editor.text.value)
 	if (fault && !confirm(`This is not valid JSON: ${fault}. Save it anyway?`)) return editor.text.focus()
 	const headers = type.value ? {"Content-Type": type.value} : {}
-	if (ttl.value) headers["DHT-TTL"] = ttl.value === ttl.defaultValue ? secondsUntil(editor.ends) : ttl.value
+	if (value && isUntouched(ttl)) headers["DHT-TTL"] = "keep" // If-Match does not detect a renewal by another client
+	else if (ttl.value) headers["DHT-TTL"] = ttl.value
 	editor.save.disabled = editor.replace.disabled = true // so that a double click sends one request
 	if (!await change(key, {method: "POST", headers, body: new Blob([file.files[0] ?? typedText()])})) return
 	editor.hidden = true
@@ -215,6 +252,7 @@ async function change(key, request) {
 		isOutdated = response.status === 412 && opened !== ""
 		if (isOutdated) {
 			await showValue()
+			if (value) fillUntouchedFields()
 			const now = value ? "This key was written since you opened it. Its current value is below." : byID("told").textContent
 			tell(now + " Your change was not made.")
 		} else tell(response.status === 412 ? "This key has a value already. Nothing was changed." : await refusal(response))
