@@ -35,3 +35,22 @@ count 1
 		t.Errorf("the node has %q, %v, want each byte once", stored, err)
 	}
 }
+
+func TestGeneratedClientTransfersBetweenKeysOnce(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "node", "tsc", "openapi-ts")
+	tokens := harness.NewTokenFile(t)
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path}})
+	url := "http://" + n.Address()
+	p := newProject(t, "generated_transfer.mts")
+	p.run("openapi-ts", "--input", url+"/openapi.json", "--output", "generated")
+	p.compile("generated_transfer.mts")
+
+	const want = `batch 200 ok,ok false
+transfer 200 70,5000000030 false
+retry 200 70,5000000030 true
+overdraft 412 out_of_bounds,skipped false
+`
+	p.expect(want, "node", "generated_transfer.mjs", url, n.Token)
+	harness.Verify(t, harness.Pairs{"anna": "70", "zoë": "5000000030"}, n)
+}
