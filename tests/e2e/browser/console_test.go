@@ -97,7 +97,7 @@ func TestConsoleReportsNodeDown(t *testing.T) {
 }
 
 // The browser starts late, and no other test runs meanwhile, because nobody is blamed when all nodes stall.
-func TestConsoleNamesSickNode(t *testing.T) {
+func TestConsoleReportsSlowNode(t *testing.T) {
 	nodes := harness.ClusterOf(t, 3, harness.Spec{Args: []string{"--partitions", "16"}})
 	harness.AwaitSettled(t, nodes)
 	sick := nodes[2]
@@ -139,7 +139,7 @@ func TestConsoleReportsOverdueBackups(t *testing.T) {
 }
 
 // The tests of runbooks have a real difference. Here a proxy adds one to the status.
-func TestConsoleShowsDifferencesAtItsTop(t *testing.T) {
+func TestConsoleShowsReplicaDifferencesInHealthBanner(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	const addition = `{"differences":[{"node":"<b>"}],"notes":["<b> differs from peer1; search the log","another risk"],`

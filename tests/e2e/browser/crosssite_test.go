@@ -70,8 +70,8 @@ const paths = ["/db/script", "/db/style", "/db/image", "/db/page", "/db?prefix="
 })()
 </script>`
 
-// TestCrossSitePagesReadNothing uses a node without tokens.
-func TestCrossSitePagesReadNothing(t *testing.T) {
+// TestCrossSitePagesCannotReadValues uses a node without tokens.
+func TestCrossSitePagesCannotReadValues(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	pairs := make(harness.Pairs)

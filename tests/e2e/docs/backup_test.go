@@ -53,7 +53,7 @@ func TestManualBackupProceduresWork(t *testing.T) {
 }
 
 // The manual's line for a backup through ssh must replace the stored file only by a whole backup of the cluster.
-func TestManualPipedBackupKeepsGoodFile(t *testing.T) {
+func TestManualPipedBackupKeepsPreviousFileOnFailure(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile(filepath.Join(moduleRoot, backupPage))
 	must(t, err)

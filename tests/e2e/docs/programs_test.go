@@ -160,7 +160,7 @@ func TestExampleCronLockStopsJobWhenNodeHangs(t *testing.T) {
 	must(t, c.nodes[0].Thaw())
 }
 
-func TestExampleCronLock(t *testing.T) {
+func TestExampleCronLockRunsJobOnOneMachine(t *testing.T) {
 	withAndWithoutTokens(t, 1, "write:locks/", func(t *testing.T, c exampleCluster) {
 		// The job outlasts the TTL, and then runs on until the other machines have given up, however late they start.
 		release := filepath.Join(t.TempDir(), "release")
@@ -224,7 +224,7 @@ func TestExampleCacheIsFilledOnce(t *testing.T) {
 	})
 }
 
-func TestExampleJobQueue(t *testing.T) {
+func TestExampleJobQueueRunsEachJobOnce(t *testing.T) {
 	withAndWithoutTokens(t, 1, "read:queue/ write:queue/", func(t *testing.T, c exampleCluster) {
 		add := func(job string) {
 			if _, err := runExample(t, c, "", "jobs.py", "add", job); err != nil {
@@ -245,7 +245,7 @@ func TestExampleJobQueue(t *testing.T) {
 	})
 }
 
-func TestExampleConfigWatch(t *testing.T) {
+func TestExampleConfigWatchContinuesAfterNodeDies(t *testing.T) {
 	withAndWithoutTokens(t, 3, "read:config/", func(t *testing.T, c exampleCluster) {
 		nodes := c.nodes
 		must(t, nodes[0].Put("config/color", "red"))
@@ -284,7 +284,7 @@ func (e *example) awaitEnding(t *testing.T, pattern string) (ending string) {
 }
 
 // The machine has a node, the leader and an instance of the service. Its node falls silent, and closes no connection.
-func TestExamplesOfLeaderAndHeartbeatOutliveMachine(t *testing.T) {
+func TestLeaderAndHeartbeatExamplesSurviveMachineFailure(t *testing.T) {
 	t.Parallel()
 	const ttl = "TTL=5"
 	const leading = `leading in term \d{16}`

@@ -37,7 +37,7 @@ func recipeScript(t *testing.T, nodes []*harness.Node, script string) *exec.Cmd 
 }
 
 // With -v, this also prints how many jobs a second the queue's workers do.
-func TestRecipesKeepTheirPromises(t *testing.T) {
+func TestGuideRecipesHandleEdgeCases(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--partitions", "16")
 	must(t, nodes[0].Put("accounts/anna", "70")) // as the README leaves it
