@@ -1,10 +1,10 @@
-// Package ui has the web console, which a node serves at /ui. The page contains no data. It requests it from the
-// node, like any other client.
+// Package ui contains the web console, which a node serves at /ui. The page is static, and loads its data through the
+// HTTP API like any other client.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
-// The page is a single response, so no part of it can be missing or from another release. index.html refers to the
-// scripts and styles as separate files, and build inlines them.
+// The console is served as a single response, so a browser never mixes files from different releases or misses a file.
+// index.html refers to separate scripts and style sheets, which the function build inlines.
 package ui
 
 import (
@@ -18,10 +18,11 @@ import (
 //go:embed index.html *.css *.js
 var files embed.FS
 
-// Page is the whole page. Policy is its Content-Security-Policy.
+// Page is the console's HTML, and Policy is its Content-Security-Policy.
 //
-// Stored values have the same origin as the page, and may come from anywhere. So, against XSS, the browser runs only
-// scripts whose hash is in Policy, and only text can be added to the page.
+// Stored values are untrusted, but are served from the same origin as the console. To prevent cross-site scripting,
+// Policy allows only the inlined scripts, identified by their hashes, and forbids inserting strings into the page as
+// HTML.
 var Page, Policy = build()
 
 // fileReference matches the tags in index.html that refer to other files.
@@ -31,7 +32,7 @@ func build() (page, policy string) {
 	read := func(name string) string {
 		text, err := files.ReadFile(name)
 		if err != nil {
-			panic(err) // index.html names a file that is not here
+			panic(err) // index.html refers to a file that is not embedded
 		}
 		return string(text)
 	}

@@ -49,7 +49,7 @@ func awaitDownNodeStandsOut(t *testing.T, p *chromium.Page) {
 	p.AwaitTrue(`document.querySelectorAll(".shade")[2].style.opacity === "0"`)
 }
 
-// TestConsoleReportsNodeDown kills nodes while the page is open, at last the one that served the page.
+// TestConsoleReportsNodeDown kills nodes while the page is open, ending with the node that served the page.
 func TestConsoleReportsNodeDown(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
@@ -96,7 +96,8 @@ func TestConsoleReportsNodeDown(t *testing.T) {
 	p.Await("#verdict", "Healthy")
 }
 
-// The browser starts late, and no other test runs meanwhile, because nobody is blamed when all nodes stall.
+// The cluster reports no slow node if all nodes stall. To keep the CPU load low, this test does not run in parallel,
+// and starts the browser only after the node has detected its pauses.
 func TestConsoleReportsSlowNode(t *testing.T) {
 	nodes := harness.ClusterOf(t, 3, harness.Spec{Args: []string{"--partitions", "16"}})
 	harness.AwaitSettled(t, nodes)
@@ -138,7 +139,7 @@ func TestConsoleReportsOverdueBackups(t *testing.T) {
 	p.Await("#health:not(.overdue)", "last restore point is")
 }
 
-// The tests of runbooks have a real difference. Here a proxy adds one to the status.
+// A proxy adds a fake replica difference to the status. The runbook tests cover real differences.
 func TestConsoleShowsReplicaDifferencesInHealthBanner(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")

@@ -70,7 +70,7 @@ const paths = ["/db/script", "/db/style", "/db/image", "/db/page", "/db?prefix="
 })()
 </script>`
 
-// TestCrossSitePagesCannotReadValues uses a node without tokens.
+// Pages from other sites must not be able to read values, even from a node that requires no token.
 func TestCrossSitePagesCannotReadValues(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")

@@ -15,7 +15,8 @@ import (
 
 const backupPage = "docs/operations/backup.md"
 
-// TestManualBackupProceduresWork follows the page, and destroys the cluster where the page says that it is lost.
+// TestManualBackupProceduresWork runs the commands of the backup page. It destroys the cluster before the steps that
+// restore a lost cluster.
 func TestManualBackupProceduresWork(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile(filepath.Join(moduleRoot, backupPage))
@@ -52,7 +53,7 @@ func TestManualBackupProceduresWork(t *testing.T) {
 	follow("Single files")
 }
 
-// The manual's line for a backup through ssh must replace the stored file only by a whole backup of the cluster.
+// The manual's command for a backup over ssh must replace the previous file only if the new backup is complete.
 func TestManualPipedBackupKeepsPreviousFileOnFailure(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile(filepath.Join(moduleRoot, backupPage))

@@ -18,7 +18,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestMakeRunDemoEndsHealthy runs the commands that the script of make run prints.
+// TestMakeRunDemoEndsHealthy runs the commands that "make run" suggests to the user.
 func TestMakeRunDemoEndsHealthy(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -109,7 +109,8 @@ func fromRedis(t *testing.T, address string) harness.Result {
 	return harness.Shell(t, `python3 ../../../docs/examples/from_redis.py "$1"`, address)
 }
 
-// TestFromRedisPrintsNoWrongRecord runs the script against a stub that has one key.
+// from_redis.py must not export a truncated value, or drop the TTL of a key that is about to expire. A stub plays
+// Redis.
 func TestFromRedisPrintsNoWrongRecord(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "python3")

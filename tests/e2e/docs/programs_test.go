@@ -123,7 +123,7 @@ func TestExampleCronLockClosesItsOutput(t *testing.T) {
 	}
 }
 
-// TestExamplesSurviveADeadNode gives the examples two addresses, and then only the one where no node runs.
+// The examples must skip a dead address if another node is listed. cron-lock.sh must fail if no other node is listed.
 func TestExamplesSurviveADeadNode(t *testing.T) {
 	t.Parallel()
 	c := exampleCluster{nodes: harness.Cluster(t, 1)}
@@ -283,7 +283,8 @@ func (e *example) awaitEnding(t *testing.T, pattern string) (ending string) {
 	return ending
 }
 
-// The machine has a node, the leader and an instance of the service. Its node falls silent, and closes no connection.
+// The failed machine runs a node, the elected leader and one instance of the service. The node is frozen, so its
+// connections stay open.
 func TestLeaderAndHeartbeatExamplesSurviveMachineFailure(t *testing.T) {
 	t.Parallel()
 	const ttl = "TTL=5"
