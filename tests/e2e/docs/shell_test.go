@@ -25,10 +25,28 @@ import (
 type readerShell struct {
 	t        *testing.T
 	dir      string
-	ports    *strings.Replacer // the manual's ports to the test's
+	ports    portMap
 	input    io.Writer
 	statuses *os.File // bash prints each command's exit status here
 	commands int
+}
+
+// portMap holds the test's replacements for the manual's ports 9876 to 9878.
+type portMap [3]int
+
+var manualPort = regexp.MustCompile(`\b987[678]\b`)
+
+// Replace substitutes the ports in text. It skips longer numbers, such as the suffix of a temporary directory.
+func (m portMap) Replace(text string) string {
+	return manualPort.ReplaceAllStringFunc(text, func(port string) string { return strconv.Itoa(m[port[3]-'6']) })
+}
+
+func TestPortMapSkipsLongerNumbers(t *testing.T) {
+	t.Parallel()
+	got := portMap{1, 2, 3}.Replace("reader-1299876/dht --port 9878 --join localhost:9876")
+	if want := "reader-1299876/dht --port 3 --join localhost:1"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }
 
 // commandTimeout is far longer than any example takes.
@@ -38,8 +56,7 @@ const commandTimeout = 2 * time.Minute
 func newReaderShell(t *testing.T, ports [3]int) *readerShell {
 	t.Helper()
 	harness.Need(t, "bash", "curl")
-	s := &readerShell{t: t, dir: harness.Dir(t, "reader")}
-	s.ports = strings.NewReplacer("9876", strconv.Itoa(ports[0]), "9877", strconv.Itoa(ports[1]), "9878", strconv.Itoa(ports[2]))
+	s := &readerShell{t: t, dir: harness.Dir(t, "reader"), ports: ports}
 	program, err := filepath.Abs(harness.Program())
 	must(t, err)
 	bin := filepath.Join(s.dir, "bin")
