@@ -6,7 +6,7 @@ import type { Answer, Operation } from "./generated/types.gen.js"
 
 declare const process: { argv: string[] }
 
-client.setConfig({ baseUrl: process.argv[2], auth: process.argv[3] })
+client.setConfig({ baseUrl: process.argv[2], headers: { Authorization: `Bearer ${process.argv[3]}` } })
 const cluster = (await ready()).response.headers.get("DHT-Cluster") ?? "missing"
 
 /** Sends a transaction, or a batch if there is no idempotency key, and prints the results. */
