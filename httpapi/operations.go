@@ -135,6 +135,9 @@ func (o *observation) ForwardedFor() string {
 	return strings.TrimSpace(all[strings.LastIndexByte(all, ',')+1:])
 }
 
+// TraceID implements kv.Source.
+func (o *observation) TraceID() string { return syntax.TraceID(o.request.Header) }
+
 // MayWait implements kv.Source.
 func (o *observation) MayWait() bool { return o.mayWait }
 

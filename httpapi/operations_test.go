@@ -59,9 +59,9 @@ func (o *observed) lines(t *testing.T) string {
 	var lines []string
 	for line := range strings.Lines(o.log.String()) {
 		_, line, _ = strings.Cut(line, " op=")
-		line, hasClient := strings.CutSuffix(line, " client=web from=pipe\n")
+		line, _, hasClient := strings.Cut(line, " client=web from=pipe")
 		if !hasClient {
-			t.Errorf("the line %q does not end with its client", line)
+			t.Errorf("the line %q does not name its client", line)
 		}
 		lines = append(lines, line)
 	}
@@ -209,7 +209,7 @@ func TestAccessLogHasAddressThatNearestProxyHasAdded(t *testing.T) {
 		o.do(t, "PUT", "/db/a/k", "v", append(o.headers, "X-Forwarded-For: claimed, 192.0.2.7")...)
 		synctest.Wait()
 
-		if !strings.HasSuffix(o.log.String(), " client=web from=pipe forwarded_for=192.0.2.7\n") {
+		if !strings.HasSuffix(o.log.String(), " client=web from=pipe forwarded_for=192.0.2.7 took=0s\n") {
 			t.Errorf("logged %q", &o.log)
 		}
 	})

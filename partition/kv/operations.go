@@ -131,6 +131,8 @@ type Source interface {
 	Client() Client
 	// ForwardedFor returns the address that a proxy claims for its client, or "".
 	ForwardedFor() string
+	// TraceID returns the ID of the distributed trace that the request belongs to, or "". The ID is logged as is.
+	TraceID() string
 	// MayWait reports whether it has asked to wait, or is background work. Its duration then says nothing.
 	MayWait() bool
 }

@@ -45,9 +45,15 @@ func (l *requestLog) logAccess(from Source, op Operation) {
 		key = slog.String("key64", base64.StdEncoding.EncodeToString([]byte(key.Value.String())))
 	}
 
+	const maxAttrs = 8
+	attrs := make([]slog.Attr, 0, maxAttrs)
+	attrs = append(attrs, slog.String("op", op.Verb.String()), key, slog.String("result", cmp.Or(op.Code, op.Result.String())))
+	attrs = appendClient(attrs, from)
+	attrs = append(attrs, slog.Duration("took", op.Took.Round(time.Microsecond)))
+	attrs = appendTraceID(attrs, from)
+
 	line := slog.NewRecord(time.Now(), slog.LevelInfo, "access", 0)
-	line.AddAttrs(slog.String("op", op.Verb.String()), key, slog.String("result", cmp.Or(op.Code, op.Result.String())))
-	line.AddAttrs(appendClient(make([]slog.Attr, 0, 3), from)...)
+	line.AddAttrs(attrs...)
 	_ = l.handler.Handle(context.Background(), line) // as slog.Logger does
 }
 
@@ -59,6 +65,14 @@ func appendClient(attrs []slog.Attr, from Source) []slog.Attr {
 		attrs = append(attrs, slog.String("forwarded_for", asText(claimed)))
 	}
 	return attrs
+}
+
+func appendTraceID(attrs []slog.Attr, from Source) []slog.Attr {
+	id := from.TraceID()
+	if id == "" {
+		return attrs
+	}
+	return append(attrs, slog.String("trace_id", id))
 }
 
 // SlowRequest is a request that took over a second without having asked to wait. It names no key, so all who may see
@@ -94,11 +108,13 @@ func (s *Service) LogIfSlow(from Source, request Operation, trace *latency.Trace
 		slog.String("folder", firstFolder(request.Key)),
 		slog.String("result", cmp.Or(request.Code, request.Result.String())),
 	}
+	attrs = appendClient(attrs, from)
+	attrs = appendTraceID(attrs, from)
 
 	// Each cause has its own rate limit, so that a frequent one hides no other. The reasons for retries share one.
 	cause, _, _ := strings.Cut(wait.What, ":")
 	ctx := logsample.WithGroup(context.Background(), cause)
-	s.log.sampled.LogAttrs(ctx, level, "slow request", appendClient(attrs, from)...)
+	s.log.sampled.LogAttrs(ctx, level, "slow request", attrs...)
 }
 
 // LastSlowRequest returns the latest slow request, or nil if there was none lately.

@@ -13,6 +13,7 @@ type numberedClient int
 
 func (c numberedClient) Client() kv.Client  { return kv.Client{Address: strconv.Itoa(int(c))} }
 func (numberedClient) ForwardedFor() string { return "" }
+func (numberedClient) TraceID() string      { return "" }
 func (numberedClient) MayWait() bool        { return false }
 
 func TestBusiestOfAMillionClientsIsFoundInFixedMemory(t *testing.T) {
