@@ -37,8 +37,8 @@ func wantsEvents(h http.Header) bool {
 	return strings.Contains(strings.ToLower(strings.Join(h["Accept"], ",")), eventStream)
 }
 
-// quality returns the value of q in the parameters of one part of Accept. It returns 1 without a q, and 0 if
-// q is not a number from 0 to 1.
+// quality returns the q parameter of one media range in an Accept header. It returns 1 if q is absent, and 0 if q is
+// not a number from 0 to 1.
 func quality(params string) float64 {
 	for param := range strings.SplitSeq(params, ";") {
 		name, value, _ := strings.Cut(param, "=")

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// Cluster is the node's view of its cluster and the administration of it, behind /dht.
+// Cluster provides the cluster state and the administrative operations that are served under /dht.
 type Cluster interface {
 	// Peers returns the names of all peers. This node's own name is the first, and the others are sorted. The
 	// caller must not change the list.
@@ -23,34 +23,34 @@ type Cluster interface {
 	// says whether this node is in a cluster now.
 	Join(ctx context.Context, contacts []Contact) (JoinReport, error)
 
-	// Leave decommissions this node. It returns when the other nodes are stable and this node is standalone, and at
-	// once if it is standalone already. Afterwards the node is not ready, unless alone says that it will be used
-	// standalone. ctx and errors are as for Join.
+	// Leave decommissions this node. It returns when the other nodes are stable and this node is standalone, or
+	// immediately if the node is already standalone. Afterwards the node reports itself as not ready, unless alone is
+	// set to keep using it standalone. ctx and errors are as for Join.
 	Leave(ctx context.Context, alone bool) error
 
-	// Forget removes a peer that is gone for good, by name or id. If only that peer has the data of some
-	// partitions, Forget refuses, unless loseData is set. With loseData these partitions start again empty.
+	// Forget removes a permanently lost peer, given its name or ID. If that peer holds the only data of some
+	// partitions, Forget fails unless loseData is set, in which case those partitions restart empty.
 	//
 	// Errors: ErrNoPeer, ErrConflict, and partition's ErrUnavailable (nothing changed) and ErrUnknown.
 	Forget(ctx context.Context, name string, loseData bool) (ForgetReport, error)
 
-	// Recovery returns, for JSON, the data that Recover would keep. Errors are as for Recover.
+	// Recovery returns a JSON-encodable description of the data that Recover would keep. Errors are as for Recover.
 	Recovery() (any, error)
 
 	// Recover is disaster recovery after quorum loss. It makes this node standalone, with the data that is certainly
 	// valid. If the cluster has a quorum, it returns ErrConflict.
 	Recover(ctx context.Context) error
 
-	// Raft and Status return the content of /dht/raft and /dht/status, for JSON. Status queries the other nodes, for
-	// at most a second. It shows only those hot keys that the client may read.
+	// Raft and Status return the JSON-encodable content of /dht/raft and /dht/status. Status queries the other nodes
+	// for at most a second, and includes only the hot keys for which mayRead returns true.
 	Raft() any
 	Status(ctx context.Context, mayRead func(key string) bool) any
 
 	// Ring returns the partition map that this node uses, or nil before it has one.
 	Ring() *partition.Map
 
-	// AwaitRing is Ring, but waits if the node has just started and has no partition map. It returns
-	// partition.ErrUnavailable if none comes.
+	// AwaitRing is like Ring, but waits for the first partition map if the node has just started. It returns
+	// partition.ErrUnavailable if no map arrives.
 	AwaitRing(ctx context.Context) (*partition.Map, error)
 
 	// Serving returns nil if this node serves requests for keys, and otherwise the reason.
@@ -100,8 +100,8 @@ func (s *adminHandler) listPeers(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// join makes the node join the cluster of the join list in the body. The response's headers say what happened to
-// the keys that the node brought.
+// join joins the cluster whose peers are listed in the request body. The response headers report what happened to this
+// node's existing keys.
 func (s *adminHandler) join(w http.ResponseWriter, r *http.Request) error {
 	body, release, err := s.limiter.readBody(w, r, maxJoinListBytes, "join list")
 	defer release()
@@ -130,7 +130,7 @@ func (s *adminHandler) join(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// leave makes the node leave its cluster. With ?alone=true it will be used standalone, so it becomes ready.
+// leave removes the node from its cluster. With ?alone=true, the node then becomes ready for standalone use.
 func (s *adminHandler) leave(w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodDelete {
 		return withoutQuery(s.cancelLeave)(w, r)
@@ -148,8 +148,8 @@ func (s *adminHandler) leave(w http.ResponseWriter, r *http.Request) error {
 	return s.cluster.Leave(r.Context(), alone)
 }
 
-// cancelLeave cancels the leave in progress. It is a method (DELETE) and not a parameter, because a release that
-// ignores the parameter would leave.
+// cancelLeave cancels the leave in progress. It uses DELETE instead of a query parameter, because an older release that
+// ignored the parameter would start a leave.
 func (s *adminHandler) cancelLeave(_ http.ResponseWriter, r *http.Request) error {
 	cluster, ok := s.cluster.(LeaveCanceler)
 	if !ok {
@@ -158,8 +158,8 @@ func (s *adminHandler) cancelLeave(_ http.ResponseWriter, r *http.Request) error
 	return cluster.CancelLeave(r.Context())
 }
 
-// forget removes the peer that the body names, which is gone for good. ?lose-data=true gives up the data that only
-// this peer has.
+// forget removes the permanently lost peer named in the request body. ?lose-data=true accepts the loss of data that
+// only this peer holds.
 func (s *adminHandler) forget(w http.ResponseWriter, r *http.Request) error {
 	loseData, err := boolParam(r, "lose-data")
 	if err != nil {
@@ -189,8 +189,8 @@ func (s *adminHandler) forget(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// recover responds with the data that the node would keep of a cluster that has lost its quorum. With POST, the
-// node gives that cluster up.
+// recover handles recovery from quorum loss. GET describes the data that the node would keep, and POST abandons the
+// cluster and makes the node standalone.
 func (s *adminHandler) recover(w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodPost {
 		plan, err := s.cluster.Recovery()

@@ -6,16 +6,17 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// A request that has waited through a long pause of the node must not be executed if it has an idempotency key: see
-// txn.Arrival. The server cannot tell when the bytes in a socket arrived, and after the pause of a virtual machine TCP
-// may deliver them minutes later. So a request counts as being as old as its connection, and a connection from before a
-// pause is closed after its next response.
+// A request with an idempotency key must not be executed if it waited through a long pause of the node; txn.Arrival
+// explains why. The server cannot tell how old the bytes in a socket are, and after a virtual machine resumes, TCP may
+// deliver them minutes later. Each request is therefore treated as being as old as its connection, and a connection
+// that predates a pause is closed after its next response.
 
-// Pauses tells when the node was paused for long.
+// Pauses detects long pauses of the node, such as a suspended virtual machine.
 type Pauses interface {
 	// Epoch returns the generation, a number that changes with each long pause. It is called for every request.
 	Epoch() uint64
-	// IsCurrent reports whether what has arrived in a generation cannot have waited through a long pause.
+	// IsCurrent reports whether a request that arrived in the given generation is certain not to have waited through a
+	// long pause.
 	IsCurrent(generation uint64) bool
 }
 
@@ -27,7 +28,7 @@ type arrival struct {
 
 func (a *arrival) IsStale() bool { return !a.pauses.IsCurrent(a.generation) }
 
-// withArrival returns the context for a connection that has just been accepted.
+// withArrival records the current pause generation in the context of a new connection.
 func (s *Server) withArrival(ctx context.Context) context.Context {
 	if s.pauses == nil {
 		return ctx

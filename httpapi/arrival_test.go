@@ -12,7 +12,8 @@ type fakePauses struct{ generation atomic.Uint64 }
 func (p *fakePauses) Epoch() uint64                    { return p.generation.Load() }
 func (p *fakePauses) IsCurrent(generation uint64) bool { return generation == p.Epoch() }
 
-// Otherwise a busy connection would last, and its next write with an idempotency key would be refused hours later.
+// If a busy connection stayed open after a pause, a write with an idempotency key could be rejected as stale hours
+// later.
 func TestConnectionFromBeforeAPauseEndsAfterItsNextResponse(t *testing.T) {
 	for _, path := range []string{"/db/k", "/healthz"} { // the fast path, and net/http
 		pauses := new(fakePauses)

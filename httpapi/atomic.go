@@ -15,23 +15,23 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// POST /db?atomic executes the lines of a batch as one transaction. Unlike a batch, it reads the whole body first, and
-// one bad line refuses the request. The response has one result for each line if the transaction was decided, and is an
-// ordinary error otherwise.
+// POST /db?atomic executes the operations in its body as one transaction. Unlike a batch, it reads the whole body
+// first, and one invalid line rejects the request. If the transaction commits or a condition fails, the response has
+// one result per operation. Otherwise it is an ordinary error.
 
-// maxAtomicBody bounds the intents of one transaction, which primaries hold in memory.
+// maxAtomicBody limits a transaction's size in bytes, because primaries hold its pending writes (intents) in memory.
 const maxAtomicBody = 1 << 20
 
 var errOtherLineFailed = httpErrorf(http.StatusFailedDependency, "another line has failed: nothing was changed")
 
 // serveAtomic handles a transaction.
 func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parser lineParser) error {
-	idempotency, err := parseIdempotency(r.Header) // ?atomic never ignored the header, so a bad one can be refused
+	idempotency, err := parseIdempotency(r.Header) // no release ignored the header here, so rejecting an invalid key is compatible
 	if err != nil {
 		return err
 	}
 	for _, name := range []string{"If-Match", "If-None-Match", "If-Unmodified-Since", "Dht-Ttl"} {
-		if r.Header[name] != nil { // to ignore it would write without the condition, or for ever
+		if r.Header[name] != nil { // ignoring the header would silently drop a condition or TTL
 			return httpErrorf(http.StatusBadRequest, `the header %s is for one key: in a transaction, a line has its "if-match", "if-none-match" and "ttl"`, name)
 		}
 	}
@@ -65,7 +65,7 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 	return respondAtomic(w, r, lines, &resp)
 }
 
-// parseTransaction returns the transaction in a body, and its lines. Its error names the first line that is refused.
+// parseTransaction parses body into a transaction and its operations. An error identifies the first invalid line.
 func (p *lineParser) parseTransaction(body []byte, caller kv.Caller) (*kv.Transaction, []batchLine, error) {
 	capacity := min(bytes.Count(bytes.TrimSpace(body), []byte("\n"))+1, txn.MaxLines)
 	t := p.service.NewTransaction(caller, capacity)
@@ -85,7 +85,7 @@ func (p *lineParser) parseTransaction(body []byte, caller kv.Caller) (*kv.Transa
 		case line.Err != nil:
 		case line.ignored:
 			line.Err = httpErrorf(http.StatusBadRequest, "an event without a key is not an operation")
-		case line.Op.Condition.Always() && record.HasEmptyCondition(text): // a batch has always executed such a line
+		case line.Op.Condition.Always() && record.HasEmptyCondition(text): // batches accept an empty condition for compatibility
 			line.Err = httpErrorf(http.StatusBadRequest, "the condition is empty: give a version or *, or leave it out")
 		case line.Op.Kind != 0 && line.Op.Condition.Always() && record.HasETag(text):
 			line.Err = httpErrorf(http.StatusBadRequest, `"etag" is no condition: put the version into "if-match", or leave it out`)
@@ -101,13 +101,13 @@ func (p *lineParser) parseTransaction(body []byte, caller kv.Caller) (*kv.Transa
 	return t, lines, nil
 }
 
-// lineError makes the error of one line that of its whole transaction. suffix ends its text.
+// lineError turns the error of one operation into the error of the whole transaction, appending suffix to the message.
 func lineError(number int, err error, suffix string) *httpError {
 	p := problemOf(err)
 	return &httpError{status: p.Status, code: p.Code, line: number, err: fmt.Errorf("line %d: %w%s", number, err, suffix)}
 }
 
-// respondAtomic writes the results of a transaction. If lines have failed, the first one gives the response its status.
+// respondAtomic writes the results of a transaction. The first failed operation, if any, determines the HTTP status.
 func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, resp *txn.Response) error {
 	var body bytes.Buffer
 	body.Grow(responseSizeHint(lines, resp))
@@ -146,14 +146,15 @@ func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, re
 
 // responseSizeHint estimates the length of a response, whose buffer would otherwise be copied several times as it grows.
 func responseSizeHint(lines []batchLine, resp *txn.Response) (size int) {
-	const otherMembers = 112 // status, version and time, with all names
+	const otherMembers = 112 // bytes for the status, version and time, including the JSON names
 	for i := range lines {
 		size += otherMembers + len(lines[i].Key) + len(resp.Results[i].Value)
 	}
 	return size
 }
 
-// fillAtomic fills in the result of a line. A missing key is never an error, because the transaction has taken effect.
+// fillAtomic fills in the result of one operation. A missing key is never an error, because the transaction has taken
+// effect.
 func fillAtomic(a *record.Answer, line *batchLine, result *txn.Result) (err error) {
 	switch {
 	case line.Op.Kind != 0:

@@ -15,14 +15,15 @@ import (
 type auditor struct {
 	service *kv.Service
 	log     *slog.Logger
-	sampled *slog.Logger // for requests that change nothing
+	sampled *slog.Logger // rate-limited logger for requests that change nothing
 }
 
 func newAuditor(service *kv.Service, logger *slog.Logger) *auditor {
 	return &auditor{service, logger, logsample.Logger(logger)}
 }
 
-// record logs a request with its client and outcome. body has the names of the nodes that it is about.
+// record logs a request with its client and outcome. body is the start of the request body, which names the affected
+// nodes.
 func (a *auditor) record(r *http.Request, body string, err error) {
 	level := slog.LevelInfo
 	outcome := "done"
@@ -54,8 +55,8 @@ func (a *auditor) describeClient(r *http.Request) string {
 	return address
 }
 
-// mayHaveChanged reports whether a request may have changed something. The others are only sampled, because a
-// client without the permission can send them without end, and any page can make a browser do so.
+// mayHaveChanged reports whether a request may have changed the cluster. Logging of all other requests is rate-limited,
+// because an unauthorized client, or any web page through a browser, can send an unlimited number of them.
 func mayHaveChanged(r *http.Request, err error) bool {
 	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.URL.Path != "/dht/leave" {
 		return false

@@ -9,7 +9,8 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// routePermissions says what each route needs. A route that is missing here is refused, if there are tokens.
+// routePermissions lists the permissions that each route requires. If authentication is enabled, requests for an
+// unlisted route are rejected.
 var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/":             {kv.Public, kv.Public}, // OPTIONS counts as a change
 	"/ui":           {kv.Public, kv.Public},
@@ -26,12 +27,12 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/dht/raft":     {kv.Metrics, kv.Metrics},
 	"/metrics":      {kv.Metrics, kv.Metrics},
 	"/dht/join":     {kv.Membership, kv.Membership},
-	"/dht/leave":    {kv.Membership, kv.Membership}, // GET leaves, too
+	"/dht/leave":    {kv.Membership, kv.Membership}, // GET also starts a leave
 	"/dht/config":   {kv.AnyToken, kv.Membership},   // /dht/ring shows the settings, too
 	"/dht/forget":   {kv.Membership, kv.Membership},
 	"/dht/recover":  {kv.Membership, kv.Membership},
-	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // of all keys: see kv.Service.Cuts
-	lastBackupRoute: {kv.ReadKeys, kv.ReadKeys}, // but see permissionFor
+	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // must cover all keys; see kv.Service.Cuts
+	lastBackupRoute: {kv.ReadKeys, kv.ReadKeys}, // DELETE requires Membership; see permissionFor
 	PeerPath:        {kv.Public, kv.Public},     // nodes authenticate each other in the transport
 	otherRoute:      {kv.Public, kv.Public},     // always an error
 
@@ -40,7 +41,7 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 }
 
 func permissionFor(route, method string) kv.Permission {
-	if route == lastBackupRoute && method == http.MethodDelete { // it turns an alert off for good
+	if route == lastBackupRoute && method == http.MethodDelete { // this permanently disables the backup alert
 		return kv.Membership
 	}
 	if method == http.MethodGet || method == http.MethodHead {
@@ -49,7 +50,8 @@ func permissionFor(route, method string) kv.Permission {
 	return routePermissions[route].change
 }
 
-// callerOf returns the credentials of a request. A token comes as a bearer token, or as the password of Basic.
+// callerOf returns the credentials of a request. The token is either a bearer token or the Basic authentication
+// password.
 func callerOf(service *kv.Service, r *http.Request) kv.Caller {
 	if !service.Authenticates() {
 		return kv.Caller{}
@@ -69,7 +71,8 @@ func callerOf(service *kv.Service, r *http.Request) kv.Caller {
 	return c
 }
 
-// identityOf returns where the name of a request's client is kept: in its observation, on its connection, or nowhere.
+// identityOf returns the Identity that records the authenticated client's name. It prefers the request's own Identity
+// to the connection's, and returns nil if ctx has neither.
 func identityOf(ctx context.Context) *kv.Identity {
 	o, isObserved := ctx.Value(observationKey{}).(*observation)
 	if isObserved {

@@ -95,7 +95,7 @@ func TestTokensFileWithoutFinalNewline(t *testing.T) {
 	})
 }
 
-// A script makes such a line if the variable with the token is not set.
+// A script with an unset token variable writes the hash of the empty string to the tokens file.
 func TestEmptyTokenIsNeverValid(t *testing.T) {
 	file := newTokenFile(t, nil)
 	file.write("web " + hashOf("") + " read: write:\n")

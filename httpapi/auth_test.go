@@ -276,8 +276,8 @@ func TestAuthAnonymousClientsLearnNothing(t *testing.T) {
 	}
 }
 
-// If no handler reads a body, its client keeps the connection only for a moment. Otherwise a few thousand anonymous
-// clients could lock out all others, by sending a byte a minute.
+// A connection is closed soon if the client delays a body that no handler reads. Otherwise a few thousand anonymous
+// clients could lock everyone out by sending one byte a minute.
 func TestAuthAnonymousClientsDoNotLockOthersOut(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read:"})
 	for _, head := range []string{"GET /healthz", "PUT /db/k", "POST /dht/leave", "POST /nothing", "POST /db", "GET /dht/peer"} {

@@ -11,24 +11,25 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// /dht/backup opens, renews and releases the views of a consistent backup. They are read as snapshots (snapshot.go).
+// /dht/backup opens, renews and releases a cut: a transactionally consistent set of views, one per partition. Clients
+// read each view as a snapshot (snapshot.go).
 //
-// A view of changes has "event":"changes" in its first line, and then each key once, in byte order. An expired key counts as
-// deleted, and a delete may name a key that the earlier backup lacks. A position may be used again, so a backup that fails
-// can be repeated.
+// For an incremental backup, a view can be limited to the changes since an earlier backup's position. Its first line
+// then has "event":"changes", and each changed key follows once, in byte order. Expired keys appear as deletes, and a
+// delete may name a key that the earlier backup lacks. A position can be reused, so a failed backup can be retried.
 
 // openedBackup is the response to POST /dht/backup.
 type openedBackup struct {
 	ID    string   `json:"id"`
-	Views []string `json:"views"` // by partition: the parameter view of its snapshot
+	Views []string `json:"views"` // the ?view= parameter for each partition's snapshot
 
-	// These are for incremental backups.
+	// The remaining fields are set only for incremental backups.
 	Position string   `json:"position,omitempty"`
-	Changes  []string `json:"changes,omitempty"` // like Views, for the changed keys alone; "" if there are none
+	Changes  []string `json:"changes,omitempty"` // like Views, but selects only changed keys; "" for an unchanged partition
 	WhyFull  string   `json:"why_full,omitempty"`
 }
 
-// maxPositionBytes is more than the position of a cluster with partition.MaxPartitions can take.
+// maxPositionBytes limits the size of a backup position. It is enough for partition.MaxPartitions partitions.
 const maxPositionBytes = 2 << 20
 
 func (s *Server) serveBackup(w http.ResponseWriter, r *http.Request) error {
@@ -75,7 +76,8 @@ func (s *Server) openBackup(w http.ResponseWriter, r *http.Request) error {
 	return s.limiter.writeJSON(w, r, describeCut(cut))
 }
 
-// openIncrement takes the earlier position from the body, since it is too long for the URLs that proxies allow.
+// openIncrement opens an incremental backup. The previous position is in the request body, because it exceeds the URL
+// limits of proxies.
 func (s *Server) openIncrement(w http.ResponseWriter, r *http.Request) error {
 	cuts, err := s.service.IncrementalCuts(callerOf(s.service, r))
 	if err != nil {
@@ -125,7 +127,7 @@ func parseBackupID(r *http.Request) (txn.CutID, error) {
 	return txn.CutID(id), nil
 }
 
-// parseView parses one of openedBackup.Views or Changes.
+// parseView parses an element of openedBackup.Views or openedBackup.Changes.
 func parseView(text string) (view txn.View, ok bool) {
 	text, sinceText, changes := strings.Cut(text, ".")
 	cutText, holderText, _ := strings.Cut(text, "-")

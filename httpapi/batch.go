@@ -17,11 +17,11 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// POST /db executes many operations, one per line. The server takes the lines that have arrived, executes them as
-// a group (kv.Batch), and continues with the next ones.
+// POST /db executes a batch of operations, one per line. The server repeatedly executes the operations that have
+// arrived so far as one group (kv.Batch.Execute).
 //
-// The lines of a group have distinct keys: a line whose key is in the group already starts the next one. So the
-// lines for one key take effect in order.
+// The keys in a group are distinct. A repeated key starts the next group, so operations on the same key take effect in
+// order.
 
 const ndjson = "application/x-ndjson"
 
@@ -43,7 +43,7 @@ type batch struct {
 	lines        *batchReader
 	results      *batchWriter
 	lastExecuted int  // number of the last line that was executed
-	hasWrites    bool // among the executed lines
+	hasWrites    bool // at least one write has been submitted
 }
 
 func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
@@ -60,7 +60,7 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 
 	opts := kv.BatchOptions{
 		Background: isBackground(r.Header),
-		Reserved:   true, // by batchReader
+		Reserved:   true, // batchReader reserves the memory for large values
 	}
 	b := &batch{
 		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(),
@@ -98,7 +98,7 @@ func (b *batch) run() error {
 			return nil
 		}
 		if err == nil && b.lastExecuted == 0 && errors.Is(group[0].Err, record.ErrNotLines) {
-			err = group[0].Err // such as a JSON array, of which only a part would be executed
+			err = group[0].Err // reject input such as a JSON array, instead of executing part of it
 		}
 
 		if err == nil {
@@ -113,7 +113,7 @@ func (b *batch) run() error {
 // newParser checks the headers and the query of a POST /db, and returns the parser for its lines.
 func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 	if mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || mediaType != ndjson {
-		// Against CSRF: some other types can be sent cross-origin without a preflight.
+		// This check prevents CSRF: browsers send some other media types cross-origin without a preflight.
 		return p, httpErrorf(http.StatusUnsupportedMediaType, "a batch or transaction has the Content-Type %s: one JSON record per line", ndjson)
 	}
 	if isEncoded(r.Header) {
@@ -138,9 +138,10 @@ func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 	return p, p.checkOp(p.defaultOp)
 }
 
-// execute executes a group of lines and writes their results. If it returns an error, it has executed none.
+// execute executes a group of operations and writes their results. An error means that none was executed, or that the
+// results could not be sent.
 func (b *batch) execute(group []batchLine) error {
-	if err := b.ops.Err(); err != nil { // before it waits for memory
+	if err := b.ops.Err(); err != nil { // fail before waiting for memory
 		return err
 	}
 	if err := b.results.reserve(b.ctx); err != nil {
@@ -151,7 +152,7 @@ func (b *batch) execute(group []batchLine) error {
 	for i := range group {
 		if line := &group[i]; !line.ignored || line.Err != nil {
 			ops = append(ops, &line.BatchOp)
-			isWrite := !line.Read && line.Err == nil // a line that was refused may not have got as far as Read
+			isWrite := !line.Read && line.Err == nil // a rejected get may not have Read set
 			b.hasWrites = b.hasWrites || isWrite
 		}
 	}
@@ -168,7 +169,7 @@ func (b *batch) execute(group []batchLine) error {
 	}
 
 	if b.lines.exhausted() {
-		return nil // close sends them
+		return nil // batchWriter.close sends the last results
 	}
 	return b.results.out.Flush()
 }
@@ -208,7 +209,7 @@ func (b *batch) respondLarge(line *batchLine) {
 	b.results.throttle(func() { b.writeResult(line, &a, err) })
 }
 
-// writeResult writes a, with err in it if there is one.
+// writeResult writes the result line for one operation, including err if it is not nil.
 func (b *batch) writeResult(line *batchLine, a *record.Answer, err error) {
 	if err == errNoValue && !b.strict {
 		err = nil
@@ -221,8 +222,8 @@ func (b *batch) writeResult(line *batchLine, a *record.Answer, err error) {
 	b.results.out.WriteByte('\n')
 }
 
-// abort ends a batch early, with a last result line that says so. If no line has been executed, the whole request
-// fails instead.
+// abort ends a batch early with a final result line that reports err. If nothing has been executed yet, it returns err,
+// so that the whole request fails.
 func (b *batch) abort(err error) error {
 	if b.lastExecuted == 0 {
 		return err

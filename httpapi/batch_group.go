@@ -8,23 +8,26 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// A group costs each replica an fsync, and the groups of a batch go one after another. So their size decides how fast
-// a bulk load is. An ordinary group has what one read buffer holds, which every connection may take. A long request of
-// writes makes large groups instead, of which a node has only a few at a time. Nobody waits for one: while they are
-// all in use, groups are ordinary.
+// A batch executes its groups sequentially, and each group costs every replica an fsync, so the group size determines
+// the speed of a bulk load. An ordinary group is limited to one read buffer, which every connection may use. A long
+// batch of writes uses large groups instead. A node allows only a few large groups at a time. When none is available,
+// the batch uses an ordinary group instead of waiting.
 
 const (
 	maxGroupLines      = 256
 	maxLargeGroupLines = 1000
-	// maxRefills is how often a large group fills the read buffer again. A request of the Go client then fits.
+	// maxRefills is how many times a large group may refill the read buffer. It is enough for a whole request from the
+	// Go client.
 	maxRefills = 8
-	// maxGatherTime ends the refills, so that a client on a slow link gets results as often as from ordinary groups.
+	// maxGatherTime limits the time spent on refills, so that large groups do not delay the results of a client on a
+	// slow link.
 	maxGatherTime = 100 * time.Millisecond
-	// requestsPerLargeGroup is twice what a large group takes of Limits.Requests, so that they leave half to others.
+	// requestsPerLargeGroup is twice the number of Limits.Requests slots that a large group uses, so large groups
+	// together use at most half of the slots.
 	requestsPerLargeGroup = 128
 )
 
-// newLargeGroups returns the limit on the large groups of a node.
+// newLargeGroups returns the semaphore that limits a node's concurrent large groups.
 func newLargeGroups(limits kv.Limits) *semaphore.Weighted {
 	return semaphore.NewWeighted(int64(limits.Requests / requestsPerLargeGroup))
 }
@@ -33,9 +36,10 @@ func newLargeGroups(limits kv.Limits) *semaphore.Weighted {
 type groupSize struct {
 	largeGroups *semaphore.Weighted // nil if the request makes only ordinary groups
 	start       time.Time
-	isLarge     bool // it holds one of largeGroups
-	hasReads    bool // they need no fsync, and a primary limits the values that it returns for one group
-	refills     int
+	isLarge     bool // the group holds a permit from largeGroups
+	// hasReads keeps the group small: reads need no fsync, and a primary limits the value bytes returned per group.
+	hasReads bool
+	refills  int
 }
 
 // reset ends the current group, and starts the next.
@@ -46,7 +50,7 @@ func (g *groupSize) reset() {
 	*g = groupSize{largeGroups: g.largeGroups, start: time.Now()}
 }
 
-// allowLine reports whether a group of so many lines may take another.
+// allowLine reports whether a group with the given number of lines may grow by one.
 func (g *groupSize) allowLine(lines int) bool {
 	return lines < maxGroupLines || (lines < maxLargeGroupLines && g.enlarge())
 }

@@ -15,13 +15,14 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// Batches and transactions have the same lines and results. This file translates them to and from the service layer.
+// Batches and transactions share one format for operations and results. This file converts it to and from the types of
+// the service layer.
 
 // batchLine is one line of a batch. It is not executed if Err or ignored is set.
 type batchLine struct {
 	kv.BatchOp
-	number  int  // from 1
-	ignored bool // the line asks for nothing, like the first line of a snapshot
+	number  int  // line number, starting at 1
+	ignored bool // the line is a marker, such as the first line of a snapshot
 }
 
 // The operations of a batch.
@@ -30,14 +31,14 @@ const (
 	opAdd     = "add"
 	opDelete  = "delete"
 	opGet     = "get"
-	opRestore = "restore" // not in a transaction
-	opCheck   = "check"   // only there
+	opRestore = "restore" // batches only
+	opCheck   = "check"   // transactions only
 )
 
 // lineParser parses the lines of one request.
 type lineParser struct {
 	service   *kv.Service
-	defaultOp string // of lines that do not name one
+	defaultOp string // used for lines without an "op"
 	atomic    bool   // the request is a transaction
 }
 
@@ -82,7 +83,7 @@ func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 	mayCreate := op == opAdd || (op == opPut && !req.Existing)
 	badKey := kv.CheckKey(o.Key, mayCreate)
 	if len(o.Key) > kv.MaxLegacyKey {
-		return badKey // without the key, which the result would repeat
+		return badKey // leave req.Key unset, so that the result does not echo the oversized key
 	}
 
 	req.Key = o.Key
@@ -157,7 +158,7 @@ func fillAdd(o *record.Operation, op *partition.Op) error {
 	return cmp.Or(kv.CheckTTL(op.TTL), kv.CheckBounds(op.Add))
 }
 
-// conditionHeader returns the conditions of a line as the headers of a single request, in which ETags are quoted.
+// conditionHeader converts an operation's conditions to the equivalent HTTP headers, adding quotes to bare ETags.
 func conditionHeader(o *record.Operation) http.Header {
 	h := make(http.Header)
 	for name, text := range map[string]string{"If-Match": o.IfMatch, "If-None-Match": o.IfNoneMatch} {
@@ -212,7 +213,8 @@ func fillWrite(a *record.Answer, op *partition.Op, out *partition.Outcome) error
 	return nil
 }
 
-// describe adds to a line's result its error, if it has one, and what identifies the line.
+// describe adds err and the line number to the result of a failed operation, and the key to the result of a failure or
+// a read.
 func (l *batchLine) describe(a *record.Answer, err error) {
 	if err != nil {
 		p := problemOf(err)

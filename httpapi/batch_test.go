@@ -189,8 +189,8 @@ func TestBatchErrorDoesNotEchoItsLine(t *testing.T) {
 	}
 }
 
-// A version in the future would raise the versions of other keys. Nor does it tell whether it is later than the
-// current value.
+// Restoring a future version would raise the versions of other keys. Such a version also does not show whether the
+// restored value is newer than the current value.
 func TestRestoreDropsFutureVersion(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, version := range []uint64{uint64(time.Now().Add(25 * time.Hour).UnixMicro()), 1<<64 - 1} {
@@ -501,7 +501,7 @@ func TestBatchTakesOnlyEventsOfAWatchOrBackup(t *testing.T) {
 	}
 }
 
-// A value that was stored for the longest TTL is listed with a little more.
+// A backup can list a TTL slightly above the maximum, because the expiry was rounded up.
 func TestBatchTakesTheLongestTTLOfABackup(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	longest := record.Seconds(kv.MaxTTL)

@@ -20,18 +20,17 @@ const (
 	resultsStep = 1 << 20
 )
 
-// batchWriter sends the results of a batch. Those of a short batch are sent together at its end. Otherwise sendLoop
-// sends them. Only the goroutine that executes the batch calls the other methods.
+// batchWriter sends the results of a batch. A short batch sends all results in one write at the end, and a longer batch
+// streams them from sendLoop. All other methods are called by the goroutine that executes the batch.
 //
-// A batch is full duplex, but most clients read only after they have sent all lines. Blocking on such a client
-// would deadlock. So up to maxPendingResults bytes are buffered, and beyond that the batch ends. More than
-// kv.SmallValue of them take memory from Limits.LargeBytes, and the client must then move quantumBytes within
-// quantumTimeout.
+// A batch is full duplex, but most clients read only after sending all lines, so blocking on the client would deadlock.
+// Instead, up to maxPendingResults bytes are buffered, after which the batch is aborted. Buffered results beyond
+// kv.SmallValue bytes are charged to Limits.LargeBytes, and the client must then keep up the minimum transfer rate.
 type batchWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
-	out     *bufio.Writer  // results are written here; it flushes to Write
-	memory  kv.Reservation // for pending
+	out     *bufio.Writer  // buffers formatted results in front of Write
+	memory  kv.Reservation // memory reserved for pending
 	done    chan struct{}  // closed when sendLoop has returned; nil if it was not started
 	oneShot bool           // the next Write is the whole response
 
@@ -39,9 +38,9 @@ type batchWriter struct {
 	changed   sync.Cond
 	pending   []byte
 	sending   int  // bytes that sendLoop is writing
-	throttled bool // see throttle
+	throttled bool // Write blocks until the client catches up
 	closed    bool
-	err       error // of the connection
+	err       error // the connection's write error, if any
 }
 
 func newBatchWriter(service *kv.Service, w http.ResponseWriter) *batchWriter {
@@ -51,7 +50,7 @@ func newBatchWriter(service *kv.Service, w http.ResponseWriter) *batchWriter {
 	return b
 }
 
-// sendLoop sends what is pending, until close.
+// sendLoop sends pending results until close is called or a write fails.
 func (b *batchWriter) sendLoop() {
 	defer close(b.done)
 	for {
@@ -74,7 +73,7 @@ func (b *batchWriter) sendLoop() {
 				break
 			}
 		}
-		_ = b.control.Flush() // an error recurs with the next results
+		_ = b.control.Flush() // the next write reports any error
 
 		b.mu.Lock()
 		b.sending = 0
@@ -87,7 +86,7 @@ func (b *batchWriter) sendLoop() {
 	}
 }
 
-// extendDeadline gives the client time to read the next quantum, or to send more before it reads.
+// extendDeadline renews the write deadline, giving the client time to read results, or to send more lines first.
 func (b *batchWriter) extendDeadline() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -99,7 +98,7 @@ func (b *batchWriter) extendDeadline() {
 	_ = b.control.SetWriteDeadline(time.Now().Add(timeout))
 }
 
-// Write queues text for sendLoop. Only out calls it.
+// Write queues text for sendLoop. It is called only through b.out.
 func (b *batchWriter) Write(text []byte) (int, error) {
 	if b.oneShot {
 		b.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
@@ -125,7 +124,7 @@ func (b *batchWriter) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// reserve takes memory for the pending results, before more are produced.
+// reserve reserves memory for the pending results. Call it before producing more results.
 func (b *batchWriter) reserve(ctx context.Context) error {
 	b.extendDeadline()
 	b.mu.Lock()
@@ -146,8 +145,8 @@ func (b *batchWriter) reserve(ctx context.Context) error {
 // holdsMemory reports whether the pending results count towards Limits.LargeBytes.
 func (b *batchWriter) holdsMemory() bool { return b.memory.Bytes() > 0 }
 
-// throttle calls write for a result of any size. Meanwhile Write waits for the client to read (backpressure), so
-// that the result does not pile up in memory.
+// throttle calls write with backpressure enabled: Write waits for the client to read, so that a large result does not
+// accumulate in memory.
 func (b *batchWriter) throttle(write func()) {
 	set := func(throttled bool) {
 		_ = b.out.Flush()
@@ -161,7 +160,7 @@ func (b *batchWriter) throttle(write func()) {
 	set(false)
 }
 
-// close sends the rest, and returns when the client has read it.
+// close sends the remaining results and waits until they have been written.
 func (b *batchWriter) close() {
 	defer recycleResponseBuffer(b.out)
 

@@ -20,10 +20,10 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// limiter buffers request and response bodies within the service's memory for large values.
+// limiter buffers request and response bodies, and charges large bodies to Limits.LargeBytes.
 type limiter struct {
 	service  *kv.Service
-	encoding *admission.Budget // see writeEncoded
+	encoding *admission.Budget // limits concurrent encoding in writeEncoded
 }
 
 func newLimiter(service *kv.Service) *limiter {
@@ -32,10 +32,11 @@ func newLimiter(service *kv.Service) *limiter {
 
 func noRelease() {}
 
-// valueBody is what errors call the body of a put.
+// valueBody is the name that error messages use for the body of a put.
 const valueBody = "value"
 
-// tooLargeCode returns the code for a body beyond its limit. That of values has its own, because users can raise it.
+// tooLargeCode returns the error code for an oversized body. Values have their own code, because users can raise their
+// limit.
 func tooLargeCode(what string) string {
 	if what == valueBody {
 		return errcode.ValueTooLarge
@@ -43,11 +44,11 @@ func tooLargeCode(what string) string {
 	return errcode.TooLarge
 }
 
-// readBody reads a request's body of at most limit bytes. what names the body in errors, such as "value". The
-// caller calls release when it no longer needs the body, even after an error.
+// readBody reads a request body of at most limit bytes. The what argument names the body in errors, such as "value".
+// The caller must call release when it is done with the body, even after an error.
 //
-// With a Content-Length, a body that is too large, or for which there is no memory, is refused before it is read.
-// With "Expect: 100-continue" the client then does not send it.
+// If the request has a Content-Length, a body that exceeds the limit or the available memory is rejected before it is
+// read. A client that uses "Expect: 100-continue" then never sends the body.
 func (l *limiter) readBody(w http.ResponseWriter, r *http.Request, limit int, what string) (body []byte, release func(), err error) {
 	length := r.ContentLength // -1 if unknown
 	switch {
@@ -56,7 +57,7 @@ func (l *limiter) readBody(w http.ResponseWriter, r *http.Request, limit int, wh
 	case length > kv.SmallValue:
 		return l.readLarge(w, r, nil, limit, what)
 	case length >= 0:
-		body = make([]byte, length, length+1) // with room for the byte that Content.Value usually adds
+		body = make([]byte, length, length+1) // spare capacity for the byte that Content.Value usually appends
 		n, err := io.ReadFull(r.Body, body)
 		return body, noRelease, bodyError(err, what, n)
 	}
@@ -69,11 +70,11 @@ func (l *limiter) readBody(w http.ResponseWriter, r *http.Request, limit int, wh
 	return l.readLarge(w, r, body, limit, what)
 }
 
-// readLarge reads the rest of a large body after start.
+// readLarge reads a large body, of which start has already been read.
 //
-// With a Content-Length, it reserves memory for the whole body before it reads. Otherwise it doubles the
-// reservation as the body grows. If it reserved the limit at once, a few slow clients could lock out all others
-// with little data.
+// If the request has a Content-Length, readLarge reserves memory for the whole body first. Otherwise it doubles the
+// reservation as the body grows. Reserving the full limit up front would let a few slow clients exhaust the memory
+// budget while sending little data.
 func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte, limit int, what string) ([]byte, func(), error) {
 	memory := l.service.NewReservation()
 	release := memory.Release
@@ -106,7 +107,7 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 	switch {
 	case errors.Is(err, kv.ErrBusy):
 		return nil, release, err
-	case err == io.EOF: // a truncated body has another error
+	case err == io.EOF: // a truncated body returns io.ErrUnexpectedEOF instead
 		err = nil
 	}
 	if len(body) > limit {
@@ -116,11 +117,12 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 	return body, release, bodyError(err, what, len(body))
 }
 
-// quantumReader gives the client quantumTimeout for each quantumBytes of a body.
+// quantumReader enforces the minimum transfer rate on a request body: each httpconn.QuantumBytes must arrive within
+// httpconn.QuantumTimeout.
 type quantumReader struct {
 	body    io.Reader
 	control *http.ResponseController
-	left    int // of the current quantum
+	left    int // bytes remaining until the deadline is extended
 }
 
 func (q *quantumReader) Read(b []byte) (int, error) {
@@ -133,9 +135,8 @@ func (q *quantumReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// discardBody reads the rest of the body of a refused request. Many clients, and proxies such as Apache and Varnish,
-// read the response only when they have sent the whole body. If the connection closed earlier, they would not see
-// why.
+// discardBody drains the body of a rejected request. Many clients, and proxies such as Apache and Varnish, read the
+// response only after sending the whole body, so closing the connection earlier would hide the error from them.
 func (s *Server) discardBody(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength == 0 {
 		return
@@ -158,7 +159,7 @@ func bodyError(err error, what string, n int) error {
 	return httpErrorf(http.StatusBadRequest, "the %s stopped after %d bytes; nothing was changed", what, n)
 }
 
-// writeLarge writes a large value, and gives the client quantumTimeout for each quantumBytes.
+// writeLarge writes a large value, and enforces the minimum transfer rate on the client.
 func writeLarge(w http.ResponseWriter, value []byte) {
 	control := http.NewResponseController(w)
 	for quantum := range slices.Chunk(value, httpconn.QuantumBytes) {
@@ -169,9 +170,8 @@ func writeLarge(w http.ResponseWriter, value []byte) {
 	}
 }
 
-// writeEncoded responds with the result of encode. It is for the responses about the node, which are long if there
-// are many partitions: a map of 1,024 partitions has 200 KB. So the response counts as a large value until the
-// client has read it.
+// writeEncoded responds with the result of encode. It serves administrative responses, which can be large: the map of
+// 1,024 partitions takes 200 KB. A large response is charged to Limits.LargeBytes until the client has read it.
 func (l *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode func() ([]byte, error)) error {
 	slot, err := l.encoding.Admit(r.Context(), 1)
 	if err != nil {

@@ -12,12 +12,11 @@ import (
 	"github.com/gorilla/mux"
 )
 
-// fileRoute serves the clients for other languages. Each is one file, which users copy into their programs:
-// curl -O localhost:9876/client/dht.py. They have no secrets, so they need no token.
+// fileRoute serves the Python and JavaScript clients as single files that users copy into their programs: curl -O
+// localhost:9876/client/dht.py. The files contain no secrets, so they need no token.
 const fileRoute = "/client/{file}"
 
-// clientFiles has the clients by their names. The types let browsers show dht.py as text, and run dht.js, for which
-// they insist on this type.
+// clientFiles maps file names to clients. The content types let browsers display dht.py and run dht.js.
 var clientFiles = map[string]struct {
 	contentType string
 	text        func() []byte
@@ -39,8 +38,8 @@ func sendClientFile(w http.ResponseWriter, r *http.Request) error {
 //go:embed client/python/dht/_*.py client/javascript/*.js
 var clientSources embed.FS
 
-// clientModules are those of both clients, without the adapters for frameworks. They are in the order for reading, so a
-// module may use a later one only inside its functions.
+// clientModules lists the modules of both clients, excluding framework adapters, in the order of concatenation. The
+// order is chosen for readers, so a module may refer to a later module only inside functions.
 var clientModules = []string{
 	"errors", "records", "table", "lock", "watch", "batch", "update", "nodes", "balancer", "queue", "cluster",
 	"request", "transport", "network", "waiting", "lines", "arguments",
@@ -51,10 +50,11 @@ func clientSource(name string) string {
 	if err != nil {
 		panic(err) // clientModules names a file that does not exist
 	}
-	return strings.ReplaceAll(string(text), "\r\n", "\n") // git may have converted it on Windows
+	return strings.ReplaceAll(string(text), "\r\n", "\n") // git may have converted the line endings on Windows
 }
 
-// joinJavaScript returns the comments that open dht.js, and then all modules without the statements that link them.
+// joinJavaScript builds the single-file JavaScript client: the header comments of dht.js, followed by all modules
+// without their imports and export lists.
 func joinJavaScript() []byte {
 	links := regexp.MustCompile(`(?m)^(import|export|/\*\* @import) \{[^}]*\}.*\n+`)
 
@@ -66,8 +66,8 @@ func joinJavaScript() []byte {
 	return []byte(file)
 }
 
-// joinPython returns the top of __init__.py, and then all modules without their imports of each other. Those of the
-// standard library move to the top.
+// joinPython builds the single-file Python client: the top of __init__.py, followed by all modules without their
+// relative imports. Standard library imports move to the top.
 func joinPython() []byte {
 	links := regexp.MustCompile(`(?m)^(if TYPE_CHECKING:| *from \.\w+ import (\([^)]*\)|.*))\n`)
 	standardImport := regexp.MustCompile(`(?m)^(from \S+ )?import .*\n`)
@@ -91,9 +91,10 @@ func joinPython() []byte {
 	return []byte(top + modules)
 }
 
-// mergePythonImports returns one statement for each module. Sorting puts that of __future__ first, as Python requires.
+// mergePythonImports combines import statements into one per module. Sorting puts the __future__ import first, as
+// Python requires.
 func mergePythonImports(statements []string) (merged string) {
-	names := make(map[string][]string) // by "from MODULE"; an "import MODULE" has none
+	names := make(map[string][]string) // imported names, keyed by "from MODULE"; unused for "import MODULE"
 	for _, statement := range statements {
 		head, list, _ := strings.Cut(strings.TrimSpace(statement), " import ")
 		names[head] = append(names[head], strings.Split(list, ", ")...)

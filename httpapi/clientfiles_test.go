@@ -10,8 +10,8 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// The tests in tests/e2e/sdk run these files. But in Python, a name that two modules define, or one that is missing, would
-// show only on the path that uses it.
+// The end-to-end tests run the concatenated clients, but Python reveals a duplicate or missing name only on the code
+// path that uses it.
 func TestClientFilesDefineEachNameOfTheirModulesOnce(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	definition := regexp.MustCompile(`(?m)^(?:export |async )*(?:(?:class|def|function|const) (\w+)|(_?[A-Z]\w*)(?::| =))`)

@@ -7,16 +7,17 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// A request may name the cluster that it expects, in the header DHT-Cluster. In another cluster it gets 421, and
-// has no effect. See kv.Service.ExpectCluster for the reason.
+// A request may give the cluster ID that it expects in the DHT-Cluster header. A node in a different cluster responds
+// with 421 and executes nothing; see kv.Service.ExpectCluster.
 
 const anyCluster = "*" // the client does not know the cluster's ID, and wants it in the response
 
-// clusterHeader is a variable, because staticcheck takes a constant for a mistyped name.
+// clusterHeader is a variable because staticcheck flags non-canonical header names in constants.
 var clusterHeader = "DHT-Cluster"
 
-// expectCluster returns the request with the cluster that it expects in its context, and names that cluster in the
-// response. A request that expects none is returned as it is. A retired node refuses it in either case.
+// expectCluster stores the cluster ID from the DHT-Cluster header in the request's context, and echoes it in the
+// response. A request without the header is returned unchanged. A retired node (one that has left its cluster) rejects
+// both kinds of request.
 func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) (*http.Request, error) {
 	if err := service.Retired(); err != nil {
 		return nil, err
@@ -48,8 +49,9 @@ func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) 
 	return r.WithContext(ctx), nil
 }
 
-// hidingRetiredCluster returns a handler that a retired node refuses to clients that ask for their cluster. They would
-// adopt its cluster of one, and get 421 from every member. An operator's request, which lacks the header, passes.
+// hidingRetiredCluster wraps h so that a node that has left its cluster rejects requests with a DHT-Cluster header.
+// Clients would otherwise adopt the node's new standalone cluster ID, and get 421 from every remaining member.
+// Operators' requests lack the header, so they still succeed.
 func (s *Server) hidingRetiredCluster(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if err := s.service.Retired(); err != nil && r.Header.Get(clusterHeader) != "" {

@@ -24,11 +24,11 @@ func formatETag(number uint64) string {
 type etags struct {
 	given bool
 	any   bool     // "*"
-	list  []uint64 // the numbers in ETags that a node could have made; other ETags match nothing
+	list  []uint64 // versions parsed from the ETags; ETags in other formats are dropped and match nothing
 }
 
-// maxETags is how many ETags a condition may list. Each takes six times its size in the header as memory, here and
-// at the primary, for as long as the request waits.
+// maxETags limits the ETags in a condition. While a request waits, each ETag uses six times its header size in memory,
+// on this node and on the primary.
 const maxETags = 100
 
 var errETags = errors.New(`give * or a list of ETags, each in double quotes, such as "1700000000000000"`)
@@ -80,8 +80,8 @@ func parseETags(lines []string) (etags, error) {
 	return found, nil
 }
 
-// matches reports whether the list matches a value or ring with that number. exists is false if there is none.
-// Weak ETags match too: no node makes them, but many proxies weaken ours (record.VersionOf).
+// matches reports whether the list matches the given version of a value or partition map. A missing value (exists is
+// false) never matches. Weak ETags match too, because many proxies weaken the node's ETags; see record.VersionOf.
 func (t *etags) matches(exists bool, number uint64) bool {
 	return exists && (t.any || slices.Contains(t.list, number))
 }
@@ -98,7 +98,7 @@ func parseConditions(h http.Header) (match, noneMatch etags, err error) {
 
 // parseWriteCondition returns the condition of a conditional write.
 func parseWriteCondition(h http.Header) (partition.Condition, error) {
-	if h["If-Unmodified-Since"] != nil && h["If-Match"] == nil { // next to If-Match it is ignored (RFC 9110, section 13.1.4)
+	if h["If-Unmodified-Since"] != nil && h["If-Match"] == nil { // If-Match takes precedence (RFC 9110, section 13.1.4)
 		return partition.Condition{}, httpErrorf(http.StatusBadRequest,
 			"If-Unmodified-Since: a second is too coarse for a precondition: send the value's ETag in If-Match instead")
 	}

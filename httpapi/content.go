@@ -24,8 +24,8 @@ func isEncoded(h http.Header) bool {
 	return false
 }
 
-// parseMediaType returns the media type of a request's body. curl sends a default type with every --data, and
-// this type counts as none.
+// parseMediaType returns the media type to store with a request body. It ignores the form type that curl sends by
+// default with --data.
 func parseMediaType(h http.Header) (string, error) {
 	if isEncoded(h) {
 		return "", httpErrorf(http.StatusUnsupportedMediaType,
@@ -54,8 +54,8 @@ func headerText(value string) string {
 	return string(letters)
 }
 
-// replaceC1 replaces the control characters U+0080 to U+009F, which some terminals execute. HTTP allows them
-// in a header, and file names that were encoded twice have them, so they are no reason to refuse a value.
+// replaceC1 replaces the control characters U+0080 to U+009F, which some terminals execute, with '?'. They are not
+// rejected, because HTTP allows them in headers and they occur in doubly encoded file names.
 func replaceC1(mediaType string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 0x80 && r <= 0x9f {

@@ -12,11 +12,11 @@ import (
 	"pipelinedht/partition/excerpt"
 )
 
-// CORS. The operator can allow pages of other origins, such as https://app.example.com, to use a node. Browsers
-// have two rules for that:
+// With CORS, the operator can allow pages from other origins, such as https://app.example.com, to use a node. Browsers
+// enforce two rules:
 //
-//   - Before a request that only a script can send, the browser sends a preflight, which has no token.
-//   - Without Access-Control-Allow-Origin in the response, the page does not get to read it.
+//   - A request that only a script can send is preceded by a preflight request, which carries no token.
+//   - The page can read a response only if it has an Access-Control-Allow-Origin header.
 //
 // Allowed pages may use keys and load the client files, but nothing below /dht.
 

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// countHeartbeat is how often a count that makes progress sends a space, so that clients and proxies do not time
-// out. Parsers of numbers and of JSON skip it.
+// countHeartbeat is how often a running count sends a space character, so that clients and proxies do not time out.
+// Number and JSON parsers skip leading spaces.
 const countHeartbeat = 5 * time.Second
 
 // serveCount handles GET /db?count. A number on a line is valid in all listing formats.

@@ -13,11 +13,10 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// POST /db/K?add=N atomically adds N to the number that is the value of K, and responds with the sum. So a counter
-// needs one request and no compare-and-swap loop. With min or max it is a limit: a step beyond it gets 412, and
-// changes nothing.
+// POST /db/K?add=N atomically adds N to the integer stored at K and responds with the sum, so a counter needs no
+// compare-and-swap loop. If the sum would cross the optional min or max, the request gets 412 and changes nothing.
 //
-// Proxies may retry a PUT, but not a POST. So only POST adds.
+// An add requires POST, because proxies may retry a PUT.
 
 // The parameters of an add, besides ttl.
 const (
@@ -92,7 +91,7 @@ func intParam(query url.Values, name string) (*int64, error) {
 	return &n, nil
 }
 
-// addError returns why an add was refused, or nil if it succeeded.
+// addError returns the reason why an add failed, or nil if it succeeded.
 func addError(condition partition.Condition, out *partition.Outcome) error {
 	switch {
 	case !out.Failed:

@@ -10,28 +10,28 @@ import (
 	"pipelinedht/partition/excerpt"
 )
 
-// A browser sends requests that its user never asked for (CSRF). Any page can make it post a form to a node, or
-// load /dht/leave as an image, and the browser may be inside a network that the page's author cannot reach. So:
+// This file defends against cross-site request forgery (CSRF). Any page can make a browser post a form to a node or
+// load /dht/leave as an image, even inside a network that the page's author cannot reach. The rules are:
 //
-//   - A page may change only the node that it came from. The browser names the page's origin in Sec-Fetch-Site,
-//     Origin or Referer. It sends Sec-Fetch-Site only over HTTPS and to localhost.
-//   - No browser may change anything with GET. A browser can load an image without any of these headers, and
-//     some browsers load a URL while their user is still typing it.
-//   - A browser must use a host name that belongs to this node. Otherwise evil.example could serve a page and
-//     then point its name at this node (DNS rebinding). To the browser both would be the same origin.
+//   - A page may change only the node that served it. The browser reports the page's origin in Sec-Fetch-Site, Origin
+//     or Referer. It sends Sec-Fetch-Site only over HTTPS and to localhost.
+//   - A browser may not change anything with GET. It can load an image without any of these headers, and some browsers
+//     load a URL while the user is still typing it.
+//   - A browser must use a host name that belongs to this node. Otherwise evil.example could serve a page and then
+//     point its name at this node (DNS rebinding), and the browser would treat both as the same origin.
 //
-// Pages of other origins cannot read a node's responses, unless cors.go allows it. They cannot embed one as an
-// image, script, style or frame either, because Cross-Origin-Resource-Policy and frame-ancestors forbid it.
+// Cross-origin pages cannot read a node's responses unless CORS allows it (cors.go). Cross-Origin-Resource-Policy and
+// frame-ancestors keep them from embedding a response as an image, script, style or frame.
 //
 // Other clients send none of these headers, and may use any host name.
 
 const securityPolicy = "Content-Security-Policy"
 
-// proxyHostHint says what a proxy in front of the node needs, in nginx and in Apache.
+// proxyHostHint tells users how to make nginx or Apache forward the Host header.
 const proxyHostHint = "a proxy in front of it must forward Host: proxy_set_header Host $http_host, or ProxyPreserveHost On"
 
-// checkBrowser refuses a browser's request if a page of another site may have caused it. corsAllowed means that
-// the page is from an allowed origin.
+// checkBrowser rejects a browser request that another site may have caused. corsAllowed means that the page's origin is
+// allowed.
 func (s *Server) checkBrowser(r *http.Request, corsAllowed bool) error {
 	changes := r.Method != http.MethodGet && r.Method != http.MethodHead
 	if changes && !sameOrigin(r) && !(corsAllowed && hasExplicitCredentials(r)) {
@@ -45,8 +45,8 @@ func (s *Server) checkBrowser(r *http.Request, corsAllowed bool) error {
 	return nil
 }
 
-// checkLeaveByGet refuses GET /dht/leave to programs that load URLs unasked: browsers, prefetching proxies,
-// crawlers, and the link previews of chats.
+// checkLeaveByGet rejects GET /dht/leave from programs that load URLs on their own initiative: browsers, prefetching
+// proxies, crawlers and link previews.
 func checkLeaveByGet(r *http.Request) error {
 	if r.Method == http.MethodGet && (fromBrowser(r.Header) || isSpeculative(r)) {
 		return httpErrorf(http.StatusForbidden, "a browser, prefetcher or link preview may send this GET by itself, so the node stays: "+
@@ -62,7 +62,7 @@ var (
 	robotAgents = []string{"bot", "crawler", "spider", "preview", "facebookexternalhit", "whatsapp"}
 )
 
-// isSpeculative reports whether a request says that no user has asked for it.
+// isSpeculative reports whether the headers identify r as a prefetch, crawl or link preview.
 func isSpeculative(r *http.Request) bool {
 	agent := strings.ToLower(r.UserAgent())
 	return slices.ContainsFunc(purposeHeaders, func(name string) bool { return r.Header[name] != nil }) ||
@@ -121,14 +121,14 @@ func (s *Server) isOwnName(host string) bool {
 // and may use any host name.
 func isHealthPath(path string) bool { return path == "/" || path == "/healthz" || path == "/readyz" }
 
-// refuseBrowser handles a browser's request to PeerPath.
+// rejectBrowser handles a browser's request to PeerPath.
 func refuseBrowser(http.ResponseWriter, *http.Request) error {
 	return httpErrorf(http.StatusForbidden, "only nodes connect here")
 }
 
-// hasExplicitCredentials reports whether a request has no credentials but those that the page itself holds. A browser
-// adds ambient ones, a Basic token that its user once typed or a certificate, even to a form that any page posts. A
-// bearer token comes only from a script that knows it.
+// hasExplicitCredentials reports whether r is free of ambient credentials. A browser attaches cached Basic credentials
+// and client certificates automatically, even to a form posted by another site. A bearer token can come only from a
+// script that knows the token.
 func hasExplicitCredentials(r *http.Request) bool {
 	if shown := r.Header["Authorization"]; shown != nil {
 		scheme, _, _ := strings.Cut(shown[0], " ")
@@ -151,9 +151,9 @@ func fromBrowser(h http.Header) bool {
 	return h["Accept-Language"] != nil && h["Sec-Fetch-Mode"] == nil && !fromDeno(h)
 }
 
-// fromDeno recognizes the fetch of Deno, which sends Accept-Language and no Sec- header. Its User-Agent proves
-// nothing, since a page can copy it. But no page can set Accept-Encoding, and a browser that offers br also offers
-// deflate.
+// fromDeno recognizes Deno's fetch, which sends Accept-Language but no Sec- header. It checks Accept-Encoding, because
+// a page can forge User-Agent but not Accept-Encoding. Deno offers "gzip,br", whereas a browser that offers br also
+// offers deflate.
 func fromDeno(h http.Header) bool {
 	return h.Get("Accept-Language") == "*" && strings.ReplaceAll(h.Get("Accept-Encoding"), " ", "") == "gzip,br"
 }

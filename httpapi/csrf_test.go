@@ -121,7 +121,7 @@ func TestDNSRebindingIsRefused(t *testing.T) {
 	}
 }
 
-// Programs may use any name, and GET /dht/leave.
+// Clients other than browsers may use any host name, and may send GET /dht/leave.
 func TestBrowserChecksSpareOtherClients(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
@@ -174,7 +174,7 @@ func TestLeaveByGetIsRefusedToPrefetchers(t *testing.T) {
 	f.do(t, "POST", "/dht/leave", "", "User-Agent: Spider/2").expect(t, 200, "")
 }
 
-// Tools take GET and HEAD for safe, and call them without asking their user.
+// Tools assume that GET and HEAD are safe, and send them without asking the user.
 func TestLeaveIsTheOnlyGetWithAnEffect(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "1", 5)

@@ -10,13 +10,13 @@ import (
 	"pipelinedht/partition"
 )
 
-// The pagination cursor is usually the last key itself. But JSON cannot hold a key
-// that is not UTF-8. Such a cursor is cursorMark, followed by the base64 of the key and its checksum. Thanks to the
-// checksum, a key that happens to start with the mark is still taken literally. (U+FDD0 is a Unicode noncharacter,
-// so such keys are rare.)
+// cursorMark starts an encoded pagination cursor. A cursor is usually the last key itself, but JSON cannot hold a key
+// that is not UTF-8. Such a key is encoded as cursorMark followed by the base64 of the key and its checksum. The
+// checksum distinguishes it from a literal key that starts with the mark. U+FDD0 is a Unicode noncharacter, so such
+// keys are rare.
 const cursorMark = "\uFDD0"
 
-// cursorParameter returns the name of the bound that moves from page to page.
+// cursorParameter returns the query parameter that carries the cursor for the next page.
 func cursorParameter(l *partition.Listing) string {
 	if l.Reverse {
 		return "before"
@@ -29,7 +29,8 @@ func encodeCursor(key []byte) string {
 	return cursorMark + base64.RawURLEncoding.EncodeToString(sum)
 }
 
-// cursorFor returns the cursor for a key in a URL, where it need not be UTF-8.
+// cursorFor returns the cursor to put in a URL for key. URLs can hold any bytes, so the key is encoded only if it looks
+// like an encoded cursor.
 func cursorFor(key []byte) string {
 	if text := string(key); string(parseCursor(text)) == text {
 		return text

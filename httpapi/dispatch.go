@@ -15,15 +15,15 @@ import (
 
 // Header values that many responses share, allocated once.
 var (
-	noStore = []string{"no-store"} // without it, caches keep responses, even errors, for as long as they like
+	noStore = []string{"no-store"} // by default, caches may keep responses, even errors, indefinitely
 	// Caches may keep the response, but must revalidate it each time.
 	noCache = []string{"no-cache"}
 	noSniff = []string{"nosniff"} // browsers must not guess that a response is a script or a page
-	sandbox = []string{"sandbox"} // a value that is HTML cannot use this node
+	sandbox = []string{"sandbox"} // keeps a stored HTML page from acting with this node's origin
 
-	// If a page of another origin links to this node, the browser sends the request with a token that its user once
-	// typed. That page must not show, run or frame the response. Clients other than browsers get only the first of
-	// these headers, and only if there are tokens, because net/http is slower from the ninth header on.
+	// When a cross-origin page embeds a URL of this node, the browser attaches any token that the user entered earlier.
+	// These headers keep the page from displaying, running or framing the response. net/http slows down beyond eight
+	// headers, so other clients get only sameOriginOnly, and only if authentication is enabled.
 	sameOriginOnly  = []string{"same-origin"}
 	unframed        = []string{"frame-ancestors 'self'"}
 	unframedSandbox = []string{"sandbox; frame-ancestors 'self'"}
@@ -43,7 +43,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Keys bypass the router: its pattern for "/db/{key}" would take 6 us, and a whole GET takes 42 us.
 	key, ok := parseKey(r.URL)
 	if !ok {
-		if isListingAtRoot(r) { // before the router, so that the permissions and browser checks of /db apply
+		if isListingAtRoot(r) { // rewrite before routing, so that the permissions and browser checks of /db apply
 			r = r.Clone(r.Context())
 			r.URL.Path = "/db"
 		}
@@ -118,7 +118,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	if err == nil {
 		err = s.checkLabel(r)
 	}
-	if err == nil && route != keyRoute { // for a key, this is the first step of keyHandler.serve
+	if err == nil && route != keyRoute { // keyHandler.serve authorizes key requests itself
 		err = s.authorize(r, need, key)
 	}
 	if err == nil {
@@ -126,18 +126,18 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	}
 
 	if errors.Is(err, txn.ErrStale) || errors.Is(err, admin.ErrRetired) {
-		w.Header().Set("Connection", "close") // a retry on this connection would be refused again
+		w.Header().Set("Connection", "close") // a retry on this connection would be rejected again
 	}
 	if err != nil {
 		status = writeError(w, r, err)
-		refused = status != http.StatusRequestTimeout // a client that is too slow is not waited for again
+		refused = status != http.StatusRequestTimeout // after a timeout, do not wait for the body again
 		return
 	}
 	status = http.StatusOK
 }
 
-// hasAmbiguousFraming reports whether a proxy may see the end of a request at another place than net/http does
-// (request smuggling). The rest of one client's request would then become the start of the next, which may come
-// from another client and have its token. net/http accepts chunked encoding together with a Content-Length, and
-// ignores it in HTTP/1.0.
+// hasAmbiguousFraming reports whether a proxy and net/http might disagree on where r ends (request smuggling). The tail
+// of one client's request could then be prepended to another client's request, and use that client's token. The risk
+// arises because net/http accepts chunked encoding together with a Content-Length, and ignores Transfer-Encoding in
+// HTTP/1.0.
 func hasAmbiguousFraming(r *http.Request) bool { return r.TransferEncoding != nil || r.ProtoMinor == 0 }

@@ -26,9 +26,9 @@ func TestRequestIsCanceledOnDisconnect(t *testing.T) {
 	})
 }
 
-// A lax proxy may see the end of a request at another place than net/http, and may send the requests of all
-// clients on one connection. The rest of one request must not be taken for a new request. Its body would be
-// the next client's request, with the token in it.
+// A lax proxy may disagree with net/http on where a request ends, while sending many clients' requests on one
+// connection. If the leftover bytes were parsed as a new request, its body could capture the next client's request and
+// token.
 func TestRequestSmugglingIsPrevented(t *testing.T) {
 	steal := "PUT /db/stolen HTTP/1.1\r\nHost: x\r\nContent-Length: 90\r\n\r\n"
 	for what, request := range map[string]string{
@@ -58,8 +58,8 @@ func (f *fixture) putAndReadLate(t *testing.T, key string) *client {
 	return c
 }
 
-// A read deadline passes when a response stays unread for a second, or when the node is paused at that moment. The
-// next request on the connection must not suffer.
+// A read deadline can pass because the client reads a response late or the node is paused. That must not cancel the
+// next request on the connection.
 func TestLateReaderIsNotTakenForDisconnected(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.putAndReadLate(t, "k")

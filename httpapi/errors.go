@@ -15,12 +15,12 @@ import (
 // httpError is an error with the status of its response.
 type httpError struct {
 	status int
-	code   string // empty: the default of its status
-	line   int    // of a transaction, from 1; 0 if the error is about none
+	code   string // from package errcode; empty selects the default for status
+	line   int    // the transaction line that failed, starting at 1; 0 if not applicable
 	err    error
-	footer string // further lines of a plain-text response
-	body   []byte // if not nil, it replaces the text of err, and the handler has set its headers
-	number *int64 // the key's current number: the whole body, or in JSON a member of the problem
+	footer string // extra lines appended to a plain-text response
+	body   []byte // if not nil, sent instead of err's message; the handler sets the content headers
+	number *int64 // a counter's current value after a failed add; sent as the text body or as problem.Value
 }
 
 func (e *httpError) Error() string { return e.err.Error() }
@@ -41,10 +41,10 @@ var errNotModified = httpErrorf(http.StatusNotModified, "not modified")
 // errSeeConsole makes writeError respond 303, without a body.
 var errSeeConsole = httpErrorf(http.StatusSeeOther, "see the console")
 
-// errNoValue is for a key without a value, if that is an error.
+// errNoValue reports a missing key to clients that expect 404.
 var errNoValue = httpErrorf(http.StatusNotFound, "the key has no value")
 
-// hasStatus reports whether err says with which status it is to be reported.
+// hasStatus reports whether err is of a type that determines its own HTTP status.
 func hasStatus(err error) bool {
 	_, isHTTP := errors.AsType[*httpError](err)
 	_, isRefusal := errors.AsType[*kv.Error](err)

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// health returns a handler that responds 200 without a body if check returns nil, and otherwise 503. Every client
-// gets the status. The reason names other nodes, so only clients with a token get it.
+// health returns a handler that responds with an empty 200 if check returns nil, and with 503 otherwise. The reason for
+// a 503 can name other nodes, so only authenticated clients receive it.
 func (s *Server) health(check func() error) handler {
 	return func(_ http.ResponseWriter, r *http.Request) error {
 		err := check()
@@ -33,7 +33,8 @@ func (s *Server) health(check func() error) handler {
 	}
 }
 
-// setSickHeader tells clients that the cluster bypasses this node, so that they can prefer another.
+// setSlowNodeHeader sets DHT-Sick while the cluster bypasses this node for being slow, so that clients can prefer other
+// nodes.
 func (s *Server) setSickHeader(w http.ResponseWriter) {
 	if s.sickness == nil {
 		return

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/httpapi/ui"
 )
 
-// A node explains itself to clients that know nothing but its address. These pages name no peer, so they need no
-// token. TestHelpCoversAllRoutes compares them with the routes.
+// These pages document the API for users who know only a node's address. They name no peers, so they need no token.
+// TestHelpCoversAllRoutes compares them with the routes.
 
 //go:embed files/help.txt
 var helpPage string
@@ -19,13 +19,13 @@ var openAPI string
 
 const (
 	greeting = "This is a node of PipelineDHT, a sharded, replicated key-value store.\n"
-	// hints follow the greeting, or the reason why the node does not serve.
+	// hints ends the response to GET /, after the greeting or the error message.
 	hints = "Write a key and read it, with this address as NODE: curl -d hello NODE/db/k; curl NODE/db/k\n" +
 		"The whole API: curl NODE/help\n"
 )
 
-// home responds 200 if the node serves requests. People are redirected to the console in any case. Monitoring
-// services may look like browsers, so a browser gets the error status too.
+// home handles "/", which responds with 200 if the node is serving. Browsers are sent on to the console. If the node is
+// not serving, they get the error status with a Refresh header, because monitoring services can look like browsers.
 func (s *Server) home(w http.ResponseWriter, r *http.Request) error {
 	isPerson := strings.Contains(r.Header.Get("Accept"), "text/html")
 	err := s.health(s.cluster.Serving)(w, r)
@@ -37,7 +37,7 @@ func (s *Server) home(w http.ResponseWriter, r *http.Request) error {
 		p := problemOf(err)
 		return &httpError{status: p.Status, code: p.Code, err: err, footer: hints}
 	case isPerson:
-		w.Header().Set("Location", "ui") // relative, because a proxy may have this node below a path of its own
+		w.Header().Set("Location", "ui") // relative, because a proxy may serve this node under a path prefix
 		return errSeeConsole
 	case r.Method == http.MethodOptions:
 		return nil

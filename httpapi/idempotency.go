@@ -10,15 +10,16 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// A write with the header Idempotency-Key takes effect once, however often and to whichever nodes it is sent. The
-// responses that the cluster remembers are 200, 409, 412, and the 404 of a DELETE or PATCH.
+// A write with an Idempotency-Key header takes effect once, even if it is retried on other nodes. The cluster remembers
+// responses with status 200, 409 and 412, and the 404 of a DELETE or PATCH.
 //
-// Earlier releases ignore that header, so clients may send it with any request and in any form. Such a request is still
-// served, and the response says "DHT-Idempotency: ignored". That comes too late for a client that retries after a lost
-// response. Such a client sends "DHT-Idempotency: required", and gets a refusal instead.
+// Earlier releases ignore the header, so existing clients may send an invalid key, or send a key where it is not
+// supported. Such a request is still served, and the response says "DHT-Idempotency: ignored". A client that loses the
+// response never sees that warning, so clients that retry send "DHT-Idempotency: required" to have the request rejected
+// instead.
 //
-// Proxies repeat a write when they see Idempotency-Key, so a 503 no longer proves that it had no effect.
-// "DHT-Idempotency: key=ID" says the same as the two headers, but not to proxies.
+// Some proxies retry a write that has an Idempotency-Key, after which a 503 no longer proves that the write had no
+// effect. "DHT-Idempotency: key=ID" is equivalent to the two headers, but proxies do not recognize it.
 
 const (
 	idempotencyKeyHeader = "Idempotency-Key"
@@ -27,7 +28,8 @@ const (
 	maxIdempotencyKey    = 255
 )
 
-// parseIdempotency parses both headers. Required is set even after an error.
+// parseIdempotency parses the Idempotency-Key and DHT-Idempotency headers. The result's Required field is valid even
+// after an error.
 func parseIdempotency(h http.Header) (kv.Idempotency, error) {
 	mode := h["Dht-Idempotency"]
 	keys := h[idempotencyKeyHeader]
@@ -47,8 +49,8 @@ func parseIdempotency(h http.Header) (kv.Idempotency, error) {
 	return kv.Idempotency{Key: key, Required: required}, err
 }
 
-// optionalIdempotency is parseIdempotency for the writes of earlier releases: it ignores an invalid idempotency key
-// unless one is required.
+// optionalIdempotency is like parseIdempotency, but ignores an invalid key unless idempotency is required. It is for
+// the writes on which earlier releases ignored the header.
 func optionalIdempotency(w http.ResponseWriter, r *http.Request) (kv.Idempotency, error) {
 	idempotency, err := parseIdempotency(r.Header)
 	if err != nil && !idempotency.Required {
@@ -58,7 +60,7 @@ func optionalIdempotency(w http.ResponseWriter, r *http.Request) (kv.Idempotency
 	return idempotency, err
 }
 
-// parseIdempotencyKey returns the key among a header's values, or "" if there are none.
+// parseIdempotencyKey validates the header's values and returns the key, or "" if the header is absent.
 func parseIdempotencyKey(keys []string) (string, error) {
 	if keys == nil {
 		return "", nil
@@ -66,7 +68,7 @@ func parseIdempotencyKey(keys []string) (string, error) {
 
 	key := keys[0]
 	isAmbiguous := slices.ContainsFunc(keys, func(other string) bool { return other != key }) // middleware may repeat the header
-	isEmpty := key == "" || key == `""`                                                       // an unset variable, in the quotes of the IETF's draft
+	isEmpty := key == "" || key == `""`                                                       // an unset variable, quoted as in the IETF draft
 	if isAmbiguous || isEmpty || len(key) > maxIdempotencyKey || strings.ContainsFunc(key, func(c rune) bool { return c < ' ' || c > '~' }) {
 		return "", httpErrorf(http.StatusBadRequest, "%s: send one key of 1 to %d printable ASCII characters, such as a UUID",
 			idempotencyKeyHeader, maxIdempotencyKey)
@@ -74,8 +76,8 @@ func parseIdempotencyKey(keys []string) (string, error) {
 	return key, nil
 }
 
-// ignoreIdempotency is optionalIdempotency for the kinds of writes that take no idempotency key.
-// what names the kind.
+// ignoreIdempotency handles the idempotency headers of a write that does not support them. It rejects a required key,
+// and reports an optional key as ignored. The what argument names the kind of write in the error.
 func ignoreIdempotency(w http.ResponseWriter, r *http.Request, what string) error {
 	idempotency, err := optionalIdempotency(w, r)
 	switch {
@@ -89,8 +91,8 @@ func ignoreIdempotency(w http.ResponseWriter, r *http.Request, what string) erro
 	return nil
 }
 
-// reportIdempotency tells the client of a write what has become of its idempotency key,
-// and returns the write's error.
+// reportIdempotency sets the response headers that say whether the idempotency key was ignored or the response was
+// replayed. It returns err, with retry advice if that applies.
 func (k *keyHandler) reportIdempotency(w http.ResponseWriter, opts *kv.WriteOptions, result *kv.WriteResult, err error) error {
 	switch {
 	case opts.Idempotency.Key == "":
@@ -104,13 +106,14 @@ func (k *keyHandler) reportIdempotency(w http.ResponseWriter, opts *kv.WriteOpti
 	return adviseRetry(err)
 }
 
-// markRepeated says that a response is that of an earlier request.
+// markRepeated marks and counts a response that is replayed from an earlier request with the same idempotency key.
 func (m *metrics) markRepeated(w http.ResponseWriter) {
 	setHeader(w, repeatedHeader, "true")
 	m.repeats.Inc()
 }
 
-// adviseRetry replaces the advice for an unknown outcome, for a request whose idempotency key was honoured.
+// adviseRetry rewrites an unknown-outcome error to recommend a retry. Use it only if the request's idempotency key was
+// honoured.
 func adviseRetry(err error) error {
 	if errors.Is(err, partition.ErrUnknown) {
 		return httpErrorf(http.StatusGatewayTimeout, "%w; send the request again with the same %s", err, idempotencyKeyHeader)

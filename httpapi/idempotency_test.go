@@ -11,7 +11,7 @@ import (
 
 const idempotencyKey, idempotencyRequired = "Idempotency-Key: order-4711", "DHT-Idempotency: required"
 
-// A receipt is named after the token, or one client could fetch the response of another.
+// Stored responses are scoped to the token's name, so that one client cannot fetch another client's response.
 func TestOnlyTheSameTokenRepeatsAWrite(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"ann": "write:", "bert": "write:"})
 	for _, r := range []struct{ method, target, body string }{
@@ -34,7 +34,7 @@ func TestOnlyTheSameTokenRepeatsAWrite(t *testing.T) {
 	}
 }
 
-// Earlier releases served all of these, because they did not know the header.
+// Earlier releases ignored Idempotency-Key and served all these requests.
 func TestIdempotencyKeyThatIsNotHonoured(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, r := range []struct {

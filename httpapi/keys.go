@@ -46,7 +46,7 @@ func (k *keyHandler) serve(w http.ResponseWriter, r *http.Request, name string) 
 	if r, err = expectCluster(w, r, k.service); err == nil {
 		err = k.serveMethod(w, r, &key)
 	}
-	if err != nil && w.Header()[servedBy] == nil { // the request did not reach the table
+	if err != nil && w.Header()[servedBy] == nil { // the request failed before reaching kv.Table
 		k.setServedBy(w, name, partition.Info{})
 	}
 	return err
@@ -58,7 +58,7 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 		return err
 	}
 	mayCreate := r.Method == http.MethodPut || r.Method == http.MethodPost
-	if err := kv.CheckKey(key.Name(), mayCreate); err != nil { // before the body is read
+	if err := kv.CheckKey(key.Name(), mayCreate); err != nil { // fail before reading the body
 		return err
 	}
 
@@ -94,12 +94,12 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 // keyMethods are the methods of requests for one key.
 const keyMethods = "GET, HEAD, PUT, POST, PATCH, DELETE, LOCK, UNLOCK"
 
-// servedBy is a variable, because staticcheck takes a constant for a mistyped name.
+// servedBy is a variable because staticcheck flags non-canonical header names in constants.
 var servedBy = "DHT-Served-By"
 
-// setServedBy names the node that served a key, as far as info has it: "peer3; partition=383; ring=11". This is one
-// header and not three, because net/http takes 3 us more for a response with more than eight headers, and a whole
-// GET takes 40 us.
+// setServedBy sets DHT-Served-By, for example to "peer3; partition=383; ring=11". Details missing from info come from
+// this node. The three values share one header because net/http needs 3 us longer for a response with more than eight
+// headers, and a whole GET takes 40 us.
 func (k *keyHandler) setServedBy(w http.ResponseWriter, key string, info partition.Info) {
 	if info.Version == 0 {
 		if m := k.cluster.Ring(); m != nil {
@@ -132,7 +132,7 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	isKnown := func(stamp partition.Stamp) bool {
 		return noneMatch.given && noneMatch.matches(true, uint64(stamp))
 	}
-	isMerged := httpconn.IsMultiplexed(w) // which cannot send a large value
+	isMerged := httpconn.IsMultiplexed(w) // a multiplexed response cannot carry a large value
 	wanted := func(stamp partition.Stamp) bool { return !isMerged && !fails(true, stamp) && !isKnown(stamp) }
 
 	var result kv.Value
@@ -190,7 +190,7 @@ func (k *keyHandler) respondMissing(w http.ResponseWriter, r *http.Request) erro
 	if k.missingIsError(handling) {
 		return errNoValue
 	}
-	w.Header().Set("Content-Length", "0") // for HEAD too
+	w.Header().Set("Content-Length", "0") // set explicitly, so that HEAD responses have it too
 	return nil
 }
 
@@ -238,7 +238,7 @@ func (k *keyHandler) put(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	return k.respondWrite(w, key.Name(), &result, k.reportIdempotency(w, &opts, &result, err))
 }
 
-// writeOptions returns the options that puts, adds and deletes have in common, but for the long poll.
+// writeOptions parses the options common to puts, adds and deletes. The caller sets Poll.
 func (k *keyHandler) writeOptions(w http.ResponseWriter, r *http.Request) (opts kv.WriteOptions, err error) {
 	opts.LockID = lockIDOf(r)
 	if opts.Condition, err = parseWriteCondition(r.Header); err == nil {
@@ -283,10 +283,10 @@ func (k *keyHandler) renewValue(w http.ResponseWriter, r *http.Request, key *kv.
 	return result.Stamp, err
 }
 
-// renewAndRead renews a value and responds with it, as if both were one step. If another write comes between the
-// two, the renewed value is gone, so renewAndRead starts again.
+// renewAndRead renews a value's TTL and responds with the value, as if atomically. If another write replaces the value
+// between the renewal and the read, it starts over.
 func (k *keyHandler) renewAndRead(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) error {
-	if err := key.Authorize(kv.ReadKeys); err != nil { // before the renewal takes effect
+	if err := key.Authorize(kv.ReadKeys); err != nil { // check before the renewal takes effect
 		return err
 	}
 	if err := ignoreIdempotency(w, r, "a renewal that returns the value"); err != nil {
@@ -307,7 +307,7 @@ func (k *keyHandler) renewAndRead(w http.ResponseWriter, r *http.Request, key *k
 			return nil
 		}
 
-		// These describe the value that is gone.
+		// Remove the headers that describe the replaced value.
 		delete(w.Header(), "ETag")
 		delete(w.Header(), ttlHeader)
 	}
@@ -340,7 +340,7 @@ func (k *keyHandler) delete(w http.ResponseWriter, r *http.Request, key *kv.Key)
 		return k.respondWrite(w, key.Name(), &result, err)
 	}
 
-	k.setServedBy(w, key.Name(), result.Info) // and no ETag, since there is no value
+	k.setServedBy(w, key.Name(), result.Info) // a deleted key has no ETag to send
 	if !result.Existed {
 		return k.respondMissing(w, r)
 	}
@@ -364,7 +364,7 @@ func (k *keyHandler) respondWrite(w http.ResponseWriter, key string, written *kv
 	return nil
 }
 
-// keyParameters has the parameters that requests for one key may have.
+// keyParameters lists the query parameters that each method accepts on /db/{key}.
 var keyParameters = map[string][]string{
 	http.MethodPut:    {ttlQuery, lockIDQuery, addQuery, minQuery, maxQuery},
 	http.MethodPost:   {ttlQuery, lockIDQuery, addQuery, minQuery, maxQuery},

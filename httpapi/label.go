@@ -6,13 +6,13 @@ import (
 	"pipelinedht/httpapi/errcode"
 )
 
-// A deployment that runs on copies of data directories has the cluster ID of the original, and lists its addresses.
-// Only the label tells them apart. So the responses that list addresses carry it, and a client sends it back to those
-// addresses. As between nodes, an absent label matches all.
+// A deployment started from copied data directories has the original's cluster ID and lists the original's addresses.
+// Only the cluster label distinguishes the two. Responses that list addresses therefore include the label, and clients
+// send it back when they use those addresses. As between nodes, an absent label matches any label.
 
 const labelHeader = "DHT-Cluster-Label"
 
-// checkLabel refuses a request that is meant for another deployment.
+// checkLabel rejects a request that is meant for another deployment.
 func (s *Server) checkLabel(r *http.Request) error {
 	expected := r.Header.Get("Dht-Cluster-Label") // the canonical spelling saves an allocation
 	if expected == "" || s.label == "" || expected == s.label {

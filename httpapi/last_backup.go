@@ -17,20 +17,21 @@ const lastBackupRoute = "/dht/last-backup"
 // maxBackupInterval keeps the arithmetic on intervals from overflowing.
 const maxBackupInterval = 10 * 365 * 24 * time.Hour
 
-// maxRepositoryBytes bounds a name that is kept in Raft's state.
+// maxRepositoryBytes limits the length of a repository name, which is stored in the Raft state.
 const maxRepositoryBytes = 1024
 
 // BackupRecorder is a Cluster that knows when it was last backed up, for its status and metrics.
 //
 // Errors: partition's ErrUnavailable (nothing changed) and ErrUnknown.
 type BackupRecorder interface {
-	// RecordBackup records a whole restore point. every is the interval between points; 0 leaves it unchanged.
+	// RecordBackup records a completed restore point. every is the expected interval between restore points; 0 leaves
+	// it unchanged.
 	RecordBackup(ctx context.Context, at time.Time, every time.Duration) error
-	// ForgetBackup clears the record, so that no further point is expected.
+	// ForgetBackup clears the record, so that no further backups are expected.
 	ForgetBackup(ctx context.Context) error
 }
 
-// repositoryRecorder is a BackupRecorder that keeps the schedules of several repositories apart.
+// repositoryRecorder extends BackupRecorder with a separate schedule for each repository.
 type repositoryRecorder interface {
 	RecordBackupOf(ctx context.Context, repository, client string, at time.Time, every time.Duration) error
 	ForgetBackupOf(ctx context.Context, repository string) error
@@ -81,7 +82,8 @@ func (s *Server) serveLastBackup(w http.ResponseWriter, r *http.Request) error {
 	return repositories.RecordBackupOf(r.Context(), repository, s.service.NameOf(callerOf(s.service, r)), at, every)
 }
 
-// parseRepository returns "" if the parameter is absent. A name must be printable, because terminals will show it.
+// parseRepository returns the repository parameter, or "" if it is absent. The name must be printable, because it is
+// shown in terminals.
 func parseRepository(query url.Values) (string, error) {
 	name := query.Get("repository")
 	isPrintable := utf8.ValidString(name) && !strings.ContainsFunc(name, func(r rune) bool { return !strconv.IsPrint(r) })

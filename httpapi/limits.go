@@ -5,24 +5,21 @@ import (
 	"time"
 )
 
-// These are the limits of the HTTP server itself. Those on requests, memory and keys are in package kv.
-//
-//	connections    Limits.Connections   one more closes the idlest one
-//	time to send   headerTimeout, requestTimeout, quantumTimeout
-//	time to read   responseTimeout, quantumTimeout
+// Limits enforced by the handlers. Package httpconn defines the timeouts and header limits, and package kv the limits
+// on concurrent requests, memory and keys.
 
 const (
-	maxJoinListBytes = 64 << 10 // a longer one gets 413
+	maxJoinListBytes = 64 << 10 // longer lists get 413
 
 	// maxContacts is how many entries a join list may have. The node dials each in turn, at any address.
 	maxContacts = 32
 
-	// maxParameters is how many parameters a query may have. More get 400. Like headers, they take far more
-	// memory and time than their bytes.
+	// maxParameters limits the number of query parameters; requests with more get 400. Parsing them costs far more
+	// memory and time than their size suggests.
 	maxParameters = 100
 
-	// maxEncoding is how many responses about the node are encoded at a time. Memory cannot be reserved for them
-	// beforehand, because their length is not known.
+	// maxEncoding limits how many administrative responses, such as the status, are encoded concurrently. Their length
+	// is not known in advance, so memory cannot be reserved for them.
 	maxEncoding = 8
 )
 

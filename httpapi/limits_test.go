@@ -67,7 +67,7 @@ func TestMemoryAndSlotsAreReleased(t *testing.T) {
 	}
 }
 
-// Each timeout counts from when it was set, and cuts off only what it is for.
+// Each timeout starts when its phase of the request does, and applies only to that phase.
 func TestTimeouts(t *testing.T) {
 	for _, c := range []struct {
 		name, sends string
@@ -176,7 +176,7 @@ func TestHeaderLinesAreLimited(t *testing.T) {
 	}
 }
 
-// What is short in a request and long in memory has a limit of its own.
+// Request elements that use much more memory once parsed have their own limits.
 func TestParsingDoesNotAmplifyMemory(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)

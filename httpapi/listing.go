@@ -91,10 +91,10 @@ func servePage(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listi
 		next := r.URL.Query()
 		next.Set(cursorName, cursorFor(page.Next))
 		if next.Has("reverse") && next.Get("reverse") == "" {
-			next.Set("reverse", "true") // Some URL parsers drop an empty parameter, which would turn the listing round.
+			next.Set("reverse", "true") // some URL parsers drop empty parameters, which would change the direction
 		}
 
-		// Relative, because a proxy may have this node below a path of its own.
+		// The link is relative, because a proxy may serve this node under a path prefix.
 		w.Header().Set("Link", fmt.Sprintf(`<?%s>; rel="next"`, next.Encode()))
 	}
 	if r.Method == http.MethodHead {
@@ -121,8 +121,8 @@ func serveWhole(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *list
 		return err
 	}
 	if page.Next != nil {
-		// The listing is longer than a page, so it gets no Content-Length. If the server held its start back, each slow
-		// reader would take the memory of several pages.
+		// A listing of several pages gets no Content-Length, so stop buffering. Otherwise each slow reader would hold
+		// several pages in memory.
 		out.client.holdBytes = 0
 	}
 

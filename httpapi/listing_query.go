@@ -21,7 +21,7 @@ type listQuery struct {
 	since string // where a watch resumes; empty if it starts with all existing keys
 	// snapshot asks for all records of one partition at one moment.
 	snapshot bool
-	view     txn.View // of a snapshot that is part of a consistent backup
+	view     txn.View // set if the snapshot is part of a consistent backup
 	count    bool     // the client wants only the number of keys
 }
 
@@ -34,7 +34,8 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 
 	l.Own = query == "" || (len(given) == 1 && given.Has(syntax.CacheBuster))
 	delete(given, syntax.CacheBuster)
-	// A switch that is off counts as absent. Only values can be on by default.
+	// Treat a mode switch that is set to false as absent. The "values" parameter is kept, because it can default to
+	// true.
 	maps.DeleteFunc(given, func(name string, texts []string) bool {
 		return slices.Contains(modeSwitches, name) && len(texts) == 1 && isOff(texts[0])
 	})
@@ -102,7 +103,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 	return l, nil
 }
 
-// hasOnly reports whether a query has no other parameters than these.
+// hasOnly reports whether every parameter in given is listed in names.
 func hasOnly(given url.Values, names ...string) bool {
 	for name := range given {
 		if !slices.Contains(names, name) {
@@ -112,7 +113,7 @@ func hasOnly(given url.Values, names ...string) bool {
 	return true
 }
 
-// modeSwitches are the parameters that turn a listing into something else.
+// modeSwitches are the boolean parameters that select a mode other than a forward listing.
 var modeSwitches = []string{"reverse", "count", "sizes", "snapshot", watchQuery}
 
 // parseSwitch parses a boolean parameter whose name alone means true.
@@ -138,17 +139,17 @@ func isWatch(r *http.Request) bool {
 	return texts != nil && !isOff(texts[0])
 }
 
-// listParameters are the parameters that the header Link of a page may have, and those of watches and snapshots.
+// listParameters are the parameters of a page's Link header, of watches and of snapshots.
 var listParameters = []string{
 	"prefix", "after", "before", "reverse", "delimiter", "values", "limit", "partition", "snapshot", watchQuery, "since",
 }
 
-// notWithCount are the parameters that a count refuses, because a client would expect them to have an effect.
+// notWithCount lists the parameters that are rejected with ?count, because they would have no effect.
 var notWithCount = []string{"reverse", "delimiter", "values", "limit", "snapshot", watchQuery, "since"}
 
-// isListingAtRoot reports whether a request for "/" means a listing. Release 0.2.0 sent Link as </db?after=...>,
-// so pagers written for it put only the host in front. With today's <?after=...> they request "/". Health checks
-// may add parameters of their own, so all parameters must be those of a listing.
+// isListingAtRoot reports whether a request for "/" should be treated as a listing. Release 0.2.0 sent Link as
+// </db?after=...>, so clients written for it prepend only the host. Given the current <?after=...>, they request "/".
+// Health checks may add parameters to "/" too, so every parameter must be a listing parameter.
 func isListingAtRoot(r *http.Request) bool {
 	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 	if r.URL.Path != "/" || !isRead {

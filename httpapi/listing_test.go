@@ -200,7 +200,7 @@ func TestListingThatFailsBeforeItsFirstByteIsAnError(t *testing.T) {
 	}
 }
 
-// Each of the clients that may have large pages holds its page until it has read it.
+// A slow reader keeps its current page in the server's memory.
 func TestListingSlowReadersHoldOnePageEach(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		for i := range 5000 {
@@ -440,7 +440,7 @@ func TestPaginationAcceptsAnyKeyAsCursor(t *testing.T) {
 	f.do(t, "GET", "/db?after="+url.QueryEscape("\uFDD0YQ"), "").expect(t, 200, "\uFDD0YR\r\n")
 }
 
-// A Table that was written against an earlier release would list something else.
+// A Table implemented for an earlier release would ignore the range, and list the wrong keys.
 func TestRangeIsRefusedIfTableDoesNotKnowIt(t *testing.T) {
 	for _, query := range []string{"reverse", "before=k&count"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -21,7 +21,7 @@ type listingWriter struct {
 	before string // text before the next key of formatArray, or the next line of formatLines
 	after  string // text after each line of formatLines
 	client streamWriter
-	buf    *bufio.Writer // in front of client; its errors stick until Flush
+	buf    *bufio.Writer // buffers writes to client; Flush reports any error
 }
 
 func (o *listingWriter) contentType() string {
@@ -130,8 +130,8 @@ func writeKey(w *bufio.Writer, key []byte) {
 	w.WriteByte('}')
 }
 
-// writeRecord writes before, and then the record of an item. If the key was deleted since the page was made, it
-// writes nothing and returns false.
+// writeRecord writes the separator before, followed by item's record. If the key has been deleted by the time its large
+// value is loaded, it writes nothing and returns false.
 func (o *listingWriter) writeRecord(before string, item *partition.Listed) (written bool, err error) {
 	err = o.loader.Load(o.ctx, item, func(e kv.Entry) error {
 		return o.withRecord(&e, func(r *record.Record) {
@@ -169,9 +169,9 @@ func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) erro
 	return nil
 }
 
-// finish sends the rest. An error before the first byte is returned, and becomes the response. After that byte the
-// client has status 200 and a part of the listing. So finish aborts the connection, which tells the client that the
-// listing is incomplete.
+// finish completes the response, or handles err. If nothing has been sent, it returns the error for use as the
+// response. Otherwise the client already has status 200 and part of the listing, so finish aborts the connection to
+// signal the truncation.
 func (o *listingWriter) finish(err error) error {
 	if err == nil && o.format == formatArray {
 		o.buf.WriteString("]\n")

@@ -22,9 +22,10 @@ const (
 	lockIDQuery  = "ID"
 )
 
-// lock handles LOCK. If another client holds the lock, a client that may read it gets its value.
+// lock handles LOCK. If another client holds the lock, the 423 response contains the lock's value, provided that the
+// caller may read it.
 func (k *keyHandler) lock(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
-	if err := kv.CheckKey(key.Name()+kv.LockSuffix, true); err != nil { // before the body is read
+	if err := kv.CheckKey(key.Name()+kv.LockSuffix, true); err != nil { // fail before reading the body
 		return err
 	}
 
@@ -65,7 +66,7 @@ func (k *keyHandler) unlock(w http.ResponseWriter, r *http.Request, key *kv.Key)
 	return err
 }
 
-// lockIDOf returns the ID of the lock that a write names, or "" if it names none.
+// lockIDOf returns the lock ID from a write's ?ID= parameter, or "" if it is absent.
 func lockIDOf(r *http.Request) string {
 	if r.URL.RawQuery == "" {
 		return ""

@@ -11,8 +11,9 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// "Prefer: wait=60" makes a request a long poll of up to 60 s (RFC 7240, section 4.3). A GET waits until there is
-// something new. A write with "*" as its condition waits until the condition holds. See kv.LongPoll.
+// "Prefer: wait=60" makes a request a long poll of up to 60 s (RFC 7240, section 4.3). A GET waits until the key
+// exists, or no longer matches If-None-Match. A write with "*" as its condition waits until the condition holds. See
+// kv.LongPoll.
 
 // longPoll returns the long poll that a request asks for, or nil. While the request waits, its connection has no
 // timeouts and does not count towards Limits.Connections.

@@ -19,7 +19,7 @@ import (
 
 // metrics are the Server's own collectors.
 type metrics struct {
-	requestRegistry *prometheus.Registry // has only the next two, for Server.Load
+	requestRegistry *prometheus.Registry // contains only requests and seconds, for Server.Load
 	requests        *prometheus.CounterVec
 	seconds         *prometheus.HistogramVec
 	watches         prometheus.Gauge
@@ -27,8 +27,8 @@ type metrics struct {
 	unlocked        prometheus.Counter
 	repeats         prometheus.Counter
 
-	// keySeries has the series of successful requests for one key, by method. To look them up by their labels would
-	// cost more than all other counting.
+	// keySeries caches the series for successful single-key requests, by method. Looking them up by label would cost
+	// more than the rest of the request's metrics.
 	keySeries map[string]func() (prometheus.Counter, prometheus.Observer)
 }
 
@@ -63,7 +63,7 @@ func newMetrics(registry *prometheus.Registry, conns *httpconn.Server) *metrics 
 	}
 
 	for _, outcome := range []string{"committed", "failed", "refused", "unknown"} {
-		m.transactions.WithLabelValues(outcome) // so that rate() sees the first one
+		m.transactions.WithLabelValues(outcome) // export a zero, so that rate() sees the first increment
 	}
 
 	m.keySeries = make(map[string]func() (prometheus.Counter, prometheus.Observer))
@@ -84,7 +84,7 @@ func newMetrics(registry *prometheus.Registry, conns *httpconn.Server) *metrics 
 			Name: "dht_http_waiting",
 			Help: "Long polls: requests that wait for a key or a lock.",
 		}, func() float64 { return float64(conns.NumLongPolls()) }),
-		// Without the 25 memstats series, which process_* sums up.
+		// Omit the 25 memstats series, because the process_* series summarize memory use.
 		collectors.NewGoCollector(collectors.WithGoCollectorMemStatsMetricsDisabled()),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
@@ -108,7 +108,7 @@ func (m *metrics) record(route string, r *http.Request, status int, took time.Du
 		method = "other" // clients can invent methods, and each label value would take memory forever
 	}
 	m.requests.WithLabelValues(route, method, strconv.Itoa(status)).Inc()
-	if !isLongRunning(r) { // otherwise this node would look slow
+	if !isLongRunning(r) { // long polls and watches would distort the latency histogram
 		m.seconds.WithLabelValues(route, method).Observe(took.Seconds())
 	}
 }
@@ -136,11 +136,9 @@ func isLongRunning(r *http.Request) bool {
 	return syntax.PreferredWait(r.Header) > 0 || isWatch(r)
 }
 
-// statusClientClosed is the status in metrics, as in nginx, for a request whose client disconnected although
-// nothing had failed: it had waited long enough for a key, or had read enough of a listing.
-//
-// It is not used for a client that gives up because no response came in time. That request counts as the failure
-// that the client has seen.
+// statusClientClosed is recorded in metrics, as in nginx, when a client disconnects although nothing has failed: for
+// example, it ends a long poll or stops reading a listing. A client that times out on an ordinary request is counted as
+// a failure instead.
 const statusClientClosed = 499
 
 // metricStatus returns the status under which a response is counted.

@@ -15,8 +15,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// observation follows a request for keys, and reports its operations to the service layer, which counts and logs
-// them. It is the request's context, and its kv.Source.
+// observation tracks one request to /db or /db/{key}, and reports its operations to the service layer for metrics and
+// logging. It serves as the request's context and implements kv.Source.
 type observation struct {
 	latency.Trace
 	service  *kv.Service
@@ -25,14 +25,15 @@ type observation struct {
 	verb     kv.Verb
 	mayWait  bool
 	key      string
-	// firstLine is the key of the first line that was reported. If there is one, the request itself is no operation.
+	// firstOpKey is the key of the first reported operation of a batch or transaction. If it is nil, finish reports the
+	// request itself as one operation.
 	firstLine atomic.Pointer[string]
 }
 
 type observationKey struct{}
 
-// newObservation returns an observation below ctx, with a copy of r that has it as its context. The fast path and the
-// workers keep that copy for one request after another, which spares each request for a key two allocations.
+// newObservation returns an observation derived from ctx. Its request field is a copy of r with the observation as
+// context. The connection layer reuses that copy, which saves two allocations per single-key request.
 func (s *Server) newObservation(ctx context.Context, r *http.Request) *observation {
 	o := &observation{service: s.service}
 	o.Context = ctx
@@ -46,8 +47,8 @@ func (s *Server) prepareRequest(ctx context.Context, r *http.Request) *http.Requ
 	return s.newObservation(ctx, r).request
 }
 
-// observe begins the observation of a request, or returns nil if that is not about keys. Handlers must get the
-// observation's request instead of r.
+// observe starts tracking r, or returns nil if r is not an operation on keys. The caller must pass the observation's
+// request to the handler instead of r.
 func (s *Server) observe(r *http.Request, route, key string) *observation {
 	verb, isKnown := verbOf(r.Method)
 	if !isKnown || (route != keyRoute && route != "/db") {
@@ -122,9 +123,9 @@ func (o *observation) Value(key any) any {
 
 // Client implements kv.Source.
 func (o *observation) Client() kv.Client {
-	name := o.identity.Name() // the token may have been revoked since
+	name := o.identity.Name() // prefer the recorded name, because the token may have been revoked since
 	if name == "" {
-		name = o.service.NameOf(callerOf(o.service, o.request)) // the request may have ended before that was checked
+		name = o.service.NameOf(callerOf(o.service, o.request)) // the request may have ended before authentication
 	}
 	return kv.Client{Name: name, Address: hostOf(o.request.RemoteAddr)}
 }
@@ -141,7 +142,7 @@ func (o *observation) TraceID() string { return syntax.TraceID(o.request.Header)
 // MayWait implements kv.Source.
 func (o *observation) MayWait() bool { return o.mayWait }
 
-// finish reports the request itself, from the status and the headers of its response.
+// finish reports the completed request, deriving its result from the response status and headers.
 func (o *observation) finish(response http.Header, status int, took time.Duration) {
 	op := kv.Operation{Verb: o.verb, Key: o.key, Result: resultOf(status), Took: took}
 	switch {
@@ -163,7 +164,7 @@ func (o *observation) finish(response http.Header, status int, took time.Duratio
 	o.service.LogIfSlow(o, op, &o.Trace)
 }
 
-// headerValue returns what setHeader has set.
+// headerValue returns a header that was set by setHeader, without canonicalizing name.
 func headerValue(h http.Header, name string) string { return strings.Join(h[name], "") }
 
 func resultOf(status int) kv.Result {
@@ -172,7 +173,7 @@ func resultOf(status int) kv.Result {
 		return kv.ResultFailed
 	case status == http.StatusPreconditionFailed, status == http.StatusConflict, status == http.StatusLocked:
 		return kv.ResultConflict
-	case status == http.StatusFailedDependency: // after a write of unknown outcome
+	case status == http.StatusFailedDependency: // skipped after a write with an unknown outcome
 		return kv.ResultFailed
 	case status < http.StatusBadRequest, status == http.StatusNotFound, status == statusClientClosed:
 		return kv.ResultOK
@@ -180,7 +181,7 @@ func resultOf(status int) kv.Result {
 	return kv.ResultRefused
 }
 
-// observeBatch reports lines of a batch that were executed together since start. It is safe for concurrent use.
+// observeBatch reports a group of batch operations whose execution began at start. It is safe for concurrent use.
 func observeBatch(ctx context.Context, lines []*kv.BatchOp, start time.Time) {
 	o := ctx.Value(observationKey{}).(*observation)
 	took := time.Since(start)
@@ -193,12 +194,14 @@ func observeBatch(ctx context.Context, lines []*kv.BatchOp, start time.Time) {
 	}
 }
 
-// observeAbort reports that a batch has ended early, which the status of its response cannot say any more.
+// observeAbort reports the error that ended a batch early. The response status is already 200, so finish cannot see the
+// error.
 func observeAbort(ctx context.Context, err error) {
 	observeBatch(ctx, []*kv.BatchOp{{Request: partition.Request{Err: err}}}, time.Now())
 }
 
-// observeTransaction reports the lines of a transaction that began at start. They all share its result.
+// observeTransaction reports the operations of a transaction that began at start. Unless the transaction committed,
+// none of them counts as successful.
 func observeTransaction(ctx context.Context, lines []batchLine, resp *txn.Response, err error, start time.Time) {
 	o := ctx.Value(observationKey{}).(*observation)
 	took := time.Since(start)

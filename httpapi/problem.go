@@ -14,19 +14,19 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// problem is what a client learns of an error, and the error's body in JSON (RFC 9457).
+// problem describes an error to a client. It is also the JSON body of an error response (RFC 9457).
 type problem struct {
 	Type       string `json:"type"`
 	Title      string `json:"title"`
 	Status     int    `json:"status"`
 	Code       string `json:"code"` // from package errcode
 	Detail     string `json:"detail"`
-	Line       int    `json:"line,omitempty"`       // of a transaction
-	Permission string `json:"permission,omitempty"` // that the client lacks
-	Value      *int64 `json:"value,omitempty"`      // the current number, if an add was refused
+	Line       int    `json:"line,omitempty"`       // the transaction line that failed
+	Permission string `json:"permission,omitempty"` // the permission that the client lacks
+	Value      *int64 `json:"value,omitempty"`      // the counter's current value, after a failed add
 }
 
-// defaultCodes has the code of an httpError that names none.
+// defaultCodes maps a status to the error code for an httpError without an explicit code.
 var defaultCodes = map[int]string{
 	http.StatusBadRequest:            errcode.BadRequest,
 	http.StatusForbidden:             errcode.Forbidden,
@@ -44,7 +44,7 @@ var defaultCodes = map[int]string{
 	http.StatusGatewayTimeout:        errcode.OutcomeUnknown,
 }
 
-// refusals classifies the refusals of the service layer.
+// serviceErrors maps the code of a kv.Error to an HTTP status and error code.
 var refusals = map[kv.Code]struct {
 	status int
 	code   string
@@ -65,7 +65,8 @@ var refusals = map[kv.Code]struct {
 	kv.IdempotencyKeyReused: {http.StatusUnprocessableEntity, errcode.IdempotencyKeyReused},
 }
 
-// sentinels classifies all other errors. The first match is used, and its advice is appended to the text.
+// sentinels classifies errors other than httpError and kv.Error. The first match wins, and its advice is appended to
+// the message.
 var sentinels = []struct {
 	err    error
 	status int
@@ -104,7 +105,7 @@ func problemOf(err error) problem {
 	return p
 }
 
-// classify returns what err itself says of its problem.
+// classify returns the problem fields that err determines. problemOf fills in the defaults.
 func classify(err error) problem {
 	if e, ok := errors.AsType[*httpError](err); ok {
 		return problem{Status: e.status, Code: e.code, Detail: e.Error(), Line: e.line}
@@ -121,7 +122,7 @@ func classify(err error) problem {
 	return problem{Detail: err.Error()}
 }
 
-// setHeaders repeats what programs need in headers, because the body may be text, or absent as for HEAD.
+// setHeaders copies the machine-readable fields into headers, because the body may be plain text or, for HEAD, absent.
 func (p *problem) setHeaders(w http.ResponseWriter) {
 	setHeader(w, errcode.Header, p.Code)
 	if p.Line != 0 {

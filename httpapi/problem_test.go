@@ -178,7 +178,7 @@ func TestErrorHasTheSameCodeOnEveryRoute(t *testing.T) {
 	}
 }
 
-// After the first, a backup begins anew. After the second, it reads one partition whole.
+// A lost view restarts the whole backup, whereas lost changes only require reading one partition in full.
 func TestLostViewAndLostChangesHaveTheirOwnCodes(t *testing.T) {
 	for err, code := range map[error]string{txn.ErrViewLost: errcode.ViewLost, txn.ErrChangesLost: errcode.ChangesLost} {
 		f := start(t, httpapi.Limits{})

@@ -13,7 +13,8 @@ import (
 	"pipelinedht/partition/excerpt"
 )
 
-// parseQuery returns the parameters of a request. It refuses an unknown one, because its sender expected an effect.
+// parseQuery returns the query parameters of r. It rejects parameters that are not in known, because the client expects
+// them to have an effect.
 func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 	if r.URL.RawQuery == "" {
 		return nil, nil
@@ -25,12 +26,12 @@ func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 	}
 	delete(query, syntax.CacheBuster)
 
-	for _, name := range slices.Sorted(maps.Keys(query)) { // so that the same request always gets the same error
+	for _, name := range slices.Sorted(maps.Keys(query)) { // sorted, so that errors are deterministic
 		switch values := query[name]; {
 		case !slices.Contains(known, name):
 			takes := cmp.Or(strings.Join(known, ", "), "none")
 			return nil, httpErrorf(http.StatusBadRequest, "unknown parameter %q: this request takes %s; a '?' in a path is %%3F", excerpt.Of(name), takes)
-		case name == "op" && slices.Min(values) == slices.Max(values): // batches have always allowed the repetition
+		case name == "op" && slices.Min(values) == slices.Max(values): // for compatibility, a batch may repeat the same op
 		case len(values) > 1:
 			return nil, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", name, len(values))
 		}

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// showRing responds with the partition map, or with ?key=K with where that key is stored. The ETag is the ring
+// showRing responds with the partition map or, given ?key=K, with the location of that key. The ETag is the ring
 // version.
 func (s *adminHandler) showRing(w http.ResponseWriter, r *http.Request) error {
 	query, err := parseQuery(r, "key")
@@ -40,7 +40,8 @@ func (s *adminHandler) showRing(w http.ResponseWriter, r *http.Request) error {
 	return s.limiter.writeJSON(w, r, locate(m, []byte(key)))
 }
 
-// ringFor leaves out for our Go client a setting that it does not need. That of 0.16.0 fails to read a ring with it.
+// ringFor returns the partition map to send in response to r. It omits ReplaceAfter for our Go client, which does not
+// need the setting and, in release 0.16.0, cannot parse it.
 func ringFor(r *http.Request, m *partition.Map) *partition.Map {
 	if r.UserAgent() != syntax.GoClientAgent {
 		return m

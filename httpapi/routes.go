@@ -30,7 +30,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 	router := mux.NewRouter().UseEncodedPath().SkipClean(true)
 	route := func(path string, h handler, methods ...string) {
 		router.Path(path).HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			prefix := "" // of a listing; a query with two prefixes is refused later
+			prefix := "" // a listing's key prefix; a query with two prefixes is rejected later
 			if s.service.Authenticates() {
 				prefix = r.URL.Query().Get("prefix")
 			}
@@ -111,7 +111,7 @@ func (s *Server) serveDB(w http.ResponseWriter, r *http.Request) error {
 	return s.lists.serve(w, r, &q)
 }
 
-// allowMethods returns a handler that refuses all methods but these with 405.
+// allowMethods wraps h to respond with 405 to any method that is not listed.
 func allowMethods(methods []string, h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		for _, method := range methods {
@@ -123,8 +123,8 @@ func allowMethods(methods []string, h handler) handler {
 	}
 }
 
-// withoutQuery returns a handler that refuses all parameters. Routes that only show state do not use it, because
-// monitoring adds parameters of its own.
+// withoutQuery wraps h to reject all query parameters. Read-only routes do not use it, because monitoring tools add
+// their own parameters.
 func withoutQuery(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if _, err := parseQuery(r); err != nil {

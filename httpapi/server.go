@@ -1,9 +1,9 @@
-// Package httpapi is a node's HTTP server. It parses requests, calls the service layer (partition/kv) or the
-// Cluster, and formats their results. docs/reference/http.md describes what clients see.
+// Package httpapi is a node's HTTP server. It parses requests, calls the service layer (partition/kv) or the Cluster,
+// and formats the results. docs/reference/http.md describes the API.
 //
-// Permissions, admission control and the limits on keys and values are not here, but in the service layer. The
-// package does not know replicas, Raft or the connections between nodes. Its only state is its connections and
-// metrics. net/http runs one goroutine for each connection. All exported methods are safe for concurrent use.
+// The service layer enforces permissions, admission control and the limits on keys and values. Package
+// internal/httpconn manages client connections. This package knows nothing of replicas, Raft or the connections between
+// nodes. All exported methods are safe for concurrent use.
 package httpapi
 
 import (
@@ -22,12 +22,12 @@ import (
 // PeerPath is where nodes connect to each other, by an HTTP/1.1 Upgrade.
 const PeerPath = "/dht/peer"
 
-// Config of a Server.
+// Config configures a Server.
 type Config struct {
-	Name    string // of this node
+	Name    string // this node's name
 	Cluster Cluster
-	// Service executes the requests for keys. If it is nil, the Server makes its own from Table, Access and Limits,
-	// which are otherwise ignored. Drain, Shutdown and Close drain it.
+	// Service executes the requests for keys. If it is nil, the Server creates a service from Table, Access and Limits,
+	// which are otherwise ignored. Drain, Shutdown and Close drain the service.
 	Service *kv.Service
 	Table   Table
 	// Peer handles the requests to PeerPath and hijacks their connections. If it is nil, the route does not exist.
@@ -38,15 +38,16 @@ type Config struct {
 	BrowserHosts []string
 	// AllowOrigins are the origins whose pages may use keys (CORS). CheckOrigin must accept them.
 	AllowOrigins []string
-	Access       *Access // nil allows everything to all clients
+	Access       *Access // nil allows every request
 	Limits       Limits
-	Pauses       Pauses // nil: the node is never paused
-	// Sickness returns why the cluster bypasses this node, in one word such as "disk", or "" if it does not. Responses
-	// carry the word in the header DHT-Sick. It is called for every request, so it must be cheap. It may be nil.
+	Pauses       Pauses // nil disables pause detection
+	// Sickness returns a one-word cause, such as "disk", while the cluster bypasses this node for being slow, and ""
+	// otherwise. Responses carry the cause in the DHT-Sick header. Sickness is called for every request, so it must be
+	// cheap. It may be nil.
 	Sickness func() string
-	// ClusterLabel names the deployment. A request that names another one gets 421.
+	// ClusterLabel identifies the deployment. A request with a different label gets 421.
 	ClusterLabel string
-	// Registry gets the Server's metrics, and /metrics shows it. If it is nil, the Server makes its own.
+	// Registry holds the Server's metrics and is served at /metrics. If it is nil, the Server creates a registry.
 	Registry *prometheus.Registry
 	Logger   *slog.Logger // nil means slog.Default()
 }
@@ -131,9 +132,9 @@ func (s *Server) Serve(ln net.Listener) error { return s.conns.Serve(ln) }
 // other nodes before Shutdown.
 func (s *Server) Drain() { s.service.Drain() }
 
-// Shed makes clients reconnect, so that a load balancer can send them elsewhere. Each response closes its connection
-// until finish is called, which closes the connections that have stayed idle. Unlike Drain, it ends no request, and the
-// Server works as before afterwards. Calls must not overlap.
+// Shed makes clients reconnect, so that a load balancer can send them elsewhere. Until finish is called, every response
+// closes its connection. finish then closes the idle connections. Unlike Drain, Shed ends no request, and the Server
+// works normally afterwards. Calls must not overlap.
 func (s *Server) Shed() (finish func()) { return s.conns.Shed() }
 
 // Shutdown stops accepting connections and waits for the requests in flight. When ctx is done, it cancels the

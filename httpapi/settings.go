@@ -20,7 +20,7 @@ type Configurer interface {
 	Configure(ctx context.Context, change SettingsChange) (SettingsReport, error)
 }
 
-// changeableSettings are the parameters of a POST.
+// changeableSettings are the query parameters of POST /dht/config.
 var changeableSettings = []string{"replicas", "missing", "replace_after"}
 
 // settingsBody is the response of /dht/config. Its fields are named after the flags of dht serve.
@@ -33,7 +33,7 @@ type settingsBody struct {
 	Notes        []string `json:"notes,omitempty"`
 }
 
-// config responds with the cluster's settings. A POST changes those that its query names first.
+// config responds with the cluster's settings. A POST first applies the changes given in its query.
 func (s *adminHandler) config(w http.ResponseWriter, r *http.Request) error {
 	handle := s.readSettings
 	if r.Method == http.MethodPost {

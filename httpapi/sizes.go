@@ -13,7 +13,8 @@ import (
 // sizesProgressInterval is how often GET /db?sizes sends the total so far. That also keeps proxies from timing out.
 const sizesProgressInterval = time.Second
 
-// contentOverhead is what partition.Content adds to a value without a media type. Users would not expect it in a size.
+// contentOverhead is the number of bytes that partition.Content adds to a value without a media type. Reported sizes
+// exclude it.
 const contentOverhead = 1
 
 // serveSizes handles GET /db?sizes. Each line of the response is a sizes.Report.
@@ -39,7 +40,7 @@ func (s *listHandler) serveSizes(w http.ResponseWriter, r *http.Request, l parti
 		}
 
 		lastSent = time.Now()
-		line, _ := json.Marshal(tally.Progress()) // two numbers cannot fail
+		line, _ := json.Marshal(tally.Progress()) // encoding two numbers cannot fail
 		return out.client.sendProgress(append(line, '\n'))
 	})
 

@@ -12,8 +12,8 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// serveSnapshot streams all records that a partition had at one moment, or the changes in a view. The first line has the
-// number of the partition and the time.
+// serveSnapshot streams a point-in-time snapshot of one partition or, for an incremental backup, only its changes. The
+// first line gives the partition number and the time.
 func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *listQuery) error {
 	snapshot, err := s.service.Snapshot(r.Context(), callerOf(s.service, r), l.Partitions[0], l.Prefix)
 	if err != nil {
@@ -25,8 +25,8 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *l
 	clearDeadlines(w)
 	out := listingWriter{
 		loader: snapshot.Loader, ctx: r.Context(), format: formatLines, values: true, before: "\n",
-		// A short snapshot gets a Content-Length. A long one would take too much memory for that, and its last line shows
-		// that it is complete.
+		// Buffer a short snapshot so that it gets a Content-Length. A long snapshot would need too much memory, and
+		// relies on snapshotEnd to show that it is complete.
 		client: streamWriter{w: w, holdBytes: kv.SmallValue},
 	}
 	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
@@ -59,7 +59,8 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *l
 	return out.finish(err)
 }
 
-// writeSnapshotPage writes records that were read some time after the first line. Readers count TTLs from that line.
+// writeSnapshotPage writes one page of records. Readers count TTLs from the time in the snapshot's first line, so the
+// time elapsed since then is added to each TTL.
 func writeSnapshotPage(out *listingWriter, items []partition.Listed, elapsed time.Duration) error {
 	for _, item := range items {
 		if item.Record.Tombstone {
@@ -79,7 +80,8 @@ func writeSnapshotPage(out *listingWriter, items []partition.Listed, elapsed tim
 	return out.buf.Flush()
 }
 
-// setLastTransaction tells the reader of a plain snapshot whether its backup may have half a transaction.
+// setLastTransaction reports the age of the partition's last transaction in a header. A client that reads independent
+// snapshots uses it to decide whether its backup may contain a partial transaction.
 func setLastTransaction(h http.Header, age time.Duration) {
 	const name = "DHT-Last-Transaction"
 	if age == partition.NoTxn {
@@ -89,7 +91,6 @@ func setLastTransaction(h http.Header, age time.Duration) {
 	}
 }
 
-// snapshotEnd is appended to the last line of a snapshot, and to no other line. The first line announces it. So a
-// reader can detect truncation, whatever proxies are in between, and so can the reader of a backup for each of its
-// partitions. A JSON parser ignores it.
+// snapshotEnd is a terminator that is announced in the first line of a snapshot and appended to the last line only. It
+// lets readers detect a truncated snapshot, both behind any proxy and inside a backup file. JSON parsers ignore it.
 const snapshotEnd = " "

@@ -35,7 +35,7 @@ func TestSnapshotTruncationIsDetectable(t *testing.T) {
 	f.do(t, "GET", "/db?partition=1&snapshot", "").expectLine(t, 503, "unavailable")
 }
 
-// A Table that was written for an earlier release knows no prefix. All keys would be more than the client may
+// A Table implemented for an earlier release cannot filter by prefix, and would return keys that the client may not
 // read.
 func TestSnapshotPrefixIsNeverIgnored(t *testing.T) {
 	f := start(t, httpapi.Limits{})

@@ -23,8 +23,8 @@ func loadKind(route, method string) string {
 	return ""
 }
 
-// Load returns the load by kind. The kinds read and write are requests for one key. The kinds list and batch
-// are requests for several keys. A kind without requests is left out.
+// Load returns request statistics by kind: "read" and "write" for single keys, and "list" and "batch" for multiple
+// keys. Kinds without requests are omitted.
 func (s *Server) Load() map[string]*Load {
 	loads := make(map[string]*Load)
 	families, err := s.metrics.requestRegistry.Gather()
@@ -68,7 +68,7 @@ func (s *Server) Load() map[string]*Load {
 	return loads
 }
 
-// Usage returns the usage of this node, and how many clients are connected.
+// Usage returns this node's busiest clients and keys, and its number of client connections.
 func (s *Server) Usage() (u Usage, connections int) {
 	var connected []Client
 	s.conns.EachClient(func(name, address string) {
@@ -77,8 +77,8 @@ func (s *Server) Usage() (u Usage, connections int) {
 	return s.service.Usage(connected), len(connected)
 }
 
-// showStatus responds with the state of the cluster. The permission for it does not cover keys, so it shows only
-// the hot keys that the client may read.
+// showStatus responds with the cluster status. The metrics permission grants no access to keys, so the status includes
+// only the hot keys that the client may read.
 func (s *Server) showStatus(w http.ResponseWriter, r *http.Request) error {
 	mayRead := func(key string) bool { return s.authorize(r, kv.ReadKeys, key) == nil }
 	return s.limiter.writeJSON(w, r, s.cluster.Status(r.Context(), mayRead))

@@ -13,24 +13,26 @@ import (
 	"pipelinedht/httpapi/internal/httpconn"
 )
 
-// streamWriter sets the write deadlines of a streamed response. The client has responseTimeout for each
-// listingBuffer, or, while a large value holds memory (urgent), quantumTimeout for each quantumBytes.
+// streamWriter sets the write deadlines of a streamed response. The client normally has httpconn.ResponseTimeout to
+// read each listingBuffer bytes. While a large value occupies memory, enforceMinRate applies the stricter minimum
+// transfer rate instead.
 //
-// It holds back the start of the response. If that turns out to be all of it, it sets a Content-Length, so that
-// every reader can detect truncation.
+// streamWriter also buffers the start of the response. If the whole response fits, it sets a Content-Length, so that
+// any client can detect truncation.
 type streamWriter struct {
 	w         http.ResponseWriter
-	held      *bytes.Buffer // from heldBuffers; nil if nothing is held back
-	holdBytes int           // bytes that may still be held back
-	started   bool          // something has been sent
+	held      *bytes.Buffer // the buffered start of the response, from heldBuffers; nil if empty
+	holdBytes int           // bytes that may still be added to held
+	started   bool          // part of the response has been sent
 	urgent    bool
-	left      int // bytes until the next deadline
+	left      int // bytes remaining until the deadline is extended
 }
 
-// heldBuffers spares a short listing with values its largest allocations.
+// heldBuffers pools streamWriter's buffers, which are the largest allocations in a short listing with values.
 var heldBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// maxRecycledBytes keeps the buffers of long pages out of heldBuffers, where short ones would keep them alive.
+// maxRecycledBytes is the capacity of the largest buffer that is pooled. Without a limit, short listings would keep
+// oversized buffers alive.
 const maxRecycledBytes = 256 << 10
 
 func recycleHeld(held *bytes.Buffer) {
@@ -61,7 +63,7 @@ func (s *streamWriter) Write(b []byte) (int, error) {
 	return s.send(b)
 }
 
-// sendHeld sends the bytes that were held back. After it, nothing is held back any more.
+// sendHeld sends the buffered bytes and turns buffering off.
 func (s *streamWriter) sendHeld() error {
 	held := s.held
 	s.held = nil
@@ -79,10 +81,10 @@ func (s *streamWriter) sendHeld() error {
 	return nil
 }
 
-// sendProgress sends a sign of life at once, before the response proper has been written.
+// sendProgress immediately sends b as a keep-alive, ahead of the actual result.
 func (s *streamWriter) sendProgress(b []byte) error {
 	if !s.started {
-		s.w.Header().Set("X-Accel-Buffering", "no") // or nginx holds it back
+		s.w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx buffers the keep-alive
 	}
 
 	s.holdBytes = 0
@@ -94,7 +96,7 @@ func (s *streamWriter) sendProgress(b []byte) error {
 	return http.NewResponseController(s.w).Flush()
 }
 
-// finish sends the rest, once the whole response has been written.
+// finish sends any buffered bytes. Call it after writing the whole response.
 func (s *streamWriter) finish() error {
 	if !s.started {
 		length := 0
@@ -129,7 +131,8 @@ func (s *streamWriter) send(b []byte) (int, error) {
 // listingBuffer is how many bytes of a listing are sent at a time.
 const listingBuffer = 32 << 10
 
-// responseBuffers spares a short listing or batch an allocation that would cost as much as reading its keys.
+// responseBuffers pools write buffers. For a short listing or batch, allocating a buffer costs as much as reading the
+// keys.
 var responseBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, listingBuffer) }}
 
 func newResponseBuffer(w io.Writer) *bufio.Writer {

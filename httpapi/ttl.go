@@ -13,8 +13,8 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// A client sets a TTL in the header DHT-TTL, or, if a header is awkward for it, with ?ttl=. It is in seconds, or has
-// a unit as in 30s, 15m, 24h and 7d. Responses have the same header, with the remaining seconds.
+// A client sets a TTL with the DHT-TTL header or the ?ttl= parameter, either in seconds or with a unit, as in 30s, 15m,
+// 24h and 7d. In responses, DHT-TTL gives the remaining seconds.
 
 const (
 	ttlHeader = "DHT-TTL"
@@ -23,8 +23,8 @@ const (
 	keepTTL   = "keep" // with PUT and POST: the new value expires when the current one would
 )
 
-// parseRequestTTL returns the TTL that a request gives its value, or 0 if it gives none. The request may have
-// keyword in place of a duration.
+// parseRequestTTL returns the TTL that r specifies, or 0 if there is none. If r gives keyword (noTTL or keepTTL)
+// instead of a duration, isKeyword is true.
 func parseRequestTTL(r *http.Request, keyword string) (ttl time.Duration, isKeyword bool, err error) {
 	all := r.Header["Dht-Ttl"]
 	if r.URL.RawQuery != "" {
@@ -47,7 +47,7 @@ func parseRequestTTL(r *http.Request, keyword string) (ttl time.Duration, isKeyw
 	return ttl, false, err
 }
 
-// ParseTTL parses a TTL. Its error says how to write one.
+// ParseTTL parses a TTL such as 30, 15m or 7d. Its error describes the accepted formats.
 func ParseTTL(text string) (time.Duration, error) {
 	number := text
 	unit := "s"

@@ -18,16 +18,17 @@ import (
 
 const watchQuery = "watch"
 
-// allPartitions is the partition of a reset that names none.
+// allPartitions is the partition number of a reset event that applies to every partition.
 const allPartitions = -1
 
 // watchWriter formats the events of a watch. It is a kv.WatchSink.
 type watchWriter struct {
 	listingWriter
-	sse     bool // as server-sent events
-	started bool // a line was written
-	// resetFirst makes a reset the first event. An EventSource that breaks before its first id reconnects like a new
-	// one, and does not tell its page. The page would keep the keys that were deleted in between.
+	sse     bool // use the server-sent events format
+	started bool // an event has been written
+	// resetFirst sends a reset before the first event. An EventSource that is disconnected before receiving an ID
+	// silently reconnects as a new watch. Without the reset, its page would keep keys that were deleted in the
+	// meantime.
 	resetFirst bool
 }
 
@@ -90,14 +91,15 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 	return nil
 }
 
-// endsInStream reports whether a watch that could not start gets 200 and err as its only line, instead of 503.
+// endsInStream reports whether a watch that failed to start should get status 200 with err as its only line, instead of
+// 503.
 //
-// A watch should outlast a quorum loss. The node cannot just keep it open, because it may be the only one that is cut
-// off. But clients up to 0.15.0 give up after a minute of 503. When a stream ends, they try the next node, and begin
-// that minute anew. They pin their cluster, which tells them from scripts that rely on the status.
+// A watch should survive a quorum loss, but this node cannot simply hold it open, because it may be the only isolated
+// node. Clients up to 0.15.0 fail after a minute of 503s, whereas the end of a stream makes them try the next node and
+// restart that timer. Those clients send DHT-Cluster, which distinguishes them from scripts that rely on the status.
 func endsInStream(r *http.Request, feed partition.Feed, err error) bool {
 	if wantsEvents(r.Header) {
-		return false // see refuseEventSource
+		return false // rejectEventSource handles this case
 	}
 	resumes := feed.Since != partition.Checkpoint{}
 	pinsCluster := r.Header.Get(clusterHeader) != ""
@@ -132,14 +134,14 @@ func endEvent(err error) *record.Event {
 	return &record.Event{Kind: record.EventEnd, Status: p.Status, Code: p.Code, Detail: p.Detail}
 }
 
-// refuseEventSource tells a browser's EventSource that no watch is possible now, and when to retry. The status is
-// 200, because after any other status an EventSource never reconnects.
+// rejectEventSource tells a browser's EventSource that the watch is unavailable, and when to retry. The status is 200,
+// because an EventSource never reconnects after any other status.
 func refuseEventSource(w http.ResponseWriter, err error) {
 	w.Header().Set("Content-Type", eventStream)
 	out := bufio.NewWriter(w)
 	out.WriteString("retry: 1000\n") // milliseconds
 	writeEvent(out, endEvent(err))
-	_ = out.Flush() // an error does not matter, because the client is gone then
+	_ = out.Flush() // an error means that the client has disconnected
 }
 
 // eventStream is the media type that an EventSource asks for.
@@ -155,7 +157,7 @@ func writeEvent(out *bufio.Writer, e *record.Event) {
 	out.WriteString("\n\n")
 }
 
-// writeLine writes one event. An error sticks in the buffer until Flush.
+// writeLine buffers one event. Flush reports any write error.
 func (o *watchWriter) writeLine(e *record.Event) {
 	if o.resetFirst && !o.started {
 		writeEvent(o.buf, &record.Event{Kind: record.EventReset, Partition: allPartitions})

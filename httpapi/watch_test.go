@@ -64,7 +64,7 @@ func TestWatchTellsEventSourceToRetry(t *testing.T) {
 	f.do(t, "GET", "/db?watch=false", "", acceptSSE).expectLine(t, 503, "try again")
 }
 
-// Clients up to 0.15.0 give up after a minute of 503, but not while their streams begin and end.
+// Clients up to 0.15.0 fail after a minute of 503s, but keep retrying if each attempt returns a stream.
 func TestResumedWatchGetsMissingNodesAsItsLastLine(t *testing.T) {
 	const resumed, pinned = "/db?watch&since=00000000000000c1-7", "DHT-Cluster: *"
 	f := start(t, httpapi.Limits{})
@@ -163,7 +163,8 @@ func TestWatchAsSSEResumesFromLastEventID(t *testing.T) {
 	head.expectHeader(t, "Content-Type", "text/event-stream")
 }
 
-// A node cannot tell a new EventSource from one that broke before its first id, whose page has keys already.
+// A node cannot distinguish a new EventSource from one that reconnects before receiving an ID, whose page already holds
+// keys.
 func TestWatchAsSSEBeginsWithReset(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	go func() {
@@ -176,7 +177,7 @@ func TestWatchAsSSEBeginsWithReset(t *testing.T) {
 	)
 }
 
-// No keys would follow the reset, so the page would drop those that it has.
+// With since=now, no listing would follow a reset, so the page would lose its keys.
 func TestWatchAsSSESinceNowHasNoReset(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	go func() { f.table.events <- []partition.Event{syncedEvent(7)} }()
@@ -191,7 +192,7 @@ func TestWatchThatCannotStartIsAnError(t *testing.T) {
 	f.do(t, "GET", "/db?watch&since=now", "").expectLine(t, 503, "unavailable")
 }
 
-// A client that stops reading is told so when it reads on.
+// A client that pauses for too long receives an error when it resumes reading.
 func TestWatchEndsSlowReaderWithError(t *testing.T) {
 	simulated(t, httpapi.Limits{ReaderPause: time.Minute}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)

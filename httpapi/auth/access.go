@@ -1,7 +1,7 @@
-// Package auth checks who a client is and what it may do: by its token (tokens.go) or its certificate
-// (certificate.go). Access.Authorize is the check, which the service layer calls for every operation.
+// Package auth authenticates clients by token (tokens.go) or certificate (certificate.go), and checks their
+// permissions. The service layer calls Access.Authorize for every operation.
 //
-// It is implementation, not a public API, except for the names of which httpapi has aliases.
+// The package is not a public API, except for the names that httpapi aliases.
 package auth
 
 import (
@@ -42,17 +42,17 @@ import (
 type Access struct {
 	cfg   AccessConfig
 	file  *reload.Files[*acl] // nil if there is no tokens file
-	fixed *acl                // used instead of the file
+	fixed *acl                // used when there is no tokens file
 
 	mu          sync.Mutex
 	longRunning map[*longRequest]bool
 	lastChecked authState // the state in which EndLost last checked longRunning
 }
 
-// AccessConfig says how clients authenticate. The zero value allows everything to all.
+// AccessConfig configures client authentication. The zero value allows every request.
 type AccessConfig struct {
-	Tokens string // path of the tokens file; "": none
-	// Certificate verifies the certificates of clients. nil means that they need none.
+	Tokens string // path of the tokens file, or "" for none
+	// Certificate verifies client certificates. If it is nil, client certificates are not used.
 	Certificate *Certificate
 	TLSOnly     bool // clients on other machines must use TLS
 	Logger      *slog.Logger
@@ -90,7 +90,7 @@ func OpenAccess(cfg AccessConfig) (a *Access, err error) {
 	return a, err
 }
 
-// Fault returns what is wrong with the tokens file now, or nil.
+// Fault returns the error from the latest load of the tokens file, or nil.
 func (a *Access) Fault() error {
 	if a == nil || a.file == nil {
 		return nil
@@ -115,10 +115,10 @@ var (
 	errNeedsTLS     = errors.New("this node requires TLS: use https://, or start it with --plain")
 )
 
-// Restricts reports whether any client can be refused.
+// Restricts reports whether any client can be denied access.
 func (a *Access) Restricts() bool { return a != nil }
 
-// Authorize makes every decision about permissions; see kv.Service.Authorize.
+// Authorize returns nil if the caller has the given permission for key; see kv.Service.Authorize.
 func (a *Access) Authorize(c kv.Caller, need kv.Permission, key string) error {
 	if a == nil || need == kv.Public {
 		return nil
@@ -154,9 +154,11 @@ func (a *Access) Authorize(c kv.Caller, need kv.Permission, key string) error {
 	return denial(kv.PermissionDenied, need, key, err)
 }
 
-// denial returns the refusal of a caller that lacks a permission for key.
+// denial returns the error for a caller that lacks a permission for key.
 func denial(code kv.Code, need kv.Permission, key string, reason error) error {
-	const maxNamed = 256 // bytes; the permission goes into a header, and one for a prefix of the key is enough
+	// The permission is sent in a header, so truncate the key to this many bytes. A permission for that prefix still
+	// covers the key.
+	const maxNamed = 256
 	name := permissionNames[need]
 	if need == kv.ReadKeys || need == kv.WriteKeys {
 		name += escapePrefix(key[:min(len(key), maxNamed)])
@@ -164,7 +166,7 @@ func denial(code kv.Code, need kv.Permission, key string, reason error) error {
 	return &kv.Error{Code: code, Err: reason, Permission: name}
 }
 
-// NameOf returns the name of the caller's token or certificate, or "" if it has presented none that is known.
+// NameOf returns the name of the caller's token or certificate, or "" if the caller is not authenticated.
 func (a *Access) NameOf(c kv.Caller) string {
 	if a == nil {
 		return ""
@@ -176,15 +178,15 @@ func (a *Access) NameOf(c kv.Caller) string {
 	return t.name
 }
 
-// authenticate returns the caller's token. Its timing reveals nothing about other tokens: to exploit the map
-// lookup, an attacker would need texts whose hash has a given prefix, and these are as hard to find as a token.
+// authenticate returns the caller's token. The map lookup is not constant-time, but it is keyed by hash. To exploit its
+// timing, an attacker would need inputs whose hashes have a chosen prefix, which is as hard as finding a token.
 func (a *Access) authenticate(list *acl, c kv.Caller) (*token, error) {
 	switch {
 	case c.NumTokens == 0:
 		return a.authenticateByCertificate(list, c.TLS)
 	case c.NumTokens > 1:
-		return nil, errTwoTokens // a proxy may have checked the other one
-	case c.Token == "": // even if the file has its hash
+		return nil, errTwoTokens // a proxy may have checked a different token than this node would use
+	case c.Token == "": // reject an empty token even if the file contains its hash
 		return nil, errUnknownToken
 	}
 

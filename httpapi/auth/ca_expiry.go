@@ -7,12 +7,14 @@ import (
 	"time"
 )
 
-// These are functions, because the methods of Certificate are a part of the released package httpapi.
+// IssuerExpiry and ClientCAExpiry are functions because methods on Certificate would become part of httpapi's public
+// API.
 
-// IssuerExpiry returns until when the CAs in the certificate's own file vouch for it, or zero if the file has none.
+// IssuerExpiry returns when the chain of CAs in the certificate's file expires, or the zero time if the file contains
+// no issuer.
 //
-// Only the clients know which root they trust. They need the certificate's issuer. A CA above that may be a
-// cross-signature that they can do without, so it stops counting once it has expired.
+// The node does not know which root its clients trust. They always need the direct issuer. A higher CA may be an
+// optional cross-signature, so it is ignored once it has expired.
 func IssuerExpiry(c *Certificate) time.Time {
 	own := c.files.Current().Certificates[0]
 	var appended []*x509.Certificate
@@ -28,11 +30,12 @@ func IssuerExpiry(c *Certificate) time.Time {
 	return longestChainEnd(issuers, valid)
 }
 
-// longestChainEnd returns when the longest-lived chain ends that begins with one of starts, and goes up through cas.
+// latestChainExpiry returns the latest expiry of any chain that begins with a certificate in starts and continues
+// through cas. A chain expires when any of its certificates does.
 func longestChainEnd(starts, cas []*x509.Certificate) time.Time {
 	var latest time.Time
 	for _, ca := range starts {
-		// A key occurs once in a chain. So a root ends it, and CAs that have signed each other make no loop.
+		// Use each key only once per chain, so that self-signed and cross-signed CAs do not cause a loop.
 		rest := slices.DeleteFunc(slices.Clone(cas), func(other *x509.Certificate) bool { return hasSameKey(ca, other) })
 		end := longestChainEnd(issuersOf(ca, rest), rest)
 		if end.IsZero() || ca.NotAfter.Before(end) {
@@ -46,15 +49,15 @@ func longestChainEnd(starts, cas []*x509.Certificate) time.Time {
 	return latest
 }
 
-// issuersOf returns those of cas that have signed the certificate.
+// issuersOf returns the CAs in cas that signed certificate.
 func issuersOf(certificate *x509.Certificate, cas []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(slices.Clone(cas), func(ca *x509.Certificate) bool {
 		return !bytes.Equal(certificate.RawIssuer, ca.RawSubject) || certificate.CheckSignatureFrom(ca) != nil
 	})
 }
 
-// ClientCAExpiry returns when the last CA for the certificates of clients expires, or zero if there is none. The node
-// cannot tell whether clients still use the others.
+// ClientCAExpiry returns the latest expiry among the client CAs, or the zero time if there are none. Earlier expiries
+// are ignored, because the node cannot tell whether clients still use those CAs.
 func ClientCAExpiry(c *Certificate) time.Time {
 	return longestChainEnd(c.files.Current().cas, nil)
 }

@@ -14,9 +14,9 @@ import (
 	"pipelinedht/transport/reload"
 )
 
-// Certificate is the server's TLS certificate, and the CA against which it verifies those of clients (mTLS). Both
-// come from files, which are reloaded when they change. New connections get the new certificate. Existing ones stay
-// open, but a client's certificate is verified again for each request.
+// Certificate holds the server's TLS certificate and the CA that verifies client certificates (mTLS). Both are reloaded
+// when their files change. New connections use the new certificate. Existing connections stay open, but their client
+// certificates are checked again on each request.
 type Certificate struct {
 	files    *reload.Files[*clientTLS]
 	isNodeCA func(ca *x509.Certificate) bool // may be nil
@@ -25,11 +25,11 @@ type Certificate struct {
 // clientTLS is the TLS configuration for connections from clients.
 type clientTLS struct {
 	*tls.Config
-	cas []*x509.Certificate // these sign the certificates of clients
+	cas []*x509.Certificate // the CAs that sign client certificates
 }
 
-// OpenCertificate reads a certificate chain, its key and, unless ca is "", the CA for clients. isNodeCA, which may
-// be nil, reports whether a CA also signs for nodes. Its certificates are then not accepted from clients.
+// OpenCertificate reads a certificate chain, its private key and, unless ca is "", the client CA. isNodeCA, which may
+// be nil, reports whether a CA also signs node certificates. Client certificates signed by such a CA are rejected.
 func OpenCertificate(certificate, key, ca string, isNodeCA func(*x509.Certificate) bool, logger *slog.Logger) (*Certificate, error) {
 	paths := []string{certificate, key}
 	if ca != "" {
@@ -39,12 +39,12 @@ func OpenCertificate(certificate, key, ca string, isNodeCA func(*x509.Certificat
 	return &Certificate{files, isNodeCA}, err
 }
 
-// loadTLS parses a certificate, its key and, if given, the CAs for clients. A server needs a certificate, so it keeps
-// the previous one until the files have a valid one. A CA that was removed is distrusted at once in any case.
+// loadTLS parses a certificate, its key and the optional client CAs. If the new certificate is invalid, the previous
+// certificate stays in use, because the server cannot work without one. A removed CA is always distrusted immediately.
 func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 	cfg := &clientTLS{Config: &tls.Config{
 		MinVersion: tls.VersionTLS12,
-		NextProtos: []string{"http/1.1", "http/1.0"}, // all that the node's port speaks; curl --http1.0 offers only the second
+		NextProtos: []string{"http/1.1", "http/1.0"}, // curl --http1.0 offers only "http/1.0"
 	}}
 
 	own, loadErr := tls.X509KeyPair(files[0].Text, files[1].Text)
@@ -61,7 +61,8 @@ func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 	}
 
 	var err error
-	// Optional here, since load balancers have none; Access decides which requests need one.
+	// Client certificates are optional in the handshake, because load balancers have none. Access decides which
+	// requests require a certificate.
 	cfg.ClientAuth = tls.VerifyClientCertIfGiven
 	cfg.ClientCAs = x509.NewCertPool()
 	if cfg.cas, err = files[2].Certificates(); err != nil {
@@ -93,7 +94,8 @@ func (c *Certificate) Counts(client *tls.ConnectionState) bool {
 	})
 }
 
-// hasSameKey reports whether two certificates are of the same CA. All else may change in a renewal.
+// hasSameKey reports whether two certificates have the same public key. The key identifies a CA across renewals, which
+// may change every other field.
 func hasSameKey(a, b *x509.Certificate) bool {
 	return bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo)
 }
@@ -101,5 +103,5 @@ func hasSameKey(a, b *x509.Certificate) bool {
 // Expires returns when the certificate expires.
 func (c *Certificate) Expires() time.Time { return c.files.Current().Certificates[0].Leaf.NotAfter }
 
-// Fault returns what is wrong with the files now, or nil.
+// Fault returns the error from the latest load of the certificate files, or nil.
 func (c *Certificate) Fault() error { return c.files.Err() }

@@ -15,8 +15,8 @@ type longRequest struct {
 	cancel context.CancelCauseFunc
 }
 
-// authState is all that permissions depend on. It includes the time, because certificates expire without any
-// change to a file.
+// authState captures everything that authorization depends on. It includes the time, because certificates expire
+// without any file changing.
 type authState struct {
 	acl    *acl
 	tls    *clientTLS
@@ -60,7 +60,7 @@ func (a *Access) OnRevoke(c kv.Caller, need kv.Permission, key string, cancel co
 	a.longRunning[req] = true
 	a.mu.Unlock()
 
-	if err := a.Authorize(c, need, key); err != nil { // EndLost may have run just before
+	if err := a.Authorize(c, need, key); err != nil { // catch a revocation that EndLost processed before req was registered
 		cancel(err)
 	}
 

@@ -23,19 +23,20 @@ import (
 type token struct {
 	name string
 	hash [sha256.Size]byte
-	// permissions has the key prefixes for kv.ReadKeys and kv.WriteKeys, and the empty prefix for other permissions.
+	// permissions maps each granted permission to its key prefixes. Permissions that are not about keys have the empty
+	// prefix.
 	permissions map[kv.Permission][]string
 }
 
 // acl is the content of the tokens file.
 type acl struct {
-	tokens         map[[8]byte]*token // by the first bytes of their hashes
+	tokens         map[[8]byte]*token // keyed by the first 8 bytes of the hash
 	certificates   map[string]*token  // by common name
 	anyCertificate *token             // for every client with a valid certificate; may be nil
 	anonymous      *token             // for every client; may be nil
 }
 
-// What may stand in place of a token's hash.
+// Keywords that may replace the hash in a line of the tokens file.
 const (
 	forAnonymous   = "-"
 	forCertificate = "certificate"
@@ -52,8 +53,8 @@ func (t *token) allows(need kv.Permission, key string) bool {
 	return slices.ContainsFunc(t.permissions[need], func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }
 
-// denialHint returns the end of an error message, which says what the client may read or write instead. It
-// returns "" for other permissions.
+// denialHint returns a suffix for a permission error that lists the prefixes the token may read or write. It returns ""
+// if need is not a key permission.
 func (t *token) denialHint(need kv.Permission, key string) (text string) {
 	if need != kv.ReadKeys && need != kv.WriteKeys {
 		return ""
@@ -167,7 +168,7 @@ func (a *acl) add(t *token, credential string) error {
 	return nil
 }
 
-// sameClients returns the line that is for the same clients as t, or nil.
+// sameClients returns the existing entry with the same credential as t, or nil.
 func (a *acl) sameClients(t *token, credential string) *token {
 	switch credential {
 	case forAnonymous:
@@ -180,9 +181,9 @@ func (a *acl) sameClients(t *token, credential string) *token {
 
 var errUnterminated = errors.New("the line may be cut off, so it adds no permissions: end it with a newline")
 
-// addUnterminated adds a last line that has no newline. Its writer may have stopped in the middle, and
-// "write:users/" truncated to "write:" is a permission for all keys. So the line grants only what its clients had
-// before.
+// addUnterminated adds a final line that lacks a newline. The line may be partly written, and "write:users/" truncated
+// to "write:" would grant access to all keys. The line therefore grants only permissions that its credential already
+// had in previous.
 func (a *acl) addUnterminated(t *token, credential string, previous *acl) error {
 	old := previous.sameClients(t, credential)
 	if old == nil {
@@ -195,7 +196,7 @@ func (a *acl) addUnterminated(t *token, credential string, previous *acl) error 
 	return cmp.Or(a.add(t, credential), err)
 }
 
-// intersect removes from t what other does not grant, and reports whether there was any such thing.
+// intersect narrows t to the permissions that other also grants, and reports whether t lost any.
 func (t *token) intersect(other *token) (narrowed bool) {
 	both := make(map[kv.Permission][]string)
 	for p, prefixes := range t.permissions {
@@ -218,8 +219,9 @@ func (t *token) intersect(other *token) (narrowed bool) {
 	return narrowed
 }
 
-// warnOfEmptyToken warns of a line with the hash of the empty string, which a script writes if its variable is not
-// set. Access.authenticate never accepts that token. The line is no error, because earlier releases start with it.
+// warnOfEmptyToken warns about a line with the hash of the empty string, which a script with an unset variable can
+// produce. Access.authenticate never accepts that token. The line is not an error, because earlier releases accepted
+// such files at startup.
 func (a *acl) warnOfEmptyToken(logger *slog.Logger, path string) {
 	empty := sha256.Sum256(nil)
 	if t := a.tokens[[8]byte(empty[:])]; t != nil {

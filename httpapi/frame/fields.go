@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// maxFields limits the fields of a head, because a parsed one costs far more than its bytes.
+// maxFields limits the header fields in a frame, because a parsed field uses far more memory than its encoding.
 const maxFields = 32
 
 // AppendField appends a line "name:value" for each value. As in net/http, a line break becomes a space.
@@ -25,14 +25,15 @@ func AppendField(head []byte, name string, values ...string) []byte {
 
 var lineBreaks = strings.NewReplacer("\n", " ", "\r", " ")
 
-// ParseFields adds what follows the first line of a head to header. Names and values are as in net/http.
+// ParseFields parses text, the part of a frame's head after the first line, into header. It normalizes names and values
+// as net/http does.
 func ParseFields(header http.Header, text string) error {
 	count := strings.Count(text, "\n")
 	if count > maxFields {
 		return ErrMalformed
 	}
 
-	values := make([]string, count) // one allocation for all
+	values := make([]string, count) // one backing array for all the value slices
 	for i := 0; text != ""; i++ {
 		line, rest, isWhole := strings.Cut(text, "\n")
 		name, value, hasValue := strings.Cut(line, ":")
@@ -52,7 +53,8 @@ func ParseFields(header http.Header, text string) error {
 	return nil
 }
 
-// canonicalName returns "" for an invalid name. It knows those of nearly every response.
+// canonicalName returns the canonical form of a header name, or "" if the name is invalid. The most common response
+// headers are special-cased for speed.
 func canonicalName(name string) string {
 	switch name {
 	case "DHT-Served-By":

@@ -1,18 +1,20 @@
-// Package frame is the format of a shared connection, on which a client merges concurrent requests to one node.
+// Package frame defines the wire format of a multiplexed connection, which carries a client's concurrent requests to
+// one node.
 //
-// This package is implementation: it is not offered to other programs, and any release may change it. The format itself
-// is fixed, because clients and nodes of different releases meet. Another format needs another Option and Preface.
+// The package is not a public API, and any release may change it. The format is fixed, because clients and nodes of
+// different releases interoperate. A new format needs a new Option and Preface.
 //
-// A client asks for support with the header "Connection: dht-merge" on an ordinary request, and a node confirms it with
-// the header Announcement. Few proxies forward Connection. The client then opens a new connection, on which both sides
-// first send the Preface. That is not HTTP, so no HTTP proxy passes it on, as one might an Upgrade. So nobody can use a
-// shared connection to get past a proxy's rules.
+// A client asks for multiplexing by sending "Connection: dht-merge" on an ordinary request, and the node confirms with
+// the Announcement header. Few proxies forward Connection. The client then opens a new connection, on which both sides
+// first send the Preface. Unlike an Upgrade, the Preface is not valid HTTP, so HTTP proxies do not forward it, and
+// multiplexing cannot be used to bypass their rules.
 //
 // Frames follow in both directions. Numbers are big-endian:
 //
 //	kind (1 byte)   ID (8)   length of the head (4)   length of the body (4)   head   body
 //
-// The client numbers its requests in rising order, from 1. The node answers each once, in any order, even a cancelled one.
+// The client gives its requests increasing IDs, starting at 1. The node responds once to each request, even if it was
+// cancelled, and in any order.
 package frame
 
 import (
@@ -22,26 +24,27 @@ import (
 	"io"
 )
 
-// The words by which a client and a node agree on a shared connection.
+// These strings negotiate a multiplexed connection; see the package comment.
 const (
 	Option       = "dht-merge"
 	Announcement = "Dht-Merge"
 	Preface      = "\x00dht-merge\r\n"
 )
 
-// GetsTarget is the target of a batch of gets, which a node declines if the results do not fit into a frame. Before 0.20.0
-// that would have broken the connection, but those nodes decline this target altogether.
+// GetsTarget is the request target for a batch of gets. A node declines the batch if the results do not fit into one
+// frame. Nodes before 0.20.0 abort the connection when a response overflows, but this target is safe because they
+// always decline it.
 const GetsTarget = "/db?op=get"
 
 const (
-	// MaxHead and MaxBody limit a frame, so that none holds up the others for long.
+	// MaxHead and MaxBody limit a frame's size in bytes, so that one frame cannot delay the others for long.
 	MaxHead = 16 << 10
 	MaxBody = 64 << 10
-	// MaxInFlight is how many requests of a connection may be unanswered. The node reads no further ones.
+	// MaxInFlight limits the outstanding requests on a connection. At the limit, the node stops reading.
 	MaxInFlight = 1024
 )
 
-// The prefix of a frame is what precedes its head. It begins with the kind.
+// Layout of the fixed-size prefix of a frame. The kind is at offset 0.
 const (
 	idOffset      = 1
 	headLenOffset = 9
@@ -52,19 +55,19 @@ const (
 // Kind says what a frame means.
 type Kind uint8
 
-// A client sends the first two kinds, and a node the others.
+// Clients send Request and Cancel frames. Nodes send the other kinds.
 const (
-	Request  Kind = iota + 1 // the first line of its head is like "GET /db/k"
-	Cancel                   // the caller has gone, as if it had closed a connection of its own
-	Response                 // the first line of its head is like "200"
-	Declined                 // the request has had no effect, and needs a connection of its own
-	GoAway                   // no unanswered request with a higher ID has had an effect, or will have one
+	Request  Kind = iota + 1 // the head starts with a line such as "GET /db/k"
+	Cancel                   // cancels a request, like closing an HTTP connection
+	Response                 // the head starts with a status line such as "200"
+	Declined                 // the request had no effect, and must be retried over plain HTTP
+	GoAway                   // outstanding requests with a higher ID were not and will not be executed
 )
 
-// ErrMalformed means that the other side does not keep to the format.
+// ErrMalformed means that the other side violated the frame format.
 var ErrMalformed = errors.New("malformed frame on a shared connection")
 
-// Frame is a frame that has been read. It shares no memory with others.
+// Frame is a decoded frame. It shares no memory with other frames.
 type Frame struct {
 	Kind Kind
 	ID   uint64
@@ -82,13 +85,13 @@ func Append(b []byte, kind Kind, id uint64, head, body []byte) []byte {
 	return append(b, body...)
 }
 
-// Reader reads frames, many with one system call.
+// Reader reads frames through a buffer.
 type Reader struct{ in *bufio.Reader }
 
-// NewReader returns a Reader for what follows the Preface.
+// NewReader returns a Reader for in, whose Preface must already have been consumed.
 func NewReader(in io.Reader) Reader { return Reader{bufio.NewReaderSize(in, prefixBytes+MaxHead)} }
 
-// Next returns the next frame. Its caller checks the kind.
+// Next returns the next frame. It does not validate the frame's Kind.
 func (r Reader) Next() (Frame, error) {
 	prefix, err := r.in.Peek(prefixBytes)
 	if err != nil {

@@ -17,12 +17,12 @@ type Answer struct {
 	Code    string // the kind of error, from package errcode; older nodes send none
 	// Ended means that the batch was aborted: neither this operation nor any later one was attempted.
 	Ended bool
-	// Record is the result of a get. Other operations set only Version: the new one, or on failure the key's
-	// current one.
+	// Record holds the result of a get. A write sets Version to the new version or, if it failed, to the key's current
+	// version. An add also sets Value and TTL.
 	Record
 }
 
-// Write writes a as one line of JSON, without the newline. A write error sticks in w.
+// Write writes a as one line of JSON, without the newline. w.Flush reports any write error.
 func (a *Answer) Write(w *bufio.Writer) {
 	w.WriteString(`{"status":`)
 	w.WriteString(strconv.Itoa(a.Status))
@@ -65,7 +65,7 @@ func ParseAnswer(text []byte) (Answer, error) {
 	return decodeAnswer(text)
 }
 
-// decodeAnswer parses any line, by encoding/json.
+// decodeAnswer is the slow path of ParseAnswer, using encoding/json.
 func decodeAnswer(text []byte) (Answer, error) {
 	var l struct {
 		line

@@ -39,7 +39,7 @@ func unmarshal(text []byte, into any) error {
 
 	err := json.Unmarshal(text, into)
 	var typeErr *json.UnmarshalTypeError
-	_, isBadBase64 := errors.AsType[base64.CorruptInputError](err) // from Go 1.27 on, that is within a type error
+	_, isBadBase64 := errors.AsType[base64.CorruptInputError](err) // since Go 1.27, a type error wraps this error
 	switch {
 	case err == nil:
 		if surrogate := unpairedSurrogate(text); surrogate != "" {
@@ -67,14 +67,14 @@ func diagnose(text []byte, err error) error {
 		return fmt.Errorf("%w, and not UTF-16, which Windows writes: iconv -f UTF-16 -t UTF-8 FILE converts it", ErrNotLines)
 	case arrayStart.Match(text), bytes.HasPrefix(text, []byte("[")) && json.Valid(text):
 		return fmt.Errorf("%w, and not an array: jq -c '.[]' FILE makes lines of it", ErrNotLines)
-	case !bytes.HasPrefix(text, []byte("{")): // the line is not quoted, because it may be a password from a .env file
+	case !bytes.HasPrefix(text, []byte("{")): // do not quote the line, which may be a password from a .env file
 		return errors.New(notARecord + ": remove titles and comments, and convert a table (CSV) to such lines")
 	}
 
 	first := json.NewDecoder(bytes.NewReader(text))
 	var syntax *json.SyntaxError
 	switch err := first.Decode(new(json.RawMessage)); {
-	case errors.Is(err, io.ErrUnexpectedEOF) && !bytes.ContainsAny(text[len(text)-1:], "{[,:"): // where indented JSON breaks its lines
+	case errors.Is(err, io.ErrUnexpectedEOF) && !bytes.ContainsAny(text[len(text)-1:], "{[,:"): // lines of indented JSON end in these characters
 		return errors.New("the line is not a record, because it is cut off: each record must be complete, and on one line")
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("%w, and end where the line ends: jq -c . FILE puts each record on one line", ErrNotLines)

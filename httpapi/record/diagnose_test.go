@@ -68,7 +68,8 @@ func TestParseRejectsUnpairedSurrogates(t *testing.T) {
 	}
 }
 
-// The same errors serve a transaction, which dht import would apply in part. A line that is not JSON may be a password.
+// Errors must not recommend dht import, which would apply a transaction's lines non-atomically. They must not quote a
+// non-JSON line, which may be a password.
 func TestErrorsNeitherAdviseAnImportNorQuoteOtherFormats(t *testing.T) {
 	for _, text := range []string{`[{"key":"k"}]`, "key,value", "PASSWORD=sesame"} {
 		_, err := record.ParseOperation([]byte(text))

@@ -18,7 +18,7 @@ import (
 //	{"status":503,"detail":"the node stops"}
 type Event struct {
 	Kind      EventKind
-	Partition int    // of the key, or of an EventReset, where -1 means all
+	Partition int    // the key's partition, or the partition that is reset (-1 for all)
 	ID        string // for EventSynced, the checkpoint from which a watch can resume
 	Record           // for EventPut; EventDelete has only Key
 	Status    int    // for EventEnd, the HTTP status
@@ -44,7 +44,7 @@ const (
 	EventEnd    EventKind = ""
 )
 
-// Write writes e as one line of JSON, without the newline. A write error sticks in w.
+// Write writes e as one line of JSON, without the newline. w.Flush reports any write error.
 func (e *Event) Write(w *bufio.Writer) {
 	if e.Kind == EventEnd {
 		w.WriteString(`{"status":`)
@@ -86,7 +86,7 @@ func ParseEvent(text []byte) (Event, error) {
 	return decodeEvent(text)
 }
 
-// decodeEvent parses any line, by encoding/json.
+// decodeEvent is the slow path of ParseEvent, using encoding/json.
 func decodeEvent(text []byte) (Event, error) {
 	var l struct {
 		Event     EventKind `json:"event"`

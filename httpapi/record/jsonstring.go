@@ -8,18 +8,17 @@ import (
 	"unicode/utf8"
 )
 
-// This file escapes and unescapes JSON strings. A value that is itself JSON has a quote every few bytes, so the runs
-// between two escapes are too short to pay for a call of copy. The loops instead copy a word of eight bytes, and then
-// advance by as many of them as were plain. A plain byte stands for itself: it is no quote, backslash or control
-// character.
+// This file escapes and unescapes JSON strings. A "plain" byte needs no escape: it is not a quote, backslash or control
+// character. Values that are themselves JSON contain a quote every few bytes, so runs of plain bytes are too short to
+// justify calling copy. Instead, the loops copy an eight-byte word and then advance past its leading plain bytes.
 
 const (
 	wordBytes = 8
-	eachByte  = 0x0101010101010101 // times a byte, this is a word full of that byte
+	eachByte  = 0x0101010101010101 // multiplying a byte by this repeats it across a word
 	highBits  = 0x80 * eachByte
 )
 
-// loadWord returns the eight bytes from text[i] on. Those past the end are zero, and so are not plain.
+// loadWord returns the eight bytes starting at text[i]. It pads with zeros, which end a run of plain bytes.
 func loadWord(text []byte, i int) uint64 {
 	if i+wordBytes <= len(text) {
 		return binary.LittleEndian.Uint64(text[i : i+wordBytes])
@@ -31,8 +30,8 @@ func loadWord(text []byte, i int) uint64 {
 	return word
 }
 
-// plainBytes returns how many bytes at the start of a word are plain. Each subtraction sets the high bit of the bytes
-// that it looks for. Its borrow may also mark later bytes, but never an earlier one.
+// plainBytes returns the number of leading bytes in word that need no escape. Each subtraction sets the high bit of
+// matching bytes. A borrow can also mark later bytes, but never a byte before the first match.
 func plainBytes(word uint64) int {
 	controls := word - ' '*eachByte
 	quotes := (word ^ ('"' * eachByte)) - eachByte
@@ -51,7 +50,8 @@ func plainLength(text []byte) int {
 	}
 }
 
-// escapeLetters has what we write after a backslash for a byte, and escapedBytes what we read for such a letter.
+// escapeLetters maps a byte to the letter of its backslash escape, and escapedBytes maps the letter back. Zero means
+// that there is no such escape.
 var (
 	escapeLetters = [256]byte{'"': '"', '\\': '\\', '\n': 'n', '\r': 'r', '\t': 't'}
 	escapedBytes  = [256]byte{'"': '"', '\\': '\\', 'n': '\n', 'r': '\r', 't': '\t', 'b': '\b', 'f': '\f', '/': '/'}
@@ -60,7 +60,7 @@ var (
 // escapeRoom is the space that one step of escape may need.
 const escapeRoom = wordBytes + escapeLength
 
-// escape escapes as much of src as fits into dst. It makes progress if dst has escapeRoom.
+// escape escapes as much of src as fits into dst. dst needs at least escapeRoom bytes to make progress.
 func escape(dst, src []byte) (written, read int) {
 	for written+escapeRoom <= len(dst) {
 		word := loadWord(src, read)
@@ -92,8 +92,8 @@ func escape(dst, src []byte) (written, read int) {
 	return written, read
 }
 
-// unescape decodes a string whose opening quote came before src, and reads its closing quote too. dst must be a word
-// longer than src. ok is false if the string is not JSON, or has an unpaired surrogate.
+// unescape decodes a JSON string from src, which starts after the opening quote, and consumes the closing quote. dst
+// must be at least wordBytes longer than src. ok is false if the string is invalid or has an unpaired surrogate.
 func unescape(dst, src []byte) (written, read int, ok bool) {
 	for {
 		word := loadWord(src, read)

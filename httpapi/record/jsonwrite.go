@@ -31,7 +31,7 @@ func writeBase64[T string | []byte](w *bufio.Writer, text T) {
 	w.WriteByte('"')
 }
 
-// isUTF8 is utf8.Valid without converting, and so copying, text.
+// isUTF8 is like utf8.Valid, but also accepts a string without copying it.
 func isUTF8[T string | []byte](text T) bool {
 	switch text := any(text).(type) {
 	case string:

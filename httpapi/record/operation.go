@@ -31,7 +31,7 @@ type Operation struct {
 // IsOfNoKey reports whether the line is an event that has no key, such as "synced". A batch ignores such lines.
 func (o *Operation) IsOfNoKey() bool { return o.Event != "" && o.Event != "put" && o.Event != "delete" }
 
-// Write writes o as one line of JSON, without the newline. A write error sticks in w.
+// Write writes o as one line of JSON, without the newline. w.Flush reports any write error.
 func (o *Operation) Write(w *bufio.Writer) {
 	w.WriteByte('{')
 	for _, member := range []struct{ name, text string }{{"op", o.Op}, {"if-match", o.IfMatch}, {"if-none-match", o.IfNoneMatch}} {
@@ -76,7 +76,7 @@ func ParseOperation(text []byte) (Operation, error) {
 	return decodeOperation(text)
 }
 
-// decodeOperation parses any line, by encoding/json.
+// decodeOperation is the slow path of ParseOperation, using encoding/json.
 func decodeOperation(text []byte) (Operation, error) {
 	var l struct {
 		line
@@ -87,7 +87,7 @@ func decodeOperation(text []byte) (Operation, error) {
 		By          *int64          `json:"by"`
 		Min         *int64          `json:"min"`
 		Max         *int64          `json:"max"`
-		TTL         ttlOrKeep       `json:"ttl"` // hides that of line
+		TTL         ttlOrKeep       `json:"ttl"` // shadows line.TTL
 		Status      json.RawMessage `json:"status"`
 	}
 	if err := unmarshal(text, &l); err != nil {
@@ -115,7 +115,7 @@ func decodeOperation(text []byte) (Operation, error) {
 	o.KeepTTL = l.TTL.keep
 	var err error
 	o.Record, err = l.record()
-	o.Version, _ = l.version() // 0 if it is not a version
+	o.Version, _ = l.version() // 0 if the etag is not a number
 	if o.Version != 0 && o.TTL <= maxListedTTL {
 		o.TTL = min(o.TTL, maxTTL)
 	}
@@ -125,13 +125,13 @@ func decodeOperation(text []byte) (Operation, error) {
 const (
 	// maxTTL is the longest TTL that a write may ask for.
 	maxTTL = 100 * 365 * 24 * time.Hour
-	// maxListedTTL is the longest in an export or a backup. Older nodes rounded an expiry up by as much as a
-	// thousandth of the TTL, and such a record must still restore.
+	// maxListedTTL is the longest TTL accepted from an export or backup. Older nodes rounded an expiry up by as much as
+	// 0.1% of the TTL, and such records must still be restorable.
 	maxListedTTL = maxTTL + maxTTL/500
 )
 
-// isMarker reports whether a line is one of the events without a key that a watch or a backup has. Other programs'
-// logs have a member "event" too, and to skip their lines would lose data.
+// isMarker reports whether a line is a keyless event from a watch or backup. The check is strict, because other
+// programs' logs also have an "event" member, and skipping their lines would lose data.
 func isMarker(event string, text []byte) bool {
 	for name := range members(text) {
 		switch name {
@@ -143,7 +143,7 @@ func isMarker(event string, text []byte) bool {
 	return slices.Contains([]string{"reset", "synced", "backup", "snapshot", "end"}, event)
 }
 
-// ttlOrKeep is the "ttl" of an operation.
+// ttlOrKeep decodes an operation's "ttl" member, which is a number of seconds or "keep".
 type ttlOrKeep struct {
 	seconds int64
 	keep    bool
@@ -163,8 +163,8 @@ func (t *ttlOrKeep) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// HasETag reports whether a line has the member "etag", whatever its value. Operation.Version does not tell, since
-// it is 0 for an etag that is no plain number. text must be a line that ParseOperation accepts.
+// HasETag reports whether a line has an "etag" member, even a non-numeric one that leaves Operation.Version at 0. text
+// must be a line that ParseOperation accepts.
 func HasETag(text []byte) bool { return hasMember(text, "etag") }
 
 // HasEmptyCondition reports whether a line has an "if-match" or "if-none-match" that is empty or null, as a script
@@ -194,7 +194,7 @@ func hasMember(text []byte, want string) bool {
 // executed without its condition. It allows the members of events and batch results. text must be a JSON object.
 func checkMembers(text []byte, isResult bool) error {
 	for name := range members(text) {
-		if name == "code" && isResult { // elsewhere it is the user's data, which would be lost
+		if name == "code" && isResult { // outside a batch result, "code" is user data that would be silently dropped
 			continue
 		}
 		switch strings.ToLower(name) { // encoding/json ignores case

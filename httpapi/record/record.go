@@ -31,15 +31,15 @@ import (
 type Record struct {
 	Key      string
 	IsPrefix bool          // Key is a common prefix, and the line has nothing else
-	Value    []byte        // nil if the line has none, as opposed to an empty value
+	Value    []byte        // nil if the line has no value; an empty value is not nil
 	Version  uint64        // the value's ETag
 	Modified time.Time     // when the value was written
 	Type     string        // the value's media type
 	TTL      time.Duration // remaining time to live, in whole seconds; 0 means no expiry
 }
 
-// Write writes r as one line of JSON, without the newline. It streams a large value without copying it. A write
-// error sticks in w.
+// Write writes r as one line of JSON, without the newline. It streams a large value without copying it. w.Flush reports
+// any write error.
 func (r *Record) Write(w *bufio.Writer) {
 	w.WriteByte('{')
 	if r.IsPrefix {
@@ -101,12 +101,12 @@ type line struct {
 	Value64  []byte  `json:"value64"`
 	Type     string  `json:"type"`
 	TTL      int64   `json:"ttl"`
-	// These are raw because a line that does not use them may have anything there.
+	// These members are decoded lazily, because lines that do not use them may contain arbitrary JSON there.
 	ETag     json.RawMessage `json:"etag"`
 	Modified json.RawMessage `json:"modified"`
 }
 
-// spareBytes is room behind a value for the metadata that a node appends to it, such as its media type.
+// spareBytes is extra capacity after a value, for the metadata that a node appends, such as the media type.
 const spareBytes = 32
 
 // text decodes a JSON string into bytes, which saves a second copy of a large value.
@@ -126,7 +126,7 @@ func Parse(text []byte) (Record, error) {
 	return decodeRecord(text)
 }
 
-// decodeRecord parses any line, by encoding/json.
+// decodeRecord is the slow path of Parse, using encoding/json.
 func decodeRecord(text []byte) (Record, error) {
 	var l line
 	if err := unmarshal(text, &l); err != nil {
@@ -147,10 +147,11 @@ func decodeRecord(text []byte) (Record, error) {
 	return r, nil
 }
 
-// record converts the line, except for its version and modification time. With an error it returns the valid part.
+// record converts the line to a Record, without Version and Modified. After an error, it returns the fields converted
+// so far.
 func (l *line) record() (Record, error) {
 	r := Record{Value: l.Value, Type: l.Type}
-	if l.TTL == -1 { // what our clients send for any TTL of 0 or less, so their users would not know the number
+	if l.TTL == -1 { // our clients send -1 for any non-positive TTL, so quoting the number would confuse users
 		return r, errors.New("invalid ttl: it must be positive; for no expiry, leave it out")
 	}
 	ttl := time.Duration(l.TTL) * time.Second

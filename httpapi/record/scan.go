@@ -9,11 +9,11 @@ import (
 	"unicode/utf8"
 )
 
-// This file is the fast path of all four parsers. It reads an ordinary line in one pass: a flat object whose members
-// are known, valid, and there only once. It refuses nothing. Any other line goes to encoding/json, which so decides
-// what is accepted and how an error reads. FuzzScannerAgreesWithJSON compares the two.
+// This file is the fast path for parsing records, operations, answers and events. It reads an ordinary line in one
+// pass: a flat object whose members are known, valid and unique. Any other line falls back to encoding/json, so the
+// slow path alone decides what is rejected and with which error. FuzzScannerAgreesWithJSON compares the two paths.
 
-// memberSet is a set of members. Those that fill the same field, such as "key" and "key64", are one.
+// memberSet is a bit set of JSON members. Members that fill the same field, such as "key" and "key64", share a bit.
 type memberSet uint16
 
 const (
@@ -67,10 +67,10 @@ func scanEvent(text []byte) (Event, bool) {
 
 // scanner reads one line.
 type scanner struct {
-	mayAlias bool   // the value may be a part of the line
-	rest     []byte // not read yet
-	free     []byte // room for unescaped strings; once allocated, it is at least a word longer than rest
-	gaveUp   bool   // the line is for encoding/json
+	mayAlias bool   // the parsed value may alias the input
+	rest     []byte // unread input
+	free     []byte // buffer for unescaped strings; once allocated, at least wordBytes longer than rest
+	gaveUp   bool   // the line must be parsed by encoding/json
 
 	// These are the members that were read.
 	Operation
@@ -99,7 +99,7 @@ func (s *scanner) scan(text []byte, required, allowed memberSet) bool {
 	return !s.gaveUp && len(s.rest) == 0 && seen&required == required && utf8.Valid(text)
 }
 
-// member reads the value of a member, and returns which it is, or 0 if it is unknown.
+// member reads the value of the named member, and returns its memberSet bit, or 0 for an unknown name.
 func (s *scanner) member(name []byte) memberSet {
 	switch string(name) {
 	case "key", "prefix":
@@ -165,12 +165,13 @@ func (s *scanner) member(name []byte) memberSet {
 	return 0
 }
 
-// parseModified sets Modified, which operations and answers ignore, and reports whether it is absent or valid.
+// parseModified sets s.Modified, and returns false if the "modified" member is invalid. Operations and answers skip
+// this step.
 func (s *scanner) parseModified() bool {
 	return s.modified == nil || s.Modified.UnmarshalText(s.modified) == nil
 }
 
-// require gives the line up unless ok. All later steps then find nothing to read.
+// require abandons the scan unless ok is true. It discards the remaining input, so later steps need no error checks.
 func (s *scanner) require(ok bool) {
 	if !ok {
 		s.gaveUp = true
@@ -196,8 +197,8 @@ func (s *scanner) accept(c byte) bool {
 	return true
 }
 
-// tryPlainString reads a string without escapes. Of any other it reads only the opening quote, and returns nil. The
-// result is a part of the line, and its capacity includes the closing quote.
+// tryPlainString reads a string without escapes. The result aliases the input, and its capacity includes the closing
+// quote. For any other string, it consumes only the opening quote and returns nil.
 func (s *scanner) tryPlainString() []byte {
 	s.require(s.accept('"'))
 	end := plainLength(s.rest)
@@ -216,7 +217,7 @@ func (s *scanner) plainString() []byte {
 	return text
 }
 
-// bytes reads any string.
+// bytes reads a string, with or without escapes.
 func (s *scanner) bytes(mayAlias bool) []byte {
 	text := s.tryPlainString()
 	switch {
@@ -230,8 +231,8 @@ func (s *scanner) bytes(mayAlias bool) []byte {
 
 func (s *scanner) string() string { return string(s.bytes(true)) }
 
-// escapedString reads a string after its opening quote. The result's capacity covers the later strings of the line,
-// which is safe because only the value is kept without a copy.
+// escapedString decodes a string whose opening quote has been consumed. The result's spare capacity overlaps later
+// strings of the line. That is safe because every string except the record's value is copied.
 func (s *scanner) escapedString() []byte {
 	if s.free == nil {
 		s.free = make([]byte, len(s.rest)+max(wordBytes, spareBytes))

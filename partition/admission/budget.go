@@ -12,35 +12,36 @@ import (
 )
 
 const (
-	// Timeout is how long Admit queues. Clients do not notice a short burst, and learn soon if a node is overloaded.
+	// Timeout is the longest time that Admit queues a request. It is long enough to absorb a burst, and short enough to
+	// report overload quickly.
 	Timeout = 2 * time.Second
-	// starvedAfter is how long the first in the queue waits before waiters are shed.
+	// starvedAfter is how long the head of the queue waits before the Budget starts to shed blocked requests.
 	starvedAfter = 500 * time.Millisecond
-	// sampleInterval is how often a Budget with a queue looks at its holders.
+	// sampleInterval is how often a Budget checks for stalled clients while requests are queued.
 	sampleInterval = 100 * time.Millisecond
-	// slowSamples is in how many samples in a row a request must wait for its client, without progress, to count as
-	// a waiter.
+	// slowSamples is the number of consecutive samples without client progress after which a request may be shed.
 	slowSamples = 10
-	// minProgress is how many bytes a client must move for that count to begin anew. At this rate a value of 16 MiB
-	// takes about a minute, so a trickle cannot keep others out for long.
+	// minProgress is the number of bytes that a client must transfer within slowSamples samples to count as making
+	// progress. At this rate a 16 MiB value takes about a minute, so a slow client cannot block others for long.
 	minProgress = 256 << 10
 )
 
-// ErrBusy refuses a request that has queued for Timeout.
+// ErrBusy is returned for a request that has queued for Timeout.
 var ErrBusy = fmt.Errorf("%w: this node is busy with other requests", partition.ErrUnavailable)
 
-// Budget is a weighted semaphore that sheds waiters. Its queue is first in, first out. It is safe for concurrent use.
+// Budget is a weighted semaphore with a FIFO queue. When the queue stalls, it sheds holders that are blocked; see the
+// package comment. It is safe for concurrent use.
 type Budget struct {
 	capacity int
 
 	mu             sync.Mutex // acquired before Client.mu
 	used           int        // the sum of all holds; at most capacity
-	oldest, newest *Hold      // a list, in the order of admission
-	queue          []*queued  // oldest first; the first does not fit
+	oldest, newest *Hold      // doubly linked list of holds, in order of admission
+	queue          []*queued  // oldest first; the head needs more units than are free
 	isSampling     bool       // a timer will call sample
 }
 
-// queued is a request that waits to be admitted.
+// queuedRequest is a request that is waiting for admission.
 type queued struct {
 	hold     *Hold
 	since    time.Time
@@ -51,16 +52,16 @@ type queued struct {
 type Hold struct {
 	budget       *Budget
 	units        int
-	conn         Conn // nil if the request has none; it is then never shed
+	conn         Conn // nil for a request without a connection, which is never shed
 	older, newer *Hold
-	slowFor      int   // samples in a row in which it has waited for its client without progress
-	movedBefore  int64 // Conn.BytesMoved at the first of them
+	slowFor      int   // consecutive samples spent blocked on the client without progress
+	movedBefore  int64 // Conn.BytesMoved when stalledSamples started counting
 }
 
-// NewBudget returns a Budget of so many units.
+// NewBudget returns a Budget with capacity units.
 func NewBudget(capacity int) *Budget { return &Budget{capacity: capacity} }
 
-// Admit takes units for the request of ctx, or returns ErrBusy after Timeout.
+// Admit acquires units for the request in ctx. It returns ErrBusy if Timeout passes or ctx is done first.
 func (b *Budget) Admit(ctx context.Context, units int) (*Hold, error) {
 	if h := b.TryAcquire(ctx, units); h != nil {
 		return h, nil
@@ -74,7 +75,7 @@ func (b *Budget) Admit(ctx context.Context, units int) (*Hold, error) {
 	return h, nil
 }
 
-// TryAcquire is Admit without queueing. It returns nil if the units are not free.
+// TryAcquire acquires units without blocking. It returns nil if they are not free or other requests are queued.
 func (b *Budget) TryAcquire(ctx context.Context, units int) *Hold {
 	h := b.newHold(ctx, units)
 	b.mu.Lock()
@@ -86,9 +87,9 @@ func (b *Budget) TryAcquire(ctx context.Context, units int) *Hold {
 	return h
 }
 
-// Acquire is Admit without a timeout. It fails with the error of ctx.
+// Acquire blocks until the units are acquired, or returns ctx.Err() when ctx is done.
 func (b *Budget) Acquire(ctx context.Context, units int) (*Hold, error) {
-	if units > b.capacity { // it would block the queue for nothing
+	if units > b.capacity { // the request can never fit, so keep it from blocking the queue
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -110,7 +111,7 @@ func (b *Budget) Acquire(ctx context.Context, units int) (*Hold, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	place := slices.Index(b.queue, q)
-	if place < 0 { // it was admitted meanwhile
+	if place < 0 { // the request was admitted just as ctx ended
 		return q.hold, nil
 	}
 
@@ -119,7 +120,7 @@ func (b *Budget) Acquire(ctx context.Context, units int) (*Hold, error) {
 	return nil, ctx.Err()
 }
 
-// Release gives the units back. It must be called once. A nil Hold has none.
+// Release returns the units to the Budget. It must be called exactly once, and does nothing on a nil Hold.
 func (h *Hold) Release() {
 	if h == nil {
 		return
@@ -141,7 +142,7 @@ func (b *Budget) newHold(ctx context.Context, units int) *Hold {
 
 func (b *Budget) fitsLocked(h *Hold) bool { return b.used+h.units <= b.capacity }
 
-// advanceLocked admits the first of the queue for as long as it fits.
+// advanceLocked admits queued requests in order until one does not fit.
 func (b *Budget) advanceLocked() {
 	for len(b.queue) > 0 && b.fitsLocked(b.queue[0].hold) {
 		b.addLocked(b.queue[0].hold)

@@ -2,7 +2,7 @@ package admission
 
 import "time"
 
-// scheduleSampleLocked keeps the samples going for as long as there is a queue.
+// scheduleSampleLocked schedules the next call to sample, if requests are queued.
 func (b *Budget) scheduleSampleLocked() {
 	if len(b.queue) > 0 && !b.isSampling {
 		b.isSampling = true
@@ -10,8 +10,8 @@ func (b *Budget) scheduleSampleLocked() {
 	}
 }
 
-// sample notes which holders wait for their clients, and sheds waiters. Sampling spares each read and write of a
-// connection two readings of the clock.
+// sample checks which holders are blocked on their clients, and then sheds waiters if necessary. Sampling avoids
+// reading the clock twice for every read and write on a connection.
 func (b *Budget) sample() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -23,8 +23,8 @@ func (b *Budget) sample() {
 	b.scheduleSampleLocked()
 }
 
-// sampleClient counts for how long a request has waited for its client without progress. Being blocked is not enough:
-// a steady transfer also spends nearly all its time in reads or writes.
+// sampleClient updates h.stalledSamples. It checks the bytes transferred as well as whether the request is blocked,
+// because a healthy transfer also spends nearly all its time blocked in reads or writes.
 func (h *Hold) sampleClient() {
 	if h.conn == nil || !h.conn.WaitsForClient() {
 		h.slowFor = 0
@@ -45,8 +45,9 @@ func (b *Budget) shed() {
 	b.shedLocked()
 }
 
-// shedLocked is the rule of the package comment. It only interrupts the waits: each request then ends as after a
-// timeout, and releases what it holds. The oldest waiter is never shed, however much it holds.
+// shedLocked interrupts the newest waiters of a starved Budget, so that the remaining waiters hold at most half of the
+// capacity. Each interrupted request ends as if it had timed out, and releases its own units. The oldest waiter is
+// never shed, however much it holds.
 func (b *Budget) shedLocked() {
 	if len(b.queue) == 0 || time.Since(b.queue[0].since) < starvedAfter {
 		return

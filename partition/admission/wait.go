@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// ErrShed is why a wait was cut short. It says nothing about the request's effect.
+// ErrShed is the cause of a wait that was interrupted to free resources. The request may or may not have taken effect.
 var ErrShed = errors.New("too many requests wait at this node, so this one has made room for others")
 
 // ConnKey is the context key under which a protocol stores the Conn of a request.
@@ -18,7 +18,7 @@ type ConnKey struct{}
 type Conn interface {
 	// WaitsForClient reports whether the request is blocked in a read or write of the connection.
 	WaitsForClient() bool
-	// Interrupt makes that read or write time out.
+	// Interrupt makes a blocked read or write time out.
 	Interrupt()
 	// BytesMoved returns how much the client has sent and received so far.
 	BytesMoved() int64
@@ -32,11 +32,11 @@ func connOf(ctx context.Context) Conn {
 	return conn
 }
 
-// Client is what this package keeps for a Conn. The zero value is ready to use.
+// Client is the admission state of one Conn. The zero value is ready to use.
 type Client struct {
 	mu      sync.Mutex
-	budgets []*Budget // that its requests have used; it only grows
-	waits   []*wait   // of the current request; a batch may have many
+	budgets []*Budget // every Budget that the connection has used; append-only
+	waits   []*wait   // the current request's active waits; a batch may have many
 }
 
 type wait struct{ interrupt func() }
@@ -66,8 +66,8 @@ func (c *Client) interruptWaits() {
 	}
 }
 
-// BeginWait declares that the request of ctx waits, until end is called. If it is shed, interrupt is called, perhaps
-// before BeginWait returns, and perhaps more than once. interrupt must not block.
+// BeginWait marks the request in ctx as blocked until end is called. If the request is shed, interrupt is called,
+// possibly before BeginWait returns and possibly more than once. interrupt must not block.
 func BeginWait(ctx context.Context, interrupt func()) (end func()) {
 	conn := connOf(ctx)
 	if conn == nil {
@@ -81,7 +81,7 @@ func BeginWait(ctx context.Context, interrupt func()) (end func()) {
 	budgets := c.budgets
 	c.mu.Unlock()
 
-	// If this were left to the next sample, a flood of waiters would fill the other half again and again.
+	// Shed immediately. Otherwise a flood of new waiters could refill the freed capacity between samples.
 	for _, b := range budgets {
 		b.shed()
 	}
@@ -93,7 +93,7 @@ func BeginWait(ctx context.Context, interrupt func()) (end func()) {
 	}
 }
 
-// Waiting is BeginWait with a context, which is cancelled with the cause ErrShed.
+// Waiting is like BeginWait, but returns a context that is cancelled with the cause ErrShed if the request is shed.
 func Waiting(ctx context.Context) (_ context.Context, end func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	endWait := BeginWait(ctx, func() { cancel(ErrShed) })

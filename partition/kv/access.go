@@ -8,16 +8,16 @@ import (
 
 // Access decides what callers may do. Package httpapi/auth implements it, by tokens and certificates.
 type Access interface {
-	// Restricts reports whether any caller can be refused. The result never changes.
+	// Restricts reports whether any caller can be denied access. The result never changes.
 	Restricts() bool
-	// Authorize and NameOf are as for the Service. A refusal is an *Error.
+	// Authorize and NameOf implement the Service methods of the same names. Authorize reports a denial as an *Error.
 	Authorize(c Caller, need Permission, key string) error
 	NameOf(c Caller) string
 	// OnRevoke calls cancel if the caller loses a permission before stop is called.
 	OnRevoke(c Caller, need Permission, key string, cancel context.CancelCauseFunc) (stop func())
 }
 
-// unrestricted is the Access that allows everything to all.
+// unrestricted is an Access that allows every request.
 type unrestricted struct{}
 
 func (unrestricted) Restricts() bool                            { return false }
@@ -32,7 +32,7 @@ func (unrestricted) OnRevoke(Caller, Permission, string, context.CancelCauseFunc
 type Permission uint8
 
 const (
-	Nobody     Permission = iota // refused to all clients, so that a forgotten permission fails closed
+	Nobody     Permission = iota // denied to all clients, so that a forgotten permission fails closed
 	Public                       // needs no token
 	AnyToken                     // needs a token, whatever its permissions
 	ReadKeys                     // to read the keys with a prefix
@@ -56,11 +56,11 @@ type Caller struct {
 
 // Identity remembers who last authenticated on a connection, or for a request. It is safe for concurrent use.
 type Identity struct {
-	Within *Identity // of the connection that carries it, if any; Set sets that too
+	Within *Identity // the enclosing connection's Identity, which Set also updates; may be nil
 	name   atomic.Pointer[string]
 }
 
-// Set records a name that never changes. It takes a pointer, to spare each request an allocation.
+// Set records the client's name. It stores the pointer to avoid an allocation per request, so *name must never change.
 func (i *Identity) Set(name *string) {
 	i.name.Store(name)
 	if i.Within != nil {
@@ -68,7 +68,7 @@ func (i *Identity) Set(name *string) {
 	}
 }
 
-// Reset forgets the name. Within keeps it.
+// Reset clears the name, leaving i.Within unchanged.
 func (i *Identity) Reset() { i.name.Store(nil) }
 
 // Name returns the name of the token or certificate, or "" if there was none.

@@ -24,36 +24,35 @@ var ErrBatchDrained = fmt.Errorf("%w: this node is shutting down: continue on an
 
 var errSkipped = errorf(Skipped, "not tried: the outcome of an earlier line for this key is unknown; read the key before you retry")
 
-// Batch is a stream of independent operations from one client. It is not atomic. The protocol passes the
-// operations to Execute in groups, so a batch of any length needs memory for one group. A Batch is not safe for
-// concurrent use.
+// Batch is a non-atomic stream of independent operations from one client. The caller passes the operations to Execute
+// in groups, so a batch of any length needs memory for only one group. A Batch is not safe for concurrent use.
 type Batch struct {
 	service *Service
 	caller  Caller
 	opts    BatchOptions
 	started bool // a group has been executed
 
-	// uncertain has the keys with a write of unknown outcome. That write may still arrive and overtake a later one,
-	// so later operations on these keys are skipped.
+	// uncertainKeys contains the keys for which a write had an unknown outcome. That write could still be applied after
+	// a later write, so later operations on these keys are skipped.
 	uncertain map[string]bool
 }
 
 // BatchOptions are the options of a Batch.
 type BatchOptions struct {
 	Background bool // the node may delay the batch in favour of other clients
-	Reserved   bool // the protocol holds a Reservation for large values; otherwise Execute takes one
+	Reserved   bool // the caller has reserved memory for large values; otherwise Execute does
 }
 
 // BatchOp is one operation of a Batch or a Transaction: a read, put, add, delete or restore.
 type BatchOp struct {
 	Key     string
-	Content partition.Content // of a put or restore
-	// Existing says that a put is of a record that exists somewhere, such as in a backup. Its key may be as long as
-	// MaxLegacyKey.
+	Content partition.Content // the value, for a put or restore
+	// Existing marks a put of a previously stored record, such as one from a backup. Its key may be up to MaxLegacyKey
+	// bytes long.
 	Existing bool
 
-	// Request has the rest of the operation, and receives its result. Execute fills in Op.Key and Op.Value. An
-	// operation whose Err is set already, such as one that could not be parsed, is not executed.
+	// Request holds the remaining arguments and receives the result. Execute fills in Op.Key and Op.Value. If Err is
+	// already set, for example by a parse error, the operation is not executed.
 	partition.Request
 }
 
@@ -73,10 +72,10 @@ func (b *Batch) Err() error {
 	return b.service.Retired()
 }
 
-// Execute executes a group of operations on distinct keys concurrently. If it returns an error, it has executed
-// none. Otherwise each operation has its result or its Err, and the caller closes each Result.
+// Execute concurrently executes a group of operations on distinct keys. If it returns an error, nothing was executed.
+// Otherwise each operation has a result or an Err, and the caller must close each Result.
 //
-// A read may have Result.Record.LeftOut set. ReadLarge then gets its value.
+// A read omits a large value and sets Result.Record.LeftOut. Use ReadLarge to fetch that value.
 func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 	if err := b.Err(); err != nil {
 		return err
@@ -132,12 +131,12 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 	return nil
 }
 
-// slotsFor returns as how many requests some operations count.
+// slotsFor returns the number of Limits.Requests slots needed for the given number of operations.
 func (s *Service) slotsFor(ops int) int { return min(1+ops/opsPerSlot, s.limits.Requests) }
 
-// ReadLarge reads the value that Execute has left out. The caller closes it.
+// ReadLarge reads a large value that Execute omitted. The caller must close the Value.
 func (b *Batch) ReadLarge(ctx context.Context, op *BatchOp) (Value, error) {
-	if op.Result.Record.LeftOut == 0 { // so Execute has checked the permission
+	if op.Result.Record.LeftOut == 0 { // a non-zero LeftOut proves that Execute checked the permission
 		return Value{}, errorf(Invalid, "no value was left out")
 	}
 	return b.service.read(ctx, op.Key, nil)
@@ -175,7 +174,7 @@ func (b *Batch) prepare(op *BatchOp) *partition.Request {
 
 	if op.Op.Kind == partition.OpPut || isRestore {
 		op.Op.Value = op.Content.Value()
-		op.Content = partition.Content{} // Value may have copied it, and only one of the two is reserved
+		op.Content = partition.Content{} // Content.Value may have made a copy, and memory is reserved for only one
 	}
 	if isRestore {
 		b.limitRestore(&op.Op)
@@ -183,15 +182,15 @@ func (b *Batch) prepare(op *BatchOp) *partition.Request {
 	return &op.Request
 }
 
-// limitRestore keeps a restore from changing the versions of keys that its client may not write. All keys of a
-// partition take their versions from one sequence, so after a version in the future is restored, all later
-// versions of the partition are above it. Example: a client may write users/, and restores 60 keys there with
-// versions of tomorrow. In a small table every partition has one of these keys, so all keys get versions of
-// tomorrow from then on. Later values from a backup or from a joining node then lose against them.
+// limitRestore keeps a restore from affecting the versions of keys that the client may not write. All keys in a
+// partition take their versions from one increasing sequence, so restoring a future version pushes all later versions
+// of that partition into the future. For example, a client limited to users/ restores 60 keys dated tomorrow. With few
+// partitions, every partition gets one of them, and all later writes are dated tomorrow. They then override newer
+// values from a backup or a joining node.
 //
-// So a version in the future is kept only if the client may write all keys, and only up to maxRestoreLead.
-// Otherwise the value is put with a new version, and only if the key has no value, because the versions do not
-// tell which of two values is the later one.
+// A future version is therefore kept only if the client may write all keys, and only up to maxRestoreLead. Otherwise
+// the restore becomes a put with a new version. That put applies only if the key has no value, because the versions no
+// longer show which value is newer.
 func (b *Batch) limitRestore(op *partition.Op) {
 	lead := maxRestoreLead
 	if b.service.Authorize(b.caller, WriteKeys, "") != nil {

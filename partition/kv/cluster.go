@@ -7,12 +7,12 @@ import (
 	"pipelinedht/partition"
 )
 
-// A node that leaves its cluster continues standalone, and may join another cluster. A client of this node would
-// then write where the other clients do not look, and two clients could hold the same lock. So a request may name
-// the cluster that it expects. In any other cluster it is refused, and has no effect.
+// A node that leaves its cluster continues standalone, and may join another cluster. Writes through that node would
+// then be invisible to the other clients, and two clients could hold the same lock. To prevent this, a request may name
+// the cluster that it expects. Any other cluster rejects the request without executing it.
 //
-// A node does not change clusters during a call of its Table. So it is enough that the Table calls CheckCluster
-// with the cluster in which it is about to execute the call.
+// A node cannot change clusters during a Table call, so the Table only needs to call CheckCluster before executing each
+// call.
 
 // clusterKey is the context key of the partition.ClusterID that a request expects.
 type clusterKey struct{}
@@ -25,8 +25,8 @@ func (s *Service) ClusterID() partition.ClusterID {
 	return 0
 }
 
-// Retired returns an error if the node has left its cluster and refuses all requests for keys. The Table returns the
-// same error, but a protocol that asks first can refuse a request as a whole, before it begins a response.
+// Retired returns an error if the node has left its cluster and rejects all requests for keys. The Table returns the
+// same error, but checking first lets a server reject a whole request before it starts the response.
 func (s *Service) Retired() error {
 	if s.retired == nil {
 		return nil
@@ -34,8 +34,8 @@ func (s *Service) Retired() error {
 	return s.retired()
 }
 
-// ExpectCluster returns a context whose operations fail with WrongCluster in any other cluster than expected. It
-// fails at once if the node is in another one now.
+// ExpectCluster returns a context whose operations fail with WrongCluster unless the node is in the expected cluster.
+// It also returns that error if the node is already in a different cluster.
 func (s *Service) ExpectCluster(ctx context.Context, expected partition.ClusterID) (context.Context, error) {
 	ctx = context.WithValue(ctx, clusterKey{}, expected)
 	if current := s.ClusterID(); current != 0 {
@@ -44,7 +44,7 @@ func (s *Service) ExpectCluster(ctx context.Context, expected partition.ClusterI
 	return ctx, nil
 }
 
-// CheckCluster returns an error if ctx belongs to a request that expects another cluster than the current one.
+// CheckCluster returns an error if ctx belongs to a request that expects a cluster ID other than current.
 func CheckCluster(ctx context.Context, current partition.ClusterID) error {
 	expected, ok := ctx.Value(clusterKey{}).(partition.ClusterID)
 	if !ok || expected == current {

@@ -7,14 +7,15 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Cutter is a Table that has consistent cuts, from which backups without half a transaction are made: see txn.Cut.
+// Cutter is a Table that supports cuts. A cut is a set of views, one per partition, that contains each transaction
+// completely or not at all. Consistent backups are read from cuts; see txn.Cut.
 type Cutter interface {
 	// OpenCut pauses transactions for a moment, and opens a view of each partition.
 	OpenCut(ctx context.Context) (txn.Cut, error)
-	// RenewCut keeps a cut from being closed as idle, and ReleaseCut closes it. It is no error if the cut is gone.
+	// RenewCut resets a cut's idle timeout, and ReleaseCut closes the cut. Neither fails if the cut no longer exists.
 	RenewCut(ctx context.Context, id txn.CutID) error
 	ReleaseCut(ctx context.Context, id txn.CutID) error
-	// ReadCut is PrefixSnapshotter.SnapshotOf for a view of a cut. It may also return txn.ErrViewLost.
+	// ReadCut is like PrefixSnapshotter.SnapshotOf, but reads one view of a cut. It may also return txn.ErrViewLost.
 	ReadCut(
 		ctx context.Context, view txn.View, p partition.ID, prefix []byte,
 		reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
@@ -23,15 +24,15 @@ type Cutter interface {
 
 // IncrementalCutter is a Cutter that can tell what has changed between two cuts.
 type IncrementalCutter interface {
-	// OpenIncrement is OpenCut, and compares the cut with the position of an earlier one, unless since is empty. ReadCut
-	// then also takes views with Changes, for which it may return txn.ErrChangesLost.
+	// OpenIncrement is like OpenCut, but also compares the new cut with since, the position of an earlier cut, unless
+	// since is empty. ReadCut then accepts views with Changes set, and may return txn.ErrChangesLost for them.
 	OpenIncrement(ctx context.Context, since string) (txn.Increment, error)
 }
 
 var errNoCutter = errorf(Unsupported, "this server has no consistent backups")
 
-// Cuts admits a caller to the consistent cuts of the Table. A cut pauses everybody's transactions and pins everybody's
-// data, so it needs the permission to read all keys, even if only a prefix is read from it.
+// Cuts authorizes the caller and returns the Table's Cutter. A cut pauses all transactions and pins all data, so it
+// requires permission to read all keys, even if the caller reads only a prefix.
 func (s *Service) Cuts(c Caller) (Cutter, error) {
 	if err := s.Authorize(c, ReadKeys, ""); err != nil {
 		return nil, err
@@ -43,7 +44,7 @@ func (s *Service) Cuts(c Caller) (Cutter, error) {
 	return table, nil
 }
 
-// IncrementalCuts is Cuts for incremental backups.
+// IncrementalCuts is like Cuts, but returns an IncrementalCutter.
 func (s *Service) IncrementalCuts(c Caller) (IncrementalCutter, error) {
 	cuts, err := s.Cuts(c)
 	if err != nil {

@@ -7,11 +7,12 @@ import (
 	"pipelinedht/partition"
 )
 
-// Error is a refusal by the Service. Nothing took effect.
+// Error reports that the Service rejected a request. Nothing took effect.
 type Error struct {
 	Code Code
 	Err  error
-	// Permission is what the caller lacks, as in the tokens file. It is empty if any token would do, and for other refusals.
+	// Permission is the missing permission, in the syntax of the tokens file. It is empty if any token would be
+	// accepted, or if the error is not about permissions.
 	Permission string
 }
 
@@ -24,11 +25,11 @@ type Code uint8
 const (
 	Invalid              Code = iota + 1 // the request is malformed
 	NoToken                              // the caller needs a token, and has sent none
-	Unauthenticated                      // its token or certificate is not valid
-	PermissionDenied                     // the caller lacks a permission, or TLS
-	KeyTooLong                           // see CheckKey
-	ValueTooLarge                        // beyond Limits.ValueBytes
-	TooLarge                             // beyond another limit
+	Unauthenticated                      // the caller's token or certificate is invalid
+	PermissionDenied                     // the caller lacks a permission, or must use TLS
+	KeyTooLong                           // the key exceeds MaxKey or MaxLegacyKey; see CheckKey
+	ValueTooLarge                        // the value exceeds Limits.ValueBytes
+	TooLarge                             // the request exceeds some other size limit
 	WrongCluster                         // Err is a *WrongClusterError
 	Locked                               // another client holds the lock that the caller wants
 	NotLockHolder                        // the caller acts as the holder of a lock that another client holds
@@ -42,8 +43,8 @@ func errorf(code Code, format string, args ...any) error {
 	return &Error{Code: code, Err: fmt.Errorf(format, args...)}
 }
 
-// writeError returns err unchanged if it says that nothing took effect, or that the outcome is unknown. All other
-// errors become partition.ErrUnknown.
+// writeError classifies the error of a write. Errors that guarantee no effect, or already report an unknown outcome,
+// are returned unchanged. Any other error is wrapped in partition.ErrUnknown.
 func writeError(err error) error {
 	for _, known := range []error{partition.ErrUnknown, partition.ErrUnavailable, partition.ErrNotPrimary, partition.ErrOldID} {
 		if errors.Is(err, known) {

@@ -12,23 +12,26 @@ import (
 // Idempotency makes a write safe to retry: a retry with the same idempotency key has no effect,
 // and gets the first response.
 type Idempotency struct {
-	Key string // empty: none
-	// Required refuses a write for which Key cannot be honoured. Otherwise the write is executed without it, as by
-	// releases that did not know idempotency keys.
+	Key string // empty if the write has no idempotency key
+	// Required rejects the write if Key cannot be honoured. Otherwise such a write is executed without the key, as in
+	// releases that predate idempotency keys.
 	Required bool
 }
 
-// maxIdempotentWait is well below txn.RetryWindow. A copy that waited for longer could outlast the receipt of another.
+// maxIdempotentWait limits the long poll of a write with an idempotency key. It is well below txn.RetryWindow, so that
+// a waiting duplicate cannot outlive the receipt (the stored response) that prevents a second execution.
 const maxIdempotentWait = time.Minute
 
-// writeIdempotent executes a write as a transaction of one operation. honoured is false if nothing was tried.
+// writeIdempotent executes a write as a single-operation transaction. honoured is false if the idempotency key cannot
+// be used, in which case nothing was executed.
 func (k *Key) writeIdempotent(ctx context.Context, op *partition.Op, opts *WriteOptions) (result WriteResult, honoured bool, err error) {
 	waits := opts.Poll != nil && writeWait(op) != nil
 	switch {
 	case opts.LockID != "":
 		return result, false, cannotHonour("a write that names a lock")
 	case (waits || op.Kind == partition.OpRenew) && !opts.Idempotency.Required:
-		// Releases up to 0.19.0 ignore the key of these writes, so a program may send the same one with each.
+		// Releases up to 0.19.0 ignore the idempotency key on these writes, so existing programs may reuse one key for
+		// all of them.
 		return result, false, nil
 	case waits && time.Until(opts.Poll.Deadline) > maxIdempotentWait:
 		return result, false, cannotHonour("a write that waits for over a minute")
@@ -44,7 +47,8 @@ func cannotHonour(what string) error {
 	return errorf(Invalid, "%s takes no idempotency key: nothing was changed", what)
 }
 
-// writeOnceWhenReady is writeOnce as a long poll. Whatever it returns without an error is what all copies return.
+// writeOnceWhenReady is the long-poll version of writeOnce. A result returned without an error has been stored, so
+// every duplicate of the request gets the same result.
 func (k *Key) writeOnceWhenReady(ctx context.Context, op *partition.Op, opts *WriteOptions) (WriteResult, error) {
 	result, err := k.writeOnce(ctx, op, opts, txn.Arrived)
 	if !errors.Is(err, txn.ErrNoReceipt) {

@@ -8,9 +8,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// Key is a caller's handle on one key, for one request. The permission is checked when the handle is made, so that
-// a protocol learns of a refusal before it reads a value from the network. A method that needs another permission
-// checks that one too.
+// Key is a caller's handle on one key, valid for one request. Creating the handle checks a permission, so that a server
+// can reject a request before reading its value from the network. Each method also checks any other permission that it
+// needs.
 type Key struct {
 	service *Service
 	caller  Caller
@@ -18,8 +18,7 @@ type Key struct {
 	granted [numPermissions]bool
 }
 
-// Key starts a request for one key. need is ReadKeys or WriteKeys. It returns a value, to spare the hot path an
-// allocation.
+// Key starts a request for one key. need is ReadKeys or WriteKeys. The Key is returned by value to avoid an allocation.
 func (s *Service) Key(c Caller, name string, need Permission) (Key, error) {
 	k := Key{service: s, caller: c, name: name}
 	err := k.Authorize(need)
@@ -42,15 +41,15 @@ func (k *Key) Authorize(need Permission) error {
 	return err
 }
 
-// check is the first step of every operation.
+// check verifies the permission and validates the key. Every operation calls it first.
 func (k *Key) check(need Permission, mayCreate bool) error {
 	return cmp.Or(k.Authorize(need), CheckKey(k.name, mayCreate))
 }
 
-// Get reads the key. The caller closes the Value.
+// Get reads the key. The caller must close the Value.
 //
-// wanted reports whether the client needs the value of a version; nil means that it always does. If it does not, as
-// in a conditional read, a large value is left out.
+// If the value is large, Get calls wanted with its version, and omits the value if wanted returns false, as a
+// conditional read may. A nil wanted always reads the value.
 func (k *Key) Get(ctx context.Context, wanted func(partition.Stamp) bool) (Value, error) {
 	if err := k.check(ReadKeys, false); err != nil {
 		return Value{}, err
@@ -58,7 +57,8 @@ func (k *Key) Get(ctx context.Context, wanted func(partition.Stamp) bool) (Value
 	return k.service.read(ctx, k.name, wanted)
 }
 
-// GetWhen is Get as a long poll: it first waits until the key is in a state, of which it uses Absent and Not.
+// GetWhen is the long-poll version of Get. It first waits for the key to reach the state given by state.Absent and
+// state.Not.
 func (k *Key) GetWhen(ctx context.Context, state partition.Wait, poll *LongPoll, wanted func(partition.Stamp) bool) (v Value, err error) {
 	if err := k.check(ReadKeys, false); err != nil {
 		return Value{}, err
@@ -83,23 +83,23 @@ type WriteOptions struct {
 	KeepTTL   bool          // for Put without a TTL: the new value expires when the current one would
 
 	Idempotency Idempotency
-	// LockID, if not empty, refuses the write while the key's lock is held under another ID; see writeAsHolder.
+	// LockID, if not empty, makes the write fail while the key's lock is held under a different ID; see writeAsHolder.
 	LockID string
 	// Poll, if not nil, makes a write with IfAbsent or IfPresent wait until its condition holds.
 	Poll *LongPoll
-	// Reserved says that the protocol holds a Reservation for the value. Otherwise Put takes one.
+	// Reserved means that the caller already holds a Reservation for the value. Otherwise Put reserves the memory.
 	Reserved bool
 }
 
-// WriteResult is the result of a write. A condition that does not hold is no error, but Outcome.Failed.
+// WriteResult is the result of a write. A failed condition is reported in Outcome.Failed, not as an error.
 type WriteResult struct {
-	partition.Outcome                 // its TTL is what is left of the one that the write has set or kept
-	Info               partition.Info // as far as it is known, even with an error
+	partition.Outcome                 // TTL is the value's remaining time to live
+	Info               partition.Info // may be partly filled in even after an error
 	Repeated           bool           // this is the result of an earlier write with the same idempotency key
 	IdempotencyIgnored bool           // the write was executed without its idempotency key
 }
 
-// Put sets the value. It may append to content.Bytes, which the caller does not change afterwards.
+// Put sets the value. It may append to content.Bytes, and the caller must not modify those bytes afterwards.
 func (k *Key) Put(ctx context.Context, content partition.Content, opts WriteOptions) (WriteResult, error) {
 	s := k.service
 	if err := cmp.Or(k.check(WriteKeys, true), s.CheckValueSize(len(content.Bytes)), CheckMediaType(content.MediaType)); err != nil {
@@ -117,7 +117,7 @@ func (k *Key) Put(ctx context.Context, content partition.Content, opts WriteOpti
 	return k.write(ctx, partition.Op{Kind: partition.OpPut, Key: []byte(k.name), Value: content.Value(), KeepEnd: opts.KeepTTL}, opts)
 }
 
-// Add adds to the number that is the key's value, atomically. A key without a value counts as 0.
+// Add atomically adds to the integer stored at the key. A missing key counts as 0.
 func (k *Key) Add(ctx context.Context, add partition.Add, opts WriteOptions) (WriteResult, error) {
 	if err := cmp.Or(k.check(WriteKeys, true), CheckBounds(add)); err != nil {
 		return WriteResult{}, err
@@ -189,21 +189,22 @@ func (s *Service) write(ctx context.Context, op partition.Op, lockID string) (re
 	return result, err
 }
 
-// setTTL sets the TTL of a write that began at start. It errs on the short side, because lock holders rely on it.
+// setTTL sets r.TTL to the remaining TTL after a write that began at start. It errs on the short side, because lock
+// holders rely on it.
 func (r *WriteResult) setTTL(op *partition.Op, start time.Time, err error) {
 	switch {
-	case op.Kind == partition.OpAdd: // it may have kept the old expiry, so only the primary knows
-	case op.KeepEnd && !r.Failed: // likewise
+	case op.Kind == partition.OpAdd: // an add may keep the old expiry, so use the primary's TTL
+	case op.KeepEnd && !r.Failed: // the put kept the old expiry, so use the primary's TTL
 	case err != nil || r.Failed || op.TTL == 0:
 		r.TTL = 0
 	case r.Repeated:
 		r.TTL = min(r.TTL, op.TTL)
-	default: // it may have been executed at once and acknowledged late, so the whole call counts
+	default: // the write may have been applied immediately and acknowledged late
 		r.TTL = max(op.TTL-time.Since(start), 1)
 	}
 }
 
-// writeTable is Table.Write within Limits.Requests.
+// writeTable calls Table.Write while holding a slot of Limits.Requests.
 func (s *Service) writeTable(ctx context.Context, op partition.Op) (WriteResult, error) {
 	slot, err := s.requests.Admit(ctx, 1)
 	if err != nil {

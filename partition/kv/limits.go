@@ -8,40 +8,41 @@ import (
 	"pipelinedht/partition/admission"
 )
 
-// Admission control. A node must serve well-behaved clients even if many others ask for too much, so everything
-// that clients can use up has a limit. A request queues for up to admission.Timeout. A refusal is
-// partition.ErrUnavailable, and comes before anything has taken effect. Each limit with a queue is an admission.Budget,
-// so requests that wait cannot fill it.
+// A node must keep serving well-behaved clients when others overload it, so every resource that clients can consume has
+// a limit. A request queues for up to admission.Timeout, and is then rejected with partition.ErrUnavailable before it
+// has any effect. Each limit with a queue is an admission.Budget, which keeps blocked requests from monopolizing it.
 //
-//	requests          Limits.Requests      one more waits
-//	transactions      a quarter of these   one more waits; they may wait for each other's locks, so they must not take all
-//	large values      Limits.LargeBytes    one more waits
-//	long polls        Limits.Waiting       one more is refused at once
-//	watches           Limits.LargeBytes    one more is refused at once
-//	pages, counts     maxPages, maxCounts  one more waits
-//	sums of sizes     maxSizings           one more waits
-//	large scans       maxLargeScans        one more gets small pages; a snapshot waits
+//	resource        limit                 at the limit, a new request
+//	requests        Limits.Requests       queues
+//	transactions    Limits.Requests / 4   queues
+//	large values    Limits.LargeBytes     queues
+//	long polls      Limits.Waiting        is rejected immediately
+//	watches         Limits.LargeBytes     is rejected immediately
+//	pages, counts   maxPages, maxCounts   queues
+//	size reports    maxSizings            queues
+//	large scans     maxLargeScans         gets small pages; a snapshot queues
 //
-// Small values need no limit of their own, because each connection holds at most one.
+// Transactions may wait for each other's locks, so they must not occupy every request slot. Small values need no limit,
+// because each connection holds at most one.
 
-// Limits bounds what the clients of a node can use up. Zero means the default. Users choose ValueBytes. The node
-// derives the others from the resources that its process may use.
+// Limits bounds the resources that a node's clients can use. A zero field selects the default. Users choose ValueBytes,
+// and the node derives the other limits from the resources available to its process.
 type Limits struct {
 	// ValueBytes is the size of the largest value. The default is 16 MiB.
 	ValueBytes int
 
-	// Connections is how many clients may be connected. The default is 4,096, and each takes about 64 KiB.
-	// Connections from other nodes do not count. The protocol's server enforces this one.
+	// Connections is the maximum number of client connections, each of which uses about 64 KiB. The default is 4,096.
+	// Connections from other nodes do not count. The protocol server enforces this limit.
 	Connections int
 
-	// Requests is how many requests the Table may have in flight. The default is 512. More would be dangerous,
-	// because Go schedules goroutines in turn: heartbeats to other nodes would queue behind all runnable requests,
-	// and a node that is silent for 1 s is suspected. Far fewer are not enough: only half of them are sure to
-	// outlast a failover.
+	// Requests is the maximum number of concurrent Table requests. The default is 512. A higher limit is dangerous:
+	// heartbeats queue behind all runnable requests in Go's scheduler, and peers suspect a node after 1 s without a
+	// heartbeat. A much lower limit hurts during a failover, when blocked requests are guaranteed only half of the
+	// slots.
 	Requests int
 
-	// Waiting is how many long polls there may be. The default is 32,768, and fewer if they hold large values.
-	// Their connections do not count towards Connections.
+	// Waiting is the maximum number of long polls. The default is 32,768. A poll that holds more than 4 KiB counts
+	// proportionally more. Connections in a long poll do not count towards Connections.
 	Waiting int
 
 	// LargeBytes is the memory for values above 64 KiB that are being received or sent. The default is 256 MiB.
@@ -66,11 +67,11 @@ func (l Limits) WithDefaults() Limits {
 // SmallValue is the size up to which a value does not count towards Limits.LargeBytes.
 const SmallValue = 64 << 10
 
-// ErrBusy refuses a request that has queued for admission.Timeout.
+// ErrBusy is returned for a request that has queued for admission.Timeout.
 var ErrBusy = admission.ErrBusy
 
-// admitStream admits one step of a batch, scan or watch. A stream that has not started is refused like any
-// other request. One that has started waits without a timeout, because its client would lose the work so far.
+// admitStream acquires n units for one step of a batch, scan or watch. The first step can time out like any request.
+// Once the stream has started, it waits without a timeout, because failing would discard the client's progress.
 func admitStream(ctx context.Context, budget *admission.Budget, n int, started bool) (*admission.Hold, error) {
 	if started {
 		return budget.Acquire(ctx, n)
@@ -86,8 +87,8 @@ type Reservation struct {
 	bytes  int
 }
 
-// NewReservation returns an empty Reservation. A protocol grows it before it buffers more than SmallValue bytes
-// for one client.
+// NewReservation returns an empty Reservation. A server must grow it before buffering more than SmallValue bytes for
+// one client.
 func (s *Service) NewReservation() Reservation { return Reservation{memory: s.memory} }
 
 // Grow adds n bytes, or returns ErrBusy.

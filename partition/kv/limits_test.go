@@ -51,7 +51,7 @@ func TestAdmissionRefusesOneCallTooMany(t *testing.T) {
 	}
 }
 
-// The protocol here reserves nothing for the values that it writes, so the Service has to.
+// The caller holds no Reservation for its values, so the Service must reserve the memory.
 func TestAdmissionCountsLargeValues(t *testing.T) {
 	for _, name := range []string{"get", "put", "batch put"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -12,14 +12,13 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// These are the advisory locks that Terraform and OpenTofu use. The lock of a key K is another key, K.lock, whose
-// value names the owner. It stops only those writes of K that name a lock; see writeAsHolder.
+// This file implements the advisory locks that Terraform and OpenTofu use. The lock for key K is the key K.lock, whose
+// value identifies the owner. It blocks only writes to K that carry a lock ID; see writeAsHolder.
 //
-// Two owners are the same if their bytes are equal, or if they are JSON with the same "ID". Terraform and OpenTofu
-// make a new ID for each lock. To break a lock, OpenTofu sends the ID alone, and Terraform sends no owner.
+// Two owners are the same if their bytes are equal, or if both are JSON with the same "ID". Terraform and OpenTofu
+// generate a new ID for each lock. To force an unlock, OpenTofu sends only the ID, and Terraform sends no owner.
 //
-// Lock and Unlock need the permission to write K. That always includes K.lock, because permissions are for
-// prefixes, and every prefix of K is a prefix of K.lock.
+// Lock and Unlock require permission to write K. Permissions apply to prefixes, so that always covers K.lock.
 
 const (
 	// LockSuffix turns a key into the key of its lock.
@@ -36,22 +35,22 @@ var (
 		"acquire the lock again, and read the key before you write")
 )
 
-// HeldLock is a lock as it was read.
+// HeldLock is the result of reading a lock key.
 type HeldLock struct {
-	partition.Result // without the value
+	partition.Result // Record.Value is nil; the value is in Owner
 	Owner            partition.Content
 }
 
 // LockResult is the result of Lock.
 type LockResult struct {
 	WriteResult
-	Key    string    // that Info is about
-	Holder *HeldLock // with the error Locked, if the caller may read the lock and it names an owner
+	Key    string    // the key that Info describes: the lock key or the protected key
+	Holder *HeldLock // set after a Locked error, if the caller may read the lock and its owner is not empty
 }
 
-// Lock acquires the key's lock, or fails with Locked. With a poll it waits for the lock first.
+// Lock acquires the key's lock, or fails with Locked. If poll is not nil, it first waits for the lock to become free.
 //
-// A client that got no response retries. So a Lock by the holder succeeds, and sets the lock's TTL.
+// Clients retry after a lost response, so a Lock with the current holder's ID succeeds and resets the TTL.
 func (k *Key) Lock(ctx context.Context, owner partition.Content, ttl time.Duration, poll *LongPoll) (LockResult, error) {
 	lockKey := k.name + LockSuffix
 	err := cmp.Or(k.check(WriteKeys, false), CheckKey(lockKey, true), checkOwner(owner.Bytes), CheckMediaType(owner.MediaType))
@@ -63,8 +62,8 @@ func (k *Key) Lock(ctx context.Context, owner partition.Content, ttl time.Durati
 	op := acquire
 	condition := partition.Condition{IfAbsent: true}
 
-	// Before a Lock waits, it checks whether its client holds the lock already. It does not try to acquire the
-	// lock, because others may have waited for longer.
+	// A long poll skips the write in the first iteration, and only checks whether this client already holds the lock.
+	// It does not try to acquire the lock immediately, because other clients may have been waiting longer.
 	for try := poll == nil; ; try = true {
 		if try {
 			result, err := k.write(ctx, op, WriteOptions{Condition: condition, TTL: ttl, Poll: poll})
@@ -86,15 +85,16 @@ func (k *Key) Lock(ctx context.Context, owner partition.Content, ttl time.Durati
 				result.Holder = &held
 			}
 			return result, errLocked
-		default: // there is no lock, or it is worth waiting for
+		default: // the lock is free, or the long poll has yet to wait for it
 			op = acquire
 			condition = partition.Condition{IfAbsent: true}
 		}
 	}
 }
 
-// Unlock releases the key's lock if owner holds it, or if owner is empty. A lock that does not exist is no error,
-// because an earlier attempt, whose response was lost, may have released it. The result's Existed tells.
+// Unlock releases the key's lock if owner holds it, or unconditionally if owner is empty. A missing lock is not an
+// error, because an earlier attempt with a lost response may have released it. The result's Existed field reports
+// whether there was a lock.
 func (k *Key) Unlock(ctx context.Context, owner []byte) (WriteResult, error) {
 	if err := cmp.Or(k.check(WriteKeys, false), checkOwner(owner)); err != nil {
 		return WriteResult{}, err
@@ -115,7 +115,7 @@ func (k *Key) Unlock(ctx context.Context, owner []byte) (WriteResult, error) {
 		}
 
 		result, err := k.service.writeTable(ctx, op)
-		if err != nil || !result.Failed { // otherwise the lock was written since it was read
+		if err != nil || !result.Failed { // retry only if the lock changed after it was read
 			return result, err
 		}
 	}
@@ -133,7 +133,7 @@ func checkOwner(owner []byte) error {
 func (s *Service) writeAsHolder(ctx context.Context, op partition.Op, id string) (WriteResult, error) {
 	lockKey := string(op.Key) + LockSuffix
 	_, hasTransactions := s.table.(Transactor)
-	for hasTransactions && len(lockKey) <= MaxKey { // no transaction takes a longer key, and neither does Lock
+	for hasTransactions && len(lockKey) <= MaxKey { // transactions and Lock both reject longer keys
 		held, err := s.readLock(ctx, lockKey)
 		if err == nil && held.Found && !held.isHeldBy(id) {
 			err = errLockLost
@@ -155,9 +155,9 @@ func (s *Service) writeAsHolder(ctx context.Context, op partition.Op, id string)
 	return s.writeAfterLockCheck(ctx, op, id)
 }
 
-// writeAfterLockCheck is writeAsHolder without a transaction. The write is a compare-and-swap on the version that the key
-// had before the lock was checked. So however late it arrives, it never replaces what a later holder has written. It can
-// still arrive after the next holder has acquired the lock, and before that holder's first write.
+// writeAfterLockCheck is the fallback for writeAsHolder when a transaction is not possible. It writes with a
+// compare-and-swap on the version that the key had before the lock was checked, so a delayed write never overwrites a
+// later holder's value. The write can still be applied between the next holder's Lock and that holder's first write.
 func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id string) (WriteResult, error) {
 	requested := op.Condition
 	for {
@@ -178,7 +178,8 @@ func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id s
 
 		switch {
 		case !requested.Holds(found, stamp):
-			// This matches nothing. The write still goes to the primary, because a refused add returns the number.
+			// Use a condition that never holds. The write still goes to the primary, because a failed add must return
+			// the counter's value.
 			op.Condition = partition.Condition{IfStamp: []partition.Stamp{}}
 		case found:
 			op.Condition = partition.Condition{IfStamp: []partition.Stamp{stamp}}
@@ -187,7 +188,7 @@ func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id s
 		}
 
 		result, err := s.writeTable(ctx, op)
-		if err != nil || !result.Failed || result.Stamp == stamp { // otherwise the key was written since it was read
+		if err != nil || !result.Failed || result.Stamp == stamp { // retry only if the key changed after it was read
 			return result, err
 		}
 	}
@@ -200,7 +201,7 @@ func (s *Service) readLock(ctx context.Context, lockKey string) (l HeldLock, err
 	if err == nil && l.Found && l.Record.LeftOut == 0 {
 		l.Owner, err = partition.ContentOf(bytes.Clone(l.Record.Value))
 	}
-	l.Record.Value = nil // it may belong to the store
+	l.Record.Value = nil // the bytes may be invalid after Close
 	return l, err
 }
 

@@ -9,16 +9,15 @@ import (
 	"pipelinedht/partition"
 )
 
-// LongPoll makes a request wait for a state of its key: a read for something new, a conditional write until its
-// condition holds. Then the request is executed like any other. At the deadline it is executed anyway, so the
-// client always gets an ordinary result.
+// LongPoll makes a request wait before it executes: a read until the key changes, and a conditional write until its
+// condition holds. At the deadline the request executes anyway, so the client gets an ordinary result.
 //
-// Thousands of requests may wait. They have their own limit, Limits.Waiting, and take no slots of Limits.Requests
-// until they are woken.
+// Thousands of requests may wait. They count towards Limits.Waiting, and use no slot of Limits.Requests until they
+// wake.
 type LongPoll struct {
 	// Deadline ends the wait. A request that waits several times, as Lock may, has one deadline for all of them.
 	Deadline time.Time
-	// RequestBytes is roughly the memory that the protocol holds for the request, without the value.
+	// RequestBytes estimates the memory that the server holds for the request, excluding the value.
 	RequestBytes int
 	// OnWait, if not nil, is called when a wait has been admitted. done is called when the wait is over and the
 	// request has been executed.
@@ -28,15 +27,15 @@ type LongPoll struct {
 const (
 	// minPollBytes is the least memory that a long poll is charged for.
 	minPollBytes = 4 << 10
-	// maxWoken is how many woken long polls execute at a time. If 10,000 clients wait for one key and it changes,
-	// they take only a few slots of Limits.Requests, one client after the other.
+	// maxWoken limits how many woken long polls execute concurrently. If a key with 10,000 waiters changes, they take
+	// turns instead of occupying every slot of Limits.Requests.
 	maxWoken = 64
 )
 
 var errPollDrained = fmt.Errorf("%w: this node is shutting down: wait at another one", partition.ErrUnavailable)
 
-// writeWait returns the state of the key that a write waits for, or nil if it cannot wait. Only IfAbsent and
-// IfPresent can, because a version that a key does not have now never comes.
+// writeWait returns the key state that a conditional write waits for, or nil if the write cannot wait. Only IfAbsent
+// and IfPresent can wait, because a key never returns to an earlier version.
 func writeWait(op *partition.Op) *partition.Wait {
 	c := &op.Condition
 	if c.IfAbsent == c.IfPresent || c.IfStamp != nil {
@@ -49,9 +48,9 @@ func writeWait(op *partition.Op) *partition.Wait {
 	return w
 }
 
-// longPoll waits until the key is in the awaited state or the deadline has passed, and then calls execute, which
-// returns the version that it found, 0 for no value. If the key has left the awaited state by then, the request
-// waits again, unless it is done. valueBytes is the size of the value that the request holds meanwhile.
+// longPoll waits until the key reaches the state in wait or the deadline passes, and then calls execute. execute
+// returns the version that it found (0 for no value), and whether the request is done. If the request is not done and
+// the key has left the awaited state, longPoll waits again. valueBytes is the size of the value held while waiting.
 func (k *Key) longPoll(
 	ctx context.Context, poll *LongPoll, wait *partition.Wait, valueBytes int,
 	execute func() (found partition.Stamp, done bool, err error),
@@ -92,7 +91,7 @@ func (k *Key) longPoll(
 
 // await waits until a key is in the awaited state, or until the deadline. After an error nothing took effect.
 func (s *Service) await(ctx context.Context, c Caller, wait *partition.Wait, deadline time.Time) (timedOut bool, err error) {
-	if s.draining.Err() != nil { // as in Watch.Run
+	if s.draining.Err() != nil { // reject clients that reconnect during a drain, before they load the primaries
 		return false, errPollDrained
 	}
 

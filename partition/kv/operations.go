@@ -20,9 +20,9 @@ const (
 	VerbLock
 	VerbUnlock
 	VerbRestore
-	VerbBatch       // an operation only if it is refused or ends early, or for a line that cannot be parsed
-	VerbTransaction // likewise
-	VerbList        // also a count, or the sizes of folders
+	VerbBatch       // counted only for a rejected or aborted batch, or an unparsable line
+	VerbTransaction // counted only if the transaction is rejected before its operations are submitted
+	VerbList        // includes counts and size reports
 	VerbSnapshot
 	VerbWatch
 
@@ -66,24 +66,25 @@ func (v Verb) String() string { return verbs[v].name }
 type Result uint8
 
 const (
-	ResultOK       Result = iota // also if the key has no value
-	ResultConflict               // a condition did not hold, or a lock was taken
-	ResultRefused                // by the client's fault
-	ResultFailed                 // through no fault of the client
+	ResultOK       Result = iota // includes missing keys
+	ResultConflict               // a condition failed, or another client held the lock
+	ResultRefused                // rejected because of a client error
+	ResultFailed                 // failed through no fault of the client
 )
 
 var resultNames = [...]string{ResultOK: "ok", ResultConflict: "conflict", ResultRefused: "refused", ResultFailed: "failed"}
 
 func (r Result) String() string { return resultNames[r] }
 
-// Operation is a finished request for one key, a line of a batch or transaction, or a listing.
+// Operation describes a finished single-key request, operation in a batch or transaction, or listing.
 type Operation struct {
 	Verb   Verb
-	Key    string // or the prefix
+	Key    string // the key, or the prefix of a listing or watch
 	Result Result
-	Code   string        // the protocol's word for the result, if that says more
-	Took   time.Duration // for a line: what its transaction took, or the lines that were executed with it
-	// Contended says that this key's version or lock caused a ResultConflict, and not a bound or another line.
+	Code   string        // protocol-specific result code, logged instead of Result if not empty
+	Took   time.Duration // in a transaction or batch, the duration of the whole transaction or group
+	// Contended means that a ResultConflict was caused by this key's version or lock, and not by a counter's bounds or
+	// by another operation in the transaction.
 	Contended bool
 }
 
@@ -102,7 +103,7 @@ func (s *Service) EachOperationCount(f func(Verb, Result, uint64)) {
 	}
 }
 
-// Operations returns the operations so far by kind: read, write and list.
+// Operations returns cumulative operation statistics by kind: "read", "write" and "list".
 func (s *Service) Operations() map[string]*Load {
 	loads := make(map[string]*Load)
 	for i, name := range kindNames {
@@ -125,20 +126,22 @@ func (s *Service) Operations() map[string]*Load {
 	return loads
 }
 
-// Source is the request that operations belong to. Most operations call none of its methods but MayWait.
+// Source describes the request that an operation belongs to. Except for MayWait, its methods are called only when an
+// operation is sampled or logged.
 type Source interface {
-	// Client returns who has sent it: only Name and Address.
+	// Client returns the sender of the request, with only Name and Address set.
 	Client() Client
 	// ForwardedFor returns the address that a proxy claims for its client, or "".
 	ForwardedFor() string
 	// TraceID returns the ID of the distributed trace that the request belongs to, or "". The ID is logged as is.
 	TraceID() string
-	// MayWait reports whether it has asked to wait, or is background work. Its duration then says nothing.
+	// MayWait reports whether the request is expected to take long, like a long poll or background work. Such requests
+	// are excluded from the latency histograms and the slow log.
 	MayWait() bool
 }
 
-// Observe counts an operation, and writes it to the access log. A protocol calls it, since only that knows all the
-// ways in which its requests end.
+// Observe counts an operation and writes it to the access log. The protocol server calls it, because only the server
+// sees every way in which a request can end.
 func (s *Service) Observe(from Source, op Operation) {
 	kind := verbs[op.Verb].kind
 	s.operations.results[op.Verb][op.Result].Add(1)

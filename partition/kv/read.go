@@ -6,8 +6,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// Value is the result of a read. A large one counts towards Limits.LargeBytes until it is closed. After an
-// error it holds nothing but Info, and need not be closed.
+// Value is the result of a read. A large value counts towards Limits.LargeBytes until it is closed. After an error,
+// only Info is set, and the Value need not be closed.
 type Value struct {
 	partition.Result
 	memory Reservation
@@ -19,11 +19,11 @@ func (v *Value) Close() {
 	v.memory.Release()
 }
 
-// read gets a key from the Table, in two steps if its value is large. wanted is as for Key.Get.
+// read gets a key from the Table, in two steps if its value is large. See Key.Get for the wanted argument.
 //
-// The size of a value is known only once its record has been read. So the first read leaves a large value out.
-// Then read reserves memory of that size, and reads again. If the value has grown meanwhile, read doubles the
-// reservation, up to the size of the largest value. So it terminates even if the value keeps growing.
+// The size of a value is not known in advance, so the first attempt omits a large value and returns its size. read then
+// reserves that much memory and tries again. If the value has grown, read at least doubles the reservation, up to the
+// maximum value size, so the loop ends even if the value keeps growing.
 func (s *Service) read(ctx context.Context, key string, wanted func(partition.Stamp) bool) (v Value, err error) {
 	v.memory = s.NewReservation()
 	v.Result, err = s.readTable(ctx, key, SmallValue)
@@ -44,7 +44,7 @@ func (s *Service) read(ctx context.Context, key string, wanted func(partition.St
 	return v, err
 }
 
-// readTable is Table.Get within Limits.Requests.
+// readTable calls Table.Get while holding a slot of Limits.Requests.
 func (s *Service) readTable(ctx context.Context, key string, maxBytes int) (partition.Result, error) {
 	slot, err := s.requests.Admit(ctx, 1)
 	if err != nil {

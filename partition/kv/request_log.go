@@ -14,7 +14,7 @@ import (
 	"pipelinedht/partition/logsample"
 )
 
-// AccessLog says which operations get a line in the log. The zero value is like LogOff.
+// AccessLog selects the operations that are written to the access log. The zero value means LogOff.
 type AccessLog string
 
 const (
@@ -30,7 +30,7 @@ const (
 	slowShownFor = 5 * time.Minute
 )
 
-// requestLog writes the access log and the slow log. Neither has values or tokens.
+// requestLog writes the access log and the slow log. Neither log contains values or tokens.
 type requestLog struct {
 	access   AccessLog
 	handler  slog.Handler
@@ -38,7 +38,8 @@ type requestLog struct {
 	lastSlow atomic.Pointer[SlowRequest]
 }
 
-// logAccess writes its line whatever the log's level, because the operator has asked for it.
+// logAccess writes one access log line. It ignores the log level, because the operator has explicitly enabled the
+// access log.
 func (l *requestLog) logAccess(from Source, op Operation) {
 	key := slog.String("key", op.Key[:min(len(op.Key), MaxLegacyKey)])
 	if !isText(op.Key) {
@@ -54,7 +55,7 @@ func (l *requestLog) logAccess(from Source, op Operation) {
 
 	line := slog.NewRecord(time.Now(), slog.LevelInfo, "access", 0)
 	line.AddAttrs(attrs...)
-	_ = l.handler.Handle(context.Background(), line) // as slog.Logger does
+	_ = l.handler.Handle(context.Background(), line) // slog.Logger ignores this error too
 }
 
 func appendClient(attrs []slog.Attr, from Source) []slog.Attr {
@@ -75,17 +76,18 @@ func appendTraceID(attrs []slog.Attr, from Source) []slog.Attr {
 	return append(attrs, slog.String("trace_id", id))
 }
 
-// SlowRequest is a request that took over a second without having asked to wait. It names no key, so all who may see
-// the status may see it.
+// SlowRequest describes a request that took over a second although it was not expected to wait. It contains no key, so
+// it is safe to show to anyone who may read the status.
 type SlowRequest struct {
-	At        time.Time `json:"at"` // when it ended
+	At        time.Time `json:"at"` // when the request ended
 	Op        string    `json:"op"`
 	Seconds   float64   `json:"seconds"`
 	Primary   string    `json:"primary,omitempty"`
 	WaitedFor string    `json:"waited_for"`
 }
 
-// LogIfSlow logs a whole request if it was slow. The key of a batch or transaction is that of its first line.
+// LogIfSlow writes a request to the slow log if it took longer than slowAfter. For a batch or transaction, request.Key
+// is the key of the first operation.
 func (s *Service) LogIfSlow(from Source, request Operation, trace *latency.Trace) {
 	if request.Took <= slowAfter || from.MayWait() {
 		return
@@ -94,7 +96,7 @@ func (s *Service) LogIfSlow(from Source, request Operation, trace *latency.Trace
 	op := request.Verb.String()
 	wait := trace.Longest(request.Took)
 	level := slog.LevelInfo
-	if wait.What != latency.Unexplained { // a slow client is no trouble of the cluster
+	if wait.What != latency.Unexplained { // an unexplained delay may just be a slow client, so it gets no warning
 		level = slog.LevelWarn
 		s.log.lastSlow.Store(&SlowRequest{At: time.Now(), Op: op, Seconds: request.Took.Seconds(), Primary: wait.Primary, WaitedFor: wait.What})
 	}
@@ -111,13 +113,14 @@ func (s *Service) LogIfSlow(from Source, request Operation, trace *latency.Trace
 	attrs = appendClient(attrs, from)
 	attrs = appendTraceID(attrs, from)
 
-	// Each cause has its own rate limit, so that a frequent one hides no other. The reasons for retries share one.
+	// Rate-limit each cause separately, so that a frequent cause does not hide the others. All kinds of retry count as
+	// one cause.
 	cause, _, _ := strings.Cut(wait.What, ":")
 	ctx := logsample.WithGroup(context.Background(), cause)
 	s.log.sampled.LogAttrs(ctx, level, "slow request", attrs...)
 }
 
-// LastSlowRequest returns the latest slow request, or nil if there was none lately.
+// LastSlowRequest returns the latest slow request, or nil if there was none in the last five minutes.
 func (s *Service) LastSlowRequest() *SlowRequest {
 	last := s.log.lastSlow.Load()
 	if last == nil || time.Since(last.At) > slowShownFor {
@@ -129,7 +132,8 @@ func (s *Service) LastSlowRequest() *SlowRequest {
 // firstFolder returns a key up to its first delimiter, or "" if it has none. The rest may be a secret.
 func firstFolder(key string) string { return asText(key[:strings.IndexAny(key, "/:")+1]) }
 
-// asText shortens a client's text, and replaces what a log in JSON would not escape.
+// asText prepares client-supplied text for logging. It truncates the text and replaces C1 control characters, which
+// JSON logs do not escape.
 func asText(text string) string {
 	return strings.Map(func(r rune) rune {
 		if isC1(r) {

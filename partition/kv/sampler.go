@@ -15,7 +15,7 @@ type sampler[K comparable] struct {
 
 	mu       sync.Mutex
 	samples  [1024]sample[K] // a ring buffer
-	count    int             // of all samples so far
+	count    int             // total number of samples taken
 	lapStart time.Time       // when samples[0] was last written
 }
 
@@ -26,13 +26,12 @@ type sample[K comparable] struct {
 }
 
 const (
-	// sampleWindow is for how long an operation counts.
+	// sampleWindow is the period over which rates are estimated.
 	sampleWindow = time.Minute
 	// minHotSamples is how many samples make a key hot. Fewer may be chance.
 	minHotSamples = 10
 )
 
-// keySampler is a sampler of keys.
 type keySampler struct{ sampler[string] }
 
 // record counts an operation on a key.
@@ -42,7 +41,7 @@ func (s *keySampler) record(key string) {
 	}
 }
 
-// offer counts an operation. It calls subject only if it samples this one.
+// offer counts an operation. It calls subject only if the operation is sampled.
 func (s *sampler[K]) offer(subject func() K) {
 	mask := s.mask.Load()
 	if rand.Uint32()&mask == 0 {
@@ -59,7 +58,7 @@ func (s *sampler[K]) add(subject K, mask uint32, now time.Time) {
 	s.count++
 
 	lap := now.Sub(s.lapStart)
-	if lap > 2*sampleWindow { // a burst is over, and at its sampling rate this lap could take hours
+	if lap > 2*sampleWindow { // a burst has ended, and filling the ring at its sampling rate could take hours
 		mask = 0
 		s.mask.Store(0)
 	}
@@ -76,17 +75,17 @@ func (s *sampler[K]) add(subject K, mask uint32, now time.Time) {
 	s.lapStart = now
 }
 
-// rates returns the operations per second of all that have at least minSamples.
+// rates returns the estimated operations per second for each subject with at least minSamples recent samples.
 func (s *sampler[K]) rates(now time.Time, minSamples int) map[K]float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	last := s.samples[(s.count+len(s.samples)-1)%len(s.samples)].at
-	if now.Sub(last) > sampleWindow/6 { // the traffic has dropped so far that the next lap would take too long
+	if now.Sub(last) > sampleWindow/6 { // traffic has dropped, so sample every operation again
 		s.mask.Store(0)
 	}
 
-	// The time before the first sample does not count, so traffic that has just begun shows at its real rate.
+	// Measure from the oldest sample in the window, so that traffic that has just started is not underestimated.
 	span := time.Second
 	counts := make(map[K]int)
 	rates := make(map[K]float64)

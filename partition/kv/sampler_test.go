@@ -38,7 +38,7 @@ func TestHotKeysAreFoundInAnyTraffic(t *testing.T) {
 	})
 }
 
-// A burst, such as an import, makes the samples rare. Ordinary traffic must not inherit that.
+// A burst, such as an import, lowers the sampling rate. The rate must recover when normal traffic resumes.
 func TestHotKeysAreFoundAfterBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newService(kv.Config{})

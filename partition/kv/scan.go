@@ -13,23 +13,24 @@ const (
 	// MaxPageKeys caps Listing.Limit.
 	MaxPageKeys = 10_000
 
-	// largePageBytes is the size of a page. Each page is a request to all partitions, so a long listing is faster
-	// with larger pages. But a slow reader holds its page in memory all the time. So only maxLargeScans scans have
-	// large pages at a time, and the others have pages of SmallValue bytes.
+	// Each page costs a request to every partition, so large pages speed up a long listing. But a slow reader keeps its
+	// page in memory, so only maxLargeScans scans at a time use pages of largePageBytes. The rest use pages of
+	// SmallValue bytes.
 	largePageBytes, maxLargeScans = 2 << 20, 32
 
-	// maxPages is how many pages the Table works on at a time. They take no slots of Limits.Requests, because a
-	// hundred listings would leave none for other requests.
+	// maxPages limits concurrent page reads. They do not use the slots of Limits.Requests, because a hundred listings
+	// would leave none for other requests.
 	maxPages = 32
 
 	// maxCounts limits the counts in progress. Each keeps all primaries busy, and listings queue behind it.
 	maxCounts = 8
 
-	// maxSizings is the same for Service.Sizes. Those wait for the pacer, and so must not hold the slots of counts.
+	// maxSizings limits concurrent calls to Service.Sizes. These calls are throttled as background work, so they must
+	// not occupy the slots for counts.
 	maxSizings = 4
 
-	// EncodedPageFactor is how many times its size in memory a page may take once a protocol has encoded it. The
-	// first page of a Scan is smaller by this factor, so that a protocol can buffer it whole.
+	// EncodedPageFactor is the factor by which a page may grow when it is encoded. The first page of a Scan is smaller
+	// by this factor, so that a server can buffer the whole encoded page.
 	EncodedPageFactor = 2
 )
 
@@ -37,14 +38,14 @@ const (
 // length needs memory for one page. A Scan is not safe for concurrent use.
 type Scan struct {
 	Loader
-	listing   partition.Listing // of the next page
+	listing   partition.Listing // the request for the next page
 	pageBytes int
-	large     *admission.Hold     // of Service.largeScans; nil if it has small pages
+	large     *admission.Hold     // slot in Service.largeScans; nil if the scan uses small pages
 	started   bool                // a page has been read
-	cluster   partition.ClusterID // of that page
+	cluster   partition.ClusterID // the cluster that served the first page
 }
 
-// Scan starts a listing, and chooses l.Bytes. The caller closes the Scan.
+// Scan starts a listing. It chooses the page size itself, ignoring l.Bytes. The caller must close the Scan.
 func (s *Service) Scan(ctx context.Context, c Caller, l partition.Listing) (*Scan, error) {
 	if err := s.checkListing(c, &l); err != nil {
 		return nil, err
@@ -55,8 +56,8 @@ func (s *Service) Scan(ctx context.Context, c Caller, l partition.Listing) (*Sca
 	return sc, nil
 }
 
-// checkListing refuses a listing that the caller may not read, or that the Table would take for another. The bounds
-// need no permission, because they only narrow the prefix.
+// checkListing rejects a listing that the caller may not read, or whose options the Table would silently ignore. After
+// and Before need no permission check, because they only narrow the prefix.
 func (s *Service) checkListing(c Caller, l *partition.Listing) error {
 	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
 		return err
@@ -69,7 +70,7 @@ func (s *Service) checkListing(c Caller, l *partition.Listing) error {
 	return nil
 }
 
-// newScan returns a Scan with large pages if there are not too many of those.
+// newScan returns a Scan, which uses large pages if a slot in s.largeScans is free.
 func (s *Service) newScan(ctx context.Context, l partition.Listing) *Scan {
 	sc := &Scan{Loader: Loader{s}, listing: l, pageBytes: SmallValue}
 	sc.large = s.largeScans.TryAcquire(ctx, 1)
@@ -110,7 +111,8 @@ func (sc *Scan) Close() {
 	sc.large = nil
 }
 
-// readPage is Table.List within maxPages. started is as for admitStream.
+// readPage calls Table.List while holding one of the maxPages slots. If started is set, it waits for the slot without a
+// timeout.
 func (s *Service) readPage(ctx context.Context, l partition.Listing, started bool) (partition.Page, error) {
 	slot, err := admitStream(ctx, s.pages, 1, started)
 	if err != nil {
@@ -132,7 +134,8 @@ func (s *Service) Count(ctx context.Context, c Caller, l partition.Listing, add 
 	}
 	defer slot.Release()
 
-	// A count holds no page while its client reads, and maxCounts limits it. So it is not one of largeScans.
+	// A count needs no slot in s.largeScans, because it holds no page while its client reads, and maxCounts already
+	// limits it.
 	l.Bytes = largePageBytes / EncodedPageFactor
 	if counter, ok := s.table.(KeyCounter); ok {
 		if err := counter.Count(ctx, l, add); !errors.Is(err, errors.ErrUnsupported) {
@@ -182,11 +185,12 @@ type Entry struct {
 	Large bool
 }
 
-// Loader reads the large values that pages leave out. It comes with a Scan or Snapshot, and is for their items only.
+// Loader reads the large values that pages omit. It checks no permissions, so use it only for items of the Scan,
+// Snapshot or Watch that provided it.
 type Loader struct{ service *Service }
 
-// Load calls f with an item of a page. A large value is read only now, and is valid only until f returns. If its
-// key was deleted since the page was read, Load does not call f.
+// Load calls f with the Entry for item, first reading the value if the page omitted it. Such a value is valid only
+// until f returns. If that read finds the key deleted, Load does not call f.
 func (l Loader) Load(ctx context.Context, item *partition.Listed, f func(Entry) error) error {
 	if item.IsPrefix {
 		return f(Entry{Key: item.Key, IsPrefix: true})

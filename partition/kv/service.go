@@ -14,13 +14,13 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Config of a Service.
+// Config configures a Service.
 type Config struct {
 	Table   Table
 	Cluster Cluster
-	Access  Access // nil allows everything to all clients
+	Access  Access // nil allows every request
 	Limits  Limits
-	Retired func() error // see Service.Retired; it must be cheap, and may be nil
+	Retired func() error // implements Service.Retired; must be cheap, and may be nil
 
 	AccessLog AccessLog
 	Logger    *slog.Logger // for the access log and the slow log; nil means slog.Default()
@@ -40,17 +40,17 @@ type Service struct {
 	limits  Limits
 	retired func() error
 
-	// What operators see of the traffic.
+	// Traffic statistics and logs.
 	operations operationCounts
 	hot        keySampler
 	conflicts  keySampler
 	clients    sampler[Client]
 	log        requestLog
 
-	// What all clients share; see limits.go.
+	// Resource budgets shared by all clients; see limits.go.
 	requests     *admission.Budget // calls of the Table for single keys, batches and transactions
 	transactions *admission.Budget // transactions in flight
-	readers      *admission.Budget // those of them that have gets
+	readers      *admission.Budget // transactions in flight that contain gets
 	memory       *admission.Budget // bytes of large values that are being received or sent
 	woken        *admission.Budget // long polls that have been woken, while they execute
 	pages        *admission.Budget // pages that the Table is working on
@@ -58,7 +58,7 @@ type Service struct {
 	counts       *admission.Budget // counts in progress
 	sizings      *admission.Budget // calls of Sizes in progress
 
-	// What only requests hold that are meant to wait.
+	// Memory limits for requests that wait by design.
 	pollMemory  *semaphore.Weighted // bytes of long polls
 	watchMemory *semaphore.Weighted // bytes of watches
 
@@ -98,22 +98,21 @@ func New(cfg Config) *Service {
 // Limits returns the limits in force, with defaults filled in.
 func (s *Service) Limits() Limits { return s.limits }
 
-// Authenticates reports whether the Service looks at its Callers at all. If not, a protocol can save the work of
-// describing them.
+// Authenticates reports whether the Service checks credentials. If it does not, a server can pass an empty Caller.
 func (s *Service) Authenticates() bool { return s.access.Restricts() }
 
-// Authorize returns nil if the caller has a permission. Otherwise the error says what it lacks. key is the key, or
-// the prefix of all keys, that the request is about.
+// Authorize returns nil if the caller has the given permission for key, which may also be a prefix. Otherwise the error
+// names the missing permission.
 //
-// The operations on keys call it themselves. A protocol calls it for its other requests, such as administration.
+// Operations on keys call Authorize themselves. A server calls it for other requests, such as administration.
 func (s *Service) Authorize(c Caller, need Permission, key string) error {
 	return s.access.Authorize(c, need, key)
 }
 
-// NameOf returns the name of the caller's token or certificate, or "" if it has presented none that is known.
+// NameOf returns the name of the caller's token or certificate, or "" if the caller is not authenticated.
 func (s *Service) NameOf(c Caller) string { return s.access.NameOf(c) }
 
-// HotKeys returns the estimated operations per second of the keys that get the most.
+// HotKeys returns the busiest keys with their estimated operations per second.
 func (s *Service) HotKeys() map[string]float64 { return s.hot.rates(time.Now(), minHotSamples) }
 
 // Drain ends all watches and long polls, and stops batches after their current operations, so that their clients

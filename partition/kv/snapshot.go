@@ -9,17 +9,19 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Snapshot reads the records that one partition had at one moment. Backups are made of these.
+// Snapshot reads the records of one partition at a single point in time. A backup consists of one snapshot per
+// partition.
 type Snapshot struct {
 	Loader
 	partition partition.ID
 	prefix    []byte
-	slot      *admission.Hold // of Service.largeScans
-	// View, if it is set before Read, selects the moment of a consistent cut (Service.Cuts) in place of the present.
+	slot      *admission.Hold // slot in Service.largeScans
+	// View, if set before Read, selects a view from a consistent cut (Service.Cuts) instead of the current state.
 	View txn.View
 }
 
-// Snapshot admits a snapshot of the keys with a prefix in one partition. The caller closes it, once.
+// Snapshot checks permissions and limits, and returns a Snapshot of the keys under prefix in partition p. The caller
+// must close it exactly once.
 func (s *Service) Snapshot(ctx context.Context, c Caller, p partition.ID, prefix []byte) (*Snapshot, error) {
 	if err := s.Authorize(c, ReadKeys, string(prefix)); err != nil {
 		return nil, err

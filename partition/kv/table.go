@@ -7,14 +7,14 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Table is the key space of the whole cluster, whichever node is called. It checks no permissions and admits
-// every call: that is the job of the Service above it.
+// Table is the cluster-wide key space, accessible from any node. It leaves permissions and admission control to the
+// Service.
 //
-// It returns errors of package partition, wrapped with details that a user understands, and has its own timeout
-// for each call. Each call is executed in one cluster, for which CheckCluster has returned nil. The Info in a
-// result is filled in as far as it is known, even with an error.
+// Its methods have their own timeouts, and return errors from package partition, wrapped with details for the user.
+// Each call executes in a single cluster, which must pass CheckCluster. A result's Info is filled in as far as
+// possible, even after an error.
 //
-// Table is released as httpapi.Table, so it gains no methods. New operations are optional interfaces.
+// Table is public as httpapi.Table, so it cannot gain methods. New operations go into optional interfaces.
 type Table interface {
 	// Get reads one key. The caller closes the Result, even after an error. A value of more than maxBytes is left
 	// out; see Record.LeftOut.
@@ -64,8 +64,8 @@ type KeyCounter interface {
 	Count(ctx context.Context, l partition.Listing, add func(keys int) error) error
 }
 
-// RangeLister is a Table that honours Listing.Before and Listing.Reverse. One that was written before they existed
-// would ignore them.
+// RangeLister is a Table that honours Listing.Before and Listing.Reverse. Older implementations silently ignore those
+// fields.
 type RangeLister interface {
 	// ListsRanges is only a marker.
 	ListsRanges()
@@ -73,13 +73,13 @@ type RangeLister interface {
 
 // Transactor is a Table that has transactions.
 type Transactor interface {
-	// Transact executes a transaction. Its errors are those of Table.Write, and the refusals of package txn. If the
-	// cluster has no transactions yet, the error also wraps errors.ErrUnsupported.
+	// Transact executes a transaction. It returns the errors of Table.Write or of package txn. If the cluster does not
+	// support transactions yet, the error also wraps errors.ErrUnsupported.
 	Transact(ctx context.Context, req *txn.Request) (txn.Response, error)
 }
 
 // PrefixSnapshotter is a Table that can take a snapshot of a part of a partition.
 type PrefixSnapshotter interface {
-	// SnapshotOf is Table.Snapshot for the keys with a prefix.
+	// SnapshotOf is like Table.Snapshot, but includes only the keys under prefix.
 	SnapshotOf(ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (release func(), err error), f func(partition.Page) error) error
 }

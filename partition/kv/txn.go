@@ -10,12 +10,13 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Transactions queue for a hot key at its primary, where no Budget sees them wait. So all of them together take at most
-// half of Limits.Requests, by maxTransactionSlots, and their gets half of Limits.LargeBytes, by Service.readers.
+// maxTransactionSlots is the most slots of Limits.Requests that one transaction uses. Transactions queue for a hot key
+// at its primary, where admission control cannot see or shed them. This cap and Service.transactions therefore limit
+// them to half of the slots. Service.readers similarly limits their gets to half of Limits.LargeBytes.
 const maxTransactionSlots = 2
 
-// Transaction is a set of operations on distinct keys that take effect together, or not at all. A protocol adds them one
-// by one, so that an error belongs to one of them.
+// Transaction is a set of operations on distinct keys that take effect together or not at all. Operations are added one
+// at a time, so that a validation error identifies its operation.
 type Transaction struct {
 	service *Service
 	caller  Caller
@@ -23,13 +24,13 @@ type Transaction struct {
 	keys    map[string]bool
 }
 
-// NewTransaction returns an empty Transaction, with room for that many operations.
+// NewTransaction returns an empty Transaction with space preallocated for capacity operations.
 func (s *Service) NewTransaction(c Caller, capacity int) *Transaction {
 	return &Transaction{service: s, caller: c, lines: make([]txn.Line, 0, capacity), keys: make(map[string]bool, capacity)}
 }
 
-// Add adds a put, add, delete or read, which may have a condition too. An operation that has neither a Kind nor Read
-// is a check of its condition. The protocol holds a Reservation for large values.
+// Add appends a put, add, delete or read, each of which may have a condition. An operation with neither Kind nor Read
+// set only checks its condition. The caller must hold a Reservation for large values.
 func (t *Transaction) Add(op *BatchOp) error {
 	s := t.service
 	need := WriteKeys
@@ -46,7 +47,7 @@ func (t *Transaction) Add(op *BatchOp) error {
 		return errorf(Invalid, "a transaction can check, get, put, add and delete")
 	}
 
-	// Even a read may write an intent, so the limit of new keys applies to all.
+	// Even a read may store an intent (a lock on the key), so the length limit for new keys applies to every operation.
 	if err := cmp.Or(CheckKey(op.Key, true), s.checkArguments(op), s.Authorize(t.caller, need, op.Key)); err != nil {
 		return err
 	}
@@ -61,8 +62,8 @@ func (t *Transaction) Add(op *BatchOp) error {
 	return nil
 }
 
-// Commit executes the operations. A condition that does not hold is no error, but a response that is not Committed.
-// idempotencyKey may be empty. The values in the response count towards memory, which the caller releases.
+// Commit executes the operations. A failed condition is not an error; the response then has Committed set to false.
+// idempotencyKey may be empty. Commit grows memory to cover the values in the response, and the caller must release it.
 func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory *Reservation) (txn.Response, error) {
 	s := t.service
 	if len(t.lines) == 0 {
@@ -81,7 +82,7 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 	}
 	defer slot.Release()
 
-	if reads { // each takes memory for its results, and all together at most half of that for large values
+	if reads { // reserve memory for the results; s.readers caps the total at half of Limits.LargeBytes
 		reader, err := s.readers.Admit(ctx, 1)
 		if err != nil {
 			return txn.Response{}, err
@@ -97,7 +98,7 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 
 var errNoTransactor = errorf(Unsupported, "this server has no transactions and no idempotency keys")
 
-// transact is Transactor.Transact within Limits.Requests.
+// transact calls Transactor.Transact while holding slots of Limits.Requests.
 func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
 	table, ok := s.table.(Transactor)
 	if !ok {
@@ -122,7 +123,8 @@ func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response,
 	return resp, err
 }
 
-// writeResultOf returns the result of a transaction's first line, which has its lowest key.
+// writeResultOf returns the result of a transaction's first operation. That operation must have the lowest key, which
+// is the key that resp.Info describes.
 func writeResultOf(resp *txn.Response, err error) WriteResult {
 	result := WriteResult{Info: resp.Info, Repeated: resp.Repeated}
 	if err == nil {

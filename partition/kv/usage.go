@@ -14,29 +14,29 @@ import (
 // Load has the number of requests or operations of one kind since the node started, and their latencies.
 type Load struct {
 	Requests uint64  `json:"requests"`
-	Failed   uint64  `json:"failed"`  // through no fault of the client: in HTTP, with a status of 500 or more
+	Failed   uint64  `json:"failed"`  // failures not caused by the client (HTTP status 500 and above)
 	Seconds  float64 `json:"seconds"` // total time of the requests in Buckets
-	// Buckets is a latency histogram. The first bucket is for up to LatencyBuckets[0] seconds, and so on. The last
-	// one is for all that took longer than the last of LatencyBuckets. Long polls and watches are not counted.
+	// Buckets is a non-cumulative latency histogram with the upper bounds in LatencyBuckets, plus a final overflow
+	// bucket. Long polls and watches are not counted.
 	Buckets []uint64 `json:"buckets"`
 
-	// These are counted only for operations.
-	Conflicts uint64 `json:"conflicts,omitempty"` // a condition did not hold, or a lock was taken
-	Refused   uint64 `json:"refused,omitempty"`   // by the client's fault
+	// These fields are set only in statistics for operations, not for HTTP requests.
+	Conflicts uint64 `json:"conflicts,omitempty"` // a condition failed, or another client held the lock
+	Refused   uint64 `json:"refused,omitempty"`   // rejected because of a client error
 }
 
-// LatencyBuckets are in seconds. They range from a local read to a request that timed out.
+// LatencyBuckets are the upper bounds of Load.Buckets, in seconds. They range from a local read to a timeout.
 var LatencyBuckets = slices.Clone(latency.Bounds[:])
 
 // Usage has the top clients and the hot keys of one or more nodes.
 type Usage struct {
-	Clients []Client `json:"clients,omitempty"`  // with the most operations, and then connections
-	HotKeys []HotKey `json:"hot_keys,omitempty"` // with the longest queues, and then the most operations
+	Clients []Client `json:"clients,omitempty"`  // sorted by Rate, then Connections, descending
+	HotKeys []HotKey `json:"hot_keys,omitempty"` // sorted by Waiting, then Rate, descending
 }
 
 // Client counts the connections and operations from one address.
 type Client struct {
-	Name        string  `json:"name,omitempty"` // of its token or certificate; "" if it has presented none
+	Name        string  `json:"name,omitempty"` // token or certificate name; "" for an anonymous client
 	Address     string  `json:"address"`        // without the port
 	Connections int     `json:"connections"`
 	Rate        float64 `json:"rate,omitempty"` // estimated operations per second in the last minute
@@ -45,19 +45,19 @@ type Client struct {
 // HotKey is a key that gets many requests.
 type HotKey struct {
 	Key   string  `json:"key,omitempty"`
-	Key64 []byte  `json:"key64,omitempty"` // instead of Key, if that is not printable UTF-8
+	Key64 []byte  `json:"key64,omitempty"` // replaces Key if the key is not printable UTF-8
 	Rate  float64 `json:"rate"`            // estimated operations per second in the last minute
 
 	Conflicts float64 `json:"conflicts,omitempty"` // the part of Rate whose condition did not hold
-	Waiting   int     `json:"waiting,omitempty"`   // requests that wait for a transaction's lock on it now
+	Waiting   int     `json:"waiting,omitempty"`   // requests now waiting for a transaction's lock on this key
 }
 
 func (k *HotKey) key() string { return k.Key + string(k.Key64) }
 
-// maxUsageEntries is the length of the lists in a Usage.
+// maxUsageEntries is the maximum length of each list in a Usage.
 const maxUsageEntries = 10
 
-// NewHotKey returns a HotKey without figures.
+// NewHotKey returns a HotKey with only Key or Key64 set.
 func NewHotKey(key string) HotKey {
 	if isText(key) {
 		return HotKey{Key: key}
@@ -65,13 +65,13 @@ func NewHotKey(key string) HotKey {
 	return HotKey{Key64: []byte(key)}
 }
 
-// isText reports whether a key survives JSON, and is harmless there.
+// isText reports whether key can safely be a JSON string: it is valid UTF-8 without C1 control characters.
 func isText(key string) bool { return utf8.ValidString(key) && !strings.ContainsFunc(key, isC1) }
 
 // isC1 reports whether r is one of the control characters that JSON does not escape.
 func isC1(r rune) bool { return r >= 0x80 && r <= 0x9f }
 
-// Usage returns the busiest clients and keys of this node. connected has the clients' connections.
+// Usage returns the busiest clients and keys of this node. connected lists the open client connections.
 func (s *Service) Usage(connected []Client) Usage {
 	var u Usage
 	now := time.Now()
@@ -80,7 +80,7 @@ func (s *Service) Usage(connected []Client) Usage {
 		u.Clients = append(u.Clients, client)
 	}
 
-	// A contended key is slow, so among much other traffic it may be hot only by its conflicts.
+	// Contention lowers a key's throughput, so on a busy node the key may appear only in the conflict sample.
 	rates := s.HotKeys()
 	conflicts := s.conflicts.rates(now, minHotSamples)
 	for key, rate := range conflicts {
@@ -123,7 +123,7 @@ func (u *Usage) Add(other *Usage) {
 	})
 }
 
-// top returns the first values in an order.
+// top sorts the map's values and returns the first maxUsageEntries.
 func top[K comparable, V any](all map[K]V, order func(a, b V) int) []V {
 	values := slices.SortedFunc(maps.Values(all), order)
 	return values[:min(len(values), maxUsageEntries)]

@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	// MaxKey is how many bytes a new key may have. A replication log holds the keys of its entries, and the first
-	// chunk of a transfer holds the whole log (maxLogRecords in partition/replica). Longer keys would need a shorter
-	// log.
+	// MaxKey is the maximum length of a new key, in bytes. The replication log contains keys, and the whole log must
+	// fit into the first chunk of a transfer (maxLogRecords in partition/replica), so longer keys would require a
+	// shorter log.
 	MaxKey = 4 << 10
-	// MaxLegacyKey is the limit for keys that release 0.1.0 has stored. They can be read, deleted and restored.
-	// A log holds only a few of them, so it stays short enough.
+	// MaxLegacyKey is the maximum length of keys stored by release 0.1.0, which can still be read, deleted and
+	// restored. A replication log holds only a few such keys, so it stays small enough.
 	MaxLegacyKey = 64 << 10
 	// MaxTTL is about 100 years.
 	MaxTTL = 100 * 365 * 24 * time.Hour
@@ -23,7 +23,8 @@ const (
 
 var errEmptyKey = errorf(Invalid, "empty key")
 
-// CheckKey refuses a key that is empty, too long or reserved. mayCreate says that the operation may create the key.
+// CheckKey rejects a key that is empty, too long or reserved. The length limit is MaxKey if the operation may create
+// the key, and MaxLegacyKey otherwise.
 func CheckKey(key string, mayCreate bool) error {
 	limit := MaxLegacyKey
 	if mayCreate {
@@ -41,7 +42,7 @@ func CheckKey(key string, mayCreate bool) error {
 	return nil
 }
 
-// CheckValueSize refuses a value of more than Limits.ValueBytes.
+// CheckValueSize rejects a value larger than Limits.ValueBytes.
 func (s *Service) CheckValueSize(bytes int) error {
 	if bytes > s.limits.ValueBytes {
 		return errorf(ValueTooLarge, "value of %d bytes: at most %d are allowed", bytes, s.limits.ValueBytes)
@@ -49,7 +50,7 @@ func (s *Service) CheckValueSize(bytes int) error {
 	return nil
 }
 
-// CheckMediaType refuses a media type that is too long, or that could not be sent back in a header.
+// CheckMediaType rejects a media type that is too long or could not be returned in a header.
 func CheckMediaType(mediaType string) error {
 	isControl := func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }
 	switch {
@@ -61,7 +62,7 @@ func CheckMediaType(mediaType string) error {
 	return nil
 }
 
-// CheckTTL refuses a TTL of more than MaxTTL.
+// CheckTTL rejects a TTL longer than MaxTTL.
 func CheckTTL(ttl time.Duration) error {
 	if ttl > MaxTTL {
 		return errorf(Invalid, "the ttl is more than 100 years: give 0 for no expiry")
@@ -69,7 +70,7 @@ func CheckTTL(ttl time.Duration) error {
 	return nil
 }
 
-// CheckBounds refuses an add whose min is above its max.
+// CheckBounds rejects an add whose minimum exceeds its maximum.
 func CheckBounds(add partition.Add) error {
 	if add.Min != nil && add.Max != nil && *add.Min > *add.Max {
 		return errorf(Invalid, "min is %d, and max is only %d: no number is between them", *add.Min, *add.Max)

@@ -14,42 +14,43 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// clientConn is the connection of a client. The fast path and net/http take turns to read from it.
+// clientConn is a client connection. The fast path and net/http take turns reading from it.
 type clientConn struct {
 	net.Conn
 	admission.Client
 	server *Server
 
-	// state is an http.ConnState: StateNew before the first request, StateActive while one is in flight, and
-	// StateIdle between two. StateClosed is final, and means that the client is dismissed.
+	// state is an http.ConnState: StateNew before the first request, StateActive during a request, and StateIdle
+	// between requests. StateClosed is final: the connection has been dismissed, and executes no more requests.
 	state     atomic.Int32
-	idleSince atomic.Int64 // when it became new or idle, in Unix nanoseconds
-	// Since when a request has been blocked on its client, to read the response or to send more; 0 if it is not.
-	// Eviction and admission control use these.
+	idleSince atomic.Int64 // when the connection became new or idle, in Unix nanoseconds
+	// writingSince and readingSince hold the start of the current response write or body read, in Unix nanoseconds, or
+	// 0 if none is in progress. Eviction and admission control use them to find stalled clients.
 	writingSince, readingSince atomic.Int64
-	// transferred counts the bytes of responses, and of the bodies that net/http reads.
+	// transferred counts the response bytes written, plus the request body bytes read by net/http.
 	transferred atomic.Int64
 
 	identity kv.Identity
 
-	connected        context.Context // is done when the client disconnects, but not when a read deadline passes
+	connected        context.Context // done when the client disconnects, but not when a read deadline passes
 	markDisconnected context.CancelFunc
 
-	dismissalStatus int           // that suits the senders of all requests so far; written only in StateActive
-	hasHadRequest   bool          // so dismissalStatus is set
-	isShared        bool          // see sharedConn; written only in StateActive
-	dismissing      sync.Once     // see awaitDismissal
-	dismissalSent   chan struct{} // likewise
+	dismissalStatus int           // see commonDismissalStatus; 0 sends no response; written only in StateActive
+	hasHadRequest   bool          // a request has arrived, so dismissalStatus is valid
+	isShared        bool          // a muxConn serves this connection; written only in StateActive
+	dismissing      sync.Once     // starts sendDismissal
+	dismissalSent   chan struct{} // closed when sendDismissal returns
 
-	unfinished atomic.Bool // see truncationGuard
-	aborting   sync.Once   // see Close
+	unfinished atomic.Bool // an HTTP/1.0 response is incomplete; see truncationGuard
+	aborting   sync.Once   // starts abortTLS
 
-	tlsState *tls.ConnectionState // nil before ConnectionState
-	fast     *fastPath            // likewise
+	tlsState *tls.ConnectionState // set by the first call to ConnectionState
+	fast     *fastPath            // set together with tlsState
 	fallback
 }
 
-// setState does nothing once the client is dismissed, which is the only change that other goroutines make.
+// setState updates the state, unless the connection has been dismissed. Dismissal is the only state change that can
+// race with setState.
 func (c *clientConn) setState(state http.ConnState) {
 	if state != http.StateActive {
 		c.idleSince.Store(time.Now().UnixNano())
@@ -66,13 +67,15 @@ func (c *clientConn) WaitsForClient() bool {
 	return c.readingSince.Load() != 0 || c.writingSince.Load() != 0
 }
 
-// BytesMoved implements admission.Conn. The kernel may queue megabytes, and wakes a writer only when a third of them
-// have gone. Meanwhile only the shrinking queue shows that the client reads.
+// BytesMoved implements admission.Conn. It excludes bytes still in the kernel's send queue. That queue can hold
+// megabytes, and a blocked writer wakes only after a third has drained. Until then, the shrinking queue is the only
+// sign that the client is reading.
 func (c *clientConn) BytesMoved() int64 {
 	return c.transferred.Load() - int64(sendQueueBytes(c.Conn))
 }
 
-// Interrupt implements admission.Conn. After a read it leaves the writes alone, so that the client gets its 408.
+// Interrupt implements admission.Conn. Interrupting a read leaves the write deadline unchanged, so that the client can
+// still receive a 408.
 func (c *clientConn) Interrupt() {
 	if c.readingSince.Load() != 0 {
 		_ = c.SetReadDeadline(time.Now())
@@ -82,7 +85,7 @@ func (c *clientConn) Interrupt() {
 	}
 }
 
-// Write sends a long text in parts, so that writingSince shows whether the client makes progress.
+// Write sends p in parts, so that writingSince keeps advancing while the client makes progress.
 func (c *clientConn) Write(p []byte) (n int, err error) {
 	const maxPart = 64 << 10
 	for more := true; more && err == nil; more = n < len(p) {
@@ -93,7 +96,7 @@ func (c *clientConn) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// writeAt sends p. now is the current time, or a moment ago.
+// writeAt sends p, recording now as the start of the write. now may be slightly out of date.
 func (c *clientConn) writeAt(now time.Time, p []byte) (int, error) {
 	c.writingSince.Store(now.UnixNano())
 	n, err := c.Conn.Write(p)
@@ -112,8 +115,8 @@ func (c *clientConn) CloseWrite() error {
 	return nil
 }
 
-// Close closes the connection. If a response is unfinished, the client must not see a clean close; see
-// truncationGuard.
+// Close closes the connection. If an HTTP/1.0 response is incomplete, Close aborts the connection so that the client
+// can detect the truncation; see truncationGuard.
 func (c *clientConn) Close() error {
 	if c.isDismissed() {
 		c.awaitDismissal()
@@ -121,7 +124,7 @@ func (c *clientConn) Close() error {
 	if !c.unfinished.Load() || c.tlsState == nil || !c.tlsState.HandshakeComplete {
 		return c.Conn.Close()
 	}
-	// In the background, because a stopping server closes one connection after the other.
+	// abortTLS can block, and a stopping server closes its connections sequentially.
 	c.aborting.Do(func() { go c.abortTLS() })
 	return nil
 }
@@ -155,7 +158,7 @@ func (w peerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		if len(own.rest) == 0 {
 			return own.Conn, buffered, nil
 		}
-		_, _ = buffered.Peek(1) // so that the transport sees that bytes have come early
+		_, _ = buffered.Peek(1) // buffer the bytes that arrived early, so that the transport notices them
 	}
 	return nc, buffered, err
 }

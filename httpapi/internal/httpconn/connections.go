@@ -11,28 +11,26 @@ import (
 	"time"
 )
 
-// connections tracks the connections of all clients, and enforces Limits.Connections.
+// connections tracks all client connections and enforces Config.MaxConnections.
 //
-// Each connection takes memory and an open file. But refusing new ones would be dangerous, because 4,096 clients
-// that connect and send nothing would lock out all others. So when there is one too many, the server evicts one,
-// in this order of preference:
+// Each connection uses memory and a file descriptor. If the server rejected new connections at the limit, clients that
+// connect and send nothing could lock everyone else out. Instead, it evicts the first of these that exists:
 //
-//   - the client that has left its response unread the longest, if that is at least unreadEvictAfter
+//   - the connection whose response has been unread the longest, if for at least unreadEvictAfter
 //   - the connection that has been idle the longest
-//   - the client that has stalled its request the longest, by not reading or not sending, if that is at least
-//     stalledEvictAfter
-//   - the new connection, because the server is working for all others
+//   - the connection whose client has stopped reading or sending the longest, if for at least stalledEvictAfter
+//   - the new connection, because all others have a request in progress
 //
-// A long poll does not count, because 4,096 of them would lock out all others for minutes. When its wait is over,
-// it counts again. If that exceeds the limit, its connection closes after the response.
+// Connections in a long poll do not count, because they could lock other clients out for minutes. When the poll ends,
+// its connection counts again, and is closed after the response if the server is then over the limit.
 type connections struct {
 	limit      int
 	isShedding atomic.Bool // see Server.Shed
 
 	mu        sync.Mutex
-	open      map[*clientConn]bool // false if it was cut off and its handler still runs
-	numCutOff int                  // how many are false
-	waiting   map[net.Conn]bool    // those in open that are in a long poll
+	open      map[*clientConn]bool // false for an aborted connection whose handler is still running
+	numCutOff int                  // number of false entries in open
+	waiting   map[net.Conn]bool    // the open connections that are in a long poll
 }
 
 func newConnections(limit int) *connections {
@@ -98,15 +96,15 @@ func (c *connections) countWaiting() int {
 }
 
 const (
-	// unreadEvictAfter is how long a client may leave a response unread before it is the first to be evicted. A client
-	// that reads as fast as the timeouts require stays below it.
+	// unreadEvictAfter is how long a response may stay unread before its connection becomes the first choice for
+	// eviction. A client that reads at the minimum transfer rate never reaches it.
 	unreadEvictAfter = 5 * time.Second
-	// stalledEvictAfter is how long a client may stall its request before it can be evicted for a new one. On a good
-	// network, clients stay below it.
+	// stalledEvictAfter is how long a client may stall its request before it can be evicted for a new connection.
+	// Clients on a good network do not reach it.
 	stalledEvictAfter = 100 * time.Millisecond
 )
 
-// evictLocked closes one connection, because there is one too many.
+// evictLocked closes one connection after newest has exceeded the limit.
 func (c *connections) evictLocked(newest *clientConn) {
 	now := time.Now().UnixNano()
 	var idle, unread, stalled oldest
@@ -158,7 +156,7 @@ func (c *connections) closeLocked(conn *clientConn) {
 	go conn.Close() // TLS sends close_notify, which blocks for up to 5 s if the client does not read
 }
 
-// cutOffLocked closes a connection that has a request in flight.
+// abortLocked resets a connection that has a request in flight.
 func (c *connections) cutOffLocked(conn *clientConn) {
 	c.open[conn] = false
 	c.numCutOff++
@@ -180,14 +178,15 @@ func (c *connections) count() int {
 	return len(c.open)
 }
 
-// firstRequestGrace is how long a connected client may take for its first request when the server stops. A
-// request that is on its way arrives within milliseconds.
+// firstRequestGrace is how long a stopping server waits for the first request on a new connection. A request that has
+// already been sent arrives within milliseconds.
 const firstRequestGrace = 500 * time.Millisecond
 
-// awaitClosed returns once all clients have gone, or when ctx is done. If a request is in flight then, it returns
-// the error of ctx. It closes idle connections, and after firstRequestGrace new ones too. It polls, as
-// http.Server.Shutdown does. Shutdown itself is not used, because it does not know the fast path, and drops
-// requests on connections that were just accepted.
+// awaitClosed polls until all connections are closed or ctx is done. It closes idle connections immediately, and new
+// connections after firstRequestGrace. It returns ctx.Err() if a request is still in flight when ctx is done.
+//
+// http.Server.Shutdown cannot be used instead, because it is unaware of the fast path and drops requests on connections
+// that were just accepted.
 func (c *connections) awaitClosed(ctx context.Context) error {
 	const pollEvery = 5 * time.Millisecond
 	poll := time.NewTicker(pollEvery)
@@ -207,8 +206,8 @@ func (c *connections) awaitClosed(ctx context.Context) error {
 	return nil
 }
 
-// closeIdle closes all idle connections, and with includeNew the new ones too. It reports whether any other has a
-// request in flight.
+// closeIdle closes all idle connections and, if includeNew is set, those that have not sent a request yet. It reports
+// whether any connection has a request in flight.
 func (c *connections) closeIdle(includeNew bool) (busy bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/logsample"
 )
 
-// errorLog receives the log lines of net/http. Anonymous clients can cause most of them, such as TLS errors. A panic
-// is a bug in this program, so panics are a group of their own, and no other line suppresses their stack.
+// errorLog forwards net/http's log lines to a rate-limited logger, because anonymous clients can trigger most of them,
+// such as TLS errors. Panics indicate bugs, so they have a separate rate limit and other lines cannot suppress them.
 type errorLog struct{ *slog.Logger }
 
 func newErrorLog(logger *slog.Logger) *log.Logger {

@@ -13,23 +13,23 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// The fast path falls back to net/http for a request that it does not know, and takes the connection back afterwards. It
-// could not get at bytes in net/http's buffer. So Read gives net/http exactly one request: the head (request line and
-// headers) up to its empty line, and then as much body as net/http says that there is.
+// The fast path hands an unsupported request to net/http, and takes the connection back afterwards. It cannot recover
+// bytes that net/http has buffered, so Read gives net/http exactly one request: first the head (the request line and
+// headers), and then as many body bytes as net/http found in Content-Length.
 
 // fallback is the state of a connection while net/http reads from it.
 type fallback struct {
-	rest []byte // has been read from the client, and not yet by net/http
-	eof  bool   // the connection ends: nothing more is read from the client
+	rest []byte // bytes read from the client but not yet passed to net/http
+	eof  bool   // the connection is closing, so nothing more is read from the client
 
-	inHeader   bool      // net/http is waiting for a head, or reading one
-	lines      int       // of the head so far; a head with too many is refused before net/http parses them
-	line       lineState // of the current line
-	bodyLeft   int64     // bytes of the request that net/http has yet to read; not positive if that is unknown
-	bodyFailed bool      // the last read of a body has returned only an error
+	inHeader   bool      // net/http is waiting for or reading a request head
+	lines      int       // lines in the head so far, to enforce maxHeaderLines before net/http parses them
+	line       lineState // state of the current line
+	bodyLeft   int64     // body bytes that net/http has yet to read; not positive if unknown
+	bodyFailed bool      // the last body read returned an error and no data
 
-	// readsAhead says that net/http may have bytes of a later request, as after a chunked body. It then keeps the
-	// connection for good.
+	// readsAhead means that net/http may have buffered part of a later request, for example after a chunked body. The
+	// connection then never returns to the fast path.
 	readsAhead bool
 }
 
@@ -54,14 +54,14 @@ func (c *clientConn) ConnectionState() tls.ConnectionState {
 
 // headWasRead is called when net/http has read the head of a request.
 func (c *clientConn) headWasRead() {
-	if c.inHeader { // net/http has seen the end of the head at another place
+	if c.inHeader { // net/http and countLines disagree on where the head ends
 		c.readsAhead = true
 	}
 	c.resetHeaderCount(false)
 }
 
-// handlerReturned ends the connection if the handler has given up on its body. After a full-duplex request net/http
-// would keep it, and parse the late rest of the body as a request.
+// handlerReturned marks the connection for closing if the last body read failed. After a full-duplex request, net/http
+// would otherwise keep the connection open and parse the delayed rest of the body as a new request.
 func (c *clientConn) handlerReturned() {
 	if c.bodyFailed {
 		c.eof = true
@@ -90,7 +90,8 @@ func (c *clientConn) Read(p []byte) (n int, err error) {
 	case c.readsAhead:
 		n, err = c.readRest(p)
 	default:
-		// This is net/http's background read, which detects a disconnect. Its byte would be of the next request.
+		// A one-byte read is net/http's background check for a disconnect. Any data belongs to the next request, so
+		// keep it for the fast path.
 		n, err = c.Conn.Read(p)
 		c.rest = append(c.rest, p[:n]...)
 		n = 0
@@ -102,15 +103,15 @@ func (c *clientConn) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// readHead reads up to the end of a head. If that has too many lines, readHead returns an endless line instead, so that
-// net/http responds 431 when it reaches maxHeaderBytes.
+// readHead reads no further than the end of the request head. If the head has too many lines, readHead returns an
+// endless line instead, so that net/http reaches maxHeaderBytes and responds with 431.
 func (c *clientConn) readHead(p []byte) (int, error) {
 	if c.lines <= maxHeaderLines {
 		n, err := c.readRest(p)
 		after := c.countLines(p[:n])
 		if len(after) > 0 {
 			c.rest = slices.Concat(after, c.rest)
-			return n - len(after), nil // an error recurs
+			return n - len(after), nil // a later read returns any error again
 		}
 		if c.lines <= maxHeaderLines {
 			return n, err
@@ -158,17 +159,17 @@ func (c *clientConn) readRest(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// lineState says what has been read of a line.
+// lineState describes the part of the current line that has been read.
 type lineState uint8
 
 const (
-	lineEmpty lineState = iota // nothing
+	lineEmpty lineState = iota // no bytes yet
 	lineCR                     // only "\r"; the line is empty if it ends now
-	lineText                   // more
+	lineText                   // the line is not empty
 )
 
-// countLines counts the lines of a head in p, and returns what follows the head. An empty line ends it, unless that is
-// the first line.
+// countLines counts the head lines in p, and returns any bytes after the head. The head ends at the first empty line
+// that follows a non-empty line.
 func (c *clientConn) countLines(p []byte) (after []byte) {
 	for len(p) > 0 && c.lines <= maxHeaderLines {
 		end := bytes.IndexByte(p, '\n')
@@ -201,32 +202,32 @@ func (c *clientConn) countLines(p []byte) (after []byte) {
 	return nil
 }
 
-// resetHeaderCount records whether net/http reads a head from now on.
+// resetHeaderCount resets the line count. head says whether net/http's next read is for a request head.
 func (c *clientConn) resetHeaderCount(head bool) {
 	c.inHeader = head
 	c.lines = 0
 	c.line = lineEmpty
 }
 
-// serveNetHTTP is ServeHTTP for requests that net/http has read. It works around two behaviours of net/http.
+// serveNetHTTP calls the handler for a request that net/http has parsed. It works around two behaviours of net/http.
 //
-// If the handler has not read the whole body, net/http reads the rest so that the connection can be reused, and the
-// connection counts as busy meanwhile. So the client has to send the rest soon. Otherwise a few thousand anonymous
-// clients that send a byte a minute would lock out all others.
+// First, if the handler leaves part of the body unread, net/http drains it so that the connection can be reused, and
+// the connection counts as busy meanwhile. A few thousand anonymous clients sending one byte a minute could lock
+// everyone else out, so the rest of the body must arrive within unreadBodyTimeout.
 //
-// Once a read deadline has passed during a request, net/http cancels the context of every later request on that
-// connection. But the client may only have read the response late, or this process may have been paused. So the
-// next request gets a fresh context, and the client is told to reconnect after it.
+// Second, once a read deadline has passed during a request, net/http cancels the context of every later request on that
+// connection. The client may only have read a response late, or this process may have been paused. The next request
+// therefore gets a fresh context, and its response tells the client to reconnect.
 func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 	client := r.Context().Value(connKey{}).(*clientConn)
 	if !client.beginRequest(r) {
-		panic(http.ErrAbortHandler) // the dismissal is its response
+		panic(http.ErrAbortHandler) // the client gets the dismissal response instead
 	}
 
 	client.bodyLeft = r.ContentLength
 	if r.Context().Err() != nil && client.connected.Err() == nil {
 		fresh := s.connContext(client.connected, client)
-		r = r.WithContext(txn.WithArrival(fresh, txn.ArrivalOf(r.Context()))) // the connection is as old as before
+		r = r.WithContext(txn.WithArrival(fresh, txn.ArrivalOf(r.Context()))) // keep the connection's original txn.Arrival
 		w.Header().Set("Connection", "close")
 	}
 
@@ -245,7 +246,7 @@ func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.ProtoMinor == 0 {
 		guard := guardTruncation(w, client)
 		s.cfg.Handler.ServeHTTP(guard, r)
-		guard.finish() // not after a panic
+		guard.finish() // not deferred, because a panic leaves the response incomplete
 		return
 	}
 	s.cfg.Handler.ServeHTTP(w, r)

@@ -18,18 +18,18 @@ import (
 	"pipelinedht/httpapi/internal/syntax"
 )
 
-// fastPath serves plain requests for keys, listings and transactions without net/http. Most of the cost of a GET is in
-// parsing the request and writing the response, and net/http does more than these requests need.
+// fastPath serves common requests for keys, listings and transactions without net/http. Parsing the request and writing
+// the response are most of the cost of a GET, and net/http does more work than these requests need.
 //
-// Each request starts in the fast path, which takes any header fields, but only simple framing and no long poll. Any other
-// request goes to net/http, which reads it from its start (fallback.go). The handlers are the same, because the fast path
-// is an http.ResponseWriter and calls Server.ServeHTTP. FuzzFastPath checks that clients cannot see a difference.
+// The fast path serves "plain" requests, which may have arbitrary header fields but must use simple framing and must
+// not be long polls. It hands any other request to net/http, which parses it from the start (fallback.go). fastPath
+// implements http.ResponseWriter, so both paths share the handlers. FuzzFastPath checks that clients see no difference.
 type fastPath struct {
 	server   *Server
 	conn     *clientConn
-	buffer   []byte // backs in, unless a request is larger
-	in       []byte // received, and not yet served
-	skipCRLF int    // how many CR and LF may come before the next request
+	buffer   []byte // backing array for the in field, unless a request is too large for it
+	in       []byte // bytes received but not yet served
+	skipCRLF int    // number of CR and LF bytes to tolerate before the next request
 
 	// The current request.
 	request *http.Request
@@ -37,17 +37,17 @@ type fastPath struct {
 	fields  fastHeader
 	body    fastBody
 
-	// Its response. The responses to pipelined requests are sent together.
+	// The current response. Responses to pipelined requests are flushed together.
 	out         *bufio.Writer
 	header      http.Header
 	headerOrder []string // the sorted header names of an earlier response
 	status      int
-	date        time.Time // when its head was written; zero once the next bytes have been sent
+	date        time.Time // time in the Date header; cleared by the next write to the connection
 	wroteHead   bool
-	left        int  // bytes of the body that are not written yet
-	chunked     bool // see beginStream
+	left        int  // body bytes still to be written
+	chunked     bool // the body uses chunked encoding; set by BeginStream
 
-	// detector runs detectDisconnect if a request takes long.
+	// detector runs detectDisconnect once a request has taken disconnectCheckDelay.
 	detector     *time.Timer
 	detectorDone chan struct{} // receives a value when detectDisconnect returns
 }
@@ -79,11 +79,11 @@ func newFastPath(c *clientConn) *fastPath {
 	return f
 }
 
-// fastWriters spares the thousands of long polls, which wait in net/http, a buffer each.
+// fastWriters pools write buffers, so that long polls, which wait in net/http, do not hold a buffer each.
 var fastWriters = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, fastBuffer) }}
 
-// run serves plain requests until the connection is closed or a request is not plain. rest is what it has read of that
-// request. start has been read already, and timeout is how long the client may take to begin.
+// run serves requests until the connection closes or a request needs net/http. In the second case, rest holds the bytes
+// read but not served. start is input that was read earlier, and timeout limits the wait for the first request.
 func (f *fastPath) run(start []byte, timeout time.Duration) (rest []byte, closed bool) {
 	f.in = append(f.buffer[:0], start...)
 	f.out = fastWriters.Get().(*bufio.Writer)
@@ -99,7 +99,7 @@ func (f *fastPath) run(start []byte, timeout time.Duration) (rest []byte, closed
 	}
 	f.in = nil
 	f.out = nil
-	f.fields = fastHeader{} // a long poll would keep them for its whole wait
+	f.fields = fastHeader{} // otherwise a long poll would retain the parsed headers while it waits
 	f.request.Header = nil
 	return rest, closed
 }
@@ -125,7 +125,7 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 			continue
 		}
 
-		// No plain request is complete. Send the responses so far, then fall back, refuse or read on.
+		// No complete plain request is buffered. Flush the responses, then fall back, reject the request or read more.
 		if f.out.Flush() != nil {
 			return true
 		}
@@ -137,7 +137,8 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 		}
 
 		if hasServed && len(f.in) > 0 && (f.in[0] == '\r' || f.in[0] == '\n') {
-			// net/http would skip this line end if the last request that it has seen itself was a POST.
+			// Reject a stray line end here. net/http would wrongly skip it if the last request that net/http served was
+			// a POST.
 			f.refuse(notHTTP)
 			return true
 		}
@@ -165,7 +166,7 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 	}
 }
 
-// refuse responds to a malformed request. Errors do not matter, because the connection ends in any case.
+// reject responds to a malformed request. It ignores errors, because the connection is about to be closed.
 func (f *fastPath) refuse(response string) {
 	_ = f.conn.SetWriteDeadline(time.Now().Add(ResponseTimeout))
 	_, _ = f.conn.Write([]byte(response))
@@ -184,12 +185,12 @@ func (f *fastPath) skipLineEnds() {
 	}
 }
 
-// read reads more of a request that has at least size bytes.
+// read appends input to f.in, first making sure that f.in can hold size bytes.
 func (f *fastPath) read(size int) error {
 	if len(f.in) == 0 || size > cap(f.in) {
 		buffer := f.buffer
 		if size > len(buffer) {
-			buffer = make([]byte, max(size, maxFastHead)) // a head asks for one byte at a time
+			buffer = make([]byte, max(size, maxFastHead)) // for a partial head, size grows by only one byte
 		}
 		f.in = buffer[:copy(buffer, f.in)]
 	}
@@ -241,7 +242,8 @@ func (f *fastPath) Header() http.Header { return f.header }
 // WriteHeader implements http.ResponseWriter.
 func (f *fastPath) WriteHeader(status int) { f.status = status }
 
-// Write implements http.ResponseWriter. Without a Content-Length or beginStream, p is the whole body.
+// Write implements http.ResponseWriter. Unless the handler set a Content-Length or called BeginStream, p must be the
+// whole body.
 func (f *fastPath) Write(p []byte) (int, error) {
 	f.writeHead(p)
 	if f.request.Method == http.MethodHead {
@@ -258,9 +260,10 @@ func (f *fastPath) Write(p []byte) (int, error) {
 	return f.out.Write(p)
 }
 
-// writeChunk sends a chunk at once. A handler that aborts leaves the last chunk out, so the client sees the truncation.
+// writeChunk writes and flushes one chunk. If the handler aborts, the terminating chunk is never sent, so the client
+// can detect the truncation.
 func (f *fastPath) writeChunk(p []byte) (int, error) {
-	n, _ := httputil.NewChunkedWriter(f.out).Write(p) // an error sticks until Flush
+	n, _ := httputil.NewChunkedWriter(f.out).Write(p) // Flush reports any error
 	return n, f.out.Flush()
 }
 
@@ -272,9 +275,9 @@ func (f *fastPath) FlushError() error {
 	return f.out.Flush()
 }
 
-// fastWriter sends responses. For the first bytes after a head it reuses the time of the Date header, because
-// reading the clock is slow on some machines. The client may take long for the rest, so that goes through
-// clientConn.Write, which records the time of each part.
+// fastWriter writes responses to the connection, which records when each write starts. Reading the clock is slow on
+// some machines, so the first write of a response reuses the time of its Date header. Later or larger writes can block
+// on the client, so they use clientConn.Write, which reads the clock for each part.
 type fastWriter struct{ f *fastPath }
 
 func (w fastWriter) Write(p []byte) (n int, err error) {
@@ -381,7 +384,7 @@ func (f *fastPath) detectDisconnect() {
 	}
 }
 
-// stopDetecting ensures that detectDisconnect neither runs nor starts.
+// stopDetecting cancels detectDisconnect, and waits for it to return if it has started.
 func (f *fastPath) stopDetecting() {
 	if !f.detector.Stop() {
 		_ = f.conn.SetReadDeadline(time.Unix(1, 0)) // a deadline in the past interrupts its Read

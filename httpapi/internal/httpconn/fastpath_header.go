@@ -11,19 +11,20 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// maxFastFields is how many header fields the fast path takes. With maxFastHead it bounds what an idle connection keeps.
+// maxFastFields is the maximum number of header fields on the fast path. Together with maxFastHead, it bounds the
+// memory that an idle connection retains.
 const maxFastFields = 64
 
 // fastHeader parses the header fields of a connection's requests, with the same result as net/http.
 //
-// A client sends mostly the same lines each time, in the same order. So a line is parsed only if it differs from the one
-// that was in its place, as a trace id does. Nothing else carries over, since behind a proxy the next request is another
-// user's.
+// Clients mostly repeat the same lines in the same order, so a line is parsed only if it differs from the line at that
+// position in the previous request, as a trace ID does. No other state is reused, because behind a proxy the next
+// request may come from another user.
 type fastHeader struct {
 	fields    []headerField
-	isDerived bool // the following are up to date with fields
+	isDerived bool // derive has succeeded since fields last changed
 
-	header        http.Header // handlers must neither change it nor keep it
+	header        http.Header // handlers must not modify or retain this map
 	host          string
 	contentLength int
 	wantsClose    bool
@@ -31,12 +32,12 @@ type fastHeader struct {
 
 // headerField is a parsed header line.
 type headerField struct {
-	line  string // as it arrived, with its line end
+	line  string // the raw line, including CR LF
 	name  string // in canonical form
 	value [1]string
 }
 
-// parse parses the header fields at the start of text, and returns what follows their empty line.
+// parse parses the header fields at the start of text, and returns the input after the blank line that ends them.
 func (h *fastHeader) parse(text []byte) (rest []byte, form form) {
 	count := 0
 	for form == plain && !hasPrefix(text, crlf) {
@@ -62,7 +63,7 @@ func (h *fastHeader) parse(text []byte) (rest []byte, form form) {
 	return text[len(crlf):], plain
 }
 
-// parseField makes the first line of text the field with index i.
+// parseField parses the first line of text into h.fields[i].
 func (h *fastHeader) parseField(i int, text []byte) form {
 	switch {
 	case i == maxFastFields:
@@ -88,7 +89,7 @@ func (h *fastHeader) parseField(i int, text []byte) form {
 		if !isAlphanumericOr("-_.", whole[:colon]) {
 			return unsupported
 		}
-		// Without the copy, the name could keep this line in memory beside a later one.
+		// Clone the name, or it would keep this line in memory after a later request has replaced the line.
 		field.name = http.CanonicalHeaderKey(strings.Clone(whole[:colon]))
 	}
 
@@ -98,7 +99,8 @@ func (h *fastHeader) parseField(i int, text []byte) form {
 	return plain
 }
 
-// derive sets all that follows from the fields. It returns false if the request needs net/http.
+// derive computes header, host, contentLength and wantsClose from h.fields. It returns false if the request needs
+// net/http.
 func (h *fastHeader) derive() bool {
 	if h.header == nil {
 		h.header = make(http.Header, len(h.fields))
@@ -121,8 +123,8 @@ func (h *fastHeader) derive() bool {
 	return h.host != "" && syntax.PreferredWait(h.header) == 0
 }
 
-// add takes in one field. Those that decide where a request or its connection ends are accepted only in a form that
-// nobody can read in two ways. All others are for the handlers to judge.
+// add records one field, or returns false if the request needs net/http. Fields that determine where a request or
+// connection ends must be unambiguous. Validating the other fields is left to the handlers.
 func (h *fastHeader) add(field *headerField) (ok bool) {
 	value := field.value[0]
 	earlier := h.header[field.name]

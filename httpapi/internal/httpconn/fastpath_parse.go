@@ -18,14 +18,14 @@ const (
 	plain         form = iota
 	partial            // plain so far, but incomplete
 	unsupported        // only net/http can parse it
-	invalidEscape      // its key has a '%' without two hexadecimal digits
+	invalidEscape      // the key contains a '%' that is not followed by two hexadecimal digits
 )
 
-// notHTTP is net/http's response to what is no request.
+// notHTTP is net/http's response to input that is not an HTTP request.
 const notHTTP = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
 
-// badEscape is the response to an invalidEscape. That of net/http is a bare "400 Bad Request", which does not
-// explain the '%'.
+// badEscape is the response to an invalid percent-escape in a key. Unlike net/http's bare "400 Bad Request", it
+// explains the problem.
 const badEscape = "HTTP/1.1 400 Bad Request\r\n" + errcode.Header + ": " + errcode.BadRequest + "\r\n" +
 	"Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: 84\r\n\r\n" +
 	"the key has a '%' that is not followed by two hexadecimal digits: write %25 for '%'\n"
@@ -33,9 +33,10 @@ const badEscape = "HTTP/1.1 400 Bad Request\r\n" + errcode.Header + ": " + errco
 const (
 	crlf = "\r\n"
 
-	// maxFastHead is how long a request line and its header fields may be in the fast path. Cookies take kilobytes.
+	// maxFastHead is the maximum size in bytes of the request line and headers on the fast path. It allows for several
+	// kilobytes of cookies.
 	maxFastHead = 8 << 10
-	// maxLoneDelete is the length up to which a batch may be a lone delete.
+	// maxSingleDeleteBytes is the size of the largest batch body that is tested with isSingleDelete.
 	maxLoneDelete = 1 << 10
 )
 
@@ -43,8 +44,8 @@ var plainMethods = []string{
 	http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete, http.MethodHead, http.MethodPatch,
 }
 
-// parse parses the request at the start of f.in into f.request. size is its length, or, if it is partial, the fewest
-// bytes that are needed to continue.
+// parse parses the request at the start of f.in into f.request. size is the request's length or, for a partial request,
+// the minimum number of bytes needed to continue.
 func (f *fastPath) parse() (size int, form form) {
 	headSize, form := f.parseHead(f.in[:min(len(f.in), maxFastHead)])
 	if form == partial && len(f.in) >= maxFastHead {
@@ -91,7 +92,7 @@ func (f *fastPath) parseHead(text []byte) (size int, form form) {
 	return len(text) - len(rest), plain
 }
 
-// cutLine cuts the first line off a head.
+// cutLine splits text after its first CR LF. A bare LF or a control character makes the line unsupported.
 func cutLine(text []byte) (line, rest []byte, form form) {
 	end := bytes.IndexByte(text, '\n')
 	switch {
@@ -159,7 +160,8 @@ func isPlainTarget(method, target string) bool {
 	return method == http.MethodGet && isPlainListing(target)
 }
 
-// isPlainListing reports whether a target is a listing or count, and certainly no watch or snapshot.
+// isPlainListing reports whether target is a listing or count. It returns false for any parameter that could select a
+// watch or snapshot.
 func isPlainListing(target string) bool {
 	query, ok := strings.CutPrefix(target, "/db?")
 	if !ok {
@@ -177,10 +179,10 @@ func isPlainListing(target string) bool {
 	return true
 }
 
-// isLoneDelete recognizes the batch as which our clients send a delete. Its response comes in one piece, while other
-// batches may stream theirs from a second goroutine, which needs net/http.
+// isSingleDelete reports whether body is a batch of one delete, which is how our clients delete a key. Its response is
+// a single write. Other batches need net/http, because they may stream results from a second goroutine.
 func isLoneDelete(body []byte) bool {
-	const quotesOfTwoMembers = 8 // a third one could name another operation
+	const quotesOfTwoMembers = 8 // a third JSON member could override "op"
 	isDelete := hasPrefix(body, `{"op":"delete","key`) || hasPrefix(body, `{"op": "delete", "key`)
 	isOneLine := bytes.IndexByte(body, '\n') == len(body)-1
 	return isDelete && isOneLine && bytes.Count(body, []byte(`"`)) == quotesOfTwoMembers

@@ -4,5 +4,6 @@ package httpconn
 
 import "net"
 
-// sendQueueBytes returns 0, which stands for unknown. Bytes then count as moved once they are written.
+// sendQueueBytes returns 0, because the queue length is unknown on this platform. BytesMoved therefore counts bytes as
+// soon as they are written.
 func sendQueueBytes(net.Conn) int { return 0 }

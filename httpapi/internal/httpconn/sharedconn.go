@@ -14,39 +14,39 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// sharedConn serves a connection on which a client merges its concurrent requests. Package frame has the format.
+// muxConn serves a multiplexed connection, which carries concurrent requests in the format of package frame.
 //
-// The connection's goroutine reads requests, and gives each to a worker (sharedconn_worker.go). Another goroutine sends
-// all answers that are ready with one system call. For eviction and shutdown it is a connection like any other: active
-// while it owes an answer, and otherwise idle.
+// The connection's goroutine reads requests and passes each to a worker. A second goroutine sends all finished
+// responses together, to save system calls. For eviction and shutdown, the connection counts as active while any
+// response is outstanding, and as idle otherwise.
 type sharedConn struct {
 	conn    *clientConn
 	arrival txn.Arrival
-	address string // of the client
+	address string // the client's address
 
-	owed     chan struct{}  // has a value for each request whose answer has not been written
+	owed     chan struct{}  // semaphore that a request holds until its response is written
 	ready    chan struct{}  // wakes writeLoop
-	handlers sync.WaitGroup // of the requests in running
+	handlers sync.WaitGroup // counts the running handlers
 
 	mu        sync.Mutex
-	running   map[uint64]*worker // by the ID of the request
-	lastID    uint64             // of the last request that gets an answer
-	unwritten int                // requests up to lastID whose answer has not been written
-	goingAway bool               // lastID is final
+	running   map[uint64]*worker // keyed by request ID
+	lastID    uint64             // ID of the last request that was accepted
+	unwritten int                // accepted requests whose response has not been written
+	goingAway bool               // a GoAway frame is queued or sent, so no more requests are accepted
 	out       answers
 }
 
-// answers are frames that wait to be written.
+// responseBatch holds frames that are waiting to be written.
 type answers struct {
-	frames   *[]byte // from answerBuffers; nil if there is none
+	frames   *[]byte // from frameBuffers; nil if the batch is empty
 	count    int
-	executed int // how many of them have a place in the workerPool
+	executed int // number of responses that hold a workerPool slot
 }
 
-// answerBuffers lets a busy connection reuse a large buffer, while an idle one keeps none.
+// frameBuffers lets busy connections reuse large buffers without idle connections retaining them.
 var answerBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// maxAnswerBuffer is the largest buffer that is reused. It has room for frame.MaxInFlight answers of an ordinary size.
+// maxFrameBuffer is the capacity of the largest buffer that is pooled. It fits frame.MaxInFlight typical responses.
 const maxAnswerBuffer = 2 << 20
 
 func (a *answers) append(kind frame.Kind, id uint64, head, body []byte) {
@@ -63,8 +63,8 @@ func (a *answers) recycle() {
 	}
 }
 
-// serveIfShared serves the connection to its end, if it begins with the preface. After a request the preface does not
-// count, because it may have been smuggled through a proxy.
+// serveIfMultiplexed serves the connection until it closes, if it starts with frame.Preface. A preface that follows an
+// HTTP request is not recognized, because it could have been smuggled through a proxy.
 func (c *clientConn) serveIfShared() {
 	if c.hasHadRequest || string(c.rest) != frame.Preface {
 		return
@@ -133,7 +133,8 @@ func (s *sharedConn) readLoop() error {
 	}
 }
 
-// begin starts a request, unless the client has been told that it will not be executed.
+// begin starts a request. If the connection is shutting down, begin drops the request, and the GoAway frame tells the
+// client that it was not executed.
 func (s *sharedConn) begin(request frame.Frame) {
 	s.owed <- struct{}{}
 	s.mu.Lock()
@@ -169,13 +170,13 @@ func (s *sharedConn) cancel(id uint64) {
 	}
 }
 
-// finish queues a worker's answer. isLast stands for "Connection: close".
+// finish queues a worker's response. isLast means that the handler set "Connection: close".
 func (s *sharedConn) finish(kind frame.Kind, id uint64, head, body []byte, isLast bool) {
 	defer s.handlers.Done()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// This goes first, so that a retry of the request does not take this connection again.
+	// Send GoAway before the response, so that the client does not retry the request on this connection.
 	if isLast && !s.goingAway {
 		s.goingAway = true
 		s.out.append(frame.GoAway, s.lastID, nil, nil)
@@ -190,14 +191,15 @@ func (s *sharedConn) answerLocked(kind frame.Kind, id uint64, head, body []byte)
 	s.out.append(kind, id, head, body)
 	s.out.count++
 	if s.out.count == 1 {
-		s.ready <- struct{}{} // writeLoop has taken the last value before it emptied s.out
+		s.ready <- struct{}{} // never blocks: writeLoop receives from ready before it empties s.out
 	}
 }
 
-// writeLoop sends the answers. It goes on after an error, to release what they hold.
+// writeLoop sends the queued responses. It keeps running after a write error, to release their buffers and worker
+// slots.
 func (s *sharedConn) writeLoop() {
 	for range s.ready {
-		runtime.Gosched() // lets the workers that are ready to run add their answers
+		runtime.Gosched() // let runnable workers add their responses to this write
 		s.mu.Lock()
 		out := s.out
 		s.out = answers{}
@@ -227,7 +229,7 @@ func (s *sharedConn) abort() {
 	s.conn.markDisconnected()
 }
 
-// written records that so many answers have been written.
+// written records that count responses have been written, and sets a read deadline if none remain outstanding.
 func (s *sharedConn) written(count int) {
 	for range count {
 		<-s.owed
@@ -239,7 +241,8 @@ func (s *sharedConn) written(count int) {
 	switch {
 	case s.unwritten > 0:
 	case s.goingAway:
-		// The client closes first. Otherwise a request on its way would cause a reset, which can destroy answers.
+		// Let the client close first. If the server closed now, a request in transit would trigger a TCP reset, which
+		// can discard responses that the client has not read.
 		_ = s.conn.SetReadDeadline(time.Now().Add(dismissalTimeout))
 	default:
 		s.conn.setState(http.StateIdle)

@@ -6,17 +6,18 @@ import (
 	"pipelinedht/httpapi/frame"
 )
 
-// maxIdleWorkers is how many workers are kept. A new one has to grow its stack, which costs as much as a GET.
+// maxIdleWorkers is the number of workers kept for reuse. A new worker has to grow its stack, which costs as much as a
+// GET.
 const maxIdleWorkers = frame.MaxInFlight
 
-// workerPool has the workers of all shared connections, and limits their requests. A request keeps its place until its
-// answer is written, and holds at most one small value, as a connection does. One that finds no place is declined, and
-// comes back on a connection of its own. So clients that fill the pool lock nobody out.
+// workerPool provides the workers for all multiplexed connections, and limits their concurrent requests. A request
+// holds a slot until its response is written, and buffers at most one small value, like an ordinary connection. If no
+// slot is free, the request is declined and the client retries over plain HTTP, so a full pool locks nobody out.
 type workerPool struct {
 	mu     sync.Mutex
-	places int // that are free
+	places int
 	idle   []*worker
-	conns  int // without a shared connection, no worker is kept
+	conns  int // open multiplexed connections; idle workers exit when this reaches 0
 }
 
 func (p *workerPool) attach() {
@@ -39,7 +40,7 @@ func (p *workerPool) detach() {
 	p.idle = nil
 }
 
-// take takes a place and returns a worker, or nil if there is no place.
+// take acquires a slot and returns a worker, or returns nil if no slot is free.
 func (p *workerPool) take() *worker {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -58,7 +59,7 @@ func (p *workerPool) take() *worker {
 	return w
 }
 
-// keep takes a worker back, and reports whether it is still needed.
+// keep returns w to the idle list. It returns false if w is not needed and should exit.
 func (p *workerPool) keep(w *worker) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

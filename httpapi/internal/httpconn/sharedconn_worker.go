@@ -15,17 +15,17 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// worker executes requests of shared connections, one at a time. It is an http.ResponseWriter and calls
-// Server.ServeHTTP, with a clientConn of its own. So a merged request is authorized, admitted, shed, cancelled, counted
-// and logged as if it had a connection to itself.
+// worker executes multiplexed requests, one at a time, and is their http.ResponseWriter. Each worker has its own
+// clientConn, so a multiplexed request is authorized, admitted, shed, cancelled, counted and logged as if it had a
+// dedicated connection.
 type worker struct {
 	requests chan frame.Frame
 
-	// These last until a request is cancelled, or comes from another connection.
+	// These fields are reused until a request is cancelled or arrives from a different connection.
 	shared     *sharedConn
 	request    *http.Request
 	disconnect context.CancelFunc
-	fields     string // the text of request.Header, which clients repeat
+	fields     string // raw text of request.Header, to avoid parsing identical headers again
 
 	url    url.URL
 	in     fastBody
@@ -36,7 +36,7 @@ type worker struct {
 	err    error         // why the response cannot be sent
 }
 
-// bodyBuffers spares a batch of gets its largest allocation, while an idle worker keeps no buffer.
+// bodyBuffers pools response buffers, which are the largest allocation in a batch of gets. Idle workers hold no buffer.
 var bodyBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 func newWorker(pool *workerPool) *worker {
@@ -89,7 +89,7 @@ func (w *worker) serve(request frame.Frame) {
 		w.shared.finish(frame.Response, request.ID, w.formatHead(), w.body.Bytes(), w.header["Connection"] != nil)
 	} else {
 		if w.err != ErrDeclined {
-			w.shared.abort() // the request may have had an effect, so the next frame must not arrive
+			w.shared.abort() // the request may have taken effect, so the client must not receive Declined
 		}
 		w.shared.finish(frame.Declined, request.ID, nil, nil, false)
 	}
@@ -100,7 +100,7 @@ func (w *worker) serve(request frame.Frame) {
 	w.body = nil
 }
 
-// parse sets w.request, and reports whether that is well-formed and may be merged.
+// parse fills in w.request, and reports whether the request is well-formed and may be multiplexed.
 func (w *worker) parse(request frame.Frame) bool {
 	r := w.request
 	line, fields, _ := strings.Cut(request.Head, "\n")
@@ -133,7 +133,7 @@ func (w *worker) parse(request frame.Frame) bool {
 	return true
 }
 
-// parseTarget spares an ordinary key the allocation of a URL.
+// parseTarget parses a request target. It reuses w.url for simple paths, to avoid an allocation.
 func (w *worker) parseTarget(target string) (*url.URL, error) {
 	if strings.ContainsAny(target, "%?\t") || !frame.IsValidValue(target) {
 		return url.ParseRequestURI(target)
@@ -142,7 +142,8 @@ func (w *worker) parseTarget(target string) (*url.URL, error) {
 	return &w.url, nil
 }
 
-// isMergeable reports whether a request is for one key, a transaction, or a batch, as which the client sends a delete.
+// canMultiplex reports whether a request is for a single key, a transaction or a batch. Our clients send deletes as
+// batches.
 func isMergeable(method, target string) bool {
 	switch method {
 	case http.MethodPost:
@@ -174,7 +175,7 @@ func (w *worker) formatHead() []byte {
 	w.head = append(w.head, '\n')
 	for name, values := range w.header {
 		switch name {
-		case "Connection", "Content-Length": // frames do their job
+		case "Connection", "Content-Length": // framing makes these headers redundant
 		case "Cache-Control", "Last-Modified", "X-Content-Type-Options", "Cross-Origin-Resource-Policy", "Content-Security-Policy":
 			// No cache or browser sees the response.
 		default:
@@ -190,9 +191,10 @@ func (w *worker) Header() http.Header { return w.header }
 // WriteHeader implements http.ResponseWriter.
 func (w *worker) WriteHeader(status int) { w.status = status }
 
-// Write implements http.ResponseWriter. Of our client's requests, only a batch of gets can have too long a response.
+// Write implements http.ResponseWriter. It fails if the body exceeds frame.MaxBody. With our clients, only a batch of
+// gets can cause that.
 func (w *worker) Write(p []byte) (int, error) {
-	// A declined request stays so, even if the text of its error does not fit. Otherwise it would break the connection.
+	// Do not overwrite ErrDeclined if the error message overflows the body, because that would abort the connection.
 	if w.err == nil && w.body.Len()+len(p) > frame.MaxBody {
 		w.err = http.ErrContentLength
 	}

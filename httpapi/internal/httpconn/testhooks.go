@@ -12,7 +12,7 @@ import (
 // BadEscape is the fast path's response to an invalid percent-escape.
 const BadEscape = badEscape
 
-// ParseFast calls visit for each of the plain requests at the start of text, with its bytes.
+// ParseFast calls visit with each request that the fast path can parse at the start of text, and with its raw bytes.
 func ParseFast(text []byte, visit func(r *http.Request, raw []byte)) {
 	f := &fastPath{in: text}
 	f.request = &http.Request{ProtoMajor: 1, URL: &f.url}
@@ -22,8 +22,8 @@ func ParseFast(text []byte, visit func(r *http.Request, raw []byte)) {
 	}
 }
 
-// FastPath serves a connection by the fast path. It returns the rest for net/http, and whether the server counts
-// that rest as a request in flight.
+// FastPath serves nc on the fast path alone. It returns the input left for net/http, and whether that input counts as
+// a request in flight.
 func (s *Server) FastPath(nc net.Conn) (rest []byte, inFlight bool) {
 	c := &clientConn{Conn: nc, server: s, tlsState: new(tls.ConnectionState)}
 	c.connected, c.markDisconnected = context.WithCancel(s.base)

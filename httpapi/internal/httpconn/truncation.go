@@ -6,27 +6,27 @@ import (
 	"time"
 )
 
-// In HTTP/1.0 a response without a Content-Length ends where its connection ends, so a truncated listing would look
-// complete. A proxy that speaks HTTP/1.0 to this node, as nginx does by default, would pass it on as complete.
+// In HTTP/1.0, a response without a Content-Length ends when the connection closes, so a truncated listing would look
+// complete. A proxy that uses HTTP/1.0, as nginx does by default, would forward it as complete.
 //
-// So the connection cannot close cleanly while such a response is in flight:
+// The server therefore prevents a clean close while an HTTP/1.0 response is in flight:
 //
-//	TCP   the kernel resets the connection (SO_LINGER of 0), even if the process is killed
-//	TLS   if the process lives, the last bytes are invalid TLS, because some clients take a reset for a clean close
+//   - With SO_LINGER set to 0, the kernel resets the connection, even if the process is killed.
+//   - Some TLS clients treat a reset as a clean close, so a process that is still running also sends invalid TLS data.
 //
-// The connection may close cleanly again once the handler has returned and the kernel has the whole response.
-// HTTP/1.1 does not need this, because the last chunk marks the end.
+// A clean close is allowed again once the handler has returned and the kernel has the whole response. HTTP/1.1 needs no
+// such guard, because a terminating chunk marks the end of the response.
 
 // truncationGuard is the ResponseWriter of an HTTP/1.0 response.
 type truncationGuard struct {
 	http.ResponseWriter
 	client  *clientConn
-	size    int  // bytes of the body so far
-	flushed bool // by the handler
-	failed  bool // some of it could not be sent
+	size    int  // body bytes written so far
+	flushed bool // the handler has flushed
+	failed  bool // a write or flush has failed
 }
 
-// netHTTPBuffer is how many bytes of a response net/http holds back, in order to give it a Content-Length.
+// netHTTPBuffer is the number of bytes that net/http buffers so that it can add a Content-Length to short responses.
 const netHTTPBuffer = 2048
 
 // guardTruncation starts an HTTP/1.0 response. The caller calls finish when the handler has returned, but not after
@@ -55,8 +55,8 @@ func (g *truncationGuard) FlushError() error {
 	return err
 }
 
-// finish lets the connection close cleanly again, if the whole response is on its way. It does not flush a response
-// that net/http still holds back, because that would cost it its Content-Length.
+// finish allows a clean close again, unless a write has failed. It does not flush a short response that net/http is
+// still buffering, because net/http would then omit the Content-Length.
 func (g *truncationGuard) finish() {
 	if g.flushed || g.size > netHTTPBuffer {
 		_ = g.FlushError()

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// appendDate appends a time in http.TimeFormat. Time.AppendFormat would parse that layout for each response.
+// AppendDate appends t in http.TimeFormat. It is faster than Time.AppendFormat, which parses the layout on each call.
 func AppendDate(b []byte, t time.Time) []byte {
 	t = t.UTC()
 	year, month, day := t.Date()

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// preference returns the value of one preference in Prefer (RFC 7240), in lower case. It returns "" if the
-// request does not have it.
+// Preference returns the lower-case value of the named preference in the Prefer header (RFC 7240), or "" if it is
+// absent.
 func Preference(h http.Header, name string) string {
 	for _, line := range h["Prefer"] {
 		for part := range strings.SplitSeq(line, ",") {
 			preference, _, _ := strings.Cut(part, ";")
 			given, value, _ := strings.Cut(preference, "=")
 			if strings.EqualFold(strings.TrimSpace(given), name) {
-				return strings.ToLower(strings.Trim(value, " \t\"")) // as the RFC says, the first one counts
+				return strings.ToLower(strings.Trim(value, " \t\"")) // the RFC gives precedence to the first occurrence
 			}
 		}
 	}
@@ -25,8 +25,8 @@ func Preference(h http.Header, name string) string {
 // maxLongPoll is the longest wait. Clients that want to wait longer poll again.
 const maxLongPoll = time.Hour
 
-// preferredWait returns how long a request is willing to wait, and 0 if it does not wait. As the RFC says, a
-// value that cannot be parsed is ignored.
+// PreferredWait returns the long-poll timeout from "Prefer: wait=N", or 0 if there is none. An invalid value is
+// ignored, as the RFC requires.
 func PreferredWait(h http.Header) time.Duration {
 	text := Preference(h, "wait")
 	if text == "" {

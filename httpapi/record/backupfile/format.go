@@ -67,7 +67,7 @@ type Marker struct {
 	End        string     `json:"end,omitempty"` // the terminator of the snapshot's last line
 }
 
-// IsChanges reports whether m starts the changes of a partition, and not all its keys.
+// IsChanges reports whether m starts a partition's incremental changes instead of a full snapshot.
 func (m *Marker) IsChanges() bool { return m.Event == "changes" }
 
 func (m *Marker) startsPartition() bool { return m.Event == "snapshot" || m.IsChanges() }
@@ -77,12 +77,12 @@ func (m *Marker) IsLastLine(line []byte) bool {
 	return m.startsPartition() && bytes.HasSuffix(line, []byte(m.End+"\n"))
 }
 
-// IsMarker tells a marker from a record.
+// IsMarker reports whether line is a marker instead of a record.
 func IsMarker(line []byte) bool { return bytes.HasPrefix(line, []byte(`{"event":`)) }
 
 // IsDelete reports whether a line of an increment stands for a deleted key.
 func IsDelete(line []byte) bool {
-	return bytes.HasSuffix(bytes.TrimSpace(line), []byte(`,"op":"delete"}`)) // within a string, the quotes would be escaped
+	return bytes.HasSuffix(bytes.TrimSpace(line), []byte(`,"op":"delete"}`)) // cannot match inside a string, where quotes are escaped
 }
 
 // Key returns the key of a record or a delete. It may alias line.

@@ -33,11 +33,11 @@ type LineFunc = func(line []byte, snapshot *Marker) error
 type Contents struct {
 	Summary
 	IsIncrement bool
-	Attempts    []int // how many snapshots the file has of each partition; only the last one counts
+	Attempts    []int // number of snapshots in the file, per partition; only the last is used
 }
 
-// Scan reads a whole file, and verifies its checksum and completeness. Unless fn is nil, it gets each line of each
-// snapshot, beginning with the marker. That includes the attempts that have broken off.
+// Scan reads a whole file and verifies its checksum and completeness. If fn is not nil, it receives every line of every
+// snapshot, starting with the marker and including incomplete attempts.
 func Scan(file io.Reader, fn LineFunc) (*Contents, error) {
 	r, err := newReader(file)
 	if err != nil {
@@ -108,7 +108,7 @@ func (c *Contents) Records(file io.Reader, fn LineFunc) error {
 	return err
 }
 
-// ReadHeader reads only the start of a file, so the rest may be damaged.
+// ReadHeader returns the summary from a file's header. It does not verify the rest of the file.
 func ReadHeader(file io.Reader) (Summary, error) {
 	r, err := newReader(file)
 	if err != nil {
@@ -126,7 +126,7 @@ type reader struct {
 	header *Marker
 }
 
-// newReader reads the header. The caller closes zstd.
+// newReader reads the header. The caller must close the reader's zstd decoder.
 func newReader(file io.Reader) (*reader, error) {
 	const window = 8 << 20 // limits the memory even if the frame header is corrupt
 	z, err := zstd.NewReader(file, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window))

@@ -9,19 +9,19 @@ import (
 // Source is a verified backup: a single file, or a restore point of a repository.
 type Source interface {
 	Summary() Summary
-	// Records calls fn with each record. Partitions come in any order, each in one piece and with ascending keys. A
-	// record's TTL counts from the time of its snapshot, which may differ within a partition. Records may be called
-	// again, but not concurrently.
+	// Records calls fn with each record. Partitions come in any order, but each partition's records are contiguous and
+	// sorted by key. A record's TTL counts from the time in its snapshot marker, which may vary within a partition.
+	// Records may be called repeatedly, but not concurrently.
 	Records(fn LineFunc) error
 }
 
-// OpenFile reads a whole file and verifies it. The Source reads it again, so it must stay open.
+// OpenFile reads and verifies a whole file. The file must stay open while the Source is in use.
 func OpenFile(file io.ReadSeeker) (Source, error) {
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
 	in := bufio.NewReader(file)
-	if start, _ := in.Peek(len(PiecesNotice)); string(start) == PiecesNotice { // Scan reports an error
+	if start, _ := in.Peek(len(PiecesNotice)); string(start) == PiecesNotice { // read errors are left for Scan to report
 		return nil, errInPieces
 	}
 

@@ -16,12 +16,14 @@ import (
 const (
 	// frameBytes is how much text goes into one zstd frame.
 	frameBytes = 1 << 20
-	// maxCompressors bounds the memory. More would only wait for the hash, which cannot be split.
+	// maxCompressors limits concurrent compression, and so memory use. More compressors would only wait for the
+	// sequential checksum.
 	maxCompressors = 8
 )
 
-// Writer checksums and compresses a backup file. It compresses several frames at once, and hashes beside them. Only the
-// caller's goroutine writes to the output, so a Writer may be abandoned at any time. Its first error is sticky.
+// Writer checksums and compresses a backup file. It compresses several frames in parallel with computing the checksum.
+// Only the caller's goroutine writes to the output, so a Writer may be abandoned at any time. Its first error is
+// sticky.
 type Writer struct {
 	out  io.Writer
 	zstd *zstd.Encoder
@@ -29,7 +31,7 @@ type Writer struct {
 
 	filling  *frame
 	inFlight chan *frame   // oldest first
-	hashed   chan struct{} // closed when sum has all frames before filling
+	hashed   chan struct{} // closed once every frame before the current one has been added to sum
 	midLine  bool          // the last byte written was not a newline
 	err      error
 }
@@ -42,8 +44,8 @@ type frame struct {
 // NewWriter returns a Writer whose first line must be the header.
 func NewWriter(out io.Writer) (*Writer, error) {
 	compressors := min(runtime.GOMAXPROCS(0), maxCompressors)
-	// Binary values are in base64, which is a third longer and has no repeats for zstd to match. Only entropy
-	// coding of the literals wins that third back.
+	// Base64 makes binary values a third longer, and has no repeated sequences for zstd to match. Only entropy coding
+	// of the literals removes that overhead.
 	literals := zstd.WithAllLitEntropyCompression(true)
 	z, err := zstd.NewWriter(nil, literals, zstd.WithEncoderConcurrency(compressors), zstd.WithEncoderLevel(zstd.SpeedFastest),
 		zstd.WithWindowSize(frameBytes))
@@ -52,7 +54,7 @@ func NewWriter(out io.Writer) (*Writer, error) {
 		out: out, zstd: z, sum: sha256.New(),
 		filling: new(frame), inFlight: make(chan *frame, compressors+1), hashed: make(chan struct{}),
 	}
-	close(w.hashed) // the first frame has none to wait for
+	close(w.hashed) // the first frame has no predecessor to wait for
 	return w, err
 }
 
@@ -73,7 +75,7 @@ func (w *Writer) Write(text []byte) (int, error) {
 	return len(text), w.err
 }
 
-// endFrame starts the work on the current frame, and begins another.
+// endFrame starts compressing and hashing the current frame in the background, and begins a new frame.
 func (w *Writer) endFrame() {
 	f := w.filling
 	previous := w.hashed
@@ -106,7 +108,7 @@ func (w *Writer) flushOldest() *frame {
 	return f
 }
 
-// EndLine terminates a line that has broken off.
+// EndLine writes a newline if the last line is incomplete.
 func (w *Writer) EndLine() {
 	if w.midLine {
 		_, _ = w.Write([]byte("\n")) // w.err has the error

@@ -1,5 +1,5 @@
-// Package lines reads lines and whole bodies up to a size limit, so that endless input cannot exhaust memory. It is
-// implementation, and not offered to other programs.
+// Package lines reads lines and whole bodies up to a size limit, so that endless input cannot exhaust memory. It is not
+// a public API.
 package lines
 
 import (
@@ -9,14 +9,14 @@ import (
 	"io"
 )
 
-// MaxBytes is the limit. It fits the largest value with every byte escaped as \u0000, plus the key and the other
-// members. dht.py and dht.js use the same number.
+// MaxBytes is the maximum size of a line or body. It fits the largest value with every byte escaped as \u0000, plus the
+// key and the other members. dht.py and dht.js use the same limit.
 const MaxBytes = 6*(32<<20) + 1<<20
 
 // ErrTooLong means that the input exceeds MaxBytes. The rest was not read.
 var ErrTooLong = fmt.Errorf("longer than the limit of %d MiB", MaxBytes>>20)
 
-// Read is in.ReadBytes('\n') with the limit. The line is valid only until the next read from in.
+// Read is like in.ReadBytes('\n'), but fails beyond MaxBytes. The line is valid only until the next read from in.
 func Read(in *bufio.Reader) ([]byte, error) {
 	line, err := in.ReadSlice('\n')
 	if err != bufio.ErrBufferFull {
@@ -31,7 +31,7 @@ func Read(in *bufio.Reader) ([]byte, error) {
 	return nil, fmt.Errorf("the line is %w", ErrTooLong)
 }
 
-// ReadAll is io.ReadAll with the limit.
+// ReadAll is like io.ReadAll, but fails beyond MaxBytes.
 func ReadAll(in io.Reader) ([]byte, error) {
 	const chunkBytes = 1 << 20
 	var all chunks

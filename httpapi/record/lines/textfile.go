@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// ErrUTF16 is for a file such as Windows PowerShell writes.
+// ErrUTF16 means that a file is encoded in UTF-16, as Windows PowerShell writes it.
 var ErrUTF16 = errors.New("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")
 
 // ReadTextFile reads a file with a token, a key or certificates. It removes all byte-order marks, because encoding/pem

@@ -5,8 +5,8 @@ import "bytes"
 // maxDepth bounds the work and memory for keys with very many delimiters.
 const maxDepth = 8
 
-// majority finds the deepest folder that holds over half of all bytes. That saves a scan for each level on the way to it.
-// Such a folder is the largest of its depth, so two folders for each depth are enough.
+// majority finds the deepest folder that holds over half of all bytes, which saves the user one scan per level. That
+// folder must be the largest at its depth, so it is enough to track the current and the largest folder per depth.
 type majority [maxDepth]struct{ current, largest folder }
 
 type folder struct {
@@ -14,7 +14,7 @@ type folder struct {
 	size Size
 }
 
-// add counts a key in its folder at that depth. Keys come in byte order.
+// add adds a key's size to the named folder at the given depth. Keys must arrive in byte order.
 func (m *majority) add(depth int, name []byte, size Size) {
 	current := &m[depth].current
 	if !bytes.Equal(current.name, name) {
@@ -28,7 +28,7 @@ func (m *majority) add(depth int, name []byte, size Size) {
 	}
 }
 
-// find returns the folder, or nil if there is none.
+// find returns the deepest folder with over half of total's bytes, or nil.
 func (m *majority) find(total Size) *Entry {
 	for depth := maxDepth - 1; depth >= 0; depth-- {
 		largest := m[depth].largest

@@ -1,6 +1,5 @@
-// Package sizes adds up keys and bytes by folder, and has the format in which GET /db?sizes reports them.
-//
-// This package is implementation: it is not offered to other programs, and any release may change it.
+// Package sizes totals keys and bytes by folder, and defines the response format of GET /db?sizes. It is not a public
+// API, and any release may change it.
 package sizes
 
 import (
@@ -26,12 +25,12 @@ func (s *Size) add(other Size) {
 	s.Bytes += other.Bytes
 }
 
-// Report is a line of the response. All lines but the last have only the total so far.
+// Report is one line of the response. Only the last line is complete; earlier lines contain just the running total.
 type Report struct {
 	Size
 	Largest []Entry `json:"largest,omitzero"` // by descending bytes, and then by name
 	Rest    Rest    `json:"rest,omitzero"`
-	Most    *Entry  `json:"most,omitzero"` // the deepest folder within the largest that has over half of all bytes
+	Most    *Entry  `json:"most,omitzero"` // the deepest subfolder with over half of all bytes, if any
 	Done    bool    `json:"done,omitzero"`
 }
 

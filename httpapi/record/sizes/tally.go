@@ -6,22 +6,22 @@ import (
 	"sort"
 )
 
-// Tally finds the largest folders and keys directly below a prefix. The keys must come in byte order. Those of a folder
-// then follow each other, so it needs memory only for the current folder and the largest ones.
+// Tally finds the largest folders and keys directly below a prefix. Keys must arrive in byte order, so that each
+// folder's keys are contiguous. Tally then needs memory only for the current folder and the largest entries.
 type Tally struct {
 	Prefix []byte
 	// Delimiter ends the name of a folder. If it is nil, both '/' and ':' do. If it is empty, there are no folders.
 	Delimiter []byte
-	Limit     int // of Report.Largest
+	Limit     int // maximum length of Report.Largest
 
 	report   Report
-	name     []byte // of the current folder or key
+	name     []byte // name of the current folder or key
 	isFolder bool
 	size     Size
-	deeper   majority // of the folders within those of the report
+	deeper   majority // tracks subfolders, for Report.Most
 }
 
-// Add counts a key that has the prefix.
+// Add counts a key, which must start with t.Prefix.
 func (t *Tally) Add(key []byte, valueBytes int) {
 	if !t.isFolder || !bytes.HasPrefix(key, t.name) {
 		t.rankCurrent()
@@ -45,7 +45,7 @@ func (t *Tally) Add(key []byte, valueBytes int) {
 	}
 }
 
-// nameOf returns a key's folder directly below parent, or else the key.
+// nameOf returns the folder directly below parent that contains key, or key itself if there is no such folder.
 func (t *Tally) nameOf(key, parent []byte) (name []byte, isFolder bool) {
 	rest := key[len(parent):]
 	at := -1
@@ -91,13 +91,13 @@ func (t *Tally) addToRest(size Size) {
 // Progress returns the total so far.
 func (t *Tally) Progress() Report { return Report{Size: t.report.Size} }
 
-// Finish returns the report. No key may follow.
+// Finish returns the final report. Add must not be called afterwards.
 func (t *Tally) Finish() Report {
 	t.rankCurrent()
 	t.report.Most = t.deeper.find(t.report.Size)
 	t.report.Done = true
 	if t.report.Largest == nil {
-		t.report.Largest = []Entry{} // so that scripts find an array
+		t.report.Largest = []Entry{} // encode an empty array for scripts, instead of omitting the member
 	}
 	return t.report
 }
