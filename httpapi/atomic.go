@@ -22,7 +22,7 @@ import (
 // maxAtomicBody limits a transaction's size in bytes, because primaries hold its pending writes (intents) in memory.
 const maxAtomicBody = 1 << 20
 
-var errOtherLineFailed = httpErrorf(http.StatusFailedDependency, "another line has failed: nothing was changed")
+var errOtherOpFailed = httpErrorf(http.StatusFailedDependency, "another line has failed: nothing was changed")
 
 // serveAtomic handles a transaction.
 func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parser lineParser) error {
@@ -118,7 +118,7 @@ func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, re
 		line := &lines[i]
 		result := &resp.Results[i]
 		a := record.Answer{Status: http.StatusOK}
-		err := errOtherLineFailed
+		err := errOtherOpFailed
 		if resp.Committed || result.Failed {
 			err = fillAtomic(&a, line, result)
 		}

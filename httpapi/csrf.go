@@ -122,7 +122,7 @@ func (s *Server) isOwnName(host string) bool {
 func isHealthPath(path string) bool { return path == "/" || path == "/healthz" || path == "/readyz" }
 
 // rejectBrowser handles a browser's request to PeerPath.
-func refuseBrowser(http.ResponseWriter, *http.Request) error {
+func rejectBrowser(http.ResponseWriter, *http.Request) error {
 	return httpErrorf(http.StatusForbidden, "only nodes connect here")
 }
 

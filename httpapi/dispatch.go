@@ -59,7 +59,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key string, h handler) {
 	start := time.Now()
 	status := http.StatusInternalServerError // this is recorded if h panics
-	refused := false
+	rejected := false
 	observed := s.observe(r, route, key)
 	if observed != nil {
 		r = observed.request
@@ -77,17 +77,17 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 		if observed != nil {
 			observed.finish(w.Header(), status, took)
 		}
-		if refused {
+		if rejected {
 			s.discardBody(w, r)
 		}
 	}()
 
 	w.Header()["Cache-Control"] = noStore
 	w.Header()["X-Content-Type-Options"] = noSniff
-	s.setSickHeader(w)
+	s.setSlowNodeHeader(w)
 	httpconn.AnnounceMultiplexing(w, r)
-	sendsClientsAway := s.conns.IsShedding() || s.service.Draining().Err() != nil || s.service.Retired() != nil
-	if sendsClientsAway || hasAmbiguousFraming(r) || predatesPause(r.Context()) {
+	closesConnections := s.conns.IsShedding() || s.service.Draining().Err() != nil || s.service.Retired() != nil
+	if closesConnections || hasAmbiguousFraming(r) || predatesPause(r.Context()) {
 		w.Header().Set("Connection", "close")
 	}
 
@@ -130,7 +130,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	}
 	if err != nil {
 		status = writeError(w, r, err)
-		refused = status != http.StatusRequestTimeout // after a timeout, do not wait for the body again
+		rejected = status != http.StatusRequestTimeout // after a timeout, do not wait for the body again
 		return
 	}
 	status = http.StatusOK

@@ -47,8 +47,8 @@ var errNoValue = httpErrorf(http.StatusNotFound, "the key has no value")
 // hasStatus reports whether err is of a type that determines its own HTTP status.
 func hasStatus(err error) bool {
 	_, isHTTP := errors.AsType[*httpError](err)
-	_, isRefusal := errors.AsType[*kv.Error](err)
-	return isHTTP || isRefusal
+	_, isServiceErr := errors.AsType[*kv.Error](err)
+	return isHTTP || isServiceErr
 }
 
 // writeError responds with err, as one line of text or as a problem in JSON, and returns the status.
@@ -66,7 +66,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 	case http.StatusServiceUnavailable:
 		h.Set("Retry-After", "1") // seconds
 		if r.Method == http.MethodGet && r.URL.Path == "/db" && wantsEvents(r.Header) && isWatch(r) {
-			refuseEventSource(w, err)
+			rejectEventSource(w, err)
 			return status
 		}
 	case http.StatusGatewayTimeout:

@@ -35,11 +35,11 @@ func (s *Server) health(check func() error) handler {
 
 // setSlowNodeHeader sets DHT-Sick while the cluster bypasses this node for being slow, so that clients can prefer other
 // nodes.
-func (s *Server) setSickHeader(w http.ResponseWriter) {
-	if s.sickness == nil {
+func (s *Server) setSlowNodeHeader(w http.ResponseWriter) {
+	if s.slowCause == nil {
 		return
 	}
-	if cause := s.sickness(); cause != "" {
+	if cause := s.slowCause(); cause != "" {
 		setHeader(w, "DHT-Sick", cause)
 	}
 }

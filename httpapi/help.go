@@ -27,16 +27,16 @@ const (
 // home handles "/", which responds with 200 if the node is serving. Browsers are sent on to the console. If the node is
 // not serving, they get the error status with a Refresh header, because monitoring services can look like browsers.
 func (s *Server) home(w http.ResponseWriter, r *http.Request) error {
-	isPerson := strings.Contains(r.Header.Get("Accept"), "text/html")
+	wantsHTML := strings.Contains(r.Header.Get("Accept"), "text/html")
 	err := s.health(s.cluster.Serving)(w, r)
 	switch {
-	case err != nil && isPerson:
+	case err != nil && wantsHTML:
 		w.Header().Set("Refresh", "0; url=ui")
 		return err
 	case err != nil:
 		p := problemOf(err)
 		return &httpError{status: p.Status, code: p.Code, err: err, footer: hints}
-	case isPerson:
+	case wantsHTML:
 		w.Header().Set("Location", "ui") // relative, because a proxy may serve this node under a path prefix
 		return errSeeConsole
 	case r.Method == http.MethodOptions:

@@ -132,8 +132,8 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	isKnown := func(stamp partition.Stamp) bool {
 		return noneMatch.given && noneMatch.matches(true, uint64(stamp))
 	}
-	isMerged := httpconn.IsMultiplexed(w) // a multiplexed response cannot carry a large value
-	wanted := func(stamp partition.Stamp) bool { return !isMerged && !fails(true, stamp) && !isKnown(stamp) }
+	isMultiplexed := httpconn.IsMultiplexed(w) // a multiplexed response cannot carry a large value
+	wanted := func(stamp partition.Stamp) bool { return !isMultiplexed && !fails(true, stamp) && !isKnown(stamp) }
 
 	var result kv.Value
 	if poll := k.longPoll(w, r); poll == nil {
@@ -163,7 +163,7 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	if isKnown(stamp) {
 		return errNotModified
 	}
-	if isMerged && result.Record.LeftOut != 0 {
+	if isMultiplexed && result.Record.LeftOut != 0 {
 		return httpconn.Decline(w)
 	}
 	return sendRecord(w, r, &result.Record)
@@ -275,9 +275,9 @@ func (k *keyHandler) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) 
 
 // renewValue renews a value, sets the response's headers, and returns the value's version.
 func (k *keyHandler) renewValue(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) (partition.Stamp, error) {
-	result, refused := key.Renew(r.Context(), opts)
-	err := k.respondWrite(w, key.Name(), &result, k.reportIdempotency(w, &opts, &result, refused))
-	if refused == nil && result.Failed && opts.Condition.Always() {
+	result, renewErr := key.Renew(r.Context(), opts)
+	err := k.respondWrite(w, key.Name(), &result, k.reportIdempotency(w, &opts, &result, renewErr))
+	if renewErr == nil && result.Failed && opts.Condition.Always() {
 		err = httpErrorf(http.StatusNotFound, "the key has no value, so there is nothing to renew")
 	}
 	return result.Stamp, err

@@ -146,8 +146,8 @@ func (o *listingWriter) writeRecord(before string, item *partition.Listed) (writ
 // withRecord calls write with the record of an entry.
 func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) error {
 	if e.Large {
-		o.client.setUrgent(true)
-		defer o.client.setUrgent(false)
+		o.client.setEnforceMinRate(true)
+		defer o.client.setEnforceMinRate(false)
 	}
 
 	line := record.Record{Key: string(e.Key), IsPrefix: e.IsPrefix}

@@ -27,7 +27,7 @@ type observation struct {
 	key      string
 	// firstOpKey is the key of the first reported operation of a batch or transaction. If it is nil, finish reports the
 	// request itself as one operation.
-	firstLine atomic.Pointer[string]
+	firstOpKey atomic.Pointer[string]
 }
 
 type observationKey struct{}
@@ -155,11 +155,11 @@ func (o *observation) finish(response http.Header, status int, took time.Duratio
 	}
 	op.Contended = op.Code == errcode.ConditionFailed || op.Code == errcode.Locked
 
-	firstLine := o.firstLine.Load()
-	if firstLine == nil {
+	firstOpKey := o.firstOpKey.Load()
+	if firstOpKey == nil {
 		o.service.Observe(o, op)
 	} else {
-		op.Key = *firstLine
+		op.Key = *firstOpKey
 	}
 	o.service.LogIfSlow(o, op, &o.Trace)
 }
@@ -190,7 +190,7 @@ func observeBatch(ctx context.Context, lines []*kv.BatchOp, start time.Time) {
 		if line.Read {
 			outcome.Existed = line.Result.Found
 		}
-		o.reportLine(o.describeLine(line, &outcome, line.Err), took)
+		o.reportOp(o.describeOp(line, &outcome, line.Err), took)
 	}
 }
 
@@ -211,25 +211,25 @@ func observeTransaction(ctx context.Context, lines []batchLine, resp *txn.Respon
 			outcome = resp.Results[i].Outcome
 		}
 
-		op := o.describeLine(&lines[i].BatchOp, &outcome, err)
+		op := o.describeOp(&lines[i].BatchOp, &outcome, err)
 		if op.Result == kv.ResultOK && !resp.Committed {
 			op.Result = kv.ResultConflict
 			op.Code = errcode.Skipped
 		}
-		o.reportLine(op, took)
+		o.reportOp(op, took)
 	}
 }
 
-func (o *observation) reportLine(op kv.Operation, took time.Duration) {
-	if o.firstLine.Load() == nil {
-		o.firstLine.Store(new(strings.Clone(op.Key)))
+func (o *observation) reportOp(op kv.Operation, took time.Duration) {
+	if o.firstOpKey.Load() == nil {
+		o.firstOpKey.Store(new(strings.Clone(op.Key)))
 	}
 	op.Took = took
 	o.service.Observe(o, op)
 }
 
-func (o *observation) describeLine(line *kv.BatchOp, outcome *partition.Outcome, err error) kv.Operation {
-	op := kv.Operation{Verb: o.verbOfLine(line), Key: line.Key}
+func (o *observation) describeOp(line *kv.BatchOp, outcome *partition.Outcome, err error) kv.Operation {
+	op := kv.Operation{Verb: o.verbOfOp(line), Key: line.Key}
 	if err == nil && op.Verb == kv.VerbAdd {
 		err = addError(line.Op.Condition, outcome)
 	}
@@ -249,7 +249,7 @@ func (o *observation) describeLine(line *kv.BatchOp, outcome *partition.Outcome,
 	return op
 }
 
-func (o *observation) verbOfLine(line *kv.BatchOp) kv.Verb {
+func (o *observation) verbOfOp(line *kv.BatchOp) kv.Verb {
 	switch {
 	case line.Read:
 		return kv.VerbGet

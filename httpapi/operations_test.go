@@ -168,7 +168,7 @@ func TestSlowLogHasOnlyFirstFolderAndIsRateLimited(t *testing.T) {
 func TestMergedCallsAreCountedAndLoggedForTheirClient(t *testing.T) {
 	withObserved(t, kv.LogAll, func(t *testing.T, o *observed) {
 		o.table.set("a/large", strings.Repeat("v", frame.MaxBody+1), 5)
-		c := o.dialShared(t)
+		c := o.dialMux(t)
 
 		c.expect(frame.Response, c.request("POST /db/a/k", "v", o.headers...))
 		c.expect(frame.Declined, c.request("GET /db/a/large", "", o.headers...))

@@ -45,7 +45,7 @@ var defaultCodes = map[int]string{
 }
 
 // serviceErrors maps the code of a kv.Error to an HTTP status and error code.
-var refusals = map[kv.Code]struct {
+var serviceErrors = map[kv.Code]struct {
 	status int
 	code   string
 }{
@@ -99,8 +99,8 @@ func problemOf(err error) problem {
 	p.Code = cmp.Or(p.Code, defaultCodes[p.Status], errcode.Internal)
 	p.Type = "about:blank"
 	p.Title = http.StatusText(p.Status)
-	if refusal, ok := errors.AsType[*kv.Error](err); ok {
-		p.Permission = refusal.Permission
+	if serviceErr, ok := errors.AsType[*kv.Error](err); ok {
+		p.Permission = serviceErr.Permission
 	}
 	return p
 }
@@ -110,9 +110,9 @@ func classify(err error) problem {
 	if e, ok := errors.AsType[*httpError](err); ok {
 		return problem{Status: e.status, Code: e.code, Detail: e.Error(), Line: e.line}
 	}
-	if refusal, ok := errors.AsType[*kv.Error](err); ok {
-		kind := refusals[refusal.Code]
-		return problem{Status: kind.status, Code: kind.code, Detail: refusal.Error()}
+	if serviceErr, ok := errors.AsType[*kv.Error](err); ok {
+		kind := serviceErrors[serviceErr.Code]
+		return problem{Status: kind.status, Code: kind.code, Detail: serviceErr.Error()}
 	}
 	for _, s := range sentinels {
 		if errors.Is(err, s.err) {

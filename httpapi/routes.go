@@ -78,7 +78,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 	if peer != nil {
 		router.Path(PeerPath).HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if fromBrowser(r.Header) {
-				s.dispatch(w, r, PeerPath, "", refuseBrowser)
+				s.dispatch(w, r, PeerPath, "", rejectBrowser)
 				return
 			}
 			peer.ServeHTTP(httpconn.PeerWriter(w), r)

@@ -61,7 +61,7 @@ type Server struct {
 	service      *kv.Service
 	pauses       Pauses
 	label        string
-	sickness     func() string
+	slowCause    func() string
 
 	router  *mux.Router // every route but /db/{key}
 	metrics *metrics
@@ -101,7 +101,7 @@ func New(cfg Config) *Server {
 		pauses:       cfg.Pauses,
 		profiles:     cfg.Profiles,
 		label:        cfg.ClusterLabel,
-		sickness:     cfg.Sickness,
+		slowCause:    cfg.Sickness,
 		limiter:      newLimiter(cfg.Service),
 		audit:        newAuditor(cfg.Service, cfg.Logger),
 	}

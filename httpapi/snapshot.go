@@ -40,7 +40,7 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *l
 		event = "changes"
 	}
 	var start time.Time
-	err = snapshot.Read(r.Context(), out.client.setUrgent, func(page partition.Page) error {
+	err = snapshot.Read(r.Context(), out.client.setEnforceMinRate, func(page partition.Page) error {
 		if start.IsZero() {
 			start = time.Now()
 			setLastTransaction(w.Header(), page.TxnAge)

@@ -20,12 +20,12 @@ import (
 // streamWriter also buffers the start of the response. If the whole response fits, it sets a Content-Length, so that
 // any client can detect truncation.
 type streamWriter struct {
-	w         http.ResponseWriter
-	held      *bytes.Buffer // the buffered start of the response, from heldBuffers; nil if empty
-	holdBytes int           // bytes that may still be added to held
-	started   bool          // part of the response has been sent
-	urgent    bool
-	left      int // bytes remaining until the deadline is extended
+	w              http.ResponseWriter
+	held           *bytes.Buffer // the buffered start of the response, from heldBuffers; nil if empty
+	holdBytes      int           // bytes that may still be added to held
+	started        bool          // part of the response has been sent
+	enforceMinRate bool
+	left           int // bytes remaining until the deadline is extended
 }
 
 // heldBuffers pools streamWriter's buffers, which are the largest allocations in a short listing with values.
@@ -42,8 +42,8 @@ func recycleHeld(held *bytes.Buffer) {
 	}
 }
 
-func (s *streamWriter) setUrgent(on bool) {
-	s.urgent = on
+func (s *streamWriter) setEnforceMinRate(on bool) {
+	s.enforceMinRate = on
 	s.left = 0
 }
 
@@ -116,7 +116,7 @@ func (s *streamWriter) send(b []byte) (int, error) {
 
 	if s.left <= 0 {
 		quantum, timeout := listingBuffer, httpconn.ResponseTimeout
-		if s.urgent {
+		if s.enforceMinRate {
 			quantum, timeout = httpconn.QuantumBytes, httpconn.QuantumTimeout
 		}
 		s.left = quantum

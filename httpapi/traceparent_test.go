@@ -43,7 +43,7 @@ func TestAccessLogHasTraceIDForEveryOperation(t *testing.T) {
 
 	withObserved(t, kv.LogAll, func(t *testing.T, o *observed) {
 		headers := append(o.headers, traceparent)
-		multiplexed := o.dialShared(t)
+		multiplexed := o.dialMux(t)
 		for _, target := range []string{"/db", "/db?atomic"} {
 			o.do(t, "POST", target, twoPuts, headers...)
 			o.expectLogSuffixes(t, target, suffix, suffix)
@@ -70,7 +70,7 @@ func TestSlowRequestLogsDurationAndTraceID(t *testing.T) {
 			if path == "HTTP" {
 				o.do(t, "POST", "/db/a/k", "v", headers...)
 			} else {
-				c := o.dialShared(t)
+				c := o.dialMux(t)
 				c.expect(frame.Response, c.request("POST /db/a/k", "v", headers...))
 			}
 
@@ -113,7 +113,7 @@ func TestTraceIDIsLoggedOnlyForValidTraceparent(t *testing.T) {
 
 	withObserved(t, kv.LogAll, func(t *testing.T, o *observed) {
 		plain := o.dial(t)
-		multiplexed := o.dialShared(t)
+		multiplexed := o.dialMux(t)
 		for _, c := range cases {
 			headers := append(c.headers, o.headers...)
 			plain.send("GET /db/a/k HTTP/1.1\r\nHost: x\r\n" + strings.Join(headers, "\r\n") + "\r\n\r\n")

@@ -136,7 +136,7 @@ func endEvent(err error) *record.Event {
 
 // rejectEventSource tells a browser's EventSource that the watch is unavailable, and when to retry. The status is 200,
 // because an EventSource never reconnects after any other status.
-func refuseEventSource(w http.ResponseWriter, err error) {
+func rejectEventSource(w http.ResponseWriter, err error) {
 	w.Header().Set("Content-Type", eventStream)
 	out := bufio.NewWriter(w)
 	out.WriteString("retry: 1000\n") // milliseconds

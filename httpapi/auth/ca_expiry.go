@@ -27,17 +27,17 @@ func IssuerExpiry(c *Certificate) time.Time {
 	issuers := issuersOf(own.Leaf, appended)
 	now := time.Now()
 	valid := slices.DeleteFunc(appended, func(ca *x509.Certificate) bool { return now.After(ca.NotAfter) })
-	return longestChainEnd(issuers, valid)
+	return latestChainExpiry(issuers, valid)
 }
 
 // latestChainExpiry returns the latest expiry of any chain that begins with a certificate in starts and continues
 // through cas. A chain expires when any of its certificates does.
-func longestChainEnd(starts, cas []*x509.Certificate) time.Time {
+func latestChainExpiry(starts, cas []*x509.Certificate) time.Time {
 	var latest time.Time
 	for _, ca := range starts {
 		// Use each key only once per chain, so that self-signed and cross-signed CAs do not cause a loop.
 		rest := slices.DeleteFunc(slices.Clone(cas), func(other *x509.Certificate) bool { return hasSameKey(ca, other) })
-		end := longestChainEnd(issuersOf(ca, rest), rest)
+		end := latestChainExpiry(issuersOf(ca, rest), rest)
 		if end.IsZero() || ca.NotAfter.Before(end) {
 			end = ca.NotAfter
 		}
@@ -59,5 +59,5 @@ func issuersOf(certificate *x509.Certificate, cas []*x509.Certificate) []*x509.C
 // ClientCAExpiry returns the latest expiry among the client CAs, or the zero time if there are none. Earlier expiries
 // are ignored, because the node cannot tell whether clients still use those CAs.
 func ClientCAExpiry(c *Certificate) time.Time {
-	return longestChainEnd(c.files.Current().cas, nil)
+	return latestChainExpiry(c.files.Current().cas, nil)
 }

@@ -67,10 +67,10 @@ func scanEvent(text []byte) (Event, bool) {
 
 // scanner reads one line.
 type scanner struct {
-	mayAlias bool   // the parsed value may alias the input
-	rest     []byte // unread input
-	free     []byte // buffer for unescaped strings; once allocated, at least wordBytes longer than rest
-	gaveUp   bool   // the line must be parsed by encoding/json
+	mayAlias      bool   // the parsed value may alias the input
+	rest          []byte // unread input
+	free          []byte // buffer for unescaped strings; once allocated, at least wordBytes longer than rest
+	needsFallback bool   // the line must be parsed by encoding/json
 
 	// These are the members that were read.
 	Operation
@@ -86,7 +86,7 @@ func (s *scanner) scan(text []byte, required, allowed memberSet) bool {
 	s.require(s.accept('{'))
 
 	var seen memberSet
-	for more := true; more && !s.gaveUp; more = s.accept(',') {
+	for more := true; more && !s.needsFallback; more = s.accept(',') {
 		name := s.plainString()
 		s.require(s.accept(':'))
 		member := s.member(name)
@@ -96,7 +96,7 @@ func (s *scanner) scan(text []byte, required, allowed memberSet) bool {
 
 	s.require(s.accept('}'))
 	s.skipSpace()
-	return !s.gaveUp && len(s.rest) == 0 && seen&required == required && utf8.Valid(text)
+	return !s.needsFallback && len(s.rest) == 0 && seen&required == required && utf8.Valid(text)
 }
 
 // member reads the value of the named member, and returns its memberSet bit, or 0 for an unknown name.
@@ -174,7 +174,7 @@ func (s *scanner) parseModified() bool {
 // require abandons the scan unless ok is true. It discards the remaining input, so later steps need no error checks.
 func (s *scanner) require(ok bool) {
 	if !ok {
-		s.gaveUp = true
+		s.needsFallback = true
 		s.rest = nil
 	}
 }

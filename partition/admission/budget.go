@@ -34,15 +34,15 @@ var ErrBusy = fmt.Errorf("%w: this node is busy with other requests", partition.
 type Budget struct {
 	capacity int
 
-	mu             sync.Mutex // acquired before Client.mu
-	used           int        // the sum of all holds; at most capacity
-	oldest, newest *Hold      // doubly linked list of holds, in order of admission
-	queue          []*queued  // oldest first; the head needs more units than are free
-	isSampling     bool       // a timer will call sample
+	mu             sync.Mutex       // acquired before Client.mu
+	used           int              // the sum of all holds; at most capacity
+	oldest, newest *Hold            // doubly linked list of holds, in order of admission
+	queue          []*queuedRequest // oldest first; the head needs more units than are free
+	isSampling     bool             // a timer will call sample
 }
 
 // queuedRequest is a request that is waiting for admission.
-type queued struct {
+type queuedRequest struct {
 	hold     *Hold
 	since    time.Time
 	admitted chan struct{}
@@ -50,12 +50,12 @@ type queued struct {
 
 // Hold is a request's share of a Budget.
 type Hold struct {
-	budget       *Budget
-	units        int
-	conn         Conn // nil for a request without a connection, which is never shed
-	older, newer *Hold
-	slowFor      int   // consecutive samples spent blocked on the client without progress
-	movedBefore  int64 // Conn.BytesMoved when stalledSamples started counting
+	budget         *Budget
+	units          int
+	conn           Conn // nil for a request without a connection, which is never shed
+	older, newer   *Hold
+	stalledSamples int   // consecutive samples spent blocked on the client without progress
+	movedBefore    int64 // Conn.BytesMoved when stalledSamples started counting
 }
 
 // NewBudget returns a Budget with capacity units.
@@ -94,7 +94,7 @@ func (b *Budget) Acquire(ctx context.Context, units int) (*Hold, error) {
 		return nil, ctx.Err()
 	}
 
-	q := &queued{hold: b.newHold(ctx, units), since: time.Now(), admitted: make(chan struct{})}
+	q := &queuedRequest{hold: b.newHold(ctx, units), since: time.Now(), admitted: make(chan struct{})}
 	defer latency.Record(ctx, latency.Cause{What: "its turn at a busy node"}, q.since)
 	b.mu.Lock()
 	b.queue = append(b.queue, q)

@@ -27,16 +27,16 @@ func (b *Budget) sample() {
 // because a healthy transfer also spends nearly all its time blocked in reads or writes.
 func (h *Hold) sampleClient() {
 	if h.conn == nil || !h.conn.WaitsForClient() {
-		h.slowFor = 0
+		h.stalledSamples = 0
 		return
 	}
 
 	moved := h.conn.BytesMoved()
-	if h.slowFor == 0 || moved-h.movedBefore >= minProgress {
-		h.slowFor = 0
+	if h.stalledSamples == 0 || moved-h.movedBefore >= minProgress {
+		h.stalledSamples = 0
 		h.movedBefore = moved
 	}
-	h.slowFor++
+	h.stalledSamples++
 }
 
 func (b *Budget) shed() {
@@ -79,4 +79,4 @@ func (h *Hold) isWaiting() bool {
 	return h.isSlow() || (h.conn != nil && h.conn.Admission().isWaiting())
 }
 
-func (h *Hold) isSlow() bool { return h.slowFor >= slowSamples }
+func (h *Hold) isSlow() bool { return h.stalledSamples >= slowSamples }

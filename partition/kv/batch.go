@@ -13,8 +13,8 @@ import (
 const (
 	// opsPerSlot is how many operations of a batch count as one request towards Limits.Requests.
 	opsPerSlot = 16
-	// maxUncertain is how many keys may have a write of unknown outcome before the batch ends.
-	maxUncertain = 4096
+	// maxUncertainKeys is how many keys may have a write of unknown outcome before the batch ends.
+	maxUncertainKeys = 4096
 	// maxRestoreLead is how far a restored version may be ahead of this node's clock; see limitRestore.
 	maxRestoreLead = 24 * time.Hour
 )
@@ -34,7 +34,7 @@ type Batch struct {
 
 	// uncertainKeys contains the keys for which a write had an unknown outcome. That write could still be applied after
 	// a later write, so later operations on these keys are skipped.
-	uncertain map[string]bool
+	uncertainKeys map[string]bool
 }
 
 // BatchOptions are the options of a Batch.
@@ -58,7 +58,7 @@ type BatchOp struct {
 
 // NewBatch starts a batch. Permissions are checked for each operation.
 func (s *Service) NewBatch(c Caller, opts BatchOptions) *Batch {
-	return &Batch{service: s, caller: c, opts: opts, uncertain: make(map[string]bool)}
+	return &Batch{service: s, caller: c, opts: opts, uncertainKeys: make(map[string]bool)}
 }
 
 // Err returns why the batch cannot continue, or nil if it can.
@@ -66,7 +66,7 @@ func (b *Batch) Err() error {
 	switch {
 	case b.started && b.service.draining.Err() != nil:
 		return ErrBatchDrained
-	case len(b.uncertain) >= maxUncertain:
+	case len(b.uncertainKeys) >= maxUncertainKeys:
 		return fmt.Errorf("%w: too many writes had an unknown outcome", partition.ErrUnavailable)
 	}
 	return b.service.Retired()
@@ -85,7 +85,7 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 	requests := make([]*partition.Request, 0, len(ops))
 	largeBytes := 0
 	for _, op := range ops {
-		if b.uncertain[op.Key] {
+		if b.uncertainKeys[op.Key] {
 			op.Err = errSkipped
 		}
 		if op.Err == nil {
@@ -125,7 +125,7 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 			req.Err = writeError(req.Err)
 		}
 		if errors.Is(req.Err, partition.ErrUnknown) {
-			b.uncertain[string(req.Op.Key)] = true
+			b.uncertainKeys[string(req.Op.Key)] = true
 		}
 	}
 	return nil

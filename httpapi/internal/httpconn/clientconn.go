@@ -28,7 +28,7 @@ type clientConn struct {
 	// 0 if none is in progress. Eviction and admission control use them to find stalled clients.
 	writingSince, readingSince atomic.Int64
 	// transferred counts the response bytes written, plus the request body bytes read by net/http.
-	transferred atomic.Int64
+	bytesTransferred atomic.Int64
 
 	identity kv.Identity
 
@@ -37,12 +37,12 @@ type clientConn struct {
 
 	dismissalStatus int           // see commonDismissalStatus; 0 sends no response; written only in StateActive
 	hasHadRequest   bool          // a request has arrived, so dismissalStatus is valid
-	isShared        bool          // a muxConn serves this connection; written only in StateActive
-	dismissing      sync.Once     // starts sendDismissal
+	isMultiplexed   bool          // a muxConn serves this connection; written only in StateActive
+	dismissOnce     sync.Once     // starts sendDismissal
 	dismissalSent   chan struct{} // closed when sendDismissal returns
 
-	unfinished atomic.Bool // an HTTP/1.0 response is incomplete; see truncationGuard
-	aborting   sync.Once   // starts abortTLS
+	responseUnfinished atomic.Bool // an HTTP/1.0 response is incomplete; see truncationGuard
+	abortOnce          sync.Once   // starts abortTLS
 
 	tlsState *tls.ConnectionState // set by the first call to ConnectionState
 	fast     *fastPath            // set together with tlsState
@@ -71,7 +71,7 @@ func (c *clientConn) WaitsForClient() bool {
 // megabytes, and a blocked writer wakes only after a third has drained. Until then, the shrinking queue is the only
 // sign that the client is reading.
 func (c *clientConn) BytesMoved() int64 {
-	return c.transferred.Load() - int64(sendQueueBytes(c.Conn))
+	return c.bytesTransferred.Load() - int64(sendQueueBytes(c.Conn))
 }
 
 // Interrupt implements admission.Conn. Interrupting a read leaves the write deadline unchanged, so that the client can
@@ -101,7 +101,7 @@ func (c *clientConn) writeAt(now time.Time, p []byte) (int, error) {
 	c.writingSince.Store(now.UnixNano())
 	n, err := c.Conn.Write(p)
 	c.writingSince.Store(0)
-	c.transferred.Add(int64(n))
+	c.bytesTransferred.Add(int64(n))
 	return n, err
 }
 
@@ -121,11 +121,11 @@ func (c *clientConn) Close() error {
 	if c.isDismissed() {
 		c.awaitDismissal()
 	}
-	if !c.unfinished.Load() || c.tlsState == nil || !c.tlsState.HandshakeComplete {
+	if !c.responseUnfinished.Load() || c.tlsState == nil || !c.tlsState.HandshakeComplete {
 		return c.Conn.Close()
 	}
 	// abortTLS can block, and a stopping server closes its connections sequentially.
-	c.aborting.Do(func() { go c.abortTLS() })
+	c.abortOnce.Do(func() { go c.abortTLS() })
 	return nil
 }
 

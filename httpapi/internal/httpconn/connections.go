@@ -27,10 +27,10 @@ type connections struct {
 	limit      int
 	isShedding atomic.Bool // see Server.Shed
 
-	mu        sync.Mutex
-	open      map[*clientConn]bool // false for an aborted connection whose handler is still running
-	numCutOff int                  // number of false entries in open
-	waiting   map[net.Conn]bool    // the open connections that are in a long poll
+	mu         sync.Mutex
+	open       map[*clientConn]bool // false for an aborted connection whose handler is still running
+	numAborted int                  // number of false entries in open
+	waiting    map[net.Conn]bool    // the open connections that are in a long poll
 }
 
 func newConnections(limit int) *connections {
@@ -56,7 +56,7 @@ func (c *connections) onConnState(nc net.Conn, state http.ConnState) {
 	defer c.mu.Unlock()
 	if state != http.StateNew {
 		if counts, known := c.open[client]; known && !counts {
-			c.numCutOff--
+			c.numAborted--
 		}
 		delete(c.open, client) // net/http's background read may still be running
 		client.markDisconnected()
@@ -72,7 +72,7 @@ func (c *connections) onConnState(nc net.Conn, state http.ConnState) {
 }
 
 // countedLocked returns the number of connections that count towards the limit.
-func (c *connections) countedLocked() int { return len(c.open) - c.numCutOff - len(c.waiting) }
+func (c *connections) countedLocked() int { return len(c.open) - c.numAborted - len(c.waiting) }
 
 // beginWaiting records the start of a long poll. nc is nil in tests without a connection.
 func (c *connections) beginWaiting(nc net.Conn) {
@@ -122,12 +122,12 @@ func (c *connections) evictLocked(newest *clientConn) {
 
 	switch {
 	case unread.olderThan(now, unreadEvictAfter):
-		c.cutOffLocked(unread.conn)
+		c.abortLocked(unread.conn)
 	case idle.conn != nil:
 		idle.conn.dismissIf(http.StateIdle)
 		c.closeLocked(idle.conn)
 	case stalled.olderThan(now, stalledEvictAfter):
-		c.cutOffLocked(stalled.conn)
+		c.abortLocked(stalled.conn)
 	default:
 		c.closeLocked(newest)
 	}
@@ -157,9 +157,9 @@ func (c *connections) closeLocked(conn *clientConn) {
 }
 
 // abortLocked resets a connection that has a request in flight.
-func (c *connections) cutOffLocked(conn *clientConn) {
+func (c *connections) abortLocked(conn *clientConn) {
 	c.open[conn] = false
-	c.numCutOff++
+	c.numAborted++
 	go func() {
 		conn.linger(0) // otherwise the kernel would keep the unread data
 		conn.Close()

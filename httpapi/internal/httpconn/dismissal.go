@@ -101,10 +101,10 @@ func (c *clientConn) isDismissed() bool { return c.inState(http.StateClosed) }
 // write to finish, so that a concurrent Close cannot truncate the response. Callers wait on a channel because a goroutine
 // blocked in sync.Once would keep simulated time from advancing in tests.
 func (c *clientConn) awaitDismissal() {
-	if c.dismissalStatus == 0 && !c.isShared {
+	if c.dismissalStatus == 0 && !c.isMultiplexed {
 		return
 	}
-	c.dismissing.Do(func() {
+	c.dismissOnce.Do(func() {
 		c.dismissalSent = make(chan struct{})
 		go c.sendDismissal()
 	})
@@ -122,13 +122,13 @@ func (c *clientConn) sendDismissal() {
 		errcode.Header + ": " + errcode.Unavailable + "\r\n" +
 		"Retry-After: 1\r\n" +
 		fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(body), body)
-	if c.isShared { // the multiplexed connection is idle, so every executed request has had its response
+	if c.isMultiplexed { // the multiplexed connection is idle, so every executed request has had its response
 		response = string(frame.Append(nil, frame.GoAway, 0, nil, nil))
 	}
 
 	// Use a timer instead of a write deadline, because net/http overwrites the deadline when it reads a request.
-	giveUp := time.AfterFunc(dismissalTimeout, func() { _ = socketOf(c.Conn).Close() })
-	defer giveUp.Stop()
+	deadline := time.AfterFunc(dismissalTimeout, func() { _ = socketOf(c.Conn).Close() })
+	defer deadline.Stop()
 	_ = c.SetWriteDeadline(time.Time{})
 	_, _ = io.WriteString(c.Conn, response)
 }

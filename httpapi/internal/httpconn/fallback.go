@@ -47,7 +47,7 @@ func (c *clientConn) ConnectionState() tls.ConnectionState {
 		}
 		c.fast = newFastPath(c)
 		c.rest, c.eof = c.fast.run(nil, headerTimeout)
-		c.serveIfShared()
+		c.serveIfMultiplexed()
 	}
 	return *c.tlsState
 }
@@ -141,7 +141,7 @@ func (c *clientConn) readBody(p []byte) (int, error) {
 	}
 
 	n, err := c.readRest(p)
-	c.transferred.Add(int64(n))
+	c.bytesTransferred.Add(int64(n))
 	c.bodyLeft -= int64(n)
 	c.bodyFailed = n == 0 && err != nil
 	return n, err

@@ -38,14 +38,14 @@ type fastPath struct {
 	body    fastBody
 
 	// The current response. Responses to pipelined requests are flushed together.
-	out         *bufio.Writer
-	header      http.Header
-	headerOrder []string // the sorted header names of an earlier response
-	status      int
-	date        time.Time // time in the Date header; cleared by the next write to the connection
-	wroteHead   bool
-	left        int  // body bytes still to be written
-	chunked     bool // the body uses chunked encoding; set by BeginStream
+	out           *bufio.Writer
+	header        http.Header
+	headerOrder   []string // the sorted header names of an earlier response
+	status        int
+	date          time.Time // time in the Date header; cleared by the next write to the connection
+	wroteHead     bool
+	bodyBytesLeft int  // body bytes still to be written
+	chunked       bool // the body uses chunked encoding; set by BeginStream
 
 	// detector runs detectDisconnect once a request has taken disconnectCheckDelay.
 	detector     *time.Timer
@@ -139,14 +139,14 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 		if hasServed && len(f.in) > 0 && (f.in[0] == '\r' || f.in[0] == '\n') {
 			// Reject a stray line end here. net/http would wrongly skip it if the last request that net/http served was
 			// a POST.
-			f.refuse(notHTTP)
+			f.reject(notHTTP)
 			return true
 		}
 		if form == unsupported {
 			return false
 		}
 		if form == invalidEscape {
-			f.refuse(badEscape)
+			f.reject(badEscape)
 			return true
 		}
 
@@ -167,7 +167,7 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 }
 
 // reject responds to a malformed request. It ignores errors, because the connection is about to be closed.
-func (f *fastPath) refuse(response string) {
+func (f *fastPath) reject(response string) {
 	_ = f.conn.SetWriteDeadline(time.Now().Add(ResponseTimeout))
 	_, _ = f.conn.Write([]byte(response))
 }
@@ -222,7 +222,7 @@ func (f *fastPath) handle(body []byte) (more bool) {
 	clear(f.header)
 	f.status = http.StatusOK
 	f.wroteHead = false
-	f.left = 0
+	f.bodyBytesLeft = 0
 	f.chunked = false
 
 	_ = f.conn.SetDeadline(time.Now().Add(ResponseTimeout))
@@ -233,7 +233,7 @@ func (f *fastPath) handle(body []byte) (more bool) {
 	if f.chunked {
 		f.out.WriteString("0\r\n\r\n")
 	}
-	return f.left == 0 && !f.request.Close && f.header["Connection"] == nil
+	return f.bodyBytesLeft == 0 && !f.request.Close && f.header["Connection"] == nil
 }
 
 // Header implements http.ResponseWriter.
@@ -253,10 +253,10 @@ func (f *fastPath) Write(p []byte) (int, error) {
 		return f.writeChunk(p)
 	}
 
-	if len(p) > f.left {
+	if len(p) > f.bodyBytesLeft {
 		return 0, http.ErrContentLength
 	}
-	f.left -= len(p)
+	f.bodyBytesLeft -= len(p)
 	return f.out.Write(p)
 }
 
@@ -316,16 +316,16 @@ func (f *fastPath) writeHead(p []byte) {
 	out.Write(syntax.AppendDate(out.AvailableBuffer(), f.date))
 
 	head := f.request.Method == http.MethodHead
-	f.left = len(p)
+	f.bodyBytesLeft = len(p)
 	length := f.header["Content-Length"]
 	switch {
 	case f.chunked:
-		f.left = 0
+		f.bodyBytesLeft = 0
 	case length != nil:
-		f.left, _ = strconv.Atoi(length[0])
-	case f.status != http.StatusNotModified && (f.left > 0 || !head):
+		f.bodyBytesLeft, _ = strconv.Atoi(length[0])
+	case f.status != http.StatusNotModified && (f.bodyBytesLeft > 0 || !head):
 		out.WriteString("\r\nContent-Length: ")
-		out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.left), 10))
+		out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.bodyBytesLeft), 10))
 	}
 
 	if f.request.Close && f.header["Connection"] == nil {
@@ -336,7 +336,7 @@ func (f *fastPath) writeHead(p []byte) {
 	}
 	out.WriteString("\r\n\r\n")
 	if head {
-		f.left = 0
+		f.bodyBytesLeft = 0
 	}
 }
 

@@ -37,7 +37,7 @@ const (
 	// kilobytes of cookies.
 	maxFastHead = 8 << 10
 	// maxSingleDeleteBytes is the size of the largest batch body that is tested with isSingleDelete.
-	maxLoneDelete = 1 << 10
+	maxSingleDeleteBytes = 1 << 10
 )
 
 var plainMethods = []string{
@@ -58,11 +58,11 @@ func (f *fastPath) parse() (size int, form form) {
 	size = headSize + f.fields.contentLength
 	isBatch := f.request.RequestURI == "/db"
 	switch {
-	case isBatch && f.fields.contentLength > maxLoneDelete:
+	case isBatch && f.fields.contentLength > maxSingleDeleteBytes:
 		return 0, unsupported
 	case size > len(f.in):
 		return size, partial
-	case isBatch && !isLoneDelete(f.in[headSize:size]):
+	case isBatch && !isSingleDelete(f.in[headSize:size]):
 		return 0, unsupported
 	}
 	return size, plain
@@ -181,7 +181,7 @@ func isPlainListing(target string) bool {
 
 // isSingleDelete reports whether body is a batch of one delete, which is how our clients delete a key. Its response is
 // a single write. Other batches need net/http, because they may stream results from a second goroutine.
-func isLoneDelete(body []byte) bool {
+func isSingleDelete(body []byte) bool {
 	const quotesOfTwoMembers = 8 // a third JSON member could override "op"
 	isDelete := hasPrefix(body, `{"op":"delete","key`) || hasPrefix(body, `{"op": "delete", "key`)
 	isOneLine := bytes.IndexByte(body, '\n') == len(body)-1

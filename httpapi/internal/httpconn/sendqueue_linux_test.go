@@ -21,8 +21,8 @@ func TestBytesInSendQueueHaveNotMoved(t *testing.T) {
 
 	piece := make([]byte, 64<<10)
 	written := int64(0)
-	for giveUp := time.Now().Add(time.Minute); c.BytesMoved() >= written; {
-		nc.SetWriteDeadline(giveUp)
+	for deadline := time.Now().Add(time.Minute); c.BytesMoved() >= written; {
+		nc.SetWriteDeadline(deadline)
 		n, err := c.Write(piece)
 		if err != nil {
 			t.Fatalf("all %d bytes count as moved, although the socket is full: %v", written, err)

@@ -3,7 +3,7 @@
 //
 //   - The fast path (fastpath.go) parses common requests itself, at a lower cost than net/http.
 //   - Any other HTTP request is handed to net/http (fallback.go), and the connection then returns to the fast path.
-//   - A multiplexed connection (sharedconn.go) carries concurrent requests from our own clients, in binary frames.
+//   - A multiplexed connection (muxconn.go) carries concurrent requests from our own clients, in binary frames.
 //
 // The same handler serves all three paths. The few differences that it must handle are in handler.go.
 //
@@ -64,7 +64,7 @@ var errClosed = errors.New("the node is stopping")
 
 // NewServer returns a Server that is ready to Serve.
 func NewServer(cfg Config) *Server {
-	s := &Server{cfg: cfg, conns: newConnections(cfg.MaxConnections), workers: &workerPool{places: cfg.MaxConnections / 2}}
+	s := &Server{cfg: cfg, conns: newConnections(cfg.MaxConnections), workers: &workerPool{freeSlots: cfg.MaxConnections / 2}}
 	s.base, s.cancel = context.WithCancelCause(context.Background())
 	s.http = &http.Server{
 		Handler:           http.HandlerFunc(s.serveNetHTTP),

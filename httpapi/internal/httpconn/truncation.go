@@ -32,7 +32,7 @@ const netHTTPBuffer = 2048
 // guardTruncation starts an HTTP/1.0 response. The caller calls finish when the handler has returned, but not after
 // a panic.
 func guardTruncation(w http.ResponseWriter, client *clientConn) *truncationGuard {
-	client.unfinished.Store(true)
+	client.responseUnfinished.Store(true)
 	client.linger(0)
 	return &truncationGuard{ResponseWriter: w, client: client}
 }
@@ -63,7 +63,7 @@ func (g *truncationGuard) finish() {
 	}
 	if !g.failed {
 		g.client.linger(-1)
-		g.client.unfinished.Store(false)
+		g.client.responseUnfinished.Store(false)
 	}
 }
 

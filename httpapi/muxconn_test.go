@@ -15,14 +15,14 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// sharedClient is the client's end of a shared connection, in simulated time.
-type sharedClient struct {
+// muxClient is the client's end of a shared connection, in simulated time.
+type muxClient struct {
 	*client
 	frames frame.Reader
 	lastID uint64
 }
 
-func (f *fixture) dialShared(t *testing.T) *sharedClient {
+func (f *fixture) dialMux(t *testing.T) *muxClient {
 	t.Helper()
 	c := f.dial(t)
 	c.send(frame.Preface)
@@ -31,10 +31,10 @@ func (f *fixture) dialShared(t *testing.T) *sharedClient {
 		t.Fatalf("got %q, %v, want the preface", reply, err)
 	}
 	synctest.Wait()
-	return &sharedClient{client: c, frames: frame.NewReader(c.reader)}
+	return &muxClient{client: c, frames: frame.NewReader(c.reader)}
 }
 
-func (c *sharedClient) request(line, body string, headers ...string) (id uint64) {
+func (c *muxClient) request(line, body string, headers ...string) (id uint64) {
 	c.lastID++
 	head := strings.Join(append([]string{line}, headers...), "\n") + "\n"
 	c.send(string(frame.Append(nil, frame.Request, c.lastID, []byte(head), []byte(body))))
@@ -42,7 +42,7 @@ func (c *sharedClient) request(line, body string, headers ...string) (id uint64)
 	return c.lastID
 }
 
-func (c *sharedClient) expect(kind frame.Kind, id uint64) response {
+func (c *muxClient) expect(kind frame.Kind, id uint64) response {
 	c.t.Helper()
 	got, err := c.frames.Next()
 	if err != nil || got.Kind != kind || got.ID != id {
@@ -58,7 +58,7 @@ func (c *sharedClient) expect(kind frame.Kind, id uint64) response {
 }
 
 // stall sends a request that waits in the table until release is closed.
-func (c *sharedClient) stall(f *fixture) (id uint64, release chan struct{}) {
+func (c *muxClient) stall(f *fixture) (id uint64, release chan struct{}) {
 	release = make(chan struct{})
 	f.table.hold(nil, release)
 	defer f.table.hold(nil, nil)
@@ -104,7 +104,7 @@ func TestMergedRequestIsAnsweredAndCountedLikeASingleOne(t *testing.T) {
 	})
 
 	simulatedWith(t, cfg, func(t *testing.T, f *fixture) {
-		c := f.dialShared(t)
+		c := f.dialMux(t)
 		for i, r := range requests {
 			got := c.expect(frame.Response, c.request(r[0]+" "+r[1], r[2], r[3:]...))
 			got.expect(t, singles[i].status, singles[i].body)
@@ -124,7 +124,7 @@ func TestMergedRequestIsAnsweredAndCountedLikeASingleOne(t *testing.T) {
 
 func TestMergedRequestsStallAndAreCancelledAlone(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
-		c := f.dialShared(t)
+		c := f.dialMux(t)
 		cancelled, _ := c.stall(f)
 		slow, release := c.stall(f)
 		c.stall(f)
@@ -147,9 +147,9 @@ func TestMergedRequestsStallAndAreCancelledAlone(t *testing.T) {
 func TestMergedRequestIsAnsweredOnItsOwnConnection(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
-		first, second := f.dialShared(t), f.dialShared(t)
+		first, second := f.dialMux(t), f.dialMux(t)
 
-		for _, c := range []*sharedClient{first, second, first} {
+		for _, c := range []*muxClient{first, second, first} {
 			c.expect(frame.Response, c.request("GET /db/k", "")).expect(t, 200, "v")
 		}
 	})
@@ -158,7 +158,7 @@ func TestMergedRequestIsAnsweredOnItsOwnConnection(t *testing.T) {
 func TestSharedConnectionDeclinesWhatNeedsAConnection(t *testing.T) {
 	simulated(t, httpapi.Limits{Connections: 4}, func(t *testing.T, f *fixture) {
 		f.table.set("large", strings.Repeat("v", frame.MaxBody+1), 5)
-		c := f.dialShared(t)
+		c := f.dialMux(t)
 
 		for _, head := range []string{"GET /db/large", "GET /dht/leave", "GET /db?watch", "GET /db/k\nPrefer:wait=9", "GET /db/%", "GET /db/k\nA"} {
 			c.expect(frame.Declined, c.request(head, ""))
@@ -180,7 +180,7 @@ func TestMergedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("half", strings.Repeat("v", frame.MaxBody/2), 5)
 		f.table.set("large", strings.Repeat("v", frame.MaxBody+1), 5)
-		c := f.dialShared(t)
+		c := f.dialMux(t)
 		const half, large, contentType = `{"key":"half"}`, `{"key":"large"}`, "Content-Type: application/x-ndjson"
 		batch := func(lines ...string) uint64 {
 			return c.request("POST "+frame.GetsTarget, strings.Join(lines, "\n"), contentType)
@@ -206,7 +206,7 @@ func TestMergedBatchThatOverflowsAFullFrameSparesItsConnection(t *testing.T) {
 		f.table.set("k", "v", 5)
 		overhead := len(f.do(t, "POST", frame.GetsTarget, line, contentType).body) - len("v")
 		f.table.set("k", strings.Repeat("v", frame.MaxBody-overhead), 5)
-		c := f.dialShared(t)
+		c := f.dialMux(t)
 
 		nextRead := make(chan struct{})
 		f.table.hold(nil, nextRead)
@@ -222,7 +222,7 @@ func TestMergedBatchThatOverflowsAFullFrameSparesItsConnection(t *testing.T) {
 
 func TestSharedConnectionTakesTransactions(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
-		c := f.dialShared(t)
+		c := f.dialMux(t)
 		c.expect(frame.Response, c.request("POST /db?atomic\nContent-Type:application/x-ndjson", `{"key":"k","value":"v"}`))
 		f.do(t, "GET", "/db/k", "").expect(t, 200, "v")
 	})
@@ -235,7 +235,7 @@ func TestSharedConnectionSaysWhichRequestIsItsLast(t *testing.T) {
 	pause := func(*fixture) { pauses.generation.Add(1) }
 	for _, cause := range []func(*fixture){drain, shed, pause} {
 		simulatedWith(t, func() httpapi.Config { return httpapi.Config{Pauses: pauses} }, func(t *testing.T, f *fixture) {
-			c := f.dialShared(t)
+			c := f.dialMux(t)
 			slow, release := c.stall(f)
 
 			cause(f)
@@ -259,7 +259,7 @@ func TestRetiredNodeRefusesAndEndsSharedConnection(t *testing.T) {
 		return httpapi.Config{Service: kv.New(kv.Config{Table: newFakeTable(), Cluster: newFakeCluster(), Retired: retired})}
 	}
 	simulatedWith(t, cfg, func(t *testing.T, f *fixture) {
-		c := f.dialShared(t)
+		c := f.dialMux(t)
 		id := c.request("POST /db/k", "v")
 
 		c.expect(frame.GoAway, id)
@@ -277,7 +277,7 @@ func TestIdleSharedConnectionIsDismissed(t *testing.T) {
 	}
 	for i, cause := range []func(*testing.T, *fixture){timeout, shutdown, eviction} {
 		simulated(t, httpapi.Limits{Connections: 2}, func(t *testing.T, f *fixture) {
-			c := f.dialShared(t)
+			c := f.dialMux(t)
 			c.expect(frame.Response, c.request("GET /db/k", ""))
 			time.Sleep(time.Second)
 
@@ -315,7 +315,7 @@ func TestSharedConnectionBeginsOnlyWithTheFirstBytes(t *testing.T) {
 func TestRevocationReachesAnOpenSharedConnection(t *testing.T) {
 	const web = "Authorization: Bearer web"
 	withTokenFile(t, "web "+hashOf("web")+" read:\n", func(t *testing.T, f *fixture, rewrite func(string) error) {
-		c := f.dialShared(t)
+		c := f.dialMux(t)
 		c.expect(frame.Response, c.request("GET /db/k", "", web)).expect(t, 200, "")
 
 		rewrite("web " + hashOf("another") + " read:\n")
@@ -327,17 +327,17 @@ func TestRevocationReachesAnOpenSharedConnection(t *testing.T) {
 func TestUnreadAnswersLockNobodyOut(t *testing.T) {
 	simulated(t, httpapi.Limits{Connections: 8}, func(t *testing.T, f *fixture) {
 		f.table.set("large", strings.Repeat("v", frame.MaxBody), 5)
-		deaf := f.dialShared(t)
+		deaf := f.dialMux(t)
 		for range 100 {
 			deaf.request("GET /db/large", "")
 		}
 
-		other := f.dialShared(t)
+		other := f.dialMux(t)
 		other.expect(frame.Declined, other.request("GET /db/k", ""))
 		f.do(t, "GET", "/db/k", "").expect(t, 200, "")
 
 		time.Sleep(3 * time.Minute)
-		later := f.dialShared(t)
+		later := f.dialMux(t)
 		later.expect(frame.Response, later.request("GET /db/k", ""))
 	})
 }
@@ -348,13 +348,13 @@ func FuzzSharedConnection(f *testing.F) {
 	f.Fuzz(func(t *testing.T, head, body string, rest []byte) {
 		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 			f.table.set("large", strings.Repeat("v", 2*frame.MaxBody), 5)
-			c := f.dialShared(t)
+			c := f.dialMux(t)
 
 			c.request(head, body)
 			go c.Write(rest)
 			c.expectEnd()
 
-			other := f.dialShared(t)
+			other := f.dialMux(t)
 			other.expect(frame.Response, other.request("GET /db/other", ""))
 		})
 	})

@@ -22,7 +22,7 @@ type worker struct {
 	requests chan frame.Frame
 
 	// These fields are reused until a request is cancelled or arrives from a different connection.
-	shared     *sharedConn
+	mux        *muxConn
 	request    *http.Request
 	disconnect context.CancelFunc
 	fields     string // raw text of request.Header, to avoid parsing identical headers again
@@ -54,14 +54,14 @@ func newWorker(pool *workerPool) *worker {
 }
 
 // start gives an idle worker a request.
-func (w *worker) start(s *sharedConn, request frame.Frame) {
-	if w.shared != s || w.request.Context().Err() != nil {
+func (w *worker) start(s *muxConn, request frame.Frame) {
+	if w.mux != s || w.request.Context().Err() != nil {
 		w.connect(s)
 	}
 	w.requests <- request
 }
 
-func (w *worker) connect(s *sharedConn) {
+func (w *worker) connect(s *muxConn) {
 	w.disconnect()
 	own := &clientConn{Conn: s.conn.Conn, server: s.conn.server, tlsState: s.conn.tlsState}
 	own.identity.Within = &s.conn.identity
@@ -69,7 +69,7 @@ func (w *worker) connect(s *sharedConn) {
 	ctx := context.WithValue(txn.WithArrival(own.connected, s.arrival), connKey{}, own)
 
 	request := http.Request{Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, TLS: own.tlsState, RemoteAddr: s.address}
-	w.shared = s
+	w.mux = s
 	w.request = own.server.cfg.PrepareRequest(ctx, &request)
 	w.disconnect = own.markDisconnected
 }
@@ -86,12 +86,12 @@ func (w *worker) serve(request frame.Frame) {
 	}
 
 	if w.err == nil {
-		w.shared.finish(frame.Response, request.ID, w.formatHead(), w.body.Bytes(), w.header["Connection"] != nil)
+		w.mux.finish(frame.Response, request.ID, w.formatHead(), w.body.Bytes(), w.header["Connection"] != nil)
 	} else {
 		if w.err != ErrDeclined {
-			w.shared.abort() // the request may have taken effect, so the client must not receive Declined
+			w.mux.abort() // the request may have taken effect, so the client must not receive Declined
 		}
-		w.shared.finish(frame.Declined, request.ID, nil, nil, false)
+		w.mux.finish(frame.Declined, request.ID, nil, nil, false)
 	}
 
 	w.in.Reset(nil)
@@ -105,7 +105,7 @@ func (w *worker) parse(request frame.Frame) bool {
 	r := w.request
 	line, fields, _ := strings.Cut(request.Head, "\n")
 	r.Method, r.RequestURI, _ = strings.Cut(line, " ")
-	if !isMergeable(r.Method, r.RequestURI) {
+	if !canMultiplex(r.Method, r.RequestURI) {
 		return false
 	}
 	var err error
@@ -144,7 +144,7 @@ func (w *worker) parseTarget(target string) (*url.URL, error) {
 
 // canMultiplex reports whether a request is for a single key, a transaction or a batch. Our clients send deletes as
 // batches.
-func isMergeable(method, target string) bool {
+func canMultiplex(method, target string) bool {
 	switch method {
 	case http.MethodPost:
 		return target == "/db" || target == frame.GetsTarget || target == "/db?"+syntax.AtomicQuery || strings.HasPrefix(target, syntax.KeyPrefix)
@@ -156,7 +156,7 @@ func isMergeable(method, target string) bool {
 
 // execute runs the handler. As in net/http, a panic ends the connection and not the process.
 func (w *worker) execute() {
-	server := w.shared.conn.server
+	server := w.mux.conn.server
 	defer func() {
 		cause := recover()
 		if cause == nil {
@@ -164,7 +164,7 @@ func (w *worker) execute() {
 		}
 		w.err = http.ErrAbortHandler
 		if cause != http.ErrAbortHandler {
-			server.http.ErrorLog.Printf("http: panic serving %s: %v\n%s", w.shared.address, cause, debug.Stack())
+			server.http.ErrorLog.Printf("http: panic serving %s: %v\n%s", w.mux.address, cause, debug.Stack())
 		}
 	}()
 	server.cfg.Handler.ServeHTTP(w, w.request)

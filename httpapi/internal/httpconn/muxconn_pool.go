@@ -14,10 +14,10 @@ const maxIdleWorkers = frame.MaxInFlight
 // holds a slot until its response is written, and buffers at most one small value, like an ordinary connection. If no
 // slot is free, the request is declined and the client retries over plain HTTP, so a full pool locks nobody out.
 type workerPool struct {
-	mu     sync.Mutex
-	places int
-	idle   []*worker
-	conns  int // open multiplexed connections; idle workers exit when this reaches 0
+	mu        sync.Mutex
+	freeSlots int
+	idle      []*worker
+	conns     int // open multiplexed connections; idle workers exit when this reaches 0
 }
 
 func (p *workerPool) attach() {
@@ -44,10 +44,10 @@ func (p *workerPool) detach() {
 func (p *workerPool) take() *worker {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.places == 0 {
+	if p.freeSlots == 0 {
 		return nil
 	}
-	p.places--
+	p.freeSlots--
 
 	last := len(p.idle) - 1
 	if last < 0 {
@@ -70,8 +70,8 @@ func (p *workerPool) keep(w *worker) bool {
 	return true
 }
 
-func (p *workerPool) release(places int) {
+func (p *workerPool) release(slots int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.places += places
+	p.freeSlots += slots
 }

@@ -19,53 +19,53 @@ import (
 // The connection's goroutine reads requests and passes each to a worker. A second goroutine sends all finished
 // responses together, to save system calls. For eviction and shutdown, the connection counts as active while any
 // response is outstanding, and as idle otherwise.
-type sharedConn struct {
+type muxConn struct {
 	conn    *clientConn
 	arrival txn.Arrival
 	address string // the client's address
 
-	owed     chan struct{}  // semaphore that a request holds until its response is written
+	inFlight chan struct{}  // semaphore that a request holds until its response is written
 	ready    chan struct{}  // wakes writeLoop
 	handlers sync.WaitGroup // counts the running handlers
 
-	mu        sync.Mutex
-	running   map[uint64]*worker // keyed by request ID
-	lastID    uint64             // ID of the last request that was accepted
-	unwritten int                // accepted requests whose response has not been written
-	goingAway bool               // a GoAway frame is queued or sent, so no more requests are accepted
-	out       answers
+	mu               sync.Mutex
+	running          map[uint64]*worker // keyed by request ID
+	lastID           uint64             // ID of the last request that was accepted
+	pendingResponses int                // accepted requests whose response has not been written
+	goingAway        bool               // a GoAway frame is queued or sent, so no more requests are accepted
+	out              responseBatch
 }
 
 // responseBatch holds frames that are waiting to be written.
-type answers struct {
+type responseBatch struct {
 	frames   *[]byte // from frameBuffers; nil if the batch is empty
 	count    int
 	executed int // number of responses that hold a workerPool slot
 }
 
 // frameBuffers lets busy connections reuse large buffers without idle connections retaining them.
-var answerBuffers = sync.Pool{New: func() any { return new([]byte) }}
+var frameBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // maxFrameBuffer is the capacity of the largest buffer that is pooled. It fits frame.MaxInFlight typical responses.
-const maxAnswerBuffer = 2 << 20
+const maxFrameBuffer = 2 << 20
 
-func (a *answers) append(kind frame.Kind, id uint64, head, body []byte) {
+func (a *responseBatch) append(kind frame.Kind, id uint64, head, body []byte) {
 	if a.frames == nil {
-		a.frames = answerBuffers.Get().(*[]byte)
+		a.frames = frameBuffers.Get().(*[]byte)
 	}
 	*a.frames = frame.Append(*a.frames, kind, id, head, body)
 }
 
-func (a *answers) recycle() {
-	if cap(*a.frames) <= maxAnswerBuffer {
+func (a *responseBatch) recycle() {
+	if cap(*a.frames) <= maxFrameBuffer {
 		*a.frames = (*a.frames)[:0]
-		answerBuffers.Put(a.frames)
+		frameBuffers.Put(a.frames)
 	}
 }
 
 // serveIfMultiplexed serves the connection until it closes, if it starts with frame.Preface. A preface that follows an
 // HTTP request is not recognized, because it could have been smuggled through a proxy.
-func (c *clientConn) serveIfShared() {
+func (c *clientConn) serveIfMultiplexed() {
 	if c.hasHadRequest || string(c.rest) != frame.Preface {
 		return
 	}
@@ -75,7 +75,7 @@ func (c *clientConn) serveIfShared() {
 	if c.isDismissed() {
 		return
 	}
-	c.isShared = true
+	c.isMultiplexed = true
 
 	_ = c.SetWriteDeadline(time.Now().Add(QuantumTimeout))
 	_, err := io.WriteString(c, frame.Preface)
@@ -83,19 +83,19 @@ func (c *clientConn) serveIfShared() {
 		return
 	}
 
-	s := &sharedConn{
-		conn:    c,
-		arrival: txn.ArrivalOf(c.server.cfg.WithArrival(c.connected)),
-		address: c.RemoteAddr().String(),
-		owed:    make(chan struct{}, frame.MaxInFlight),
-		ready:   make(chan struct{}, 1),
-		running: make(map[uint64]*worker),
+	s := &muxConn{
+		conn:     c,
+		arrival:  txn.ArrivalOf(c.server.cfg.WithArrival(c.connected)),
+		address:  c.RemoteAddr().String(),
+		inFlight: make(chan struct{}, frame.MaxInFlight),
+		ready:    make(chan struct{}, 1),
+		running:  make(map[uint64]*worker),
 	}
 	s.serve()
 }
 
 // serve returns when the connection has ended, and none of its handlers is running.
-func (s *sharedConn) serve() {
+func (s *muxConn) serve() {
 	workers := s.conn.server.workers
 	workers.attach()
 	defer workers.detach()
@@ -114,7 +114,7 @@ func (s *sharedConn) serve() {
 	writer.Wait()
 }
 
-func (s *sharedConn) readLoop() error {
+func (s *muxConn) readLoop() error {
 	in := frame.NewReader(s.conn.Conn)
 	var previous uint64
 	for {
@@ -135,25 +135,25 @@ func (s *sharedConn) readLoop() error {
 
 // begin starts a request. If the connection is shutting down, begin drops the request, and the GoAway frame tells the
 // client that it was not executed.
-func (s *sharedConn) begin(request frame.Frame) {
-	s.owed <- struct{}{}
+func (s *muxConn) begin(request frame.Frame) {
+	s.inFlight <- struct{}{}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.unwritten == 0 && !s.goingAway {
+	if s.pendingResponses == 0 && !s.goingAway {
 		s.conn.setState(http.StateActive)
 		_ = s.conn.SetReadDeadline(time.Time{})
 	}
 	if s.goingAway || s.conn.isDismissed() {
-		<-s.owed
+		<-s.inFlight
 		return
 	}
 	s.lastID = request.ID
-	s.unwritten++
+	s.pendingResponses++
 
 	w := s.conn.server.workers.take()
 	if w == nil {
-		s.answerLocked(frame.Declined, request.ID, nil, nil)
+		s.respondLocked(frame.Declined, request.ID, nil, nil)
 		return
 	}
 	s.running[request.ID] = w
@@ -161,7 +161,7 @@ func (s *sharedConn) begin(request frame.Frame) {
 	w.start(s, request)
 }
 
-func (s *sharedConn) cancel(id uint64) {
+func (s *muxConn) cancel(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w := s.running[id]
@@ -171,7 +171,7 @@ func (s *sharedConn) cancel(id uint64) {
 }
 
 // finish queues a worker's response. isLast means that the handler set "Connection: close".
-func (s *sharedConn) finish(kind frame.Kind, id uint64, head, body []byte, isLast bool) {
+func (s *muxConn) finish(kind frame.Kind, id uint64, head, body []byte, isLast bool) {
 	defer s.handlers.Done()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,10 +184,10 @@ func (s *sharedConn) finish(kind frame.Kind, id uint64, head, body []byte, isLas
 
 	delete(s.running, id)
 	s.out.executed++
-	s.answerLocked(kind, id, head, body)
+	s.respondLocked(kind, id, head, body)
 }
 
-func (s *sharedConn) answerLocked(kind frame.Kind, id uint64, head, body []byte) {
+func (s *muxConn) respondLocked(kind frame.Kind, id uint64, head, body []byte) {
 	s.out.append(kind, id, head, body)
 	s.out.count++
 	if s.out.count == 1 {
@@ -197,12 +197,12 @@ func (s *sharedConn) answerLocked(kind frame.Kind, id uint64, head, body []byte)
 
 // writeLoop sends the queued responses. It keeps running after a write error, to release their buffers and worker
 // slots.
-func (s *sharedConn) writeLoop() {
+func (s *muxConn) writeLoop() {
 	for range s.ready {
 		runtime.Gosched() // let runnable workers add their responses to this write
 		s.mu.Lock()
 		out := s.out
-		s.out = answers{}
+		s.out = responseBatch{}
 		s.mu.Unlock()
 
 		s.write(*out.frames)
@@ -212,7 +212,7 @@ func (s *sharedConn) writeLoop() {
 	}
 }
 
-func (s *sharedConn) write(frames []byte) {
+func (s *muxConn) write(frames []byte) {
 	for quantum := range slices.Chunk(frames, QuantumBytes) {
 		_ = s.conn.SetWriteDeadline(time.Now().Add(ResponseTimeout))
 		_, err := s.conn.Write(quantum)
@@ -224,22 +224,22 @@ func (s *sharedConn) write(frames []byte) {
 }
 
 // abort breaks the connection, which leaves the outcome of all unanswered requests unknown.
-func (s *sharedConn) abort() {
+func (s *muxConn) abort() {
 	_ = socketOf(s.conn.Conn).Close()
 	s.conn.markDisconnected()
 }
 
 // written records that count responses have been written, and sets a read deadline if none remain outstanding.
-func (s *sharedConn) written(count int) {
+func (s *muxConn) written(count int) {
 	for range count {
-		<-s.owed
+		<-s.inFlight
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unwritten -= count
+	s.pendingResponses -= count
 	switch {
-	case s.unwritten > 0:
+	case s.pendingResponses > 0:
 	case s.goingAway:
 		// Let the client close first. If the server closed now, a request in transit would trigger a TCP reset, which
 		// can discard responses that the client has not read.
