@@ -38,7 +38,7 @@ func TestJoinPassesContactsAndReports(t *testing.T) {
 	}
 }
 
-func TestJoinOfAMemberSaysSo(t *testing.T) {
+func TestJoinReportsAlreadyMember(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.cluster.report.AlreadyMember = true
 	a := f.do(t, "POST", "/dht/join", "peer1:a:1")
@@ -68,7 +68,7 @@ func TestMembershipErrorsMapToStatuses(t *testing.T) {
 	}
 }
 
-func TestLeave(t *testing.T) {
+func TestLeaveAcceptsGetAndPostAndParsesAlone(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for i, method := range []string{"GET", "POST"} {
 		f.do(t, method, "/dht/leave", "").expect(t, 200, "")
@@ -93,7 +93,7 @@ func TestLeave(t *testing.T) {
 	}
 }
 
-func TestForget(t *testing.T) {
+func TestForgetValidatesRequestAndReportsLostPartitions(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.cluster.forget = httpapi.ForgetReport{Lost: 3, Gone: true}
 	a := f.do(t, "POST", "/dht/forget", "peer2\r\n")

@@ -22,7 +22,7 @@ func (f *fixture) atomically(t *testing.T, body string, headers ...string) respo
 	return f.do(t, "POST", "/db?atomic", body, append(headers, linesType)...)
 }
 
-func TestTransactionHasOneResultForEachLine(t *testing.T) {
+func TestTransactionReturnsOneResultPerOperation(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("a", "100", 5)
 	f.table.set("lock", "me", 6)
@@ -42,7 +42,7 @@ func TestTransactionHasOneResultForEachLine(t *testing.T) {
 	f.expectValue(t, "m", "written")
 }
 
-func TestFailedLineGivesTransactionItsStatusAndCode(t *testing.T) {
+func TestTransactionReturnsStatusAndCodeOfFailedOperation(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("a", "70", 5)
 	f.table.set("text", "abc", 5)
@@ -78,7 +78,7 @@ func TestFailedLineGivesTransactionItsStatusAndCode(t *testing.T) {
 	}
 }
 
-func TestBadLineRefusesTransaction(t *testing.T) {
+func TestTransactionWithInvalidLineIsRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, c := range []struct {
 		status     int
@@ -109,7 +109,7 @@ func TestBadLineRefusesTransaction(t *testing.T) {
 	f.expectValue(t, "m", "")
 }
 
-func TestBadRequestRefusesTransaction(t *testing.T) {
+func TestInvalidTransactionRequestIsRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	checks := ""
 	for i := range 128 {
@@ -130,7 +130,7 @@ func TestBadRequestRefusesTransaction(t *testing.T) {
 	f.expectValue(t, "m", "")
 }
 
-func TestTransactionNeedsThePermissionOfEachLine(t *testing.T) {
+func TestTransactionChecksPermissionForEachOperation(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"teller": "write:m read:rules/"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	f.atomically(t, writeM).expectCode(t, 401, errcode.NoToken)

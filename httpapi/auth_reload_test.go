@@ -66,7 +66,7 @@ func TestTokensFileTruncationWidensNoPermission(t *testing.T) {
 	}
 }
 
-func TestTokensFileWithoutFinalNewline(t *testing.T) {
+func TestUnterminatedTokensLineGrantsNoNewPermissions(t *testing.T) {
 	const web, app = "Authorization: Bearer web", "Authorization: Bearer app"
 	ops, last := "ops "+hashOf("ops")+" metrics\n", "web "+hashOf("web")+" read:a/ write:a/"
 	withTokenFile(t, last, func(t *testing.T, f *fixture, rewrite func(string) error) {
@@ -115,7 +115,7 @@ func TestEmptyTokenIsNeverValid(t *testing.T) {
 }
 
 // Windows editors write a byte-order mark and CR LF. cat puts the mark of a second file in the middle.
-func TestTokensFileFromWindows(t *testing.T) {
+func TestTokensFileAcceptsBOMAndCRLF(t *testing.T) {
 	text := "\uFEFFweb " + hashOf("web") + " write:a/\r\n\r\n" + "\uFEFF# added\r\n" + "\uFEFFapp " + hashOf("app") + " write:b/\r\n"
 	withTokenFile(t, text, func(t *testing.T, f *fixture, _ func(string) error) {
 		f.do(t, "PUT", "/db/a/1", "", "Authorization: Bearer web").expect(t, 200, "")

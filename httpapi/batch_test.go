@@ -87,7 +87,7 @@ func TestBatchResultsKeepLineOrder(t *testing.T) {
 	}
 }
 
-func TestBatchBadLineAffectsNoOther(t *testing.T) {
+func TestBatchContinuesAfterInvalidLine(t *testing.T) {
 	f := start(t, httpapi.Limits{ValueBytes: 100_000})
 	long := strings.Repeat("k", 5000)
 	for line, want := range map[string]struct {
@@ -152,7 +152,7 @@ func TestBatchOfNonNDJSONIsNotPartlyExecuted(t *testing.T) {
 	}
 }
 
-func TestBatchBadFirstLineAffectsNoOther(t *testing.T) {
+func TestBatchContinuesAfterInvalidFirstLine(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, first := range []string{"# keys", "[INFO] 2 keys", `"key","value"`, "7", `{"key":"a","value":"cut o`, `{"key":"a"`} {
 		results := f.batch(t, "", first+"\n"+`{"key":"b","value":"2"}`)
@@ -204,7 +204,7 @@ func TestRestoreDropsFutureVersion(t *testing.T) {
 	}
 }
 
-func TestBatchWithBadHeadersIsRefused(t *testing.T) {
+func TestBatchWithBadHeadersIsRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	line := `{"key":"k","value":"v"}`
 	for _, mediaType := range []string{"", "text/plain", "application/json", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x"} {
@@ -431,7 +431,7 @@ func TestBatchDoesNotDelayShutdown(t *testing.T) {
 }
 
 // However many lines a batch has, it takes only a few request slots.
-func TestBatchLeavesSlotsToOthers(t *testing.T) {
+func TestBatchDoesNotExhaustRequestSlots(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 20}, func(t *testing.T, f *fixture) {
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{}, 1000)
 		var lines strings.Builder
@@ -466,7 +466,7 @@ func (b *backgroundTable) Batch(ctx context.Context, requests []*partition.Reque
 	b.fakeTable.Batch(ctx, requests)
 }
 
-func TestBatchRestoresAndLowestPriorityRunInBackground(t *testing.T) {
+func TestRestoresAndLowPriorityBatchesRunInBackground(t *testing.T) {
 	for _, c := range []struct {
 		op, priority string
 		want         bool
@@ -483,7 +483,7 @@ func TestBatchRestoresAndLowestPriorityRunInBackground(t *testing.T) {
 }
 
 // An audit log has a member "event" too. Its lines must be neither skipped nor replayed as deletes.
-func TestBatchTakesOnlyEventsOfAWatchOrBackup(t *testing.T) {
+func TestBatchAcceptsOnlyWatchAndBackupEvents(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("a", "old", 5)
 	for _, line := range []string{
@@ -502,7 +502,7 @@ func TestBatchTakesOnlyEventsOfAWatchOrBackup(t *testing.T) {
 }
 
 // A backup can list a TTL slightly above the maximum, because the expiry was rounded up.
-func TestBatchTakesTheLongestTTLOfABackup(t *testing.T) {
+func TestBatchAcceptsRoundedUpMaxTTLFromBackup(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	longest := record.Seconds(kv.MaxTTL)
 	for _, c := range []struct {

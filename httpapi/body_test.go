@@ -34,7 +34,7 @@ func TestSlowSenderHoldsMemoryForTenSeconds(t *testing.T) {
 }
 
 // Four transfers hold all memory when a fifth client arrives.
-func TestOnlyTricklingTransfersAreShedForNewcomer(t *testing.T) {
+func TestOnlySlowTransfersAreShedWhenMemoryIsFull(t *testing.T) {
 	const size, piece, transfers = 2 << 20, 32 << 10, 4
 	value := strings.Repeat("v", size)
 	upload := func(c *client) error {
@@ -219,7 +219,7 @@ func TestValuesOfAnyAllowedSizeArrive(t *testing.T) {
 	}
 }
 
-func TestInvalidBodiesAreRefused(t *testing.T) {
+func TestInvalidBodiesAreRejected(t *testing.T) {
 	const maxLen = 100_000
 	for _, c := range []struct {
 		name, request string
@@ -261,7 +261,7 @@ func TestInvalidBodiesAreRefused(t *testing.T) {
 }
 
 // Python and some proxies read no response before they have sent the whole body.
-func TestRefusalReachesClientsThatSendEverythingFirst(t *testing.T) {
+func TestErrorReachesClientThatSendsWholeBodyBeforeReading(t *testing.T) {
 	f := start(t, httpapi.Limits{ValueBytes: 100_000})
 	const size = 20 << 20 // more than the kernel buffers
 	value := strings.Repeat("v", size)

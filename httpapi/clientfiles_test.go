@@ -12,7 +12,7 @@ import (
 
 // The end-to-end tests run the concatenated clients, but Python reveals a duplicate or missing name only on the code
 // path that uses it.
-func TestClientFilesDefineEachNameOfTheirModulesOnce(t *testing.T) {
+func TestBundledClientsDefineEachNameOnce(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	definition := regexp.MustCompile(`(?m)^(?:export |async )*(?:(?:class|def|function|const) (\w+)|(_?[A-Z]\w*)(?::| =))`)
 	namesIn := func(source string) (names []string) {
@@ -51,7 +51,7 @@ func TestClientFilesDefineEachNameOfTheirModulesOnce(t *testing.T) {
 	}
 }
 
-func TestOnlyWholeClientsAreServed(t *testing.T) {
+func TestOnlyBundledClientFilesAreServed(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, name := range []string{"", "dht.rb", "table.js", "..%2Fserver.go", "files%2Fdht.py"} {
 		if a := f.do(t, "GET", "/client/"+name, ""); a.status != 404 {

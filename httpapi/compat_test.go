@@ -8,7 +8,7 @@ import (
 )
 
 // Link was </db?...> in 0.2.0, so pagers put the host in front of it. Now it is <?...>.
-func TestPaginationLinkWorksBehindBareHost(t *testing.T) {
+func TestPaginationLinkWorksWhenAppendedToHost(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, key := range []string{"a", "k1", "k2", "k3"} {
 		f.table.set(key, "v", 5)
@@ -32,7 +32,7 @@ func TestPaginationLinkWorksBehindBareHost(t *testing.T) {
 	f.do(t, "POST", "/?after=k2", "").expectLine(t, 405)
 }
 
-func TestListingAtRootHasTheChecksOfAListing(t *testing.T) {
+func TestListingAtRootPathGetsListingAccessChecks(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"reader": "read:k"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	f.table.set("k1", "v", 5)
@@ -96,7 +96,7 @@ func TestETagConditionOverridesDate(t *testing.T) {
 	f.do(t, "PUT", "/db/k", "v", "If-Unmodified-Since: "+future).expectLine(t, 400, "If-Match")
 }
 
-func TestIdentityIsNoContentEncoding(t *testing.T) {
+func TestIdentityContentEncodingIsAccepted(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for coding, want := range map[string]int{"identity": 200, "Identity": 200, "": 200, "identity, identity": 200, "identity, gzip": 415} {
 		for _, r := range [][2]string{{"PUT", "/db/k"}, {"LOCK", "/db/k"}, {"POST", "/db"}} {
@@ -109,7 +109,7 @@ func TestIdentityIsNoContentEncoding(t *testing.T) {
 	}
 }
 
-func TestRequestsOfLevelOneAreStillAccepted(t *testing.T) {
+func TestRequestsValidAtFeatureLevelOneAreStillAccepted(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	if a := f.do(t, "GET", "/dht/recover?probe=1", ""); a.status != 200 {
 		t.Errorf("the recovery plan with a parameter of monitoring: got %d %q", a.status, a.body)

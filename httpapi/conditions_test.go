@@ -9,7 +9,7 @@ import (
 // The current and an earlier ETag of the key "k" in the cases below.
 const stampNow, stampBefore = `"1000"`, `"999"`
 
-func TestConditions(t *testing.T) {
+func TestConditionalRequestSucceedsOnlyIfConditionHolds(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		present bool

@@ -35,7 +35,7 @@ func TestConnectionLimitEvictsIdlest(t *testing.T) {
 	}
 }
 
-func TestConnectionLimitEvictsSilentClients(t *testing.T) {
+func TestConnectionLimitEvictsClientsThatSendNothing(t *testing.T) {
 	for what, text := range map[string]string{"says nothing": "", "stops in a header": "GET /db/k HTTP/1.1\r\nX: "} {
 		t.Run("who "+what, func(t *testing.T) {
 			simulated(t, httpapi.Limits{Connections: 1}, func(t *testing.T, f *fixture) {

@@ -68,7 +68,7 @@ func TestCORSWriteNeedsBearerToken(t *testing.T) {
 	a.expectHeader(t, "Access-Control-Allow-Origin", "http://evil.example")
 }
 
-func TestCORSRefusesInvalidOrigins(t *testing.T) {
+func TestCORSRejectsInvalidOrigins(t *testing.T) {
 	for _, text := range []string{"", "app.example.com", "https://app.example.com/page", "https://a@b", "https://a?b", "null", "https://", "https://münchen.example", "a:b",
 		"https://*.example.com", "https://app.example.com:", "https://app.example.com:0", "https://a_*"} {
 		if err := httpapi.CheckOrigin(text); err == nil {

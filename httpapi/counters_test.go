@@ -36,7 +36,7 @@ func TestAddStaysWithinBounds(t *testing.T) {
 	f.do(t, "POST", "/db/text?add=1", "").expectLine(t, 409, "not a whole number", "nothing was changed")
 }
 
-func TestAddInBatch(t *testing.T) {
+func TestBatchAddReturnsSumOrError(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("text", "hello", 5)
 	var lines, want strings.Builder
@@ -59,7 +59,7 @@ func TestAddInBatch(t *testing.T) {
 	f.do(t, "POST", "/db", lines.String(), asBatch).expect(t, 200, want.String())
 }
 
-func TestAddRefusesInvalidRequests(t *testing.T) {
+func TestAddRejectsInvalidRequests(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for query, words := range map[string]string{
 		"add=": "add=1", "add=x": "integer", "add=1.5": "integer", "add=9223372036854775808": "64-bit", "add=1&add=1": "2 times",

@@ -63,7 +63,7 @@ func (f *fixture) expectUnchanged(t *testing.T) {
 	}
 }
 
-func TestLeaveByGetIsRefusedToBrowsers(t *testing.T) {
+func TestLeaveByGetRejectsBrowsers(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	for way, headers := range map[string][]string{
@@ -85,7 +85,7 @@ func TestLeaveByGetIsRefusedToBrowsers(t *testing.T) {
 
 // A page may come from its own server, whose name is then pointed at a node. Only the host name distinguishes its
 // requests from those of the node's own pages.
-func TestDNSRebindingIsRefused(t *testing.T) {
+func TestDNSRebindingIsRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	do := func(method, path, host string, headers ...string) response {
@@ -122,7 +122,7 @@ func TestDNSRebindingIsRefused(t *testing.T) {
 }
 
 // Clients other than browsers may use any host name, and may send GET /dht/leave.
-func TestBrowserChecksSpareOtherClients(t *testing.T) {
+func TestBrowserChecksDoNotApplyToOtherClients(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	programs := map[string][]string{
@@ -156,7 +156,7 @@ func TestBrowserChecksSpareOtherClients(t *testing.T) {
 	c.receive("OPTIONS").expect(t, 200, "")
 }
 
-func TestLeaveByGetIsRefusedToPrefetchers(t *testing.T) {
+func TestLeaveByGetRejectsPrefetchers(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, header := range []string{
 		"Sec-Purpose: prefetch", "Sec-Purpose: prefetch;prerender", "Purpose: prefetch", "X-Purpose: preview", "X-Moz: prefetch",

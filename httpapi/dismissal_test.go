@@ -28,7 +28,7 @@ func (f *fixture) idle(t *testing.T, path, headers string) *client {
 	return c
 }
 
-func TestWriteThatCrossesCloseOfIdleConnectionIsRefused(t *testing.T) {
+func TestWriteRacingWithIdleCloseIsRejected(t *testing.T) {
 	for cause, closeIdle := range map[string]func(*testing.T, *fixture){
 		"shutdown":     func(t *testing.T, f *fixture) { f.beginShutdown(t) },
 		"eviction":     func(t *testing.T, f *fixture) { f.dial(t) },
@@ -57,7 +57,7 @@ func TestWriteThatCrossesCloseOfIdleConnectionIsRefused(t *testing.T) {
 	}
 }
 
-func TestDismissalSuitsItsClient(t *testing.T) {
+func TestIdleCloseResponseDependsOnClient(t *testing.T) {
 	for _, test := range []struct{ path, headers, want string }{
 		{"/db/k", lenient, ""},
 		{"/db/k", pinsCluster, ""},
@@ -84,7 +84,7 @@ func TestDismissalSuitsItsClient(t *testing.T) {
 }
 
 // A proxy would pass the response on to whichever client comes next.
-func TestDismissalSuitsAllClientsOfSharedConnection(t *testing.T) {
+func TestIdleCloseResponseIsSafeForAllClientsBehindProxy(t *testing.T) {
 	const goClient = "User-Agent: dht-go\r\n"
 	for _, test := range []struct{ first, later, want string }{
 		{"", ownClient, ""},

@@ -60,7 +60,7 @@ func (f *fixture) putAndReadLate(t *testing.T, key string) *client {
 
 // A read deadline can pass because the client reads a response late or the node is paused. That must not cancel the
 // next request on the connection.
-func TestLateReaderIsNotTakenForDisconnected(t *testing.T) {
+func TestReadingResponseLateDoesNotCancelNextRequest(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.putAndReadLate(t, "k")
 		f.table.block = make(chan struct{})
@@ -72,7 +72,7 @@ func TestLateReaderIsNotTakenForDisconnected(t *testing.T) {
 }
 
 // A client that has read a response late then waits for a lock, and disconnects. It must not get the lock.
-func TestLateReaderDisconnectIsNoticed(t *testing.T) {
+func TestDisconnectIsDetectedAfterResponseWasReadLate(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.putAndReadLate(t, "lock")
 		c.send("PUT /db/lock HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nIf-None-Match: *\r\n" + waitTenMinutes + "\r\n\r\n")

@@ -45,7 +45,7 @@ func TestConnectionReturnsToFastPath(t *testing.T) {
 }
 
 // A batch responds while its body arrives, so net/http does not notice by itself that a part is missing.
-func TestLateRestOfBodyIsNoRequest(t *testing.T) {
+func TestDelayedBodyBytesAreNotParsedAsRequest(t *testing.T) {
 	const rest = "GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n"
 	for _, start := range []string{"{", "[1]\n", writeM + "\n"} {
 		var log strings.Builder

@@ -95,7 +95,7 @@ func guardedConfig(t testing.TB) (httpapi.Config, *strings.Replacer) {
 }
 
 // Behind a proxy, the requests on one connection come from different users.
-func TestFastPathJudgesEachRequestByItsOwnHeaders(t *testing.T) {
+func TestFastPathDoesNotLeakHeadersBetweenRequests(t *testing.T) {
 	cfg, tokens := guardedConfig(t)
 	server := newFixture(cfg).server
 	statusLine := regexp.MustCompile(`HTTP/1.1 \d+`)

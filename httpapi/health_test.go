@@ -7,7 +7,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestHealth(t *testing.T) {
+func TestUnreadyNodeFailsReadinessButPassesLiveness(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, path := range []string{"/", "/healthz", "/readyz"} {
 		f.do(t, "HEAD", path, "").expect(t, 200, "")
@@ -21,7 +21,7 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-func TestResponsesNameSicknessWhileItLasts(t *testing.T) {
+func TestResponsesReportCauseWhileNodeIsSlow(t *testing.T) {
 	var cause atomic.Value
 	f := startWith(t, httpapi.Config{
 		Sickness:     func() string { return cause.Load().(string) },

@@ -144,7 +144,7 @@ func TestHomeRedirectsBrowsersToConsole(t *testing.T) {
 	}
 }
 
-func TestOpenAPIServerWorksBelowThePathOfAProxy(t *testing.T) {
+func TestOpenAPIServerURLWorksUnderProxyPathPrefix(t *testing.T) {
 	var document struct{ Servers []struct{ URL string } }
 	if err := json.Unmarshal([]byte(start(t, httpapi.Limits{}).do(t, "GET", "/openapi.json", "").body), &document); err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 const idempotencyKey, idempotencyRequired = "Idempotency-Key: order-4711", "DHT-Idempotency: required"
 
 // Stored responses are scoped to the token's name, so that one client cannot fetch another client's response.
-func TestOnlyTheSameTokenRepeatsAWrite(t *testing.T) {
+func TestIdempotencyKeyIsScopedToToken(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"ann": "write:", "bert": "write:"})
 	for _, r := range []struct{ method, target, body string }{
 		{"PUT", "/db/k", "v"}, {"POST", "/db/k?add=1", ""}, {"DELETE", "/db/k", ""}, {"POST", "/db?atomic", writeM},
@@ -35,7 +35,7 @@ func TestOnlyTheSameTokenRepeatsAWrite(t *testing.T) {
 }
 
 // Earlier releases ignored Idempotency-Key and served all these requests.
-func TestIdempotencyKeyThatIsNotHonoured(t *testing.T) {
+func TestUnusableIdempotencyKeyIsIgnoredUnlessRequired(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, r := range []struct {
 		method, target, body string
@@ -61,7 +61,7 @@ func TestIdempotencyKeyThatIsNotHonoured(t *testing.T) {
 	}
 }
 
-func TestIdempotencyKeyInClusterWithoutTransactions(t *testing.T) {
+func TestOldClusterIgnoresIdempotencyKeyUnlessRequired(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.isOld = true
 	f.do(t, "PUT", "/db/k", "v", idempotencyKey, idempotencyRequired).expectCode(t, 503, errcode.Unsupported)
@@ -77,7 +77,7 @@ func TestIdempotencyHeadersMustAgree(t *testing.T) {
 	f.do(t, "PUT", "/db/k", "v", idempotencyKey, idempotencyKey, idempotencyRequired).expect(t, 200, "") // middleware may repeat it
 }
 
-func TestIdempotencyKeyThatProxiesDoNotSee(t *testing.T) {
+func TestIdempotencyKeyIsAcceptedInDHTIdempotencyHeader(t *testing.T) {
 	const hidden = "DHT-Idempotency: key=order-4711"
 	f := start(t, httpapi.Limits{})
 	f.do(t, "PUT", "/db/k", "v", hidden).expect(t, 200, "")

@@ -36,7 +36,7 @@ func TestJoinListParses(t *testing.T) {
 	}
 }
 
-func TestJoinListErrors(t *testing.T) {
+func TestInvalidJoinListGetsDescriptiveError(t *testing.T) {
 	for _, c := range []struct{ name, list, words string }{
 		{"nothing", "", "the list is empty"},
 		{"nothing but separators", " ,\r\n\t", "the list is empty"},

@@ -58,7 +58,7 @@ func TestKeysArriveAsTheyWereEncoded(t *testing.T) {
 	}
 }
 
-func TestInvalidKeysAreRefused(t *testing.T) {
+func TestInvalidKeysAreRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	long := strings.Repeat("k", 4097)
 	for _, c := range []struct {
@@ -84,7 +84,7 @@ func TestInvalidKeysAreRefused(t *testing.T) {
 	}
 }
 
-func TestBadEscapesAreRefusedBeforeAnyHandler(t *testing.T) {
+func TestBadEscapesAreRejectedBeforeAnyHandler(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, target := range []string{"/db/%", "/db/%z", "/db/%zz", "/db/a%2"} {
 		if a := f.do(t, "PUT", target, "v"); a.status != 400 {
@@ -156,7 +156,7 @@ func FuzzAnyByteStringIsAKey(f *testing.F) {
 	})
 }
 
-func TestContentRangeIsRefused(t *testing.T) {
+func TestContentRangeIsRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "PUT", "/db/k", "second half", "Content-Range: bytes 11-21/22").expectLine(t, 400, "a value is written whole")
 	if _, ok := f.table.get("k"); ok {
@@ -221,6 +221,6 @@ func TestHeadMirrorsGet(t *testing.T) {
 }
 
 // /db alone lists only the keys that one node is the primary of.
-func TestEmptyKeyPointsToListingOfWholeCluster(t *testing.T) {
+func TestEmptyKeyErrorSuggestsClusterWideListing(t *testing.T) {
 	start(t, httpapi.Limits{}).do(t, "GET", "/db/", "").expectLine(t, 400, "/db?prefix= lists")
 }

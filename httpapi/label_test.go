@@ -24,7 +24,7 @@ func TestRequestForAnotherDeploymentHasNoEffect(t *testing.T) {
 	}
 }
 
-func TestNodeWithoutLabelAcceptsAll(t *testing.T) {
+func TestNodeWithoutLabelAcceptsAnyLabel(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "GET", "/db/k", "", "DHT-Cluster-Label: drill").expect(t, 200, "")
 }

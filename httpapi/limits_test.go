@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestAdmissionRefusesAfterTimeout(t *testing.T) {
+func TestAdmissionRejectsAfterTimeout(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 1}, func(t *testing.T, f *fixture) {
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{})
 		first := f.dial(t)
@@ -68,7 +68,7 @@ func TestMemoryAndSlotsAreReleased(t *testing.T) {
 }
 
 // Each timeout starts when its phase of the request does, and applies only to that phase.
-func TestTimeouts(t *testing.T) {
+func TestStalledConnectionIsClosedAfterTimeout(t *testing.T) {
 	for _, c := range []struct {
 		name, sends string
 		want        time.Duration // until the connection ends

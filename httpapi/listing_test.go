@@ -349,7 +349,7 @@ func TestPlainListingHasOneLineForEachKey(t *testing.T) {
 	}
 }
 
-func TestJSONListingHasEveryKeyExactly(t *testing.T) {
+func TestJSONListingPreservesKeyBytes(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "GET", "/db", "", "Accept: application/json").expect(t, 200, "[]\n")
 
@@ -441,7 +441,7 @@ func TestPaginationAcceptsAnyKeyAsCursor(t *testing.T) {
 }
 
 // A Table implemented for an earlier release would ignore the range, and list the wrong keys.
-func TestRangeIsRefusedIfTableDoesNotKnowIt(t *testing.T) {
+func TestRangeListingIsRejectedWithoutRangeLister(t *testing.T) {
 	for _, query := range []string{"reverse", "before=k&count"} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fixture{table: newFakeTable(), served: make(chan error, 1)}

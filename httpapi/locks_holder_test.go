@@ -26,7 +26,7 @@ func withAndWithoutTransactions(t *testing.T, test func(*testing.T, *fixture)) {
 	}
 }
 
-func TestWriteWithLostLockIsRefused(t *testing.T) {
+func TestWriteWithLostLockIsRejected(t *testing.T) {
 	withAndWithoutTransactions(t, func(t *testing.T, f *fixture) {
 		f.do(t, "LOCK", "/db/k", annsLock).expect(t, 200, "")
 		f.do(t, "POST", "/db/k?ID=ann", "2").expect(t, 200, "")

@@ -80,7 +80,7 @@ func TestLockIsIdempotentForItsHolder(t *testing.T) {
 	f.expectLock(t, "")
 }
 
-func TestLockRefusesInvalidRequests(t *testing.T) {
+func TestLockRejectsInvalidRequests(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "LOCK", "/db/", "anna").expectLine(t, 400, "empty key")
 	f.do(t, "LOCK", "/db/k", "anna", "If-None-Match: *").expectLine(t, 400, "LOCK has its own precondition")
@@ -133,7 +133,7 @@ func TestLockSurvivesConcurrentChanges(t *testing.T) {
 	f.expectLock(t, "bert")
 }
 
-func TestLockPermissions(t *testing.T) {
+func TestLockAndUnlockRequireWritePermissionOnKey(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"all": "read:k write:k", "writer": "write:k", "reader": "read:k", "guard": "read:k.lock write:k.lock"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	f.do(t, "LOCK", "/db/k", "anna", file.header("reader")).expectLine(t, 403, "write:k")

@@ -110,7 +110,7 @@ func TestPollOnImpossibleConditionReturnsAtOnce(t *testing.T) {
 	})
 }
 
-func TestPollTakesNoSlotsOfOthers(t *testing.T) {
+func TestLongPollsDoNotBlockOtherRequests(t *testing.T) {
 	simulated(t, httpapi.Limits{Connections: 2, Requests: 1, Waiting: 10}, func(t *testing.T, f *fixture) {
 		var all []*client
 		for range 10 {

@@ -74,7 +74,7 @@ func (f *fixture) requestCounts(t *testing.T, headers ...string) (counts string)
 	return counts
 }
 
-func TestMergedRequestIsAnsweredAndCountedLikeASingleOne(t *testing.T) {
+func TestMultiplexedRequestHasSameResponseAndMetricsAsHTTP(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"app": "read:a write:a metrics"})
 	token := "Authorization: Bearer " + file.tokens["app"]
 	requests := [][]string{ // method, target, body, headers
@@ -122,7 +122,7 @@ func TestMergedRequestIsAnsweredAndCountedLikeASingleOne(t *testing.T) {
 	})
 }
 
-func TestMergedRequestsStallAndAreCancelledAlone(t *testing.T) {
+func TestMultiplexedRequestsBlockAndCancelIndependently(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dialMux(t)
 		cancelled, _ := c.stall(f)
@@ -144,7 +144,7 @@ func TestMergedRequestsStallAndAreCancelledAlone(t *testing.T) {
 }
 
 // The connections take turns with one idle worker.
-func TestMergedRequestIsAnsweredOnItsOwnConnection(t *testing.T) {
+func TestMultiplexedRequestIsAnsweredOnItsOwnConnection(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
 		first, second := f.dialMux(t), f.dialMux(t)
@@ -155,7 +155,7 @@ func TestMergedRequestIsAnsweredOnItsOwnConnection(t *testing.T) {
 	})
 }
 
-func TestSharedConnectionDeclinesWhatNeedsAConnection(t *testing.T) {
+func TestMultiplexedConnectionDeclinesUnsupportedAndExcessRequests(t *testing.T) {
 	simulated(t, httpapi.Limits{Connections: 4}, func(t *testing.T, f *fixture) {
 		f.table.set("large", strings.Repeat("v", frame.MaxBody+1), 5)
 		c := f.dialMux(t)
@@ -176,7 +176,7 @@ func TestSharedConnectionDeclinesWhatNeedsAConnection(t *testing.T) {
 	})
 }
 
-func TestMergedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
+func TestMultiplexedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("half", strings.Repeat("v", frame.MaxBody/2), 5)
 		f.table.set("large", strings.Repeat("v", frame.MaxBody+1), 5)
@@ -200,7 +200,7 @@ func TestMergedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
 }
 
 // The first result fills the frame, so that not even an error would fit.
-func TestMergedBatchThatOverflowsAFullFrameSparesItsConnection(t *testing.T) {
+func TestMultiplexedConnectionSurvivesBatchOverflowingFullFrame(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const line, contentType = `{"key":"k"}` + "\n", "Content-Type: application/x-ndjson"
 		f.table.set("k", "v", 5)
@@ -220,7 +220,7 @@ func TestMergedBatchThatOverflowsAFullFrameSparesItsConnection(t *testing.T) {
 	})
 }
 
-func TestSharedConnectionTakesTransactions(t *testing.T) {
+func TestMultiplexedConnectionAcceptsTransactions(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dialMux(t)
 		c.expect(frame.Response, c.request("POST /db?atomic\nContent-Type:application/x-ndjson", `{"key":"k","value":"v"}`))
@@ -228,7 +228,7 @@ func TestSharedConnectionTakesTransactions(t *testing.T) {
 	})
 }
 
-func TestSharedConnectionSaysWhichRequestIsItsLast(t *testing.T) {
+func TestMultiplexedGoAwayNamesLastAcceptedRequest(t *testing.T) {
 	pauses := new(fakePauses)
 	drain := func(f *fixture) { f.server.Drain() }
 	shed := func(f *fixture) { f.server.Shed() }
@@ -253,7 +253,7 @@ func TestSharedConnectionSaysWhichRequestIsItsLast(t *testing.T) {
 	}
 }
 
-func TestRetiredNodeRefusesAndEndsSharedConnection(t *testing.T) {
+func TestRetiredNodeRejectsRequestAndClosesMultiplexedConnection(t *testing.T) {
 	cfg := func() httpapi.Config {
 		retired := func() error { return admin.ErrLeft }
 		return httpapi.Config{Service: kv.New(kv.Config{Table: newFakeTable(), Cluster: newFakeCluster(), Retired: retired})}
@@ -268,7 +268,7 @@ func TestRetiredNodeRefusesAndEndsSharedConnection(t *testing.T) {
 	})
 }
 
-func TestIdleSharedConnectionIsDismissed(t *testing.T) {
+func TestIdleMultiplexedConnectionIsDismissed(t *testing.T) {
 	timeout := func(*testing.T, *fixture) {}
 	shutdown := func(t *testing.T, f *fixture) { f.beginShutdown(t) }
 	eviction := func(t *testing.T, f *fixture) {
@@ -296,7 +296,7 @@ func TestIdleSharedConnectionIsDismissed(t *testing.T) {
 	}
 }
 
-func TestSharedConnectionBeginsOnlyWithTheFirstBytes(t *testing.T) {
+func TestMultiplexingPrefaceIsAcceptedOnlyAtConnectionStart(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.do(t, "GET", "/db/k", "").expectHeader(t, frame.Announcement, "")
 		f.do(t, "GET", "/db/k", "", "Connection: "+frame.Option).expectHeader(t, frame.Announcement, "true")
@@ -312,7 +312,7 @@ func TestSharedConnectionBeginsOnlyWithTheFirstBytes(t *testing.T) {
 	})
 }
 
-func TestRevocationReachesAnOpenSharedConnection(t *testing.T) {
+func TestRevocationReachesAnOpenMultiplexedConnection(t *testing.T) {
 	const web = "Authorization: Bearer web"
 	withTokenFile(t, "web "+hashOf("web")+" read:\n", func(t *testing.T, f *fixture, rewrite func(string) error) {
 		c := f.dialMux(t)
@@ -324,7 +324,7 @@ func TestRevocationReachesAnOpenSharedConnection(t *testing.T) {
 	})
 }
 
-func TestUnreadAnswersLockNobodyOut(t *testing.T) {
+func TestUnreadMultiplexedResponsesDoNotBlockOtherClients(t *testing.T) {
 	simulated(t, httpapi.Limits{Connections: 8}, func(t *testing.T, f *fixture) {
 		f.table.set("large", strings.Repeat("v", frame.MaxBody), 5)
 		deaf := f.dialMux(t)
@@ -342,7 +342,7 @@ func TestUnreadAnswersLockNobodyOut(t *testing.T) {
 	})
 }
 
-func FuzzSharedConnection(f *testing.F) {
+func FuzzMultiplexedConnection(f *testing.F) {
 	f.Add("POST /db/k?add=1\nDht-Ttl:1s", "", frame.Append(nil, frame.Request, 1, nil, nil))
 	f.Add("POST /db\nContent-Type:application/x-ndjson", `{"op":"get","key":"large"}`, []byte("no frame, but as long as one"))
 	f.Fuzz(func(t *testing.T, head, body string, rest []byte) {

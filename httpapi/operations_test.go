@@ -106,7 +106,7 @@ func TestEveryOperationIsCountedAndLogged(t *testing.T) {
 	})
 }
 
-func TestAccessLogOfWritesHasNoReads(t *testing.T) {
+func TestAccessLogOmitsReadsInWritesMode(t *testing.T) {
 	withObserved(t, kv.LogWrites, func(t *testing.T, o *observed) {
 		got := o.linesOf(t, "POST /db", `{"op":"get","key":"a/1"}`+"\n"+`{"key":"a/2","value":"v"}`)
 		if got != "put key=a/2 result=ok" {
@@ -125,7 +125,7 @@ func TestBatchThatEndsEarlyCountsAsFailure(t *testing.T) {
 	})
 }
 
-func TestUsageCountsLinesAndRanksBusyClientAboveIdlePool(t *testing.T) {
+func TestUsageCountsOperationsAndRanksClientsByRate(t *testing.T) {
 	withObserved(t, kv.LogOff, func(t *testing.T, o *observed) {
 		for range 5 {
 			o.dial(t)
@@ -165,7 +165,7 @@ func TestSlowLogHasOnlyFirstFolderAndIsRateLimited(t *testing.T) {
 	})
 }
 
-func TestMergedCallsAreCountedAndLoggedForTheirClient(t *testing.T) {
+func TestMultiplexedCallsAreCountedAndLoggedForTheirClient(t *testing.T) {
 	withObserved(t, kv.LogAll, func(t *testing.T, o *observed) {
 		o.table.set("a/large", strings.Repeat("v", frame.MaxBody+1), 5)
 		c := o.dialMux(t)
@@ -190,7 +190,7 @@ func TestMergedCallsAreCountedAndLoggedForTheirClient(t *testing.T) {
 	})
 }
 
-func TestAccessLogNamesTokenThatIsRevokedMeanwhile(t *testing.T) {
+func TestAccessLogNamesTokenRevokedDuringRequest(t *testing.T) {
 	withObserved(t, kv.LogWrites, func(t *testing.T, o *observed) {
 		block := make(chan struct{})
 		o.table.hold(nil, block)
@@ -204,7 +204,7 @@ func TestAccessLogNamesTokenThatIsRevokedMeanwhile(t *testing.T) {
 	})
 }
 
-func TestAccessLogHasAddressThatNearestProxyHasAdded(t *testing.T) {
+func TestAccessLogHasLastForwardedForAddress(t *testing.T) {
 	withObserved(t, kv.LogWrites, func(t *testing.T, o *observed) {
 		o.do(t, "PUT", "/db/a/k", "v", append(o.headers, "X-Forwarded-For: claimed, 192.0.2.7")...)
 		synctest.Wait()

@@ -86,7 +86,7 @@ func TestReferenceAndOpenAPIListAllErrorCodes(t *testing.T) {
 	}
 }
 
-func TestCodesTellErrorsOfOneStatusApart(t *testing.T) {
+func TestErrorCodesDistinguishErrorsWithSameStatus(t *testing.T) {
 	f := start(t, httpapi.Limits{ValueBytes: 4})
 	f.table.set("text", "abc", 5)
 	f.table.set("k.lock", "ann", 5)
@@ -118,7 +118,7 @@ func TestCodesTellErrorsOfOneStatusApart(t *testing.T) {
 	f.do(t, "GET", "/db/50%", "").expectCode(t, 400, errcode.BadRequest)
 }
 
-func TestCodesOfTokensAndReadiness(t *testing.T) {
+func TestAuthAndReadinessErrorsHaveSpecificCodes(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "metrics"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	for target, permission := range map[string]string{"/db/a%20b": "read:a%20b", "/metrics": "metrics", "/dht/ring": ""} {

@@ -29,7 +29,7 @@ func TestUnknownQueryParametersAreNamed(t *testing.T) {
 }
 
 // A client that sends an unknown parameter expects an effect. Only monitoring adds parameters of its own.
-func TestUnknownParametersAreRefused(t *testing.T) {
+func TestUnknownParametersAreRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for target, method := range map[string]string{
 		"/db/k": "GET", "/db": "GET", "/dht/ring": "GET",

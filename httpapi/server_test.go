@@ -46,7 +46,7 @@ func TestShutdownLetsRequestsInFlightFinish(t *testing.T) {
 	})
 }
 
-func TestShutdownDoesNotWaitForSilentClients(t *testing.T) {
+func TestShutdownDoesNotWaitForClientsThatSendNothing(t *testing.T) {
 	for _, sent := range []string{"", "GET /healthz HT", "GET /healthz HTTP/1.1\r\nHost: x\r\n"} {
 		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 			c := f.dial(t)

@@ -100,7 +100,7 @@ func TestPatchRenewsAndReads(t *testing.T) {
 }
 
 // The value in the response is the one that was renewed.
-func TestPatchReadsWhatItHasRenewed(t *testing.T) {
+func TestPatchReturnsTheRenewedValue(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "old", 5)
 	nothing, written := func() {}, func() { f.table.set("k", "new", 7) }

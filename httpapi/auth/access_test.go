@@ -49,7 +49,7 @@ func openAccess(t *testing.T, path string) *auth.Access {
 	return access
 }
 
-func TestTLSOnlyRefusesPlainRemoteCallers(t *testing.T) {
+func TestTLSOnlyRejectsPlainRemoteCallers(t *testing.T) {
 	access, err := auth.OpenAccess(auth.AccessConfig{TLSOnly: true})
 	if err != nil {
 		t.Fatal(err)

@@ -70,7 +70,7 @@ func TestParseRejectsUnpairedSurrogates(t *testing.T) {
 
 // Errors must not recommend dht import, which would apply a transaction's lines non-atomically. They must not quote a
 // non-JSON line, which may be a password.
-func TestErrorsNeitherAdviseAnImportNorQuoteOtherFormats(t *testing.T) {
+func TestParseErrorsDoNotSuggestImportOrQuoteNonJSON(t *testing.T) {
 	for _, text := range []string{`[{"key":"k"}]`, "key,value", "PASSWORD=sesame"} {
 		_, err := record.ParseOperation([]byte(text))
 		if err == nil || strings.Contains(err.Error(), "dht import") || strings.Contains(err.Error(), "sesame") {

@@ -49,7 +49,7 @@ func TestOperationKeepsTTL(t *testing.T) {
 	}
 }
 
-func TestHasETagWhateverItsValue(t *testing.T) {
+func TestHasETagIsTrueForAnyETagValue(t *testing.T) {
 	for text, want := range map[string]bool{
 		`{"key":"k","etag":"7"}`:        true,
 		`{"key":"k","etag":"\"7\""}`:    true,
@@ -79,7 +79,7 @@ func TestHasEmptyCondition(t *testing.T) {
 	}
 }
 
-func TestOnlyAResultMayHaveACode(t *testing.T) {
+func TestCodeMemberIsAcceptedOnlyInBatchResults(t *testing.T) {
 	if _, err := record.ParseOperation([]byte(`{"status":503,"code":"unavailable","key":"k"}`)); err != nil {
 		t.Errorf("a result that is sent again: got %v", err)
 	}
@@ -88,7 +88,7 @@ func TestOnlyAResultMayHaveACode(t *testing.T) {
 	}
 }
 
-func TestListedTTLIsCutToTheLongest(t *testing.T) {
+func TestExportedTTLIsClampedToMaximum(t *testing.T) {
 	got, err := record.ParseOperation([]byte(`{"key":"k","value":"v","etag":"7","ttl":3156000000}`))
 	if err != nil || got.TTL != 36500*24*time.Hour {
 		t.Errorf("got %v, %v", got.TTL, err)

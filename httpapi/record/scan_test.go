@@ -59,7 +59,7 @@ func compare[T any](t *testing.T, name, text string, scan func([]byte) (T, bool)
 	return []string{name}
 }
 
-func TestOrdinaryLinesAreScanned(t *testing.T) {
+func TestScannerParsesOrdinaryLinesWithoutFallback(t *testing.T) {
 	for text, want := range ordinaryLines {
 		if got := compareParsers(t, text); got != want {
 			t.Errorf("%s: scanned as %q, want %q", text, got, want)

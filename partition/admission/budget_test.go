@@ -61,7 +61,7 @@ func expectShed(t *testing.T, requests []*request, want ...int) {
 	}
 }
 
-func TestNewestWaitersAreShedDownToHalfOnceAnotherStarves(t *testing.T) {
+func TestStarvedBudgetShedsNewestWaitersDownToHalfCapacity(t *testing.T) {
 	for name, wait := range waits {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestOldestWaiterAndWorkingRequestsAreNeverShed(t *testing.T) {
 	})
 }
 
-func TestQueueThatMovesShedsNobody(t *testing.T) {
+func TestBudgetDoesNotShedWhileQueueAdvances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := admission.NewBudget(4)
 		waiters := []*request{hold(t, b, 1), hold(t, b, 1), hold(t, b, 1)}
@@ -131,7 +131,7 @@ func TestNewWaiterOfStarvedBudgetIsShedAtOnce(t *testing.T) {
 	})
 }
 
-func TestQueueIsFirstInFirstOutAndSurvivesThoseWhoGiveUp(t *testing.T) {
+func TestQueueStaysFIFOWhenRequestsAreCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := admission.NewBudget(4)
 		first := hold(t, b, 3)

@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-func TestExpectClusterRefusesEveryOperationInAnother(t *testing.T) {
+func TestEveryOperationIsRejectedInUnexpectedCluster(t *testing.T) {
 	s, table := newService(kv.Config{})
 	if _, err := s.ExpectCluster(t.Context(), ownCluster+1); codeOf(err) != kv.WrongCluster {
 		t.Errorf("another cluster: got %v", err)

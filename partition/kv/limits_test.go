@@ -12,7 +12,7 @@ import (
 
 const large = 1 << 20
 
-func TestAdmissionRefusesOneCallTooMany(t *testing.T) {
+func TestAdmissionRejectsCallBeyondLimit(t *testing.T) {
 	limits := kv.Limits{Requests: 2, Waiting: 3, ValueBytes: 1, LargeBytes: 300 << 10}
 	admitted := map[string]int{"wait": 3, "watch": 2, "list": 32, "snapshot": 32, "count": 8}
 	for name, op := range operations {

@@ -48,7 +48,7 @@ func TestEveryWriteChecksTheSizeOfItsValue(t *testing.T) {
 	}
 }
 
-func TestInvalidWritesAreRefused(t *testing.T) {
+func TestInvalidWritesAreRejected(t *testing.T) {
 	s, table := newService(kv.Config{})
 	ctx := t.Context()
 	k, _ := s.Key(kv.Caller{}, "k", kv.WriteKeys)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestBytesInSendQueueHaveNotMoved(t *testing.T) {
+func TestBytesMovedExcludesKernelSendQueue(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0") // it accepts nothing, so nothing is read
 	if err != nil {
 		t.Fatal(err)
