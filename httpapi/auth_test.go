@@ -169,7 +169,7 @@ func TestAuthEveryRouteNeedsItsPermission(t *testing.T) {
 			"Authorization: Basic " + basic("anna", token)}
 	}
 
-	// First all that is refused, which must change nothing.
+	// Send the rejected requests first. They must change nothing.
 	for _, refused := range []bool{true, false} {
 		for _, c := range routeCases {
 			for name, ways := range headers {

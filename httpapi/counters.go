@@ -16,7 +16,8 @@ import (
 // POST /db/K?add=N atomically adds N to the integer stored at K and responds with the sum, so a counter needs no
 // compare-and-swap loop. If the sum would cross the optional min or max, the request gets 412 and changes nothing.
 //
-// An add requires POST, because proxies may retry a PUT.
+// An add requires POST, because HTTP allows proxies to retry a PUT. Some client libraries retry a POST too, so only an
+// idempotency key guarantees that an add is applied once.
 
 // The parameters of an add, besides ttl.
 const (

@@ -83,7 +83,7 @@ func (f *fakeTable) wait(ctx context.Context) error {
 	}
 }
 
-// check refuses requests for another cluster.
+// check rejects requests for another cluster.
 func (f *fakeTable) check(ctx context.Context) error {
 	if f.cluster == 0 {
 		return nil

@@ -54,7 +54,7 @@ func TestListingsTakeNoRequestSlots(t *testing.T) {
 
 func TestMemoryAndSlotsAreReleased(t *testing.T) {
 	// There is memory for one large value and a slot for one request. If any of these leaked one, the next would be
-	// refused.
+	// rejected.
 	f := start(t, httpapi.Limits{ValueBytes: 100_000, LargeBytes: 100_000, Requests: 1})
 	whole := "Content-Length: 100000\r\n\r\n" + strings.Repeat("v", 100_000)
 	for range 3 {

@@ -94,7 +94,7 @@ func TestWriteWithLockDoesNotOverwriteNextHolder(t *testing.T) {
 			f.table.set("k.lock", bertsLock, 6)
 			f.table.set("k", "3", 7)
 		}
-		// The calls are: read the lock for a transaction, which is refused; read the key, read the lock, write, and both reads again.
+		// The calls are: read the lock for a transaction, which is rejected; read the key, read the lock, write, and both reads again.
 		f.whileRequesting(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, nothing, bertSaves, nothing, nothing).expectLine(t, 409, "another client")
 		f.expectValue(t, "k", "3")
 	}

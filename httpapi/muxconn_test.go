@@ -15,7 +15,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// muxClient is the client's end of a shared connection, in simulated time.
+// muxClient is the client's end of a multiplexed connection, in simulated time.
 type muxClient struct {
 	*client
 	frames frame.Reader

@@ -40,7 +40,7 @@ var documentedCodes = sync.OnceValue(func() map[string]string {
 func (a response) expectDocumentedCode(t *testing.T) {
 	t.Helper()
 	code := a.header.Get(errcode.Header)
-	isFromHandler := a.header.Get("Cache-Control") != "" // otherwise net/http has refused the request
+	isFromHandler := a.header.Get("Cache-Control") != "" // otherwise net/http has rejected the request
 	if isFromHandler && a.status >= 400 && !strings.Contains(documentedCodes()[code], strconv.Itoa(a.status)) {
 		t.Errorf("%d %.200q has the code %q, which the reference does not list for that status", a.status, a.body, code)
 	}

@@ -15,7 +15,7 @@ func TestStatusShowsOnlyReadableHotKeys(t *testing.T) {
 	with := func(name string) string { return "Authorization: Bearer " + file.tokens[name] }
 	c := f.dial(t)
 	for range 20 {
-		for _, path := range []string{"/db/a/k%FF", "/db/b/k"} { // the second one is refused
+		for _, path := range []string{"/db/a/k%FF", "/db/b/k"} { // the second one is rejected
 			c.send("GET " + path + " HTTP/1.1\r\nHost: node\r\n" + with("reader") + "\r\n\r\n")
 			c.receive("GET")
 		}

@@ -99,7 +99,7 @@ var operations = map[string]operation{
 	}},
 }
 
-// onKey opens the Key with a permission that everybody has, so that only the operation's own check can refuse it.
+// onKey opens the Key with a permission that everybody has, so that only the operation's own check can reject it.
 func onKey(need kv.Permission, run func(call, *kv.Key) error) operation {
 	return operation{need, func(c call) error {
 		k, err := c.service.Key(c.caller, c.key, kv.Public)
