@@ -41,6 +41,7 @@ type transport struct {
 	campaigns        chan uint64               // the terms in which this node asks for votes: see Raft.backOffElections
 	closing          chan struct{}             // closed by Close
 	announcing       sync.WaitGroup
+	firstElection    firstElection
 
 	mu        sync.Mutex // guards followers
 	followers map[raft.ServerID]*follower
@@ -301,7 +302,12 @@ func (t *transport) isCandidateIn(term uint64) bool {
 
 func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
 	args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	round := t.firstElection.roundOf(t.raft.Load(), args)
 	err := retryOnDeadStreams(func() error { return t.client(id).RequestPreVote(id, target, args, resp) })
+	if round != nil {
+		t.firstElection.record(round, err == nil && !resp.Granted)
+		resp.Granted = resp.Granted && !t.firstElection.awaitVeto(round)
+	}
 	return cmp.Or(err, checkTermAndIndex(resp))
 }
 
