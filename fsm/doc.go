@@ -33,6 +33,7 @@
 //	checkReachable   hands the leadership over if proposals cannot reach this node
 //	announceCommits  sends the commit index to the followers without delay
 //	compact          takes snapshots, to keep the log short
+//	watchDivergence  compares the map with other nodes, and fences this node if a majority contradicts it
 //
 // hashicorp/raft has its own goroutines. Package raftfix adds one that receives Raft's requests, one that times its
 // elections, and one for each snapshot that is being taken or installed.

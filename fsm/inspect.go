@@ -41,7 +41,10 @@ func InspectDirectory(dir string, cluster partition.ClusterID, self partition.No
 	return record, errors.Join(err, s.Close())
 }
 
-func inspect(s *raftfix.Store) (r Record, err error) {
+func inspect(s *raftfix.Store) (Record, error) { return replay(s, func(uint64, *partition.Map) {}) }
+
+// replay applies the stored log to the stored snapshot. It calls visit after each command, with the entry's index.
+func replay(s *raftfix.Store, visit func(index uint64, m *partition.Map)) (r Record, err error) {
 	state := &State{}
 	list, err := s.List()
 	if err != nil {
@@ -78,6 +81,7 @@ func inspect(s *raftfix.Store) (r Record, err error) {
 			return r, fmt.Errorf("log entry %d: %w", i, err)
 		}
 		state.apply(h, c)
+		visit(i, state.Map)
 	}
 
 	r.Map = state.Map

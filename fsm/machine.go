@@ -21,16 +21,20 @@ type machine struct {
 	self        partition.NodeID
 	incarnation partition.Incarnation
 	fatal       func(error)
+	snapshots   raft.SnapshotStore // provides the index and configuration of a restored snapshot
+	ownJoin     *digest            // set by findOwnJoin before Raft starts; may be nil
 
 	published      atomic.Pointer[partition.Map] // immutable
 	backupMarks    atomic.Pointer[[]BackupMark]  // immutable
 	snapshotBudget atomic.Int64                  // bytes of commands until the next snapshot
 
-	mu    sync.Mutex // guards state and ownLast
+	mu    sync.Mutex // guards state, ownLast, checksums and voters
 	state *State
 	// ownLast is this node's last applied command in this incarnation; its number is 0 if there is none. State.Last
 	// lacks it once the node is no longer a peer, or has been started elsewhere.
-	ownLast lastCommand
+	ownLast   lastCommand
+	checksums []mapChecksum      // digest.Checksums
+	voters    []partition.NodeID // digest.Voters; replaced, never modified
 
 	mapChanged notify.Signal // fires at each change of the map
 	applied    notify.Signal // fires after each batch and restore
@@ -39,7 +43,7 @@ type machine struct {
 }
 
 func newMachine(self partition.NodeID, inc partition.Incarnation, fatal func(error)) *machine {
-	m := &machine{self: self, incarnation: inc, fatal: fatal, state: &State{}}
+	m := &machine{self: self, incarnation: inc, fatal: fatal, state: &State{}, snapshots: raft.NewDiscardSnapshotStore()}
 	m.backupMarks.Store(new([]BackupMark))
 	m.resetSnapshotBudget()
 	return m
@@ -52,6 +56,10 @@ func (m *machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{e
 func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 	m.mu.Lock()
 	for _, entry := range entries {
+		if !m.broken && entry.Type == raft.LogConfiguration {
+			m.voters = votersOf(raft.DecodeConfiguration(entry.Data))
+			m.recordChecksumLocked(entry.Index)
+		}
 		if m.broken || entry.Type != raft.LogCommand {
 			continue
 		}
@@ -70,6 +78,7 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 		}
 		result := m.state.apply(h, c)
 		m.state.recordEvents(before, entry.AppendedAt, client)
+		m.recordChecksumLocked(entry.Index)
 
 		m.snapshotBudget.Add(-int64(len(entry.Data) + entryOverhead))
 		if h.Proposer == m.self && h.Incarnation == m.incarnation && result != ErrVoid {

@@ -17,17 +17,20 @@ type Caller interface {
 	Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error)
 }
 
-// request is an RPC between Raft nodes. Only the first field that is set counts.
+// request is an RPC between Raft nodes. It has exactly one field set.
 type request struct {
 	Propose []byte                `json:"Propose"` // append this entry to the log
 	Stop    partition.Incarnation `json:"Stop"`    // the caller, in this incarnation, is about to stop
 	About   partition.NodeID      `json:"About"`   // return the Membership of this node
+
+	Digest bool `json:"Digest,omitempty"` // return the callee's digest
 }
 
 type response struct {
 	Accepted   bool             `json:"Taken"`  // the callee leads, and has accepted Propose or Stop
 	Leader     partition.NodeID `json:"Leader"` // a redirect, if the callee knows another leader
 	Membership Membership       `json:"Membership"`
+	Digest     *digest          `json:"Digest,omitempty"`
 }
 
 // Membership is what one node knows about another.
@@ -62,6 +65,10 @@ func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte)
 
 	var resp response
 	switch m := r.Map(); {
+	case req.Digest:
+		resp.Digest = r.serveDigest(from)
+	case r.Divergence().Fenced:
+		return nil // the diverged map could wrongly tell the caller that it was removed
 	case (len(req.Propose) > 0 || req.Stop != 0) && r.isLeader() && m != nil && !m.HasPeer(from):
 		// Only peers may append to the log. The leader can check this, because its map is the newest.
 		r.log.Warn("request refused: not from a peer", "from", from)

@@ -56,10 +56,19 @@ func (m *machine) Restore(from io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
+	stored, err := m.snapshots.List() // Raft stores a snapshot before it restores it, and the store keeps only one
+	if err != nil {
+		return fmt.Errorf("snapshot: %w", err)
+	}
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.state = s
+	m.checksums = nil
+	for _, meta := range stored {
+		m.voters = votersOf(meta.Configuration)
+		m.recordChecksumLocked(meta.Index)
+	}
 	m.publishLocked()
 	return nil
 }

@@ -111,6 +111,9 @@
 //	effect   The node goes on without data that it has acknowledged.
 //	fix      Store: the process exits with a line that says what to do; WriteStall, for the node's watchdog.
 //
+// The package also protects against voters that were restored from old disk images, which Raft does not allow for. See
+// first_election.go and Guard.
+//
 // Bug 697 is not fixed. It affects a node whose own entries reach to the end of a leader's snapshot, or beyond. Such a
 // node lacks the entries after the snapshot, and its process exits when it must apply them. After a restart the node
 // works again. The bug needs a leader that was cut off with more entries than are kept after a snapshot

@@ -25,6 +25,7 @@ type Raft struct {
 	*raft.Raft
 	transport *transport
 	lease     time.Duration
+	guard     Guard // nil if the state machine does not implement it
 	// snapshotLock holds a token while Raft takes a snapshot, or installs one from the leader.
 	snapshotLock  chan struct{}
 	background    sync.WaitGroup
@@ -35,10 +36,46 @@ type Raft struct {
 	isStuck     atomic.Bool               // see SetStuck
 }
 
+// Guard is an optional interface of the state machine, by which it rejects updates from a leader. Raft does not see a
+// rejected RPC, and the leader retries it.
+type Guard interface {
+	// CheckEntries is called before an AppendEntries RPC that is not a heartbeat.
+	CheckEntries() error
+	// CheckSnapshot is called before installing a snapshot that ends at index.
+	CheckSnapshot(leader raft.ServerID, index uint64, content []byte) error
+}
+
 // Start starts a Raft node from the content of the store. The node's address in the configuration is its conf.LocalID.
 // Only streams knows where the node really listens, which may change. Closing streams must also close the open ones.
 // ErrDamaged means that the log and the snapshot do not fit together.
 func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.StreamLayer) (*Raft, error) {
+	r, err := load(conf, machine, store, streams)
+	if err != nil {
+		return nil, err
+	}
+
+	r.transport.raft.Store(r.Raft)
+	r.transport.NetworkTransport.SetHeartbeatHandler(r.onHeartbeat)
+	r.background.Go(r.receive)
+	if err := r.electSoleVoter(conf); err != nil {
+		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.Close())
+	}
+	r.background.Go(r.backOffElections)
+	return r, nil
+}
+
+// OpenStopped is like Start, but returns a Raft node that is already closed, and has taken no part in its cluster. Only
+// its status can be read.
+func OpenStopped(conf *raft.Config, machine raft.FSM, store *Store, streams raft.StreamLayer) (*Raft, error) {
+	r, err := load(conf, machine, store, streams)
+	if err != nil {
+		return nil, err
+	}
+	return r, r.Close()
+}
+
+// load restores a Raft node from the store. The node receives no RPCs yet.
+func load(conf *raft.Config, machine raft.FSM, store *Store, streams raft.StreamLayer) (*Raft, error) {
 	store.started.Store(false) // a failed read is an error here, and fatal later
 	store.startErr = nil
 
@@ -51,6 +88,7 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 		transport: newTransport(conf, store, streams), lease: conf.LeaderLeaseTimeout,
 		snapshotLock: make(chan struct{}, 1), heartbeats: make(chan raft.RPC, 1),
 	}
+	r.guard, _ = machine.(Guard)
 	err := catchPanic(func() error {
 		if err := store.dropCovered(); err != nil {
 			return err
@@ -73,13 +111,6 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 	}
 
 	store.started.Store(true)
-	r.transport.raft.Store(r.Raft)
-	r.transport.NetworkTransport.SetHeartbeatHandler(r.onHeartbeat)
-	r.background.Go(r.receive)
-	if err := r.electSoleVoter(conf); err != nil {
-		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.Close())
-	}
-	r.background.Go(r.backOffElections)
 	return r, nil
 }
 
@@ -208,6 +239,12 @@ func (r *Raft) handle(rpc raft.RPC) {
 		r.background.Go(func() { r.install(rpc, c) })
 		return
 	case *raft.AppendEntriesRequest:
+		if r.guard != nil && !isHeartbeat(c) {
+			if err := r.guard.CheckEntries(); err != nil {
+				rpc.Respond(nil, err)
+				return
+			}
+		}
 		trimApplied(c, r.AppliedIndex())
 	case *raft.RequestVoteRequest:
 		r.prepareVote(c)
@@ -272,6 +309,9 @@ func (r *Raft) install(rpc raft.RPC, c *raft.InstallSnapshotRequest) {
 	n, err := content.ReadFrom(rpc.Reader)
 	if err == nil && n != c.Size {
 		err = fmt.Errorf("%w: %d of %d bytes", errBadSnapshotSize, n, c.Size)
+	}
+	if err == nil && r.guard != nil {
+		err = r.guard.CheckSnapshot(raft.ServerID(c.ID), c.LastLogIndex, content.Bytes())
 	}
 	if err != nil {
 		rpc.Respond(nil, err)

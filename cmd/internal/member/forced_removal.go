@@ -107,7 +107,7 @@ func (mb *Member) WasRemoved(ctx context.Context) bool {
 	return mb.Raft.Dropped(ctx, mb.Peers.listEntries())
 }
 
-// HasEnded reports whether the node is known to have been removed, or its cluster to have been recovered.
+// HasEnded reports whether the node is known to have been removed or fenced, or its cluster to have been recovered.
 func (mb *Member) HasEnded() bool { return mb.ended.Err() != nil }
 
 // IsRecovered reports whether the cluster is known to have been recovered without this node.

@@ -11,7 +11,11 @@ import (
 type handler struct{ *Member }
 
 func (h handler) Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte) {
-	if replicas := h.Host(); replicas != nil {
+	switch replicas := h.Host(); {
+	case replicas == nil:
+	case h.Raft.Divergence().Outvoted:
+		replicas.Lost(from) // drop the message, which could delete or overwrite a replica of a node that is about to be fenced
+	default:
 		replicas.Message(from, inc, lane, body)
 	}
 }

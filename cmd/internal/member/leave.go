@@ -52,6 +52,8 @@ func (mb *Member) proposeRemoval(ctx context.Context) error {
 	var refusal fsm.Refusal
 	err := mb.Raft.Propose(memberCtx, &fsm.RemovePeer{ID: mb.Record.Node})
 	switch {
+	case mb.IsFenced():
+		return nil // WaitUntilRemoved reports it
 	case mb.IsRecovered():
 		return fmt.Errorf("%w: %s", admin.ErrConflict, recoveredText)
 	case mb.HasEnded(), errors.Is(err, fsm.ErrUnknownPeer):
@@ -63,7 +65,8 @@ func (mb *Member) proposeRemoval(ctx context.Context) error {
 }
 
 // WaitUntilRemoved waits, after a successful RequestRemoval, until the node's replicas have moved and its own map or
-// another peer's has dropped it. The node keeps serving meanwhile. The error is ctx's, ErrRecovered or ErrCancelled.
+// another peer's has dropped it. The node keeps serving meanwhile. The error is ctx's, ErrRecovered, ErrFenced or
+// ErrCancelled.
 func (mb *Member) WaitUntilRemoved(ctx context.Context) error {
 	memberCtx, cancel := MergeContexts(ctx, mb.ended)
 	defer cancel()
@@ -77,6 +80,8 @@ func (mb *Member) WaitUntilRemoved(ctx context.Context) error {
 		cancel()
 
 		switch {
+		case mb.IsFenced():
+			return ErrFenced
 		case err == nil && m.HasPeer(mb.Record.Node):
 			return ErrCancelled
 		case err != nil && ctx.Err() != nil:
@@ -102,6 +107,8 @@ func (mb *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error)
 	m := mb.Raft.Map()
 	self := mb.Record.Node
 	switch {
+	case mb.IsFenced():
+		return false, ErrFenced
 	case mb.IsRecovered():
 		return false, fmt.Errorf("%w: %s", admin.ErrConflict, recoveredText)
 	case mb.isDropped():

@@ -33,7 +33,7 @@ type Config struct {
 	// OnQuorumChange is called with the error for users when the quorum is lost, and after each roll call that confirms
 	// the loss. It is called with nil when there is a quorum, or an election may still succeed.
 	OnQuorumChange func(error)
-	// OnEnd is called when the membership ends, with ErrRemoved or ErrRecovered.
+	// OnEnd is called when the membership ends, with ErrRemoved, ErrRecovered or ErrFenced.
 	OnEnd func(m *Member, reason error)
 }
 
@@ -68,7 +68,7 @@ type Member struct {
 	hasLeft  atomic.Bool // WaitUntilRemoved has seen the removal, which the node's own map may never show
 
 	ended context.Context         // cancelled once the node is no longer part of the cluster
-	end   context.CancelCauseFunc // cancels ended, with ErrRemoved or ErrRecovered
+	end   context.CancelCauseFunc // cancels ended, with ErrRemoved, ErrRecovered or ErrFenced
 
 	ctx    context.Context // cancelled by Close
 	cancel context.CancelCauseFunc
@@ -121,6 +121,7 @@ func Open(cfg Config) (*Member, error) {
 
 	mb.started.Store(true)
 	mb.wg.Go(mb.followMap)
+	mb.wg.Go(mb.stopWhenFenced)
 	return mb, nil
 }
 
@@ -152,6 +153,10 @@ func (cfg *Config) raftConfig(net *transport.Transport, log *slog.Logger) fsm.Co
 // Start opens the replicas, and returns when the map has the node's current incarnation. If the membership ends
 // first, it returns the cause: see WhileMember.
 func (mb *Member) Start(ctx context.Context) error {
+	if mb.IsFenced() {
+		return ErrFenced
+	}
+
 	mb.wg.Go(mb.watchRemoval)
 	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()

@@ -21,6 +21,8 @@ type changeLock struct {
 	// quorumErr returns nil unless the cluster has lost its quorum.
 	quorumErr     func() error
 	quorumChanged notify.Signal // fires when quorumErr may have a new result
+	// fencedErr returns nil unless the node is fenced, which rules out every change.
+	fencedErr func() error
 }
 
 // run runs the change f under the lock. f gets the node's context and the client's. If the client disconnects, or
@@ -42,6 +44,11 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 		return fmt.Errorf("%w: another join or leave is under way at this node: %w", partition.ErrUnavailable, context.Cause(client))
 	case <-c.ctx.Done():
 		return member.ErrClosed
+	}
+
+	if err := c.fencedErr(); err != nil {
+		c.unlock()
+		return err
 	}
 
 	done := make(chan error, 1)

@@ -40,6 +40,7 @@ type gate struct {
 	stalled    error         // if set, a holding gate fails requests with it
 	changed    notify.Signal // fires when the state changes, or the last request leaves a holding gate
 
+	fenced      bool   // the gate refuses requests for good
 	discovering string // why the node must not serve a cluster of one; "" if it may
 
 	// Requests wait until rejoinHold is done. Both fields are fixed before the node serves, so they need no lock.
@@ -111,6 +112,15 @@ func (g *gate) open(mbr *member.Member) { g.set(mbr, "", false) }
 // refuse fails all requests from now on, including those that are held.
 func (g *gate) refuse(reason string) { g.set(nil, reason, true) }
 
+// fence is like refuse, but permanent. A start, join or leave that is still running cannot open the gate again.
+func (g *gate) fence(reason string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.setLocked(nil, reason, true)
+	g.fenced = true
+	g.endRejoinHold()
+}
+
 // hold makes new requests wait. It returns when none is in flight, or when ctx is done.
 func (g *gate) hold(ctx context.Context, reason string) {
 	g.set(nil, reason, false)
@@ -157,6 +167,12 @@ func (g *gate) stall(err error) {
 func (g *gate) set(mbr *member.Member, reason string, refusing bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if !g.fenced {
+		g.setLocked(mbr, reason, refusing)
+	}
+}
+
+func (g *gate) setLocked(mbr *member.Member, reason string, refusing bool) {
 
 	if g.current != nil {
 		g.cancelOpen()

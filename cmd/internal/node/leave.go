@@ -146,7 +146,7 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 	switch err := n.waitUntilRemoved(ctx, mbr); {
 	case errors.Is(err, member.ErrCancelled):
 		return n.abortLeave(mbr, err)
-	case errors.Is(err, member.ErrRecovered):
+	case errors.Is(err, member.ErrRecovered), errors.Is(err, member.ErrFenced):
 		return err
 	case err != nil:
 		return member.ErrClosed

@@ -56,6 +56,12 @@ func (n *Node) onQuorumChange(lost error) {
 
 // onMembershipOver refuses requests once the node is out of its cluster, unless it is leaving anyway.
 func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
+	if errors.Is(cause, member.ErrFenced) {
+		n.gate.fence(reasonOf(cause))
+		n.log.Error("this node is fenced", "error", cause)
+		return
+	}
+
 	if errors.Is(cause, member.ErrRemoved) {
 		if err := n.store.SetMeta(map[string][]byte{removedKey: []byte(mbr.Record.Node.String())}); err != nil {
 			n.fail(fmt.Errorf("store that the node was removed: %w", err))

@@ -68,6 +68,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 
 	c.collectOperations(s)
 	c.collectCluster(s)
+	c.collectDivergence(s)
 	c.collectHost(s)
 	c.collectSickness(s)
 	c.collectReplicas(s)
@@ -147,6 +148,12 @@ func (c collector) collectCluster(s metricSink) {
 	if own.Leader {
 		c.collectShortfalls(s, mbr, view)
 	}
+}
+
+func (c collector) collectDivergence(s metricSink) {
+	found := c.n.membership().Raft.Divergence()
+	s.flag("dht_maps_diverged", "1 if this node or another one is fenced, or their partition maps conflict.", found.Fenced || len(found.Peers) > 0, nil)
+	s.counter("dht_map_comparisons_total", "Comparisons of this node's partition map with another node's.", found.Comparisons)
 }
 
 // collectShortfalls calls all nodes, so only the Raft leader runs it.

@@ -93,10 +93,10 @@ func (n *Node) Wait() error {
 }
 
 // Started is like Ready, but returns nil as well if the node serves and only an operator can make it ready: it has
-// left its cluster, or it is full.
+// left its cluster, or it is full. A fenced node counts as started too, because restarting it would not help.
 func (n *Node) Started() error {
 	err := n.Ready()
-	if errors.Is(err, ErrLeft) || (n.disk.Err() != nil && n.Serving() == nil) {
+	if errors.Is(err, ErrLeft) || n.membership().IsFenced() || (n.disk.Err() != nil && n.Serving() == nil) {
 		return nil
 	}
 	return err
@@ -140,6 +140,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.changes = changeLock{
 		token: make(chan struct{}, 1), ctx: n.ctx, wg: &n.wg,
 		quorumErr: func() error { return n.membership().Quorum.Err() },
+		fencedErr: func() error { return checkNotFenced(n.membership()) },
 	}
 
 	if err := n.open(ctx); err != nil {
@@ -281,6 +282,9 @@ func (n *Node) withRemedy(err error) error {
 func (n *Node) finishStart(ctx context.Context) {
 	err := n.resumeChange(ctx)
 	n.changes.unlock()
+	if n.membership().IsFenced() {
+		return
+	}
 	if err != nil && ctx.Err() == nil {
 		n.log.Warn("this node could not finish its start, or the join or leave that it was in", "error", err)
 	}
@@ -313,7 +317,7 @@ func (n *Node) Close(ctx context.Context) error {
 
 	n.stopping.Store(true)
 	n.server.Drain()
-	if mbr := n.membership(); ctx.Err() == nil && n.ctx.Err() == nil && !mbr.IsStandalone() && mbr.Quorum.Err() == nil {
+	if mbr := n.membership(); ctx.Err() == nil && n.ctx.Err() == nil && !mbr.IsStandalone() && !mbr.IsFenced() && mbr.Quorum.Err() == nil {
 		drained := time.After(minDrainDuration)
 		mbr.HandOver(ctx)
 		select {

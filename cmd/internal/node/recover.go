@@ -45,6 +45,9 @@ func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membersh
 
 // planRecovery fails if the cluster has its quorum, or if there is nothing to recover.
 func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, error) {
+	if err := checkNotFenced(mbr); err != nil {
+		return nil, err
+	}
 	if !mbr.Quorum.IsLost() && !mbr.IsRecovered() {
 		return nil, fmt.Errorf("%w: %w: this node has not lost its quorum: see dht status", admin.ErrConflict, ErrNothingLost)
 	}

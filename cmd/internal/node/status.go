@@ -56,6 +56,7 @@ func (n *Node) report() *status.NodeReport {
 		Unusable: n.security.InvalidFiles(), Replicas: n.capacity.Report(n.membership()), Conflicts: n.mergeConflicts.Load(),
 	}
 
+	r.Diverged = divergedNodes(n.membership())
 	r.SecretComment = n.security.AcceptedComment()
 	usage, connections := n.server.Usage()
 	r.Usage = &usage

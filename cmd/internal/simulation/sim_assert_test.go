@@ -206,6 +206,7 @@ func (c *cluster) awaitOneCluster(names ...string) {
 		}
 		return errors.Join(waits...)
 	})
+	c.expectMapsCompared(names...)
 	c.expectPeers(names...)
 }
 

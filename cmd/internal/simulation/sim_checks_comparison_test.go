@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -13,24 +14,48 @@ import (
 // In a world, the nodes compare their replicas all the time. None may ever find a difference. compareReplicas checks them
 // independently, at the end.
 
-// differenceAlarm is a log handler that fails the test if a node reports a difference, however briefly.
-type differenceAlarm struct{ t *testing.T }
+// logAlarm is a log handler that fails the test if a node logs a forbidden error. Unlike polling, it misses no brief state.
+type logAlarm struct {
+	t         *testing.T
+	forbidden func(message string) bool
+}
 
-func (a differenceAlarm) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelError }
-func (a differenceAlarm) WithAttrs([]slog.Attr) slog.Handler           { return a }
-func (a differenceAlarm) WithGroup(string) slog.Handler                { return a }
+func (a logAlarm) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelError }
+func (a logAlarm) WithAttrs([]slog.Attr) slog.Handler           { return a }
+func (a logAlarm) WithGroup(string) slog.Handler                { return a }
 
-func (a differenceAlarm) Handle(_ context.Context, r slog.Record) error {
-	if r.Message != "replicas differ" {
-		return nil
+func (a logAlarm) Handle(_ context.Context, r slog.Record) error {
+	if a.forbidden(r.Message) {
+		a.t.Errorf("a node has logged %q: %v", r.Message, slices.Collect(r.Attrs))
 	}
-
-	var attrs []slog.Attr
-	for attr := range r.Attrs {
-		attrs = append(attrs, attr)
-	}
-	a.t.Errorf("a node has found that replicas differ: %v", attrs)
 	return nil
+}
+
+// differenceAlarm fails the test if a node reports that replicas differ.
+func (c *cluster) differenceAlarm() logAlarm {
+	return logAlarm{c.t, func(message string) bool { return message == "replicas differ" }}
+}
+
+// divergenceAlarm fails the test if a node reports diverged partition maps, although no disk image was restored. Every
+// node of every simulation has this handler.
+func (c *cluster) divergenceAlarm() logAlarm {
+	return logAlarm{c.t, func(message string) bool {
+		return !c.mayDiverge.Load() && (message == "partition maps diverged" || message == "this node is fenced")
+	}}
+}
+
+// expectMapsCompared checks that each node has compared its partition map since its start, and has found no divergence.
+func (c *cluster) expectMapsCompared(members ...string) {
+	c.t.Helper()
+	for _, name := range members {
+		c.eventually(10*time.Second, "comparing maps", func() error {
+			found := c.node(name).Membership().Raft.Divergence()
+			if (found.Comparisons == 0 && len(members) > 1) || found.Fenced || len(found.Peers) > 0 {
+				return fmt.Errorf("%s has %+v, want comparisons and no divergence", name, found)
+			}
+			return nil
+		})
+	}
 }
 
 // awaitComparison waits until all partitions have been compared anew, and returns the pages that the nodes have compared

@@ -12,6 +12,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -68,6 +69,8 @@ type cluster struct {
 	maxClockOffset time.Duration
 	clockOffsets   map[string]time.Duration // the error of each machine's wall clock; guarded by mu
 	clockRandom    *rand.Rand               // draws the errors of all clocks; guarded by mu
+	// mayDiverge is set once a test has restored a disk image. Until then, any report of diverged maps fails the test.
+	mayDiverge atomic.Bool
 	// histories of workloads that have ended.
 	histories []*lincheck.History
 }
@@ -231,6 +234,7 @@ func (c *cluster) tryOpen(name string, options ...func(*Config)) (*Node, error) 
 		harness.Must(c.t, err)
 	}
 
+	cfg.Logger = slog.New(slog.NewMultiHandler(cfg.Logger.Handler(), c.divergenceAlarm()))
 	opened, err := node.Open(c.t.Context(), cfg)
 	if err != nil {
 		return nil, err

@@ -20,7 +20,7 @@ func canRollBack(w *world) bool {
 }
 
 // rollBackDisk starts a node from an image of its disk that lacks some seconds of acknowledged writes. Either it has crashed
-// beside its peers, or all have stopped. It then starts last, as the manual asks.
+// beside its peers, or all have stopped. It does not wait until the others have a Raft leader.
 func (f *faults) rollBackDisk(r *rand.Rand) {
 	isWhole, release := f.takeWholeCluster()
 	defer release()
@@ -39,20 +39,10 @@ func (f *faults) rollBackDisk(r *rand.Rand) {
 	f.bursts.launch(fork(r))
 	time.Sleep(between(r, time.Second, 3*time.Second))
 
-	// The image also lacks entries of Raft. With its vote, a node that lacks them too could become the leader.
-	restoreUnderLeader := func() {
-		restore()
-		f.c.eventually(time.Minute, "led without "+victim, func() error {
-			if f.leader() == "" {
-				return errors.New("there is no Raft leader")
-			}
-			return nil
-		})
-	}
 	if r.IntN(2) == 0 {
-		f.restartOrReplace(victim, whileKilled, restoreUnderLeader)
+		f.restartOrReplace(victim, whileKilled, restore)
 	} else {
-		f.restartInOrder(names, restoreUnderLeader)
+		f.restartInOrder(names, restore)
 	}
 	f.awaitAllReplicas(victim)
 }
@@ -93,6 +83,7 @@ func (m *machines) takeImage(name string) (restore func()) {
 	files := m.disk(name).files.CrashClone(vfs.CrashCloneCfg{})
 
 	return func() {
+		m.c.mayDiverge.Store(true)
 		harness.Must(m.c.t, errors.Join(os.RemoveAll(dir), os.Rename(image, dir)))
 		m.setDisk(name, files)
 	}

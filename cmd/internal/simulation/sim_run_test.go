@@ -34,7 +34,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 		if w.shortLogs {
 			c.log = slog.New(slog.NewMultiHandler(c.log.Handler(), snapshots))
 		}
-		c.log = slog.New(slog.NewMultiHandler(c.log.Handler(), differenceAlarm{c.t}))
+		c.log = slog.New(slog.NewMultiHandler(c.log.Handler(), c.differenceAlarm()))
 		m, members := w.build(c, dir)
 		load, checkClients := startClients(c, w, members)
 		snapshots.Store(0) // those of the first joins prove little
@@ -91,6 +91,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 		}
 		c.awaitNoIntents(h.names...)
 		c.awaitQuiescence(members)
+		c.expectMapsCompared(members...)
 		checkCatchUp()
 		late.check(members[0])
 		note(c.t, "the nodes have compared %d pages since their last starts", c.awaitComparison(members))

@@ -54,6 +54,9 @@ type NodeReport struct {
 	ComparedAt  *time.Time   `json:"compared_at,omitempty"`
 	Differences []Difference `json:"differences,omitempty"`
 
+	// Diverged lists the diverged nodes that this node has found. A fenced node lists only itself.
+	Diverged []DivergedNode `json:"diverged,omitempty"`
+
 	// SecretComment says where a comment counts as a cluster secret: "line 1 of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`
 

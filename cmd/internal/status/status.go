@@ -22,7 +22,8 @@ type Status struct {
 	Notes       []string            `json:"notes,omitempty"` // risks that are not failures
 	Sick        []Sickness          `json:"sick,omitempty"`
 	Differences []Difference        `json:"differences,omitempty"` // between in-sync replicas; they have no part in Health
-	Settled     bool                `json:"settled"`               // all replicas are in sync, and on their targets
+	Diverged    []DivergedNode      `json:"diverged,omitempty"`
+	Settled     bool                `json:"settled"` // all replicas are in sync, and on their targets
 	Partitions  int                 `json:"partitions"`
 	Replicas    int                 `json:"replicas"`                // the replication factor
 	Unserved    int                 `json:"unserved"`                // partitions that wait for nodes which are down
@@ -64,6 +65,12 @@ type Difference struct {
 	Node string   `json:"node"`
 	From []string `json:"from"` // the nodes that have other records
 	Keys int      `json:"keys"` // found so far
+}
+
+// DivergedNode names a node that is fenced, or whose partition map conflicts with another node's.
+type DivergedNode struct {
+	Node   string `json:"node"`
+	Fenced bool   `json:"fenced"`
 }
 
 // Shortfall says that the replicas of a node or of a zone could not be rebuilt on the other nodes.

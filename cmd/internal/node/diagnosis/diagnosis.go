@@ -74,6 +74,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	}
 
 	s.addNodes(&o)
+	s.findDivergence()
 	s.findSickness(o.Degraded)
 	s.Keys = estimateKeys(s.Nodes, s.Partitions)
 	if s.buildsReplicas(m) {
@@ -87,6 +88,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.takeStuckLocks(mayRead)
 	s.evaluate(m, o.Problem, o.NoLeader, replaceAfter)
 	s.reportMissingFounders(o.MissingFounders)
+	s.reportDivergence()
 	s.noteDifferences()
 	s.noteSlowDisks()
 	s.noteContention()
@@ -106,6 +108,10 @@ func OfLoneNode(cluster partition.ClusterID, node status.NodeStatus, mayRead fun
 	s.Nodes = []status.NodeStatus{node}
 	s.Summary = noKeysSummary + " through " + node.Name
 	s.Reasons = []string{node.Name + ": " + node.NotReady}
+	s.findDivergence()
+	if !s.isFenced(node.Name) { // otherwise NotReady has said it
+		s.reportDivergence()
+	}
 
 	s.takeUsage(mayRead)
 	s.takeStuckLocks(mayRead)

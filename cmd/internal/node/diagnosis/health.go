@@ -42,6 +42,9 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
+		if s.isFenced(node.Name) {
+			continue // reportDivergence gives the advice
+		}
 		if node.State != status.NodeDown {
 			s.evaluateNode(node, m, problem, noLeader)
 		} else if !manyDown && !wholeZone {

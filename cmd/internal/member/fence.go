@@ -1,0 +1,35 @@
+package member
+
+import (
+	"fmt"
+
+	"pipelinedht/partition"
+)
+
+// ErrFenced ends the membership of a node whose partition map has diverged from the majority's. See fsm/divergence.go.
+var ErrFenced = fmt.Errorf("%w: this node is fenced, because its partition map diverged from the cluster's, as can happen after "+
+	"a disk image is restored; it may have the only copy of acknowledged writes, so keep its data directory; "+
+	`follow "Partition maps diverged" in the manual`, partition.ErrUnavailable)
+
+// IsFenced reports whether ErrFenced applies to this node.
+func (mb *Member) IsFenced() bool { return mb.Raft.Divergence().Fenced }
+
+// stopWhenFenced ends the membership and stops the replicas once the node is fenced. The transport stays open, so that
+// other nodes can report the fenced node in their status.
+func (mb *Member) stopWhenFenced() {
+	_ = mb.Raft.WaitUntil(mb.ctx, mb.IsFenced) // fencing stops Raft, which ends the wait with an error
+	if !mb.IsFenced() {
+		return
+	}
+
+	mb.cfg.OnEnd(mb, ErrFenced)
+	mb.end(ErrFenced)
+
+	select {
+	case <-mb.hostOpened: // Start may still be opening the replicas
+		if err := mb.Host().Close(); err != nil {
+			mb.Log.Warn("stop the replicas", "error", err)
+		}
+	case <-mb.ctx.Done():
+	}
+}

@@ -1,0 +1,206 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"maps"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"pipelinedht/partition"
+)
+
+// maxChecksums is how many recent checksums a digest contains. Several are needed because nodes apply an entry at slightly
+// different times. The digest must stay small, because it shares a connection with heartbeats.
+const maxChecksums = 8
+
+// digest summarizes what a node has applied, so that other nodes can check it against their own state. See divergence.go.
+type digest struct {
+	Name   string `json:"Name"`
+	Fenced bool   `json:"Fenced,omitempty"` // if true, all fields below are empty
+
+	// Checksums covers the latest applied entries, oldest first. It is empty until the node has a map.
+	Checksums []mapChecksum `json:"Checksums,omitempty"`
+	// Voters are those of the latest applied, and therefore committed, Raft configuration.
+	Voters []partition.NodeID `json:"Voters,omitempty"`
+	// Incarnations maps peers to their latest start that the partition map records.
+	Incarnations map[partition.NodeID]partition.Incarnation `json:"Incarnations,omitempty"`
+
+	Term uint64 `json:"Term,omitempty"` // the current Raft term
+	// LeaderLastIndex is the end of the node's log if the node is the leader of Term, and otherwise 0.
+	LeaderLastIndex uint64 `json:"LeaderLastIndex,omitempty"`
+}
+
+// mapChecksum is the checksum of the partition map after the Raft entry at Index.
+type mapChecksum struct {
+	Index uint64 `json:"Index"`
+	Sum   uint32 `json:"Sum"`
+}
+
+// checksumOf covers only fields that every release computes identically from the same log. Never change it: during a
+// rolling upgrade, healthy nodes would be fenced.
+func checksumOf(m *partition.Map) uint32 {
+	b := make([]byte, 0, 64*len(m.Table))
+	add := func(numbers ...uint64) {
+		for _, n := range numbers {
+			b = binary.BigEndian.AppendUint64(b, n)
+		}
+	}
+
+	add(uint64(m.Version), uint64(len(m.Peers)))
+	for _, p := range m.Peers {
+		add(uint64(p.ID), uint64(p.Incarnation))
+	}
+	for i := range m.Table {
+		row := &m.Table[i]
+		add(uint64(row.Epoch), uint64(row.Term), uint64(row.Primary), uint64(len(row.InSync)))
+		for _, id := range row.InSync {
+			add(uint64(id))
+		}
+	}
+	return crc32.Checksum(b, castagnoli)
+}
+
+// digestOf returns the digest of a map, which may be nil, with the given checksums.
+func digestOf(m *partition.Map, checksums []mapChecksum) *digest {
+	d := &digest{Checksums: checksums, Incarnations: make(map[partition.NodeID]partition.Incarnation)}
+	if m != nil {
+		for _, p := range m.Peers {
+			d.Incarnations[p.ID] = p.Incarnation
+		}
+	}
+	return d
+}
+
+// recordChecksumLocked records the checksum of the map after the entry at index.
+func (m *machine) recordChecksumLocked(index uint64) {
+	if m.state.Map != nil {
+		m.checksums = append(m.checksums, mapChecksum{index, checksumOf(m.state.Map)})
+		m.checksums = m.checksums[max(0, len(m.checksums)-maxChecksums):]
+	}
+}
+
+// findOwnJoin is called for each stored command at startup, and keeps the digest of the first map that lists this node.
+//
+// Raft does not store its commit index, so a restarted node without a snapshot applies nothing until it finds a leader,
+// which may never happen after a divergence. But the entry that added this node must be committed, because a leader
+// replicates only to nodes in its map.
+func (m *machine) findOwnJoin(index uint64, stored *partition.Map) {
+	if m.ownJoin == nil && stored.HasPeer(m.self) {
+		m.ownJoin = digestOf(stored, []mapChecksum{{index, checksumOf(stored)}})
+	}
+}
+
+// digest returns the fields of this node's digest that depend on committed entries. Any of the given nodes that was never
+// a peer gets incarnation 0, so that a forgotten join is a conflict.
+func (m *machine) digest(nodes ...partition.NodeID) *digest {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.state.Map == nil && m.ownJoin != nil {
+		return &digest{Checksums: m.ownJoin.Checksums, Incarnations: maps.Clone(m.ownJoin.Incarnations)}
+	}
+
+	d := digestOf(m.state.Map, slices.Clone(m.checksums))
+	d.Voters = m.voters
+	for _, id := range nodes {
+		if !m.state.Map.HasPeer(id) && !m.state.isGone(id) {
+			d.Incarnations[id] = 0
+		}
+	}
+	return d
+}
+
+func votersOf(c raft.Configuration) (voters []partition.NodeID) {
+	for _, s := range serversOf(c) {
+		if s.voter {
+			voters = append(voters, s.id)
+		}
+	}
+	return voters
+}
+
+// appliedIndex returns the index of the last entry that the digest covers, or 0 if the node has no map.
+func (d *digest) appliedIndex() uint64 {
+	if len(d.Checksums) == 0 {
+		return 0
+	}
+	return d.Checksums[len(d.Checksums)-1].Index
+}
+
+// verdict is the result of comparing two digests.
+type verdict uint8
+
+const (
+	inconclusive verdict = iota // one node has no map, or lags too far behind
+	agree
+	conflict // the two states cannot result from the same log
+)
+
+// compareDigests compares two digests, which may have been taken at any time.
+func compareDigests(a, b *digest) verdict {
+	earlier, later := a, b
+	if a.appliedIndex() > b.appliedIndex() {
+		earlier, later = b, a
+	}
+	if earlier.appliedIndex() == 0 {
+		return inconclusive
+	}
+
+	last := earlier.Checksums[len(earlier.Checksums)-1]
+	for _, c := range slices.Backward(later.Checksums) {
+		if c.Index > last.Index {
+			continue
+		}
+		if c.Sum != last.Sum {
+			return conflict
+		}
+		return agree
+	}
+
+	// The nodes are too far apart for checksums. But a peer's incarnation never decreases along one log, and a restored
+	// node starts with a new incarnation, which the other log lacks.
+	for id, incarnation := range later.Incarnations {
+		if incarnation < earlier.Incarnations[id] {
+			return conflict
+		}
+	}
+	return inconclusive
+}
+
+// compareWithResponse is compareDigests for a response that was requested after d was taken.
+//
+// That order allows one more check. Every entry that this node had applied was committed in d.Term or earlier, so the
+// leader of that or a later term must have it (Raft's Leader Completeness). A deposed leader of an earlier term need not.
+func (d *digest) compareWithResponse(response *digest) verdict {
+	isCurrentLeader := response.LeaderLastIndex > 0 && response.Term >= d.Term
+	if isCurrentLeader && response.LeaderLastIndex < d.appliedIndex() {
+		return conflict
+	}
+	return compareDigests(d, response)
+}
+
+// hasMajorityAgainst reports whether most of d's voters agree with d, and not with the opponent. A lagging voter that
+// agrees with both counts for neither. A sole voter is no majority, because an image of a cluster's first node is one.
+func (d *digest) hasMajorityAgainst(opponent *digest, all map[partition.NodeID]*digest) bool {
+	supporters := 0
+	for _, id := range d.Voters {
+		voter := all[id]
+		if voter != nil && compareDigests(voter, d) == agree && compareDigests(voter, opponent) != agree {
+			supporters++
+		}
+	}
+	return supporters > 1 && 2*supporters > len(d.Voters)
+}
+
+// isOutvoted reports whether a majority contradicts the node self, while no majority supports it. all contains the node's
+// own digest, and the responses that it requested afterwards.
+func isOutvoted(self partition.NodeID, all map[partition.NodeID]*digest) bool {
+	own := all[self]
+	for _, other := range all {
+		if own.compareWithResponse(other) == conflict && other.hasMajorityAgainst(own, all) && !own.hasMajorityAgainst(other, all) {
+			return true
+		}
+	}
+	return false
+}
