@@ -25,7 +25,7 @@ var (
 	// ErrDamaged means that Raft's stored data is corrupt or incomplete. The node may have forgotten a vote, or entries
 	// that it acknowledged, so it must not go on under its ID.
 	ErrDamaged = errors.New("the Raft directory is damaged: restart the node, since a read error may pass; " +
-		"if this error returns and the cluster has other members, move the data directory " +
+		"if this error returns and dht status shows that the other nodes can read all keys, move the data directory " +
 		"aside and keep it, start the node under its name with an empty data directory and let it join them, " +
 		"else see dht raft recover --help")
 	// ErrNotFound is returned by Get if the key was never set.

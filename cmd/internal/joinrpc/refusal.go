@@ -46,10 +46,10 @@ func ExplainRefusal(err error) string {
 	case http.StatusLocked:
 		return "the cluster works with another process that has this node's data, so one of the two runs on a copy: " +
 			"to replace that process, stop it and restart this one; to run a copy of a whole cluster, give it another --cluster-label; " +
-			"to make the copy a node of its own, start it with an empty data directory and another --name"
+			"to make the copy a node of its own, keep its data directory, and start it with a new one and another --name"
 	case http.StatusConflict:
 		return "another process runs with a copy of this node's data directory, and the cluster works with that one: stop one of the two; " +
-			"to make the copy a node of its own, start it with an empty data directory and another --name"
+			"to make the copy a node of its own, keep its data directory, and start it with a new one and another --name"
 	}
 	return ""
 }

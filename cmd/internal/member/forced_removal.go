@@ -13,9 +13,10 @@ import (
 
 const (
 	removedText = "this node was removed from its cluster while it was away, by dht forget or by another node with its name; " +
-		"its data is kept: dht leave --addr THIS_NODE makes it standalone; or move its data directory away and start it empty"
+		"its data is kept: dht leave --addr THIS_NODE makes it standalone; " + startEmptyAdvice
 	recoveredText = "this node's cluster was recovered without it, under a new ID, while it was away; its data is kept: " +
-		"dht raft recover --addr THIS_NODE makes it standalone; then join it to a survivor, or move its data directory away and start it empty"
+		"dht raft recover --addr THIS_NODE makes it standalone; then join it to a survivor; " + startEmptyAdvice
+	startEmptyAdvice = "to start it empty instead, move its data directory aside and keep it, because it may have writes that no other node has"
 )
 
 // The reasons why a membership ends.

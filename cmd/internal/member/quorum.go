@@ -173,7 +173,7 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 			partition.ErrNodesMissing, formatPeers(missing), formatPeers(lateVoters))
 	default:
 		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: start them again with their data "+
-			"directories; %s; if their data is lost, recover what is left: dht raft recover --addr %s",
+			"directories; %s; only if their data is lost, recover what is left: dht raft recover --addr %s",
 			partition.ErrNodesMissing, formatPeers(missing), moved, self)
 	}
 	return l

@@ -99,7 +99,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 
 	if waiting && d.original != "" {
 		return pollResult{needsOperator: true, blocker: fmt.Sprintf("this node runs on a copy of the data of the node at %s: "+
-			"to add it to that node's cluster, start it with an empty data directory and another --name", d.original)}
+			"to add it to that node's cluster, keep its data directory, and start it with a new one and another --name", d.original)}
 	}
 	if found.cluster != nil {
 		return found
@@ -161,7 +161,7 @@ func (r *pollResult) addCandidate(address string, info *joinrpc.Info) {
 		// A node that is starting reports neither its name nor quorum loss.
 		if permanent := info.QuorumLoss != "" || info.Name == ""; permanent || !r.needsOperator {
 			r.blocker = fmt.Sprintf("the cluster at %s has no leader, so no node can join it: start its other nodes "+
-				"with their data, or recover it: dht raft recover --addr %s", address, shell.Quote(address))
+				"with their data; only if their data is lost, recover the cluster: dht raft recover --addr %s", address, shell.Quote(address))
 			r.needsOperator = permanent
 		}
 	case r.cluster == nil || info.Cluster < r.cluster.Cluster:

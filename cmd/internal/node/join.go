@@ -258,7 +258,7 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 	n.log.Info("joined", "cluster", mbr.Record.Cluster,
 		"imported", report.Imported, "replaced", report.Replaced, "lost", report.Lost, "damaged", report.Damaged)
 	if report.Waiting > 0 {
-		n.log.Warn("some partitions are unavailable because their nodes are down: start those again, or run dht forget", "partitions", report.Waiting)
+		n.log.Warn("some partitions are unavailable because their nodes are down: start those again with their data directories, or see dht forget --help", "partitions", report.Waiting)
 	}
 	return report, nil
 }

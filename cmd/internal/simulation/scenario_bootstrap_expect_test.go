@@ -161,7 +161,7 @@ func TestEmptyFoundersBesideMemberWithoutQuorumSayWhatToDo(t *testing.T) {
 			c.open("b", deployed)
 
 			// At first c may still lead, so that the others begin a join that cannot end.
-			for _, want := range []string{"c:1", "dht raft recover --addr c:1"} {
+			for _, want := range []string{"c:1", "only if their data is lost", "dht raft recover --addr c:1"} {
 				time.Sleep(node.AdmissionTimeout * 2 / 3)
 				for _, name := range abc {
 					write := func() error { return c.client(name).Put("k", "refused") }

@@ -48,7 +48,8 @@ func TestStatusNamesTheNodeThatDiffers(t *testing.T) {
 		if want := []status.Difference{{Node: "b", From: []string{"a", "c"}, Keys: 3}}; !reflect.DeepEqual(s.Differences, want) {
 			c.t.Errorf("the differences are %+v, want %+v", s.Differences, want)
 		}
-		expectWords(c.t, fmt.Sprint(s.Notes), "b differs from a, c in at least 3 keys", "the log of a, b, c")
+		expectWords(c.t, fmt.Sprint(s.Notes), "b differs from a, c in at least 3 keys", "the log of a, b, c",
+			"do not replace a node by dht join and dht leave")
 		if err := c.node("b").Ready(); err != nil || s.Health != status.Healthy || s.Nodes[1].ComparedAt == nil {
 			c.t.Errorf("the cluster is %s, and b says %v and %+v; want it healthy, ready and compared", s.Health, err, s.Nodes[1].NodeReport)
 		}

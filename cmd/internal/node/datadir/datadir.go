@@ -23,14 +23,16 @@ const (
 	raftPrefix = "raft-"
 )
 
+const startEmptyAdvice = "check with dht status that the other nodes can read all keys, " +
+	"move the data directory aside and keep it, start the node under its name and let it join them"
+
 // Errors for a data directory that no node can start with.
 var (
 	ErrOtherFormat = errors.New("the data directory was written by another release of this program: run that release")
 	ErrNoRaft      = errors.New("the Raft directory is missing, and with it the node's votes: " +
-		"restore it, or, where the cluster has other members, move the data directory away, start again and join them, " +
-		"else see dht raft recover --help")
-	ErrNoStore = errors.New("the store is missing or empty, though the node has run before: restore it, or, where the " +
-		"cluster has other members, move the data directory away, start the node under its name and let it join them")
+		"put it back if it was moved; otherwise " + startEmptyAdvice + "; if only this node has the data, see dht raft recover --help")
+	ErrNoStore = errors.New("the store is missing or empty, though the node has run before: " +
+		"put it back if it was moved or is not mounted; otherwise " + startEmptyAdvice)
 )
 
 // dataPath returns the path of name in the data directory, or "" if the node runs in memory.

@@ -33,7 +33,7 @@ func (s *evaluation) reportIrreparable(node *status.NodeStatus) {
 	}
 
 	const advice = "its log names the file; take a backup, start the nodes that are down or add one, " +
-		"and then restart it; if the damage stays, replace its disk"
+		"and then restart it; if the damage stays, replace its disk, and keep the old disk until the cluster is healthy"
 	switch node.FileDamage {
 	case status.DamageBlocksWrites:
 		s.addReason("%s takes no new values, because a damaged file blocks its store: %s", node.Name, advice)

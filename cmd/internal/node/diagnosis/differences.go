@@ -19,7 +19,8 @@ func (s *evaluation) noteDifferences() {
 
 		s.Differences = append(s.Differences, sum)
 		s.Notes = append(s.Notes, fmt.Sprintf("%s differs from %s in at least %s, so a failover can change what clients read; "+
-			`search the log of %s for "replicas differ", and follow "Replicas differ" in the manual before you restart a node`,
+			`search the log of %s for "replicas differ", and follow "Replicas differ" in the manual before you restart a node; `+
+			"do not replace a node by dht join and dht leave, which can copy wrong values to other replicas",
 			odd.Name, english.List(sum.From, func(name string) string { return name }), english.Count(sum.Keys, "key", "keys"),
 			formatNames(finders)))
 	}

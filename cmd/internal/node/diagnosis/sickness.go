@@ -15,7 +15,7 @@ import (
 var sicknesses = map[string]struct{ symptom, advice string }{
 	"disk": {
 		"has a slow disk: it stalls, or takes much longer than the others",
-		"look at the disk with iostat -x 1, or replace the node",
+		"look at the disk with iostat -x 1, or add a new node and remove this one with dht leave",
 	},
 	"network": {
 		"has a bad network: its messages are late or get lost",

@@ -130,7 +130,7 @@ func (mg *Merger) awaitFates(ctx context.Context, records []record) error {
 		for logged := false; !mg.applyFate(&records[i]); logged = true {
 			if !logged {
 				mg.Log.Warn("the join waits: this node has old data of a partition whose in-sync replicas are all down; "+
-					"start those nodes, or run dht forget --lose-data for them, which gives up their later writes",
+					"start those nodes; only if their data is lost, run dht forget --lose-data for them, which gives up their later writes",
 					"partition", records[i].pos.Partition)
 			}
 			if err := clock.SleepWithJitter(ctx, retryInterval); err != nil {
