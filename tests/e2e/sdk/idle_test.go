@@ -24,7 +24,7 @@ func TestAsyncTableWritesToNoClosedConnection(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, debianPython, "-B", "-W", "error", "testdata/idle_test.py")
+	cmd := exec.CommandContext(ctx, debianPython, "-B", "-W", "error", scriptPath("idle_test.py"))
 	cmd.Env = append(os.Environ(), "PYTHONPATH="+packagedClients(t), "CERTIFICATES="+ca.File("."))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)

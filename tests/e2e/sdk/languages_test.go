@@ -194,11 +194,23 @@ func withEachScript(t *testing.T, python, javaScript string, test func(t *testin
 	run("node_http", packagedClients(t), javaScript)
 }
 
-// runScript runs a script from testdata with the clients in a folder, and returns its output. Python imports its
+// scriptPath locates a script by its file name. Unit tests are beside their client, and other scripts are in testdata.
+func scriptPath(name string) string {
+	switch {
+	case strings.HasSuffix(name, "_test.py"):
+		return filepath.Join(moduleRoot, "httpapi/client/python/tests", name)
+	case strings.HasSuffix(name, "_test.mjs"):
+		return filepath.Join(moduleRoot, "httpapi/client/javascript/test", name)
+	default:
+		return filepath.Join("testdata", name)
+	}
+}
+
+// runScript runs a script with the clients in a folder, and returns its output. Python imports its
 // client from there, and Node gets the file as its last argument.
 func runScript(t *testing.T, clients string, env []string, script string, arguments ...string) []byte {
 	t.Helper()
-	line := append([]string{filepath.Join("testdata", script)}, arguments...)
+	line := append([]string{scriptPath(script)}, arguments...)
 	if strings.HasSuffix(script, ".py") {
 		line = append([]string{python(t)}, line...)
 	} else {

@@ -150,7 +150,7 @@ func TestSDKLockFailsOnUntrustedCertificate(t *testing.T) {
 }
 
 // TestSDKLockIsReleasedIfGrantedDuringCancel cancels a wait whose write has taken effect without a response. For
-// Ctrl-C in Python, see testdata/python_test.py.
+// Ctrl-C in Python, see httpapi/client/python/tests/python_test.py.
 func TestSDKLockIsReleasedIfGrantedDuringCancel(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, "go asyncio "+nodeEntries, nil, func(t *testing.T, d *driver) {

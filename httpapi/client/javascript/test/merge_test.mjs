@@ -1,4 +1,4 @@
-// Tests the option merge of pipelinedht/node with fake nodes. See merge_test.go.
+// Tests the option merge of pipelinedht/node with fake nodes. See tests/e2e/sdk.
 
 import assert from "node:assert/strict"
 import { execFile } from "node:child_process"
@@ -8,7 +8,7 @@ import net from "node:net"
 import { test } from "node:test"
 import { promisify } from "node:util"
 
-import { encode, kinds, maxHead, preface } from "../../../../httpapi/client/javascript/frames.js"
+import { encode, kinds, maxHead, preface } from "../frames.js"
 
 const { Table } = await import(process.argv[2])
 const patience = { timeout: 60_000 }

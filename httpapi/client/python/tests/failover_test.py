@@ -1,4 +1,4 @@
-"""Tests the failover that only the Python client has, against fake nodes. See runtimes_test.go."""
+"""Tests the failover that only the Python client has, against fake nodes. See tests/e2e/sdk."""
 
 import asyncio
 import collections

@@ -1,4 +1,4 @@
-"""Tests AsyncTable's idle connections on asyncio and uvloop, against a fake node. See idle_test.go."""
+"""Tests AsyncTable's idle connections on asyncio and uvloop, against a fake node. See tests/e2e/sdk."""
 
 import asyncio
 import contextlib

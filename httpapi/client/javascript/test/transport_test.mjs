@@ -1,4 +1,4 @@
-// Tests what pipelinedht/node must do itself because it has no fetch. See runtimes_test.go.
+// Tests what pipelinedht/node must do itself because it has no fetch. See tests/e2e/sdk.
 
 import assert from "node:assert/strict"
 import { execFile } from "node:child_process"

@@ -1,10 +1,10 @@
-// Tests single modules of the JavaScript client, with fake clocks and no network. See runtimes_test.go.
+// Tests single modules of the JavaScript client, with fake clocks and no network. See tests/e2e/sdk.
 
 import assert from "node:assert/strict"
 import { test } from "node:test"
 
-import { Balancer } from "../../../../httpapi/client/javascript/balancer.js"
-import { Queue } from "../../../../httpapi/client/javascript/queue.js"
+import { Balancer } from "../balancer.js"
+import { Queue } from "../queue.js"
 
 test("stays spread over the near nodes through a rolling restart", async t => {
 	const near = ["a", "b", "c", "d", "e", "f"]

@@ -1,9 +1,9 @@
-// Fuzzes the parser of frames with fixed seeds. See merge_test.go.
+// Fuzzes the parser of frames with fixed seeds. See tests/e2e/sdk.
 
 import assert from "node:assert/strict"
 import { test } from "node:test"
 
-import { FrameParser, MergedReply, encode, kinds, preface } from "../../../../httpapi/client/javascript/frames.js"
+import { FrameParser, MergedReply, encode, kinds, preface } from "../frames.js"
 
 const seeds = 2000
 

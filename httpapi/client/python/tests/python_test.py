@@ -1,4 +1,4 @@
-"""Tests what only the Python client has, against the node in DHT_ADDR. See methods_test.go."""
+"""Tests what only the Python client has, against the node in DHT_ADDR. See tests/e2e/sdk."""
 
 import asyncio
 import contextlib

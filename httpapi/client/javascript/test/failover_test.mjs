@@ -1,4 +1,4 @@
-// Tests the failover that only the JavaScript client has, against fake nodes. See runtimes_test.go.
+// Tests the failover that only the JavaScript client has, against fake nodes. See tests/e2e/sdk.
 
 import assert from "node:assert/strict"
 import { getEventListeners, once } from "node:events"
@@ -348,7 +348,7 @@ test("sends only the add to a cluster of one", patience, async t => {
 })
 
 test("keeps the names of its errors when it is minified", async () => {
-	const renamed = readFileSync(new URL("../../../../httpapi/client/javascript/errors.js", import.meta.url), "utf8")
+	const renamed = readFileSync(new URL("../errors.js", import.meta.url), "utf8")
 		.replace("export class Unknown", "export const Unknown = class u")
 	const { Unknown } = await import("data:text/javascript," + encodeURIComponent(renamed))
 	class Own extends Unknown {}
