@@ -103,7 +103,7 @@ function sendAlone(node, { method, path, headers, body }, control) {
 
 			// Unlike fetch, node:http does not decode, and the caller would take the compressed bytes for the value.
 			const encoding = response.headers["content-encoding"] || "identity"
-			if (encoding === "identity") resolve(new NodeReply(response))
+			if (encoding === "identity") resolve(new NodeReply(request, response))
 			else fail(new Error(`a proxy has encoded it with ${encoding}: make it honour Accept-Encoding`))
 		})
 		control.onAbort(() => request.destroy(control.reason)) // After the end of the response, this spares the connection.
@@ -136,11 +136,16 @@ function superviseDial(socket, onConnect) {
 
 /** @implements {Reply} */
 class NodeReply {
+	#request
 	#response
 	#wake = () => {}
 
-	/** @param {http.IncomingMessage} response */
-	constructor(response) {
+	/**
+	 * @param {http.ClientRequest} request
+	 * @param {http.IncomingMessage} response
+	 */
+	constructor(request, response) {
+		this.#request = request
 		this.#response = response
 		this.status = response.statusCode ?? 0
 		this.headers = { get: (/** @type {string} */ name) => response.headers[name.toLowerCase()]?.toString() ?? null }
@@ -162,6 +167,10 @@ class NodeReply {
 			await new Promise(resolve => (this.#wake = () => resolve(undefined)))
 		}
 		if (!response.readableEnded) throw response.errored ?? new Error("the connection has closed before the end of the response")
+
+		// TLS reports the end of a write one event loop turn late, which in a busy process is after the response. Until then the
+		// request owns the socket, and the abort that ends every attempt would close it.
+		if (!this.#request.writableFinished) await new Promise(resolve => setImmediate(resolve))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"net"
 	"regexp"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,6 +20,8 @@ type relay struct {
 	t    *testing.T
 	node string
 	held chan []byte // gets the held request when its sender has closed
+
+	accepted atomic.Int64 // connections accepted on all addresses
 
 	mu     sync.Mutex
 	seen   []byte         // all that clients have sent
@@ -41,6 +44,7 @@ func (r *relay) listen(isBalancer bool) string {
 			if err != nil {
 				return
 			}
+			r.accepted.Add(1)
 			go r.forward(ln, in, isBalancer)
 		}
 	}()
