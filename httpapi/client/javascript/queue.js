@@ -9,6 +9,7 @@ import { after, now, whenAborted } from "./waiting.js"
 const maxActive = 256 // requests that are not stalled; more would make a near node no faster
 const maxPerKey = 192 // The rest is left for other keys.
 const maxRequests = 2048 // with the stalled ones; a node takes up to 4,096 connections
+const maxStalledBatches = 64 // stalled batches that may release their slot, in addition to the maxPerKey that hold one
 const stalledAfter = 1 // seconds
 const smallBatchKeys = 32
 const batchPath = "/db"
@@ -27,6 +28,7 @@ class Queue {
 	#ofKeys = new Map() // only those that are held
 	#active = new Semaphore(maxActive)
 	#all = new Semaphore(maxRequests)
+	#stalledBatches = new Semaphore(maxStalledBatches)
 	/** @type {Map<Request, Set<Semaphore>>} */
 	#held = new Map()
 
@@ -79,11 +81,20 @@ class Queue {
 	/**
 	 * Notes that a request is late at an address that is still worth trying. A small batch then waits for a key, or for one node
 	 * behind a balancer, so the next batch may pass. A large one may just be that much work.
+	 *
+	 * In an overloaded cluster every batch stalls, and sending more would make them time out. So at most maxStalledBatches release
+	 * their slot.
 	 * @param {Request} request
 	 */
 	noteStall(request) {
 		const ofBatches = this.#ofKeys.get(batchPath)
-		if (ofBatches && isSmallBatch(request) && this.#held.get(request)?.delete(ofBatches)) ofBatches.release()
+		const held = this.#held.get(request)
+		if (!ofBatches || !held?.has(ofBatches) || !isSmallBatch(request)) return
+		if (!this.#stalledBatches.tryAcquire()) return
+
+		held.add(this.#stalledBatches)
+		held.delete(ofBatches)
+		ofBatches.release()
 	}
 
 	/** @param {string} name */

@@ -108,8 +108,29 @@ test("lets other calls pass the batches of a locked key, but not one import anot
 	start("import", 500, i => ({ keys: Array.from({ length: 100 }, (_, line) => `${i}/${line}`) }))
 	for (let second = 0; second < 5; second++) await fireUpTo(1)
 
-	// The counts and the imports share 192 places.
-	assert.deepEqual(sent, { locked: 192, other: 10, count: 10, single: 10, import: 182 })
+	// 64 of the locked batches have released their slots to the other batches and the counts.
+	assert.deepEqual(sent, { locked: 192, other: 10, count: 10, single: 10, import: 44 })
+})
+
+test("keeps at most 256 batches open when all of them stall", async t => {
+	const fireUpTo = fakeTimers(t)
+	const queue = new Queue()
+	const open = new Map()
+	for (let i = 0; i < 2000; i++) {
+		const request = { method: "POST", path: "/db", keys: [`k${i}`] }
+		void queue.run(request, 4000, () => new Promise(respond => open.set(request, respond)))
+	}
+
+	for (let wave = 0; wave < 3; wave++) {
+		for (let second = 0; second < 10; second++) {
+			for (const request of open.keys()) queue.noteStall(request)
+			await fireUpTo(1)
+		}
+		assert.equal(open.size, 256)
+
+		open.forEach(respond => respond())
+		open.clear()
+	}
 })
 
 test("queues transactions for their keys without deadlock", async () => {
