@@ -351,8 +351,12 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
         return data
 
     async def is_quiet(self) -> bool:
-        # poll is cheaper than a turn of the event loop. But it cannot see what a paused TLS has read ahead.
-        if not self._poll or self._is_paused:
+        if self._poll and not self._is_paused:
+            # Yield, so that all ready tasks send their requests together and the node wakes up less often.
+            # The check must come afterwards, because the node may close the connection meanwhile.
+            await asyncio.sleep(0)
+        else:
+            # A read costs more than poll, but poll cannot see data that a paused TLS transport has buffered.
             try:
                 await self.receive(0)
                 return False

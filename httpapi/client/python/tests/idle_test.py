@@ -90,6 +90,21 @@ class IdleTest(unittest.TestCase):
         with mock.patch("select.poll", None):  # as on Windows
             self.run_everywhere(test, poll=False)
 
+    def test_sends_no_request_until_other_ready_tasks_have_run(self) -> None:
+        async def test(node: Node) -> None:
+            connection = await node.put()
+            idle, = node.table._nodes.network.pool(node.address)
+
+            with mock.patch.object(idle, "send", wraps=idle.send) as send:
+                put = asyncio.ensure_future(node.put(connection))
+                await pass_turns(1)
+                sent_in_first_turn = send.call_count
+                await put
+
+            self.assertEqual((sent_in_first_turn, send.call_count), (0, 1))
+
+        self.run_everywhere(test)
+
     def test_writes_to_no_connection_that_the_node_has_ended(self):
         async def test(node):
             end(await node.put())
