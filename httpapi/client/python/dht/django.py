@@ -27,7 +27,7 @@ import re
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from http import HTTPStatus
-from typing import Any, NamedTuple, Optional
+from typing import Any, NamedTuple, Optional, Union
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
@@ -36,7 +36,7 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 
-from . import Add, CheckFailed, ConditionFailed, Op, Record, Table, TableError
+from . import Add, CheckFailed, ConditionFailed, Op, Record, Table, TableError, Unknown
 
 __all__ = ["Cache", "SessionStore"]
 
@@ -48,6 +48,7 @@ _FAILURE_TTL = 5  # seconds: enough for the rest of a request, while a WebSocket
 
 _MIN_TTL = 0.001  # seconds; a shorter one could be rounded to 0, which nodes refuse
 _MAX_OPERATIONS = 128  # of a transaction
+_MAX_GROUP_BYTES = 512 << 10  # keys and values per transaction; in base64 they stay below the 1 MiB limit
 _PICKLE_PROTOCOL = 5  # A newer Python must write what an older one in the same site can read.
 _HASH = re.compile(r"[0-9a-f]{64}")
 
@@ -176,6 +177,22 @@ class Cache(BaseCache):
             else:
                 table.put(self._key(key, version), _encode(value), ttl=ttl)
 
+    def set_many(self, data: Mapping[Any, object], timeout: Optional[float] = DEFAULT_TIMEOUT,
+                 version: Optional[int] = None) -> list[object]:
+        ttl = self._ttl(timeout)
+        # Keys such as 1 and "1" map to the same stored key, which a transaction may contain only once.
+        values = {self._key(key, version): value for key, value in data.items()}
+        puts = (Op("put", key, _encode(value), ttl=ttl) for key, value in values.items())
+
+        with _table() as table:
+            if ttl == 0:
+                _delete_all(table, values)
+            elif ttl and ttl % 1:  # A transaction would round the TTL up to whole seconds.
+                _write_each(table, puts)
+            else:
+                _write_all(table, puts)
+        return []
+
     def add(self, key: object, value: object, timeout: Optional[float] = DEFAULT_TIMEOUT,
             version: Optional[int] = None) -> bool:
         ttl = self._ttl(timeout)
@@ -235,15 +252,31 @@ class Cache(BaseCache):
         total: int = await sync_to_async(self.incr)(key, delta, version)
         return total
 
+    # Django's default versions of the next three methods make one request per key.
+
+    async def aget_many(self, keys: Iterable[object], version: Optional[int] = None) -> dict[object, Any]:
+        found: dict[object, Any] = await sync_to_async(self.get_many)(keys, version)
+        return found
+
+    async def aset_many(self, data: Mapping[Any, object], timeout: Optional[float] = DEFAULT_TIMEOUT,
+                        version: Optional[int] = None) -> list[object]:
+        failed: list[object] = await sync_to_async(self.set_many)(data, timeout, version)
+        return failed
+
+    async def adelete_many(self, keys: Iterable[object], version: Optional[int] = None) -> None:
+        await sync_to_async(self.delete_many)(keys, version)
+
     def _key(self, key: object, version: Optional[int]) -> str:
         return self._prefix + _hash(self.make_and_validate_key(key, version))
 
-    def _ttl(self, timeout: Optional[float]) -> Optional[float]:
+    def _ttl(self, timeout: Union[float, str, None]) -> Optional[float]:
         """Returns seconds, None for a value that never expires, or 0 for one that has expired already."""
         if timeout is DEFAULT_TIMEOUT:
             timeout = self.default_timeout
         if timeout is None:
             return None
+        if isinstance(timeout, str):  # Django's RedisCache accepts digits too.
+            timeout = int(timeout)
         return min(max(timeout, _MIN_TTL), _MAX_TTL) if timeout > 0 else 0
 
 
@@ -257,10 +290,59 @@ def _decode(value: bytes) -> Any:
 
 
 def _delete_all(table: Table, keys: Iterable[str]) -> None:
-    """Deletes distinct keys in transactions, which unlike batches are retried through a failover."""
-    deletes = (Op("delete", key) for key in keys)
-    while transaction := list(itertools.islice(deletes, _MAX_OPERATIONS)):
-        table.atomic(transaction)
+    _write_all(table, (Op("delete", key) for key in keys))
+
+
+def _write_all(table: Table, writes: Iterable[Op]) -> None:
+    """Writes distinct keys in transactions, which unlike batches are retried through a failover."""
+    groups = _groups(writes)
+    for group in groups:
+        if len(group) == 1:  # A plain write is cheaper, and allows a larger value.
+            _write_each(table, group)
+        elif not _try_atomic(table, group):
+            _write_each(table, itertools.chain(group, itertools.chain.from_iterable(groups)))
+            return
+
+
+def _groups(writes: Iterable[Op]) -> Iterator[list[Op]]:
+    """Splits writes into groups that fit in a transaction. An oversized write forms its own group."""
+    group: list[Op] = []
+    group_bytes = 0
+    for write in writes:
+        size = len(write.key) + len(write.value)
+        if group and (len(group) == _MAX_OPERATIONS or group_bytes + size > _MAX_GROUP_BYTES):
+            yield group
+            group, group_bytes = [], 0
+        group.append(write)
+        group_bytes += size
+
+    if group:
+        yield group
+
+
+def _try_atomic(table: Table, writes: list[Op]) -> bool:
+    """Runs a transaction. Returns False if it was rejected but individual writes may still succeed."""
+    try:
+        table.atomic(writes)
+    except Unknown:
+        raise
+    except TableError as error:
+        # Transactions need feature level 5, and old nodes reject them without an error code.
+        is_unsupported = (error.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.SERVICE_UNAVAILABLE)
+                          and error.code in ("", "unsupported"))
+        is_delete_on_full_disk = error.code == "no_space" and writes[0].op == "delete"
+        if is_unsupported or is_delete_on_full_disk or error.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+            return False
+        raise
+    return True
+
+
+def _write_each(table: Table, writes: Iterable[Op]) -> None:
+    for write in writes:
+        if write.op == "put":
+            table.put(write.key, write.value, ttl=write.ttl)
+        else:
+            table.delete(write.key)
 
 
 def _hash(name: str) -> str:

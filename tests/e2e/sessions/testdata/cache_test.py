@@ -1,8 +1,10 @@
 """Tests dht.django.Cache on the cluster of DHT_ADDR, by Django's documentation of its cache API."""
+import contextlib
 import hashlib
 import multiprocessing
 import time
 import unittest
+from collections.abc import Iterator
 from http import HTTPStatus
 from typing import Any, Optional
 from unittest import mock
@@ -32,6 +34,13 @@ def minutes_left(name: str = NAME) -> Optional[int]:
     record = table.read("cache/" + hashlib.sha256(f":1:{name}".encode()).hexdigest())
     assert record
     return None if record.ttl is None else round(record.ttl / 60)
+
+
+@contextlib.contextmanager
+def spy_on_requests() -> Iterator[mock.Mock]:
+    nodes = dht.django._config().table._core._nodes
+    with mock.patch.object(nodes, "send", wraps=nodes.send) as send:
+        yield send
 
 
 class AsyncMethods:
@@ -72,7 +81,7 @@ class Sync(unittest.TestCase):
         writes: dict[str, Any] = {
             "set": lambda **timeout: self.cache.set(NAME, 1, **timeout),
             "add": lambda **timeout: self.cache.add(NAME, 1, **timeout),
-            "set_many": lambda **timeout: self.cache.set_many({NAME: 1}, **timeout),
+            "set_many": lambda **timeout: self.cache.set_many({NAME: 1, "other": 2}, **timeout),
             "get_or_set": lambda **timeout: self.cache.get_or_set(NAME, 1, **timeout),
             "touch": lambda **timeout: (cache.set(NAME, 1, 9999), self.cache.touch(NAME, **timeout)),
         }
@@ -81,7 +90,7 @@ class Sync(unittest.TestCase):
                 write()
                 self.assertEqual(minutes_left(), 5)
 
-                for timeout, minutes in ((3600.5, 60), (None, None), (10**10, 100 * 365 * 24 * 60)):
+                for timeout, minutes in ((3600.5, 60), ("120", 2), (None, None), (10**10, 36500 * 24 * 60)):
                     cache.delete(NAME)
                     write(timeout=timeout)
                     self.assertEqual(minutes_left(), minutes)
@@ -103,7 +112,8 @@ class Sync(unittest.TestCase):
     def test_timeout_keeps_its_fraction(self) -> None:
         with mock.patch.object(dht.Table, "put") as put:
             self.cache.set(NAME, 1, 0.5)
-        self.assertEqual(put.call_args.kwargs["ttl"], 0.5)
+            self.cache.set_many({"a": 1, "b": 2}, 1.5)
+        self.assertEqual([call.kwargs["ttl"] for call in put.call_args_list], [0.5, 1.5, 1.5])
 
     def test_add_touch_and_delete_report_success(self) -> None:
         self.assertIs(self.cache.add(NAME, "first"), True)
@@ -122,6 +132,57 @@ class Sync(unittest.TestCase):
         self.assertEqual(self.cache.set_many({}), [])
         self.assertEqual(self.cache.get_many(["a", "b", 3]), {3: "c"})
         self.assertEqual(self.cache.get_many([]), {})
+
+    def test_bulk_methods_send_many_keys_per_request(self) -> None:
+        data = {f"k{i}": i for i in range(500)}
+        calls: list[tuple[str, object, int]] = [
+            ("set_many", [], 4), ("get_many", data, 1), ("delete_many", None, 4),
+        ]
+        for method, result, requests in calls:
+            with self.subTest(method), spy_on_requests() as send:
+                self.assertEqual(getattr(self.cache, method)(data, version=2), result)
+                self.assertEqual(send.call_count, requests)
+        self.assertEqual(table.count("cache/"), 0)
+
+    def test_set_many_splits_large_values_across_requests(self) -> None:
+        data = {i: b"\xff" * size for i, size in enumerate([200_000] * 4 + [2_000_000, 1, 1])}
+        with spy_on_requests() as send:
+            self.cache.set_many(data)
+        self.assertEqual(send.call_count, 4)
+        self.assertTrue(self.cache.get_many(data) == data)
+
+    def test_set_many_keeps_last_value_of_colliding_keys(self) -> None:
+        with spy_on_requests() as send:
+            self.cache.set_many({1: "first", 2: "other", "1": "last"})
+        self.assertEqual((self.cache.get(1), send.call_count), ("last", 1))
+
+    def test_set_many_deletes_with_timeout_of_zero(self) -> None:
+        self.cache.set_many({"a": 1, "b": 2}, version=2)
+        self.assertEqual(self.cache.set_many({"a": 3, "b": 4}, 0, version=2), [])
+        self.assertEqual(table.count("cache/"), 0)
+
+    def test_bulk_writes_succeed_when_transactions_are_rejected(self) -> None:
+        data = {"a": 1, "b": 2}
+        for status, code in ((400, ""), (413, ""), (503, ""), (503, "unsupported")):
+            with mock.patch.object(dht.Table, "atomic", side_effect=dht.TableError("rejected", status, code)):
+                self.cache.set_many(data)
+                self.assertEqual((self.cache.get_many(data), minutes_left("b")), (data, 5))
+                self.cache.delete_many(data)
+                self.assertEqual(table.count("cache/"), 0)
+
+    def test_delete_many_tries_only_one_transaction_on_full_disks(self) -> None:
+        data = dict.fromkeys(range(130), 1)
+        self.cache.set_many(data)
+        full = dht.TableError("out of space", 503, "no_space")
+        with mock.patch.object(dht.Table, "atomic", side_effect=full) as atomic:
+            self.cache.delete_many(data)
+        self.assertEqual((table.count("cache/"), atomic.call_count), (0, 1))
+
+    def test_set_many_stops_after_outage_or_unknown_outcome(self) -> None:
+        for error in (dht.TableError("down", 503, "no_quorum"), dht.Unknown("no response", 503)):
+            with mock.patch.object(dht.Table, "atomic", side_effect=error):
+                self.assertRaises(type(error), self.cache.set_many, {"a": 1, "b": 2})
+        self.assertEqual(table.count("cache/"), 0)
 
     def test_versions(self) -> None:
         self.cache.set(NAME, 7, version=2)
