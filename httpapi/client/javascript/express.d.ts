@@ -28,6 +28,9 @@ export interface SessionStoreOptions extends StoreOptions {
  */
 export class SessionStore extends Store {
 	constructor(table: Table, options?: SessionStoreOptions)
+	// No call matches this overload. It lets a replacement, such as store.get = (id, callback) => callback(null), use its
+	// callback without checking for undefined.
+	get(id: never, callback: any): any
 	get(id: string, callback?: (error: any, session?: SessionData | null) => void): any
 	set(id: string, session: SessionData, callback?: (error?: any) => void): any
 	touch(id: string, session: SessionData, callback?: (error?: any) => void): any

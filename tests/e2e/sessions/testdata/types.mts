@@ -11,7 +11,14 @@ const table: Table = required
 session({ store: new SessionStore(table, { prefix: "shop/", ttl: 60, timeout: 5, touchAfter: 5 }), secret: "a secret" })
 rateLimit({ store: new LimitStore(table, { prefix: "logins/", timeout: 5 }) })
 
-await new SessionStore(table).get("id")
+const store = new SessionStore(table)
+await store.get("id")
+await store.get("id", undefined)
+store.get("id", (_error, found) => found?.cookie)
+store.get = (_id, callback) => callback(null, null)
+
+// @ts-expect-error: the callback must be a function
+store.get("id", 7)
 
 export class Subclass extends SessionStore {
 	override get(id: string, callback: (error: unknown) => void): void {
