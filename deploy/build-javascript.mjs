@@ -21,3 +21,14 @@ copyFileSync(`${source}/express.d.ts`, "build/express.d.ts")
 // A check of these two would need the types of Node and Express.
 tsc(`--allowJs --noCheck --module commonjs --esModuleInterop ${source}/node.js ${source}/express.js`)
 writeFileSync("build/package.json", JSON.stringify({ type: "commonjs" }))
+
+// Some tools resolve the "require" condition although the program can load ES modules, so its target tries the ES module first.
+// Otherwise esbuild with --conditions would define each class twice, and @vercel/nft would omit the files that Node 20 loads.
+for (const entry of ["dht", "node", "express"]) {
+	writeFileSync(`build/require-${entry}.js`, `try {
+	module.exports = require("../${source}/${entry}.js")
+} catch {
+	module.exports = require("./${entry}.js")
+}
+`)
+}

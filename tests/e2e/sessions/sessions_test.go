@@ -43,11 +43,12 @@ func TestSessions(t *testing.T) {
 	t.Run("an outage logs nobody out", d.testOutage)
 }
 
-// esbuild drops the condition "module" if it is given others. Then require gets the CommonJS copy.
+// testBundle checks that import and require yield the same classes. With --conditions, esbuild resolves require to the
+// CommonJS entry, as file tracers do, and must find the ES module from there.
 func (d *deployment) testBundle(t *testing.T) {
-	for flag, want := range map[string]string{"--minify": "one copy\n", "--conditions=production": "two copies\n"} {
+	for _, flag := range []string{"--minify", "--conditions=production"} {
 		d.run(t, "esbuild", "--bundle", "--platform=node", "--log-level=error", "--outfile=bundle.cjs", flag, "mixed.js")
-		if got := d.run(t, "node", "bundle.cjs"); got != want {
+		if got, want := d.run(t, "node", "bundle.cjs"), "one copy\n"; got != want {
 			t.Errorf("%s: got %q, want %q", flag, got, want)
 		}
 	}
