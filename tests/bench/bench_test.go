@@ -53,7 +53,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 
 // The other stores are left out, because they take minutes to build.
 func TestClientsPrintTheirTables(t *testing.T) {
-	harness.Need(t, "node", "npm", "python3")
+	harness.Need(t, "node", "npm", "python3", "django-admin")
 	bin := t.TempDir()
 	built, err := exec.Command("go", "build", "-o", bin+"/"+appPrograms[ourStore], "./app/dht").CombinedOutput()
 	if err != nil {
@@ -62,7 +62,7 @@ func TestClientsPrintTheirTables(t *testing.T) {
 	installScriptPackages(t, bin)
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	s, measure, err := parseCommand(strings.Fields("clients -only calls,tls,scripts,pages,documents,watchers,scale " +
-		"-rows 64.*TLS|(batch|Transfer),.64|scan|Get.(from.*64|of)|Save|List|Watch,.8|(prefix|Transfer),.6.nodes " +
+		"-rows (Get|Put),.64.*TLS|Django|(batch|Transfer),.64|scan|Get.(from.*64|of)|Save|List|Watch,.8|(prefix|Transfer),.6.nodes " +
 		"-beside control -rounds 1 -time 40ms -keys 200 -watchers 3"))
 	harness.Must(t, err)
 	s.partitions = 16
@@ -74,6 +74,9 @@ func TestClientsPrintTheirTables(t *testing.T) {
 		expectRows(t, out.String(), []string{title + `.*\ndht +\d`})
 	}
 	expectRows(t, out.String(), []string{`Latest 20 of a prefix, 6 nodes +[1-9]`, `Transfer, 6 nodes +[1-9]`})
+	for _, language := range []string{inNode, inExpress, inPython, inDjango} {
+		expectRows(t, out.String(), []string{"from " + language + `.*TLS.*\ndht +\d`})
+	}
 	for _, title := range []string{"Get from Node", "Save from Express"} {
 		expectRows(t, out.String(), []string{title + `.*\ndht with options +\d.*\ndht +\d`})
 	}

@@ -111,7 +111,8 @@ func measureTLS(b *bench) {
 	b.compareClients(tlsLink, loads, etcdStore, natsStore, releaseStore)
 }
 
-// measureScripts compares single reads and writes from Node and Python.
+// measureScripts compares single reads and writes from Node and Python. With TLS it compares only with the last
+// release, and adds Django's set_many.
 func measureScripts(b *bench) {
 	loads := slices.Concat(
 		inLanguage(inNode, b.appLoads(64, app.Get, app.Put)),
@@ -119,6 +120,9 @@ func measureScripts(b *bench) {
 		inLanguage(inPython, b.appLoads(64, app.Get, app.Put)),
 	)
 	b.compareClients(plainLink, loads, releaseStore, postgresStore, redisStore)
+
+	loads = append(loads, inLanguage(inDjango, b.appLoads(1, app.SetMany))...)
+	b.compareClients(tlsLink, loads, releaseStore)
 }
 
 // measurePages compares the session stores of an Express site. Its rounds are longer, since a page can wait 0.2 s for
@@ -126,7 +130,10 @@ func measureScripts(b *bench) {
 func measurePages(b *bench) {
 	slow := *b
 	slow.roundTime *= 3
-	slow.compareClients(plainLink, inLanguage(inExpress, b.appLoads(64, app.View, app.Save)), releaseStore, postgresStore, redisStore)
+
+	loads := inLanguage(inExpress, b.appLoads(64, app.View, app.Save))
+	slow.compareClients(plainLink, loads, releaseStore, postgresStore, redisStore)
+	slow.compareClients(tlsLink, loads, releaseStore)
 }
 
 func inLanguage(language string, loads []app.Load) []app.Load {

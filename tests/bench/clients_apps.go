@@ -23,6 +23,7 @@ const (
 	inNode    = "Node"
 	inPython  = "Python"
 	inExpress = "Express"
+	inDjango  = "Django"
 )
 
 // A script runs for at least so many rounds and calls before it is measured. Some drivers are slow to fill their pools, and
@@ -46,10 +47,10 @@ func (b *bench) startAppFor(load app.Load, cluster app.Cluster) *rpc.Client {
 	var script *rpc.Client
 	switch load.Language {
 	case inNode:
-		script = b.startRPC(jsonrpc.Dial, "node", b.script("load.mjs"), b.clientDir(cluster))
-	case inPython:
+		script = b.startRPC(jsonrpc.Dial, scriptCommand(cluster, "node", b.script("load.mjs"), b.clientDir(cluster))...)
+	case inPython, inDjango:
 		ourClient := "PYTHONPATH=" + filepath.Join(b.clientDir(cluster), "python")
-		script = b.startRPC(jsonrpc.Dial, "env", ourClient, "python3", "-B", b.script("load.py"))
+		script = b.startRPC(jsonrpc.Dial, scriptCommand(cluster, ourClient, b.pythonFor(load), "-B", b.script("load.py"))...)
 	default:
 		return b.startApp(cluster)
 	}
@@ -58,11 +59,27 @@ func (b *bench) startAppFor(load app.Load, cluster app.Cluster) *rpc.Client {
 	keys, values := load.Documents()
 	setup := struct {
 		app.Cluster
-		Keys   []string
-		Values [][]byte
-	}{cluster, keys, values}
+		Language string
+		Keys     []string
+		Values   [][]byte
+	}{cluster, load.Language, keys, values}
 	b.callApp(script, "App.Connect", setup, nil)
 	return script
+}
+
+// scriptCommand returns a command line that runs argv with the cluster's CA and token in its environment.
+func scriptCommand(cluster app.Cluster, argv ...string) []string {
+	return append([]string{"env", "DHT_CA=" + cluster.CAFile, "DHT_TOKEN=" + cluster.Token}, argv...)
+}
+
+// pythonFor returns the interpreter for a load. Django needs the one that is installed beside django-admin.
+func (b *bench) pythonFor(load app.Load) string {
+	if load.Language != inDjango {
+		return "python3"
+	}
+	admin, err := filepath.EvalSymlinks(b.builtProgram("django-admin"))
+	b.must(err)
+	return filepath.Join(filepath.Dir(admin), "python3")
 }
 
 func (b *bench) script(name string) string { return harness.Path(b, "tests/bench/app/scripts/"+name) }
@@ -139,9 +156,13 @@ func (b *bench) appRow(name string, s *store, load app.Load) *row {
 		r = b.rowOfApps(name, s.servers, load, storeApp{b.startAppFor(load, s.Cluster), s})
 	}
 
+	if load.Op == app.SetMany {
+		r.opsPerRequest = app.SetManyKeys
+	}
+
 	if load.Language != "" {
 		for rounds, calls := 0, 0; rounds < warmupRounds || calls < min(warmupCalls, b.keys); rounds++ {
-			calls += b.runRound(r, b.roundTime).Done()
+			calls += b.runRound(r, b.roundTime).Done() * max(r.opsPerRequest, 1)
 		}
 	}
 	return r

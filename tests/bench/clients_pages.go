@@ -20,7 +20,7 @@ func (b *bench) pageRow(name string, s *store, load app.Load) *row {
 	cluster, err := json.Marshal(s.Cluster)
 	b.must(err)
 	site := b.startServer(func(port string) []string {
-		return []string{"node", b.script("site.mjs"), b.clientDir(s.Cluster), string(cluster), port}
+		return scriptCommand(s.Cluster, "node", b.script("site.mjs"), b.clientDir(s.Cluster), string(cluster), port)
 	})
 
 	idle := make(chan *visitor, load.Callers)

@@ -82,7 +82,8 @@ func (b *bench) storeRows(s *store, load app.Load) (rows []*row) {
 		return rows
 	}
 
-	if s.Store == ourStore && (load.Language == inNode || load.Language == inExpress) {
+	// TLS tables omit the tuned row, so that their ratios compare default options on both sides.
+	if s.Store == ourStore && s.CAFile == "" && (load.Language == inNode || load.Language == inExpress) {
 		tuned := *s
 		tuned.Tuned = true
 		rows = append(rows, b.appRow("dht with options", &tuned, load))

@@ -11,14 +11,14 @@ from_conda_forge() {
 	[ "$(id -u)" -ne 0 ] || prefix=/opt/pipelinedht-rivals
 
 	[ -x "$prefix/bin/postgres" ] || micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge \
-		postgresql=18 redis-server=8 python asyncpg redis-py hiredis
+		postgresql=18 redis-server=8 python asyncpg redis-py hiredis django
 	[ "$prefix" = "$rivals" ] || ln -sfn "$prefix" "$rivals"
 }
 
 from_debian() {
 	postgres=$(printf '%s\n' /usr/lib/postgresql/*/bin/postgres | sort -V | tail -n 1)
-	if [ ! -x "$postgres" ] || ! command -v redis-server >/dev/null || ! /usr/bin/python3 -c 'import asyncpg, hiredis, redis' 2>/dev/null; then
-		echo "bench-clients: install micromamba, or: apt-get install postgresql redis-server python3-asyncpg python3-hiredis python3-redis" >&2
+	if [ ! -x "$postgres" ] || ! command -v redis-server >/dev/null || ! /usr/bin/python3 -c 'import asyncpg, django, hiredis, redis' 2>/dev/null; then
+		echo "bench-clients: install micromamba, or: apt-get install postgresql redis-server python3-asyncpg python3-django python3-hiredis python3-redis" >&2
 		exit 1
 	fi
 

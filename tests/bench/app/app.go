@@ -64,12 +64,17 @@ const (
 	View Op = "View" // request a page that reads its session
 	Save Op = "Save" // request a page that changes its session
 
+	SetMany Op = "Set 500 keys" // call set_many on Django's cache
+
 	Open       Op = "Open"               // pay into each account once, however long that takes
 	Transfer   Op = "Transfer"           // between two random accounts
 	HotCounter Op = "Hot counter"        // add 1 to the same key
 	HotFirst   Op = "Hot account, first" // transfer from a random account to the one with the lowest key
 	HotLast    Op = "Hot account, last"  // the same, to the one with the highest key
 )
+
+// SetManyKeys is the number of keys that one SetMany call writes.
+const SetManyKeys = 500
 
 // IsOnAccounts reports whether the operation's keys have balances, and not documents.
 func (op Op) IsOnAccounts() bool {

@@ -1,4 +1,4 @@
-"""The benchmark's application for asyncio: Get and Put of ../app.go, served by JSON-RPC.
+"""The benchmark's application for Python: Get, Put and SetMany of ../app.go, served by JSON-RPC.
 
 ../peers explains how the other stores are used. A driver is imported only when its store takes part.
 """
@@ -15,6 +15,7 @@ from typing import Any, Protocol
 import dht
 
 REDIS_REPLICAS = 2
+SET_MANY_KEYS = 500
 
 
 class Client(Protocol):
@@ -70,12 +71,21 @@ async def open_client(store: str, addresses: list[str], pool: int) -> Client:
     return dht.AsyncTable(*addresses)
 
 
+def open_django_cache(addresses: list[str]) -> Any:
+    importlib.import_module("django.conf").settings.configure(DHT={"NODES": addresses})
+    return importlib.import_module("dht.django").Cache("", {})
+
+
 class App:
     _client: Client
+    _cache: Any
     _documents: list[tuple[str, bytes]]
 
     async def connect(self, setup: dict[str, Any]) -> dict[str, object]:
-        self._client = await open_client(setup["Store"], setup["Addresses"], setup["Pool"])
+        if setup["Language"] == "Django":
+            self._cache = open_django_cache(setup["Addresses"])
+        else:
+            self._client = await open_client(setup["Store"], setup["Addresses"], setup["Pool"])
         self._documents = list(zip(setup["Keys"], map(base64.b64decode, setup["Values"])))
         return {}
 
@@ -95,6 +105,11 @@ class App:
         return {"Latencies": latencies, "Elapsed": time.monotonic_ns() - start, "CPU": cpu}
 
     async def _call(self, op: str) -> None:
+        if op == f"Set {SET_MANY_KEYS} keys":
+            documents = random.choices(self._documents, k=SET_MANY_KEYS)
+            self._cache.set_many({i: value for i, (_, value) in enumerate(documents)})
+            return
+
         key, value = random.choice(self._documents)
         if op == "Put":
             await self._client.put(key, value)
