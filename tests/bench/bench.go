@@ -18,7 +18,7 @@ type bench struct {
 	settings
 	ctx   context.Context
 	out   io.Writer
-	cloud *chaos.Cloud // delays the servers of this scope; nil: none
+	cloud *chaos.Cloud // adds network and disk latency to this scope's servers; nil adds none
 }
 
 // runPart runs one part and prints how long it took.

@@ -7,8 +7,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// pairsPerStart is how many pairs of runs use the same processes. Two processes of one program differ by several
-// percent for their whole lifetime. More runs do not average that out, but restarts do.
+// pairsPerStart is the number of paired runs between restarts. Two processes of the same program can differ in speed by
+// several percent for their whole lifetime, so only restarts average that difference out.
 const pairsPerStart = 2
 
 // buildCost is a row of measureBuilds. It measures microseconds of CPU time.

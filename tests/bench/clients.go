@@ -11,7 +11,7 @@ import (
 	"pipelinedht/tests/bench/app"
 )
 
-// clientsCommand is the subcommand that measures where an application stands: through each store's own client.
+// clientsCommand is the subcommand that measures each store as an application sees it, through the store's own client.
 const clientsCommand = "clients"
 
 var clientParts = []part{
@@ -21,10 +21,11 @@ var clientParts = []part{
 	{"crowd", withFewKeys(measureCrowd)}, {"surge", withFewKeys(measureSurge)}, {"scale", withFewKeys(measureScale)},
 }
 
-// fewKeys limits the number of accounts and of small values, and the keys of the parts that would mostly wait for a fill.
+// fewKeys caps the number of accounts and small values. It also caps the number of keys in parts that would otherwise
+// spend most of their time loading data.
 const fewKeys = 10_000
 
-// The small values are documents too, with keys of their own.
+// The small-value loads use a separate set of documents.
 const (
 	smallPrefix     = "small/"
 	smallValueBytes = 200
@@ -38,7 +39,7 @@ func withFewKeys(measure func(*bench)) func(*bench) {
 	}
 }
 
-// otherStores are those that -beside can select.
+// otherStores lists the valid values of -beside.
 var otherStores = []string{etcdStore, natsStore, postgresStore, redisStore, releaseStore, controlStore}
 
 // measureClients prints the versions of the other stores, and runs the selected parts.
@@ -125,8 +126,8 @@ func measureScripts(b *bench) {
 	b.compareClients(tlsLink, loads, releaseStore)
 }
 
-// measurePages compares the session stores of an Express site. Its rounds are longer, since a page can wait 0.2 s for
-// those of the other visitors.
+// measurePages compares session stores behind an Express site. It uses longer rounds, because a request can queue for
+// 0.2 s behind the other visitors' requests.
 func measurePages(b *bench) {
 	slow := *b
 	slow.roundTime *= 3
@@ -143,8 +144,8 @@ func inLanguage(language string, loads []app.Load) []app.Load {
 	return loads
 }
 
-// measureCloud shows what loopback hides: for how many round trips and fsyncs a call waits, or holds a lock. It has no
-// loads that only the CPU limits, since those would measure the proxies.
+// measureCloud adds network and disk latency, to reveal how many round trips and fsyncs a call waits for or holds a
+// lock across. It omits CPU-bound loads, which would only measure the proxies that add the latency.
 func measureCloud(b *bench) {
 	loads := slices.Concat(
 		b.appLoads(1, app.Get, app.GetBatch, app.GetAtomic, app.Put, app.Transfer),
@@ -171,13 +172,13 @@ func measureWatchers(b *bench) {
 	b.compareClients(plainLink, loads, etcdStore)
 }
 
-// measureRelease shows what callers pay for all that is new since the last release, in client and nodes.
+// measureRelease compares the current Go client and nodes with the last release.
 func measureRelease(b *bench) {
 	loads := slices.Concat(b.singleKeyLoads(app.Get), b.appLoads(64, app.GetBatch), b.singleKeyLoads(app.Put))
 	b.compareClients(plainLink, loads, releaseStore)
 }
 
-// measureCrowd shows whether a call costs more among many callers, as it does if they open and close connections.
+// measureCrowd checks whether the cost of a call grows with the number of callers, as it would with connection churn.
 func measureCrowd(b *bench) {
 	ours := b.startStore(ourStore, tlsLink)
 	few := b.appRow("50 callers", ours, b.appLoad(app.Get, 50))
@@ -185,7 +186,7 @@ func measureCrowd(b *bench) {
 	b.reportClients("Get, TLS", many, few)
 }
 
-// appLoad returns a load on the keys that every store is filled with, or on accounts.
+// appLoad returns a load on the standard documents, or on the accounts if op changes balances.
 func (b *bench) appLoad(op app.Op, callers int) app.Load {
 	load := app.Load{Op: op, Callers: callers, Prefix: "user/", Keys: b.keys, ValueBytes: b.valueBytes}
 	if op.IsOnAccounts() {

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// appPrograms names the Go application of each store, as build-apps.sh does.
+// appPrograms maps each store to the name of its Go application, which build-apps.sh builds.
 var appPrograms = map[string]string{
 	ourStore: "bench-app", releaseStore: "bench-app-release",
 	etcdStore: "bench-app-peers", natsStore: "bench-app-peers", postgresStore: "bench-app-peers", redisStore: "bench-app-peers",
@@ -26,11 +26,11 @@ const (
 	inDjango  = "Django"
 )
 
-// A script runs for at least so many rounds and calls before it is measured. Some drivers are slow to fill their pools, and
-// Node has to compile its hot paths: the first 2,000 pages of Express take twice the CPU of later ones.
+// Minimum warm-up for a script. Some drivers are slow to fill their connection pools, and Node has to compile its hot
+// paths: Express's first 2,000 pages take twice the CPU of later pages.
 const (
 	warmupRounds = 5
-	warmupCalls  = 5000 // or as many as there are keys, so that a small trial stays short
+	warmupCalls  = 5000 // capped at -keys, so that a small trial stays short
 )
 
 // startApp starts a Go application with a client of the cluster.
@@ -55,7 +55,7 @@ func (b *bench) startAppFor(load app.Load, cluster app.Cluster) *rpc.Client {
 		return b.startApp(cluster)
 	}
 
-	// A script cannot compute the documents, since they come from Go's random numbers.
+	// Send the documents to the script, which cannot reproduce Go's random number generator.
 	keys, values := load.Documents()
 	setup := struct {
 		app.Cluster
@@ -84,7 +84,8 @@ func (b *bench) pythonFor(load app.Load) string {
 
 func (b *bench) script(name string) string { return harness.Path(b, "tests/bench/app/scripts/"+name) }
 
-// clientDir returns where build-apps.sh has put our clients for scripts: the last release's for its cluster, or else today's.
+// clientDir returns the directory with the Python and JavaScript clients that match the cluster's version.
+// build-apps.sh creates it.
 func (b *bench) clientDir(cluster app.Cluster) string {
 	version := ourStore
 	if cluster.Store == releaseStore {
@@ -124,7 +125,7 @@ type storeApp struct {
 	store *store
 }
 
-// runLoad runs a load in all applications at once, and books its changes for the audit.
+// runLoad runs a load in all applications at once, and records the acknowledged balance changes for audit.
 func (b *bench) runLoad(load app.Load, applications ...storeApp) []app.Report {
 	b.Helper()
 	reports := make([]app.Report, len(applications))
@@ -142,7 +143,7 @@ func (b *bench) runLoad(load app.Load, applications ...storeApp) []app.Report {
 	return reports
 }
 
-// appRow returns a row with an application of its own, so that it inherits no connections from another.
+// appRow starts a new application for a row, so that rows share no connections.
 func (b *bench) appRow(name string, s *store, load app.Load) *row {
 	b.Helper()
 	if s.Store == ourStore {
@@ -180,7 +181,7 @@ func (b *bench) rowOfApps(name string, all []server, load app.Load, applications
 			r.clientCPU += report.CPU
 			result.Elapsed = max(result.Elapsed, report.Elapsed)
 			for _, took := range report.Latencies {
-				result.Reads.Add(took) // no table tells reads from writes
+				result.Reads.Add(took) // the output does not separate reads from writes
 			}
 		}
 		return result, nil

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// startEtcd starts three members, and waits until they have a leader. Clients get TLS by the CA's certificate "node",
-// unless ca is nil.
+// startEtcd starts three members, and waits until they have a leader. If ca is not nil, they serve clients over TLS
+// with the certificate named "node".
 func (b *bench) startEtcd(ca *harness.CA) []server {
 	b.Helper()
 	scheme := "http://"

@@ -15,8 +15,9 @@ import (
 
 const natsBucket = "bench"
 
-// startNATS starts three servers with a bucket of three replicas. A write is fsynced on a quorum before the response, and
-// any replica serves a read. Clients that ask for TLS get it by the CA's certificate "node", unless ca is nil.
+// startNATS starts three servers and creates a bucket with three replicas. A quorum fsyncs each write before the
+// response, and any replica serves reads. If ca is not nil, the servers also offer TLS with the certificate named
+// "node".
 func (b *bench) startNATS(ca *harness.CA) []server {
 	b.Helper()
 	ports, routes := make([]int, 3), make([]string, 3)
@@ -44,7 +45,7 @@ func (b *bench) startNATS(ca *harness.CA) []server {
 	return members
 }
 
-// createBucket sends what the clients of NATS send to create a bucket.
+// createBucket creates the key-value bucket using the NATS wire protocol directly.
 func createBucket(address string) error {
 	conn, err := net.Dial("tcp", address)
 	if err != nil {

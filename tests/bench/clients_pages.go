@@ -14,7 +14,8 @@ import (
 
 var pagePaths = map[app.Op]string{app.View: "/view", app.Save: "/save"}
 
-// pageRow returns a row with an Express site of its own. The visitors run in this process, so that their CPU is not the site's.
+// pageRow starts a new Express site for a row. The visitors run in this process, so that their CPU time is not
+// attributed to the site.
 func (b *bench) pageRow(name string, s *store, load app.Load) *row {
 	b.Helper()
 	cluster, err := json.Marshal(s.Cluster)
@@ -27,7 +28,7 @@ func (b *bench) pageRow(name string, s *store, load app.Load) *row {
 	for range load.Callers {
 		v := &visitor{site: site.address}
 		b.Cleanup(v.transport.CloseIdleConnections)
-		b.must(v.visit(b.ctx, app.Save)) // which creates the session
+		b.must(v.visit(b.ctx, app.Save)) // creates the session
 		idle <- v
 	}
 

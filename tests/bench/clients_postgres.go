@@ -12,8 +12,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// postgresPools are the sizes of connection pool that are tried. A small one saves context switches, and a large one lets
-// more commits share an fsync.
+// postgresPools lists the connection pool sizes to try. A small pool saves context switches, and a large pool lets more
+// commits share an fsync.
 var postgresPools = []int{16, 64}
 
 const postgresConfig = `
@@ -106,7 +106,7 @@ func (b *bench) runPostgresTool(name string, args ...string) string {
 	b.Helper()
 	line := b.postgresCommand(name, args...)
 	cmd := exec.CommandContext(b.ctx, line[0], line[1:]...)
-	cmd.Dir = "/" // its user may not be allowed into ours
+	cmd.Dir = "/" // the user nobody may lack access to our working directory
 
 	output, err := cmd.CombinedOutput()
 	if err != nil {

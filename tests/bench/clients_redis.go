@@ -11,10 +11,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// redisFsyncs are the flags of a Redis that syncs each write before it responds, and spends no time on compacting its log.
+// redisFsyncs holds the flags that make Redis fsync each write before responding, and disable AOF rewrites.
 var redisFsyncs = []string{"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"}
 
-// startReplicatedRedis starts a primary, which it returns first, and two replicas. It is the clients that wait for those.
+// startReplicatedRedis starts a primary and two replicas, and returns them in that order. Replication is asynchronous,
+// so clients must send WAIT.
 func (b *bench) startReplicatedRedis() []server {
 	b.Helper()
 	primary := b.startRedis(slices.Concat(redisFsyncs, []string{"--repl-diskless-sync-delay", "0"})...)
@@ -31,7 +32,7 @@ func (b *bench) startReplicatedRedis() []server {
 	return members
 }
 
-// checkRedisReplica returns an error until the replica has its first copy, and has begun a new log on top of that.
+// checkRedisReplica returns an error until the replica has finished its initial sync and the AOF rewrite that follows.
 func checkRedisReplica(replica server) error {
 	info, err := exec.Command("redis-cli", "-u", "redis://"+replica.address, "INFO").Output()
 	if err != nil {

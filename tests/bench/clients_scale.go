@@ -10,10 +10,12 @@ import (
 	"pipelinedht/tests/bench/app"
 )
 
-// One machine cannot show the throughput of twelve, so the part scale compares costs. If a request cost the same at any
-// size, twelve nodes would serve four times as many as three. But it costs more already because twelve processes share the
-// cores. So the baseline is not one cluster of three, but the control: four of them, under the same total load. It has
-// the artefacts of the machine, and none of the design's.
+// One machine cannot show the throughput of twelve, so the "scale" benchmark compares CPU time per request. If that
+// cost were constant, twelve nodes would serve four times as many requests as three.
+//
+// However, twelve processes that share the cores raise the cost regardless of the design. The baseline is therefore a
+// control group of four independent three-node clusters under the same total load. It suffers the same contention, but
+// has none of the overhead of a larger cluster.
 
 // Each unit of three nodes adds -keys keys, and an application with 64 callers.
 const (
@@ -26,7 +28,7 @@ var (
 	scaleOps   = []app.Op{app.Get, app.GetBatch, app.Latest, app.Put, app.Transfer} // reads first, before any compactions
 )
 
-// measureScale estimates what more nodes buy, and compares each size with the last release.
+// measureScale estimates how throughput grows with cluster size, and compares each size with the last release.
 func measureScale(b *bench) {
 	for _, nodes := range scaleSizes {
 		ops := slices.DeleteFunc(slices.Clone(scaleOps), func(op app.Op) bool { return !b.isSelected(scaleTitle(op, nodes)) })
@@ -34,7 +36,8 @@ func measureScale(b *bench) {
 			continue
 		}
 
-		// Each comparison has new nodes, so that both sides have the same history, and no third one idles beside them.
+		// Start new nodes for each comparison, so that both sides have the same history and no idle third fleet
+		// competes for CPU.
 		for _, other := range []string{controlStore, releaseStore} {
 			if slices.Contains(b.beside, other) {
 				b.scope(fmt.Sprint(other, nodes), func(b *bench) { b.compareFleets(nodes, other, ops) })
@@ -45,8 +48,8 @@ func measureScale(b *bench) {
 
 func scaleTitle(op app.Op, nodes int) string { return fmt.Sprintf("%s, %d nodes", op, nodes) }
 
-// compareFleets prints a table with a line for each operation. The gain estimates how many times the rate of one of the
-// other clusters ours would reach, if each node had a machine.
+// compareFleets prints a table with a line for each operation. The "gain" column estimates our cluster's throughput as
+// a multiple of one cluster's in the other fleet, if each node had its own machine.
 func (b *bench) compareFleets(nodes int, other string, ops []app.Op) {
 	ours := b.startFleet(ourStore, nodes)
 	theirs := b.startFleet(other, nodes)
@@ -77,12 +80,12 @@ func (b *bench) compareFleets(nodes int, other string, ops []app.Op) {
 // fleet is a number of our nodes, in one cluster or in several of equal size.
 type fleet struct {
 	clusters []*store
-	servers  []server // of all clusters
-	keys     int      // in each cluster
+	servers  []server // the nodes of all clusters
+	keys     int      // keys per cluster
 
-	// What all servers use without a load.
+	// Total resource usage of the servers when idle.
 	idleCores    float64
-	idleSyscalls float64 // a second
+	idleSyscalls float64 // per second
 }
 
 // startFleet starts and fills the nodes of ourStore, releaseStore or controlStore.
@@ -104,7 +107,7 @@ func (b *bench) startFleet(name string, nodes int) *fleet {
 	return f
 }
 
-// measureIdleFleets measures what the fleets use without a load.
+// measureIdleFleets sets idleCores and idleSyscalls for each fleet.
 func (b *bench) measureIdleFleets(fleets ...*fleet) {
 	rest := func(_ context.Context, duration time.Duration) (*loadgen.Result, error) {
 		start := time.Now()
@@ -128,19 +131,19 @@ func (b *bench) measureIdleFleets(fleets ...*fleet) {
 	}
 }
 
-// cpuAboveIdle is cpuPerOp without what idle nodes use, which counts for little on machines of their own.
+// cpuAboveIdle is cpuPerOp minus the nodes' idle CPU usage, which would be negligible on separate machines.
 func (f *fleet) cpuAboveIdle(s sample) float64 {
 	idle := time.Duration(f.idleCores * float64(s.Elapsed))
 	return s.perOp(s.cpu - idle)
 }
 
-// syscallsAboveIdle is the same for the system calls that read or write.
+// syscallsAboveIdle returns the read and write system calls per operation, excluding those that idle nodes make.
 func (f *fleet) syscallsAboveIdle(s sample) float64 {
 	idle := f.idleSyscalls * s.Elapsed.Seconds()
 	return (float64(s.syscalls) - idle) / float64(s.Done())
 }
 
-// fleetRow returns a row with an application for each unit. Each knows all addresses of its cluster.
+// fleetRow returns a row with one application per three nodes. Each application knows all addresses of its cluster.
 func (b *bench) fleetRow(f *fleet, op app.Op) *row {
 	load := b.appLoad(op, unitCallers)
 	load.Keys = f.keys

@@ -18,7 +18,7 @@ import (
 const (
 	ourStore      = "dht"
 	releaseStore  = "release" // our last release, with its own client
-	controlStore  = "control" // in the part scale: as many of our nodes, in independent clusters of three
+	controlStore  = "control" // baseline for "scale": our nodes in independent clusters of three
 	etcdStore     = "etcd"
 	natsStore     = "NATS"
 	postgresStore = "PostgreSQL"
@@ -37,7 +37,7 @@ const (
 	cloudLink link = "cloud" // plain, with the delays below
 )
 
-// What cloudLink adds to each round trip, of clients and between servers, and to each fsync.
+// Latency that cloudLink adds to each round trip, including those between servers, and to each fsync.
 const (
 	cloudRoundTrip = time.Millisecond
 	cloudFsync     = 2 * time.Millisecond
@@ -47,11 +47,11 @@ const (
 type store struct {
 	app.Cluster
 	servers  []server
-	filled   map[string]bool // by prefix
-	balances app.Ledger      // what its accounts must hold
+	filled   map[string]bool // key prefixes that have been loaded
+	balances app.Ledger      // expected account balances
 }
 
-// withPool returns the same store, for applications with that many connections to PostgreSQL.
+// withPool returns a copy of s with the given PostgreSQL connection pool size.
 func (s store) withPool(size int) *store {
 	s.Pool = size
 	return &s
@@ -60,7 +60,7 @@ func (s store) withPool(size int) *store {
 // startStore starts three servers, and fills them.
 func (b *bench) startStore(name string, over link) *store { return b.startStoreOf(3, name, over) }
 
-// startStoreOf is startStore with another number of our nodes.
+// startStoreOf is like startStore, but sets the cluster size. Third-party stores always have three servers.
 func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 	b.Helper()
 	s := &store{Cluster: app.Cluster{Store: name}, filled: map[string]bool{}, balances: app.Ledger{}}
@@ -88,7 +88,7 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 		s.Token = spec.Token
 	}
 	for _, member := range s.servers {
-		// The certificate has only the name.
+		// The certificate is valid for the host name, but not for the IP address.
 		s.Addresses = append(s.Addresses, strings.Replace(member.address, "127.0.0.1", "localhost", 1))
 	}
 
@@ -96,7 +96,7 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 	return s
 }
 
-// startNodes starts a cluster of ours. In a cloud, each node advertises the proxy in front of it.
+// startNodes starts a cluster of our nodes. If b.cloud is set, each node advertises the proxy that delays its traffic.
 func (b *bench) startNodes(count int, spec harness.Spec) []server {
 	b.Helper()
 	if b.cloud == nil {
@@ -123,7 +123,8 @@ func (b *bench) startNodes(count int, spec harness.Spec) []server {
 	return members
 }
 
-// formCluster is harness.ClusterOf with all joins at once. One after another, each would move replicas again.
+// formCluster is like harness.ClusterOf, but joins all nodes concurrently. Sequential joins would rebalance the
+// replicas after each join.
 func (b *bench) formCluster(count int, spec harness.Spec) []*harness.Node {
 	b.Helper()
 	nodes := make([]*harness.Node, count)
@@ -141,7 +142,8 @@ func (b *bench) formCluster(count int, spec harness.Spec) []*harness.Node {
 	return nodes
 }
 
-// nodeSpec describes a node of ourStore or releaseStore. It is secured unless ca is nil.
+// nodeSpec describes a node of ourStore or releaseStore. If ca is not nil, the node uses TLS, tokens and a cluster
+// secret.
 func (b *bench) nodeSpec(name string, ca *harness.CA) harness.Spec {
 	spec := harness.Spec{Durable: true, Args: b.nodeFlags()}
 	if name == releaseStore {

@@ -11,7 +11,8 @@ import (
 	"pipelinedht/tests/bench/app"
 )
 
-// The phases of the part surge, in seconds. The goodput is compared between a calm phase at each end.
+// Durations of the surge benchmark's phases. It runs calm, surge, recovery and calm again, and compares the goodput of
+// the two calm phases.
 const (
 	calmSeconds     = 3
 	surgeSeconds    = 8
@@ -24,10 +25,10 @@ const (
 	surgeLoad = 2.5
 )
 
-// surgeCores is what the node may use. It is so little that an application on the same machine can overload it.
+// surgeCores is the node's CPU limit. It is low enough for an application on the same machine to overload the node.
 const surgeCores = 0.15
 
-// measureSurge shows whether an overload ends with its cause, although the callers time out and retry.
+// measureSurge checks whether a node recovers after a load spike, even though callers time out and retry.
 func measureSurge(b *bench) {
 	run := func(name string, over link) {
 		title := fmt.Sprintf("Surge, %s, %s", name, over)
@@ -52,7 +53,8 @@ func (b *bench) reportSurge(title string, s *store) {
 	var goodput []int64
 	b.callApp(b.startApp(s.Cluster), "App.Offer", app.Schedule{Load: b.appLoad(app.Get, 0), Rates: rates}, &goodput)
 
-	// The surge also hits the calls that began just before it, so a mean would flatter the recovery.
+	// Use the best second as the baseline. The surge also fails calls that began just before it, which would lower a
+	// mean and overstate the recovery.
 	before := float64(slices.Max(goodput[:calmSeconds]))
 	var after float64
 	for _, succeeded := range goodput[len(goodput)-calmSeconds:] {
@@ -68,7 +70,8 @@ func (b *bench) reportSurge(title string, s *store) {
 	b.printf("goodput %d s after the surge / before: %.2f\n", recoverySeconds, after/before)
 }
 
-// capacity returns the best rate of Gets in a closed loop. One client gains from more callers, and another loses.
+// capacity returns the best rate of Gets in a closed loop. It tries two numbers of callers, because the best number
+// depends on the client.
 func (b *bench) capacity(s *store) (best float64) {
 	for _, callers := range []int{64, 512} {
 		b.scope("capacity", func(b *bench) {
@@ -80,8 +83,8 @@ func (b *bench) capacity(s *store) (best float64) {
 	return best
 }
 
-// throttle holds a server to a share of one core until the scope ends. Like a container's limit, it stops the process
-// whenever that has used its quota, but it needs no privileges.
+// throttle limits a server to a fraction of one core until the scope ends. Like a container's CPU limit, it pauses the
+// process when its quota is spent, but it needs no privileges.
 func (b *bench) throttle(s server, cores float64) {
 	const (
 		interval = 5 * time.Millisecond

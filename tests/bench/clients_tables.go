@@ -11,11 +11,11 @@ import (
 	"pipelinedht/tests/chaos"
 )
 
-// contrasts gives the tables of some operations a second row of ours, with another way to do the same.
+// contrasts maps an operation to an alternative that its table shows as an extra row for our store.
 var contrasts = map[app.Op]app.Op{app.GetAtomic: app.GetBatch, app.HotFirst: app.HotLast}
 
-// compareClients prints a table for each selected load, with rows for our store and for each selected other one. Then it
-// sums them up, with a line for each table.
+// compareClients prints a table for each selected load, with rows for our store and the stores selected by -beside. It
+// ends with a summary that has one line per table.
 func (b *bench) compareClients(over link, loads []app.Load, others ...string) {
 	loads = slices.DeleteFunc(slices.Clone(loads), func(l app.Load) bool { return !b.isSelected(loadTitle(l, over)) })
 	others = slices.DeleteFunc(slices.Clone(others), func(name string) bool { return !slices.Contains(b.beside, name) })
@@ -118,7 +118,7 @@ func countCallers(n int) string {
 	return fmt.Sprint(n, " callers")
 }
 
-// reportClients runs the rows, and prints each with the ratios of the first row to it.
+// reportClients measures and prints the rows. Each ratio is the first row's figure divided by the printed row's.
 func (b *bench) reportClients(title string, rows ...*row) {
 	b.Helper()
 	b.takeTurns(rows)

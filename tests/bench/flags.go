@@ -16,7 +16,7 @@ type settings struct {
 	only         []string
 	rows         *regexp.Regexp // nil selects all
 	rounds       int
-	roundTime    time.Duration // of one row
+	roundTime    time.Duration // duration of one round of one row
 	connections  int
 	keys         int
 	joinKeys     int
@@ -26,11 +26,11 @@ type settings struct {
 	waiters      int
 	watches      int
 	watchNodes   int
-	maxNodes     int // for the part growth
+	maxNodes     int // largest cluster in "growth"
 	partitions   int
 	otherProgram string   // a build to compare with
-	pairs        int      // of runs, for the part builds
-	beside       []string // the stores that the subcommand clients compares with
+	pairs        int      // number of paired runs in "builds"
+	beside       []string // stores that the "clients" subcommand compares with
 	profile      string   // a file for the CPU profile of our client
 }
 

@@ -15,7 +15,7 @@ import (
 type server struct {
 	address string // host:port
 	pid     int
-	forks   bool // the CPU time of its children counts too
+	forks   bool // whether to include the CPU time of child processes
 }
 
 func servers(nodes ...*harness.Node) []server {

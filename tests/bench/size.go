@@ -66,7 +66,7 @@ func (ss sizeSettings) measure(b *bench) {
 	free := byteSize(disk.Bavail) * byteSize(disk.Bsize)
 	if ss.keep {
 		kept := b.diskInUse(keptDir())
-		free += kept // it need not be loaded again
+		free += kept // data kept from an earlier run needs no new space
 	}
 	b.must(ss.checkDisk(b.only, free))
 

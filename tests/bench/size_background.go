@@ -11,8 +11,8 @@ func measureBackupRate(s *sizeBench) {
 	})
 }
 
-// measureRebuildRate does the same for an empty node that replaces a dead one. It measures from the node's start until
-// the cluster has settled.
+// measureRebuildRate compares how fast an empty node replaces a dead node with and without client load. It measures
+// from the node's start until the cluster has settled.
 func measureRebuildRate(s *sizeBench) {
 	s.compareWithIdle("rebuild", func(f fixture) func() {
 		victim := f.nodes[2]

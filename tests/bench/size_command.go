@@ -15,19 +15,19 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// envWithoutSettings returns the environment without the variables by which a user configures clients.
+// envWithoutSettings returns the environment without the DHT_ variables that configure clients.
 func envWithoutSettings() []string {
 	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DHT_") })
 }
 
-// commandResult is what a command has used.
+// commandResult holds a command's resource usage.
 type commandResult struct {
-	memory byteSize // resident, at its peak
+	memory byteSize // peak resident size
 	took   time.Duration
 }
 
-// runDHT runs a command that talks to the node at, and discards its output. It has to succeed within the timeout.
-// The program "" is the one under test.
+// runDHT runs a dht command against a node and discards its output. The command must succeed within -timeout. An empty
+// program means the binary under test.
 func (s *sizeBench) runDHT(program string, at *harness.Node, args ...string) commandResult {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)

@@ -10,8 +10,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// maxComparedData is several times the cache of a node of 256 MiB, and takes a pass over a minute. Small values get a
-// third of it, which takes as long.
+// maxComparedData is several times the cache size of a 256 MiB node, so large that one replica comparison pass takes
+// over a minute. The small-value dataset is a third of this size, and takes as long.
 const maxComparedData = 300 * megabyte
 
 // comparisonBench has two clusters with the same data. The reference runs the other build.
@@ -21,11 +21,11 @@ type comparisonBench struct {
 	nodes, reference []*harness.Node
 }
 
-// comparisonPhase has the turns during a pass, or after it.
+// comparisonPhase holds the samples taken either during or after a replica comparison pass.
 type comparisonPhase struct{ gets, puts turns }
 
-// measureComparison measures what clients lose while the nodes compare their replicas. The clusters take turns as in
-// measureScrub.
+// measureComparison measures how much the background replica comparison slows clients. Short rounds alternate with a
+// reference cluster, to cancel drift in the machine's speed.
 func measureComparison(s *sizeBench) {
 	if s.otherProgram == "" {
 		s.Fatalf("compare needs -other: a release that does not compare its replicas, such as 0.23.4")
@@ -51,7 +51,7 @@ func (b *comparisonBench) loadCluster(program string) []*harness.Node {
 }
 
 func (b *comparisonBench) measure() {
-	for _, cluster := range [][]*harness.Node{b.reference, b.nodes} { // a start begins a pass
+	for _, cluster := range [][]*harness.Node{b.reference, b.nodes} { // starting a node begins a comparison pass
 		b.warmPageCache(cluster...)
 		for _, n := range cluster {
 			n.Launch(n.Port)
@@ -82,7 +82,8 @@ func (b *comparisonBench) measure() {
 	b.printTurns("PUT, during the pass", &during.puts)
 	b.printTurns("PUT, after it", &after.puts)
 
-	// Two clusters of one program differ by several percent for their whole lifetime, which this cancels.
+	// Two clusters running the same program can differ by several percent for their whole lifetime. Comparing each
+	// cluster with itself cancels that difference.
 	b.printf("during the pass / after it, from %d turns each:\n", len(during.gets.node.samples))
 	b.printChange("rate of GETs", rate, &during.gets, &after.gets)
 	b.printChange("CPU of a GET", cpuPerOp, &during.gets, &after.gets)

@@ -59,8 +59,8 @@ func (d dataset) appendBatch(lines []byte, numbers []int) []byte {
 	return lines
 }
 
-// loadOrder returns the numbers of all keys in a random order, as users write them. It is the same in each run. Sorted
-// keys would load faster, but leave levels that do not overlap, and so flatter reads.
+// loadOrder returns all key numbers in a fixed pseudo-random order. Sorted keys would load faster, but would leave LSM
+// levels that do not overlap, which makes reads unrealistically fast.
 func (d dataset) loadOrder() []int { return rand.New(rand.NewPCG(1, 1)).Perm(d.Count()) }
 
 // primaries returns the index in nodes of each partition's primary.

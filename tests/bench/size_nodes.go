@@ -124,8 +124,8 @@ func (s *sizeBench) printPeakMemory(nodes ...*harness.Node) {
 	}
 }
 
-// warmPageCache reads the nodes' tables, those of the first node last. Some virtual machines evict the pages of idle
-// files, and a row would then measure the device.
+// warmPageCache reads the nodes' sstables, ending with the first node. Some virtual machines evict the pages of idle
+// files, and the benchmark would then measure the device.
 func (s *sizeBench) warmPageCache(nodes ...*harness.Node) {
 	s.Helper()
 	for _, n := range slices.Backward(nodes) {

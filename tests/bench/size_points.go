@@ -21,8 +21,9 @@ func measurePoints(s *sizeBench) {
 	clients := s.ycsbLoad(workload{reads: 0.95, skew: loadgen.YCSBSkew}, randomValueProtocol{}, repo.data, servers(repo.nodes...))
 
 	var withoutPoints sample
-	if s.isSelected("clients") { // before the first point, from which on the nodes keep their logs for the next
-		s.runDHT("", repo.nodes[0], "status", "--clear-backup") // a kept cluster has had points
+	// Measure the baseline first. After the first restore point, the nodes retain their logs for the next increment.
+	if s.isSelected("clients") {
+		s.runDHT("", repo.nodes[0], "status", "--clear-backup") // a cluster reused by -keep may have been backed up
 		s.warmPageCache(repo.nodes...)
 		withoutPoints = s.sampleFor(clients, s.pointInterval)
 	}
@@ -54,9 +55,9 @@ func measurePoints(s *sizeBench) {
 	s.printPeakMemory(repo.nodes...)
 }
 
-// reportIncrement compares an increment with what has changed. Reads are counted at the nodes' system calls, so they
-// include the network, and the page cache hides none. Some rounds also include background work: a compaction, which
-// shows in the bytes written, or the count of the keys in a small store.
+// reportIncrement compares the I/O of an incremental backup with the size of the changed data. It counts bytes at the
+// nodes' system calls, so network reads and page cache hits are included. Some rounds also include background work: a
+// compaction, which shows in the bytes written, or counting the keys of a small store.
 func (s *sizeBench) reportIncrement(repo *repository) {
 	all := servers(repo.nodes...)
 	changed := s.overwrite(repo.fixture, repo.data.Count()/1000)
@@ -68,7 +69,8 @@ func (s *sizeBench) reportIncrement(repo *repository) {
 		changed, result.took.Seconds(), read, written, stored, read.per(changed), stored.per(changed))
 }
 
-// reportClientsWithPoint runs the clients for one interval, and then during the point that saves what they have written.
+// reportClientsWithPoint measures the clients for one backup interval, and then during the incremental backup of their
+// writes.
 func (s *sizeBench) reportClientsWithPoint(repo *repository, clients loadgen.Load, without sample) {
 	between := s.sampleFor(clients, s.pointInterval)
 	during := s.sampleDuring(clients, func() error { s.addPoint(repo); return nil })

@@ -8,35 +8,36 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A machine's speed drifts by more than the scrub costs, and a scrub cannot be switched on and off. So the node takes
-// short turns with a reference node that does not scrub, and each round counts relative to the reference's next one.
-// Whichever node has no turn is frozen, or the scrub would slow both.
+// The machine's speed drifts by more than the scrub costs, and a scrub cannot be switched on and off. Short rounds
+// therefore alternate between the scrubbing node and a reference node, and each result is divided by the reference's
+// next result. The node that is not being measured is frozen, so that the scrub cannot slow the reference.
 
 const (
-	// scrubDelay is when a node begins to scrub, after its start.
+	// scrubDelay is the time from a node's start to its first scrub.
 	scrubDelay = 10 * time.Second
-	// maxScrubData gives some 200 turns. The cost of a scrub depends on its pace, and not on its length.
+	// maxScrubData makes the scrub last about 200 rounds. More data would lengthen the scrub without changing its
+	// overhead.
 	maxScrubData = 100 * megabyte
 )
 
-// loadedNode is a standalone node with its clients. They only read, because compactions would replace the tables that
-// the scrub has yet to visit.
+// loadedNode is a standalone node with its client load. The clients only read, because compactions would replace
+// sstables that the scrub has yet to visit.
 type loadedNode struct {
 	*harness.Node
 	clients loadgen.Load
 }
 
-// scrubPhase has the turns during the scrub, or after it.
+// scrubPhase holds the samples taken either during or after the scrub.
 type scrubPhase struct {
 	turns
 
 	requests   int
-	cachedRead byteSize // by the node, from sockets and the page cache: a miss in the block cache adds a block
+	cachedRead byteSize // bytes read from sockets and the page cache; grows with block cache misses
 }
 
-// measureScrub compares clients while their node scrubs with the same clients afterwards.
+// measureScrub compares client performance during and after a scrub.
 func measureScrub(s *sizeBench) {
-	reference := s.startLoaded("reference", megabyte) // its own scrub is over at once
+	reference := s.startLoaded("reference", megabyte) // so small that its scrub ends immediately
 	node := s.startLoaded("scrubbed", min(s.data, maxScrubData))
 	s.must(node.Stop())
 	started := time.Now()
@@ -55,7 +56,7 @@ func measureScrub(s *sizeBench) {
 	restingCPU, _ := s.measureIdle(node.Node)
 	for range during.node.samples {
 		s.takeTurn(&atRest, node, reference)
-		s.must(checkScrubbed(node.Node, started)) // both phases pay for the metrics
+		s.must(checkScrubbed(node.Node, started)) // fetch the metrics in both phases, to keep their load equal
 	}
 
 	s.printf("\nthe scrub alone: %.1f MB/s from the device, %.2f %% of a core\n", megabytes, 100*(scrubbingCPU-restingCPU))
@@ -102,7 +103,7 @@ func (s *sizeBench) takeTurn(phase *scrubPhase, node, reference loadedNode) {
 	phase.reference.samples = append(phase.reference.samples, runAlone(reference, node))
 }
 
-// measureIdle returns what a node without clients takes in a second: CPU time, and megabytes from the device.
+// measureIdle returns the CPU time and device reads per second of a node without clients.
 func (s *sizeBench) measureIdle(n *harness.Node) (cpuSeconds, megabytes float64) {
 	before := s.procBytes(servers(n), "io", "read_bytes")
 	usage := s.cpuDuring([]*harness.Node{n}, func() { s.sleep(2 * s.roundTime) })

@@ -8,17 +8,19 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A turn is shorter than most drift of a machine's speed, and longer than the pause between two steps of the background
-// work. A frozen node's timers go on, so that work can get one step too many in each turn.
+// Lengths of the rounds that alternate with a reference. A round is short enough for the machine's speed to stay about
+// constant, and longer than the pause between two steps of the background work. Timers keep running while a node is
+// frozen, so each round may include one extra step.
 const (
 	scrubTurn      = 100 * time.Millisecond
 	comparisonTurn = 250 * time.Millisecond
 )
 
-// turns has short rounds of some nodes, each followed by one of their reference.
+// turns holds paired samples: each round on the measured nodes is followed by a round on the reference nodes.
 type turns struct{ node, reference row }
 
-// runTurn runs a round at some nodes while others are frozen, whose background work would slow them too.
+// runTurn measures one round on the running nodes. It freezes the other nodes meanwhile, so that their background work
+// does not affect the result.
 func (s *sizeBench) runTurn(length time.Duration, clients loadgen.Load, running []*harness.Node, frozen ...*harness.Node) sample {
 	for _, n := range frozen {
 		s.must(n.Freeze())
@@ -27,7 +29,8 @@ func (s *sizeBench) runTurn(length time.Duration, clients loadgen.Load, running 
 	return s.runRound(&row{load: clients, servers: servers(running...)}, length)
 }
 
-// printChange prints the ratio of a metric with some background work and without. The reference cancels the machine's drift.
+// printChange prints the factor by which background work changes a metric. Both phases are measured relative to the
+// reference nodes, which cancels drift in the machine's speed.
 func (s *sizeBench) printChange(name string, metric func(sample) float64, during, atRest *turns) {
 	with, errorWith := during.meanLogRatio(metric)
 	without, errorWithout := atRest.meanLogRatio(metric)
@@ -35,7 +38,8 @@ func (s *sizeBench) printChange(name string, metric func(sample) float64, during
 	s.printf("  %-14s%.3f (%.3f to %.3f)\n", name, math.Exp(change), math.Exp(change-margin), math.Exp(change+margin))
 }
 
-// meanLogRatio compares a metric of the node with the reference's. A median would hide a cost that hits only some turns.
+// meanLogRatio returns the mean of log(node/reference) for a metric. A median would hide a cost that affects only some
+// rounds.
 func (t *turns) meanLogRatio(metric func(sample) float64) (mean, standardError float64) {
 	var sum, squares float64
 	for i, round := range t.node.samples {

@@ -35,8 +35,8 @@ func (s *sizeBench) clientsFor(w workload) int {
 	return s.connections
 }
 
-// workloads returns what -rows selects of A, B, C and E, each with Zipfian and with uniform keys. Those that write least
-// come first.
+// workloads returns YCSB's workloads A, B, C and E with Zipfian and with uniform keys, filtered by -rows. Workloads
+// with fewer writes come first.
 func (s *sizeBench) workloads() (all []workload) {
 	for _, w := range []workload{{name: "C", reads: 1}, {name: "B", reads: 0.95}, {name: "E", reads: 0.95, scans: true}, {name: "A", reads: 0.5}} {
 		all = append(all, workload{w.name + ", Zipfian", w.reads, w.scans, loadgen.YCSBSkew}, workload{w.name + ", uniform", w.reads, w.scans, 0})
@@ -83,7 +83,7 @@ func measureYCSB(s *sizeBench) { s.runWorkloads("three nodes", s.fixture(3, "", 
 
 func (s *sizeBench) runWorkloads(name string, f fixture) {
 	var other fixture
-	if s.otherProgram != "" && f.data.size() <= s.data { // a second copy of more would take too much disk
+	if s.otherProgram != "" && f.data.size() <= s.data { // duplicating a larger dataset would take too much disk
 		other = s.fixture(len(f.nodes), s.otherProgram, f.data.size())
 	}
 	var bare *barePebble

@@ -13,11 +13,11 @@ type row struct {
 	name           string
 	load           loadgen.Load
 	run            func(context.Context, time.Duration) (*loadgen.Result, error) // if set, replaces load.Run
-	servers        []server                                                      // all that do work for the load, not only its targets
+	servers        []server                                                      // includes servers that the load reaches indirectly
 	opsPerRequest  int                                                           // 0 means 1
 	baselines      []*row                                                        // the rows that its rate is compared with
-	clientCPU      time.Duration                                                 // of the last round, if run measures it
-	countsSyscalls bool                                                          // which needs the right to trace the servers
+	clientCPU      time.Duration                                                 // client CPU time in the last round, if run sets it
+	countsSyscalls bool                                                          // requires permission to trace the servers
 	samples        []sample                                                      // one per round
 }
 
@@ -25,9 +25,9 @@ type row struct {
 type sample struct {
 	*loadgen.Result
 	opsPerRequest int
-	cpu           time.Duration // of all servers
+	cpu           time.Duration // total CPU time of the servers
 	clientCPU     time.Duration
-	syscalls      int64 // of all servers, as in bench.syscalls
+	syscalls      int64 // total read and write system calls of the servers
 	memory        int64 // resident bytes of all servers, after the round
 }
 
@@ -37,7 +37,7 @@ func rate(s sample) float64 { return float64(s.Done()*s.opsPerRequest) / s.Elaps
 // cpuPerOp is the metric of the servers' CPU time per operation, in microseconds.
 func cpuPerOp(s sample) float64 { return s.perOp(s.cpu) }
 
-// clientCPUPerOp is the same for the client.
+// clientCPUPerOp returns the client's CPU time per operation, in microseconds.
 func clientCPUPerOp(s sample) float64 { return s.perOp(s.clientCPU) }
 
 func (s sample) perOp(total time.Duration) float64 {
@@ -81,8 +81,8 @@ func (b *bench) runRound(r *row, duration time.Duration) sample {
 	}
 }
 
-// syscalls returns how many reads and writes a row's servers have made so far, of sockets and files. Linux counts no other
-// system calls for a process.
+// syscalls returns the number of read and write system calls that a row's servers have made so far, on sockets and
+// files. Linux keeps no per-process count of other system calls.
 func (b *bench) syscalls(r *row) int64 {
 	if !r.countsSyscalls {
 		return 0

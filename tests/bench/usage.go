@@ -40,7 +40,7 @@ func (b *bench) childrenCPUTime(s server) (total time.Duration) {
 	for child := range strings.FieldsSeq(b.readProc(s, fmt.Sprintf("task/%d/children", s.pid))) {
 		pid, err := strconv.Atoi(child)
 		b.must(err)
-		used, _ := processCPUTime(pid) // one that has just ended is counted below
+		used, _ := processCPUTime(pid) // a child that has just exited is counted below
 		total += used
 	}
 

@@ -17,8 +17,8 @@ import (
 // reconnectPause is how long a watcher waits before it tries its node again.
 const reconnectPause = 250 * time.Millisecond
 
-// measureMoves prints what a restart and a join cost writers and watchers, when each of three nodes has many watches of
-// different prefixes, or many requests that wait for different keys. With -other, that build follows each row.
+// measureMoves prints how long a restart and a join delay writes and watch events. Each of three nodes serves many
+// watches or many long polls, all on different keys. If -other is set, each row is repeated with that build.
 func measureMoves(b *bench) {
 	b.printf("\nthree nodes on disk, about 1,000 unrelated PUTs a second; the slowest PUT and event, in seconds\n")
 	b.printf("%-52s%9s%9s%9s%26s\n", "on each node", "PUT", "failed", "event", "event at the third node")
@@ -99,7 +99,8 @@ func (b *bench) probeDuring(through *harness.Node, audiences []*audience, do fun
 	return err
 }
 
-// startWaiters has clients wait at a node, each for a key of its own: half to read it, and half to write it as a lock does.
+// startWaiters starts count long polls at a node, each on its own key. Half are reads, and half are conditional writes
+// like those of a lock waiter.
 func (b *bench) startWaiters(ctx context.Context, n *harness.Node, count int) {
 	client := harness.NewClient(n.Address())
 	for i := range count {
@@ -110,7 +111,7 @@ func (b *bench) startWaiters(ctx context.Context, n *harness.Node, count int) {
 
 		go func() {
 			for ctx.Err() == nil {
-				_, _ = client.DoContext(ctx, method, fmt.Sprint("/db/awaited-", n.Name, "-", i), nil, headers...) // it ends with its node
+				_, _ = client.DoContext(ctx, method, fmt.Sprint("/db/awaited-", n.Name, "-", i), nil, headers...) // fails when the node stops
 				time.Sleep(rand.N(8 * reconnectPause))
 			}
 		}()
@@ -123,8 +124,8 @@ type audience struct {
 	prefixes []string
 
 	mu      sync.Mutex
-	pending map[string]time.Time // the keys without an event so far, and when each was written
-	lag     time.Duration        // the longest since takeLag
+	pending map[string]time.Time // write times of the keys whose events have not arrived
+	lag     time.Duration        // longest event delay since the last takeLag
 }
 
 func (b *bench) startAudience(ctx context.Context, n *harness.Node, count int) *audience {
@@ -172,7 +173,7 @@ func (a *audience) watch(ctx context.Context, prefix, since string) string {
 	defer resp.Body.Close()
 
 	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
-		e, _ := record.ParseEvent(lines.Bytes()) // the body of an error is no event
+		e, _ := record.ParseEvent(lines.Bytes()) // ignore lines of an error response
 		switch e.Kind {
 		case record.EventSynced:
 			since = e.ID
@@ -193,13 +194,13 @@ func (a *audience) probe(ctx context.Context, through *harness.Node) {
 		a.mu.Unlock()
 
 		if through.Put(key, "v") != nil {
-			a.settle(key) // it may have no event, so the time until the failure counts
+			a.settle(key) // a failed write may produce no event; count the time until the failure
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-// settle ends the wait for a key's event.
+// settle removes key from the pending events and records its delay.
 func (a *audience) settle(key string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"sync"
 )
 
-// AccountClient is a Client that also keeps numbers.
+// AccountClient is a Client that also supports account balances.
 type AccountClient interface {
 	// Add adds to a balance, which starts at 0.
 	Add(ctx context.Context, account string, amount int64) error
@@ -21,12 +21,12 @@ type AccountClient interface {
 }
 
 const (
-	openingBalance = 1_000_000_000 // no load can spend it
-	maxAmount      = 100           // of a transfer
+	openingBalance = 1_000_000_000 // large enough that no load overdraws an account
+	maxAmount      = 100           // largest transfer
 	auditBatch     = 100           // etcd takes at most 128 keys in a request
 )
 
-// Ledger has an amount for each account.
+// Ledger maps account keys to amounts.
 type Ledger map[string]int64
 
 // bookkeeper changes balances, and notes each change that the store has acknowledged.

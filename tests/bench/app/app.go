@@ -1,8 +1,8 @@
-// Package app is the application of the clients' benchmark: the same loads, through the Go client of any store.
+// Package app runs the same benchmark loads through the Go client of any store.
 //
-// Each client is linked into a small program, which the benchmark starts and controls by RPC. So a client has its own
-// heap and CPU time, the product's module needs no library of another store, and this folder can be built within the
-// source of an earlier release. For the last, it imports only the standard library.
+// Each client is linked into a small program, which the benchmark starts and controls by RPC. This gives each client
+// its own heap and CPU time, and keeps other stores' libraries out of the product's module. The package imports only
+// the standard library, so that it also builds inside the source tree of an earlier release.
 package app
 
 import (
@@ -25,7 +25,7 @@ type Client interface {
 	Put(ctx context.Context, key string, value []byte) error
 }
 
-// PrefixClient is a Client that also takes part in List and Watch.
+// PrefixClient is a Client that also supports the List and Watch operations.
 type PrefixClient interface {
 	// List returns the values of all keys with the prefix.
 	List(ctx context.Context, prefix string) ([][]byte, error)
@@ -35,13 +35,13 @@ type PrefixClient interface {
 
 // Cluster says how to reach a store.
 type Cluster struct {
-	Store     string   // its name
+	Store     string   // name of the store
 	Addresses []string // host:port
 	CAFile    string   // empty without TLS
 	Token     string   // for our store
 	Bucket    string   // for NATS
 	Pool      int      // connections to PostgreSQL
-	Tuned     bool     // our client for Node has the option merge, and our store for Express has touchAfter
+	Tuned     bool     // enables Node's merge option and Express's touchAfter
 }
 
 // Op is what the callers of a Load do.
@@ -70,7 +70,7 @@ const (
 	Transfer   Op = "Transfer"           // between two random accounts
 	HotCounter Op = "Hot counter"        // add 1 to the same key
 	HotFirst   Op = "Hot account, first" // transfer from a random account to the one with the lowest key
-	HotLast    Op = "Hot account, last"  // the same, to the one with the highest key
+	HotLast    Op = "Hot account, last"  // like HotFirst, but to the highest key
 )
 
 // SetManyKeys is the number of keys that one SetMany call writes.
@@ -84,9 +84,9 @@ func (op Op) IsOnAccounts() bool {
 // Load is a closed loop: its callers share one client, and each has one call in flight.
 type Load struct {
 	Op         Op
-	Language   string // of the application; empty for Go
+	Language   string // the application's language or framework; empty for Go
 	Callers    int
-	Watchers   int // each with a client of its own
+	Watchers   int // number of watchers, each with its own client
 	Prefix     string
 	Keys       int
 	ValueBytes int
@@ -99,20 +99,20 @@ type Load struct {
 type Report struct {
 	Latencies []time.Duration
 	Elapsed   time.Duration
-	CPU       time.Duration // of the application
-	Changes   Ledger        // of the balances
+	CPU       time.Duration // CPU time of the application process
+	Changes   Ledger        // acknowledged balance changes
 }
 
-// App is the RPC service. It takes one call at a time, and Connect first. All its loads must have the same documents.
+// App is the RPC service. Calls must not overlap, and the first must be Connect. All loads must use the same documents.
 type App struct {
 	connect  func(Cluster) (Client, error)
 	cluster  Cluster
 	client   Client
-	keys     []string // of the first Load; computing them for each would keep applications from starting a round together
+	keys     []string // cached from the first Load, so that applications start later rounds together
 	values   [][]byte
 	choose   func() int // the index of a random key
 	watchers *watchers  // started by the first Load that needs them
-	changes  Ledger     // by the last Load on accounts
+	changes  Ledger     // balance changes made by the last Load on accounts
 }
 
 // Main serves an App on loopback, at the port in the command line, until the process is killed.

@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// callTimeout is the deadline of each call in a closed loop. Applications set one, and it costs a client something.
+// callTimeout is the timeout of each call in a closed loop. Real applications set deadlines, so the benchmark includes
+// their overhead.
 const callTimeout = 30 * time.Second
 
 // call does the nth operation of a load, and checks its result.
@@ -29,7 +30,7 @@ func (l Load) Documents() (keys []string, values [][]byte) {
 	return keys, values
 }
 
-// prepare does what must not be measured, and returns the load's operation.
+// prepare does the untimed setup, and returns the load's operation.
 func (a *App) prepare(load Load) (call, error) {
 	if a.keys == nil {
 		a.keys, a.values = load.Documents()
@@ -100,7 +101,7 @@ func (l Load) Loop(do call) ([]time.Duration, error) {
 		if l.Op == Fill || l.Op == Warm || l.Op == Open {
 			return n >= l.Keys
 		}
-		return n >= l.Callers && now.After(end) // even a short round on a busy machine has calls
+		return n >= l.Callers && now.After(end) // make at least Callers calls, however short the round
 	}
 
 	var calls atomic.Int64

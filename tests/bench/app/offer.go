@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// How an impatient application calls.
+// Retry policy of the open-loop callers.
 const (
 	attemptTimeout = time.Second
 	maxAttempts    = 3
@@ -17,12 +17,12 @@ const maxOutstanding = 200_000
 
 // Schedule is an open loop: calls begin on time, whether or not the earlier ones have ended.
 type Schedule struct {
-	Load  Load  // its Callers and Duration have no meaning
+	Load  Load  // Callers and Duration are ignored
 	Rates []int // how many calls begin in each second
 }
 
-// Offer runs a schedule. It returns the goodput: for each second, how many of the calls that were due in it
-// succeeded in the time that their attempts may take.
+// Offer runs a schedule and returns the goodput. For each second, that is the number of calls scheduled in that second
+// that succeeded before their deadline.
 func (a *App) Offer(schedule Schedule, goodput *[]int64) error {
 	do, err := a.prepare(schedule.Load)
 	if err != nil {
@@ -55,8 +55,8 @@ func (a *App) Offer(schedule Schedule, goodput *[]int64) error {
 	return nil
 }
 
-// retry reports whether an attempt succeeded. Time counts from when the call was due, so that an application that
-// has fallen behind cannot hide it.
+// retry makes up to maxAttempts attempts and reports whether one succeeded. The deadline counts from the scheduled
+// start, so it includes any time by which the application has fallen behind.
 func (do call) retry(due time.Time, n int) bool {
 	end := due.Add(maxAttempts * attemptTimeout)
 	for range maxAttempts {

@@ -18,8 +18,8 @@ type MultiClient interface {
 
 // ScanClient is a Client that also reads ranges.
 type ScanClient interface {
-	// Scan fetches the first keys above after, with their values, and returns the values. All of them are
-	// below before, which is a hint for a store that would otherwise look further.
+	// Scan returns the values of the first limit keys that sort after the key after. The argument before is an upper
+	// bound on those keys, as a hint for stores that would otherwise scan further.
 	Scan(ctx context.Context, after, before string, limit int) ([][]byte, error)
 }
 
@@ -29,12 +29,12 @@ type LatestClient interface {
 	Latest(ctx context.Context, prefix string, limit int) ([][]byte, error)
 }
 
-// Inserter is a ScanClient whose store keeps no order, so that a new key needs more than a Put.
+// Inserter is implemented by clients of unordered stores, which must add each new key to an index to support Scan.
 type Inserter interface {
 	Insert(ctx context.Context, key string, value []byte) error
 }
 
-// keysPerRead is the number in the names of GetBatch, GetAtomic and Latest.
+// keysPerRead is the number of keys that GetBatch, GetAtomic and Latest read.
 const keysPerRead = 20
 
 // The mix of YCSB's workload E.
@@ -46,7 +46,8 @@ const (
 // MinKeys is the smallest number of keys on which all loads run.
 const MinKeys = maxScanLength + 1
 
-// warm does the nth operation of a Warm load. Where the store allows it, one operation reads the keys of the next few too.
+// warm does the nth operation of a Warm load. With a MultiClient, one operation in keysPerRead reads a batch of keys,
+// and the others do nothing.
 func (a *App) warm(ctx context.Context, n int, keys []string) error {
 	client, ok := a.client.(MultiClient)
 	if !ok {
@@ -85,7 +86,7 @@ func (a *App) getMany(ctx context.Context, keys []string, values [][]byte, atomi
 	return err
 }
 
-// readLatest reads the end of a random prefix, whose keys differ in their last two digits.
+// readLatest reads the last keys of a random group of 100 keys that share a prefix.
 func (a *App) readLatest(ctx context.Context, keys []string, values [][]byte) error {
 	const keysPerPrefix = 100
 	first := keysPerPrefix * rand.IntN(len(keys)/keysPerPrefix)
@@ -104,15 +105,15 @@ func (a *App) readLatest(ctx context.Context, keys []string, values [][]byte) er
 	return nil
 }
 
-// scanOrInsert does the nth operation of a Scan load. A new key sorts right behind one of keys, and has that one's value.
-// So a scan can be checked without knowing which inserts it has met.
+// scanOrInsert does the nth operation of a Scan load. An inserted key sorts directly after an original key and has the
+// same value, so a scan can be verified without knowing which inserts it saw.
 func (a *App) scanOrInsert(ctx context.Context, n int, keys []string, values [][]byte) error {
 	i := rand.IntN(len(keys) - maxScanLength)
 	if n%insertEvery == 0 {
 		return a.insert(ctx, fmt.Sprintf("%s/%08x", keys[i], rand.Uint32()), values[i])
 	}
 
-	after := keys[i] + "~" // behind its inserts too
+	after := keys[i] + "~" // also skips the keys inserted after keys[i]
 	limit := 1 + rand.IntN(maxScanLength)
 	got, err := a.client.(ScanClient).Scan(ctx, after, keys[i+limit]+"~", limit)
 	if err != nil {

@@ -15,10 +15,10 @@ type watchers struct {
 	count   int
 	failed  chan error
 	written atomic.Int64
-	pending sync.Map // a *delivery for each key that is on its way
+	pending sync.Map // maps each key with undelivered events to its *delivery
 }
 
-// delivery is the way of one change to all watchers.
+// delivery tracks which watchers have received the event for one write.
 type delivery struct {
 	seen    []bool // by watcher, since an event may come twice
 	reached atomic.Int64
@@ -35,7 +35,7 @@ func (a *App) startWatchers(load Load) error {
 
 	cluster := a.cluster
 	for i := range w.count {
-		// A client may prefer its first address, so each address takes that place in turn.
+		// Rotate the addresses to spread the watchers, because a client may prefer its first address.
 		cluster.Addresses = slices.Concat(cluster.Addresses[1:], cluster.Addresses[:1])
 		client, err := a.connect(cluster)
 		if err != nil {
@@ -59,7 +59,8 @@ func (a *App) startWatchers(load Load) error {
 	return nil
 }
 
-// deliver writes a new key, and waits until every watcher has seen it. No store can skip such an event.
+// deliver writes a key, and waits until every watcher has seen it. Each key is new, so a store cannot coalesce the
+// events.
 func (w *watchers) deliver(ctx context.Context, writer Client, value []byte) error {
 	key := fmt.Sprint(w.prefix, w.written.Add(1))
 	d := &delivery{seen: make([]bool, w.count), done: make(chan struct{})}

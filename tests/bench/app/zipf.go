@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// zipfSkew is the exponent that YCSB uses. The standard library has only those above 1.
+// zipfSkew is the exponent that YCSB uses. rand.Zipf supports only exponents above 1.
 const zipfSkew = 0.99
 
 // newZipf returns a function that chooses numbers below n with a Zipfian distribution. The popular ones are scattered, or

@@ -48,7 +48,8 @@ func TestSDKAtomic(t *testing.T) {
 	})
 }
 
-// TestSDKUpdateStartsAgain scripts the responses to a transfer of 5 from a, which has 3 or 10, to b.
+// Each case scripts the responses to an update that transfers 5 from account a to account b. Account a holds either 3
+// or 10.
 func TestSDKUpdateStartsAgain(t *testing.T) {
 	t.Parallel()
 	const (

@@ -17,10 +17,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// behaviour is one call to a key that has the value 41, and what must come of it in every client.
+// behaviour describes one call on a key whose value is 41, and the outcome expected from every client.
 type behaviour struct {
 	name      string
-	languages string // empty: all. Go's types rule some calls out
+	languages string // empty means all; some invalid calls cannot be expressed in Go
 	expires   bool   // the key has a TTL before the call
 	call      string // "batch put" is a batch of this one operation, and "atomic put" a transaction
 	args      args
@@ -88,7 +88,7 @@ func inEachForm(rules []behaviour) (all []behaviour) {
 	return all
 }
 
-// behaviours hold for one call each.
+// behaviours lists cases that, unlike argumentRules, apply only to the call that they name.
 var behaviours = []behaviour{
 	{name: "keep with a condition", call: "batch put", args: args{"value": "v", "ttl": "keep", "absent": true}, result: `"ConditionFailed"`, stored: unchanged},
 	{name: "none", expires: true, call: "renew", args: args{"ttl": "none"}, result: "null", stored: "41"},
@@ -122,7 +122,7 @@ var behaviours = []behaviour{
 	{name: "an idempotency key", call: "atomic add", args: args{"by": 1}, options: args{"idempotencyKey": "a"}, result: "42", stored: "42"},
 }
 
-// TestSDKsBehaveAlike runs one table against every client, so that they cannot drift apart.
+// TestSDKsBehaveAlike runs the same cases against every client, so that the clients cannot drift apart.
 func TestSDKsBehaveAlike(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")

@@ -114,7 +114,8 @@ func (b *balancer) openDriver(t *testing.T, url string) *driver {
 	return d
 }
 
-// TestBrowserSDKSharesSixConnections has more watches and lock waiters than a browser opens connections.
+// A browser opens at most six connections per host. Calls must still progress when a page has more watches and lock
+// waiters than that.
 func TestBrowserSDKSharesSixConnections(t *testing.T) {
 	t.Parallel()
 	var front balancer
@@ -194,7 +195,8 @@ func TestBrowserSDKFailsOver(t *testing.T) {
 	}
 }
 
-// TestBrowserSDKRetriesAcrossOrigins loses a response to a page that may not read the ring.
+// A cross-origin page cannot read the feature level from /dht/ring, but must still retry a write safely after a lost
+// response.
 func TestBrowserSDKRetriesAcrossOrigins(t *testing.T) {
 	t.Parallel()
 	var front balancer

@@ -15,13 +15,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// correction is a call for which a release had a wrong result. Only such calls may have another one today.
+// correction describes a call for which a released client gave a wrong result. Only these calls may behave differently
+// in the current client.
 type correction struct {
 	call, today string // regular expressions
 	wrong       string // what the release did
 }
 
-// corrections has those of each script of calls.
+// corrections lists the allowed differences for each test script.
 var corrections = map[string][]correction{
 	"calls.py": {
 		{`(ttl=x|renew\(key, x).* with True$`, `^refused`, "took a flag for a TTL of one second"},

@@ -16,7 +16,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// faultedTimeout is that of the clients.
+// faultedTimeout is the clients' timeout in these tests.
 const faultedTimeout = 20 * time.Second
 
 // faultedCall is a call whose first request is held back, and reaches the node after the call has ended. Beforehand, its key
@@ -48,8 +48,8 @@ var faultedCalls = []faultedCall{
 	}},
 }
 
-// TestReleasedProgramsOutlastFaults runs the drivers of a release, unchanged, with its clients and with today's, at its node
-// and at today's. What succeeds under a fault with the release alone must succeed after either upgrade, and after both.
+// TestReleasedProgramsOutlastFaults runs a release's unchanged drivers with every combination of old and current client
+// and node. A call that survives a fault with the old client and node must survive it in the other combinations too.
 func TestReleasedProgramsOutlastFaults(t *testing.T) {
 	// The clients' failover has changed after each of these: 0.15.0, 0.18.0 and 0.21.0.
 	for _, level := range []int{7, 8, 9} {
@@ -153,7 +153,8 @@ func runFaults(t *testing.T, setups []*setup, nodes ...*harness.Node) {
 	}
 }
 
-// callWithLateCopy makes a call at two addresses, of which the first falls silent, or alone at a balancer's.
+// callWithLateCopy makes a call whose first request is held back and delivered afterwards. The client has two
+// addresses, or a single load balancer address if alone is set.
 func (s *setup) callWithLateCopy(t *testing.T, c faultedCall, alone bool) {
 	name := c.name + " at a silent node"
 	relay := newRelay(t, s.node.Address())

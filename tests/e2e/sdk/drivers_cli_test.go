@@ -17,14 +17,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// cliRequest is a call as a driver gets it.
+// cliRequest is the JSON request that a test sends to a driver.
 type cliRequest struct {
 	ID    int
 	Call  string
 	Table target
 }
 
-// cliCommands has the command for each call in the table of outages, which are all about the key k.
+// cliCommands maps the calls in outageRules to dht commands. They all use the key "k".
 var cliCommands = map[string][]string{
 	"get":    {"get", "k"},
 	"put":    {"put", "k", "v"},
@@ -57,7 +57,7 @@ func startCLIDriver(t *testing.T, env []string) *driver {
 	return d
 }
 
-// run returns the error that stands for the command's exit status, or "".
+// run executes the command, and translates its exit status into a driver's error string. It returns "" on success.
 func (r *cliRequest) run(ctx context.Context, env []string, printed func(line string)) string {
 	const exitUnknown = 5
 	flags := []string{"--addr", strings.Join(r.Table.Nodes, ",")}

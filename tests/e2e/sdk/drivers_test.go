@@ -62,7 +62,9 @@ func startDriver(t *testing.T, program, env []string) *driver {
 	t.Helper()
 	cmd := exec.Command(program[0], program[1:]...)
 	cmd.Env = append(os.Environ(), env...)
-	cmd.Stderr = io.MultiWriter(os.Stderr) // Node would make the file itself non-blocking, which cuts off the test's output
+	// Force a pipe. If Node inherited stderr, it would make the descriptor non-blocking, which truncates the test's
+	// output.
+	cmd.Stderr = io.MultiWriter(os.Stderr)
 	in, err := cmd.StdinPipe()
 	must(t, err)
 	out, err := cmd.StdoutPipe()
@@ -94,8 +96,8 @@ func startDriver(t *testing.T, program, env []string) *driver {
 	return d
 }
 
-// warmUp makes a call whose outcome does not matter. A runtime loads its HTTP client at the first one. On a busy machine
-// that can outlast the second in which the first node must respond, and the client would begin at the next.
+// warmUp makes a throwaway call, so that the runtime loads its HTTP client. On a busy machine, loading can exceed the
+// second that a client allows its first node, and the test's first call would go to the next node.
 func (d *driver) warmUp(t *testing.T) {
 	t.Helper()
 	node := harness.NewServer(t, http.NotFoundHandler())
@@ -163,7 +165,7 @@ func (d *driver) expect(t *testing.T, dst target, name string, with args, want s
 	}
 }
 
-// mergedCalls returns how many responses the driver of the language merging has got on shared connections.
+// mergedCalls returns how many responses the node_merge driver has received on multiplexed connections.
 func (d *driver) mergedCalls(t *testing.T) int {
 	t.Helper()
 	result, _ := d.do(t, target{Nodes: []string{}}, "merged", args{})

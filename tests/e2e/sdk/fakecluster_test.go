@@ -25,17 +25,17 @@ type fakeCluster struct {
 	servers []*httptest.Server
 
 	mu          sync.Mutex
-	script      []string // see respond; the last line repeats
+	script      []string // remaining responses, in respond's syntax; the last repeats
 	received    []string // "a POST /db/k", ...
 	lastWritten string   // replaces WRITTEN in a response
-	left        string   // the nodes that have left the cluster
-	joined      string   // the cluster that those have joined; "": each is standalone
-	level       int      // the feature level that the ring shows; 0: a proxy refuses to show it
+	left        string   // names of the nodes that have left the cluster, such as "ab"
+	joined      string   // ID of the cluster that the departed nodes joined; "" if standalone
+	level       int      // feature level in /dht/ring; 0 makes that route return 403
 	keys        []string // the idempotency key of each request received
-	ringErrors  []int    // the statuses of the next requests for the ring
-	foundA      bool     // a client has asked whether a is ready
-	ignoresKeys bool     // see refusesKey
-	spreads     bool     // see keepOrder
+	ringErrors  []int    // error statuses for the next requests to /dht/ring
+	foundA      bool     // a client has requested /readyz from node a
+	ignoresKeys bool     // ignore unsupported idempotency keys instead of rejecting them
+	spreads     bool     // node b may report ready while node a is healthy
 	closed      chan struct{}
 
 	faults
@@ -92,8 +92,8 @@ func (f *fakeCluster) refusesKey(r *http.Request) bool {
 	return f.level < renewalLevel && !f.ignoresKeys && strings.HasPrefix(r.Header.Get("DHT-Idempotency"), "key=")
 }
 
-// keepOrder returns a node's status at /readyz. Scripts rely on a client staying at a until that fails. So b is not ready
-// while a is known to be, unless the test is about spreading.
+// keepOrder returns a node's /readyz status. Scripts assume that a client stays on node a until it fails. Node b
+// therefore reports not ready once the client has found node a healthy, unless f.spreads is set.
 func (f *fakeCluster) keepOrder(name string, status int) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -135,7 +135,8 @@ func (f *fakeCluster) failRing(statuses ...int) {
 	f.ringErrors = statuses
 }
 
-// target returns a client of these nodes. Its timeout is short only if it has to outlast a node that hangs.
+// target returns the client configuration for these nodes. If the script contains a HANG, the timeout is short to keep
+// the test fast.
 func (f *fakeCluster) target() target {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// faults are what is wrong with the machines of a fakeCluster. Its mutex guards them.
+// faults holds the injected faults of a fakeCluster, and related counters. fakeCluster.mu guards all fields.
 type faults struct {
-	frozen      string // the nodes that respond to no new request
-	sick        string // the nodes whose responses say that they are bypassed
+	frozen      string // names of the nodes that ignore new requests
+	sick        string // names of the nodes that report being bypassed as slow
 	probes      int    // requests for /healthz
-	wasted      int    // requests for keys that have come to a node when it was already frozen
+	wasted      int    // key requests sent to a node that was already frozen
 	atNextWrite func()
 
 	hidesRing    bool // requests for the ring hang
@@ -21,7 +21,7 @@ type faults struct {
 	missesLookup bool // the next request for /readyz breaks
 }
 
-// slowDelay is longer than a client takes to find a node silent.
+// slowDelay is longer than a client needs to detect an unresponsive node.
 const slowDelay = 4500 * time.Millisecond
 
 // suffer applies the faults of a node to a request. It does not return if the node is frozen.
@@ -80,7 +80,8 @@ func (f *fakeCluster) actOn(name, line string) string {
 	return line
 }
 
-// moveAtNextWrite is move at a moment when it is too late for a client to find out before it writes.
+// moveAtNextWrite is like move, but takes effect when the next write arrives, so the client cannot detect the move
+// beforehand.
 func (f *fakeCluster) moveAtNextWrite(nodes, joined string) {
 	f.locked(func() {
 		f.atNextWrite = func() { f.left, f.joined = nodes, joined }

@@ -101,7 +101,7 @@ func TestSDKRetriesWithIdempotencyKey(t *testing.T) {
 	})
 }
 
-// Another cluster does not know the key, so a retry there would be a second write.
+// Another cluster does not know the idempotency key, so a retry there could apply the write twice.
 func TestSDKRetriesNoWriteInAnotherCluster(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -125,8 +125,9 @@ func TestSDKRetriesNoWriteInAnotherCluster(t *testing.T) {
 	})
 }
 
-// A proxy may have sent the write to a node that applied it, and then to one that has left. So a 421 settles nothing.
-// (It cannot be a line of a script, because fetch repeats a request after a 421.)
+// A proxy may send a write to a node that applies it, and then retry at a node that has left the cluster. A 421
+// therefore does not prove that the write failed. The test cannot script the 421, because fetch itself retries after
+// that status.
 func TestSDKTakes421ForUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	const committed = `200 {"status":200,"etag":"7"}` + "\n"
@@ -165,7 +166,8 @@ func TestSDKTakes421ForUnknownOutcome(t *testing.T) {
 	})
 }
 
-// Before it sends the caller's idempotency key, a client reads the ring. That fails and is retried as the write would be.
+// Before sending the caller's idempotency key, a client reads the feature level from /dht/ring. Failures of that
+// request must be retried and reported like failures of the write.
 func TestSDKReadsRingForOwnIdempotencyKey(t *testing.T) {
 	t.Parallel()
 	add := args{"key": "k", "by": 1, "idempotencyKey": "own"}
@@ -193,7 +195,7 @@ func TestSDKReadsRingForOwnIdempotencyKey(t *testing.T) {
 	})
 }
 
-// A cluster forgets a key after five minutes.
+// A cluster forgets an idempotency key after five minutes, so a later retry could apply the write twice.
 func TestSDKRetriesNoWriteAfterMachineHasSlept(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
@@ -267,7 +269,7 @@ func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
 	})
 }
 
-// A client reads a level that was too low again after a while.
+// A client caches a feature level that is too low only briefly, so it starts using idempotency keys after an upgrade.
 func TestSDKNoticesUpgrade(t *testing.T) {
 	t.Parallel()
 	add := args{"key": "k", "by": 1}

@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	// The Go client has a different API for some features, and tests of its own for those. "asyncio" is Python's
-	// AsyncTable, and "node_http" is the entry pipelinedht/node.
+	// Space-separated lists of drivers. "asyncio" is Python's AsyncTable, "node" uses fetch, and "node_http" is
+	// pipelinedht/node. Features whose Go API differs are tested with scriptLanguages here, and in the Go client's own
+	// package.
 	allLanguages    = "go " + scriptLanguages
 	scriptLanguages = "python3 asyncio " + nodeEntries
 	nodeEntries     = "node node_http"
@@ -28,12 +29,13 @@ const (
 	// allRuntimes is for tests of failing connections, which each implementation of fetch reports in its own way.
 	allRuntimes = allLanguages + " bun"
 
-	// merging is pipelinedht/node with the option merge. It needs real nodes, and fails a test in which no call was merged.
+	// muxLanguage is the driver for pipelinedht/node with the merge option. It needs real nodes, and fails a test in
+	// which no call was multiplexed.
 	merging = "node_merge"
 )
 
-// inEachLanguage runs a test with each client. They mostly wait for timers, so they run at once, whatever -parallel
-// allows. A language that is not installed is skipped, except in CI.
+// inEachLanguage runs a test with each client. The subtests mostly wait for timers, so they all run concurrently
+// regardless of -parallel. A language that is not installed is skipped, except in CI.
 func inEachLanguage(t *testing.T, languages string, env []string, test func(t *testing.T, d *driver)) {
 	t.Helper()
 	var running sync.WaitGroup
@@ -45,14 +47,15 @@ func inEachLanguage(t *testing.T, languages string, env []string, test func(t *t
 	running.Wait()
 }
 
-// withClusterEach is inEachLanguage for a test that starts a cluster, so -parallel bounds how many run. Both Python
-// tables have the same code for failover, so only a soak takes both.
+// withClusterEach is like inEachLanguage, but respects -parallel because each subtest starts a cluster. Python's Table
+// and AsyncTable share their failover code, so only soak runs include asyncio.
 func withClusterEach(t *testing.T, test func(t *testing.T, d *driver)) {
 	t.Helper()
 	withClusterFor(t, soak.Size("go python3 "+nodeEntries, allLanguages), test)
 }
 
-// withClusterEachMerging takes merging in place of node_http, whose connections it also uses. A soak takes both.
+// withClusterEachMerging is like withClusterEach, but replaces node_http with node_merge, which also exercises
+// node_http's connections. Soak runs include both.
 func withClusterEachMerging(t *testing.T, test func(t *testing.T, d *driver)) {
 	t.Helper()
 	withClusterFor(t, soak.Size("go python3 node", allLanguages)+" "+merging, test)
@@ -79,7 +82,7 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 		must(t, buildGoDriver())
 		program = []string{filepath.Join(scratch, "driver")}
 	case "python3", "asyncio":
-		// Without the site's packages (-S), the client shows that it needs none.
+		// -S disables site-packages, which proves that the client has no dependencies.
 		program = []string{python(t), "-S", "-W", "error", "testdata/driver.py", language}
 	case "node_http", merging:
 		harness.Need(t, "node")
@@ -102,7 +105,7 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 
 var buildGoDriver = sync.OnceValue(func() error { return buildWithClientOf(".", "testdata/driver.go", scratch) })
 
-// buildWithClientOf builds a Go program into a folder, with the client of the module that has the directory dir.
+// buildWithClientOf builds a Go program against the client of the module in dir, and writes the binary to folder.
 func buildWithClientOf(dir, program, folder string) error {
 	out, err := exec.Command("go", "-C", dir, "build", "-ldflags=-w", "-o", folder, program).CombinedOutput()
 	if err != nil {
@@ -111,7 +114,7 @@ func buildWithClientOf(dir, program, folder string) error {
 	return nil
 }
 
-// python returns the interpreter itself. The python3 of a version manager is a script that takes longer to start.
+// python returns the path of the real interpreter, bypassing a version manager's slower wrapper script.
 func python(t *testing.T) string {
 	t.Helper()
 	harness.Need(t, "python3")
@@ -122,8 +125,8 @@ func python(t *testing.T) string {
 
 var findPython = sync.OnceValues(exec.Command("python3", "-c", "import sys; print(sys.executable, end='')").Output)
 
-// clientsIn returns the folder from which a driver imports its client. Python and JavaScript have two drivers each. One gets
-// the served file and the other the package, so each test covers both forms in no more time.
+// clientsIn returns the directory from which a driver imports its client. The python3 and node drivers use the single
+// file that nodes serve, and the others use the package, so each test covers both forms without extra runs.
 func clientsIn(t *testing.T, language string) string {
 	t.Helper()
 	if language == "python3" || language == "node" {
@@ -166,7 +169,8 @@ func mergingClient(t *testing.T) string {
 	return folder
 }
 
-// linkClients returns a folder with links to the clients in the source of a module. dht.mjs is the given entry.
+// linkClients returns a directory with symlinks to the clients in a source tree. dht.mjs points to the given JavaScript
+// entry point.
 func linkClients(t *testing.T, module, entry string) string {
 	t.Helper()
 	source, err := filepath.Abs(filepath.Join(module, "httpapi/client"))
@@ -180,7 +184,8 @@ func linkClients(t *testing.T, module, entry string) string {
 	return folder
 }
 
-// withEachScript runs a test with a Python script, and with a JavaScript one for both entries.
+// withEachScript runs a test three times: with the Python script, and with the JavaScript script on fetch and on
+// node:http.
 func withEachScript(t *testing.T, python, javaScript string, test func(t *testing.T, clients, script string)) {
 	t.Helper()
 	run := func(name, clients, script string) {
@@ -206,8 +211,8 @@ func scriptPath(name string) string {
 	}
 }
 
-// runScript runs a script with the clients in a folder, and returns its output. Python imports its
-// client from there, and Node gets the file as its last argument.
+// runScript runs a script and returns its output. Python scripts find the directory clients in PYTHONPATH, and
+// JavaScript scripts receive the path of its dht.mjs as their last argument.
 func runScript(t *testing.T, clients string, env []string, script string, arguments ...string) []byte {
 	t.Helper()
 	line := append([]string{scriptPath(script)}, arguments...)

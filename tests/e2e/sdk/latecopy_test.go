@@ -14,8 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// lateCopyRules are the rules of an outage that need a real node: a write that was given up arrives after the caller has
-// gone on, and must change nothing.
+// lateCopyRules lists the outage cases that need a real node. In each, an abandoned write arrives after the caller has
+// moved on, and must have no effect.
 var lateCopyRules = []struct {
 	name    string
 	clients string
@@ -45,7 +45,7 @@ func TestSDKLateCopyChangesNothing(t *testing.T) {
 	})
 }
 
-// lateCopy is one client under one rule, with a key of its own.
+// lateCopy is the state of one case for one client. Each case uses its own key.
 type lateCopy struct {
 	*relay
 	driver *driver

@@ -10,7 +10,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A read may go to a node that is not ready. But one that has left lacks most keys, and has stale values of the others.
+// A read may go to a node that is not ready, but never to a node that has left the cluster, whose keys are missing or
+// stale.
 func TestSDKReadSkipsNodeThatLeftIfNoneIsReady(t *testing.T) {
 	t.Parallel()
 	unready := func(t *testing.T, cluster, code, reason string, status int) string {

@@ -113,7 +113,7 @@ func TestSDKLockRequiresFencingToken(t *testing.T) {
 	})
 }
 
-// TestSDKLockIsRenewedAfterLongWait grants the lock only when its TTL, counted from the request, has passed.
+// The grant arrives more than one TTL after the request was sent, so the client must renew the lock before using it.
 func TestSDKLockIsRenewedAfterLongWait(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -130,7 +130,7 @@ func TestSDKLockIsRenewedAfterLongWait(t *testing.T) {
 	})
 }
 
-// TestSDKLockFailsOnUntrustedCertificate would otherwise retry in silence for ever.
+// An untrusted certificate must fail the call. Otherwise a lock would retry forever without reporting anything.
 func TestSDKLockFailsOnUntrustedCertificate(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
@@ -166,7 +166,7 @@ func TestSDKLockIsReleasedIfGrantedDuringCancel(t *testing.T) {
 	})
 }
 
-// TestSDKLockIsLostWhileMachineSleeps moves the driver's wall clock alone, as the sleep of a laptop does.
+// The test advances only the driver's wall clock, as suspending a laptop does.
 func TestSDKLockIsLostWhileMachineSleeps(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {

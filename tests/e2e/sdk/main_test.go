@@ -11,11 +11,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-const moduleRoot = "../../.." // seen from this directory
+const moduleRoot = "../../.."
 
 var must = harness.Must
 
-// scratch is a folder for what all tests share: the Go driver, and the other clients as their users name them.
+// scratch is a temporary directory shared by all tests. It holds the Go driver and the downloaded dht.py and dht.mjs.
 var scratch string
 
 func TestMain(m *testing.M) { harness.Main(withScratch{m}) }

@@ -14,7 +14,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestNodeEntryMerges runs the tests of the option merge that bring their own fake nodes, and fuzzes the parser of frames.
+// TestNodeEntryMerges runs the unit tests of the merge option, and fuzzes the frame parser.
 func TestNodeEntryMerges(t *testing.T) {
 	t.Parallel()
 	runScript(t, packagedClients(t), nil, "merge_test.mjs")

@@ -170,7 +170,7 @@ func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 	})
 }
 
-// TestSDKHabitsOfEachLanguage runs the tests of what only one language has, such as fork, pickle, BigInt and URL.
+// TestSDKHabitsOfEachLanguage runs the clients' tests for features such as fork, pickle, BigInt and URL.
 func TestSDKHabitsOfEachLanguage(t *testing.T) {
 	t.Parallel()
 	withEachScript(t, "python_test.py", "javascript_test.mjs", func(t *testing.T, clients, script string) {
@@ -179,7 +179,7 @@ func TestSDKHabitsOfEachLanguage(t *testing.T) {
 	})
 }
 
-// With --preload, gunicorn imports the application, and only then gevent replaces the classes for sockets and TLS.
+// With --preload, gunicorn imports the application before gevent patches the socket and TLS classes.
 func TestPythonTableIsOlderThanGeventsPatch(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "gunicorn")
@@ -234,7 +234,8 @@ func TestSDKRejectsUnboundedResponse(t *testing.T) {
 	})
 }
 
-// For a key that only some branches of a function return, TypeScript infers undefined in the others.
+// If only some branches of an update function return a key, TypeScript infers undefined for that key in the other
+// branches. The client's types must accept this.
 func TestTypeScriptAcceptsUpdatesWithBranches(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "tsc")

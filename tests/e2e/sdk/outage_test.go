@@ -31,8 +31,8 @@ const (
 // outageRule is a rule of "Failover" in docs/reference/clients.md.
 type outageRule struct {
 	name    string
-	clients string  // to which it applies; "": everyClient. A command remembers nothing for the next one.
-	alone   bool    // the client has only the address of a
+	clients string  // clients to test; "" means everyClient. The CLI keeps no state between calls.
+	alone   bool    // the client knows only node a
 	timeout float64 // the client's, in seconds
 	level   int     // the cluster's feature level; 0: the first with idempotency keys
 	script  string  // separated by "|"
@@ -42,7 +42,8 @@ type outageRule struct {
 }
 
 var outageRules = []outageRule{
-	// What is safe to repeat leaves a silent node. The probe shows that this is not the work of a plain timeout.
+	// Calls that are safe to retry move away from an unresponsive node. The "probed" step rules out a plain timeout as
+	// the cause.
 	{name: "read leaves", script: "FREEZEHANG|200 new", steps: "get shows new, probed", attempts: "a b"},
 	{name: "half a response leaves", script: "FREEZE200 neHANG|200 new", steps: "get shows new, probed", attempts: "a b"},
 	{name: "listing leaves", script: `FREEZEHANG|200 {"key":"new"}` + "\n", steps: "keys shows new, probed", attempts: "a b"},
@@ -58,7 +59,7 @@ var outageRules = []outageRule{
 	{name: "first call skips", script: "200", steps: "freeze a, put, spared", attempts: "b"},
 	{name: "first call skips in time", clients: "cli", timeout: 1.2, script: "200", steps: "freeze a, put", attempts: "b"},
 
-	// What is sent twice can be recognized. See also lateCopyRules.
+	// A retried write must be recognizable as a duplicate. See also lateCopyRules.
 	{name: "renewal has its own key", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew, renew", attempts: "a1 b1 b2"},
 	{name: "renewal has no key at older nodes", clients: allLanguages, level: 8, script: "BREAK|200", steps: "renew", attempts: "a b"},
 	{name: "renewal needs no space", clients: allLanguages, level: 9, script: "503:no_space|200", steps: "renew, renew", attempts: "a1 [ab] [ab]2"},
@@ -133,7 +134,7 @@ var outageRules = []outageRule{
 		steps: "follow shows new, probed", attempts: "a b a",
 	},
 
-	// All else is waited for.
+	// In all other cases the client waits for the node.
 	{name: "sick node keeps its call", script: "SICKENSLOW200 new", steps: "get shows new, probed", attempts: "a"},
 	{name: "plain write stays", script: "FREEZESLOW200", steps: "put", attempts: "a"},
 	{name: "waiting write stays", clients: allLanguages, script: "FREEZESLOW200", steps: "put/waiting", attempts: "a"},
@@ -159,7 +160,8 @@ var outageRules = []outageRule{
 	{name: "only sick node serves", alone: true, script: "200", steps: "sicken a, put, put", attempts: "a a"},
 	{name: "clients spread", clients: allLanguages, script: "200 v", steps: "spread", attempts: "a.* b.*"},
 
-	// Go and the command line have a fixed minute in place of the timeout, which their own tests outlast in simulated time.
+	// The Go client and the CLI use a fixed minute instead of the timeout. Their own tests cover that in simulated
+	// time.
 	{
 		name: "watch goes round without quorum", script: oldState + quorumLost + "|503:nodes_missing|200 " + quorumLost + "|" + newState,
 		steps: "follow shows new", attempts: "a b a b",
@@ -186,7 +188,7 @@ var outageRules = []outageRule{
 	{name: "refused write goes on", script: "200", steps: "put, stop, put", attempts: "a b"},
 }
 
-// outageCalls has the arguments of each call in a step. A slash sets a variant off from its method.
+// outageCalls holds the arguments of each call in a step, keyed by "method" or "method/variant".
 var outageCalls = map[string]args{
 	"get":    {"key": "k"},
 	"put":    {"key": "k", "value": "v"},
@@ -204,8 +206,8 @@ var outageCalls = map[string]args{
 	"put/waiting": {"key": "k", "value": "v", "absent": true, "wait": 30},
 }
 
-// TestSDKOutlivesMachine holds all clients to outageRules. The rules mostly wait for timers, so they overlap. No other
-// test runs meanwhile: a client that is starved of CPU cannot tell which of its nodes is silent.
+// TestSDKOutlivesMachine checks every client against outageRules. The cases mostly wait for timers, so they run
+// concurrently. The test itself is not parallel, because a CPU-starved client cannot tell which node is unresponsive.
 func TestSDKOutlivesMachine(t *testing.T) {
 	must(t, buildGoDriver())
 	const stagger = 150 * time.Millisecond // if all began at once, the load would make healthy nodes look silent
@@ -237,7 +239,7 @@ func (r *outageRule) check(t *testing.T, d *driver) {
 	}
 }
 
-// outage is one client under one rule.
+// outage is the state of one outageRule for one client.
 type outage struct {
 	t      *testing.T
 	driver *driver

@@ -34,8 +34,8 @@ func loseAllPackets(t *testing.T, w http.ResponseWriter) error {
 	return unix.SetsockoptSockFprog(int(socket.Fd()), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &acceptNothing})
 }
 
-// TestSDKLockLeavesAMachineWithoutPower has a request wait for a lock when its node's machine dies. Its own timeout is
-// longer than the driver waits. JavaScript's fetch has no setting for TCP keepalive.
+// The node's machine dies while a request waits for a lock. The request's timeout is longer than the test waits, so the
+// client must detect the dead connection. JavaScript is excluded because fetch has no TCP keepalive setting.
 func TestSDKLockLeavesAMachineWithoutPower(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, "go python3 asyncio", nil, func(t *testing.T, d *driver) {

@@ -15,25 +15,27 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// relay gives a node several addresses. It can hold a request, and deliver it after its sender has closed the connection.
+// relay is a TCP proxy that gives one node several addresses. It can hold a request back, and deliver it after the
+// client has closed the connection.
 type relay struct {
 	t    *testing.T
 	node string
-	held chan []byte // gets the held request when its sender has closed
+	held chan []byte // receives the held request once the client has disconnected
 
 	accepted atomic.Int64 // connections accepted on all addresses
 
 	mu     sync.Mutex
-	seen   []byte         // all that clients have sent
+	seen   []byte         // all bytes received from clients
 	toHold *regexp.Regexp // matches the next request to hold; nil: none
-	silent net.Listener   // has held a request, and forwards no more
+	silent net.Listener   // the listener that held a request and stopped forwarding
 }
 
 func newRelay(t *testing.T, node string) *relay {
 	return &relay{t: t, node: node, held: make(chan []byte, 1)}
 }
 
-// listen returns a new address. If that is a balancer's, a hold affects only one connection.
+// listen returns a new address for the node. Holding a request makes the whole address unresponsive, or only that
+// connection if isBalancer is set.
 func (r *relay) listen(isBalancer bool) string {
 	ln := harness.Listen(r.t)
 	r.t.Cleanup(func() { ln.Close() })
@@ -104,7 +106,7 @@ func (r *relay) hasSeen(text string) bool {
 	return bytes.Contains(r.seen, []byte(text))
 }
 
-// deliver waits until the client has given up the held request, and then until the node has answered it.
+// deliver waits until the client has abandoned the held request, then sends it to the node and waits for the response.
 func (r *relay) deliver() {
 	r.t.Helper()
 	var request []byte

@@ -148,7 +148,7 @@ func TestSDKRetriesTruncatedPage(t *testing.T) {
 	})
 }
 
-// TestSDKRetriesRestOfBatch responds to only some lines of each attempt.
+// The fake nodes complete only some of the operations in each attempt.
 func TestSDKRetriesRestOfBatch(t *testing.T) {
 	t.Parallel()
 	operation := func(op, key string) args { return args{"op": op, "key": key} }
@@ -183,7 +183,8 @@ func TestSDKRetriesBatchThatNodeRejected(t *testing.T) {
 	})
 }
 
-// A batch has the status 200 and no code in its header, so only the line itself says whether a retry can help.
+// A batch response has status 200 even if operations fail, so the client must use each operation's error code to decide
+// on a retry.
 func TestSDKRetriesLineOfBatchByItsCode(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
@@ -195,7 +196,8 @@ func TestSDKRetriesLineOfBatchByItsCode(t *testing.T) {
 	})
 }
 
-// Once a part of a batch has taken effect, a TableError would be a lie, and would lose the results.
+// Once part of a batch has taken effect, the client must return per-operation results. Raising a TableError would
+// wrongly imply that nothing was written.
 func TestSDKReportsEachOperationWhenBatchBreaksOff(t *testing.T) {
 	t.Parallel()
 	const written = `200 {"status":200,"etag":"5"}` + "\n"

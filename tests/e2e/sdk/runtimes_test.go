@@ -37,7 +37,7 @@ func TestNodeEntryKeepsItsConnections(t *testing.T) {
 	runScript(t, packagedClients(t), []string{"CERTIFICATES=" + ca.File(".")}, "transport_test.mjs")
 }
 
-// The entry has no dispatcher to give the files to, so it reads the same variables as Python.
+// pipelinedht/node has no fetch dispatcher to configure, so it reads DHT_CERT and DHT_KEY as Python does.
 func TestNodeEntryShowsItsCertificate(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
@@ -65,7 +65,7 @@ func startDeno(t *testing.T) *driver {
 	return startDriver(t, program, []string{"DENO_NO_UPDATE_CHECK=1"})
 }
 
-// What keeps Deno from resending a write also changes how it sends the body.
+// The workaround that stops Deno from resending writes changes how the body is sent. A real node must accept it.
 func TestNodeAcceptsDenosWrites(t *testing.T) {
 	t.Parallel()
 	d := startDeno(t)
@@ -113,7 +113,7 @@ func TestScriptsAddAfterNodeInMemoryHasRestarted(t *testing.T) {
 	})
 }
 
-// A page of another origin may not read /healthz, so it has a probe of its own.
+// A cross-origin page cannot read /healthz, so the client probes a different path.
 func TestBrowserSDKLeavesFrozenNode(t *testing.T) {
 	t.Parallel()
 	var front balancer

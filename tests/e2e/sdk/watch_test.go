@@ -46,7 +46,8 @@ func TestSDKWatchKeepsKeysAfterInterruptedReset(t *testing.T) {
 	})
 }
 
-// The caller of watch cannot tell that a reset was cut short, so the client must start over, and say so.
+// If the connection ends in the middle of a reset, the caller cannot tell that keys are missing. The client must
+// restart the watch and emit another reset.
 func TestSDKWatchYieldsEventsAcrossConnections(t *testing.T) {
 	t.Parallel()
 	const put = `{"event":"put","partition":1,"key":"a","value":"v","etag":"7"}` + "\n"

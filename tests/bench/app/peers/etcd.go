@@ -44,7 +44,7 @@ func (c etcdClient) List(ctx context.Context, prefix string) ([][]byte, error) {
 	return c.getRange(ctx, prefix, etcd.WithPrefix())
 }
 
-// Scan gives the range an end, because etcd counts all its keys, whatever the limit.
+// Scan sets an end key, because etcd counts every key in the range regardless of the limit.
 func (c etcdClient) Scan(ctx context.Context, after, before string, limit int) ([][]byte, error) {
 	return c.getRange(ctx, after+"\x00", etcd.WithRange(before), etcd.WithLimit(int64(limit)))
 }

@@ -21,7 +21,7 @@ func connectPostgres(cluster app.Cluster) (app.Client, error) {
 		return nil, err
 	}
 
-	// A connection is a new process, whose start must not be measured.
+	// Open all connections now. Each starts a server process, which must not happen during a measurement.
 	for range cluster.Pool {
 		conn, err := pool.Acquire(ctx)
 		if err != nil {

@@ -44,8 +44,9 @@ func connectRedis(cluster app.Cluster) (app.Client, error) {
 	return redisClient{client, sha}, err
 }
 
-// write sends commands and a WAIT in one round trip. With appendfsync always, a replica syncs before it sends anything,
-// so also before it acknowledges. WAITAOF would say so outright, but makes a lone caller wait for a second.
+// write sends commands and a WAIT in one round trip. With "appendfsync always", a replica fsyncs before it sends
+// anything, including its acknowledgement. WAITAOF would guarantee that explicitly, but delays a single caller by a
+// second.
 func (c redisClient) write(ctx context.Context, commands ...rueidis.Completed) error {
 	wait := c.client.B().Wait().Numreplicas(redisReplicas).Timeout(0).Build()
 	results := c.client.DoMulti(ctx, append(commands, wait)...)

@@ -1,5 +1,5 @@
-// The program calls the Go client as a test says, as driver.py does with the Python client. It knows the calls that
-// both have in common.
+// Command driver reads JSON requests from a test and executes them with the Go client. It uses the protocol of
+// driver.py, and supports the calls that both clients have.
 package main
 
 import (
@@ -19,7 +19,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// request is a line of the test.
+// request is one line of input.
 type request struct {
 	ID    int
 	Call  string
@@ -32,7 +32,7 @@ type request struct {
 	Args arguments
 }
 
-// arguments are those of a call, or of an operation in a batch.
+// arguments holds the arguments of a call or of a batch operation.
 type arguments struct {
 	ID                                    int
 	Op, Key, To, Value, Prefix, MediaType string
@@ -55,10 +55,10 @@ func (a *arguments) ttl() time.Duration {
 }
 
 var (
-	mu      sync.Mutex // for all below
+	mu      sync.Mutex // guards the variables below
 	clients = make(map[string]*client.Client)
-	locks   = make(map[int]*client.Lock) // by the id of the call
-	waits   = make(map[int]func())       // the same; each cancels its call
+	locks   = make(map[int]*client.Lock) // held locks by call ID
+	waits   = make(map[int]func())       // cancel functions by call ID
 	output  = json.NewEncoder(os.Stdout)
 )
 
@@ -214,7 +214,7 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 	return err
 }
 
-// shown returns a record as the other drivers show it.
+// shown formats a record in the same JSON as the other drivers.
 func shown(key string, value []byte, version uint64) json.RawMessage {
 	quoted, _ := json.Marshal(string(value))
 	return fmt.Appendf(nil, `{"key":%q,"value":%s,"version":%d,"ttl":null}`, key, quoted, version)
