@@ -18,7 +18,7 @@ var clientParts = []part{
 	{"calls", measureCalls}, {"tls", measureTLS}, {"release", measureRelease},
 	{"scripts", withFewKeys(measureScripts)}, {"pages", withFewKeys(measurePages)}, {"cloud", withFewKeys(measureCloud)},
 	{"documents", withFewKeys(measureDocuments)}, {"watchers", withFewKeys(measureWatchers)},
-	{"crowd", withFewKeys(measureCrowd)}, {"surge", withFewKeys(measureSurge)}, {"scale", withFewKeys(measureScale)},
+	{"crowd", withFewKeys(measureManyCallers)}, {"surge", withFewKeys(measureSurge)}, {"scale", withFewKeys(measureScale)},
 }
 
 // fewKeys caps the number of accounts and small values. It also caps the number of keys in parts that would otherwise
@@ -178,8 +178,8 @@ func measureRelease(b *bench) {
 	b.compareClients(plainLink, loads, releaseStore)
 }
 
-// measureCrowd checks whether the cost of a call grows with the number of callers, as it would with connection churn.
-func measureCrowd(b *bench) {
+// measureManyCallers checks whether the cost of a call grows with the number of callers, as it would with connection churn.
+func measureManyCallers(b *bench) {
 	ours := b.startStore(ourStore, tlsLink)
 	few := b.appRow("50 callers", ours, b.appLoad(app.Get, 50))
 	many := b.appRow("300 callers", ours, b.appLoad(app.Get, 300))

@@ -11,8 +11,8 @@ import (
 	"pipelinedht/tests/chaos"
 )
 
-// contrasts maps an operation to an alternative that its table shows as an extra row for our store.
-var contrasts = map[app.Op]app.Op{app.GetAtomic: app.GetBatch, app.HotFirst: app.HotLast}
+// alternativeOps maps an operation to an alternative that its table shows as an extra row for our store.
+var alternativeOps = map[app.Op]app.Op{app.GetAtomic: app.GetBatch, app.HotFirst: app.HotLast}
 
 // compareClients prints a table for each selected load, with rows for our store and the stores selected by -beside. It
 // ends with a summary that has one line per table.
@@ -90,7 +90,7 @@ func (b *bench) storeRows(s *store, load app.Load) (rows []*row) {
 	}
 
 	rows = append(rows, b.appRow(s.Store, s, load))
-	if other, ok := contrasts[load.Op]; ok && s.Store == ourStore {
+	if other, ok := alternativeOps[load.Op]; ok && s.Store == ourStore {
 		load.Op = other
 		rows = append(rows, b.appRow(fmt.Sprintf("%s: %s", s.Store, other), s, load))
 	}

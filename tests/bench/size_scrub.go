@@ -46,7 +46,7 @@ func measureScrub(s *sizeBench) {
 	s.sampleFor(node.clients, min(scrubDelay, 5*s.roundTime)) // this fills the block cache
 	s.sleep(scrubDelay - time.Since(started))
 
-	var during, atRest scrubPhase
+	var during, baseline scrubPhase
 	scrubbingCPU, megabytes := s.measureIdle(node.Node)
 	s.must(harness.PollEvery(time.Millisecond, s.timeout, func() error {
 		s.takeTurn(&during, node, reference)
@@ -55,19 +55,19 @@ func measureScrub(s *sizeBench) {
 
 	restingCPU, _ := s.measureIdle(node.Node)
 	for range during.node.samples {
-		s.takeTurn(&atRest, node, reference)
+		s.takeTurn(&baseline, node, reference)
 		s.must(checkScrubbed(node.Node, started)) // fetch the metrics in both phases, to keep their load equal
 	}
 
 	s.printf("\nthe scrub alone: %.1f MB/s from the device, %.2f %% of a core\n", megabytes, 100*(scrubbingCPU-restingCPU))
 	s.printf("%-44s%12s%9s%9s  bytes read past the block cache, per GET\n", "GETs", "requests/s", "p99 ms", "CPU us")
-	s.printPhase("at rest", &atRest)
+	s.printPhase("at rest", &baseline)
 	s.printPhase("during the scrub", &during)
 
 	s.printf("during / at rest, from %d turns each, with 95 %% confidence:\n", len(during.node.samples))
-	s.printChange("rate", rate, &during.turns, &atRest.turns)
-	s.printChange("p99", latency(0.99), &during.turns, &atRest.turns)
-	s.printChange("CPU of a GET", cpuPerOp, &during.turns, &atRest.turns)
+	s.printChange("rate", rate, &during.turns, &baseline.turns)
+	s.printChange("p99", latency(0.99), &during.turns, &baseline.turns)
+	s.printChange("CPU of a GET", cpuPerOp, &during.turns, &baseline.turns)
 }
 
 func (s *sizeBench) startLoaded(name string, size byteSize) loadedNode {

@@ -31,9 +31,9 @@ func (s *sizeBench) runTurn(length time.Duration, clients loadgen.Load, running 
 
 // printChange prints the factor by which background work changes a metric. Both phases are measured relative to the
 // reference nodes, which cancels drift in the machine's speed.
-func (s *sizeBench) printChange(name string, metric func(sample) float64, during, atRest *turns) {
+func (s *sizeBench) printChange(name string, metric func(sample) float64, during, baseline *turns) {
 	with, errorWith := during.meanLogRatio(metric)
-	without, errorWithout := atRest.meanLogRatio(metric)
+	without, errorWithout := baseline.meanLogRatio(metric)
 	change, margin := with-without, 2*math.Hypot(errorWith, errorWithout)
 	s.printf("  %-14s%.3f (%.3f to %.3f)\n", name, math.Exp(change), math.Exp(change-margin), math.Exp(change+margin))
 }

@@ -53,9 +53,9 @@ func (b *bench) reportMoves(name, program string, watches, waiters int) {
 
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
-	var audiences []*audience
+	var watcherGroups []*watcherGroup
 	for _, n := range nodes {
-		audiences = append(audiences, b.startAudience(ctx, n, watches))
+		watcherGroups = append(watcherGroups, b.startWatcherGroup(ctx, n, watches))
 		b.startWaiters(ctx, n, waiters)
 	}
 
@@ -75,25 +75,25 @@ func (b *bench) reportMoves(name, program string, watches, waiters int) {
 		name string
 		do   func() error
 	}{{"the third restarts", restart}, {"a fourth joins", join}} {
-		puts := b.sampleDuring(writers, func() error { return b.probeDuring(nodes[0], audiences, move.do) })
+		puts := b.sampleDuring(writers, func() error { return b.probeDuring(nodes[0], watcherGroups, move.do) })
 		b.printf("%-52s%9.2f%9d%9.2f%26.2f\n", name+": "+move.name, puts.Writes.Quantile(1).Seconds(), puts.Failures(),
-			max(audiences[0].takeLag(), audiences[1].takeLag()).Seconds(), audiences[2].takeLag().Seconds())
+			max(watcherGroups[0].takeLag(), watcherGroups[1].takeLag()).Seconds(), watcherGroups[2].takeLag().Seconds())
 	}
 }
 
 // probeDuring writes watched keys while do runs, and then waits for all their events.
-func (b *bench) probeDuring(through *harness.Node, audiences []*audience, do func() error) error {
+func (b *bench) probeDuring(through *harness.Node, watcherGroups []*watcherGroup, do func() error) error {
 	ctx, stop := context.WithCancel(b.ctx)
 	defer stop()
 	var probing sync.WaitGroup
-	for _, a := range audiences {
+	for _, a := range watcherGroups {
 		probing.Go(func() { a.probe(ctx, through) })
 	}
 
 	err := do()
 	stop()
 	probing.Wait()
-	for _, a := range audiences {
+	for _, a := range watcherGroups {
 		harness.Await(b, time.Minute, "the events", a.checkReceived)
 	}
 	return err
@@ -118,8 +118,8 @@ func (b *bench) startWaiters(ctx context.Context, n *harness.Node, count int) {
 	}
 }
 
-// audience is the watchers of one node. Each has its own prefix, and resumes at the same node.
-type audience struct {
+// watcherGroup is the watchers of one node. Each has its own prefix, and resumes at the same node.
+type watcherGroup struct {
 	address  string
 	prefixes []string
 
@@ -128,8 +128,8 @@ type audience struct {
 	lag     time.Duration        // longest event delay since the last takeLag
 }
 
-func (b *bench) startAudience(ctx context.Context, n *harness.Node, count int) *audience {
-	a := &audience{address: n.Address(), pending: make(map[string]time.Time)}
+func (b *bench) startWatcherGroup(ctx context.Context, n *harness.Node, count int) *watcherGroup {
+	a := &watcherGroup{address: n.Address(), pending: make(map[string]time.Time)}
 	since := b.currentCheckpoint(n)
 	for i := range count {
 		prefix := fmt.Sprintf("%d-%s/", i, n.Name)
@@ -164,7 +164,7 @@ func (b *bench) currentCheckpoint(n *harness.Node) string {
 }
 
 // watch reads one watch to its end, and returns the checkpoint to resume from.
-func (a *audience) watch(ctx context.Context, prefix, since string) string {
+func (a *watcherGroup) watch(ctx context.Context, prefix, since string) string {
 	request, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+a.address+"/db?watch&since="+since+"&prefix="+prefix, nil)
 	resp, err := http.DefaultClient.Do(request)
 	if err != nil {
@@ -185,7 +185,7 @@ func (a *audience) watch(ctx context.Context, prefix, since string) string {
 }
 
 // probe writes new keys under random prefixes until ctx is done.
-func (a *audience) probe(ctx context.Context, through *harness.Node) {
+func (a *watcherGroup) probe(ctx context.Context, through *harness.Node) {
 	for ctx.Err() == nil {
 		now := time.Now()
 		key := a.prefixes[rand.N(len(a.prefixes))] + strconv.FormatInt(now.UnixNano(), 10)
@@ -201,7 +201,7 @@ func (a *audience) probe(ctx context.Context, through *harness.Node) {
 }
 
 // settle removes key from the pending events and records its delay.
-func (a *audience) settle(key string) {
+func (a *watcherGroup) settle(key string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if writtenAt, ok := a.pending[key]; ok {
@@ -210,7 +210,7 @@ func (a *audience) settle(key string) {
 	}
 }
 
-func (a *audience) checkReceived() error {
+func (a *watcherGroup) checkReceived() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.pending) > 0 {
@@ -219,7 +219,7 @@ func (a *audience) checkReceived() error {
 	return nil
 }
 
-func (a *audience) takeLag() time.Duration {
+func (a *watcherGroup) takeLag() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	lag := a.lag

@@ -50,7 +50,7 @@ func TestSDKAtomic(t *testing.T) {
 
 // Each case scripts the responses to an update that transfers 5 from account a to account b. Account a holds either 3
 // or 10.
-func TestSDKUpdateStartsAgain(t *testing.T) {
+func TestSDKUpdateRetriesAfterConflictOrFailedRead(t *testing.T) {
 	t.Parallel()
 	const (
 		missing   = `{"status":200,"found":false}` + "\n"
@@ -82,9 +82,9 @@ func TestSDKUpdateStartsAgain(t *testing.T) {
 	})
 }
 
-// TestSDKBankKeepsItsSum transfers money by update while a node is killed. Every snapshot must have the same sum, and
+// TestSDKTransfersPreserveTotalWhenNodeIsKilled transfers money by update while a node is killed. Every snapshot must have the same sum, and
 // in the end each account must show exactly the transfers that were reported as done.
-func TestSDKBankKeepsItsSum(t *testing.T) {
+func TestSDKTransfersPreserveTotalWhenNodeIsKilled(t *testing.T) {
 	t.Parallel()
 	const accounts, tellers, opening = 5, 6, 10
 	withClusterEach(t, func(t *testing.T, d *driver) {

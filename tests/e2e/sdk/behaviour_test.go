@@ -127,8 +127,8 @@ func TestSDKsBehaveAlike(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	dst := target{Nodes: []string{n.Address()}}
-	inEachLanguage(t, allLanguages+" "+merging, nil, func(t *testing.T, d *driver) {
-		language := strings.Replace(d.language, merging, "node_http", 1)
+	inEachLanguage(t, allLanguages+" "+muxLanguage, nil, func(t *testing.T, d *driver) {
+		language := strings.Replace(d.language, muxLanguage, "node_http", 1)
 		for i, b := range slices.Concat(inEachForm(argumentRules), behaviours) {
 			if b.languages == "" || slices.Contains(strings.Fields(b.languages), language) {
 				t.Run(b.call+": "+b.name, func(t *testing.T) { b.run(t, d, dst, fmt.Sprint(d.language, i)) })

@@ -46,9 +46,9 @@ var corrections = map[string][]correction{
 	},
 }
 
-// TestSDKsDoWhatReleasesDid makes the same calls with every released client and with today's. Unless the release
+// TestSDKResultsMatchReleasedClients makes the same calls with every released client and with today's. Unless the release
 // refused a call, its result and what it stores must be the same.
-func TestSDKsDoWhatReleasesDid(t *testing.T) {
+func TestSDKResultsMatchReleasedClients(t *testing.T) {
 	t.Parallel()
 	releases := releasedClients(t)
 	for script, corrected := range corrections {
@@ -63,7 +63,7 @@ func TestSDKsDoWhatReleasesDid(t *testing.T) {
 			today := outcomes(servedClients(t), "today")
 			forms := map[string]string{"package": packagedClients(t)}
 			if script == "calls.mjs" {
-				forms["merging"] = mergingClient(t)
+				forms["merging"] = muxClient(t)
 			}
 			for form, clients := range forms {
 				for call, got := range outcomes(clients, form) {
@@ -112,7 +112,7 @@ func (c correction) explains(call, today string) bool {
 }
 
 // A job in a queue may hold a Table, and the worker that takes it may have an older or a newer client.
-func TestPicklesPassBetweenPackageServedFileAndRecentReleases(t *testing.T) {
+func TestPickledTableLoadsAcrossClientVersions(t *testing.T) {
 	t.Parallel()
 	releases := releasedClients(t)
 	clients := []string{packagedClients(t), servedClients(t)}

@@ -48,9 +48,9 @@ var faultedCalls = []faultedCall{
 	}},
 }
 
-// TestReleasedProgramsOutlastFaults runs a release's unchanged drivers with every combination of old and current client
+// TestReleasedProgramsSurviveFaultsAfterUpgrade runs a release's unchanged drivers with every combination of old and current client
 // and node. A call that survives a fault with the old client and node must survive it in the other combinations too.
-func TestReleasedProgramsOutlastFaults(t *testing.T) {
+func TestReleasedProgramsSurviveFaultsAfterUpgrade(t *testing.T) {
 	// The clients' failover has changed after each of these: 0.15.0, 0.18.0 and 0.21.0.
 	for _, level := range []int{7, 8, 9} {
 		commit := harness.Releases(t)[level-1]
@@ -133,8 +133,8 @@ func runFaults(t *testing.T, setups []*setup, nodes ...*harness.Node) {
 	var running sync.WaitGroup
 	for _, c := range faultedCalls {
 		for _, s := range setups {
-			running.Go(func() { s.callWithLateCopy(t, c, false) })
-			running.Go(func() { s.callWithLateCopy(t, c, true) })
+			running.Go(func() { s.callWithDelayedDuplicate(t, c, false) })
+			running.Go(func() { s.callWithDelayedDuplicate(t, c, true) })
 			time.Sleep(stagger)
 		}
 	}
@@ -153,9 +153,9 @@ func runFaults(t *testing.T, setups []*setup, nodes ...*harness.Node) {
 	}
 }
 
-// callWithLateCopy makes a call whose first request is held back and delivered afterwards. The client has two
+// callWithDelayedDuplicate makes a call whose first request is held back and delivered afterwards. The client has two
 // addresses, or a single load balancer address if alone is set.
-func (s *setup) callWithLateCopy(t *testing.T, c faultedCall, alone bool) {
+func (s *setup) callWithDelayedDuplicate(t *testing.T, c faultedCall, alone bool) {
 	name := c.name + " at a silent node"
 	relay := newRelay(t, s.node.Address())
 	dst := target{Nodes: []string{relay.listen(alone)}, Timeout: faultedTimeout.Seconds(), RetryAllWrites: true}

@@ -40,7 +40,7 @@ func incompatible(before, after []string) (changes []string) {
 }
 
 // No compiler detects a breaking change in Python or JavaScript. For Go there is apidiff.
-func TestSDKsOfferWhatWasReleased(t *testing.T) {
+func TestSDKsKeepReleasedAPI(t *testing.T) {
 	t.Parallel()
 	all := releasedClients(t)
 	last := all[len(all)-1]
@@ -63,8 +63,8 @@ func TestSDKsOfferWhatWasReleased(t *testing.T) {
 	}
 }
 
-// TestSurfaceShowsBreakingChanges compares two releases of a small client.
-func TestSurfaceShowsBreakingChanges(t *testing.T) {
+// TestAPIComparisonDetectsBreakingChanges compares two releases of a small client.
+func TestAPIComparisonDetectsBreakingChanges(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		extension, before, after string

@@ -165,8 +165,8 @@ func (d *driver) expect(t *testing.T, dst target, name string, with args, want s
 	}
 }
 
-// mergedCalls returns how many responses the node_merge driver has received on multiplexed connections.
-func (d *driver) mergedCalls(t *testing.T) int {
+// muxCalls returns how many responses the node_merge driver has received on multiplexed connections.
+func (d *driver) muxCalls(t *testing.T) int {
 	t.Helper()
 	result, _ := d.do(t, target{Nodes: []string{}}, "merged", args{})
 	count, err := strconv.Atoi(result)

@@ -21,7 +21,7 @@ import (
 // docs/reference/clients.md must hold.
 func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 	t.Parallel()
-	withClusterEachMerging(t, func(t *testing.T, d *driver) {
+	withClusterEachMux(t, func(t *testing.T, d *driver) {
 		nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 		harness.AwaitSettled(t, nodes)
 		dst := target{Nodes: harness.Addresses(nodes)}
@@ -46,7 +46,7 @@ func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 // cluster, not to that node.
 func TestSDKFailsOverWhenNodeLeaves(t *testing.T) {
 	t.Parallel()
-	withClusterEachMerging(t, func(t *testing.T, d *driver) {
+	withClusterEachMux(t, func(t *testing.T, d *driver) {
 		nodes := harness.Cluster(t, 3, "--partitions", "8")
 		harness.AwaitSettled(t, nodes)
 		dst := target{Nodes: harness.Addresses(nodes)}

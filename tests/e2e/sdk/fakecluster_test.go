@@ -64,45 +64,45 @@ func newFakeClusterAt(t *testing.T, level int, script ...string) *fakeCluster {
 
 func (f *fakeCluster) serve(name string, w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
-	f.suffer(name, w, r)
+	f.applyFaults(name, w, r)
 	own, ready := f.clusterOf(name)
 	w.Header().Set("DHT-Cluster", own)
 
 	switch wanted := r.Header.Get("DHT-Cluster"); {
 	case strings.HasSuffix(r.URL.Path, "/healthz"):
 	case r.URL.Path == "/readyz":
-		w.WriteHeader(f.keepOrder(name, ready))
+		w.WriteHeader(f.readyStatus(name, ready))
 	case strings.HasSuffix(r.URL.Path, "/dht/ring"):
 		f.serveRing(w, own)
 	case wanted != "" && wanted != "*" && wanted != own:
 		w.WriteHeader(http.StatusMisdirectedRequest)
-	case f.refusesKey(r):
+	case f.rejectsIdempotencyKey(r):
 		w.WriteHeader(http.StatusBadRequest)
 	default:
 		line := f.next(name, r, string(body))
-		f.respond(w, r, f.actOn(name, line))
+		f.respond(w, r, f.applyFaultMarkers(name, line))
 	}
 }
 
-// refusesKey reports whether a request requires an idempotency key that only a higher feature level honours.
-func (f *fakeCluster) refusesKey(r *http.Request) bool {
+// rejectsIdempotencyKey reports whether a request requires an idempotency key that only a higher feature level honours.
+func (f *fakeCluster) rejectsIdempotencyKey(r *http.Request) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	const renewalLevel = 9
 	return f.level < renewalLevel && !f.ignoresKeys && strings.HasPrefix(r.Header.Get("DHT-Idempotency"), "key=")
 }
 
-// keepOrder returns a node's /readyz status. Scripts assume that a client stays on node a until it fails. Node b
+// readyStatus returns a node's /readyz status. Scripts assume that a client stays on node a until it fails. Node b
 // therefore reports not ready once the client has found node a healthy, unless f.spreads is set.
-func (f *fakeCluster) keepOrder(name string, status int) int {
+func (f *fakeCluster) readyStatus(name string, status int) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if name == "a" {
 		f.foundA = true
 	}
 
-	isAWell := f.foundA && f.left == "" && f.frozen == "" && f.sick == ""
-	if name == "b" && isAWell && !f.spreads {
+	isAHealthy := f.foundA && f.left == "" && f.frozen == "" && f.slowNodes == ""
+	if name == "b" && isAHealthy && !f.spreads {
 		return http.StatusServiceUnavailable
 	}
 	return status
@@ -214,7 +214,7 @@ func (f *fakeCluster) next(name string, r *http.Request, body string) string {
 //	BREAK  suffix: then the connection breaks
 //	HANG   suffix: then nothing more is sent
 //
-// See actOn for the markers that change the node.
+// See applyFaultMarkers for the markers that change the node.
 func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line string) {
 	line, isLate := strings.CutPrefix(line, "LATE")
 	if isLate {

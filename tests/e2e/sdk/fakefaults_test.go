@@ -10,67 +10,67 @@ import (
 
 // faults holds the injected faults of a fakeCluster, and related counters. fakeCluster.mu guards all fields.
 type faults struct {
-	frozen      string // names of the nodes that ignore new requests
-	sick        string // names of the nodes that report being bypassed as slow
-	probes      int    // requests for /healthz
-	wasted      int    // key requests sent to a node that was already frozen
-	atNextWrite func()
+	frozen       string // names of the nodes that ignore new requests
+	slowNodes    string // names of the nodes that report being bypassed as slow
+	probes       int    // requests for /healthz
+	sentToFrozen int    // key requests sent to a node that was already frozen
+	atNextWrite  func()
 
-	hidesRing    bool // requests for the ring hang
-	lags         bool // /readyz takes lateDelay
-	missesLookup bool // the next request for /readyz breaks
+	hidesRing        bool // requests for the ring hang
+	delaysReadyz     bool // /readyz takes lateDelay
+	breaksNextReadyz bool // the next request for /readyz breaks
 }
 
 // slowDelay is longer than a client needs to detect an unresponsive node.
 const slowDelay = 4500 * time.Millisecond
 
-// suffer applies the faults of a node to a request. It does not return if the node is frozen.
-func (f *fakeCluster) suffer(name string, w http.ResponseWriter, r *http.Request) {
+// applyFaults applies the faults of a node to a request. It does not return if the node is frozen.
+func (f *fakeCluster) applyFaults(name string, w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	isFrozen := strings.Contains(f.frozen, name)
 	switch {
 	case r.URL.Path == "/healthz":
 		f.probes++
 	case isFrozen && strings.HasPrefix(r.URL.Path, "/db"):
-		f.wasted++
+		f.sentToFrozen++
 	case r.Method != http.MethodGet && f.atNextWrite != nil:
 		f.atNextWrite()
 		f.atNextWrite = nil
 	}
-	if strings.Contains(f.sick, name) {
+	if strings.Contains(f.slowNodes, name) {
 		w.Header().Set("DHT-Sick", "pauses")
 	}
 	before := f.faults
 	isLookup := r.URL.Path == "/readyz"
 	if isLookup {
-		f.missesLookup = false
+		f.breaksNextReadyz = false
 	}
 	f.mu.Unlock()
 
 	switch {
 	case isFrozen, before.hidesRing && r.URL.Path == "/dht/ring":
 		f.respond(w, r, "HANGBREAK")
-	case isLookup && before.missesLookup:
+	case isLookup && before.breaksNextReadyz:
 		f.respond(w, r, "BREAK")
-	case isLookup && before.lags:
+	case isLookup && before.delaysReadyz:
 		time.Sleep(lateDelay)
 	}
 }
 
-// actOn executes these prefixes of a script's line, in this order, and returns the rest:
+// applyFaultMarkers executes these prefixes of a script's line, in this order, and returns the rest:
 //
 //	FREEZE  the node responds to no later request, not even to a probe
 //	SICKEN  its later responses say that it is bypassed
 //	SLOW    the response comes after slowDelay
-func (f *fakeCluster) actOn(name, line string) string {
+func (f *fakeCluster) applyFaultMarkers(name, line string) string {
 	line, freezes := strings.CutPrefix(line, "FREEZE")
 	if freezes {
 		f.locked(func() { f.frozen += name })
 	}
 
-	line, sickens := strings.CutPrefix(line, "SICKEN")
-	if sickens {
-		f.locked(func() { f.sick += name })
+	line, becomesSlow := strings.CutPrefix(line, "SICKEN")
+	if becomesSlow {
+		f.locked(func() { f.slowNodes += name })
 	}
 
 	line, isSlow := strings.CutPrefix(line, "SLOW")

@@ -102,7 +102,7 @@ func TestSDKRetriesWithIdempotencyKey(t *testing.T) {
 }
 
 // Another cluster does not know the idempotency key, so a retry there could apply the write twice.
-func TestSDKRetriesNoWriteInAnotherCluster(t *testing.T) {
+func TestSDKDoesNotRetryWriteInAnotherCluster(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		nodes := newFakeClusterAt(t, 5, "200 1", "200 2", "504")
@@ -128,7 +128,7 @@ func TestSDKRetriesNoWriteInAnotherCluster(t *testing.T) {
 // A proxy may send a write to a node that applies it, and then retry at a node that has left the cluster. A 421
 // therefore does not prove that the write failed. The test cannot script the 421, because fetch itself retries after
 // that status.
-func TestSDKTakes421ForUnknownOutcome(t *testing.T) {
+func TestSDKTreats421AsUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	const committed = `200 {"status":200,"etag":"7"}` + "\n"
 	add := args{"key": "k", "by": 1}
@@ -168,7 +168,7 @@ func TestSDKTakes421ForUnknownOutcome(t *testing.T) {
 
 // Before sending the caller's idempotency key, a client reads the feature level from /dht/ring. Failures of that
 // request must be retried and reported like failures of the write.
-func TestSDKReadsRingForOwnIdempotencyKey(t *testing.T) {
+func TestSDKChecksFeatureLevelBeforeSendingIdempotencyKey(t *testing.T) {
 	t.Parallel()
 	add := args{"key": "k", "by": 1, "idempotencyKey": "own"}
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -196,7 +196,7 @@ func TestSDKReadsRingForOwnIdempotencyKey(t *testing.T) {
 }
 
 // A cluster forgets an idempotency key after five minutes, so a later retry could apply the write twice.
-func TestSDKRetriesNoWriteAfterMachineHasSlept(t *testing.T) {
+func TestSDKDoesNotRetryWriteAfterLongSuspend(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
 		nodes := newFakeClusterAt(t, 5, "504")
@@ -226,7 +226,7 @@ func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
 	t.Parallel()
 	const workers = 20
 	rounds, addsPerRound := soak.Size(1, 5), soak.Size(20, 100)
-	withClusterEachMerging(t, func(t *testing.T, d *driver) {
+	withClusterEachMux(t, func(t *testing.T, d *driver) {
 		nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 		dst := target{Nodes: harness.Addresses(nodes)}
 

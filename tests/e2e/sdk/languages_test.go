@@ -31,7 +31,7 @@ const (
 
 	// muxLanguage is the driver for pipelinedht/node with the merge option. It needs real nodes, and fails a test in
 	// which no call was multiplexed.
-	merging = "node_merge"
+	muxLanguage = "node_merge"
 )
 
 // inEachLanguage runs a test with each client. The subtests mostly wait for timers, so they all run concurrently
@@ -54,11 +54,11 @@ func withClusterEach(t *testing.T, test func(t *testing.T, d *driver)) {
 	withClusterFor(t, soak.Size("go python3 "+nodeEntries, allLanguages), test)
 }
 
-// withClusterEachMerging is like withClusterEach, but replaces node_http with node_merge, which also exercises
+// withClusterEachMux is like withClusterEach, but replaces node_http with node_merge, which also exercises
 // node_http's connections. Soak runs include both.
-func withClusterEachMerging(t *testing.T, test func(t *testing.T, d *driver)) {
+func withClusterEachMux(t *testing.T, test func(t *testing.T, d *driver)) {
 	t.Helper()
-	withClusterFor(t, soak.Size("go python3 node", allLanguages)+" "+merging, test)
+	withClusterFor(t, soak.Size("go python3 node", allLanguages)+" "+muxLanguage, test)
 }
 
 func withClusterFor(t *testing.T, languages string, test func(t *testing.T, d *driver)) {
@@ -84,7 +84,7 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 	case "python3", "asyncio":
 		// -S disables site-packages, which proves that the client has no dependencies.
 		program = []string{python(t), "-S", "-W", "error", "testdata/driver.py", language}
-	case "node_http", merging:
+	case "node_http", muxLanguage:
 		harness.Need(t, "node")
 		program = []string{"node", "testdata/driver.mjs", filepath.Join(clients, "dht.mjs")}
 	default:
@@ -93,9 +93,9 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 	}
 	d := startDriver(t, program, slices.Concat(env, []string{"PYTHONPATH=" + clients}))
 	d.language = language
-	if language == merging {
+	if language == muxLanguage {
 		t.Cleanup(func() {
-			if d.mergedCalls(t) == 0 {
+			if d.muxCalls(t) == 0 {
 				t.Error("no call was merged")
 			}
 		})
@@ -132,8 +132,8 @@ func clientsIn(t *testing.T, language string) string {
 	if language == "python3" || language == "node" {
 		return servedClients(t)
 	}
-	if language == merging {
-		return mergingClient(t)
+	if language == muxLanguage {
+		return muxClient(t)
 	}
 	return packagedClients(t)
 }
@@ -161,8 +161,8 @@ func packagedClients(t *testing.T) string {
 	return linkClients(t, moduleRoot, "node.js")
 }
 
-// mergingClient returns a folder with testdata/merging.mjs as dht.mjs.
-func mergingClient(t *testing.T) string {
+// muxClient returns a folder with testdata/merging.mjs as dht.mjs.
+func muxClient(t *testing.T) string {
 	t.Helper()
 	folder := t.TempDir()
 	must(t, os.Symlink(harness.Path(t, "tests/e2e/sdk/testdata/merging.mjs"), filepath.Join(folder, "dht.mjs")))

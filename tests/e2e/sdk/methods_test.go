@@ -29,7 +29,7 @@ func TestSDKMethods(t *testing.T) {
 	tokens := harness.NewTokenFile(t)
 	tokens.Add(t, "web", "read:", "write:")
 	env := []string{"DHT_CA=" + ca.File("ca.crt"), "NODE_EXTRA_CA_CERTS=" + ca.File("ca.crt"), "DHT_TOKEN=" + tokens.ByName["web"]}
-	inEachLanguage(t, scriptLanguages+" "+merging, env, func(t *testing.T, d *driver) {
+	inEachLanguage(t, scriptLanguages+" "+muxLanguage, env, func(t *testing.T, d *driver) {
 		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{
 			"--partitions", "4", "--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
 		dst := target{Nodes: []string{"https://" + n.Address()}}
@@ -125,8 +125,8 @@ func TestSDKMethods(t *testing.T) {
 	})
 }
 
-// TestSDKsAcceptCAOfManual runs the openssl commands of the manual. Python 3.13 verifies as -x509_strict does.
-func TestSDKsAcceptCAOfManual(t *testing.T) {
+// TestSDKsTrustCACreatedAsDocumented runs the openssl commands of the manual. Python 3.13 verifies as -x509_strict does.
+func TestSDKsTrustCACreatedAsDocumented(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "openssl")
 	script := "NAME=node ADDRESS=127.0.0.1,DNS:localhost\n"
@@ -170,8 +170,8 @@ func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 	})
 }
 
-// TestSDKHabitsOfEachLanguage runs the clients' tests for features such as fork, pickle, BigInt and URL.
-func TestSDKHabitsOfEachLanguage(t *testing.T) {
+// TestSDKLanguageSpecificFeatures runs the clients' tests for features such as fork, pickle, BigInt and URL.
+func TestSDKLanguageSpecificFeatures(t *testing.T) {
 	t.Parallel()
 	withEachScript(t, "python_test.py", "javascript_test.mjs", func(t *testing.T, clients, script string) {
 		n := harness.Start(t, "peer1", "--partitions", "4")
@@ -180,7 +180,7 @@ func TestSDKHabitsOfEachLanguage(t *testing.T) {
 }
 
 // With --preload, gunicorn imports the application before gevent patches the socket and TLS classes.
-func TestPythonTableIsOlderThanGeventsPatch(t *testing.T) {
+func TestPythonTableWorksWhenCreatedBeforeGeventPatch(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "gunicorn")
 	ca := harness.NewCA(t)

@@ -59,7 +59,7 @@ var outageRules = []outageRule{
 	{name: "first call skips", script: "200", steps: "freeze a, put, spared", attempts: "b"},
 	{name: "first call skips in time", clients: "cli", timeout: 1.2, script: "200", steps: "freeze a, put", attempts: "b"},
 
-	// A retried write must be recognizable as a duplicate. See also lateCopyRules.
+	// A retried write must be recognizable as a duplicate. See also delayedDuplicateRules.
 	{name: "renewal has its own key", clients: allLanguages, level: 9, script: "BREAK|200", steps: "renew, renew", attempts: "a1 b1 b2"},
 	{name: "renewal has no key at older nodes", clients: allLanguages, level: 8, script: "BREAK|200", steps: "renew", attempts: "a b"},
 	{name: "renewal needs no space", clients: allLanguages, level: 9, script: "503:no_space|200", steps: "renew, renew", attempts: "a1 [ab] [ab]2"},
@@ -206,9 +206,9 @@ var outageCalls = map[string]args{
 	"put/waiting": {"key": "k", "value": "v", "absent": true, "wait": 30},
 }
 
-// TestSDKOutlivesMachine checks every client against outageRules. The cases mostly wait for timers, so they run
+// TestSDKFollowsFailoverRules checks every client against outageRules. The cases mostly wait for timers, so they run
 // concurrently. The test itself is not parallel, because a CPU-starved client cannot tell which node is unresponsive.
-func TestSDKOutlivesMachine(t *testing.T) {
+func TestSDKFollowsFailoverRules(t *testing.T) {
 	must(t, buildGoDriver())
 	const stagger = 150 * time.Millisecond // if all began at once, the load would make healthy nodes look silent
 	inEachLanguage(t, everyClient, nil, func(t *testing.T, d *driver) {
@@ -291,7 +291,7 @@ func (o *outage) step(step string) {
 	case "thaw":
 		o.nodes.locked(func() { o.nodes.frozen = "" })
 	case "sicken":
-		o.nodes.locked(func() { o.nodes.sick = rest })
+		o.nodes.locked(func() { o.nodes.slowNodes = rest })
 	case "restart":
 		o.nodes.move(rest, "c2")
 		time.Sleep(slowDelay) // JavaScript cannot see connections, and goes by the time since the last response
@@ -300,9 +300,9 @@ func (o *outage) step(step string) {
 	case "hide":
 		o.nodes.locked(func() { o.nodes.hidesRing = true })
 	case "lag":
-		o.nodes.locked(func() { o.nodes.lags = true })
+		o.nodes.locked(func() { o.nodes.delaysReadyz = true })
 	case "miss":
-		o.nodes.locked(func() { o.nodes.missesLookup, o.nodes.foundA = true, true })
+		o.nodes.locked(func() { o.nodes.breaksNextReadyz, o.nodes.foundA = true, true })
 	case "stop":
 		o.nodes.servers[0].Close()
 		o.nodes.locked(func() { o.nodes.foundA = false })
@@ -311,8 +311,8 @@ func (o *outage) step(step string) {
 			o.t.Error("the client has sent no probe")
 		}
 	case "spared":
-		if seen.wasted > 0 {
-			o.t.Errorf("%d more calls have gone to the frozen node", seen.wasted)
+		if seen.sentToFrozen > 0 {
+			o.t.Errorf("%d more calls have gone to the frozen node", seen.sentToFrozen)
 		}
 	case "spread":
 		o.spread()

@@ -36,7 +36,7 @@ func loseAllPackets(t *testing.T, w http.ResponseWriter) error {
 
 // The node's machine dies while a request waits for a lock. The request's timeout is longer than the test waits, so the
 // client must detect the dead connection. JavaScript is excluded because fetch has no TCP keepalive setting.
-func TestSDKLockLeavesAMachineWithoutPower(t *testing.T) {
+func TestSDKLockWaitFailsOverAfterPowerLoss(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, "go python3 asyncio", nil, func(t *testing.T, d *driver) {
 		nodes := newFakeCluster(t, "HANG", "200 WRITTEN", "200")

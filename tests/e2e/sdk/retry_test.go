@@ -121,7 +121,7 @@ func TestSDKWritesToNextNodeIfOneHasStopped(t *testing.T) {
 }
 
 // An HTTP library may take a broken connection for one that was closed while it was idle, and resend by itself.
-func TestSDKRepeatsNoWriteIfReusedConnectionBreaks(t *testing.T) {
+func TestSDKDoesNotResendWriteIfReusedConnectionBreaks(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allRuntimes, nil, func(t *testing.T, d *driver) {
 		nodes := newFakeCluster(t, "200", "200", "BREAK", "200")
@@ -185,7 +185,7 @@ func TestSDKRetriesBatchThatNodeRejected(t *testing.T) {
 
 // A batch response has status 200 even if operations fail, so the client must use each operation's error code to decide
 // on a retry.
-func TestSDKRetriesLineOfBatchByItsCode(t *testing.T) {
+func TestSDKRetriesBatchOperationDependingOnErrorCode(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
 		all := args{"operations": []args{{"op": "put", "key": "a"}}}
@@ -198,7 +198,7 @@ func TestSDKRetriesLineOfBatchByItsCode(t *testing.T) {
 
 // Once part of a batch has taken effect, the client must return per-operation results. Raising a TableError would
 // wrongly imply that nothing was written.
-func TestSDKReportsEachOperationWhenBatchBreaksOff(t *testing.T) {
+func TestSDKReportsEachOperationWhenBatchFailsMidway(t *testing.T) {
 	t.Parallel()
 	const written = `200 {"status":200,"etag":"5"}` + "\n"
 	put := args{"op": "put", "key": "a"} // each starts a new request, since they have the same key
@@ -215,7 +215,7 @@ func TestSDKReportsEachOperationWhenBatchBreaksOff(t *testing.T) {
 	})
 }
 
-func TestNginxRetriesNoSDKWrite(t *testing.T) {
+func TestNginxDoesNotRetrySDKWrites(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		address, writes := webserver.StartLossyProxy(t, harness.Start(t, "peer1", "--partitions", "4"))

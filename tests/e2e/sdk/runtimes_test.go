@@ -27,7 +27,7 @@ func TestJavaScriptBalancerAndQueue(t *testing.T) {
 	runScript(t, packagedClients(t), nil, "modules_test.mjs")
 }
 
-func TestNodeEntryKeepsItsConnections(t *testing.T) {
+func TestNodeJSClientManagesConnections(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	for _, name := range []string{"node", "client", "renewed"} {
@@ -38,7 +38,7 @@ func TestNodeEntryKeepsItsConnections(t *testing.T) {
 }
 
 // pipelinedht/node has no fetch dispatcher to configure, so it reads DHT_CERT and DHT_KEY as Python does.
-func TestNodeEntryShowsItsCertificate(t *testing.T) {
+func TestNodeJSClientPresentsClientCertificate(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
@@ -66,7 +66,7 @@ func startDeno(t *testing.T) *driver {
 }
 
 // The workaround that stops Deno from resending writes changes how the body is sent. A real node must accept it.
-func TestNodeAcceptsDenosWrites(t *testing.T) {
+func TestNodeAcceptsWritesFromDeno(t *testing.T) {
 	t.Parallel()
 	d := startDeno(t)
 	dst := target{Nodes: []string{harness.Start(t, "peer1", "--partitions", "4").Address()}}
@@ -80,7 +80,7 @@ func TestNodeAcceptsDenosWrites(t *testing.T) {
 
 // Deno's errors have no codes, so only their text says whether a write was sent. And its fetch resends a request
 // by itself when the connection breaks.
-func TestDenoRepeatsOnlyUnsentWrites(t *testing.T) {
+func TestDenoRetriesOnlyUnsentWrites(t *testing.T) {
 	t.Parallel()
 	d := startDeno(t)
 	nodes := newFakeCluster(t, "200", "200", "BREAK", "200")
@@ -98,7 +98,7 @@ func TestDenoRepeatsOnlyUnsentWrites(t *testing.T) {
 }
 
 // A node in memory restarts as a new cluster. A write that begins after that cannot have reached the old one.
-func TestScriptsAddAfterNodeInMemoryHasRestarted(t *testing.T) {
+func TestSDKAddSucceedsAfterInMemoryNodeRestarts(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
 		n := harness.Start(t, "peer1", "--partitions", "4")
@@ -114,7 +114,7 @@ func TestScriptsAddAfterNodeInMemoryHasRestarted(t *testing.T) {
 }
 
 // A cross-origin page cannot read /healthz, so the client probes a different path.
-func TestBrowserSDKLeavesFrozenNode(t *testing.T) {
+func TestBrowserSDKFailsOverFromFrozenNode(t *testing.T) {
 	t.Parallel()
 	var front balancer
 	page := harness.NewServer(t, &front)

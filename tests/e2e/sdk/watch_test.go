@@ -80,8 +80,8 @@ func expectStates(t *testing.T, watch *call, states []string) {
 	}
 }
 
-// TestSDKWatchAppliesAllThatHasArrived sends a hundred changes in one write.
-func TestSDKWatchAppliesAllThatHasArrived(t *testing.T) {
+// TestSDKFollowCoalescesBufferedEvents sends a hundred changes in one write.
+func TestSDKFollowCoalescesBufferedEvents(t *testing.T) {
 	t.Parallel()
 	feed := `200 {"event":"synced","id":"X-1"}` + "\n"
 	for i := range 100 {

@@ -34,12 +34,12 @@ func TestSessions(t *testing.T) {
 	t.Run("a bundle mixes import and require", d.testBundle)
 
 	for _, s := range d.sites {
-		t.Run(s.name+"/a logout stands", s.testLogoutStands)
+		t.Run(s.name+"/a slow request cannot undo a logout", s.testSlowRequestCannotUndoLogout)
 		t.Run(s.name+"/limits are exact", s.testLimitsAreExact)
-		t.Run(s.name+"/Retry-After is enough", s.testRetryAfter)
+		t.Run(s.name+"/a retry succeeds after Retry-After", s.testRetryAfter)
 	}
 
-	t.Run("no page fails while one node does", d.testFailover)
+	t.Run("pages survive the failure of one node", d.testFailover)
 	t.Run("an outage logs nobody out", d.testOutage)
 }
 
@@ -54,7 +54,7 @@ func (d *deployment) testBundle(t *testing.T) {
 	}
 }
 
-func (s site) testLogoutStands(t *testing.T) {
+func (s site) testSlowRequestCannotUndoLogout(t *testing.T) {
 	for variant := range logoutVariants {
 		must(t, s.logOutDuringSlowPage(variant))
 	}
@@ -129,14 +129,14 @@ func (d *deployment) testFailover(t *testing.T) {
 
 	express := d.sites[1]
 	t.Log("freeze")
-	express.awaitMerging(t)
+	express.awaitMultiplexing(t)
 	must(t, d.nodes[0].Freeze())
 	awaitProgress()
 	must(t, d.nodes[0].Thaw())
 	d.awaitHealthy(t)
 
 	t.Log("kill")
-	express.awaitMerging(t)
+	express.awaitMultiplexing(t)
 	d.nodes[1].Kill()
 	awaitProgress()
 	d.nodes[1].Restart()
@@ -144,7 +144,7 @@ func (d *deployment) testFailover(t *testing.T) {
 
 	t.Log("rolling restart")
 	for _, n := range d.nodes {
-		express.awaitMerging(t)
+		express.awaitMultiplexing(t)
 		must(t, n.Stop())
 		awaitProgress()
 		n.Restart()
@@ -153,9 +153,9 @@ func (d *deployment) testFailover(t *testing.T) {
 	awaitProgress()
 }
 
-// awaitMerging waits until each server of Express merges all its calls for as long as a visitor browses. A table begins
+// awaitMultiplexing waits until each server of Express merges all its calls for as long as a visitor browses. A table begins
 // to merge only after some calls to a node, and the next fault must hit merged ones.
-func (s site) awaitMerging(t *testing.T) {
+func (s site) awaitMultiplexing(t *testing.T) {
 	t.Helper()
 	v := s.logIn(t)
 	for _, server := range s.servers {

@@ -143,12 +143,12 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 	case "get":
 		var v client.Value
 		if v, err = c.Get(ctx, a.Key); v.Found {
-			result = shown(a.Key, v.Bytes, uint64(v.Version))
+			result = formatRecord(a.Key, v.Bytes, uint64(v.Version))
 		}
 	case "wait":
 		var v client.Value
 		v, err = c.Wait(ctx, a.Key, 0)
-		result = shown(a.Key, v.Bytes, uint64(v.Version))
+		result = formatRecord(a.Key, v.Bytes, uint64(v.Version))
 	case "put":
 		result, err = c.Put(ctx, a.Key, []byte(a.Value), client.PutOptions{Condition: condition, TTL: a.ttl(), KeepTTL: a.TTL == "keep", MediaType: a.MediaType})
 	case "media-type":
@@ -214,8 +214,8 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 	return err
 }
 
-// shown formats a record in the same JSON as the other drivers.
-func shown(key string, value []byte, version uint64) json.RawMessage {
+// formatRecord formats a record in the same JSON as the other drivers.
+func formatRecord(key string, value []byte, version uint64) json.RawMessage {
 	quoted, _ := json.Marshal(string(value))
 	return fmt.Appendf(nil, `{"key":%q,"value":%s,"version":%d,"ttl":null}`, key, quoted, version)
 }
@@ -275,7 +275,7 @@ func resultOf(op string, a record.Answer) any {
 	case a.Missing:
 		return nil
 	}
-	return shown(a.Key, a.Value, a.Version)
+	return formatRecord(a.Key, a.Value, a.Version)
 }
 
 func batch(ctx context.Context, c *client.Client, all []arguments) (results []any, err error) {

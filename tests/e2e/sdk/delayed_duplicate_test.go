@@ -14,30 +14,30 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// lateCopyRules lists the outage cases that need a real node. In each, an abandoned write arrives after the caller has
+// delayedDuplicateRules lists the outage cases that need a real node. In each, an abandoned write arrives after the caller has
 // moved on, and must have no effect.
-var lateCopyRules = []struct {
+var delayedDuplicateRules = []struct {
 	name    string
 	clients string
 	alone   bool // the client has only the address of a balancer
-	calls   func(*lateCopy)
+	calls   func(*duplicateCase)
 }{
-	{"renewal", allLanguages, false, (*lateCopy).makePermanent},
-	{"renewal at only address", allLanguages, true, (*lateCopy).makePermanent},
-	{"released lock", allLanguages, false, (*lateCopy).lockAndRelease},
-	{"cancelled lock", cancellingClients, true, (*lateCopy).cancelLock},
-	{"deleted value", allLanguages, false, (*lateCopy).createAndDelete},
+	{"renewal", allLanguages, false, (*duplicateCase).makePermanent},
+	{"renewal at only address", allLanguages, true, (*duplicateCase).makePermanent},
+	{"released lock", allLanguages, false, (*duplicateCase).lockAndRelease},
+	{"cancelled lock", cancellingClients, true, (*duplicateCase).cancelLock},
+	{"deleted value", allLanguages, false, (*duplicateCase).createAndDelete},
 }
 
-func TestSDKLateCopyChangesNothing(t *testing.T) {
+func TestSDKDelayedDuplicateHasNoEffect(t *testing.T) {
 	t.Parallel()
 	node := harness.Start(t, "peer1", "--partitions", "4").Address()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		var running sync.WaitGroup
-		for _, rule := range lateCopyRules {
+		for _, rule := range delayedDuplicateRules {
 			if slices.Contains(strings.Fields(rule.clients), d.language) {
 				running.Go(func() {
-					t.Run(rule.name, func(t *testing.T) { newLateCopy(t, d, node, rule.alone).check(rule.calls) })
+					t.Run(rule.name, func(t *testing.T) { newDuplicateCase(t, d, node, rule.alone).check(rule.calls) })
 				})
 			}
 		}
@@ -45,8 +45,8 @@ func TestSDKLateCopyChangesNothing(t *testing.T) {
 	})
 }
 
-// lateCopy is the state of one case for one client. Each case uses its own key.
-type lateCopy struct {
+// duplicateCase is the state of one case for one client. Each case uses its own key.
+type duplicateCase struct {
 	*relay
 	driver *driver
 	dst    target
@@ -54,8 +54,8 @@ type lateCopy struct {
 	direct *client.Client
 }
 
-func newLateCopy(t *testing.T, d *driver, node string, alone bool) *lateCopy {
-	c := &lateCopy{relay: newRelay(t, node), driver: d, key: t.Name(), direct: client.New(node)}
+func newDuplicateCase(t *testing.T, d *driver, node string, alone bool) *duplicateCase {
+	c := &duplicateCase{relay: newRelay(t, node), driver: d, key: t.Name(), direct: client.New(node)}
 	t.Cleanup(c.direct.Close)
 	c.dst = target{Nodes: []string{c.listen(alone)}, Timeout: 20}
 	if !alone {
@@ -65,7 +65,7 @@ func newLateCopy(t *testing.T, d *driver, node string, alone bool) *lateCopy {
 }
 
 // check expects that the calls leave the key missing or permanent. Each held write has a TTL.
-func (c *lateCopy) check(calls func(*lateCopy)) {
+func (c *duplicateCase) check(calls func(*duplicateCase)) {
 	calls(c)
 	c.deliver()
 
@@ -76,7 +76,7 @@ func (c *lateCopy) check(calls func(*lateCopy)) {
 	}
 }
 
-func (c *lateCopy) succeed(method string, with args) {
+func (c *duplicateCase) succeed(method string, with args) {
 	c.t.Helper()
 	with["key"] = c.key
 	if _, end := c.driver.do(c.t, c.dst, method, with); end != "" {
@@ -84,7 +84,7 @@ func (c *lateCopy) succeed(method string, with args) {
 	}
 }
 
-func (c *lateCopy) makePermanent() {
+func (c *duplicateCase) makePermanent() {
 	version, err := c.direct.Put(c.t.Context(), c.key, []byte("v"), client.PutOptions{})
 	must(c.t, err)
 
@@ -93,18 +93,18 @@ func (c *lateCopy) makePermanent() {
 	c.succeed("renew", args{"ttl": "none", "version": uint64(version)})
 }
 
-func (c *lateCopy) createAndDelete() {
+func (c *duplicateCase) createAndDelete() {
 	c.hold("POST")
 	c.succeed("put", args{"value": "v", "ttl": 600, "absent": true})
 	c.succeed("delete", args{})
 }
 
-func (c *lateCopy) startLock() *call {
+func (c *duplicateCase) startLock() *call {
 	c.hold("POST")
 	return c.driver.start(c.t, c.dst, "lock", args{"key": c.key, "ttl": 600})
 }
 
-func (c *lateCopy) lockAndRelease() {
+func (c *duplicateCase) lockAndRelease() {
 	lock := c.startLock()
 	if _, end := lock.next(c.t); end != "" {
 		c.t.Fatalf("lock: %s", end)
@@ -112,14 +112,14 @@ func (c *lateCopy) lockAndRelease() {
 	heldLock{lock, c.dst}.release(c.t, "")
 }
 
-func (c *lateCopy) cancelLock() {
+func (c *duplicateCase) cancelLock() {
 	lock := c.startLock()
 	c.awaitRequest("POST")
 	c.driver.expect(c.t, c.dst, "cancel", args{"id": lock.id}, "")
 	c.awaitRequest("GET") // the last step of the cleanup, which may outlast the call
 }
 
-func (c *lateCopy) awaitRequest(method string) {
+func (c *duplicateCase) awaitRequest(method string) {
 	harness.Await(c.t, time.Minute, "the client sends a "+method, func() error {
 		if !c.hasSeen(method + " /db/") {
 			return errors.New("it has not")

@@ -14,18 +14,18 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestNodeEntryMerges runs the unit tests of the merge option, and fuzzes the frame parser.
-func TestNodeEntryMerges(t *testing.T) {
+// TestNodeJSClientMultiplexesCalls runs the unit tests of the merge option, and fuzzes the frame parser.
+func TestNodeJSClientMultiplexesCalls(t *testing.T) {
 	t.Parallel()
 	runScript(t, packagedClients(t), nil, "merge_test.mjs")
 	runScript(t, packagedClients(t), nil, "frames_test.mjs")
 }
 
 // A plain put is never sent twice, so it ends as Unknown unless the client leaves a stopping node in time.
-func TestMergedWritesOutlastRollingRestart(t *testing.T) {
+func TestMultiplexedWritesSurviveRollingRestart(t *testing.T) {
 	t.Parallel()
 	const writers = 16
-	d := driverOf(t, merging, nil)
+	d := driverOf(t, muxLanguage, nil)
 	nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 	harness.AwaitSettled(t, nodes)
 	dst := target{Nodes: harness.Addresses(nodes)}
@@ -35,12 +35,12 @@ func TestMergedWritesOutlastRollingRestart(t *testing.T) {
 	}
 
 	for _, n := range nodes {
-		awaitMergedCall(t, d)
+		awaitMuxCall(t, d)
 		must(t, n.Stop())
 		n.Restart()
 		harness.AwaitSettled(t, nodes)
 	}
-	awaitMergedCall(t, d)
+	awaitMuxCall(t, d)
 
 	for i, c := range calls {
 		d.expect(t, dst, "cancel", args{"id": c.id}, "")
@@ -53,20 +53,20 @@ func TestMergedWritesOutlastRollingRestart(t *testing.T) {
 	}
 }
 
-func awaitMergedCall(t *testing.T, d *driver) {
+func awaitMuxCall(t *testing.T, d *driver) {
 	t.Helper()
-	before := d.mergedCalls(t)
+	before := d.muxCalls(t)
 	harness.Await(t, time.Minute, "a further call is merged", func() error {
-		if d.mergedCalls(t) == before {
+		if d.muxCalls(t) == before {
 			return fmt.Errorf("there are still %d", before)
 		}
 		return nil
 	})
 }
 
-func TestMergedCallLeavesFrozenNode(t *testing.T) {
+func TestMultiplexedCallFailsOverFromFrozenNode(t *testing.T) {
 	t.Parallel()
-	d := driverOf(t, merging, nil)
+	d := driverOf(t, muxLanguage, nil)
 	nodes := harness.Cluster(t, 3, "--partitions", "4")
 	harness.AwaitSettled(t, nodes)
 	dst := target{Nodes: harness.Addresses(nodes), Timeout: 3600} // so that only a probe can cause the failover
@@ -81,7 +81,7 @@ func TestMergedCallLeavesFrozenNode(t *testing.T) {
 	d.expect(t, dst, "add", add, "3")
 }
 
-func TestMergeIsIgnoredWhereItCannotWork(t *testing.T) {
+func TestMergeOptionIsIgnoredWhereUnsupported(t *testing.T) {
 	t.Parallel()
 	const level4 = "329308d1a48a61e9252433f7f655deb6b75d5aa1" // it knows no shared connections
 	old := harness.StartSpec(t, harness.Spec{Name: "peer1", Program: harness.BuildCommit(t, level4), Args: []string{"--partitions", "4"}})
