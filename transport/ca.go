@@ -23,7 +23,7 @@ import (
 // The files do not reveal every such case: the nodes' CA may cross-sign the clients' CA later, and only the clients
 // have that certificate. So the key decides. A chain to a node CA is rejected if it contains the key of a client CA.
 type trustStore struct {
-	own                tls.Certificate // with its intermediates
+	own                tls.Certificate // the node's certificate, with its intermediates
 	nodeCAs, clientCAs []*x509.Certificate
 }
 
@@ -75,7 +75,7 @@ func (a *trustStore) ownChains(at time.Time) ([][]*x509.Certificate, error) {
 	return a.nodeChains(certificates, at)
 }
 
-// caExpiry returns when the last of the chains loses one of its CAs. One valid chain is enough for a node.
+// caExpiry returns when every chain will contain an expired CA. A node needs only one valid chain.
 func caExpiry(chains [][]*x509.Certificate) time.Time {
 	var latest time.Time
 	for _, chain := range chains {
@@ -119,7 +119,7 @@ func (a *trustStore) clientCAChainsToNodeCA() bool {
 	return false
 }
 
-// These are the positions of the files that parseCertDir gets.
+// Indexes into the files passed to parseCertDir.
 const (
 	ownCertFile = iota
 	ownKeyFile
@@ -127,12 +127,12 @@ const (
 	clientCAFile // optional
 )
 
-// parseCertDir is the reload.Parser of tls.crt, tls.key, ca.crt and, if there is one, the file of client CAs.
+// parseCertDir is the reload.Parser for tls.crt, tls.key, ca.crt and the optional file of client CAs.
 //
-// On a reload, an error in one file does not keep the valid parts of the others from taking effect, as long as other
-// nodes would still accept this one. The previous certificate stays until there is a valid new one, and so do the
-// previous CAs that it needs. If the node's own CA also becomes a client CA, the certificates of nodes and clients
-// cannot be told apart. Then the nodes go on as before, and IsNodes keeps those clients out.
+// On a reload, the valid files take effect despite an error in another file, as long as other nodes would still accept
+// this node. The previous certificate, and the previous CAs that it needs, stay in use until there is a valid
+// replacement. If the node's own CA is added to the client CAs, node and client certificates become indistinguishable.
+// Nodes then keep authenticating as before, and IsNodes is used to reject those clients.
 func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	now := time.Now()
 	next, fileErr := readTrustStore(files, prev == nil)

@@ -69,7 +69,8 @@ func (t *Transport) Visit(ctx context.Context, address string, body []byte) (Ide
 	return t.visit(ctx, newConn(t, kindVisit, 0, true), address, body)
 }
 
-// VisitStrictly is like Visit, but neither side may use a comment as its secret, even if both accept comments.
+// VisitStrictly is like Visit, but neither side may authenticate with a comment line of its secret file, even after
+// Credentials.AcceptComments.
 func (t *Transport) VisitStrictly(ctx context.Context, address string, body []byte) (Identity, []byte, error) {
 	c := newConn(t, kindVisit, 0, true)
 	c.strict = true
@@ -101,7 +102,7 @@ func (c *conn) call(ctx context.Context, kind frameKind, body ...[]byte) ([]byte
 		return nil, fmt.Errorf("%w: %w", wire.ErrNotSent, wire.ErrTooLarge)
 	}
 
-	select { // not queued before the handshake, so that giving up until then is wire.ErrNotSent
+	select { // queue only after the handshake, so that an earlier timeout is wire.ErrNotSent
 	case <-c.opened:
 	case <-c.ctx.Done():
 	case <-ctx.Done():
@@ -175,7 +176,7 @@ func (c *conn) failCallsLocked(reason error) {
 	for _, call := range c.calls {
 		outcome := wire.ErrLost
 		if call.batch == c.batch {
-			outcome = wire.ErrNotSent // still queued, and never written now
+			outcome = wire.ErrNotSent // the request is still queued, and will never be written
 		}
 		call.result <- callResult{err: fmt.Errorf("%w: %w", outcome, reason)}
 	}

@@ -23,9 +23,10 @@ const (
 	keepAliveInterval = time.Second
 	// readTimeoutTicks is how many keep-alive intervals may pass without a byte from the peer.
 	readTimeoutTicks = 3
-	// writeTimeoutTicks is how many may pass while the peer does not read.
+	// writeTimeoutTicks is how many keep-alive intervals a write may block.
 	writeTimeoutTicks = 30
-	// minBytesPerSecond is the slowest network that is tolerated. Both timeouts grow with the data by this rate.
+	// minBytesPerSecond is the slowest tolerated transfer rate. Read and write timeouts are extended by the time that
+	// the data takes at this rate.
 	minBytesPerSecond = 64 << 10
 
 	// readBufferSize lets one system call read a hundred small frames.
@@ -62,11 +63,11 @@ var (
 type conn struct {
 	t           *Transport
 	kind        string         // a lane's name, kindRaft or kindVisit
-	lane        partition.Lane // whose limits apply: Control for Raft and visits
+	lane        partition.Lane // the lane whose limits apply; Control for Raft and visits
 	peer        partition.NodeID
 	outbound    bool
-	strict      bool // see Transport.VisitStrictly
-	wasAccepted bool // its dial has got as far as the handshake; read it only after stopped
+	strict      bool // comments in the secret file never count as secrets
+	wasAccepted bool // the TCP connection was established; read only after stopped is closed
 
 	ctx     context.Context // cancelled by close, with the reason as its cause
 	cancel  context.CancelCauseFunc
@@ -76,7 +77,7 @@ type conn struct {
 
 	// The next fields come from the handshake. Transport.mu guards them until opened is closed.
 	remote     Identity
-	matchesMap bool   // the partition map has the peer in that incarnation
+	matchesMap bool   // the partition map lists the peer with remote.Incarnation
 	serial     uint64 // the peer's hello.Serial; 0 if outbound
 
 	mu          sync.Mutex
@@ -84,7 +85,7 @@ type conn struct {
 	nc          net.Conn // nil before opened is closed
 	pending     [][]byte // the send queue; the last element is the connection's own buffer, for the next frame
 	spare       []byte   // a written buffer, for reuse
-	queuedBytes int      // pending or being written
+	queuedBytes int      // bytes pending or being written
 	onWritten   []func() // called once the pending frames are written or dropped
 	batch       uint64   // how many batches the writer has taken
 	calls       map[uint64]*pendingCall
@@ -297,7 +298,7 @@ func (c *conn) finishBatch(buf []byte, size int) {
 	c.queuedBytes -= size
 }
 
-// ioTimeout returns so many keep-alive intervals, plus the time that the bytes take on the slowest tolerated network.
+// ioTimeout returns ticks keep-alive intervals, plus the time to transfer bytes at minBytesPerSecond.
 func (t *Transport) ioTimeout(ticks, bytes int) time.Duration {
 	return time.Duration(ticks)*keepAliveInterval + time.Duration(bytes/minBytesPerSecond)*time.Second
 }
@@ -340,7 +341,7 @@ func (r *deadlineReader) Read(p []byte) (int, error) {
 // reserveMemory waits until there is memory for a large frame, and gives the frame a deadline: other connections wait
 // for that memory, so a slow sender must not hold it.
 func (r *deadlineReader) reserveMemory(size int) error {
-	r.flush() // as in Read
+	r.flush() // Acquire may block, so send queued replies first
 	memory := min(int64(size), r.t.cfg.FrameBytes)
 	if err := r.t.frameMemory.Acquire(r.ctx, memory); err != nil {
 		return err

@@ -43,12 +43,12 @@ type nodeKeys struct {
 	// verify returns nil if the first certificate is a node's. Intermediates may follow it.
 	verify  func(certificates []*x509.Certificate) error
 	trust   *trustStore // nil if nodes have a secret
-	validAt time.Time   // when trust was loaded, and accepted own
+	validAt time.Time   // when trust was loaded and found own to be valid
 
 	comments    Comments
-	legacy      *nodeKeys          // the reading in which comments are secrets; nil if there is no second reading
-	uncommented []*tls.Certificate // in the legacy reading: of the lines that are no comments
-	ignored     []*tls.Certificate // in the strict reading: of the comments
+	legacy      *nodeKeys          // the keys for legacy mode, where comments count as secrets; nil if they are the same
+	uncommented []*tls.Certificate // in legacy mode, the certificates of the non-comment lines
+	ignored     []*tls.Certificate // in strict mode, the certificates of the comment lines
 }
 
 // CredentialsConfig says where the credentials of a node come from. Set one of the first three fields.
@@ -111,7 +111,8 @@ func (c *Credentials) isAuthenticated(r *http.Request) bool {
 	return r.TLS != nil && r.TLS.HandshakeComplete && r.TLS.NegotiatedProtocol == nodeProtocol
 }
 
-// logRefusal logs that a node without a secret was refused, at most once a minute, since anyone can cause that line.
+// logRefusal logs the rejection of a node without a secret. It logs at most once a minute, since anyone can trigger the
+// message.
 func (c *Credentials) logRefusal(from string) {
 	if c.refusals.Allow(struct{}{}, time.Minute) {
 		c.cfg.Logger.Warn("a node without the secret was refused: give it the secret; or, while you roll out the first secret, "+
@@ -127,8 +128,9 @@ func (c *Credentials) Expires() time.Time {
 	return c.keys.Current().own.Leaf.NotAfter
 }
 
-// CAExpires returns until when the CAs vouch for the node's own certificate, or zero if it has none from CertDir. A
-// certificate can outlive its CA or an intermediate, and other nodes then refuse it all the same.
+// CAExpires returns when the CA chain of the node's certificate expires, or zero if the node has no certificate from
+// CertDir. Other nodes reject a certificate whose CA or intermediate has expired, even if the certificate itself has
+// not.
 func (c *Credentials) CAExpires() time.Time {
 	if c == nil || c.cfg.CertDir == "" {
 		return time.Time{}
@@ -136,7 +138,7 @@ func (c *Credentials) CAExpires() time.Time {
 
 	keys := c.keys.Current()
 	chains, err := keys.trust.ownChains(time.Now())
-	if err != nil { // something has expired, and an alert must go on firing
+	if err != nil { // already expired: report the past expiry, so that alerts keep firing
 		chains, _ = keys.trust.ownChains(keys.validAt)
 	}
 	return caExpiry(chains)

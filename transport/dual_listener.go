@@ -8,7 +8,7 @@ import (
 
 // dualListener merges two listeners into one.
 type dualListener struct {
-	net.Listener // Addr is the address of the first
+	net.Listener // the first listener, which provides Addr
 	second       net.Listener
 	// startOnce starts the accept loops at the first Accept. If they ran earlier and Accept was never called, they
 	// would hold connections that nobody serves or closes.

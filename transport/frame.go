@@ -41,7 +41,7 @@ const (
 	frameLost     // the reply was dropped because the send queue was full
 	frameKeepAlive
 	frameWait   // a long-poll request, from Transport.Wait
-	frameCancel // the caller of that frameWait has given up
+	frameCancel // cancels the frameWait with the same call ID
 )
 
 var errFrame = errors.New("malformed frame")
@@ -51,7 +51,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type frame struct {
 	kind   frameKind
 	callID uint64
-	body   []byte   // of a frame that was read
+	body   []byte   // the body of a received frame
 	parts  [][]byte // the body of a frame to be sent
 
 	onWritten func() // called once the memory of parts may be reused; may be nil

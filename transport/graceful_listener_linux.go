@@ -12,7 +12,7 @@ import (
 const (
 	// maxHandshakeWait limits how long one distant client delays Close.
 	maxHandshakeWait = 500 * time.Millisecond
-	// roundTripMemory is how long the longest round trip counts before a shorter one replaces it.
+	// roundTripMemory is how long the listener remembers its longest round trip before a shorter one may replace it.
 	roundTripMemory = time.Minute
 )
 
@@ -26,11 +26,12 @@ type gracefulListener struct {
 	sleep func(time.Duration)
 
 	mu         sync.Mutex
-	roundTrip  time.Duration // the longest among recent connections
+	roundTrip  time.Duration // the longest round trip of recent connections
 	measuredAt time.Time
 }
 
-// Graceful returns a listener whose Close refuses new connections, but first lets Accept return those that have begun.
+// Graceful returns a listener whose Close rejects new connections, but first lets Accept return the connections whose
+// TCP handshake has begun.
 func Graceful(ln *net.TCPListener) net.Listener {
 	return &gracefulListener{TCPListener: ln, sleep: time.Sleep}
 }

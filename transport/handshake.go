@@ -34,7 +34,7 @@ const (
 	handshakeTimeout = 5 * time.Second
 	// maxHandshakeBytes limits how much of the response the dialling side reads.
 	maxHandshakeBytes = 16 << 10
-	// maxRefusalBytes limits how much of a refusal's reason it keeps.
+	// maxRefusalBytes limits how much of a Refusal's reason the dialling side keeps.
 	maxRefusalBytes = 512
 	// maxAddressLen allows for a DNS name of 255 bytes, a colon and a port.
 	maxAddressLen = 261
@@ -55,7 +55,7 @@ type hello struct {
 	Target partition.NodeID `json:"target"` // the node to connect to; 0 for any node, in visits only
 	// Serial numbers a node's dials, so that an abandoned dial that arrives late cannot replace a newer connection.
 	Serial uint64 `json:"serial"`
-	Label  string `json:"label,omitempty"` // see Config.Label
+	Label  string `json:"label,omitempty"` // the sender's Config.Label
 }
 
 // Refusal is the response of a node that rejects a handshake. Errors of Call and Visit may wrap it.
@@ -245,8 +245,8 @@ func checkLabel(own string, h hello) *Refusal {
 	return refuse(http.StatusForbidden, "this node has the cluster label %q, not %q", own, h.Label)
 }
 
-// CheckLabel returns the refusal of a Transport with that label for a handshake from another deployment, and nil for
-// any other request. It is for handshakes whose Target is no Transport of the process.
+// CheckLabel returns a Refusal if r is a handshake whose cluster label conflicts with label, and nil for any other
+// request. Use it for handshakes whose target matches no Transport in this process.
 func CheckLabel(label string, r *http.Request) *Refusal {
 	h, err := parseHello(r)
 	if err != nil {

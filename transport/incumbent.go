@@ -13,23 +13,23 @@ import (
 	"pipelinedht/partition/failpoint"
 )
 
-// How a restart is told from a copy.
+// This file distinguishes a restarted node from a copy of a running node.
 //
-// A process that starts on a copy of a node's data has that node's ID and a new incarnation, as after a restart. The
-// difference is that the original, the incumbent, still runs. So a node that has a connection with one incarnation of
-// a peer probes it before it admits another:
+// A process that starts on a copy of a node's data has that node's ID and a new incarnation, just as after a restart.
+// The difference is that the original, called the incumbent, is still running. So a node that is connected to one
+// incarnation of a peer probes that incarnation before it admits another:
 //
 //	the incumbent                            the newcomer is
 //	has no connection                        admitted without a probe, as after nearly every restart
-//	responds                                 refused as a copy
+//	responds                                 rejected as a copy
 //	is no longer at its address              admitted
-//	is silent                                told to retry, until the silence has closed the connections
+//	does not respond                         told to retry, until the incumbent's connections time out
 //
-// A copy that kept calling would get in when the incumbent restarts. So it withdraws: it neither dials nor accepts
-// connections again. A process at the address that its data remembers does not, since it may be the original, back
-// after a copy has taken its place. It gets in when that copy stops.
+// A copy that kept dialling would be admitted when the incumbent restarts. So a rejected copy withdraws: it never dials
+// or accepts connections again. The exception is a process at the address recorded in its data, which may be the
+// original returning after a copy took its place. That process is admitted when the copy stops.
 
-// probeTimeout leaves a caller time to get the refusal within its own timeout, which may be a second.
+// probeTimeout is short enough for the newcomer to receive the Refusal within its own timeout, which may be one second.
 const probeTimeout = 500 * time.Millisecond
 
 // checkIncumbent returns a refusal if another process that has the newcomer's ID runs, or may still run.
@@ -50,8 +50,9 @@ func (t *Transport) checkIncumbent(newcomer Identity) *Refusal {
 	return refuse(http.StatusServiceUnavailable, "node %v may still run at %s: try again later", incumbent.Node, incumbent.Address)
 }
 
-// incumbent returns another process with the newcomer's ID that is connected. If both have started at once, they may
-// differ only by their address. The process in the map has none, because the cluster has admitted it.
+// incumbent returns another connected process with the newcomer's ID. Two processes that started at the same time may
+// differ only in their address. If the partition map lists the newcomer, the cluster has already admitted it, and there
+// is no incumbent.
 func (t *Transport) incumbent(newcomer Identity) (Identity, bool) {
 	address, inc, inMap := t.cfg.Resolve(newcomer.Node)
 	isAdmitted := inMap && inc == newcomer.Incarnation && address == newcomer.Address
@@ -69,8 +70,8 @@ func (t *Transport) incumbent(newcomer Identity) (Identity, bool) {
 	return Identity{}, false
 }
 
-// connectedLocked returns who is at the other end of each open lane with a peer. Raft's streams do not count: they
-// have no keep-alives, so they outlast a machine that is switched off.
+// connectedLocked returns the remote identity of each open lane connection with a peer. It ignores Raft's streams,
+// which have no keep-alives and so stay open after a machine is switched off.
 func (t *Transport) connectedLocked(id partition.NodeID) (remotes []Identity) {
 	p := t.peers[id]
 	if p == nil {
@@ -84,8 +85,8 @@ func (t *Transport) connectedLocked(id partition.NodeID) (remotes []Identity) {
 	return remotes
 }
 
-// probe returns who responds to a handshake at an address. Concurrent probes share one, which also ends the recursion
-// if two nodes probe each other.
+// probe returns the identity of the node at address. Concurrent probes of an address share one handshake, which also
+// ends the recursion when two nodes probe each other.
 func (t *Transport) probe(address string) (Identity, error) {
 	responder, err, _ := t.probes.Do(address, func() (any, error) {
 		c := newConn(t, kindVisit, 0, true)
@@ -106,7 +107,7 @@ func (t *Transport) probe(address string) (Identity, error) {
 	return responder.(Identity), err
 }
 
-// logCopy warns of each copy once.
+// logCopy logs a warning the first time that a copy of a live node is rejected.
 func (t *Transport) logCopy(refused, incumbent Identity) {
 	t.mu.Lock()
 	p := t.peerLocked(refused.Node)
@@ -119,7 +120,8 @@ func (t *Transport) logCopy(refused, incumbent Identity) {
 	}
 }
 
-// withdrawIfCopy ends all connections for good if err refuses this node as a copy, and it has moved.
+// withdrawIfCopy permanently closes all connections if err rejects this node as a copy, and the node's address has
+// changed (Config.HasMoved).
 func (t *Transport) withdrawIfCopy(err error) {
 	refusal, ok := errors.AsType[*Refusal](err)
 	if !ok || refusal.Status != http.StatusLocked || t.cfg.HasMoved == nil || !t.cfg.HasMoved() {

@@ -31,13 +31,13 @@ type Listener struct {
 	Credentials *Credentials
 	// Clients returns the TLS configuration for a client. If it is nil, clients connect without TLS.
 	Clients func(*tls.ClientHelloInfo) (*tls.Config, error)
-	Logger  *slog.Logger // for lines that anyone who reaches the port can cause
+	Logger  *slog.Logger // logs failed handshakes, which anyone who reaches the port can cause
 
 	// handshakeMu lets only one TLS handshake use the CPU at a time. Each takes 0.3 ms, and anyone can start thousands.
 	// If all could run, they would delay the heartbeats to other nodes, and this node would lose its primaries.
 	handshakeMu sync.Mutex
-	// clientsMu is where clients queue for the costly part of their handshakes. So a node that reconnects during a flood
-	// of clients waits for one of them at each step, and not for all.
+	// clientsMu queues clients before they compete for handshakeMu. During a flood of clients, a reconnecting node then
+	// waits for one client at each handshake step, instead of for all of them.
 	clientsMu sync.Mutex
 }
 
@@ -86,13 +86,14 @@ func (l *Listener) awaitTurn(hello *tls.ClientHelloInfo) {
 // Accepted is a connection that a Listener has accepted. net/http calls ConnectionState first and puts the
 // result into http.Request.TLS. Without TLS, HandshakeComplete is false there.
 type Accepted struct {
-	net.Conn // below TLS
+	net.Conn // the connection below TLS
 	listener *Listener
 
-	// Only the HTTP server's goroutine for this connection sets these fields and calls Read. Any may Write or Close.
+	// Only the HTTP server's goroutine for this connection sets these fields and calls Read. Any goroutine may call
+	// Write or Close.
 	sniffed bool
 	peeked  []byte // the first byte of plain HTTP, until Read returns it
-	readErr error  // from sniff
+	readErr error  // the error from sniff, which Read returns
 	tls     atomic.Pointer[tlsConn]
 }
 
@@ -125,7 +126,7 @@ func (a *Accepted) sniff(deadline time.Time) error {
 	}
 
 	configFor := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		a.listener.handshakeMu.Unlock() // it may reload files, which other handshakes must not wait for
+		a.listener.handshakeMu.Unlock() // configFor may reload files, which must not block other handshakes
 		cfg, err := a.listener.configFor(hello)
 		a.listener.awaitTurn(hello)
 		return cfg, cmp.Or(err, a.checkOpen(deadline))
@@ -154,13 +155,13 @@ func (a *Accepted) sniff(deadline time.Time) error {
 	return nil
 }
 
-// checkOpen fails if the connection has timed out or was evicted while it queued. Otherwise an overloaded node would
-// spend its time on handshakes that it can no longer send, and the queue would never shrink.
+// checkOpen returns an error if the connection timed out or was evicted while it was queued. Otherwise an overloaded
+// node would spend its time on handshakes for dead connections, and the queue would never shrink.
 func (a *Accepted) checkOpen(deadline time.Time) error {
 	if time.Now().After(deadline) {
 		return os.ErrDeadlineExceeded
 	}
-	return a.SetDeadline(deadline) // it fails on a closed connection
+	return a.SetDeadline(deadline) // fails on a closed connection
 }
 
 func (a *Accepted) Read(p []byte) (int, error) {

@@ -99,7 +99,8 @@ func (c *Credentials) acceptConfig(hello *tls.ClientHelloInfo) *tls.Config {
 
 // verifyPeer fails unless keys accept the other side of a handshake.
 func (c *Credentials) verifyPeer(keys *nodeKeys, s tls.ConnectionState) error {
-	// This comes first, because verify is slow to refuse, and an empty node listens for its cluster for only a second.
+	// Check for a comment first, because verify is slow to reject a key, and a node that starts without data waits only
+	// a second to be contacted by its cluster.
 	if findKey(keys.ignored, s.PeerCertificates) != nil {
 		c.legacy.lastRefusal.Store(new(time.Now()))
 		return ErrComment
@@ -110,7 +111,7 @@ func (c *Credentials) verifyPeer(keys *nodeKeys, s tls.ConnectionState) error {
 	return nil
 }
 
-// tlsConfig returns what both sides of a connection between nodes have in common.
+// tlsConfig returns the TLS settings shared by the dialling and the accepting side.
 func (c *Credentials) tlsConfig(keys *nodeKeys) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
@@ -136,7 +137,8 @@ type tlsConn struct {
 	verifiedAt time.Time
 }
 
-// reverifyInterval is how long a verification holds while the files are unchanged. Certificates expire.
+// reverifyInterval is how often a peer's certificate is reverified while the files are unchanged, in case it has
+// expired.
 const reverifyInterval = time.Minute
 
 // Read implements net.Conn. It fails once the peer's certificate is no longer accepted. A live node always sends

@@ -26,12 +26,12 @@ var errNoAddress = errors.New("no address is known for the peer")
 // peer is another node of the cluster, with up to one connection for each lane and direction. Transport.mu guards it.
 type peer struct {
 	identity        Identity // from its latest handshake; zero before the first
-	lastCopy        Identity // the last copy of it that was refused, so that it is logged once
+	lastCopy        Identity // the last rejected copy of this peer, so that each is logged once
 	outbound        [partition.Lanes]*conn
 	inbound         [partition.Lanes]*conn
 	nextDial        [partition.Lanes]time.Time
 	lastFailure     string // how the last dial failed, so that it is logged once; empty if it succeeded
-	droppedMessages bool   // the last dial for a lane failed, and with it the messages queued for it
+	droppedMessages bool   // the last dial for a lane failed, which dropped its queued messages
 }
 
 // peerLocked returns the peer with that ID, and adds it if it is new.
@@ -73,11 +73,11 @@ func (t *Transport) logDialFailure(id partition.NodeID, err error) {
 	var refusal *Refusal
 	switch {
 	case err == nil:
-	case errors.Is(err, syscall.ECONNREFUSED): // its process has exited, which is logged elsewhere
+	case errors.Is(err, syscall.ECONNREFUSED): // the peer has exited, which is logged elsewhere
 		failure, level = "refused", slog.LevelDebug
-	case errors.As(err, &netErr): // it may be starting, or its machine is off
+	case errors.As(err, &netErr): // the peer may be starting, or its machine is off
 		failure, level = "network", slog.LevelInfo
-	case errors.As(err, &refusal) && refusal.Status == http.StatusMisdirectedRequest: // it has restarted empty
+	case errors.As(err, &refusal) && refusal.Status == http.StatusMisdirectedRequest: // the peer restarted without its data
 		failure, level = err.Error(), slog.LevelInfo
 	default:
 		failure = err.Error()
@@ -105,7 +105,8 @@ func (t *Transport) Heard(peer partition.NodeID) (address string, inc partition.
 	return p.identity.Address, p.identity.Incarnation, true
 }
 
-// HasLane reports whether a lane with a peer is open. A lane closes after some seconds of silence.
+// HasLane reports whether any lane connection with a peer is open. A connection closes after a few seconds without
+// data.
 func (t *Transport) HasLane(peer partition.NodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -119,8 +120,8 @@ func (t *Transport) isConnected(peer partition.NodeID, inc partition.Incarnation
 	return slices.ContainsFunc(t.connectedLocked(peer), func(id Identity) bool { return id.Incarnation == inc })
 }
 
-// forgetIfGone forgets a peer's handshake if a dial to its address has failed, and the map has another. The handshake
-// may have been that of a copy. A peer that has really moved calls again.
+// forgetIfGone forgets the address from a peer's handshake if dialling it failed and the partition map has a different
+// address. The handshake may have come from a copy of the peer. A peer that has really moved will connect again.
 func (t *Transport) forgetIfGone(peer partition.NodeID, address string, dialErr error) {
 	mapped, _, inMap := t.cfg.Resolve(peer)
 	if dialErr == nil || !inMap || mapped == address {
@@ -148,8 +149,8 @@ func (t *Transport) address(peer partition.NodeID) (string, bool) {
 // recordIdentity records the identity that the other end of c sent in the handshake, and closes the connections with
 // earlier incarnations of that peer. It returns errStale if a later incarnation is connected.
 //
-// A claimed incarnation counts only while it is connected, and never against the one in the map. Otherwise a node that
-// claims too high an incarnation would lock the real one out for good.
+// A claimed incarnation counts only while it is connected, and never locks out the incarnation in the partition map.
+// Otherwise a node that claims too high an incarnation would lock the real node out permanently.
 func (t *Transport) recordIdentity(c *conn, id Identity) error {
 	_, inc, inMap := t.cfg.Resolve(id.Node)
 
@@ -182,7 +183,7 @@ func (t *Transport) isStaleLocked(c *conn) bool {
 	return !c.matchesMap && len(t.otherConnsLocked(c, later)) > 0
 }
 
-// otherConnsLocked returns the open connections with the same node as c whose incarnations match.
+// otherConnsLocked returns the open connections with c's node whose incarnation satisfies match.
 func (t *Transport) otherConnsLocked(c *conn, match func(partition.Incarnation) bool) (others []*conn) {
 	for other := range t.conns {
 		r := other.remote

@@ -173,18 +173,18 @@ func bomVariants(secrets []secretLine) (certificates []*tls.Certificate) {
 		if !isMarked {
 			variant = byteOrderMark + secret.text
 		}
-		if certificate, err := certificateOf(strings.TrimSpace(variant)); err == nil { // else it is too short without the mark
+		if certificate, err := certificateOf(strings.TrimSpace(variant)); err == nil { // a secret may be too short without its mark
 			certificates = append(certificates, certificate)
 		}
 	}
 	return certificates
 }
 
-// certificatesInUse maps each secret that this process uses to a weak.Pointer to its certificate. So a reload derives
-// only new secrets, and nodes in one process share the work. A revoked secret goes with the next garbage collection.
+// certificatesInUse maps each secret in use to a weak.Pointer to its certificate. A reload then derives keys only for
+// new secrets, and nodes in one process share the work. A revoked secret's entry is removed after garbage collection.
 var certificatesInUse sync.Map
 
-// certificateOf is deriveCertificate, unless the secret is in use already.
+// certificateOf returns the cached certificate of a secret, or derives it.
 func certificateOf(secret string) (*tls.Certificate, error) {
 	if entry, ok := certificatesInUse.Load(secret); ok {
 		inUse := entry.(weak.Pointer[tls.Certificate]).Value()
@@ -198,7 +198,7 @@ func certificateOf(secret string) (*tls.Certificate, error) {
 		return nil, err
 	}
 
-	secret = strings.Clone(secret) // or it would keep the other lines of its file in memory
+	secret = strings.Clone(secret) // a substring would keep the whole file in memory
 	entry := weak.Make(&certificate)
 	certificatesInUse.Store(secret, entry)
 	runtime.AddCleanup(&certificate, func(secret string) { certificatesInUse.CompareAndDelete(secret, entry) }, secret)

@@ -10,42 +10,44 @@ import (
 	"time"
 )
 
-// Releases before partition.CommentLevel take each line of the file for a secret, even "# Ansible managed". A cluster
-// may run on such a line, with different secrets below it. So a file with comments has two readings:
+// Releases before partition.CommentLevel treat every line of the secret file as a secret, even "# Ansible managed". A
+// cluster may depend on such a line, if its nodes have different secrets below it. So a file with comments is read in
+// one of two modes:
 //
-//	strict   the comments are ignored
-//	legacy   the first line is presented, and all are accepted
+//	strict   comments are ignored
+//	legacy   the first line is presented, and all lines are accepted
 //
-// Only the node's own state chooses between them (Credentials.AcceptComments). A peer can ask for the strict reading of
-// one connection, and never for the legacy one. That lets the nodes of a cluster switch one by one:
+// Only the node's own state selects the mode (Credentials.AcceptComments). A peer can request strict mode for one
+// connection, but never legacy mode. The nodes of a cluster can switch one by one:
 //
-//   - A strict node that dials offers strictProtocol. A legacy node then presents its secret instead of its comment.
-//   - A legacy node that dials and is shown a secret presents that same one.
+//   - A strict node offers strictProtocol when it dials. A legacy node then presents its secret instead of its comment.
+//   - When a legacy node dials and the peer presents a real secret, the legacy node presents the same secret.
 //
-// A file that has nothing but comments has only the legacy reading.
+// A file that contains only comments is always read in legacy mode.
 
 // strictProtocol is offered by ALPN beside nodeProtocol. It is only a signal, and is never negotiated.
 const strictProtocol = nodeProtocol + "-strict"
 
-// CommentRemedy says how to take a cluster off a comment. It works with every release, and needs no restart.
+// CommentRemedy tells an operator how to stop using a comment as the cluster's secret. The procedure works with every
+// release, and needs no restart.
 const CommentRemedy = "finish each step on all nodes before the next: put the same secret below the comment, " +
 	"move it to the first line, and delete the comment"
 
-// ErrComment is the refusal of a peer that presents a comment of this node's file.
+// ErrComment rejects a peer whose secret is a comment line in this node's secret file.
 var ErrComment = refuse(http.StatusUnauthorized, "that node uses a comment in the secret file as its secret, "+
 	"which anybody can guess; %s", CommentRemedy)
 
 var (
-	// plainWords matches a ruler, or words without spaces, such as #managed-by-puppet.
+	// plainWords matches a separator line such as #-----, or words without spaces, such as #managed-by-puppet.
 	plainWords = regexp.MustCompile(`^[\pL#*=_./:-]+$`)
 	// encodingBytes removes byte-order marks, and the zeros of UTF-16.
 	encodingBytes = strings.NewReplacer(byteOrderMark, "", "\xff\xfe", "", "\xfe\xff", "", "\x00", "")
-	// commentStart matches what starts a comment in this or another kind of file.
+	// commentStart matches the comment markers of common configuration formats.
 	commentStart = regexp.MustCompile(`^(#|(;+|//|--)\s)`)
 )
 
-// isComment reports whether a line is a comment. A generated password may begin with # too. It must stay a secret
-// beside other lines, or a rotation from or to it would split the cluster.
+// isComment reports whether a line is a comment. A generated password may also begin with #. Such a password must count
+// as a secret even if the file has other lines, or rotating from or to it would split the cluster.
 func isComment(line string) bool {
 	text := visibleText(line)
 	mayBeGenerated := len(line) >= minSecretLen && !strings.ContainsAny(text, " \t") && !plainWords.MatchString(text)
@@ -57,9 +59,9 @@ func visibleText(line string) string { return strings.TrimSpace(encodingBytes.Re
 // Comments describes the comments in a node's secrets. Line numbers are 0 where there is no such line.
 type Comments struct {
 	Path      string
-	Line      int  // of the first comment that is long enough to be taken for a secret
-	Only      bool // there is no other line
-	Ambiguous int  // the first line that counts as a secret beside others, but may be meant as a comment
+	Line      int  // the first comment line that is long enough to be used as a secret
+	Only      bool // the file has no secret other than comments
+	Ambiguous int  // in a file with several secrets, the first one that looks like a comment
 }
 
 func describeComments(path string, comments, secrets []secretLine) Comments {
@@ -75,16 +77,17 @@ func describeComments(path string, comments, secrets []secretLine) Comments {
 	return c
 }
 
-// legacyState is what Credentials keep about the legacy reading.
+// legacyState tracks the use of legacy mode, in which comments count as secrets.
 type legacyState struct {
 	accepted    atomic.Bool
-	lastRefusal atomic.Pointer[time.Time] // with ErrComment
-	unproved    atomic.Pointer[time.Time] // the last call of a legacy node; nil once one has proved a secret
+	lastRefusal atomic.Pointer[time.Time] // when a peer was last rejected with ErrComment
+	unproved    atomic.Pointer[time.Time] // when a legacy node last dialled in; reset when one presents a valid secret
 }
 
-// awaitProof suspects a legacy caller of running on a comment until its handshake succeeds. If it has another secret
-// below the comment, it refuses this node first, and never shows its own key. That refusal may also come only after the
-// second for which an empty node listens for its cluster.
+// awaitProof assumes that a dialling legacy node uses a comment as its secret, until its handshake succeeds. Waiting
+// for its key would not work: if it has a different secret below the comment, it rejects this node before presenting a
+// key. That rejection may also take longer than the second for which a node without data waits to be contacted by its
+// cluster.
 func (l *legacyState) awaitProof(config *tls.Config) {
 	l.unproved.Store(new(time.Now()))
 	verify := config.VerifyConnection
@@ -97,7 +100,7 @@ func (l *legacyState) awaitProof(config *tls.Config) {
 	}
 }
 
-// Comments returns the comments that the secrets have now.
+// Comments describes the comment lines in the current secret file.
 func (c *Credentials) Comments() Comments {
 	if c == nil {
 		return Comments{}
@@ -105,8 +108,8 @@ func (c *Credentials) Comments() Comments {
 	return c.keys.Current().comments
 }
 
-// AcceptComments sets whether comments count as secrets, which at first they do not. When they stop counting, the
-// connections that were made with one are closed.
+// AcceptComments sets whether comment lines count as secrets. The default is false. Turning it off closes the
+// connections that authenticated with a comment.
 func (c *Credentials) AcceptComments(accept bool) {
 	if c != nil {
 		c.legacy.accepted.Store(accept)
@@ -125,7 +128,7 @@ func (c *Credentials) HasRefusedComment(within time.Duration) bool {
 	return isRecent(c.legacy.lastRefusal.Load()) || isRecent(c.legacy.unproved.Load())
 }
 
-// reading returns the reading of keys that is in effect.
+// effectiveKeys returns the legacy or strict version of keys, according to AcceptsComments.
 func (c *Credentials) reading(keys *nodeKeys) *nodeKeys {
 	if keys.legacy != nil && c.AcceptsComments() {
 		return keys.legacy
@@ -133,7 +136,7 @@ func (c *Credentials) reading(keys *nodeKeys) *nodeKeys {
 	return keys
 }
 
-// certificateFor returns what a dialling node presents to a peer that it has verified.
+// certificateFor returns the certificate that a dialling node presents to a verified peer.
 func (k *nodeKeys) certificateFor(peer tls.ConnectionState) *tls.Certificate {
 	if shown := findKey(k.uncommented, peer.PeerCertificates); shown != nil {
 		return shown

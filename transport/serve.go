@@ -15,19 +15,19 @@ const requestCost = 4 << 10
 // maxWaits limits the open long polls of a connection. Each takes a few KB.
 const maxWaits = 1 << 16
 
-// urgentReserve is how far urgent requests may exceed Config.RequestBytes. A single other request is accepted however
-// large it is, so the reserve is larger than that.
+// urgentReserve is how many bytes urgent requests may use beyond Config.RequestBytes. One ordinary request is accepted
+// whatever its size, so the reserve must cover the largest request.
 var urgentReserve = int64(partition.Bulk.MaxBody())
 
-// UrgentHandler is a Handler with requests that others wait for. Those in flight must not keep them out
-// (P14 in ARCHITECTURE.md).
+// UrgentHandler is a Handler that identifies urgent requests, which unblock other requests. They may exceed
+// Config.RequestBytes, so that the blocked requests cannot keep them out (P14 in ARCHITECTURE.md).
 type UrgentHandler interface {
 	// IsUrgent is called only for a request that would be rejected otherwise. It must not block.
 	IsUrgent(lane partition.Lane, body []byte) bool
 }
 
-// handle executes an inbound request: on the fast path if the handler takes it, otherwise in another goroutine. Over
-// Config.RequestBytes it rejects what is not urgent, and cannot be replied to immediately.
+// handle executes an inbound request: on the fast path if the handler accepts it, and otherwise in another goroutine.
+// Above Config.RequestBytes, it rejects the request unless that is urgent or gets an immediate reply.
 func (c *conn) handle(f frame) {
 	t := c.t
 	cost := int64(len(f.body) + requestCost)

@@ -65,16 +65,17 @@ type Config struct {
 	Self Identity
 	// Credentials enable mutual TLS. If they are nil, anyone who reaches the port may connect.
 	Credentials *Credentials
-	// Label names the deployment. Nodes with different labels refuse each other, even if one runs on a copy of the
-	// other's data. A node without a label works with all, so that a running cluster can get one node by node.
+	// Label names the deployment. Nodes with different labels reject each other, even if one runs on a copy of the
+	// other's data. A node without a label accepts any label, so that a running cluster can be labelled one node at a
+	// time.
 	Label string
 	// Dial opens a connection to host:port. Nil means TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Resolve returns a peer's address in the partition map, and the incarnation that advertised it. It must not
 	// block.
 	Resolve func(partition.NodeID) (address string, inc partition.Incarnation, ok bool)
-	// HasMoved reports whether this node's data remembers another address than Self.Address. Such a node withdraws if
-	// it is refused as a copy (see incumbent.go). It may be nil, and must not block.
+	// HasMoved reports whether the address recorded in this node's data differs from Self.Address. Such a node stops
+	// connecting if a peer rejects it as a copy (see incumbent.go). HasMoved may be nil, and must not block.
 	HasMoved func() bool
 	Handler  Handler      // required
 	Logger   *slog.Logger // may be nil
@@ -87,17 +88,18 @@ type Config struct {
 	FrameBytes int64
 }
 
-// Handler receives what arrives at a Transport. Its methods are called concurrently. They must not call Close, which
-// waits for them.
+// Handler receives a Transport's inbound messages, requests and connection events. Its methods are called concurrently.
+// They must not call Close, which waits for them.
 type Handler interface {
 	// Message receives a one-way message. Messages of one peer on one lane arrive in order, one at a time. It runs on
 	// the connection's reader, so it must not block. The handler may keep the body.
 	Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte)
 	// CallAtOnce is the fast path for requests that take microseconds. It runs on the connection's reader, so it must
-	// not block. If it takes the request, it either returns the reply, or returns nil and passes the reply to later,
-	// which any goroutine may call and which does not block. If later is nil, it may take only requests that it can
-	// reply to immediately. If taken is false, nothing has happened, and the request goes to Call. ctx and body are
-	// as in Call.
+	// not block. ctx and body are as in Call.
+	//
+	// To accept the request, it returns taken = true, either with the reply, or with nil if it will pass the reply to
+	// the callback later. Any goroutine may call later, which does not block. If later is nil, the reply must be
+	// immediate. If taken is false, CallAtOnce must have had no effect, and the request goes to Call.
 	CallAtOnce(ctx context.Context, lane partition.Lane, body []byte, later func(reply [][]byte)) (reply []byte, taken bool)
 	// Call executes a request, in a goroutine of its own, and may block. ctx is cancelled when the connection closes,
 	// since no reply can be sent then; for a Wait, also when the caller's ctx is. The handler may keep the body. The
@@ -124,16 +126,16 @@ type Transport struct {
 	wg           sync.WaitGroup // all goroutines
 	workers      workers
 	streams      *streamLayer
-	lastSerial   atomic.Uint64           // see hello.Serial
+	lastSerial   atomic.Uint64           // hello.Serial of the latest dial
 	requestBytes atomic.Int64            // limited by Config.RequestBytes
 	frameMemory  *semaphore.Weighted     // limited by Config.FrameBytes
-	probes       singleflight.Group      // by address
+	probes       singleflight.Group      // deduplicates probes, by address
 	withdrawn    atomic.Pointer[Refusal] // why this node has withdrawn as a copy; nil if it has not
 
 	mu      sync.Mutex // acquired before conn.mu
 	closed  bool
 	peers   map[partition.NodeID]*peer
-	conns   map[*conn]bool // all that Close has to close
+	conns   map[*conn]bool // all connections, for Close
 	inbound int            // open inbound connections, including those still in the handshake
 }
 

@@ -21,7 +21,9 @@ type AddOptions struct {
 type Counter struct {
 	Sum     int64
 	Version Version
-	TTL     time.Duration // until it expires, in whole seconds; 0 means no expiry, or a feature level below 5
+	// TTL is the time until the counter expires, in whole seconds. It is 0 if the counter never expires, or if the
+	// cluster's feature level is below 5.
+	TTL time.Duration
 }
 
 // Add atomically adds delta to the counter at key, and returns the sum and the new version. A missing key counts
@@ -32,8 +34,8 @@ func (c *Client) Add(ctx context.Context, key string, delta int64, options AddOp
 	return counter.Sum, counter.Version, err
 }
 
-// Increment is Add with the counter's TTL in its result, also with ErrCondition. For a rate limiter that is the
-// time until the window ends.
+// Increment is like Add, but also returns the counter's TTL, even when it fails with ErrCondition. For a rate limiter,
+// the TTL is the time until the current window ends.
 func (c *Client) Increment(ctx context.Context, key string, delta int64, options AddOptions) (Counter, error) {
 	query := "add=" + strconv.FormatInt(delta, 10)
 	if options.Min != nil {

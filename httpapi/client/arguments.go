@@ -8,15 +8,16 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// A call fails rather than go without an argument. Nodes check what they are sent. This file checks the arguments that
-// would never reach them.
+// A call must fail instead of silently ignoring an argument. Nodes validate the arguments that they receive, so this
+// file checks only arguments that would never reach a node.
 
 // badArgument returns the error for a request that is not sent.
 func badArgument(request, format string, args ...any) error {
 	return &Error{Request: request, Err: invalidRequest{fmt.Errorf(format, args...)}}
 }
 
-// refuseIdempotencyKey fails if the caller has given an idempotency key. why says why the request takes none.
+// rejectIdempotencyKey returns an error if ctx carries an idempotency key. The argument why explains, in the error
+// message, why the request cannot use the key.
 func refuseIdempotencyKey(ctx context.Context, request, why string) error {
 	if _, ok := idempotencyKeyOf(ctx); ok {
 		return badArgument(request, "the context has an idempotency key, but %s", why)
@@ -36,7 +37,7 @@ func checkIdempotentWrite(ctx context.Context, write *call) error {
 }
 
 func checkBatchOperation(ctx context.Context, o *record.Operation) error {
-	if o.Op == "get" || o.Op == "restore" { // these are safe to repeat
+	if o.Op == "get" || o.Op == "restore" { // safe to retry
 		return nil
 	}
 	return refuseIdempotencyKey(ctx, "Batch", "a repeated batch would write again: use Atomic")
@@ -53,7 +54,7 @@ func checkUpdate(ctx context.Context) error {
 	return refuseIdempotencyKey(ctx, "Update", "that is for one request, and an update may take several")
 }
 
-// checkChanges checks the operations that the function of an Update has returned.
+// checkChanges validates the operations returned by Update's callback.
 func checkChanges(changes []record.Operation, read readSet) error {
 	for _, o := range changes {
 		if _, ok := read[o.Key]; ok && o.IfMatch+o.IfNoneMatch != "" {

@@ -30,12 +30,13 @@ func (e *CheckError) Error() string { return e.err.Error() }
 // Unwrap returns the *Error of the request.
 func (e *CheckError) Unwrap() error { return e.err }
 
-// Atomic executes up to 128 operations on distinct keys as one transaction: all take effect, or none. It returns the
-// result of each. Op is "put" (the default), "delete", "add", "get" or "check", which only tests its condition.
-// A TTL is rounded up to whole seconds.
+// Atomic executes up to 128 operations on distinct keys as one transaction: either all take effect, or none does. It
+// returns one result per operation. Op is "put" (the default), "delete", "add", "get" or "check", which only tests its
+// condition. TTLs are rounded up to whole seconds.
 //
-// If a condition or bound fails, the error is a *CheckError. Then, and if an add finds no number, the results are
-// returned, too: operations that did not fail have the status 424. The other errors are ErrNotDone and ErrUnknown.
+// If a condition or bound fails, the error is a *CheckError. In that case, or if an add finds a value that is not a
+// number, Atomic returns the results along with the error, and the operations that did not fail have status 424. The
+// other errors are ErrNotDone and ErrUnknown.
 func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]record.Answer, error) {
 	if len(operations) == 0 {
 		return nil, nil
@@ -74,12 +75,12 @@ func (s session) atomicCall(operations []record.Operation) call {
 // isAtomic reports whether the call is a transaction.
 func (c *call) isAtomic() bool { return c.query == atomicQuery }
 
-// isAborted reports whether resp is that of a transaction in which a line has failed.
+// isAborted reports whether resp says that the transaction was aborted because one of its operations failed.
 func (c *call) isAborted(resp *http.Response) bool {
 	return c.isAtomic() && (resp.StatusCode == http.StatusPreconditionFailed || resp.StatusCode == http.StatusConflict)
 }
 
-// linesCall returns the request for operations that are sent at once.
+// linesCall returns a request whose body has one NDJSON line per operation.
 func linesCall(operations []record.Operation) call {
 	var body bytes.Buffer
 	out := bufio.NewWriterSize(&body, 128)

@@ -10,25 +10,27 @@ import (
 // This file chooses the node and the connection of a transaction.
 
 const (
-	// mergedTxnLevel is the feature level at which all nodes take transactions on a shared connection.
+	// muxTxnLevel is the lowest feature level at which all nodes accept transactions on a multiplexed connection.
 	mergedTxnLevel partition.Level = 9
-	// maxMergedLines keeps the response within a frame, even if each line has an error.
+	// maxMuxOperations limits a multiplexed transaction, so that its response fits in one frame even if every operation
+	// fails.
 	maxMergedLines = 32
 )
 
-// routeKey returns the key whose primary should coordinate a transaction, or "" to leave that to the current node.
+// routeKey returns the key whose primary should coordinate a transaction, or "" if the current node should.
 func (s session) routeKey(keys []string) string {
 	if !s.failsOver() {
 		return ""
 	}
-	s.countForwarded() // the response names no primary, so only the ring keeps the routes current
+	// A transaction's response does not name a primary, so the routes must be refreshed from the partition map.
+	s.countForwarded()
 
 	l := s.cluster.layout.Load()
 	if l == nil || len(l.primaries) == 0 {
 		return ""
 	}
 
-	// From a far coordinator, each round with a near primary would be far too.
+	// Avoid a distant coordinator, whose round trips to nearby primaries would all be slow.
 	key := l.bestCoordinator(keys)
 	if n := s.routeTo(key); n == nil || !n.isNear() {
 		return ""
@@ -36,8 +38,9 @@ func (s session) routeKey(keys []string) string {
 	return key
 }
 
-// bestCoordinator returns the key whose primary saves most round trips. A coordinator has one round with the primary of
-// the lowest key, and two with those of all others at once. It saves these two only if it leads all of them.
+// bestCoordinator returns the key whose primary would need the fewest round trips as the coordinator. A coordinator
+// makes one round trip to the primary of the lowest key, and two to the primaries of the other keys, in parallel. It
+// saves those two only if it is the primary of all the other keys.
 func (l *layout) bestCoordinator(keys []string) string {
 	lowest, highest := slices.Min(keys), slices.Max(keys)
 	primary := l.primaryOf(highest)
@@ -54,7 +57,7 @@ func hasShortResponse(operations []record.Operation) bool {
 	return len(operations) <= maxMergedLines && !slices.ContainsFunc(operations, func(o record.Operation) bool { return o.Op == "get" })
 }
 
-// isMergeableTxn reports whether a transaction may use the shared connection. An older node would decline each one.
+// canMuxTxn reports whether a transaction may use the multiplexed connection. Nodes below muxTxnLevel would decline it.
 func (c *call) isMergeableTxn() bool {
 	return c.hasShortResponse && c.layout != nil && c.layout.level >= mergedTxnLevel
 }

@@ -16,30 +16,31 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// attempt is one request to one node, from its dial to the end of its response. It tells the node's verdict what it hears.
-// If the node falls silent while another one responds, it aborts the request, provided that a retry is safe.
+// attempt is one request to one node, from the dial to the end of the response. It updates the node's health as data
+// arrives. If the node becomes unresponsive while another node responds, the attempt aborts its request, provided that
+// a retry is safe.
 type attempt struct {
-	session     // which has the node
+	session     // session.node is the destination
 	call        *call
 	via         connectionKind
-	timeout     time.Duration // how long the node may send nothing, in sendAndRead
-	timeLeft    time.Duration // until the caller's deadline, when the attempt began
+	timeout     time.Duration // idle timeout of sendAndRead
+	timeLeft    time.Duration // time from the start of the attempt to the caller's deadline
 	isRouted    bool          // the node was picked as the key's primary
-	isFirstCopy bool          // no other attempt may have taken effect
+	isFirstCopy bool          // no other attempt of this call can have taken effect
 
 	ctx   context.Context
 	abort context.CancelCauseFunc
 
 	ticket      ticket
-	sent        atomic.Bool // the request has got a connection, so it may have reached the node
-	isReceiving atomic.Bool // a part of the body has come since a hedge last looked
-	overtaken   bool        // the caller has given up while the node was answering others
+	sent        atomic.Bool // the request was given a connection, so it may have reached the node
+	isReceiving atomic.Bool // body data has arrived since the hedge last checked
+	overtaken   bool        // the attempt timed out while the node was responding to other calls
 	body        io.ReadCloser
 
 	mu           sync.Mutex
-	timer        *time.Timer // runs check; nil unless the session may leave the node, and once the attempt has ended
-	isOverdue    bool        // it counts in node.overdue
-	waitingSince time.Time   // for the node, in a watch; zero while its caller is busy
+	timer        *time.Timer // runs check; nil if the session cannot fail over, or the attempt has ended
+	isOverdue    bool        // the attempt is counted in node.overdue
+	waitingSince time.Time   // when a watch began to wait for data; zero while its caller is busy
 }
 
 // sendAndRead sends the request, and reads the whole response.
@@ -69,15 +70,16 @@ func (a *attempt) sendAndRead() (body []byte, header http.Header, err error) {
 		body, err = readBody(in, resp.ContentLength)
 	}
 
-	// A 2xx proves that a write took effect, so failing to read its body, which is usually empty, is no error.
-	// A partial body is one, though: the truncated sum of an Add would be a wrong number.
+	// A 2xx status proves that a write took effect, so ignore a failure to read its body, which is usually empty. A
+	// partial body is still an error, because the truncated sum of an Add would be a wrong number.
 	if err != nil && (!a.call.isWrite() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
 		return nil, nil, a.call.fail(fmt.Errorf("read the response: %w", err), true)
 	}
 	return body, resp.Header, nil
 }
 
-// readBody reads a body whose length is -1 if it is unknown. It allocates a large one only as the bytes arrive.
+// readBody reads a response body. length is -1 if unknown. Memory for a large body is allocated only as the bytes
+// arrive.
 func readBody(in io.Reader, length int64) ([]byte, error) {
 	if length < 0 || length > largeBody {
 		return lines.ReadAll(in)
@@ -127,13 +129,14 @@ func (a *attempt) send() (*http.Response, error) {
 	return nil, call.responseError(resp)
 }
 
-// isDismissal reports whether a node has closed an idle connection without executing the request that was on its way. The
-// status is 408, which net/http drops in silence if there is no such request.
+// isDismissal reports whether resp is the 408 that a node sends when it closes an idle connection. The node has not
+// executed a request that was in transit at that moment. If there is no such request, net/http silently discards the
+// 408.
 func isDismissal(resp *http.Response) bool {
 	return resp.StatusCode == http.StatusRequestTimeout && resp.Header.Get(errcode.Header) == errcode.Unavailable
 }
 
-// exchange is roundTrip, and watches the node meanwhile.
+// exchange calls roundTrip, and monitors the node's health while it waits.
 func (a *attempt) exchange(fields []field) (*http.Response, error) {
 	start := time.Now()
 	judges := a.mayLeave && a.ctx.Err() == nil
@@ -162,10 +165,11 @@ func (a *attempt) exchange(fields []field) (*http.Response, error) {
 	return resp, nil
 }
 
-// hasGivenUp reports whether the attempt was ended for want of an answer.
+// wasAbandoned reports whether the attempt timed out or was cancelled before its call had a result.
 func (a *attempt) hasGivenUp() bool { return a.ctx.Err() != nil && context.Cause(a.ctx) != errAnswered }
 
-// judgeFailure suspects a node that has not responded, unless it has answered others in the second half of the wait.
+// suspectIfUnresponsive marks the node as suspect after a timeout or a connection failure. A node that has recently
+// responded to other calls is only busy, and is not marked.
 func (a *attempt) judgeFailure(err error, waited time.Duration) {
 	a.overtaken = a.hasGivenUp() && a.node.hasAnsweredWithin(min(waited/2, stallInterval))
 	_, isWrongConnection := errors.AsType[*wrongConnection](err)
@@ -174,7 +178,9 @@ func (a *attempt) judgeFailure(err error, waited time.Duration) {
 	}
 
 	isUnreachable := a.ctx.Err() == nil && !a.sent.Load()
-	if a.hasGivenUp() && a.call.isLongPoll() { // which is normal, but polls shorter than probeAfter must notice silence, too
+	// Timeouts are normal in long polls. Probe anyway, or polls shorter than probeAfter would never detect an
+	// unresponsive node.
+	if a.hasGivenUp() && a.call.isLongPoll() {
 		a.node.probeIfDue()
 	} else if a.hasGivenUp() || isUnreachable {
 		a.node.suspect()
@@ -203,7 +209,7 @@ func (a *attempt) end() {
 	}
 }
 
-// check runs at intervals while the attempt lasts.
+// check runs every probeAfter during the attempt, and aborts the attempt if it should move to another node.
 func (a *attempt) check() {
 	failsOver := a.shouldFailOver() || a.shouldMoveWatch()
 
@@ -222,7 +228,8 @@ func (a *attempt) check() {
 	a.timer.Reset(probeAfter)
 }
 
-// shouldFailOver also probes for a request that has to stay, so that new ones avoid a silent node.
+// shouldFailOver reports whether to abort the attempt because its node is unresponsive. It probes the node even if this
+// request cannot be retried, so that new requests avoid the node.
 func (a *attempt) shouldFailOver() bool {
 	nodes := a.cluster.nodes()
 	if len(nodes) < 2 || a.node.isAlive() {
@@ -235,8 +242,9 @@ func (a *attempt) shouldFailOver() bool {
 	return hasAlternative && isSafe && a.node.verdict() == nodeSilent
 }
 
-// shouldMoveWatch reports whether a watch hears nothing from a sick node, while another one is well. A network that loses
-// only large packets blocks the watch for good, but lets probes pass.
+// shouldMoveWatch reports whether a watch is receiving nothing from a node that the cluster bypasses as slow, while
+// another node is healthy. Probes alone are not enough: a network that drops only large packets lets them pass, but
+// blocks the watch indefinitely.
 func (a *attempt) shouldMoveWatch() bool {
 	a.mu.Lock()
 	isQuiet := !a.waitingSince.IsZero() && time.Since(a.waitingSince) >= probeAfter
@@ -245,7 +253,8 @@ func (a *attempt) shouldMoveWatch() bool {
 		return false
 	}
 
-	// Only the present counts, because a cluster may blame the healthy end of a link at first.
+	// Ignore whether the other nodes were bypassed earlier, because a cluster may at first bypass the healthy end of a
+	// bad link.
 	return slices.ContainsFunc(a.cluster.nodes(), func(other *node) bool { return other.isAlive() && !other.isBypassed() })
 }
 

@@ -15,18 +15,18 @@ import (
 	"pipelinedht/httpapi/record/backupfile"
 )
 
-// A backup reads from all primaries in parallel, but its file holds one partition after the other. So each
-// partition goes into a spool first, as fast as its node sends it:
+// A backup reads from all primaries in parallel, but its file stores the partitions one after another. So each
+// partition is first buffered in a spool (memory, then a temporary file), as fast as its node sends it:
 //
 //	primary 1  ->  spool  \
 //	primary 2  ->  spool  ->  one at a time: checksum, compression  ->  the caller's writer
 //	primary 3  ->  spool  /
 //
-// A stream requests its next partition only once the last one is written. So while the caller's writer is stalled,
-// no request is open, and no node holds a snapshot for it.
+// Each reading goroutine, called a stream, requests its next partition only after the previous one is written. So while
+// the caller's writer is stalled, no request stays open and no node holds a snapshot for one.
 //
-// If a partition does not fit into its spool, the stream discards it and stops spooling. From then on it waits for
-// the writer first, and reads straight into it. That leaves the spool budget to as many streams as it can serve.
+// If a partition does not fit in its spool, the stream discards the data and stops spooling. From then on, it waits for
+// its turn at the writer and copies directly from the node. That leaves the spool space to the other streams.
 
 // BackupOptions configures BackupWith. The zero value backs up all keys.
 type BackupOptions struct {
@@ -38,12 +38,12 @@ type BackupOptions struct {
 	TempDir string
 	// Progress, if not nil, is called after each partition with the partitions done, their total, and the keys so far.
 	Progress func(partitions, of, keys int)
-	// Consistent makes a backup that has each transaction whole or not at all. Transactions pause while it starts,
-	// usually for milliseconds. It needs the permission to read all keys, also with a Prefix. If a node fails before its
-	// partitions are read, the backup begins anew after Rewind, or fails with ErrViewLost.
+	// Consistent makes the backup include each transaction either fully or not at all. Transactions pause while the
+	// backup starts, usually for milliseconds. The Client needs permission to read all keys, even with a Prefix. If a
+	// node fails before its partitions are read, the backup calls Rewind and restarts, or else fails with ErrViewLost.
 	Consistent bool
-	// Rewind, if not nil, discards all that has been written, so that a Consistent backup can begin anew after cause.
-	// It is called at most three times.
+	// Rewind, if not nil, is called before a Consistent backup restarts, with the error that caused the restart. It
+	// must discard everything written so far. It is called at most three times.
 	Rewind func(cause error) error
 	// SawTransactions, if not nil, is called at the end of a backup that is not Consistent, if transactions ran meanwhile.
 	SawTransactions func()
@@ -81,7 +81,7 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 	return keys, err
 }
 
-// writeTo reads all partitions, and writes the file.
+// writeTo reads all partitions, and writes the backup file to w.
 func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error) {
 	plan := b.plan
 	options := &b.BackupOptions
@@ -156,12 +156,12 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 type backup struct {
 	BackupOptions
 	plan  *streamPlan
-	views []string // by partition; nil: each is read as it is at that time
-	left  bool     // see OpenedBackup.Left
+	views []string // the cut's view of each partition; nil to read each partition's current state
+	left  bool     // the node had left its cluster; see OpenedBackup.Left
 
 	isIncrement bool
 	changes     []string         // openedCut.Changes, for an increment
-	piece       backupfile.Piece // nil unless the increment is one
+	piece       backupfile.Piece // nil unless the increment is one piece of a full backup
 
 	start           time.Time
 	budget          *spoolBudget
@@ -171,7 +171,8 @@ type backup struct {
 
 func (b *backup) isUnchanged(p int) bool { return b.changes != nil && b.changes[p] == "" }
 
-// isNewInPiece reports whether a partition is read whole or not at all, as the piece has room.
+// isNewInPiece reports whether no earlier piece of the backup has partition p. Such a partition is read in full if the
+// piece has space left, and is skipped otherwise.
 func (b *backup) isNewInPiece(p int) bool { return b.piece != nil && b.piece.Lacks(p) }
 
 // writeJob is a stream's request to write one partition to the file.
@@ -212,7 +213,7 @@ func (b *backup) readThose(ctx context.Context, isWanted func(p int) bool) error
 	return streams.Wait()
 }
 
-// readEach is one stream. It reads partitions one after the other, and retries each at other nodes.
+// readEach runs one stream. It reads partitions sequentially, and fails over to other nodes as needed.
 func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-chan int) error {
 	read := b.readSpooled
 	for p := range partitions {
@@ -239,7 +240,8 @@ func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-cha
 
 var errSpoolFull = errors.New("the partition does not fit into its spool")
 
-// readSpooled makes one attempt at a partition, and returns when it has been written.
+// readSpooled makes one attempt to read partition p into a spool, and then waits until the spool is written to the
+// file.
 func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *attempt, p int) error {
 	resp, err := b.open(ctx, node, p)
 	if err != nil {
@@ -274,13 +276,15 @@ func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *attemp
 	return b.writeSerially(stream, p, func(w io.Writer) (int, error) {
 		start := time.Now()
 		resp, err := b.open(ctx, node, p)
-		stream.start = stream.start.Add(-time.Since(start)) // writeSerially exempts the whole job, but this part does count
+		// writeSerially excludes the whole job from retryTimeout, but time spent waiting for the node must count.
+		stream.start = stream.start.Add(-time.Since(start))
 		if err != nil {
 			return 0, err
 		}
 		defer resp.close()
 		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(resp.head), resp))
-		if errors.Is(err, errIdle) { // so does this one, or a partition that always stalls would be retried for an hour
+		// Count the stall too, or a partition that always stalls would be retried for an hour.
+		if errors.Is(err, errIdle) {
 			stream.start = stream.start.Add(-idleTimeout)
 		}
 		return resp.keys, err
@@ -307,7 +311,8 @@ func (b *backup) open(ctx context.Context, node *attempt, p int) (*snapshotRespo
 	return resp, nil
 }
 
-// request requests a partition's changes if these are wanted and known, and otherwise all of it.
+// request requests partition p's changes if this is an increment and the node still knows them. Otherwise it requests
+// the whole partition.
 func (b *backup) request(ctx context.Context, node *attempt, p int) (*snapshotResponse, error) {
 	if b.views == nil {
 		return node.snapshot(ctx, p, b.Prefix, "")

@@ -7,11 +7,11 @@ import (
 	"io"
 )
 
-// ErrViewLost means that a consistent backup could not be finished, because a node has failed, run low on space or found
-// damage meanwhile. What has been written is not a complete backup, and OpenBackup refuses it. A new backup may succeed.
+// ErrViewLost means that a consistent backup could not finish, because a node failed, ran low on space or found corrupt
+// data. The output is incomplete, and OpenBackup rejects it. A new backup may succeed.
 var ErrViewLost = errors.New("the consistent backup is incomplete")
 
-// maxBackupAttempts is how often a consistent backup begins, if its output can be rewound.
+// maxBackupAttempts limits the attempts at a consistent backup when BackupOptions.Rewind is set.
 const maxBackupAttempts = 4
 
 var errLevelRose = fmt.Errorf("%w: the cluster was upgraded meanwhile, and now has transactions", ErrViewLost)
@@ -38,8 +38,9 @@ func (c *Client) tryConsistently(ctx context.Context, w io.Writer, options Backu
 	return cut.Backup(ctx, w, options)
 }
 
-// blameView returns ErrViewLost if a partition's view has kept stalling although the cluster responds, and otherwise err.
-// An older node does not give up a view that it cannot read, while a new cut would use a sound replica.
+// explainStalledView returns ErrViewLost if reading partition p's view timed out although the cluster responds.
+// Otherwise it returns err. Older releases stall on an unreadable view instead of reporting it, and a restarted backup
+// would use a healthy replica.
 func (b *backup) blameView(ctx context.Context, p int, err error) error {
 	if b.views == nil || !errors.Is(err, errIdle) {
 		return err

@@ -18,8 +18,8 @@ type OpenedBackup struct {
 	Prefix  string // the BackupOptions.Prefix; empty for a full backup
 	// Consistent is true if the backup was made with BackupOptions.Consistent, by a release after 0.6.0.
 	Consistent bool
-	// Left is true if the backup is of a node that had left its cluster, and so has only the keys that this node kept.
-	// Releases up to 0.7.0 did not record that.
+	// Left is true if the backup was taken from a node that had left its cluster, and so contains only the keys that
+	// the node kept. Releases up to 0.7.0 did not record this.
 	Left bool
 
 	source backupfile.Source
@@ -38,15 +38,15 @@ func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 	return BackupOf(source), nil
 }
 
-// BackupOf is how the command line opens a restore point of a repository. Keys is -1 if the source has not counted them.
-// Other programs use OpenBackup.
+// BackupOf returns an OpenedBackup that reads from source. Keys is -1 if the source has not counted its keys. The dht
+// command uses BackupOf for a repository's restore points; other programs should use OpenBackup.
 func BackupOf(source backupfile.Source) *OpenedBackup {
 	s := source.Summary()
 	return &OpenedBackup{Cluster: s.Cluster, Time: s.Time, Keys: s.Keys, Prefix: s.Prefix, Consistent: s.Consistent, Left: s.Left, source: source}
 }
 
-// BackupCluster returns the ID of the cluster that a backup is of. It reads only the start of file, so the rest may be
-// damaged.
+// BackupCluster returns the ID of the cluster that a backup was taken from. It reads only the header, and does not
+// verify the rest of file.
 func BackupCluster(file io.ReadSeeker) (cluster string, err error) {
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return "", err

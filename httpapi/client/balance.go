@@ -12,22 +12,24 @@ import (
 	"pipelinedht/httpapi/errcode"
 )
 
-// This file chooses the address for a request that does not go straight to its primary. Instances of a service all have
-// the same list of addresses. If they kept its order, the first node would carry them all, and a rolling restart would
-// sweep them from node to node together. So each Client soon sorts the list into an order of its own, near nodes first. It
-// stays at the first for as long as that is well, and returns there after a failure.
+// This file chooses the node for requests that do not go directly to a primary. All instances of a service have the
+// same address list. If they used it in order, the first node would serve them all, and a rolling restart would move
+// them from node to node together. So each Client rebalances soon after its first use: it sorts the nodes by distance,
+// and equally near nodes randomly. It uses the first node while that is healthy, and returns to it after a failure.
 
 const (
-	// spreadAfter tells a service from a short program, which should not pay for a connection to each node.
+	// rebalanceAfter delays the first rebalancing, so that a short-lived program does not connect to every node.
 	spreadAfter = 5 * time.Second
 	// A node is about as near as another if its round trip takes at most nearFactor times as long, plus nearSlack.
 	nearFactor, nearSlack = 2, 2 * time.Millisecond
-	// leaveInterval limits how often a Client tries to leave a sick node, since the others may send it back.
+	// leaveInterval is the minimum time between attempts to leave a slow node, since failures at the other nodes may
+	// bring the Client back.
 	leaveInterval = 5 * time.Second
 )
 
-// chooseTurn moves on to the fittest node, and returns its turn. Among equals it takes the next in order. For a retry,
-// a sick node is as good as any, because those that seem well may be the ones that fail.
+// chooseTurn makes the healthiest node current, and returns its position in the rotation. Ties go to the next node in
+// order. A retry does not prefer healthy nodes to slow ones, because the nodes that seem healthy may be the ones that
+// are failing.
 func (c *cluster) chooseTurn(isRetry bool) uint32 {
 	current := c.turn.Load()
 	currentVerdict := c.nodeAt(current).verdict()
@@ -56,8 +58,8 @@ func (c *cluster) mayLeaveSickNode() bool {
 	return isDue && c.leftSick.CompareAndSwap(last, new(time.Now()))
 }
 
-// spreadIfDue starts the spreading in the background when its time has come. Only calls and watches look at the time, so
-// that an idle Client sends nothing.
+// rebalanceIfDue starts a rebalancing in the background if one is due. Calls and watches trigger it instead of a
+// periodic timer, so that an idle Client sends nothing.
 func (c *cluster) spreadIfDue(id string) {
 	due := c.spreadAt.Load()
 	if due == nil {
@@ -68,12 +70,12 @@ func (c *cluster) spreadIfDue(id string) {
 		return
 	}
 
-	if c.spreadAt.CompareAndSwap(due, new(time.Now().Add(avoidTime))) { // so that no other call starts it, too
+	if c.spreadAt.CompareAndSwap(due, new(time.Now().Add(avoidTime))) { // only one call may start it
 		go c.spread(c.pool.probeContext(), id)
 	}
 }
 
-// planSpreading sets the time of the first spreading, or of another one if the Client has had to leave its first node.
+// planRebalance schedules the first rebalancing, or a later one if the Client has failed over from its preferred node.
 func (c *cluster) planSpreading() {
 	if c.parent != nil {
 		return // only a fork's own goroutine may change its rotation
@@ -86,7 +88,7 @@ func (c *cluster) planSpreading() {
 	}
 }
 
-// spread sorts the rotation, and moves to its first node that is well and ready in the cluster.
+// rebalance sorts the rotation by preference, and switches to the first node that is healthy, ready and in cluster id.
 func (c *cluster) spread(ctx context.Context, id string) {
 	defer c.spreadAt.Store(nil)
 
@@ -107,13 +109,13 @@ func (c *cluster) spread(ctx context.Context, id string) {
 	c.turnTo(to)
 }
 
-// probeFitness measures the round trips of nodes, and returns those that are well and ready in a cluster.
+// probeHealthy measures the round trip to each node, and returns the nodes that are healthy, ready and in cluster id.
 func probeFitness(ctx context.Context, nodes []*node, id string) []*node {
 	fit := make([]*node, len(nodes))
 	var probes sync.WaitGroup
 	for i, n := range nodes {
 		probes.Go(func() {
-			n.get(ctx, readyPath) // its round trip may include the handshakes
+			n.get(ctx, readyPath) // warm up: the first round trip may include handshakes
 			status, header := n.get(ctx, readyPath)
 			if status == http.StatusOK && header.Get(clusterHeader) == id && n.verdict() == nodeWell {
 				fit[i] = n
@@ -124,8 +126,8 @@ func probeFitness(ctx context.Context, nodes []*node, id string) []*node {
 	return slices.DeleteFunc(fit, func(n *node) bool { return n == nil })
 }
 
-// inOwnOrder returns the nodes by distance, and those that are about as near by rank. Nodes that have never responded come
-// last, and keep their order.
+// byPreference returns the nodes sorted by round-trip time, and by their random rank where the times are similar. Nodes
+// that have never responded come last, in their original order.
 func inOwnOrder(nodes []*node) []*node {
 	const unknown = noTimeout
 	distance := make(map[*node]time.Duration) // a copy, because responses change the round trips meanwhile
@@ -144,9 +146,12 @@ func inOwnOrder(nodes []*node) []*node {
 	return order
 }
 
-// spreadWatch accompanies one connection of a fork's watch from its first event on, and returns the function to call when
-// it ends. A connection that lasts makes the Client measure its nodes, even if it makes no calls. The watch then resumes at
-// the top of the Client's own order. After any other it goes on in turn, so that two bad nodes cannot keep it between them.
+// rebalanceWatch lets a Client that only watches rebalance too. Call it at the first event of a watch connection, and
+// call the returned function when the connection ends.
+//
+// Once the connection has lasted for rebalanceAfter, the Client measures its nodes, and the watch will resume at the
+// preferred node. After a shorter connection, the watch resumes at the next node in the rotation, so that it cannot
+// alternate between two bad nodes forever.
 func (s session) spreadWatch() (ended func(error)) {
 	c := s.cluster
 	if len(c.parent.nodes()) < 2 {
@@ -164,7 +169,8 @@ func (s session) spreadWatch() (ended func(error)) {
 	}
 }
 
-// followParent moves a fork that has just found its cluster to the node of its parent, so that watches spread, too.
+// followParent switches a fork to its parent's current node if the parent is in cluster id, so that watches are
+// balanced like other calls.
 func (c *cluster) followParent(id string) {
 	if c.parent == nil {
 		return

@@ -19,17 +19,17 @@ import (
 // Batch sends a request as soon as it has reached one of these limits.
 const maxBatchBytes, maxBatchLines = 512 << 10, 10_000
 
-// maxMergedGets is the longest batch of gets that may use the shared connection. In a longer one, HTTP is a small part of
-// the cost.
+// maxMuxGets is the largest batch of gets that may use the multiplexed connection. For larger batches, HTTP overhead is
+// a small part of the cost.
 const maxMergedGets = 64
 
-// Batch executes operations, many per request, and yields the result of each in order. An operation without Op is
-// a put. A batch is not atomic: each operation succeeds or fails on its own, as its record.Answer reports. A TTL is
-// rounded up to whole seconds.
+// Batch executes operations, many per request, and yields their results in order. An operation without Op is a put. A
+// batch is not atomic: each operation succeeds or fails on its own, as its record.Answer reports. TTLs are rounded up
+// to whole seconds.
 //
-// An error ends the sequence. With ErrUnknown, the operations that Batch had consumed but not yet yielded a result
-// for may have taken effect. With ErrNotDone, none of them has. A batch of gets is a read: if its node fails, another
-// one gets the remaining keys.
+// An error ends the sequence. With ErrUnknown, operations that Batch has consumed without yielding a result may have
+// taken effect. With ErrNotDone, none of them has. A batch of only gets is retried like any read: if its node fails,
+// the remaining keys are read through another node.
 func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
 	return c.session().batch(ctx, operations)
 }
@@ -37,7 +37,7 @@ func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation
 func (s session) batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
 		var body bytes.Buffer
-		var keys []string // of the lines in body
+		var keys []string // the key of each operation in body
 		onlyGets := true
 		sent := 0
 		send := func() bool {
@@ -75,7 +75,8 @@ func (s session) batch(ctx context.Context, operations iter.Seq[record.Operation
 
 // writeLine writes an operation to out, which must write to memory, and flushes it.
 func writeLine(out *bufio.Writer, o record.Operation) {
-	// Write rounds to the nearest second. That is right for a copy of a stored value, but a new one would expire early.
+	// Operation.Write rounds the TTL to the nearest second, which suits a copy of a stored value. Round up for a new
+	// value, which must not expire early.
 	if part := o.TTL % time.Second; part > 0 && o.Version == 0 {
 		o.TTL += time.Second - part
 	}
@@ -84,11 +85,12 @@ func writeLine(out *bufio.Writer, o record.Operation) {
 	out.Flush()
 }
 
-// batchRequest is one request of a batch. It shrinks to the lines whose results are still to come.
+// batchRequest is one HTTP request of a batch. Operations are removed from it as their results arrive, so that a retry
+// sends only the rest.
 type batchRequest struct {
 	call
-	keys   []string // of the lines in the body
-	before int      // how many lines of the batch precede them
+	keys   []string // the key of each operation in the body
+	before int      // number of earlier operations in the whole batch
 	yield  func(record.Answer, error) bool
 }
 
@@ -96,7 +98,7 @@ var errCallerStopped = errors.New("the caller wants no more results")
 
 // sendBatch sends one request, and yields the results. It returns false if the sequence must end.
 func (s session) sendBatch(ctx context.Context, batch *batchRequest) bool {
-	var writeErr error // the retrier must not see it, because a write ends with its first response
+	var writeErr error // hidden from the retrier, because writes must not be retried once their response has begun
 	r := s.newRetrier(&batch.call)
 	err := r.run(ctx, func(_ context.Context, a *attempt) error {
 		resp, err := a.send()

@@ -12,11 +12,11 @@ import (
 const (
 	ndjson    = "application/x-ndjson"
 	largeBody = 1 << 20
-	// maxIgnoredBody is enough to reach the end of a node's response that does not matter, and so to reuse the connection.
+	// maxIgnoredBody is how many bytes of an unneeded response body are drained, so that the connection can be reused.
 	maxIgnoredBody = 4 << 10
 )
 
-// The headers of every request for a key, in net/http's canonical spelling. Any other costs an allocation at each use.
+// These frequently used headers are in net/http's canonical spelling, because any other spelling allocates on each use.
 const (
 	clusterHeader  = "Dht-Cluster"
 	etagHeader     = "Etag"
@@ -36,30 +36,30 @@ type call struct {
 	body   []byte
 
 	wait       time.Duration // how long the node may hold the response (long poll), in whole seconds
-	timeout    time.Duration // how long a node may send nothing; 0 leaves that to the policy
-	policy     policy        // 0 leaves it to session.policyFor
+	timeout    time.Duration // idle timeout of each attempt; 0 lets the policy decide
+	policy     policy        // retry policy; 0 lets session.policyFor decide
 	idempotent bool          // this write may be sent again even without an idempotency key
 	readOnly   bool          // a POST that changes nothing
 	isFewGets  bool          // a short batch that only reads
-	isUrgent   bool          // a lock depends on it, so it waits behind no other call
+	isUrgent   bool          // a lock's renewal, which must not queue behind other calls
 
-	idempotencyKey string  // see idempotency.go
-	hidesKey       bool    // from proxies, which needs partition.RenewalLevel
-	layout         *layout // of the cluster that is known to honour the idempotency key; nil if that is only tried
-	needsUpgrade   bool    // the cluster's feature level is too low, so a 503 will last
+	idempotencyKey string  // makes a write safe to retry; "" for none
+	hidesKey       bool    // send the idempotency key in a header unknown to proxies; needs partition.RenewalLevel
+	layout         *layout // shows that the cluster supports the idempotency key; nil if that was not checked
+	needsUpgrade   bool    // the cluster's feature level is too low, so retrying a 503 is pointless
 
-	txnKeys          []string // of a transaction
-	routeKey         string   // the one of them whose primary should get it, or ""
-	hasShortResponse bool     // it has few lines, and no get
+	txnKeys          []string // the keys of a transaction
+	routeKey         string   // the key whose primary should coordinate the transaction, or ""
+	hasShortResponse bool     // the transaction's response is sure to fit in one frame
 
-	deleteKey string // of a delete that is sent as a batch
-	// parseOutcome, if not nil, gets the outcome from the body of a response that send has accepted. Its error counts
-	// as that of the attempt.
+	deleteKey string // the key, if the call is a single delete sent as a batch
+	// parseOutcome, if not nil, parses the body of a response that attempt.send has accepted. Its error becomes the
+	// attempt's error.
 	parseOutcome func(body []byte) error
 
-	isStream   bool // the body of a success is read after the attempt
-	isWatch    bool // see attempt.shouldMoveWatch
-	statusOnly bool // the body of a success does not matter
+	isStream   bool // the caller reads the response body after the attempt returns
+	isWatch    bool // a watch, which moves away from a slow node (attempt.shouldMoveWatch)
+	statusOnly bool // the body of a successful response is ignored
 }
 
 // name identifies the request in errors.
@@ -73,7 +73,7 @@ func (c *call) name() string {
 	return c.method + " " + c.target()
 }
 
-// key returns the single key that the call is about, or by which a transaction is routed, or "".
+// key returns the key of a single-key call, or the routing key of a transaction. It returns "" for other calls.
 func (c *call) key() string {
 	if key, ok := strings.CutPrefix(c.path, keyPath); ok {
 		return key
@@ -87,8 +87,9 @@ func (c *call) isWrite() bool { return c.method != http.MethodGet && !c.readOnly
 // isRetryable reports whether the call may be sent again even if it may have taken effect.
 func (c *call) isRetryable() bool { return c.idempotent || c.idempotencyKey != "" || !c.isWrite() }
 
-// proxyMayRepeat reports whether a proxy feels free to send the write again when a connection breaks. It passes on only the
-// last response, so not even a node's refusal proves that the write had no effect.
+// proxyMayRetry reports whether the write has an Idempotency-Key header, which allows a proxy to resend it when a
+// connection breaks. The proxy returns only the last response, so even a node's rejection does not prove that the write
+// had no effect.
 func (c *call) proxyMayRepeat() bool { return c.idempotencyKey != "" && !c.hidesKey }
 
 // isLongPoll reports whether the node may hold the response back.
@@ -130,7 +131,7 @@ func (c *call) isFromNode(h http.Header) bool {
 // field is one line of a request's header.
 type field struct{ name, value string }
 
-// appendFields appends the header of a call to the session's node.
+// appendFields appends the request headers for sending call to the session's node.
 func (s *session) appendFields(fields []field, call *call) []field {
 	add := func(name, value string) {
 		if value != "" {
@@ -143,10 +144,10 @@ func (s *session) appendFields(fields []field, call *call) []field {
 		}
 	}
 
-	add("User-Agent", "dht-go") // tells a node that this client understands a dismissal
+	add("User-Agent", "dht-go") // tells the node that this client handles its 408 (see isDismissal)
 	add(clusterHeader, s.clusterID)
 	add(labelHeader, s.cluster.pool.fence.labelFor(s.node.address))
-	token := trimSetting(s.token) // it may come straight from a file
+	token := trimSetting(s.token) // a token read from a file may end in a newline
 	if token != "" {
 		add("Authorization", "Bearer "+token)
 	}
@@ -157,7 +158,7 @@ func (s *session) appendFields(fields []field, call *call) []field {
 	add("Prefer", "handling=lenient") // gets 200 for a missing key, even if the cluster's --missing is 404
 	if call.proxyMayRepeat() {
 		add(idempotencyKeyHeader, call.idempotencyKey)
-		add("Dht-Idempotency", "required") // a node that cannot honour the key refuses the request
+		add("Dht-Idempotency", "required") // a node that cannot honour the key must reject the request
 	} else if call.idempotencyKey != "" {
 		add("Dht-Idempotency", "key="+call.idempotencyKey)
 	}
@@ -172,7 +173,7 @@ func (s *session) appendFields(fields []field, call *call) []field {
 
 // headerInt returns the number in a header, or 0.
 func headerInt(h http.Header, name string) int {
-	n, err := strconv.Atoi(cmp.Or(h.Get(name), "0")) // an error would be allocated
+	n, err := strconv.Atoi(cmp.Or(h.Get(name), "0")) // Atoi("") would allocate an error
 	if err != nil {
 		return 0
 	}

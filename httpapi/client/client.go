@@ -14,14 +14,17 @@ const DefaultAddress = "localhost:9876"
 type Client struct {
 	// Token is the bearer token, for nodes that require one. New takes it from the environment variable DHT_TOKEN.
 	Token string
-	// Waits, if not nil, is called when Watch, Backup or Restore is held up, with the reason: a node's error, or
-	// that no node responds. They keep retrying for a minute, and a watch for as long as the quorum is lost.
+	// Waits, if not nil, is called when Watch, Backup or Restore cannot make progress. Its argument is a node's error,
+	// or says that no node responds. These methods keep retrying for a minute, and Watch also for as long as the
+	// cluster has no quorum.
 	Waits func(error)
-	// RetryAllWrites gives an idempotency key to puts, deletes and renewals without a condition, too, so that they are
-	// retried when their outcome is unknown. The cluster stores a receipt for each for some minutes, so they cost more.
+	// RetryAllWrites adds an idempotency key to unconditional puts, deletes and renewals, so that they too are retried
+	// when their outcome is unknown. These writes then cost more, because the cluster stores each one's result for some
+	// minutes.
 	RetryAllWrites bool
-	// DisableMerging gives each call in flight a connection of its own, with plain HTTP, and holds none back in an overload.
-	// A call whose context has an httptrace.ClientTrace is never merged.
+	// DisableMerging turns off multiplexing and the concurrency limiter. Each call in flight then uses its own HTTP
+	// connection, and calls do not queue in the Client when a node is overloaded. Regardless of this setting, a call
+	// whose context has an httptrace.ClientTrace is never multiplexed.
 	DisableMerging bool
 
 	cluster *cluster
@@ -77,14 +80,16 @@ func (c *Client) TLS() *tls.Config {
 	return c.cluster.pool.transport.TLSClientConfig.Clone()
 }
 
-// At returns a Client with the same settings for a single other node, whose address the cluster has reported. It
-// returns nil if that would send the token in plaintext to an address that was not passed to New, unless both nodes
-// are on this machine. With DHT_CA set, it uses TLS for such an address instead, even if c does not.
+// At returns a Client with the same settings that talks only to the node at address, which should be an address that
+// the cluster has reported.
 //
-// If that node has another cluster label than the one that reported it, it refuses all requests.
+// At does not let the token travel in plaintext to an address that was not passed to New, unless both nodes are on this
+// machine. For such an address, it switches to TLS if DHT_CA is set, and otherwise returns nil.
+//
+// The node rejects all requests if its cluster label differs from that of the node that reported the address.
 func (c *Client) At(address string) *Client { return c.of(c.session().nodeAt(address)) }
 
-// of returns a Client with the same settings for a node, or nil for nil.
+// forNode returns a Client with the same settings for node n, or nil if n is nil.
 func (c *Client) of(n *node) *Client {
 	if n == nil {
 		return nil
@@ -111,7 +116,7 @@ func (c Client) String() string {
 // GoString is String, for the verb %#v.
 func (c Client) GoString() string { return c.String() }
 
-// withoutPassword returns an address for display. A password is a token, too.
+// withoutPassword strips the user information from an address for display, because the password may be a token.
 func withoutPassword(address string) string { return address[strings.LastIndex(address, "@")+1:] }
 
 func hasAddress(addresses []string, address string) bool {
@@ -124,5 +129,5 @@ func isLoopback(address string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// Close closes idle connections, and ends the probes in the background. The Client remains usable.
+// Close closes idle connections and stops background probes. The Client remains usable.
 func (c *Client) Close() { c.cluster.pool.close() }

@@ -13,30 +13,30 @@ import (
 	"pipelinedht/httpapi/errcode"
 )
 
-// cluster is all that a Client knows of its cluster. The calls of a Client share one, and each long-running operation
-// has its own (session.fork).
+// cluster holds a Client's knowledge of its cluster. Ordinary calls share one instance. Each long-running operation has
+// a private instance, called a fork (see session.fork).
 //
-// Requests name their cluster. A node that has left that cluster responds with 421 and does nothing. Otherwise it would
-// execute the request on its own, and the cluster would never know.
+// Requests carry the cluster's ID, and a node that has left that cluster rejects them with 421. Otherwise the node
+// would execute them on its own data, and the cluster would never see them.
 type cluster struct {
 	pool     *pool
-	home     *node                   // takes the calls about one node, such as Leave
-	rotation atomic.Pointer[[]*node] // never empty; balance.go sorts it, and a fork adds members
-	turn     atomic.Uint32           // selects the current node, and rises when that fails
-	parent   *cluster                // that a fork was made from
+	home     *node                   // receives node-specific calls, such as Leave
+	rotation atomic.Pointer[[]*node] // the nodes in failover order; never empty
+	turn     atomic.Uint32           // index of the current node, modulo the rotation's length
+	parent   *cluster                // the cluster that this one was forked from, or nil
 
-	id         atomic.Pointer[string]    // nil until it is known
-	layout     atomic.Pointer[layout]    // nil until a call has needed the ring
-	reading    chan struct{}             // held while a write reads the ring; a mutex that it can give up on
-	keyRefused atomic.Pointer[time.Time] // when the cluster last refused an idempotency key: see fetchTryingKey
+	id         atomic.Pointer[string]    // the cluster's ID; nil until known
+	layout     atomic.Pointer[layout]    // nil until the partition map has been read
+	reading    chan struct{}             // a cancellable mutex, held by readLevel
+	keyRefused atomic.Pointer[time.Time] // when fetchTryingKey last found idempotency keys unsupported
 
-	hedges    chan struct{}             // see maxHedgedCalls
-	spreadAt  atomic.Pointer[time.Time] // nil unless a spreading is planned or runs
+	hedges    chan struct{}             // semaphore with maxHedgedCalls slots
+	spreadAt  atomic.Pointer[time.Time] // when to rebalance; nil if no rebalancing is planned or running
 	hasSpread atomic.Bool
-	leftSick  atomic.Pointer[time.Time] // when a call last moved on from a sick node
+	leftSick  atomic.Pointer[time.Time] // when a call last switched away from a slow node
 
-	forwarded   atomic.Int32 // responses from primaries to which there is no route
-	lastRefresh time.Time    // of the routes; only the goroutine that forwarded has started uses it
+	forwarded   atomic.Int32 // calls without a direct route since the last refreshRoutes
+	lastRefresh time.Time    // when the routes were last refreshed; used only by refreshRoutes
 }
 
 func newCluster(nodes ...*node) *cluster {
@@ -61,7 +61,7 @@ func (c *cluster) turnTo(n *node) {
 	}
 }
 
-// searchOrder returns all nodes, from a turn on. Those that do not respond come last.
+// searchOrder returns all nodes in rotation order, starting at position from. Suspect and unresponsive nodes come last.
 func (c *cluster) searchOrder(from uint32) []*node {
 	var responsive, others []*node
 	for i := range uint32(len(c.nodes())) {
@@ -93,12 +93,13 @@ func (s session) targetCluster() string {
 	return cmp.Or(s.clusterID, anyCluster)
 }
 
-// knowsCluster reports whether calls can be sent without findCluster. A single node is the user's explicit choice.
+// knowsCluster reports whether calls can be sent without running findCluster first. That is always true with a single
+// address, which the user chose explicitly.
 func (s session) knowsCluster() bool {
 	return s.clusterID != "" || s.cluster.id.Load() != nil || !s.failsOver()
 }
 
-// currentCluster returns the ID of the cluster that the nodes are in. If it is empty, the error says why.
+// currentCluster returns the ID of the cluster that the nodes are in. If the ID is empty, the error says why.
 func (s session) currentCluster(ctx context.Context) (string, error) {
 	if !s.failsOver() {
 		return s.probeReady(ctx, lookupTimeout)
@@ -111,15 +112,15 @@ func (s session) currentCluster(ctx context.Context) (string, error) {
 	return s.targetCluster(), nil
 }
 
-// findCluster probes the nodes for their cluster. At first the Client adopts the cluster of the first ready node,
-// since a node that has left is not ready. Once it knows a cluster, it switches only if all nodes name the same one.
-// If no node is ready, the current one becomes the next that has not left, for a read to try.
+// findCluster asks the nodes for their cluster ID. Initially the Client adopts the ID of the first ready node, since a
+// node that has left its cluster is not ready. Afterwards it switches clusters only if all nodes report the same ID. If
+// no node is ready initially, the first node that has not left becomes current, so that reads can still try it.
 func (s session) findCluster(ctx context.Context) (err error) {
 	c := s.cluster
 	known := c.id.Load()
 
 	var ids []string
-	var members []*node // those that do not say that they have left
+	var members []*node // nodes that did not report having left
 	for found := range s.probeInOrder(ctx) {
 		err = found.err
 		if known == nil && err == nil {
@@ -160,8 +161,9 @@ type readiness struct {
 	err  error
 }
 
-// probeInOrder yields the readiness of each node. It asks the next one when the last has responded or is late, as Happy
-// Eyeballs does (RFC 8305). A late response still counts, unless another node has shown that the network is faster.
+// probeInOrder yields the readiness of each node. Like Happy Eyeballs (RFC 8305), it probes the next node as soon as
+// the previous probe has finished or is late. It keeps waiting for late probes at the end only if no node has
+// responded, since the whole network may then be slow.
 func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 	return func(yield func(readiness) bool) {
 		ctx, cancel := context.WithCancelCause(ctx)
@@ -213,7 +215,7 @@ func (s session) probeReady(ctx context.Context, timeout time.Duration) (cluster
 		return cmp.Or(header.Get("DHT-Cluster"), anyCluster), nil
 	case !errors.As(err, &reqErr) || reqErr.Status == 0:
 		return "", err
-	case reqErr.Status == http.StatusMisdirectedRequest && s.cluster.pool.fence.covers(cmp.Or(s.node, s.cluster.home).address): // it is in another deployment
+	case reqErr.Status == http.StatusMisdirectedRequest && s.cluster.pool.fence.covers(cmp.Or(s.node, s.cluster.home).address): // the node has another cluster label
 		return "", err
 	case reqErr.Status/100 == 4: // a proxy blocks /readyz
 		return anyCluster, nil

@@ -13,28 +13,30 @@ import (
 	"pipelinedht/httpapi/frame"
 )
 
-// This file chooses how a request travels. Retries and failover are above it, and are the same for each way:
+// This file chooses the connection for a request, and whether the request passes through the concurrency limiter.
+// Retries and failover work the same way in all cases.
 //
-//	request                                  waits for the window   connection
-//	for one key, with a small body           yes                    the shared one if it is open, or else its own
-//	a batch of a few gets                    no                     as for one key
-//	a transaction of few writes, no gets     yes                    as for one key
-//	another small transaction                yes                    its own
-//	a long poll, a large body, all others    no                     its own
-//	a lock's renewal                         no                     its own
-//	any, with DisableMerging                 no                     its own
+//	request                                  limiter   connection
+//	for one key, with a small body           yes       multiplexed if that is open, otherwise HTTP
+//	a batch of a few gets                    no        as for one key
+//	a transaction of few writes, no gets     yes       as for one key
+//	another small transaction                yes       HTTP
+//	a long poll, a large body, all others    no        HTTP
+//	a lock's renewal                         no        HTTP
+//	any, with DisableMerging                 no        HTTP
 
 // connectionKind says which connections an attempt may use.
 type connectionKind uint8
 
 const (
 	anyConnection  connectionKind = iota
-	openConnection                // none that would have to be dialled
-	ownConnection                 // not the shared one
-	newConnection                 // which a load balancer may hand to another node
+	openConnection                // only a connection that is already open
+	ownConnection                 // any connection except the multiplexed one
+	newConnection                 // a fresh connection, which a load balancer may route to another node
 )
 
-// wrongConnection ends an attempt that has had no effect, for a reason that another connection to the node need not have.
+// wrongConnection is the error of an attempt that had no effect, and may succeed on another connection to the same
+// node.
 type wrongConnection struct {
 	reason string
 	next   connectionKind
@@ -42,7 +44,8 @@ type wrongConnection struct {
 
 func (e *wrongConnection) Error() string { return e.reason }
 
-// wrongConnectionOf returns nil for any other error, and if a proxy may have delivered the request all the same.
+// wrongConnectionOf returns the *wrongConnection in err. It returns nil if there is none, or if a proxy may have
+// delivered the request anyway.
 func wrongConnectionOf(err error) *wrongConnection {
 	if errors.Is(err, ErrUnknown) {
 		return nil
@@ -58,25 +61,27 @@ var (
 	errClosed          = &wrongConnection{"the node has closed the connection", anyConnection}
 )
 
-// maxMergedBody is the largest body of a merged request. A larger one gains little, and would delay the others.
+// maxMuxBody is the largest body of a multiplexed request, in bytes. Larger requests gain little, and would delay the
+// others.
 const maxMergedBody = 16 << 10
 
-// isShort reports whether a node that is not overloaded normally answers the call at once.
+// isShort reports whether a node normally responds to the call at once, unless it is overloaded.
 func (c *call) isShort() bool {
 	return (c.key() != "" || c.isAtomic() || c.isFewGets) && !c.isLongPoll() && len(c.body) <= frame.MaxBody
 }
 
-// isMergeable reports whether a short call may use the shared connection.
+// canMux reports whether a short call may use the multiplexed connection.
 func (c *call) isMergeable() bool {
 	return len(c.body) <= maxMergedBody && (!c.isAtomic() || c.isMergeableTxn())
 }
 
-// roundTrip sends the request when its window has room, and returns the response with any status.
+// roundTrip waits for the concurrency limiter if necessary, sends the request, and returns the response, whatever its
+// status.
 func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 	n := a.node
 	a.ticket = ticket{patience: patienceOf(a.ctx, a.timeout), fastest: n.roundTrip.get()}
 	if a.disableMerging || !a.call.isShort() || a.call.isUrgent || a.via == newConnection || a.ctx.Err() != nil {
-		// Each of a Client's first calls may ask for the cluster at the same moment.
+		// Pace the dials of readiness probes, because each of a new Client's concurrent calls may send one.
 		return a.sendAlone(fields, &dialPacer{isPaced: a.call.path == readyPath && a.mayLeave && !a.disableMerging})
 	}
 
@@ -84,7 +89,9 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 	if keys == nil {
 		keys = []string{a.call.key()}
 	}
-	if a.call.isFewGets { // they all count under the empty key, so in a window those that wait for a lock would hold up the others
+	// Batches of gets bypass the limiter. They are all counted under the empty key, so batches that wait for a locked
+	// key would block the others.
+	if a.call.isFewGets {
 		overlaps := n.hotKeys.add(keys, 1)
 		defer n.hotKeys.add(keys, -1)
 		return a.sendShort(fields, overlaps)
@@ -109,7 +116,8 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 	return resp, err
 }
 
-// sendShort merges a request if it can.
+// sendShort sends a short call, on the multiplexed connection if possible. overlaps says that other calls are in
+// flight, which makes it worth opening that connection.
 func (a *attempt) sendShort(fields []field, overlaps bool) (*http.Response, error) {
 	// A caller that traces its request expects the events of net/http.
 	isMergeable := a.call.isMergeable() && httptrace.ContextClientTrace(a.ctx) == nil
@@ -119,7 +127,7 @@ func (a *attempt) sendShort(fields []field, overlaps bool) (*http.Response, erro
 	if mayMerge && shared != nil && (a.node.isNear() || shared.fitsFarLink()) {
 		resp, err := shared.roundTrip(a.ctx, a.call, fields, &a.sent)
 		if err != nil && !a.call.isWrite() && a.ctx.Err() == nil {
-			err = errNotMerged // net/http also repeats a read when its connection breaks
+			err = errNotMerged // retry the read over HTTP, as net/http does after a broken connection
 		}
 		return resp, err
 	}
@@ -135,7 +143,7 @@ func (a *attempt) sendShort(fields []field, overlaps bool) (*http.Response, erro
 	return resp, err
 }
 
-// sendAlone sends a request by net/http.
+// sendHTTP sends a request with net/http.
 func (a *attempt) sendAlone(fields []field, pacer *dialPacer) (*http.Response, error) {
 	p := a.cluster.pool
 	pacer.attempt = a
@@ -144,7 +152,7 @@ func (a *attempt) sendAlone(fields []field, pacer *dialPacer) (*http.Response, e
 	ctx := p.handoffs.trace(context.WithValue(a.ctx, dialPacerKey{}, pacer), &use, &a.sent)
 
 	req, err := http.NewRequestWithContext(ctx, a.call.method, a.node.url(a.call.uri()), bytes.NewReader(a.call.body))
-	if err != nil { // it quotes the URL, which may have a token as its password
+	if err != nil { // err quotes the URL, whose password may be a token
 		return nil, fmt.Errorf("%q is an invalid address: give host:port or https://host:port", withoutPassword(a.node.address))
 	}
 	for _, f := range fields {
@@ -165,13 +173,13 @@ func (a *attempt) sendAlone(fields []field, pacer *dialPacer) (*http.Response, e
 		err = errClosed
 	}
 	if wrong, ok := errors.AsType[*wrongConnection](err); ok {
-		a.sent.Store(false) // net/http takes another connection for a write only while it has sent none of it
+		a.sent.Store(false) // net/http moves a write to another connection only if it has sent nothing
 		return nil, wrong
 	}
 	return nil, errors.Unwrap(err) // a *url.Error adds the method and the URL, which Error already has
 }
 
-// patienceOf returns how long a caller waits for an attempt with this timeout.
+// effectiveTimeout returns timeout or the time until ctx's deadline, whichever is shorter.
 func patienceOf(ctx context.Context, timeout time.Duration) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok {

@@ -9,10 +9,10 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// Proxies such as nginx retry a PUT or DELETE if a node breaks the connection. The retry could undo another
-// client's write, or report a failed condition although the first attempt took effect. They do not retry a POST.
-// So a put is a POST, and a delete is a batch of one line, which all releases since 0.2.0 understand. A batch cannot
-// have an idempotency key, though. With one, a delete is a DELETE, which a proxy may then retry.
+// Proxies such as nginx retry a PUT or DELETE if a node breaks the connection. The retry could undo another client's
+// write, or report a failed condition although the first attempt took effect. Proxies do not retry a POST, so the
+// Client sends a put as a POST, and a delete as a batch of one operation (supported since 0.2.0). A batch cannot have
+// an idempotency key, so a delete with a key is sent as a DELETE, which is then safe to retry.
 
 // Delete removes a key if condition holds, and reports whether the key existed. A missing key is not an error. The
 // errors are ErrCondition, ErrNotDone and ErrUnknown.
@@ -76,7 +76,7 @@ func (s session) deleteByPost(ctx context.Context, key string, condition Conditi
 	}
 }
 
-// deleteNow makes one attempt, as a batch of one line.
+// deleteNow sends the delete as a batch of one operation, without waiting for the condition.
 func (s session) deleteNow(ctx context.Context, key string, condition Condition) (existed bool, err error) {
 	o := record.Operation{Op: "delete", Record: record.Record{Key: key}}
 	o.IfMatch, o.IfNoneMatch = condition.members()

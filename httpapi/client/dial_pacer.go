@@ -9,28 +9,31 @@ import (
 )
 
 const (
-	// maxDials is how many connections to one node may be in their handshakes, for short calls.
+	// maxDials limits the concurrent handshakes that short calls start with one node.
 	maxDials = 16
-	// maxFarWait limits the wait for a turn at a node that seems far. To a busy process, a near one does at first.
+	// maxFarWait limits how long a call waits for its turn to dial a node that seems distant. In a busy process, even a
+	// nearby node seems distant at first.
 	maxFarWait = time.Second
 )
 
-// dialPacer makes the dials of a short call take turns with those of others. net/http dials for each request that finds
-// no idle connection, and goes on when the request has ended. A TLS handshake costs a node as much as ten requests, so a
-// slow node would get ever more of them. A call that waits for its turn still takes any connection that becomes idle.
+// dialPacer limits concurrent dials for short calls. net/http dials for every request that finds no idle connection,
+// and finishes the dial even if the request has ended. A TLS handshake costs a node as much as ten requests, so the
+// slower a node became, the more handshakes it would receive. A call that is waiting for its turn to dial still uses
+// any connection that becomes idle.
 //
-// Long polls and watches are not paced, because each does need a connection. The turns at a far node are spent on
-// the network, so unless it shows overload, a call waits for one for only a small part of its time.
+// Long polls and watches are not paced, because each needs its own connection. A handshake with a distant node is
+// mostly network delay, so unless that node is overloaded, a call waits for only a small part of its timeout and then
+// dials anyway.
 type dialPacer struct {
 	attempt       *attempt
 	isPaced       bool
-	prefersShared bool // the call goes alone only because no shared connection was open
+	prefersShared bool // the call uses HTTP only because no multiplexed connection was open
 }
 
 // dialPacerKey is the context key of a request's *dialPacer.
 type dialPacerKey struct{}
 
-// dial calls dial in its turn. A nil dialPacer does so at once.
+// dial waits for a turn, and then calls dial. A nil dialPacer dials immediately.
 func (p *dialPacer) dial(ctx context.Context, dial dialFunc, network, address string) (net.Conn, error) {
 	if p != nil && p.attempt.via == openConnection {
 		return nil, errNeedsConnection
@@ -53,7 +56,7 @@ func (p *dialPacer) dial(ctx context.Context, dial dialFunc, network, address st
 	return dial(ctx, network, address)
 }
 
-// awaitTurn reports whether it has got a turn in time.
+// awaitTurn waits up to timeout for a turn to dial, and reports whether it got one.
 func (p *dialPacer) awaitTurn(timeout time.Duration) bool {
 	select {
 	case p.attempt.node.dials <- struct{}{}:
@@ -87,7 +90,8 @@ func (p *dialPacer) dialInTurn(ctx context.Context, dial dialFunc, network, addr
 	return &handshakingConn{conn, endTurn}, nil
 }
 
-// handshakingConn ends a turn with the first bytes from the node, which has then done the costly part of TLS.
+// handshakingConn ends a dial's turn when the first bytes arrive. By then, the node has done the expensive part of the
+// TLS handshake.
 type handshakingConn struct {
 	net.Conn
 	endTurn func()

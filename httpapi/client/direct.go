@@ -17,7 +17,7 @@ import (
 //
 // Close the result after use.
 func (c *Client) Direct(address string) *Client {
-	ownAddresses, _ := net.InterfaceAddrs() // without them, no node counts as local
+	ownAddresses, _ := net.InterfaceAddrs() // on error, no node counts as local
 	return c.direct(address, ownAddresses)
 }
 
@@ -48,11 +48,11 @@ func (c *Client) withOwnPool(seeds []string, scheme, address string) (*Client, *
 	p := newPool(seeds, old.transport.TLSClientConfig, old.tlsErr)
 	p.fence = old.fence
 	other := c.of(p.node(scheme, address))
-	other.DisableMerging = true // a shared connection would not be adjusted
+	other.DisableMerging = true // a multiplexed connection would not use all of the caller's adjustments
 	return other, p
 }
 
-// loopbackSource returns the loopback address from which to connect to address, or nil if that is not among
+// loopbackSource returns the loopback address from which to connect to address, or nil if address is not among
 // ownAddresses.
 func loopbackSource(address string, ownAddresses []net.Addr) *net.TCPAddr {
 	host, _, _ := net.SplitHostPort(address)

@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// A watch, a backup and a restore may outlast all nodes that the Client was given. So they also use the nodes that they
-// discover in the ring.
+// A watch, backup or restore may outlast all the nodes passed to New, so these operations also use the nodes listed in
+// the partition map.
 
 var errSkippedInsecure = errors.New("other nodes are not asked, since without TLS your token could be read on the way: name them, too, or use https://")
 
-// fork returns a session with a cluster of its own, for one goroutine of a long-running operation.
+// fork returns a session with private failover state, for one goroutine of a long-running operation.
 func (s session) fork() session {
 	parent := s.cluster
 	s.cluster = newCluster(s.seedsAnd(nil)...)
@@ -22,7 +22,7 @@ func (s session) fork() session {
 	return s
 }
 
-// seedsAnd returns the nodes that were passed to New, and those members that may get the token.
+// seedsAnd returns the nodes that were passed to New, followed by the members to which the token may be sent.
 func (s session) seedsAnd(members []*member) (nodes []*node) {
 	seeds := s.cluster.pool.seeds
 	for _, address := range seeds {
@@ -36,12 +36,13 @@ func (s session) seedsAnd(members []*member) (nodes []*node) {
 	return nodes
 }
 
-// longRetrier returns the retrier of a fork. A long-running operation may repeat each of its requests: see retry.go.
+// longRetrier returns the retrier for a forked session. All requests of a long-running operation may be retried, for
+// the reasons in retry.go.
 func (s session) longRetrier() *retrier {
 	return s.newRetrier(&call{idempotent: true, wait: s.extraRetry, policy: longRunning})
 }
 
-// discover returns a fork that knows the ring.
+// discover forks the session, and adds the nodes in the partition map to the fork.
 func (s session) discover(ctx context.Context) (session, error) {
 	forked := s.fork()
 	l, err := forked.readLayout(ctx, idleTimeout)
@@ -51,7 +52,7 @@ func (s session) discover(ctx context.Context) (session, error) {
 	return forked, err
 }
 
-// useMembers makes a fork rotate through the members of l, besides the seeds. It stays at its current node.
+// useMembers sets a forked session's rotation to the seeds and the members of l. The current node stays the same.
 func (s session) useMembers(l *layout) {
 	s.cluster.layout.Store(l)
 	if l.cluster != "" {
@@ -63,15 +64,16 @@ func (s session) useMembers(l *layout) {
 	s.cluster.turnTo(current)
 }
 
-// refreshMembers reads the ring at the current node of a fork. If that fails, the known addresses stay.
+// refreshMembers updates a forked session's nodes from the current node's partition map. On error, it keeps the known
+// addresses.
 func (s session) refreshMembers(ctx context.Context) {
 	if l, err := s.currentNode().readLayout(ctx, time.Second); err == nil {
 		s.useMembers(l)
 	}
 }
 
-// recordProgress records that the current node of a fork works. After a failure it also reads the ring again, because
-// nodes that have restarted may have new addresses.
+// recordProgress resets the retry state of a long-running operation. After a failure it also rereads the partition map,
+// because restarted nodes may have new addresses.
 func (r *retrier) recordProgress(ctx context.Context) {
 	s := r.session
 	if r.failures > 0 || s.cluster.layout.Load() == nil {

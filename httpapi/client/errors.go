@@ -35,11 +35,11 @@ type Error struct {
 	TTL     time.Duration // with ErrCondition from Add, the time until the counter expires, if the node sends it
 	Err     error         // the cause, if there was no usable response
 
-	// Code is one of package errcode. It is empty if no node has responded. Releases before 0.9.0 send none: for them the
-	// Client derives it where it can.
+	// Code is one of the constants in package errcode, or empty if no node responded. Releases before 0.9.0 send no
+	// codes, so the Client derives the code from their message where it can.
 	Code       string
-	Line       int    // the operation of a transaction that the error is about, from 1; otherwise 0
-	Permission string // with status 401 or 403, what the token lacks; empty if any token will do
+	Line       int    // position of the failed operation in a transaction, from 1; otherwise 0
+	Permission string // with status 401 or 403, the missing permission; empty if any valid token suffices
 
 	fromProxy bool   // the response came from a proxy, not from a node
 	cluster   string // the node's cluster ID, if it sent one
@@ -80,7 +80,7 @@ var errNoNode = errors.New("the response is not from a node, but from a proxy or
 
 var errClusterChanged = errors.New("the node has joined or left a cluster")
 
-// invalidRequest is why a request could not be sent to any node, such as a CA file that cannot be read.
+// invalidRequest wraps an error that prevents sending a request to any node, such as an unreadable CA file.
 type invalidRequest struct{ error }
 
 func (e invalidRequest) Unwrap() error { return e.error }
@@ -108,7 +108,7 @@ func (c *call) responseError(resp *http.Response) error {
 
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
 	isRejected := isRetryLater(resp) || resp.StatusCode == http.StatusMisdirectedRequest
-	isFull := p.Code == errcode.NoSpace // a full primary would have answered a repeat from its receipts
+	isFull := p.Code == errcode.NoSpace // even a full primary would have returned the stored result of an earlier delivery
 	if c.proxyMayRepeat() && isRejected && !isFull {
 		unknown = true
 		detail += "; a proxy may have delivered the request before"
@@ -123,7 +123,7 @@ func (c *call) responseError(resp *http.Response) error {
 	return e
 }
 
-// problem is what a response says of its error. The tags are those of a node's error in JSON (RFC 9457).
+// problem holds the details of an error response. The JSON tags match a node's RFC 9457 error body.
 type problem struct {
 	Detail     string `json:"detail"`
 	Code       string `json:"code"`
@@ -131,13 +131,14 @@ type problem struct {
 	Permission string `json:"permission"`
 }
 
-// readProblem takes the code from the header. If a proxy has removed that, a body in JSON still has it.
+// readProblem parses an error response. It reads the error code from the header, or from a JSON body if a proxy has
+// removed the header.
 func readProblem(resp *http.Response) problem {
 	const maxDetail = 4 << 10
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDetail))
 	var body problem
 	if json.Unmarshal(text, new(struct{})) == nil {
-		_ = json.Unmarshal(text, &body) // a proxy's members may have other types, and are then skipped
+		_ = json.Unmarshal(text, &body) // skip fields of the wrong type, which a proxy's JSON may have
 	} else {
 		body.Detail = string(text)
 	}
@@ -155,7 +156,7 @@ func readProblem(resp *http.Response) problem {
 	return p
 }
 
-// lineError returns the Error for a line of a batch or transaction that has failed.
+// lineError returns the Error for a failed operation of a batch or transaction.
 func lineError(request string, a *record.Answer) *Error {
 	e := &Error{Request: request, Status: a.Status, Code: a.Code, Detail: a.Detail, Version: Version(a.Version), TTL: a.TTL}
 	e.deriveCode()
@@ -168,8 +169,9 @@ func hasCode(err error, code string) bool {
 	return ok && reqErr.Code == code
 }
 
-// isRetryLater reports whether resp is a node's own 503, which guarantees that this send had no effect. Some
-// proxies also send 503 when a node breaks the connection, possibly after the write. Theirs is HTML or has no Retry-After.
+// isRetryLater reports whether resp is a node's own 503, which guarantees that this attempt had no effect. Some proxies
+// also send 503 when a node breaks the connection, possibly after the write. A proxy's 503 is HTML or lacks
+// Retry-After.
 func isRetryLater(resp *http.Response) bool {
 	h := resp.Header
 	isFromNode := h.Get("DHT-Served-By") != "" || (h.Get("Retry-After") != "" && !strings.HasPrefix(h.Get("Content-Type"), "text/html"))
@@ -184,7 +186,7 @@ func statusOf(err error) int {
 	return 0
 }
 
-// isRefusal reports whether err is a response that every node of the cluster would give.
+// isRejection reports whether err is a 3xx or 4xx response that every node of the cluster would return.
 func isRefusal(err error) bool {
 	status := statusOf(err)
 	return status >= 300 && status < 500 && status != http.StatusMisdirectedRequest
@@ -199,8 +201,8 @@ func isPermanent(err error) bool {
 	return isBadRequest || errors.Is(err, errWrongCluster)
 }
 
-// explainOlderRelease replaces the message of a node that does not know a route or method yet. Its own advice
-// would mislead: for DELETE /dht/leave it recommends the methods that start a leave.
+// explainOlderRelease replaces the error message of a node that is too old to know a route or method. The node's
+// message would mislead: for DELETE /dht/leave, it recommends the methods that start a leave.
 func explainOlderRelease(err error) error {
 	reqErr, ok := errors.AsType[*Error](err)
 	if ok && reqErr.Code == errcode.NoRoute {

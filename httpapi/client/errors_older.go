@@ -8,13 +8,13 @@ import (
 	"pipelinedht/httpapi/errcode"
 )
 
-// Releases before 0.9.0 send no error codes. This file is the only place where the Client reads the text of an error.
+// Releases before 0.9.0 send no error codes, so this file derives the codes from their messages.
 
-// olderErrors has the errors of those releases that a caller cannot tell by their status, or that a proxy would not
-// send. The first match counts.
+// olderErrors maps the errors of releases before 0.9.0 to codes. It lists errors whose status alone is ambiguous, and
+// errors that a proxy would not send. The first match wins.
 var olderErrors = []struct {
 	status int
-	text   string // is a part of the message
+	text   string // a substring of the message
 	code   string
 }{
 	{http.StatusUnauthorized, "send a token", errcode.NoToken},
@@ -43,7 +43,7 @@ func (e *Error) deriveCode() {
 		}
 	}
 
-	_, _ = fmt.Sscanf(e.Detail, "line %d", &e.Line) // most errors name none
+	_, _ = fmt.Sscanf(e.Detail, "line %d", &e.Line) // most errors have no line number
 	_, needed, _ := strings.Cut(e.Detail, ": this needs ")
 	if needed != "a token" {
 		e.Permission, _, _ = strings.Cut(needed, ";")

@@ -9,11 +9,11 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// Follow yields all keys that start with prefix, with their records: first at once, and then after changes. Each turn
-// has all changes that have arrived, so a slow loop skips states and does not fall behind. It is the same map each time:
-// do not change it, and copy it if you want to keep it.
+// Follow maintains a map of all keys that start with prefix. It yields the map once it is loaded, and again after
+// changes. Each iteration includes all changes received so far, so a slow loop skips intermediate states instead of
+// falling behind. Follow reuses the map: do not modify it, and copy it if you need to keep it.
 //
-// It resumes and ends as Watch does.
+// Follow handles failures and ends in the same way as Watch.
 func (c *Client) Follow(ctx context.Context, prefix string) iter.Seq2[map[string]record.Record, error] {
 	return func(yield func(map[string]record.Record, error) bool) {
 		var watching sync.WaitGroup
@@ -40,7 +40,8 @@ func (c *Client) Follow(ctx context.Context, prefix string) iter.Seq2[map[string
 // changeSet has the latest record of each changed key, or nil if the key was deleted.
 type changeSet map[string]*record.Record
 
-// applyTo reports whether it has made a difference. A watch that resumes repeats some events.
+// applyTo applies the changes to records, and reports whether anything changed. A resumed watch may repeat events,
+// which change nothing.
 func (changes changeSet) applyTo(records map[string]record.Record) (hasChanged bool) {
 	for key, latest := range changes {
 		old, existed := records[key]
@@ -60,8 +61,8 @@ type follower struct {
 	unread chan changeSet // holds at most one set, into which later ones are merged
 	err    error          // why unread was closed
 
-	staged     changeSet      // held back while keys are missing
-	partitions map[string]int // of the keys that exist
+	staged     changeSet      // changes held back until isComplete
+	partitions map[string]int // the partition of each existing key
 	isComplete bool           // there was an EventSynced, and no EventReset since
 }
 
@@ -91,7 +92,7 @@ func (f *follower) stage(e *record.Event) {
 		f.partitions[e.Key] = e.Partition
 	case record.EventDelete:
 		f.stageDelete(e.Key)
-	case record.EventReset: // the keys that still exist come again before the next EventSynced
+	case record.EventReset: // keys that still exist are resent before the next EventSynced
 		f.isComplete = false
 		for key, p := range f.partitions {
 			if e.Partition < 0 || e.Partition == p {
@@ -108,7 +109,8 @@ func (f *follower) stageDelete(key string) {
 	delete(f.partitions, key)
 }
 
-// publish hands the staged changes over. It never blocks, because it is the only sender and first empties the channel.
+// publish sends the staged changes to f.unread. It never blocks, because it is the only sender and empties the channel
+// first.
 func (f *follower) publish() {
 	var changes changeSet
 	select {

@@ -9,30 +9,31 @@ import (
 	"time"
 )
 
-// handoffs keeps the cancellation of one request from ending another.
+// handoffs prevents the cancellation of one request from failing another.
 //
-// If a response has no body, net/http hands its connection to the next request before it delivers the response. A
-// cancellation of either closes the connection, and the other request fails with an error that is not its own. So here a
-// request writes to a connection only when the previous one has returned, and takes another if it finds it closed.
+// If a response has no body, net/http gives the connection to the next request before it delivers the response.
+// Cancelling either request then closes the connection, and the other request fails too. So handoffs makes a request
+// wait until the connection's previous request has returned. If the connection is closed by then, the request uses
+// another one.
 type handoffs struct {
 	mu       sync.Mutex
-	released map[net.Conn]chan struct{} // of the connections whose requests have not returned
+	released map[net.Conn]chan struct{} // each channel is closed when the connection's latest request returns
 }
 
 // connUse is one request's use of a connection.
 type connUse struct {
-	conn      net.Conn // nil unless it is held
+	conn      net.Conn // nil if the request holds no connection
 	released  chan struct{}
-	wasClosed bool // before the request could write to it
+	wasClosed bool // the connection was closed before the request could write to it
 }
 
 func newHandoffs() *handoffs { return &handoffs{released: make(map[net.Conn]chan struct{})} }
 
-// trace returns the context for a request, which has to call release when it returns. sent is set once the request may
-// reach the node.
+// trace returns a context that makes a request acquire its connection before writing. The caller must call release when
+// the request returns. sent is set once the request may reach the node.
 func (h *handoffs) trace(ctx context.Context, use *connUse, sent *atomic.Bool) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { h.release(use) }, // net/http may try several
+		GetConn: func(string) { h.release(use) }, // net/http may try several connections
 		GotConn: func(got httptrace.GotConnInfo) {
 			h.acquire(use, got)
 			if !use.wasClosed {
@@ -42,7 +43,8 @@ func (h *handoffs) trace(ctx context.Context, use *connUse, sent *atomic.Bool) c
 	})
 }
 
-// acquire waits until the previous request has returned. That has its response already, so even a cancelled one may wait.
+// acquire waits until the connection's previous request has returned. That request already has its response, so the
+// wait is short and need not be cancellable.
 func (h *handoffs) acquire(use *connUse, got httptrace.GotConnInfo) {
 	use.conn = got.Conn
 	use.released = make(chan struct{})
@@ -54,10 +56,10 @@ func (h *handoffs) acquire(use *connUse, got httptrace.GotConnInfo) {
 	if previous != nil {
 		<-previous
 	}
-	use.wasClosed = got.Reused && use.conn.SetWriteDeadline(time.Time{}) != nil // which fails only then
+	use.wasClosed = got.Reused && use.conn.SetWriteDeadline(time.Time{}) != nil // fails only on a closed connection
 }
 
-// release lets the next request use the connection, if this one holds any.
+// release lets the next request use the connection. It does nothing if use holds no connection.
 func (h *handoffs) release(use *connUse) {
 	if use.conn == nil {
 		return

@@ -12,26 +12,27 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// A call with a short deadline cannot wait for the verdict that its node is silent. Nor is there a verdict on one connection
-// of a load balancer. So a repeatable call without an answer is hedged (Dean and Barroso, "The Tail at Scale"): its
-// attempt goes on, while another goroutine continues the retry loop at another node, or else on a new connection.
-// The first final result ends both.
+// A call with a short deadline cannot wait for a probe to show that its node is unresponsive, and probes cannot detect
+// one dead connection behind a load balancer. So a retryable call that gets no response is hedged (Dean and Barroso,
+// "The Tail at Scale"): its attempt keeps running, while another goroutine continues the retry loop at another node or
+// on a new connection. The first final result ends both.
 
 const (
-	// maxCopies is how many attempts of a call may be in flight. That is enough to get past a frozen zone.
+	// maxParallelAttempts limits how many attempts of a call may be in flight. It is enough to get past a frozen zone.
 	maxCopies = 5
-	// maxFirstShares lets the first attempt go alone for a third of the deadline, however many addresses there are.
+	// maxFirstShares gives the first attempt a share of at least a third of the timeout, however many addresses there
+	// are.
 	maxFirstShares = 3
-	// maxHedgedCalls is how many calls may be hedged at a time while their nodes may just be busy, or their keys locked.
-	// A hedge that helps makes room for the next at once. One that does not keeps its slot for probeAfter, since the node
-	// may still be working on it.
+	// maxHedgedCalls limits concurrent hedges while the delay may be due only to a busy node or a locked key. A hedge
+	// that wins frees its slot immediately. A hedge that loses keeps the slot for probeAfter, since the node may still
+	// be working on the request.
 	maxHedgedCalls = 4
 )
 
-// errAnswered ends the attempts of a call that has its result.
+// errAnswered is the cause with which a call's attempts are cancelled once the call has its result.
 var errAnswered = errors.New("another attempt has been answered")
 
-// hedge is the continuation of a retry loop beside one of its attempts.
+// hedge continues a call's retry loop in parallel with a slow attempt.
 type hedge struct {
 	timer   *time.Timer
 	running sync.WaitGroup
@@ -39,19 +40,21 @@ type hedge struct {
 	err     error
 }
 
-// mayHedge reports whether a call may have several attempts at once. Large ones would only slow each other.
+// mayHedge reports whether the call may have several attempts in flight. Large requests are not hedged, because their
+// attempts would slow each other down.
 func (r *retrier) mayHedge() bool {
 	isLookup := r.call.timeout != 0
 	return r.session.node == nil && (r.call.isForAnyNode() || isLookup) && r.call.isRetryable() && len(r.call.body) < largeBody
 }
 
-// hedgeDelay returns how long an attempt goes alone. That is its share of the deadline, but not less than a far node needs.
+// hedgeDelay returns how long an attempt runs before it is hedged. The delay is normally limited to the attempt's share
+// of the timeout, but allows for the round trip to a distant node.
 func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 	delay := idleTimeout
 	if !r.session.failsOver() && (a.call.key() != "" || a.call.isShort() || a.call.timeout != 0) {
-		delay = probeAfter // there is no probe to wait for
+		delay = probeAfter // with one address, no probe will abort the attempt
 		if a.call.method == http.MethodPatch && !a.call.isUrgent {
-			delay += refusalTime // a second copy would turn that ErrNotDone into ErrUnknown
+			delay += refusalTime // a hedge would turn a no-quorum ErrNotDone into ErrUnknown
 		}
 	}
 
@@ -64,8 +67,8 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 	return max(min(delay, share), needed) + a.call.wait
 }
 
-// shareOf returns the part of the remaining time that the next attempt has to itself. A call that needs less than a third
-// of its deadline is sent once. If four nodes in a row are frozen, the fifth copy still has that third.
+// shareOf returns how much of timeLeft the next attempt gets before it is hedged. The first attempt gets at least a
+// third. Later shares are smaller, so that after four frozen nodes, the fifth attempt still has a third of the timeout.
 func (r *retrier) shareOf(timeLeft time.Duration) time.Duration {
 	maxShares := maxFirstShares
 	if len(r.awaited) > 0 {
@@ -74,19 +77,20 @@ func (r *retrier) shareOf(timeLeft time.Duration) time.Duration {
 	return timePerNode(timeLeft, min(len(r.session.cluster.nodes()), maxShares))
 }
 
-// timePerNode returns how long each node may take if so many, and at least two, are to be asked in time.
+// timePerNode divides timeLeft evenly among the nodes, counting at least two.
 func timePerNode(timeLeft time.Duration, nodes int) time.Duration {
 	return max(timeLeft/time.Duration(max(nodes, 2)), time.Millisecond)
 }
 
-// armHedge returns nil if the attempt is not to be hedged. Otherwise the hedge owns the retrier until joinHedge.
+// armHedge schedules a hedge for attempt a, or returns nil if a should not be hedged. The hedge owns the retrier until
+// joinHedge returns.
 func (r *retrier) armHedge(ctx context.Context, a *attempt, f attemptFunc) *hedge {
 	if !r.hedges || len(r.awaited)+1 >= maxCopies {
 		return nil
 	}
 
 	delay := r.hedgeDelay(a)
-	if delay >= a.timeLeft { // in an overload, each call that times out would start a goroutine in vain
+	if delay >= a.timeLeft { // under overload, every call that times out would start a useless goroutine
 		return nil
 	}
 
@@ -101,7 +105,8 @@ func (r *retrier) armHedge(ctx context.Context, a *attempt, f attemptFunc) *hedg
 	return h
 }
 
-// runBeside continues the loop as soon as that feeds no overload, and reports whether it has got a final result.
+// runHedge waits until a hedge would not worsen an overload, and then continues the retry loop. hasWon reports whether
+// it got a final result.
 func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration, f attemptFunc) (hasWon bool, err error) {
 	isExempt := r.call.isUrgent || r.call.isLongPoll()
 	for waited := delay; a.isReceiving.Swap(false) || !(isExempt || r.isWorthHedging(a, waited)); waited += delay {
@@ -119,7 +124,7 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 		r.via = newConnection
 	}
 	if r.via == anyConnection && !a.node.hasAnsweredWithin(delay) {
-		a.node.suspect() // the load only moves
+		a.node.suspect() // no slot is needed, since the load only moves to another node
 	} else if !isExempt && !r.hasHedgeSlot {
 		select {
 		case a.cluster.hedges <- struct{}{}:
@@ -141,7 +146,7 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 	})
 
 	err = r.run(ctx, f)
-	concernsOnlyHedge := errors.Is(err, errTooLate) || statusOf(err) == http.StatusTooManyRequests // only proxies send that
+	concernsOnlyHedge := errors.Is(err, errTooLate) || statusOf(err) == http.StatusTooManyRequests // only proxies send 429
 	if isTransient(err) || concernsOnlyHedge {
 		return false, nil
 	}
@@ -149,8 +154,8 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 	return true, err
 }
 
-// isWorthHedging rules out a node that is overloaded, a second place in the queue for a hot key, and the handshake of a
-// new connection before the old one is silent.
+// isWorthHedging reports whether to hedge attempt a now. It returns false if the hedge would go to an overloaded node,
+// would queue for the same hot key, or would open a new connection before the attempt has waited for probeAfter.
 func (r *retrier) isWorthHedging(a *attempt, waited time.Duration) bool {
 	n := r.otherNode()
 	isQueued := a.node.hotKeys.windowFor(a.call.txnKeys) != nil && a.node.hasAnsweredWithin(waited/2)
@@ -175,7 +180,7 @@ func (r *retrier) joinHedge(h *hedge, err error) error {
 
 	h.running.Wait()
 	if h.hasWon && h.err == nil {
-		return nil // whatever this attempt was told, the call has taken effect
+		return nil // the call took effect, whatever this attempt returned
 	}
 	if !h.hasWon || !isTransient(err) {
 		return err
@@ -194,7 +199,8 @@ func (r *retrier) awaits(n *node) bool {
 	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.node == n && a.ctx.Err() == nil })
 }
 
-// otherNode returns the node for a hedge, which is one without an attempt if there is any. Each failure moves it on.
+// otherNode returns the node for a hedge, preferring nodes where the call has no attempt in flight. The search starts
+// one node further after each failure.
 func (r *retrier) otherNode() *node {
 	c := r.session.cluster
 	nodes := c.searchOrder(c.turn.Load() + uint32(r.failures))

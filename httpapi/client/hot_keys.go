@@ -6,10 +6,10 @@ import (
 	"pipelinedht/partition/failpoint"
 )
 
-// Calls for one key take turns at its primary while transactions lock it. That makes them late however idle the node is.
-// So they get a window of their own, where they neither take the places of other calls nor narrow their window.
+// While transactions lock a key, calls for that key queue at its primary, and are slow even if the node is idle. So
+// each hot key gets its own concurrency limiter. Its calls then neither occupy the node's limiter nor reduce its limit.
 
-// hotAt is how many calls in flight make a key hot. It is well below minWindow, and rarely reached by chance.
+// hotKeyCalls is how many calls in flight make a key hot. It is well below minLimit, and rarely reached by chance.
 const hotAt = 4
 
 // hotKeys counts the calls at one node by key.
@@ -19,11 +19,11 @@ type hotKeys struct {
 }
 
 type keyLoad struct {
-	calls  int     // that a window has admitted
-	window *window // nil unless the key is hot, which it stays until it has no calls
+	calls  int     // calls in flight, excluding those queued in a limiter
+	window *window // nil unless the key is hot; it stays hot until calls is 0
 }
 
-// windowFor returns the window of the first of the keys that is hot, or nil.
+// limiterFor returns the limiter of the first hot key in keys, or nil.
 func (h *hotKeys) windowFor(keys []string) *window {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -35,7 +35,8 @@ func (h *hotKeys) windowFor(keys []string) *window {
 	return nil
 }
 
-// add changes the count of each key, and reports whether any is hot, or has been until now.
+// add adds calls, which may be negative, to each key's count. It reports whether any key was hot before or after the
+// change.
 func (h *hotKeys) add(keys []string, calls int) (isHot bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -12,21 +12,27 @@ import (
 )
 
 // A write with an idempotency key takes effect once, however often it is sent, so it is retried like a read. Older
-// releases ignore the header and would apply the write twice. So a Client sends it only to a cluster whose ring has
-// shown partition.TxnLevel, which never falls. No other cluster knows the idempotency key, so the write is pinned.
+// releases ignore the header and would apply the write twice. So a Client first checks that the cluster has reached
+// partition.TxnLevel; a feature level never decreases. The write is then pinned to that cluster, because no other
+// cluster would recognize a retry.
 
-// maxIdempotentAge keeps a machine that has slept from retrying when the cluster has forgotten the write, after 5 minutes.
+// maxIdempotentAge is the age after which a write with an idempotency key is never retried. The cluster forgets the key
+// after 5 minutes, so a machine waking from sleep could otherwise apply the write twice.
 const maxIdempotentAge = 2 * retryTimeout
 
 var errTooLate = errors.New("it is too late to retry")
 
 type idempotencyContextKey struct{}
 
-// WithIdempotencyKey returns a context in which Put, Delete, Add, Increment and Atomic use this idempotency key instead
-// of a random one. So another process can repeat the write, for 5 minutes. Use the context for one write.
+// WithIdempotencyKey returns a context that makes Put, Delete, Add, Increment and Atomic use the given idempotency key
+// instead of a random one. Any process can then retry the write with the same key, for 5 minutes.
 //
-// What cannot honour it fails with ErrNotDone: a write below feature level 5 or with Condition.Wait, Update, Lock, and a
-// Batch that writes. Reads, Renew and Restore ignore it.
+// Generate a new key for each write, for example with crypto/rand.Text, and save it with the pending work. Never use a
+// constant: a second, identical write with the same key is treated as a retry, and reports success without taking
+// effect.
+//
+// Calls that cannot honour the key fail with ErrNotDone: writes below feature level 5, writes with Condition.Wait,
+// Update, Lock, and a Batch that writes. Reads, Renew and Restore ignore the key.
 func WithIdempotencyKey(ctx context.Context, key string) context.Context {
 	return context.WithValue(ctx, idempotencyContextKey{}, key)
 }
@@ -40,7 +46,7 @@ func idempotencyKeyOf(ctx context.Context) (idempotencyKey string, given bool) {
 	return idempotencyKey, given
 }
 
-// needsIdempotencyKey reports whether a put or delete should have one.
+// needsIdempotencyKey reports whether a put or delete should be sent with an idempotency key.
 func (s session) needsIdempotencyKey(ctx context.Context, condition Condition) bool {
 	_, given := idempotencyKeyOf(ctx)
 	return given || s.retryAllWrites || condition.IfAbsent || condition.IfPresent || condition.IfVersion != 0
@@ -55,7 +61,7 @@ func (s session) fetchIdempotently(ctx context.Context, write call) (body []byte
 	body, h, err = s.fetchInKnownCluster(ctx, write)
 	neverSent := hasCode(err, errcode.WrongCluster) && errors.Is(err, ErrNotDone)
 	if neverSent && s.clusterID == "" {
-		return s.fetchInKnownCluster(ctx, write) // which is now the nodes' new one, if they have all moved
+		return s.fetchInKnownCluster(ctx, write) // if all nodes have moved, their new cluster is now the known one
 	}
 	return body, h, err
 }
@@ -90,7 +96,7 @@ func (s session) fetchInKnownCluster(ctx context.Context, write call) (body []by
 	write.layout = l
 	body, h, err = s.pinnedTo(l.cluster).fetch(ctx, write)
 	if hasCode(err, errcode.WrongCluster) {
-		// The next write follows the nodes, if all have moved to the same cluster.
+		// If all nodes have moved to the same new cluster, let the next write use that cluster.
 		s.cluster.layout.CompareAndSwap(l, nil)
 		if s.failsOver() {
 			_ = s.findCluster(ctx)
@@ -99,8 +105,9 @@ func (s session) fetchInKnownCluster(ctx context.Context, write call) (body []by
 	return body, h, err
 }
 
-// fetchTryingKey is fetch for a renewal or a lock's request, with its idempotency key if the cluster honours that. Below
-// partition.RenewalLevel a node refuses the key at once, so there is no need to ask for the level first.
+// fetchTryingKey sends a renewal or a lock request with its idempotency key, and resends it without the key if the
+// cluster does not support that. Below partition.RenewalLevel a node rejects the key immediately, so the level need not
+// be checked first.
 func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h http.Header, err error) {
 	write.hidesKey = write.isLongPoll() || write.method == http.MethodPatch
 	refused := s.cluster.keyRefused.Load()
@@ -111,7 +118,9 @@ func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h
 		body, h, err = s.fetch(ctx, write)
 		isTooOld = statusOf(err) == http.StatusBadRequest || hasCode(err, errcode.Unsupported)
 		if write.lacksSpaceForReceipt(err) && errors.Is(err, ErrNotDone) {
-			write.idempotent = false // a full disk must not make sessions expire, but nothing would recognize a second copy
+			// A full disk must not make sessions expire, so renew without the key. Do not retry that renewal, because
+			// the cluster could not detect a duplicate.
+			write.idempotent = false
 		} else if !isTooOld {
 			return body, h, err
 		}
@@ -119,21 +128,24 @@ func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h
 
 	write.idempotencyKey = ""
 	body, h, err = s.fetch(ctx, write)
-	if isTooOld && (err == nil || errors.Is(err, ErrCondition)) { // so nothing else was wrong with the request
+	if isTooOld && (err == nil || errors.Is(err, ErrCondition)) { // the key was the only reason for the rejection
 		s.cluster.keyRefused.Store(new(time.Now()))
 	}
 	return body, h, err
 }
 
-// lacksSpaceForReceipt reports whether a full node has refused a renewal that it may take without its idempotency key.
+// lacksSpaceForReceipt reports whether a full node rejected a renewal with an idempotency key. Without the key there is
+// no receipt to store, so the renewal may succeed.
 func (c *call) lacksSpaceForReceipt(err error) bool {
 	return c.method == http.MethodPatch && c.idempotencyKey != "" && hasCode(err, errcode.NoSpace)
 }
 
-// confirmCluster precedes the first attempt of a write with an idempotency key, and fails if the node is in another cluster.
+// confirmCluster returns an error if the node is now in another cluster. It runs before the first attempt of a write
+// with an idempotency key.
 //
-// A node without a data directory restarts as a new cluster. Its 421 would leave the outcome unknown (see retry.go). A
-// restart also breaks all connections, so the node is asked only if one has been opened since the last time.
+// A node without a data directory restarts as a new cluster. It would reject the write with 421, which leaves the
+// outcome unknown (see retry.go). A restart also breaks all connections, so the check is needed only if a connection
+// was opened since the last check.
 func (a *attempt) confirmCluster() error {
 	l := a.call.layout
 	dials := &a.cluster.pool.dials
@@ -143,14 +155,16 @@ func (a *attempt) confirmCluster() error {
 	}
 
 	id, err := a.pinnedTo("").probeReady(a.ctx, time.Second)
+	// Send the write anyway if the node did not respond, which the write will detect itself, or has left the cluster.
+	// An error would make the write follow that node into its new cluster.
 	if id == l.cluster || id == anyCluster {
 		l.confirmedAt.Store(dials.Load())
-	} else if id != "" && !hasCode(err, errcode.LeftCluster) { // the write finds out about a slow node, and must not follow a leaver
+	} else if id != "" && !hasCode(err, errcode.LeftCluster) {
 		return &Error{Request: a.call.name(), Code: errcode.WrongCluster, Err: errClusterChanged}
 	}
 	return nil
 }
 
-// idempotencyKeyHeader is not the canonical name, because net/http resends a request by itself if it finds that. It
-// would report only the second outcome, so a 503 could hide a first attempt that took effect.
+// idempotencyKeyHeader is deliberately not in canonical form, because net/http automatically resends requests that have
+// the canonical header. It would report only the second outcome, so a 503 could hide a first attempt that took effect.
 const idempotencyKeyHeader = "idempotency-key"

@@ -84,8 +84,8 @@ func (v Value) IfUnchanged() Condition {
 type Condition struct {
 	IfAbsent  bool // the key must not exist
 	IfPresent bool // the key must exist
-	// IfVersion, if not 0, is the version that the key must have. A missing key is read with the version 0, which is
-	// no condition here. So after a read, use Value.IfUnchanged.
+	// IfVersion, if not 0, is the version that the key must have. Reading a missing key returns version 0, which would
+	// make the write unconditional, so use Value.IfUnchanged after a read.
 	IfVersion Version
 	// Wait is how long to block until IfAbsent or IfPresent holds, in whole seconds.
 	Wait time.Duration
@@ -105,13 +105,13 @@ func (c Condition) header() http.Header {
 	return h
 }
 
-// members returns the condition for a line of a batch.
+// batchFields returns the condition as the IfMatch and IfNoneMatch fields of a record.Operation.
 func (c Condition) members() (ifMatch, ifNoneMatch string) {
 	h := c.header()
 	return h.Get("If-Match"), h.Get("If-None-Match")
 }
 
-// canWait reports whether a node blocks for Wait.
+// canWait reports whether Wait applies to this kind of condition.
 func (c Condition) canWait() bool { return c.IfAbsent != c.IfPresent && c.IfVersion == 0 }
 
 // write sends a write with this condition. A Wait beyond maxWait takes several requests.
@@ -186,18 +186,18 @@ func putCall(key string, value []byte, options PutOptions) call {
 	return call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait}
 }
 
-// Renew sets a key's time to live, or removes its expiry if ttl is 0. The value and its version do not change. It
-// fails with ErrCondition if condition does not hold or the key does not exist. The other errors are ErrNotDone
-// and ErrUnknown.
+// Renew sets a key's time to live, or removes its expiry if ttl is 0. The value and its version do not change. Renew
+// fails with ErrCondition if condition does not hold or the key does not exist. The other errors are ErrNotDone and
+// ErrUnknown.
 //
-// A renewal with IfVersion is retried if its response is lost. It takes effect once from feature level 9 on. From that
-// level on, Client.RetryAllWrites does the same for any other that does not wait.
+// A renewal with IfVersion is retried if its response is lost. At feature level 9 or higher it takes effect only once,
+// and Client.RetryAllWrites extends this to all renewals without Condition.Wait.
 func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condition Condition) (err error) {
 	s := c.session()
 	condition.IfPresent = true
 	renewal := renewalCall(key, ttl, condition)
 
-	// Nodes without transactions would ignore the idempotency key instead of refusing it.
+	// Nodes that predate transactions would ignore the idempotency key instead of rejecting it.
 	if renewal.idempotent || (s.retryAllWrites && !renewal.isLongPoll() && !s.level(ctx).needsUpgrade()) {
 		renewal.idempotencyKey = rand.Text()
 		_, _, err = s.fetchTryingKey(ctx, renewal)

@@ -9,15 +9,15 @@ import (
 
 const lastBackupPath = "/dht/last-backup"
 
-// RecordBackup tells the cluster that a backup of its state at that time is safely stored. From then on, its status and
-// metrics say when the next one is overdue. every is the interval between backups; 0 leaves it unchanged. With
-// several addresses, it tries each member once.
+// RecordBackup tells the cluster that a backup taken at the given time is safely stored. From then on, the cluster's
+// status and metrics show when the next backup is overdue. every is the interval between backups; 0 leaves it
+// unchanged. A Client with several addresses tries each of them once.
 func (c *Client) RecordBackup(ctx context.Context, at time.Time, every time.Duration) error {
 	return c.recordBackup(ctx, url.Values{}, at, every)
 }
 
-// RecordBackupOf is RecordBackup for one of several repositories, each of which can be overdue by itself. A cluster with
-// an older release keeps one record for all.
+// RecordBackupOf is like RecordBackup, but the cluster tracks each named repository separately. Older releases keep a
+// single record for all repositories.
 func (c *Client) RecordBackupOf(ctx context.Context, repository string, at time.Time, every time.Duration) error {
 	err := c.recordBackup(ctx, url.Values{"repository": {repository}}, at, every)
 	if statusOf(err) == http.StatusBadRequest { // an older node does not know the parameter
@@ -35,7 +35,7 @@ func (c *Client) recordBackup(ctx context.Context, query url.Values, at time.Tim
 	s := c.session()
 	put := call{method: http.MethodPut, path: lastBackupPath, query: query.Encode(), idempotent: true}
 	if s.failsOver() {
-		s = s.fork()          // it finds its cluster anew, as each backup does
+		s = s.fork()          // look up the cluster again, as each backup does
 		put.policy = oneRound // waiting would hold up the next backup
 		put.timeout = idleTimeout
 	}
@@ -43,7 +43,7 @@ func (c *Client) recordBackup(ctx context.Context, query url.Values, at time.Tim
 	return explainOlderRelease(err)
 }
 
-// ForgetBackup tells the cluster to expect no more backups. It needs the permission membership.
+// ForgetBackup tells the cluster to expect no more backups. It needs the "membership" permission.
 func (c *Client) ForgetBackup(ctx context.Context) error {
 	_, _, err := c.session().fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath})
 	return explainOlderRelease(err)

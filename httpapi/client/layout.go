@@ -11,26 +11,28 @@ import (
 	"pipelinedht/partition"
 )
 
-// layout is what one reading of the ring has shown of a cluster. Only its atomic parts change afterwards.
+// layout is the Client's snapshot of the partition map. Once it is published, only its atomic fields change.
 type layout struct {
 	cluster   string
 	level     partition.Level // the feature level
 	members   []*member
-	primaries []atomic.Pointer[member] // by partition; none is nil
+	primaries []atomic.Pointer[member] // indexed by partition; entries are never nil
 	read      time.Time
-	// confirmedAt is what pool.dials showed when a node last named this cluster.
+	// confirmedAt is the value of pool.dials when a node last reported this cluster's ID.
 	confirmedAt atomic.Uint64
 }
 
 // member is a node in a layout.
 type member struct {
 	Peer
-	Level partition.Level `json:"level"` // of its release
-	// usable says that it has served a probe with this Client's token. From behind a proxy or NAT, no member may be usable.
+	Level partition.Level `json:"level"` // the feature level of the node's release
+	// usable is true if the node has accepted a probe with this Client's token. Behind a proxy or NAT, it may be false
+	// for all members.
 	usable atomic.Bool
 }
 
-// readLayout reads the ring at the session's node, or if it has none at the first that shows it.
+// readLayout reads the partition map from the session's node. If the session has no fixed node, it tries each address
+// once.
 func (s session) readLayout(ctx context.Context, timeout time.Duration) (*layout, error) {
 	type settings struct {
 		Partitions int `json:"partitions"`
@@ -74,11 +76,12 @@ func (s session) readLayout(ctx context.Context, timeout time.Duration) (*layout
 	return l, nil
 }
 
-// adopt makes l the current layout. It keeps what the last one knew of the same cluster, and a ring does not show.
+// adopt makes l the current layout. If the previous layout was for the same cluster, l inherits which members are
+// usable.
 func (c *cluster) adopt(l *layout) {
 	last := c.layout.Load()
 	if last != nil && last.cluster == l.cluster {
-		l.level = max(l.level, last.level) // it never falls, but a node may lag behind
+		l.level = max(l.level, last.level) // the level never decreases, but a node's map may be stale
 		for _, m := range l.members {
 			before := last.usableMember(m.Name)
 			m.usable.Store(before != nil && before.Address == m.Address)
@@ -87,7 +90,7 @@ func (c *cluster) adopt(l *layout) {
 	c.layout.Store(l)
 }
 
-// isOf reports whether l may describe a cluster, which may be anyCluster.
+// isOf reports whether l may belong to the cluster with the given ID. Every layout matches anyCluster.
 func (l *layout) isOf(cluster string) bool {
 	return l.cluster == cluster || l.cluster == "" || cluster == anyCluster
 }
@@ -119,8 +122,8 @@ func (s session) probeMembers(ctx context.Context, l *layout) {
 	probes.Wait()
 }
 
-// isUsable reports whether the node is ready, is in that cluster, and accepts this Client's credentials. It will
-// not if the Client relies on a proxy to add its token.
+// isUsable reports whether the session's node is ready, is in the given cluster, and accepts this Client's credentials.
+// The last check fails if the Client relies on a proxy to add its token.
 func (s session) isUsable(ctx context.Context, cluster string) bool {
 	if id, err := s.probeReady(ctx, time.Second); err != nil || id != cluster {
 		return false

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// levelTTL is how long a Client believes a feature level that is too low, or a refusal to show it.
+// levelTTL is how long a Client caches a feature level that is too low, or a rejected request for the level.
 const levelTTL = 10 * time.Second
 
 // hasTransactions reports whether the cluster has transactions, and so honours idempotency keys.
@@ -21,7 +21,7 @@ func (l *layout) hasTransactions() bool { return l.level >= partition.TxnLevel }
 // needsUpgrade reports whether the cluster is known to lack transactions.
 func (l *layout) needsUpgrade() bool { return l.cluster != "" && !l.hasTransactions() }
 
-// knownLevel returns the current layout if its feature level can be believed, and otherwise nil.
+// knownLevel returns the cached layout if its feature level is still valid, and otherwise nil.
 func (s session) knownLevel() *layout {
 	l := s.cluster.layout.Load()
 	if l == nil || !l.isOf(s.targetCluster()) {
@@ -33,8 +33,8 @@ func (s session) knownLevel() *layout {
 	return l
 }
 
-// level returns a layout with the feature level of the cluster that requests are for. It asks each node at most once,
-// and returns an empty layout if none shows its ring.
+// level returns a layout with the target cluster's feature level. It asks each node at most once, and returns an empty
+// layout if no node returns its partition map.
 func (s session) level(ctx context.Context) *layout {
 	if l := s.knownLevel(); l != nil {
 		return l
@@ -44,14 +44,15 @@ func (s session) level(ctx context.Context) *layout {
 	}
 
 	l, err := s.readLevel(ctx, lookupTimeout)
-	lacksToken := hasCode(err, errcode.NoToken) || hasCode(err, errcode.Unauthenticated) // the next write may have it
+	lacksToken := hasCode(err, errcode.NoToken) || hasCode(err, errcode.Unauthenticated) // the next write may have a valid token
 	if isRefusal(err) && !lacksToken {
-		s.cluster.adopt(&layout{read: time.Now()}) // a proxy may refuse this path, and will do so again
+		s.cluster.adopt(&layout{read: time.Now()}) // cache the failure: a proxy that blocks this path will do so again
 	}
 	return cmp.Or(l, new(layout))
 }
 
-// awaitCluster retries until the cluster is known, as a write would. One that went ahead would lack its idempotency key.
+// awaitCluster retries until the cluster's ID is known. A write that did not wait could not check the feature level,
+// and would be sent without an idempotency key.
 func (s session) awaitCluster(ctx context.Context) error {
 	if s.knowsCluster() {
 		return nil
@@ -59,15 +60,15 @@ func (s session) awaitCluster(ctx context.Context) error {
 	return s.newRetrier(&call{method: http.MethodPost, policy: anyNode}).run(ctx, func(context.Context, *attempt) error { return nil })
 }
 
-// requireLevel is level for a write that must not go without its idempotency key. It retries as the write itself
-// would, and fails as that would.
+// requireLevel is like level, but returns an error unless the cluster supports idempotency keys. It uses the retry
+// policy of write, and its errors name write.
 func (s session) requireLevel(ctx context.Context, write *call) (*layout, error) {
 	l := s.knownLevel()
 	if l != nil && l.hasTransactions() {
 		return l, nil
 	}
 
-	// This loop finds the cluster as for a write, which a read may go without.
+	// Use the write's retrier, which insists on finding the cluster first. A read's retrier does not.
 	err := s.newRetrier(write).run(ctx, func(ctx context.Context, _ *attempt) (err error) {
 		l, err = s.readLevel(ctx, retryTimeout)
 		return err
@@ -86,7 +87,7 @@ func (s session) requireLevel(ctx context.Context, write *call) (*layout, error)
 	return l, err
 }
 
-// readLevel reads the ring at the first node that shows it. Concurrent writes share one reading.
+// readLevel reads and caches the partition map. Concurrent callers share one request.
 func (s session) readLevel(ctx context.Context, timeout time.Duration) (*layout, error) {
 	const request = "GET " + ringPath
 	select {

@@ -16,19 +16,21 @@ import (
 )
 
 const (
-	// askInterval limits how often a node is asked whether it merges requests.
+	// askInterval limits how often a node is asked whether it supports multiplexing.
 	askInterval = time.Second
-	// refusalInterval replaces it when a proxy has passed the question on, but refuses the preface. It logs that.
+	// askIntervalAfterRejection replaces askInterval after a proxy has forwarded the offer of multiplexing but rejected
+	// the connection preface. The proxy logs each such rejection.
 	refusalInterval = 10 * time.Minute
 )
 
-// link has the shared connection to one node. That is opened in the background once calls overlap, so none waits for it.
+// muxLink manages the multiplexed connection to one node. The connection is opened in the background once calls
+// overlap, so no call waits for it.
 type link struct {
 	shared atomic.Pointer[sharedConn]
 
 	mu          sync.Mutex
 	nextAsk     time.Time
-	stopOpening context.CancelFunc // nil unless a shared connection is being opened
+	stopOpening context.CancelFunc // nil unless the connection is being opened
 }
 
 func (l *link) close() {
@@ -43,7 +45,7 @@ func (l *link) close() {
 	}
 }
 
-// sharedConn returns the shared connection, or nil if there is none that takes requests.
+// muxConn returns the multiplexed connection, or nil if there is none or it is retired.
 func (l *link) sharedConn() *sharedConn {
 	shared := l.shared.Load()
 	if shared == nil || shared.retired.Load() {
@@ -52,7 +54,7 @@ func (l *link) sharedConn() *sharedConn {
 	return shared
 }
 
-// shouldAsk reports whether a request should ask the node if it merges requests.
+// shouldAsk reports whether a request should ask the node if it supports multiplexing.
 func (l *link) shouldAsk() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,7 +65,8 @@ func (l *link) shouldAskLocked() bool {
 	return l.stopOpening == nil && l.sharedConn() == nil && !time.Now().Before(l.nextAsk)
 }
 
-// learn takes the response to a request that has asked, and starts to open a shared connection if the node offers one.
+// learn handles the response to a request that asked about multiplexing. If the node supports it, learn starts to open
+// the connection.
 func (l *link) learn(n *node, resp *http.Response) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,7 +75,8 @@ func (l *link) learn(n *node, resp *http.Response) {
 	}
 	l.nextAsk = time.Now().Add(askInterval)
 
-	// Only net/http turns a password in the address into a header.
+	// The hosts differ if the address contains a password. Keep using net/http then, which turns the password into a
+	// header.
 	target := resp.Request.URL
 	if resp.Header[frame.Announcement] == nil || resp.Close || target.Host != n.address {
 		return
@@ -101,11 +105,11 @@ func (l *link) open(ctx context.Context, transport *http.Transport, target *url.
 	l.stopOpening = nil
 }
 
-// dialShared connects as the transport would, and exchanges the prefaces.
+// dialMux opens a multiplexed connection with the transport's dialer and TLS settings, and exchanges the prefaces.
 func dialShared(ctx context.Context, transport *http.Transport, target *url.URL) (*sharedConn, error) {
 	address := target.Host
 	if target.Port() == "" {
-		address = net.JoinHostPort(target.Hostname(), target.Scheme) // which is the name of its port
+		address = net.JoinHostPort(target.Hostname(), target.Scheme) // "http" and "https" are valid port names
 	}
 	socket, err := transport.DialContext(ctx, "tcp", address)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 
 // Listing selects the keys that List yields. The zero value selects all keys of the cluster.
 type Listing struct {
-	Prefix string // only keys that start with it
+	Prefix string // only keys with this prefix
 	After  string // only keys after this one, which need not exist
 	// Delimiter, if not empty, rolls keys up like directories. Keys that are equal up to the first Delimiter
 	// after Prefix are yielded as one common prefix (record.Record.IsPrefix).
@@ -30,8 +30,8 @@ type Listing struct {
 
 	// Before and Reverse need feature level 9. After and Before are exclusive bounds in byte order, whatever the direction.
 	Before  string // if not empty, only keys below this one, which need not exist
-	Reverse bool   // from the highest key down
-	Limit   int    // yield at most this many, and fetch no more; 0: all
+	Reverse bool   // list in descending order
+	Limit   int    // maximum number of keys to fetch and yield; 0 means no limit
 }
 
 // listPageSize is how many keys List requests at a time.
@@ -47,7 +47,8 @@ func (c *Client) List(ctx context.Context, l Listing) iter.Seq2[record.Record, e
 }
 
 func (s session) list(ctx context.Context, l Listing) iter.Seq2[record.Record, error] {
-	whole := l // l has the cursor, so a loop that is entered again goes on, unless the listing has ended
+	// l holds the cursor. Ranging over the sequence again resumes an unfinished listing, and restarts a finished one.
+	whole := l
 	return func(yield func(record.Record, error) bool) {
 		if l.Limit < 0 {
 			refused := l.call(l.Limit)

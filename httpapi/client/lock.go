@@ -28,10 +28,11 @@ type Lock struct {
 	key     string
 	ttl     time.Duration
 	token   Version
-	renewed stopwatch // since the last successful request was sent; nobody else gets the lock before it shows ttl
-	// unanswered is the idempotency key of a request for the lock that may have been granted, or may still be.
+	renewed stopwatch // time since the last successful request was sent; the lock is ours until it reaches ttl
+	// pendingIdempotencyKey identifies a lock request whose outcome is unknown. It is empty if there is no such
+	// request.
 	unanswered string
-	mayHold    bool // such a request, or a grant, has come after the last refusal
+	mayHold    bool // the lock was or may have been granted since the last ErrCondition
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -53,17 +54,18 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 	return c.TryLock(ctx, key, ttl, waitForever)
 }
 
-// waitForever is the wait of Lock. Its requests have no deadline but the caller's.
+// waitForever is the wait that Lock passes to TryLock. Only the caller's context then limits the requests.
 const waitForever time.Duration = math.MaxInt64
 
-// lockGrace is how long after its wait TryLock still expects a response. It allows for a failover.
+// lockGrace is the extra time that TryLock allows for a response after its wait has elapsed. It covers a failover.
 const lockGrace = 5 * time.Second
 
-// TryLock is like Lock, but fails with ErrCondition if others hold the lock throughout wait. With a wait of 0 or less it
-// tries once. Unlike a deadline of ctx, wait does not limit how long the lock is held.
+// TryLock is like Lock, but fails with ErrCondition if other clients hold the lock throughout wait. With a wait of 0 or
+// less, it tries once. Unlike a deadline on ctx, wait does not limit how long the lock is held.
 //
-// Nodes wait in whole seconds. If none responds, TryLock fails with ErrNotDone or ErrUnknown at most 5 s after the
-// wait. A lock that was granted unnoticed is released, or else expires.
+// Nodes wait in whole seconds. If no node responds, TryLock fails with ErrNotDone or ErrUnknown at most 5 s after wait
+// has elapsed. If the lock was granted but the response was lost, the lock is released in the background, or else
+// expires.
 func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duration) (*Lock, error) {
 	put := call{method: http.MethodPost, path: keyPath + key}
 	if err := checkLock(ctx, put.name(), ttl); err != nil {
@@ -98,7 +100,7 @@ func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duratio
 	return l, nil
 }
 
-// acquire writes owner to the key once that is absent. An attempt that fails after until is the last.
+// acquire waits for the key to be absent, and writes owner to it. It stops retrying at the deadline until.
 func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.Time) error {
 	left := func() time.Duration { return max(time.Until(until), 0) }
 	pause := func() bool { return notify.Sleep(ctx, min(retryInterval, left())) }
@@ -117,7 +119,7 @@ func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.
 		token, err := l.request(ctx, owner, min(longPollTimeout, left()))
 		isLast := left() == 0
 		if errors.Is(err, ErrCondition) && time.Since(sent) >= retryInterval && !isLast {
-			continue // another client held it throughout the long poll
+			continue // another client held the lock throughout the long poll
 		}
 		if err != nil {
 			hasRestarted := hasCode(err, errcode.WrongCluster) && !s.failsOver()
@@ -147,8 +149,8 @@ func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.
 	}
 }
 
-// request asks for the lock. It reuses the idempotency key of an unanswered request, because a late copy of that could
-// otherwise take the lock after its release.
+// request asks for the lock. If an earlier request's outcome is unknown, it reuses that idempotency key. Otherwise a
+// delayed duplicate of the earlier request could acquire the lock after its release.
 func (l *Lock) request(ctx context.Context, owner string, wait time.Duration) (Version, error) {
 	s := l.session
 	s.toleratesDoubt = true
@@ -157,7 +159,7 @@ func (l *Lock) request(ctx context.Context, owner string, wait time.Duration) (V
 	}
 
 	put := putCall(l.key, []byte(owner), PutOptions{TTL: l.ttl, Condition: Condition{IfAbsent: true, Wait: wait}})
-	if !s.level(ctx).needsUpgrade() { // such old nodes would ignore the key, and let a retry wait for its own lock
+	if !s.level(ctx).needsUpgrade() { // older nodes ignore the idempotency key, so a retry would wait for its own lock
 		put.idempotencyKey = cmp.Or(l.unanswered, rand.Text())
 	}
 	_, h, err := s.fetchTryingKey(ctx, put)
@@ -172,7 +174,7 @@ func (l *Lock) request(ctx context.Context, owner string, wait time.Duration) (V
 	return cmp.Or(versionOf(h), noVersion), err
 }
 
-// tokenOf returns the version of the key if owner holds the lock. It is 0 if not, or if that cannot be read.
+// tokenOf returns the key's version if owner holds the lock. It returns 0 otherwise, or if the read fails.
 func (l *Lock) tokenOf(ctx context.Context, owner string) Version {
 	value, err := l.session.get(ctx, l.key, nil, 0)
 	if err != nil || string(value.Bytes) != owner {
@@ -189,11 +191,12 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	return err
 }
 
-// abandon releases the lock if the node has granted it just when the caller gave up. If that fails, the lock expires.
+// abandon releases a lock that may have been granted although TryLock failed. If the release fails, the lock expires.
 func (l *Lock) abandon(ctx context.Context, owner string) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
-	if l.unanswered != "" { // a write that cannot succeed uses up the idempotency key, so that no late copy is granted
+	// Use up the idempotency key with a write that cannot succeed, so that a delayed lock request is not granted.
+	if l.unanswered != "" {
 		_, _ = l.session.delete(WithIdempotencyKey(ctx, l.unanswered), l.key, Condition{IfVersion: noVersion})
 	}
 	if token := l.tokenOf(ctx, owner); token != 0 {
@@ -217,7 +220,8 @@ func (l *Lock) renew(ctx context.Context, timeout time.Duration) error {
 }
 
 // keepAlive renews the lock until its context is done. If renewals fail, it cancels the context a tenth of the TTL
-// before another client can acquire the lock. It looks each second, since timers stop while the machine sleeps.
+// before another client can acquire the lock. It wakes at least once a second, because timers stop while the machine
+// sleeps.
 func (l *Lock) keepAlive() {
 	defer close(l.done)
 	left := func() time.Duration { return l.ttl - l.ttl/10 - l.renewed.elapsed() }

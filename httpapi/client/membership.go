@@ -19,7 +19,7 @@ type JoinReport struct {
 	Imported      int  `json:"imported"`       // keys that the node brought into the cluster
 	Replaced      int  `json:"replaced"`       // cluster values superseded by a later write or delete on the node
 	Lost          int  `json:"lost"`           // keys of the node superseded by a later write in the cluster
-	Waiting       int  `json:"waiting"`        // partitions whose data is on no peer that is up
+	Waiting       int  `json:"waiting"`        // partitions whose data is only on peers that are down
 
 	// Damaged counts the ranges of keys that the node could not read from its disk. Only a backup has those keys now.
 	Damaged int `json:"damaged,omitempty"`
@@ -42,8 +42,8 @@ func (c *Client) Join(ctx context.Context, contacts []string) (JoinReport, error
 	}, nil
 }
 
-// Leave decommissions the node. It returns when the other nodes have all its data and it is on its own, however
-// long that takes.
+// Leave decommissions the node. It returns when the other nodes have all its data and the node has left the cluster,
+// however long that takes.
 func (c *Client) Leave(ctx context.Context) error {
 	_, _, err := c.session().fetch(ctx, call{method: http.MethodPost, path: "/dht/leave"})
 	return err
@@ -69,8 +69,8 @@ type ForgetReport struct {
 	Gone bool `json:"gone"` // the peer is removed; if false, it will be once its replicas have moved
 	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
 	RolledBack int `json:"rolled_back"`
-	// Shortfall estimates the bytes that the remaining nodes lack for the peer's replicas. Their repair waits
-	// for that space.
+	// Shortfall estimates how many more bytes of free space the remaining nodes need to rebuild the peer's replicas.
+	// The repair waits for that space.
 	Shortfall int64 `json:"shortfall,omitempty"`
 }
 

@@ -11,71 +11,72 @@ import (
 	"time"
 )
 
-// A machine that is frozen or unplugged closes no connection, so a request cannot tell it from a node that is slow, or
-// has nothing to say. A probe on another connection can. It needs no token, disk or quorum, and any response is a sign
-// of life. Only requests cause probes, so an idle Client sends none.
+// A frozen or unplugged machine does not close its connections, so to a request it looks like a node that is slow or
+// has nothing to send. A probe on a separate connection tells these cases apart. The probe needs no token, disk or
+// quorum, and any response shows that the node is alive. Only requests trigger probes, so an idle Client sends none.
 
 const (
-	// probeAfter is how long a request may hear nothing from its node before the node is probed.
+	// probeAfter is how long a request waits for data before its node is probed.
 	probeAfter = time.Second
 	// probeTimeout is how long a node has to respond to a probe.
 	probeTimeout = 2 * time.Second
-	// probeInterval is how long the result of a probe is believed.
+	// probeInterval is how long the result of a probe is cached.
 	probeInterval = 2 * time.Second
-	// avoidTime is how long other nodes are preferred to one that was sick or silent.
+	// avoidTime is how long the Client prefers other nodes after a node was slow or unresponsive.
 	avoidTime = time.Minute
-	// farRoundTrip tells a node in another region from one in this.
+	// farRoundTrip is the latency at which a node counts as distant, that is, in another region.
 	farRoundTrip = 5 * time.Millisecond
 )
 
-// verdict says how fit a node is for new requests. Lower is better.
+// health ranks a node for new requests. Lower is better.
 type verdict uint8
 
 const (
 	nodeWell    verdict = iota
-	nodeSick            // it responds, but within avoidTime it has been silent, bypassed by its cluster, or a failing primary
-	nodeSuspect         // a request has ended without a response, and a probe has yet to tell why
-	nodeSilent          // it has failed a probe, and has not responded since
+	nodeSick            // responds, but within avoidTime was unresponsive, was bypassed by its cluster, or failed as a primary
+	nodeSuspect         // a request got no response, and the resulting probe is pending
+	nodeSilent          // failed a probe, and has not responded since
 )
 
-// node is all that a Client and its copies know of one address.
+// node holds the state that a Client and its copies keep for one address.
 type node struct {
 	pool            *pool
 	scheme, address string
 	rank            uint64 // random; it orders nodes that are equally near
 
-	// A response includes the work of the node. A dial does not, but a TCP proxy accepts it in the node's place.
+	// roundTrip and dialTime estimate the network latency. Neither suffices alone: a round trip includes the node's
+	// processing time, and a dial may only reach a TCP proxy.
 	roundTrip, dialTime minimum
 
 	window  window
 	hotKeys hotKeys
 	link    link
-	dials   chan struct{} // see dialPacer
-	overdue atomic.Int32  // calls that came straight to it as their primary, and have waited for probeAfter
+	dials   chan struct{} // dialPacer's semaphore, with maxDials slots
+	overdue atomic.Int32  // calls routed to this primary that have been waiting for probeAfter or longer
 
 	mu         sync.Mutex
-	liveness   verdict       // never nodeSick, which follows from avoidUntil
-	avoidUntil time.Time     // zero if it was never sick or silent
-	saysSick   bool          // its last response has had DHT-Sick
-	heard      time.Time     // when it last sent something
-	answered   time.Time     // the same for a call about keys, which unlike a probe needs the cluster
+	liveness   verdict       // never nodeSlow, which the health method derives
+	avoidUntil time.Time     // the node counts as slow until this time
+	saysSick   bool          // the last response had the DHT-Sick header
+	heard      time.Time     // when the node last sent any data
+	answered   time.Time     // when it last responded to a call for keys, which unlike a probe needs the cluster
 	probed     time.Time     // when the last probe ended
 	probing    chan struct{} // closed when the probe in flight ends; nil if there is none
 }
 
-// minimum is the shortest of some durations, or 0 before the first.
+// minimum tracks the shortest observed duration. It is 0 before the first sample.
 type minimum struct{ nanos atomic.Int64 }
 
 func (m *minimum) get() time.Duration { return time.Duration(m.nanos.Load()) }
 
-// observe may lose to a concurrent sample, which the next one mends.
+// observe records a sample. A race may lose the smaller of two samples, which later samples correct.
 func (m *minimum) observe(d time.Duration) {
 	if least := m.get(); least == 0 || d < least {
 		m.nanos.Store(max(int64(d), 1))
 	}
 }
 
-// isNear reports whether a dial or a response has shown that the node is not far.
+// isNear reports whether any dial or response took less than farRoundTrip.
 func (n *node) isNear() bool {
 	return min(cmp.Or(n.dialTime.get(), farRoundTrip), cmp.Or(n.roundTrip.get(), farRoundTrip)) < farRoundTrip
 }
@@ -85,7 +86,8 @@ func (n *node) url(path string) string {
 	return n.scheme + "://" + strings.Replace(n.address, "%", urlZone, 1) + path
 }
 
-// verdict judges the node at once. If the node does not respond, a probe finds out whether that is still so.
+// health returns the node's health without blocking. For a suspect or unresponsive node, it also starts a probe if one
+// is due.
 func (n *node) verdict() verdict {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -94,14 +96,14 @@ func (n *node) verdict() verdict {
 		return n.liveness
 	}
 	isAvoided := !n.avoidUntil.IsZero() && time.Now().Before(n.avoidUntil)
-	hangs := n.overdue.Load() > 0 && time.Since(n.answered) >= probeAfter // though it may respond to probes
+	hangs := n.overdue.Load() > 0 && time.Since(n.answered) >= probeAfter // calls may hang although probes succeed
 	if isAvoided || hangs {
 		return nodeSick
 	}
 	return nodeWell
 }
 
-// isAlive reports whether the node responds. Unless that is known, it waits for a probe.
+// isAlive reports whether the node responds. Without recent information, it waits for a probe.
 func (n *node) isAlive() bool {
 	if probing := n.probeIfDue(); probing != nil {
 		<-probing
@@ -109,7 +111,8 @@ func (n *node) isAlive() bool {
 	return n.verdict() != nodeSilent
 }
 
-// recordLife records that the node has sent something: a response with this header, or with nil a part of a body.
+// recordActivity records that the node sent a response header or, if header is nil, part of a body. isAnswer is true
+// for the response to a call for keys.
 func (n *node) recordLife(header http.Header, isAnswer bool) {
 	now := time.Now()
 	n.mu.Lock()
@@ -141,7 +144,7 @@ func (n *node) avoid() {
 	n.avoidUntil = time.Now().Add(avoidTime)
 }
 
-// isBypassed reports whether the node's last response has said that its cluster bypasses it.
+// isBypassed reports whether the node's last response said that the cluster is bypassing it as a slow node.
 func (n *node) isBypassed() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -158,7 +161,7 @@ func (n *node) suspect() {
 	}
 }
 
-// probeIfDue starts a probe, unless there is recent news of the node. It returns n.probing.
+// probeIfDue starts a probe, unless the node has recently sent data or been probed. It returns n.probing.
 func (n *node) probeIfDue() <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -179,7 +182,8 @@ func (n *node) startProbeLocked() {
 	}
 }
 
-// probe makes the node silent if it has sent nothing after lastHeard, neither to the probe nor to any request.
+// probe requests /healthz. It marks the node unresponsive if that fails and the node has sent no other data since
+// lastHeard.
 func (n *node) probe(ctx context.Context, lastHeard time.Time) {
 	status, _ := n.get(ctx, "/healthz")
 
@@ -195,7 +199,7 @@ func (n *node) probe(ctx context.Context, lastHeard time.Time) {
 	n.probing = nil
 }
 
-// get requests a public path. The status is 0 if there is no response within probeTimeout.
+// get requests a path that needs no token. The status is 0 if there is no response within probeTimeout.
 func (n *node) get(ctx context.Context, path string) (status int, header http.Header) {
 	ctx, cancel := withRunningTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// idleConnections is how many connections a Client keeps to each node. With fewer than it has calls in flight, it
-// would keep closing some and opening others. The node closes those that stay idle.
+// idleConnections limits the idle connections that a Client keeps per node. If the limit were below the number of
+// concurrent calls, the Client would keep closing and reopening connections. The node closes connections that stay
+// idle.
 const idleConnections = 1024
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
@@ -25,14 +26,15 @@ type pool struct {
 	wallClock func() time.Time
 
 	transport *http.Transport
-	// These are copies of it, made at their first use. Probes have connections of their own, and singleUse keeps none.
+	// probes and singleUse return lazily created clones of transport. The first gives probes their own connections, and
+	// the second never reuses a connection.
 	probes, singleUse func() *http.Transport
 	dials             atomic.Uint64 // how many connections were opened
 	handoffs          *handoffs
 
 	mu         sync.Mutex
 	nodes      map[[2]string]*node // by scheme and address
-	probeCtx   context.Context     // of the probes in flight; nil before the first
+	probeCtx   context.Context     // shared by all probes; nil until needed, and after close
 	stopProbes context.CancelCauseFunc
 }
 
@@ -45,7 +47,7 @@ func newPool(seeds []string, tlsCfg *tls.Config, tlsErr error) *pool {
 	copyTransport := func(isSingleUse bool) func() *http.Transport {
 		return sync.OnceValue(func() *http.Transport {
 			t := p.transport.Clone()
-			t.TLSHandshakeTimeout = connectTimeout // a handshake outlives its request, so they would pile up at a frozen node
+			t.TLSHandshakeTimeout = connectTimeout // handshakes outlive their requests, and would pile up at a frozen node
 			t.IdleConnTimeout = idleTimeout
 			t.DisableKeepAlives = isSingleUse
 			return t
@@ -100,7 +102,8 @@ func (p *pool) probeContext() context.Context {
 	return p.probeCtx
 }
 
-// close ends the probes without a verdict, and closes idle connections. A shared one closes as soon as it is idle.
+// close cancels the probes without changing any node's health, and closes idle connections. Multiplexed connections
+// close as soon as they are idle.
 func (p *pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

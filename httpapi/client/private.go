@@ -15,8 +15,8 @@ func init() {
 	private.Of = func(c any) private.Client { return privateClient{c.(*Client)} }
 }
 
-// ReachesNode implements private.Client. It tries a shared connection, which no HTTP proxy carries. The announcement
-// alone proves nothing, because HAProxy forwards the question.
+// ReachesNode implements private.Client. It tries to open a multiplexed connection, which cannot pass through an HTTP
+// proxy. The node's offer of multiplexing alone proves nothing, because HAProxy forwards the header that asks for it.
 func (c privateClient) ReachesNode(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 
 // Restoring configures Restore. The zero value restores all keys, except those that have a later version.
 type Restoring struct {
-	Prefix string // only keys that start with it
+	Prefix string // only keys with this prefix
 	Key    string // if not empty, only this key
 	// Overwrite writes a key even if it has a later version.
 	Overwrite bool
@@ -39,8 +39,8 @@ var errStop = errors.New("stopped")
 // savedRecord is a record of a backup.
 type savedRecord struct {
 	record.Record
-	saved   time.Time // its TTL counts from here
-	current *keyState // in the cluster; nil if it is not known
+	saved   time.Time // when the record was backed up; its TTL counts from then
+	current *keyState // the key's state in the cluster; nil if unknown
 }
 
 // result returns a result for a record that is not sent.
@@ -94,22 +94,24 @@ func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error 
 	})
 }
 
-// Restore writes the records of a backup into the cluster and, like Batch, yields a result for each key. Results
-// come in the order of Operations, except that a key that has to be retried comes later. Their Status is:
+// Restore writes the records of a backup into the cluster and, like Batch, yields a result for each key. Results come
+// in the order of Operations, except that retried keys come later. Their Status is:
 //
 //   - 200 if the key now has the saved value or, in a dry run, would be written.
 //   - 412 if the key has a later version, which is kept.
 //   - 304, only in a dry run, if the key has the same version as in the backup.
-//   - 503 if the key is damaged in its only replica. Overwrite replaces such a key.
+//   - 503 if the key is corrupt in its only replica. Overwrite replaces such a key.
 //
-// Without Overwrite, a key that has the saved version keeps its expiry, because nothing tells which of two renewals was
-// the later one. With Parallel, its result has a Detail if the backup has another expiry.
+// Without Overwrite, a key that already has the saved version keeps its current expiry. Renewals do not change the
+// version, so Restore cannot tell which expiry is newer. With Parallel, the result has a Detail if the expiries differ.
 //
-// If a node fails, Restore continues through another one. Restart a node that has frozen meanwhile: when it thaws, it may
-// bring back keys that were deleted since, or with Overwrite revert one that others kept writing during the restore.
-// If a cluster of an older release is ready but holds writes up, Overwrite assumes damage. Any later key may then be reverted.
+// If a node fails, Restore continues through another node. Restart any node that froze during the restore, because it
+// may execute old requests when it resumes. Those can bring back keys that were deleted since or, with Overwrite,
+// revert a key that other clients kept writing during the restore. If a cluster of an older release is ready but stalls
+// the writes, Overwrite assumes corruption and writes the remaining keys unconditionally, so any of them may be
+// reverted in that way.
 //
-// An error ends the sequence. Keys that were restored by then stay, and it is safe to call Restore again.
+// An error ends the sequence. Keys that were already restored stay, and it is safe to call Restore again.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
 	b = b.only(opts.Key)
 	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, s session, report reportFunc) error {
@@ -152,7 +154,8 @@ func (opts *Restoring) chooseJob(ctx context.Context, stream *retrier, b *Opened
 // reportFunc passes results on to the caller of a restore. Its error stops the restore.
 type reportFunc func([]record.Answer) error
 
-// runRestore yields what restore reports, and then its error. restore gets a session for background work.
+// runRestore calls restore with a low-priority session. It yields the results that restore reports, followed by its
+// error, if any.
 func (c *Client) runRestore(
 	ctx context.Context, retryFor time.Duration, restore func(context.Context, session, reportFunc) error,
 ) iter.Seq2[record.Answer, error] {
@@ -210,7 +213,8 @@ func (s session) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Resto
 	return send()
 }
 
-// compareAndMerge is merge for a cluster that may have some of the records.
+// compareAndMerge reads the keys' current versions before it calls merge, so that records the cluster already has are
+// not sent.
 func (opts *Restoring) compareAndMerge(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
 	if err := readStates(ctx, stream, records); err != nil {
 		return nil, err
@@ -218,7 +222,7 @@ func (opts *Restoring) compareAndMerge(ctx context.Context, stream *retrier, rec
 	return opts.merge(ctx, stream, records)
 }
 
-// merge is the restoreFunc that keeps later values, and that of every dry run.
+// merge is the restoreFunc that keeps values newer than the backup's. Dry runs use it too, even with Overwrite.
 func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
 	results := make([]record.Answer, 0, len(records))
 	writes := make([]record.Operation, 0, len(records))

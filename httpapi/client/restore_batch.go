@@ -14,21 +14,23 @@ import (
 	"pipelinedht/partition"
 )
 
-// A restore fails over, so a node that it has left may execute a batch much later, as when it thaws. Receipts would
-// double the writes, and last only for minutes. Instead, each line limits what its late copy can do:
+// After a restore fails over, the abandoned node may still execute its batch much later, for example when it resumes
+// from a freeze. Idempotency keys would double the writes, and last only minutes. Instead, each operation is chosen to
+// limit the harm of a delayed duplicate:
 //
-//	line                                      its late copy
-//	a put or delete of a certain version      Fails, because the restore has replaced that version.
-//	"restore", or a put of an absent key      Loses to any later value, but brings back a key that was deleted since.
-//	a put or delete without a condition       Undoes later writes. The last resort, for a key that is damaged or keeps changing.
+//	operation                               effect of a delayed duplicate
+//	a put or delete of a given version      Fails, because the restore has replaced that version.
+//	"restore", or a put of an absent key    Loses to any later value, but brings back a key that was deleted since.
+//	an unconditional put or delete          Undoes later writes. The last resort, for a key that is corrupt or keeps changing.
 //
-// The command line warns of the last two.
+// The dht command warns about the last two cases.
 
-// reportsDamageLevel is the feature level from which all nodes refuse to read a damaged key at once. An older one retries
-// for longer than idleTimeout, and holds back the results of the other lines meanwhile.
+// reportsCorruptionLevel is the lowest feature level at which reading a corrupt key fails immediately on all nodes.
+// Older nodes retry for longer than idleTimeout, and withhold the batch's other results meanwhile.
 const reportsDamageLevel partition.Level = 9
 
-// errConditionsStall ends a batch whose lines may succeed only without their conditions.
+// errConditionsStall means that an older node stalled on a batch, possibly because it cannot evaluate a condition on a
+// corrupt key. Unconditional writes may succeed.
 var errConditionsStall = errors.New("an older node does not evaluate the conditions")
 
 // batchAttempt is one attempt of executeBatch.
@@ -39,14 +41,14 @@ type batchAttempt struct {
 	isRetry bool // its operations were sent before, and may have taken effect
 }
 
-// executeBatch calls done with the index and the result of each operation; after an error, only of some. It retries
-// operations whose outcome is unknown or that no node could execute.
+// executeBatch executes operations, and calls done with each one's index and result. It retries operations that have an
+// unknown outcome or that no node could execute. If it returns an error, some operations got no result.
 func executeBatch(ctx context.Context, stream *retrier, operations []record.Operation, done func(*batchAttempt, int, record.Answer)) error {
 	if len(operations) == 0 {
 		return nil
 	}
 
-	pending := indexes(len(operations)) // of those without a result
+	pending := indexes(len(operations)) // operations that have no result yet
 	start := time.Now()
 	requests := func(yield func(record.Operation) bool) {
 		for _, i := range pending {
@@ -101,8 +103,8 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 
 func hasCondition(o record.Operation) bool { return o.IfMatch != "" || o.IfNoneMatch != "" }
 
-// mayWaitAtDamage reports whether damage may be why a node has not responded to a batch. One that is frozen or cut off
-// is not ready, and there the conditions are needed most.
+// mayStallOnCorruption reports whether a corrupt key could explain why the node did not respond to a batch. It returns
+// false unless the node is ready, because the conditions matter most when a node is frozen or cut off.
 func mayWaitAtDamage(ctx context.Context, node *attempt) bool {
 	if l := node.cluster.layout.Load(); l != nil && l.level >= reportsDamageLevel {
 		return false
@@ -111,13 +113,13 @@ func mayWaitAtDamage(ctx context.Context, node *attempt) bool {
 	return err == nil
 }
 
-// isUnreadable reports whether a line has failed at damage that no replica could make up for. A retry would only hold up
-// the other keys. It has no error code of its own.
+// isUnreadable reports whether an operation failed because no replica has an intact copy of the key. Retrying would
+// only delay the other keys. This failure has no error code of its own.
 func isUnreadable(a *record.Answer) bool {
 	return a.Status == http.StatusServiceUnavailable && strings.Contains(a.Detail, partition.ErrDamaged.Error())
 }
 
-// observeFailure tells the restore's observer, if there is one, of an operation that has got no result.
+// observeFailure reports an operation that got no result to the restore's observer, if there is one.
 func (a *batchAttempt) observeFailure(o *record.Operation, err error) {
 	observer := private.RestoreObserverOf(a.ctx)
 	if observer == nil || errors.Is(err, context.Canceled) {
@@ -132,7 +134,7 @@ func (a *batchAttempt) observeFailure(o *record.Operation, err error) {
 	}
 }
 
-// lateHarm is the table at the top of this file.
+// lateHarm returns the harm that a delayed duplicate of o could do, as listed at the top of this file.
 func lateHarm(o *record.Operation) private.LateHarm {
 	switch {
 	case o.Op == "get", o.IfMatch != "":

@@ -11,26 +11,28 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// A primary does not write a version that it has already. But a restore that runs again would still send every value,
-// at the pace of background work. Nor would it learn that a key expires at another time, since a renewal keeps the
-// version. And to replace a value safely, it needs that value's version (restore_replace.go). So a restore looks up what
-// the cluster has, in the cheapest way that works:
+// A restore looks up the cluster's current versions for three reasons. A repeated restore would otherwise resend every
+// value at background speed, only for the primary to skip it. A renewal keeps the version, so only a lookup reveals a
+// different expiry. And replacing a value safely needs its version (restore_replace.go).
 //
-//  1. Not at all, if the cluster had no keys at the start.
-//  2. By listing a partition beside the backup's, which is in the same order.
-//  3. By reading the keys.
+// The restore uses the cheapest lookup that works:
+//
+//   1. None, if the cluster had no keys at the start.
+//   2. Listing the cluster's partition in step with the backup's partition, since both are sorted.
+//   3. Reading the keys.
 
 const (
-	// minComparedBytes is how much of a partition is simply read, because a listing would cost more.
+	// minComparedBytes is how many bytes of a partition are looked up key by key before a listing starts. For less
+	// data, a listing would cost more.
 	minComparedBytes = 16 << 10
-	// maxListedPerMatch ends the listing of a partition that has mostly other keys than the backup.
+	// maxListedPerMatch stops the listing of a partition in which most keys are not in the backup.
 	maxListedPerMatch = 4
-	// ttlTolerance is by how much two expiries may differ and count as equal. A backup, a write and a read each round a
-	// TTL by up to half a second, and a snapshot's time lacks up to a second.
+	// ttlTolerance is the largest difference at which two expiries count as equal. A backup, a write and a read each
+	// round a TTL by up to half a second, and a snapshot's time is truncated to whole seconds.
 	ttlTolerance = 3 * time.Second
 )
 
-// keyState is what the cluster had for a key, at some time between requested and received.
+// keyState is a key's version and TTL in the cluster, at some time between requested and received.
 type keyState struct {
 	version uint64 // 0 if the key was absent
 	ttl     time.Duration
@@ -66,7 +68,7 @@ func (s *savedRecord) hasSameExpiry() bool {
 // hasKeysToCompare reports whether the cluster may have keys with the prefix that this client can read. A token may be
 // allowed only to write.
 func hasKeysToCompare(ctx context.Context, stream *retrier, prefix string) bool {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout) // a listing waits for every partition, and the answer only saves time
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout) // a listing waits for every partition, and this check is only an optimization
 	defer cancel()
 
 	request := call{method: http.MethodGet, path: "/db", query: "limit=1&prefix=" + url.QueryEscape(prefix)}
@@ -78,7 +80,7 @@ func hasKeysToCompare(ctx context.Context, stream *retrier, prefix string) bool 
 	return len(body) > 0 || hasMore
 }
 
-// readStates sets the current state of the records that lack it, unless the cluster refuses to tell.
+// readStates fills in savedRecord.current where it is nil. The field stays nil if the cluster rejects the read.
 func readStates(ctx context.Context, stream *retrier, records []savedRecord) error {
 	var unknown []*savedRecord
 	var reads []record.Operation
@@ -96,14 +98,15 @@ func readStates(ctx context.Context, stream *retrier, records []savedRecord) err
 	})
 }
 
-// versionCursor follows the records of one partition of a backup through the same partition of the cluster.
+// versionCursor lists one partition of the cluster, to look up the keys of the backup's corresponding partition in
+// order.
 type versionCursor struct {
 	partition int
 	prefix    string
 
 	previous        string      // the key of the last record
-	bytes           int         // of the records so far
-	page            []listedKey // those that are still ahead
+	bytes           int         // total size of the records looked up so far
+	page            []listedKey // listed keys that the cursor has not passed yet
 	isLastPage      bool
 	hasFailed       bool
 	listed, matches int
@@ -114,7 +117,8 @@ type listedKey struct {
 	state *keyState
 }
 
-// find returns the state of a record's key, or nil if the listing does not tell. Keys must ascend from call to call.
+// find returns the state of a record's key, or nil if the listing does not cover the key. Keys must ascend from call to
+// call.
 func (v *versionCursor) find(ctx context.Context, stream *retrier, r *record.Record) *keyState {
 	v.skipTo(r.Key)
 	if len(v.page) == 0 && v.isWorthListing() {
@@ -144,7 +148,8 @@ func (v *versionCursor) isWorthListing() bool {
 	return !v.isLastPage && !v.hasFailed && v.bytes >= minComparedBytes && v.listed <= v.matches*maxListedPerMatch
 }
 
-// list reads the next page. After a failure, the partition's other keys are read, which fails over.
+// list reads the next page. It does not retry: after a failure, find returns nil for the remaining keys, and reading
+// those keys can fail over.
 func (v *versionCursor) list(ctx context.Context, node session) {
 	ctx, idle := withIdleTimeout(ctx, idleTimeout)
 	defer idle.stop()

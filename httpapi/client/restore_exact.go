@@ -56,7 +56,7 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 		opts.Prefix = covered.Prefix
 	}
 	if strings.HasPrefix(opts.Key, opts.Prefix) {
-		opts.Prefix = opts.Key // so that it comes first in the listing
+		opts.Prefix = opts.Key // makes the key the first one in the listing
 	}
 
 	b = b.only(opts.Key)
@@ -228,16 +228,19 @@ func (s *savedRecord) hasSameContent(other *record.Record) bool {
 // maxRestoreLead is how far ahead of its clock a node accepts a restored version. It repeats the limit of package kv.
 const maxRestoreLead = 24 * time.Hour
 
-// isNewerThanCurrent reports whether the saved version has superseded the cluster's, which an earlier restore may have
-// brought. The key then needs a new version even if its content is the same, or an outdated If-Match would hold again.
+// isNewerThanCurrent reports whether the saved version is newer than the cluster's, as can happen after an older backup
+// was restored. The key then needs a new version even if its content is the same, or an outdated If-Match would hold
+// again.
 //
-// A version from the far future does not count. No write gets past it, so every restore would write the key again.
+// Versions from the far future are ignored. No write could exceed such a version, so every restore would rewrite the
+// key.
 func (s *savedRecord) isNewerThanCurrent() bool {
 	limit := uint64(time.Now().Add(maxRestoreLead).UnixMicro())
 	return s.current.version < s.Version && s.Version <= limit
 }
 
-// apply executes puts and deletes, unless this is a dry run. It returns their results; after an error, only some.
+// apply executes puts and deletes, unless this is a dry run, and returns their results. On error, the results are
+// partial.
 func (opts *ExactOptions) apply(ctx context.Context, stream *retrier, changes []replacement) (results []record.Answer, err error) {
 	done := func(change *replacement, a record.Answer) {
 		isGone := a.Status == http.StatusOK || a.Missing

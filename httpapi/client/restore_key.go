@@ -2,7 +2,7 @@ package client
 
 import "pipelinedht/httpapi/record/backupfile"
 
-// only returns the part of a backup that has one key. For "" it returns the whole.
+// only returns the backup filtered to one key, or the whole backup if key is empty.
 func (b *OpenedBackup) only(key string) *OpenedBackup {
 	if key == "" {
 		return b

@@ -14,23 +14,25 @@ import (
 	"pipelinedht/partition"
 )
 
-// keySet holds the keys of a backup, however many, in a few MiB of memory.
+// keySet holds any number of backup keys in a few MiB of memory.
 //
-// A backup has one sorted run of keys for each partition. The set stores the runs as they come, and spills them to a
-// temporary file. Lookups come from a listing, so they ascend too, and each only advances a cursor in its key's run.
+// A backup has one sorted run of keys per partition. The set stores the runs in arrival order, and spills them to a
+// temporary file. Lookups come from a listing, so they are sorted too, and each only advances a cursor in its key's
+// run.
 //
-// A key is stored as the number of bytes that it shares with the one before, the number of its other bytes, and those.
+// Keys are prefix-compressed: the length of the prefix shared with the previous key, the length of the suffix, and the
+// suffix.
 type keySet struct {
-	runs    []keyRun // by partition
+	runs    []keyRun // indexed by partition
 	file    *os.File // nil until the first spill
 	spilled int64
-	tail    []byte // what follows the bytes in file
+	tail    []byte // bytes not yet spilled to file
 }
 
 // keyRun is the keys of one partition.
 type keyRun struct {
 	start, end int64
-	key        []byte // the last one that was added, or read
+	key        []byte // the last key added or read
 	in         *bufio.Reader
 }
 
@@ -40,7 +42,7 @@ func (s *keySet) runOf(key string) *keyRun { return &s.runs[partition.Of([]byte(
 
 func (s *keySet) size() int64 { return s.spilled + int64(len(s.tail)) }
 
-// add adds the next key of the backup. One that is out of order is an error, because a lookup would miss it.
+// add adds the next key of the backup. An out-of-order key is an error, because lookups would miss it.
 func (s *keySet) add(key string) error {
 	run := s.runOf(key)
 	if run.key == nil {
@@ -92,7 +94,7 @@ func (s *keySet) writeTail() (err error) {
 	return err
 }
 
-// finish follows the last add, and precedes the first lookup.
+// finish must be called after the last add and before the first lookup.
 func (s *keySet) finish() error {
 	var all io.ReaderAt = bytes.NewReader(s.tail)
 	if s.file != nil {
@@ -110,7 +112,7 @@ func (s *keySet) finish() error {
 	return nil
 }
 
-// contains looks a key up. It must be greater than that of the previous call.
+// contains reports whether key is in the set. Keys must ascend from call to call.
 func (s *keySet) contains(key string) (bool, error) {
 	run := s.runOf(key)
 	for string(run.key) < key {

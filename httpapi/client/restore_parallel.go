@@ -18,18 +18,18 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// restoreFunc restores a batch of records, and returns their results; after an error, only some of them.
+// restoreFunc restores a batch of records, and returns their results. On error, the results are partial.
 type restoreFunc func(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error)
 
 // restoreJob says what the workers of a restore do.
 type restoreJob struct {
 	prefix        string
 	restoreBatch  restoreFunc
-	listsVersions bool      // they set savedRecord.current where a listing tells it
-	replacer      *replacer // that of restoreBatch, or nil
+	listsVersions bool      // workers fill in savedRecord.current from listings
+	replacer      *replacer // the replacer that restoreBatch uses, or nil
 }
 
-// needsVersions reports whether a listing is still of use.
+// needsVersions reports whether workers should list current versions. Unconditional writes do not need them.
 func (job *restoreJob) needsVersions() bool {
 	isBlind := job.replacer != nil && job.replacer.hasStalled.Load()
 	return job.listsVersions && !isBlind
@@ -116,8 +116,8 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 	return send()
 }
 
-// maxPendingBytes limits what a worker holds for all primaries. Streams are half full on average, so this fills the
-// requests for three.
+// maxPendingBytes limits the bytes that a worker buffers for all primaries together. Buffers are half full on average,
+// so this is enough to send full requests to three primaries.
 const maxPendingBytes = 2 * restoreBatchBytes
 
 // restoreWorker is one goroutine of a parallel Restore.
@@ -128,14 +128,14 @@ type restoreWorker struct {
 
 	streams      map[*member]*restoreStream
 	lines, bytes int            // pending in all streams together
-	versions     *versionCursor // of the current partition
+	versions     *versionCursor // cursor for the current partition
 }
 
 // restoreStream has the records that wait for one primary.
 type restoreStream struct {
 	retrier *retrier
 	pending []savedRecord
-	bytes   int // of their keys and values
+	bytes   int // total size of the pending keys and values
 }
 
 // send restores the pending records.
@@ -165,7 +165,7 @@ func (r *restoreWorker) run(ctx context.Context, segments <-chan *spool) error {
 // restore restores a segment and closes it. Its last records may stay pending.
 func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 	defer segment.close()
-	r.versions = nil // another worker may have had the keys in between
+	r.versions = nil // other workers may have restored the keys since this worker's last segment
 
 	var snapshot marker
 	const bufferBytes = 64 << 10
@@ -219,9 +219,9 @@ func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) 
 	return err
 }
 
-// sendFullest restores the records of the stream that has the most bytes. The others go on filling, because each
-// request costs the replicas an fsync. No request is open while it passes the results on, so the caller of Restore may
-// be slow.
+// sendFullest restores the records of the stream with the most pending bytes. The other streams keep filling, because
+// each request costs the replicas an fsync. The results are delivered after the request has ended, so the caller of
+// Restore may be slow.
 func (r *restoreWorker) sendFullest(ctx context.Context) error {
 	stream := slices.MaxFunc(slices.Collect(maps.Values(r.streams)), func(a, b *restoreStream) int {
 		return cmp.Or(a.bytes-b.bytes, len(a.pending)-len(b.pending))
@@ -238,7 +238,7 @@ func (r *restoreWorker) sendFullest(ctx context.Context) error {
 func parseRecord(line []byte) (record.Record, error) {
 	o, err := record.ParseOperation(bytes.Clone(line)) // the value may alias its input
 	if err != nil {
-		return record.Parse(line) // which ignores unknown members from later releases
+		return record.Parse(line) // Parse ignores unknown fields from later releases
 	}
 	return o.Record, nil
 }

@@ -12,17 +12,18 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// maxConditionalRounds is how often a restore tries a key on a condition. The first condition may be a guess. A key that
-// also fails the others changes faster than a batch takes, and would keep the restore from ever ending.
+// maxConditionalRounds limits the conditional writes of one key, after which the restore writes it unconditionally. The
+// first condition may be a guess. If the later ones fail too, the key changes faster than a batch completes, and the
+// restore would never finish.
 const maxConditionalRounds = 4
 
-// replacement is a put or delete that takes effect whatever the key has.
+// replacement is a put or delete that must take effect regardless of the key's current value.
 type replacement struct {
 	record.Operation
 	replaces uint64 // the version that the key probably has; 0 if it is probably absent
 }
 
-// guarded returns the operation with the condition that makes a late copy of it fail: see restore_batch.go.
+// guarded returns the operation with a condition that guards against a delayed duplicate (see restore_batch.go).
 func (r *replacement) guarded() record.Operation {
 	o := r.Operation
 	if r.replaces != 0 {
@@ -33,15 +34,16 @@ func (r *replacement) guarded() record.Operation {
 	return o
 }
 
-// replacer executes replacements, for any number of goroutines.
+// replacer executes replacements. It is safe for concurrent use.
 type replacer struct {
-	// hasStalled is set after errConditionsStall. From then on all writes are blind, or each bad block would cost another wait.
+	// hasStalled is set after errConditionsStall. All later writes are unconditional, or each corrupt block would cost
+	// another timeout.
 	hasStalled atomic.Bool
 }
 
-// replaceAll calls done with the result of each replacement, in their order; after an error, only of some. A failed
-// condition names the key's version, with which the next round tries again. A damaged key has no version to tell, so only
-// a blind write can replace it.
+// replaceAll executes the replacements, and calls done with each result in order. On error, some get no result. A
+// failed condition returns the key's current version, which the next round uses. A corrupt key has no readable version,
+// so it is written unconditionally.
 func (r *replacer) replaceAll(ctx context.Context, stream *retrier, all []replacement, done func(*replacement, record.Answer)) (err error) {
 	results := make([]record.Answer, len(all))
 	pending := indexes(len(all))
@@ -84,8 +86,8 @@ func (r *replacer) replaceAll(ctx context.Context, stream *retrier, all []replac
 	return err
 }
 
-// overwriter returns the restoreFunc for Restoring.Overwrite. It guesses the versions that no listing has told: a wrong
-// guess sends a value twice, while a read would fetch each one.
+// overwriter returns the restoreFunc for Restoring.Overwrite. It guesses any version that no listing has provided. A
+// wrong guess sends that value twice, whereas reading first would fetch every value.
 func (opts *Restoring) overwriter(r *replacer, clusterHasKeys bool) restoreFunc {
 	return func(ctx context.Context, stream *retrier, records []savedRecord) (results []record.Answer, err error) {
 		puts := make([]replacement, 0, len(records))

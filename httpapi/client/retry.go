@@ -16,31 +16,31 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// This loop sends a call again after a failure. It may do so with any call that was never sent, or that a node has refused
-// with 503 or 421. After no response or another 5xx, it may repeat reads and the writes below. The earlier copy can
-// survive in a kernel, a proxy or a frozen node, and arrive after the call has returned:
+// This file has the retry loop. Any call may be retried if it was never sent, or if a node rejected it with 503 or 421.
+// After no response or another 5xx, only reads and the writes below may be retried. The earlier request can survive in
+// a kernel, a proxy or a frozen node, and arrive after the call has returned:
 //
-//	write                                      why a late copy is harmless
-//	transaction, add, conditional put or       The cluster has a receipt for its idempotency key, for 5 minutes.
+//	write                                      why a delayed duplicate is harmless
+//	transaction, add, conditional put or       The cluster stores the result under its idempotency key, for 5 minutes.
 //	  delete; any with RetryAllWrites
 //	renewal by version or with                 Likewise, from partition.RenewalLevel on.
 //	  RetryAllWrites; request for a lock
-//	a lock's own renewal                       It asks for the same TTL as all others, and for the holder's version.
+//	a lock's own renewal                       All renewals set the same TTL, and require the holder's version.
 //	opening, renewing or releasing a cut       It changes no key, and views that nobody renews are closed.
-//	the record of a backup                     The cluster keeps the later time.
+//	RecordBackup                               The cluster keeps the later time.
 //	a batch of a restore                       See restore_batch.go.
 //
-// A proxy that returns a 503 may have delivered the request to another node before. So if a retried write fails
-// its condition, the first attempt may have changed the key. That is ErrUnknown, too. Proxies feel free to repeat a
-// write with Idempotency-Key, so for such a write even a node's own 503 or 421 leaves the outcome unknown.
-// The exception is no_space, because a full primary still answers a repeat from its receipts.
+// A proxy that returns a 503 may already have delivered the request to another node. So if a retried write fails its
+// condition, the first attempt may have changed the key, and the result is ErrUnknown. Proxies may also resend any
+// write that has an Idempotency-Key header, so for such a write even a node's own 503 or 421 leaves the outcome
+// unknown. The exception is no_space, because a full primary still returns the stored result for a duplicate.
 
 // policy says where and for how long a request is retried.
 type policy uint8
 
 const (
-	// ownNode uses only the session's node, or else the first. Apart from hedges, it retries only a write with an
-	// idempotency key that is in doubt, and a call that a retired node has refused.
+	// ownNode uses only the session's node, or else the first address. Apart from hedges, it retries only a write with
+	// an idempotency key and an unknown outcome, or a call rejected by a node that has left its cluster.
 	ownNode policy = iota + 1
 	// anyNode starts at the key's primary, and then rotates through the addresses for retryTimeout.
 	anyNode
@@ -70,24 +70,25 @@ type retrier struct {
 	policy  policy
 	hedges  bool
 
-	age            stopwatch      // of a write with an idempotency key
+	age            stopwatch      // time since the call began; set only with an idempotency key
 	start          time.Time      // retryTimeout runs from here
-	failures       int            // since the last progress
-	reconnects     int            // attempts that have only had the wrong connection
-	via            connectionKind // of the next attempt
-	awaited        []*attempt     // those that have been hedged
-	hasHedgeSlot   bool           // see maxHedgedCalls
+	failures       int            // failed attempts since the last progress
+	reconnects     int            // attempts that ended with a wrongConnection error
+	via            connectionKind // the connection for the next attempt
+	awaited        []*attempt     // earlier attempts whose hedges are running
+	hasHedgeSlot   bool           // the call holds a slot in cluster.hedges
 	misdirected    []*node        // the nodes that are in another cluster
-	mayHaveArrived bool           // an earlier attempt has got a response, so it may have reached a node
-	uncertain      bool           // an earlier attempt has had an unknown outcome
-	lastReached    error          // the last failure that was not one of connecting
+	mayHaveArrived bool           // an earlier attempt got a response, so it may have reached a node
+	uncertain      bool           // an earlier attempt had an unknown outcome
+	lastReached    error          // the last error other than a dial failure
 
-	// These are for longRunning.
+	// Only the longRunning policy uses these fields.
 	reason   error // the most informative error since the last progress
-	notified bool  // Client.Waits has been called since then
+	notified bool  // Client.Waits has been called since the last progress
 }
 
-// attemptFunc makes one attempt, within its context. That of a long-running operation makes calls of its own at the node.
+// attemptFunc makes one attempt, using the given context. In a long-running operation, it may make several calls to the
+// attempt's node.
 type attemptFunc func(context.Context, *attempt) error
 
 func (s session) newRetrier(call *call) *retrier {
@@ -107,7 +108,8 @@ func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 			return nil
 		}
 
-		// This says nothing about the node. Each such failure uses up a connection, which limits their number.
+		// A wrongConnection error does not count against the node. Each one uses up a connection, so the pool's size
+		// bounds these retries.
 		wrong := wrongConnectionOf(err)
 		if wrong != nil && ctx.Err() == nil && r.reconnects < idleConnections {
 			r.reconnects++
@@ -116,7 +118,7 @@ func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 		}
 
 		if (isFirst || r.failures == 0) && r.policy != anyNode {
-			r.start = time.Now() // the first attempt, or one that has made progress, has had no time limit
+			r.start = time.Now() // the first attempt, or one that made progress, does not count towards retryTimeout
 		}
 		r.recordFailure(err)
 		if !r.mayRetry(ctx, err) || !r.backOff(ctx, err) {
@@ -134,7 +136,7 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 	if r.call.idempotencyKey != "" && r.age.elapsed() > maxIdempotentAge {
 		return r.call.fail(invalidRequest{errTooLate}, false)
 	}
-	if r.call.idempotencyKey != "" && r.call.isLongPoll() { // all copies end their wait together
+	if r.call.idempotencyKey != "" && r.call.isLongPoll() { // make all attempts stop waiting at the same time
 		a.call = new(*r.call)
 		a.call.wait = max(r.call.wait-r.age.elapsed().Truncate(time.Second), 0)
 	}
@@ -195,15 +197,16 @@ func (r *retrier) pickNode(ctx context.Context, a *attempt) error {
 	return nil
 }
 
-// blame makes later attempts and other calls avoid a node that has failed. So has one at which a caller has given up
-// waiting, except in a long poll, which normally ends that way.
+// avoidFailedNode makes later attempts and other calls avoid the attempt's node if err is a node failure. A caller's
+// timeout counts as a node failure, except in long polls, where timeouts are normal.
 func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
 	hasFailed := r.policy == oneRound || (isTransient(err) && (ctx.Err() == nil || !r.call.isLongPoll()))
 	if r.policy == ownNode || !hasFailed || wrongConnectionOf(err) != nil || context.Cause(ctx) == errAnswered {
 		return
 	}
 
-	// Cancellations are too common to cost a route. A busy primary keeps it too: other nodes would only add to its load.
+	// Keep routing to the primary after a cancellation, which is common, or if the primary is merely busy. Going
+	// through other nodes would only add to its load.
 	if a.isRouted && !a.overtaken && !errors.Is(ctx.Err(), context.Canceled) {
 		a.node.avoid()
 	}
@@ -212,7 +215,7 @@ func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
 	}
 }
 
-// ensureCluster finds the cluster in which to execute the call, if that is unknown or every node has rejected it.
+// ensureCluster looks up the cluster's ID if the ID is unknown, or if every node has reported being in another cluster.
 func (r *retrier) ensureCluster(ctx context.Context) error {
 	s := r.session
 	mayBeMember := func(n *node) bool { return !slices.Contains(r.misdirected, n) }
@@ -238,7 +241,7 @@ func (r *retrier) recordFailure(err error) {
 	r.failures++
 	r.via = anyConnection
 	if r.mayReachMember(err) {
-		r.via = newConnection // other open ones may lead to the same node
+		r.via = newConnection // other open connections may lead to the same node
 	}
 	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
 	if !isDialFailure(err) {
@@ -262,12 +265,12 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 		return true
 	case r.policy == oneRound:
 		return r.failures < len(r.session.cluster.nodes())
-	case r.call.hidesKey && isStaleRefusal(err): // without its key, the write would have outlasted the pause
+	case r.call.hidesKey && isStaleRefusal(err): // without an idempotency key, the node's pause would not have failed the write
 		return time.Since(r.start) <= retryTimeout
 	case r.policy == ownNode && !r.isInDoubt() && !r.isAwaiting():
 		return false
 	case r.policy == ownNode && r.call.idempotent && r.failures > 1 && !r.isAwaiting():
-		return false // a heartbeat should soon learn that its only node is gone
+		return false // a caller that renews periodically should learn quickly that its only node is down
 	case errors.Is(err, ErrUnknown) && !r.call.isRetryable():
 		return false
 	case r.call.needsUpgrade && statusOf(err) == http.StatusServiceUnavailable: // older nodes send no code
@@ -280,8 +283,9 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 	return isTransient(err) && time.Since(r.start) <= retryTimeout+r.call.wait
 }
 
-// mayReachMember reports whether a retired node has refused the call at the only address, which may be a load balancer.
-// There are few such retries, because it may also be the node's own address.
+// mayReachMember reports whether to retry on a new connection after the Client's only address led to a node that has
+// left its cluster. A load balancer may pick another node. The retries are few, because the address may also be the
+// node's own.
 func (r *retrier) mayReachMember(err error) bool {
 	const maxRetries = 3
 	hasOneAddress := r.session.node == nil && !r.session.failsOver()
@@ -289,8 +293,8 @@ func (r *retrier) mayReachMember(err error) bool {
 	return hasOneAddress && isForAnyMember && hasCode(err, errcode.LeftCluster) && r.failures <= maxRetries
 }
 
-// isInDoubt reports whether a write with an idempotency key may have taken effect. Only a response that the cluster
-// remembers can then tell.
+// isInDoubt reports whether a write with an idempotency key may have taken effect. Only a result that the cluster
+// stores under that key can settle the outcome.
 func (r *retrier) isInDoubt() bool { return r.uncertain && r.call.idempotencyKey != "" }
 
 // backOff waits before the next attempt. It returns false if the call should end with err instead.
@@ -313,7 +317,7 @@ func (r *retrier) finalError(ctx context.Context, err error) error {
 		return r.reason
 	}
 	if r.policy == oneRound && ctx.Err() == nil {
-		return cmp.Or(r.lastReached, err) // a node that is down must not hide why the others refuse
+		return cmp.Or(r.lastReached, err) // a node that is down must not hide the other nodes' errors
 	}
 
 	reqErr, ok := errors.AsType[*Error](err)
@@ -342,7 +346,7 @@ func (r *retrier) attemptTimeout() time.Duration {
 	switch {
 	case r.call.timeout != 0:
 		return r.call.timeout
-	case r.policy == ownNode && r.isAwaiting(): // no probe would end a hedge on a silent connection
+	case r.policy == ownNode && r.isAwaiting(): // no probe would abort a hedge on a dead connection
 		return idleTimeout + r.call.wait
 	case r.policy == ownNode && r.failures == 0:
 		return noTimeout
@@ -350,13 +354,14 @@ func (r *retrier) attemptTimeout() time.Duration {
 	return retryTimeout + r.call.wait
 }
 
-// isTransient reports whether another node, or a later attempt, may do better than err.
+// isTransient reports whether a call that failed with err may succeed later or at another node.
 func isTransient(err error) bool {
 	_, ok := errors.AsType[*Error](err)
 	return ok && !isRefusal(err) && !isInvalidRequest(err) && !errors.Is(err, errWrongCluster) && !errors.Is(err, lines.ErrTooLong)
 }
 
-// isStaleRefusal reports whether a node asks for a write again after a long pause. That has no code of its own.
+// isPauseRejection reports whether a node rejected a write because the node was paused for a long time. This error has
+// no code of its own.
 func isStaleRefusal(err error) bool {
 	return hasCode(err, errcode.Unavailable) && strings.Contains(err.Error(), "this node was paused")
 }

@@ -13,7 +13,7 @@ type Ring struct {
 	Cluster  string `json:"cluster"`
 	Version  uint64 `json:"version"` // the ring version, which rises with each change of the map
 	Settings struct {
-		Name       string `json:"name"` // of the cluster; often empty
+		Name       string `json:"name"` // the cluster's name; often empty
 		Partitions int    `json:"partitions"`
 		Replicas   int    `json:"replicas"` // the replication factor
 		Hash       string `json:"hash"`
@@ -29,7 +29,7 @@ type Peer struct {
 	Address   string `json:"address"`
 	Zone      string `json:"zone,omitempty"`
 	State     string `json:"state"`  // active, down, replaced or leaving
-	Silent    bool   `json:"silent"` // the peer is leaving, and the others no longer hear from it
+	Silent    bool   `json:"silent"` // the peer is leaving, and is also down
 	Importing bool   `json:"importing"`
 }
 

@@ -8,17 +8,18 @@ import (
 	"time"
 )
 
-// A Client with several addresses sends a request straight to the primary of its key. Any other node has to
-// forward it, which makes a GET about 50 % more expensive for the cluster.
+// A Client with several addresses sends each request directly to its key's primary. Any other node would have to
+// forward the request, which makes a GET about 50 % more expensive for the cluster.
 //
-// The addresses come from the ring. A Client reads it only after refreshThreshold requests, so that short-lived
-// programs do not pay for it. Each response names the primary that served it, which keeps the routes current as
-// partitions move. If a primary is unreachable, requests for its keys go through the seeds.
+// The addresses come from the partition map. A Client reads the map only after refreshThreshold requests, so that
+// short-lived programs do not pay for it. Each response names the primary that served it, which keeps the routes
+// current as partitions move. If a primary is unreachable, requests for its keys go to the addresses passed to New.
 
 const (
 	// refreshThreshold is how many forwarded requests trigger a refresh.
 	refreshThreshold = 100
-	// minRefreshInterval limits how often the ring is read, and so how often an unreachable node is tried again.
+	// minRefreshInterval limits how often the partition map is read, and so how often an unreachable node is tried
+	// again.
 	minRefreshInterval = time.Minute
 )
 
@@ -35,7 +36,7 @@ func (s session) routeTo(key string) *node {
 
 	n := s.nodeAt(primary.Address)
 	if n == nil || n.verdict() != nodeWell {
-		s.countForwarded() // it may have come back at another address
+		s.countForwarded() // the primary may have restarted at another address
 		return nil
 	}
 	return n
@@ -69,9 +70,9 @@ func (s session) countForwarded() {
 	}
 }
 
-// refreshRoutes reads the ring, and probes its members.
+// refreshRoutes reads the partition map, and probes its members.
 func (s session) refreshRoutes(ctx context.Context) {
-	defer s.cluster.forwarded.Store(0) // which allows the next refresh
+	defer s.cluster.forwarded.Store(0) // allow the next refresh
 	if time.Since(s.cluster.lastRefresh) < minRefreshInterval {
 		return
 	}
@@ -79,7 +80,7 @@ func (s session) refreshRoutes(ctx context.Context) {
 
 	l, err := s.currentNode().readLayout(ctx, retryTimeout)
 	if err != nil || l.cluster != s.targetCluster() {
-		return // for example, a proxy may refuse to show the ring
+		return // for example, a proxy may block this path
 	}
 
 	s.cluster.adopt(l)

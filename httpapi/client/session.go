@@ -10,9 +10,10 @@ import (
 	"time"
 )
 
-// session is the way into a cluster for the calls of one operation. It is a value, which an operation narrows as it needs.
+// session holds the settings and the destination for one operation's calls. It is passed by value, so an operation can
+// restrict its copy to one cluster or node.
 type session struct {
-	// These are the Client's fields when the operation began.
+	// These are copies of the Client's fields, taken when the operation began.
 	token          string
 	waits          func(error)
 	retryAllWrites bool
@@ -20,25 +21,25 @@ type session struct {
 
 	cluster   *cluster
 	clusterID string // if not empty, calls are for this cluster, even if the nodes move to another one
-	node      *node  // if not nil, calls go only there
-	mayLeave  bool   // a loop has picked that node, and goes on elsewhere if a call is aborted
+	node      *node  // if not nil, calls go only to this node
+	mayLeave  bool   // a retry loop picked the node, and will try another if a call is aborted
 
 	background     bool          // calls have low priority
 	extraRetry     time.Duration // how much longer than retryTimeout a long-running operation retries
-	toleratesDoubt bool          // the operation copes with an unknown outcome, so no write has to wait for a silent node
+	toleratesDoubt bool          // the operation handles unknown outcomes, so any write to an unresponsive node may be aborted
 }
 
 func (c *Client) session() session {
 	return session{token: c.Token, waits: c.Waits, retryAllWrites: c.RetryAllWrites, disableMerging: c.DisableMerging, cluster: c.cluster}
 }
 
-// pinnedTo returns a session for the cluster with that ID, or for "" one that names none to its node.
+// pinnedTo returns a session whose calls carry the given cluster ID. An empty ID removes the pin.
 func (s session) pinnedTo(clusterID string) session {
 	s.clusterID = clusterID
 	return s
 }
 
-// at returns a session for one node. Its calls name the cluster.
+// at returns a session that sends its calls to n, pinned to the target cluster.
 func (s session) at(n *node) session {
 	s.clusterID = s.targetCluster()
 	s.node = n
@@ -50,7 +51,8 @@ func (s session) currentNode() session { return s.at(s.cluster.current()) }
 
 func (s session) failsOver() bool { return s.node == nil && len(s.cluster.nodes()) > 1 }
 
-// nodeAt returns the node at an address that the cluster has reported, or nil if it must not get the token: see Client.At.
+// nodeAt returns the node for an address that the cluster has reported, or nil if sending the token there would be
+// insecure (see Client.At).
 func (s session) nodeAt(address string) *node {
 	p := s.cluster.pool
 	scheme := s.cluster.home.scheme
@@ -90,7 +92,7 @@ func (s session) fetch(ctx context.Context, call call) ([]byte, http.Header, err
 	return first.body, first.header, nil
 }
 
-// firstResult is what a call returns. With hedging, several attempts may get a response.
+// firstResult keeps the first final response to a call. With hedging, several attempts may get a response.
 type firstResult struct {
 	mu      sync.Mutex
 	isFinal bool

@@ -14,11 +14,12 @@ import (
 
 // Settings is the configuration of a cluster.
 type Settings struct {
-	Cluster    string `json:"cluster"` // its name; often empty
+	Cluster    string `json:"cluster"` // the cluster's name; often empty
 	Partitions int    `json:"partitions"`
 	Replicas   int    `json:"replicas"` // the replication factor, given enough nodes
 	Missing    int    `json:"missing"`  // HTTP status for a missing key: 200 or 404
-	// ReplaceAfter is a duration such as "2h". It is empty while the nodes' --replace-after counts.
+	// ReplaceAfter is the downtime after which a node's replicas are rebuilt, such as "2h". If it is empty, the nodes'
+	// --replace-after flag applies.
 	ReplaceAfter string `json:"replace_after,omitempty"`
 	// Notes explain the consequences of a change, for humans. Only Configure returns them.
 	Notes []string `json:"notes,omitempty"`
@@ -28,8 +29,8 @@ type Settings struct {
 type SettingsChange struct {
 	Replicas int // 1 to 7
 	Missing  int // 200 or 404
-	// ReplaceAfter is the downtime after which a node's replicas are rebuilt, a second or more. A negative one unsets
-	// it, so that the nodes' --replace-after counts again.
+	// ReplaceAfter is the downtime after which a node's replicas are rebuilt, at least one second. A negative value
+	// unsets it, so that the nodes' --replace-after flag applies again.
 	ReplaceAfter time.Duration
 }
 
@@ -68,7 +69,7 @@ func (c *Client) Configure(ctx context.Context, change SettingsChange) (*Setting
 	return settings, nil
 }
 
-// explainOlderSettings is explainOlderRelease, also for a node that refuses a setting as an unknown parameter.
+// explainOlderSettings is like explainOlderRelease, but also covers a node that is too old to know a setting.
 func explainOlderSettings(err error) error {
 	reqErr, ok := errors.AsType[*Error](err)
 	if ok && strings.Contains(reqErr.Detail, "takes replicas, missing") {

@@ -16,25 +16,25 @@ import (
 	"pipelinedht/httpapi/frame"
 )
 
-// sharedConn is a connection that carries many requests at a time. Package frame has the format. One goroutine sends
-// all requests that are ready with one system call, and another hands out the answers as they come.
+// muxConn is a multiplexed connection, which carries many concurrent requests in the format of package frame. One
+// goroutine sends all queued requests with one system call, and another dispatches the responses as they arrive.
 type sharedConn struct {
 	conn    net.Conn
-	socket  net.Conn      // below TLS, so that closing it never blocks
+	socket  net.Conn      // the connection below TLS, whose Close never blocks
 	ready   chan struct{} // wakes writeLoop; closed with the connection
-	retired atomic.Bool   // it takes no more requests, and closes when its last caller has left; set under mu
-	spare   sync.Pool     // of *mergedRequest
+	retired atomic.Bool   // accept no more requests, and close after the last caller returns; set under mu
+	spare   sync.Pool     // reusable *muxRequest values
 
 	getsDeclined atomic.Pointer[time.Time] // when the node last declined a batch of gets
 
 	mu         sync.Mutex
-	queue      []*mergedRequest          // not sent yet
-	sent       map[uint64]*mergedRequest // not answered yet, by ID; nil if the caller has gone
-	cancels    []uint64                  // not sent yet
+	queue      []*mergedRequest          // requests not yet sent
+	sent       map[uint64]*mergedRequest // requests awaiting a response, by ID; nil for a cancelled request
+	cancels    []uint64                  // IDs whose Cancel frames are not yet sent
 	lastID     uint64
-	callers    int       // that wait for an answer
-	frameBytes int       // about the largest recent request or response
-	quietSince time.Time // of the first request after the last answer; zero if there was none
+	callers    int       // number of callers waiting for a response
+	frameBytes int       // decaying maximum of the request and response sizes
+	quietSince time.Time // time of the first request since a frame last arrived; zero if none
 	closed     bool
 }
 
@@ -42,9 +42,9 @@ type sharedConn struct {
 type mergedRequest struct {
 	ctx        context.Context
 	head, body []byte
-	mayArrive  *atomic.Bool  // is attempt.sent
+	mayArrive  *atomic.Bool  // points to attempt.sent
 	id         uint64        // 0 while it is queued
-	done       chan struct{} // gets a value when one of the next two is set
+	done       chan struct{} // signalled when answer or err is set
 	answer     frame.Frame
 	err        error
 }
@@ -52,25 +52,26 @@ type mergedRequest struct {
 func newSharedConn(conn, socket net.Conn) *sharedConn {
 	s := &sharedConn{conn: conn, socket: socket, ready: make(chan struct{}, 1), sent: make(map[uint64]*mergedRequest)}
 	s.spare.New = func() any { return &mergedRequest{done: make(chan struct{}, 1)} }
-	s.frameBytes = maxFarBytes // until it is known
+	s.frameBytes = maxFarBytes // assume large frames until some are measured
 	go s.readLoop()
 	go s.writeLoop()
 	return s
 }
 
-// maxFarBytes is about the congestion window that TCP keeps up at a loss of 1 %. A connection moves no more than that in a
-// round trip, so calls that need more at a far node go faster on connections of their own.
+// maxFarBytes limits the bytes in flight on the multiplexed connection to a distant node. It is about TCP's congestion
+// window at 1 % packet loss. A connection then moves no more per round trip, so further calls are faster on separate
+// connections.
 const maxFarBytes = 16 << 10
 
-// fitsFarLink reports whether the calls in flight are expected to stay within maxFarBytes with one more.
+// fitsFarLink reports whether one more call is expected to keep the bytes in flight within maxFarBytes.
 func (s *sharedConn) fitsFarLink() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.callers == 0 || (s.callers+1)*s.frameBytes <= maxFarBytes
 }
 
-// getsPause is how long batches of gets go alone after one was declined. Otherwise a program with large values, or with an
-// older node, would send each of them twice.
+// getsPause is how long batches of gets use HTTP after the node has declined a multiplexed one. Otherwise a program
+// with large values, or with an older node, would send every batch twice.
 const getsPause = 10 * time.Second
 
 func (s *sharedConn) takesGets() bool {
@@ -142,7 +143,7 @@ func (s *sharedConn) enqueue(r *mergedRequest) bool {
 		s.retireLocked()
 	}
 
-	// Cancelled requests do not count: the node soon answers them, and then reads on.
+	// Cancelled requests do not count towards the limit, because the node soon responds to them and resumes reading.
 	if s.retired.Load() || s.callers >= frame.MaxInFlight {
 		return false
 	}
@@ -153,7 +154,7 @@ func (s *sharedConn) enqueue(r *mergedRequest) bool {
 	return true
 }
 
-// abandon ends a request whose context is done, unless it has just been answered.
+// abandon cancels a request whose context is done, unless the request has just finished.
 func (s *sharedConn) abandon(r *mergedRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -171,7 +172,7 @@ func (s *sharedConn) abandon(r *mergedRequest) {
 	s.finishLocked(r, context.Cause(r.ctx))
 }
 
-// finishLocked lets the caller of a request return. r is nil if it has gone already.
+// finishLocked wakes the caller of r. It does nothing if r is nil, which stands for a cancelled request.
 func (s *sharedConn) finishLocked(r *mergedRequest, err error) {
 	if r == nil {
 		return
@@ -209,7 +210,7 @@ func (s *sharedConn) closeIfUnusedLocked() {
 	}
 }
 
-// wakeLocked needs a caller that still waits, since otherwise s.ready may be closed.
+// wakeLocked wakes writeLoop. s.callers must be positive, or s.ready may already be closed.
 func (s *sharedConn) wakeLocked() {
 	select {
 	case s.ready <- struct{}{}:
@@ -228,7 +229,7 @@ func (s *sharedConn) writeLoop() {
 
 		_, err := s.conn.Write(frames)
 		if err != nil {
-			// What the node has sent before it closed the connection may still answer some requests.
+			// Keep reading briefly, because the node may have sent responses before it closed the connection.
 			_ = s.conn.SetReadDeadline(time.Now().Add(probeAfter))
 			s.retire()
 			return
@@ -311,7 +312,7 @@ func (s *sharedConn) receive(f frame.Frame) error {
 	return nil
 }
 
-// endAfterLocked retires the connection, and ends the requests that were sent after the one with that ID.
+// endAfterLocked retires the connection, and fails all requests with an ID above last.
 func (s *sharedConn) endAfterLocked(last uint64, err error) {
 	s.retireLocked()
 	for id, r := range s.sent {
@@ -322,7 +323,7 @@ func (s *sharedConn) endAfterLocked(last uint64, err error) {
 	}
 }
 
-// mergedResponse is a response together with its body, which has arrived whole.
+// muxResponse is a response on a multiplexed connection, together with its fully received body.
 type mergedResponse struct {
 	bytes.Buffer
 	response http.Response
@@ -330,10 +331,10 @@ type mergedResponse struct {
 
 func (*mergedResponse) Close() error { return nil }
 
-// spareHeaders has empty headers. A new one is the largest allocation of a merged call.
+// spareHeaders pools empty header maps, which would otherwise be the largest allocation of a multiplexed call.
 var spareHeaders = sync.Pool{New: func() any { return make(http.Header) }}
 
-// recycleHeader takes the header of a response that has been read to its end. Its values stay valid.
+// recycleHeader returns the header of a fully read response to the pool. Strings taken from the header stay valid.
 func recycleHeader(h http.Header) {
 	clear(h)
 	spareHeaders.Put(h)

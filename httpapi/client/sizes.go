@@ -14,7 +14,8 @@ import (
 	"pipelinedht/httpapi/record/sizes"
 )
 
-// sizesTimeout is how long a line may take. A node sends none while it waits for a partition, which it does for up to 30 s.
+// sizesTimeout is the idle timeout of a size report. A node sends nothing while it waits for a partition, which may
+// take 30 s.
 const sizesTimeout = 30*time.Second + idleTimeout
 
 // Sizes implements private.Client.

@@ -31,11 +31,11 @@ type snapshotResponse struct {
 	idle      idleTimer
 	lineBytes int    // length of the current line so far
 	tail      []byte // the last bytes read, to check against marker.End
-	err       error  // of the last Read
+	err       error  // the error of the last Read
 }
 
-// snapshot requests a point-in-time snapshot of a partition: of the present, or of a view if that is not empty. The caller
-// closes the response.
+// snapshot requests a point-in-time snapshot of partition p. It reads the given view, or the current state if view is
+// empty. The caller closes the response.
 func (a *attempt) snapshot(ctx context.Context, p int, prefix, view string) (*snapshotResponse, error) {
 	s := &snapshotResponse{partition: p, request: call{method: http.MethodGet, path: "/db", query: "snapshot&partition=" + strconv.Itoa(p)}}
 	if prefix != "" {
@@ -103,7 +103,7 @@ func (s *snapshotResponse) Read(p []byte) (n int, err error) {
 }
 
 func (s *snapshotResponse) fail(err error) error {
-	if errors.Is(err, io.ErrUnexpectedEOF) { // a response that has begun cannot say why it ends
+	if errors.Is(err, io.ErrUnexpectedEOF) { // a node cannot report an error once the response has begun
 		err = fmt.Errorf("%w; dht status shows whether a node has failed or a replica is damaged", err)
 	}
 	return s.request.fail(fmt.Errorf("read partition %d: %w", s.partition, err), false)

@@ -13,7 +13,8 @@ import (
 // spoolMemory is how many bytes a spool buffers before it writes to its file.
 const spoolMemory = 2 << 20
 
-// spoolBuffers holds buffers for reuse. One that grew for each partition would make garbage of five times the data.
+// spoolBuffers pools the spools' buffers. Growing a new buffer for each partition would create five times as much
+// garbage as data.
 var spoolBuffers = sync.Pool{New: func() any { return new([spoolMemory]byte) }}
 
 // spoolBudget is the disk space that all spools of a backup or restore share.
@@ -30,7 +31,8 @@ func newSpoolBudget(dir string) *spoolBudget {
 	return &spoolBudget{dir: cmp.Or(dir, os.TempDir()), free: tempfile.FreeSpace}
 }
 
-// reserve takes n bytes if they are available. It checks the free space each time, because others write too.
+// reserve reserves n bytes, and reports whether they were available. It rechecks the free space each time, because
+// other programs use the disk too.
 func (b *spoolBudget) reserve(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -55,7 +57,7 @@ type spool struct {
 	file     *os.File // holds the first size-len(tail) bytes
 	reserved int64    // bytes taken from the budget
 	buffer   *[spoolMemory]byte
-	tail     []byte // in buffer, unless the spool is full
+	tail     []byte // bytes not yet in the file; backed by buffer unless the spool is full
 	full     bool   // the file cannot be created or grow, so the caller must stop adding
 }
 

@@ -12,7 +12,7 @@ const (
 	// streamsPerPrimary is how many requests Backup and Restore keep open at a primary, so that it stays busy
 	// while one of them waits for the disk or the client.
 	streamsPerPrimary = 2
-	// maxStreams limits their total, and with it the memory and the temporary files.
+	// maxStreams limits the open requests to all primaries together, which bounds memory and temporary files.
 	maxStreams = 16
 )
 
@@ -20,8 +20,8 @@ const (
 // so a change only costs a hop.
 type streamPlan struct {
 	*layout
-	session    session           // the fork that has read it
-	partitions map[*member][]int // by primary
+	session    session           // the forked session that read the layout
+	partitions map[*member][]int // the partitions of each primary
 }
 
 func (s session) planStreams(ctx context.Context) (*streamPlan, error) {
@@ -44,7 +44,8 @@ func (s session) planStreams(ctx context.Context) (*streamPlan, error) {
 	return plan, nil
 }
 
-// newStream returns the retrier for one goroutine. It starts at first, unless that is nil or not usable.
+// newStream returns the retrier for one goroutine. The retrier starts at the member first, unless first is nil or
+// unusable.
 func (plan *streamPlan) newStream(first *member) *retrier {
 	forked := plan.session.fork()
 	forked.cluster.id.Store(plan.session.cluster.id.Load())
@@ -56,8 +57,9 @@ func (plan *streamPlan) newStream(first *member) *retrier {
 	return forked.longRetrier()
 }
 
-// hasLeft reports whether the cluster is a node that has left another one. Only its /readyz tells it from a node that is
-// meant to be alone. hasLeft retries until that node itself responds: behind a load balancer, another one may.
+// hasLeft reports whether the cluster is a single node that has left another cluster. Only /readyz distinguishes such a
+// node from a standalone node. Behind a load balancer a different node may respond, so hasLeft retries until it reaches
+// the right one.
 func (plan *streamPlan) hasLeft(ctx context.Context) (left bool, err error) {
 	if len(plan.partitions) > 1 {
 		return false, nil

@@ -15,20 +15,20 @@ const (
 	retryTimeout = time.Minute
 	// failoverBackoff is the wait after a failed attempt, or after a failed round of all nodes.
 	failoverBackoff = 200 * time.Millisecond
-	// connectTimeout is how long a node may take to accept a connection. A machine without power refuses none.
+	// connectTimeout limits a dial. A dial to a powered-off machine hangs instead of being refused.
 	connectTimeout = 5 * time.Second
-	// lookupTimeout is how long a node may take to name its cluster, or to show its ring.
+	// lookupTimeout limits a request for the cluster ID or the partition map.
 	lookupTimeout = 5 * time.Second
-	// refusalTime is enough for a node to find that it has no quorum, and to refuse a request.
+	// noQuorumDelay is long enough for a node to detect that it has no quorum, and to reject a request.
 	refusalTime = 5 * time.Second
 	// idleTimeout is how long a node may send nothing in the middle of a response. It is needed because a hung
 	// node does not close its connections.
 	idleTimeout = 15 * time.Second
-	// maxWait is how long a node lets a request wait at most. It ignores a number that is far larger.
+	// maxWait is the longest long poll that a node allows. A node ignores a requested wait that is far longer.
 	maxWait = time.Hour
 )
 
-// newDialer returns a dialer whose connections end 15 seconds after the other machine has fallen silent. Without TCP
+// newDialer returns a dialer whose connections fail 15 seconds after the other machine stops responding. Without TCP
 // keepalive, a request that waits for a lock could not tell a dead machine from a lock that is still held.
 func newDialer() *net.Dialer {
 	keepAlive := net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 5}
@@ -38,8 +38,8 @@ func newDialer() *net.Dialer {
 // retryInterval is the wait after a long poll that has failed or returned at once. It prevents a busy loop.
 const retryInterval = time.Second
 
-// withRunningTimeout returns a context that is cancelled when this process has run for d. It counts in steps, so that a
-// pause of the process, however long, uses up only one.
+// withRunningTimeout returns a context that is cancelled when this process has run for d. It sleeps in several steps,
+// so that a pause of the process, however long, uses up only one step.
 func withRunningTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	const steps = 8
 	ctx, cancel := context.WithCancel(ctx)

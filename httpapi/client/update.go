@@ -13,18 +13,20 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// After a conflict, Update pauses for a random time below a limit that doubles from the first of these to the second.
+// After a conflict, Update sleeps for a random time. The upper limit starts at minConflictBackoff, and doubles up to
+// maxConflictBackoff.
 const minConflictBackoff, maxConflictBackoff = 4 * time.Millisecond, 250 * time.Millisecond
 
-// Update is an optimistic read-modify-write of several keys. It reads them, calls f with their values, and executes
+// Update is an optimistic read-modify-write of several keys. It reads the keys, calls f with their values, and executes
 // the operations that f returns as one transaction, provided that none of the keys has changed. Otherwise it starts
 // again, so f may run several times and should have no side effects. After a minute of conflicts, or when ctx is done,
 // Update returns the last *CheckError.
 //
-// Operations on the keys that were read take no condition: Update sets it. A put replaces the media type and the TTL,
-// as Put does, unless it has KeepTTL. Operations on other keys are sent as they are.
+// Operations on the keys that were read must not have a condition, because Update sets one. As with Put, a put replaces
+// the media type, and also the TTL unless it has KeepTTL. Operations on other keys are sent unchanged.
 //
-// f may see values of different moments. So Update returns an error of f only if all values were current together.
+// The values passed to f may have been read at different moments. So Update returns an error from f only after
+// verifying that the values were consistent.
 func (c *Client) Update(ctx context.Context, keys []string, f func(values map[string]Value) ([]record.Operation, error)) error {
 	if err := checkUpdate(ctx); err != nil {
 		return err
@@ -61,7 +63,7 @@ func (c *Client) tryUpdate(ctx context.Context, keys []string, f func(map[string
 		}
 	}
 
-	// f has failed, or a bound or condition of its own. That counts only if it saw a consistent state.
+	// f returned an error, or one of its own bounds or conditions failed. Report that only if f saw a consistent state.
 	_, checkErr := c.Atomic(ctx, read.guard(nil))
 	return errors.Is(checkErr, ErrCondition), cmp.Or(checkErr, err)
 }

@@ -17,19 +17,19 @@ import (
 
 // Watching selects the changes that Watch yields.
 type Watching struct {
-	Prefix string // only keys that start with it
+	Prefix string // only keys with this prefix
 	Since  string // the ID of an EventSynced to resume from, or "now"; if empty, all existing keys come first
 }
 
 // watchIdleTimeout detects a dead connection. A node sends a line at least every 15 s.
 const watchIdleTimeout = 45 * time.Second
 
-// Watch yields the changes in the cluster until ctx is done. The latest state of each key is delivered at least
-// once, and intermediate states may be skipped. See record.EventKind for the events, and docs/guides/watch.md.
+// Watch yields the changes in the cluster until ctx is done. The latest state of each key is delivered at least once,
+// and intermediate states may be skipped. See record.EventKind for the events, and docs/guides/watch.md.
 //
-// If its node stops or fails, Watch resumes through another node of the cluster. An error ends the sequence. Unless
-// ctx is done, it means that the request is invalid, or that no node has served it for a minute. After its first
-// event, it also goes on for as long as a node says that the quorum is lost, and tells Client.Waits of that.
+// If its node stops or fails, Watch resumes through another node of the cluster. An error ends the sequence. It means
+// that ctx is done, the request is invalid, or no node has served the watch for a minute. Once Watch has received an
+// event, it also keeps retrying for as long as a node reports a lost quorum, and passes that error to Client.Waits.
 func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, error] {
 	return func(yield func(record.Event, error) bool) {
 		wt := watcher{retrier: c.session().fork().longRetrier(), since: w.Since}
@@ -51,16 +51,17 @@ type watcher struct {
 	*retrier
 	since   string
 	started bool // some node has already sent a response
-	begun   bool // and an event
+	begun   bool // some node has already sent an event
 	waiting bool // since the last event, a node has said that the quorum is lost
 }
 
-// awaitQuorum starts retryTimeout anew. The watch still goes round the nodes, because this one alone may be cut off.
+// awaitQuorum restarts retryTimeout after a node has reported a lost quorum. The watch still tries the other nodes,
+// because only this node may be cut off.
 func (wt *watcher) awaitQuorum() {
 	wt.start = time.Now()
 	if !wt.waiting {
 		wt.waiting = true
-		wt.notified = false // the caller may have been told of a lesser reason
+		wt.notified = false // call Client.Waits again, since the earlier error may have been less informative
 	}
 }
 
@@ -85,7 +86,7 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yie
 	}
 	defer resp.Body.Close()
 
-	// The other nodes must be known before this one can fall silent.
+	// Discover the other nodes now, in case this node becomes unresponsive.
 	if wt.session.cluster.layout.Load() == nil {
 		wt.session.refreshMembers(ctx)
 	}
@@ -115,8 +116,8 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yie
 
 		switch e.Kind {
 		case record.EventReset:
-			// The caller will drop the keys that are not sent again. If the connection breaks before all have come,
-			// only starting over delivers the rest.
+			// The caller will drop the keys that are not resent. If the connection breaks before all keys have arrived,
+			// the watch must start over to deliver the rest.
 			wt.since = ""
 		case record.EventSynced:
 			wt.since = e.ID

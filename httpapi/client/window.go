@@ -9,57 +9,60 @@ import (
 	"pipelinedht/httpapi/frame"
 )
 
-// A node that gets more requests than it can serve answers each after its caller has given up. The callers retry, and so
-// the overload outlasts its cause. A window keeps the excess in the client instead, where giving up costs nothing and
-// certainly has no effect.
+// An overloaded node responds to each request only after the caller has timed out. The callers retry, so the overload
+// outlasts its cause. A concurrency limiter queues the excess calls in the client instead, where a timeout costs
+// nothing and certainly has no effect.
 //
-// It starts open, because a burst that the node can serve must not fail for having waited. Each late answer, and each
-// call that waits in vain, narrows it. Each prompt answer widens it by one, so it doubles with each round trip. Prompt and
-// late are measured by the caller's own patience, so a node that is merely far or slow is not held back.
+// The limit starts high, because a burst that the node can serve must not time out in the queue. Each late response or
+// timeout decreases the limit. Each prompt response increases it by one, so it doubles every round trip. "Prompt" and
+// "late" are relative to the caller's timeout, so a node that is merely distant or slow is not throttled.
 
 const (
-	// openWindow is enough for a near node. Beyond it, merged calls would spill over to connections of their own, just
-	// when the node can least afford them.
+	// initialLimit is enough for a nearby node. Further calls would overflow the multiplexed connection and open their
+	// own connections, just when the node can least afford that.
 	openWindow = frame.MaxInFlight
 	minWindow  = 16
-	// reopenAfter is how long a narrowed window outlasts the last sign of overload, if no call queues.
+	// resetAfter is how long after the last decrease the limit returns to initialLimit, provided that no call is
+	// queued.
 	reopenAfter = 2 * time.Second
-	// stallRoom is how many other calls may pass stalled ones in each stallInterval.
+	// stallAllowance is how many more calls are admitted per stallInterval while the calls in flight are stalled.
 	stallRoom = 64
-	// maxPatience stands in for a longer one when an answer is judged, since a node refuses what has queued for 2 s.
+	// maxSlack caps the caller's timeout when deciding whether a response is late, since a node rejects requests that
+	// have queued for 2 s.
 	maxPatience = 4 * time.Second
-	// stallInterval is how long a full window may go without an answer before its calls count as stalled.
+	// stallInterval is how long a full limiter may go without a response before its calls count as stalled.
 	stallInterval = 200 * time.Millisecond
 )
 
-// window limits the short calls that are in flight to one node.
+// limiter is an adaptive limit on the number of short calls in flight to one node.
 type window struct {
-	// isForKey is set for the calls of one hot key. They are late by nature, so only a call that fails begins to narrow it.
+	// isForKey marks the limiter of one hot key. Late responses are normal there, so only a timeout causes the first
+	// decrease.
 	isForKey bool
 
 	mu         sync.Mutex
 	size       int
 	inFlight   int
-	queue      list.List     // of *ticket, oldest first; empty unless the window is full
-	usual      time.Duration // about the longest recent round trip of a call with few others ahead of it
+	queue      list.List     // waiting *ticket values, oldest first; empty unless the limit is reached
+	usual      time.Duration // decaying maximum of the latency of calls that had few others ahead
 	lastAnswer time.Time
-	wasLate    bool // the last answer
+	wasLate    bool // the last response was late
 	narrowedAt time.Time
 	isWatched  bool // a timer will call checkStall
 }
 
-// ticket is one call's place in a window.
+// ticket is one call's state in a limiter.
 type ticket struct {
-	fastest  time.Duration // the round trip to the node
+	fastest  time.Duration // the shortest round trip seen to the node
 	patience time.Duration // how long the caller waits for this attempt
-	since    time.Time     // when it was queued, and then when it was admitted
-	ahead    int           // how many calls were in flight then
+	since    time.Time     // when the call was queued; reset on admission
+	ahead    int           // number of calls in flight at admission
 
-	queued   *list.Element // nil unless it is in window.queue
-	admitted chan struct{} // nil if it has never been there
+	queued   *list.Element // nil unless the call is in limiter.queue
+	admitted chan struct{} // closed on admission; nil if the call never queued
 }
 
-// enter waits for a place. Unless it fails, the caller has to leave.
+// enter waits until the call is admitted. If it returns nil, the caller must call leave.
 func (w *window) enter(ctx context.Context, t *ticket) error {
 	t.since = time.Now()
 	w.mu.Lock()
@@ -89,7 +92,7 @@ func (w *window) enter(ctx context.Context, t *ticket) error {
 	return context.Cause(ctx)
 }
 
-// ending is what the end of a call says about the load of its node.
+// loadSignal is what a finished call indicates about its node's load.
 type ending uint8
 
 const (
@@ -98,7 +101,7 @@ const (
 	gaveUp
 )
 
-// leave gives a place back.
+// leave releases the call's slot, adjusts the limit, and admits queued calls.
 func (w *window) leave(t *ticket, end ending) {
 	took := time.Since(t.since)
 	now := t.since.Add(took)
@@ -121,8 +124,8 @@ func (w *window) recordAnswerLocked(t *ticket, took time.Duration, now time.Time
 	}
 	w.lastAnswer = now
 
-	// Of the time that a call can spare, the node's queue should take between a quarter and a half. The rest is the margin
-	// for a window that reacts a round trip late.
+	// Aim for a queueing delay at the node of between a quarter and half of the call's spare time. The rest is a safety
+	// margin, because the limiter reacts one round trip late.
 	delay := took - w.usual
 	slack := min(t.patience-w.usual, maxPatience)
 	w.wasLate = delay > slack/2
@@ -138,8 +141,8 @@ func (w *window) recordAnswerLocked(t *ticket, took time.Duration, now time.Time
 	}
 }
 
-// narrowLocked takes away one place. If the call had many ahead of it, it also moves towards their number, which has
-// proved too large.
+// decreaseLocked reduces the limit by one. If the call had many others ahead of it, that concurrency has proved too
+// high, so the limit also moves a quarter of the way down to t.ahead.
 func (w *window) narrowLocked(t *ticket, now time.Time) {
 	if t.ahead >= minWindow && t.ahead < w.size {
 		w.size -= (w.size - t.ahead) / 4
@@ -154,7 +157,7 @@ func (w *window) reopenIfCalmLocked(now time.Time) {
 	}
 }
 
-// isNarrowed reports whether the node has shown signs of overload, and has not made up for them.
+// isReduced reports whether the limit is still below initialLimit after an overload.
 func (w *window) isNarrowed() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -169,8 +172,8 @@ func (w *window) isOverloaded() bool {
 	return w.queue.Len() > 0 || (w.wasLate && time.Since(w.lastAnswer) < reopenAfter)
 }
 
-// advanceLocked fills the window from the queue. Calls go in order until the oldest is running out of time. Then the
-// newest go first, since otherwise each would be sent just before its caller gives up.
+// advanceLocked admits queued calls up to the limit. The order is FIFO until the oldest call has used a quarter of its
+// timeout, and then LIFO. Otherwise every call would be sent just before it times out.
 func (w *window) advanceLocked(now time.Time) {
 	for w.queue.Len() > 0 && w.inFlight < w.size {
 		next := w.queue.Front().Value.(*ticket)
@@ -201,8 +204,9 @@ func (w *window) watchLocked() {
 	}
 }
 
-// checkStall keeps calls that wait for a locked key or a failover from holding up the others. An overloaded node still
-// answers some, or else its last answer was late and it now works for callers that have gone.
+// checkStall admits more calls if no responses arrive, so that calls waiting for a locked key or a failover do not
+// block the rest. After a late response it waits longer, because the node may be overloaded and working on calls that
+// have already timed out.
 func (w *window) checkStall() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -215,7 +219,7 @@ func (w *window) checkStall() {
 	w.watchLocked()
 }
 
-// bypassStalledLocked makes room beside the stalled calls, and gives it to the newest of the others.
+// bypassStalledLocked raises the limit above the number of stalled calls, and admits the newest queued calls.
 func (w *window) bypassStalledLocked(now time.Time) {
 	w.size = max(w.size, w.inFlight+stallRoom)
 	for w.queue.Len() > 0 && w.inFlight < w.size {

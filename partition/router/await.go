@@ -11,8 +11,8 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// jitterPerWaiter spreads the retries of long polls after a failover. The window grows by this much with each
-// waiter on this node, so 10,000 waiters reach the new primary over half a second. Arriving at once, they would
+// jitterPerWaiter spreads out the retries of long polls after a failover. The maximum delay grows by this much per
+// waiter on this node, so 10,000 waiters reach the new primary over half a second. If they arrived together, they would
 // delay its heartbeats.
 const jitterPerWaiter = 50 * time.Microsecond
 

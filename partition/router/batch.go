@@ -50,7 +50,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 		}
 	}
 
-	if local != nil { // in this goroutine, whose stack has grown already
+	if local != nil { // run the local batch in this goroutine, whose stack has already grown
 		r.attemptBatch(retry, routes, local, budget)
 	}
 	wg.Wait()
@@ -66,7 +66,8 @@ func (r *Router) executeOne(retry retrier, req *partition.Request, budget *rpc.V
 	budget.Keep(&req.Result)
 }
 
-// BatchNow is WriteNow for writes of distinct keys of which this node is the primary.
+// BatchNow is like WriteNow for several writes to distinct keys. A write fails with partition.ErrNotPrimary unless this
+// node is its key's primary.
 func (r *Router) BatchNow(ctx context.Context, writes []*partition.Request) {
 	routes := r.routes.Load()
 	var own []*partition.Request
@@ -113,7 +114,7 @@ func (r *Router) sendBatch(caller rpc.Caller, routes *Routes, requests []*partit
 	}
 }
 
-// attemptBatch is sendBatch, and retries the operations that fail one by one.
+// attemptBatch calls sendBatch, and then retries each failed operation individually.
 func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partition.Request, budget *rpc.ValueBudget) {
 	r.sendBatch(retry.Caller, routes, requests)
 

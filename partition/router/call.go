@@ -31,8 +31,8 @@ type inflightCall struct {
 	to         partition.NodeID
 	ctx        context.Context
 	cancel     context.CancelFunc
-	endWait    func()    // nil unless it counts as waiting; callSet.mu guards it
-	start      time.Time // of the operation, not of this attempt
+	endWait    func()    // set by beginWait; guarded by callSet.mu
+	start      time.Time // start of the whole operation, not of this attempt
 	staleTicks int       // ticks since the term changed or the partition became unserved
 }
 
@@ -62,7 +62,7 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 		caller.Context, c.cancel = caller.WithTimeout(r.cfg.Timeout)
 		c.ctx = caller.Context
 		if r.isSuspect(c.to) {
-			c.beginWait() // before it is sent, so that it has no effect if it is shed at once
+			c.beginWait() // before sending, so that a call shed immediately has no effect
 		}
 		r.inflight.add(c)
 		defer r.inflight.finish(c)
@@ -122,7 +122,8 @@ func (cs *callSet) finish(c *inflightCall) {
 	}
 }
 
-// beginWait counts a call to a primary that has fallen silent as waiting, until the call returns.
+// beginWait tells admission control that the call is waiting for an unresponsive primary. The wait lasts until the call
+// returns.
 func (c *inflightCall) beginWait() {
 	if c.endWait == nil {
 		c.endWait = admission.BeginWait(c.ctx, c.cancel)
@@ -147,7 +148,8 @@ func (r *Router) Awaited() (nodes []partition.NodeID) {
 	return nodes
 }
 
-// SetSuspects sets the peers that have fallen silent. The next Tick counts the calls to them as waiting.
+// SetSuspects sets the peers that have stopped responding. The next Tick reports calls to these peers to admission
+// control as waiting.
 func (r *Router) SetSuspects(nodes []partition.NodeID) { r.suspects.Store(&nodes) }
 
 // cancelStale cancels the calls whose partition has a different term in m.

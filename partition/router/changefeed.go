@@ -13,22 +13,22 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// A changefeed streams the changes of the whole cluster to one client; users know it as a watch. The node that the
-// client is connected to polls every primary for its partitions (rpc.Poll), once for all its changefeeds:
+// A changefeed streams the changes of the whole cluster to one client; the API calls it a watch. The client's node
+// polls every primary for its partitions (rpc.Poll), and shares each poll among all its changefeeds:
 //
 //	client <── changefeed <──┐  ┌── poller ──> node 1   "partitions 0, 3, ... after the entries 7/300, 7/12, ..."
 //	client <── changefeed <──┼──┤
 //	client <── changefeed <──┘  └── poller ──> node 2   "partitions 1, 4, ... "
 //
-// So a primary's work follows the number of nodes and of changes, and not that of watches. A changefeed has only a
-// short queue of events, and a cursor into each log. Nothing is fetched for it while its queue is full, so a slow
-// client causes backpressure and not buffering. changefeed_poller.go says how it then catches up with the others.
+// So a primary's work grows with the number of nodes and changes, not with the number of watches. A changefeed holds
+// only a short queue of events, and a cursor into each log. Nothing is fetched for a changefeed whose queue is full, so
+// a slow client causes backpressure instead of buffering. changefeed_poller.go describes how it catches up later.
 //
-// A client that reconnects, to any node, cannot send a thousand cursors. It sends a single timestamp instead, the
-// checkpoint up to which it has all changes. That works only if no partition ever again assigns a timestamp at or
-// below it, whichever node becomes its primary and however far that node's clock lags. So a checkpoint is always a
-// closed timestamp, recorded in the partition map, which every later primary has (fsm.Raft.CloseStamp). To resume,
-// each primary finds the position in its log after which all timestamps are higher.
+// A client may reconnect to any node, but cannot send a thousand cursors. It sends a single timestamp instead: the
+// checkpoint up to which it has all changes. That works only if no partition ever again assigns a timestamp at or below
+// the checkpoint, even under a new primary whose clock lags. So a checkpoint is always a closed timestamp, which every
+// later primary knows from the partition map (fsm.Raft.CloseStamp). To resume, each primary finds the position in its
+// log after which all timestamps are higher.
 
 // changefeedBufferBytes is the size at which a changefeed's queue is full. It also limits one response.
 const changefeedBufferBytes = 64 << 10
@@ -87,15 +87,15 @@ type changefeed struct {
 	emit     func([]partition.Event) error
 	start    time.Time
 	resetAll bool          // the client cannot resume, and has to start by listing all keys
-	woken    chan struct{} // capacity 1; there is something to flush
+	woken    chan struct{} // signals that there is something to flush; capacity 1
 
 	// sharedFeed.mu guards the fields below.
 	subscriptions []*subscription // one for each of sharedFeed.pollers, in their order
 	queue         []*fetchedEvent
-	unsentBytes   int             // of the queue, and of the events that are being sent
-	parked        []*subscription // they are polled again once the queue has been sent
+	unsentBytes   int             // size of the queued events and of those being sent
+	parked        []*subscription // subscriptions to poll again once the queue has been sent
 	startErr      error           // some partition cannot be read, and a retry would not help
-	lastOwnRead   time.Time       // when the client last finished reading values for itself
+	lastOwnRead   time.Time       // when the client last finished a listing or a read that an event required
 	// closed is the timestamp up to which the client has all changes, or 0 before its first checkpoint. Only the
 	// changefeed's goroutine writes it. Invariant: it never falls.
 	closed partition.Stamp
@@ -128,8 +128,8 @@ func (f *changefeed) run(ctx context.Context) error {
 		select {
 		case <-f.woken:
 			err = f.flush(false)
-			// One that follows recent responses never blocks. A hundred of them, each with a full time slice, would delay
-			// the node's writes and heartbeats, and drift far apart.
+			// Yield, because a changefeed that replays cached responses never blocks. A hundred of them, each using a
+			// full time slice, would delay the node's writes and heartbeats, and would drift far apart.
 			runtime.Gosched()
 		case <-checkpoint.C:
 			err = f.cutOffErr()
@@ -167,12 +167,12 @@ func (f *changefeed) cutOffErr() error {
 	return fmt.Errorf("%w: %w", partition.ErrUnavailable, reason)
 }
 
-// delivery is what one flush takes from a changefeed.
+// delivery holds the queued state that one flush removes from a changefeed.
 type delivery struct {
 	events []*fetchedEvent
 	bytes  int
 	parked []*subscription
-	closed partition.Stamp // with these events the client has all changes up to it; 0 until all partitions were read
+	closed partition.Stamp // the checkpoint after these events; 0 until all partitions have been read
 }
 
 // flush sends the queue to the client. A checkpoint follows if one is due, and after the initial state or a reset.
@@ -211,7 +211,7 @@ func isReset(e partition.Event) bool { return e.Kind == partition.EventReset }
 
 func makesClientRead(e partition.Event) bool { return isReset(e) || e.Item.LeftOut }
 
-// take empties the queue.
+// take empties the queue and returns its contents.
 func (f *changefeed) take() (delivery, error) {
 	f.shared.mu.Lock()
 	defer f.shared.mu.Unlock()
@@ -227,7 +227,7 @@ func (f *changefeed) take() (delivery, error) {
 	return d, f.startErr
 }
 
-// markSent records that the client has a delivery, and lets the subscriptions go on that have waited for that.
+// markSent records that the client has received d, and resumes the subscriptions that were parked until then.
 func (f *changefeed) markSent(d delivery, clientHasRead bool) {
 	f.shared.mu.Lock()
 	defer f.shared.mu.Unlock()

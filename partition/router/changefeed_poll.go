@@ -13,12 +13,12 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// maxPollPrefixBytes limits the prefixes of a poll together, so that it fits its lane. Longer ones are cut, which only
-// fetches more keys than are wanted.
+// maxPollPrefixBytes limits the total size of a poll's prefixes, so that the request fits its lane. Long prefixes are
+// truncated, which merely fetches some unwanted keys.
 const maxPollPrefixBytes = 256 << 10
 
-// These estimate the memory of a poll beside its events: for each partition in the request and in each position that
-// the response leads to, and for each prefix.
+// These constants estimate a poll's memory, excluding events: per partition of the request, per partition of each
+// resulting position, and per prefix.
 const (
 	partBytes         = 80
 	partPositionBytes = 40
@@ -28,28 +28,28 @@ const (
 // poll is one request to a primary on behalf of some subscriptions, and then its response.
 type poll struct {
 	from          *position
-	starts        []*position     // of its subscriptions
-	prefixes      rpc.Prefixes    // of its subscriptions
-	subscriptions []*subscription // they wait for the response
+	starts        []*position     // the distinct positions of the subscriptions
+	prefixes      rpc.Prefixes    // the key prefixes of the subscriptions
+	subscriptions []*subscription // subscriptions waiting for the response
 	sentAt        time.Time
 	cancel        context.CancelFunc
 	isAnswered    bool // the poller has the response
 	req           rpc.Poll
-	parts         []*rpc.Part // those of req, in the order of from.parts; nil where it has no news
+	parts         []*rpc.Part // req.Parts, indexed like from.parts; nil where not polled, or if the call failed
 
 	fetchedAt time.Time
-	bytes     int // its memory, roughly
+	bytes     int // estimated memory use
 	events    []*fetchedEvent
-	refused   []partition.ID          // the primary could not read these
-	end       *position               // the end of all logs, or nil if the poll has fallen short of that
-	advanced  map[*position]*position // remembers the results of advance
+	refused   []partition.ID          // partitions that the primary could not read
+	end       *position               // position at the end of all logs; nil if the poll did not reach it
+	advanced  map[*position]*position // cached results of advance
 }
 
-// fetchedEvent is an event of a response. The changefeeds that want it share it.
+// fetchedEvent is an event from a poll's response, shared by all changefeeds that receive it.
 type fetchedEvent struct {
 	partition.Event
-	part      int           // its index in a position
-	seq       partition.Seq // of its entry, or of a later one
+	part      int           // index of the event's partition in position.parts
+	seq       partition.Seq // sequence of the event's log entry, or an upper bound for it
 	fetchedAt time.Time
 }
 
@@ -57,7 +57,8 @@ func (e *fetchedEvent) bytes() int {
 	return len(e.Item.Key) + len(e.Item.Record.Value) + merge.ItemBytes
 }
 
-// at returns the event with what is left of its TTL. Some is always left, because 0 would mean no expiry.
+// at returns the event with its TTL reduced by the time since the fetch. The TTL stays positive, because 0 would mean
+// no expiry.
 func (e *fetchedEvent) at(now time.Time) partition.Event {
 	aged := e.Event
 	if aged.Item.TTL > 0 {
@@ -66,9 +67,9 @@ func (e *fetchedEvent) at(now time.Time) partition.Event {
 	return aged
 }
 
-// newPoll returns a poll that does not wait. It takes ownership of subscriptions.
+// newPoll returns a poll that the primary responds to without waiting for changes. It takes ownership of subscriptions.
 func (p *poller) newPoll(from *position, subscriptions []*subscription) *poll {
-	// They keep their order from one live poll to the next, so this is cheap.
+	// Sorting is cheap, because the subscriptions stay in order from one live poll to the next.
 	slices.SortFunc(subscriptions, func(a, b *subscription) int { return bytes.Compare(a.changefeed.prefix, b.changefeed.prefix) })
 	var prefixes rpc.Prefixes
 	for _, s := range subscriptions {
@@ -76,8 +77,8 @@ func (p *poller) newPoll(from *position, subscriptions []*subscription) *poll {
 		prefixes = prefixes.Append(prefix[:min(len(prefix), maxPollPrefixBytes/len(subscriptions))])
 	}
 
-	// The responses of all primaries may wait for one slow client. Those that are shared can be larger, and then leave
-	// fewer values out.
+	// Divide the queue size among the nodes, because responses from all primaries may pile up for one slow client. A
+	// response that serves several changefeeds may be larger, so that it omits fewer values.
 	routes := p.feed.routes
 	shares := max(len(prefixes), len(subscriptions)/4)
 	queueBytes := p.feed.r.feedBytes()
@@ -102,7 +103,7 @@ func (p *poller) newPoll(from *position, subscriptions []*subscription) *poll {
 	return q
 }
 
-// call sends the poll, and does all that needs no lock with its response.
+// call sends the poll and parses the response. It runs without sharedFeed.mu.
 func (q *poll) call(ctx context.Context, r *Router, routes *Routes) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.PollTimeout+r.cfg.Timeout)
 	defer cancel()
@@ -133,7 +134,7 @@ func (q *poll) readResponse(err error, cluster partition.ClusterID) {
 		}
 	}
 	for i := range q.req.Parts {
-		q.req.Parts[i].Changes = nil // they would pin the response
+		q.req.Parts[i].Changes = nil // the changes would pin the response buffer
 	}
 	q.bytes = q.estimateBytes()
 
@@ -178,7 +179,8 @@ func (q *poll) appendEvents(i int, cluster partition.ClusterID) {
 
 // deliver passes the response to its subscriptions.
 func (q *poll) deliver(wasLive bool) {
-	// Those that were ahead of the poll queue up first. If it has not reached them, the next one starts where they are.
+	// Deliver first to the subscriptions that were ahead of the poll. If the poll did not reach them, they are then
+	// first in the queue, and the next poll starts at their position.
 	var atStart []*subscription
 	for _, s := range q.subscriptions {
 		if s.at == q.from {
@@ -193,13 +195,14 @@ func (q *poll) deliver(wasLive bool) {
 	q.subscriptions = nil
 }
 
-// isFull reports whether the response has some changes, and had no room for the others.
+// isFull reports whether the response contains changes, but hit its size limit before including all of them.
 func (q *poll) isFull() bool {
 	return len(q.events) > 0 && slices.ContainsFunc(q.req.Parts, func(p rpc.Part) bool { return p.State == rpc.Partial })
 }
 
-// continues reports whether the response for a partition goes on from a position. The primary has checked only that
-// the poll's own cursor is in its log. A later one is there too if the response reaches it within its term.
+// continues reports whether the response for part i continues from position at without a gap. The primary has verified
+// only that the poll's own cursor is in its log. A later cursor is also in that log if the response ends at or after
+// the cursor, in the same term.
 func (q *poll) continues(at *position, i int) bool {
 	part := q.parts[i]
 	if part == nil {
@@ -216,7 +219,7 @@ func (q *poll) continues(at *position, i int) bool {
 	return isReached && own.Entry.Term == part.At.Entry.Term && part.State != rpc.Truncated
 }
 
-// appendEventsFor appends the events that are news to a subscription.
+// appendEventsFor appends the events that match subscription s and that s has not received yet.
 func (q *poll) appendEventsFor(list []*fetchedEvent, s *subscription) []*fetchedEvent {
 	for _, e := range q.events {
 		isNews := e.Kind == partition.EventReset ||
@@ -228,7 +231,8 @@ func (q *poll) appendEventsFor(list []*fetchedEvent, s *subscription) []*fetched
 	return list
 }
 
-// advance returns a subscription's position after it has taken its events. All that reach the end get q.end itself.
+// advance returns the position that a subscription reaches from at by consuming this response. Subscriptions that reach
+// the end of all logs share the pointer q.end.
 func (q *poll) advance(at *position) *position {
 	next := q.advanced[at]
 	if next != nil {

@@ -12,26 +12,27 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// A poller fetches the changes at one primary for many changefeeds. Each of them is in one of three states with it:
+// A poller fetches one primary's changes for many changefeeds. Each changefeed has a subscription to the poller, in one
+// of three states:
 //
 //	parked ──its queue is sent──> behind ──a poll reaches the end of all logs──> live
 //	  ^                                                                           │
-//	  └───── its queue is full, its client reads for itself, or a poll falls short
+//	  └───── its queue is full, its client reads directly, or a poll stops early ─┘
 //
-// The live ones share a single long poll. Those that are behind share a few polls that do not wait: after a restart or
-// a move they come in crowds, and at the same position. One that comes late for a poll from its position still
-// gets that response (changefeed_recent.go). Two rules make all this safe:
+// Live subscriptions share a single long poll. Subscriptions that are behind share a few non-waiting polls, since many
+// arrive at the same position after a restart or a partition move. A subscription that misses a poll from its position
+// can reuse the cached response (changefeed_recent.go). Two rules make the sharing safe:
 //
-//  1. No gap. A poll starts at the earliest position of its subscriptions. Each takes from the response only what
-//     continues from its own cursor (poll.continues).
+//   1. No gaps. A poll starts at the earliest position of its subscriptions. Each subscription uses only the parts of
+//     the response that continue from its own cursor (poll.continues).
 //
-//  2. No step back. A response has the current values of the keys, and a subscription is in one poll at a time, so its
-//     values only get newer. But a client also reads for itself: it lists after a reset, and gets large values. A poll
-//     in flight meanwhile could bring older ones. So the subscription is parked until the client has read, and
-//     then takes only a poll that was sent later.
+//   2. Values never go backwards. A response has the current values of the keys, and a subscription is in one poll at a
+//     time, so its values only get newer. But a client also reads directly: it lists keys after a reset, and gets large
+//     values. A poll that is in flight meanwhile could deliver older values. So the subscription is parked until the
+//     client has finished reading, and then uses only polls that were sent later.
 
-// maxCatchUps limits a poller's open polls for the subscriptions that are behind. With only one, a client that resumes
-// from far back would hold up those that start. A live poll that comes back full may add one.
+// maxCatchUps limits a poller's concurrent polls for subscriptions that are behind. With only one poll, a client that
+// resumes from far back would delay new watches. A full response to a live poll may start one extra poll.
 const maxCatchUps = 4
 
 // poller polls one primary for a fixed set of partitions. sharedFeed.mu guards it.
@@ -42,16 +43,16 @@ type poller struct {
 	ctx        context.Context
 	stop       context.CancelFunc
 
-	live     []*subscription // they wait for the next live poll
-	livePoll *poll           // the open one, or nil
-	behind   []*subscription // they wait for a poll, in order of arrival
+	live     []*subscription // subscriptions waiting for the next live poll
+	livePoll *poll           // the live poll in flight, or nil
+	behind   []*subscription // subscriptions waiting for a catch-up poll, in order of arrival
 	catchUps int             // open polls other than livePoll
 	recent   recentPolls
 
-	livePrefixes rpc.Prefixes // of the last live poll
-	liveSetID    uint64       // the primary knows them by this
+	livePrefixes rpc.Prefixes // prefixes of the last live poll
+	liveSetID    uint64       // ID under which the primary caches livePrefixes
 
-	isPaused bool // after a failure, those that are behind wait for the backoff
+	isPaused bool // catch-up polls are backing off after a failure
 	backoff  Backoff
 }
 
@@ -66,7 +67,8 @@ func (p *poller) subscribe(cf *changefeed, at *position) *subscription {
 	return s
 }
 
-// unsubscribe drops a subscription. If it is in an open poll, the end of that does so.
+// unsubscribe removes a subscription. If the subscription is part of a poll in flight, it is dropped when that poll
+// ends.
 func (p *poller) unsubscribe(s *subscription) {
 	s.ended = true
 	p.live = slices.DeleteFunc(p.live, (*subscription).hasEnded)
@@ -87,9 +89,9 @@ func (p *poller) startPolls() {
 	}
 }
 
-// startLivePoll polls for all live subscriptions. If some have just caught up, it replaces the long poll, which lacks
-// their prefixes. The new poll brings all to one position. It does not wait and is never replaced, so a stream of
-// newcomers cannot starve the others.
+// startLivePoll starts a poll for all live subscriptions. If subscriptions have just caught up, it replaces the long
+// poll in flight, which lacks their prefixes. If their positions differ, the new poll brings them all to one position.
+// That poll does not wait and is never replaced, so a stream of new subscriptions cannot starve the others.
 func (p *poller) startLivePoll() {
 	open := p.livePoll
 	if open != nil && !open.req.Wait {
@@ -116,8 +118,8 @@ func (p *poller) startLivePoll() {
 	p.send(p.livePoll)
 }
 
-// nameLivePrefixes leaves the prefixes out of the live poll if they are those of the last one. Each change ends a live
-// poll, and would otherwise pay for all idle watches.
+// omitKnownPrefixes replaces the live poll's prefixes with an ID if they are the same as in the previous poll. Every
+// change ends a live poll, so each change would otherwise resend the prefixes of all idle watches.
 func (p *poller) nameLivePrefixes() {
 	f := p.feed
 	isMainFeed := f.topic == topic{} // a primary remembers only one set for this node
@@ -139,7 +141,8 @@ func (p *poller) nameLivePrefixes() {
 // startCatchUp polls for the subscription that has waited longest, and for all others that the same poll can serve.
 func (p *poller) startCatchUp() {
 	from := p.behind[0].at
-	// An older primary does not say where a change is in the log, so one who is ahead would get old changes again.
+	// Older primaries do not report each change's log position, so a subscription ahead of the poll would receive old
+	// changes again.
 	servesLater := p.feed.routes.Level >= partition.SharedPollLevel
 
 	var served, rest []*subscription
@@ -192,8 +195,9 @@ func (p *poller) handleResponse(q *poll) {
 	followers := len(p.feed.changefeeds) - 1
 	p.recent.keep(q, min(followers*recentBytesPerFollower, maxRecentBytes)/len(p.feed.pollers))
 
-	// Those for which a full response had nothing poll again at once, and by themselves. In the queue they would rejoin
-	// the ones that have filled it, and a quiet watch would lag as much as the busiest.
+	// If the response was full, immediately start a separate poll for the subscriptions that got no events. In the
+	// queue, they would be grouped again with the subscriptions that filled the response, and a quiet watch would lag
+	// as much as the busiest.
 	queued := p.behind
 	p.behind = nil
 	q.deliver(wasLive)
@@ -210,7 +214,7 @@ func (p *poller) handleResponse(q *poll) {
 	p.startPolls()
 }
 
-// pause holds back those that are behind for the backoff, or until there is a new map.
+// pause suspends catch-up polls for one backoff interval, or until a new partition map arrives.
 func (p *poller) pause() {
 	if p.isPaused {
 		return
@@ -218,9 +222,9 @@ func (p *poller) pause() {
 	p.isPaused = true
 
 	f := p.feed
-	newMap := f.r.routes.Load().next // that of f.routes is closed already if the feed has yet to see a map
+	newMap := f.r.routes.Load().next // f.routes may be outdated, with its channel already closed
 	f.wg.Go(func() {
-		p.backoff.Wait(p.ctx, newMap) // nobody else uses it during the pause
+		p.backoff.Wait(p.ctx, newMap) // needs no lock: only this goroutine uses the backoff while paused
 
 		f.mu.Lock()
 		defer f.mu.Unlock()

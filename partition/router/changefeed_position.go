@@ -7,17 +7,17 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// position is how far a changefeed has come in the partitions of one poller. It is immutable, so the changefeeds that
-// keep up share one, and a response advances them all at once.
+// position is a changefeed's progress in the partitions of one poller. It is immutable, so changefeeds that keep up
+// share one position, and a response advances them all at once.
 type position struct {
 	parts  []partPosition  // in the order of poller.partitions
-	closed partition.Stamp // the lowest of the parts
+	closed partition.Stamp // minimum of the parts' closed timestamps
 }
 
-// partPosition is how far a changefeed has come in one partition.
+// partPosition is a changefeed's progress in one partition.
 type partPosition struct {
 	cursor rpc.Cursor
-	closed partition.Stamp // all changes up to it were fetched; 0 until the log was first read to its end
+	closed partition.Stamp // all changes up to this timestamp were fetched; 0 until the log is first read to its end
 }
 
 func newPosition(parts []partPosition) *position {
@@ -38,11 +38,11 @@ func positionsOf(subscriptions []*subscription) (positions []*position) {
 	return positions
 }
 
-// needs reports whether to poll a part. A changefeed that starts does not poll a partition again until it has read all
-// of them, so that the initial state comes before later changes.
+// needs reports whether to poll part i. A new changefeed reads every partition once before it polls any partition
+// again, so that the initial state comes before later changes.
 func (p *position) needs(i int) bool { return p.closed > 0 || p.parts[i].closed == 0 }
 
-// precedes reports whether a poll from p fetches all that one from other would.
+// precedes reports whether a poll from p covers every change that a poll from other would fetch.
 func (p *position) precedes(other *position) bool {
 	if p == other {
 		return true
@@ -59,7 +59,8 @@ func (p *position) precedes(other *position) bool {
 	return true
 }
 
-// isAtOrBefore compares two cursors in one log. Only a primary can tell where a timestamp is, so that equals only itself.
+// isAtOrBefore reports whether cursor a is known to be at or before b in the same log. Only the primary can locate a
+// timestamp in its log, so a timestamp cursor matches only itself.
 func isAtOrBefore(a, b rpc.Cursor) bool {
 	areEntries := a.Kind == rpc.AfterEntry && b.Kind == rpc.AfterEntry
 	return a == b || (areEntries && a.Entry.Seq <= b.Entry.Seq)

@@ -5,26 +5,27 @@ import (
 	"time"
 )
 
-// The watchers of one prefix take a burst at slightly different speeds, so they ask for the same changes at different
-// times. If each polled when it was ready, they would get different responses, and never have one position again. If
-// they waited for each other, the slowest would set the pace. So the first one polls, and the others follow it through
-// the same responses. A move of partitions ends that: those that are apart then stay so until they have caught up.
+// Watchers of one prefix consume a burst at slightly different speeds, so they need the same changes at different
+// times. If each polled when it was ready, they would get different responses and never share a position again. If they
+// waited for each other, the slowest would set the pace. So the fastest changefeed polls, and the others replay its
+// cached responses. When partitions move, the cache is lost, and changefeeds at different positions poll separately
+// until they catch up.
 
 const (
-	// maxResponseAge is how long a response can be reused. A client that lags more is better off with a poll of its own,
-	// which skips the values that were overwritten meanwhile. On a node that is short of CPU, equally quick clients can be
-	// seconds apart.
+	// maxResponseAge is how long a cached response can be reused. A client that lags further is better served by its
+	// own poll, which skips overwritten values. The limit is generous, because on a CPU-starved node equally fast
+	// clients can be seconds apart.
 	maxResponseAge = 15 * time.Second
-	// A feed keeps recentBytesPerFollower of responses for each changefeed but one, and at most maxRecentBytes.
+	// A sharedFeed caches recentBytesPerReader of responses for each changefeed after the first, up to maxRecentBytes.
 	recentBytesPerFollower = 2 * changefeedBufferBytes
 	maxRecentBytes         = 8 << 20
 )
 
 // recentPolls has a poller's open polls and its latest responses. sharedFeed.mu guards it.
 type recentPolls struct {
-	byStart  map[*position][]*poll // each poll is under all its starts
-	answered []*poll               // the oldest is first
-	bytes    int                   // of answered
+	byStart  map[*position][]*poll // each poll is indexed under every position in poll.starts
+	answered []*poll               // completed polls, oldest first
+	bytes    int                   // total size of the completed polls
 }
 
 // add records a poll that is being sent.
@@ -47,7 +48,8 @@ func (r *recentPolls) remove(q *poll) {
 	}
 }
 
-// keep records that a poll has its response. It evicts the responses that are too old, or exceed a limit in bytes.
+// keep caches a completed poll. It then evicts the oldest responses while they are stale or the total exceeds limit
+// bytes.
 func (r *recentPolls) keep(q *poll, limit int) {
 	q.isAnswered = true
 	r.answered = append(r.answered, q)
@@ -62,9 +64,10 @@ func (r *recentPolls) keep(q *poll, limit int) {
 	}
 }
 
-// find returns a poll that a subscription can take as its own next one, or nil.
+// find returns an in-flight or cached poll that subscription s can use as its next poll, or nil.
 //
-// A position is made from a response. So a poll that starts there was sent after that response, and has no older values.
+// Each position is created from a response. A poll that starts at that position was therefore sent after the response,
+// and cannot contain older values.
 func (r *recentPolls) find(s *subscription) *poll {
 	cf := s.changefeed
 	for _, q := range r.byStart[s.at] {

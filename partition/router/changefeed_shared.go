@@ -11,12 +11,12 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// maxPrefixFeeds is how many prefixes get a feed of their own below partition.SharedPollLevel, where a poll has only one
-// prefix. The others share a feed all the same. It fetches all that has their common prefix, which costs the primaries
-// less than hundreds of polls at each new map.
+// maxPrefixFeeds limits how many prefixes get their own sharedFeed below partition.SharedPollLevel, where a poll
+// carries only one prefix. All further prefixes share one sharedFeed, which fetches every key with their common prefix.
+// That costs the primaries less than hundreds of polls after each map change.
 const maxPrefixFeeds = 32
 
-// topic is what changefeeds must have in common to share a feed. Most nodes have only the zero topic.
+// topic identifies a sharedFeed: changefeeds with equal topics share their polls. Most nodes use only the zero topic.
 type topic struct{ prefix, partitions string }
 
 // sharedFeeds has the shared feeds of a node.
@@ -33,17 +33,17 @@ type sharedFeed struct {
 	ctx        context.Context
 	stop       context.CancelFunc
 	wg         sync.WaitGroup
-	users      int // sharedFeeds.mu guards it
+	users      int // reference count, guarded by sharedFeeds.mu
 
 	// mu guards the fields below, the pollers, the subscriptions, and the queues of the changefeeds. It is never held
 	// across a wait.
 	mu          sync.Mutex
-	routes      *Routes // by which the pollers divide the partitions
+	routes      *Routes // the map that assigns partitions to pollers
 	pollers     []*poller
 	changefeeds map[*changefeed]struct{}
 }
 
-// acquireFeed returns the feed for a changefeed, and starts it if need be. The caller calls releaseFeed.
+// acquireFeed returns the sharedFeed for a changefeed, starting it if necessary. The caller must call releaseFeed.
 func (r *Router) acquireFeed(spec *partition.Feed) *sharedFeed {
 	r.feeds.mu.Lock()
 	defer r.feeds.mu.Unlock()
@@ -82,7 +82,7 @@ func (r *Router) releaseFeed(f *sharedFeed) {
 	}
 }
 
-// startFeed starts a feed of some partitions, or of all if that is nil.
+// startFeed starts a sharedFeed for the given partitions. Nil means all partitions.
 func (r *Router) startFeed(t topic, partitions []partition.ID) *sharedFeed {
 	routes := r.routes.Load()
 	if partitions == nil {
@@ -108,7 +108,7 @@ func (f *sharedFeed) add(cf *changefeed, from rpc.Cursor) {
 	}
 }
 
-// remove undoes add. Open polls stay as they are, since others need them.
+// remove unsubscribes a changefeed. Polls in flight continue, since other changefeeds may need them.
 func (f *sharedFeed) remove(cf *changefeed) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -167,7 +167,7 @@ func (f *sharedFeed) resubscribe(added []*poller) {
 	// Nearly all changefeeds have the same positions, so each combination is regrouped only once.
 	type regrouped struct {
 		before []*subscription
-		after  []*position // for each added poller
+		after  []*position // one position per added poller
 	}
 	var known []regrouped
 	samePosition := func(a, b *subscription) bool { return a.at == b.at }
@@ -181,7 +181,7 @@ func (f *sharedFeed) resubscribe(added []*poller) {
 		}
 
 		for _, s := range before {
-			s.ended = !slices.Contains(f.pollers, s.poller) // a flush may still hold it
+			s.ended = !slices.Contains(f.pollers, s.poller) // a running flush may still refer to s
 		}
 		cf.subscriptions = slices.DeleteFunc(slices.Clone(before), (*subscription).hasEnded)
 		cf.parked = slices.DeleteFunc(cf.parked, (*subscription).hasEnded)
@@ -191,7 +191,8 @@ func (f *sharedFeed) resubscribe(added []*poller) {
 	}
 }
 
-// regroup returns the position of a changefeed's subscriptions in the partitions of each of some other pollers.
+// regroup redistributes the per-partition progress of a changefeed's subscriptions among new pollers. It returns one
+// position per poller.
 func (f *sharedFeed) regroup(subscriptions []*subscription, pollers []*poller) (positions []*position) {
 	byPartition := make(map[partition.ID]partPosition, len(f.partitions))
 	for _, s := range subscriptions {

@@ -8,18 +8,18 @@ import (
 	"pipelinedht/partition/failpoint"
 )
 
-// subscription is where one changefeed stands with one poller. It moves between the states that changefeed_poller.go
-// shows. sharedFeed.mu guards it.
+// subscription connects one changefeed to one poller. It is parked, behind or live, as changefeed_poller.go describes.
+// sharedFeed.mu guards it.
 type subscription struct {
 	changefeed *changefeed
 	poller     *poller
-	at         *position // after the events in the changefeed's queue
+	at         *position // position after the events already queued
 	ended      bool
 }
 
 func (s *subscription) hasEnded() bool { return s.ended }
 
-// receive queues the subscription's events of a response, and puts it into its next state.
+// receive queues the subscription's events from q's response, and moves the subscription to its next state.
 func (s *subscription) receive(q *poll, wasLive bool) {
 	if s.ended {
 		return
@@ -31,7 +31,8 @@ func (s *subscription) receive(q *poll, wasLive bool) {
 
 	queue := q.appendEventsFor(cf.queue, s)
 	events := queue[len(cf.queue):]
-	// A response that was fetched to catch up is never dropped, or the nearer primaries could starve a far one.
+	// If the queue is full, drop a live response. Never drop a catch-up response, or nearby primaries could starve a
+	// distant one.
 	if wasLive && cf.isFull() && len(events) > 0 {
 		if failpoint.On(failpoint.SkipDropped) {
 			s.at = q.advance(s.at)
@@ -56,14 +57,15 @@ func (s *subscription) receive(q *poll, wasLive bool) {
 	if failpoint.On(failpoint.ShareStale) && cf.isSynced() {
 		mustWait = false
 	}
-	if s.at != q.end || mustWait { // a response with a reset has no end
+	if s.at != q.end || mustWait { // q.end is nil if the response contains a reset
 		s.fallBehind()
 		return
 	}
 	s.awaitPoll(&s.poller.live)
 }
 
-// awaitPoll has the subscription take a recent poll from its position. If there is none, it queues for a new one.
+// awaitPoll attaches the subscription to a cached or in-flight poll from its position. If there is none, it appends the
+// subscription to queue.
 func (s *subscription) awaitPoll(queue *[]*subscription) {
 	q := s.poller.recent.find(s)
 	switch {
@@ -76,7 +78,8 @@ func (s *subscription) awaitPoll(queue *[]*subscription) {
 	}
 }
 
-// fallBehind has the subscription catch up, as soon as the client has all that is in the queue now.
+// fallBehind schedules a catch-up poll for the subscription, once the client has received the events that are queued
+// now.
 func (s *subscription) fallBehind() {
 	cf := s.changefeed
 	if cf.isSynced() && cf.unsentBytes == 0 {

@@ -12,7 +12,7 @@ import (
 
 // closedStamp tracks how recently the closed timestamp in the partition map has advanced.
 type closedStamp struct {
-	advancedAt atomic.Pointer[time.Time] // nil if it has not since this Router started
+	advancedAt atomic.Pointer[time.Time] // nil until the first advance after this Router started
 	closeMu    sync.Mutex
 }
 

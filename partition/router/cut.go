@@ -15,12 +15,15 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// This file is the coordinator's side of a consistent cut: see cut.go in package txn.
+// This file coordinates a cut: one view per partition, in which each transaction is fully included or fully excluded.
+// cut.go in package txn describes the protocol.
 
 const (
-	// notifyTimeout is how long a node may take to renew or release a cut. One that misses it has timeouts of its own.
+	// notifyTimeout limits a request to renew or release a cut. A node that misses the request expires the cut by
+	// itself.
 	notifyTimeout = 2 * time.Second
-	// maxCutJitter spreads the attempts of backups that start together, each of which would reserve some of the nodes.
+	// maxCutJitter is the longest random delay before a retry. Without it, backups that start together could each keep
+	// reserving some of the nodes.
 	maxCutJitter = 100 * time.Millisecond
 )
 
@@ -35,7 +38,8 @@ func (r *Router) OpenLocatedCut(ctx context.Context) (txn.Increment, error) {
 	return r.openCut(ctx, partition.IncrementLevel, rpc.OpenCut, rpc.LocateCut)
 }
 
-// openCut retries tryCut. The steps afterPause need that level.
+// openCut retries tryCut until it succeeds or times out. afterPause lists the steps that follow PauseCut, and level is
+// the feature level that they need.
 func (r *Router) openCut(ctx context.Context, level partition.Level, afterPause ...rpc.CutStepKind) (txn.Increment, error) {
 	steps := append([]rpc.CutStepKind{rpc.ReserveCut, rpc.PauseCut}, afterPause...)
 	retry := r.newRetrier(ctx)
@@ -60,10 +64,10 @@ func (r *Router) openCut(ctx context.Context, level partition.Level, afterPause 
 	}
 }
 
-// tryCut makes one attempt. After an error no transaction waits for it, except at nodes that cannot be reached.
+// tryCut makes one attempt to open a cut. On error it releases the cut, so transactions resume on all reachable nodes.
 func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStepKind) (cut txn.Increment, failedAt partition.ID, err error) {
 	for _, peer := range routes.Peers {
-		if peer.Importing { // an import brings the keys of the node's earlier transactions one by one
+		if peer.Importing { // an import copies keys one by one, so a cut could split the node's earlier transactions
 			return cut, 0, fmt.Errorf("%w: node %s still imports the data that it has joined with", partition.ErrUnavailable, peer.Name)
 		}
 	}
@@ -82,8 +86,8 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStep
 		var first sync.Once
 		round, roundCtx := errgroup.WithContext(ctx)
 		for _, partitions := range byPrimary {
-			// After an error the other calls are cancelled, to end the pause. A reservation delays no transaction, and if
-			// the release overtook it, it would block the next attempt.
+			// After an error, cancel the other calls to end the pause sooner. Reservations are not cancelled: they
+			// delay no transaction, and one that arrived after the release would block the next attempt.
 			step := &rpc.CutStep{Kind: kind, Cut: cut.ID}
 			caller := rpc.NewCaller(roundCtx)
 			switch kind {
@@ -127,8 +131,8 @@ func (r *Router) ReleaseCut(ctx context.Context, id txn.CutID) {
 	r.notifyAll(context.WithoutCancel(ctx), rpc.ReleaseCut, id)
 }
 
-// notifyAll sends a step to all nodes, since those that were primaries at the cut may be so no longer. It ignores
-// errors: whether a view is still there shows when it is read.
+// notifyAll sends a step to all nodes, because the primaries may have changed since the cut was opened. It ignores
+// errors, since a lost view is detected when it is read.
 func (r *Router) notifyAll(ctx context.Context, kind rpc.CutStepKind, id txn.CutID) {
 	routes := r.Routes()
 	if routes.Map == nil || routes.Level < partition.TxnLevel {

@@ -39,7 +39,8 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 
 var errLockedKey = fmt.Errorf("%w: a key of the page is locked by a transaction", partition.ErrUnavailable)
 
-// awaitReadable waits for a key that its primary has skipped. To retry its read costs less than to retry the page.
+// awaitReadable waits until a locked key that its primary skipped can be read. Retrying that read is cheaper than
+// retrying the page.
 func (r *Router) awaitReadable(retry *retrier, key []byte) error {
 	res, err := r.get(retry, key, 0)
 	if err != nil {
@@ -57,17 +58,18 @@ func (r *Router) awaitReadable(retry *retrier, key []byte) error {
 // mergedPage is a page, and the reasons why it may have to be read again.
 type mergedPage struct {
 	partition.Page
-	missing   [][]byte // skipped keys that could change it
-	isShort   bool     // it is not full, because a primary had more keys than its share of the limit
+	missing   [][]byte // skipped keys that may belong in the page
+	isShort   bool     // the page is not full, because a primary had more keys than its share of the limit
 	hasWaited bool     // some partitions were read only after a retry
 }
 
-// maxRereads limits how often a page is read afresh. While partitions move, each read may have to wait for another one.
+// maxRereads limits how often listFreshPage rereads a page. While partitions move, every reread may have to wait for
+// some partition.
 const maxRereads = 3
 
-// listFreshPage is listPage, which it repeats if it had to wait for a partition. The primaries that responded before a
-// failover lack what was written during it, while the others have it. The cursor of a reader that follows a log would
-// pass those keys for good.
+// listFreshPage calls listPage, and rereads the page if any partition needed a retry. Responses from before a failover
+// lack the keys written during it, while later responses include such keys. A client that tails a log would move its
+// cursor past the missing keys and never see them.
 func (r *Router) listFreshPage(retry *retrier, l *partition.Listing, divide bool) (mergedPage, error) {
 	page, err := r.listPage(retry, l, divide)
 	if err != nil {
@@ -95,8 +97,8 @@ func levelOf(l *partition.Listing) partition.Level {
 	return 0
 }
 
-// listPage merges a page from those of the primaries. With divide, each gets only its share of the limit. It retries
-// only the partitions that were refused, so that waiting pages do not load the other primaries.
+// listPage merges the primaries' pages into one. If divide is true, each primary is asked for only its share of the
+// limit. Only rejected partitions are retried, so that a waiting listing does not load the other primaries.
 func (r *Router) listPage(retry *retrier, l *partition.Listing, divide bool) (page mergedPage, err error) {
 	routes, err := retry.routes()
 	if err == nil {
@@ -153,7 +155,7 @@ func mergeResponses(l *partition.Listing, responses []*rpc.List) (page mergedPag
 	page.Page = merge.Page(l, streams, nil, nil)
 
 	isFull := l.Limit > 0 && len(page.Items) == l.Limit
-	if isFull && len(skipped) > 0 { // whether a skipped key follows is a question for the next page
+	if isFull && len(skipped) > 0 { // a skipped key may follow, so offer a next page
 		page.Next = page.Items[l.Limit-1].Key
 	}
 	page.missing = merge.Missing(l, &page.Page, skipped)
@@ -168,11 +170,12 @@ func mergeResponses(l *partition.Listing, responses []*rpc.List) (page mergedPag
 // shares are the partitions to request from each primary.
 type shares struct {
 	byPrimary map[partition.NodeID][]partition.ID
-	ledAt     partition.Version // as in rpc.List
-	total     int               // partitions of the whole listing
+	ledAt     partition.Version // ring version to send instead of the partitions (rpc.List.LedAt), or 0
+	total     int               // number of partitions in the whole listing
 }
 
-// sharesOf returns the partitions that a listing covers. Unless the listing names some, it does no work for each.
+// sharesOf returns the partitions that a listing covers, grouped by primary. For a listing of the whole cluster, it
+// uses a cached grouping.
 func (r *Router) sharesOf(routes *Routes, l *partition.Listing) (shares, error) {
 	partitions := l.Partitions
 	if partitions == nil && !l.Own {
@@ -203,7 +206,7 @@ func (r *Router) listFromPrimaries(caller rpc.Caller, routes *Routes, l *partiti
 		}
 	}
 
-	if local != nil { // in this goroutine, whose stack has grown already
+	if local != nil { // list locally in this goroutine, whose stack has already grown
 		r.listFrom(caller, routes, local)
 	}
 	wg.Wait()
@@ -213,7 +216,7 @@ func (r *Router) listFromPrimaries(caller rpc.Caller, routes *Routes, l *partiti
 // listFrom fetches one primary's page. If that fails, all its partitions count as refused.
 func (r *Router) listFrom(caller rpc.Caller, routes *Routes, req *rpc.List) {
 	err := r.call(caller, routes, req.Partitions[0], req)
-	if req.LedAt != 0 && errors.Is(err, partition.ErrNotPrimary) { // it has another map, but may well lead them all
+	if req.LedAt != 0 && errors.Is(err, partition.ErrNotPrimary) { // the primary has another map, so name the partitions
 		req.LedAt = 0
 		err = r.call(caller, routes, req.Partitions[0], req)
 	}
@@ -222,8 +225,9 @@ func (r *Router) listFrom(caller rpc.Caller, routes *Routes, req *rpc.List) {
 	}
 }
 
-// shareOf returns the request for the primary of some partitions, out of total. Keys are spread by hash, so its part of
-// a page is binomial. A divided limit is three standard deviations above the mean, which fails once in a thousand times.
+// shareOf returns the request for the primary of the given partitions, out of total partitions. Keys are placed by
+// hash, so the primary's share of a page is binomially distributed. If divide is true, its limit is three standard
+// deviations above the mean, which is too low about once in a thousand requests.
 func shareOf(l *partition.Listing, partitions []partition.ID, total int, divide bool) partition.Listing {
 	part := *l
 	part.Partitions = partitions

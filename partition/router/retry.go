@@ -25,9 +25,9 @@ type retrier struct {
 	rpc.Caller
 	r        *Router
 	backoff  Backoff
-	lastErr  error // of the latest attempt
-	stopErr  error // why it gives up before the timeout: see Config.UnservedErr and admission.ErrShed
-	hadOldID bool  // an attempt was refused with partition.ErrOldID
+	lastErr  error // error of the latest attempt
+	stopErr  error // reason for stopping before the timeout: from Config.UnservedErr, or admission.ErrShed
+	hadOldID bool  // an attempt was rejected with partition.ErrOldID
 }
 
 func (r *Router) newRetrier(ctx context.Context) retrier {
@@ -86,15 +86,16 @@ func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 	return false
 }
 
-// carries tells the retrier of a value that each attempt sends.
+// adjustBackoffFor raises the backoff limit if value, which every attempt resends, is large.
 func (rt *retrier) carries(value []byte) {
 	if len(value) > rpc.MaxBatchedValue {
 		rt.backoff.limit = maxLargeBackoff
 	}
 }
 
-// finalError returns the error with which the operation gives up. kind says what is known about its effect. The
-// last attempt's error adds only its text, since it may promise more than is known about earlier attempts.
+// finalError returns the operation's error once retrying has ended. It wraps kind, which says whether the operation may
+// have taken effect. The last attempt's error contributes only its text, because that error may claim "no effect"
+// although an earlier attempt had one.
 func (rt *retrier) finalError(kind error) error {
 	switch {
 	case rt.stopErr != nil:
@@ -110,7 +111,7 @@ func (rt *retrier) finalError(kind error) error {
 // Backoff is an exponential backoff from 5 to 100 ms. The zero value is ready to use.
 type Backoff struct {
 	last  time.Duration
-	limit time.Duration // 0: maxBackoff
+	limit time.Duration // longest interval; 0 means maxBackoff
 }
 
 // Wait sleeps for the next interval, or until wake is closed. It returns false if ctx is done first.

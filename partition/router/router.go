@@ -43,13 +43,14 @@ type Config struct {
 	}
 	// CloseStamp advances the map's closed timestamp (partition.Map.Stamp) to s. It returns after Adopt has been
 	// called with that map.
-	CloseStamp       func(ctx context.Context, s partition.Stamp) error
-	UnservedErr      func(p partition.ID, tried time.Duration) error // as in host.Config
-	Timeout          time.Duration                                   // limits each operation; ctx may end earlier
+	CloseStamp func(ctx context.Context, s partition.Stamp) error
+	// UnservedErr returns an error if further retries in partition p are pointless (see host.Config).
+	UnservedErr      func(p partition.ID, tried time.Duration) error
+	Timeout          time.Duration // limits each operation; ctx may end earlier
 	TrustedWallClock func() time.Time
 	TTLClock         func() (partition.Time, error)
 	Logger           *slog.Logger
-	FeedBytes        int // as in host.Config
+	FeedBytes        int // size of a changefeed's queue; 0 means changefeedBufferBytes
 }
 
 // Router routes the requests of one node in one cluster. It is safe for concurrent use.
@@ -59,10 +60,10 @@ type Router struct {
 	routes    atomic.Pointer[Routes]             // never nil
 	inflight  callSet                            // calls that are limited by Config.Timeout
 	longPolls callSet                            // calls that may take hours; cancelled when the term changes
-	suspects  atomic.Pointer[[]partition.NodeID] // see SetSuspects
+	suspects  atomic.Pointer[[]partition.NodeID] // peers that have stopped responding
 	lastOpID  atomic.Uint64                      // OpID.Counter of the latest write
 	awaiters  atomic.Int64                       // running calls of Await
-	attempts  attempts                           // of transactions
+	attempts  attempts                           // transaction attempts that this node coordinates
 	closed    closedStamp
 	feeds     sharedFeeds
 }

@@ -108,7 +108,8 @@ func (routes *Routes) primaryName(p partition.ID) string {
 // LedBy returns the partitions of which a node is the primary, ascending. The caller must not change them.
 func (routes *Routes) LedBy(node partition.NodeID) []partition.ID { return routes.led()[node] }
 
-// ledAt returns rpc.List.LedAt for a result of LedBy. It is 0 while some node would not understand it.
+// ledAt returns the value of rpc.List.LedAt for a request that covers all partitions of a primary. It returns 0 if any
+// node is too old to support that field.
 func (routes *Routes) ledAt() partition.Version {
 	if routes.Level < partition.IndexLevel {
 		return 0

@@ -35,7 +35,7 @@ func (r *Router) SnapshotOf(
 	return readPages(&req, fetch, reserve, f)
 }
 
-// readPages passes all pages of a view to f. fetch reads the next one into req.
+// readPages passes all pages of a view to f. fetch reads the next page into req.
 func readPages(
 	req *rpc.SnapshotPage, fetch func() (partition.ClusterID, error),
 	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
@@ -89,7 +89,7 @@ func (r *Router) readSnapshotPage(ctx context.Context, req *rpc.SnapshotPage) (p
 			return routes.Cluster, nil
 		}
 
-		retry.lastErr = err // also for a later page, which gets no retry
+		retry.lastErr = err // shouldRetry would set this, but is called only for the first page
 		if req.View != 0 || !retry.shouldRetry(routes, req.Partition, err) {
 			return 0, retry.finalError(partition.ErrUnavailable)
 		}

@@ -13,21 +13,22 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// runningTimeout is how long a primary waits for a coordinator to say that it is still at work.
+// runningTimeout limits a primary's request to ask a coordinator whether an attempt is still running.
 const runningTimeout = time.Second
 
 // releaseLag is the least time between a Prepare and the release that cancels it. A primary executes requests
 // concurrently, so a release that follows at once would often overtake its Prepare.
 const releaseLag = 10 * time.Millisecond
 
-// attempts has the attempts that this node coordinates now.
+// attempts tracks the transaction attempts that this node is coordinating.
 type attempts struct {
 	mu      sync.Mutex
 	running map[partition.OpID]bool
 	retries atomic.Int64
 }
 
-// Transact coordinates a transaction: see txn.Execute. Below the request's level its error wraps errors.ErrUnsupported.
+// Transact coordinates a transaction with txn.Execute. If the cluster's feature level is too low for the request, the
+// error wraps errors.ErrUnsupported.
 func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
 	s, err := r.NewSession(ctx)
 	if err != nil {
@@ -38,8 +39,8 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 	}
 
 	if len(req.Lines) > 1 {
-		// A step that is cut short would leave intents to their primaries, which finish them only after half a second.
-		// Only the wait for a key ends with the client: see queueContext.
+		// Keep going if the client disconnects. A cancelled step would leave intents (locks) behind, which primaries
+		// resolve only after half a second. Only waiting for a key is cancelled with the client; see queueContext.
 		s.caller.Context = context.WithoutCancel(ctx)
 	}
 	for i := range req.Lines {
@@ -59,8 +60,8 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 type Session struct {
 	r      *Router
 	retry  retrier
-	caller rpc.Caller // of the steps
-	routes *Routes    // of the latest step
+	caller rpc.Caller // used to send steps; may outlive the client's context
+	routes *Routes    // the routes used for the latest step
 	home   partition.ID
 }
 
@@ -110,12 +111,14 @@ func (s *Session) Retry(p partition.ID, cause, outcome error) error {
 	if !s.retry.shouldRetry(s.routes, p, cause) {
 		return s.retry.finalError(outcome)
 	}
-	s.routes = s.r.Routes() // the next try may fail before it sends a step, and an old map would cut each wait short
+	// Reload the routes, because the next attempt may fail before Send does so. Outdated routes would end every backoff
+	// immediately.
+	s.routes = s.r.Routes()
 	s.r.attempts.retries.Add(1)
 	return nil
 }
 
-// Send sends one frame to each primary.
+// Send implements txn.Cluster. It groups the steps into one RPC per primary.
 func (s *Session) Send(steps ...*txn.Step) {
 	s.routes = s.r.Routes()
 	if len(steps) == 1 {
@@ -132,7 +135,7 @@ func (s *Session) Send(steps ...*txn.Step) {
 	sendGroups(byPrimary, s.r.cfg.Self, s.send)
 }
 
-// sendGroups calls send for all groups concurrently. That of this node reads the store, which takes a deep stack. So it
+// sendGroups calls send for all groups concurrently. The local group reads the store, which needs a deep stack, so it
 // runs in the caller's goroutine, whose stack has already grown.
 func sendGroups[T any](byPrimary map[partition.NodeID][]T, self partition.NodeID, send func([]T)) {
 	var remote sync.WaitGroup
@@ -172,7 +175,8 @@ func stepError(err error) error {
 	return fmt.Errorf("%w: %w", partition.ErrUnknown, err)
 }
 
-// call sends steps of one kind to their primary. Checks only explain a refusal, so they do not wait for a silent one.
+// call sends steps of one kind to their primary. Check steps only explain why a transaction failed, so they do not wait
+// for an unresponsive primary.
 func (s *Session) call(steps []*txn.Step) error {
 	p := steps[0].Partition
 	caller := s.caller
@@ -195,11 +199,12 @@ func (s *Session) call(steps []*txn.Step) error {
 	return s.r.call(caller, s.routes, p, &rpc.Steps{Steps: steps})
 }
 
-// queueContext returns the context of a Prepare that may queue for its key, which ends when the client has gone.
-// Otherwise abandoned requests would each take their turn at a hot key, and make the live ones time out too.
+// queueContext returns the context for a Prepare that may queue for its key. The context is cancelled when the client
+// stops waiting. Otherwise abandoned requests would each take their turn at a hot key, and make the live requests time
+// out too.
 //
-// As after any failed Prepare, the attempt is never decided, and its release takes the Prepare out of the queue. If the
-// release arrives first, the Prepare leaves an intent, which its primary aborts.
+// As after any failed Prepare, the attempt is never decided, and its release removes the Prepare from the queue. If the
+// release arrives first, the Prepare leaves an intent, which its primary later aborts.
 func (s *Session) queueContext() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(s.caller.Context)
 	clientGone := s.retry.Context.Done()
@@ -217,7 +222,7 @@ func (s *Session) queueContext() (context.Context, context.CancelFunc) {
 	}
 }
 
-// Look sends one frame to each primary.
+// Look runs one round of optimistic reads, with one RPC per primary.
 func (s *Session) Look(looks []txn.Look) {
 	s.routes = s.r.Routes()
 	byPrimary := make(map[partition.NodeID][]*txn.Look)
@@ -229,7 +234,8 @@ func (s *Session) Look(looks []txn.Look) {
 	sendGroups(byPrimary, s.r.cfg.Self, s.look)
 }
 
-// look leaves nothing at the primary, so it ends when the client stops waiting.
+// sendReads sends optimistic reads to their primary. They leave no state there, so the call is cancelled when the
+// client stops waiting.
 func (s *Session) look(looks []*txn.Look) {
 	req := &rpc.Looks{AreFirst: looks[0].IsFirst(), Looks: looks}
 	err := stepError(s.r.call(s.retry.Caller, s.routes, s.PartitionOf(looks[0].Key), req))
@@ -238,7 +244,7 @@ func (s *Session) look(looks []*txn.Look) {
 	}
 }
 
-// IsRunning reports whether this node is at work on an attempt.
+// IsRunning reports whether this node is still coordinating an attempt.
 func (r *Router) IsRunning(id partition.OpID) bool {
 	r.attempts.mu.Lock()
 	defer r.attempts.mu.Unlock()
@@ -248,7 +254,8 @@ func (r *Router) IsRunning(id partition.OpID) bool {
 // TransactionRetries counts how often a transaction has had to retry after a failed step.
 func (r *Router) TransactionRetries() int64 { return r.attempts.retries.Load() }
 
-// Finish commits or aborts an attempt that has intents on keys, unless its coordinator is still at work: see txn.Finish.
+// Finish commits or aborts an attempt that has left intents on keys (see txn.Finish). It does nothing if the attempt's
+// coordinator is still running it.
 func (r *Router) Finish(ctx context.Context, a txn.Attempt, keys [][]byte) (finished bool, err error) {
 	routes := r.Routes()
 	if err := routes.CheckPartitions(a.Home); err != nil {
@@ -269,7 +276,7 @@ func (r *Router) Finish(ctx context.Context, a txn.Attempt, keys [][]byte) (fini
 	return err == nil, err
 }
 
-// askRunning is IsRunning at the attempt's coordinator.
+// askRunning asks the attempt's coordinator whether the attempt is still running.
 func (r *Router) askRunning(ctx context.Context, routes *Routes, id partition.OpID) (bool, error) {
 	if id.Node == r.cfg.Self {
 		return r.IsRunning(id), nil
@@ -288,7 +295,8 @@ func (r *Router) askRunning(ctx context.Context, routes *Routes, id partition.Op
 	return req.Running && err == nil, err
 }
 
-// OldestIntents returns the earliest deadline among the intents of each partition, or 0 where its primary does not say.
+// OldestIntents returns the earliest intent deadline of each partition. An entry is 0 if the partition's primary did
+// not report one.
 func (r *Router) OldestIntents(ctx context.Context) []partition.Time {
 	routes := r.Routes()
 	oldest := make([]partition.Time, len(routes.Table))

@@ -10,9 +10,9 @@ import (
 	"pipelinedht/partition/latency"
 )
 
-// This file tells a request's latency.Trace what the router has waited for.
+// This file records the router's waits in a request's latency.Trace.
 
-// minTracedCall spares ordinary calls the cost of being recorded.
+// minTracedCall is the shortest call that is recorded, so that fast calls avoid the cost.
 const minTracedCall = 10 * time.Millisecond
 
 // traceCall records a call to the primary of p that ends now.
@@ -36,8 +36,8 @@ func traceRemote(ctx context.Context, routes *Routes, p partition.ID, waits []la
 	}
 }
 
-// retryCause returns what an operation waits for after an attempt has failed with err. Between nodes, only its text
-// tells one refusal from another.
+// retryCause describes the wait that follows an attempt that failed with err. It inspects the error's text, because
+// different rejections share one error code between nodes.
 func retryCause(routes *Routes, p partition.ID, err error) latency.Cause {
 	cause := latency.Cause{What: "a failover, or a connection to the primary", Primary: routes.primaryName(p)}
 	if !errors.Is(err, partition.ErrUnavailable) {
@@ -45,7 +45,7 @@ func retryCause(routes *Routes, p partition.ID, err error) latency.Cause {
 	}
 
 	reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
-	beforeKey, _, _ := strings.Cut(reason, `"`) // errors quote their keys
+	beforeKey, _, _ := strings.Cut(reason, `"`) // drop the key, which errors put in quotes
 	cause.What = "a retry: " + beforeKey
 	if strings.Contains(reason, "locked by a transaction") {
 		cause.What = latency.Lock

@@ -126,7 +126,7 @@ func (w *writeAttempts) recordFailure(err error) (final bool) {
 	}
 	switch {
 	case errors.Is(err, partition.ErrOldID) && !w.ambiguous:
-		w.Op.ID = partition.OpID{} // a new ID may use the commit sequence that came with the refusal
+		w.Op.ID = partition.OpID{} // a new ID may use the commit sequence that came with the rejection
 		return false
 	case errors.Is(err, partition.ErrNoSpace):
 		return !w.ambiguous
@@ -134,7 +134,8 @@ func (w *writeAttempts) recordFailure(err error) (final bool) {
 	return errors.Is(err, partition.ErrOldID)
 }
 
-// finalError returns the error with which the write gives up.
+// finalError returns the write's error: partition.ErrUnknown if any attempt may have been executed, and otherwise
+// partition.ErrUnavailable.
 func (w *writeAttempts) finalError(retry *retrier, last error) error {
 	retry.lastErr = last
 	if w.ambiguous {

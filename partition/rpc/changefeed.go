@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// PollTimeout is how long a primary holds a Poll without an ID at most.
+// PollTimeout is the longest time that a primary holds a Poll whose ID is 0.
 const PollTimeout = 15 * time.Second
 
 // Poll fetches, for changefeeds, the changes in some partitions since a cursor in each log. If Wait is set and
@@ -28,13 +28,14 @@ type Poll struct {
 	Bytes  int // approximate limit on the memory for the response
 	Parts  []Part
 
-	// These two need partition.SharedPollLevel. Prefixes, unless empty, narrows Prefix down. Such a poll does not wait
-	// if the primary has a later closed timestamp than KnownClosed.
+	// Prefixes, if not empty, further restricts the keys that Prefix selects. A poll with Prefixes returns without
+	// waiting if the primary's closed timestamp is later than KnownClosed. Both fields need partition.SharedPollLevel.
 	Prefixes    Prefixes
 	KnownClosed partition.Stamp
 
-	// These need partition.PrefixSetLevel. SetID, unless 0, is a random name for Prefixes. The primary remembers the last
-	// set of each Sender, so later polls leave Prefixes out. If it lacks the set, its response says only SetUnknown.
+	// SetID, if not 0, is a random ID for Prefixes. The primary caches each Sender's latest set, so later polls can
+	// omit Prefixes. If the primary lacks the set, its response contains only SetUnknown. These fields need
+	// partition.PrefixSetLevel.
 	Sender     partition.NodeID
 	SetID      uint64
 	SetUnknown bool
@@ -104,7 +105,7 @@ const (
 type Change struct {
 	partition.Listed
 	Deleted bool
-	Seq     partition.Seq // of the key's last entry; it is sent only for a shared poll
+	Seq     partition.Seq // sequence of the key's last log entry; sent only if Poll.IsShared
 }
 
 func (q *Poll) opcode() byte { return 'p' }

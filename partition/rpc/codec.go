@@ -43,8 +43,8 @@ func EncodeResponse(call Call, err error) (head, rest []byte) {
 	return c.Written()
 }
 
-// DecodeResponse decodes a response into call, or returns the error that was sent instead. Keys and values
-// alias body. It skips any waits.
+// DecodeResponse decodes a response into call, or returns the error that was sent instead. Keys and values alias body.
+// It skips any latency information added by PrependWaits.
 func DecodeResponse(call Call, body []byte) (err error) {
 	_, body = CutWaits(body)
 	c := wire.Borrow(wire.Decoder(body))
@@ -106,8 +106,8 @@ func sizeHint(call Call, response bool) int {
 // minListedBytes is the size of the smallest item that codeListed writes.
 const minListedBytes = 5
 
-// codeListed codes an item of a listing, a snapshot or a changefeed. flag is IsPrefix in a listing, Deleted in a
-// changefeed, and unused in a snapshot.
+// codeListed codes an item of a listing, a snapshot or a changefeed. flag is IsPrefix in a listing, Record.Tombstone in
+// a snapshot, and Deleted in a changefeed.
 func codeListed(c *wire.Coder, flag *bool, item *partition.Listed) {
 	c.Flags(flag, &item.LeftOut)
 	c.Bytes(&item.Key)

@@ -14,10 +14,11 @@ const CountLevel partition.Level = 4
 // With LedAt, the primary may count in all partitions at once, by its index. The response then advances After.
 type Count struct {
 	Partitions []partition.ID    // ascending
-	LedAt      partition.Version // as in List
+	LedAt      partition.Version // if not 0, a ring version that is sent instead of Partitions; see List.LedAt
 	Prefix     []byte
-	After      []byte // only keys above it count
-	// With HasBefore, only keys below Before count. It selects another opcode, because the request has no flags.
+	After      []byte // count only keys above this one
+	// If HasBefore is set, only keys below Before are counted. HasBefore is encoded in the opcode, because the request
+	// has no flags.
 	HasBefore bool
 	Before    []byte
 	// Resume is the last key counted in the first unfinished partition, or empty if there is none. The response

@@ -6,7 +6,8 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// The RPCs of consistent backups: see cut.go in package txn. They need partition.TxnLevel.
+// These RPCs open and read a cut, the set of partition views behind a consistent backup (see cut.go in package txn).
+// They need partition.TxnLevel.
 
 // CutStepKind says what a CutStep does.
 type CutStepKind uint8
@@ -20,11 +21,11 @@ const (
 	LocateCut  // returns the last entries of open views; needs partition.IncrementLevel
 )
 
-// CutStep takes a node's part of a cut one step further.
+// CutStep asks a node to execute one step of opening, renewing or releasing a cut.
 type CutStep struct {
 	Kind       CutStepKind
 	Cut        txn.CutID
-	Partitions []partition.ID // for ReserveCut and LocateCut: those that the node holds, ascending
+	Partitions []partition.ID // for ReserveCut and LocateCut: the node's partitions in the cut, ascending
 
 	Last []partition.EntryID // the response to LocateCut, for each of Partitions
 }
@@ -48,17 +49,18 @@ func (q *CutStep) response(c *wire.Coder) {
 	}
 }
 
-// CutPage is SnapshotPage for a view of a cut. That is open already, and has no state of its reader. So every request
-// has Prefix and After, and may be retried. View is only in the response, where 0 marks the last page.
+// CutPage is like SnapshotPage, but reads a cut's view. The view is already open and keeps no cursor, so every request
+// carries Prefix and After, and may be retried. View is set only in the response, where 0 marks the last page.
 type CutPage struct {
 	SnapshotPage
 	Cut txn.CutID
-	// Changes and Since are as in txn.View. They need partition.IncrementLevel.
+	// If Changes is set, the page has only keys that changed after the log entry Since. This needs
+	// partition.IncrementLevel.
 	Changes bool
 	Since   partition.EntryID
 
 	Lost        []byte // if not empty, why the node does not have the view
-	ChangesLost bool   // see txn.ErrChangesLost
+	ChangesLost bool   // the node cannot tell which keys changed (txn.ErrChangesLost)
 }
 
 func (q *CutPage) opcode() byte {

@@ -12,18 +12,19 @@ import (
 // partition.CompareLevel.
 type Digest struct {
 	Partition partition.ID
-	Range     KeyRange          // the response lowers its end if the follower has more than a page there
+	Range     KeyRange          // the response lowers Range.To if the range holds more than a page
 	At        partition.EntryID // the end of the primary's log when it read the range
-	Horizon   partition.Time    // receipts that expire by then are left out
-	ByKey     bool              // asks for Records
+	Horizon   partition.Time    // receipts that expire by this time are not hashed
+	ByKey     bool              // also return the hash of each record, in Records
 
 	// Response only:
-	Changed [][]byte // the keys in the range that have an entry after At, ascending; they are left out
-	Sum     uint64   // of the hashes of all other records
-	Records []Hashed // those records, ascending
+	Changed [][]byte // keys in the range that were written after At, ascending; they are not hashed
+	Sum     uint64   // sum of the hashes of all other records
+	Records []Hashed // with ByKey, the hashed records, ascending
 }
 
-// KeyRange is [From, To) among the users' keys of a replica, or among its hidden ones. A nil bound means none.
+// KeyRange is the range [From, To) of a replica's user keys or, if Hidden is set, of the keys of its intents and
+// receipts. A nil bound is open.
 type KeyRange struct {
 	Hidden   bool
 	From, To []byte
@@ -35,7 +36,7 @@ func (r *KeyRange) Contains(key []byte) bool {
 	return txn.IsHidden(key) == r.Hidden && bytes.Compare(key, r.From) >= 0 && isBelowEnd
 }
 
-// Hashed stands for a record.
+// Hashed is a record's key, timestamp and hash.
 type Hashed struct {
 	Key   []byte
 	Stamp partition.Stamp

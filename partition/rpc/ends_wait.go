@@ -6,9 +6,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// EndsWait reports whether other requests may be waiting for an encoded request: it commits, aborts or releases a
-// transaction that holds locks, or takes a cut out of its pause. A node must accept it even while those others use up
-// its budget for RPCs.
+// EndsWait reports whether an encoded request may unblock other requests, for example by committing, aborting or
+// releasing a transaction that holds locks, or by ending a cut's pause. A node must accept such a request even while
+// the blocked requests use up its RPC budget.
 func EndsWait(body []byte) bool {
 	if len(body) == 0 {
 		return false
@@ -23,7 +23,8 @@ func EndsWait(body []byte) bool {
 	return false
 }
 
-// freesNoLock reports whether a step is a Prepare, or decides a single write, which may be large and waits like any.
+// freesNoLock reports whether a step is a Prepare or the Decide of a single write. Such a Decide may be large, and
+// waits like any other write.
 func freesNoLock(s *txn.Step) bool {
 	return s.Kind == txn.Prepare || (s.Kind == txn.Decide && len(s.Receipt.Partitions) == 0)
 }

@@ -37,7 +37,8 @@ type remoteError struct {
 
 func (e *remoteError) Error() string { return e.text }
 
-// Is recognizes partition.ErrDamaged. That has no code of its own, so an older node takes it for ErrUnavailable.
+// Is recognizes partition.ErrDamaged by its text. That error has no wire code of its own, so older nodes see it as
+// ErrUnavailable.
 func (e *remoteError) Is(target error) bool {
 	return target == partition.ErrDamaged && e.kind == partition.ErrUnavailable && strings.HasPrefix(e.text, target.Error())
 }

@@ -19,11 +19,12 @@ const RangeLevel partition.Level = 9
 // List fetches one primary's share of a page of a listing.
 type List struct {
 	partition.Listing
-	// LedAt, unless it is 0, is sent in place of Partitions, which must be all that the primary leads in the map of this
-	// version. A primary with another map responds partition.ErrNotPrimary. It needs partition.IndexLevel.
+	// LedAt, if not 0, is a ring version that is sent instead of Partitions. Partitions must then be all of the
+	// primary's partitions in that version of the map. A primary with another map returns partition.ErrNotPrimary.
+	// LedAt needs partition.IndexLevel.
 	LedAt partition.Version
-	// MaySkip lets the primary skip a key whose lock is stuck, instead of refusing its partition. Only the caller can
-	// tell whether the merged page reaches that key.
+	// MaySkip lets the primary skip a key whose lock is stuck, instead of rejecting the whole partition. Only the
+	// caller can tell whether the merged page reaches that key.
 	MaySkip bool
 
 	Page       partition.Page // covers all partitions but those in Refused
@@ -41,9 +42,10 @@ func (q *List) opcode() byte { return 'l' }
 func (q *List) Lane() (lane partition.Lane, longPoll bool) { return laneFor(q.Bytes), false }
 
 func (q *List) request(c *wire.Coder) {
-	// An older node would ignore an unknown flag, but it refuses a further field. So Reverse never goes without Before.
+	// An older node ignores unknown flags, but rejects extra fields. So Reverse always sends Before, to keep such a
+	// node from listing in the wrong direction.
 	hasBefore := len(q.Before) > 0 || q.Reverse
-	c.Flags(&q.Values, &q.KeysOnly, &q.MaySkip, &q.Sizes, &hasBefore, &q.Reverse) // the second needs partition.IndexLevel
+	c.Flags(&q.Values, &q.KeysOnly, &q.MaySkip, &q.Sizes, &hasBefore, &q.Reverse) // KeysOnly needs partition.IndexLevel
 	wire.Number(c, &q.Limit)
 	wire.Number(c, &q.Bytes)
 	codeShare(c, &q.Partitions, &q.LedAt)

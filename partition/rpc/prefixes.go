@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// Prefixes is a set of prefixes of keys. They are sorted, and none starts with another, so one search matches a key.
+// Prefixes is a sorted set of key prefixes. No prefix starts with another, so matching a key takes one binary search.
 type Prefixes [][]byte
 
-// Append adds a prefix that sorts before none of those added so far.
+// Append adds a prefix, unless the set already covers it. Prefixes must be appended in ascending order.
 func (p Prefixes) Append(prefix []byte) Prefixes {
 	if len(p) > 0 && bytes.HasPrefix(prefix, p[len(p)-1]) {
 		return p
@@ -22,7 +22,7 @@ func (p Prefixes) Match(key []byte) bool {
 	return isEqual || (i > 0 && bytes.HasPrefix(key, p[i-1]))
 }
 
-// Common returns the longest prefix with which all start. There must be at least one.
+// Common returns the longest common prefix of the set, which must not be empty.
 func (p Prefixes) Common() []byte {
 	first, last := p[0], p[len(p)-1]
 	n := 0

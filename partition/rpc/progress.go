@@ -5,14 +5,14 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Progress finds out which of the polls with an ID that are open at a node have seen no change, and up to which
-// timestamp. Only releases of the levels 2 to 9 send it. They poll for each prefix, and advance the checkpoints of all
-// idle polls by this one message.
+// Progress asks a node which of the given open polls have seen no change, and up to which timestamp. Only releases with
+// feature levels 2 to 9 send it. They keep one poll per prefix, and use this message to advance the checkpoints of all
+// idle polls at once.
 type Progress struct {
 	Version partition.Version // the primary waits until it has at least this ring version
 	Polls   []uint64          // poll IDs; the response keeps those that have seen no change
 
-	// Closed, in the response, is as Poll.Closed, for the partitions of these polls.
+	// Closed, in the response, is a closed timestamp for the partitions of these polls, like Poll.Closed.
 	Closed partition.Stamp
 }
 

@@ -23,7 +23,7 @@ type SnapshotPage struct {
 	// Response only:
 	NeededBytes int // if not 0, the size of the next value, which exceeds MaxBytes: retry with this as MaxBytes
 	Items       []partition.Listed
-	TxnAge      time.Duration // as in partition.Page; not 0 only from partition.TxnLevel on
+	TxnAge      time.Duration // see partition.Page.TxnAge; always 0 below partition.TxnLevel
 }
 
 func (q *SnapshotPage) opcode() byte { return 's' }

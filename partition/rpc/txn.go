@@ -52,7 +52,8 @@ func (q *Steps) response(c *wire.Coder) {
 	}
 }
 
-// Looks carries one round of a transaction's looks to the primary of their keys. It needs txn.LookLevel.
+// Looks carries one round of a read-only transaction's optimistic reads to their primary: the read round if AreFirst is
+// set, and otherwise the validation round. It needs txn.LookLevel.
 type Looks struct {
 	AreFirst bool
 	Looks    []*txn.Look
@@ -113,7 +114,7 @@ func (q *Looks) response(c *wire.Coder) {
 	}
 }
 
-// DecodeSecondLooks is DecodeRequest for second looks. It returns false if body is anything else.
+// DecodeSecondLooks decodes the validation round of an optimistic read. It returns false if body is any other request.
 func DecodeSecondLooks(body []byte) (q *Looks, ok bool) {
 	if len(body) == 0 || body[0] != new(Looks).opcode() {
 		return nil, false
@@ -123,7 +124,7 @@ func DecodeSecondLooks(body []byte) (q *Looks, ok bool) {
 	return q, ok
 }
 
-// Running asks a coordinator whether it is still at work on an attempt.
+// Running asks a coordinator whether it is still running a transaction attempt.
 type Running struct {
 	Attempt partition.OpID
 

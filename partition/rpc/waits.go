@@ -5,10 +5,10 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// From partition.WaitsLevel on, a response that was held up starts with what it waited for at the primary, for the
-// slow log of the node that took the request. Other responses do not pay for that.
+// From partition.WaitsLevel on, a delayed response starts with a list of the waits at the primary, for the slow log of
+// the node that received the client's request. Other responses have no such overhead.
 
-// waitsMarker stands in the place of a response's status byte.
+// waitsMarker starts a response that has a list of waits. Other responses start with their status byte.
 const waitsMarker byte = 0xff
 
 // PrependWaits returns the head of a response with waits in front of it.
@@ -19,7 +19,7 @@ func PrependWaits(head []byte, waits []latency.Wait) []byte {
 	return append(c.Whole(), head...)
 }
 
-// CutWaits is the inverse of PrependWaits. It leaves a malformed body to DecodeResponse, which refuses it.
+// CutWaits is the inverse of PrependWaits. It returns a malformed body unchanged, for DecodeResponse to reject.
 func CutWaits(body []byte) (waits []latency.Wait, response []byte) {
 	if len(body) == 0 || body[0] != waitsMarker {
 		return nil, body

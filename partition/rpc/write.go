@@ -9,7 +9,7 @@ import (
 type Write struct {
 	Op partition.Op
 
-	Outcome partition.Outcome // its commit sequence is also set with partition.ErrOldID
+	Outcome partition.Outcome // Outcome.Commit is set even if the error is partition.ErrOldID
 }
 
 func (q *Write) opcode() byte { return 'w' }

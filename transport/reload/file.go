@@ -20,7 +20,7 @@ type File struct {
 
 const byteOrderMark = "\uFEFF"
 
-// errUTF16 is for files such as Windows PowerShell writes.
+// errUTF16 reports a UTF-16 file, as written by Windows PowerShell.
 var errUTF16 = errors.New("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")
 
 func newFile(path string, text []byte) File {
@@ -73,7 +73,7 @@ func readFile(path string) ([]byte, error) {
 	return text, err
 }
 
-// isGone reports whether the file was taken away from this program, by removal or by its permissions.
+// isGone reports whether err means that the file was removed or made unreadable, as opposed to an I/O failure.
 func isGone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EISDIR) || errors.Is(err, syscall.ENOTDIR)
 }

@@ -49,11 +49,11 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 	return certificates, errs
 }
 
-// errDamagedBlock is for a PEM block that pem.Decode skips.
+// errCorruptBlock reports a PEM block that pem.Decode has skipped.
 var errDamagedBlock = errors.New("the certificate or key here is ignored, because a character or a line of it is wrong")
 
-// skippedLine returns the index of the first BEGIN or END line in text if pem.Decode has skipped a block there, and
-// otherwise -1. pem.Decode skips damaged blocks without an error. found says that text ends with a decoded block.
+// skippedLine detects a corrupt block in text, which pem.Decode skips without an error. It returns the index of the
+// first BEGIN or END line, or -1 if no block was skipped. found says that text ends with a decoded block.
 func skippedLine(text []byte, found bool) int {
 	first := -1
 	lines := 0

@@ -40,16 +40,16 @@ type Files[T any] struct {
 
 	value    atomic.Pointer[T]
 	lastRead atomic.Pointer[time.Time]
-	lastErr  atomic.Pointer[error] // of the last reload
+	lastErr  atomic.Pointer[error] // the error of the last reload
 
 	mu       sync.Mutex // held while the files are read
-	files    []File     // that value was parsed from
-	parseErr error      // from parsing those
+	files    []File     // the contents from which value was parsed
+	parseErr error      // the error from parsing files
 }
 
-// Parser parses files. If something is wrong with them, it returns an error together with the value that should be in
-// effect, made of their valid parts and of the value before. At startup before is nil, and an error means that there
-// is no value.
+// Parser parses files. If they are invalid, it returns an error together with the value that should be in effect, built
+// from their valid parts and from prev, the previous value. At startup prev is nil, and an error means that there is no
+// value.
 type Parser[T any] func(files []File, prev *T) (T, error)
 
 // Open reads the files, and returns an error if anything is wrong with them.

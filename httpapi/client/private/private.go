@@ -1,5 +1,5 @@
-// Package private gives the command line the methods of the Go client that only it needs. So they have the client's
-// credentials and failover, and stay out of its released API.
+// Package private exposes Go client methods that only the dht command needs. These methods use the client's credentials
+// and failover, but stay out of its released API.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package private
@@ -14,12 +14,15 @@ import (
 
 // Client has the private methods of a *client.Client.
 type Client interface {
-	// Sizes requests a report, and passes the totals so far to progress. A retry starts from the first key.
+	// Sizes requests a report of key and value sizes, and passes the running totals to progress. A retry starts from
+	// the first key.
 	Sizes(ctx context.Context, query url.Values, progress func(sizes.Size)) (sizes.Report, error)
-	// ReachesNode reports whether a node confirms that no HTTP proxy is in between. Nodes up to 0.15.0 never do.
+	// ReachesNode reports whether the Client is connected to a node with no HTTP proxy in between. It returns false for
+	// nodes up to 0.15.0, which cannot confirm that.
 	ReachesNode(ctx context.Context) bool
-	// ReloadTLS reads the files of DHT_CA, DHT_CERT and DHT_KEY again. If they have changed and are valid, the Client starts
-	// afresh with them. It must have no call in flight. Its copies stay as they are.
+	// ReloadTLS rereads the files named by DHT_CA, DHT_CERT and DHT_KEY. If they have changed and are valid, the Client
+	// drops its connections and cached state, and uses the new files. No call may be in flight. Copies of the Client
+	// keep the old settings.
 	ReloadTLS()
 	// DialWith replaces the network, for a simulation. Call it before the first request.
 	DialWith(dial func(ctx context.Context, network, address string) (net.Conn, error))

@@ -2,10 +2,11 @@ package private
 
 import "context"
 
-// OtherExpiry is the Detail of a restore's result for a key that has the saved value, but has been renewed on one side.
+// OtherExpiry is the Detail of a restore's result for a key that has the saved value but a different expiry.
 const OtherExpiry = "the key keeps its expiry, which is not that in the backup"
 
-// LateHarm is what a write of a restore could do if it arrived after the restore has ended. A higher one is worse.
+// LateHarm is the harm that a restore's write could do if it arrived after the restore has ended. Higher values are
+// worse.
 type LateHarm int
 
 // The kinds of harm.
@@ -15,7 +16,8 @@ const (
 	Overwrites          // it undoes any later write of its key
 )
 
-// RestoreObserver is told what a restore's results do not show. Its methods are called concurrently, and often.
+// RestoreObserver receives events that do not appear in a restore's results. Its methods are called concurrently, and
+// often.
 type RestoreObserver interface {
 	// Abandoned reports a write whose outcome at the node with that address is unknown.
 	Abandoned(address string, harm LateHarm)

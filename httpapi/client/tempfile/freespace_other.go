@@ -2,5 +2,5 @@
 
 package tempfile
 
-// FreeSpace is unknown on this system, so nothing optional is written.
+// FreeSpace returns 0, because the free space is unknown on this system. Callers then write no optional files.
 func FreeSpace(string) int64 { return 0 }
