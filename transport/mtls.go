@@ -89,7 +89,7 @@ func (c *Credentials) acceptConfig(hello *tls.ClientHelloInfo) *tls.Config {
 		return c.tlsConfig(keys)
 	}
 
-	keys = c.reading(keys)
+	keys = c.effectiveKeys(keys)
 	config := c.tlsConfig(keys)
 	if len(keys.ignored) > 0 {
 		c.legacy.awaitProof(config)
@@ -149,7 +149,7 @@ func (s *tlsConn) Read(p []byte) (int, error) {
 		return n, err
 	}
 
-	if keys := s.credentials.reading(s.credentials.keys.Cached()); keys != s.verifiedBy || time.Since(s.verifiedAt) > reverifyInterval {
+	if keys := s.credentials.effectiveKeys(s.credentials.keys.Cached()); keys != s.verifiedBy || time.Since(s.verifiedAt) > reverifyInterval {
 		if err := keys.verify(s.ConnectionState().PeerCertificates); err != nil {
 			return 0, fmt.Errorf("%w any more: %w", errNotANode, err)
 		}

@@ -79,9 +79,9 @@ func describeComments(path string, comments, secrets []secretLine) Comments {
 
 // legacyState tracks the use of legacy mode, in which comments count as secrets.
 type legacyState struct {
-	accepted    atomic.Bool
-	lastRefusal atomic.Pointer[time.Time] // when a peer was last rejected with ErrComment
-	unproved    atomic.Pointer[time.Time] // when a legacy node last dialled in; reset when one presents a valid secret
+	accepted     atomic.Bool
+	lastRefusal  atomic.Pointer[time.Time] // when a peer was last rejected with ErrComment
+	unverifiedAt atomic.Pointer[time.Time] // when a legacy node last dialled in; reset when one presents a valid secret
 }
 
 // awaitProof assumes that a dialling legacy node uses a comment as its secret, until its handshake succeeds. Waiting
@@ -89,12 +89,12 @@ type legacyState struct {
 // key. That rejection may also take longer than the second for which a node without data waits to be contacted by its
 // cluster.
 func (l *legacyState) awaitProof(config *tls.Config) {
-	l.unproved.Store(new(time.Now()))
+	l.unverifiedAt.Store(new(time.Now()))
 	verify := config.VerifyConnection
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		err := verify(s)
 		if err == nil {
-			l.unproved.Store(nil)
+			l.unverifiedAt.Store(nil)
 		}
 		return err
 	}
@@ -125,11 +125,11 @@ func (c *Credentials) HasRefusedComment(within time.Duration) bool {
 		return false
 	}
 	isRecent := func(at *time.Time) bool { return at != nil && time.Since(*at) < within }
-	return isRecent(c.legacy.lastRefusal.Load()) || isRecent(c.legacy.unproved.Load())
+	return isRecent(c.legacy.lastRefusal.Load()) || isRecent(c.legacy.unverifiedAt.Load())
 }
 
 // effectiveKeys returns the legacy or strict version of keys, according to AcceptsComments.
-func (c *Credentials) reading(keys *nodeKeys) *nodeKeys {
+func (c *Credentials) effectiveKeys(keys *nodeKeys) *nodeKeys {
 	if keys.legacy != nil && c.AcceptsComments() {
 		return keys.legacy
 	}

@@ -18,7 +18,7 @@ func badArgument(request, format string, args ...any) error {
 
 // rejectIdempotencyKey returns an error if ctx carries an idempotency key. The argument why explains, in the error
 // message, why the request cannot use the key.
-func refuseIdempotencyKey(ctx context.Context, request, why string) error {
+func rejectIdempotencyKey(ctx context.Context, request, why string) error {
 	if _, ok := idempotencyKeyOf(ctx); ok {
 		return badArgument(request, "the context has an idempotency key, but %s", why)
 	}
@@ -31,7 +31,7 @@ func checkIdempotentWrite(ctx context.Context, write *call) error {
 	case given && idempotencyKey == "":
 		return badArgument(write.name(), "an idempotency key must not be empty")
 	case write.wait >= time.Second:
-		return refuseIdempotencyKey(ctx, write.name(), "a write with one cannot wait")
+		return rejectIdempotencyKey(ctx, write.name(), "a write with one cannot wait")
 	}
 	return nil
 }
@@ -40,18 +40,18 @@ func checkBatchOperation(ctx context.Context, o *record.Operation) error {
 	if o.Op == "get" || o.Op == "restore" { // safe to retry
 		return nil
 	}
-	return refuseIdempotencyKey(ctx, "Batch", "a repeated batch would write again: use Atomic")
+	return rejectIdempotencyKey(ctx, "Batch", "a repeated batch would write again: use Atomic")
 }
 
 func checkLock(ctx context.Context, request string, ttl time.Duration) error {
 	if ttl <= 0 {
 		return badArgument(request, "the ttl is %v, but a lock must expire if its holder dies: give a time such as 30s", ttl)
 	}
-	return refuseIdempotencyKey(ctx, request, "that is for one request, and a lock takes several")
+	return rejectIdempotencyKey(ctx, request, "that is for one request, and a lock takes several")
 }
 
 func checkUpdate(ctx context.Context) error {
-	return refuseIdempotencyKey(ctx, "Update", "that is for one request, and an update may take several")
+	return rejectIdempotencyKey(ctx, "Update", "that is for one request, and an update may take several")
 }
 
 // checkChanges validates the operations returned by Update's callback.

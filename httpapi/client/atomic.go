@@ -48,7 +48,7 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 		if answers, err = parseAnswers(body, operations); err != nil {
 			return txn.fail(err, true)
 		}
-		return txn.failedLine(answers)
+		return txn.failedOperation(answers)
 	}
 
 	_, _, err := c.session().fetchIdempotently(ctx, txn)
@@ -111,14 +111,14 @@ func parseAnswers(body []byte, operations []record.Operation) ([]record.Answer, 
 	return answers, nil
 }
 
-// failedLine returns the error of the first operation that has failed, or nil.
-func (c *call) failedLine(answers []record.Answer) error {
+// failedOperation returns the error of the first operation that has failed, or nil.
+func (c *call) failedOperation(answers []record.Answer) error {
 	for i, a := range answers {
 		if a.Status == http.StatusOK || (a.Missing && a.Status == http.StatusNotFound) || a.Status == http.StatusFailedDependency {
 			continue
 		}
 
-		err := lineError(c.name(), &a)
+		err := operationError(c.name(), &a)
 		err.Line = i + 1
 		err.Detail = fmt.Sprintf("line %d, key %.200q: %s", err.Line, a.Key, a.Detail)
 		if a.Status == http.StatusPreconditionFailed {

@@ -11,10 +11,10 @@ import (
 
 const (
 	// muxTxnLevel is the lowest feature level at which all nodes accept transactions on a multiplexed connection.
-	mergedTxnLevel partition.Level = 9
+	muxTxnLevel partition.Level = 9
 	// maxMuxOperations limits a multiplexed transaction, so that its response fits in one frame even if every operation
 	// fails.
-	maxMergedLines = 32
+	maxMuxOperations = 32
 )
 
 // routeKey returns the key whose primary should coordinate a transaction, or "" if the current node should.
@@ -54,10 +54,10 @@ func (l *layout) bestCoordinator(keys []string) string {
 
 // hasShortResponse reports whether the response to a transaction surely fits into a frame.
 func hasShortResponse(operations []record.Operation) bool {
-	return len(operations) <= maxMergedLines && !slices.ContainsFunc(operations, func(o record.Operation) bool { return o.Op == "get" })
+	return len(operations) <= maxMuxOperations && !slices.ContainsFunc(operations, func(o record.Operation) bool { return o.Op == "get" })
 }
 
 // canMuxTxn reports whether a transaction may use the multiplexed connection. Nodes below muxTxnLevel would decline it.
-func (c *call) isMergeableTxn() bool {
-	return c.hasShortResponse && c.layout != nil && c.layout.level >= mergedTxnLevel
+func (c *call) canMuxTxn() bool {
+	return c.hasShortResponse && c.layout != nil && c.layout.level >= muxTxnLevel
 }

@@ -55,14 +55,14 @@ func TestTransactionIsMergedOnlyIfNodeCanAnswer(t *testing.T) {
 		level      partition.Level
 		want       bool
 	}{
-		"few writes":    {writes, mergedTxnLevel, true},
-		"an older node": {writes, mergedTxnLevel - 1, false},
-		"many writes":   {slices.Repeat(writes, maxMergedLines), mergedTxnLevel, false},
-		"with a get":    {slices.Concat(writes, operationsOn("get", "c")), mergedTxnLevel, false},
+		"few writes":    {writes, muxTxnLevel, true},
+		"an older node": {writes, muxTxnLevel - 1, false},
+		"many writes":   {slices.Repeat(writes, maxMuxOperations), muxTxnLevel, false},
+		"with a get":    {slices.Concat(writes, operationsOn("get", "c")), muxTxnLevel, false},
 	} {
 		txn := c.session().atomicCall(tt.operations)
 		txn.layout = &layout{level: tt.level}
-		if txn.isMergeable() != tt.want {
+		if txn.canMux() != tt.want {
 			t.Errorf("%s: mergeable is %v", name, !tt.want)
 		}
 	}

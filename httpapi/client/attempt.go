@@ -20,13 +20,13 @@ import (
 // arrives. If the node becomes unresponsive while another node responds, the attempt aborts its request, provided that
 // a retry is safe.
 type attempt struct {
-	session     // session.node is the destination
-	call        *call
-	via         connectionKind
-	timeout     time.Duration // idle timeout of sendAndRead
-	timeLeft    time.Duration // time from the start of the attempt to the caller's deadline
-	isRouted    bool          // the node was picked as the key's primary
-	isFirstCopy bool          // no other attempt of this call can have taken effect
+	session         // session.node is the destination
+	call            *call
+	via             connectionKind
+	timeout         time.Duration // idle timeout of sendAndRead
+	timeLeft        time.Duration // time from the start of the attempt to the caller's deadline
+	isRouted        bool          // the node was picked as the key's primary
+	isFirstDelivery bool          // no other attempt of this call can have taken effect
 
 	ctx   context.Context
 	abort context.CancelCauseFunc
@@ -34,7 +34,7 @@ type attempt struct {
 	ticket      ticket
 	sent        atomic.Bool // the request was given a connection, so it may have reached the node
 	isReceiving atomic.Bool // body data has arrived since the hedge last checked
-	overtaken   bool        // the attempt timed out while the node was responding to other calls
+	nodeWasBusy bool        // the attempt timed out while the node was responding to other calls
 	body        io.ReadCloser
 
 	mu           sync.Mutex
@@ -57,8 +57,8 @@ func (a *attempt) sendAndRead() (body []byte, header http.Header, err error) {
 	}
 	defer resp.Body.Close()
 
-	if merged, ok := resp.Body.(*mergedResponse); ok {
-		return merged.Bytes(), resp.Header, nil
+	if muxed, ok := resp.Body.(*muxResponse); ok {
+		return muxed.Bytes(), resp.Header, nil
 	}
 	var in io.Reader = resp.Body
 	if idle != nil {
@@ -104,7 +104,7 @@ func (a *attempt) send() (*http.Response, error) {
 			return nil, call.fail(invalidRequest{fmt.Errorf("the header %s has a line break or another control character", f.name)}, false)
 		}
 	}
-	if call.layout != nil && a.isFirstCopy {
+	if call.layout != nil && a.isFirstDelivery {
 		if err := a.confirmCluster(); err != nil {
 			return nil, err
 		}
@@ -122,7 +122,7 @@ func (a *attempt) send() (*http.Response, error) {
 	defer resp.Body.Close()
 	switch {
 	case isDismissal(resp):
-		return nil, call.fail(errClosed, call.proxyMayRepeat())
+		return nil, call.fail(errClosed, call.proxyMayRetry())
 	case resp.StatusCode/100 == 2:
 		return nil, call.fail(errNoNode, true)
 	}
@@ -139,16 +139,16 @@ func isDismissal(resp *http.Response) bool {
 // exchange calls roundTrip, and monitors the node's health while it waits.
 func (a *attempt) exchange(fields []field) (*http.Response, error) {
 	start := time.Now()
-	judges := a.mayLeave && a.ctx.Err() == nil
-	if judges {
+	monitorsNode := a.mayFailOver && a.ctx.Err() == nil
+	if monitorsNode {
 		a.begin(start)
 	}
 
 	resp, err := a.roundTrip(fields)
 	if err != nil {
 		a.end()
-		if judges {
-			a.judgeFailure(err, time.Since(start))
+		if monitorsNode {
+			a.suspectIfUnresponsive(err, time.Since(start))
 		}
 		return nil, err
 	}
@@ -156,8 +156,8 @@ func (a *attempt) exchange(fields []field) (*http.Response, error) {
 	if !a.call.isLongPoll() {
 		a.node.roundTrip.observe(time.Since(start))
 	}
-	a.node.recordLife(resp.Header, a.call.isForAnyNode())
-	if _, isWhole := resp.Body.(*mergedResponse); isWhole {
+	a.node.recordActivity(resp.Header, a.call.isForAnyNode())
+	if _, isWhole := resp.Body.(*muxResponse); isWhole {
 		a.end()
 	} else {
 		a.body, resp.Body = resp.Body, a
@@ -166,23 +166,25 @@ func (a *attempt) exchange(fields []field) (*http.Response, error) {
 }
 
 // wasAbandoned reports whether the attempt timed out or was cancelled before its call had a result.
-func (a *attempt) hasGivenUp() bool { return a.ctx.Err() != nil && context.Cause(a.ctx) != errAnswered }
+func (a *attempt) wasAbandoned() bool {
+	return a.ctx.Err() != nil && context.Cause(a.ctx) != errAnswered
+}
 
 // suspectIfUnresponsive marks the node as suspect after a timeout or a connection failure. A node that has recently
 // responded to other calls is only busy, and is not marked.
-func (a *attempt) judgeFailure(err error, waited time.Duration) {
-	a.overtaken = a.hasGivenUp() && a.node.hasAnsweredWithin(min(waited/2, stallInterval))
+func (a *attempt) suspectIfUnresponsive(err error, waited time.Duration) {
+	a.nodeWasBusy = a.wasAbandoned() && a.node.hasServedWithin(min(waited/2, stallInterval))
 	_, isWrongConnection := errors.AsType[*wrongConnection](err)
-	if len(a.cluster.nodes()) < 2 || a.overtaken || isWrongConnection {
+	if len(a.cluster.nodes()) < 2 || a.nodeWasBusy || isWrongConnection {
 		return
 	}
 
 	isUnreachable := a.ctx.Err() == nil && !a.sent.Load()
 	// Timeouts are normal in long polls. Probe anyway, or polls shorter than probeAfter would never detect an
 	// unresponsive node.
-	if a.hasGivenUp() && a.call.isLongPoll() {
+	if a.wasAbandoned() && a.call.isLongPoll() {
 		a.node.probeIfDue()
-	} else if a.hasGivenUp() || isUnreachable {
+	} else if a.wasAbandoned() || isUnreachable {
 		a.node.suspect()
 	}
 }
@@ -238,8 +240,8 @@ func (a *attempt) shouldFailOver() bool {
 
 	// If no node responds, the fault may be in this machine's network, and the connection may well outlast it.
 	hasAlternative := slices.ContainsFunc(nodes, func(other *node) bool { return other != a.node && other.isAlive() })
-	isSafe := a.call.isRetryable() || a.toleratesDoubt || !a.sent.Load()
-	return hasAlternative && isSafe && a.node.verdict() == nodeSilent
+	isSafe := a.call.isRetryable() || a.toleratesUnknown || !a.sent.Load()
+	return hasAlternative && isSafe && a.node.health() == nodeUnresponsive
 }
 
 // shouldMoveWatch reports whether a watch is receiving nothing from a node that the cluster bypasses as slow, while
@@ -273,7 +275,7 @@ func (a *attempt) Read(p []byte) (int, error) {
 
 	n, err := a.body.Read(p)
 	if n > 0 {
-		a.node.recordLife(nil, false)
+		a.node.recordActivity(nil, false)
 		a.isReceiving.Store(true)
 	}
 	return n, err

@@ -15,7 +15,7 @@ import (
 )
 
 // noticed is enough for a request to wait a second, and for its probe to fail.
-const noticed = 3500 * time.Millisecond
+const detectionTime = 3500 * time.Millisecond
 
 type clientCall func(context.Context, *client.Client) error
 
@@ -78,8 +78,8 @@ func mustSucceed(t *testing.T, err error) {
 
 // freezeAtNextKey lets the machine respond until a request for keys arrives.
 func (m *machine) freezeAtNextKey() {
-	m.set(ailment{keys: func(_ http.ResponseWriter, r *http.Request) {
-		m.set(ailment{frozen: true})
+	m.set(behavior{keys: func(_ http.ResponseWriter, r *http.Request) {
+		m.set(behavior{frozen: true})
 		<-r.Context().Done()
 	}})
 }
@@ -97,7 +97,7 @@ func TestRepeatableCallLeavesSilentNode(t *testing.T) {
 		c := m.clientAtA()
 		m.a.freezeAtNextKey()
 
-		mustSucceed(t, call(m.within(noticed+time.Second), c))
+		mustSucceed(t, call(m.within(detectionTime+time.Second), c))
 	})
 }
 
@@ -106,19 +106,19 @@ func TestBackupAndRestoreLeaveSilentNode(t *testing.T) {
 		c := m.clientAtA()
 		m.c.freezeAtNextKey()
 		var file bytes.Buffer
-		mustSucceed(t, errorOf(c.Backup(m.within(noticed), &file, nil)))
+		mustSucceed(t, errorOf(c.Backup(m.within(detectionTime), &file, nil)))
 
 		backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()))
 		mustSucceed(t, err)
-		time.Sleep(noticed) // so that no earlier probe vouches for the node
+		time.Sleep(detectionTime) // so that no earlier probe vouches for the node
 		m.a.freezeAtNextKey()
-		mustSucceed(t, firstError(c.Restore(m.within(noticed), backup, client.Restoring{})))
+		mustSucceed(t, firstError(c.Restore(m.within(detectionTime), backup, client.Restoring{})))
 	})
 }
 
 func TestRunningWatchLeavesSilentNodeForOneThatItHasDiscovered(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		time.AfterFunc(10*time.Second, func() { m.a.set(ailment{frozen: true}) })
+		time.AfterFunc(10*time.Second, func() { m.a.set(behavior{frozen: true}) })
 
 		for e, err := range m.network.Client(m.a.address).Watch(m.within(15*time.Second), client.Watching{}) {
 			mustSucceed(t, err)
@@ -142,16 +142,16 @@ func TestQuietWatchLeavesSickNodeOnlyForWellOne(t *testing.T) {
 	}
 
 	for name, c := range map[string]struct {
-		own, other ailment
+		own, other behavior
 		handling   time.Duration // of an event, by the caller
 		moves      int
 	}{
-		"other is well":   {own: ailment{sick: true}, moves: 1},
+		"other is well":   {own: behavior{bypassed: true}, moves: 1},
 		"own is well":     {},
-		"other is sick":   {own: ailment{sick: true}, other: ailment{sick: true}},
-		"other is frozen": {own: ailment{sick: true}, other: ailment{frozen: true}},
-		"events flow":     {own: ailment{sick: true, keys: busy}},
-		"caller is slow":  {own: ailment{sick: true, keys: busy}, handling: 3 * time.Second},
+		"other is sick":   {own: behavior{bypassed: true}, other: behavior{bypassed: true}},
+		"other is frozen": {own: behavior{bypassed: true}, other: behavior{frozen: true}},
+		"events flow":     {own: behavior{bypassed: true, keys: busy}},
+		"caller is slow":  {own: behavior{bypassed: true, keys: busy}, handling: 3 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withMachines(t, func(t *testing.T, m *machines) {
@@ -171,9 +171,9 @@ func TestQuietWatchLeavesSickNodeOnlyForWellOne(t *testing.T) {
 
 func TestQuietWatchMovesToNodeThatWasSickForAMoment(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		m.a.set(ailment{sick: true})
-		m.c.set(ailment{sick: true})
-		time.AfterFunc(5*time.Second, func() { m.c.set(ailment{}) })
+		m.a.set(behavior{bypassed: true})
+		m.c.set(behavior{bypassed: true})
+		time.AfterFunc(5*time.Second, func() { m.c.set(behavior{}) })
 
 		for e, err := range m.network.Client(m.a.address).Watch(m.within(10*time.Second), client.Watching{}) {
 			mustSucceed(t, err)
@@ -187,10 +187,10 @@ func TestQuietWatchMovesToNodeThatWasSickForAMoment(t *testing.T) {
 func TestUnrepeatableWriteWaitsForSilentNodeAndNewOnesAvoidIt(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "batch": callBatch}, func(t *testing.T, m *machines, call clientCall) {
 		c := m.clientAtA()
-		m.a.set(ailment{delay: 20 * time.Second})
+		m.a.set(behavior{delay: 20 * time.Second})
 		first := make(chan error, 1)
 		go func() { first <- call(t.Context(), c) }()
-		time.Sleep(noticed)
+		time.Sleep(detectionTime)
 
 		mustSucceed(t, call(m.within(time.Millisecond), c))
 		mustSucceed(t, <-first)
@@ -205,14 +205,14 @@ func TestWriteWithoutConnectionLeavesSilentNode(t *testing.T) {
 		c.Close()
 		m.network.Unplug(m.a.address)
 
-		mustSucceed(t, call(m.within(noticed), c))
+		mustSucceed(t, call(m.within(detectionTime), c))
 	})
 }
 
 func TestSlowNodeIsWaitedForWithSharedProbes(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
-		m.a.set(ailment{work: 10 * time.Second})
+		m.a.set(behavior{work: 10 * time.Second})
 
 		var readers sync.WaitGroup
 		for range 20 {
@@ -243,8 +243,8 @@ func TestNoProbeWhileOtherResponsesShowLife(t *testing.T) {
 func TestCallWaitsIfNoOtherNodeResponds(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
-		m.a.set(ailment{delay: 10 * time.Second})
-		m.b.set(ailment{frozen: true})
+		m.a.set(behavior{delay: 10 * time.Second})
+		m.b.set(behavior{frozen: true})
 
 		m.read(c, 1)
 
@@ -254,17 +254,17 @@ func TestCallWaitsIfNoOtherNodeResponds(t *testing.T) {
 }
 
 func TestNextCallGoesElsewhereAfterCallerHasGivenUp(t *testing.T) {
-	const patience = 50 * time.Millisecond
+	const timeout = 50 * time.Millisecond
 	calls := map[string]clientCall{"get": callGet, "put": callPut, "add": callAdd, "batch": callBatch}
 	forEachCall(t, calls, func(t *testing.T, m *machines, call clientCall) {
 		used, unused := m.clientAtA(), m.network.Client(m.a.address, m.b.address)
-		m.a.set(ailment{frozen: true})
+		m.a.set(behavior{frozen: true})
 
 		for _, c := range []*client.Client{used, unused} {
-			if call(m.within(patience), c) == nil {
+			if call(m.within(timeout), c) == nil {
 				t.Fatal("the first call did not go to the frozen node")
 			}
-			mustSucceed(t, call(m.within(patience), c))
+			mustSucceed(t, call(m.within(timeout), c))
 		}
 	})
 }
@@ -281,11 +281,11 @@ func TestShortLongPollsLeaveOnlySilentNode(t *testing.T) {
 			return err
 		}
 
-		m.a.set(ailment{work: time.Minute})
+		m.a.set(behavior{work: time.Minute})
 		expectKind(t, "wait", poll(), context.DeadlineExceeded)
 		m.b.expect(t, "/", 0)
 
-		m.a.set(ailment{frozen: true})
+		m.a.set(behavior{frozen: true})
 		mustSucceed(t, poll())
 	})
 }

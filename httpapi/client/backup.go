@@ -184,14 +184,14 @@ type writeJob struct {
 
 // readAll returns when all partitions are written, or one has failed for good.
 func (b *backup) readAll(ctx context.Context) error {
-	err := b.readThose(ctx, func(p int) bool { return !b.isUnchanged(p) && !b.isNewInPiece(p) })
+	err := b.readPartitions(ctx, func(p int) bool { return !b.isUnchanged(p) && !b.isNewInPiece(p) })
 	if err != nil || b.piece == nil {
 		return err
 	}
-	return b.readThose(ctx, b.isNewInPiece)
+	return b.readPartitions(ctx, b.isNewInPiece)
 }
 
-func (b *backup) readThose(ctx context.Context, isWanted func(p int) bool) error {
+func (b *backup) readPartitions(ctx context.Context, isWanted func(p int) bool) error {
 	unread := make(map[*member]chan int)
 	for primary, partitions := range b.plan.partitions {
 		unread[primary] = make(chan int, len(partitions))
@@ -230,7 +230,7 @@ func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-cha
 			return err
 		})
 		if err != nil {
-			return b.blameView(ctx, p, err)
+			return b.explainStalledView(ctx, p, err)
 		}
 
 		stream.recordProgress(ctx)

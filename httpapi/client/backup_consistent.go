@@ -41,7 +41,7 @@ func (c *Client) tryConsistently(ctx context.Context, w io.Writer, options Backu
 // explainStalledView returns ErrViewLost if reading partition p's view timed out although the cluster responds.
 // Otherwise it returns err. Older releases stall on an unreadable view instead of reporting it, and a restarted backup
 // would use a healthy replica.
-func (b *backup) blameView(ctx context.Context, p int, err error) error {
+func (b *backup) explainStalledView(ctx context.Context, p int, err error) error {
 	if b.views == nil || !errors.Is(err, errIdle) {
 		return err
 	}

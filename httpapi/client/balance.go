@@ -19,7 +19,7 @@ import (
 
 const (
 	// rebalanceAfter delays the first rebalancing, so that a short-lived program does not connect to every node.
-	spreadAfter = 5 * time.Second
+	rebalanceAfter = 5 * time.Second
 	// A node is about as near as another if its round trip takes at most nearFactor times as long, plus nearSlack.
 	nearFactor, nearSlack = 2, 2 * time.Millisecond
 	// leaveInterval is the minimum time between attempts to leave a slow node, since failures at the other nodes may
@@ -32,75 +32,75 @@ const (
 // are failing.
 func (c *cluster) chooseTurn(isRetry bool) uint32 {
 	current := c.turn.Load()
-	currentVerdict := c.nodeAt(current).verdict()
-	best, bestVerdict := current, currentVerdict
+	currentHealth := c.nodeAt(current).health()
+	best, bestHealth := current, currentHealth
 	for i := uint32(1); i < uint32(len(c.nodes())); i++ {
-		v := c.nodeAt(current + i).verdict()
+		v := c.nodeAt(current + i).health()
 		if isRetry {
-			v = max(v, nodeSick)
+			v = max(v, nodeSlow)
 		}
-		if v < bestVerdict {
-			best, bestVerdict = current+i, v
+		if v < bestHealth {
+			best, bestHealth = current+i, v
 		}
 	}
 
-	if best == current || (currentVerdict == nodeSick && !c.mayLeaveSickNode()) {
+	if best == current || (currentHealth == nodeSlow && !c.mayLeaveSlowNode()) {
 		return current
 	}
 	c.turn.CompareAndSwap(current, best) // unless another call has already moved on
 	return best
 }
 
-// mayLeaveSickNode returns true at most once per leaveInterval.
-func (c *cluster) mayLeaveSickNode() bool {
-	last := c.leftSick.Load()
+// mayLeaveSlowNode returns true at most once per leaveInterval.
+func (c *cluster) mayLeaveSlowNode() bool {
+	last := c.leftSlowNodeAt.Load()
 	isDue := last == nil || time.Since(*last) >= leaveInterval
-	return isDue && c.leftSick.CompareAndSwap(last, new(time.Now()))
+	return isDue && c.leftSlowNodeAt.CompareAndSwap(last, new(time.Now()))
 }
 
 // rebalanceIfDue starts a rebalancing in the background if one is due. Calls and watches trigger it instead of a
 // periodic timer, so that an idle Client sends nothing.
-func (c *cluster) spreadIfDue(id string) {
-	due := c.spreadAt.Load()
+func (c *cluster) rebalanceIfDue(id string) {
+	due := c.rebalanceAt.Load()
 	if due == nil {
-		c.planSpreading()
+		c.planRebalance()
 		return
 	}
 	if id == anyCluster || time.Now().Before(*due) {
 		return
 	}
 
-	if c.spreadAt.CompareAndSwap(due, new(time.Now().Add(avoidTime))) { // only one call may start it
-		go c.spread(c.pool.probeContext(), id)
+	if c.rebalanceAt.CompareAndSwap(due, new(time.Now().Add(avoidTime))) { // only one call may start it
+		go c.rebalance(c.pool.probeContext(), id)
 	}
 }
 
 // planRebalance schedules the first rebalancing, or a later one if the Client has failed over from its preferred node.
-func (c *cluster) planSpreading() {
+func (c *cluster) planRebalance() {
 	if c.parent != nil {
 		return // only a fork's own goroutine may change its rotation
 	}
 
-	if !c.hasSpread.Load() {
-		c.spreadAt.CompareAndSwap(nil, new(time.Now().Add(spreadAfter)))
+	if !c.hasRebalanced.Load() {
+		c.rebalanceAt.CompareAndSwap(nil, new(time.Now().Add(rebalanceAfter)))
 	} else if c.current() != c.nodeAt(0) {
-		c.spreadAt.CompareAndSwap(nil, new(time.Now().Add(avoidTime)))
+		c.rebalanceAt.CompareAndSwap(nil, new(time.Now().Add(avoidTime)))
 	}
 }
 
 // rebalance sorts the rotation by preference, and switches to the first node that is healthy, ready and in cluster id.
-func (c *cluster) spread(ctx context.Context, id string) {
-	defer c.spreadAt.Store(nil)
+func (c *cluster) rebalance(ctx context.Context, id string) {
+	defer c.rebalanceAt.Store(nil)
 
 	from := c.current()
 	candidates := c.nodes()
-	if !c.hasSpread.Swap(true) {
+	if !c.hasRebalanced.Swap(true) {
 		candidates = candidates[slices.Index(candidates, from):] // the earlier addresses have only just failed
 	}
-	fit := probeFitness(ctx, candidates, id)
+	healthy := probeHealthy(ctx, candidates, id)
 
-	order := inOwnOrder(c.nodes())
-	first := slices.IndexFunc(order, func(n *node) bool { return slices.Contains(fit, n) })
+	order := byPreference(c.nodes())
+	first := slices.IndexFunc(order, func(n *node) bool { return slices.Contains(healthy, n) })
 	to := c.current()
 	if first >= 0 && to == from { // unless a failure has moved the Client meanwhile
 		to = order[first]
@@ -110,25 +110,25 @@ func (c *cluster) spread(ctx context.Context, id string) {
 }
 
 // probeHealthy measures the round trip to each node, and returns the nodes that are healthy, ready and in cluster id.
-func probeFitness(ctx context.Context, nodes []*node, id string) []*node {
-	fit := make([]*node, len(nodes))
+func probeHealthy(ctx context.Context, nodes []*node, id string) []*node {
+	healthy := make([]*node, len(nodes))
 	var probes sync.WaitGroup
 	for i, n := range nodes {
 		probes.Go(func() {
 			n.get(ctx, readyPath) // warm up: the first round trip may include handshakes
 			status, header := n.get(ctx, readyPath)
-			if status == http.StatusOK && header.Get(clusterHeader) == id && n.verdict() == nodeWell {
-				fit[i] = n
+			if status == http.StatusOK && header.Get(clusterHeader) == id && n.health() == nodeHealthy {
+				healthy[i] = n
 			}
 		})
 	}
 	probes.Wait()
-	return slices.DeleteFunc(fit, func(n *node) bool { return n == nil })
+	return slices.DeleteFunc(healthy, func(n *node) bool { return n == nil })
 }
 
 // byPreference returns the nodes sorted by round-trip time, and by their random rank where the times are similar. Nodes
 // that have never responded come last, in their original order.
-func inOwnOrder(nodes []*node) []*node {
+func byPreference(nodes []*node) []*node {
 	const unknown = noTimeout
 	distance := make(map[*node]time.Duration) // a copy, because responses change the round trips meanwhile
 	for _, n := range nodes {
@@ -152,18 +152,18 @@ func inOwnOrder(nodes []*node) []*node {
 // Once the connection has lasted for rebalanceAfter, the Client measures its nodes, and the watch will resume at the
 // preferred node. After a shorter connection, the watch resumes at the next node in the rotation, so that it cannot
 // alternate between two bad nodes forever.
-func (s session) spreadWatch() (ended func(error)) {
+func (s session) rebalanceWatch() (ended func(error)) {
 	c := s.cluster
 	if len(c.parent.nodes()) < 2 {
 		return func(error) {}
 	}
 
-	c.parent.planSpreading()
-	timer := time.AfterFunc(spreadAfter, func() { c.parent.spreadIfDue(s.targetCluster()) })
+	c.parent.planRebalance()
+	timer := time.AfterFunc(rebalanceAfter, func() { c.parent.rebalanceIfDue(s.targetCluster()) })
 	return func(err error) {
 		hasLasted := !timer.Stop()
 		if hasLasted && !hasCode(err, errcode.NodesMissing) { // a node takes seconds to find that it has no quorum
-			c.rotation.Store(new(inOwnOrder(c.nodes())))
+			c.rotation.Store(new(byPreference(c.nodes())))
 			c.turn.Store(0)
 		}
 	}

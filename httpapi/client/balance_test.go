@@ -15,7 +15,7 @@ import (
 )
 
 func TestClientsSpreadOverNearNodesOfTheirCluster(t *testing.T) {
-	for name, third := range map[string]ailment{"far": {delay: 20 * time.Millisecond}, "foreign": {cluster: "2"}, "sick": {sick: true}, "frozen": {frozen: true}} {
+	for name, third := range map[string]behavior{"far": {delay: 20 * time.Millisecond}, "foreign": {cluster: "2"}, "sick": {bypassed: true}, "frozen": {frozen: true}} {
 		t.Run(name, func(t *testing.T) {
 			withMachines(t, func(t *testing.T, m *machines) {
 				const clients = 40
@@ -25,10 +25,10 @@ func TestClientsSpreadOverNearNodesOfTheirCluster(t *testing.T) {
 				for range clients {
 					c := m.network.Client(m.a.address, m.b.address, m.c.address)
 					mustSucceed(t, callGet(m.within(time.Millisecond), c))
-					time.Sleep(client.SpreadAfter)
+					time.Sleep(client.RebalanceAfter)
 					mustSucceed(t, callGet(m.within(time.Millisecond), c))
-					time.Sleep(2 * noticed)
-					m.b.set(ailment{}) // the call that starts the spreading may go to either node
+					time.Sleep(2 * detectionTime)
+					m.b.set(behavior{}) // the call that starts the spreading may go to either node
 
 					m.read(c, 1)
 					mustSucceed(t, firstError(c.Watch(t.Context(), client.Watching{})))
@@ -58,7 +58,7 @@ func clientsAfterRollingRestart(m *machines, programs int, program func(c *clien
 	start := func(one *machine, delay time.Duration) {
 		running, stop := context.WithCancel(m.t.Context())
 		stops = append(stops, stop)
-		one.set(ailment{delay: delay, keys: func(w http.ResponseWriter, r *http.Request) {
+		one.set(behavior{delay: delay, keys: func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", one.address)
 			if !r.URL.Query().Has("watch") {
 				serveKeys(w, r)
@@ -80,7 +80,7 @@ func clientsAfterRollingRestart(m *machines, programs int, program func(c *clien
 	}
 	for i, one := range all[:nearNodes] {
 		time.Sleep(15 * time.Second)
-		one.set(ailment{down: true})
+		one.set(behavior{down: true})
 		stops[i]()
 		time.Sleep(6 * time.Second)
 		start(one, 0)
@@ -134,18 +134,18 @@ func TestClientReturnsToItsFirstNodeOnceThatIsReady(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		readForTwoMinutes := func() {
-			m.b.set(ailment{delay: 50 * time.Millisecond}) // if it came near, it might become the first
+			m.b.set(behavior{delay: 50 * time.Millisecond}) // if it came near, it might become the first
 			for range 12 {
 				m.read(c, 1)
 				time.Sleep(10 * time.Second)
 			}
 		}
 
-		m.a.set(ailment{cluster: "2"})
+		m.a.set(behavior{cluster: "2"})
 		readForTwoMinutes()
 		m.a.expect(t, "/db", 1)
 
-		m.a.set(ailment{})
+		m.a.set(behavior{})
 		readForTwoMinutes()
 		readForTwoMinutes()
 		m.b.expect(t, "/", 0)
@@ -158,13 +158,13 @@ func TestWatchGetsPastNearNodesThatFailSlowly(t *testing.T) {
 		errcode.NodesMissing: `{"event":"synced","id":"near"}` + "\n",
 	} {
 		withMachines(t, func(t *testing.T, m *machines) {
-			setAll([]*machine{m.a, m.b}, ailment{keys: func(w http.ResponseWriter, _ *http.Request) {
+			setAll([]*machine{m.a, m.b}, behavior{keys: func(w http.ResponseWriter, _ *http.Request) {
 				fmt.Fprint(w, firstEvent)
 				http.NewResponseController(w).Flush()
-				time.Sleep(2 * client.SpreadAfter)
+				time.Sleep(2 * client.RebalanceAfter)
 				fmt.Fprintf(w, `{"status":503,"code":%q}`+"\n", code)
 			}})
-			m.c.set(ailment{delay: 50 * time.Millisecond})
+			m.c.set(behavior{delay: 50 * time.Millisecond})
 			c := m.network.Client(m.a.address, m.b.address, m.c.address)
 
 			for e := range c.Watch(m.within(time.Minute), client.Watching{}) {
@@ -181,11 +181,11 @@ func TestSpreadingDoesNotReturnToNodeThatFailsMeanwhile(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address, m.b.address)
 		m.read(c, 1)
-		time.Sleep(client.SpreadAfter)
-		m.b.set(ailment{delay: 500 * time.Millisecond})
+		time.Sleep(client.RebalanceAfter)
+		m.b.set(behavior{delay: 500 * time.Millisecond})
 		m.read(c, 1) // starts the spreading, which has to wait for the second node
 
-		m.a.set(ailment{keys: unavailable(errcode.Unavailable)})
+		m.a.set(behavior{keys: unavailable(errcode.Unavailable)})
 		m.read(c, 5)
 
 		m.a.expect(t, "/db", 1)
@@ -195,7 +195,7 @@ func TestSpreadingDoesNotReturnToNodeThatFailsMeanwhile(t *testing.T) {
 func TestClientLeavesSickNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
-		m.a.set(ailment{sick: true})
+		m.a.set(behavior{bypassed: true})
 
 		m.read(c, 10)
 
@@ -206,8 +206,8 @@ func TestClientLeavesSickNode(t *testing.T) {
 func TestSickNodeServesIfNoOtherDoes(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
-		m.a.set(ailment{sick: true})
-		m.b.set(ailment{cluster: "2"})
+		m.a.set(behavior{bypassed: true})
+		m.b.set(behavior{cluster: "2"})
 
 		m.read(c, 10)
 
@@ -219,17 +219,17 @@ func TestSickNodeServesIfNoOtherDoes(t *testing.T) {
 func TestRetriesSkipSilentNodeUntilItResponds(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
-		m.a.set(ailment{frozen: true})
+		m.a.set(behavior{frozen: true})
 		m.read(c, 1)
-		m.b.set(ailment{keys: unavailable(errcode.Unavailable)})
-		time.AfterFunc(10*time.Second, func() { m.a.set(ailment{}) })
+		m.b.set(behavior{keys: unavailable(errcode.Unavailable)})
+		time.AfterFunc(10*time.Second, func() { m.a.set(behavior{}) })
 
 		mustSucceed(t, callPut(m.within(15*time.Second), c))
 	})
 }
 
 func TestRouteAvoidsPrimaryUntilItHasBeenWellForAMinute(t *testing.T) {
-	for name, fault := range map[string]ailment{"frozen": {frozen: true}, "sick": {sick: true}} {
+	for name, fault := range map[string]behavior{"frozen": {frozen: true}, "sick": {bypassed: true}} {
 		t.Run(name, func(t *testing.T) {
 			withMachines(t, func(t *testing.T, m *machines) {
 				c := m.clientAtA()
@@ -240,7 +240,7 @@ func TestRouteAvoidsPrimaryUntilItHasBeenWellForAMinute(t *testing.T) {
 				m.read(c, 30)
 				m.c.expect(t, "/db", 1)
 
-				m.c.set(ailment{})
+				m.c.set(behavior{})
 				m.read(c, 50)
 				m.c.expect(t, "/db", 0)
 
@@ -255,14 +255,14 @@ func TestRouteAvoidsPrimaryUntilItHasBeenWellForAMinute(t *testing.T) {
 func TestClientsLeaveFarNodeForTheNearest(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		const clients = 10
-		m.a.set(ailment{delay: 40 * time.Millisecond})
-		m.c.set(ailment{delay: 70 * time.Millisecond})
+		m.a.set(behavior{delay: 40 * time.Millisecond})
+		m.c.set(behavior{delay: 70 * time.Millisecond})
 
 		for range clients {
 			c := m.network.Client(m.a.address, m.b.address, m.c.address)
 			for range 3 {
 				m.read(c, 1)
-				time.Sleep(client.SpreadAfter)
+				time.Sleep(client.RebalanceAfter)
 			}
 		}
 
@@ -287,7 +287,7 @@ func TestPrimaryKeepsItsRouteAfterOneSlowCall(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.read(c, 100)
-		m.c.set(ailment{work: 2100 * time.Millisecond})
+		m.c.set(behavior{work: 2100 * time.Millisecond})
 
 		m.read(c, 2)
 
@@ -300,7 +300,7 @@ func TestTimeoutCostsTheRouteOnlyOfAPrimaryThatAnswersNoOthers(t *testing.T) {
 		withMachines(t, func(t *testing.T, m *machines) {
 			c := m.clientAtA()
 			m.read(c, 100)
-			m.c.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			m.c.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/db/locked" {
 					<-r.Context().Done()
 				}

@@ -21,7 +21,7 @@ const maxBatchBytes, maxBatchLines = 512 << 10, 10_000
 
 // maxMuxGets is the largest batch of gets that may use the multiplexed connection. For larger batches, HTTP overhead is
 // a small part of the cost.
-const maxMergedGets = 64
+const maxMuxGets = 64
 
 // Batch executes operations, many per request, and yields their results in order. An operation without Op is a put. A
 // batch is not atomic: each operation succeeds or fails on its own, as its record.Answer reports. TTLs are rounded up
@@ -43,7 +43,7 @@ func (s session) batch(ctx context.Context, operations iter.Seq[record.Operation
 		send := func() bool {
 			batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body.Bytes()}
 			batch.readOnly = onlyGets
-			batch.isFewGets = onlyGets && len(keys) <= maxMergedGets
+			batch.isFewGets = onlyGets && len(keys) <= maxMuxGets
 			ok := s.sendBatch(ctx, &batchRequest{call: batch, keys: keys, before: sent, yield: yield})
 			sent += len(keys)
 			body.Reset()
@@ -141,7 +141,7 @@ func (b *batchRequest) yieldResults(response io.Reader) error {
 			return b.fail(fmt.Errorf("read the response: %w", err), true)
 		}
 		if a.Ended {
-			return lineError(b.name(), &a)
+			return operationError(b.name(), &a)
 		}
 
 		if a.Line != 0 {

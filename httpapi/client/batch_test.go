@@ -132,7 +132,7 @@ func TestBatchWithWriteIsNotResumed(t *testing.T) {
 	for name, broken := range brokenResponses {
 		withMachines(t, func(t *testing.T, m *machines) {
 			c := m.clientAtA()
-			m.a.set(ailment{keys: func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, broken) }})
+			m.a.set(behavior{keys: func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, broken) }})
 
 			var last error
 			for _, err := range c.Batch(t.Context(), slices.Values([]record.Operation{{Op: "get"}, {Op: "delete"}, {Op: "get"}})) {
@@ -149,7 +149,7 @@ func TestBatchWithWriteIsNotResumed(t *testing.T) {
 
 func TestFailedBatchOfGetsIsNotDone(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		m.a.set(ailment{down: true})
+		m.a.set(behavior{down: true})
 
 		expectKind(t, "gets", callGets(t.Context(), m.network.Client(m.a.address)), client.ErrNotDone)
 	})

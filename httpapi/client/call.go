@@ -23,7 +23,7 @@ const (
 	foundHeader    = "Dht-Found"
 	labelHeader    = "Dht-Cluster-Label"
 	servedByHeader = "Dht-Served-By"
-	sickHeader     = "Dht-Sick"
+	slowNodeHeader = "Dht-Sick"
 	ttlHeader      = "Dht-Ttl"
 )
 
@@ -35,13 +35,13 @@ type call struct {
 	header http.Header
 	body   []byte
 
-	wait       time.Duration // how long the node may hold the response (long poll), in whole seconds
-	timeout    time.Duration // idle timeout of each attempt; 0 lets the policy decide
-	policy     policy        // retry policy; 0 lets session.policyFor decide
-	idempotent bool          // this write may be sent again even without an idempotency key
-	readOnly   bool          // a POST that changes nothing
-	isFewGets  bool          // a short batch that only reads
-	isUrgent   bool          // a lock's renewal, which must not queue behind other calls
+	wait          time.Duration // how long the node may hold the response (long poll), in whole seconds
+	timeout       time.Duration // idle timeout of each attempt; 0 lets the policy decide
+	policy        policy        // retry policy; 0 lets session.policyFor decide
+	idempotent    bool          // this write may be sent again even without an idempotency key
+	readOnly      bool          // a POST that changes nothing
+	isFewGets     bool          // a short batch that only reads
+	isLockRenewal bool          // a lock's renewal, which must not queue behind other calls
 
 	idempotencyKey string  // makes a write safe to retry; "" for none
 	hidesKey       bool    // send the idempotency key in a header unknown to proxies; needs partition.RenewalLevel
@@ -90,7 +90,7 @@ func (c *call) isRetryable() bool { return c.idempotent || c.idempotencyKey != "
 // proxyMayRetry reports whether the write has an Idempotency-Key header, which allows a proxy to resend it when a
 // connection breaks. The proxy returns only the last response, so even a node's rejection does not prove that the write
 // had no effect.
-func (c *call) proxyMayRepeat() bool { return c.idempotencyKey != "" && !c.hidesKey }
+func (c *call) proxyMayRetry() bool { return c.idempotencyKey != "" && !c.hidesKey }
 
 // isLongPoll reports whether the node may hold the response back.
 func (c *call) isLongPoll() bool { return c.wait >= time.Second }
@@ -156,7 +156,7 @@ func (s *session) appendFields(fields []field, call *call) []field {
 		add("Prefer", fmt.Sprintf("wait=%d", call.wait/time.Second))
 	}
 	add("Prefer", "handling=lenient") // gets 200 for a missing key, even if the cluster's --missing is 404
-	if call.proxyMayRepeat() {
+	if call.proxyMayRetry() {
 		add(idempotencyKeyHeader, call.idempotencyKey)
 		add("Dht-Idempotency", "required") // a node that cannot honour the key must reject the request
 	} else if call.idempotencyKey != "" {

@@ -87,10 +87,10 @@ func (c *Client) TLS() *tls.Config {
 // machine. For such an address, it switches to TLS if DHT_CA is set, and otherwise returns nil.
 //
 // The node rejects all requests if its cluster label differs from that of the node that reported the address.
-func (c *Client) At(address string) *Client { return c.of(c.session().nodeAt(address)) }
+func (c *Client) At(address string) *Client { return c.forNode(c.session().nodeAt(address)) }
 
 // forNode returns a Client with the same settings for node n, or nil if n is nil.
-func (c *Client) of(n *node) *Client {
+func (c *Client) forNode(n *node) *Client {
 	if n == nil {
 		return nil
 	}

@@ -25,22 +25,22 @@ type cluster struct {
 	turn     atomic.Uint32           // index of the current node, modulo the rotation's length
 	parent   *cluster                // the cluster that this one was forked from, or nil
 
-	id         atomic.Pointer[string]    // the cluster's ID; nil until known
-	layout     atomic.Pointer[layout]    // nil until the partition map has been read
-	reading    chan struct{}             // a cancellable mutex, held by readLevel
-	keyRefused atomic.Pointer[time.Time] // when fetchTryingKey last found idempotency keys unsupported
+	id            atomic.Pointer[string]    // the cluster's ID; nil until known
+	layout        atomic.Pointer[layout]    // nil until the partition map has been read
+	levelMu       chan struct{}             // a cancellable mutex, held by readLevel
+	keyRejectedAt atomic.Pointer[time.Time] // when fetchTryingKey last found idempotency keys unsupported
 
-	hedges    chan struct{}             // semaphore with maxHedgedCalls slots
-	spreadAt  atomic.Pointer[time.Time] // when to rebalance; nil if no rebalancing is planned or running
-	hasSpread atomic.Bool
-	leftSick  atomic.Pointer[time.Time] // when a call last switched away from a slow node
+	hedges         chan struct{}             // semaphore with maxHedgedCalls slots
+	rebalanceAt    atomic.Pointer[time.Time] // when to rebalance; nil if no rebalancing is planned or running
+	hasRebalanced  atomic.Bool
+	leftSlowNodeAt atomic.Pointer[time.Time] // when a call last switched away from a slow node
 
 	forwarded   atomic.Int32 // calls without a direct route since the last refreshRoutes
 	lastRefresh time.Time    // when the routes were last refreshed; used only by refreshRoutes
 }
 
 func newCluster(nodes ...*node) *cluster {
-	c := &cluster{pool: nodes[0].pool, home: nodes[0], reading: make(chan struct{}, 1), hedges: make(chan struct{}, maxHedgedCalls)}
+	c := &cluster{pool: nodes[0].pool, home: nodes[0], levelMu: make(chan struct{}, 1), hedges: make(chan struct{}, maxHedgedCalls)}
 	c.rotation.Store(&nodes)
 	return c
 }
@@ -65,7 +65,7 @@ func (c *cluster) turnTo(n *node) {
 func (c *cluster) searchOrder(from uint32) []*node {
 	var responsive, others []*node
 	for i := range uint32(len(c.nodes())) {
-		if n := c.nodeAt(from + i); n.verdict() < nodeSuspect {
+		if n := c.nodeAt(from + i); n.health() < nodeSuspect {
 			responsive = append(responsive, n)
 		} else {
 			others = append(others, n)
@@ -171,8 +171,8 @@ func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 		nodes := s.cluster.searchOrder(s.cluster.turn.Load())
 		results := make(chan readiness, len(nodes))
 
-		share := timePerNode(patienceOf(ctx, noTimeout), len(nodes))
-		hasHeard := false
+		share := timePerNode(effectiveTimeout(ctx, noTimeout), len(nodes))
+		anyResponded := false
 		for asked, ended := 0, 0; ended < len(nodes); asked++ {
 			if asked < len(nodes) {
 				go func(n *node) {
@@ -189,7 +189,7 @@ func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 			select {
 			case found := <-results:
 				ended++
-				hasHeard = hasHeard || found.id != ""
+				anyResponded = anyResponded || found.id != ""
 				if !yield(found) {
 					return
 				}
@@ -197,7 +197,7 @@ func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 				if asked < len(nodes) {
 					nodes[asked].suspect()
 				}
-				if hasHeard && asked >= len(nodes)-1 {
+				if anyResponded && asked >= len(nodes)-1 {
 					cancel(errIdle)
 				}
 			}

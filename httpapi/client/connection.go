@@ -31,7 +31,7 @@ type connectionKind uint8
 const (
 	anyConnection  connectionKind = iota
 	openConnection                // only a connection that is already open
-	ownConnection                 // any connection except the multiplexed one
+	httpConnection                // any connection except the multiplexed one
 	newConnection                 // a fresh connection, which a load balancer may route to another node
 )
 
@@ -55,15 +55,15 @@ func wrongConnectionOf(err error) *wrongConnection {
 }
 
 var (
-	errNotMerged       = &wrongConnection{"the request was not merged", ownConnection}
-	errNeedsConnection = &wrongConnection{"there is no idle connection", ownConnection}
-	errSharedIsOpen    = &wrongConnection{"a shared connection has opened", anyConnection}
+	errNotMuxed        = &wrongConnection{"the request was not merged", httpConnection}
+	errNeedsConnection = &wrongConnection{"there is no idle connection", httpConnection}
+	errMuxIsOpen       = &wrongConnection{"a shared connection has opened", anyConnection}
 	errClosed          = &wrongConnection{"the node has closed the connection", anyConnection}
 )
 
 // maxMuxBody is the largest body of a multiplexed request, in bytes. Larger requests gain little, and would delay the
 // others.
-const maxMergedBody = 16 << 10
+const maxMuxBody = 16 << 10
 
 // isShort reports whether a node normally responds to the call at once, unless it is overloaded.
 func (c *call) isShort() bool {
@@ -71,18 +71,18 @@ func (c *call) isShort() bool {
 }
 
 // canMux reports whether a short call may use the multiplexed connection.
-func (c *call) isMergeable() bool {
-	return len(c.body) <= maxMergedBody && (!c.isAtomic() || c.isMergeableTxn())
+func (c *call) canMux() bool {
+	return len(c.body) <= maxMuxBody && (!c.isAtomic() || c.canMuxTxn())
 }
 
 // roundTrip waits for the concurrency limiter if necessary, sends the request, and returns the response, whatever its
 // status.
 func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 	n := a.node
-	a.ticket = ticket{patience: patienceOf(a.ctx, a.timeout), fastest: n.roundTrip.get()}
-	if a.disableMerging || !a.call.isShort() || a.call.isUrgent || a.via == newConnection || a.ctx.Err() != nil {
+	a.ticket = ticket{timeout: effectiveTimeout(a.ctx, a.timeout), fastest: n.roundTrip.get()}
+	if a.disableMux || !a.call.isShort() || a.call.isLockRenewal || a.via == newConnection || a.ctx.Err() != nil {
 		// Pace the dials of readiness probes, because each of a new Client's concurrent calls may send one.
-		return a.sendAlone(fields, &dialPacer{isPaced: a.call.path == readyPath && a.mayLeave && !a.disableMerging})
+		return a.sendHTTP(fields, &dialPacer{isPaced: a.call.path == readyPath && a.mayFailOver && !a.disableMux})
 	}
 
 	keys := a.call.txnKeys
@@ -97,7 +97,7 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 		return a.sendShort(fields, overlaps)
 	}
 
-	w := cmp.Or(n.hotKeys.windowFor(keys), &n.window)
+	w := cmp.Or(n.hotKeys.limiterFor(keys), &n.limiter)
 	if err := w.enter(a.ctx, &a.ticket); err != nil {
 		return nil, err
 	}
@@ -106,13 +106,13 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 	resp, err := a.sendShort(fields, a.ticket.ahead > 0 || w.isForKey)
 	hasTurnedHot := n.hotKeys.add(keys, -1) && !w.isForKey
 
-	end := saysNothing
+	signal := signalNone
 	if err == nil && !hasTurnedHot {
-		end = answered
-	} else if a.hasGivenUp() && !hasTurnedHot {
-		end = gaveUp
+		signal = signalResponse
+	} else if a.wasAbandoned() && !hasTurnedHot {
+		signal = signalTimeout
 	}
-	w.leave(&a.ticket, end)
+	w.leave(&a.ticket, signal)
 	return resp, err
 }
 
@@ -120,23 +120,23 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 // flight, which makes it worth opening that connection.
 func (a *attempt) sendShort(fields []field, overlaps bool) (*http.Response, error) {
 	// A caller that traces its request expects the events of net/http.
-	isMergeable := a.call.isMergeable() && httptrace.ContextClientTrace(a.ctx) == nil
-	mayMerge := isMergeable && a.via != ownConnection
+	canMux := a.call.canMux() && httptrace.ContextClientTrace(a.ctx) == nil
+	mayMux := canMux && a.via != httpConnection
 	l := &a.node.link
-	shared := l.sharedConn()
-	if mayMerge && shared != nil && (a.node.isNear() || shared.fitsFarLink()) {
-		resp, err := shared.roundTrip(a.ctx, a.call, fields, &a.sent)
+	mux := l.muxConn()
+	if mayMux && mux != nil && (a.node.isNear() || mux.fitsFarLink()) {
+		resp, err := mux.roundTrip(a.ctx, a.call, fields, &a.sent)
 		if err != nil && !a.call.isWrite() && a.ctx.Err() == nil {
-			err = errNotMerged // retry the read over HTTP, as net/http does after a broken connection
+			err = errNotMuxed // retry the read over HTTP, as net/http does after a broken connection
 		}
 		return resp, err
 	}
 
-	asks := isMergeable && overlaps && l.shouldAsk()
+	asks := canMux && overlaps && l.shouldAsk()
 	if asks {
 		fields = append(fields, field{"Connection", frame.Option})
 	}
-	resp, err := a.sendAlone(fields, &dialPacer{isPaced: true, prefersShared: mayMerge && shared == nil})
+	resp, err := a.sendHTTP(fields, &dialPacer{isPaced: true, prefersMux: mayMux && mux == nil})
 	if asks && err == nil {
 		l.learn(a.node, resp)
 	}
@@ -144,7 +144,7 @@ func (a *attempt) sendShort(fields []field, overlaps bool) (*http.Response, erro
 }
 
 // sendHTTP sends a request with net/http.
-func (a *attempt) sendAlone(fields []field, pacer *dialPacer) (*http.Response, error) {
+func (a *attempt) sendHTTP(fields []field, pacer *dialPacer) (*http.Response, error) {
 	p := a.cluster.pool
 	pacer.attempt = a
 	var use connUse
@@ -180,7 +180,7 @@ func (a *attempt) sendAlone(fields []field, pacer *dialPacer) (*http.Response, e
 }
 
 // effectiveTimeout returns timeout or the time until ctx's deadline, whichever is shorter.
-func patienceOf(ctx context.Context, timeout time.Duration) time.Duration {
+func effectiveTimeout(ctx context.Context, timeout time.Duration) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return timeout

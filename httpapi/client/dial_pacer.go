@@ -25,9 +25,9 @@ const (
 // mostly network delay, so unless that node is overloaded, a call waits for only a small part of its timeout and then
 // dials anyway.
 type dialPacer struct {
-	attempt       *attempt
-	isPaced       bool
-	prefersShared bool // the call uses HTTP only because no multiplexed connection was open
+	attempt    *attempt
+	isPaced    bool
+	prefersMux bool // the call uses HTTP only because no multiplexed connection was open
 }
 
 // dialPacerKey is the context key of a request's *dialPacer.
@@ -43,8 +43,8 @@ func (p *dialPacer) dial(ctx context.Context, dial dialFunc, network, address st
 	}
 
 	n := p.attempt.node
-	hasTurn := p.awaitTurn(min(p.attempt.ticket.patience/8, maxFarWait))
-	if !hasTurn && (n.isNear() || n.window.isNarrowed()) {
+	hasTurn := p.awaitTurn(min(p.attempt.ticket.timeout/8, maxFarWait))
+	if !hasTurn && (n.isNear() || n.limiter.isReduced()) {
 		hasTurn = p.awaitTurn(connectTimeout) // handshakes that hang must not hold up a caller for ever
 	}
 	switch {
@@ -70,9 +70,9 @@ func (p *dialPacer) awaitTurn(timeout time.Duration) bool {
 func (p *dialPacer) dialInTurn(ctx context.Context, dial dialFunc, network, address string) (net.Conn, error) {
 	n := p.attempt.node
 	endTurn := sync.OnceFunc(func() { <-n.dials })
-	if p.prefersShared && n.link.sharedConn() != nil {
+	if p.prefersMux && n.link.muxConn() != nil {
 		endTurn()
-		return nil, errSharedIsOpen
+		return nil, errMuxIsOpen
 	}
 
 	start := time.Now()

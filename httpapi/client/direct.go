@@ -47,7 +47,7 @@ func (c *Client) withOwnPool(seeds []string, scheme, address string) (*Client, *
 	old := c.cluster.pool
 	p := newPool(seeds, old.transport.TLSClientConfig, old.tlsErr)
 	p.fence = old.fence
-	other := c.of(p.node(scheme, address))
+	other := c.forNode(p.node(scheme, address))
 	other.DisableMerging = true // a multiplexed connection would not use all of the caller's adjustments
 	return other, p
 }

@@ -18,7 +18,7 @@ func (s session) fork() session {
 	parent := s.cluster
 	s.cluster = newCluster(s.seedsAnd(nil)...)
 	s.cluster.parent = parent
-	s.toleratesDoubt = true
+	s.toleratesUnknown = true
 	return s
 }
 

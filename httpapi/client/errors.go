@@ -109,7 +109,7 @@ func (c *call) responseError(resp *http.Response) error {
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
 	isRejected := isRetryLater(resp) || resp.StatusCode == http.StatusMisdirectedRequest
 	isFull := p.Code == errcode.NoSpace // even a full primary would have returned the stored result of an earlier delivery
-	if c.proxyMayRepeat() && isRejected && !isFull {
+	if c.proxyMayRetry() && isRejected && !isFull {
 		unknown = true
 		detail += "; a proxy may have delivered the request before"
 	}
@@ -156,8 +156,8 @@ func readProblem(resp *http.Response) problem {
 	return p
 }
 
-// lineError returns the Error for a failed operation of a batch or transaction.
-func lineError(request string, a *record.Answer) *Error {
+// operationError returns the Error for a failed operation of a batch or transaction.
+func operationError(request string, a *record.Answer) *Error {
 	e := &Error{Request: request, Status: a.Status, Code: a.Code, Detail: a.Detail, Version: Version(a.Version), TTL: a.TTL}
 	e.deriveCode()
 	return e
@@ -187,7 +187,7 @@ func statusOf(err error) int {
 }
 
 // isRejection reports whether err is a 3xx or 4xx response that every node of the cluster would return.
-func isRefusal(err error) bool {
+func isRejection(err error) bool {
 	status := statusOf(err)
 	return status >= 300 && status < 500 && status != http.StatusMisdirectedRequest
 }
@@ -197,7 +197,7 @@ func isPermanent(err error) bool {
 	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted || isInvalidRequest(err) {
 		return !errors.Is(err, errTooLate)
 	}
-	isBadRequest := isRefusal(err) && statusOf(err) >= 400 && !errors.Is(err, ErrCondition)
+	isBadRequest := isRejection(err) && statusOf(err) >= 400 && !errors.Is(err, ErrCondition)
 	return isBadRequest || errors.Is(err, errWrongCluster)
 }
 

@@ -15,23 +15,23 @@ import (
 )
 
 // ailment is what is wrong with a machine. The zero value is nothing.
-type ailment struct {
-	frozen  bool             // it responds to nothing
-	down    bool             // it breaks each connection
-	sick    bool             // its responses say so
-	delay   time.Duration    // of every response
-	work    time.Duration    // that requests for keys take besides
-	cluster string           // if it is in another one
-	keys    http.HandlerFunc // replaces serveKeys
+type behavior struct {
+	frozen   bool             // it responds to nothing
+	down     bool             // it breaks each connection
+	bypassed bool             // its responses say so
+	delay    time.Duration    // of every response
+	work     time.Duration    // that requests for keys take besides
+	cluster  string           // if it is in another one
+	keys     http.HandlerFunc // replaces serveKeys
 }
 
 // machine is a fake node whose ailments a test sets.
 type machine struct {
 	address string
 
-	mu      sync.Mutex
-	ailment ailment
-	paths   []string // of the requests since the last set
+	mu       sync.Mutex
+	behavior behavior
+	paths    []string // of the requests since the last set
 }
 
 // machines is a cluster of three, in simulated time. The last is the primary of the only partition.
@@ -72,7 +72,7 @@ func (m *machines) clientOf(all []*machine) *client.Client {
 	return m.network.Client(addresses[0], addresses[1:]...)
 }
 
-func setAll(all []*machine, a ailment) {
+func setAll(all []*machine, a behavior) {
 	for _, one := range all {
 		one.set(a)
 	}
@@ -80,14 +80,14 @@ func setAll(all []*machine, a ailment) {
 
 // clientAtA returns a Client of a and b that has chosen a, because b was far away then.
 func (m *machines) clientAtA() *client.Client {
-	m.b.set(ailment{delay: 50 * time.Millisecond})
+	m.b.set(behavior{delay: 50 * time.Millisecond})
 	c := m.network.Client(m.a.address, m.b.address)
 	m.read(c, 1)
-	time.Sleep(client.SpreadAfter)
+	time.Sleep(client.RebalanceAfter)
 	m.read(c, 1)
 	time.Sleep(time.Second)
-	m.a.set(ailment{})
-	m.b.set(ailment{})
+	m.a.set(behavior{})
+	m.b.set(behavior{})
 	return c
 }
 
@@ -115,10 +115,10 @@ func (m *machines) deadline(d time.Duration) context.Context {
 	return ctx
 }
 
-func (m *machine) set(a ailment) {
+func (m *machine) set(a behavior) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.ailment = a
+	m.behavior = a
 	m.paths = nil
 }
 
@@ -144,7 +144,7 @@ func (m *machine) expect(t *testing.T, prefix string, want int) {
 func (m *machine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	io.Copy(io.Discard, r.Body)
 	m.mu.Lock()
-	a := m.ailment
+	a := m.behavior
 	m.paths = append(m.paths, r.URL.Path)
 	m.mu.Unlock()
 
@@ -155,7 +155,7 @@ func (m *machine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	time.Sleep(a.delay)
-	if a.sick {
+	if a.bypassed {
 		w.Header().Set("DHT-Sick", "pauses")
 	}
 	cluster := "c" + a.cluster

@@ -19,7 +19,7 @@ import (
 
 const (
 	// maxParallelAttempts limits how many attempts of a call may be in flight. It is enough to get past a frozen zone.
-	maxCopies = 5
+	maxParallelAttempts = 5
 	// maxFirstShares gives the first attempt a share of at least a third of the timeout, however many addresses there
 	// are.
 	maxFirstShares = 3
@@ -53,13 +53,13 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 	delay := idleTimeout
 	if !r.session.failsOver() && (a.call.key() != "" || a.call.isShort() || a.call.timeout != 0) {
 		delay = probeAfter // with one address, no probe will abort the attempt
-		if a.call.method == http.MethodPatch && !a.call.isUrgent {
-			delay += refusalTime // a hedge would turn a no-quorum ErrNotDone into ErrUnknown
+		if a.call.method == http.MethodPatch && !a.call.isLockRenewal {
+			delay += noQuorumDelay // a hedge would turn a no-quorum ErrNotDone into ErrUnknown
 		}
 	}
 
 	share := r.shareOf(a.timeLeft)
-	if !r.session.failsOver() && !a.call.isUrgent {
+	if !r.session.failsOver() && !a.call.isLockRenewal {
 		share = max(share, probeAfter) // a new connection is not worth its handshake any sooner
 	}
 
@@ -71,8 +71,8 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 // third. Later shares are smaller, so that after four frozen nodes, the fifth attempt still has a third of the timeout.
 func (r *retrier) shareOf(timeLeft time.Duration) time.Duration {
 	maxShares := maxFirstShares
-	if len(r.awaited) > 0 {
-		maxShares = maxCopies
+	if len(r.hedgedAttempts) > 0 {
+		maxShares = maxParallelAttempts
 	}
 	return timePerNode(timeLeft, min(len(r.session.cluster.nodes()), maxShares))
 }
@@ -85,7 +85,7 @@ func timePerNode(timeLeft time.Duration, nodes int) time.Duration {
 // armHedge schedules a hedge for attempt a, or returns nil if a should not be hedged. The hedge owns the retrier until
 // joinHedge returns.
 func (r *retrier) armHedge(ctx context.Context, a *attempt, f attemptFunc) *hedge {
-	if !r.hedges || len(r.awaited)+1 >= maxCopies {
+	if !r.hedges || len(r.hedgedAttempts)+1 >= maxParallelAttempts {
 		return nil
 	}
 
@@ -98,17 +98,17 @@ func (r *retrier) armHedge(ctx context.Context, a *attempt, f attemptFunc) *hedg
 	h.running.Add(1)
 	h.timer = time.AfterFunc(delay, func() {
 		defer h.running.Done()
-		r.awaited = append(r.awaited, a)
-		h.hasWon, h.err = r.runBeside(ctx, a, delay, f)
-		r.awaited = r.awaited[:len(r.awaited)-1]
+		r.hedgedAttempts = append(r.hedgedAttempts, a)
+		h.hasWon, h.err = r.runHedge(ctx, a, delay, f)
+		r.hedgedAttempts = r.hedgedAttempts[:len(r.hedgedAttempts)-1]
 	})
 	return h
 }
 
 // runHedge waits until a hedge would not worsen an overload, and then continues the retry loop. hasWon reports whether
 // it got a final result.
-func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration, f attemptFunc) (hasWon bool, err error) {
-	isExempt := r.call.isUrgent || r.call.isLongPoll()
+func (r *retrier) runHedge(ctx context.Context, a *attempt, delay time.Duration, f attemptFunc) (hasWon bool, err error) {
+	isExempt := r.call.isLockRenewal || r.call.isLongPoll()
 	for waited := delay; a.isReceiving.Swap(false) || !(isExempt || r.isWorthHedging(a, waited)); waited += delay {
 		if !notify.Sleep(a.ctx, delay) {
 			return false, nil
@@ -123,7 +123,7 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 	if r.awaits(r.otherNode()) {
 		r.via = newConnection
 	}
-	if r.via == anyConnection && !a.node.hasAnsweredWithin(delay) {
+	if r.via == anyConnection && !a.node.hasServedWithin(delay) {
 		a.node.suspect() // no slot is needed, since the load only moves to another node
 	} else if !isExempt && !r.hasHedgeSlot {
 		select {
@@ -158,8 +158,8 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 // would queue for the same hot key, or would open a new connection before the attempt has waited for probeAfter.
 func (r *retrier) isWorthHedging(a *attempt, waited time.Duration) bool {
 	n := r.otherNode()
-	isQueued := a.node.hotKeys.windowFor(a.call.txnKeys) != nil && a.node.hasAnsweredWithin(waited/2)
-	return !n.window.isOverloaded() && !isQueued && (!r.awaits(n) || waited >= probeAfter)
+	isQueued := a.node.hotKeys.limiterFor(a.call.txnKeys) != nil && a.node.hasServedWithin(waited/2)
+	return !n.limiter.isOverloaded() && !isQueued && (!r.awaits(n) || waited >= probeAfter)
 }
 
 func (r *retrier) releaseHedgeSlot(hasWon bool) {
@@ -185,18 +185,18 @@ func (r *retrier) joinHedge(h *hedge, err error) error {
 	if !h.hasWon || !isTransient(err) {
 		return err
 	}
-	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
+	r.hadUnknownOutcome = r.hadUnknownOutcome || errors.Is(err, ErrUnknown)
 	return h.err
 }
 
 // isAwaiting reports whether an earlier attempt is still in flight.
 func (r *retrier) isAwaiting() bool {
-	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.ctx.Err() == nil })
+	return slices.ContainsFunc(r.hedgedAttempts, func(a *attempt) bool { return a.ctx.Err() == nil })
 }
 
 // awaits reports whether an earlier attempt is still in flight at a node.
 func (r *retrier) awaits(n *node) bool {
-	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.node == n && a.ctx.Err() == nil })
+	return slices.ContainsFunc(r.hedgedAttempts, func(a *attempt) bool { return a.node == n && a.ctx.Err() == nil })
 }
 
 // otherNode returns the node for a hedge, preferring nodes where the call has no attempt in flight. The search starts

@@ -19,12 +19,12 @@ func callRenew(ctx context.Context, c *client.Client) error {
 	return c.Renew(ctx, "k", time.Minute, client.Condition{IfVersion: 7})
 }
 
-var repeatableCalls = map[string]clientCall{"get": callGet, "add": callAdd, "renew": callRenew}
+var retryableCalls = map[string]clientCall{"get": callGet, "add": callAdd, "renew": callRenew}
 
-// silentAtFirst answers no request for a key until so many have come.
-func silentAtFirst(requests int32) ailment {
+// hangFirst answers no request for a key until so many have come.
+func hangFirst(requests int32) behavior {
 	var seen atomic.Int32
-	return ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+	return behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 		if seen.Add(1) <= requests {
 			<-r.Context().Done()
 		}
@@ -34,9 +34,9 @@ func silentAtFirst(requests int32) ailment {
 
 func TestMoreAddressesShortenNoDeadline(t *testing.T) {
 	for _, roundTrip := range []time.Duration{400 * time.Millisecond, 1500 * time.Millisecond} {
-		forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+		forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
 			for _, node := range []*machine{m.a, m.b, m.c} {
-				node.set(ailment{delay: roundTrip})
+				node.set(behavior{delay: roundTrip})
 			}
 			c := m.network.Client(m.a.address, slices.Repeat([]string{m.b.address, m.c.address, m.a.address}, 3)...)
 
@@ -48,13 +48,13 @@ func TestMoreAddressesShortenNoDeadline(t *testing.T) {
 }
 
 func TestShortDeadlineOutlivesFrozenNodes(t *testing.T) {
-	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
 		c := m.network.Client(m.a.address, m.b.address, m.c.address)
 		mustSucceed(t, call(t.Context(), c))
 		time.Sleep(time.Second)
-		m.a.set(ailment{frozen: true})
-		m.b.set(ailment{frozen: true})
-		m.c.set(ailment{work: 50 * time.Millisecond})
+		m.a.set(behavior{frozen: true})
+		m.b.set(behavior{frozen: true})
+		m.c.set(behavior{work: 50 * time.Millisecond})
 
 		var callers sync.WaitGroup
 		for range 15 {
@@ -70,7 +70,7 @@ func TestMoreAddressesCauseNoCopiesOfHealthyCalls(t *testing.T) {
 		for _, work := range []time.Duration{11 * time.Millisecond, 30 * time.Millisecond} {
 			withMachines(t, func(t *testing.T, m *machines) {
 				all := m.grow(size)
-				setAll(all, ailment{work: work})
+				setAll(all, behavior{work: work})
 				c := m.clientOf(all)
 
 				for range calls {
@@ -90,12 +90,12 @@ func TestMoreAddressesCauseNoCopiesOfHealthyCalls(t *testing.T) {
 }
 
 func TestShortDeadlineOutlivesFrozenZone(t *testing.T) {
-	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
 		all := m.grow(12)
 		running, starting := m.clientOf(all), m.clientOf(all)
 		mustSucceed(t, call(t.Context(), running))
-		setAll(all[:4], ailment{frozen: true})
-		setAll(all[4:], ailment{work: 30 * time.Millisecond})
+		setAll(all[:4], behavior{frozen: true})
+		setAll(all[4:], behavior{work: 30 * time.Millisecond})
 
 		mustSucceed(t, call(m.deadline(100*time.Millisecond), running))
 		mustSucceed(t, call(m.deadline(100*time.Millisecond), starting))
@@ -103,9 +103,9 @@ func TestShortDeadlineOutlivesFrozenZone(t *testing.T) {
 }
 
 func TestRepeatableCallLeavesSilentConnectionsOfOnlyAddress(t *testing.T) {
-	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
-		m.a.set(silentAtFirst(2))
-		limit := noticed
+	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
+		m.a.set(hangFirst(2))
+		limit := detectionTime
 		if strings.HasSuffix(t.Name(), "/renew") {
 			limit += 2 * 5 * time.Second // each copy waits for a refusal: see TestRefusedRenewalIsNotDone
 		}
@@ -116,7 +116,7 @@ func TestRepeatableCallLeavesSilentConnectionsOfOnlyAddress(t *testing.T) {
 
 func TestUnrepeatableWriteIsNotHedged(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		m.a.set(silentAtFirst(1))
+		m.a.set(hangFirst(1))
 
 		expectKind(t, "put", callPut(m.deadline(time.Minute), m.network.Client(m.a.address)), client.ErrUnknown)
 	})
@@ -125,8 +125,8 @@ func TestUnrepeatableWriteIsNotHedged(t *testing.T) {
 func TestRefusedHedgeLeavesTheOutcomeUnknown(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
-		m.a.set(silentAtFirst(1))
-		m.b.set(ailment{keys: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }})
+		m.a.set(hangFirst(1))
+		m.b.set(behavior{keys: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }})
 
 		expectKind(t, "add", callAdd(m.deadline(time.Second), c), client.ErrUnknown)
 	})
@@ -136,7 +136,7 @@ func TestFewCallsAreHedgedAtANodeThatIsOnlySlow(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		const calls = 50
 		c := m.network.Client(m.a.address)
-		m.a.set(ailment{work: 1500 * time.Millisecond})
+		m.a.set(behavior{work: 1500 * time.Millisecond})
 
 		var callers sync.WaitGroup
 		for range calls {
@@ -150,9 +150,9 @@ func TestFewCallsAreHedgedAtANodeThatIsOnlySlow(t *testing.T) {
 }
 
 // inTurn serves the first requests for keys with one handler each, and all later ones with the last.
-func inTurn(handlers ...http.HandlerFunc) ailment {
+func inTurn(handlers ...http.HandlerFunc) behavior {
 	var seen atomic.Int32
-	return ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+	return behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 		handlers[min(int(seen.Add(1)), len(handlers))-1](w, r)
 	}}
 }
@@ -170,7 +170,7 @@ func TestSuccessOfHedgeOutranksRefusalOfFirstAttempt(t *testing.T) {
 	})
 }
 
-func answerAfter(d time.Duration, status int) http.HandlerFunc {
+func respondAfter(d time.Duration, status int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		time.Sleep(d)
 		w.Header().Set("DHT-Served-By", "c")
@@ -181,8 +181,8 @@ func answerAfter(d time.Duration, status int) http.HandlerFunc {
 
 func TestFailedHedgeLetsFirstAttemptFinish(t *testing.T) {
 	for _, status := range []int{http.StatusTooManyRequests, http.StatusServiceUnavailable} {
-		forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
-			m.a.set(inTurn(answerAfter(2*time.Second, http.StatusOK), answerAfter(0, status)))
+		forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
+			m.a.set(inTurn(respondAfter(2*time.Second, http.StatusOK), respondAfter(0, status)))
 
 			mustSucceed(t, call(t.Context(), m.network.Client(m.a.address)))
 		})
@@ -192,7 +192,7 @@ func TestFailedHedgeLetsFirstAttemptFinish(t *testing.T) {
 func TestWritesWaitOutLongPauseOfOnlyNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address)
-		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			notify.Sleep(r.Context(), 3*time.Minute)
 			serveKeys(w, r)
 		}})
@@ -208,7 +208,7 @@ func TestWritesWaitOutLongPauseOfOnlyNode(t *testing.T) {
 
 func TestHedgesDoNotDelayErrorOfOnlyNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		m.a.set(ailment{keys: answerAfter(5*time.Second, http.StatusServiceUnavailable)})
+		m.a.set(behavior{keys: respondAfter(5*time.Second, http.StatusServiceUnavailable)})
 		start := time.Now()
 
 		expectKind(t, "get", callGet(t.Context(), m.network.Client(m.a.address)), client.ErrNotDone)
@@ -222,24 +222,24 @@ func TestHedgesDoNotDelayErrorOfOnlyNode(t *testing.T) {
 func TestCallReturnsToItsNodeIfHedgeIsSilent(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
-		m.a.set(inTurn(answerAfter(time.Second, http.StatusServiceUnavailable), serveKeys))
-		m.b.set(ailment{frozen: true})
+		m.a.set(inTurn(respondAfter(time.Second, http.StatusServiceUnavailable), serveKeys))
+		m.b.set(behavior{frozen: true})
 
 		mustSucceed(t, callGet(m.deadline(1900*time.Millisecond), c))
 	})
 }
 
 func TestSilentConnectionIsLeftBeforeShortDeadline(t *testing.T) {
-	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
-		m.a.set(inTurn(silentAtFirst(1).keys, answerAfter(time.Millisecond, http.StatusOK)))
+	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
+		m.a.set(inTurn(hangFirst(1).keys, respondAfter(time.Millisecond, http.StatusOK)))
 
 		mustSucceed(t, call(m.deadline(1900*time.Millisecond), m.network.Client(m.a.address)))
 	})
 }
 
 func TestFirstCallWithShortDeadlineOutlivesFrozenNode(t *testing.T) {
-	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
-		m.a.set(ailment{frozen: true})
+	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
+		m.a.set(behavior{frozen: true})
 
 		mustSucceed(t, call(m.deadline(600*time.Millisecond), m.network.Client(m.a.address, m.b.address, m.c.address)))
 	})
@@ -250,7 +250,7 @@ func TestLockOutlivesSilenceOfAllCopiesOfRenewal(t *testing.T) {
 		lock, err := m.network.Client(m.a.address).Lock(t.Context(), "k", time.Minute)
 		mustSucceed(t, err)
 
-		m.a.set(silentAtFirst(5))
+		m.a.set(hangFirst(5))
 		time.Sleep(2 * time.Minute)
 
 		mustSucceed(t, context.Cause(lock.Context()))
@@ -260,7 +260,7 @@ func TestLockOutlivesSilenceOfAllCopiesOfRenewal(t *testing.T) {
 func TestHedgesDoNotUseUpTheTimeForRetries(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		restart := time.Now().Add(100 * time.Second)
-		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			if time.Now().Before(restart) {
 				time.Sleep(time.Until(restart))
 				panic(http.ErrAbortHandler)
@@ -274,7 +274,7 @@ func TestHedgesDoNotUseUpTheTimeForRetries(t *testing.T) {
 
 func TestHedgeIsNotSentWhileResponseArrives(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			for range 10 {
 				serveKeys(w, r)
 				http.NewResponseController(w).Flush()
@@ -292,8 +292,8 @@ func TestHedgedCallMakesRoomForTheNext(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address)
 		for range 10 {
-			m.a.set(silentAtFirst(1))
-			mustSucceed(t, callGet(m.within(noticed), c))
+			m.a.set(hangFirst(1))
+			mustSucceed(t, callGet(m.within(detectionTime), c))
 		}
 	})
 }
@@ -302,7 +302,7 @@ func TestCallerMayReuseItsValueAfterHedging(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		c.RetryAllWrites = true
-		m.a.set(ailment{work: time.Second})
+		m.a.set(behavior{work: time.Second})
 		value := make([]byte, 100<<10)
 
 		_, err := c.Put(m.deadline(time.Second), "k", value, client.PutOptions{})
@@ -317,17 +317,17 @@ func TestCallerMayReuseItsValueAfterHedging(t *testing.T) {
 // Like a real node, this one executes a queued transaction even if its sender has gone.
 func TestHedgesHardlyLengthenTheQueueForAKey(t *testing.T) {
 	const calls = 60
-	for disableMerging, maxCopies := range map[bool]int{false: 0, true: 12} {
+	for disableMux, maxHedges := range map[bool]int{false: 0, true: 12} {
 		withMachines(t, func(t *testing.T, m *machines) {
 			turn := make(chan struct{}, 1)
-			m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 				turn <- struct{}{}
 				time.Sleep(40 * time.Millisecond)
 				<-turn
 				serveKeys(w, r)
 			}})
 			c := m.network.Client(m.a.address)
-			c.DisableMerging = disableMerging
+			c.DisableMerging = disableMux
 
 			var callers sync.WaitGroup
 			for range calls {
@@ -336,8 +336,8 @@ func TestHedgesHardlyLengthenTheQueueForAKey(t *testing.T) {
 			}
 			callers.Wait()
 
-			if copies := m.a.count("/db") - calls; copies > maxCopies {
-				t.Errorf("got %d copies, want at most %d", copies, maxCopies)
+			if copies := m.a.count("/db") - calls; copies > maxHedges {
+				t.Errorf("got %d copies, want at most %d", copies, maxHedges)
 			}
 		})
 	}

@@ -10,7 +10,7 @@ import (
 // each hot key gets its own concurrency limiter. Its calls then neither occupy the node's limiter nor reduce its limit.
 
 // hotKeyCalls is how many calls in flight make a key hot. It is well below minLimit, and rarely reached by chance.
-const hotAt = 4
+const hotKeyCalls = 4
 
 // hotKeys counts the calls at one node by key.
 type hotKeys struct {
@@ -19,16 +19,16 @@ type hotKeys struct {
 }
 
 type keyLoad struct {
-	calls  int     // calls in flight, excluding those queued in a limiter
-	window *window // nil unless the key is hot; it stays hot until calls is 0
+	calls   int      // calls in flight, excluding those queued in a limiter
+	limiter *limiter // nil unless the key is hot; it stays hot until calls is 0
 }
 
 // limiterFor returns the limiter of the first hot key in keys, or nil.
-func (h *hotKeys) windowFor(keys []string) *window {
+func (h *hotKeys) limiterFor(keys []string) *limiter {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, key := range keys {
-		if w := h.byKey[key].window; w != nil {
+		if w := h.byKey[key].limiter; w != nil {
 			return w
 		}
 	}
@@ -43,10 +43,10 @@ func (h *hotKeys) add(keys []string, calls int) (isHot bool) {
 	for _, key := range keys {
 		load := h.byKey[key]
 		load.calls += calls
-		if load.calls >= hotAt && load.window == nil && !failpoint.On(failpoint.OneWindow) {
-			load.window = &window{isForKey: true, size: openWindow}
+		if load.calls >= hotKeyCalls && load.limiter == nil && !failpoint.On(failpoint.OneWindow) {
+			load.limiter = &limiter{isForKey: true, limit: initialLimit}
 		}
-		isHot = isHot || load.window != nil
+		isHot = isHot || load.limiter != nil
 
 		if load.calls == 0 {
 			delete(h.byKey, key)

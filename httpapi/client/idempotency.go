@@ -110,7 +110,7 @@ func (s session) fetchInKnownCluster(ctx context.Context, write call) (body []by
 // be checked first.
 func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h http.Header, err error) {
 	write.hidesKey = write.isLongPoll() || write.method == http.MethodPatch
-	refused := s.cluster.keyRefused.Load()
+	refused := s.cluster.keyRejectedAt.Load()
 	triesKey := !write.hidesKey || refused == nil || time.Since(*refused) > levelTTL
 
 	isTooOld := false
@@ -129,7 +129,7 @@ func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h
 	write.idempotencyKey = ""
 	body, h, err = s.fetch(ctx, write)
 	if isTooOld && (err == nil || errors.Is(err, ErrCondition)) { // the key was the only reason for the rejection
-		s.cluster.keyRefused.Store(new(time.Now()))
+		s.cluster.keyRejectedAt.Store(new(time.Now()))
 	}
 	return body, h, err
 }

@@ -211,7 +211,7 @@ func TestRenewalAndLockGoWithoutTheKeyThatOlderNodesRefuse(t *testing.T) {
 	for _, refuse := range refusals {
 		forEachCall(t, map[string]clientCall{"renew": callRenew, "lock": callLock}, func(t *testing.T, m *machines, call clientCall) {
 			c := m.network.Client(m.a.address)
-			m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 				if idempotencyKeyIn(r) != "" {
 					refuse(w, r)
 					return
@@ -232,7 +232,7 @@ func TestRenewalAndLockGoWithoutTheKeyThatOlderNodesRefuse(t *testing.T) {
 func TestLockKeepsItsIdempotencyKeyUntilItHasAnAnswer(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		var requests sync.Map
-		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			switch r.Method {
 			case http.MethodPost:
 				time.Sleep(10 * time.Second)
@@ -258,7 +258,7 @@ func TestLockKeepsItsIdempotencyKeyUntilItHasAnAnswer(t *testing.T) {
 // A full node stores only so many receipts, and sessions must not expire because of that.
 func TestRenewalGoesWithoutTheKeyThatAFullNodeCannotStore(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		full := ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		full := behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			if idempotencyKeyIn(r) != "" {
 				unavailable(errcode.NoSpace)(w, r)
 				return
@@ -276,7 +276,7 @@ func TestRenewalGoesWithoutTheKeyThatAFullNodeCannotStore(t *testing.T) {
 // Programs have relied on this since before renewals had idempotency keys. It is true only if no proxy sees the key.
 func TestRefusedRenewalIsNotDone(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Idempotency-Key") != "" || idempotencyKeyIn(r) == "" {
 				t.Errorf("got the header %v, want a key that is hidden from proxies", r.Header)
 			}
@@ -292,7 +292,7 @@ func TestRefusedRenewalIsNotDone(t *testing.T) {
 func TestRenewalOutlastsAPauseOfItsOnlyNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		thaw := time.Now().Add(40 * time.Second)
-		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			if time.Now().After(thaw) {
 				serveKeys(w, r)
 				return

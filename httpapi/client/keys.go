@@ -106,7 +106,7 @@ func (c Condition) header() http.Header {
 }
 
 // batchFields returns the condition as the IfMatch and IfNoneMatch fields of a record.Operation.
-func (c Condition) members() (ifMatch, ifNoneMatch string) {
+func (c Condition) batchFields() (ifMatch, ifNoneMatch string) {
 	h := c.header()
 	return h.Get("If-Match"), h.Get("If-None-Match")
 }

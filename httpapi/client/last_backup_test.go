@@ -10,15 +10,15 @@ import (
 )
 
 func TestRecordBackupFailsOver(t *testing.T) {
-	for _, first := range []ailment{{down: true}, {frozen: true}} {
+	for _, first := range []behavior{{down: true}, {frozen: true}} {
 		withMachines(t, func(t *testing.T, m *machines) {
 			c := m.clientAtA()
 			m.a.set(first)
 
 			// Only the first may have to find out.
-			for _, patience := range []time.Duration{2 * time.Second, time.Millisecond} {
-				if err := c.RecordBackup(m.within(patience), time.Now(), time.Minute); err != nil {
-					t.Errorf("%+v, within %v: %v", first, patience, err)
+			for _, timeout := range []time.Duration{2 * time.Second, time.Millisecond} {
+				if err := c.RecordBackup(m.within(timeout), time.Now(), time.Minute); err != nil {
+					t.Errorf("%+v, within %v: %v", first, timeout, err)
 				}
 			}
 

@@ -45,7 +45,7 @@ func (s session) level(ctx context.Context) *layout {
 
 	l, err := s.readLevel(ctx, lookupTimeout)
 	lacksToken := hasCode(err, errcode.NoToken) || hasCode(err, errcode.Unauthenticated) // the next write may have a valid token
-	if isRefusal(err) && !lacksToken {
+	if isRejection(err) && !lacksToken {
 		s.cluster.adopt(&layout{read: time.Now()}) // cache the failure: a proxy that blocks this path will do so again
 	}
 	return cmp.Or(l, new(layout))
@@ -91,8 +91,8 @@ func (s session) requireLevel(ctx context.Context, write *call) (*layout, error)
 func (s session) readLevel(ctx context.Context, timeout time.Duration) (*layout, error) {
 	const request = "GET " + ringPath
 	select {
-	case s.cluster.reading <- struct{}{}:
-		defer func() { <-s.cluster.reading }()
+	case s.cluster.levelMu <- struct{}{}:
+		defer func() { <-s.cluster.levelMu }()
 	case <-ctx.Done():
 		return nil, &Error{Request: request, Err: context.Cause(ctx)}
 	}

@@ -20,61 +20,61 @@ import (
 const (
 	// initialLimit is enough for a nearby node. Further calls would overflow the multiplexed connection and open their
 	// own connections, just when the node can least afford that.
-	openWindow = frame.MaxInFlight
-	minWindow  = 16
+	initialLimit = frame.MaxInFlight
+	minLimit     = 16
 	// resetAfter is how long after the last decrease the limit returns to initialLimit, provided that no call is
 	// queued.
-	reopenAfter = 2 * time.Second
+	resetAfter = 2 * time.Second
 	// stallAllowance is how many more calls are admitted per stallInterval while the calls in flight are stalled.
-	stallRoom = 64
+	stallAllowance = 64
 	// maxSlack caps the caller's timeout when deciding whether a response is late, since a node rejects requests that
 	// have queued for 2 s.
-	maxPatience = 4 * time.Second
+	maxSlack = 4 * time.Second
 	// stallInterval is how long a full limiter may go without a response before its calls count as stalled.
 	stallInterval = 200 * time.Millisecond
 )
 
 // limiter is an adaptive limit on the number of short calls in flight to one node.
-type window struct {
+type limiter struct {
 	// isForKey marks the limiter of one hot key. Late responses are normal there, so only a timeout causes the first
 	// decrease.
 	isForKey bool
 
-	mu         sync.Mutex
-	size       int
-	inFlight   int
-	queue      list.List     // waiting *ticket values, oldest first; empty unless the limit is reached
-	usual      time.Duration // decaying maximum of the latency of calls that had few others ahead
-	lastAnswer time.Time
-	wasLate    bool // the last response was late
-	narrowedAt time.Time
-	isWatched  bool // a timer will call checkStall
+	mu            sync.Mutex
+	limit         int
+	inFlight      int
+	queue         list.List     // waiting *ticket values, oldest first; empty unless the limit is reached
+	baseline      time.Duration // decaying maximum of the latency of calls that had few others ahead
+	lastResponse  time.Time
+	wasLate       bool // the last response was late
+	decreasedAt   time.Time
+	hasStallTimer bool // a timer will call checkStall
 }
 
 // ticket is one call's state in a limiter.
 type ticket struct {
-	fastest  time.Duration // the shortest round trip seen to the node
-	patience time.Duration // how long the caller waits for this attempt
-	since    time.Time     // when the call was queued; reset on admission
-	ahead    int           // number of calls in flight at admission
+	fastest time.Duration // the shortest round trip seen to the node
+	timeout time.Duration // how long the caller waits for this attempt
+	since   time.Time     // when the call was queued; reset on admission
+	ahead   int           // number of calls in flight at admission
 
 	queued   *list.Element // nil unless the call is in limiter.queue
 	admitted chan struct{} // closed on admission; nil if the call never queued
 }
 
 // enter waits until the call is admitted. If it returns nil, the caller must call leave.
-func (w *window) enter(ctx context.Context, t *ticket) error {
+func (w *limiter) enter(ctx context.Context, t *ticket) error {
 	t.since = time.Now()
 	w.mu.Lock()
-	w.reopenIfCalmLocked(t.since)
-	if w.inFlight < w.size {
+	w.resetIfRecoveredLocked(t.since)
+	if w.inFlight < w.limit {
 		w.addLocked(t)
 		w.mu.Unlock()
 		return nil
 	}
 	t.admitted = make(chan struct{})
 	t.queued = w.queue.PushBack(t)
-	w.watchLocked()
+	w.armStallTimerLocked()
 	w.mu.Unlock()
 
 	select {
@@ -93,16 +93,16 @@ func (w *window) enter(ctx context.Context, t *ticket) error {
 }
 
 // loadSignal is what a finished call indicates about its node's load.
-type ending uint8
+type loadSignal uint8
 
 const (
-	saysNothing ending = iota
-	answered
-	gaveUp
+	signalNone loadSignal = iota
+	signalResponse
+	signalTimeout
 )
 
 // leave releases the call's slot, adjusts the limit, and admits queued calls.
-func (w *window) leave(t *ticket, end ending) {
+func (w *limiter) leave(t *ticket, signal loadSignal) {
 	took := time.Since(t.since)
 	now := t.since.Add(took)
 	w.mu.Lock()
@@ -110,81 +110,81 @@ func (w *window) leave(t *ticket, end ending) {
 	w.inFlight--
 
 	switch {
-	case end == answered:
-		w.recordAnswerLocked(t, took, now)
-	case end == gaveUp && took >= min(t.patience/2, stallInterval): // an early cancellation says nothing about the node
-		w.narrowLocked(t, now)
+	case signal == signalResponse:
+		w.recordResponseLocked(t, took, now)
+	case signal == signalTimeout && took >= min(t.timeout/2, stallInterval): // an early cancellation says nothing about the node
+		w.decreaseLocked(t, now)
 	}
 	w.advanceLocked(now)
 }
 
-func (w *window) recordAnswerLocked(t *ticket, took time.Duration, now time.Time) {
-	if w.lastAnswer.IsZero() || t.ahead < minWindow {
-		w.usual = max(took, w.usual-w.usual/16)
+func (w *limiter) recordResponseLocked(t *ticket, took time.Duration, now time.Time) {
+	if w.lastResponse.IsZero() || t.ahead < minLimit {
+		w.baseline = max(took, w.baseline-w.baseline/16)
 	}
-	w.lastAnswer = now
+	w.lastResponse = now
 
 	// Aim for a queueing delay at the node of between a quarter and half of the call's spare time. The rest is a safety
 	// margin, because the limiter reacts one round trip late.
-	delay := took - w.usual
-	slack := min(t.patience-w.usual, maxPatience)
+	delay := took - w.baseline
+	slack := min(t.timeout-w.baseline, maxSlack)
 	w.wasLate = delay > slack/2
 
 	isFar := took < 2*t.fastest
 	hasHeldBack := t.admitted != nil || w.queue.Len() > 0
-	needsMore := w.size < openWindow || (hasHeldBack && isFar)
+	needsMore := w.limit < initialLimit || (hasHeldBack && isFar)
 	switch {
-	case w.wasLate && (!w.isForKey || w.size < openWindow):
-		w.narrowLocked(t, now)
+	case w.wasLate && (!w.isForKey || w.limit < initialLimit):
+		w.decreaseLocked(t, now)
 	case delay <= slack/4 && needsMore:
-		w.size++
+		w.limit++
 	}
 }
 
 // decreaseLocked reduces the limit by one. If the call had many others ahead of it, that concurrency has proved too
 // high, so the limit also moves a quarter of the way down to t.ahead.
-func (w *window) narrowLocked(t *ticket, now time.Time) {
-	if t.ahead >= minWindow && t.ahead < w.size {
-		w.size -= (w.size - t.ahead) / 4
+func (w *limiter) decreaseLocked(t *ticket, now time.Time) {
+	if t.ahead >= minLimit && t.ahead < w.limit {
+		w.limit -= (w.limit - t.ahead) / 4
 	}
-	w.size = max(w.size-1, minWindow)
-	w.narrowedAt = now
+	w.limit = max(w.limit-1, minLimit)
+	w.decreasedAt = now
 }
 
-func (w *window) reopenIfCalmLocked(now time.Time) {
-	if w.size < openWindow && w.queue.Len() == 0 && now.Sub(w.narrowedAt) >= reopenAfter {
-		w.size = openWindow
+func (w *limiter) resetIfRecoveredLocked(now time.Time) {
+	if w.limit < initialLimit && w.queue.Len() == 0 && now.Sub(w.decreasedAt) >= resetAfter {
+		w.limit = initialLimit
 	}
 }
 
 // isReduced reports whether the limit is still below initialLimit after an overload.
-func (w *window) isNarrowed() bool {
+func (w *limiter) isReduced() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.reopenIfCalmLocked(time.Now())
-	return w.size < openWindow
+	w.resetIfRecoveredLocked(time.Now())
+	return w.limit < initialLimit
 }
 
 // isOverloaded reports whether one more call would only lengthen a queue.
-func (w *window) isOverloaded() bool {
+func (w *limiter) isOverloaded() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.queue.Len() > 0 || (w.wasLate && time.Since(w.lastAnswer) < reopenAfter)
+	return w.queue.Len() > 0 || (w.wasLate && time.Since(w.lastResponse) < resetAfter)
 }
 
 // advanceLocked admits queued calls up to the limit. The order is FIFO until the oldest call has used a quarter of its
 // timeout, and then LIFO. Otherwise every call would be sent just before it times out.
-func (w *window) advanceLocked(now time.Time) {
-	for w.queue.Len() > 0 && w.inFlight < w.size {
+func (w *limiter) advanceLocked(now time.Time) {
+	for w.queue.Len() > 0 && w.inFlight < w.limit {
 		next := w.queue.Front().Value.(*ticket)
-		if now.Sub(next.since) > next.patience/4 {
+		if now.Sub(next.since) > next.timeout/4 {
 			next = w.queue.Back().Value.(*ticket)
 		}
 		w.admitLocked(next, now)
 	}
 }
 
-func (w *window) admitLocked(t *ticket, now time.Time) {
+func (w *limiter) admitLocked(t *ticket, now time.Time) {
 	w.queue.Remove(t.queued)
 	t.queued = nil
 	t.since = now
@@ -192,14 +192,14 @@ func (w *window) admitLocked(t *ticket, now time.Time) {
 	close(t.admitted)
 }
 
-func (w *window) addLocked(t *ticket) {
+func (w *limiter) addLocked(t *ticket) {
 	t.ahead = w.inFlight
 	w.inFlight++
 }
 
-func (w *window) watchLocked() {
-	if w.queue.Len() > 0 && !w.isWatched {
-		w.isWatched = true
+func (w *limiter) armStallTimerLocked() {
+	if w.queue.Len() > 0 && !w.hasStallTimer {
+		w.hasStallTimer = true
 		time.AfterFunc(stallInterval, w.checkStall)
 	}
 }
@@ -207,22 +207,22 @@ func (w *window) watchLocked() {
 // checkStall admits more calls if no responses arrive, so that calls waiting for a locked key or a failover do not
 // block the rest. After a late response it waits longer, because the node may be overloaded and working on calls that
 // have already timed out.
-func (w *window) checkStall() {
+func (w *limiter) checkStall() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	silence := now.Sub(w.lastAnswer)
-	if silence >= maxPatience || (silence >= stallInterval && !w.wasLate) {
+	silence := now.Sub(w.lastResponse)
+	if silence >= maxSlack || (silence >= stallInterval && !w.wasLate) {
 		w.bypassStalledLocked(now)
 	}
-	w.isWatched = false
-	w.watchLocked()
+	w.hasStallTimer = false
+	w.armStallTimerLocked()
 }
 
 // bypassStalledLocked raises the limit above the number of stalled calls, and admits the newest queued calls.
-func (w *window) bypassStalledLocked(now time.Time) {
-	w.size = max(w.size, w.inFlight+stallRoom)
-	for w.queue.Len() > 0 && w.inFlight < w.size {
+func (w *limiter) bypassStalledLocked(now time.Time) {
+	w.limit = max(w.limit, w.inFlight+stallAllowance)
+	for w.queue.Len() > 0 && w.inFlight < w.limit {
 		w.admitLocked(w.queue.Back().Value.(*ticket), now)
 	}
 }

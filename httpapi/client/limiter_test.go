@@ -32,10 +32,10 @@ func getWithin(c *Client, key string, timeout time.Duration) error {
 }
 
 // narrow leaves the window as an overload would.
-func narrow(c *Client) {
-	w := &c.cluster.home.window
-	w.size = minWindow
-	w.narrowedAt = time.Now()
+func reduceLimit(c *Client) {
+	w := &c.cluster.home.limiter
+	w.limit = minLimit
+	w.decreasedAt = time.Now()
 }
 
 // The node serves its requests in order, even those whose callers have gone.
@@ -84,7 +84,7 @@ func TestStalledKeysHoldUpNoOtherForLong(t *testing.T) {
 					<-r.Context().Done()
 				}
 			})
-			narrow(c)
+			reduceLimit(c)
 			for i := range 200 {
 				go getWithin(c, fmt.Sprint("locked", i%keys), time.Minute)
 			}
@@ -105,11 +105,11 @@ func TestWindowWidensForAFarNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 80 * time.Millisecond
 		c := clientOfSlowNode(t, func(*http.Request) { time.Sleep(roundTrip) })
-		narrow(c)
-		burst(c, 3*minWindow, 3*roundTrip)
+		reduceLimit(c)
+		burst(c, 3*minLimit, 3*roundTrip)
 
 		start := time.Now()
-		burst(c, 3*minWindow, 3*roundTrip)
+		burst(c, 3*minLimit, 3*roundTrip)
 		took := time.Since(start)
 
 		if took != roundTrip {
@@ -126,8 +126,8 @@ func TestWriteThatEndsInTheQueueIsNotDone(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		})
-		narrow(c)
-		for i := range minWindow {
+		reduceLimit(c)
+		for i := range minLimit {
 			go getWithin(c, fmt.Sprint(i), time.Minute)
 		}
 		synctest.Wait()
@@ -145,13 +145,13 @@ func TestWriteThatEndsInTheQueueIsNotDone(t *testing.T) {
 func TestCancelledCallsGiveBackTheirPlaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientOfSlowNode(t, func(r *http.Request) { <-r.Context().Done() })
-		narrow(c)
+		reduceLimit(c)
 
-		burst(c, 3*minWindow, stallInterval/2)
+		burst(c, 3*minLimit, stallInterval/2)
 
 		n := c.cluster.home
-		if n.window.inFlight != 0 || n.window.queue.Len() != 0 || len(n.hotKeys.byKey) != 0 {
-			t.Errorf("%d calls are in flight and %d queued, for the keys %v", n.window.inFlight, n.window.queue.Len(), n.hotKeys.byKey)
+		if n.limiter.inFlight != 0 || n.limiter.queue.Len() != 0 || len(n.hotKeys.byKey) != 0 {
+			t.Errorf("%d calls are in flight and %d queued, for the keys %v", n.limiter.inFlight, n.limiter.queue.Len(), n.hotKeys.byKey)
 		}
 	})
 }
@@ -190,7 +190,7 @@ func TestHotKeyIsForgottenWithItsLastCall(t *testing.T) {
 		c := clientOfSlowNode(t, func(*http.Request) { time.Sleep(time.Millisecond) })
 
 		var callers sync.WaitGroup
-		for range 2 * hotAt {
+		for range 2 * hotKeyCalls {
 			callers.Go(func() { getWithin(c, "hot", time.Second) })
 		}
 		callers.Wait()
@@ -209,9 +209,9 @@ func TestNoHedgeGoesToAnOverloadedNode(t *testing.T) {
 				requests.Add(1)
 				time.Sleep(probeAfter * 3 / 2)
 			})
-			w := &c.cluster.home.window
+			w := &c.cluster.home.limiter
 			w.wasLate = isOverloaded
-			w.lastAnswer = time.Now()
+			w.lastResponse = time.Now()
 
 			err := getWithin(c, "k", time.Minute)
 
@@ -229,8 +229,8 @@ func TestRenewalOfALockPassesAFullWindow(t *testing.T) {
 				<-r.Context().Done()
 			}
 		})
-		narrow(c)
-		go burst(c, 2*minWindow, time.Second)
+		reduceLimit(c)
+		go burst(c, 2*minLimit, time.Second)
 		synctest.Wait()
 
 		lock := &Lock{session: c.session(), key: "lock", ttl: time.Minute, token: 1}
@@ -269,16 +269,16 @@ func TestHandshakesDoNotPileUpOrHoldUpALongPoll(t *testing.T) {
 
 func TestWindowOfANearNodeFitsIntoTheSharedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &window{size: openWindow - 1}
+		w := &limiter{limit: initialLimit - 1}
 
 		for range 3 {
-			queued := &ticket{patience: time.Second, admitted: make(chan struct{})}
+			queued := &ticket{timeout: time.Second, admitted: make(chan struct{})}
 			w.enter(t.Context(), queued)
-			w.leave(queued, answered)
+			w.leave(queued, signalResponse)
 		}
 
-		if w.size != openWindow {
-			t.Errorf("got a window of %d, want %d", w.size, openWindow)
+		if w.limit != initialLimit {
+			t.Errorf("got a window of %d, want %d", w.limit, initialLimit)
 		}
 	})
 }

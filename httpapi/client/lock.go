@@ -31,8 +31,8 @@ type Lock struct {
 	renewed stopwatch // time since the last successful request was sent; the lock is ours until it reaches ttl
 	// pendingIdempotencyKey identifies a lock request whose outcome is unknown. It is empty if there is no such
 	// request.
-	unanswered string
-	mayHold    bool // the lock was or may have been granted since the last ErrCondition
+	pendingIdempotencyKey string
+	mayHold               bool // the lock was or may have been granted since the last ErrCondition
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -153,22 +153,22 @@ func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.
 // delayed duplicate of the earlier request could acquire the lock after its release.
 func (l *Lock) request(ctx context.Context, owner string, wait time.Duration) (Version, error) {
 	s := l.session
-	s.toleratesDoubt = true
-	if l.unanswered == "" {
+	s.toleratesUnknown = true
+	if l.pendingIdempotencyKey == "" {
 		l.renewed = s.cluster.pool.startStopwatch()
 	}
 
 	put := putCall(l.key, []byte(owner), PutOptions{TTL: l.ttl, Condition: Condition{IfAbsent: true, Wait: wait}})
 	if !s.level(ctx).needsUpgrade() { // older nodes ignore the idempotency key, so a retry would wait for its own lock
-		put.idempotencyKey = cmp.Or(l.unanswered, rand.Text())
+		put.idempotencyKey = cmp.Or(l.pendingIdempotencyKey, rand.Text())
 	}
 	_, h, err := s.fetchTryingKey(ctx, put)
 
 	if err == nil || errors.Is(err, ErrCondition) {
-		l.unanswered = ""
+		l.pendingIdempotencyKey = ""
 		l.mayHold = err == nil
 	} else if errors.Is(err, ErrUnknown) {
-		l.unanswered = put.idempotencyKey
+		l.pendingIdempotencyKey = put.idempotencyKey
 		l.mayHold = true
 	}
 	return cmp.Or(versionOf(h), noVersion), err
@@ -196,8 +196,8 @@ func (l *Lock) abandon(ctx context.Context, owner string) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	// Use up the idempotency key with a write that cannot succeed, so that a delayed lock request is not granted.
-	if l.unanswered != "" {
-		_, _ = l.session.delete(WithIdempotencyKey(ctx, l.unanswered), l.key, Condition{IfVersion: noVersion})
+	if l.pendingIdempotencyKey != "" {
+		_, _ = l.session.delete(WithIdempotencyKey(ctx, l.pendingIdempotencyKey), l.key, Condition{IfVersion: noVersion})
 	}
 	if token := l.tokenOf(ctx, owner); token != 0 {
 		_, _ = l.session.delete(ctx, l.key, Condition{IfVersion: token})
@@ -211,7 +211,7 @@ func (l *Lock) renew(ctx context.Context, timeout time.Duration) error {
 	defer cancel()
 
 	renewal := renewalCall(l.key, l.ttl, Condition{IfVersion: l.token})
-	renewal.isUrgent = true
+	renewal.isLockRenewal = true
 	_, _, err := l.session.fetch(ctx, renewal)
 	if err == nil {
 		l.renewed = sent

@@ -231,7 +231,7 @@ func TestLockIsRenewedIfRepeatedRequestGetsOldGrant(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		answersAt := time.Now().Add(2 * time.Minute) // soon after the first request has run out of retries
 		var renewals atomic.Int32
-		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			if time.Now().Before(answersAt) {
 				panic(http.ErrAbortHandler)
 			}
@@ -251,10 +251,10 @@ func TestLockIsRenewedIfRepeatedRequestGetsOldGrant(t *testing.T) {
 
 func TestRepeatedRequestForLockWaitsOnlyForTheRest(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		m.a.set(inTurn(answerAfter(8*time.Second, http.StatusBadGateway), func(w http.ResponseWriter, r *http.Request) {
+		m.a.set(inTurn(respondAfter(8*time.Second, http.StatusBadGateway), func(w http.ResponseWriter, r *http.Request) {
 			var seconds time.Duration
 			fmt.Sscanf(r.Header.Get("Prefer"), "wait=%d", &seconds)
-			answerAfter(seconds*time.Second, http.StatusPreconditionFailed)(w, r)
+			respondAfter(seconds*time.Second, http.StatusPreconditionFailed)(w, r)
 		}))
 
 		_, err := m.network.Client(m.a.address).TryLock(t.Context(), "k", time.Minute, 10*time.Second)
@@ -266,7 +266,7 @@ func TestRepeatedRequestForLockWaitsOnlyForTheRest(t *testing.T) {
 // Behind a proxy, the request that is sent as the wait ends may meet a failed node, too.
 func TestTryLockRetriesItsLastRequest(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		m.a.set(inTurn(answerAfter(2*time.Second, http.StatusGatewayTimeout), answerAfter(0, http.StatusBadGateway), serveKeys))
+		m.a.set(inTurn(respondAfter(2*time.Second, http.StatusGatewayTimeout), respondAfter(0, http.StatusBadGateway), serveKeys))
 
 		mustSucceed(t, errorOf(m.network.Client(m.a.address).TryLock(t.Context(), "k", time.Hour, 2*time.Second)))
 	})

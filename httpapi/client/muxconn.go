@@ -18,7 +18,7 @@ import (
 
 // muxConn is a multiplexed connection, which carries many concurrent requests in the format of package frame. One
 // goroutine sends all queued requests with one system call, and another dispatches the responses as they arrive.
-type sharedConn struct {
+type muxConn struct {
 	conn    net.Conn
 	socket  net.Conn      // the connection below TLS, whose Close never blocks
 	ready   chan struct{} // wakes writeLoop; closed with the connection
@@ -28,9 +28,9 @@ type sharedConn struct {
 	getsDeclined atomic.Pointer[time.Time] // when the node last declined a batch of gets
 
 	mu         sync.Mutex
-	queue      []*mergedRequest          // requests not yet sent
-	sent       map[uint64]*mergedRequest // requests awaiting a response, by ID; nil for a cancelled request
-	cancels    []uint64                  // IDs whose Cancel frames are not yet sent
+	queue      []*muxRequest          // requests not yet sent
+	sent       map[uint64]*muxRequest // requests awaiting a response, by ID; nil for a cancelled request
+	cancels    []uint64               // IDs whose Cancel frames are not yet sent
 	lastID     uint64
 	callers    int       // number of callers waiting for a response
 	frameBytes int       // decaying maximum of the request and response sizes
@@ -38,8 +38,8 @@ type sharedConn struct {
 	closed     bool
 }
 
-// mergedRequest is a request on a sharedConn.
-type mergedRequest struct {
+// muxRequest is a request on a muxConn.
+type muxRequest struct {
 	ctx        context.Context
 	head, body []byte
 	mayArrive  *atomic.Bool  // points to attempt.sent
@@ -49,9 +49,9 @@ type mergedRequest struct {
 	err        error
 }
 
-func newSharedConn(conn, socket net.Conn) *sharedConn {
-	s := &sharedConn{conn: conn, socket: socket, ready: make(chan struct{}, 1), sent: make(map[uint64]*mergedRequest)}
-	s.spare.New = func() any { return &mergedRequest{done: make(chan struct{}, 1)} }
+func newMuxConn(conn, socket net.Conn) *muxConn {
+	s := &muxConn{conn: conn, socket: socket, ready: make(chan struct{}, 1), sent: make(map[uint64]*muxRequest)}
+	s.spare.New = func() any { return &muxRequest{done: make(chan struct{}, 1)} }
 	s.frameBytes = maxFarBytes // assume large frames until some are measured
 	go s.readLoop()
 	go s.writeLoop()
@@ -64,7 +64,7 @@ func newSharedConn(conn, socket net.Conn) *sharedConn {
 const maxFarBytes = 16 << 10
 
 // fitsFarLink reports whether one more call is expected to keep the bytes in flight within maxFarBytes.
-func (s *sharedConn) fitsFarLink() bool {
+func (s *muxConn) fitsFarLink() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.callers == 0 || (s.callers+1)*s.frameBytes <= maxFarBytes
@@ -74,25 +74,25 @@ func (s *sharedConn) fitsFarLink() bool {
 // with large values, or with an older node, would send every batch twice.
 const getsPause = 10 * time.Second
 
-func (s *sharedConn) takesGets() bool {
+func (s *muxConn) takesGets() bool {
 	declined := s.getsDeclined.Load()
 	return declined == nil || time.Since(*declined) >= getsPause
 }
 
 // roundTrip sends a request and waits for its response. mayArrive is true while the node may execute the request.
-func (s *sharedConn) roundTrip(ctx context.Context, call *call, fields []field, mayArrive *atomic.Bool) (*http.Response, error) {
+func (s *muxConn) roundTrip(ctx context.Context, call *call, fields []field, mayArrive *atomic.Bool) (*http.Response, error) {
 	if call.isFewGets && !s.takesGets() {
-		return nil, errNotMerged
+		return nil, errNotMuxed
 	}
 
-	r := s.spare.Get().(*mergedRequest)
+	r := s.spare.Get().(*muxRequest)
 	defer s.recycle(r)
 	r.ctx = ctx
 	r.head = appendHead(r.head, call, fields)
 	r.body = call.body
 	r.mayArrive = mayArrive
 	if len(r.head) > frame.MaxHead || !s.enqueue(r) {
-		return nil, errNotMerged
+		return nil, errNotMuxed
 	}
 
 	select {
@@ -102,7 +102,7 @@ func (s *sharedConn) roundTrip(ctx context.Context, call *call, fields []field, 
 		<-r.done
 	}
 
-	if call.isFewGets && r.err == errNotMerged {
+	if call.isFewGets && r.err == errNotMuxed {
 		s.getsDeclined.Store(new(time.Now()))
 	}
 	if r.err != nil {
@@ -111,8 +111,8 @@ func (s *sharedConn) roundTrip(ctx context.Context, call *call, fields []field, 
 	return parseResponse(r.answer)
 }
 
-func (s *sharedConn) recycle(r *mergedRequest) {
-	*r = mergedRequest{head: r.head[:0], done: r.done}
+func (s *muxConn) recycle(r *muxRequest) {
+	*r = muxRequest{head: r.head[:0], done: r.done}
 	s.spare.Put(r)
 }
 
@@ -132,7 +132,7 @@ func appendHead(head []byte, call *call, fields []field) []byte {
 	return head
 }
 
-func (s *sharedConn) enqueue(r *mergedRequest) bool {
+func (s *muxConn) enqueue(r *muxRequest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -155,7 +155,7 @@ func (s *sharedConn) enqueue(r *mergedRequest) bool {
 }
 
 // abandon cancels a request whose context is done, unless the request has just finished.
-func (s *sharedConn) abandon(r *mergedRequest) {
+func (s *muxConn) abandon(r *muxRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(r.done) > 0 {
@@ -163,7 +163,7 @@ func (s *sharedConn) abandon(r *mergedRequest) {
 	}
 
 	if r.id == 0 {
-		s.queue = slices.DeleteFunc(s.queue, func(other *mergedRequest) bool { return other == r })
+		s.queue = slices.DeleteFunc(s.queue, func(other *muxRequest) bool { return other == r })
 	} else {
 		s.sent[r.id] = nil
 		s.cancels = append(s.cancels, r.id)
@@ -173,11 +173,11 @@ func (s *sharedConn) abandon(r *mergedRequest) {
 }
 
 // finishLocked wakes the caller of r. It does nothing if r is nil, which stands for a cancelled request.
-func (s *sharedConn) finishLocked(r *mergedRequest, err error) {
+func (s *muxConn) finishLocked(r *muxRequest, err error) {
 	if r == nil {
 		return
 	}
-	if err == errNotMerged {
+	if err == errNotMuxed {
 		r.mayArrive.Store(false)
 	}
 	r.err = err
@@ -187,22 +187,22 @@ func (s *sharedConn) finishLocked(r *mergedRequest, err error) {
 	s.closeIfUnusedLocked()
 }
 
-func (s *sharedConn) retire() {
+func (s *muxConn) retire() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.retireLocked()
 }
 
-func (s *sharedConn) retireLocked() {
+func (s *muxConn) retireLocked() {
 	s.retired.Store(true)
 	for _, r := range s.queue {
-		s.finishLocked(r, errNotMerged)
+		s.finishLocked(r, errNotMuxed)
 	}
 	s.queue = nil
 	s.closeIfUnusedLocked()
 }
 
-func (s *sharedConn) closeIfUnusedLocked() {
+func (s *muxConn) closeIfUnusedLocked() {
 	if s.retired.Load() && s.callers == 0 && !s.closed {
 		s.closed = true
 		close(s.ready)
@@ -211,14 +211,14 @@ func (s *sharedConn) closeIfUnusedLocked() {
 }
 
 // wakeLocked wakes writeLoop. s.callers must be positive, or s.ready may already be closed.
-func (s *sharedConn) wakeLocked() {
+func (s *muxConn) wakeLocked() {
 	select {
 	case s.ready <- struct{}{}:
 	default:
 	}
 }
 
-func (s *sharedConn) writeLoop() {
+func (s *muxConn) writeLoop() {
 	var frames []byte
 	for range s.ready {
 		runtime.Gosched() // lets the callers that are ready to run add their requests
@@ -238,7 +238,7 @@ func (s *sharedConn) writeLoop() {
 }
 
 // takeFrames appends the frames for one write. From here on their requests count as sent.
-func (s *sharedConn) takeFrames(frames []byte) []byte {
+func (s *muxConn) takeFrames(frames []byte) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range s.cancels {
@@ -268,7 +268,7 @@ func (s *sharedConn) takeFrames(frames []byte) []byte {
 	return frames
 }
 
-func (s *sharedConn) readLoop() {
+func (s *muxConn) readLoop() {
 	in := frame.NewReader(s.conn)
 	for {
 		f, err := in.Next()
@@ -284,18 +284,18 @@ func (s *sharedConn) readLoop() {
 	}
 }
 
-func (s *sharedConn) receive(f frame.Frame) error {
+func (s *muxConn) receive(f frame.Frame) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.quietSince = time.Time{}
 	if f.Kind == frame.GoAway {
-		s.endAfterLocked(f.ID, errNotMerged)
+		s.endAfterLocked(f.ID, errNotMuxed)
 		return nil
 	}
 
 	r, isOwed := s.sent[f.ID]
-	isAnswer := f.Kind == frame.Response || f.Kind == frame.Declined
-	if !isOwed || !isAnswer {
+	isResponse := f.Kind == frame.Response || f.Kind == frame.Declined
+	if !isOwed || !isResponse {
 		return frame.ErrMalformed
 	}
 
@@ -303,7 +303,7 @@ func (s *sharedConn) receive(f frame.Frame) error {
 	switch {
 	case r == nil:
 	case f.Kind == frame.Declined:
-		s.finishLocked(r, errNotMerged)
+		s.finishLocked(r, errNotMuxed)
 	default:
 		r.answer = f
 		s.frameBytes = max(s.frameBytes-s.frameBytes/8, len(r.head)+len(r.body), len(f.Head)+len(f.Body))
@@ -313,7 +313,7 @@ func (s *sharedConn) receive(f frame.Frame) error {
 }
 
 // endAfterLocked retires the connection, and fails all requests with an ID above last.
-func (s *sharedConn) endAfterLocked(last uint64, err error) {
+func (s *muxConn) endAfterLocked(last uint64, err error) {
 	s.retireLocked()
 	for id, r := range s.sent {
 		if id > last {
@@ -324,12 +324,12 @@ func (s *sharedConn) endAfterLocked(last uint64, err error) {
 }
 
 // muxResponse is a response on a multiplexed connection, together with its fully received body.
-type mergedResponse struct {
+type muxResponse struct {
 	bytes.Buffer
 	response http.Response
 }
 
-func (*mergedResponse) Close() error { return nil }
+func (*muxResponse) Close() error { return nil }
 
 // spareHeaders pools empty header maps, which would otherwise be the largest allocation of a multiplexed call.
 var spareHeaders = sync.Pool{New: func() any { return make(http.Header) }}
@@ -352,7 +352,7 @@ func parseResponse(f frame.Frame) (*http.Response, error) {
 		return nil, err
 	}
 
-	m := &mergedResponse{Buffer: *bytes.NewBuffer(f.Body)}
+	m := &muxResponse{Buffer: *bytes.NewBuffer(f.Body)}
 	m.response = http.Response{StatusCode: status, Header: header, ContentLength: int64(len(f.Body)), Body: m}
 	return &m.response, nil
 }

@@ -19,22 +19,22 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// mergingNode answers single requests by itself, and leaves its shared connections to the test.
-type mergingNode struct {
-	t        *testing.T
-	client   *Client
-	isOld    bool   // it does not announce support
-	reply    string // to the preface
-	singles  atomic.Int32
-	prefaces chan net.Conn
+// muxNode answers single requests by itself, and leaves its shared connections to the test.
+type muxNode struct {
+	t            *testing.T
+	client       *Client
+	isOld        bool   // it does not announce support
+	reply        string // to the preface
+	httpRequests atomic.Int32
+	prefaces     chan net.Conn
 
-	shared net.Conn
+	mux    net.Conn
 	frames frame.Reader
 }
 
-func withMergingNode(t *testing.T, test func(t *testing.T, n *mergingNode)) {
+func withMuxNode(t *testing.T, test func(t *testing.T, n *muxNode)) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &mergingNode{t: t, client: New("http://node:1"), reply: frame.Preface, prefaces: make(chan net.Conn, 9)}
+		n := &muxNode{t: t, client: New("http://node:1"), reply: frame.Preface, prefaces: make(chan net.Conn, 9)}
 		n.client.cluster.pool.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 			near, far := net.Pipe()
 			go n.serve(far)
@@ -45,7 +45,7 @@ func withMergingNode(t *testing.T, test func(t *testing.T, n *mergingNode)) {
 	})
 }
 
-func (n *mergingNode) serve(conn net.Conn) {
+func (n *muxNode) serve(conn net.Conn) {
 	in := bufio.NewReader(conn)
 	start, _ := in.Peek(len(frame.Preface))
 	if string(start) == frame.Preface {
@@ -56,7 +56,7 @@ func (n *mergingNode) serve(conn net.Conn) {
 
 	for r, err := http.ReadRequest(in); err == nil; r, err = http.ReadRequest(in) {
 		io.Copy(io.Discard, r.Body)
-		n.singles.Add(1)
+		n.httpRequests.Add(1)
 		time.Sleep(time.Millisecond)
 		announcement := ""
 		if r.Header.Get("Connection") == frame.Option && !n.isOld {
@@ -66,21 +66,21 @@ func (n *mergingNode) serve(conn net.Conn) {
 	}
 }
 
-func (n *mergingNode) overlapCalls() {
+func (n *muxNode) overlapCalls() {
 	first := n.put(n.t.Context(), "a")
 	n.expectResult(n.put(n.t.Context(), "b"), nil)
 	n.expectResult(first, nil)
 	synctest.Wait()
 }
 
-func (n *mergingNode) open() {
+func (n *muxNode) open() {
 	n.overlapCalls()
-	n.shared = <-n.prefaces
-	n.frames = frame.NewReader(n.shared)
-	n.singles.Store(0)
+	n.mux = <-n.prefaces
+	n.frames = frame.NewReader(n.mux)
+	n.httpRequests.Store(0)
 }
 
-func (n *mergingNode) put(ctx context.Context, key string) <-chan error {
+func (n *muxNode) put(ctx context.Context, key string) <-chan error {
 	result := make(chan error, 1)
 	go func() {
 		_, err := n.client.Put(ctx, key, []byte("v"), PutOptions{})
@@ -90,7 +90,7 @@ func (n *mergingNode) put(ctx context.Context, key string) <-chan error {
 	return result
 }
 
-func (n *mergingNode) expectFrame(kind frame.Kind, line string) (id uint64) {
+func (n *muxNode) expectFrame(kind frame.Kind, line string) (id uint64) {
 	n.t.Helper()
 	f, err := n.frames.Next()
 	if err != nil || f.Kind != kind || !strings.HasPrefix(f.Head, line) {
@@ -100,17 +100,17 @@ func (n *mergingNode) expectFrame(kind frame.Kind, line string) (id uint64) {
 }
 
 // receivePut starts a put, and reads its request.
-func (n *mergingNode) receivePut(key string) (result <-chan error, id uint64) {
+func (n *muxNode) receivePut(key string) (result <-chan error, id uint64) {
 	n.t.Helper()
 	result = n.put(n.t.Context(), key)
 	return result, n.expectFrame(frame.Request, "POST /db/"+key)
 }
 
-func (n *mergingNode) answer(kind frame.Kind, id uint64, status int) {
-	n.shared.Write(frame.Append(nil, kind, id, fmt.Appendf(nil, "%d\nETag:\"7\"\n", status), nil))
+func (n *muxNode) answer(kind frame.Kind, id uint64, status int) {
+	n.mux.Write(frame.Append(nil, kind, id, fmt.Appendf(nil, "%d\nETag:\"7\"\n", status), nil))
 }
 
-func (n *mergingNode) expectResult(result <-chan error, want error) {
+func (n *muxNode) expectResult(result <-chan error, want error) {
 	n.t.Helper()
 	err := <-result
 	if !errors.Is(err, want) {
@@ -118,15 +118,15 @@ func (n *mergingNode) expectResult(result <-chan error, want error) {
 	}
 }
 
-func (n *mergingNode) expectSingles(want int32) {
+func (n *muxNode) expectHTTPRequests(want int32) {
 	n.t.Helper()
-	if n.singles.Load() != want {
-		n.t.Errorf("got %d single requests, want %d", n.singles.Load(), want)
+	if n.httpRequests.Load() != want {
+		n.t.Errorf("got %d single requests, want %d", n.httpRequests.Load(), want)
 	}
 }
 
 func TestMergedCallsKeepTheirOwnResults(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		start := time.Now()
 		slow, slowID := n.receivePut("slow")
@@ -145,7 +145,7 @@ func TestMergedCallsKeepTheirOwnResults(t *testing.T) {
 }
 
 func TestCancelledMergedWriteIsUnknownOnlyIfItWasSent(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		ctx, cancel := context.WithCancel(t.Context())
 		sent := n.put(ctx, "sent") // it blocks the writer, because the node does not read yet
@@ -164,7 +164,7 @@ func TestCancelledMergedWriteIsUnknownOnlyIfItWasSent(t *testing.T) {
 }
 
 func TestMergedWriteIsRepeatedOnlyIfItHadNoEffect(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		declined, declinedID := n.receivePut("declined")
 		last, lastID := n.receivePut("last")
@@ -172,17 +172,17 @@ func TestMergedWriteIsRepeatedOnlyIfItHadNoEffect(t *testing.T) {
 
 		n.answer(frame.Declined, declinedID, 0)
 		n.answer(frame.GoAway, lastID, 0)
-		n.shared.Close()
+		n.mux.Close()
 
 		n.expectResult(declined, nil)
 		n.expectResult(last, ErrUnknown)
 		n.expectResult(late, nil)
-		n.expectSingles(2)
+		n.expectHTTPRequests(2)
 	})
 }
 
 func TestDeclinedWriteThatFindsNoConnectionIsNotDone(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		transport := n.client.cluster.pool.transport
 		transport.CloseIdleConnections()
@@ -196,29 +196,29 @@ func TestDeclinedWriteThatFindsNoConnectionIsNotDone(t *testing.T) {
 }
 
 func TestCallThatWaitsToDialTakesANewSharedConnection(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		transport := n.client.cluster.pool.transport
 		transport.CloseIdleConnections()
 		transport.DialContext = n.client.cluster.pool.counted(transport.DialContext)
 		l := n.client.cluster.home
-		shared := l.link.shared.Swap(nil)
+		mux := l.link.mux.Swap(nil)
 		for range maxDials {
 			l.dials <- struct{}{}
 		}
 		waiting := n.put(t.Context(), "k")
 
-		l.link.shared.Store(shared)
+		l.link.mux.Store(mux)
 		<-l.dials
 
 		n.answer(frame.Response, n.expectFrame(frame.Request, "POST /db/k"), 200)
 		n.expectResult(waiting, nil)
-		n.expectSingles(0)
+		n.expectHTTPRequests(0)
 	})
 }
 
 func TestMergedReadOutlivesItsConnection(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		go func() {
 			n.frames.Next()
@@ -233,12 +233,12 @@ func TestMergedReadOutlivesItsConnection(t *testing.T) {
 }
 
 func TestMergedReadHasOnlyItsOwnHeader(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		for version := Version(1); version < 20; version++ {
 			go func() {
 				request, _ := n.frames.Next()
-				n.shared.Write(frame.Append(nil, frame.Response, request.ID, []byte("200\nETag:"+version.tag()+"\n"), nil))
+				n.mux.Write(frame.Append(nil, frame.Response, request.ID, []byte("200\nETag:"+version.tag()+"\n"), nil))
 			}()
 
 			value, err := n.client.Get(t.Context(), "k")
@@ -250,7 +250,7 @@ func TestMergedReadHasOnlyItsOwnHeader(t *testing.T) {
 }
 
 func TestSilentSharedConnectionIsReplaced(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		stalled, id := n.receivePut("stalled")
 		time.Sleep(probeAfter)
@@ -264,7 +264,7 @@ func TestSilentSharedConnectionIsReplaced(t *testing.T) {
 }
 
 func TestDeadlinesHoldWhileTheNodeDoesNotRead(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		start := time.Now()
 
@@ -280,7 +280,7 @@ func TestDeadlinesHoldWhileTheNodeDoesNotRead(t *testing.T) {
 func TestDismissalEndsTheConnectionOfADroppedClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
-		newSharedConn(near, near)
+		newMuxConn(near, near)
 
 		far.Write(frame.Append(nil, frame.GoAway, 0, nil, nil))
 
@@ -292,7 +292,7 @@ func TestDismissalEndsTheConnectionOfADroppedClient(t *testing.T) {
 }
 
 func TestBatchOfGetsIsMergedUnlessOneWasJustDeclined(t *testing.T) {
-	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		batch := func(op string) <-chan record.Answer {
 			result := make(chan record.Answer, 1)
@@ -306,19 +306,19 @@ func TestBatchOfGetsIsMergedUnlessOneWasJustDeclined(t *testing.T) {
 		}
 
 		<-batch("delete")
-		n.expectSingles(1)
+		n.expectHTTPRequests(1)
 
 		declined := batch("get")
 		n.answer(frame.Declined, n.expectFrame(frame.Request, "POST "+frame.GetsTarget), 0)
 		<-declined
 		<-batch("get")
-		n.expectSingles(3)
+		n.expectHTTPRequests(3)
 
 		time.Sleep(getsPause)
-		merged := batch("get")
+		muxed := batch("get")
 		id := n.expectFrame(frame.Request, "POST "+frame.GetsTarget)
-		n.shared.Write(frame.Append(nil, frame.Response, id, []byte("200\n"), []byte(`{"status":200,"value":"v"}`+"\n")))
-		if got := <-merged; string(got.Value) != "v" {
+		n.mux.Write(frame.Append(nil, frame.Response, id, []byte("200\n"), []byte(`{"status":200,"value":"v"}`+"\n")))
+		if got := <-muxed; string(got.Value) != "v" {
 			t.Errorf("got %+v, want the value v", got)
 		}
 	})
@@ -326,15 +326,15 @@ func TestBatchOfGetsIsMergedUnlessOneWasJustDeclined(t *testing.T) {
 
 func TestCallsAreMergedOnlyWhereTheyMayBe(t *testing.T) {
 	for name, test := range map[string]struct {
-		arrange  func(*mergingNode)
+		arrange  func(*muxNode)
 		prefaces int
 	}{
-		"an old node, or a proxy":   {func(n *mergingNode) { n.isOld = true }, 0},
-		"switched off":              {func(n *mergingNode) { n.client.DisableMerging = true }, 0},
-		"a password in the address": {func(n *mergingNode) { n.client.cluster.home.address = ":token@node:1" }, 0},
-		"a careless proxy":          {func(n *mergingNode) { n.reply = "HTTP/1.1 400 Bad Request\r\n\r\n" }, 1},
+		"an old node, or a proxy":   {func(n *muxNode) { n.isOld = true }, 0},
+		"switched off":              {func(n *muxNode) { n.client.DisableMerging = true }, 0},
+		"a password in the address": {func(n *muxNode) { n.client.cluster.home.address = ":token@node:1" }, 0},
+		"a careless proxy":          {func(n *muxNode) { n.reply = "HTTP/1.1 400 Bad Request\r\n\r\n" }, 1},
 	} {
-		withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		withMuxNode(t, func(t *testing.T, n *muxNode) {
 			test.arrange(n)
 
 			for range 3 {
@@ -342,7 +342,7 @@ func TestCallsAreMergedOnlyWhereTheyMayBe(t *testing.T) {
 				time.Sleep(time.Minute)
 			}
 
-			n.expectSingles(6)
+			n.expectHTTPRequests(6)
 			if len(n.prefaces) != test.prefaces {
 				t.Errorf("%s: got %d prefaces, want %d", name, len(n.prefaces), test.prefaces)
 			}
@@ -351,12 +351,12 @@ func TestCallsAreMergedOnlyWhereTheyMayBe(t *testing.T) {
 }
 
 func TestFarConnectionMergesOnlySmallCalls(t *testing.T) {
-	for size, wantSingles := range map[int]int32{100: 0, 20 << 10: 1} {
-		withMergingNode(t, func(t *testing.T, n *mergingNode) {
+	for size, wantHTTPRequests := range map[int]int32{100: 0, 20 << 10: 1} {
+		withMuxNode(t, func(t *testing.T, n *muxNode) {
 			n.open()
 			for range 10 {
 				result, id := n.receivePut("earlier")
-				n.shared.Write(frame.Append(nil, frame.Response, id, []byte("200\nETag:\"7\"\n"), make([]byte, size)))
+				n.mux.Write(frame.Append(nil, frame.Response, id, []byte("200\nETag:\"7\"\n"), make([]byte, size)))
 				n.expectResult(result, nil)
 			}
 			n.client.cluster.home.roundTrip.nanos.Store(int64(20 * time.Millisecond))
@@ -365,7 +365,7 @@ func TestFarConnectionMergesOnlySmallCalls(t *testing.T) {
 			n.put(t.Context(), "second")
 			time.Sleep(time.Second)
 
-			n.expectSingles(wantSingles)
+			n.expectHTTPRequests(wantHTTPRequests)
 		})
 	}
 }

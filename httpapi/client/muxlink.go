@@ -20,54 +20,54 @@ const (
 	askInterval = time.Second
 	// askIntervalAfterRejection replaces askInterval after a proxy has forwarded the offer of multiplexing but rejected
 	// the connection preface. The proxy logs each such rejection.
-	refusalInterval = 10 * time.Minute
+	askIntervalAfterRejection = 10 * time.Minute
 )
 
 // muxLink manages the multiplexed connection to one node. The connection is opened in the background once calls
 // overlap, so no call waits for it.
-type link struct {
-	shared atomic.Pointer[sharedConn]
+type muxLink struct {
+	mux atomic.Pointer[muxConn]
 
 	mu          sync.Mutex
 	nextAsk     time.Time
 	stopOpening context.CancelFunc // nil unless the connection is being opened
 }
 
-func (l *link) close() {
+func (l *muxLink) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.stopOpening != nil {
 		l.stopOpening()
 	}
-	shared := l.shared.Swap(nil)
-	if shared != nil {
-		shared.retire()
+	mux := l.mux.Swap(nil)
+	if mux != nil {
+		mux.retire()
 	}
 }
 
 // muxConn returns the multiplexed connection, or nil if there is none or it is retired.
-func (l *link) sharedConn() *sharedConn {
-	shared := l.shared.Load()
-	if shared == nil || shared.retired.Load() {
+func (l *muxLink) muxConn() *muxConn {
+	mux := l.mux.Load()
+	if mux == nil || mux.retired.Load() {
 		return nil
 	}
-	return shared
+	return mux
 }
 
 // shouldAsk reports whether a request should ask the node if it supports multiplexing.
-func (l *link) shouldAsk() bool {
+func (l *muxLink) shouldAsk() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.shouldAskLocked()
 }
 
-func (l *link) shouldAskLocked() bool {
-	return l.stopOpening == nil && l.sharedConn() == nil && !time.Now().Before(l.nextAsk)
+func (l *muxLink) shouldAskLocked() bool {
+	return l.stopOpening == nil && l.muxConn() == nil && !time.Now().Before(l.nextAsk)
 }
 
 // learn handles the response to a request that asked about multiplexing. If the node supports it, learn starts to open
 // the connection.
-func (l *link) learn(n *node, resp *http.Response) {
+func (l *muxLink) learn(n *node, resp *http.Response) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.shouldAskLocked() {
@@ -87,26 +87,26 @@ func (l *link) learn(n *node, resp *http.Response) {
 	go l.open(ctx, n.pool.transport, target)
 }
 
-func (l *link) open(ctx context.Context, transport *http.Transport, target *url.URL) {
-	shared, err := dialShared(ctx, transport, target)
+func (l *muxLink) open(ctx context.Context, transport *http.Transport, target *url.URL) {
+	mux, err := dialMux(ctx, transport, target)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case errors.Is(err, errNoNode):
-		l.nextAsk = time.Now().Add(refusalInterval)
+		l.nextAsk = time.Now().Add(askIntervalAfterRejection)
 	case err != nil:
 	case ctx.Err() != nil:
-		shared.retire()
+		mux.retire()
 	default:
-		l.shared.Store(shared)
+		l.mux.Store(mux)
 	}
 	l.stopOpening()
 	l.stopOpening = nil
 }
 
 // dialMux opens a multiplexed connection with the transport's dialer and TLS settings, and exchanges the prefaces.
-func dialShared(ctx context.Context, transport *http.Transport, target *url.URL) (*sharedConn, error) {
+func dialMux(ctx context.Context, transport *http.Transport, target *url.URL) (*muxConn, error) {
 	address := target.Host
 	if target.Port() == "" {
 		address = net.JoinHostPort(target.Hostname(), target.Scheme) // "http" and "https" are valid port names
@@ -136,5 +136,5 @@ func dialShared(ctx context.Context, transport *http.Transport, target *url.URL)
 		_ = socket.Close()
 		return nil, err
 	}
-	return newSharedConn(conn, socket), nil
+	return newMuxConn(conn, socket), nil
 }

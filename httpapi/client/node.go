@@ -29,13 +29,13 @@ const (
 )
 
 // health ranks a node for new requests. Lower is better.
-type verdict uint8
+type health uint8
 
 const (
-	nodeWell    verdict = iota
-	nodeSick            // responds, but within avoidTime was unresponsive, was bypassed by its cluster, or failed as a primary
-	nodeSuspect         // a request got no response, and the resulting probe is pending
-	nodeSilent          // failed a probe, and has not responded since
+	nodeHealthy      health = iota
+	nodeSlow                // responds, but within avoidTime was unresponsive, was bypassed by its cluster, or failed as a primary
+	nodeSuspect             // a request got no response, and the resulting probe is pending
+	nodeUnresponsive        // failed a probe, and has not responded since
 )
 
 // node holds the state that a Client and its copies keep for one address.
@@ -48,20 +48,20 @@ type node struct {
 	// processing time, and a dial may only reach a TCP proxy.
 	roundTrip, dialTime minimum
 
-	window  window
+	limiter limiter
 	hotKeys hotKeys
-	link    link
+	link    muxLink
 	dials   chan struct{} // dialPacer's semaphore, with maxDials slots
 	overdue atomic.Int32  // calls routed to this primary that have been waiting for probeAfter or longer
 
-	mu         sync.Mutex
-	liveness   verdict       // never nodeSlow, which the health method derives
-	avoidUntil time.Time     // the node counts as slow until this time
-	saysSick   bool          // the last response had the DHT-Sick header
-	heard      time.Time     // when the node last sent any data
-	answered   time.Time     // when it last responded to a call for keys, which unlike a probe needs the cluster
-	probed     time.Time     // when the last probe ended
-	probing    chan struct{} // closed when the probe in flight ends; nil if there is none
+	mu            sync.Mutex
+	liveness      health        // never nodeSlow, which the health method derives
+	avoidUntil    time.Time     // the node counts as slow until this time
+	reportsBypass bool          // the last response had the DHT-Sick header
+	lastReceived  time.Time     // when the node last sent any data
+	lastServed    time.Time     // when it last responded to a call for keys, which unlike a probe needs the cluster
+	lastProbed    time.Time     // when the last probe ended
+	probing       chan struct{} // closed when the probe in flight ends; nil if there is none
 }
 
 // minimum tracks the shortest observed duration. It is 0 before the first sample.
@@ -88,19 +88,19 @@ func (n *node) url(path string) string {
 
 // health returns the node's health without blocking. For a suspect or unresponsive node, it also starts a probe if one
 // is due.
-func (n *node) verdict() verdict {
+func (n *node) health() health {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.liveness != nodeWell {
+	if n.liveness != nodeHealthy {
 		n.probeIfDueLocked()
 		return n.liveness
 	}
 	isAvoided := !n.avoidUntil.IsZero() && time.Now().Before(n.avoidUntil)
-	hangs := n.overdue.Load() > 0 && time.Since(n.answered) >= probeAfter // calls may hang although probes succeed
+	hangs := n.overdue.Load() > 0 && time.Since(n.lastServed) >= probeAfter // calls may hang although probes succeed
 	if isAvoided || hangs {
-		return nodeSick
+		return nodeSlow
 	}
-	return nodeWell
+	return nodeHealthy
 }
 
 // isAlive reports whether the node responds. Without recent information, it waits for a probe.
@@ -108,34 +108,34 @@ func (n *node) isAlive() bool {
 	if probing := n.probeIfDue(); probing != nil {
 		<-probing
 	}
-	return n.verdict() != nodeSilent
+	return n.health() != nodeUnresponsive
 }
 
-// recordActivity records that the node sent a response header or, if header is nil, part of a body. isAnswer is true
+// recordActivity records that the node sent a response header or, if header is nil, part of a body. isKeyResponse is true
 // for the response to a call for keys.
-func (n *node) recordLife(header http.Header, isAnswer bool) {
+func (n *node) recordActivity(header http.Header, isKeyResponse bool) {
 	now := time.Now()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.heard = now
-	n.liveness = nodeWell
-	if isAnswer {
-		n.answered = now
+	n.lastReceived = now
+	n.liveness = nodeHealthy
+	if isKeyResponse {
+		n.lastServed = now
 	}
 	if header == nil {
 		return
 	}
 
-	n.saysSick = len(header[sickHeader]) > 0
-	if n.saysSick {
+	n.reportsBypass = len(header[slowNodeHeader]) > 0
+	if n.reportsBypass {
 		n.avoidUntil = now.Add(avoidTime)
 	}
 }
 
-func (n *node) hasAnsweredWithin(d time.Duration) bool {
+func (n *node) hasServedWithin(d time.Duration) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return time.Since(n.answered) < d
+	return time.Since(n.lastServed) < d
 }
 
 func (n *node) avoid() {
@@ -148,14 +148,14 @@ func (n *node) avoid() {
 func (n *node) isBypassed() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.saysSick
+	return n.reportsBypass
 }
 
 // suspect keeps new requests away from the node until it responds. For a healthy node, that is one round trip.
 func (n *node) suspect() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.liveness == nodeWell {
+	if n.liveness == nodeHealthy {
 		n.liveness = nodeSuspect
 		n.startProbeLocked()
 	}
@@ -170,7 +170,7 @@ func (n *node) probeIfDue() <-chan struct{} {
 }
 
 func (n *node) probeIfDueLocked() {
-	if time.Since(n.heard) >= probeAfter && time.Since(n.probed) >= probeInterval {
+	if time.Since(n.lastReceived) >= probeAfter && time.Since(n.lastProbed) >= probeInterval {
 		n.startProbeLocked()
 	}
 }
@@ -178,22 +178,22 @@ func (n *node) probeIfDueLocked() {
 func (n *node) startProbeLocked() {
 	if n.probing == nil {
 		n.probing = make(chan struct{})
-		go n.probe(n.pool.probeContext(), n.heard)
+		go n.probe(n.pool.probeContext(), n.lastReceived)
 	}
 }
 
 // probe requests /healthz. It marks the node unresponsive if that fails and the node has sent no other data since
-// lastHeard.
-func (n *node) probe(ctx context.Context, lastHeard time.Time) {
+// receivedAt.
+func (n *node) probe(ctx context.Context, receivedAt time.Time) {
 	status, _ := n.get(ctx, "/healthz")
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.probed = time.Now()
-	hasResponded := status != 0 || n.heard.After(lastHeard)
+	n.lastProbed = time.Now()
+	hasResponded := status != 0 || n.lastReceived.After(receivedAt)
 	if !hasResponded && ctx.Err() == nil {
-		n.liveness = nodeSilent
-		n.avoidUntil = n.probed.Add(avoidTime)
+		n.liveness = nodeUnresponsive
+		n.avoidUntil = n.lastProbed.Add(avoidTime)
 	}
 	close(n.probing)
 	n.probing = nil
@@ -216,7 +216,7 @@ func (n *node) get(ctx context.Context, path string) (status int, header http.He
 	defer resp.Body.Close()
 
 	n.roundTrip.observe(time.Since(start))
-	n.recordLife(resp.Header, false)
+	n.recordActivity(resp.Header, false)
 	_, _ = io.CopyN(io.Discard, resp.Body, maxIgnoredBody)
 	return resp.StatusCode, resp.Header
 }

@@ -84,7 +84,7 @@ func (p *pool) node(scheme, address string) *node {
 	key := [2]string{scheme, address}
 	n := p.nodes[key]
 	if n == nil {
-		n = &node{pool: p, scheme: scheme, address: address, window: window{size: openWindow}, dials: make(chan struct{}, maxDials)}
+		n = &node{pool: p, scheme: scheme, address: address, limiter: limiter{limit: initialLimit}, dials: make(chan struct{}, maxDials)}
 		n.rank = rand.Uint64()
 		n.hotKeys.byKey = make(map[string]keyLoad)
 		p.nodes[key] = n

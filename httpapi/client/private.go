@@ -31,11 +31,11 @@ func (c privateClient) ReachesNode(ctx context.Context) bool {
 		return false
 	}
 
-	shared, err := dialShared(ctx, c.cluster.pool.transport, resp.Request.URL)
+	mux, err := dialMux(ctx, c.cluster.pool.transport, resp.Request.URL)
 	if err != nil {
 		return false
 	}
-	shared.retire()
+	mux.retire()
 	return true
 }
 

@@ -17,7 +17,7 @@ func TestReachesNodeNeedsAnnouncementAndPreface(t *testing.T) {
 		"no announcement":                    {reply: frame.Preface, isOld: true},
 		"a proxy that forwards the question": {reply: "HTTP/1.1 400 Bad Request\r\n\r\n"},
 	} {
-		withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		withMuxNode(t, func(t *testing.T, n *muxNode) {
 			n.isOld = c.isOld
 			n.reply = c.reply
 

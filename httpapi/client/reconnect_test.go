@@ -15,8 +15,8 @@ func TestWriteWithIdempotencyKeyFollowsNodesThatHaveRestartedEmpty(t *testing.T)
 				mustSucceed(t, callAdd(t.Context(), c))
 				c.Close()
 			}
-			m.a.set(ailment{cluster: "2"})
-			m.b.set(ailment{cluster: "2"})
+			m.a.set(behavior{cluster: "2"})
+			m.b.set(behavior{cluster: "2"})
 
 			for _, c := range clients {
 				m.read(c, reads)
@@ -46,8 +46,8 @@ func TestLockOutlastsRestartOfOnlyNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address)
 		m.read(c, 1)
-		m.a.set(ailment{down: true})
-		time.AfterFunc(10*time.Second, func() { m.a.set(ailment{cluster: "2"}) })
+		m.a.set(behavior{down: true})
+		time.AfterFunc(10*time.Second, func() { m.a.set(behavior{cluster: "2"}) })
 
 		mustSucceed(t, callLock(m.within(time.Minute), c))
 	})

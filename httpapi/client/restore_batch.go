@@ -27,7 +27,7 @@ import (
 
 // reportsCorruptionLevel is the lowest feature level at which reading a corrupt key fails immediately on all nodes.
 // Older nodes retry for longer than idleTimeout, and withhold the batch's other results meanwhile.
-const reportsDamageLevel partition.Level = 9
+const reportsCorruptionLevel partition.Level = 9
 
 // errConditionsStall means that an older node stalled on a batch, possibly because it cannot evaluate a condition on a
 // corrupt key. Unconditional writes may succeed.
@@ -81,7 +81,7 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 
 			hasFailed := a.Status >= http.StatusInternalServerError || a.Status == http.StatusMisdirectedRequest
 			if hasFailed && !isUnreadable(&a) {
-				lastErr = lineError("POST /db", &a)
+				lastErr = operationError("POST /db", &a)
 				attempt.observeFailure(&operations[pending[received]], lastErr)
 				retries = append(retries, pending[received])
 			} else {
@@ -94,7 +94,7 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 			stream.recordProgress(ctx)
 		}
 		pending = append(retries, pending[received:]...)
-		if errors.Is(lastErr, errIdle) && slices.ContainsFunc(operations, hasCondition) && mayWaitAtDamage(attemptCtx, node) {
+		if errors.Is(lastErr, errIdle) && slices.ContainsFunc(operations, hasCondition) && mayStallOnCorruption(attemptCtx, node) {
 			return errConditionsStall
 		}
 		return lastErr
@@ -105,8 +105,8 @@ func hasCondition(o record.Operation) bool { return o.IfMatch != "" || o.IfNoneM
 
 // mayStallOnCorruption reports whether a corrupt key could explain why the node did not respond to a batch. It returns
 // false unless the node is ready, because the conditions matter most when a node is frozen or cut off.
-func mayWaitAtDamage(ctx context.Context, node *attempt) bool {
-	if l := node.cluster.layout.Load(); l != nil && l.level >= reportsDamageLevel {
+func mayStallOnCorruption(ctx context.Context, node *attempt) bool {
+	if l := node.cluster.layout.Load(); l != nil && l.level >= reportsCorruptionLevel {
 		return false
 	}
 	_, err := node.probeReady(ctx, lookupTimeout)

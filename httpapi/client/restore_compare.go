@@ -74,7 +74,7 @@ func hasKeysToCompare(ctx context.Context, stream *retrier, prefix string) bool 
 	request := call{method: http.MethodGet, path: "/db", query: "limit=1&prefix=" + url.QueryEscape(prefix)}
 	body, header, err := stream.session.currentNode().fetch(ctx, request)
 	if err != nil {
-		return !isRefusal(err)
+		return !isRejection(err)
 	}
 	_, hasMore := nextPage(header, "after")
 	return len(body) > 0 || hasMore

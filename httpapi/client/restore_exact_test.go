@@ -17,8 +17,8 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// fakeTable is a node that serves listings, one key to a page, and batches. Its TTLs stand still.
-type fakeTable struct {
+// fakeStore is a node that serves listings, one key to a page, and batches. Its TTLs stand still.
+type fakeStore struct {
 	ignoresPrefix bool
 	abortAt       int // the number of the request that is executed, but gets no response
 
@@ -27,8 +27,8 @@ type fakeTable struct {
 	requests int
 }
 
-func newFakeTable(lines ...string) *fakeTable {
-	f := &fakeTable{records: make(map[string]record.Record)}
+func newFakeStore(lines ...string) *fakeStore {
+	f := &fakeStore{records: make(map[string]record.Record)}
 	for _, line := range lines {
 		r, _ := record.Parse([]byte(line))
 		f.records[r.Key] = r
@@ -36,7 +36,7 @@ func newFakeTable(lines ...string) *fakeTable {
 	return f
 }
 
-func (f *fakeTable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (f *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/db" {
 		io.WriteString(w, `{"cluster":"c","settings":{"partitions":3}}`)
 		return
@@ -78,10 +78,10 @@ func (f *fakeTable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	out.Flush()
 }
 
-func (f *fakeTable) keys() []string { return slices.Sorted(maps.Keys(f.records)) }
+func (f *fakeStore) keys() []string { return slices.Sorted(maps.Keys(f.records)) }
 
 // restore restores a backup that is 100 s old, and returns the status of each key. header has more of its first line.
-func (f *fakeTable) restore(t *testing.T, opts client.ExactOptions, header string, lines ...string) (map[string]int, error) {
+func (f *fakeStore) restore(t *testing.T, opts client.ExactOptions, header string, lines ...string) (map[string]int, error) {
 	saved := time.Now().Add(-100 * time.Second).Format(time.RFC3339)
 	text := fmt.Sprintf(`{"event":"backup","format":1,"partitions":1,%s"time":%q}`+"\n"+`{"event":"snapshot","partition":0,"time":%[2]q}`, header, saved)
 	b, err := client.OpenBackup(backupFileOf(t, []byte(text+"\n"+strings.Join(lines, "\n")+"\n"), len(lines)))
@@ -116,9 +116,9 @@ func TestExactRestoreComparesExpiries(t *testing.T) {
 	} {
 		simulated(t, func(t *testing.T) {
 			line := func(ttl int) string { return fmt.Sprintf(`{"key":"k","value":"v","etag":"7","ttl":%d}`, ttl) }
-			f := newFakeTable()
+			f := newFakeStore()
 			if c.current != missing {
-				f = newFakeTable(line(c.current))
+				f = newFakeStore(line(c.current))
 			}
 
 			statuses, err := f.restore(t, client.ExactOptions{}, "", line(c.saved))
@@ -151,7 +151,7 @@ func TestExactRestoreTakesNoETagBack(t *testing.T) {
 				return fmt.Sprintf(`{"key":"k","value":"v","etag":"%d"}`, time.Now().Add(version).UnixMicro())
 			}
 
-			statuses, err := newFakeTable(line(c.current)).restore(t, client.ExactOptions{}, "", line(c.saved))
+			statuses, err := newFakeStore(line(c.current)).restore(t, client.ExactOptions{}, "", line(c.saved))
 			if err != nil || statuses["k"] != c.status {
 				t.Errorf("%s: got %v and %v, want %d", name, statuses, err, c.status)
 			}
@@ -162,7 +162,7 @@ func TestExactRestoreTakesNoETagBack(t *testing.T) {
 func TestExactRestoreSurvivesTheLossOfEachResponse(t *testing.T) {
 	for abortAt, more := 1, true; more; abortAt++ {
 		simulated(t, func(t *testing.T) {
-			f := newFakeTable(keyLine("a"), keyLine("b"), keyLine("d"))
+			f := newFakeStore(keyLine("a"), keyLine("b"), keyLine("d"))
 			f.abortAt, more = abortAt, false
 			statuses, err := f.restore(t, client.ExactOptions{}, "", keyLine("b"), keyLine("c"))
 			if got := fmt.Sprint(statuses, f.keys(), err); got != "map[a:204 b:304 c:200 d:204] [b c] <nil>" {
@@ -192,7 +192,7 @@ func TestExactRestoreDeletesOnlyWhatTheBackupCovered(t *testing.T) {
 		"keys out of order":            {second: "a", left: all, err: "out of order"},
 	} {
 		simulated(t, func(t *testing.T) {
-			f := newFakeTable(keyLine("a"), keyLine("b1"), keyLine("b2"), keyLine("bb"), keyLine("c"))
+			f := newFakeStore(keyLine("a"), keyLine("b1"), keyLine("b2"), keyLine("bb"), keyLine("c"))
 			f.ignoresPrefix = c.ignoresPrefix
 			saved := []string{keyLine("b1")}
 			if c.second != "" {

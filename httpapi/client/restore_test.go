@@ -81,7 +81,7 @@ func TestRestoreOutlastsAnOutageAndCountsItAgainstTTLs(t *testing.T) {
 	for _, retryFor := range []time.Duration{0, 10 * time.Minute} {
 		simulated(t, func(t *testing.T) {
 			const outage = 8 * time.Minute
-			start, table := time.Now(), newFakeTable()
+			start, table := time.Now(), newFakeStore()
 			lines := fmt.Sprintf(`{"event":"backup","format":1,"partitions":1,"time":%q}
 {"event":"snapshot","partition":0,"time":%[1]q}
 {"key":"k","value":"v","ttl":3600}

@@ -70,17 +70,17 @@ type retrier struct {
 	policy  policy
 	hedges  bool
 
-	age            stopwatch      // time since the call began; set only with an idempotency key
-	start          time.Time      // retryTimeout runs from here
-	failures       int            // failed attempts since the last progress
-	reconnects     int            // attempts that ended with a wrongConnection error
-	via            connectionKind // the connection for the next attempt
-	awaited        []*attempt     // earlier attempts whose hedges are running
-	hasHedgeSlot   bool           // the call holds a slot in cluster.hedges
-	misdirected    []*node        // the nodes that are in another cluster
-	mayHaveArrived bool           // an earlier attempt got a response, so it may have reached a node
-	uncertain      bool           // an earlier attempt had an unknown outcome
-	lastReached    error          // the last error other than a dial failure
+	age               stopwatch      // time since the call began; set only with an idempotency key
+	start             time.Time      // retryTimeout runs from here
+	failures          int            // failed attempts since the last progress
+	reconnects        int            // attempts that ended with a wrongConnection error
+	via               connectionKind // the connection for the next attempt
+	hedgedAttempts    []*attempt     // earlier attempts whose hedges are running
+	hasHedgeSlot      bool           // the call holds a slot in cluster.hedges
+	misdirected       []*node        // the nodes that are in another cluster
+	mayHaveArrived    bool           // an earlier attempt got a response, so it may have reached a node
+	hadUnknownOutcome bool           // an earlier attempt had an unknown outcome
+	lastReached       error          // the last error other than a dial failure
 
 	// Only the longRunning policy uses these fields.
 	reason   error // the most informative error since the last progress
@@ -129,7 +129,7 @@ func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 
 // try makes one attempt at the best node, and hedges it if it takes long.
 func (r *retrier) try(ctx context.Context, f attemptFunc) error {
-	a := &attempt{call: r.call, via: r.via, timeout: r.attemptTimeout(), isFirstCopy: !r.uncertain && !r.isAwaiting()}
+	a := &attempt{call: r.call, via: r.via, timeout: r.attemptTimeout(), isFirstDelivery: !r.hadUnknownOutcome && !r.isAwaiting()}
 	if err := r.pickNode(ctx, a); err != nil {
 		return err
 	}
@@ -142,9 +142,9 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 	}
 
 	hadTime := ctx.Err() == nil // otherwise a failure says nothing about the node
-	takesAnyResponse := r.policy == ownNode && !r.call.proxyMayRepeat() && !r.isAwaiting()
+	takesAnyResponse := r.policy == ownNode && !r.call.proxyMayRetry() && !r.isAwaiting()
 	a.ctx, a.abort = context.WithCancelCause(ctx)
-	a.timeLeft = patienceOf(ctx, noTimeout)
+	a.timeLeft = effectiveTimeout(ctx, noTimeout)
 	h := r.armHedge(ctx, a, f)
 	err := f(a.ctx, a)
 
@@ -155,7 +155,7 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 		a.abort(errAnswered)
 	}
 	if err != nil && hadTime {
-		r.blame(ctx, a, err)
+		r.avoidFailedNode(ctx, a, err)
 	}
 
 	result := r.joinHedge(h, err)
@@ -178,7 +178,7 @@ func (r *retrier) pickNode(ctx context.Context, a *attempt) error {
 		a.session = s.at(r.otherNode())
 		return nil
 	case r.policy == anyNode && isFirst:
-		c.spreadIfDue(s.targetCluster())
+		c.rebalanceIfDue(s.targetCluster())
 		if primary := s.routeTo(r.call.key()); primary != nil {
 			a.session = s.at(primary)
 			a.isRouted = true
@@ -199,7 +199,7 @@ func (r *retrier) pickNode(ctx context.Context, a *attempt) error {
 
 // avoidFailedNode makes later attempts and other calls avoid the attempt's node if err is a node failure. A caller's
 // timeout counts as a node failure, except in long polls, where timeouts are normal.
-func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
+func (r *retrier) avoidFailedNode(ctx context.Context, a *attempt, err error) {
 	hasFailed := r.policy == oneRound || (isTransient(err) && (ctx.Err() == nil || !r.call.isLongPoll()))
 	if r.policy == ownNode || !hasFailed || wrongConnectionOf(err) != nil || context.Cause(ctx) == errAnswered {
 		return
@@ -207,7 +207,7 @@ func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
 
 	// Keep routing to the primary after a cancellation, which is common, or if the primary is merely busy. Going
 	// through other nodes would only add to its load.
-	if a.isRouted && !a.overtaken && !errors.Is(ctx.Err(), context.Canceled) {
+	if a.isRouted && !a.nodeWasBusy && !errors.Is(ctx.Err(), context.Canceled) {
 		a.node.avoid()
 	}
 	if turn := a.cluster.turn.Load(); !a.isRouted && a.cluster.nodeAt(turn) == a.node {
@@ -243,7 +243,7 @@ func (r *retrier) recordFailure(err error) {
 	if r.mayReachMember(err) {
 		r.via = newConnection // other open connections may lead to the same node
 	}
-	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
+	r.hadUnknownOutcome = r.hadUnknownOutcome || errors.Is(err, ErrUnknown)
 	if !isDialFailure(err) {
 		r.lastReached = err
 	}
@@ -265,7 +265,7 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 		return true
 	case r.policy == oneRound:
 		return r.failures < len(r.session.cluster.nodes())
-	case r.call.hidesKey && isStaleRefusal(err): // without an idempotency key, the node's pause would not have failed the write
+	case r.call.hidesKey && isPauseRejection(err): // without an idempotency key, the node's pause would not have failed the write
 		return time.Since(r.start) <= retryTimeout
 	case r.policy == ownNode && !r.isInDoubt() && !r.isAwaiting():
 		return false
@@ -295,7 +295,7 @@ func (r *retrier) mayReachMember(err error) bool {
 
 // isInDoubt reports whether a write with an idempotency key may have taken effect. Only a result that the cluster
 // stores under that key can settle the outcome.
-func (r *retrier) isInDoubt() bool { return r.uncertain && r.call.idempotencyKey != "" }
+func (r *retrier) isInDoubt() bool { return r.hadUnknownOutcome && r.call.idempotencyKey != "" }
 
 // backOff waits before the next attempt. It returns false if the call should end with err instead.
 func (r *retrier) backOff(ctx context.Context, err error) bool {
@@ -328,7 +328,7 @@ func (r *retrier) finalError(ctx context.Context, err error) error {
 	conditionFailed := reqErr.Status == http.StatusPreconditionFailed
 	isRemembered := conditionFailed || reqErr.Status == http.StatusConflict
 	switch {
-	case r.uncertain && !isRemembered:
+	case r.hadUnknownOutcome && !isRemembered:
 		reqErr.Unknown = true
 		reqErr.Detail += "; an earlier attempt may have taken effect"
 	case conditionFailed && r.mayHaveArrived && !r.call.isRetryable():
@@ -357,12 +357,12 @@ func (r *retrier) attemptTimeout() time.Duration {
 // isTransient reports whether a call that failed with err may succeed later or at another node.
 func isTransient(err error) bool {
 	_, ok := errors.AsType[*Error](err)
-	return ok && !isRefusal(err) && !isInvalidRequest(err) && !errors.Is(err, errWrongCluster) && !errors.Is(err, lines.ErrTooLong)
+	return ok && !isRejection(err) && !isInvalidRequest(err) && !errors.Is(err, errWrongCluster) && !errors.Is(err, lines.ErrTooLong)
 }
 
 // isPauseRejection reports whether a node rejected a write because the node was paused for a long time. This error has
 // no code of its own.
-func isStaleRefusal(err error) bool {
+func isPauseRejection(err error) bool {
 	return hasCode(err, errcode.Unavailable) && strings.Contains(err.Error(), "this node was paused")
 }
 

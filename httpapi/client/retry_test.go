@@ -128,7 +128,7 @@ func unavailable(code string) http.HandlerFunc {
 func TestNoSpaceIsFinalWithOneAddress(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "add": callAdd}, func(t *testing.T, m *machines, call clientCall) {
 		c := m.network.Client(m.a.address)
-		m.a.set(ailment{keys: unavailable(errcode.NoSpace)})
+		m.a.set(behavior{keys: unavailable(errcode.NoSpace)})
 
 		expectKind(t, "write", call(t.Context(), c), client.ErrNotDone)
 		m.a.expect(t, "/db", 1)
@@ -139,8 +139,8 @@ func TestWriteWithSeveralAddressesWaitsAMinuteForSpace(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "add": callAdd}, func(t *testing.T, m *machines, call clientCall) {
 		c := m.clientAtA()
 		for _, node := range []*machine{m.a, m.b, m.c} {
-			node.set(ailment{keys: unavailable(errcode.NoSpace)})
-			time.AfterFunc(90*time.Second, func() { node.set(ailment{}) })
+			node.set(behavior{keys: unavailable(errcode.NoSpace)})
+			time.AfterFunc(90*time.Second, func() { node.set(behavior{}) })
 		}
 
 		expectKind(t, "first write", call(t.Context(), c), client.ErrNotDone)
@@ -153,7 +153,7 @@ func TestNoSpaceDoesNotResolveLostAttempt(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.freezeAtNextKey()
-		m.b.set(ailment{keys: unavailable(errcode.NoSpace)})
+		m.b.set(behavior{keys: unavailable(errcode.NoSpace)})
 
 		expectKind(t, "add", callAdd(t.Context(), c), client.ErrUnknown)
 	})
@@ -183,7 +183,7 @@ func TestCallAboutOneNodeStaysAtRetiredNode(t *testing.T) {
 
 func TestCallFailsSoonAtRetiredNodeItself(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
-		m.a.set(ailment{keys: unavailable(errcode.LeftCluster)})
+		m.a.set(behavior{keys: unavailable(errcode.LeftCluster)})
 
 		expectKind(t, "put", callPut(t.Context(), m.network.Client(m.a.address)), client.ErrNotDone)
 

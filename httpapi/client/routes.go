@@ -35,7 +35,7 @@ func (s session) routeTo(key string) *node {
 	}
 
 	n := s.nodeAt(primary.Address)
-	if n == nil || n.verdict() != nodeWell {
+	if n == nil || n.health() != nodeHealthy {
 		s.countForwarded() // the primary may have restarted at another address
 		return nil
 	}

@@ -245,7 +245,7 @@ func TestRoutesIgnoreInvalidServedByHeader(t *testing.T) {
 func TestCloseEndsTheSearchForRoutes(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address, m.b.address)
-		m.c.set(ailment{delay: 500 * time.Millisecond})
+		m.c.set(behavior{delay: 500 * time.Millisecond})
 		for m.c.count("/") == 0 {
 			mustSucceed(t, callGet(t.Context(), c))
 			synctest.Wait()

@@ -17,20 +17,20 @@ type session struct {
 	token          string
 	waits          func(error)
 	retryAllWrites bool
-	disableMerging bool
+	disableMux     bool
 
-	cluster   *cluster
-	clusterID string // if not empty, calls are for this cluster, even if the nodes move to another one
-	node      *node  // if not nil, calls go only to this node
-	mayLeave  bool   // a retry loop picked the node, and will try another if a call is aborted
+	cluster     *cluster
+	clusterID   string // if not empty, calls are for this cluster, even if the nodes move to another one
+	node        *node  // if not nil, calls go only to this node
+	mayFailOver bool   // a retry loop picked the node, and will try another if a call is aborted
 
-	background     bool          // calls have low priority
-	extraRetry     time.Duration // how much longer than retryTimeout a long-running operation retries
-	toleratesDoubt bool          // the operation handles unknown outcomes, so any write to an unresponsive node may be aborted
+	background       bool          // calls have low priority
+	extraRetry       time.Duration // how much longer than retryTimeout a long-running operation retries
+	toleratesUnknown bool          // the operation handles unknown outcomes, so any write to an unresponsive node may be aborted
 }
 
 func (c *Client) session() session {
-	return session{token: c.Token, waits: c.Waits, retryAllWrites: c.RetryAllWrites, disableMerging: c.DisableMerging, cluster: c.cluster}
+	return session{token: c.Token, waits: c.Waits, retryAllWrites: c.RetryAllWrites, disableMux: c.DisableMerging, cluster: c.cluster}
 }
 
 // pinnedTo returns a session whose calls carry the given cluster ID. An empty ID removes the pin.
@@ -43,7 +43,7 @@ func (s session) pinnedTo(clusterID string) session {
 func (s session) at(n *node) session {
 	s.clusterID = s.targetCluster()
 	s.node = n
-	s.mayLeave = true
+	s.mayFailOver = true
 	return s
 }
 

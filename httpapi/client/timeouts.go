@@ -20,7 +20,7 @@ const (
 	// lookupTimeout limits a request for the cluster ID or the partition map.
 	lookupTimeout = 5 * time.Second
 	// noQuorumDelay is long enough for a node to detect that it has no quorum, and to reject a request.
-	refusalTime = 5 * time.Second
+	noQuorumDelay = 5 * time.Second
 	// idleTimeout is how long a node may send nothing in the middle of a response. It is needed because a hung
 	// node does not close its connections.
 	idleTimeout = 15 * time.Second

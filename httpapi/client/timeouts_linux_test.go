@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// silentAddress returns an address that answers no SYN, like a machine without power: its accept queue is full.
-func silentAddress(t *testing.T) string {
+// blackholedAddress returns an address that answers no SYN, like a machine without power: its accept queue is full.
+func blackholedAddress(t *testing.T) string {
 	t.Helper()
 	must := func(err error) {
 		t.Helper()
@@ -39,7 +39,7 @@ func TestPutFailsOverFromAMachineWithoutPower(t *testing.T) {
 		w.Header().Set("ETag", `"7"`)
 	}))
 	defer node.Close()
-	c := New(silentAddress(t), node.Listener.Addr().String())
+	c := New(blackholedAddress(t), node.Listener.Addr().String())
 	defer c.Close()
 	c.cluster.id.Store(new("c")) // as after an earlier request, so that nothing is probed
 

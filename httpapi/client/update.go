@@ -96,7 +96,7 @@ func (c *Client) readAll(ctx context.Context, keys []string) (readSet, error) {
 				read[a.Key] = Value{Found: true, Bytes: a.Value, MediaType: cmp.Or(a.Type, "application/octet-stream"), Version: Version(a.Version), TTL: a.TTL}
 			}
 		}
-		return batch.failedLine(answers)
+		return batch.failedOperation(answers)
 	}
 
 	_, _, err := c.session().fetch(ctx, batch)
@@ -112,7 +112,7 @@ func (read readSet) guard(changes []record.Operation) []record.Operation {
 			i = len(all)
 			all = append(all, record.Operation{Op: "check", Record: record.Record{Key: key}})
 		}
-		all[i].IfMatch, all[i].IfNoneMatch = read[key].IfUnchanged().members()
+		all[i].IfMatch, all[i].IfNoneMatch = read[key].IfUnchanged().batchFields()
 	}
 	return all
 }

@@ -35,7 +35,7 @@ func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, 
 		wt := watcher{retrier: c.session().fork().longRetrier(), since: w.Since}
 		err := wt.run(ctx, func(ctx context.Context, node *attempt) error {
 			err := wt.stream(ctx, node, w.Prefix, yield)
-			if wt.begun && hasCode(err, errcode.NodesMissing) {
+			if wt.hasEvent && hasCode(err, errcode.NodesMissing) {
 				wt.awaitQuorum()
 			}
 			return err
@@ -49,18 +49,18 @@ func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, 
 // watcher is the state of a watch across its connections.
 type watcher struct {
 	*retrier
-	since   string
-	started bool // some node has already sent a response
-	begun   bool // some node has already sent an event
-	waiting bool // since the last event, a node has said that the quorum is lost
+	since        string
+	hasResponse  bool // some node has already sent a response
+	hasEvent     bool // some node has already sent an event
+	awaitsQuorum bool // since the last event, a node has said that the quorum is lost
 }
 
 // awaitQuorum restarts retryTimeout after a node has reported a lost quorum. The watch still tries the other nodes,
 // because only this node may be cut off.
 func (wt *watcher) awaitQuorum() {
 	wt.start = time.Now()
-	if !wt.waiting {
-		wt.waiting = true
+	if !wt.awaitsQuorum {
+		wt.awaitsQuorum = true
 		wt.notified = false // call Client.Waits again, since the earlier error may have been less informative
 	}
 }
@@ -91,13 +91,13 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yie
 		wt.session.refreshMembers(ctx)
 	}
 
-	if wt.started && wt.since == "" {
+	if wt.hasResponse && wt.since == "" {
 		// This node starts over with all keys. It does not know that the caller has seen some, which may be gone.
 		if !yield(record.Event{Kind: record.EventReset, Partition: -1}, nil) {
 			return nil
 		}
 	}
-	wt.started = true
+	wt.hasResponse = true
 
 	// A node without a quorum may accept a watch only to end it, which is no progress.
 	in := bufio.NewReader(resp.Body)
@@ -106,13 +106,13 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yie
 		wt.recordProgress(ctx)
 	}
 
-	ended := wt.session.spreadWatch()
+	ended := wt.session.rebalanceWatch()
 	defer func() { ended(err) }()
 
 	for ; err == nil; e, err = readEvent(in, &request) {
 		idle.Reset(watchIdleTimeout)
-		wt.begun = true
-		wt.waiting = false
+		wt.hasEvent = true
+		wt.awaitsQuorum = false
 
 		switch e.Kind {
 		case record.EventReset:

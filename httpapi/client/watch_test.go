@@ -187,12 +187,12 @@ func TestWatchOutlastsLostQuorumOnlyIfItHasBegun(t *testing.T) {
 	for name, refuse := range withoutQuorum {
 		t.Run(name, func(t *testing.T) {
 			withMachines(t, func(t *testing.T, m *machines) {
-				m.c.set(ailment{down: true})
-				m.a.set(ailment{keys: func(w http.ResponseWriter, _ *http.Request) {
+				m.c.set(behavior{down: true})
+				m.a.set(behavior{keys: func(w http.ResponseWriter, _ *http.Request) {
 					fmt.Fprintln(w, `{"event":"synced","id":"first"}`+"\n"+quorumLost)
-					m.a.set(ailment{keys: refuse})
+					m.a.set(behavior{keys: refuse})
 				}})
-				time.AfterFunc(85*time.Second, func() { m.a.set(ailment{}) })
+				time.AfterFunc(85*time.Second, func() { m.a.set(behavior{}) })
 				c := m.network.Client(m.a.address)
 				var waits []error
 				c.Waits = func(reason error) { waits = append(waits, reason) }
@@ -207,7 +207,7 @@ func TestWatchOutlastsLostQuorumOnlyIfItHasBegun(t *testing.T) {
 					t.Errorf("Waits got %d reasons, want only the node's", len(waits))
 				}
 
-				m.a.set(ailment{keys: refuse})
+				m.a.set(behavior{keys: refuse})
 				err := firstError(c.Watch(m.within(2*time.Minute), client.Watching{Since: "first"}))
 				if e, ok := errors.AsType[*client.Error](err); !ok || e.Code != errcode.NodesMissing {
 					t.Errorf("a watch that cannot begin: got %v, want the node's error", err)

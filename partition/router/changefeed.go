@@ -90,12 +90,12 @@ type changefeed struct {
 	woken    chan struct{} // signals that there is something to flush; capacity 1
 
 	// sharedFeed.mu guards the fields below.
-	subscriptions []*subscription // one for each of sharedFeed.pollers, in their order
-	queue         []*fetchedEvent
-	unsentBytes   int             // size of the queued events and of those being sent
-	parked        []*subscription // subscriptions to poll again once the queue has been sent
-	startErr      error           // some partition cannot be read, and a retry would not help
-	lastOwnRead   time.Time       // when the client last finished a listing or a read that an event required
+	subscriptions  []*subscription // one for each of sharedFeed.pollers, in their order
+	queue          []*fetchedEvent
+	unsentBytes    int             // size of the queued events and of those being sent
+	parked         []*subscription // subscriptions to poll again once the queue has been sent
+	startErr       error           // some partition cannot be read, and a retry would not help
+	lastDirectRead time.Time       // when the client last finished a listing or a read that an event required
 	// closed is the timestamp up to which the client has all changes, or 0 before its first checkpoint. Only the
 	// changefeed's goroutine writes it. Invariant: it never falls.
 	closed partition.Stamp
@@ -234,7 +234,7 @@ func (f *changefeed) markSent(d delivery, clientHasRead bool) {
 	f.unsentBytes -= d.bytes
 	f.closed = d.closed
 	if clientHasRead {
-		f.lastOwnRead = time.Now()
+		f.lastDirectRead = time.Now()
 	}
 
 	for _, s := range d.parked {

@@ -222,9 +222,9 @@ func (q *poll) continues(at *position, i int) bool {
 // appendEventsFor appends the events that match subscription s and that s has not received yet.
 func (q *poll) appendEventsFor(list []*fetchedEvent, s *subscription) []*fetchedEvent {
 	for _, e := range q.events {
-		isNews := e.Kind == partition.EventReset ||
+		isNew := e.Kind == partition.EventReset ||
 			(bytes.HasPrefix(e.Item.Key, s.changefeed.prefix) && e.seq > s.at.parts[e.part].cursor.Entry.Seq)
-		if isNews && q.continues(s.at, e.part) {
+		if isNew && q.continues(s.at, e.part) {
 			list = append(list, e)
 		}
 	}

@@ -114,13 +114,13 @@ func (p *poller) startLivePoll() {
 	p.livePoll = p.newPoll(from, p.live)
 	p.livePoll.req.Wait = len(positions) == 1
 	p.live = nil
-	p.nameLivePrefixes()
+	p.omitKnownPrefixes()
 	p.send(p.livePoll)
 }
 
 // omitKnownPrefixes replaces the live poll's prefixes with an ID if they are the same as in the previous poll. Every
 // change ends a live poll, so each change would otherwise resend the prefixes of all idle watches.
-func (p *poller) nameLivePrefixes() {
+func (p *poller) omitKnownPrefixes() {
 	f := p.feed
 	isMainFeed := f.topic == topic{} // a primary remembers only one set for this node
 	if f.routes.Level < partition.PrefixSetLevel || !isMainFeed {
@@ -192,8 +192,8 @@ func (p *poller) handleResponse(q *poll) {
 		p.catchUps--
 	}
 
-	followers := len(p.feed.changefeeds) - 1
-	p.recent.keep(q, min(followers*recentBytesPerFollower, maxRecentBytes)/len(p.feed.pollers))
+	otherReaders := len(p.feed.changefeeds) - 1
+	p.recent.keep(q, min(otherReaders*recentBytesPerReader, maxRecentBytes)/len(p.feed.pollers))
 
 	// If the response was full, immediately start a separate poll for the subscriptions that got no events. In the
 	// queue, they would be grouped again with the subscriptions that filled the response, and a quiet watch would lag

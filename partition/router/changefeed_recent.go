@@ -17,8 +17,8 @@ const (
 	// clients can be seconds apart.
 	maxResponseAge = 15 * time.Second
 	// A sharedFeed caches recentBytesPerReader of responses for each changefeed after the first, up to maxRecentBytes.
-	recentBytesPerFollower = 2 * changefeedBufferBytes
-	maxRecentBytes         = 8 << 20
+	recentBytesPerReader = 2 * changefeedBufferBytes
+	maxRecentBytes       = 8 << 20
 )
 
 // recentPolls has a poller's open polls and its latest responses. sharedFeed.mu guards it.
@@ -71,7 +71,7 @@ func (r *recentPolls) keep(q *poll, limit int) {
 func (r *recentPolls) find(s *subscription) *poll {
 	cf := s.changefeed
 	for _, q := range r.byStart[s.at] {
-		if q.prefixes.Match(cf.prefix) && q.sentAt.After(cf.lastOwnRead) && !q.isStale() {
+		if q.prefixes.Match(cf.prefix) && q.sentAt.After(cf.lastDirectRead) && !q.isStale() {
 			return q
 		}
 	}

@@ -104,7 +104,7 @@ func TestKeptValuesFollowNumberOfWatchersUpToLimit(t *testing.T) {
 	stopped, stop := context.WithCancel(t.Context()) // so that the poller sends nothing
 	stop()
 
-	for watchers, limit := range map[int]int{1: 0, 2: recentBytesPerFollower, 1000: maxRecentBytes} {
+	for watchers, limit := range map[int]int{1: 0, 2: recentBytesPerReader, 1000: maxRecentBytes} {
 		synctest.Test(t, func(t *testing.T) {
 			p := subscriptionAt(nil).poller
 			p.ctx = stopped

@@ -52,8 +52,8 @@ func (r *Router) acquireFeed(spec *partition.Feed) *sharedFeed {
 	if spec.Partitions != nil {
 		t.partitions = fmt.Sprint(spec.Partitions)
 	}
-	hasRoom := r.feeds.byTopic[t] != nil || len(r.feeds.byTopic) < maxPrefixFeeds
-	if r.Map().Level >= partition.SharedPollLevel || !hasRoom {
+	hasOwnFeed := r.feeds.byTopic[t] != nil || len(r.feeds.byTopic) < maxPrefixFeeds
+	if r.Map().Level >= partition.SharedPollLevel || !hasOwnFeed {
 		t.prefix = ""
 	}
 

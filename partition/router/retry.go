@@ -87,7 +87,7 @@ func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 }
 
 // adjustBackoffFor raises the backoff limit if value, which every attempt resends, is large.
-func (rt *retrier) carries(value []byte) {
+func (rt *retrier) adjustBackoffFor(value []byte) {
 	if len(value) > rpc.MaxBatchedValue {
 		rt.backoff.limit = maxLargeBackoff
 	}

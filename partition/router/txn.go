@@ -44,7 +44,7 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 		s.caller.Context = context.WithoutCancel(ctx)
 	}
 	for i := range req.Lines {
-		s.retry.carries(req.Lines[i].Op.Value)
+		s.retry.adjustBackoffFor(req.Lines[i].Op.Value)
 	}
 	req.Arrival = txn.ArrivalOf(ctx)
 
@@ -231,12 +231,12 @@ func (s *Session) Look(looks []txn.Look) {
 		byPrimary[primary] = append(byPrimary[primary], &looks[i])
 	}
 
-	sendGroups(byPrimary, s.r.cfg.Self, s.look)
+	sendGroups(byPrimary, s.r.cfg.Self, s.sendReads)
 }
 
 // sendReads sends optimistic reads to their primary. They leave no state there, so the call is cancelled when the
 // client stops waiting.
-func (s *Session) look(looks []*txn.Look) {
+func (s *Session) sendReads(looks []*txn.Look) {
 	req := &rpc.Looks{AreFirst: looks[0].IsFirst(), Looks: looks}
 	err := stepError(s.r.call(s.retry.Caller, s.routes, s.PartitionOf(looks[0].Key), req))
 	for _, l := range looks {

@@ -22,7 +22,7 @@ func (r *Router) Write(ctx context.Context, op partition.Op) (partition.Outcome,
 }
 
 func (r *Router) write(retry *retrier, op partition.Op) (partition.Outcome, partition.Info, error) {
-	retry.carries(op.Value)
+	retry.adjustBackoffFor(op.Value)
 	w := writeAttempts{r: r, Write: rpc.Write{Op: op}}
 	return w.run(retry)
 }
