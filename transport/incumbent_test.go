@@ -53,7 +53,8 @@ func TestCopyIsRefusedAndWithdrawsIfItHasMoved(t *testing.T) {
 	}
 }
 
-// A node that has no connection with the original admits the copy. That must not last.
+// A node that has no connection with the original admits the copy. It must return to the original once the copy is
+// gone.
 func TestAddressOfCopyIsForgottenWhenItIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()

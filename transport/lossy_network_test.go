@@ -31,7 +31,7 @@ type deliveryChecker struct {
 	// by sender and lane
 	last     map[string]uint64
 	messages int
-	// by call, with its field to left zero
+	// executed counts the executions of each call. The keys leave pendingCall.to zero.
 	executed map[pendingCall]int
 }
 

@@ -14,7 +14,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// noticed is enough for a request to wait a second, and for its probe to fail.
+// detectionTime is enough for a request to wait a second, and for its probe to fail.
 const detectionTime = 3500 * time.Millisecond
 
 type clientCall func(context.Context, *client.Client) error
@@ -110,7 +110,7 @@ func TestBackupAndRestoreLeaveSilentNode(t *testing.T) {
 
 		backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()))
 		mustSucceed(t, err)
-		time.Sleep(detectionTime) // so that no earlier probe vouches for the node
+		time.Sleep(detectionTime) // let cached probe results expire
 		m.a.freezeAtNextKey()
 		mustSucceed(t, firstError(c.Restore(m.within(detectionTime), backup, client.Restoring{})))
 	})
@@ -143,7 +143,7 @@ func TestQuietWatchLeavesSickNodeOnlyForWellOne(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		own, other behavior
-		handling   time.Duration // of an event, by the caller
+		handling   time.Duration // time that the caller spends on each event
 		moves      int
 	}{
 		"other is well":   {own: behavior{bypassed: true}, moves: 1},

@@ -22,7 +22,7 @@ type viewsNode struct {
 	mu       sync.Mutex
 	level    int
 	upgrades bool   // the level rises with the first snapshot
-	lastTxn  string // of plain snapshots, from level 5 on
+	lastTxn  string // DHT-Last-Transaction header of plain snapshots, from level 5 on
 	loses    int    // how many cuts lose partition 1
 	opened   int
 	released []string
@@ -58,7 +58,7 @@ func TestConsistentBackupIsOfOneCutOrFails(t *testing.T) {
 	for name, c := range map[string]struct {
 		node     *viewsNode
 		rewinds  bool
-		values   string // of k0 and k1; "lost" for ErrViewLost
+		values   string // the values of k0 and k1; "lost" for ErrViewLost
 		released string
 	}{
 		"no failure":             {&viewsNode{level: 5}, false, "1-0 1-1", "1"},
@@ -120,7 +120,7 @@ func TestConsistentBackupLeavesADamagedView(t *testing.T) {
 	const head = `{"event":"snapshot","partition":1,"cluster":"c","time":"2026-01-01T00:00:00Z"}` + "\n"
 	for name, c := range map[string]struct {
 		stalls bool // as an older node does; otherwise the response breaks off, and the view is dropped
-		bytes  int  // before the damage
+		bytes  int  // bytes sent before the corruption
 		within time.Duration
 	}{
 		"dropped":                         {within: time.Second},

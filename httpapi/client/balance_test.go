@@ -28,7 +28,7 @@ func TestClientsSpreadOverNearNodesOfTheirCluster(t *testing.T) {
 					time.Sleep(client.RebalanceAfter)
 					mustSucceed(t, callGet(m.within(time.Millisecond), c))
 					time.Sleep(2 * detectionTime)
-					m.b.set(behavior{}) // the call that starts the spreading may go to either node
+					m.b.set(behavior{}) // the call that starts the rebalancing may go to either node
 
 					m.read(c, 1)
 					mustSucceed(t, firstError(c.Watch(t.Context(), client.Watching{})))
@@ -94,8 +94,8 @@ func clientsAfterRollingRestart(m *machines, programs int, program func(c *clien
 	return counts[:nearNodes], counts[nearNodes:]
 }
 
-// Each client draws its order, so the limits are ones that chance exceeds less than once in a million runs. With -v, this
-// prints the shares.
+// Each client orders the nodes randomly. Chance exceeds the limits less than once in a million runs. With -v, the test
+// prints the distribution.
 func TestClientsStaySpreadThroughRollingRestart(t *testing.T) {
 	const clients = 60
 	expectSpread := func(t *testing.T, near, far []int, limit int) {
@@ -134,7 +134,7 @@ func TestClientReturnsToItsFirstNodeOnceThatIsReady(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		readForTwoMinutes := func() {
-			m.b.set(behavior{delay: 50 * time.Millisecond}) // if it came near, it might become the first
+			m.b.set(behavior{delay: 50 * time.Millisecond}) // keep b distant, or the Client might prefer it
 			for range 12 {
 				m.read(c, 1)
 				time.Sleep(10 * time.Second)
@@ -183,7 +183,7 @@ func TestSpreadingDoesNotReturnToNodeThatFailsMeanwhile(t *testing.T) {
 		m.read(c, 1)
 		time.Sleep(client.RebalanceAfter)
 		m.b.set(behavior{delay: 500 * time.Millisecond})
-		m.read(c, 1) // starts the spreading, which has to wait for the second node
+		m.read(c, 1) // starts the rebalancing, which has to wait for the second node
 
 		m.a.set(behavior{keys: unavailable(errcode.Unavailable)})
 		m.read(c, 5)
@@ -215,7 +215,7 @@ func TestSickNodeServesIfNoOtherDoes(t *testing.T) {
 	})
 }
 
-// While the cluster fails over, the healthy nodes reject writes. One that went to the silent node would hang there.
+// While the cluster fails over, the healthy nodes reject writes. A retry at the unresponsive node would hang there.
 func TestRetriesSkipSilentNodeUntilItResponds(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()

@@ -13,7 +13,8 @@ import (
 	"pipelinedht/httpapi/record/backupfile"
 )
 
-// incrementNode has three partitions: one is unchanged, one has changes, and one has lost them. Each key is its view.
+// incrementNode serves three partitions: one is unchanged, one has changes, and one no longer knows its changes. Each
+// snapshot has one key, named after the view that was read.
 func incrementNode(level int) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		query := r.URL.Query()

@@ -20,8 +20,8 @@ import (
 // nodes, they have a write timeout of one minute.
 type fakeCluster struct {
 	valueBytes  int
-	unreachable bool // all nodes but the first
-	needsToken  bool // all nodes but the first, which is behind a proxy that adds it
+	unreachable bool // only the first node is reachable
+	needsToken  bool // nodes require a token, except the first, whose proxy adds it
 
 	mu        sync.Mutex
 	requests  map[string]int // snapshot and batch requests, by node

@@ -14,27 +14,27 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// ailment is what is wrong with a machine. The zero value is nothing.
+// behavior configures a machine's faults. The zero value is a healthy node.
 type behavior struct {
-	frozen   bool             // it responds to nothing
-	down     bool             // it breaks each connection
-	bypassed bool             // its responses say so
-	delay    time.Duration    // of every response
-	work     time.Duration    // that requests for keys take besides
-	cluster  string           // if it is in another one
+	frozen   bool             // never respond
+	down     bool             // break every connection
+	bypassed bool             // send DHT-Sick, as a slow node does
+	delay    time.Duration    // delay of every response
+	work     time.Duration    // extra delay of requests for keys
+	cluster  string           // if not empty, the machine is in another cluster
 	keys     http.HandlerFunc // replaces serveKeys
 }
 
-// machine is a fake node whose ailments a test sets.
+// machine is a fake node whose behavior a test controls.
 type machine struct {
 	address string
 
 	mu       sync.Mutex
 	behavior behavior
-	paths    []string // of the requests since the last set
+	paths    []string // request paths since the last call of set
 }
 
-// machines is a cluster of three, in simulated time. The last is the primary of the only partition.
+// machines is a three-node cluster in simulated time. Machine c is the primary of the only partition.
 type machines struct {
 	t       *testing.T
 	network *client.PipeNetwork
@@ -52,7 +52,7 @@ func withMachines(t *testing.T, test func(t *testing.T, m *machines)) {
 	})
 }
 
-// grow adds machines until there are so many, and returns them all.
+// grow adds machines until there are size in total, and returns them all.
 func (m *machines) grow(size int) []*machine {
 	all := []*machine{m.a, m.b, m.c}
 	for len(all) < size {
@@ -78,7 +78,7 @@ func setAll(all []*machine, a behavior) {
 	}
 }
 
-// clientAtA returns a Client of a and b that has chosen a, because b was far away then.
+// clientAtA returns a Client for a and b that prefers a. It delays b's responses while the Client measures both.
 func (m *machines) clientAtA() *client.Client {
 	m.b.set(behavior{delay: 50 * time.Millisecond})
 	c := m.network.Client(m.a.address, m.b.address)
@@ -102,7 +102,8 @@ func (m *machines) read(c *client.Client, times int) {
 	}
 }
 
-// within returns a context that is cancelled after d. It has no deadline, for which a Client would hedge.
+// within returns a context that is cancelled after d. It has no deadline, because a deadline would make the Client
+// hedge sooner.
 func (m *machines) within(d time.Duration) context.Context {
 	ctx, cancel := context.WithCancel(m.t.Context())
 	time.AfterFunc(d, cancel)

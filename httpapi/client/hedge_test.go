@@ -21,7 +21,7 @@ func callRenew(ctx context.Context, c *client.Client) error {
 
 var retryableCalls = map[string]clientCall{"get": callGet, "add": callAdd, "renew": callRenew}
 
-// hangFirst answers no request for a key until so many have come.
+// hangFirst makes the given number of initial requests for keys hang, and serves later ones.
 func hangFirst(requests int32) behavior {
 	var seen atomic.Int32
 	return behavior{keys: func(w http.ResponseWriter, r *http.Request) {
@@ -107,7 +107,7 @@ func TestRepeatableCallLeavesSilentConnectionsOfOnlyAddress(t *testing.T) {
 		m.a.set(hangFirst(2))
 		limit := detectionTime
 		if strings.HasSuffix(t.Name(), "/renew") {
-			limit += 2 * 5 * time.Second // each copy waits for a refusal: see TestRefusedRenewalIsNotDone
+			limit += 2 * 5 * time.Second // each hedge waits for noQuorumDelay; see TestRefusedRenewalIsNotDone
 		}
 
 		mustSucceed(t, call(m.within(limit), m.network.Client(m.a.address)))

@@ -17,7 +17,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// The tests in tests/e2e/sdk hold all clients to the same rules. These are for what only Go has.
+// tests/e2e/sdk checks the rules that all clients share. This file covers behaviour specific to the Go client.
 
 // idempotentNodeClient is fakeNodeClient for a node that honours idempotency keys. h gets the number of the request.
 func idempotentNodeClient(t *testing.T, h func(w http.ResponseWriter, request int32)) *client.Client {
@@ -106,7 +106,7 @@ func TestIdempotencyKeyOfCallerIsSentOrNothingIs(t *testing.T) {
 	}
 }
 
-// The first send may have taken effect before the nodes moved, and the 421 be the response to a proxy's second.
+// The write may have taken effect before the nodes moved, because the 421 may be the response to a proxy's retry.
 func TestWriteWithIdempotencyKeyIsNotResentInAnotherCluster(t *testing.T) {
 	for others := range 2 {
 		simulated(t, func(t *testing.T) {
@@ -255,7 +255,7 @@ func TestLockKeepsItsIdempotencyKeyUntilItHasAnAnswer(t *testing.T) {
 	})
 }
 
-// A full node stores only so many receipts, and sessions must not expire because of that.
+// A full node stores a limited number of receipts, and sessions must not expire because of that limit.
 func TestRenewalGoesWithoutTheKeyThatAFullNodeCannotStore(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		full := behavior{keys: func(w http.ResponseWriter, r *http.Request) {
@@ -273,7 +273,8 @@ func TestRenewalGoesWithoutTheKeyThatAFullNodeCannotStore(t *testing.T) {
 	})
 }
 
-// Programs have relied on this since before renewals had idempotency keys. It is true only if no proxy sees the key.
+// A rejected renewal returned ErrNotDone before renewals had idempotency keys, and programs rely on that. The result
+// stays correct only if the key is hidden from proxies.
 func TestRefusedRenewalIsNotDone(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {

@@ -15,7 +15,7 @@ func TestRecordBackupFailsOver(t *testing.T) {
 			c := m.clientAtA()
 			m.a.set(first)
 
-			// Only the first may have to find out.
+			// Only the first call may spend time detecting the failure.
 			for _, timeout := range []time.Duration{2 * time.Second, time.Millisecond} {
 				if err := c.RecordBackup(m.within(timeout), time.Now(), time.Minute); err != nil {
 					t.Errorf("%+v, within %v: %v", first, timeout, err)

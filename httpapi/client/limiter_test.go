@@ -31,7 +31,7 @@ func getWithin(c *Client, key string, timeout time.Duration) error {
 	return err
 }
 
-// narrow leaves the window as an overload would.
+// reduceLimit sets the concurrency limit to its minimum, as an overload would.
 func reduceLimit(c *Client) {
 	w := &c.cluster.home.limiter
 	w.limit = minLimit
@@ -69,7 +69,8 @@ func TestOverloadEndsWithTheSurge(t *testing.T) {
 		after := offer(capacity/2, 2)
 		time.Sleep(time.Minute)
 
-		// The window starts open, so the node loses up to one deadline to calls that were sent before the first late answer.
+		// The limit starts high, so the node wastes up to one timeout on calls that were sent before the first late
+		// response.
 		if during.Load() < 3*capacity || after.Load() != capacity {
 			t.Errorf("served %d calls of the surge and %d after it, want %d and %d", during.Load(), after.Load(), 3*capacity, capacity)
 		}
@@ -156,7 +157,8 @@ func TestCancelledCallsGiveBackTheirPlaces(t *testing.T) {
 	})
 }
 
-// The queue takes most of each caller's time, but none would fail without a window.
+// Queueing at the node uses most of each caller's timeout. No call would fail without the limiter, so none may fail
+// with it.
 func TestQueueForAHotKeyFailsNoCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turn := make(chan struct{}, 1)
@@ -283,7 +285,7 @@ func TestWindowOfANearNodeFitsIntoTheSharedConnection(t *testing.T) {
 	})
 }
 
-// burst makes so many calls at once, and returns how many have failed.
+// burst makes the given number of concurrent Gets, and returns how many failed.
 func burst(c *Client, calls int, timeout time.Duration) int32 {
 	var failed atomic.Int32
 	var callers sync.WaitGroup

@@ -19,12 +19,12 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// muxNode answers single requests by itself, and leaves its shared connections to the test.
+// muxNode is a fake node that serves HTTP requests itself, and hands multiplexed connections to the test.
 type muxNode struct {
 	t            *testing.T
 	client       *Client
-	isOld        bool   // it does not announce support
-	reply        string // to the preface
+	isOld        bool   // do not offer multiplexing
+	reply        string // the response to the client's preface
 	httpRequests atomic.Int32
 	prefaces     chan net.Conn
 
@@ -222,7 +222,7 @@ func TestMergedReadOutlivesItsConnection(t *testing.T) {
 		n.open()
 		go func() {
 			n.frames.Next()
-			n.answer(frame.Response, 99, 200) // for no request
+			n.answer(frame.Response, 99, 200) // an unknown request ID
 		}()
 
 		value, err := n.client.Get(t.Context(), "k")

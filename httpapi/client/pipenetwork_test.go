@@ -18,12 +18,12 @@ type PipeNetwork struct {
 	t         *testing.T
 	net       *pipenet.Net
 	servers   int
-	unplugged sync.Map // has the addresses at which a dial hangs
+	unplugged sync.Map // set of addresses at which a dial hangs
 }
 
 // NewPipeNetwork returns a network that ends with the test.
 func NewPipeNetwork(t *testing.T) *PipeNetwork {
-	t.Cleanup(func() { time.Sleep(2 * retryTimeout) }) // until what runs in the background has given up
+	t.Cleanup(func() { time.Sleep(2 * retryTimeout) }) // let background retries time out
 	return &PipeNetwork{t: t, net: pipenet.New()}
 }
 

@@ -18,8 +18,7 @@ import (
 // Programs were written for the API of earlier releases. This file uses the whole API in the same way. If it
 // does not compile any more, these programs do not either. Then correct the package, and not this file.
 
-// A program may have an interface of its own, which the type implements. So the signatures of methods stay as
-// they are.
+// Method signatures must not change, because a program may define its own interface for these types.
 type (
 	releasedClient interface {
 		Add(ctx context.Context, key string, by int64, options client.AddOptions) (sum int64, version client.Version, err error)
@@ -104,7 +103,7 @@ var (
 	_ interface{ IsOfNoKey() bool } = (*record.Operation)(nil)
 )
 
-// Functions may get more parameters, if calls go on working.
+// Functions may gain parameters, as long as existing calls still compile.
 func callReleased(text []byte, file io.ReadSeeker, w *bufio.Writer) {
 	var c *client.Client = client.New(client.DefaultAddress)
 	c = client.New(client.DefaultAddress, "localhost:9877")
@@ -137,7 +136,7 @@ var (
 	yes    bool
 )
 
-// Fields keep their names and types. A program names them, because other fields may come.
+// Fields keep their names and types. New fields may be added, so programs must use keyed literals.
 var _ = []any{
 	callReleased,
 	client.AddOptions{Min: new(int64), Max: new(int64), TTL: time.Second},
@@ -180,7 +179,7 @@ var _ = []any{
 	record.Record{Key: text, IsPrefix: yes, Value: []byte{}, Version: large, Modified: time.Time{}, Type: text, TTL: time.Second},
 }
 
-// Programs compare with these.
+// Programs compare values with these errors and constants.
 func TestWhatWasReleasedStaysAsItWas(t *testing.T) {
 	all := []error{client.ErrNotDone, client.ErrUnknown, client.ErrCondition, client.ErrDamaged, client.ErrLockLost, client.ErrViewLost,
 		record.ErrNotLines}

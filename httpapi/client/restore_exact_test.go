@@ -17,7 +17,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// fakeStore is a node that serves listings, one key to a page, and batches. Its TTLs stand still.
+// fakeStore is a node that serves listings, one key per page, and batches. Its TTLs never decrease.
 type fakeStore struct {
 	ignoresPrefix bool
 	abortAt       int // the number of the request that is executed, but gets no response
@@ -80,7 +80,8 @@ func (f *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (f *fakeStore) keys() []string { return slices.Sorted(maps.Keys(f.records)) }
 
-// restore restores a backup that is 100 s old, and returns the status of each key. header has more of its first line.
+// restore restores a backup that is 100 s old, and returns the status of each key. header holds extra JSON fields for
+// the backup's first line.
 func (f *fakeStore) restore(t *testing.T, opts client.ExactOptions, header string, lines ...string) (map[string]int, error) {
 	saved := time.Now().Add(-100 * time.Second).Format(time.RFC3339)
 	text := fmt.Sprintf(`{"event":"backup","format":1,"partitions":1,%s"time":%q}`+"\n"+`{"event":"snapshot","partition":0,"time":%[2]q}`, header, saved)
@@ -93,7 +94,7 @@ func (f *fakeStore) restore(t *testing.T, opts client.ExactOptions, header strin
 		if err != nil {
 			return statuses, err
 		}
-		statuses[a.Key] += a.Status // so that a second result shows
+		statuses[a.Key] += a.Status // add, so that a duplicate result fails the test
 	}
 	return statuses, nil
 }
@@ -133,7 +134,8 @@ func TestExactRestoreComparesExpiries(t *testing.T) {
 	}
 }
 
-// An earlier restore has written the key. At the source it has changed since, and then got the same value again.
+// An earlier restore wrote the key. In the source cluster, the key was then changed, and later set back to the same
+// value.
 func TestExactRestoreTakesNoETagBack(t *testing.T) {
 	const day = 24 * time.Hour
 	for name, c := range map[string]struct {

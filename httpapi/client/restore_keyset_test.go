@@ -10,7 +10,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// fillKeySet adds every other of count keys of 1 kB, as a backup has them. It returns all, in order.
+// fillKeySet generates count keys of 1 kB, and adds every second key to s, grouped by partition as in a backup. It
+// returns all the keys, sorted.
 func fillKeySet(s *keySet, count int) (keys []string, err error) {
 	for i := range count {
 		keys = append(keys, fmt.Sprintf("%06d%s", i, strings.Repeat("k", 1000+i%3)))

@@ -110,8 +110,8 @@ func TestRestoreOutlastsAnOutageAndCountsItAgainstTTLs(t *testing.T) {
 	}
 }
 
-// The node never responds to a listing or a condition, as 0.18.0 does not in time if its only replica is damaged. Any
-// other silence must not cost the conditions.
+// The node never responds to listings or conditional writes, like release 0.18.0 when its only replica is corrupt. A
+// stall with any other cause must not make the restore drop its conditions.
 func TestOverwriteDropsItsConditionsOnlyIfAnOlderNodeWaitsAtThem(t *testing.T) {
 	const keys = 3
 	for name, node := range map[string]struct {

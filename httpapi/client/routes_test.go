@@ -17,7 +17,7 @@ import (
 // member is a node of a cluster with one partition.
 type member struct {
 	*client.Client
-	requests atomic.Int32 // for keys
+	requests atomic.Int32 // number of requests for keys
 	fails    atomic.Bool
 	left     atomic.Bool
 	hangs    atomic.Bool

@@ -31,7 +31,8 @@ func blackholedAddress(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-// A write that has no connection yet was not sent, so it may go elsewhere. It must not spend all its time on the first.
+// A write without a connection was not sent, so it may fail over. It must not spend its whole timeout dialling the
+// first node.
 func TestPutFailsOverFromAMachineWithoutPower(t *testing.T) {
 	t.Parallel()
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -177,7 +177,7 @@ func TestWatchPausesBetweenAttemptsAndEndsWithCodeOfRefusal(t *testing.T) {
 
 const quorumLost = `{"status":503,"code":"nodes_missing","detail":"no quorum"}`
 
-// withoutQuorum has the ways in which a node turns a watch away.
+// withoutQuorum lists the ways in which a node without a quorum rejects a watch.
 var withoutQuorum = map[string]http.HandlerFunc{
 	"status": unavailable(errcode.NodesMissing),
 	"line":   func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, quorumLost) },

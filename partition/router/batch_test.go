@@ -7,7 +7,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// The first attempt travels in the batch, the retries alone. They must remember that it may have been executed.
+// The first attempt is part of the batch, and the retries are separate RPCs. The retries must remember that the first
+// attempt may have been executed.
 func TestBatchWriteStaysAmbiguousAfterLostResponse(t *testing.T) {
 	for _, c := range []struct {
 		name     string

@@ -135,7 +135,8 @@ func TestTTLRunsDownInQueue(t *testing.T) {
 	}
 }
 
-// Otherwise a poller would retry a dead primary without a pause, until its feed gets to run.
+// A poller must back off even before its sharedFeed has adopted a new map. Otherwise it would retry a dead primary in a
+// busy loop.
 func TestBackoffHoldsWhileFeedHasOldMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(t.Context(), Config{})

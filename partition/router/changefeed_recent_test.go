@@ -56,7 +56,7 @@ func TestSubscriptionTakesRecentResponseOnlyIfItFits(t *testing.T) {
 	}
 }
 
-// Its successor starts at the same position, and would deliver the events again.
+// The replacement subscription starts at the same position, so the events would be delivered twice.
 func TestReplacedSubscriptionTakesNoRecentResponse(t *testing.T) {
 	s := subscriptionAt(afterEntry(1, 10))
 	cf := s.changefeed

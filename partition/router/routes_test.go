@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Clients retry what is only unavailable, and would go on until someone upgrades the older node.
+// Clients retry ErrUnavailable, and would keep retrying until someone upgraded the older node.
 func TestRequestsAboveFeatureLevelAreUnsupported(t *testing.T) {
 	r, stop := startRouter(&scriptedNet{replies: []reply{done}}, mapWithPrimary(10, 2))
 	defer stop()

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/latency"
 )
 
-// The status shows a cause to tokens that may read no key.
+// The status shows retry causes even to tokens that have no permission to read keys.
 func TestRetryCauseNamesNoKey(t *testing.T) {
 	routes := &Routes{Map: &partition.Map{Table: make([]partition.Row, 1)}}
 	for reason, want := range map[string]string{

@@ -32,7 +32,7 @@ func TestDigestKeepsItsWireFormat(t *testing.T) {
 	checkResponseRoundTrip(t, new(Digest), response)
 }
 
-// The store cuts the hidden prefix off such bounds.
+// The store strips the hidden-key prefix from these bounds, so they must have it.
 func TestDigestOfHiddenKeysNeedsHiddenBounds(t *testing.T) {
 	for bound, want := range map[string]error{"": nil, txn.ReceiptPrefix: nil, "k": ErrMalformed} {
 		q := &Digest{Range: KeyRange{Hidden: true, To: []byte(bound)}}

@@ -112,7 +112,7 @@ func TestTxnWireFormat(t *testing.T) {
 	}
 }
 
-// A field that an attempt, a line or a receipt gains later must be sent too, or be listed here.
+// A new field of an attempt, an operation or a receipt must be encoded too, or be listed here.
 func TestStepsKeepEveryField(t *testing.T) {
 	s := txn.Step{
 		Kind: txn.Decide, Term: 1,
