@@ -23,7 +23,7 @@ func listenTwice(t *testing.T) (all []net.Listener) {
 }
 
 // A node may fail after it has opened its port and before it serves. No client may be left waiting then.
-func TestBothCloseDropsUnacceptedConnections(t *testing.T) {
+func TestDualListenerCloseDropsUnacceptedConnections(t *testing.T) {
 	all := listenTwice(t)
 	both := transport.Both(all[0], all[1])
 	client, err := net.Dial("tcp", all[1].Addr().String())
@@ -40,7 +40,7 @@ func TestBothCloseDropsUnacceptedConnections(t *testing.T) {
 	}
 }
 
-func TestBothAcceptsAtEitherAddress(t *testing.T) {
+func TestDualListenerAcceptsAtEitherAddress(t *testing.T) {
 	all := listenTwice(t)
 	both := transport.Both(all[0], all[1])
 	for _, ln := range []net.Listener{all[1], all[0], all[1]} {

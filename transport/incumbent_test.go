@@ -26,7 +26,7 @@ func callOne(t *testing.T, from *node) error {
 	return err
 }
 
-func TestCopyIsRefusedAndWithdrawsIfItHasMoved(t *testing.T) {
+func TestCopyOfLiveNodeIsRejectedAndWithdrawsIfAddressChanged(t *testing.T) {
 	for _, hasMoved := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			network := pipenet.New()
@@ -55,7 +55,7 @@ func TestCopyIsRefusedAndWithdrawsIfItHasMoved(t *testing.T) {
 
 // A node that has no connection with the original admits the copy. It must return to the original once the copy is
 // gone.
-func TestAddressOfCopyIsForgottenWhenItIsGone(t *testing.T) {
+func TestAddressOfCopiedNodeIsForgottenAfterItStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		b := newAddressBook()
@@ -74,7 +74,7 @@ func TestAddressOfCopyIsForgottenWhenItIsGone(t *testing.T) {
 	})
 }
 
-func TestCopyWithTheSameIncarnationIsRefused(t *testing.T) {
+func TestCopyOfLiveNodeWithSameIncarnationIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		b := newAddressBook()

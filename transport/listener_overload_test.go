@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestHandshakeThatHasQueuedInVainIsNotComputed(t *testing.T) {
+func TestQueuedHandshakeIsSkippedAfterTimeoutOrEviction(t *testing.T) {
 	for name, meanwhile := range map[string]func(net.Conn){
 		"nothing":  func(net.Conn) {},
 		"eviction": func(c net.Conn) { c.Close() },

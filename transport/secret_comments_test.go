@@ -11,7 +11,7 @@ import (
 	"pipelinedht/transport"
 )
 
-func TestCommentIsNoSecret(t *testing.T) {
+func TestCommentLineIsNotAcceptedAsSecret(t *testing.T) {
 	const secret = "0123456789abcdef0123456789abcdef"
 	for _, comment := range []string{"# Ansible managed", "\uFEFF# rotated in 2026", "  #managed-by-puppet", "################"} {
 		synctest.Test(t, func(t *testing.T) {

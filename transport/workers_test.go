@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 )
 
-func TestWorkersNeverQueueAndKeepFewIdle(t *testing.T) {
+func TestWorkerPoolNeverQueuesJobsAndLimitsIdleWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		w := &workers{ctx: ctx, wg: new(sync.WaitGroup), jobs: make(chan func())}

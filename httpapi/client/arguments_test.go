@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestBatchRefusesIdempotencyKeyForWritesThatWouldRepeat(t *testing.T) {
+func TestBatchOfWritesRejectsIdempotencyKey(t *testing.T) {
 	ctx := client.WithIdempotencyKey(t.Context(), "order 7")
 	for op, want := range map[string]error{
 		"": client.ErrNotDone, "put": client.ErrNotDone, "add": client.ErrNotDone, "delete": client.ErrNotDone, "get": nil, "restore": nil,

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestTransactionGoesToPrimaryThatSavesMost(t *testing.T) {
+func TestTransactionIsRoutedToMinimizeRoundTrips(t *testing.T) {
 	c := New("http://one:1", "http://two:1", "http://far:1")
 	defer c.Close()
 	s := c.session()
@@ -45,7 +45,7 @@ func operationsOn(op string, keys ...string) (operations []record.Operation) {
 	return operations
 }
 
-func TestTransactionIsMergedOnlyIfNodeCanAnswer(t *testing.T) {
+func TestTransactionIsMultiplexedOnlyIfSmallAndSupported(t *testing.T) {
 	c := New("http://node:1")
 	defer c.Close()
 

@@ -84,7 +84,7 @@ func (m *machine) freezeAtNextKey() {
 	}})
 }
 
-func TestRepeatableCallLeavesSilentNode(t *testing.T) {
+func TestRetryableCallFailsOverFromFrozenNode(t *testing.T) {
 	calls := map[string]clientCall{
 		"get": callGet, "wait": callWait, "add": callAdd, "lock": callLock, "gets": callGets,
 		"list":  func(ctx context.Context, c *client.Client) error { return firstError(c.List(ctx, client.Listing{})) },
@@ -101,7 +101,7 @@ func TestRepeatableCallLeavesSilentNode(t *testing.T) {
 	})
 }
 
-func TestBackupAndRestoreLeaveSilentNode(t *testing.T) {
+func TestBackupAndRestoreFailOverFromFrozenNodeAfterProbe(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.c.freezeAtNextKey()
@@ -116,7 +116,7 @@ func TestBackupAndRestoreLeaveSilentNode(t *testing.T) {
 	})
 }
 
-func TestRunningWatchLeavesSilentNodeForOneThatItHasDiscovered(t *testing.T) {
+func TestWatchFailsOverFromFrozenNodeToDiscoveredNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		time.AfterFunc(10*time.Second, func() { m.a.set(behavior{frozen: true}) })
 
@@ -129,7 +129,7 @@ func TestRunningWatchLeavesSilentNodeForOneThatItHasDiscovered(t *testing.T) {
 	})
 }
 
-func TestQuietWatchLeavesSickNodeOnlyForWellOne(t *testing.T) {
+func TestIdleWatchLeavesSlowNodeOnlyForHealthyNode(t *testing.T) {
 	busy := func(w http.ResponseWriter, r *http.Request) {
 		for r.Context().Err() == nil {
 			w.Write([]byte(`{"event":"synced","id":"X-1"}` + "\n"))
@@ -169,7 +169,7 @@ func TestQuietWatchLeavesSickNodeOnlyForWellOne(t *testing.T) {
 	}
 }
 
-func TestQuietWatchMovesToNodeThatWasSickForAMoment(t *testing.T) {
+func TestIdleWatchMovesToNodeThatRecoveredFromSlowness(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(behavior{bypassed: true})
 		m.c.set(behavior{bypassed: true})
@@ -184,7 +184,7 @@ func TestQuietWatchMovesToNodeThatWasSickForAMoment(t *testing.T) {
 	})
 }
 
-func TestUnrepeatableWriteWaitsForSilentNodeAndNewOnesAvoidIt(t *testing.T) {
+func TestNonRetryableWriteStaysAtUnresponsiveNodeWhileNewWritesAvoidIt(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "batch": callBatch}, func(t *testing.T, m *machines, call clientCall) {
 		c := m.clientAtA()
 		m.a.set(behavior{delay: 20 * time.Second})
@@ -199,7 +199,7 @@ func TestUnrepeatableWriteWaitsForSilentNodeAndNewOnesAvoidIt(t *testing.T) {
 	})
 }
 
-func TestWriteWithoutConnectionLeavesSilentNode(t *testing.T) {
+func TestWriteFailsOverWhenDialHangs(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "batch": callBatch}, func(t *testing.T, m *machines, call clientCall) {
 		c := m.clientAtA()
 		c.Close()
@@ -209,7 +209,7 @@ func TestWriteWithoutConnectionLeavesSilentNode(t *testing.T) {
 	})
 }
 
-func TestSlowNodeIsWaitedForWithSharedProbes(t *testing.T) {
+func TestCallsWaitingForBusyNodeShareProbes(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.set(behavior{work: 10 * time.Second})
@@ -226,7 +226,7 @@ func TestSlowNodeIsWaitedForWithSharedProbes(t *testing.T) {
 	})
 }
 
-func TestNoProbeWhileOtherResponsesShowLife(t *testing.T) {
+func TestNodeIsNotProbedWhileItRespondsToOtherCalls(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		go func() {
@@ -253,7 +253,7 @@ func TestCallWaitsIfNoOtherNodeResponds(t *testing.T) {
 	})
 }
 
-func TestNextCallGoesElsewhereAfterCallerHasGivenUp(t *testing.T) {
+func TestNextCallUsesAnotherNodeAfterTimeout(t *testing.T) {
 	const timeout = 50 * time.Millisecond
 	calls := map[string]clientCall{"get": callGet, "put": callPut, "add": callAdd, "batch": callBatch}
 	forEachCall(t, calls, func(t *testing.T, m *machines, call clientCall) {
@@ -269,7 +269,7 @@ func TestNextCallGoesElsewhereAfterCallerHasGivenUp(t *testing.T) {
 	})
 }
 
-func TestShortLongPollsLeaveOnlySilentNode(t *testing.T) {
+func TestLongPollsWithShortTimeoutFailOverOnlyFromFrozenNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		poll := func() (err error) {

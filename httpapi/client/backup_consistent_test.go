@@ -54,7 +54,7 @@ func (n *viewsNode) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestConsistentBackupIsOfOneCutOrFails(t *testing.T) {
+func TestConsistentBackupNeverMixesCuts(t *testing.T) {
 	for name, c := range map[string]struct {
 		node     *viewsNode
 		rewinds  bool
@@ -116,7 +116,7 @@ func TestPlainBackupReportsOnlyTransactionsSinceItsStart(t *testing.T) {
 	}
 }
 
-func TestConsistentBackupLeavesADamagedView(t *testing.T) {
+func TestConsistentBackupRestartsWhenViewIsCorrupt(t *testing.T) {
 	const head = `{"event":"snapshot","partition":1,"cluster":"c","time":"2026-01-01T00:00:00Z"}` + "\n"
 	for name, c := range map[string]struct {
 		stalls bool // as an older node does; otherwise the response breaks off, and the view is dropped

@@ -130,7 +130,7 @@ func TestClientsStaySpreadThroughRollingRestart(t *testing.T) {
 	})
 }
 
-func TestClientReturnsToItsFirstNodeOnceThatIsReady(t *testing.T) {
+func TestClientReturnsToPreferredNodeAfterItRecovers(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		readForTwoMinutes := func() {
@@ -177,7 +177,7 @@ func TestWatchGetsPastNearNodesThatFailSlowly(t *testing.T) {
 	}
 }
 
-func TestSpreadingDoesNotReturnToNodeThatFailsMeanwhile(t *testing.T) {
+func TestRebalancingDoesNotUndoConcurrentFailover(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address, m.b.address)
 		m.read(c, 1)
@@ -192,7 +192,7 @@ func TestSpreadingDoesNotReturnToNodeThatFailsMeanwhile(t *testing.T) {
 	})
 }
 
-func TestClientLeavesSickNode(t *testing.T) {
+func TestClientSwitchesAwayFromSlowNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.set(behavior{bypassed: true})
@@ -203,7 +203,7 @@ func TestClientLeavesSickNode(t *testing.T) {
 	})
 }
 
-func TestSickNodeServesIfNoOtherDoes(t *testing.T) {
+func TestClientUsesSlowNodeIfOtherNodesFail(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.set(behavior{bypassed: true})
@@ -216,7 +216,7 @@ func TestSickNodeServesIfNoOtherDoes(t *testing.T) {
 }
 
 // While the cluster fails over, the healthy nodes reject writes. A retry at the unresponsive node would hang there.
-func TestRetriesSkipSilentNodeUntilItResponds(t *testing.T) {
+func TestRetriesSkipFrozenNodeUntilItResponds(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.set(behavior{frozen: true})
@@ -228,7 +228,7 @@ func TestRetriesSkipSilentNodeUntilItResponds(t *testing.T) {
 	})
 }
 
-func TestRouteAvoidsPrimaryUntilItHasBeenWellForAMinute(t *testing.T) {
+func TestRoutingAvoidsPrimaryUntilHealthyForAMinute(t *testing.T) {
 	for name, fault := range map[string]behavior{"frozen": {frozen: true}, "sick": {bypassed: true}} {
 		t.Run(name, func(t *testing.T) {
 			withMachines(t, func(t *testing.T, m *machines) {
@@ -295,7 +295,7 @@ func TestPrimaryKeepsItsRouteAfterOneSlowCall(t *testing.T) {
 	})
 }
 
-func TestTimeoutCostsTheRouteOnlyOfAPrimaryThatAnswersNoOthers(t *testing.T) {
+func TestPrimaryIsAvoidedAfterTimeoutUnlessItServesOtherCalls(t *testing.T) {
 	for otherCallAt, want := range map[time.Duration]int{10 * time.Millisecond: 1, 90 * time.Millisecond: 2} {
 		withMachines(t, func(t *testing.T, m *machines) {
 			c := m.clientAtA()

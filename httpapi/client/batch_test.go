@@ -57,7 +57,7 @@ func TestBatchSplitsRequestsAndRenumbersLines(t *testing.T) {
 	}
 }
 
-func TestBatchEndingEarlyReportsWhatIsKnown(t *testing.T) {
+func TestInterruptedBatchYieldsPartialResultsAndError(t *testing.T) {
 	for name, c := range map[string]struct {
 		body string
 		want error

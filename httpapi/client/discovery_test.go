@@ -79,7 +79,7 @@ func TestBackupReadsRingWithReplaceAfter(t *testing.T) {
 	})
 }
 
-func TestNodeThatIsDownDoesNotHideWhyOthersRefuse(t *testing.T) {
+func TestDialErrorDoesNotHideAnotherNodesRejection(t *testing.T) {
 	refusing := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Cluster", "c")
 		if r.URL.Path != "/readyz" {

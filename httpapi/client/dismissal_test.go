@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/errcode"
 )
 
-func TestDismissedWriteIsSentAgain(t *testing.T) {
+func TestWriteIsRetriedAfterIdleConnection408(t *testing.T) {
 	for name, test := range map[string]struct {
 		code     string
 		refusals int32

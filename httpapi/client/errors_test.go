@@ -84,7 +84,7 @@ func TestCancelledWriteIsUnknown(t *testing.T) {
 	}
 }
 
-func TestErrorHasCodeOfNodeOrOfOlderNodesText(t *testing.T) {
+func TestErrorCodeComesFromHeaderOrOlderNodesMessage(t *testing.T) {
 	for _, c := range []struct {
 		status     int
 		header     http.Header
@@ -111,7 +111,7 @@ func TestErrorHasCodeOfNodeOrOfOlderNodesText(t *testing.T) {
 }
 
 // Some proxies pass on only the headers that they know, and some have errors in JSON of their own.
-func TestCodeIsTakenFromNodesProblemIfHeaderIsLost(t *testing.T) {
+func TestErrorCodeComesFromJSONBodyIfHeaderIsMissing(t *testing.T) {
 	const body = `{"status":403,"code":"forbidden","detail":"in other words","line":3,"permission":"read:a"}`
 	for mediaType, want := range map[string]string{"application/problem+json": "forbidden 3 read:a", "application/json": " 0 "} {
 		_, err := fakeServerClient(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -126,7 +126,7 @@ func TestCodeIsTakenFromNodesProblemIfHeaderIsLost(t *testing.T) {
 	}
 }
 
-func TestCodeOfLaterReleaseIsTreatedByItsStatus(t *testing.T) {
+func TestUnknownErrorCodeIsClassifiedByStatus(t *testing.T) {
 	for status, want := range map[int]error{
 		412: client.ErrCondition, 429: client.ErrNotDone, 503: client.ErrNotDone, 507: client.ErrUnknown,
 	} {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestCancellationSparesTheNextCallOnItsConnection(t *testing.T) {
+func TestCancellationDoesNotFailNextCallOnSameConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var arrivals atomic.Int32
 		c := clientOfSlowNode(t, func(r *http.Request) {
@@ -33,7 +33,7 @@ func TestCancellationSparesTheNextCallOnItsConnection(t *testing.T) {
 	})
 }
 
-func TestCancellationSparesThePreviousCallOnItsConnection(t *testing.T) {
+func TestCancellationDoesNotFailPreviousCallOnSameConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientOfSlowNode(t, func(*http.Request) {})
 		delayDelivery := &httptrace.ClientTrace{PutIdleConn: func(error) {

@@ -32,7 +32,7 @@ func hangFirst(requests int32) behavior {
 	}}
 }
 
-func TestMoreAddressesShortenNoDeadline(t *testing.T) {
+func TestManyAddressesDoNotShortenAttemptTimeout(t *testing.T) {
 	for _, roundTrip := range []time.Duration{400 * time.Millisecond, 1500 * time.Millisecond} {
 		forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
 			for _, node := range []*machine{m.a, m.b, m.c} {
@@ -47,7 +47,7 @@ func TestMoreAddressesShortenNoDeadline(t *testing.T) {
 	}
 }
 
-func TestShortDeadlineOutlivesFrozenNodes(t *testing.T) {
+func TestCallMeetsShortDeadlineDespiteFrozenNodes(t *testing.T) {
 	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
 		c := m.network.Client(m.a.address, m.b.address, m.c.address)
 		mustSucceed(t, call(t.Context(), c))
@@ -64,7 +64,7 @@ func TestShortDeadlineOutlivesFrozenNodes(t *testing.T) {
 	})
 }
 
-func TestMoreAddressesCauseNoCopiesOfHealthyCalls(t *testing.T) {
+func TestManyAddressesDoNotCauseHedgesOfHealthyCalls(t *testing.T) {
 	const calls = 100
 	for _, size := range []int{3, 12, 24} {
 		for _, work := range []time.Duration{11 * time.Millisecond, 30 * time.Millisecond} {
@@ -89,7 +89,7 @@ func TestMoreAddressesCauseNoCopiesOfHealthyCalls(t *testing.T) {
 	}
 }
 
-func TestShortDeadlineOutlivesFrozenZone(t *testing.T) {
+func TestCallMeetsShortDeadlineDespiteFrozenZone(t *testing.T) {
 	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
 		all := m.grow(12)
 		running, starting := m.clientOf(all), m.clientOf(all)
@@ -102,19 +102,19 @@ func TestShortDeadlineOutlivesFrozenZone(t *testing.T) {
 	})
 }
 
-func TestRepeatableCallLeavesSilentConnectionsOfOnlyAddress(t *testing.T) {
+func TestSingleAddressClientRetriesHungCallOnNewConnection(t *testing.T) {
 	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
 		m.a.set(hangFirst(2))
 		limit := detectionTime
 		if strings.HasSuffix(t.Name(), "/renew") {
-			limit += 2 * 5 * time.Second // each hedge waits for noQuorumDelay; see TestRefusedRenewalIsNotDone
+			limit += 2 * 5 * time.Second // each hedge waits for noQuorumDelay; see TestRejectedRenewalReturnsErrNotDone
 		}
 
 		mustSucceed(t, call(m.within(limit), m.network.Client(m.a.address)))
 	})
 }
 
-func TestUnrepeatableWriteIsNotHedged(t *testing.T) {
+func TestNonRetryableWriteIsNotHedged(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(hangFirst(1))
 
@@ -122,7 +122,7 @@ func TestUnrepeatableWriteIsNotHedged(t *testing.T) {
 	})
 }
 
-func TestRefusedHedgeLeavesTheOutcomeUnknown(t *testing.T) {
+func TestRejectedHedgeLeavesOutcomeUnknown(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.set(hangFirst(1))
@@ -132,7 +132,7 @@ func TestRefusedHedgeLeavesTheOutcomeUnknown(t *testing.T) {
 	})
 }
 
-func TestFewCallsAreHedgedAtANodeThatIsOnlySlow(t *testing.T) {
+func TestHedgesToBusyNodeAreLimited(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		const calls = 50
 		c := m.network.Client(m.a.address)
@@ -157,7 +157,7 @@ func inTurn(handlers ...http.HandlerFunc) behavior {
 	}}
 }
 
-func TestSuccessOfHedgeOutranksRefusalOfFirstAttempt(t *testing.T) {
+func TestSuccessfulHedgeOverridesRejectedFirstAttempt(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		refuseSlowly := func(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(http.StatusForbidden)
@@ -219,7 +219,7 @@ func TestHedgesDoNotDelayErrorOfOnlyNode(t *testing.T) {
 	})
 }
 
-func TestCallReturnsToItsNodeIfHedgeIsSilent(t *testing.T) {
+func TestCallRetriesAtFirstNodeIfHedgeHangs(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.set(inTurn(respondAfter(time.Second, http.StatusServiceUnavailable), serveKeys))
@@ -229,7 +229,7 @@ func TestCallReturnsToItsNodeIfHedgeIsSilent(t *testing.T) {
 	})
 }
 
-func TestSilentConnectionIsLeftBeforeShortDeadline(t *testing.T) {
+func TestCallMeetsShortDeadlineDespiteHungConnection(t *testing.T) {
 	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
 		m.a.set(inTurn(hangFirst(1).keys, respondAfter(time.Millisecond, http.StatusOK)))
 
@@ -237,7 +237,7 @@ func TestSilentConnectionIsLeftBeforeShortDeadline(t *testing.T) {
 	})
 }
 
-func TestFirstCallWithShortDeadlineOutlivesFrozenNode(t *testing.T) {
+func TestFirstCallMeetsShortDeadlineDespiteFrozenNode(t *testing.T) {
 	forEachCall(t, retryableCalls, func(t *testing.T, m *machines, call clientCall) {
 		m.a.set(behavior{frozen: true})
 
@@ -245,7 +245,7 @@ func TestFirstCallWithShortDeadlineOutlivesFrozenNode(t *testing.T) {
 	})
 }
 
-func TestLockOutlivesSilenceOfAllCopiesOfRenewal(t *testing.T) {
+func TestLockIsKeptWhenRenewalAndItsHedgesHang(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		lock, err := m.network.Client(m.a.address).Lock(t.Context(), "k", time.Minute)
 		mustSucceed(t, err)
@@ -288,7 +288,7 @@ func TestHedgeIsNotSentWhileResponseArrives(t *testing.T) {
 	})
 }
 
-func TestHedgedCallMakesRoomForTheNext(t *testing.T) {
+func TestSuccessfulHedgeReleasesItsSlot(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address)
 		for range 10 {
@@ -315,7 +315,7 @@ func TestCallerMayReuseItsValueAfterHedging(t *testing.T) {
 }
 
 // Like a real node, this one executes a queued transaction even if its sender has gone.
-func TestHedgesHardlyLengthenTheQueueForAKey(t *testing.T) {
+func TestTransactionsQueuedForHotKeyAreRarelyHedged(t *testing.T) {
 	const calls = 60
 	for disableMux, maxHedges := range map[bool]int{false: 0, true: 12} {
 		withMachines(t, func(t *testing.T, m *machines) {

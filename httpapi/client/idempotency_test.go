@@ -43,7 +43,7 @@ func TestTransportDoesNotHideFirstAttempt(t *testing.T) {
 }
 
 // A proxy may have sent the write twice, and passed on the response to the second send.
-func TestNodes503DoesNotResolveWriteWithIdempotencyKey(t *testing.T) {
+func Test503LeavesOutcomeOfIdempotentWriteUnknown(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		c := idempotentNodeClient(t, func(w http.ResponseWriter, request int32) {
 			if request == 1 {
@@ -81,7 +81,7 @@ func TestUpdateDoesNotReplaceCondition(t *testing.T) {
 	expectKind(t, "update", err, client.ErrNotDone)
 }
 
-func TestIdempotencyKeyOfCallerIsSentOrNothingIs(t *testing.T) {
+func TestWriteIsNeverSentWithoutCallersIdempotencyKey(t *testing.T) {
 	ctx := client.WithIdempotencyKey(t.Context(), "order 7")
 	for level, want := range map[int]string{4: "[]", 5: "[POST order 7 DELETE order 7 POST order 7 POST order 7]"} {
 		got := make(chan string, 10)
@@ -153,7 +153,7 @@ func TestWriteWithIdempotencyKeyOutlastsNodeThatHasLeft(t *testing.T) {
 	})
 }
 
-func TestWriteWithIdempotencyKeyOfCallerWaitsForNodes(t *testing.T) {
+func TestWriteWithCallersIdempotencyKeyRetriesThroughOutage(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		back := time.Now().Add(20 * time.Second)
 		node := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -169,7 +169,7 @@ func TestWriteWithIdempotencyKeyOfCallerWaitsForNodes(t *testing.T) {
 	})
 }
 
-func TestWriteWithIdempotencyKeyOfCallerFailsAsOneWithout(t *testing.T) {
+func TestCallersIdempotencyKeyDoesNotChangeErrors(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		guarded := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "wrong token", http.StatusUnauthorized) })
 		for _, c := range []*client.Client{guarded, newClient(t, "down:1")} {
@@ -203,7 +203,7 @@ func TestWriteHasIdempotencyKeyAsSoonAsItsTokenIsValid(t *testing.T) {
 	}
 }
 
-func TestRenewalAndLockGoWithoutTheKeyThatOlderNodesRefuse(t *testing.T) {
+func TestRenewalAndLockOmitIdempotencyKeyForOlderNodes(t *testing.T) {
 	refusals := []http.HandlerFunc{
 		unavailable(errcode.Unsupported),
 		func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadRequest) },
@@ -229,7 +229,7 @@ func TestRenewalAndLockGoWithoutTheKeyThatOlderNodesRefuse(t *testing.T) {
 	}
 }
 
-func TestLockKeepsItsIdempotencyKeyUntilItHasAnAnswer(t *testing.T) {
+func TestLockReusesIdempotencyKeyWhileOutcomeIsUnknown(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		var requests sync.Map
 		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
@@ -256,7 +256,7 @@ func TestLockKeepsItsIdempotencyKeyUntilItHasAnAnswer(t *testing.T) {
 }
 
 // A full node stores a limited number of receipts, and sessions must not expire because of that limit.
-func TestRenewalGoesWithoutTheKeyThatAFullNodeCannotStore(t *testing.T) {
+func TestRenewalOmitsIdempotencyKeyWhenNodeIsFull(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		full := behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			if idempotencyKeyIn(r) != "" {
@@ -275,7 +275,7 @@ func TestRenewalGoesWithoutTheKeyThatAFullNodeCannotStore(t *testing.T) {
 
 // A rejected renewal returned ErrNotDone before renewals had idempotency keys, and programs rely on that. The result
 // stays correct only if the key is hidden from proxies.
-func TestRefusedRenewalIsNotDone(t *testing.T) {
+func TestRejectedRenewalReturnsErrNotDone(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Idempotency-Key") != "" || idempotencyKeyIn(r) == "" {
@@ -308,7 +308,7 @@ func TestRenewalOutlastsAPauseOfItsOnlyNode(t *testing.T) {
 	})
 }
 
-func TestRetryAllWritesRepeatsRenewalOnlyWhereItsKeyCounts(t *testing.T) {
+func TestRetryAllWritesRetriesRenewalOnlyIfClusterDeduplicatesIt(t *testing.T) {
 	for _, level := range []int{4, 8, 9} {
 		simulated(t, func(t *testing.T) {
 			var executed []string

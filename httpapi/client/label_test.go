@@ -44,7 +44,7 @@ func (n *labelledNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestLongOperationStaysInItsDeployment(t *testing.T) {
+func TestLongOperationIsRejectedByNodeWithAnotherLabel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := NewPipeNetwork(t)
 		serveLabelled(network, "drill")
@@ -67,7 +67,7 @@ func TestLongOperationStaysInItsDeployment(t *testing.T) {
 	})
 }
 
-func TestFenceFollowsLabelOfGivenNode(t *testing.T) {
+func TestClientAdoptsChangedClusterLabelOfSeedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := NewPipeNetwork(t)
 		given := serveLabelled(network, "old")

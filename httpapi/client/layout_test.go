@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestFeatureLevelFallsOnlyWithAnotherCluster(t *testing.T) {
+func TestCachedFeatureLevelDecreasesOnlyWhenClusterChanges(t *testing.T) {
 	for cluster, want := range map[string]partition.Level{"same": 5, "other": 4} {
 		known := New(fakeNode(0)).cluster
 		known.adopt(&layout{cluster: "same", level: 5})

@@ -39,7 +39,7 @@ func reduceLimit(c *Client) {
 }
 
 // The node serves its requests in order, even those whose callers have gone.
-func TestOverloadEndsWithTheSurge(t *testing.T) {
+func TestThroughputRecoversAfterLoadSurge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const capacity = 80 // requests a second
 		cpu := make(chan struct{}, 1)
@@ -77,7 +77,7 @@ func TestOverloadEndsWithTheSurge(t *testing.T) {
 	})
 }
 
-func TestStalledKeysHoldUpNoOtherForLong(t *testing.T) {
+func TestCallsForLockedKeysDelayOtherCallsOnlyBriefly(t *testing.T) {
 	for _, keys := range []int{1, 200} {
 		synctest.Test(t, func(t *testing.T) {
 			c := clientOfSlowNode(t, func(r *http.Request) {
@@ -102,7 +102,7 @@ func TestStalledKeysHoldUpNoOtherForLong(t *testing.T) {
 	}
 }
 
-func TestWindowWidensForAFarNode(t *testing.T) {
+func TestConcurrencyLimitGrowsForDistantNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 80 * time.Millisecond
 		c := clientOfSlowNode(t, func(*http.Request) { time.Sleep(roundTrip) })
@@ -119,7 +119,7 @@ func TestWindowWidensForAFarNode(t *testing.T) {
 	})
 }
 
-func TestWriteThatEndsInTheQueueIsNotDone(t *testing.T) {
+func TestWriteThatTimesOutInLimiterReturnsErrNotDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientOfSlowNode(t, func(r *http.Request) {
 			if r.Method != http.MethodGet {
@@ -143,7 +143,7 @@ func TestWriteThatEndsInTheQueueIsNotDone(t *testing.T) {
 	})
 }
 
-func TestCancelledCallsGiveBackTheirPlaces(t *testing.T) {
+func TestCancelledCallsReleaseLimiterSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientOfSlowNode(t, func(r *http.Request) { <-r.Context().Done() })
 		reduceLimit(c)
@@ -159,7 +159,7 @@ func TestCancelledCallsGiveBackTheirPlaces(t *testing.T) {
 
 // Queueing at the node uses most of each caller's timeout. No call would fail without the limiter, so none may fail
 // with it.
-func TestQueueForAHotKeyFailsNoCall(t *testing.T) {
+func TestLimiterDoesNotFailCallsQueuedForHotKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turn := make(chan struct{}, 1)
 		c := clientOfSlowNode(t, func(r *http.Request) {
@@ -224,7 +224,7 @@ func TestNoHedgeGoesToAnOverloadedNode(t *testing.T) {
 	}
 }
 
-func TestRenewalOfALockPassesAFullWindow(t *testing.T) {
+func TestLockRenewalBypassesFullLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientOfSlowNode(t, func(r *http.Request) {
 			if r.Method == http.MethodGet {
@@ -269,7 +269,7 @@ func TestHandshakesDoNotPileUpOrHoldUpALongPoll(t *testing.T) {
 	})
 }
 
-func TestWindowOfANearNodeFitsIntoTheSharedConnection(t *testing.T) {
+func TestLimitForNearbyNodeDoesNotExceedMultiplexingCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &limiter{limit: initialLimit - 1}
 
@@ -353,7 +353,7 @@ func TestBurstToAFarNodeIsNotHeldBack(t *testing.T) {
 }
 
 // A near node is slow for the keys whose primaries are far, however few calls it gets.
-func TestSlowCallsBesideFastOnesAreNoOverload(t *testing.T) {
+func TestMixedLatenciesAreNotTreatedAsOverload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientOfSlowNode(t, func(r *http.Request) {
 			if r.URL.Path != "/db/near" {

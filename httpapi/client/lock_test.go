@@ -126,7 +126,7 @@ func TestLockFailsWithoutFencingToken(t *testing.T) {
 	})
 }
 
-func TestLockRefusesToLastForEver(t *testing.T) {
+func TestLockRejectsZeroTTL(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		n := &lockNode{}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -175,7 +175,7 @@ func TestTryLockGivesUpAfterItsWait(t *testing.T) {
 	}
 }
 
-func TestTryLockHoldsBeyondItsWait(t *testing.T) {
+func TestTryLockKeepsLockAfterWaitHasElapsed(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		n := &lockNode{value: "another holder", version: 1}
 		c := fakeNodeClient(t, n.ServeHTTP)
@@ -203,7 +203,7 @@ func TestTryLockSurvivesLostResponse(t *testing.T) {
 	})
 }
 
-func TestTryLockReleasesWhatSilentNodeHasGranted(t *testing.T) {
+func TestTryLockReleasesLockGrantedWithoutResponse(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		n := &lockNode{}
 		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -227,7 +227,7 @@ func TestTryLockReleasesWhatSilentNodeHasGranted(t *testing.T) {
 	})
 }
 
-func TestLockIsRenewedIfRepeatedRequestGetsOldGrant(t *testing.T) {
+func TestLockIsRenewedIfRetryMayHaveReturnedOldGrant(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		answersAt := time.Now().Add(2 * time.Minute) // soon after the first request has run out of retries
 		var renewals atomic.Int32
@@ -249,7 +249,7 @@ func TestLockIsRenewedIfRepeatedRequestGetsOldGrant(t *testing.T) {
 	})
 }
 
-func TestRepeatedRequestForLockWaitsOnlyForTheRest(t *testing.T) {
+func TestRetriedLockRequestWaitsOnlyForRemainingTime(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(inTurn(respondAfter(8*time.Second, http.StatusBadGateway), func(w http.ResponseWriter, r *http.Request) {
 			var seconds time.Duration

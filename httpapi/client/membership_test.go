@@ -9,7 +9,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-func TestMembership(t *testing.T) {
+func TestMembershipMethodsSendRequestsAndParseReports(t *testing.T) {
 	var got recordedRequest
 	c := fakeNodeClient(t, recordRequest(&got, func(h http.Header, w io.Writer) {
 		h.Set("DHT-Imported", "12")

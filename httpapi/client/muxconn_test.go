@@ -125,7 +125,7 @@ func (n *muxNode) expectHTTPRequests(want int32) {
 	}
 }
 
-func TestMergedCallsKeepTheirOwnResults(t *testing.T) {
+func TestMultiplexedCallsGetTheirOwnResults(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		start := time.Now()
@@ -144,7 +144,7 @@ func TestMergedCallsKeepTheirOwnResults(t *testing.T) {
 	})
 }
 
-func TestCancelledMergedWriteIsUnknownOnlyIfItWasSent(t *testing.T) {
+func TestCancelledMultiplexedWriteIsUnknownOnlyIfItWasSent(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -163,7 +163,7 @@ func TestCancelledMergedWriteIsUnknownOnlyIfItWasSent(t *testing.T) {
 	})
 }
 
-func TestMergedWriteIsRepeatedOnlyIfItHadNoEffect(t *testing.T) {
+func TestMultiplexedWriteIsRetriedOnlyIfItHadNoEffect(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		declined, declinedID := n.receivePut("declined")
@@ -181,7 +181,7 @@ func TestMergedWriteIsRepeatedOnlyIfItHadNoEffect(t *testing.T) {
 	})
 }
 
-func TestDeclinedWriteThatFindsNoConnectionIsNotDone(t *testing.T) {
+func TestDeclinedWriteReturnsErrNotDoneIfFallbackDialFails(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		transport := n.client.cluster.pool.transport
@@ -195,7 +195,7 @@ func TestDeclinedWriteThatFindsNoConnectionIsNotDone(t *testing.T) {
 	})
 }
 
-func TestCallThatWaitsToDialTakesANewSharedConnection(t *testing.T) {
+func TestCallWaitingToDialUsesNewMultiplexedConnection(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		transport := n.client.cluster.pool.transport
@@ -217,7 +217,7 @@ func TestCallThatWaitsToDialTakesANewSharedConnection(t *testing.T) {
 	})
 }
 
-func TestMergedReadOutlivesItsConnection(t *testing.T) {
+func TestMultiplexedReadIsRetriedWhenConnectionFails(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		go func() {
@@ -232,7 +232,7 @@ func TestMergedReadOutlivesItsConnection(t *testing.T) {
 	})
 }
 
-func TestMergedReadHasOnlyItsOwnHeader(t *testing.T) {
+func TestMultiplexedReadDoesNotSeeEarlierResponseHeaders(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		for version := Version(1); version < 20; version++ {
@@ -249,7 +249,7 @@ func TestMergedReadHasOnlyItsOwnHeader(t *testing.T) {
 	})
 }
 
-func TestSilentSharedConnectionIsReplaced(t *testing.T) {
+func TestUnresponsiveMultiplexedConnectionIsReplaced(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		stalled, id := n.receivePut("stalled")
@@ -277,7 +277,7 @@ func TestDeadlinesHoldWhileTheNodeDoesNotRead(t *testing.T) {
 }
 
 // The test fails if a goroutine is left.
-func TestDismissalEndsTheConnectionOfADroppedClient(t *testing.T) {
+func TestGoAwayClosesUnusedMultiplexedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		newMuxConn(near, near)
@@ -291,7 +291,7 @@ func TestDismissalEndsTheConnectionOfADroppedClient(t *testing.T) {
 	})
 }
 
-func TestBatchOfGetsIsMergedUnlessOneWasJustDeclined(t *testing.T) {
+func TestBatchOfGetsIsMultiplexedUnlessRecentlyDeclined(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		batch := func(op string) <-chan record.Answer {
@@ -324,7 +324,7 @@ func TestBatchOfGetsIsMergedUnlessOneWasJustDeclined(t *testing.T) {
 	})
 }
 
-func TestCallsAreMergedOnlyWhereTheyMayBe(t *testing.T) {
+func TestCallsUseHTTPWhenMultiplexingIsUnavailable(t *testing.T) {
 	for name, test := range map[string]struct {
 		arrange  func(*muxNode)
 		prefaces int
@@ -350,7 +350,7 @@ func TestCallsAreMergedOnlyWhereTheyMayBe(t *testing.T) {
 	}
 }
 
-func TestFarConnectionMergesOnlySmallCalls(t *testing.T) {
+func TestOnlySmallCallsAreMultiplexedToDistantNode(t *testing.T) {
 	for size, wantHTTPRequests := range map[int]int32{100: 0, 20 << 10: 1} {
 		withMuxNode(t, func(t *testing.T, n *muxNode) {
 			n.open()

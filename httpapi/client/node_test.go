@@ -11,7 +11,7 @@ import (
 )
 
 // The kernel of a frozen node still accepts connections.
-func TestHungTLSHandshakeIsSilenceAndLeavesNoConnection(t *testing.T) {
+func TestProbeFailsAndClosesConnectionWhenTLSHandshakeHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var open atomic.Int32
 		c := New("https://a:1", "https://b:1")

@@ -180,7 +180,7 @@ var _ = []any{
 }
 
 // Programs compare values with these errors and constants.
-func TestWhatWasReleasedStaysAsItWas(t *testing.T) {
+func TestReleasedErrorsAndConstantsAreUnchanged(t *testing.T) {
 	all := []error{client.ErrNotDone, client.ErrUnknown, client.ErrCondition, client.ErrDamaged, client.ErrLockLost, client.ErrViewLost,
 		record.ErrNotLines}
 	for i, err := range all {

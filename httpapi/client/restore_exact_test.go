@@ -136,7 +136,7 @@ func TestExactRestoreComparesExpiries(t *testing.T) {
 
 // An earlier restore wrote the key. In the source cluster, the key was then changed, and later set back to the same
 // value.
-func TestExactRestoreTakesNoETagBack(t *testing.T) {
+func TestExactRestoreRewritesKeyWhoseVersionIsOlderThanBackup(t *testing.T) {
 	const day = 24 * time.Hour
 	for name, c := range map[string]struct {
 		saved, current time.Duration // the versions, relative to now

@@ -55,7 +55,7 @@ func TestKeySetNeedsTemporarySpaceOnlyIfItIsLarge(t *testing.T) {
 	}
 }
 
-func TestKeySetRefusesAPartitionInTwoPieces(t *testing.T) {
+func TestKeySetRejectsInterleavedPartitions(t *testing.T) {
 	s := newKeySet(2)
 	var err error
 	for i := 0; i < 100 && err == nil; i++ {

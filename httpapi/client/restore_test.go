@@ -112,7 +112,7 @@ func TestRestoreOutlastsAnOutageAndCountsItAgainstTTLs(t *testing.T) {
 
 // The node never responds to listings or conditional writes, like release 0.18.0 when its only replica is corrupt. A
 // stall with any other cause must not make the restore drop its conditions.
-func TestOverwriteDropsItsConditionsOnlyIfAnOlderNodeWaitsAtThem(t *testing.T) {
+func TestOverwriteDropsConditionsOnlyIfReadyOlderNodeStalls(t *testing.T) {
 	const keys = 3
 	for name, node := range map[string]struct {
 		level        int

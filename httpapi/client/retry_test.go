@@ -149,7 +149,7 @@ func TestWriteWithSeveralAddressesWaitsAMinuteForSpace(t *testing.T) {
 }
 
 // The frozen node may still deliver the first attempt, when there is space again.
-func TestNoSpaceDoesNotResolveLostAttempt(t *testing.T) {
+func TestOutcomeStaysUnknownIfRetryFailsWithNoSpace(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.freezeAtNextKey()
@@ -159,7 +159,7 @@ func TestNoSpaceDoesNotResolveLostAttempt(t *testing.T) {
 	})
 }
 
-func TestCallLeavesRetiredNodeBehindItsOnlyAddress(t *testing.T) {
+func TestSingleAddressClientReconnectsIfNodeHasLeftCluster(t *testing.T) {
 	calls := map[string]clientCall{"get": callGet, "put": callPut, "add": callAdd, "wait": callWait, "renew": callRenew, "batch": callBatch}
 	forEachCall(t, calls, func(t *testing.T, m *machines, call clientCall) {
 		c := m.network.Client(m.a.address)
@@ -173,7 +173,7 @@ func TestCallLeavesRetiredNodeBehindItsOnlyAddress(t *testing.T) {
 	})
 }
 
-func TestCallAboutOneNodeStaysAtRetiredNode(t *testing.T) {
+func TestNodeSpecificCallIsNotRetriedIfNodeHasLeftCluster(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(inTurn(unavailable(errcode.LeftCluster), serveKeys))
 
@@ -181,7 +181,7 @@ func TestCallAboutOneNodeStaysAtRetiredNode(t *testing.T) {
 	})
 }
 
-func TestCallFailsSoonAtRetiredNodeItself(t *testing.T) {
+func TestCallFailsAfterFewRetriesIfOnlyNodeHasLeftCluster(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(behavior{keys: unavailable(errcode.LeftCluster)})
 

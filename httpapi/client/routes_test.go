@@ -242,7 +242,7 @@ func TestRoutesIgnoreInvalidServedByHeader(t *testing.T) {
 	}
 }
 
-func TestCloseEndsTheSearchForRoutes(t *testing.T) {
+func TestCloseStopsRouteRefresh(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address, m.b.address)
 		m.c.set(behavior{delay: 500 * time.Millisecond})

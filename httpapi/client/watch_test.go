@@ -138,7 +138,7 @@ func TestWatchRestartsAfterInterruptedReset(t *testing.T) {
 }
 
 // A watch that is accepted and ends at once must not hammer its node. One whose token is revoked must end, and say why.
-func TestWatchPausesBetweenAttemptsAndEndsWithCodeOfRefusal(t *testing.T) {
+func TestWatchBacksOffAndEndsWithRejectionCode(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		var attempts []time.Time
 		n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -183,7 +183,7 @@ var withoutQuorum = map[string]http.HandlerFunc{
 	"line":   func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, quorumLost) },
 }
 
-func TestWatchOutlastsLostQuorumOnlyIfItHasBegun(t *testing.T) {
+func TestWatchSurvivesLostQuorumOnlyAfterFirstEvent(t *testing.T) {
 	for name, refuse := range withoutQuorum {
 		t.Run(name, func(t *testing.T) {
 			withMachines(t, func(t *testing.T, m *machines) {

@@ -61,7 +61,7 @@ func (s *subscription) expect(t *testing.T, want string) {
 	}
 }
 
-func TestSubscriptionTakesWhatContinuesFromItsCursor(t *testing.T) {
+func TestSubscriptionReceivesOnlyEventsThatFollowItsCursorWithoutGap(t *testing.T) {
 	for name, c := range map[string]struct {
 		own, to *position
 		state   rpc.PartState
@@ -85,7 +85,7 @@ func TestSubscriptionTakesWhatContinuesFromItsCursor(t *testing.T) {
 	}
 }
 
-func TestSubscriptionWaitsForClientThatIsFullOrReads(t *testing.T) {
+func TestSubscriptionParksWhenQueueIsFullOrClientMustRead(t *testing.T) {
 	large := partition.Listed{Record: partition.Record{Value: make([]byte, changefeedBufferBytes)}}
 	for _, item := range []partition.Listed{large, {LeftOut: true}} {
 		s := subscriptionAt(afterEntry(1, 10))
@@ -94,7 +94,7 @@ func TestSubscriptionWaitsForClientThatIsFullOrReads(t *testing.T) {
 	}
 }
 
-func TestFullQueueTakesCursorsButNoEvents(t *testing.T) {
+func TestSubscriptionWithFullQueueAdvancesOnlyOnEmptyResponses(t *testing.T) {
 	s := subscriptionAt(afterEntry(1, 10))
 	s.changefeed.unsentBytes = changefeedBufferBytes
 
@@ -126,7 +126,7 @@ func TestPollOfLongestPrefixesFitsItsLane(t *testing.T) {
 	}
 }
 
-func TestTTLRunsDownInQueue(t *testing.T) {
+func TestEventTTLDecreasesWhileQueued(t *testing.T) {
 	e := fetchedEvent{Event: partition.Event{Item: partition.Listed{TTL: time.Minute}}}
 	for waited, want := range map[time.Duration]time.Duration{20 * time.Second: 40 * time.Second, time.Hour: time.Millisecond} {
 		if got := e.at(e.fetchedAt.Add(waited)).Item.TTL; got != want {
@@ -137,7 +137,7 @@ func TestTTLRunsDownInQueue(t *testing.T) {
 
 // A poller must back off even before its sharedFeed has adopted a new map. Otherwise it would retry a dead primary in a
 // busy loop.
-func TestBackoffHoldsWhileFeedHasOldMap(t *testing.T) {
+func TestPollerBacksOffWhileSharedFeedHasOldMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(t.Context(), Config{})
 		feed := &sharedFeed{r: r, ctx: t.Context(), routes: r.Routes()}

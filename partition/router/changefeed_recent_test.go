@@ -25,7 +25,7 @@ func (s *subscription) keepResponse(prefix string, limit int) {
 	p.recent.keep(q, limit)
 }
 
-func TestSubscriptionTakesRecentResponseOnlyIfItFits(t *testing.T) {
+func TestCachedResponseIsReusedOnlyIfFreshAndCoveringPrefix(t *testing.T) {
 	const taken, notTaken = "[11] cursor 11 closed 2 live", "[] cursor 10 closed 1 behind"
 	for name, c := range map[string]struct {
 		prefix        string
@@ -57,7 +57,7 @@ func TestSubscriptionTakesRecentResponseOnlyIfItFits(t *testing.T) {
 }
 
 // The replacement subscription starts at the same position, so the events would be delivered twice.
-func TestReplacedSubscriptionTakesNoRecentResponse(t *testing.T) {
+func TestReplacedSubscriptionIgnoresCachedResponse(t *testing.T) {
 	s := subscriptionAt(afterEntry(1, 10))
 	cf := s.changefeed
 	cf.prefix = []byte("k")
@@ -98,7 +98,7 @@ func TestRecentResponsesAreLimitedInBytesAndAge(t *testing.T) {
 	})
 }
 
-func TestKeptValuesFollowNumberOfWatchersUpToLimit(t *testing.T) {
+func TestResponseCacheGrowsWithWatchersUpToLimit(t *testing.T) {
 	const valueBytes = 60 << 10
 	value := partition.Listed{Record: partition.Record{Value: make([]byte, valueBytes)}}
 	stopped, stop := context.WithCancel(t.Context()) // so that the poller sends nothing

@@ -13,7 +13,7 @@ func pageWith(key string) reply {
 	return replyWith(&rpc.List{Page: partition.Page{Items: []partition.Listed{{Key: []byte(key)}}}}, nil)
 }
 
-func TestPageIsReadAfreshOnlyWhileItCanFinish(t *testing.T) {
+func TestListRereadsPageAfterRetryUpToLimit(t *testing.T) {
 	other, wanted := pageWith("other"), pageWith("wanted")
 	for name, replies := range map[string][]reply{
 		"no wait":            {wanted, other},

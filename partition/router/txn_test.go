@@ -30,7 +30,7 @@ func TestFinishNamesKeysWhoseDecisionMayBeLost(t *testing.T) {
 	}
 }
 
-func TestCheckIsNotSentToSuspect(t *testing.T) {
+func TestCheckStepIsNotSentToSuspectedPrimary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := mapWithPrimary(1, 2)
 		m.Level = txn.CheckLevel

@@ -9,7 +9,7 @@ import (
 )
 
 // The status shows retry causes even to tokens that have no permission to read keys.
-func TestRetryCauseNamesNoKey(t *testing.T) {
+func TestRetryCauseDoesNotRevealKey(t *testing.T) {
 	routes := &Routes{Map: &partition.Map{Table: make([]partition.Row, 1)}}
 	for reason, want := range map[string]string{
 		`cannot read "secret" now`:                    "a retry: cannot read ",

@@ -68,7 +68,7 @@ func TestPollWithSetIDKeepsItsFormat(t *testing.T) {
 	}
 }
 
-func TestPrefixesMatchAsEachWouldAlone(t *testing.T) {
+func TestPrefixSetMatchesSameKeysAsIndividualPrefixes(t *testing.T) {
 	var set Prefixes
 	for _, prefix := range []string{"ka", "ka", "kab", "kc/", "kd\xff"} {
 		set = set.Append([]byte(prefix))
