@@ -68,7 +68,7 @@
 //
 // Kinds 5 and 6 are indexes, and both may have stale entries. The tombstone index lists the keys that got a tombstone
 // and whose record was not deleted since; some may have a value again. The expiry index lists the keys that had a
-// value with that expiry; some may be deleted or overwritten.
+// value with that expiry; on disk, some may be deleted or overwritten.
 //
 // Key index record. The build resumes at the given key (the rest of the record) in the replica with the build's slot. The
 // build is complete if that slot is the index's own. A new index format would need new kinds and a new feature level:

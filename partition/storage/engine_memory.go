@@ -29,8 +29,9 @@ type memoryEngine struct {
 	mu   sync.RWMutex // guards maps
 	maps map[Slot]*memory.Map
 
-	applyMu sync.Mutex // held by apply; guards changed
-	changed map[Slot]*memory.Map
+	applyMu   sync.Mutex // held by apply; guards the following
+	changed   map[Slot]*memory.Map
+	expiryKey []byte // scratch buffer
 }
 
 func newMemoryEngine(limit int64) *memoryEngine {
@@ -96,6 +97,10 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 			last = s
 		}
 
+		if key[slotLen] == kindData && slotOf(key) != nodeSlot {
+			e.deleteOldExpiry(m, key)
+		}
+
 		key = key[slotLen:]
 		switch kind {
 		case pebble.InternalKeyKindSet:
@@ -120,6 +125,23 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 		}
 	}
 	return nil
+}
+
+// deleteOldExpiry deletes the expiry index entry of a record that is about to be overwritten or deleted. If the new record
+// expires, its entry follows later in the batch.
+//
+// A plain put does not know which expiry it replaces. On disk, finding out would cost a read, so the stale entry stays
+// until its time has passed. In memory the lookup is cheap, and stale entries could fill the store.
+func (e *memoryEngine) deleteOldExpiry(m *memory.Map, recordKey []byte) {
+	if !m.HasKeys(kindExpiries) {
+		return
+	}
+
+	expires := expiryOf(m.Peek(recordKey[slotLen:]))
+	if expires != 0 {
+		e.expiryKey = appendExpiryKey(e.expiryKey[:0], slotOf(recordKey), expires, recordKey[prefixLen:])
+		m.Delete(e.expiryKey[slotLen:])
+	}
 }
 
 // lock returns the map for a key, creating it if necessary. The map stays locked until unlockChanged, so that readers

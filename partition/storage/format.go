@@ -280,6 +280,15 @@ func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
 // hasFlag tests a flag of a data record that was just encoded, and so needs no verifying.
 func hasFlag(buf []byte, flag byte) bool { return buf[flagsOffset]&flag != 0 }
 
+// expiryOf returns the expiry of an encoded data record without verifying its checksum. It returns 0 if the record has no
+// expiry, or if buf is too short to hold one.
+func expiryOf(buf []byte) partition.Time {
+	if len(buf) < dataHeaderLen+expiryLen || !hasFlag(buf, expiresFlag) {
+		return 0
+	}
+	return partition.Time(binary.BigEndian.Uint64(buf[dataHeaderLen:]))
+}
+
 // indexValue is the value of an entry in the key index.
 type indexValue uint64
 

@@ -187,6 +187,20 @@ func (m *Map) Empty() bool {
 	return !slices.ContainsFunc(m.shards[:], func(t tree) bool { return t.root != nil })
 }
 
+// HasKeys reports whether any key starts with the byte first, which must be below 8. The map must be locked.
+func (m *Map) HasKeys(first byte) bool { return m.shards[first].root != nil }
+
+// Peek returns the value of key without copying it, or nil if there is no such key. The map must be locked, and the value
+// is valid until the next change.
+func (m *Map) Peek(key []byte) []byte {
+	r := m.shards[shardOf(key)].find(key)
+	if r == 0 {
+		return nil
+	}
+	_, val := m.arena.record(r)
+	return val
+}
+
 // Size returns the number of keys that start with the byte first, which must be below 8, and the bytes of these keys
 // and their values.
 func (m *Map) Size(first byte) (records, bytes int64) {
