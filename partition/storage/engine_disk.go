@@ -200,6 +200,9 @@ func (d *diskEngine) getReceipt(key []byte) (val []byte, closer io.Closer, found
 
 func (d *diskEngine) getCached(key []byte) (val []byte, closer io.Closer, found bool, err error) {
 	val, closer, miss := d.cache.get(key)
+	if closer != nil && len(val) == 0 { // the key was deleted
+		return nil, noCloser{}, false, closer.Close()
+	}
 	if closer != nil {
 		return val, closer, true, nil
 	}

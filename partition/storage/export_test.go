@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"errors"
+	"io"
 	"math"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -119,3 +120,23 @@ func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error 
 
 // WALBytes returns how much a start after a crash would replay.
 func (s *Store) WALBytes() uint64 { return s.engine.(*diskEngine).db.Metrics().WAL.Size }
+
+// CountLookups calls f, and returns the number of point lookups that reached Pebble. f must be the store's only user.
+func (s *Store) CountLookups(f func()) int {
+	d := s.engine.(*diskEngine)
+	counter := &lookupCounter{Reader: d.from}
+	d.from = counter
+	f()
+	d.from = counter.Reader
+	return counter.lookups
+}
+
+type lookupCounter struct {
+	pebble.Reader
+	lookups int
+}
+
+func (c *lookupCounter) Get(key []byte) ([]byte, io.Closer, error) {
+	c.lookups++
+	return c.Reader.Get(key)
+}

@@ -57,8 +57,8 @@ type cacheMiss struct {
 	commits uint64
 }
 
-// get returns the value of key, which is valid until closer is closed. On a miss closer is nil, and the caller passes
-// what it reads from Pebble to miss.put.
+// get returns the value of key, which is valid until closer is closed, and is empty if the key was deleted. On a miss
+// closer is nil, and the caller passes the value that it reads from Pebble to miss.put.
 func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheMiss) {
 	shard, hash := c.locate(key)
 	shard.mu.Lock()
@@ -74,7 +74,7 @@ func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheM
 	return v.bytes, v, cacheMiss{}
 }
 
-// put caches the value that was read after the miss, unless it is too large or may be stale.
+// put caches the value that was read after the miss, unless it is not cacheable or may be stale.
 func (m cacheMiss) put(key, val []byte) {
 	if !isCacheable(key, val) {
 		return
@@ -90,8 +90,11 @@ func (m cacheMiss) put(key, val []byte) {
 	}
 }
 
-// update replaces the cached value of a key that a commit has set, or evicts the key. Call it after the write to Pebble.
-// A key that is read and written in turn, such as a counter, thus stays cached. One that is only written never enters.
+// update applies a committed set or delete to a key's cache entry, if it has one. Call it after the write to Pebble. A key
+// that is read and written in turn, such as a counter, stays cached. A key that is only written is never added.
+//
+// A deleted key stays cached with an empty value. To look up a deleted key, Pebble steps over all of its versions, so a
+// lock would otherwise get slower with each use until the next flush.
 func (c *recordCache) update(key, val []byte, isSet bool) {
 	shard, hash := c.locate(key)
 	shard.mu.Lock()
@@ -103,14 +106,20 @@ func (c *recordCache) update(key, val []byte, isSet bool) {
 		return
 	}
 
-	if isSet && isCacheable(key, val) {
+	switch {
+	case !isSet:
+		shard.ring.replace(entry, key, nil)
+	case isCacheable(key, val):
 		shard.ring.replace(entry, key, val)
-	} else {
+	default:
 		entry.evict()
 	}
 }
 
-func isCacheable(key, val []byte) bool { return len(key)+len(val) <= maxCachedRecordBytes }
+// isCacheable excludes empty values, such as empty metadata or a truncated record, which would read as deleted keys.
+func isCacheable(key, val []byte) bool {
+	return len(val) > 0 && len(key)+len(val) <= maxCachedRecordBytes
+}
 
 // size returns the bytes that the cache has allocated.
 func (c *recordCache) size() (total uint64) {

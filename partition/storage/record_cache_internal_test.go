@@ -102,7 +102,8 @@ func readThrough(t *testing.T, cache *recordCache, key, stored []byte) (isHit bo
 	}
 
 	defer closer.Close()
-	if stored == nil || !bytes.Equal(got, stored) {
+	isDeleted := len(got) == 0
+	if isDeleted != (stored == nil) || !bytes.Equal(got, stored) {
 		t.Fatalf("key %s: got %d bytes, which are not the %d stored ones", key, len(got), len(stored))
 	}
 	return true

@@ -1,6 +1,7 @@
 package storage_test
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -180,5 +181,64 @@ func TestRecordThatIsReadAndWrittenStaysCached(t *testing.T) {
 	tooLarge := strings.Repeat("x", 4090) // with its key; a longer value would leave its record
 	if write(tooLarge); valueOf(t, s, slot, "counter") != tooLarge {
 		t.Error("a value that is too large for the cache has not replaced the cached one")
+	}
+}
+
+// To look up a deleted key, Pebble steps over all of its versions, so each use of a lock would be slower than the last.
+func TestReusedLockNeedsNoPebbleLookups(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	slot := create(t, s, 1, 0)
+	seq := partition.Seq(0)
+	writeIf := func(want string, e *partition.Entry) {
+		if got := valueOf(t, s, slot, "lock"); got != want {
+			t.Fatalf("before entry %s: got %q, want %q", e.ID, got, want)
+		}
+		commit(t, s, func(b *storage.Batch) { b.Append(slot, e, 0) })
+		seq++
+	}
+	lockAndUnlock := func() {
+		owner := fmt.Sprint("owner", seq)
+		writeIf("-", put(1, seq+1, "lock", owner))
+		writeIf(owner, remove(1, seq+1, "lock", false))
+	}
+	lockAndUnlock()
+
+	lookups := s.CountLookups(func() {
+		for range 100 {
+			lockAndUnlock()
+		}
+	})
+
+	if lookups != 0 {
+		t.Errorf("100 uses of a lock made %d lookups in Pebble, want 0", lookups)
+	}
+}
+
+func TestEmptyRecordIsNotCachedAsDeleted(t *testing.T) {
+	fs := vfs.NewMem()
+	s := openNoCleanup(t, fs)
+	slot := create(t, s, 1, 0)
+	commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "truncated", "v"), 0) })
+	closeStore(t, s)
+	overwrite(t, fs, []byte("truncated"), func([]byte) []byte { return nil })
+	s = open(t, fs)
+
+	for i := range 2 {
+		_, _, closer, err := s.Get(slot, []byte("truncated"), 0)
+		closer.Close()
+		if !errors.Is(err, storage.ErrCorrupt) {
+			t.Errorf("read %d: got error %v, want ErrCorrupt", i+1, err)
+		}
+	}
+}
+
+func TestEmptyMetadataIsNotCachedAsDeleted(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	for _, value := range [][]byte{[]byte("first"), {}, []byte("second"), nil, {}} {
+		must(t, s.SetMeta(map[string][]byte{"name": value}))
+		got, found, err := s.Meta("name")
+		if err != nil || found != (value != nil) || string(got) != string(value) {
+			t.Errorf("after writing %#v: got %q, found %t, error %v", value, got, found, err)
+		}
 	}
 }
