@@ -151,6 +151,9 @@ func (v *replicaView) hashPage(q *rpc.Digest, f func(rpc.Hashed)) (size int, err
 		scan = v.Hidden
 	}
 
+	// The scan leaves out values that are stored in segments. Those are read afterwards, when their key range is known. To
+	// keep the key order, all records from the first such value on are deferred.
+	var deferred []partition.KeyState
 	var valueErr error
 	err = scan(v.slot, q.Range.From, q.Range.To, func(key []byte, rec partition.Record) bool {
 		if size >= comparePageBytes {
@@ -159,14 +162,38 @@ func (v *replicaView) hashPage(q *rpc.Digest, f func(rpc.Hashed)) (size int, err
 		}
 
 		size += max(len(key)+len(rec.Value)+rec.LeftOut, minComparedRecordBytes)
-		if isCompared(q, key, &rec) {
+		switch {
+		case !isCompared(q, key, &rec):
+		case rec.LeftOut != 0 || len(deferred) > 0:
+			rec.Value = bytes.Clone(rec.Value)
+			deferred = append(deferred, partition.KeyState{Key: bytes.Clone(key), Record: rec})
+		default:
 			var hash uint64
 			hash, valueErr = v.hashRecord(key, &rec)
 			f(rpc.Hashed{Key: key, Stamp: rec.Stamp, Hash: hash})
 		}
 		return valueErr == nil
 	})
-	return size, errors.Join(err, valueErr)
+	if err := errors.Join(err, valueErr); err != nil || len(deferred) == 0 {
+		return size, err
+	}
+
+	return size, v.prefetchAndHash(deferred, f)
+}
+
+// prefetchAndHash calls f with the hash of each record, after loading their values with one sequential scan. records must
+// be sorted and not empty.
+func (v *replicaView) prefetchAndHash(records []partition.KeyState, f func(rpc.Hashed)) error {
+	v.PrefetchValues(v.slot, records[0].Key, records[len(records)-1].Key, comparePageBytes)
+
+	for _, r := range records {
+		hash, err := v.hashRecord(r.Key, &r.Record)
+		if err != nil {
+			return err
+		}
+		f(rpc.Hashed{Key: r.Key, Stamp: r.Stamp, Hash: hash})
+	}
+	return nil
 }
 
 func appendHashed(records []rpc.Hashed, r rpc.Hashed) []rpc.Hashed {

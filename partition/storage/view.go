@@ -67,6 +67,18 @@ func (v *View) StreamValue(s Slot, key []byte, f func(part []byte)) error {
 	return nil
 }
 
+// PrefetchValues loads the segments of the keys from first to last into the block cache, stopping after about maxBytes. Of
+// the last key, it loads only the first segment. Pebble reads ahead for this scan, whereas StreamValue alone makes one disk
+// read for each segment. Errors are left for the reads of the values to report.
+func (v *View) PrefetchValues(s Slot, first, last []byte, maxBytes int) {
+	lower := appendSegmentKey(nil, s, first, 0)
+	upper := KeyAfter(appendSegmentKey(nil, s, last, 0))
+	_ = v.scan(lower, upper, func(_, segment []byte) (more bool, err error) {
+		maxBytes -= len(segment)
+		return maxBytes > 0, nil
+	})
+}
+
 // Close releases the snapshot.
 func (v *View) Close() error {
 	if err := v.closer.Close(); err != nil {
