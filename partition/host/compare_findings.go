@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -138,7 +137,8 @@ func (f *finding) isSame(other finding) bool {
 	return f.partition == other.partition && f.term == other.term && f.key == other.key
 }
 
-// logAttrs names the key. It is whole, and escaped as in a URL, so that an operator can write any key again.
+// logAttrs returns the log attributes that identify the key. The key is never truncated, because operators need it for
+// the repair.
 func (f *finding) logAttrs() []any {
 	kind, key := "key", []byte(f.key)
 	if locked, isIntent := txn.LockedKey(key); isIntent {
@@ -146,7 +146,23 @@ func (f *finding) logAttrs() []any {
 	} else if name, isReceipt := bytes.CutPrefix(key, []byte(txn.ReceiptPrefix)); isReceipt {
 		kind, key = "receipt", hex.AppendEncode(nil, name)
 	}
-	return []any{"partition", f.partition, kind, strings.ReplaceAll(url.PathEscape(string(key)), "%2F", "/")}
+	return []any{"partition", f.partition, kind, escapeForShell(key)}
+}
+
+// escapeForShell percent-encodes a key so that it can be pasted, without quotes, into a command such as "dht get --encoded".
+// url.PathEscape is not enough: it keeps "$", "&" and "~", which a shell interprets, and a leading "-", which starts a flag.
+func escapeForShell(key []byte) string {
+	var text []byte
+	for i, c := range key {
+		isAlphanumeric := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
+		isSafePunctuation := strings.IndexByte("/._:", c) >= 0 || (c == '-' && i > 0)
+		if isAlphanumeric || isSafePunctuation {
+			text = append(text, c)
+		} else {
+			text = fmt.Appendf(text, "%%%02X", c)
+		}
+	}
+	return string(text)
 }
 
 // versions lists the version of the key at each node.
