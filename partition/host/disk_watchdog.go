@@ -17,7 +17,7 @@ const HungDiskTimeout = 10 * time.Second
 
 // ErrDiskHung is the fatal error of a node whose disk has not responded within HungDiskTimeout.
 var ErrDiskHung = errors.New("the disk hangs: see the system's log, and start the node again once the disk works; " +
-	"if it keeps hanging, replace the disk")
+	"if it keeps hanging, replace the disk, and keep the old one until dht status says that the cluster is healthy")
 
 // fsyncsPerRaftWrite is the maximum number of fsyncs in a bbolt commit: one each for growing the file, the data pages
 // and the meta page.

@@ -16,7 +16,8 @@ var (
 	// ErrNotStore is returned by Open if another program created the database.
 	ErrNotStore = errors.New("the database in this directory was not made by this program: choose another directory")
 	// ErrUnfinished is returned by Open if the machine crashed during the very first Open. Nothing was ever stored.
-	ErrUnfinished = errors.New("the first start in this directory was cut short, before anything was stored: empty it and start again")
+	ErrUnfinished = errors.New("the first start in this directory was cut short, before anything was stored: " +
+		"move the data directory aside and start again")
 	// ErrCorrupt is returned by any read whose data fail their checksum or cannot be decoded. Replace the replica from
 	// another node.
 	ErrCorrupt = errors.New("stored data are damaged")
