@@ -103,7 +103,8 @@ func TestNewcomersDelayNoWatcher(t *testing.T) {
 	})
 }
 
-// A slow watcher follows the responses of a quick one up to its long poll, which a newcomer has replaced meanwhile.
+// A slow watcher replays a fast watcher's responses until it reaches their long poll, which a new watcher has cancelled
+// meanwhile.
 func TestSlowWatcherJoinsNoCancelledPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := remotePrimary(t, 0)

@@ -131,7 +131,7 @@ func TestNodeFetchesChangeOnceForNewAndResumedWatchers(t *testing.T) {
 	})
 }
 
-// A poll with several prefixes must not fetch the keys between them, which their common prefix has.
+// A poll for several prefixes must not fetch unwatched keys that merely share their common prefix.
 func TestNodeFetchesOnlyWatchedKeysAtEachLevel(t *testing.T) {
 	for _, level := range []partition.Level{1, partition.SharedPollLevel - 1, partition.SharedPollLevel, partition.NewestLevel} {
 		synctest.Test(t, func(t *testing.T) {
@@ -216,7 +216,7 @@ func pollsOfFailover(t *testing.T, level partition.Level, watches int) (polls in
 	return polls
 }
 
-// A newcomer replaces the long poll, and with it the knowledge that none of the writes since its cursors has matched.
+// A new watcher replaces the long poll. Only the old poll knew that no write since its cursors had matched.
 func TestNewWatcherResetsNoOtherAfterUnrelatedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})

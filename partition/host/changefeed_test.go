@@ -85,7 +85,8 @@ func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 	})
 }
 
-// Renewals keep their timestamps, so a log that has nothing else cannot show what was trimmed before them.
+// Renewals keep their old timestamps, so a log with only renewals cannot show whether changes after the checkpoint were
+// trimmed.
 func TestChangefeedResetsPartitionWithOnlyRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})

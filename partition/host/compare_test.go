@@ -226,8 +226,8 @@ func TestComparisonNamesBothOfTwo(t *testing.T) {
 	})
 }
 
-// The follower's log is at times behind the primary's view, and at times ahead of it. No second comparison may be needed
-// to see that.
+// The follower's log is sometimes behind the primary's view, and sometimes ahead. The sums must match in both cases,
+// without a key-by-key comparison.
 func TestWritesInFlightChangeNoSum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, threeOfOne, 100*time.Millisecond)
@@ -385,7 +385,7 @@ func TestPartitionIsDueAgainIfReplicaHasMissedAPage(t *testing.T) {
 	}
 }
 
-// Each run here lasts for one partition of four.
+// Between restarts, the node has time to compare only one of the four partitions.
 func TestNodeThatKeepsRestartingComparesEveryPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, shape{partitions: 4, replicas: 2, nodes: 2}, time.Hour)
@@ -459,7 +459,8 @@ func TestFindingEndsWithItsReplicaOrItsTerm(t *testing.T) {
 	})
 }
 
-// A replica that is rebuilt from a spoiled primary turns the vote against the only right one. The log must show both votes.
+// After a replica is rebuilt from a corrupt primary, the only correct replica is outvoted. The log must show both
+// results.
 func TestVoteThatTurnsIsLoggedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, threeOfOne, time.Second)
@@ -479,7 +480,7 @@ func TestVoteThatTurnsIsLoggedAgain(t *testing.T) {
 	})
 }
 
-// The follower has more than a page where the primary has nothing.
+// The follower has more than a page of keys in a range where the primary has none.
 func TestFindingsAreBoundedAndNoneIsSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const surplus = maxFindings + 20

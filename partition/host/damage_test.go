@@ -172,7 +172,8 @@ func TestDamagedSoleReplicaExpiresIntactKeys(t *testing.T) {
 	})
 }
 
-// Otherwise a follower's damage would show only when it becomes primary, and by then it may be the last replica.
+// Without the scrub, a follower's corruption would show only when it becomes the primary, and by then it may be the
+// last replica.
 func TestScrubFindsUnreadDamage(t *testing.T) {
 	const keys = 48
 	synctest.Test(t, func(t *testing.T) {
@@ -226,7 +227,8 @@ func (w *world) fillTables(nodes ...id) {
 	synctest.Wait()
 }
 
-// Each node has lost another block. So every key has two good copies, which an operator can salvage.
+// A different block is corrupt on each node, so every key is intact on two nodes, from which an operator can salvage
+// it.
 func TestRepairGivesUpNoCopyForADamagedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []id{1, 2, 3}
@@ -443,7 +445,8 @@ func TestScansOfDamagedOnlyReplicaFailAtOnce(t *testing.T) {
 	}
 }
 
-// Such a put reads the old record only to tidy up the expiry index. A restore depends on it.
+// A put with a TTL reads the old record only to clean up the expiry index, so corruption must not fail it. Restores
+// depend on this.
 func TestBatchedPutWithTTLReplacesDamagedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := worldWithDamagedOnlyReplica(t)

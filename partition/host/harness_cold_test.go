@@ -17,7 +17,7 @@ import (
 	"pipelinedht/partition/storage/storagetest"
 )
 
-// coldNode is a standalone node with sessions on a cloud disk, of which it caches a twelfth.
+// coldNode is a standalone node that stores sessions on a simulated cloud disk. Its cache holds a twelfth of the data.
 type coldNode struct {
 	*world
 	sessionSet
@@ -52,7 +52,8 @@ func (n *coldNode) open() {
 	n.disk.IsCold.Store(true)
 }
 
-// close first lets the reads end, because Pebble waits for them under a mutex.
+// close lets the running reads finish before it stops the node. Pebble would wait for them under a mutex, which stops
+// simulated time.
 func (n *coldNode) close() {
 	n.disk.IsCold.Store(false)
 	time.Sleep(100 * time.Millisecond)
@@ -72,13 +73,13 @@ type coldRate struct {
 	took, p99   time.Duration
 }
 
-// ofDisk returns the keys a second, relative to the disk's reads a second.
+// ofDisk returns the rate of keys as a fraction of the disk's IOPS limit.
 func (r coldRate) ofDisk() float64 {
 	return float64(r.keys) / r.took.Seconds() / storagetest.ReadsPerSecond
 }
 
-// load has clients repeat a call, which returns how many keys it has handled. A single client pauses in between,
-// and so leaves the disk nearly idle.
+// load runs call in a loop on each client for the given time. call returns the number of keys that it handled. A single
+// client pauses between calls, so that the disk is nearly idle.
 func (n *coldNode) load(clients int, length time.Duration, call func() int) coldRate {
 	start, reads := time.Now(), n.disk.Reads.Load()
 	latencies := make([][]time.Duration, clients)
@@ -130,7 +131,7 @@ func (n *coldNode) listPages(l partition.Listing) func() int {
 	}
 }
 
-// entries counts the writes so far.
+// entries returns the number of log entries written so far.
 func (n *coldNode) entries() (count int64) {
 	h := n.node(1)
 	for p := range n.partitions {

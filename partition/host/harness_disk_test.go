@@ -18,7 +18,7 @@ import (
 // disk is a file system with slow syncs, which may fail.
 type disk struct {
 	vfs.FS
-	delay  atomic.Int64 // of a sync, in nanoseconds
+	delay  atomic.Int64 // duration of each sync, in nanoseconds
 	broken atomic.Bool  // syncs fail
 }
 
@@ -95,7 +95,7 @@ type meteredDisk struct{ storagetest.CountingFS }
 
 // cost returns how many bytes f reads.
 func (d *meteredDisk) cost(f func()) int {
-	synctest.Wait() // for compactions
+	synctest.Wait() // let compactions finish
 	before := d.BytesRead.Load()
 	f()
 	return int(d.BytesRead.Load() - before)

@@ -101,11 +101,12 @@ func slowDown(t *testing.T, h *Host, d *disk, delay time.Duration) {
 	if err := write(h, "first"); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(2 * scrubDelay) // the scrub's write would wait for a mutex, which stops simulated time
+	// Let the first scrub finish. On a slow disk its write would wait for a mutex, which stops simulated time.
+	time.Sleep(2 * scrubDelay)
 	d.delay.Store(int64(delay))
 }
 
-// wantOnly checks that err is want, and none of the errors with another meaning.
+// wantOnly checks that err matches want, and none of the other errors that describe a request's outcome.
 func wantOnly(t *testing.T, err, want error) {
 	t.Helper()
 	for _, kind := range []error{partition.ErrUnavailable, partition.ErrNotPrimary, partition.ErrOldID, partition.ErrUnknown} {

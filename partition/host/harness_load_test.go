@@ -26,7 +26,7 @@ type load struct {
 	ops     []porcupine.Operation
 	done    int
 	unknown int
-	failed  []error // operations that surely did nothing
+	failed  []error // errors of operations that certainly had no effect
 }
 
 const (
@@ -61,7 +61,8 @@ func (w *world) startLoad(seed uint64) *load {
 	return l
 }
 
-// lister lists all keys again and again, page by page. A page is a get of each key in its range, listed or not.
+// lister repeatedly lists all keys, page by page. Each page is recorded as a get of every key in its range, including
+// absent keys.
 func (l *load) lister(c int, r *rand.Rand) {
 	pages := partition.Listing{Prefix: []byte("key"), Values: true, Bytes: 1 << 20}
 	for {
@@ -75,7 +76,7 @@ func (l *load) lister(c int, r *rand.Rand) {
 			call := time.Now()
 			page, err := h.List(context.Background(), pages)
 			l.recordPage(c, pages.After, page, observed{call: call, ret: time.Now(), err: err})
-			if err == nil { // otherwise another node continues
+			if err == nil { // after an error, retry the same page
 				pages.After = page.Next
 			}
 		}
@@ -109,7 +110,7 @@ func (l *load) client(c int, r *rand.Rand) {
 		default:
 		}
 
-		ops := make([]clientOp, 1+max(0, r.IntN(10)-6)) // more than one are a batch
+		ops := make([]clientOp, 1+max(0, r.IntN(10)-6)) // several operations are sent as a batch
 		for n, key := range r.Perm(loadKeys)[:len(ops)] {
 			ops[n].key = fmt.Sprint("key", key)
 			switch kind := r.IntN(10); {
@@ -140,8 +141,8 @@ func (l *load) client(c int, r *rand.Rand) {
 // observed is the result of an operation.
 type observed struct {
 	call, ret time.Time
-	value     string // of a get, or the one that an add has made
-	existed   bool   // of a del
+	value     string // result of a get or an add
+	existed   bool   // result of a del
 	err       error
 }
 
@@ -210,7 +211,7 @@ func (l *load) record(c int, s clientOp, o observed) {
 	})
 }
 
-// counterValue returns the value of a key with that number.
+// counterValue returns the stored form of a counter with the value n.
 func counterValue(n int64) string {
 	return string(partition.Content{Bytes: strconv.AppendInt(nil, n, 10)}.Value())
 }

@@ -20,12 +20,12 @@ type sharedMap struct {
 	members map[partition.NodeID]*mapOnNode
 }
 
-// mapOnNode is the map as one node sees it: its Cluster.
+// mapOnNode is one node's view of the sharedMap. It implements Cluster.
 type mapOnNode struct {
 	c    *sharedMap
 	self partition.NodeID
 	inc  partition.Incarnation
-	lag  time.Duration // of its FSM behind the leader's
+	lag  time.Duration // delay until this node sees a new map
 
 	mu      sync.Mutex
 	m       *partition.Map
@@ -242,7 +242,8 @@ func (c *sharedMap) place(target func(p int) []partition.NodeID) {
 	})
 }
 
-// markDown marks nodes as down, as the Raft leader would. The last replica of a partition waits for that.
+// markDown marks nodes as down, as the Raft leader would. An in-sync set needs this confirmation to shrink to one
+// replica.
 func (c *sharedMap) markDown(ids ...partition.NodeID) {
 	c.change(func(m *partition.Map) {
 		for i := range m.Peers {

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// mirror rebuilds the table from changefeeds alone, and can resume through another node.
+// mirror maintains a local copy of the keys from a changefeed, and can resume the changefeed through another node.
 type mirror struct {
 	w     *world
 	feed  partition.Feed
@@ -112,7 +112,7 @@ func (m *mirror) start(through id) (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-// awaitSynced waits for that many further EventSynced.
+// awaitSynced waits for the given number of additional EventSynced events.
 func (m *mirror) awaitSynced(times int) {
 	m.w.t.Helper()
 	for range times {

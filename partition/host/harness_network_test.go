@@ -29,7 +29,7 @@ type network struct {
 	hosts    map[partition.NodeID]*Host
 	links    map[link]*deliveries // nil once the network is closed
 	cutOff   map[partition.NodeID]bool
-	requests map[*request]bool // without a reply yet
+	requests map[*request]bool // requests that are waiting for a reply
 	loss     int               // messages dropped per thousand
 	delay    time.Duration     // added to every delivery
 }
@@ -43,7 +43,7 @@ type link struct {
 // deliveries are the messages on their way over a link.
 type deliveries struct {
 	queue chan delivery
-	last  time.Time // when the last one is due
+	last  time.Time // delivery time of the newest message
 }
 
 type delivery struct {
@@ -67,7 +67,7 @@ func newNetwork(seed uint64) *network {
 	}
 }
 
-// edit changes what the network does.
+// edit calls change under the network's lock.
 func (n *network) edit(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -99,7 +99,7 @@ func (n *network) sendLocked(l link, deliver func()) bool {
 	return true
 }
 
-// receiver returns the host at the end of a link; nil if nothing gets there.
+// receiver returns the host at the end of a link, or nil if either end is stopped or cut off.
 func (n *network) receiver(l link) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -109,7 +109,7 @@ func (n *network) receiver(l link) *Host {
 	return n.hosts[l.to]
 }
 
-// endLocked completes a request, unless it is complete.
+// endLocked completes a request, unless it has already completed.
 func (n *network) endLocked(r *request, reply []byte, err error) {
 	if n.requests[r] {
 		delete(n.requests, r)

@@ -24,8 +24,8 @@ import (
 	"pipelinedht/partition/storage/storagetest"
 )
 
-// sessionSet is a store's worth of sessions with random names. It is written directly as tables, in the format of
-// storage/doc.go, which takes a fraction of the time that writes and their compactions would.
+// sessionSet describes a store filled with sessions that have random names. The store is written directly as sstables,
+// in the format of storage/doc.go, which is much faster than ordinary writes and compactions.
 type sessionSet struct {
 	sessions, partitions int
 	firstExpiry          time.Time
@@ -112,7 +112,8 @@ func (s sessionSet) build(t *testing.T, fs vfs.FS, dir string) (size int64) {
 	})
 }
 
-// emptyStore returns the database of a store with empty replicas, and a key index in the slot after theirs.
+// emptyStore returns the database of a store that has an empty replica of each partition, and a key index in the next
+// slot.
 func (s sessionSet) emptyStore(t *testing.T) *pebble.DB {
 	fs := vfs.NewMem()
 	store, err := storage.Open(storage.Options{Dir: "data", FS: fs, Logger: slog.New(slog.DiscardHandler)})
@@ -131,7 +132,7 @@ func (s sessionSet) emptyStore(t *testing.T) *pebble.DB {
 	return openPebble(t, fs, "data")
 }
 
-// ingest adds the entries that fill sets, in ascending order, to a closed store. It returns the store's size.
+// ingest adds entries to a closed store, and returns the store's size. fill must call set in ascending key order.
 func ingest(t *testing.T, fs vfs.FS, dir string, fill func(set func(key, value []byte))) (size int64) {
 	const entriesPerTable = 500_000
 	db := openPebble(t, fs, dir)

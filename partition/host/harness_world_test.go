@@ -28,7 +28,7 @@ type world struct {
 	shared *sharedMap
 	net    *network
 	mu     sync.Mutex
-	nodes  map[id]*node  // running; guarded by mu
+	nodes  map[id]*node  // running nodes; guarded by mu
 	edit   func(*Config) // applied to each host that starts; may be nil
 }
 
@@ -58,7 +58,7 @@ func (s shape) ids() []id {
 	return ids
 }
 
-// newWorld starts all nodes. The first one is primary of all partitions. The caller closes it.
+// newWorld starts a cluster whose first node is the primary of all partitions. The caller must close it.
 func newWorld(t testing.TB, s shape) *world {
 	t.Helper()
 	w := &world{
@@ -297,7 +297,7 @@ func (w *world) replicas(on id) map[partition.ID]storage.Replica {
 	return replicas
 }
 
-// records returns what a node's replica of a partition has, tombstones included.
+// records returns the records in a node's replica of a partition, including tombstones.
 func (w *world) records(on id, p partition.ID) map[string]string {
 	w.t.Helper()
 	records := make(map[string]string)
@@ -348,8 +348,8 @@ func twoNodes(t *testing.T, edit func(*Config)) *world {
 	return w
 }
 
-// writeWhileIsolated isolates the primary, and has it store a new value for k, which cannot commit. The channel gets
-// the primary's own result, which no router has interpreted.
+// writeWhileIsolated isolates the primary, and starts a write of k that cannot commit. The write bypasses the router,
+// so the channel receives the primary's own result.
 func (w *world) writeWhileIsolated(ctx context.Context) <-chan error {
 	w.isolate(1, true)
 	n, result := w.node(1), make(chan error, 1)

@@ -50,7 +50,7 @@ func listedKeys(items []partition.Listed) (keys []string) {
 	return keys
 }
 
-// Without an index, listings leave cached ranges behind, and writes fall into them.
+// Without a key index, listings cache key ranges, which later writes must invalidate.
 func TestListingsAndCountsMatchModel(t *testing.T) {
 	withAndWithoutIndex(t, func(t testing.TB) *world { return newWorld(t, shape{partitions: 2, replicas: 2, nodes: 2}) }, func(t *testing.T, w *world) {
 		r := rand.New(rand.NewPCG(1, 2))
@@ -119,7 +119,8 @@ func TestListingsAndCountsMatchModel(t *testing.T) {
 	})
 }
 
-// As a cursor, "a/" means that the folder has been listed. A read that ends at a dead key of that name must not say so.
+// The cursor "a/" means that the whole folder has been listed. A read that ends at a removed key named "a/" must not
+// return that cursor.
 func TestListingKeepsFolderWhoseOwnKeyIsGone(t *testing.T) {
 	withAndWithoutIndex(t, standaloneWithTombstones, func(t *testing.T, w *world) {
 		var want []string
@@ -210,7 +211,8 @@ func TestListingAtNodeThatLeadsFewOfItsKeys(t *testing.T) {
 	})
 }
 
-// Node 2 finds no worker while it steps over the keys that node 1 leads. So its page ends at one of those.
+// Node 2 cannot get a worker while it skips index entries of node 1's partitions, so its page ends at one of node 1's
+// keys.
 func TestListingKeepsKeyAtWhichAnotherPrimaryHasStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)

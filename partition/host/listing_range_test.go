@@ -164,7 +164,7 @@ func TestPageHasWhatWasWrittenWhileItWaited(t *testing.T) {
 	})
 }
 
-// A key outside that range would be listed without a look at its pending write or its lock.
+// A key outside the covered range would be listed without checking for its pending write or lock.
 func TestReadCoversItsLastKeyInBothDirections(t *testing.T) {
 	read := rangeRead{rest: keyRange{[]byte("b"), []byte("e")}, last: []byte("c")}
 	for reverse, want := range map[bool]string{false: "bc", true: "cd"} {

@@ -159,7 +159,7 @@ func TestPageWaitsOnlyForStuckLocksThatCouldChangeIt(t *testing.T) {
 	})
 }
 
-// Neither can be told that a key was skipped.
+// Neither a count nor a listing for an older release can report a skipped key.
 func TestStuckLockStopsCountAndListingOfOlderNode(t *testing.T) {
 	withAndWithoutIndex(t, standaloneWithTombstones, func(t *testing.T, w *world) {
 		defer w.lock(1, putLine("new", "v"))()

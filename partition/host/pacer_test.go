@@ -181,7 +181,7 @@ func TestIncrementGetsItsShareOfTheCap(t *testing.T) {
 	}
 }
 
-// However much clients suffer, an increment must take less time than the writes that it saves.
+// Even at high client latency, an incremental backup must take less time than the writes that it covers.
 func TestIncrementGainsOnWritesWhileThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const values, writing = 100, 2 * time.Second // three times minBackgroundRate
@@ -266,7 +266,7 @@ func TestPacerCapLimitsBackupAndRestore(t *testing.T) {
 	})
 }
 
-// A node that requests a page gives up after Config.Timeout.
+// A page request times out after Config.Timeout.
 func TestPacerCapCausesNoBackupTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openFilled(t, filling{values: 3, maxRate: 1})

@@ -85,7 +85,7 @@ func TestCatchUpSendsOnlyMissedKeys(t *testing.T) {
 	})
 }
 
-// The snapshot takes ten times as long as the log reaches back.
+// The snapshot takes ten times as long as the period that the log covers.
 func TestCatchUpSendsOneSnapshotDespiteHotKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 3 << 20

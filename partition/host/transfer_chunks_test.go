@@ -244,7 +244,7 @@ func TestDeltaForInSyncReplicaFitsOneMessage(t *testing.T) {
 	}
 }
 
-// The receiver would take the half for the whole.
+// The receiver would treat the partial data as a complete replica.
 func TestIncompleteReplicaIsNoSourceOfTransfer(t *testing.T) {
 	h := openTransferSource(t)
 	h.do(t, partition.OpPut, "k", []byte("v"))

@@ -48,7 +48,7 @@ func TestBacklogExpiresAtTheDisksRate(t *testing.T) {
 	})
 }
 
-// The sessions have one expiry, so their deletes gain nothing on the clock.
+// All sessions have the same expiry, so deleting them does not reduce the expirer's lag.
 func TestExpirerThatLosesGroundTakesMoreReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := nodeWithBacklog(t, 3000, time.Microsecond)
@@ -81,7 +81,7 @@ func TestBacklogEndsBehindStaleEntries(t *testing.T) {
 	})
 }
 
-// Behind a backlog, a transaction has to delete its expired keys itself.
+// When the expirer is behind, a transaction has to delete its expired keys itself.
 func TestTransactionDeletesExpiredKeysTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startColdNode(t, sessionSet{sessions: 1000, partitions: 2, ttl: time.Minute}, vfs.NewMem(), "data")
@@ -104,7 +104,8 @@ func TestTransactionDeletesExpiredKeysTogether(t *testing.T) {
 	})
 }
 
-// The step of the highest key comes first, so here it is among those that start again.
+// The step for the highest key comes first. Here that key has expired, so the first step is among those that are
+// retried.
 func TestExpiredKeysChangeNothingElseInTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := meteredNode(t, 1)
@@ -194,7 +195,7 @@ func TestFailedExpiryIsRetried(t *testing.T) {
 	})
 }
 
-// One pace goes through all cases, on a disk that is shared in proportion to the reads in flight.
+// The same expiryPace runs through all cases. The simulated disk is shared in proportion to the reads in flight.
 func TestExpiryTakesOnlyWhatItNeedsToKeepUp(t *testing.T) {
 	var pace expiryPace
 	for _, tt := range []struct {
@@ -225,8 +226,8 @@ func TestExpiryTakesOnlyWhatItNeedsToKeepUp(t *testing.T) {
 	}
 }
 
-// The test makes the passes itself, while simulated time stands still. It drops their deletes, and has filled the caches,
-// so that the store's own memory stays the same.
+// The test runs the expiry passes itself, with simulated time stopped. It fills the caches first and discards the
+// deletes, so that the store's own memory stays constant.
 func TestMemoryDoesNotGrowWithBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions, allowed = 20_000, 1 << 20 // a list of their names alone would take more
@@ -265,7 +266,7 @@ func liveHeapBytes() int {
 	return int(stats.HeapAlloc)
 }
 
-// Each commit takes 500 puts, so it must take as many deletes.
+// Each commit contains 500 puts, so it must also contain 500 deletes for expiry to keep up.
 func TestExpiryKeepsUpWithBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startColdNode(t, sessionSet{partitions: 2}, vfs.NewMem(), "data")

@@ -45,8 +45,8 @@ func TestPruningPassesLockedKey(t *testing.T) {
 	})
 }
 
-// A late write, as to a follower that is behind, may bring back an entry that pruning has just found stale. Without the
-// entry, the value would stay for ever.
+// A delayed write, for example on a lagging follower, may recreate an index entry that pruning has just found stale. If
+// pruning deleted the entry, the expirer would never find the value.
 func TestPruningSparesEntryWhoseValueMayStillArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
@@ -69,7 +69,7 @@ func TestPruningSparesEntryWhoseValueMayStillArrive(t *testing.T) {
 	})
 }
 
-// It looks into the store, because a client that reads or awaits a key would delete it without the expirer.
+// The test inspects the store directly, because reading or awaiting an expired key would delete it without the expirer.
 func TestExpirerPassesPartitionWithoutFollowers(t *testing.T) {
 	for _, isMarkedDown := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

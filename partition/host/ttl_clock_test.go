@@ -58,8 +58,8 @@ func (w *world) restartAll(pause time.Duration) {
 	w.waitUntilPlaced(20 * time.Second)
 }
 
-// A joining node does not know the TTL clock, and its wall clock may be wrong. It must not fall back on that while the
-// others are unreachable, because they would adopt it.
+// A joining node does not know the TTL clock, and its wall clock may be wrong. It must not fall back on its wall clock
+// while the other nodes are unreachable, because they would later adopt that time.
 func TestTTLClockIsNotSetByJoiningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 1})

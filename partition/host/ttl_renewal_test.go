@@ -59,7 +59,7 @@ func TestRenewalLeavesOneExpiryIndexEntry(t *testing.T) {
 	})
 }
 
-// A renewal reads a large value in a second step. If a put has come between, that value is not the one of the record.
+// A renewal reads the record and its large value separately. After a put in between, the two would not match.
 func TestRenewalLoadsNoValueOfAnotherVersion(t *testing.T) {
 	h := openTransferSource(t)
 	key, op := []byte("k"), &partition.Op{Kind: partition.OpRenew, Key: []byte("k")}

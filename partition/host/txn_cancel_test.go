@@ -40,7 +40,7 @@ func orderHedged(h *Host, key string, copies *sync.WaitGroup) (succeeded bool) {
 	return ctx.Err() == context.Canceled
 }
 
-// The key has time for each order, but not for all the copies that a stall brings.
+// The hot key can keep up with the orders, but not with all the hedged duplicates that a disk stall causes.
 func TestHotKeyRecoversFromStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const programs, orders, interval = 30, 12, 800 * time.Millisecond
@@ -124,7 +124,8 @@ func TestCancelledTransactionLeavesTheQueue(t *testing.T) {
 	})
 }
 
-// A large Prepare takes another lane than its release. Its intent must not pass for that of the copy which has committed.
+// A large Prepare uses a different connection than its release, and so can arrive later. Its intent must not be
+// attributed to the retry that has committed.
 func TestPrepareThatArrivesAfterItsReleaseHasNoEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := twoNodesInMemory(t)

@@ -45,7 +45,7 @@ func getLines(keys ...string) (lines []txn.Line) {
 	return lines
 }
 
-// An idempotency key makes the same lines lock.
+// With an idempotency key, the same operations take locks, which gives the response to compare with.
 func TestUnlockedReadWritesNothingAndRespondsAsWithLocks(t *testing.T) {
 	check := func(key string, exists bool) txn.Line {
 		return txn.Line{Op: partition.Op{Key: []byte(key), Condition: partition.Condition{IfPresent: exists, IfAbsent: !exists}}}
@@ -136,7 +136,7 @@ func TestSecondLookSeesWhatVersionsHide(t *testing.T) {
 	}
 }
 
-// The expirer may be far behind, so a look must not rely on its deletes.
+// The expirer may be far behind, so an optimistic read must check the expiry itself.
 func TestUnlockedReadShowsNoExpiredValue(t *testing.T) {
 	exists := txn.Line{Op: partition.Op{Key: []byte("fleeting"), Condition: partition.Condition{IfPresent: true}}}
 	for name, line := range map[string]txn.Line{"get": getLines("fleeting")[0], "check": exists} {
@@ -182,8 +182,8 @@ func (c *slowFirstLook) Look(looks []txn.Look) {
 	c.Cluster.Look(looks)
 }
 
-// A transaction changes two keys when a reader has looked at one. That key's primary, node 1, then forgets the write or
-// never learns of it.
+// A transaction changes two keys after a reader has read the first. That key's primary, node 1, then forgets the write
+// or never learns of it.
 func TestUnlockedReadIsNotTornWhenItsPrimaryChanges(t *testing.T) {
 	place := func(w *world, first ...id) {
 		w.shared.place(func(p int) []id { return [][]id{first, {2, 3, 4}}[p] })

@@ -49,7 +49,7 @@ func TestSweepSparesReceiptThatIsReplacedMeanwhile(t *testing.T) {
 	})
 }
 
-// A commit takes the receipts of any number of clients, so the sweep must delete as many for each that it waits for.
+// One commit can add any number of receipts, so the sweep must delete as many for each commit that it waits for.
 func TestSweepKeepsUpWithLargeCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const commitTime, receiptsPerCommit, commits = 20 * time.Millisecond, 1000, 8

@@ -160,7 +160,8 @@ func (w *world) countHidden(on id) (count int) {
 	return count
 }
 
-// A primary loads its intents before it serves. If it cannot, another replica leads. The last one serves what it has.
+// A primary loads its intents before it serves. If they are corrupt, another replica takes over. The last replica
+// serves its intact data.
 func TestDamagedIntentLeavesPartitionAvailable(t *testing.T) {
 	for _, ids := range [][]id{{1}, {1, 2, 3}} {
 		t.Run(fmt.Sprint(len(ids), " replicas"), func(t *testing.T) {

@@ -124,8 +124,8 @@ func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 	})
 }
 
-// One round trip sees more writes than the number of records that a log always keeps. Every commit sequence that the
-// distant node knows would be too old, if the log did not also keep the last 2 s.
+// During one round trip, the partition gets more writes than the log's minimum length. Unless the log also kept the
+// last 2 s, every commit sequence known to the distant node would already be trimmed.
 func TestWriteFromDistantNodeSucceedsInBusyPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})

@@ -9,7 +9,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// A batch remembers how long the values are that it has written. After a Reset, another batch may have replaced them.
+// A batch caches the lengths of the values that it writes. Reset must clear them, because another batch may replace the
+// values.
 func TestReusedBatchDeletesSegmentsOfAnotherBatch(t *testing.T) {
 	const segmentPrefix = "\n" + "0000000000000001" + "07" // of slot 1
 	fs := vfs.NewMem()

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// A write that keeps the TTL ends one expiry and begins an equal one. If the index lost it, nothing would ever delete
-// the value unless it is read.
+// A write that keeps the TTL has the same old and new expiry. If it removed the index entry, only a read would ever
+// delete the value.
 func TestExpiryIndexHasOnlyTheCurrentExpiry(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)

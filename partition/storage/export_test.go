@@ -44,7 +44,7 @@ func (s *Store) Compacting() int64 {
 	return s.engine.(*diskEngine).db.Metrics().Compact.InProgressBytes
 }
 
-// ReceiptMisses returns how often Pebble was searched in vain for a receipt since the last rebuild of the filter.
+// ReceiptMisses returns the receipt filter's false positives since its last rebuild.
 func (s *Store) ReceiptMisses() int {
 	f := &s.engine.(*diskEngine).receipts
 	f.mu.Lock()
@@ -66,7 +66,7 @@ func (s *Store) IsCached(slot Slot, key string) bool {
 	return closer != nil
 }
 
-// AdvanceIndexAround is AdvanceIndex with a call of meanwhile before the step's read, and one between its read and its write.
+// AdvanceIndexAround is like AdvanceIndex, but calls meanwhile before the step's read, and again before its write.
 func (s *Store) AdvanceIndexAround(maxBytes int, meanwhile func()) error {
 	step := s.beginIndexStep(maxBytes)
 	if step == nil {
@@ -82,21 +82,22 @@ func (s *Store) AdvanceIndexAround(maxBytes int, meanwhile func()) error {
 // IndexWalked is Walked for the key index.
 func (s *Store) IndexWalked() (entries uint64, err error) { return s.walked(s.index.Load().bounds()) }
 
-// IndexSteps returns how many entries all scans of the key index have met, deleted ones included.
+// IndexSteps returns the number of entries that key index scans have visited, including deleted entries.
 func (s *Store) IndexSteps() uint64 { return s.engine.(*diskEngine).indexSteps.Load() }
 
-// BlockCacheUse returns the blocks in the cache, and how often it was asked for one.
+// BlockCacheUse returns the number of blocks in the block cache, and the number of lookups so far.
 func (s *Store) BlockCacheUse() (blocks, lookups int64) {
 	m := s.engine.(*diskEngine).db.Metrics().BlockCache
 	return m.Count, m.Hits + m.Misses
 }
 
-// FailedCompactions counts them since Open.
+// FailedCompactions returns the number of compactions that have failed since Open.
 func (s *Store) FailedCompactions() int64 {
 	return s.engine.(*diskEngine).db.Metrics().Compact.FailedCount
 }
 
-// RebuildSegmentFilter rebuilds it from the records or the segments, and calls afterScan for each replica.
+// RebuildSegmentFilter rebuilds the segment filter from the records or the segments, and calls afterScan for each
+// replica.
 func (s *Store) RebuildSegmentFilter(ctx context.Context, fromRecords bool, afterScan func()) error {
 	return s.rebuildSegmentFilter(ctx, func(ctx context.Context, slot Slot, marks *segmentMarks) error {
 		defer afterScan()

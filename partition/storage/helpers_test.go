@@ -135,7 +135,8 @@ type replicaReader interface {
 	Tombstones(storage.Slot, []byte, func([]byte) bool) error
 }
 
-// fullValue returns the value of a record from Keys. If it was left out, it is read with Get, at and below its size.
+// fullValue returns the value of a record from Keys. If Keys left the value out, fullValue reads it with Get, and also
+// checks a Get whose limit is one byte too low.
 func fullValue(t rapid.TB, s replicaReader, slot storage.Slot, key []byte, r partition.Record) []byte {
 	t.Helper()
 	if r.LeftOut == 0 {
@@ -143,7 +144,7 @@ func fullValue(t rapid.TB, s replicaReader, slot storage.Slot, key []byte, r par
 	}
 	rec, found, closer, err := s.Get(slot, key, r.LeftOut-1)
 	closer.Close()
-	if err != nil || !found || rec.LeftOut != r.LeftOut && len(rec.Value) != r.LeftOut { // a small one may be in the cache
+	if err != nil || !found || rec.LeftOut != r.LeftOut && len(rec.Value) != r.LeftOut { // Get may ignore the limit
 		t.Fatalf("a value of %d bytes, one too many: got %+v, %t, %v", r.LeftOut, rec, found, err)
 	}
 	rec, found, closer, err = s.Get(slot, key, r.LeftOut)

@@ -155,7 +155,7 @@ func TestJournalingRecordsAgainLeavesNoGap(t *testing.T) {
 	})
 }
 
-// Likewise, a block of the sender may end inside the log that stays.
+// After an unfinished delta transfer, a block copied from the sender may end within the receiver's remaining log.
 func TestOwnBlockDoesNotReplaceLongerCopy(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		j, sender := newJournaled(t, s, 0), newJournaled(t, s, 1)

@@ -24,7 +24,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// A node of 256 MiB gives its store 32 MiB. A start may hold as much again, which the garbage collector doubles.
+// A node with 256 MiB gives its store 32 MiB. Startup may use another 32 MiB, which garbage collection overhead
+// doubles.
 func TestStartWithLongestManifestFitsSmallNode(t *testing.T) {
 	const storeMemory = 32 << 20
 	mem := sixReplicas(t, 1)

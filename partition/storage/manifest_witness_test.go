@@ -50,7 +50,7 @@ func TestDamagedManifestIsRefusedBeforeAnythingIsDeleted(t *testing.T) {
 	must(t, readKey(open(t, fs), 1, 2*keysPerReplica))
 }
 
-// A release without witnesses leaves the last one behind.
+// An older release does not know witness files, so it leaves an outdated witness in the directory.
 func TestStoreOpensAfterDowngrade(t *testing.T) {
 	fs := sixReplicas(t, 1)
 	for range 4 {
@@ -81,8 +81,8 @@ func TestCleanStopLeavesNothingInTheWAL(t *testing.T) {
 	must(t, readKey(open(t, fs), 1, keysPerReplica))
 }
 
-// Power is lost before each write of a start, flushes, a repair, compactions and a stop, with any part of what was not
-// synced. The store must open, and have each replica whole or not at all.
+// Power is lost before each write during startup, flushes, a repair, compactions and shutdown, and any part of the
+// unsynced data may survive. The store must open, with each replica either complete or absent.
 func TestPowerLossDuringRepairRaisesNoAlarm(t *testing.T) {
 	rng := rand.New(rand.NewPCG(soak.Seed(t), 0))
 	losses := 0

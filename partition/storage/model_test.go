@@ -33,7 +33,7 @@ type modelReplica struct {
 	base   partition.TermStart // term of the entry before ids, and that term's first sequence
 	before partition.Seq       // sequence of the entry before ids; 0 if there is none
 	ids    []partition.EntryID
-	start  partition.Seq // of the log
+	start  partition.Seq // first sequence in the log
 
 	log     map[partition.Seq]partition.LogRecord
 	data    map[string]partition.Record
@@ -58,7 +58,7 @@ func (c *modelReplica) idAt(seq partition.Seq) partition.EntryID {
 	return c.ids[seq-c.before-1]
 }
 
-// terms returns the terms from the one that covers start-1 on.
+// terms returns the log's terms, starting with the term of entry start-1.
 func (c *modelReplica) terms() []partition.TermStart {
 	var all []partition.TermStart
 	if c.before > 0 {
@@ -157,7 +157,7 @@ func dumpKey(out *strings.Builder, key []byte, r partition.Record) {
 	fmt.Fprintf(out, "%x: %d %t %d bytes %08x\n", key, r.Stamp, r.Tombstone, len(r.Value), crc32.ChecksumIEEE(r.Value))
 }
 
-// The tests use the generations below this one, and only the metadata in metaNames.
+// generations is the number of generations that the model uses. It uses only the metadata in metaNames.
 const generations = 5
 
 var metaNames = []string{"", "a", "generation"}
@@ -257,7 +257,7 @@ func TestStoreMatchesModel(t *testing.T) {
 		if !onDisk {
 			o = inMemory()
 		}
-		o.SegmentBytes = 10 // every other value is larger
+		o.SegmentBytes = 10 // about half of the values need several segments
 
 		open := func() *storage.Store {
 			s, err := storage.Open(o)
@@ -338,7 +338,7 @@ func (o oldViews) Tombstones(s storage.Slot, after []byte, f func([]byte) bool) 
 	return o.views[s].Tombstones(s, after, f)
 }
 
-// expectLastEntries compares View.LastEntry with the position, before the log, at its ends and beyond it.
+// expectLastEntries checks View.LastEntry against pos, for sequences before, within and after the log.
 func expectLastEntries(r *rapid.T, view *storage.View, s storage.Slot, pos partition.Position) {
 	for _, upTo := range []partition.Seq{0, pos.LogStart - 1, pos.LogStart, (pos.LogStart + pos.Last.Seq) / 2, pos.Last.Seq, math.MaxUint64} {
 		want, _ := pos.IDAt(min(max(upTo, pos.LogStart-1), pos.Last.Seq))

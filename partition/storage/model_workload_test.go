@@ -14,7 +14,7 @@ import (
 // workload makes random changes to a store and to a model.
 type workload struct {
 	t        rapid.TB
-	pick     func(n int) int // a number below n
+	pick     func(n int) int // returns a random number in [0, n)
 	store    *storage.Store
 	model    model
 	batch    *storage.Batch
@@ -258,7 +258,7 @@ func (w *workload) meta() map[string][]byte {
 
 func (w *workload) setMeta() error {
 	change := w.meta()
-	w.planned(len(change) > 0) // nothing to write makes nothing durable
+	w.planned(len(change) > 0) // an empty change causes no fsync
 	return w.store.SetMeta(change)
 }
 

@@ -72,7 +72,7 @@ func TestReclaimFreesTrimmedLog(t *testing.T) {
 	m.reclaimTo(20_000)
 }
 
-// A compaction keeps what a view can see. So it would have to be repeated.
+// A compaction keeps the data that an open view can see, so it would have to be repeated later.
 func TestReclaimWaitsForOpenView(t *testing.T) {
 	m := newMeasured(t)
 	m.load("a/", 20_000, 20)
@@ -128,7 +128,8 @@ func (f onCreate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 	return f.FS.Create(name, c)
 }
 
-// 30 % of the disk are free. Clients are refused once less than the reserve is left, an eighth of the disk.
+// 30 % of the disk is free. Client writes are rejected once the free space falls below the reserve, an eighth of the
+// disk.
 func TestReclaimStaysOutOfReserveOnDisk70PercentFull(t *testing.T) {
 	const disk, values, size = 128 << 20, 90, 1 << 20
 	const available = disk - values*size - disk/8

@@ -38,7 +38,7 @@ func TestScrubReadsPastTheBlockCache(t *testing.T) {
 	})
 }
 
-// A client meets new damage during a pass, which may be beyond that block by then. The next pass meets it itself.
+// A client finds new corruption in a block that the running pass may already have checked. The next pass finds it too.
 func TestScrubWithdrawsNoDamageThatIsStillThere(t *testing.T) {
 	for damagedAt := 1; damagedAt <= 5; damagedAt++ {
 		synctest.Test(t, func(t *testing.T) {
@@ -92,7 +92,7 @@ func TestScrubReadsEachKindOfBlock(t *testing.T) {
 	}
 }
 
-// Only the system's files have direct I/O.
+// Direct I/O is available only on a real file system.
 func TestScrubOfRealFiles(t *testing.T) {
 	for name, damage := range map[string]func(path string) error{
 		"short":   func(path string) error { return os.Truncate(path, 5000) },

@@ -62,7 +62,7 @@ func TestAscendStops(t *testing.T) {
 	}
 }
 
-// Each scan of a replica takes a snapshot, so a thousand a second count beyond 32 bits in 50 days.
+// Each scan of a replica takes a snapshot. At a thousand scans a second, the version exceeds 32 bits after 50 days.
 func TestSnapshotsOutlastFourBillionOthers(t *testing.T) {
 	m := New(new(Arena))
 	set := func(value string) {
