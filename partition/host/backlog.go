@@ -65,7 +65,7 @@ func (w *inflightOp) class() writeClass {
 // tickBacklogs advances uptime by one tick, and recomputes which queues have a backlog.
 func (ops *inflightOps) tickBacklogs(core *replica.Node, m *partition.Map) {
 	ops.uptime += tickInterval
-	ops.backlogged, ops.backlogMap = nil, m
+	ops.backloggedQueues, ops.backlogMap = nil, m
 
 	hasOverdue := false
 	for _, w := range ops.byTicket {
@@ -89,16 +89,16 @@ func (ops *inflightOps) tickBacklogs(core *replica.Node, m *partition.Map) {
 
 	for q := range bytes {
 		if overdue[q] && bytes[q] > maxBacklogBytes {
-			ops.backlogged = append(ops.backlogged, q)
+			ops.backloggedQueues = append(ops.backloggedQueues, q)
 		}
 	}
 }
 
 func (ops *inflightOps) isOverdue(w *inflightOp) bool { return ops.uptime-w.admittedAt >= backlogAge }
 
-// meetsBacklog reports whether a write would add to a backlog of its class.
-func (ops *inflightOps) meetsBacklog(w *inflightOp) bool {
-	return slices.ContainsFunc(ops.backlogged, func(q writeQueue) bool {
+// wouldJoinBacklog reports whether a write would add to a backlog of its class.
+func (ops *inflightOps) wouldJoinBacklog(w *inflightOp) bool {
+	return slices.ContainsFunc(ops.backloggedQueues, func(q writeQueue) bool {
 		return q.class == w.class() && slices.Contains(ops.backlogMap.Table[w.partition].InSync, q.node)
 	})
 }

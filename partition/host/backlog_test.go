@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestBacklogOfAFollowerHoldsUpOnlyWritesThatWouldJoinIt(t *testing.T) {
+func TestFollowerBacklogRejectsOnlyWritesToSameQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const small, large = 100, 2 << 20
 		w := newWorld(t, shape{partitions: 4, replicas: 2, nodes: 3})
@@ -106,7 +106,7 @@ func TestAbandonedWritesDoNotPileUpBehindHungDisk(t *testing.T) {
 }
 
 // The backlog begins between a transaction's Prepare and its Decide, or before both.
-func TestBacklogOfOtherWritesRestartsNoTransaction(t *testing.T) {
+func TestTransactionIsNotRestartedByBacklogOfPlainWrites(t *testing.T) {
 	for name, send := range writeKinds {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -54,7 +54,7 @@ func expectLagWithin(m *mirror, limit time.Duration) {
 }
 
 // While a partition cannot be read, all watchers queue for their polls.
-func TestBurstDelaysNoQuietWatcher(t *testing.T) {
+func TestBurstDoesNotDelayWatcherOfOtherKeys(t *testing.T) {
 	for _, hasOutage := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			w := remotePrimary(t, 100*time.Millisecond)
@@ -78,7 +78,7 @@ func TestBurstDelaysNoQuietWatcher(t *testing.T) {
 	}
 }
 
-func TestNewcomersDelayNoWatcher(t *testing.T) {
+func TestNewWatchersDoNotDelayExistingWatcher(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := remotePrimary(t, 0)
 		defer w.close()
@@ -105,7 +105,7 @@ func TestNewcomersDelayNoWatcher(t *testing.T) {
 
 // A slow watcher replays a fast watcher's responses until it reaches their long poll, which a new watcher has cancelled
 // meanwhile.
-func TestSlowWatcherJoinsNoCancelledPoll(t *testing.T) {
+func TestSlowWatcherCatchesUpAfterSharedPollIsCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := remotePrimary(t, 0)
 		defer w.close()
@@ -135,7 +135,7 @@ func TestSlowWatcherJoinsNoCancelledPoll(t *testing.T) {
 }
 
 // A poll waits for the commit of each key that is being written.
-func TestHotKeysDelayNoQuietWatcher(t *testing.T) {
+func TestHotKeysDoNotDelayWatcherOfOtherKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := remotePrimary(t, 0)
 		defer w.close()

@@ -19,7 +19,7 @@ func sendSet(w *world, to, sender id, setID uint64) {
 }
 
 // A cancelled poll may arrive after the one that has replaced it.
-func TestNodeSendsPrefixesAgainThatPrimaryHasLost(t *testing.T) {
+func TestNodeResendsPrefixesWhenPrimaryHasLostThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := remotePrimary(t, 0)
 		defer w.close()

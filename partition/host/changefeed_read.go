@@ -185,7 +185,7 @@ func (cf *changefeeds) readLog(p partition.ID, after, upto partition.Seq, f func
 		return next <= upto
 	})
 
-	cf.replicas.reportDamage(p, slot, err)
+	cf.replicas.reportCorruption(p, slot, err)
 	if err == nil && next <= upto { // the log was truncated, or the replica replaced, after logStates
 		return fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, p)
 	}

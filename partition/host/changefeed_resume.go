@@ -32,7 +32,7 @@ func (cf *changefeeds) resumePoint(
 ) (after partition.Seq, covered bool, err error) {
 	last := cf.lastSearches.get(p)
 	write := last.found
-	if last.term != row.Term || !last.answers(log, checkpoint) {
+	if last.term != row.Term || !last.isValidFor(log, checkpoint) {
 		write, err = cf.findWrite(p, log, checkpoint)
 		if err != nil {
 			return 0, false, err
@@ -77,9 +77,9 @@ type logSearch struct {
 	found      loggedWrite
 }
 
-// answers reports whether findWrite would still return s.found for checkpoint. It relies on checkpoints being closed
+// isValidFor reports whether findWrite would still return s.found for checkpoint. It relies on checkpoints being closed
 // timestamps: no later commit adds a write at or below a checkpoint.
-func (s *logSearch) answers(log *partition.Position, checkpoint partition.Stamp) bool {
+func (s *logSearch) isValidFor(log *partition.Position, checkpoint partition.Stamp) bool {
 	seq := s.found.id.Seq
 	isTrimmed := seq != 0 && seq < log.LogStart
 	isStillLast := seq == log.Commit && s.found.stamp <= checkpoint

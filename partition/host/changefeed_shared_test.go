@@ -174,7 +174,7 @@ func watchPrefixes(w *world, prefixes ...string) (mirrors []*mirror, stop func()
 	}
 }
 
-func TestFailoverCostsNoPollForEachWatch(t *testing.T) {
+func TestFailoverDoesNotCauseOnePollPerWatch(t *testing.T) {
 	for _, level := range []partition.Level{partition.SharedPollLevel - 1, partition.NewestLevel} {
 		few := pollsOfFailover(t, level, 40)
 		many := pollsOfFailover(t, level, 200)
@@ -217,7 +217,7 @@ func pollsOfFailover(t *testing.T, level partition.Level, watches int) (polls in
 }
 
 // A new watcher replaces the long poll. Only the old poll knew that no write since its cursors had matched.
-func TestNewWatcherResetsNoOtherAfterUnrelatedWrites(t *testing.T) {
+func TestNewWatcherDoesNotResetOthersAfterUnrelatedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
@@ -240,7 +240,7 @@ func TestNewWatcherResetsNoOtherAfterUnrelatedWrites(t *testing.T) {
 	})
 }
 
-func TestStalledWatcherDelaysNoOtherAndSharesAgain(t *testing.T) {
+func TestStalledWatcherDoesNotDelayOthersAndRejoinsSharedPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tap := new(pollTap)
 		w := threeNodesWithPolls(t, tap)

@@ -38,7 +38,7 @@ type committer struct {
 	stored     func(bytes int)         // called after each batch
 	fail       func(error)             // stops the Host
 	woken      chan struct{}           // signalled when the core has writes to store
-	chores     chan func()             // functions submitted by betweenCommits
+	tasks      chan func()             // functions submitted by betweenCommits
 
 	// Only run uses these fields.
 	// Invariant: between rounds batch, dropped and expiries are empty, unless the store has failed.
@@ -67,7 +67,7 @@ const (
 func newCommitter(cfg *Config, core *lockedCore, rs *replicas, stored func(bytes int), fail func(error)) *committer {
 	return &committer{
 		core: core, store: cfg.Store, generation: cfg.Generation, replicas: rs, keep: cfg.KeepReplica,
-		stored: stored, fail: fail, woken: make(chan struct{}, 1), chores: make(chan func()), batch: cfg.Store.NewBatch(),
+		stored: stored, fail: fail, woken: make(chan struct{}, 1), tasks: make(chan func()), batch: cfg.Store.NewBatch(),
 		dropped: make(map[partition.ID]bool), kept: make(map[partition.ID]storage.Slot),
 		watchdog: diskWatchdog{store: cfg.Store, raftStall: cfg.RaftStall},
 	}
@@ -87,8 +87,8 @@ func (c *committer) run(ctx context.Context) {
 			if err == nil {
 				err = c.dropUnkept()
 			}
-		case chore := <-c.chores:
-			chore()
+		case task := <-c.tasks:
+			task()
 		case <-c.woken:
 			// Let runnable goroutines add their writes first: 15% more small writes a second.
 			runtime.Gosched()
@@ -104,7 +104,7 @@ func (c *committer) run(ctx context.Context) {
 func (c *committer) betweenCommits(ctx context.Context, f func()) bool {
 	done := make(chan struct{})
 	select {
-	case c.chores <- func() { f(); close(done) }:
+	case c.tasks <- func() { f(); close(done) }:
 		<-done
 		return true
 	case <-ctx.Done():

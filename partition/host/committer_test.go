@@ -77,7 +77,7 @@ func TestCommitFailureIsFatalAndAcknowledgesNothing(t *testing.T) {
 	})
 }
 
-func TestHungDiskIsAwaitedIfNobodyCanTakeOver(t *testing.T) {
+func TestHungDiskIsNotFatalWhenNoNodeCanTakeOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(0)
 		h, closeAll := openOn(t, d, func(c *Config) {
@@ -149,7 +149,7 @@ func TestWriteStallIsNotAHungDisk(t *testing.T) {
 	})
 }
 
-func TestKeepRetainsDetachedReplica(t *testing.T) {
+func TestKeepReplicaOptionRetainsDetachedReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 4, replicas: 1, nodes: 2})
 		defer w.close()

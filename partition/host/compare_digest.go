@@ -106,7 +106,7 @@ func (c *comparer) lastStored(p partition.ID) partition.Seq {
 
 // closeView closes a view. If the read's error err indicates corruption, it reports the replica as corrupt.
 func (c *comparer) closeView(p partition.ID, view *replicaView, err error) {
-	c.replicas.reportDamage(p, view.slot, err)
+	c.replicas.reportCorruption(p, view.slot, err)
 	if err := view.Close(); err != nil {
 		c.logger.Error("cannot close a view", "error", err)
 	}

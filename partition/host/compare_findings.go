@@ -115,7 +115,7 @@ func (fs *findings) summary(m *partition.Map) (differences []Difference, keys in
 	defer fs.mu.Unlock()
 
 	counts := make(map[partition.NodeID]int)
-	opponents := make(map[partition.NodeID][]partition.NodeID)
+	disagreeingNodes := make(map[partition.NodeID][]partition.NodeID)
 	for _, f := range fs.queue {
 		if m.Table[f.partition].Term != f.term {
 			continue
@@ -123,12 +123,12 @@ func (fs *findings) summary(m *partition.Map) (differences []Difference, keys in
 		keys++
 		for _, node := range f.outvoted() {
 			counts[node]++
-			opponents[node] = append(opponents[node], f.opponents(node)...)
+			disagreeingNodes[node] = append(disagreeingNodes[node], f.disagreeingNodes(node)...)
 		}
 	}
 
 	for _, node := range slices.Sorted(maps.Keys(counts)) {
-		differences = append(differences, Difference{Node: nameOf(m, node), From: namesOf(m, opponents[node]), Keys: counts[node]})
+		differences = append(differences, Difference{Node: nameOf(m, node), From: namesOf(m, disagreeingNodes[node]), Keys: counts[node]})
 	}
 	return differences, keys
 }

@@ -129,7 +129,7 @@ func (page *comparedPage) disputedKeys(self partition.NodeID) (disputed []disput
 	nodes := slices.Sorted(maps.Keys(recordsByNode))
 	for _, key := range slices.Sorted(maps.Keys(byKey)) {
 		d := disputedKey{key: key, nodes: nodes, records: byKey[key]}
-		if page.within.Contains([]byte(key)) && len(d.opponents(self)) > 0 {
+		if page.within.Contains([]byte(key)) && len(d.disagreeingNodes(self)) > 0 {
 			disputed = append(disputed, d)
 		}
 	}
@@ -149,13 +149,13 @@ type recordID struct {
 	hash  uint64
 }
 
-// opponents returns the nodes whose record differs from node's record.
-func (d *disputedKey) opponents(node partition.NodeID) []partition.NodeID {
+// disagreeingNodes returns the nodes whose record differs from node's record.
+func (d *disputedKey) disagreeingNodes(node partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(d.nodes), func(other partition.NodeID) bool { return d.records[other] == d.records[node] })
 }
 
 // outvoted returns the nodes whose record is not shared by a majority. If there is no majority, it returns all nodes.
 func (d *disputedKey) outvoted() []partition.NodeID {
-	hasMajority := func(node partition.NodeID) bool { return 2*len(d.opponents(node)) < len(d.nodes) }
+	hasMajority := func(node partition.NodeID) bool { return 2*len(d.disagreeingNodes(node)) < len(d.nodes) }
 	return slices.DeleteFunc(slices.Clone(d.nodes), hasMajority)
 }

@@ -210,7 +210,7 @@ func TestComparisonFindsEachDifferenceUnderLoad(t *testing.T) {
 	}
 }
 
-func TestComparisonNamesBothOfTwo(t *testing.T) {
+func TestComparisonReportsBothNodesWhenTwoReplicasDiffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, twoOfOne, time.Second)
 		defer w.close()
@@ -228,7 +228,7 @@ func TestComparisonNamesBothOfTwo(t *testing.T) {
 
 // The follower's log is sometimes behind the primary's view, and sometimes ahead. The sums must match in both cases,
 // without a key-by-key comparison.
-func TestWritesInFlightChangeNoSum(t *testing.T) {
+func TestComparisonSumsMatchDespiteInflightWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, threeOfOne, 100*time.Millisecond)
 		defer w.close()
@@ -252,7 +252,7 @@ func TestWritesInFlightChangeNoSum(t *testing.T) {
 	})
 }
 
-func TestFollowerRefusesWhatItCannotJudge(t *testing.T) {
+func TestFollowerRejectsDigestWhenStateIsNotComparable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, twoOfOne, 0)
 		defer w.close()
@@ -287,7 +287,7 @@ func TestFollowerRefusesWhatItCannotJudge(t *testing.T) {
 	})
 }
 
-func TestRecordsThatMayRightlyDifferAreLeftOut(t *testing.T) {
+func TestComparisonSkipsRecordsThatMayLegitimatelyDiffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, twoOfOne, time.Second)
 		defer w.close()
@@ -310,7 +310,7 @@ func TestRecordsThatMayRightlyDifferAreLeftOut(t *testing.T) {
 	})
 }
 
-func TestComparisonIsSureOrSaysNothing(t *testing.T) {
+func TestComparisonReportsOnlyConfirmedResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, twoOfOne, time.Second)
 		defer w.close()
@@ -331,7 +331,7 @@ func TestComparisonIsSureOrSaysNothing(t *testing.T) {
 	})
 }
 
-func TestComparisonBeginsWithItsLevel(t *testing.T) {
+func TestComparisonWaitsForFeatureLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, threeOfOne, 0)
 		defer w.close()
@@ -350,7 +350,7 @@ func TestComparisonBeginsWithItsLevel(t *testing.T) {
 	})
 }
 
-func TestPartitionIsDueDailyAndAfterItsReplicasChange(t *testing.T) {
+func TestPartitionIsComparedDailyAndAfterReplicasChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, shape{partitions: 1, replicas: 2, nodes: 3}, 0)
 		defer w.close()
@@ -373,7 +373,7 @@ func TestPartitionIsDueDailyAndAfterItsReplicasChange(t *testing.T) {
 	})
 }
 
-func TestPartitionIsDueAgainIfReplicaHasMissedAPage(t *testing.T) {
+func TestPartitionIsComparedAgainIfReplicaMissedPage(t *testing.T) {
 	row := &partition.Row{InSync: threeOfOne.ids()}
 	progress := comparisonProgress{running: coverage{time.Now(), row.InSync}}
 
@@ -412,7 +412,7 @@ func TestNodeThatKeepsRestartingComparesEveryPartition(t *testing.T) {
 	})
 }
 
-func TestFindingOutlastsTheAbsenceOfAFollower(t *testing.T) {
+func TestDifferenceStaysReportedWhileFollowerIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, threeOfOne, time.Second)
 		defer w.close()
@@ -439,7 +439,7 @@ func TestFindingOutlastsTheAbsenceOfAFollower(t *testing.T) {
 	})
 }
 
-func TestFindingEndsWithItsReplicaOrItsTerm(t *testing.T) {
+func TestDifferenceIsClearedWhenReplicaIsRemovedOrTermEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, threeOfOne, time.Second)
 		defer w.close()
@@ -461,7 +461,7 @@ func TestFindingEndsWithItsReplicaOrItsTerm(t *testing.T) {
 
 // After a replica is rebuilt from a corrupt primary, the only correct replica is outvoted. The log must show both
 // results.
-func TestVoteThatTurnsIsLoggedAgain(t *testing.T) {
+func TestDifferenceIsLoggedAgainWhenMajorityChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, threeOfOne, time.Second)
 		defer w.close()
@@ -505,7 +505,7 @@ func TestFindingsAreBoundedAndNoneIsSkipped(t *testing.T) {
 	})
 }
 
-func TestLongPassKeepsItsPaceAndEndsFindingsMeanwhile(t *testing.T) {
+func TestLongComparisonIsThrottledAndClearsFixedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const values, valueBytes = 12, comparePageBytes
 		w := startComparing(t, threeOfOne, time.Second)
@@ -554,7 +554,7 @@ func TestComparisonYieldsToPacedWork(t *testing.T) {
 	}
 }
 
-func TestPartitionThatIsAlwaysDueStarvesNoOther(t *testing.T) {
+func TestComparisonOfOnePartitionDoesNotStarveOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lessThanAPage = time.Millisecond
 		w := startComparing(t, shape{partitions: 2, replicas: 2, nodes: 2}, lessThanAPage)

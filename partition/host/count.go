@@ -64,7 +64,7 @@ func (r *pageReader) countPartitions(req *rpc.Count) error {
 
 	r.scanned = 0
 	start := time.Now()
-	for req.Finished < len(req.Partitions) && !r.isSpent(maxCountScanned, start) {
+	for req.Finished < len(req.Partitions) && !r.hasReachedLimit(maxCountScanned, start) {
 		isFirstRead := r.scanned == 0
 		s := merge.Stream{Partition: req.Partitions[req.Finished], After: req.Resume, ReadAhead: countReadKeys}
 		if len(req.Resume) == 0 {

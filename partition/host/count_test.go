@@ -41,7 +41,7 @@ func TestCountMatchesListing(t *testing.T) {
 	})
 }
 
-func TestCountOutlastsTimeoutAndHandover(t *testing.T) {
+func TestLongCountSurvivesTimeoutAndHandover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = maxCountScanned + 3000
 		w := &world{t: t, shared: newSharedMap(shape{partitions: 2, replicas: 2, nodes: 2}), net: newNetwork(7), nodes: make(map[id]*node)}

@@ -29,7 +29,7 @@
 // Transactions (package txn has the protocol):
 //
 //	txn_steps.go        executes transaction steps; txn_barrier.go makes reads wait for intents
-//	txn_look.go         optimistic reads, for read-only transactions
+//	txn_optimistic.go   optimistic reads, for read-only transactions
 //	txn_finish.go       finishes abandoned transactions; txn_receipts.go deletes expired receipts
 //
 // Replication:
@@ -54,7 +54,7 @@
 //
 //	replicas.go         the replicas in the store; view.go reads a point-in-time view of one
 //	indexer.go          builds and sweeps the key index, and drops it when space runs short
-//	damage.go           reports corrupt replicas, and stops a node that cannot write; scrubber.go finds corruption
+//	corruption.go       reports corrupt replicas, and stops a node that cannot write; scrubber.go finds corruption
 //	compare.go          compares the replicas of each partition daily; compare_page.go compares one page,
 //	                    compare_digest.go hashes it, and compare_findings.go tracks the keys that differ
 //	ttl_expiry.go       deletes expired values; ttl_clock.go reads the TTL clock; ttl_renewal.go renews large values
@@ -71,15 +71,15 @@
 // Host.dispatch hands the core's output to the goroutines that do the work. Host.start starts all of them:
 //
 //	sender.run, committer.run, pacer.run, expirer.run, chunkAdmission.run, indexer.run
-//	rescuer.run, rescuer.reportProofs, scrubber.run
+//	rescuer.run, rescuer.reportRollbacks, scrubber.run
 //	transfers.runChunked    starts a goroutine for each transfer
 //	finisher.run            starts a goroutine for each transaction that it finishes
 //	transfers.runRecovery   reads for recoveries; two goroutines
 //	Host.watchMap, Host.proposeChanges
-//	Host.logOwnHealth, Host.logDrops, Host.boundJournals, Host.stepAsideIfDamaged
+//	Host.logOwnHealth, Host.logDrops, Host.boundJournals, Host.exitIfWritesBlocked
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
 //	indexer.supervise       5 times a second: compares the key index with the free space
-//	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.repair, replicas.keepUpStore    on timers
+//	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.repair, replicas.maintainStore    on timers
 //	ttlClock.save, replicas.refreshSegmentFilter, comparer.run    on timers
 //
 // Close stops them and waits. Each request from another node has a goroutine to itself (Host.Serve). Only small

@@ -85,7 +85,7 @@ func (d *slowReads) overtake(t *testing.T, first, second func()) {
 }
 
 // The store returns the record as of the start of the read. The core must detect that it may be stale.
-func TestRenewalKeepsWriteThatOvertookItsRead(t *testing.T) {
+func TestRenewalDoesNotUndoConcurrentWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, d, closeAll := openCold(t)
 		defer closeAll()

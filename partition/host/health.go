@@ -26,20 +26,20 @@ type Sickness struct {
 	CaughtUp bool // result of replica.Node.HasCaughtUp
 }
 
-// publishedSickness lets any goroutine read the Sickness of the last tick without a lock.
-type publishedSickness struct {
+// publishedSlowness lets any goroutine read the Sickness of the last tick without a lock.
+type publishedSlowness struct {
 	last    atomic.Pointer[Sickness]
 	changed notify.Signal
 }
 
-func (p *publishedSickness) load() Sickness {
+func (p *publishedSlowness) load() Sickness {
 	if last := p.last.Load(); last != nil {
 		return *last
 	}
 	return Sickness{}
 }
 
-func (p *publishedSickness) update(s Sickness) {
+func (p *publishedSlowness) update(s Sickness) {
 	last := p.load()
 	if !maps.Equal(s.Nodes, last.Nodes) || !slices.Equal(s.BadLinks, last.BadLinks) || s.CaughtUp != last.CaughtUp {
 		p.last.Store(new(s))
@@ -48,13 +48,13 @@ func (p *publishedSickness) update(s Sickness) {
 }
 
 // Sickness returns the slow nodes as of the last tick. It is cheap enough for every request.
-func (h *Host) Sickness() Sickness { return h.sickness.load() }
+func (h *Host) Sickness() Sickness { return h.slowness.load() }
 
 // SicknessChanged returns a channel that is closed when Sickness changes.
-func (h *Host) SicknessChanged() <-chan struct{} { return h.sickness.changed.Next() }
+func (h *Host) SicknessChanged() <-chan struct{} { return h.slowness.changed.Next() }
 
-// sicknessLocked returns the slow nodes known to the core, plus this node if its clock stalls frequently.
-func (c *lockedCore) sicknessLocked(now health.Instant) Sickness {
+// slownessLocked returns the slow nodes known to the core, plus this node if its clock stalls frequently.
+func (c *lockedCore) slownessLocked(now health.Instant) Sickness {
 	s := Sickness{Nodes: c.node.DegradedNodes()}
 	if c.stalls.AreFrequent(now) && s.Nodes[c.cfg.Self] != health.DiskStuck {
 		if s.Nodes == nil {

@@ -23,14 +23,14 @@ type indexer struct {
 	generation storage.Generation
 	replicas   *replicas
 	routes     func() *router.Routes
-	room       func() int64  // Config.IndexRoom
+	spareBytes func() int64  // Config.IndexRoom
 	stepDelay  time.Duration // Config.IndexStepDelay
 	pacer      *pacer
 	logger     *slog.Logger
 
-	woken     chan struct{} // signalled when the index needs a build or a sweep
-	grown     chan struct{} // signalled after every indexCheckBytes stored
-	lacksRoom atomic.Bool
+	woken      chan struct{} // signalled when the index needs a build or a sweep
+	grown      chan struct{} // signalled after every indexCheckBytes stored
+	lacksSpace atomic.Bool
 
 	uncheckedBytes int // bytes stored since grown was signalled; only noteStored uses it
 
@@ -50,9 +50,9 @@ const (
 	// the index, the delay before rebuilding doubles, up to maxIndexBackoff, because free space fluctuates with
 	// compactions and every build reads all data.
 	indexRetryDelay, maxIndexBackoff = 10 * time.Second, time.Hour
-	// After a sweep, the indexer pauses for sweepRestFactor times the sweep's duration, up to maxSweepRest. Each sweep
+	// After a sweep, the indexer pauses for sweepPauseFactor times the sweep's duration, up to maxSweepPause. Each sweep
 	// reads the whole index, and a rebalance that drops replicas one by one would otherwise cause continuous sweeps.
-	sweepRestFactor, maxSweepRest = 10, 10 * time.Minute
+	sweepPauseFactor, maxSweepPause = 10, 10 * time.Minute
 )
 
 func (ix *indexer) state() storage.IndexState {
@@ -62,7 +62,7 @@ func (ix *indexer) state() storage.IndexState {
 		return storage.IndexReady
 	case m == nil || m.Level < partition.IndexLevel:
 		return storage.IndexWaiting
-	case ix.lacksRoom.Load():
+	case ix.lacksSpace.Load():
 		return storage.IndexNoRoom
 	}
 	return storage.IndexBuilding
@@ -109,8 +109,8 @@ func (ix *indexer) decide(ctx context.Context) {
 	case index.IsDamaged:
 		ix.logger.Error("the key index is damaged: it is built again, and listings are slower until then")
 		err = ix.drop(ctx)
-	case ix.room() < 0:
-		ix.lacksRoom.Store(true)
+	case ix.spareBytes() < 0:
+		ix.lacksSpace.Store(true)
 		ix.logger.Warn("no room for the key index: it is dropped, and listings are slower until this node has more space",
 			"bytes", ix.store.IndexBytes())
 		err = ix.drop(ctx)
@@ -135,10 +135,10 @@ func (ix *indexer) createIfItFits() error {
 		return err
 	}
 
-	missing := needed - ix.room()
-	lackedRoom := ix.lacksRoom.Swap(missing > 0)
+	missing := needed - ix.spareBytes()
+	lackedSpace := ix.lacksSpace.Swap(missing > 0)
 	if missing > 0 {
-		if !lackedRoom {
+		if !lackedSpace {
 			ix.logger.Warn("no room for the key index: it is postponed, and listings are slower until this node has more space",
 				"missing_bytes", missing)
 		}
@@ -173,7 +173,7 @@ func (ix *indexer) run(ctx context.Context) {
 			}
 			notify.Sleep(ctx, indexRetryDelay)
 		} else if isSweep {
-			notify.Sleep(ctx, min(sweepRestFactor*time.Since(start), maxSweepRest))
+			notify.Sleep(ctx, min(sweepPauseFactor*time.Since(start), maxSweepPause))
 		}
 		isFailing = err != nil
 	}
@@ -218,7 +218,7 @@ func (ix *indexer) step() (more bool, err error) {
 	ix.pacer.charge(read, bulkWork)
 	if errors.Is(err, storage.ErrCorrupt) {
 		for p := range ix.replicas.states {
-			ix.replicas.reportDamage(partition.ID(p), at, err) // affects only the partition stored in slot at
+			ix.replicas.reportCorruption(partition.ID(p), at, err) // affects only the partition stored in slot at
 		}
 	}
 	return more, err

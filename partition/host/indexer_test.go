@@ -58,7 +58,7 @@ func (w *world) expectNoIndex(on id, want storage.IndexState) {
 	}
 }
 
-func TestIndexWaitsForItsLevelAndIsPaced(t *testing.T) {
+func TestIndexBuildWaitsForFeatureLevelAndIsThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := worldBeforeIndex(t, 200, func(c *Config) { c.BackgroundRate = indexStepBytes / 2 }, 1)
 		defer w.close()
@@ -78,18 +78,18 @@ func TestIndexWaitsForItsLevelAndIsPaced(t *testing.T) {
 }
 
 //test:race
-func TestIndexGivesWayToData(t *testing.T) {
+func TestIndexIsDroppedWhenSpaceIsLow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var room atomic.Int64
-		room.Store(100)
-		w := worldBeforeIndex(t, 20, func(c *Config) { c.IndexRoom = room.Load }, 1)
+		var spareBytes atomic.Int64
+		spareBytes.Store(100)
+		w := worldBeforeIndex(t, 20, func(c *Config) { c.IndexRoom = spareBytes.Load }, 1)
 		defer w.close()
 		w.setFeatureLevel(partition.IndexLevel)
 		w.expectNoIndex(1, storage.IndexNoRoom)
-		room.Store(1 << 20)
+		spareBytes.Store(1 << 20)
 		w.awaitIndexEntries(1, 20)
 
-		room.Store(-1)
+		spareBytes.Store(-1)
 		w.put(1, "key0", strings.Repeat("v", indexCheckBytes))
 		synctest.Wait()
 		if w.node(1).cfg.Store.Index().Exists {
@@ -97,7 +97,7 @@ func TestIndexGivesWayToData(t *testing.T) {
 		}
 		w.expectNoIndex(1, storage.IndexNoRoom)
 		w.put(1, "meanwhile", "v")
-		room.Store(1 << 20)
+		spareBytes.Store(1 << 20)
 		w.expectNoIndex(1, storage.IndexNoRoom) // it backs off
 		w.awaitIndexEntries(1, 21)
 	})
@@ -117,7 +117,7 @@ func TestIndexFollowsMovingReplicas(t *testing.T) {
 	})
 }
 
-func TestIndexBuildReplacesDamagedReplica(t *testing.T) {
+func TestIndexBuildReplacesCorruptReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := worldBeforeIndex(t, 48, nil, 1, 2)
 		defer w.close()

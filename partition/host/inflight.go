@@ -73,9 +73,9 @@ type inflightOps struct {
 	lastTicket     replica.Ticket // only rises, so a ticket is never reused
 
 	// tickBacklogs updates these fields on every tick.
-	uptime     time.Duration // the sum of all ticks
-	backlogged []writeQueue
-	backlogMap *partition.Map // provides the in-sync nodes that a partition's writes wait for
+	uptime           time.Duration // the sum of all ticks
+	backloggedQueues []writeQueue
+	backlogMap       *partition.Map // provides the in-sync nodes that a partition's writes wait for
 }
 
 // admit returns a new operation whose key and value have the given size, or an error if it would exceed a limit. If the
@@ -94,7 +94,7 @@ func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, writ
 		return nil, errPartitionFull
 	case ops.bytes > 0 && ops.bytes+w.bytes > maxInflightBytes:
 		return nil, errNodeFull
-	case write && ops.meetsBacklog(w):
+	case write && ops.wouldJoinBacklog(w):
 		return nil, errBacklog
 	}
 	return w, nil

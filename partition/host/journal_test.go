@@ -45,7 +45,7 @@ func (w *world) addKeys(count, length int) []string {
 	return keys
 }
 
-func TestChangedKeysMayExceedTheirMemory(t *testing.T) {
+func TestChangedKeysAreCompleteBeyondMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := twoNodes(t, nil)
 		defer w.close()
@@ -56,7 +56,7 @@ func TestChangedKeysMayExceedTheirMemory(t *testing.T) {
 	})
 }
 
-func TestJournalGivesWayWhenSpaceIsLow(t *testing.T) {
+func TestJournalIsDeletedWhenSpaceIsLow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var low atomic.Bool
 		w := twoNodes(t, func(cfg *Config) {

@@ -135,14 +135,14 @@ func (errs *partitionErrors) add(p partition.ID, err error) {
 // pageReader reads one page of a listing, or one step of a count.
 type pageReader struct {
 	*listings
-	caller    rpc.Caller
-	routes    *router.Routes
-	listing   *partition.Listing
-	keys      keyRange        // from the cursor to the end of the listing
-	hasAllLed bool            // the listing covers exactly the partitions where this node is the primary
-	refused   partitionErrors // the partitions that the page does not cover
-	scanned   int             // keys scanned so far; limited by maxPageScanned
-	hasWorker bool
+	caller          rpc.Caller
+	routes          *router.Routes
+	listing         *partition.Listing
+	keys            keyRange        // from the cursor to the end of the listing
+	hasAllPrimaries bool            // the listing covers exactly the partitions where this node is the primary
+	refused         partitionErrors // the partitions that the page does not cover
+	scanned         int             // keys scanned so far; limited by maxPageScanned
+	hasWorker       bool
 
 	pageWaits
 	maySkip bool     // rpc.List.MaySkip: skip keys that stay locked, instead of failing
@@ -172,7 +172,7 @@ func (ls *listings) newPageReader(
 
 	r := &pageReader{
 		listings: ls, caller: caller, routes: routes, listing: l,
-		keys: keys, hasAllLed: ledAt != 0 || slices.Equal(l.Partitions, led),
+		keys: keys, hasAllPrimaries: ledAt != 0 || slices.Equal(l.Partitions, led),
 	}
 	r.findLocked()
 	return r, nil
@@ -222,7 +222,7 @@ func (r *pageReader) acquireWorker() error {
 // replica.Node.Contended clears all other partitions in one call.
 func (r *pageReader) contended(now health.Instant) []partition.ID {
 	partitions := r.listing.Partitions
-	if r.hasAllLed {
+	if r.hasAllPrimaries {
 		_ = r.core.query(func(core *replica.Node) error { // if the core has stopped, each partition's check says so
 			if contended, ok := core.Contended(r.routes.Version, r.keys.from, r.keys.to, now); ok {
 				partitions = contended
@@ -238,7 +238,7 @@ func (r *pageReader) wants(p partition.ID) bool {
 	if r.refused[p] != nil {
 		return false
 	}
-	if r.hasAllLed {
+	if r.hasAllPrimaries {
 		return r.routes.Table[p].Primary == r.core.cfg.Self
 	}
 	_, found := slices.BinarySearch(r.listing.Partitions, p)
@@ -251,7 +251,7 @@ func (r *pageReader) merge(streams []*merge.Stream, readMore func(*merge.Stream)
 	r.scanned = 0
 	start := time.Now()
 	refill := func(s *merge.Stream) error {
-		if r.isSpent(maxPageScanned, start) {
+		if r.hasReachedLimit(maxPageScanned, start) {
 			return errPageLimit
 		}
 		return readMore(s)
@@ -259,7 +259,7 @@ func (r *pageReader) merge(streams []*merge.Stream, readMore func(*merge.Stream)
 	return merge.Page(r.listing, streams, refill, r.readListed)
 }
 
-func (r *pageReader) isSpent(maxScanned int, start time.Time) bool {
+func (r *pageReader) hasReachedLimit(maxScanned int, start time.Time) bool {
 	return r.scanned >= maxScanned || time.Since(start) >= pageTimeout
 }
 
@@ -342,11 +342,11 @@ func (read *rangeRead) putInto(s *merge.Stream) {
 	s.Done = read.last == nil
 }
 
-// passFolderKey prevents the range from ending at a folder key such as "a/". Used as a cursor, that key would skip the
+// extendPastFolderKey prevents the range from ending at a folder key such as "a/". Used as a cursor, that key would skip the
 // whole folder, even if the key turns out not to exist. If it returns true, it has extended the range to the next
 // possible key, which the caller must read. Reverse listings need no adjustment, because there the folder key comes
 // last in its folder.
-func (read *rangeRead) passFolderKey(l *partition.Listing) bool {
+func (read *rangeRead) extendPastFolderKey(l *partition.Listing) bool {
 	if l.Reverse || read.last == nil || !bytes.Equal(l.CommonPrefix(read.last), read.last) {
 		return false
 	}

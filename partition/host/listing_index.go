@@ -204,26 +204,26 @@ func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionE
 		return read, nil, err
 	}
 
-	unsure := read.expired
+	keysToReread := read.expired
 	covered := read.covered(ir.listing)
 	now := ir.core.clock()
 	for _, p := range ir.contended(now) {
 		if ir.refused[p] == nil {
 			pending, err := ir.core.pending(ir.routes, p, covered, now)
 			failed.add(p, err)
-			unsure = append(unsure, pending...)
+			keysToReread = append(keysToReread, pending...)
 		}
 	}
 
 	for p := range ir.locked {
-		unsure = ir.appendLocked(unsure, p, covered)
+		keysToReread = ir.appendLocked(keysToReread, p, covered)
 	}
-	if read.passFolderKey(ir.listing) {
-		unsure = append(unsure, read.last)
+	if read.extendPastFolderKey(ir.listing) {
+		keysToReread = append(keysToReread, read.last)
 	}
 
-	merge.Sort(ir.listing, unsure)
-	for _, key := range unsure {
+	merge.Sort(ir.listing, keysToReread)
+	for _, key := range keysToReread {
 		p := ir.routes.PartitionOf(key)
 		if ir.wants(p) && failed[p] == nil {
 			failed.add(p, ir.reread(&read, key))

@@ -193,7 +193,7 @@ func (w *world) leadOnlyFirstAtNode2() {
 }
 
 // Node 2 has all keys in its index, and leads a sixteenth of them.
-func TestListingAtNodeThatLeadsFewOfItsKeys(t *testing.T) {
+func TestListingWorksWhenNodeIsPrimaryForFewIndexedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()
@@ -213,7 +213,7 @@ func TestListingAtNodeThatLeadsFewOfItsKeys(t *testing.T) {
 
 // Node 2 cannot get a worker while it skips index entries of node 1's partitions, so its page ends at one of node 1's
 // keys.
-func TestListingKeepsKeyAtWhichAnotherPrimaryHasStopped(t *testing.T) {
+func TestListingIncludesKeyThatEndsAnotherPrimarysPage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()
@@ -253,7 +253,7 @@ func TestListingKeepsKeyAtWhichAnotherPrimaryHasStopped(t *testing.T) {
 	})
 }
 
-func TestListingRefusesOnlyPartitionsOfOthers(t *testing.T) {
+func TestListingRejectsOnlyPartitionsOfOtherPrimaries(t *testing.T) {
 	withAndWithoutIndex(t, threeNodesInMemory, func(t *testing.T, w *world) {
 		var want []string
 		for i := range 50 {

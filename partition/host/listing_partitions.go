@@ -115,16 +115,16 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 	}
 
 	covered := read.covered(r.listing)
-	unsure, err := r.core.pending(r.routes, s.Partition, covered, now)
+	keysToReread, err := r.core.pending(r.routes, s.Partition, covered, now)
 	if err != nil {
 		return err
 	}
-	unsure = r.appendLocked(unsure, s.Partition, covered)
-	if read.passFolderKey(r.listing) && r.routes.PartitionOf(read.last) == s.Partition {
-		unsure = append(unsure, read.last)
+	keysToReread = r.appendLocked(keysToReread, s.Partition, covered)
+	if read.extendPastFolderKey(r.listing) && r.routes.PartitionOf(read.last) == s.Partition {
+		keysToReread = append(keysToReread, read.last)
 	}
 
-	for _, key := range append(unsure, read.expired...) {
+	for _, key := range append(keysToReread, read.expired...) {
 		if err := r.reread(&read.rangeRead, key); err != nil {
 			return err
 		}

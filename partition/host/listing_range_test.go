@@ -137,7 +137,7 @@ func TestRangeWaitsOnlyForStuckLocksThatCouldChangeIt(t *testing.T) {
 }
 
 // Node 1 responds at once, and gets a key while the page waits for the failover of the other partition.
-func TestPageHasWhatWasWrittenWhileItWaited(t *testing.T) {
+func TestPageIncludesKeyWrittenDuringFailoverWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 2, replicas: 2, nodes: 3})
 		defer w.close()

@@ -33,7 +33,7 @@ func TestListingOfSizesCarriesNoValues(t *testing.T) {
 	})
 }
 
-func TestListingOfSizesWaitsForItsLevelAndIsPaced(t *testing.T) {
+func TestSizeListingNeedsFeatureLevelAndIsThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys, valueBytes = 10, 1000
 		w := worldBeforeIndex(t, 0, func(c *Config) { c.BackgroundRate = valueBytes }, 1)

@@ -197,7 +197,7 @@ func TestListingProgressesDuringMassExpiry(t *testing.T) {
 }
 
 // A listing must wait if a value has expired and cannot be removed now. It must not block other listings.
-func TestListingThatWaitsBlocksNoOthers(t *testing.T) {
+func TestWaitingListingDoesNotBlockOtherListings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 3, nodes: 3})
 		defer w.close()

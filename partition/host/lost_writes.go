@@ -28,18 +28,18 @@ const (
 // which keep their timestamps. The local replica does not change until the rescue is done. After a restart, the core
 // therefore requests the rescue again, and it resumes from a stored checkpoint.
 type rescuer struct {
-	replicas *replicas
-	ttlNow   func() (partition.Time, error)
-	write    func(context.Context, partition.Op) (partition.Outcome, partition.Info, error)
-	session  func(context.Context) (*router.Session, error)
-	jobDone  func(replica.Job, replica.JobResult)
-	logger   *slog.Logger
-	jobs     *queue[replica.Job] // one for each replica
-	proofs   *queue[time.Time]   // times at which rollbacks were detected
+	replicas  *replicas
+	ttlNow    func() (partition.Time, error)
+	write     func(context.Context, partition.Op) (partition.Outcome, partition.Info, error)
+	session   func(context.Context) (*router.Session, error)
+	jobDone   func(replica.Job, replica.JobResult)
+	logger    *slog.Logger
+	jobs      *queue[replica.Job] // one for each replica
+	rollbacks *queue[time.Time]   // times at which rollbacks were detected
 
 	// For the status:
-	provedAt  atomic.Pointer[time.Time]
-	rewritten atomic.Int64 // number of rescued partitions
+	rollbackAt atomic.Pointer[time.Time]
+	rewritten  atomic.Int64 // number of rescued partitions
 
 	// Since the last report to the operator:
 	partitions int
@@ -47,10 +47,10 @@ type rescuer struct {
 	superseded atomic.Int64 // keys for which the cluster has a later write, which stays
 }
 
-// reportProofs logs each detected rollback, even if it needs no rescue.
-func (r *rescuer) reportProofs(ctx context.Context) {
-	for at := range r.proofs.all(ctx) {
-		r.provedAt.Store(&at)
+// reportRollbacks logs each detected rollback, even if it needs no rescue.
+func (r *rescuer) reportRollbacks(ctx context.Context) {
+	for at := range r.rollbacks.all(ctx) {
+		r.rollbackAt.Store(&at)
 		r.logger.Error("the cluster went back in time: it lacks acknowledged writes that this node has. " +
 			"Another node must have started with an old data directory, such as a restored disk image. " +
 			"This node brings them back; later writes stay")

@@ -153,7 +153,7 @@ func shareOfCap(ctx context.Context, p *pacer, kind workKind, stepBytes int) flo
 	return float64(total) / length.Seconds() / p.fixed.rate
 }
 
-func TestIncrementGetsItsShareOfTheCap(t *testing.T) {
+func TestIncrementalBackupGetsFairShareOfRateLimit(t *testing.T) {
 	const maxRate, smallPage = 1 << 20, 16 << 10
 	for _, c := range []struct {
 		name      string
@@ -182,7 +182,7 @@ func TestIncrementGetsItsShareOfTheCap(t *testing.T) {
 }
 
 // Even at high client latency, an incremental backup must take less time than the writes that it covers.
-func TestIncrementGainsOnWritesWhileThrottled(t *testing.T) {
+func TestIncrementalBackupOutpacesWritesWhileThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const values, writing = 100, 2 * time.Second // three times minBackgroundRate
 		w := twoNodes(t, nil)

@@ -12,8 +12,8 @@ import (
 const (
 	// readConcurrency is how many reads of one request or loop wait for the disk at the same time.
 	readConcurrency = 8
-	// coldStep is the duration from which a read is assumed to have missed the caches.
-	coldStep = 200 * time.Microsecond
+	// cacheMissLatency is the duration from which a read is assumed to have missed the caches.
+	cacheMissLatency = 200 * time.Microsecond
 	// prefetchSteps is the maximum number of keys to prefetch at once. Their blocks fit easily in the smallest block
 	// cache.
 	prefetchSteps = 64
@@ -44,7 +44,7 @@ func readAll(n int, read func(i int)) {
 		read(next)
 		next++
 
-		if time.Since(start) >= coldStep {
+		if time.Since(start) >= cacheMissLatency {
 			count := min(n-next, prefetchSteps)
 			readConcurrently(count, readConcurrency, func(i int) { read(next + i) })
 			next += count
@@ -63,7 +63,7 @@ type prefetcher struct {
 // one. step may call read concurrently with offsets from the current iteration, starting at 0.
 func (p *prefetcher) step(remaining int, read func(ahead int)) {
 	now := time.Now()
-	hasWaited := !p.stepStart.IsZero() && now.Sub(p.stepStart) >= coldStep
+	hasWaited := !p.stepStart.IsZero() && now.Sub(p.stepStart) >= cacheMissLatency
 	if p.ahead == 0 && hasWaited {
 		p.ahead = min(remaining, prefetchSteps)
 		readConcurrently(p.ahead, readConcurrency, read)

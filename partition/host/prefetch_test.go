@@ -14,7 +14,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestLoopsDoNotReadInTurn(t *testing.T) {
+func TestMultiKeyRequestsReadDiskConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startColdNode(t, sessionSet{sessions: 20_000, partitions: 64, ttl: time.Hour}, vfs.NewMem(), "data")
 		defer n.close()
@@ -64,7 +64,7 @@ func TestLoopsDoNotReadInTurn(t *testing.T) {
 	})
 }
 
-func TestChangedKeysAreNotReadInTurn(t *testing.T) {
+func TestChangedKeysAreReadConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startColdNode(t, sessionSet{sessions: 3000, partitions: 1, ttl: time.Hour}, vfs.NewMem(), "data")
 		defer n.close()
@@ -127,7 +127,7 @@ func TestImportWithTTLsReadsFewKeys(t *testing.T) {
 	})
 }
 
-func TestHostForgetsFormerLargeValue(t *testing.T) {
+func TestWritesStopReadingAfterLargeValueIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := meteredNode(t, 1)
 		defer w.close()

@@ -127,7 +127,7 @@ func TestReadAheadServesDeletesOfListedKeys(t *testing.T) {
 }
 
 // A former primary catches up by chunks, in the same slot, and may then serve again.
-func TestReadAheadKeepsNoRecordThatAWriteMayHaveChanged(t *testing.T) {
+func TestReadAheadIsInvalidatedByWrites(t *testing.T) {
 	const slot = 1
 	key := []byte("k")
 	entry := func(kind partition.EntryKind, key []byte) []partition.Entry {

@@ -17,14 +17,14 @@ const noSlot storage.Slot = 0
 type replicas struct {
 	self          partition.NodeID
 	store         *storage.Store
-	core          *lockedCore // for reportDamage
+	core          *lockedCore // for reportCorruption
 	currentMap    func() *partition.Map
 	keepsJournals func() bool
 	afterRead     func() // Config.AfterRead
 	logger        *slog.Logger
 
-	damages atomic.Uint64     // replicas found corrupt since Open
-	found   []storage.Replica // in the store at Open; consumed by init
+	corruptCount atomic.Uint64     // replicas found corrupt since Open
+	found        []storage.Replica // in the store at Open; consumed by init
 	// states is indexed by partition. init creates it before the router gets its first map, so only code that has a
 	// map may use it.
 	states []replicaState
@@ -95,7 +95,7 @@ func resultOf(found bool, rec partition.Record) partition.Result {
 	return partition.Result{Found: true, Record: rec}
 }
 
-// forEach calls f for each replica until ctx is done, and passes its errors to reportDamage.
+// forEach calls f for each replica until ctx is done, and passes its errors to reportCorruption.
 func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error) {
 	if rs.currentMap() == nil {
 		return
@@ -104,21 +104,21 @@ func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error
 		p := partition.ID(i)
 		slot := rs.slot(p)
 		if slot != noSlot && ctx.Err() == nil {
-			rs.reportDamage(p, slot, f(slot))
+			rs.reportCorruption(p, slot, f(slot))
 		}
 	}
 }
 
-// storeUpkeepInterval is how often keepUpStore runs.
-const storeUpkeepInterval = 2 * time.Second
+// storeMaintenanceInterval is how often maintainStore runs.
+const storeMaintenanceInterval = 2 * time.Second
 
-// keepUpStore bounds the compacted logs, and refreshes the filter of receipts.
-func (rs *replicas) keepUpStore(ctx context.Context) {
+// maintainStore bounds the compacted logs, and refreshes the filter of receipts.
+func (rs *replicas) maintainStore(ctx context.Context) {
 	rs.store.BoundCompacted()
 	_ = rs.store.RefreshReceiptFilter(ctx) // the old filter stays valid, and lookups report any corruption
 }
 
-// refreshSegmentFilter rebuilds the store's segment filter if needed. It runs separately from keepUpStore, because it
+// refreshSegmentFilter rebuilds the store's segment filter if needed. It runs separately from maintainStore, because it
 // may take minutes.
 func (rs *replicas) refreshSegmentFilter(ctx context.Context) {
 	_ = rs.store.RefreshSegmentFilter(ctx) // the old filter stays valid, and the scrub reports any corruption

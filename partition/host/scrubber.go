@@ -17,9 +17,9 @@ const (
 	// scrubRate is the scrub's read rate in bytes a second. It covers 100 GB in seven hours, using a thirtieth of a
 	// small cloud disk's throughput.
 	scrubRate = 4 << 20
-	// scrubRest is the pause after a complete pass, and scrubRetryDelay the pause after a pass that could not check
+	// scrubInterval is the pause after a complete pass, and scrubRetryDelay the pause after a pass that could not check
 	// every file.
-	scrubRest, scrubRetryDelay = 24 * time.Hour, time.Hour
+	scrubInterval, scrubRetryDelay = 24 * time.Hour, time.Hour
 )
 
 // scrubber periodically verifies the node's files, to find corruption while the other replicas are still intact.
@@ -30,9 +30,9 @@ type scrubber struct {
 	pacer      *pacer
 	logger     *slog.Logger
 
-	endedAt      atomic.Pointer[time.Time] // when the last pass finished; nil if none has
-	raftDamage   atomic.Pointer[error]     // corruption that the last pass found in Raft's file, or nil
-	raftFindings atomic.Uint64             // number of passes that found Raft's file corrupt
+	endedAt          atomic.Pointer[time.Time] // when the last pass finished; nil if none has
+	raftCorruption   atomic.Pointer[error]     // corruption that the last pass found in Raft's file, or nil
+	raftCorruptCount atomic.Uint64             // number of passes that found Raft's file corrupt
 }
 
 // run scrubs until ctx is done.
@@ -46,7 +46,7 @@ func (s *scrubber) run(ctx context.Context) {
 
 	notify.Sleep(ctx, scrubDelay)
 	for ctx.Err() == nil {
-		rest := scrubRest
+		rest := scrubInterval
 		if err := s.runPass(ctx); err != nil && ctx.Err() == nil {
 			s.logger.Warn("the scrub could not check all files: trying again later", "error", err.Error())
 			rest = scrubRetryDelay
@@ -79,14 +79,14 @@ func (s *scrubber) scrubRaft(ctx context.Context) {
 	for start := time.Now(); ctx.Err() == nil; notify.Sleep(ctx, time.Second) {
 		err := s.verifyRaft()
 		if err == nil {
-			s.raftDamage.Store(nil)
+			s.raftCorruption.Store(nil)
 			return
 		}
 
 		if time.Since(start) >= storage.ScrubPatience {
 			s.logger.Error("Raft's file is damaged: check the disk", "error", err)
-			s.raftDamage.Store(&err)
-			s.raftFindings.Add(1)
+			s.raftCorruption.Store(&err)
+			s.raftCorruptCount.Add(1)
 			return
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestScrubRestsForADayUnlessItHasMissedAFile(t *testing.T) {
+func TestScrubRunsDailyAndRetriesSoonerAfterError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lacksDescriptors atomic.Bool
 		disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -81,7 +81,7 @@ func TestScrubIsSlowButReads100GBWithinAWeek(t *testing.T) {
 	})
 }
 
-func TestRaftsFileIsDamagedOnlyWhileErrorsLast(t *testing.T) {
+func TestRaftFileIsReportedCorruptOnlyWhileErrorsPersist(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scrubber{logger: slog.New(slog.DiscardHandler)}
 		for _, length := range []time.Duration{3 * time.Second, time.Hour, 0} {
@@ -95,7 +95,7 @@ func TestRaftsFileIsDamagedOnlyWhileErrorsLast(t *testing.T) {
 
 			s.scrubRaft(t.Context())
 
-			if isDamaged := s.raftDamage.Load() != nil; isDamaged != (length == time.Hour) {
+			if isDamaged := s.raftCorruption.Load() != nil; isDamaged != (length == time.Hour) {
 				t.Errorf("errors for %v count as damage: %t", length, isDamaged)
 			}
 		}

@@ -27,11 +27,11 @@ const (
 	// of DefaultTimeout, so paused transactions do not fail. It also leaves time to finish an abandoned intent, which
 	// takes about 1.5 s.
 	maxPause = 5 * time.Second
-	// After a pause, a node rejects new cuts for restFactor times the pause's duration, and for at least minRest.
+	// After a pause, a node rejects new cuts for cooldownFactor times the pause's duration, and for at least minCooldown.
 	// However many cuts clients request, transactions can therefore run three quarters of the time, in periods long
 	// enough to finish.
-	restFactor = 3
-	minRest    = time.Second
+	cooldownFactor = 3
+	minCooldown    = time.Second
 	// drainInterval is how often a paused node looks for intents.
 	drainInterval = 2 * time.Millisecond
 
@@ -47,15 +47,15 @@ const (
 
 // Reasons why a node no longer has a cut. In error messages they follow the node's name.
 const (
-	lostUnknown  = "does not have it: it has restarted, or the backup has ended"
-	lostIdle     = "has closed it, because the backup has not read on for too long"
-	lostForSpace = "has closed it, because it is low on space"
-	lostToDamage = "has found its replica damaged: see dht status"
+	lostUnknown      = "does not have it: it has restarted, or the backup has ended"
+	lostIdle         = "has closed it, because the backup has not read on for too long"
+	lostForSpace     = "has closed it, because it is low on space"
+	lostToCorruption = "has found its replica damaged: see dht status"
 )
 
 var (
 	errCutStarting = fmt.Errorf("%w: another consistent backup is starting", partition.ErrUnavailable)
-	errCutResting  = fmt.Errorf("%w: transactions have just paused for a consistent backup", partition.ErrUnavailable)
+	errCutCooldown = fmt.Errorf("%w: transactions have just paused for a consistent backup", partition.ErrUnavailable)
 	errTooManyCuts = fmt.Errorf("%w: %d consistent backups are running already", partition.ErrUnavailable, maxCuts)
 	errCutNoSpace  = fmt.Errorf("%w: a consistent backup keeps overwritten values, and only the reserves are free; "+
 		"make space, or take a plain backup", partition.ErrNoSpace)
@@ -77,10 +77,10 @@ type cuts struct {
 	// views holds the open cuts, which are added under mu. Invariant: there are at most maxCuts, including starting.
 	views viewRegistry[txn.CutID, *cut]
 
-	mu        sync.Mutex   // guards the fields below; taken before lockedCore.mu
-	starting  *startingCut // nil if there is none
-	restUntil time.Time    // new cuts are rejected until this time
-	dropped   []droppedCut // the last maxCuts cuts that this node has evicted
+	mu            sync.Mutex   // guards the fields below; taken before lockedCore.mu
+	starting      *startingCut // nil if there is none
+	cooldownUntil time.Time    // new cuts are rejected until this time
+	dropped       []droppedCut // the last maxCuts cuts that this node has evicted
 }
 
 // startingCut is a cut between Reserve and Open. A node has at most one.
@@ -142,8 +142,8 @@ func (cs *cuts) reserve(routes *router.Routes, req *rpc.CutStep) error {
 		return errCutStarting
 	case cs.views.len() >= maxCuts:
 		return errTooManyCuts
-	case time.Now().Before(cs.restUntil):
-		return errCutResting
+	case time.Now().Before(cs.cooldownUntil):
+		return errCutCooldown
 	}
 
 	cs.starting = s
@@ -210,7 +210,7 @@ func (cs *cuts) resumeLocked() {
 	s := cs.starting
 	if s.pauseEnd != 0 {
 		cs.core.do(func(core *replica.Node, _ health.Instant) { core.PauseTransactions(0) })
-		cs.restUntil = time.Now().Add(max(restFactor*min(time.Since(s.since), maxPause), minRest))
+		cs.cooldownUntil = time.Now().Add(max(cooldownFactor*min(time.Since(s.since), maxPause), minCooldown))
 	}
 	cs.starting = nil
 }
@@ -309,8 +309,8 @@ func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 
 	last, err := cs.read(c, view, req)
 	if errors.Is(err, storage.ErrCorrupt) { // repairs do not affect an open view, so the backup needs a new cut
-		cs.replicas.reportDamage(req.Partition, view.slot, err)
-		req.Lost = []byte(lostToDamage)
+		cs.replicas.reportCorruption(req.Partition, view.slot, err)
+		req.Lost = []byte(lostToCorruption)
 		return nil
 	}
 	if err != nil {

@@ -147,7 +147,7 @@ func (w *world) stepCut(at id, kinds ...rpc.CutStepKind) (err error) {
 	return err
 }
 
-func TestCutHasNoHalfTransaction(t *testing.T) {
+func TestCutContainsNoPartialTransaction(t *testing.T) {
 	for name, start := range map[string]func(testing.TB) *world{"disk": threeNodes, "memory": threeNodesInMemory} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -261,7 +261,7 @@ func TestCutIsOpenedAnewAfterFailoverDuringPause(t *testing.T) {
 		})
 
 		w.kill(3)
-		if opening.Wait(); err != nil && strings.Contains(err.Error(), errCutResting.Error()) {
+		if opening.Wait(); err != nil && strings.Contains(err.Error(), errCutCooldown.Error()) {
 			cut, err = w.node(1).OpenCut(t.Context()) // as a client does after a 503
 		}
 		if err != nil {
@@ -274,7 +274,7 @@ func TestCutIsOpenedAnewAfterFailoverDuringPause(t *testing.T) {
 	})
 }
 
-func TestCutIsRefusedUnlessPauseHasHeld(t *testing.T) {
+func TestCutFailsToOpenAfterPauseOrLeadershipEnds(t *testing.T) {
 	for name, meanwhile := range map[string]func(*world){
 		"pause has run out": func(w *world) { time.Sleep(maxPause) },
 		"pause has run out, and is not swept yet": func(w *world) {
@@ -385,7 +385,7 @@ func TestConcurrentCutsAllOpenUpToTheLimit(t *testing.T) {
 	})
 }
 
-func TestCutLivesUntilIdle(t *testing.T) {
+func TestCutStaysOpenUntilIdleTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, func(cfg *Config) { cfg.Cluster = clusterAtLevel{level: partition.TxnLevel} })
 		defer closeAll()
@@ -485,7 +485,7 @@ func TestCutIsLostWithItsNode(t *testing.T) {
 }
 
 //test:race
-func TestCutGivesWayWhenSpaceIsLow(t *testing.T) {
+func TestCutIsClosedWhenSpaceIsLow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var low atomic.Bool
 		w := twoNodes(t, func(cfg *Config) { cfg.HasSpareSpace = func() bool { return !low.Load() } })
@@ -502,7 +502,7 @@ func TestCutGivesWayWhenSpaceIsLow(t *testing.T) {
 	})
 }
 
-func TestCutNamesNodeThatImportsOrIsOlder(t *testing.T) {
+func TestCutErrorNamesImportingOrOutdatedNode(t *testing.T) {
 	for want, edit := range map[string]func(*partition.Map){
 		"peer2 still imports":        func(m *partition.Map) { m.Peers[1].Importing = true },
 		"peer2 has an older release": func(m *partition.Map) { m.Level, m.Peers[1].Level = 4, 4 },

@@ -59,10 +59,10 @@ type TransferStatus struct {
 // Status returns the current status. It is cheap enough to be called often.
 func (h *Host) Status() Status {
 	routes := h.router.Routes()
-	s := Status{Up: routes.Up, DamagedTotal: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
+	s := Status{Up: routes.Up, DamagedTotal: h.replicas.corruptCount.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
 	s.Totals.TransactionRetries = h.router.TransactionRetries()
 	s.Totals.TransactionsFinished = h.finisher.finished.Load()
-	s.RollbackAt = h.rescuer.provedAt.Load()
+	s.RollbackAt = h.rescuer.rollbackAt.Load()
 	s.Rewritten = int(h.rescuer.rewritten.Load())
 	s.Damage = h.damage()
 	s.ScrubbedAt = h.scrubber.endedAt.Load()

@@ -56,7 +56,7 @@ func (s *sweeper) sweep(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			s.replicas.reportDamage(p, slot, err)
+			s.replicas.reportCorruption(p, slot, err)
 			s.logger.Warn("cannot remove all tombstones: trying again", "partition", p, "error", err)
 			clean = false
 		}

@@ -129,7 +129,7 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 	records, err := view.logAfter(job.After.Seq)
 	err = errors.Join(err, view.Close())
 	if err != nil {
-		ts.replicas.reportDamage(job.Partition, view.slot, err)
+		ts.replicas.reportCorruption(job.Partition, view.slot, err)
 		ts.logger.Error("cannot read the log of a replica", "partition", job.Partition, "error", err)
 	}
 	return records, err
@@ -148,7 +148,7 @@ func (ts *transfers) readIntents(p partition.ID) ([]partition.KeyState, error) {
 	err = errors.Join(err, view.Close())
 	switch {
 	case errors.Is(err, storage.ErrCorrupt):
-		ts.replicas.reportDamage(p, view.slot, err)
+		ts.replicas.reportCorruption(p, view.slot, err)
 		ts.logger.Error("the intents of a replica are damaged: without another replica, an unfinished transaction may take effect in part",
 			"partition", p, "error", err)
 		return intents, nil
@@ -170,7 +170,7 @@ func (ts *transfers) sendNext(ctx context.Context, t *transferReader, limit int)
 	}
 
 	if err != nil {
-		ts.replicas.reportDamage(t.job.Partition, t.view.slot, err)
+		ts.replicas.reportCorruption(t.job.Partition, t.view.slot, err)
 		err = fmt.Errorf("transfer of partition %d: %w", t.job.Partition, err)
 		ts.logger.Warn("cannot build a transfer", "partition", t.job.Partition, "to", t.job.To, "error", err)
 	} else {

@@ -245,7 +245,7 @@ func TestDeltaForInSyncReplicaFitsOneMessage(t *testing.T) {
 }
 
 // The receiver would treat the partial data as a complete replica.
-func TestIncompleteReplicaIsNoSourceOfTransfer(t *testing.T) {
+func TestTransferFromIncompleteReplicaFails(t *testing.T) {
 	h := openTransferSource(t)
 	h.do(t, partition.OpPut, "k", []byte("v"))
 	b := h.cfg.Store.NewBatch()

@@ -49,7 +49,7 @@ func TestBacklogExpiresAtTheDisksRate(t *testing.T) {
 }
 
 // All sessions have the same expiry, so deleting them does not reduce the expirer's lag.
-func TestExpirerThatLosesGroundTakesMoreReaders(t *testing.T) {
+func TestExpirerAddsReadersWhenFallingBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := nodeWithBacklog(t, 3000, time.Microsecond)
 		defer n.close()
@@ -61,7 +61,7 @@ func TestExpirerThatLosesGroundTakesMoreReaders(t *testing.T) {
 }
 
 // More than a batch of stale entries come first, and all entries have the same time.
-func TestBacklogEndsBehindStaleEntries(t *testing.T) {
+func TestExpirerClearsBacklogDespiteStaleEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions, replaced = 3000, 1500
 		n := startColdNode(t, sessionSet{sessions: sessions, partitions: 1, ttl: time.Microsecond}, vfs.NewMem(), "data")
@@ -106,7 +106,7 @@ func TestTransactionDeletesExpiredKeysTogether(t *testing.T) {
 
 // The step for the highest key comes first. Here that key has expired, so the first step is among those that are
 // retried.
-func TestExpiredKeysChangeNothingElseInTransaction(t *testing.T) {
+func TestTransactionTreatsExpiredKeysAsAbsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := meteredNode(t, 1)
 		defer w.close()
@@ -196,7 +196,7 @@ func TestFailedExpiryIsRetried(t *testing.T) {
 }
 
 // The same expiryPace runs through all cases. The simulated disk is shared in proportion to the reads in flight.
-func TestExpiryTakesOnlyWhatItNeedsToKeepUp(t *testing.T) {
+func TestExpiryUsesJustEnoughReadersToKeepUp(t *testing.T) {
 	var pace expiryPace
 	for _, tt := range []struct {
 		name         string

@@ -11,7 +11,7 @@ import (
 )
 
 // A transaction keeps its locks for as long as its deciding partition is away.
-func TestPruningPassesLockedKey(t *testing.T) {
+func TestPruningContinuesPastLockedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()
@@ -47,7 +47,7 @@ func TestPruningPassesLockedKey(t *testing.T) {
 
 // A delayed write, for example on a lagging follower, may recreate an index entry that pruning has just found stale. If
 // pruning deleted the entry, the expirer would never find the value.
-func TestPruningSparesEntryWhoseValueMayStillArrive(t *testing.T) {
+func TestPruningKeepsEntryWhoseValueMayStillArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()
@@ -70,7 +70,7 @@ func TestPruningSparesEntryWhoseValueMayStillArrive(t *testing.T) {
 }
 
 // The test inspects the store directly, because reading or awaiting an expired key would delete it without the expirer.
-func TestExpirerPassesPartitionWithoutFollowers(t *testing.T) {
+func TestExpirerIsNotBlockedByPartitionWithoutFollowers(t *testing.T) {
 	for _, isMarkedDown := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, shape{partitions: 2, replicas: 3, nodes: 5})

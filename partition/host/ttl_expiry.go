@@ -121,7 +121,7 @@ func (e *expirer) duePartitions() (due []partition.ID, delay time.Duration) {
 
 	next := now.After(maxExpiryInterval)
 	for p := range routes.Table {
-		if !e.isInCharge(&routes.Table[p]) {
+		if !e.shouldExpire(&routes.Table[p]) {
 			continue
 		}
 
@@ -134,9 +134,11 @@ func (e *expirer) duePartitions() (due []partition.ID, delay time.Duration) {
 	return due, now.Until(next)
 }
 
-// isInCharge reports whether this node should delete a partition's expired values. It returns false if the partition
+// shouldExpire reports whether this node should delete a partition's expired values. It returns false if the partition
 // has too few in-sync replicas, because every delete would be rejected.
-func (e *expirer) isInCharge(row *partition.Row) bool { return row.Primary == e.self && !row.IsShort() }
+func (e *expirer) shouldExpire(row *partition.Row) bool {
+	return row.Primary == e.self && !row.IsShort()
+}
 
 // expiryPass is the state of one call of removeExpired.
 type expiryPass struct {
@@ -156,7 +158,7 @@ type expiryPass struct {
 // scan adds a partition's next expired index entries to the batch.
 func (ep *expiryPass) scan(p partition.ID) {
 	now, err := ep.ttlClock.now()
-	if err != nil || !ep.isInCharge(&ep.routes().Table[p]) {
+	if err != nil || !ep.shouldExpire(&ep.routes().Table[p]) {
 		return
 	}
 

@@ -133,7 +133,7 @@ func (rs *replicas) advance(p partition.ID, scan *expiryScan, limit int) (due du
 		return true, nil
 	})
 	if err != nil {
-		rs.reportDamage(p, slot, err)
+		rs.reportCorruption(p, slot, err)
 		return due, err
 	}
 
@@ -158,7 +158,7 @@ func (rs *replicas) stateOf(k *dueKey) dueState {
 
 	switch {
 	case errors.Is(err, storage.ErrCorrupt): // skip the key, so that a sole replica's other values still expire
-		rs.reportDamage(k.partition, k.slot, err)
+		rs.reportCorruption(k.partition, k.slot, err)
 		return isUnread
 	case err != nil:
 		rs.states[k.partition].nextExpiry.lower(k.At)

@@ -58,7 +58,7 @@ func (p *expiryPace) adjust(behind, progress, took, diskWait time.Duration) {
 	switch {
 	case keepsUp:
 		readers, keys = readers*3/4, keys*3/4
-	case p.fillsDisk(diskWait):
+	case p.saturatesDisk(diskWait):
 		readers, keys = readers/2, keys*2
 	default:
 		readers, keys = readers*2, keys*2
@@ -72,9 +72,9 @@ func (p *expiryPace) adjust(behind, progress, took, diskWait time.Duration) {
 	p.extraKeys = max(keys-readers*expiriesPerReader, 0)
 }
 
-// fillsDisk reports whether read latency has changed almost in proportion to the number of readers. If so, the
+// saturatesDisk reports whether read latency has changed almost in proportion to the number of readers. If so, the
 // expirer's own reads saturate the disk, and more readers would only delay clients.
-func (p *expiryPace) fillsDisk(diskWait time.Duration) bool {
+func (p *expiryPace) saturatesDisk(diskWait time.Duration) bool {
 	areTooFewToQueue := p.readers() <= 2*minExpiryReaders
 	if areTooFewToQueue || diskWait == 0 || p.lastDiskWait == 0 {
 		return false
@@ -92,7 +92,7 @@ func (p *expiryPace) fillsDisk(diskWait time.Duration) bool {
 func medianDiskWait(keys []dueKey) time.Duration {
 	var waits []time.Duration
 	for _, k := range keys {
-		if k.readTime >= coldStep {
+		if k.readTime >= cacheMissLatency {
 			waits = append(waits, k.readTime)
 		}
 	}

@@ -60,7 +60,7 @@ func TestRenewalLeavesOneExpiryIndexEntry(t *testing.T) {
 }
 
 // A renewal reads the record and its large value separately. After a put in between, the two would not match.
-func TestRenewalLoadsNoValueOfAnotherVersion(t *testing.T) {
+func TestRenewalRejectsValueOfDifferentVersion(t *testing.T) {
 	h := openTransferSource(t)
 	key, op := []byte("k"), &partition.Op{Kind: partition.OpRenew, Key: []byte("k")}
 	h.do(t, partition.OpPut, "k", make([]byte, 1<<20))

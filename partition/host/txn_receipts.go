@@ -109,7 +109,7 @@ func (rp *receiptPass) step(ctx context.Context) {
 
 	if err != nil {
 		state.nextReceipt.lower(0)
-		rp.replicas.reportDamage(rp.p, slot, err)
+		rp.replicas.reportCorruption(rp.p, slot, err)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestSweepSparesReceiptThatIsReplacedMeanwhile(t *testing.T) {
+func TestSweepKeepsConcurrentlyReplacedReceipt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()
@@ -84,7 +84,7 @@ func TestSweepKeepsUpWithLargeCommits(t *testing.T) {
 }
 
 // The first pass comes before the receipt's expiry, and no later write reminds the sweeper.
-func TestSweepReturnsForReceiptThatItHadToKeep(t *testing.T) {
+func TestSweepDeletesReceiptThatExpiresAfterFirstPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := meteredNode(t, 1)
 		defer w.close()

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestRefusalNamesLowestKeyUnlessItWouldWait(t *testing.T) {
+func TestFailedTransactionReportsAnchorConditionUnlessBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 2, replicas: 1, nodes: 2})
 		defer w.close()
@@ -60,7 +60,7 @@ func TestRefusalNamesLowestKeyUnlessItWouldWait(t *testing.T) {
 }
 
 // The coordinator is the primary here, so no call over the network times out.
-func TestRefusalDoesNotAwaitStalledWriteOfLocalKey(t *testing.T) {
+func TestFailedTransactionDoesNotWaitForStalledLocalWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})
 		defer w.close()

@@ -50,7 +50,7 @@ func putLine(key, value string) txn.Line {
 
 // The old image has intents. They can be finished only when another replica is in sync, and the others get in sync only
 // after their rescue. So the rescue must not wait for the intents.
-func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
+func TestRescueDoesNotWaitForIntentsOfOldDiskImage(t *testing.T) {
 	for name, c := range map[string]struct {
 		laterWrites int
 		rescues     bool
@@ -162,7 +162,7 @@ func (w *world) countHidden(on id) (count int) {
 
 // A primary loads its intents before it serves. If they are corrupt, another replica takes over. The last replica
 // serves its intact data.
-func TestDamagedIntentLeavesPartitionAvailable(t *testing.T) {
+func TestCorruptIntentLeavesPartitionAvailable(t *testing.T) {
 	for _, ids := range [][]id{{1}, {1, 2, 3}} {
 		t.Run(fmt.Sprint(len(ids), " replicas"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

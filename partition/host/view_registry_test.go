@@ -14,7 +14,7 @@ func (v *countedView) Close() error {
 	return nil
 }
 
-func TestViewRegistryEvictsOnlyWhatIsIdleAndTooMuch(t *testing.T) {
+func TestViewRegistryEvictsOnlyIdleViewsAboveLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r viewRegistry[int, *countedView]
 		for id := range 4 {

@@ -97,7 +97,7 @@ func TestTraceAndStatusNameTheLock(t *testing.T) {
 	})
 }
 
-func TestOlderReleaseGetsNoWaits(t *testing.T) {
+func TestResponseOmitsWaitTraceForOlderRelease(t *testing.T) {
 	withDisks(t, func(_ *testing.T, w *world, _ map[id]*disk) {
 		w.setFeatureLevel(partition.WaitsLevel - 1)
 		time.Sleep(time.Second)

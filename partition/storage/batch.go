@@ -343,7 +343,7 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 
 	b.key = appendRecordKey(b.key[:0], s, key)
 	add := b.b.SetDeferred
-	if isSummed(rec) {
+	if hasValueChecksum(rec) {
 		add = b.b.MergeDeferred
 		b.large = append(b.large, rec.Value)
 		b.largeBytes += len(rec.Value)

@@ -188,7 +188,7 @@ func TestTransferIntoReplica(t *testing.T) {
 	closeStore(t, s)
 }
 
-func TestBatchRefusesWhatWouldSpoilReplica(t *testing.T) {
+func TestBatchRejectsChangesThatWouldCorruptReplica(t *testing.T) {
 	empty := &partition.TransferHead{Reset: true, Position: partition.PositionAfter(partition.EntryID{})}
 	withoutValue := partition.KeyState{Key: []byte("k"), Found: true, Record: partition.Record{Stamp: 2000, LeftOut: 5}}
 

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// damagePause is the minimum pause after background work fails on a corrupt sstable.
-	damagePause = time.Second
+	// corruptionPause is the minimum pause after background work fails on a corrupt sstable.
+	corruptionPause = time.Second
 	// grantInterval is how often the scheduler polls for waiting compactions, as Pebble's own scheduler does.
 	grantInterval = 100 * time.Millisecond
 )
@@ -28,11 +28,11 @@ type compactionScheduler struct {
 	stop    context.CancelFunc
 	granter sync.WaitGroup
 
-	mu          sync.Mutex // guards the following; taken after Pebble's mutex
-	isOpen      bool
-	running     int
-	pausedUntil time.Time
-	unreported  []error // corruption errors from compactions that onBackgroundError has not seen yet
+	mu             sync.Mutex // guards the following; taken after Pebble's mutex
+	isOpen         bool
+	running        int
+	pausedUntil    time.Time
+	unreportedErrs []error // corruption errors from compactions that onBackgroundError has not seen yet
 }
 
 func newCompactionScheduler() *compactionScheduler {
@@ -44,8 +44,8 @@ func newCompactionScheduler() *compactionScheduler {
 func (s *compactionScheduler) pauseAfter(failed pebble.CompactionInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pausedUntil = time.Now().Add(max(damagePause, failed.TotalDuration))
-	s.unreported = append(s.unreported, failed.Err)
+	s.pausedUntil = time.Now().Add(max(corruptionPause, failed.TotalDuration))
+	s.unreportedErrs = append(s.unreportedErrs, failed.Err)
 }
 
 // onBackgroundError sleeps after a corruption error that did not come from a compaction. Such an error comes from
@@ -53,16 +53,16 @@ func (s *compactionScheduler) pauseAfter(failed pebble.CompactionInfo) {
 // collector reports errors without holding Pebble's mutex.
 func (s *compactionScheduler) onBackgroundError(err error) {
 	if pebble.IsCorruptionError(err) && !s.takeUnreported(err) {
-		time.Sleep(damagePause)
+		time.Sleep(corruptionPause)
 	}
 }
 
 func (s *compactionScheduler) takeUnreported(err error) (found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	i := slices.IndexFunc(s.unreported, func(failed error) bool { return errors.Is(err, failed) })
+	i := slices.IndexFunc(s.unreportedErrs, func(failed error) bool { return errors.Is(err, failed) })
 	if i >= 0 {
-		s.unreported = slices.Delete(s.unreported, i, i+1)
+		s.unreportedErrs = slices.Delete(s.unreportedErrs, i, i+1)
 	}
 	return i >= 0
 }

@@ -43,55 +43,55 @@ func (r SlotRange) union(o SlotRange) SlotRange {
 	return SlotRange{min(r.First, o.First), max(r.Last, o.Last)}
 }
 
-// knownDamage tracks the corruption found in the store's files since Open.
-type knownDamage struct {
+// knownCorruption tracks the corruption found in the store's files since Open.
+type knownCorruption struct {
 	files    atomic.Uint64                   // number of corrupt files found
-	manifest atomic.Pointer[damagedManifest] // set if the last scrub found the manifest corrupt
+	manifest atomic.Pointer[corruptManifest] // set if the last scrub found the manifest corrupt
 	ownSlot  atomic.Pointer[error]           // set if the last Repair found corruption in nodeSlot
 	slots    atomic.Pointer[[]SlotRange]     // slots in which the last Repair found corruption
 	blocksL0 atomic.Bool                     // the last L0 compaction failed on corruption
 
 	mu     sync.Mutex
-	tables map[string]damagedTable // by path
+	tables map[string]corruptTable // by path
 }
 
-type damagedManifest struct {
+type corruptManifest struct {
 	name string
 	err  error
 }
 
-type damagedTable struct {
+type corruptTable struct {
 	isSuspect bool    // a read failed outside extent, so Repair must examine the file
 	extent    *extent // nil until Repair has found bad blocks
 }
 
 // has reports whether an sstable is known or suspected to be corrupt.
-func (k *knownDamage) has(path string) bool {
+func (k *knownCorruption) has(path string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.tables[path] != damagedTable{}
+	return k.tables[path] != corruptTable{}
 }
 
-func (k *knownDamage) cloneTables() map[string]damagedTable {
+func (k *knownCorruption) cloneTables() map[string]corruptTable {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return maps.Clone(k.tables)
 }
 
-func (k *knownDamage) setExtent(path string, e *extent) {
+func (k *knownCorruption) setExtent(path string, e *extent) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.tables[path] = damagedTable{extent: e}
+	k.tables[path] = corruptTable{extent: e}
 }
 
-func (k *knownDamage) forget(path string) {
+func (k *knownCorruption) forget(path string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.tables, path)
 }
 
-// isBetween reports whether the key range from start to end overlaps a corrupt slot.
-func (k *knownDamage) isBetween(start, end []byte) bool {
+// overlapsKeyRange reports whether the key range from start to end overlaps a corrupt slot.
+func (k *knownCorruption) overlapsKeyRange(start, end []byte) bool {
 	slots := k.slots.Load()
 	return slots != nil && slices.ContainsFunc(*slots, SlotRange{slotOf(start), slotOf(end)}.overlaps)
 }
@@ -106,7 +106,7 @@ func (f *failure) onTableCorruption(info pebble.DataCorruptionInfo) {
 // suspectTable records a read error in an sstable, and reports whether the error lies outside the file's known
 // corruption. It ignores errors once the store has failed: failStopFS then drops writes, so new sstables look corrupt
 // too.
-func (f *failure) suspectTable(path string, cause error) (isNews bool) {
+func (f *failure) suspectTable(path string, cause error) (isNew bool) {
 	k := &f.damage
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -116,18 +116,18 @@ func (f *failure) suspectTable(path string, cause error) (isNews bool) {
 		return false
 	}
 	if !isKnown {
-		f.reportDamagedFile(path, cause)
+		f.reportCorruptFile(path, cause)
 	}
 
 	if k.tables == nil {
-		k.tables = make(map[string]damagedTable)
+		k.tables = make(map[string]corruptTable)
 	}
 	t.isSuspect = true
 	k.tables[path] = t
 	return true
 }
 
-func (f *failure) reportDamagedFile(path string, cause error) {
+func (f *failure) reportCorruptFile(path string, cause error) {
 	f.damage.files.Add(1)
 	// Log only the text, because the error value would add a stack trace.
 	f.log.Error("a file of the store is damaged: check the disk", "file", path, "error", cause.Error())

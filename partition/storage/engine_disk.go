@@ -97,12 +97,12 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 func (d *diskEngine) onCompactionEnd(info pebble.CompactionInfo) {
 	d.tablesChanged.Add(1)
 
-	hasMetDamage := pebble.IsCorruptionError(info.Err)
-	if hasMetDamage {
+	hitCorruption := pebble.IsCorruptionError(info.Err)
+	if hitCorruption {
 		d.scheduler.pauseAfter(info)
 	}
 	if len(info.Input) > 0 && info.Input[0].Level == 0 {
-		d.failure.damage.blocksL0.Store(hasMetDamage)
+		d.failure.damage.blocksL0.Store(hitCorruption)
 	}
 }
 
@@ -320,7 +320,7 @@ func (d *diskEngine) space() (free, total uint64, err error) {
 // corruption in an sstable is detected, whereas corruption at the end of a WAL looks like a torn write. If there is no
 // space to flush, close records the WAL's length in a witness file instead.
 func (d *diskEngine) close() error {
-	flushErr := d.flushIfRoom()
+	flushErr := d.flushIfSafe()
 	needsWAL := d.db.Metrics().WAL.Size > 0
 	err := errors.Join(flushErr, d.db.Close())
 
@@ -331,8 +331,8 @@ func (d *diskEngine) close() error {
 	return err
 }
 
-// flushIfRoom flushes the memtables, unless that might fill the disk or cause a write stall.
-func (d *diskEngine) flushIfRoom() error {
+// flushIfSafe flushes the memtables, unless that might fill the disk or cause a write stall.
+func (d *diskEngine) flushIfSafe() error {
 	free, _, err := d.space()
 	if err != nil || free < 2*d.db.Metrics().MemTable.Size || !d.mayFlush() || d.failure.err() != nil {
 		return nil

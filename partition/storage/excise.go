@@ -61,7 +61,7 @@ func (s *Store) Repair(ctx context.Context) (damaged []SlotRange, err error) {
 
 	d.repairMu.Lock()
 	defer d.repairMu.Unlock()
-	ranges, err := d.damagedSlots(ctx)
+	ranges, err := d.corruptSlots(ctx)
 	if err != nil || len(ranges) == 0 {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (s *Store) Repair(ctx context.Context) (damaged []SlotRange, err error) {
 
 	for _, r := range ranges {
 		if x := s.index.Load(); x != nil && r.Contains(x.slot) {
-			x.isDamaged.Store(true)
+			x.isCorrupt.Store(true)
 		}
 		if slices.ContainsFunc(inUse, r.Contains) {
 			damaged = append(damaged, r)
@@ -83,8 +83,8 @@ func (s *Store) Repair(ctx context.Context) (damaged []SlotRange, err error) {
 	return damaged, nil
 }
 
-// damagedSlots examines the suspect sstables, and returns all corrupt slots as disjoint ranges.
-func (d *diskEngine) damagedSlots(ctx context.Context) ([]SlotRange, error) {
+// corruptSlots examines the suspect sstables, and returns all corrupt slots as disjoint ranges.
+func (d *diskEngine) corruptSlots(ctx context.Context) ([]SlotRange, error) {
 	known := &d.failure.damage
 	for path, t := range known.cloneTables() {
 		if !t.isSuspect {
@@ -134,7 +134,7 @@ func (d *diskEngine) examine(ctx context.Context, path string) error {
 		return err
 	}
 
-	found, err := d.locateDamage(ctx, file)
+	found, err := d.locateCorruption(ctx, file)
 	if err == nil {
 		d.failure.damage.setExtent(path, found)
 	}

@@ -114,7 +114,7 @@ func readKey(s *storage.Store, slot storage.Slot, seq int) error {
 }
 
 // The bit may be in a record, a log, the key index, a block that two replicas share, or the table's metadata.
-func TestRepairRemovesDamagedTableAndNoOtherKey(t *testing.T) {
+func TestRepairRemovesCorruptTableAndNoOtherKey(t *testing.T) {
 	pristine := sixReplicas(t, 2)
 	table, _ := findValue(t, pristine, valueIn(1, 1))
 	size := len(fileBuffer(t, pristine, table))
@@ -193,7 +193,7 @@ func TestViewOfExcisedReplicaFails(t *testing.T) {
 }
 
 // Pebble would drop all keys of a table beyond a block that the excise cannot read.
-func TestExciseBesideOtherDamageLosesNoKey(t *testing.T) {
+func TestExciseLosesNoKeysNextToOtherCorruption(t *testing.T) {
 	for _, isKnown := range []bool{true, false} {
 		fs := sixReplicas(t, 2)
 		s := openNoCleanup(t, fs)
@@ -216,7 +216,7 @@ func TestExciseBesideOtherDamageLosesNoKey(t *testing.T) {
 	}
 }
 
-func TestCompactionsPauseAtDamageAndWritesEndBeforeTheyHang(t *testing.T) {
+func TestCorruptionPausesCompactionsAndStopsWritesBeforeStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := sixReplicas(t, 1)
 		flipBitIn(t, fs, valueIn(3, 6))
@@ -244,7 +244,7 @@ func TestCompactionsPauseAtDamageAndWritesEndBeforeTheyHang(t *testing.T) {
 	})
 }
 
-func TestDamageOfNodesOwnRecordsIsPermanent(t *testing.T) {
+func TestCorruptionInNodeSlotIsNotRepairable(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	must(t, s.SetMeta(map[string][]byte{"a": []byte(noise(5000, 1)), "b": []byte(noise(5000, 2))}))

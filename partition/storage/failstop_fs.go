@@ -77,7 +77,7 @@ func (f readFile) ReadAt(p []byte, off int64) (n int, err error) {
 	watch := &f.failure.reads
 	defer watch.end(watch.begin())
 
-	err = f.failure.damage.retryRead(f.path, readPatience, func() error {
+	err = f.failure.damage.retryRead(f.path, readRetryTimeout, func() error {
 		n, err = f.File.ReadAt(p, off)
 		return err
 	})

@@ -21,7 +21,7 @@ type failure struct {
 	lock     atomic.Pointer[heldLock] // for checkPath; nil if there is nothing to check
 	reads    readWatch
 
-	damage    knownDamage
+	damage    knownCorruption
 	excisions excisions
 	witness   atomic.Pointer[manifestWitness] // synced length of the current manifest; nil before the first fsync
 	wal       atomic.Pointer[preallocatedWAL] // the current WAL

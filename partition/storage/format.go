@@ -179,17 +179,17 @@ const (
 
 // Flags of a data record.
 const (
-	tombstoneFlag = 1 << 0
-	expiresFlag   = 1 << 1
-	segmentedFlag = 1 << 2
-	summedFlag    = 1 << 3
+	tombstoneFlag     = 1 << 0
+	expiresFlag       = 1 << 1
+	segmentedFlag     = 1 << 2
+	valueChecksumFlag = 1 << 3
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// isSummed reports whether a record's value has its own checksum. That happens only in memory: on disk such a value
+// hasValueChecksum reports whether a record's value has its own checksum. That happens only in memory: on disk such a value
 // has been moved to segments before the record is encoded.
-func isSummed(rec *partition.Record) bool { return len(rec.Value) > SegmentBytes }
+func hasValueChecksum(rec *partition.Record) bool { return len(rec.Value) > SegmentBytes }
 
 // dataLen returns the encoded length of a data record, not counting a value that has its own checksum.
 func dataLen(rec *partition.Record) int {
@@ -200,7 +200,7 @@ func dataLen(rec *partition.Record) int {
 	if rec.LeftOut != 0 {
 		n += valueSizeLen
 	}
-	if isSummed(rec) {
+	if hasValueChecksum(rec) {
 		return n + checksumLen
 	}
 	return n + len(rec.Value)
@@ -209,7 +209,7 @@ func dataLen(rec *partition.Record) int {
 // putData encodes a data record into buf, which has dataLen bytes.
 func putData(buf []byte, rec *partition.Record) {
 	binary.BigEndian.PutUint64(buf[stampOffset:], uint64(rec.Stamp))
-	buf[flagsOffset] = wire.Flags(rec.Tombstone, rec.Expires != 0, rec.LeftOut != 0, isSummed(rec))
+	buf[flagsOffset] = wire.Flags(rec.Tombstone, rec.Expires != 0, rec.LeftOut != 0, hasValueChecksum(rec))
 
 	rest := buf[dataHeaderLen:]
 	if rec.Expires != 0 {
@@ -219,7 +219,7 @@ func putData(buf []byte, rec *partition.Record) {
 	if rec.LeftOut != 0 {
 		binary.BigEndian.PutUint32(rest, uint32(rec.LeftOut))
 	}
-	if isSummed(rec) {
+	if hasValueChecksum(rec) {
 		binary.BigEndian.PutUint32(rest, crc32.Checksum(rec.Value, castagnoli))
 	} else {
 		copy(rest, rec.Value)
@@ -232,7 +232,7 @@ func putData(buf []byte, rec *partition.Record) {
 // and not verified, if it is longer than maxValueLen.
 func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
 	head := buf
-	summed := len(buf) >= dataHeaderLen && buf[flagsOffset]&summedFlag != 0
+	summed := len(buf) >= dataHeaderLen && buf[flagsOffset]&valueChecksumFlag != 0
 	if summed {
 		length := dataHeaderLen + checksumLen
 		if buf[flagsOffset]&expiresFlag != 0 {

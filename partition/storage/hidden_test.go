@@ -14,7 +14,7 @@ import (
 // receiptBytes is the size of the value of a small receipt.
 const receiptBytes = 50
 
-func TestHiddenRecordsAreApartFromUsersKeys(t *testing.T) {
+func TestHiddenRecordsAreSeparateFromUserKeys(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)
 		users := []string{"a", txn.HiddenPrefix[:len(txn.HiddenPrefix)-1], "\xff\xff"} // on both sides of the hidden ones

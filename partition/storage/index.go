@@ -47,26 +47,26 @@ type keyIndex struct {
 	slot       Slot // holds the entries; a replica predates the index if and only if its slot is lower
 
 	// The build resumes at buildKey in the replica with buildSlot. buildSlot equals slot once the build has finished.
-	buildSlot Slot
-	buildKey  []byte
-	unswept   int // replicas that were dropped since the start of the last finished sweep
+	buildSlot    Slot
+	buildKey     []byte
+	unsweptDrops int // replicas that were dropped since the start of the last finished sweep
 
 	// The fields above are stored, and those below are not.
 
-	sweepKey []byte // where the running sweep continues; nil if none is running
-	sweeping int    // value of unswept when the running sweep started
+	sweepKey      []byte // where the running sweep continues; nil if none is running
+	sweepingDrops int    // value of unsweptDrops when the running sweep started
 
 	replicas map[Slot]bool   // slots of the generation's replicas
 	recent   recentEntries   // avoids rewriting entries that already exist
 	written  map[string]bool // keys committed during the running build or sweep step; nil between steps
 
-	isBuilt, isSwept, isDamaged atomic.Bool
+	isBuilt, isSwept, isCorrupt atomic.Bool
 }
 
 func (x *keyIndex) code(c *wire.Coder) {
 	wire.Number(c, &x.generation)
 	wire.Number(c, &x.slot)
-	wire.Number(c, &x.unswept)
+	wire.Number(c, &x.unsweptDrops)
 	wire.Number(c, &x.buildSlot)
 	c.Rest(&x.buildKey)
 }
@@ -74,7 +74,7 @@ func (x *keyIndex) code(c *wire.Coder) {
 // publish updates isBuilt and isSwept, for readers that do not hold Store.indexMu.
 func (x *keyIndex) publish() {
 	x.isBuilt.Store(x.buildSlot == x.slot)
-	x.isSwept.Store(x.unswept == 0)
+	x.isSwept.Store(x.unsweptDrops == 0)
 }
 
 // bounds returns the range of the engine's keys that the entries lie in.
@@ -149,7 +149,7 @@ func (s *Store) DropIndex(ctx context.Context) error {
 		return err
 	}
 	d, onDisk := s.engine.(*diskEngine)
-	if !onDisk || x.isDamaged.Load() || d.indexBytes(x) == 0 { // a corrupt sstable cannot be compacted
+	if !onDisk || x.isCorrupt.Load() || d.indexBytes(x) == 0 { // a corrupt sstable cannot be compacted
 		return nil
 	}
 	lower, upper := x.bounds()
@@ -204,7 +204,7 @@ func (x *keyIndex) info() IndexInfo {
 	}
 	return IndexInfo{
 		Exists: true, Generation: x.generation,
-		IsBuilt: x.isBuilt.Load(), NeedsSweep: !x.isSwept.Load(), IsDamaged: x.isDamaged.Load(),
+		IsBuilt: x.isBuilt.Load(), NeedsSweep: !x.isSwept.Load(), IsDamaged: x.isCorrupt.Load(),
 	}
 }
 
@@ -250,7 +250,7 @@ func (s *Store) scanIndex(x *keyIndex, from, to []byte, order Order, f func(key 
 		return f(key, value.slot(), value.mayExpire()), nil
 	})
 	if errors.Is(err, ErrCorrupt) {
-		x.isDamaged.Store(true)
+		x.isCorrupt.Store(true)
 		return fmt.Errorf("%w: %v", ErrNoIndex, err)
 	}
 	return err

@@ -63,7 +63,7 @@ func (d *diskEngine) scanIndex(lower, upper []byte, order Order, f func(k, v []b
 func (d *diskEngine) scanAroundGaps(
 	lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error),
 ) (longest indexGap, err error) {
-	rest := stretches{gaps: &d.gaps, lower: lower, upper: upper, order: order}
+	rest := uncoveredRanges{gaps: &d.gaps, lower: lower, upper: upper, order: order}
 	from, to := rest.next()
 	if from == nil {
 		return longest, nil
@@ -115,20 +115,20 @@ func (d *diskEngine) scanAroundGaps(
 	}
 }
 
-// stretches yields the parts of [lower, upper) that no gap covers.
-type stretches struct {
+// uncoveredRanges yields the parts of [lower, upper) that no gap covers.
+type uncoveredRanges struct {
 	gaps         *indexGaps
 	lower, upper []byte // bounds of the remaining range
 	order        Order
 }
 
 // next returns nil after the last part.
-func (s *stretches) next() (from, to []byte) {
+func (s *uncoveredRanges) next() (from, to []byte) {
 	if s.order == Descending {
-		from, to = s.gaps.lastStretch(s.lower, s.upper)
+		from, to = s.gaps.lastUncoveredRange(s.lower, s.upper)
 		s.upper = from
 	} else {
-		from, to = s.gaps.firstStretch(s.lower, s.upper)
+		from, to = s.gaps.firstUncoveredRange(s.lower, s.upper)
 		s.lower = to
 	}
 	return from, to
@@ -171,8 +171,8 @@ func (gap *indexGap) isWorthKeeping() bool {
 	return gap.deleted >= minGapKeys && bytes.Compare(gap.start, gap.end) < 0 && len(gap.start)+len(gap.end) <= maxGapBytes
 }
 
-// firstStretch returns the first part of [lower, upper) that no gap covers, or nil.
-func (g *indexGaps) firstStretch(lower, upper []byte) (from, to []byte) {
+// firstUncoveredRange returns the first part of [lower, upper) that no gap covers, or nil.
+func (g *indexGaps) firstUncoveredRange(lower, upper []byte) (from, to []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
@@ -193,8 +193,8 @@ func (g *indexGaps) firstStretch(lower, upper []byte) (from, to []byte) {
 	return nil, nil
 }
 
-// lastStretch returns the last part of [lower, upper) that no gap covers, or nil.
-func (g *indexGaps) lastStretch(lower, upper []byte) (from, to []byte) {
+// lastUncoveredRange returns the last part of [lower, upper) that no gap covers, or nil.
+func (g *indexGaps) lastUncoveredRange(lower, upper []byte) (from, to []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 

@@ -18,21 +18,21 @@ func TestGapNeverCoversConcurrentEntry(t *testing.T) {
 		g.propose(run) // a second scan must not lengthen the proposal again
 		g.confirm([]byte("x"))
 
-		start, _ := g.firstStretch(run.start, run.end)
+		start, _ := g.firstUncoveredRange(run.start, run.end)
 		if string(start) != want {
 			t.Errorf("after a write of %q, a scan starts at %q, want %q", written, start, want)
 		}
 	}
 }
 
-func TestGapInUseOutlastsOthers(t *testing.T) {
+func TestRecentlyUsedIndexGapIsNotEvicted(t *testing.T) {
 	var g indexGaps
 	for i := range 2 * maxIndexGaps {
 		run := indexGap{start: fmt.Append(nil, i, "a"), end: fmt.Append(nil, i, "b"), deleted: minGapKeys}
 		g.propose(run)
 		g.confirm(run.end)
 
-		start, _ := g.firstStretch([]byte("0a"), []byte("z"))
+		start, _ := g.firstUncoveredRange([]byte("0a"), []byte("z"))
 		if string(start) != "0b" || len(g.gaps) > maxIndexGaps {
 			t.Fatalf("with %d gaps, a scan starts at %q", len(g.gaps), start)
 		}

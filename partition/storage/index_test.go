@@ -136,7 +136,7 @@ func TestIndexSpaceIsCountedAndFreed(t *testing.T) {
 	})
 }
 
-func TestDroppedIndexLeavesTheDisk(t *testing.T) {
+func TestDroppingIndexFreesDiskSpace(t *testing.T) {
 	m := newMeasured(t)
 	m.load("k/", 2000, 1)
 	m.settle()
@@ -218,7 +218,7 @@ func TestCorruptIndexIsNotUsedAndCanBeRebuilt(t *testing.T) {
 	}
 }
 
-func TestIndexBuildLeavesCorruptRecordToItsReader(t *testing.T) {
+func TestIndexBuildMarksCorruptRecordForLookup(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
 	load(t, s, createSlots(t, s, 1), "k/", 1, 1)

@@ -46,7 +46,7 @@ func (b *Batch) updateIndex(x *keyIndex) {
 		r := &b.staged[i]
 		if r.dropped && x.replicas[r.slot] {
 			delete(x.replicas, r.slot)
-			x.unswept++
+			x.unsweptDrops++
 			b.putIndexRecord(x)
 			x.publish()
 		}

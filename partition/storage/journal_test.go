@@ -100,7 +100,7 @@ func (j *journaled) expectLost(since partition.EntryID) {
 
 func longKey(i int) string { return fmt.Sprint(i, strings.Repeat(".", 500)) }
 
-func TestChangedKeysAreExactSinceAnyEntryAndOnlySinceOwn(t *testing.T) {
+func TestChangedKeysAreExactAndRejectEntryOfOtherHistory(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		r := rand.New(rand.NewPCG(soak.Seed(t), 0))
 		j := newJournaled(t, s, 0)
@@ -156,7 +156,7 @@ func TestJournalingRecordsAgainLeavesNoGap(t *testing.T) {
 }
 
 // After an unfinished delta transfer, a block copied from the sender may end within the receiver's remaining log.
-func TestOwnBlockDoesNotReplaceLongerCopy(t *testing.T) {
+func TestJournalKeepsLongerBlockFromOtherReplica(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		j, sender := newJournaled(t, s, 0), newJournaled(t, s, 1)
 		for _, replica := range []*journaled{j, sender} {
@@ -231,7 +231,7 @@ func TestBoundedJournalKeepsItsNewestBlocks(t *testing.T) {
 }
 
 // A snapshot brings the journal first, when the replica has no data yet that would justify its size.
-func TestJournalOutlastsSlowSnapshot(t *testing.T) {
+func TestJournalIsNotTrimmedDuringSlowSnapshot(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		sender, receiver := newJournaled(t, s, 0), newJournaled(t, s, 1)
 		var keys []string

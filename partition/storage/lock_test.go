@@ -63,7 +63,7 @@ func holdInOtherProcess(t *testing.T, dir string) (release func()) {
 	}
 }
 
-func TestOpenRefusesLockedDirectory(t *testing.T) {
+func TestOpenRejectsLockedDirectory(t *testing.T) {
 	refused := func(t *testing.T, o storage.Options) {
 		t.Helper()
 		s, err := storage.Open(o)

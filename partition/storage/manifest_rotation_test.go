@@ -233,7 +233,7 @@ func TestCrashDuringRotationLosesNoKeyAndRaisesNoAlarm(t *testing.T) {
 	})
 }
 
-func TestScrubRaisesNoAlarmIfManifestGoesMeanwhile(t *testing.T) {
+func TestScrubToleratesConcurrentManifestRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s *rotatingStore
 		var path string // of the manifest that the scrub has tried to open
@@ -254,7 +254,7 @@ func TestScrubRaisesNoAlarmIfManifestGoesMeanwhile(t *testing.T) {
 	})
 }
 
-func TestRotationEndsAlarmAboutDamagedManifest(t *testing.T) {
+func TestRotationClearsManifestCorruptionReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := crashableFS(t)
 		s := openRotating(t, mem, func(errorfs.Op) {})
@@ -271,7 +271,7 @@ func TestRotationEndsAlarmAboutDamagedManifest(t *testing.T) {
 
 // Pebble deletes an obsolete WAL, and so its witness, in the background. A listing of the directory is not atomic, and
 // may then have the witness without the WAL.
-func TestRotationToleratesWitnessThatGoesMeanwhile(t *testing.T) {
+func TestRotationToleratesConcurrentWitnessRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const witness = "synced.000000.log.100"
 		mem := crashableFS(t)

@@ -27,7 +27,7 @@ func rewriteFile(t *testing.T, fs vfs.FS, name string, content []byte) {
 	must(t, file.Close())
 }
 
-func TestDamagedManifestIsRefusedBeforeAnythingIsDeleted(t *testing.T) {
+func TestCorruptManifestIsRejectedBeforeAnythingIsDeleted(t *testing.T) {
 	fs := sixReplicas(t, 2)
 	files := len(listFiles(t, fs))
 	name := newestFile(t, fs, "MANIFEST-*")

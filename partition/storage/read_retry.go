@@ -7,9 +7,9 @@ import "time"
 // Pebble only sees a slow read.
 
 const (
-	// readPatience is how long reads for clients and compactions are retried. It must be well below the 10 s after
+	// readRetryTimeout is how long reads for clients and compactions are retried. It must be well below the 10 s after
 	// which the host considers the disk hung.
-	readPatience = 5 * time.Second
+	readRetryTimeout = 5 * time.Second
 	// ScrubPatience is the timeout for retrying a failed read during a scrub. It is longer because no client is
 	// waiting.
 	ScrubPatience = 30 * time.Second
@@ -19,11 +19,11 @@ const (
 
 // retryRead retries a read that fails with a media error, until the timeout. It does not retry in an sstable that is
 // already considered corrupt, because each bad block would delay the repair.
-func (k *knownDamage) retryRead(path string, patience time.Duration, read func() error) error {
+func (k *knownCorruption) retryRead(path string, timeout time.Duration, read func() error) error {
 	start := time.Now()
 	for {
 		err := read()
-		if !isBadSector(err) || k.has(path) || time.Since(start)+readRetryDelay >= patience {
+		if !isBadSector(err) || k.has(path) || time.Since(start)+readRetryDelay >= timeout {
 			return err
 		}
 		time.Sleep(readRetryDelay)

@@ -31,7 +31,7 @@ func openWithReadErrors(t *testing.T, length time.Duration) *storage.Store {
 	return s
 }
 
-func TestReadErrorsThatPassAreNoDamage(t *testing.T) {
+func TestTransientReadErrorsAreNotCorruption(t *testing.T) {
 	for reader, c := range map[string]struct {
 		length time.Duration
 		read   func(*testing.T, *storage.Store) error
@@ -53,7 +53,7 @@ func TestReadErrorsThatPassAreNoDamage(t *testing.T) {
 	}
 }
 
-func TestReadErrorsThatLastAreDamageUntilAScrubSucceeds(t *testing.T) {
+func TestPersistentReadErrorsAreCorruptionUntilScrubSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const length = 5 * time.Minute
 		s := openWithReadErrors(t, length)
@@ -75,7 +75,7 @@ func TestReadErrorsThatLastAreDamageUntilAScrubSucceeds(t *testing.T) {
 	})
 }
 
-func TestReadErrorsDoNotHoldUpTheEndOfAScrub(t *testing.T) {
+func TestReadRetriesDoNotDelayScrubCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openWithReadErrors(t, time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -95,7 +95,7 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 		return err
 	}
 
-	if err := d.rewriteRemnants(ctx); err != nil {
+	if err := d.rewriteVirtualTables(ctx); err != nil {
 		return err
 	}
 
@@ -111,7 +111,7 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 	start := appendPrefix(nil, nodeSlot, 0)
 	for _, r := range ranges {
 		if r.garbage > r.bytes/divisor && (lowSpace || r.garbage >= minGarbageBytes) {
-			if err := d.markForRewrite(r.unpinned); err != nil {
+			if err := d.markForRewrite(r.unpinnedTables); err != nil {
 				return err
 			}
 			if err := d.compact(ctx, start, r.end); err != nil {
@@ -126,7 +126,7 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 // compact compacts a key range. It skips the range without an error if the range is corrupt or space runs out, because
 // other ranges may still succeed.
 func (d *diskEngine) compact(ctx context.Context, start, end []byte) error {
-	if d.failure.damage.isBetween(start, end) {
+	if d.failure.damage.overlapsKeyRange(start, end) {
 		return nil
 	}
 	if err := d.db.Compact(ctx, start, end, false); !errors.Is(err, errNoCompactionSpace) {
@@ -167,8 +167,8 @@ type keyRange struct {
 	end            []byte
 	lastLevel      int64 // bytes in the last level, at least 1
 	bytes, garbage int64 // totals over all levels
-	// unpinned lists the last-level sstables that retain data for views that have since been closed.
-	unpinned []pebble.SSTableInfo
+	// unpinnedTables lists the last-level sstables that retain data for views that have since been closed.
+	unpinnedTables []pebble.SSTableInfo
 }
 
 // rangesWithGarbage splits the key space into ranges along the last level, and estimates the garbage in each range.
@@ -197,7 +197,7 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 		if isCompactable(t) && all.tables[t.FileNum].pinnedBytes > 0 {
 			r := &ranges[rangeOf(ranges, t.Largest.UserKey)]
 			r.garbage += all.tables[t.FileNum].pinnedBytes
-			r.unpinned = append(r.unpinned, t)
+			r.unpinnedTables = append(r.unpinnedTables, t)
 		}
 	}
 

@@ -37,19 +37,19 @@ func (d *diskEngine) markForRewrite(tables []pebble.SSTableInfo) error {
 	return nil
 }
 
-// rewriteRemnants rewrites the virtual sstables that excises leave behind. Each of them keeps its whole backing file
+// rewriteVirtualTables rewrites the virtual sstables that excises leave behind. Each of them keeps its whole backing file
 // alive, including the bad blocks.
-func (d *diskEngine) rewriteRemnants(ctx context.Context) error {
+func (d *diskEngine) rewriteVirtualTables(ctx context.Context) error {
 	levels, err := d.db.SSTables()
 	if err != nil {
 		return err
 	}
-	remnants := slices.DeleteFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool { return !t.Virtual })
-	if err := d.markForRewrite(remnants); err != nil {
+	virtualTables := slices.DeleteFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool { return !t.Virtual })
+	if err := d.markForRewrite(virtualTables); err != nil {
 		return err
 	}
 
-	for _, t := range remnants {
+	for _, t := range virtualTables {
 		// Compact only the sstable's first key and the marker that follows it, because an L0 sstable may span the whole
 		// store.
 		if err := d.compact(ctx, t.Smallest.UserKey, slices.Concat(t.Smallest.UserKey, []byte{1})); err != nil {

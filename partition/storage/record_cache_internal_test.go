@@ -14,7 +14,7 @@ import (
 )
 
 // A reader that has missed the cache reads the engine, and a commit can overtake it before it fills the cache.
-func TestRecordCacheRefusesFillThatACommitHasOvertaken(t *testing.T) {
+func TestRecordCacheRejectsStaleFillAfterCommit(t *testing.T) {
 	cache := newRecordCache(baseRecordCacheBytes)
 	key := []byte("k")
 	_, _, miss := cache.get(key)
@@ -126,7 +126,7 @@ func TestRecordCacheTakesMemoryAsItFills(t *testing.T) {
 	}
 }
 
-func TestRecordCacheGrowsOnlyOutOfAutomaticBudget(t *testing.T) {
+func TestRecordCacheGrowsWithMemoryUnlessCacheSizeIsSet(t *testing.T) {
 	for _, c := range []struct{ memory, cacheBytes, records, blocks int64 }{
 		{memory: 0, records: 16 << 20, blocks: 96 << 20},
 		{memory: 32 << 20, records: 16 << 20, blocks: 32 << 20},

@@ -36,7 +36,7 @@ type scrubState struct {
 	Damaged []string  `json:"damaged"` // corrupt sstables, which a resumed pass might not revisit
 }
 
-var errDamagedBefore = errors.New("it was found damaged earlier")
+var errKnownCorrupt = errors.New("it was found damaged earlier")
 
 // ScrubbedAt returns when Scrub has last finished, also before a restart. It is zero if it never has.
 func (s *Store) ScrubbedAt() time.Time { return s.loadScrubState().Ended }
@@ -67,16 +67,16 @@ func (s *Store) scrubTables(d *diskEngine, state *scrubState, pace PaceFunc) err
 		return err
 	}
 	for _, name := range state.Damaged {
-		d.suspectIfInUse(d.fs.PathJoin(d.dir, name), errDamagedBefore)
+		d.suspectIfInUse(d.fs.PathJoin(d.dir, name), errKnownCorrupt)
 	}
 
 	files := slices.SortedFunc(maps.Values(byPath), func(a, b tableFile) int { return cmp.Compare(a.number, b.number) })
 	state.Through = cmp.Or(state.Through, files[len(files)-1].number)
 	files = slices.DeleteFunc(files, func(f tableFile) bool { return f.number <= state.After || f.number > state.Through })
 
-	unsaved := 0
+	unsavedBytes := 0
 	countAndPace := func(bytes int) error {
-		unsaved += bytes
+		unsavedBytes += bytes
 		return pace(bytes)
 	}
 
@@ -87,8 +87,8 @@ func (s *Store) scrubTables(d *diskEngine, state *scrubState, pace PaceFunc) err
 			return err
 		}
 
-		if unsaved >= scrubSaveBytes && firstErr == nil {
-			unsaved = 0
+		if unsavedBytes >= scrubSaveBytes && firstErr == nil {
+			unsavedBytes = 0
 			state.After = file.number
 			firstErr = s.saveScrubState(d, *state)
 		}
@@ -99,19 +99,19 @@ func (s *Store) scrubTables(d *diskEngine, state *scrubState, pace PaceFunc) err
 func (d *diskEngine) scrubTable(path string, pace PaceFunc) error {
 	// A clean pass can only clear corruption that was known before the pass began. Corruption reported later may be in
 	// a block that was already checked.
-	isHealed := d.failure.damage.has(path)
+	isIntactAgain := d.failure.damage.has(path)
 	err := d.checkTable(path, pace, func(c *tableCheck) error {
 		return c.verifyData(func(_ block.Handle, cause error) {
-			isHealed = false
+			isIntactAgain = false
 			d.failure.suspectTable(path, cause)
 		})
 	})
-	if isDamage(err) {
+	if isCorruption(err) {
 		d.suspectIfInUse(path, err)
 		return nil
 	}
 
-	if err == nil && isHealed {
+	if err == nil && isIntactAgain {
 		d.failure.damage.setExtent(path, nil)
 	}
 	return err
@@ -140,12 +140,12 @@ func (d *diskEngine) scrubManifest(pace PaceFunc) error {
 		d.failure.damage.manifest.Store(nil)
 		return nil
 	}
-	if !isDamage(err) {
+	if !isCorruption(err) {
 		return err
 	}
 
-	d.failure.reportDamagedFile(path, err)
-	d.failure.damage.manifest.Store(&damagedManifest{witness.manifest, corruptStoreError("%s will fail the next start: %w", path, err)})
+	d.failure.reportCorruptFile(path, err)
+	d.failure.damage.manifest.Store(&corruptManifest{witness.manifest, corruptStoreError("%s will fail the next start: %w", path, err)})
 	return nil
 }
 
@@ -174,7 +174,7 @@ func (s *Store) loadScrubState() (state scrubState) {
 
 // saveScrubState needs no fsync, because a crash only makes the scrub repeat some work.
 func (s *Store) saveScrubState(d *diskEngine, state scrubState) error {
-	if !s.hasSpaceForUpkeep() {
+	if !s.hasSpaceForMaintenance() {
 		return nil
 	}
 

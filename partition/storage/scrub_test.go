@@ -17,7 +17,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestScrubReadsPastTheBlockCache(t *testing.T) {
+func TestScrubBypassesBlockCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := sixReplicas(t, 1)
 		s := open(t, fs)
@@ -39,7 +39,7 @@ func TestScrubReadsPastTheBlockCache(t *testing.T) {
 }
 
 // A client finds new corruption in a block that the running pass may already have checked. The next pass finds it too.
-func TestScrubWithdrawsNoDamageThatIsStillThere(t *testing.T) {
+func TestScrubDoesNotClearCorruptionThatPersists(t *testing.T) {
 	for damagedAt := 1; damagedAt <= 5; damagedAt++ {
 		synctest.Test(t, func(t *testing.T) {
 			fs := sixReplicas(t, 1)
@@ -120,7 +120,7 @@ func TestScrubOfRealFiles(t *testing.T) {
 	}
 }
 
-func TestScrubResumesAfterRestartAndRemembersDamage(t *testing.T) {
+func TestScrubResumesAfterRestartAndRemembersCorruption(t *testing.T) {
 	const megabytes, readBeforeRestart = 48, 44 << 20
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
@@ -159,7 +159,7 @@ func TestScrubResumesAfterRestartAndRemembersDamage(t *testing.T) {
 	}
 }
 
-func TestScrubFindsDamagedManifest(t *testing.T) {
+func TestScrubFindsCorruptManifest(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	fileBuffer(t, fs, newestFile(t, fs, "MANIFEST-*"))[20] ^= 1
@@ -169,7 +169,7 @@ func TestScrubFindsDamagedManifest(t *testing.T) {
 	expectAdvice(t, s.Damage().Err)
 }
 
-func TestScrubRaisesNoAlarmBesideWritesAndCompactions(t *testing.T) {
+func TestScrubToleratesConcurrentWritesAndCompactions(t *testing.T) {
 	s := open(t, sixReplicas(t, 1))
 	round := 0
 	for range 3 {

@@ -163,7 +163,7 @@ func (s *Store) pruneSegmentMarks(ctx context.Context) error {
 	}
 
 	for marks := range slices.Chunk(stored, marksPerStep) {
-		if ctx.Err() != nil || !s.hasSpaceForUpkeep() {
+		if ctx.Err() != nil || !s.hasSpaceForMaintenance() {
 			break
 		}
 		if err := s.deleteUnusedMarks(marks); err != nil {

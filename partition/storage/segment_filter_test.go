@@ -54,7 +54,7 @@ func TestFormerLargeValueStopsCostingReads(t *testing.T) {
 }
 
 // The keys are those of tests/testdata/store.sh.
-func TestFilterOfEachReleaseIsRebuilt(t *testing.T) {
+func TestSegmentFilterIsRebuiltForStoreOfEachRelease(t *testing.T) {
 	const partitions, shrunk = 8, "size-300000"
 	archives, err := filepath.Glob("../../tests/testdata/*.tar.gz")
 	if len(archives) == 0 {

@@ -210,7 +210,7 @@ func (s *Store) SetMeta(meta map[string][]byte) error {
 // Probe tests the disk: it writes a few bytes to the WAL and waits for the fsync. On a full disk it does nothing.
 func (s *Store) Probe() error {
 	d, onDisk := s.engine.(*diskEngine)
-	if onDisk && s.hasSpaceForUpkeep() && s.failure.err() == nil {
+	if onDisk && s.hasSpaceForMaintenance() && s.failure.err() == nil {
 		if err := d.probe(); err != nil {
 			s.failure.fail(err)
 		}
@@ -218,9 +218,9 @@ func (s *Store) Probe() error {
 	return s.failure.err()
 }
 
-// hasSpaceForUpkeep reports whether the disk has space for a small background write. Such writes are skipped on a full
+// hasSpaceForMaintenance reports whether the disk has space for a small background write. Such writes are skipped on a full
 // disk, because a failed write would stop a node that can still serve reads.
-func (s *Store) hasSpaceForUpkeep() bool {
+func (s *Store) hasSpaceForMaintenance() bool {
 	free, _, err := s.Space()
 	return err == nil && free > 1<<20
 }

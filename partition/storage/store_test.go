@@ -22,7 +22,7 @@ import (
 	"pipelinedht/partition/storage/storagetest"
 )
 
-func TestOpenRefusesUnusableDirectory(t *testing.T) {
+func TestOpenRejectsUnusableDirectory(t *testing.T) {
 	root := t.TempDir()
 	file := filepath.Join(root, "file")
 	if err := os.WriteFile(file, []byte("mine"), 0o600); err != nil {

@@ -60,9 +60,9 @@ var wholeFile = byteRange{0, math.MaxInt64}
 
 func (r byteRange) contains(offset int64) bool { return r.from <= offset && offset < r.to }
 
-// isDamage reports whether err means that a file is corrupt or missing, as opposed to an unrelated error such as
+// isCorruption reports whether err means that a file is corrupt or missing, as opposed to an unrelated error such as
 // running out of file descriptors.
-func isDamage(err error) bool {
+func isCorruption(err error) bool {
 	return pebble.IsCorruptionError(err) || errors.Is(err, fs.ErrNotExist)
 }
 
@@ -127,12 +127,12 @@ func (c *tableCheck) verifyBlock(h block.Handle) error {
 	return nil
 }
 
-// verifyData calls onDamage for each corrupt data block, in file order.
-func (c *tableCheck) verifyData(onDamage func(h block.Handle, cause error)) error {
+// verifyData calls onCorruption for each corrupt data block, in file order.
+func (c *tableCheck) verifyData(onCorruption func(h block.Handle, cause error)) error {
 	for _, h := range c.layout.Data {
 		err := c.verifyBlock(h.Handle)
-		if isDamage(err) {
-			onDamage(h.Handle, err)
+		if isCorruption(err) {
+			onCorruption(h.Handle, err)
 		} else if err != nil {
 			return err
 		}
@@ -140,8 +140,8 @@ func (c *tableCheck) verifyData(onDamage func(h block.Handle, cause error)) erro
 	return nil
 }
 
-// locateDamage reads a whole file without throttling, and returns its corrupt extent, or nil if the file is intact.
-func (d *diskEngine) locateDamage(ctx context.Context, file tableFile) (found *extent, err error) {
+// locateCorruption reads a whole file without throttling, and returns its corrupt extent, or nil if the file is intact.
+func (d *diskEngine) locateCorruption(ctx context.Context, file tableFile) (found *extent, err error) {
 	allSlots := file.tables[0]
 	for _, slots := range file.tables {
 		allSlots = allSlots.union(slots)
@@ -159,7 +159,7 @@ func (d *diskEngine) locateDamage(ctx context.Context, file tableFile) (found *e
 		}
 		return c.narrowSlots(found)
 	})
-	if isDamage(err) { // corrupt metadata makes the whole sstable unreadable
+	if isCorruption(err) { // corrupt metadata makes the whole sstable unreadable
 		return &extent{wholeFile, allSlots}, nil
 	}
 	return found, err

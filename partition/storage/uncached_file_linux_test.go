@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-func TestScrubTakesErrorsOfTheMediumForDamage(t *testing.T) {
-	for errno, isDamage := range map[syscall.Errno]bool{syscall.ENODATA: true, syscall.EILSEQ: true, syscall.ENOMEM: false} {
+func TestScrubTreatsMediaErrorsAsCorruption(t *testing.T) {
+	for errno, isCorruption := range map[syscall.Errno]bool{syscall.ENODATA: true, syscall.EILSEQ: true, syscall.ENOMEM: false} {
 		synctest.Test(t, func(t *testing.T) {
 			fs := sixReplicas(t, 1)
 			table, _ := findValue(t, fs, valueIn(1, 1))
@@ -27,7 +27,7 @@ func TestScrubTakesErrorsOfTheMediumForDamage(t *testing.T) {
 
 			err := s.Scrub(unpaced)
 
-			if damaged := repair(t, s); (err == nil) != isDamage || (len(damaged) == 1) != isDamage {
+			if damaged := repair(t, s); (err == nil) != isCorruption || (len(damaged) == 1) != isCorruption {
 				t.Errorf("%v: got the damaged slots %v, and %v", errno, damaged, err)
 			}
 		})

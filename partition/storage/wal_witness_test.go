@@ -69,7 +69,7 @@ func expectRefusal(t *testing.T, fs vfs.FS, file string) {
 	}
 }
 
-func TestShortOrMissingWALBeforeAnotherIsRefused(t *testing.T) {
+func TestOpenRejectsTruncatedOrMissingOlderWAL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs, name := crashDuringFlush(t, nil)
 		whole := bytes.Clone(fileBuffer(t, fs, name))
@@ -87,7 +87,7 @@ func TestShortOrMissingWALBeforeAnotherIsRefused(t *testing.T) {
 }
 
 // An operator may take a WAL for an old log file, and delete it to make room.
-func TestWALThatWasDeletedUnderRunningStoreIsRefused(t *testing.T) {
+func TestOpenFailsAfterWALOfRunningStoreWasDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs, name := crashDuringFlush(t, func(s *storage.Store, fs vfs.FS, olderWAL string) {
 			path := fs.PathJoin(dir, olderWAL)
@@ -190,7 +190,7 @@ func TestRunningStoreIsLockedRatherThanCorrupt(t *testing.T) {
 	}
 }
 
-func TestFlushedWALsAreNotNeededAndTheirWitnessesGo(t *testing.T) {
+func TestOpenIgnoresFlushedWALsAndRemovesTheirWitnesses(t *testing.T) {
 	for name, spoil := range map[string]func(t *testing.T, fs vfs.FS, name string){
 		"empty":   func(t *testing.T, fs vfs.FS, name string) { rewriteFile(t, fs, name, nil) },
 		"missing": func(t *testing.T, fs vfs.FS, name string) { must(t, fs.Remove(fs.PathJoin(dir, name))) },

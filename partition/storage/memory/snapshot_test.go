@@ -63,7 +63,7 @@ func TestAscendStops(t *testing.T) {
 }
 
 // Each scan of a replica takes a snapshot. At a thousand scans a second, the version exceeds 32 bits after 50 days.
-func TestSnapshotsOutlastFourBillionOthers(t *testing.T) {
+func TestSnapshotsWorkWhenVersionExceeds32Bits(t *testing.T) {
 	m := New(new(Arena))
 	set := func(value string) {
 		m.Lock()

@@ -19,11 +19,11 @@ import (
 // accumulate.
 const repairInterval = time.Second
 
-var errInDamagedTable = fmt.Errorf("%w: the replica lies in the bad part of a table", storage.ErrCorrupt)
+var errInCorruptTable = fmt.Errorf("%w: the replica lies in the bad part of a table", storage.ErrCorrupt)
 
-// reportDamage takes a replica out of service if err, from a read of slot, indicates corruption. Other errors and nil
+// reportCorruption takes a replica out of service if err, from a read of slot, indicates corruption. Other errors and nil
 // are ignored. The reader then retries, and another replica serves it.
-func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
+func (rs *replicas) reportCorruption(p partition.ID, slot storage.Slot, err error) {
 	// If the slot has changed, the corrupt replica has already been dropped.
 	if !errors.Is(err, storage.ErrCorrupt) || slot == noSlot || rs.slot(p) != slot {
 		return
@@ -31,7 +31,7 @@ func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
 	isNew := false
 	rs.core.do(func(core *replica.Node, _ health.Instant) { isNew = core.ReportDamage(p) })
 	if isNew {
-		rs.damages.Add(1)
+		rs.corruptCount.Add(1)
 		rs.logger.Error("a replica is damaged: it is fetched again from another node, unless it is the only one in sync",
 			"partition", p, "in_sync", rs.currentMap().Table[p].InSync, "error", err)
 	}
@@ -40,7 +40,7 @@ func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
 // failRead handles a store error in a client's read. It reports any corruption, and returns the error for the client:
 // partition.ErrDamaged if the only in-sync replica is corrupt, and partition.ErrUnavailable otherwise.
 func (rs *replicas) failRead(p partition.ID, slot storage.Slot, err error) error {
-	rs.reportDamage(p, slot, err)
+	rs.reportCorruption(p, slot, err)
 
 	isOnlyReplica := slices.Equal(rs.currentMap().Table[p].InSync, []partition.NodeID{rs.self}) && rs.slot(p) == slot
 	if isOnlyReplica && errors.Is(err, storage.ErrCorrupt) {
@@ -56,7 +56,7 @@ func (rs *replicas) repair(ctx context.Context) {
 	for _, slots := range damaged {
 		rs.forEach(ctx, func(slot storage.Slot) error {
 			if slots.Contains(slot) {
-				return errInDamagedTable
+				return errInCorruptTable
 			}
 			return nil
 		})
@@ -71,17 +71,17 @@ func (rs *replicas) repair(ctx context.Context) {
 // damage returns the known corruption in the store and in Raft's file.
 func (h *Host) damage() storage.Damage {
 	d := h.cfg.Store.Damage()
-	d.Files += h.scrubber.raftFindings.Load()
-	if err := h.scrubber.raftDamage.Load(); err != nil {
+	d.Files += h.scrubber.raftCorruptCount.Load()
+	if err := h.scrubber.raftCorruption.Load(); err != nil {
 		d.Err = cmp.Or(d.Err, *err)
 	}
 	return d
 }
 
-// stepAsideIfDamaged stops the node if corruption blocks its writes and the cluster can operate without it. Until the
+// exitIfWritesBlocked stops the node if corruption blocks its writes and the cluster can operate without it. Until the
 // cluster can, the node behaves as if its disk were full. Other corruption is only reported: nodes decide
 // independently, so they could all exit at once and fail to restart.
-func (h *Host) stepAsideIfDamaged(context.Context) {
+func (h *Host) exitIfWritesBlocked(context.Context) {
 	damage := h.cfg.Store.Damage()
 	if h.isBlocked.Swap(damage.BlocksWrites) != damage.BlocksWrites {
 		h.updateFull()
@@ -94,14 +94,14 @@ func (h *Host) stepAsideIfDamaged(context.Context) {
 
 	var suspects []partition.NodeID
 	h.core.do(func(core *replica.Node, now health.Instant) { suspects = core.Suspects(now) })
-	if len(suspects) == 0 && canSpare(routes.Map, h.cfg.Self) {
+	if len(suspects) == 0 && canOperateWithout(routes.Map, h.cfg.Self) {
 		h.fail(damage.Err)
 	}
 }
 
-// canSpare reports whether, without node, Raft keeps its quorum and every partition has enough replicas for writes. The
-// map does not list the Raft voters, so canSpare requires all peers to be up.
-func canSpare(m *partition.Map, node partition.NodeID) bool {
+// canOperateWithout reports whether, without node, Raft keeps its quorum and every partition has enough replicas for writes. The
+// map does not list the Raft voters, so canOperateWithout requires all peers to be up.
+func canOperateWithout(m *partition.Map, node partition.NodeID) bool {
 	const smallestTolerantCluster = 3
 	if len(m.Peers) < smallestTolerantCluster {
 		return false

@@ -46,7 +46,7 @@ func getLines(keys ...string) (lines []txn.Line) {
 }
 
 // With an idempotency key, the same operations take locks, which gives the response to compare with.
-func TestUnlockedReadWritesNothingAndRespondsAsWithLocks(t *testing.T) {
+func TestOptimisticReadWritesNothingAndMatchesLockedRead(t *testing.T) {
 	check := func(key string, exists bool) txn.Line {
 		return txn.Line{Op: partition.Op{Key: []byte(key), Condition: partition.Condition{IfPresent: exists, IfAbsent: !exists}}}
 	}
@@ -100,7 +100,7 @@ func (c interruptedLooks) Look(looks []txn.Look) {
 	c.Cluster.Look(looks)
 }
 
-func TestSecondLookSeesWhatVersionsHide(t *testing.T) {
+func TestOptimisticReadDetectsWritesThatKeepTheVersion(t *testing.T) {
 	for name, c := range map[string]struct {
 		between  func(w *world)
 		unlocked bool
@@ -137,7 +137,7 @@ func TestSecondLookSeesWhatVersionsHide(t *testing.T) {
 }
 
 // The expirer may be far behind, so an optimistic read must check the expiry itself.
-func TestUnlockedReadShowsNoExpiredValue(t *testing.T) {
+func TestOptimisticReadOmitsExpiredValue(t *testing.T) {
 	exists := txn.Line{Op: partition.Op{Key: []byte("fleeting"), Condition: partition.Condition{IfPresent: true}}}
 	for name, line := range map[string]txn.Line{"get": getLines("fleeting")[0], "check": exists} {
 		t.Run(name, func(t *testing.T) {
@@ -184,7 +184,7 @@ func (c *slowFirstLook) Look(looks []txn.Look) {
 
 // A transaction changes two keys after a reader has read the first. That key's primary, node 1, then forgets the write
 // or never learns of it.
-func TestUnlockedReadIsNotTornWhenItsPrimaryChanges(t *testing.T) {
+func TestOptimisticReadStaysAtomicWhenPrimaryChanges(t *testing.T) {
 	place := func(w *world, first ...id) {
 		w.shared.place(func(p int) []id { return [][]id{first, {2, 3, 4}}[p] })
 		w.waitUntilPlaced(10 * time.Second)

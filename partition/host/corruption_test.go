@@ -57,7 +57,7 @@ func flipBitAt(t *testing.T, fs *vfs.MemFS, numerator, denominator int) {
 }
 
 // Whichever operation reads a damaged record, the replica is replaced and another one serves the reader.
-func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
+func TestCorruptReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 	const keys = 48
 	for name, read := range map[string]func(w *world){
 		"by reads through every node": func(w *world) {
@@ -115,7 +115,7 @@ func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 	}
 }
 
-func TestDamagedSoleReplicaServesIntactKeys(t *testing.T) {
+func TestCorruptSoleReplicaServesIntactKeys(t *testing.T) {
 	const keys = 24
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
@@ -152,7 +152,7 @@ func TestDamagedSoleReplicaServesIntactKeys(t *testing.T) {
 	})
 }
 
-func TestDamagedSoleReplicaExpiresIntactKeys(t *testing.T) {
+func TestCorruptSoleReplicaExpiresIntactKeys(t *testing.T) {
 	const keys = 24
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
@@ -174,7 +174,7 @@ func TestDamagedSoleReplicaExpiresIntactKeys(t *testing.T) {
 
 // Without the scrub, a follower's corruption would show only when it becomes the primary, and by then it may be the
 // last replica.
-func TestScrubFindsUnreadDamage(t *testing.T) {
+func TestScrubFindsUnreadCorruption(t *testing.T) {
 	const keys = 48
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 2, replicas: 3, nodes: 3})
@@ -229,7 +229,7 @@ func (w *world) fillTables(nodes ...id) {
 
 // A different block is corrupt on each node, so every key is intact on two nodes, from which an operator can salvage
 // it.
-func TestRepairGivesUpNoCopyForADamagedOne(t *testing.T) {
+func TestRepairKeepsReplicaWhenSourceIsCorrupt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []id{1, 2, 3}
 		w := worldWithTables(t, nodes...)
@@ -277,7 +277,7 @@ func (w *world) countReadableCopies(key string, nodes []id) (copies int) {
 	return copies
 }
 
-func TestCanSpare(t *testing.T) {
+func TestClusterCanOperateWithoutNode(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*partition.Map)
 		want   bool
@@ -295,13 +295,13 @@ func TestCanSpare(t *testing.T) {
 			m.Peers = append(m.Peers, partition.Peer{ID: n, State: partition.Active})
 		}
 		c.change(m)
-		if got := canSpare(m, 1); got != c.want {
+		if got := canOperateWithout(m, 1); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
 }
 
-func TestBackupThroughRepairFailsAtOnceAndTheNextIsWhole(t *testing.T) {
+func TestBackupOfCorruptReplicaFailsAndNextBackupSucceeds(t *testing.T) {
 	for _, readsAfter := range []time.Duration{0, 20 * time.Second} { // before the scrub, and after the excise
 		synctest.Test(t, func(t *testing.T) {
 			w := worldWithTables(t, 1, 2, 3)
@@ -322,7 +322,7 @@ func TestBackupThroughRepairFailsAtOnceAndTheNextIsWhole(t *testing.T) {
 	}
 }
 
-func TestSourceFindsItsOwnDamageBeforeItReplacesACopy(t *testing.T) {
+func TestTransferSourceDetectsOwnCorruptionBeforeReplacingReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := worldWithTables(t, 1, 2)
 		defer w.close()
@@ -330,7 +330,7 @@ func TestSourceFindsItsOwnDamageBeforeItReplacesACopy(t *testing.T) {
 		follower := w.node(2).replicas
 		slot := follower.slot(0)
 
-		follower.reportDamage(0, slot, errInDamagedTable)
+		follower.reportCorruption(0, slot, errInCorruptTable)
 		w.wait(scrubDelay/2, "the transfer has failed", func() bool { return w.node(1).Status().Damaged > 0 })
 		time.Sleep(time.Second)
 
@@ -340,7 +340,7 @@ func TestSourceFindsItsOwnDamageBeforeItReplacesACopy(t *testing.T) {
 	})
 }
 
-func TestOnlyReplicaRefusesWritesThatDamageWouldHang(t *testing.T) {
+func TestSoleReplicaRejectsWritesWhenCorruptionBlocksCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		files := vfs.NewMem()
 		disk := &slowCompactions{FS: files} // for its small memtables
@@ -373,7 +373,7 @@ func TestOnlyReplicaRefusesWritesThatDamageWouldHang(t *testing.T) {
 	})
 }
 
-func TestNodeExitsOnlyOnceDamageBlocksItsWrites(t *testing.T) {
+func TestNodeExitsOnlyOnceCorruptionBlocksItsWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 3, nodes: 3})
 		defer w.close()
@@ -410,7 +410,7 @@ func worldWithDamagedOnlyReplica(t *testing.T) *world {
 	return w
 }
 
-func TestScansOfDamagedOnlyReplicaFailAtOnce(t *testing.T) {
+func TestScansOfCorruptSoleReplicaFailImmediately(t *testing.T) {
 	for name, scan := range map[string]func(w *world, through id) error{
 		"listing": func(w *world, through id) error {
 			l := partition.Listing{Bytes: 1 << 20}
@@ -447,7 +447,7 @@ func TestScansOfDamagedOnlyReplicaFailAtOnce(t *testing.T) {
 
 // A put with a TTL reads the old record only to clean up the expiry index, so corruption must not fail it. Restores
 // depend on this.
-func TestBatchedPutWithTTLReplacesDamagedKey(t *testing.T) {
+func TestBatchedPutWithTTLReplacesCorruptKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := worldWithDamagedOnlyReplica(t)
 		defer w.close()

@@ -72,10 +72,10 @@ func (s *Store) beginIndexStep(maxBytes int) *indexStep {
 	switch {
 	case !step.isSweep:
 		step.slot, step.key = x.buildSlot, x.buildKey
-	case x.unswept == 0:
+	case x.unsweptDrops == 0:
 		return nil
 	case x.sweepKey == nil:
-		x.sweeping = x.unswept
+		x.sweepingDrops = x.unsweptDrops
 	default:
 		step.key = x.sweepKey
 	}
@@ -177,7 +177,7 @@ func (s *Store) endIndexStep(step *indexStep, readErr error) (more bool, err err
 		x.sweepKey = step.key
 		more = step.key != nil
 		if !more {
-			x.unswept -= x.sweeping
+			x.unsweptDrops -= x.sweepingDrops
 		}
 	} else {
 		x.buildSlot, x.buildKey = step.slot, step.key

@@ -11,9 +11,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// look executes one round of an optimistic read, in which a read-only transaction takes no locks. The read round also
+// optimisticRead executes one round of an optimistic read, in which a read-only transaction takes no locks. The read round also
 // reads the records. The validation round only queries the core.
-func (ex *executor) look(routes *router.Routes, req *rpc.Looks) error {
+func (ex *executor) optimisticRead(routes *router.Routes, req *rpc.Looks) error {
 	now := ex.core.clock() // outside the lock, because it is a system call
 	err := ex.core.query(func(core *replica.Node) error {
 		for _, l := range req.Looks {
@@ -26,12 +26,12 @@ func (ex *executor) look(routes *router.Routes, req *rpc.Looks) error {
 	if err != nil || !req.AreFirst || mustLock {
 		return err
 	}
-	return ex.readForLooks(routes, req.Looks)
+	return ex.readOptimisticRecords(routes, req.Looks)
 }
 
-// readForLooks reads the records for the read round of an optimistic read. It stops once the values exceed
+// readOptimisticRecords reads the records for the read round of an optimistic read. It stops once the values exceed
 // txn.MaxValueBytes in total.
-func (ex *executor) readForLooks(routes *router.Routes, looks []*txn.Look) error {
+func (ex *executor) readOptimisticRecords(routes *router.Routes, looks []*txn.Look) error {
 	budget := txn.MaxValueBytes
 	var prefetch prefetcher
 	for i, l := range looks {
@@ -40,7 +40,7 @@ func (ex *executor) readForLooks(routes *router.Routes, looks []*txn.Look) error
 			ex.replicas.warm(routes.PartitionOf(key), key)
 		})
 
-		if err := ex.readForLook(routes, l, budget); err != nil || !l.AtRest {
+		if err := ex.readOptimisticRecord(routes, l, budget); err != nil || !l.AtRest {
 			return err
 		}
 		budget -= len(l.Value)
@@ -48,7 +48,7 @@ func (ex *executor) readForLooks(routes *router.Routes, looks []*txn.Look) error
 	return nil
 }
 
-func (ex *executor) readForLook(routes *router.Routes, l *txn.Look, maxBytes int) error {
+func (ex *executor) readOptimisticRecord(routes *router.Routes, l *txn.Look, maxBytes int) error {
 	if !l.Get {
 		maxBytes = 0
 	}
