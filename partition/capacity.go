@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// LimitOf returns how many replicas placement may give a peer. Without a limit that is one of each partition.
+// LimitOf returns how many replicas placement may assign to a peer. For a peer without a limit, this is the number of
+// partitions.
 func (m *Map) LimitOf(p Peer) int {
 	if p.Limited {
 		return min(p.Limit, len(m.Table))
@@ -13,16 +14,16 @@ func (m *Map) LimitOf(p Peer) int {
 	return len(m.Table)
 }
 
-// LacksRoom reports whether a row's target is short of replicas because no node has room for them.
+// LacksRoom reports whether a row's target has too few replicas because no node has space for more.
 func (m *Map) LacksRoom(row *Row) bool {
 	return len(row.Target) < m.Settings.Replicas && slices.ContainsFunc(m.Peers, func(p Peer) bool {
 		return p.Limited && (p.State == Active || p.State == Down) && !slices.Contains(row.Target, p.ID)
 	})
 }
 
-// IsExpendable reports whether a node holds a stale replica of the row that it may discard when its disk is full.
-// That takes two in-sync replicas that are up, so that no single failure leaves the stale one as the best. For the
-// same reason they must not all be in one other zone.
+// IsExpendable reports whether node holds a stale replica of the partition that it may discard when its disk is full.
+// This requires two in-sync replicas that are up, so that no single failure makes the stale replica the best one left.
+// For the same reason, the in-sync replicas must not all be in one zone other than node's.
 func (m *Map) IsExpendable(row *Row, node NodeID) bool {
 	if !slices.Contains(row.Former, node) {
 		return false
@@ -34,22 +35,23 @@ func (m *Map) IsExpendable(row *Row, node NodeID) bool {
 
 // Space is a node's disk space for replicas, in bytes.
 type Space struct {
-	// Used is what its in-sync replicas take.
+	// Used is the space that the node's in-sync replicas occupy.
 	Used int64 `json:"used"`
-	// Capacity is what all its replicas may take, excluding the space reserved for clients' writes. It is Unlimited
-	// if the node knows no bound.
+	// Capacity is the space available for all the node's replicas, excluding the reserve for client writes. It is
+	// Unlimited if the node knows no bound.
 	Capacity int64 `json:"capacity"`
 }
 
 // Unlimited is the Space.Capacity of a node without a bound.
 const Unlimited = math.MaxInt64
 
-// Shortfall returns how many bytes the cluster would lack to replicate every partition fully without the given
-// nodes; 0 if all would fit. To evaluate another replication factor, pass a copy of the map that has it.
+// Shortfall estimates how many more bytes the cluster would need to fully replicate every partition without the given
+// nodes. It returns 0 if everything fits. To evaluate another replication factor, pass a copy of the map with that
+// setting.
 //
-// The estimate assumes that all partitions have the mean size. Of the nodes that are not in spaces, those that are
-// down take no further replicas. The others are assumed to have room, so that a missing report refuses nothing.
-// Replicas for which too few nodes are up do not count, because no amount of space would help them.
+// The estimate assumes that all partitions have the mean size. A node that is missing from spaces gets no new replicas
+// if it is down. If it is up, it is assumed to have enough space, so that a missing report causes no rejection.
+// Replicas that cannot be placed because too few nodes are up do not count, since more space would not help.
 func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 	held := make(map[NodeID]int64)
 	for i := range m.Table {

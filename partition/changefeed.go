@@ -16,7 +16,7 @@ type Feed struct {
 	FromNow bool
 }
 
-// Checkpoint says that a changefeed has sent all changes of a cluster up to a closed timestamp.
+// Checkpoint marks a changefeed's progress: all of the cluster's changes up to the timestamp have been sent.
 type Checkpoint struct {
 	Cluster ClusterID
 	Stamp   Stamp
@@ -27,7 +27,7 @@ func (c Checkpoint) String() string {
 	return c.Cluster.String() + "-" + strconv.FormatUint(uint64(c.Stamp), 10)
 }
 
-// ParseCheckpoint reads the form of String.
+// ParseCheckpoint parses the output of Checkpoint.String.
 func ParseCheckpoint(text string) (c Checkpoint, err error) {
 	cluster, stamp, _ := strings.Cut(text, "-")
 	err = c.Cluster.UnmarshalText([]byte(cluster))
@@ -50,9 +50,9 @@ const (
 	EventPut EventKind = iota + 1
 	// EventDelete: the key has no value.
 	EventDelete
-	// EventReset: changes of Event.Partition may have been missed, or of all partitions if Event.All is set. The
-	// receiver must list their keys before it takes the next event. The keys are those of the cluster
-	// Event.Checkpoint.Cluster.
+	// EventReset: changes may have been missed in Event.Partition, or in all partitions if Event.All is set. The
+	// receiver must list the affected keys before it reads the next event. Event.Checkpoint.Cluster identifies the
+	// cluster to which the keys belong.
 	EventReset
 	// EventSynced: everything up to Event.Checkpoint was sent.
 	EventSynced
@@ -61,7 +61,7 @@ const (
 // Event is a message of a changefeed. It carries a key's latest state, possibly a duplicate, or reports progress.
 type Event struct {
 	Kind       EventKind
-	Partition  ID // of the key
+	Partition  ID // the key's partition
 	All        bool
 	Item       Listed
 	Checkpoint Checkpoint

@@ -34,8 +34,8 @@ func (c Content) Number() (int64, error) {
 // Add is an atomic increment or decrement of a counter.
 type Add struct {
 	By  int64
-	Max *int64 // an increment must not exceed it; nil: no limit
-	Min *int64 // a decrement must not fall below it; nil: no limit
+	Max *int64 // upper bound for the result of an increment; nil means no limit
+	Min *int64 // lower bound for the result of a decrement; nil means no limit
 }
 
 // To returns number + a.By. ok is false if the sum is out of bounds or overflows.

@@ -37,7 +37,7 @@ const (
 type Entry struct {
 	LogRecord
 	Value   []byte // EntryPut only
-	Expires Time   // 0: never
+	Expires Time   // 0 means no expiry
 	// Ended is the expiry of the key's previous value, if known, so that the store can remove that value from its
 	// expiry index. Otherwise a session that is renewed with each request would be indexed a thousand times.
 	Ended Time
@@ -61,13 +61,13 @@ func (e *Entry) State() KeyState {
 type LogRecord struct {
 	ID   EntryID
 	Kind EntryKind
-	// Import means that Stamp was assigned earlier, by another cluster or to the same value. It does not advance
-	// this partition's timestamps.
+	// Import means that the entry reuses an existing timestamp, from another cluster or an earlier write of the same
+	// value. It does not advance this partition's timestamps.
 	Import bool
-	// Existed is as in Outcome. The outcome of a retry is rebuilt from this field, Stamp and Kind.
+	// Existed is the write's Outcome.Existed. A retry's outcome is rebuilt from this field, Stamp and Kind.
 	Existed bool
 	Op      OpID  // the operation that made the entry
-	Sum     int64 // as in Outcome; 0 unless the operation was an OpAdd
+	Sum     int64 // the counter's new value after an OpAdd; otherwise 0
 	Stamp   Stamp
 	Key     []byte
 }

@@ -11,7 +11,8 @@ var (
 	ErrUnavailable = errors.New("unavailable, nothing took effect")
 	// ErrNoSpace is an ErrUnavailable that lasts until disk space is freed. A retry does not help.
 	ErrNoSpace = fmt.Errorf("%w: out of space", ErrUnavailable)
-	// ErrDamaged is an ErrUnavailable that lasts until an operator acts. Nodes know it by its text, which must stay.
+	// ErrDamaged is an ErrUnavailable caused by corruption, and lasts until an operator acts. Nodes recognize it by its
+	// text, which must not change.
 	ErrDamaged = fmt.Errorf("%w: the only replica in sync is damaged", ErrUnavailable)
 	// ErrNodesMissing accompanies ErrUnavailable or ErrUnknown. A retry does not help until an operator starts the
 	// missing nodes or gives them up.

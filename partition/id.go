@@ -20,17 +20,17 @@ type NodeID uint64
 // String returns the 16 hex digits that JSON, logs and Raft use.
 func (n NodeID) String() string { return fmt.Sprintf("%016x", uint64(n)) }
 
-// MarshalText writes the form of String.
+// MarshalText encodes the ID as 16 hex digits.
 func (n NodeID) MarshalText() ([]byte, error) { return []byte(n.String()), nil }
 
-// UnmarshalText reads the form of String.
+// UnmarshalText parses 16 hex digits.
 func (n *NodeID) UnmarshalText(text []byte) error {
 	id, err := ParseNodeID(string(text))
 	*n = id
 	return err
 }
 
-// ParseNodeID reads the form that String writes.
+// ParseNodeID parses the output of NodeID.String.
 func ParseNodeID(s string) (NodeID, error) {
 	v, err := parseHex16(s)
 	if err != nil {
@@ -45,10 +45,10 @@ type ClusterID uint64
 // String returns 16 hex digits.
 func (c ClusterID) String() string { return fmt.Sprintf("%016x", uint64(c)) }
 
-// MarshalText writes the form of String.
+// MarshalText encodes the ID as 16 hex digits.
 func (c ClusterID) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
-// UnmarshalText reads the form of String.
+// UnmarshalText parses 16 hex digits.
 func (c *ClusterID) UnmarshalText(text []byte) error {
 	v, err := parseHex16(string(text))
 	if err != nil {
@@ -70,7 +70,8 @@ func parseHex16(s string) (uint64, error) {
 // increments.
 const MaxCount = 1 << 62
 
-// Incarnation tells the starts of one NodeID apart. It is 1 for the first, and rises with each, not always by one.
+// Incarnation distinguishes the starts of a node. It is 1 for the first start and increases with each restart, possibly
+// by more than one.
 type Incarnation uint64
 
 // Version is a ring version: it counts the changes of the map, from 1. For the version of a value, see Stamp.
@@ -84,9 +85,9 @@ type Epoch uint64
 // another term are ignored.
 type Term uint64
 
-// OpID is the operation ID of a write, by which the primary recognizes a retry between nodes. The node that received
-// the write from the client makes it from its own ID, its incarnation and a counter that starts at 1. The zero OpID is
-// no operation. Clients never see it: their own retries are recognized by an idempotency key.
+// OpID identifies a write, so that the primary can recognize another node's retry. The node that receives the write
+// from the client builds it from its own ID, its incarnation and a counter that starts at 1. The zero OpID means no
+// operation. Clients never see an OpID; their retries use idempotency keys.
 type OpID struct {
 	Node        NodeID
 	Incarnation Incarnation

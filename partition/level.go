@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// Level is a feature level. A release takes a new one if it writes something that earlier releases cannot read: in
-// messages, on disk or in the Raft log.
+// Level is a feature level. A release gets a new level if it writes something that earlier releases cannot read,
+// whether in messages, on disk or in the Raft log.
 //
-// Releases can be mixed in a rolling upgrade, because no node writes anything newer than Map.Level. For example,
-// level 2 adds a field to records. Nodes write it only once Map.Level is 2, and all later releases must still read
+// Releases can be mixed in a rolling upgrade, because no node writes anything newer than Map.Level. For example, level
+// 2 adds a field to records. Nodes write the field only once Map.Level is 2, and all later releases must still read
 // records without it.
 type Level int
 
@@ -22,8 +22,8 @@ const AddLevel Level = 2
 // ZoneLevel introduces Peer.Zone.
 const ZoneLevel Level = 3
 
-// SpreadLevel introduces in-sync sets that keep two failure domains, and unclean elections: a partition whose
-// in-sync replicas are given up continues from a stale one (Row.Former).
+// SpreadLevel introduces the rule that in-sync sets span two failure domains. It also introduces unclean elections: if
+// an operator gives up a partition's in-sync replicas, the partition continues from a stale replica (Row.Former).
 const SpreadLevel Level = 4
 
 // CapacityLevel introduces weights, replica limits, changes of settings, cancelling a leave, compacted logs, and
@@ -36,21 +36,21 @@ const TxnLevel Level = 5
 // HalfInSyncLevel lowers Row.MinInSync to half the replication factor, rounded up.
 const HalfInSyncLevel Level = 6
 
-// ReceiptLevel introduces receipts that depend neither on the order of a request's lines, nor on the quotes around its
-// idempotency key. It also introduces TTLs that run from a transaction's commit, receipts that leave large values out,
-// and the rescue of receipts.
+// ReceiptLevel makes transaction receipts independent of the order of a request's operations and of quotes around its
+// idempotency key. It also introduces TTLs that start at a transaction's commit, receipts that omit large values, and
+// the rescue of receipts after a disk rollback.
 const ReceiptLevel Level = 6
 
-// IndexLevel introduces the node-wide index of keys. An older release would write keys without it.
+// IndexLevel introduces the node-wide key index. An older release would write keys without updating the index.
 const IndexLevel Level = 7
 
 // IncrementLevel introduces incremental backups, and the time of the last restore point in Raft's state.
 const IncrementLevel Level = 7
 
-// LinkLevel introduces the messages by which nodes tell a bad link between two of them from a sick node.
+// LinkLevel introduces the messages that distinguish a bad link between two nodes from a slow node.
 const LinkLevel Level = 8
 
-// LossLevel introduces positions of backups that say when data was last given up.
+// LossLevel introduces backup positions that record when an operator last gave up data.
 const LossLevel Level = 8
 
 // ScheduleLevel introduces a record of the last restore point for each scheduled repository.
@@ -59,31 +59,32 @@ const ScheduleLevel Level = 8
 // RollbackLevel introduces the messages by which a replica tells a restarted primary whether it is ahead.
 const RollbackLevel Level = 8
 
-// PieceLevel introduces full backups in pieces. After a rollback, an older release could not continue their repository.
+// PieceLevel introduces full backups that are stored in pieces. After a downgrade, an older release could not add to
+// such a repository.
 const PieceLevel Level = 8
 
-// CommentLevel introduces comments in the file of secrets. An older release takes each line for a secret.
+// CommentLevel introduces comments in the secrets file. An older release treats every line as a secret.
 const CommentLevel Level = 8
 
-// FoundersLevel introduces the founders that a new cluster waits for, in Raft's state.
+// FoundersLevel adds to Raft's state the founders, the initial nodes that a new cluster waits for.
 const FoundersLevel Level = 8
 
 // ReplaceAfterLevel introduces Settings.ReplaceAfter.
 const ReplaceAfterLevel Level = 8
 
-// WaitsLevel introduces responses that say what they have waited for at the primary.
+// WaitsLevel introduces responses that report what the request waited for at the primary.
 const WaitsLevel Level = 8
 
 // RenewalLevel introduces idempotency keys for renewals, and for writes that wait for their condition.
 const RenewalLevel Level = 9
 
-// SharedPollLevel introduces polls that fetch the changes under many prefixes, for all watches of a node.
+// SharedPollLevel introduces changefeed polls that cover many prefixes, so that a node's watches can share a poll.
 const SharedPollLevel Level = 10
 
 // CompareLevel introduces the RPC by which a primary compares its replica with a follower's.
 const CompareLevel Level = 11
 
-// PrefixSetLevel introduces polls that name the prefixes of an earlier one, and do not repeat them.
+// PrefixSetLevel lets a changefeed poll refer to an earlier poll's prefixes instead of resending them.
 const PrefixSetLevel Level = 11
 
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is

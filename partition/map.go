@@ -13,23 +13,23 @@ type Row struct {
 	InSync    []NodeID `json:"in_sync"` // Invariant: contains Primary; ascending
 	Target    []NodeID `json:"target"`  // preferred primary first
 	MinInSync int      `json:"min_in_sync"`
-	// ResetAt is the ring version at which the partition's data was given up and it restarted empty. Older replicas
-	// are deleted. 0: never.
+	// ResetAt is the ring version at which an operator gave up the partition's data and it restarted empty, or 0 if
+	// that never happened. Older replicas are deleted.
 	ResetAt Version `json:"reset_at,omitempty"`
-	// Former lists the stale replicas that have failed since the in-sync set was last complete, the latest first. If
-	// an operator gives up the in-sync replicas, an unclean election tries them in this order.
+	// Former lists the stale replicas that have failed since the in-sync set was last complete, most recent first. If
+	// an operator gives up the in-sync replicas, an unclean election tries the former replicas in this order.
 	Former []NodeID `json:"former,omitempty"`
 	// RolledBackAt is the ring version at which the partition last continued from a former replica. 0: never.
 	RolledBackAt Version `json:"rolled_back_at,omitempty"`
-	// GivenUp is the node whose writes an operator has last given up. It may still have them. 0: none.
+	// GivenUp is the last node whose writes an operator gave up, or 0. The node may still store those writes.
 	GivenUp NodeID `json:"given_up,omitempty"`
 	// Unclean means that the primary is a former replica, chosen by an unclean election. It serves nothing until it
 	// has confirmed that its data is complete.
 	Unclean bool `json:"unclean,omitempty"`
 }
 
-// LostAt returns the ring version at which an operator's command last discarded acknowledged writes of the
-// partition. Sequences from before that version are void. 0: never.
+// LostAt returns the ring version at which an operator's command last discarded acknowledged writes of the partition,
+// or 0 if none has. Sequence numbers from before that version are invalid.
 func (r *Row) LostAt() Version { return max(r.ResetAt, r.RolledBackAt) }
 
 // HasCopy reports whether node has a replica in the in-sync set or the target.
@@ -42,7 +42,7 @@ func (r *Row) HasData(node NodeID) bool {
 	return slices.Contains(r.InSync, node) || slices.Contains(r.Former, node)
 }
 
-// IsShort reports whether the in-sync set is below its minimum, so that the partition refuses writes.
+// IsShort reports whether the in-sync set is below its minimum size, so that the partition rejects writes.
 func (r *Row) IsShort() bool { return len(r.InSync) < r.MinInSync }
 
 // Settled reports whether the in-sync set is the target, and the primary the preferred one.
@@ -63,11 +63,11 @@ type Map struct {
 	Cluster   ClusterID `json:"cluster"`
 	Settings  Settings  `json:"settings"`
 	Version   Version   `json:"version"`
-	Level     Level     `json:"level"`               // in use: the lowest of the peers; it never falls
-	Stamp     Stamp     `json:"stamp"`               // closed timestamp: primaries assign higher ones; it never falls
-	Departing uint64    `json:"departing,omitempty"` // join with which the last node leaves the cluster; 0: none
+	Level     Level     `json:"level"`               // feature level in use, the lowest of any peer; never decreases
+	Stamp     Stamp     `json:"stamp"`               // closed timestamp: new timestamps are higher; never decreases
+	Departing uint64    `json:"departing,omitempty"` // ID of the last node's join to another cluster, or 0
 	Peers     []Peer    `json:"peers"`               // ascending by ID
-	Table     []Row     `json:"table"`               // indexed by ID
+	Table     []Row     `json:"table"`               // one row per partition, indexed by ID
 }
 
 // Peer returns the peer with that id.
@@ -106,8 +106,8 @@ func (m *Map) PeerNamed(name string) (Peer, bool) {
 	return found, ok
 }
 
-// KeepsTombstones reports whether deletes leave tombstones. They do while a peer is importing, and always in a
-// cluster of at most the given number of peers.
+// KeepsTombstones reports whether deletes leave tombstones, which they do while a peer is importing or the cluster has
+// at most the given number of peers.
 func (m *Map) KeepsTombstones(peers int) bool {
 	return len(m.Peers) <= peers || slices.ContainsFunc(m.Peers, func(p Peer) bool { return p.Importing })
 }
@@ -149,7 +149,7 @@ func (m *Map) HasCopies(node NodeID) bool {
 	return false
 }
 
-// IsSilent reports whether the map marks the peer as down, in any state, or no longer has it.
+// IsSilent reports whether the node is marked down (including replaced, or down while leaving) or is not in the map.
 func (m *Map) IsSilent(id NodeID) bool {
 	p, ok := m.Peer(id)
 	return !ok || p.State == Down || p.State == Replaced || p.Silent

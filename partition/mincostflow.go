@@ -44,14 +44,14 @@ type flow struct {
 	slots    [][]int // by partition: the nodes that have its slots, or unassigned
 	zeroCost [][]int // by partition: the nodes for which a slot costs nothing
 	allowed  [][]int // by partition: all nodes that may have a slot
-	order    []int   // the partitions in random order; otherwise every plan would change the first ones
+	order    []int   // the partitions in random order, so that plans do not always change the first few
 	random   *rand.Rand
 
 	count []int // by node: how many slots it has
-	floor []int // by node: its share is floor+1 for extra nodes, and floor for all others
+	floor []int // by node: its share, rounded down; extra is how many nodes get one more slot
 	extra int
 	above int // how many nodes have more than floor
-	cost  int // of the last path; no path is cheaper
+	cost  int // cost of the last augmenting path; no remaining path is cheaper
 }
 
 // newFlow starts from the current slots. If share is nil, all nodes get the same share. The random numbers depend
@@ -129,13 +129,14 @@ func (f *flow) move(p, from, to int) {
 // receiver returns the least loaded node among those that have a deficit and are not yet in partition p, or
 // unassigned if there is none.
 func (f *flow) receiver(p int, nodes []int) int {
-	const maxCandidates = 16 // the first plan makes very many choices, too many to compare a thousand nodes for each
+	// Limit the search. The first plan makes too many choices to compare a thousand nodes for each.
+	const maxCandidates = 16
 	best := unassigned
 	if len(nodes) == 0 {
 		return best
 	}
 
-	first := f.random.IntN(len(nodes)) // spreads the replicas; otherwise equal nodes always come in the same order
+	first := f.random.IntN(len(nodes)) // a random start scatters replicas over equally loaded nodes
 	for i := range nodes {
 		if i >= maxCandidates && best != unassigned {
 			break
@@ -148,8 +149,9 @@ func (f *flow) receiver(p int, nodes []int) int {
 	return best
 }
 
-// moveDirectly makes single moves from excesses to deficits while it can, one in each partition in turn. It takes a
-// slot only from a node for which isDonor holds, and gives it to the node that receiver returns.
+// moveDirectly repeatedly moves a slot from a node with an excess to a node with a deficit, visiting the partitions in
+// turn, until no such move is left. isDonor selects the nodes that may give up a slot, and receiver chooses the new
+// node.
 func (f *flow) moveDirectly(isDonor func(p, node int) bool, receiver func(p int) int) {
 	for moved := true; moved && !f.balanced(); {
 		moved = false
@@ -199,8 +201,8 @@ type pathSearch struct {
 type arc struct{ p, from int }
 
 const (
-	source = -1 // as p: the path starts here, because the node has an excess
-	swap   = -2 // as p: no slot moves, but from may have floor+1 slots instead of this node
+	source = -1 // value of arc.p: the path starts at this node, which has an excess
+	swap   = -2 // value of arc.p: no slot moves, but arc.from gets this node's share of floor+1
 )
 
 func newPathSearch(f *flow) *pathSearch {
@@ -215,7 +217,7 @@ func newPathSearch(f *flow) *pathSearch {
 	return s
 }
 
-// run finds the paths and reports whether one that costs flow.cost ends at a deficit.
+// run searches for paths, and reports whether a path of cost flow.cost reaches a node with a deficit.
 func (s *pathSearch) run() bool {
 	for s.improved = true; s.improved && !s.found; {
 		s.improved = false
@@ -262,7 +264,7 @@ func (s *pathSearch) cheapestDonor(p int) (node, cost int) {
 			continue
 		}
 		if n != unassigned && !slices.Contains(s.zeroCost[p], n) {
-			c-- // the refund
+			c-- // giving up the slot refunds its cost
 		}
 		if c < cost {
 			node, cost = n, c
@@ -271,7 +273,7 @@ func (s *pathSearch) cheapestDonor(p int) (node, cost int) {
 	return node, cost
 }
 
-// relax records a path to node n, unless one that is as cheap is known, or the node is in the partition already.
+// relax records a path to node n if it is the cheapest so far and n is not already in the partition.
 func (s *pathSearch) relax(n int, last arc, cost int) {
 	if cost >= s.cost[n] || (last.p != swap && slices.Contains(s.slots[last.p], n)) {
 		return
@@ -282,8 +284,8 @@ func (s *pathSearch) relax(n int, last arc, cost int) {
 	s.found = s.found || (cost <= s.flow.cost && s.hasDeficit(n))
 }
 
-// swapShares continues the paths to nodes that have floor slots and may not have more. One of them may get a
-// slot if a node with floor+1 slots gives one away.
+// swapShares extends the paths that end at a node with exactly floor slots. Such a node may receive one more slot if a
+// node with floor+1 slots gives one away.
 func (s *pathSearch) swapShares() {
 	from := unassigned
 	for n, c := range s.cost {

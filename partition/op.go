@@ -8,19 +8,20 @@ import (
 // Op is a client's write, as the node that received it forwards it to the primary.
 type Op struct {
 	ID OpID
-	// Term is the partition's term in the sender's map. A primary of another term refuses the operation, which
-	// fences delayed attempts.
+	// Term is the partition's term in the sender's map. A primary in any other term rejects the operation, which fences
+	// delayed attempts.
 	Term Term
-	// Attempt counts how often this ID was sent, from 1.
+	// Attempt numbers the sends of this operation ID, starting at 1.
 	Attempt int
-	// MadeAfter is a commit sequence of the partition that was known when ID was made. The operation can only be in
-	// later entries, so a primary can tell whether its log reaches back far enough to deduplicate it.
+	// MadeAfter is a commit sequence of the partition that was known when ID was created. The operation can only appear
+	// in later entries, so a primary can tell whether its log reaches back far enough to deduplicate it.
 	MadeAfter Seq
 	Kind      OpKind
 	Condition Condition // a restore may only have IfAbsent; see OpRestore
-	Stamp     Stamp     // imports and restores: the record's own
-	// Since is the minimum ring version that the primary must have; 0: any. An import names the version at which its
-	// node joined: from then on, deletes leave tombstones, and new timestamps exceed all imported ones.
+	Stamp     Stamp     // for imports and restores: the record's original timestamp
+	// Since is the minimum ring version that the primary must have, or 0 for any. An import sets it to the version at
+	// which its node joined. From that version on, deletes leave tombstones and new timestamps exceed all imported
+	// timestamps.
 	Since Version
 	Key   []byte
 	Value []byte
@@ -62,12 +63,12 @@ const (
 	OpSweep                          // remove the key's record if it is a tombstone
 	OpRenew                          // set a new TTL; value and timestamp stay
 	OpExpire                         // remove the key if its value has expired
-	// OpRestore is a client's OpImport: it restores a value from a backup, with its original timestamp. With
-	// Condition.IfAbsent it never advances the partition's timestamps: a value whose timestamp is in the future gets
-	// a new one, and is written only if the key has no value.
+	// OpRestore restores a value from a backup with its original timestamp, like an OpImport sent by a client. With
+	// Condition.IfAbsent it never advances the partition's timestamps: a value with a future timestamp gets a new
+	// timestamp, and is written only if the key has no value.
 	OpRestore
-	// OpAdd increments a counter. A key without a value counts as 0, and only such a key gets the TTL. The primary
-	// computes the sum, so adds to one key need not wait for each other. It needs AddLevel.
+	// OpAdd increments a counter. A missing key counts as 0, and the TTL applies only if the key was missing. The
+	// primary computes the sum, so adds to one key need not wait for each other. It needs AddLevel.
 	OpAdd
 )
 
@@ -100,7 +101,7 @@ type Request struct {
 	Background bool
 
 	// The response. The caller closes Result. Err is the same as for a single operation.
-	Outcome Outcome // of a write
-	Result  Result  // of a read
+	Outcome Outcome // set for a write
+	Result  Result  // set for a read
 	Err     error
 }

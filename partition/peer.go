@@ -19,15 +19,15 @@ const (
 	Leaving
 )
 
-// String returns the name in JSON, which is also stored. dht status has its own words for people.
+// String returns the name used in JSON, which is part of the stored format. dht status displays different names.
 func (s PeerState) String() string { return peerStates[s] }
 
 var peerStates = [...]string{Active: "active", Down: "down", Replaced: "replaced", Leaving: "leaving"}
 
-// MarshalText writes the form of String.
+// MarshalText encodes the state as its name.
 func (s PeerState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText reads a word that MarshalText writes.
+// UnmarshalText parses the output of MarshalText.
 func (s *PeerState) UnmarshalText(text []byte) error {
 	i := slices.Index(peerStates[:], string(text))
 	if i < 0 {
@@ -43,10 +43,10 @@ type Peer struct {
 	Name        string      `json:"name"`
 	Address     string      `json:"address"` // host:port
 	Incarnation Incarnation `json:"incarnation"`
-	Level       Level       `json:"level"` // of its release
+	Level       Level       `json:"level"` // feature level of the peer's release
 	State       PeerState   `json:"state"`
 	Importing   bool        `json:"importing,omitempty"` // the data that it joined with is still being imported
-	JoinID      uint64      `json:"join_id,omitempty"`   // of the AddPeer that added it; 0 for the first peer
+	JoinID      uint64      `json:"join_id,omitempty"`   // ID of the join that added the peer; 0 for the first peer
 	UpAt        Version     `json:"up_at"`               // ring version of its last start ("peer up", AddPeer or bootstrap)
 	// Silent marks a Leaving peer as down. If it has the only replica of a partition, the cluster waits until it
 	// returns or an operator gives the data up.
@@ -55,7 +55,7 @@ type Peer struct {
 	Zone string `json:"zone,omitempty"`
 	// Weight is the peer's share of replicas and primaries, relative to the others. 0 stands for 1: see Shares.
 	Weight int `json:"weight,omitempty"`
-	// Limit is how many replicas the peer has room for. It applies only if Limited: see Map.LimitOf.
+	// Limit is the number of replicas that the peer has space for. It applies only if Limited is set; see Map.LimitOf.
 	Limit   int  `json:"limit,omitempty"`
 	Limited bool `json:"limited,omitempty"`
 	// Forgotten marks a Leaving peer that was removed by force. Such a removal cannot be cancelled.

@@ -15,7 +15,7 @@ import (
 //
 //   - Every target has k different nodes.
 //   - Every node is in floor(Qk/n) or ceil(Qk/n) targets, and first in floor(Q/n) or ceil(Q/n) of them.
-//   - No other such table moves fewer replicas. A replica moves if its node was not in the partition's target.
+//   - No other such plan moves fewer replicas. A replica moves if its node was not in the partition's target.
 //   - For these replicas, no other choice of primaries has fewer needless changes. A change is needless if the
 //     preferred primary keeps its replica. If it loses its replica, a change is needless if the next preferred
 //     primary is not in sync, but another replica is.
@@ -28,7 +28,7 @@ import (
 // With unequal weights or limits, a node's weighted share replaces the even one: see placement_weights.go. If the
 // limits do not allow k replicas of each partition, some targets are shorter: see placement_rationing.go.
 //
-// Among equally good tables the plan prefers replicas that are in sync already and primaries that serve
+// Among equally good results, Plan prefers replicas that are in sync already and primaries that serve
 // already. It scatters the replicas, so that a node shares partitions with many others. If the node is lost,
 // all of these take over a part of its load.
 //
@@ -74,30 +74,31 @@ func Plan(m *Map) [][]NodeID {
 
 // planner holds the map in a form that is quick to compute with: a node is an index into nodes, not a NodeID.
 type planner struct {
-	placement // of all replicas
+	placement // covers the replicas of all zones
 	table     []Row
 	index     map[NodeID]int // the inverse of nodes; a lookup of any other node returns unassigned
 	primary   []int          // by partition: the current primary
-	zones     []zone         // from index 1
+	zones     []zone         // index 0 is unused
 	zone      []int          // by node: its zone
 	member    []int          // by node: its index in the zone
 	claims    []claim        // by node: its weight and limit
 	uneven    bool           // the nodes differ in weight, or one has a limit
 }
 
-// placement is the input of one flow: where replicas are, and how many there should be. Each zone has its own.
+// placement is the input of one minimum-cost flow: where the replicas are, and how many are wanted. Each zone has its
+// own placement.
 type placement struct {
-	nodes []NodeID // that may hold replicas, ascending, from index 1; index 0 is unassigned
+	nodes []NodeID // eligible nodes in ascending order, from index 1; index 0 is unassigned
 	share []int    // by node: how many replicas it will have; nil: all nodes will have equally many
 
 	// By partition:
-	replicas  []int   // how many it will have
+	replicas  []int   // the wanted number of replicas
 	target    [][]int // the nodes of the current target
 	inSync    [][]int // the nodes of the in-sync set
 	preferred []int   // the preferred primary of the current target
 }
 
-// unassigned stands for the node of a replica or a role that no node has.
+// unassigned is the node index of a replica or primary role that has no node.
 const unassigned = 0
 
 func newPlanner(m *Map) *planner {
@@ -115,7 +116,8 @@ func newPlanner(m *Map) *planner {
 		p.primary[i] = p.index[row.Primary]
 		target := p.indices(row.Target)
 		preferred := unassigned
-		if len(target) > replicas { // the replication factor was lowered; the first ones stay if balance allows it
+		// The replication factor was lowered. List the healthy replicas first, so that they are kept if balance allows.
+		if len(target) > replicas {
 			target = p.indices(slices.Concat(inSyncAndUp(m, row), row.Target))
 		}
 		if len(row.Target) > 0 {
@@ -180,12 +182,12 @@ func (p *planner) indices(ids []NodeID) []int {
 	return nodes
 }
 
-// plan returns the nodes that will have replicas, by partition. A replica costs nothing on a node of the current
-// target, and 1 on any other node.
+// plan returns the nodes that will hold each partition's replicas. A replica costs 0 on a node of the current target,
+// and 1 on any other node.
 //
-// Many plans have the same cost. They differ in which replicas an overloaded node gives away, and in who gets them.
-// firstMoves, if not nil, makes the first moves that cost something. After that, replicas are given away in
-// donorOrder, preferably to nodes that are in sync already, such as one that was away and is back.
+// Many plans have the same cost, and differ in which replicas an overloaded node gives up and who receives them.
+// firstMoves, if not nil, chooses the first moves with a nonzero cost. The remaining replicas are moved in donorOrder,
+// preferably to nodes that are already in sync, such as a node that has returned after an outage.
 func (p *placement) plan(firstMoves func(*flow)) [][]int {
 	all := p.all()
 	slots := make([][]int, len(p.replicas))
@@ -206,7 +208,7 @@ func (p *placement) plan(firstMoves func(*flow)) [][]int {
 		}
 	}
 
-	if hasSpare { // some replicas are too many for their zone, so there is a choice which of them stay
+	if hasSpare { // some partitions have too many replicas in this zone, so choose which to keep
 		moveTo(spare)
 		f.augment(1)
 	}
@@ -220,9 +222,9 @@ func (p *placement) plan(firstMoves func(*flow)) [][]int {
 	return f.slots
 }
 
-// donorOrder returns the order in which replicas are given away: unassigned ones, those that are not in sync yet,
-// followers, and last those of preferred primaries, whose role would have to move too. Each function reports whether
-// node n may give up its replica of partition i.
+// donorOrder returns predicates for the order in which replicas are moved: unassigned replicas, out-of-sync replicas,
+// followers, and finally preferred primaries, whose role would have to move too. Each predicate reports whether node n
+// may give up its replica of partition i.
 func (p *placement) donorOrder() []func(i, n int) bool {
 	return []func(i, n int) bool{
 		func(_, n int) bool { return n == unassigned },
@@ -245,7 +247,7 @@ func (p *planner) planPrimaries(replicas [][]int) [][]int {
 	slots := make([][]int, len(replicas))
 	zeroCost := make([][]int, len(replicas))
 	for i, nodes := range replicas {
-		if len(nodes) == 0 { // no node has room
+		if len(nodes) == 0 { // no node has space
 			continue
 		}
 
@@ -263,7 +265,7 @@ func (p *planner) planPrimaries(replicas [][]int) [][]int {
 	}
 	f := newFlow(p.nodes, p.primaryShares(replicas), slots, zeroCost, replicas)
 
-	// moveTo moves what it can to the listed nodes. It prefers the current primary.
+	// moveTo moves as many roles as possible to the listed nodes, preferring the current primary.
 	moveTo := func(nodes [][]int) {
 		anyDonor := func(_, _ int) bool { return true }
 		f.moveDirectly(anyDonor, func(i int) int {
@@ -279,7 +281,7 @@ func (p *planner) planPrimaries(replicas [][]int) [][]int {
 	f.augment(math.MaxInt)
 
 	for i, slot := range f.slots {
-		if slices.Contains(slot, unassigned) { // all its replicas are on nodes that have their share
+		if slices.Contains(slot, unassigned) { // all the partition's nodes already have their share of primaries
 			f.move(i, unassigned, slices.MinFunc(replicas[i], func(a, b int) int { return f.count[a] - f.count[b] }))
 		}
 	}

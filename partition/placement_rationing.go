@@ -7,23 +7,23 @@ import (
 
 // Placement without enough capacity
 //
-// If the nodes' limits do not allow all replicas, balance no longer matters. The plan rations what room there is:
+// If the nodes' limits do not allow all replicas, the plan ignores balance and rations the available space:
 //
-//  1. Replicas that exist stay, also on a node that is above its limit.
-//  2. Partitions that lack replicas get new ones while there is room, those with the fewest first.
-//  3. Room that is left takes replicas from the nodes that are above their limits.
+//  1. Existing replicas stay, even on a node that is above its limit.
+//  2. Partitions that lack replicas get new replicas while space remains, starting with those that have the fewest.
+//  3. Any remaining space is used to move replicas off nodes that are above their limits.
 //
-// So a target can be shorter than the replication factor (Map.LacksRoom). The next plan continues when a limit
+// A target can thus be shorter than the replication factor (Map.LacksRoom). The next plan adds replicas when a limit
 // rises or a node joins.
 
-// rationing is the state of ration.
+// rationing is the working state of planner.ration.
 type rationing struct {
 	*planner
 	rows     [][]int // by partition: the nodes that will have replicas
 	headroom []int   // by node: how many more replicas it may get; negative above its limit
 }
 
-// ration returns the nodes that will have replicas, by partition.
+// ration returns the nodes that will hold each partition's replicas, in a cluster that lacks space for all replicas.
 func (p *planner) ration() [][]int {
 	r := rationing{planner: p, rows: make([][]int, len(p.table)), headroom: make([]int, len(p.nodes))}
 	for n, c := range p.claims {
@@ -71,8 +71,8 @@ func (r *rationing) keepExisting(i int) {
 	}
 }
 
-// add gives partition i a replica on one of these nodes, and reports whether one had room. It prefers another
-// zone, and then the node with the most room.
+// add places a replica of partition i on one of nodes, and reports whether any had space. It prefers the zone with the
+// fewest of the partition's replicas, and then the node with the most space.
 func (r *rationing) add(i int, nodes []int) bool {
 	best, bestNeighbours := unassigned, 0
 	for _, n := range nodes {
@@ -98,8 +98,8 @@ func (r *rationing) add(i int, nodes []int) bool {
 	return best != unassigned
 }
 
-// relocate moves one replica of partition i from a node above its limit, for which isDonor holds, to one of
-// these nodes. It reports whether it could.
+// relocate moves one replica of partition i to a node in to, and reports whether it could. The replica is taken from a
+// node that is above its limit and satisfies isDonor.
 func (r *rationing) relocate(i int, to []int, isDonor func(n int) bool) bool {
 	for at, n := range slices.Backward(r.rows[i]) { // replicas that are out of sync come last in the row
 		if r.headroom[n] >= 0 || !isDonor(n) {

@@ -20,7 +20,7 @@ import (
 type claim struct {
 	weight  int
 	limit   int
-	current int // only decides which nodes round up
+	current int // current count; only used to decide which shares are rounded up
 }
 
 // waterLevel is the share of one unit of weight, as the fraction amount/weight.
@@ -46,15 +46,14 @@ func waterFill(total int, claims []claim) waterLevel {
 	return level
 }
 
-// share returns a multiple of the share of a claim, rounded down and up. Neither is above its limit.
+// share returns c's share multiplied by times, rounded down and up. Both results are capped at c.limit.
 func (l waterLevel) share(c claim, times int64) (floor, ceil int) {
 	exact := times * l.amount * int64(c.weight)
 	return int(min(int64(c.limit), exact/l.weight)), int(min(int64(c.limit), (exact+l.weight-1)/l.weight))
 }
 
-// apportion divides total among the claims. Each gets its share, rounded down or up. Those that have the higher
-// number already round up first, so that nothing moves for the sake of rounding. As everywhere in the planner,
-// index 0 is unassigned.
+// apportion divides total among the claims, rounding each share down or up. Nodes that already have the rounded-up
+// count are rounded up first, so that rounding causes no moves. Index 0 is unassigned, as elsewhere in the planner.
 func apportion(total int, claims []claim) []int {
 	level := waterFill(total, claims[1:])
 	shares := make([]int, len(claims))
@@ -107,8 +106,8 @@ func (p *planner) hasCapacity() bool {
 	return slots >= len(p.table)*p.replicas[0]
 }
 
-// primaryShares returns for how many partitions each node should be the preferred primary, given their
-// replicas. nil means equally many.
+// primaryShares returns the number of partitions for which each node should be the preferred primary, given the planned
+// replicas. It returns nil if all nodes should have equally many.
 func (p *planner) primaryShares(replicas [][]int) []int {
 	if !p.uneven {
 		return nil

@@ -29,20 +29,20 @@ import (
 // node gets more than twice its even share. So 360 partitions have no replica in z.
 //
 // A zone with a quota of 1,200 has one replica of each partition, and a second replica of 300 partitions. With Q
-// partitions, each partition has floor(quota/Q) or ceil(quota/Q) replicas in a zone. No other table with these
+// partitions, each partition has floor(quota/Q) or ceil(quota/Q) replicas in a zone. No other plan with these
 // quotas has fewer replicas that share a zone.
 
 // zone is a failure domain: its nodes, and the replicas on them.
 type zone struct {
-	placement        // of the replicas in this zone; a node is an index in this zone
-	members    []int // by index in this zone: the index in planner.nodes
-	partitions []int // by index in the placement: the partition
+	placement        // this zone's replicas, with node indexes local to the zone
+	members    []int // maps a local node index to its index in planner.nodes
+	partitions []int // maps a partition's index in placement to its ID
 }
 
 // size returns the number of nodes.
 func (z *zone) size() int { return max(0, len(z.members)-1) }
 
-// shareOf returns how many of the zone's replicas a member has at least.
+// shareOf returns a node's minimum share of the zone's quota of replicas.
 func (z *zone) shareOf(member, quota int) int {
 	if z.share != nil {
 		return z.share[member]
@@ -50,7 +50,7 @@ func (z *zone) shareOf(member, quota int) int {
 	return quota / z.size()
 }
 
-// findZones groups the nodes by zone; without zones, all into one.
+// findZones groups the nodes by zone. In a cluster without zones, all nodes form one zone.
 func (p *planner) findZones(m *Map) {
 	names := m.zones()
 	zones := make(map[string]int)
@@ -138,7 +138,7 @@ func (p *planner) addTo(z, i int) {
 // planZones returns the zones of each partition's replicas, ascending. A zone with two replicas is there twice.
 func (p *planner) planZones(quotas []int) [][]int {
 	partitions := len(p.table)
-	var everywhere []int // the zones of the replicas that every partition has
+	var everywhere []int // zones in which every partition has a replica, once per replica
 	for z, quota := range quotas {
 		everywhere = append(everywhere, slices.Repeat([]int{z}, quota/partitions)...)
 	}
@@ -153,8 +153,7 @@ func (p *planner) planZones(quotas []int) [][]int {
 		others.share[z] = quota % partitions
 	}
 
-	// more returns the zones in which these nodes have an extra replica: one more than every partition has
-	// there.
+	// more returns the zones in which nodes hold more replicas than the minimum that every partition has there.
 	more := func(nodes []int) []int {
 		var zones []int
 		for c, n := range nodes {
@@ -182,8 +181,8 @@ func (p *planner) planZones(quotas []int) [][]int {
 	return zones
 }
 
-// relieve chooses which replicas leave a zone, and takes them from overloaded nodes. Any other donor would then need
-// a replica from the overloaded node, so two replicas would move instead of one.
+// relieve moves replicas between zones, taking them from overloaded nodes. If another node gave up a replica, it would
+// then need a replica from the overloaded node, so two replicas would move instead of one.
 func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 	load := make([]int, len(p.nodes)) // by node: how many replicas it has
 	for _, nodes := range p.target {
@@ -192,7 +191,7 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 		}
 	}
 
-	// move takes replicas from each node that has more than its share in its zone, plus above.
+	// move takes replicas from nodes that exceed their share of their zone by more than above.
 	move := func(above int, isDonor func(i, n int) bool, to [][]int) {
 		var donor int
 		hasDonor := func(i, z int) bool {
@@ -214,7 +213,7 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 	}
 
 	for _, to := range [][][]int{inSync, f.allowed} {
-		for _, above := range []int{1, 0} { // some nodes may keep one more
+		for _, above := range []int{1, 0} { // rounding lets some nodes keep one extra replica
 			for _, isDonor := range p.donorOrder() {
 				move(above, isDonor, to)
 			}
@@ -242,13 +241,13 @@ func (p *planner) zoneClaims() [][]claim {
 
 // quotas returns how many replicas each zone will have.
 //
-// The quotas grow in steps. In each step, the heaviest nodes get one replica more, and the others a part of one,
-// with two exceptions:
+// The quotas grow in steps. In each step, the nodes with the highest weight get one more replica, and the others a
+// proportional fraction, with two exceptions:
 //
-//   - A zone gets one more replica of a partition only when each other zone has as many replicas of it, or is full.
-//   - A node at the limit of its claim gets nothing. A zone is full if all its nodes are at their limits.
+//   - A zone gets another replica per partition only when every other zone has caught up with it or is full.
+//   - A node at its limit gets nothing. A zone is full if all its nodes are at their limits.
 //
-// The replicas that are left are too few for a whole last step. They go first to the zones that have them now.
+// The remainder, which is too small for a whole step, goes first to the zones that currently hold those replicas.
 func (p *planner) quotas(claims [][]claim) []int {
 	partitions := len(p.table)
 	total := len(p.table) * p.replicas[0]

@@ -18,32 +18,31 @@ type TermStart struct {
 // Invariant: Terms is empty if and only if Last.Seq is 0. Otherwise its first element covers the entry before
 // History().LogStart (or 1, if there is none), its last one covers Last, and both terms and sequences rise.
 type Position struct {
-	Last     EntryID     // of the newest entry; zero for an empty replica
+	Last     EntryID     // the newest entry; zero for an empty replica
 	LogStart Seq         // sequence of the oldest record in the log; Last.Seq+1 if the log is empty
-	Terms    []TermStart // see above
+	Terms    []TermStart // where each term starts in the log
 	Stamp    Stamp       // the highest timestamp assigned, imports excepted
-	Commit   Seq         // known to be committed; a lower bound
+	Commit   Seq         // highest sequence known to be committed
 	Missing  *Missing    // nil for a complete replica
 	// Compacted is the part of the log before LogStart that is compacted by key. It is not sent to other nodes.
 	Compacted Compacted
 }
 
-// Compacted describes entries of which a log keeps only the keys, each once with the sequence of its last change.
-// That is enough to send a delta to a replica that has missed them. Logs are compacted from CapacityLevel on.
+// Compacted describes the part of a log that keeps only the changed keys, each with the sequence of its last change.
+// That is enough to send a delta to a replica that missed these entries. Compaction needs CapacityLevel.
 type Compacted struct {
-	Entries Seq   // how many they are
-	Bytes   int64 // an upper bound of what their keys take; only the store counts it
+	Entries Seq   // number of compacted entries
+	Bytes   int64 // upper bound on the size of the keys; maintained only by the store
 }
 
-// Missing says what an incomplete replica lacks, after an unfinished transfer or damage.
+// Missing describes the data that an incomplete replica lacks, after an unfinished transfer or corruption.
 type Missing struct {
 	Everything bool     // none of the data can be used
 	After      Seq      // the data may lack entries after this one; 0 with Everything
 	Keys       [][]byte // these keys may have wrong records, because their entries were truncated
 }
 
-// PositionAfter returns the position of an empty log whose next entry follows last. If last is zero, that is the
-// first entry.
+// PositionAfter returns the position of an empty log whose next entry follows last. Pass a zero last for a new log.
 func PositionAfter(last EntryID) Position {
 	p := Position{Last: last, LogStart: last.Seq + 1}
 	if last.Seq > 0 {
@@ -74,8 +73,8 @@ func (p *Position) Compact(upto Seq) {
 	p.LogStart = upto + 1
 }
 
-// History returns the position as if the compacted part still had its records. A replica that shares an entry
-// with it needs no snapshot.
+// History returns the position with the log extended to include the compacted part. A replica that shares an entry with
+// this history needs no snapshot.
 func (p *Position) History() Position {
 	h := *p
 	h.LogStart = p.LogStart - p.Compacted.Entries
@@ -93,8 +92,8 @@ func (p *Position) Trim(upto Seq) {
 	}
 }
 
-// Cut truncates the log after an entry. It returns false, and changes nothing, if the log neither has that entry nor
-// starts right after it.
+// Cut truncates the log after the given entry. The entry must be in the log or directly precede it; otherwise Cut
+// returns false and changes nothing.
 func (p *Position) Cut(after EntryID) bool {
 	if id, known := p.IDAt(after.Seq); !known || id != after {
 		return false
@@ -127,7 +126,8 @@ func (p *Position) TermAt(seq Seq) TermStart {
 	return TermStart{}
 }
 
-// IDAt returns the ID of the entry at a sequence; false if the log neither has it nor begins right after it.
+// IDAt returns the ID of the entry with sequence seq. It returns false unless that entry is in the log or directly
+// precedes it.
 func (p *Position) IDAt(seq Seq) (EntryID, bool) {
 	if seq > p.Last.Seq || seq+1 < p.LogStart {
 		return EntryID{}, false
@@ -160,8 +160,8 @@ func (p *Position) Common(q *Position) (EntryID, bool) {
 	return EntryID{}, p.LogStart == 1 && q.LogStart == 1
 }
 
-// Lacks reports whether the log certainly never had an entry with that ID. It returns false if the log was
-// trimmed beyond that entry, because then it is not known.
+// Lacks reports whether the log certainly never had the entry. It returns false if the log has been trimmed too far to
+// tell.
 func (p *Position) Lacks(id EntryID) bool {
 	i := slices.IndexFunc(p.Terms, func(t TermStart) bool { return t.Term >= id.Term })
 	switch {

@@ -6,7 +6,7 @@ package partition
 type Record struct {
 	Stamp     Stamp
 	Tombstone bool
-	Expires   Time // 0: never
+	Expires   Time // 0 means no expiry
 	Value     []byte
 	// LeftOut is the value's length in bytes if Value omits it, else 0. Large values are omitted because a reader
 	// must reserve memory first.
@@ -20,8 +20,8 @@ type KeyState struct {
 	Record
 }
 
-// Origin describes the data that a node brings when it joins another cluster: the cluster that it came from, and its
-// highest timestamp there. The node wrote records with later timestamps while it was standalone.
+// Origin describes the data that a node brings when it joins a cluster: the node's previous cluster, and its highest
+// timestamp there. Records with later timestamps were written while the node was standalone.
 type Origin struct {
 	Cluster ClusterID
 	Stamp   Stamp

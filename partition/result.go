@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Outcome is the result of a write that was executed, or refused by its condition.
+// Outcome is the result of a write that was executed, or rejected by its condition.
 type Outcome struct {
 	// Failed means that nothing was changed: the condition did not hold, an import found a later record, or an add
 	// would have exceeded its bounds.
@@ -15,11 +15,11 @@ type Outcome struct {
 	// Existed means that the key had a value before. An unconditional put does not read the key, so it may wrongly
 	// report false.
 	Existed bool
-	Stamp   Stamp // of the key's record after the operation (or as it is, if Failed); 0 if it has none
+	Stamp   Stamp // the key's timestamp after the operation, even if Failed; 0 if it has none
 	Commit  Seq   // a commit sequence of the partition, for MadeAfter of later operations
-	Sum     int64 // OpAdd only: the key's number after it (or as it is, if Failed)
-	// TTL is what remains of the TTL after an OpAdd or with Op.KeepEnd, from TxnLevel on. It is 0 if there is no expiry,
-	// and in the outcome of a retry that the primary has deduplicated.
+	Sum     int64 // OpAdd only: the counter's value after the operation, even if Failed
+	// TTL is the remaining TTL after an OpAdd or a write with Op.KeepEnd. It is 0 if the value does not expire, if the
+	// primary deduplicated a retry, or below TxnLevel.
 	TTL time.Duration
 }
 
@@ -28,7 +28,7 @@ type Info struct {
 	Partition ID
 	ServedBy  string  // name of the primary that responded; empty if none did
 	Version   Version // ring version of the map that was used; 0 if not known
-	Commit    Seq     // as in Outcome
+	Commit    Seq     // a commit sequence of the partition; see Outcome.Commit
 }
 
 // Result is the result of reading one key. Record.Value may point into the store, so close the Result when done with
@@ -36,7 +36,7 @@ type Info struct {
 type Result struct {
 	Info
 	Found  bool          // false: the key has no value, and Record is zero
-	TTL    time.Duration // remaining; 0: no expiry
+	TTL    time.Duration // remaining TTL; 0 means no expiry
 	Record Record
 	Source io.Closer // keeps Record.Value valid until it is closed; nil if that is not necessary
 }

@@ -9,7 +9,7 @@ import (
 // Listing is a paginated scan of keys in byte order. The caller passes the cursor back in After, or with Reverse in
 // Before, so no node keeps state between pages.
 type Listing struct {
-	Partitions []ID // ascending; nil: all, or all of Own
+	Partitions []ID // ascending; nil means all, subject to Own
 	Own        bool // only the partitions of which the receiving node is primary
 	Prefix     []byte
 	// After is the cursor, Page.Next of the previous page; empty for the first page. It is a key, which need not
@@ -20,12 +20,12 @@ type Listing struct {
 	// a/b/ and a/c.
 	Delimiter []byte
 	Values    bool
-	Limit     int // keys and common prefixes in a page; 0: as many as Bytes allow
+	Limit     int // maximum keys and common prefixes per page; 0 means limited only by Bytes
 	Bytes     int // approximate memory budget of a page
 	// KeysOnly says that the caller ignores Listed.Record and Listed.TTL, so the records need not be read.
 	KeysOnly bool
-	// Sizes asks for the length of each value, in Record.LeftOut. It excludes Values and KeysOnly, needs feature level 8,
-	// and makes the listing background work.
+	// Sizes requests the length of each value, in Record.LeftOut. It cannot be combined with Values or KeysOnly, needs
+	// feature level 8, and makes the listing run as background work.
 	Sizes bool
 	// Before, unless it is empty, is the exclusive upper bound. It needs feature level 9, as does Reverse.
 	Before []byte
@@ -38,7 +38,7 @@ type Listed struct {
 	Key      []byte
 	IsPrefix bool
 	Record   Record        // without its value, unless Listing.Values
-	TTL      time.Duration // as in Result
+	TTL      time.Duration // remaining TTL; 0 means no expiry
 	// LeftOut means that the value is too large for a page, and must be read separately.
 	LeftOut bool
 }
@@ -49,16 +49,16 @@ type Page struct {
 	// Next is the cursor of the next page; nil for the last one. The work for a page is bounded, so even an empty
 	// page may have a successor.
 	Next    []byte
-	Cluster ClusterID // whose keys these are
-	// TxnAge, in a snapshot, is how long ago its node last took part in a transaction of several keys, or NoTxn. It is
-	// 0 if the cluster has no transactions yet.
+	Cluster ClusterID // the cluster that the keys belong to
+	// TxnAge is set in a snapshot's pages. It is the time since the node last took part in a multi-key transaction, or
+	// NoTxn. It is 0 if the cluster does not support transactions yet.
 	TxnAge time.Duration
 }
 
 // NoTxn is the Page.TxnAge of a node that has seen no transaction since it started.
 const NoTxn time.Duration = 1<<63 - 1
 
-// CommonPrefix returns the common prefix that stands for key; nil: key is listed as it is.
+// CommonPrefix returns the common prefix under which key is grouped, or nil if key is listed individually.
 func (l *Listing) CommonPrefix(key []byte) []byte {
 	if len(l.Delimiter) == 0 || !bytes.HasPrefix(key, l.Prefix) {
 		return nil

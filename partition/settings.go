@@ -22,11 +22,11 @@ type Settings struct {
 	Hash       string `json:"hash"`       // "xxhash64"
 	// Strict makes a read of a missing key return 404, not an empty response.
 	Strict bool `json:"strict,omitempty"`
-	// ReplaceAfter is the downtime after which a peer is Replaced. If it is 0, the Raft leader's own setting counts.
+	// ReplaceAfter is the downtime after which a peer is Replaced. If it is 0, the Raft leader's own setting applies.
 	ReplaceAfter time.Duration `json:"replace_after,omitempty"`
 
-	// FormerReplicas are the values of Replicas before its changes, and StrictChanged says that Strict has had
-	// both values. Nodes that are still configured with such a value are accepted.
+	// FormerReplicas holds the earlier values of Replicas, and StrictChanged records that Strict was ever changed.
+	// Nodes that are still configured with an earlier value are accepted.
 	FormerReplicas ReplicaCounts `json:"former_replicas,omitempty"`
 	StrictChanged  bool          `json:"strict_changed,omitempty"`
 }
@@ -44,7 +44,7 @@ type ReplicaCounts uint8
 // Has reports whether n is in the set.
 func (c ReplicaCounts) Has(n int) bool { return n >= 1 && n <= MaxReplicas && c&(1<<n) != 0 }
 
-// With returns the set with n, which is from 1 to MaxReplicas.
+// With returns the set with n added. n must be from 1 to MaxReplicas.
 func (c ReplicaCounts) With(n int) ReplicaCounts { return c | 1<<n }
 
 // MarshalJSON writes the numbers in ascending order.

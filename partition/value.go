@@ -41,7 +41,8 @@ func (c Content) Value() []byte {
 	return append(b, mediaTypeField, 1)
 }
 
-// ContentOf decodes the result of Content.Value, also that of a later release. Content.Bytes aliases value.
+// ContentOf decodes the result of Content.Value, including values written by later releases. Content.Bytes aliases
+// value.
 func ContentOf(value []byte) (Content, error) {
 	end := len(value) - 1
 	if end < 0 {

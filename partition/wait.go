@@ -2,7 +2,7 @@ package partition
 
 import "slices"
 
-// Wait is a long poll for a state of one key.
+// Wait is a long poll that ends when a key reaches a given state.
 type Wait struct {
 	Key []byte
 	// Absent waits until the key has no value. Otherwise the wait ends when the key's version is not in Not, where 0
@@ -14,8 +14,9 @@ type Wait struct {
 	// a time, in FIFO order.
 	Writes bool
 
-	// Place is the client's position in that queue, at the primary of Term. A woken client whose write loses the
-	// race waits again with the same Wait, and keeps its position. The router and the primary set both fields.
+	// Place is the client's position in the queue of waiting writers at the primary of Term. A woken client whose write
+	// loses the race waits again with the same Wait, and so keeps its position. The router and the primary set both
+	// fields.
 	Place uint64
 	Term  Term
 }

@@ -2,8 +2,8 @@ package partition
 
 import "slices"
 
-// HasZones reports whether replicas and voters are placed by zone. They are once every peer has a zone, apart from
-// those that are leaving.
+// HasZones reports whether replicas and voters are placed by zone, which requires a zone on every peer that is not
+// leaving.
 func (m *Map) HasZones() bool {
 	staying := 0
 	for _, p := range m.Peers {

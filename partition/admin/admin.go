@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// These errors mean that nothing has changed. The text around them says what to do.
+// These errors mean that nothing has changed. They are wrapped in messages that tell the operator what to do.
 var (
 	// ErrJoin means that the join list is not usable.
 	ErrJoin = errors.New("join refused")
@@ -23,31 +23,32 @@ var (
 	ErrNoPeer = errors.New("unknown peer")
 )
 
-// These are the reasons for which a node is not ready that clients act on. Older clients look for their text.
+// These errors explain why a node is not ready, and clients act on them. Older clients match their text.
 var (
 	// ErrLeft means that the node has left its cluster on request, and serves at most the keys that it has kept.
 	ErrLeft = errors.New("this node has left its cluster")
-	// ErrRetired accompanies ErrLeft if the node serves none of them.
+	// ErrRetired accompanies ErrLeft if the node serves no keys at all.
 	ErrRetired = errors.New("it refuses all requests for keys")
-	// ErrLeaveStalled means that the node's leave cannot go on: the others lack space, or an only replica is damaged.
+	// ErrLeaveStalled means that the node cannot finish leaving, because the other nodes lack space or a partition's
+	// only replica is corrupt.
 	ErrLeaveStalled = errors.New("the leave cannot finish")
 )
 
 // JoinReport is the result of a join.
 type JoinReport struct {
-	AlreadyMember bool // a contact is a peer already, and nothing changed
+	AlreadyMember bool // the node is already in a contact's cluster, so nothing changed
 	Imported      int  // keys that this node brought and that are in the cluster now
 	Replaced      int  // values in the cluster that a later write or delete on this node has replaced
 	Lost          int  // keys of this node that had a later write in the cluster
-	Waiting       int  // partitions without any peer that is up and has their data
+	Waiting       int  // partitions whose data is on no running peer
 	Damaged       int  // ranges of keys that this node could not read from its disk, and has left out
 }
 
 // ForgetReport is the result of Forget.
 type ForgetReport struct {
-	Peer partition.Peer // as it was
+	Peer partition.Peer // the peer's state before the call
 	Lost int            // partitions whose data is lost
-	Gone bool           // it has been removed; otherwise it will be once its replicas are on other nodes
+	Gone bool           // the peer is removed; if false, it is removed once its replicas are rebuilt
 	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
 	RolledBack int
 	// Shortfall estimates the bytes that the remaining nodes lack for the peer's replicas. Their repair waits
@@ -57,22 +58,23 @@ type ForgetReport struct {
 
 // Contact is one entry of a join list, which names a peer of the cluster to join.
 type Contact struct {
-	Name    string // of the peer; empty if not known
+	Name    string // the peer's name; empty if unknown
 	Address string // host:port, an IPv6 host in brackets
 }
 
 // SettingsChange has new values for a cluster's settings. A field that is 0 stays as it is.
 type SettingsChange struct {
-	Replicas int // of each partition, 1 to partition.MaxReplicas
+	Replicas int // replication factor, 1 to partition.MaxReplicas
 	Missing  int // HTTP status for a missing key, 200 or 404
-	// ReplaceAfter is the downtime after which a node's replicas are rebuilt. Below 0, the nodes' flags count again.
+	// ReplaceAfter is the downtime after which a node's replicas are rebuilt. A negative value clears the setting, so
+	// that the nodes' flags apply again.
 	ReplaceAfter time.Duration
 }
 
-// Unset stands for the value of a setting that is left to the nodes' flags.
+// Unset is the text form of a cleared setting, for which the nodes' flags apply.
 const Unset = "unset"
 
-// ParseReplaceAfter reads SettingsChange.ReplaceAfter. Its error says what to give instead.
+// ParseReplaceAfter parses a value for SettingsChange.ReplaceAfter. Its error describes the valid values.
 func ParseReplaceAfter(text string) (time.Duration, error) {
 	if text == Unset {
 		return -1, nil
@@ -96,7 +98,7 @@ func FormatReplaceAfter(d time.Duration) string {
 // SettingsReport is the result of Configure.
 type SettingsReport struct {
 	Settings partition.Settings // after the change
-	Notes    []string           // what follows from the change, for people
+	Notes    []string           // human-readable consequences of the change
 }
 
 // MissingStatus returns the setting "missing", which is the HTTP status for a key without a value.

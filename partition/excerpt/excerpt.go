@@ -5,7 +5,7 @@ package excerpt
 
 const maxBytes = 80
 
-// Of returns text, or if that is long, its start and "...".
+// Of returns text, truncated to 80 bytes plus "..." if it is longer.
 func Of(text string) string {
 	if len(text) > maxBytes {
 		return text[:maxBytes] + "..."

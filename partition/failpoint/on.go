@@ -4,7 +4,7 @@ package failpoint
 
 import "os"
 
-// broken starts from the environment, for the tests with real processes.
+// broken is the active failpoint. Tests with real processes set it through the environment.
 var broken = Rule(os.Getenv("DHT_FAILPOINT"))
 
 // On reports whether a rule is to be broken.

@@ -1,13 +1,13 @@
-// Package failpoint breaks rules of the product on purpose, to show that its tests notice. That takes the build tag
-// failpoints. Without it [On] is always false, and the compiler removes the branches.
+// Package failpoint injects deliberate bugs, to show that the tests detect them. It needs the build tag failpoints.
+// Without the tag, [On] is always false and the compiler removes the branches.
 //
-// The tag makes Go compile every importer of this package again, with all that is above it. So package partition,
-// which nearly all depend on, has no failpoints.
+// Setting the tag recompiles every package that depends on this one. Package partition therefore has no failpoints,
+// since nearly all packages import it.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package failpoint
 
-// Rule is a rule that can be broken. It is named after the bug.
+// Rule identifies a correctness rule that a failpoint can break. It is named after the resulting bug.
 type Rule string
 
 // None breaks nothing.
@@ -15,18 +15,18 @@ const None Rule = ""
 
 // The rules of replication.
 const (
-	ReadWithoutCheck Rule = "read without check" // serve a read without the check after it
+	ReadWithoutCheck Rule = "read without check" // serve a read without the checks of CheckRead
 	ReadWithoutLease Rule = "read without lease" // serve a read although a follower may have taken over
 	AckAcrossTerms   Rule = "ack across terms"   // count an acknowledgement of another term
 	ForgetUnknown    Rule = "forget unknown"     // forget a proposal whose outcome is unknown
-	GrowUnrequired   Rule = "grow uncounted"     // propose a larger set before the learner is required
+	GrowUnrequired   Rule = "grow uncounted"     // propose to add a learner before commits wait for it
 	GrantBeforeUp    Rule = "grant before up"    // grant a lease before this node's "peer up" is applied
 	TakeOverEarly    Rule = "take early"         // take over after half of the takeover delay
 	ForgetCommitted  Rule = "forget committed"   // discard committed entries that the primary lacks
 	OwnTime          Rule = "own time"           // after a start, use the wall clock without asking peers
 	AssignClosed     Rule = "give closed"        // assign closed timestamps if the wall clock is behind
 	ForgetSums       Rule = "forget sums"        // after a failover, respond to a retried add without its sum
-	DropAnyone       Rule = "drop anyone"        // shrink the in-sync set to one node without a second opinion
+	DropAnyone       Rule = "drop anyone"        // shrink the in-sync set to one node without confirmation
 	KeepNothing      Rule = "keep nothing"       // trim a log although a replica is offline
 	SkipFsync        Rule = "skip fsync"         // commit a write without an fsync
 	ForgetVote       Rule = "forget vote"        // store Raft's term without the vote in it
@@ -42,30 +42,30 @@ const (
 	DecideAnyTerm  Rule = "decide any term"  // T4: decide an attempt of an earlier term
 	IgnoreReceipts Rule = "ignore receipts"  // T4: decide a request again
 	IgnoreDeadline Rule = "ignore deadline"  // T5: decide an attempt after its deadline
-	HideIntents    Rule = "hide intents"     // T6: tell a sweeper of receipts, or a backup's cut, that there is no intent
+	HideIntents    Rule = "hide intents"     // T6: report no intents to the receipt sweeper and to backups
 	SweepNeeded    Rule = "sweep needed"     // T6: delete an expired receipt although an intent needs it
-	HoldAndWait    Rule = "hold and wait"    // T7: wait for a key without releasing the lower ones
-	SplitPairs     Rule = "split pairs"      // T8: send the entries of a pair apart
+	HoldAndWait    Rule = "hold and wait"    // T7: wait for a key without releasing the lower keys
+	SplitPairs     Rule = "split pairs"      // T8: send the entries of a pair in separate messages
 	ResolveAsNew   Rule = "resolve as new"   // T9: append an intent's write as if its timestamp were new
 	RespondEarly   Rule = "respond early"    // T10: respond although a Resolve has failed
 	WatchHidden    Rule = "watch hidden"     // T11: give hidden keys to watches
 	ListHidden     Rule = "list hidden"      // T11: give hidden keys to listings
 	WriteHidden    Rule = "write hidden"     // T11: let a client write a hidden key
-	SkipSecondLook Rule = "skip second look" // T13: respond with what the first looks have read
+	SkipSecondLook Rule = "skip second look" // T13: skip the validation round of an optimistic read
 )
 
 // The rules of expiry.
 const (
-	ExpireRenewed Rule = "expire renewed" // delete a value that was due, although it has been renewed since
+	ExpireRenewed Rule = "expire renewed" // expire a value that has since been renewed
 	ReviveExpired Rule = "revive expired" // let a write find an expired value that is not deleted yet
-	ForgetBacklog Rule = "forget backlog" // as a new primary, pass over what has expired already
+	ForgetBacklog Rule = "forget backlog" // as a new primary, skip values that have already expired
 )
 
 // The rules of listings.
 const (
 	SkipIndexOnTransfer Rule = "skip index on transfer" // leave a replica out of the key index once it gets a transfer
 	TrustPartialIndex   Rule = "trust partial index"    // list from the key index before its build has ended
-	StaleSummary        Rule = "stale summary"          // keep the summary although a primary has changed
+	StaleSummary        Rule = "stale summary"          // keep a stale summary of the partitions that the node leads
 	ListWithoutLease    Rule = "list without lease"     // list although a follower may have taken over
 	ListUncommitted     Rule = "list uncommitted"       // overlook uncommitted writes
 	ListLocked          Rule = "list locked"            // overlook intents
@@ -73,15 +73,15 @@ const (
 
 // The rules of changefeeds.
 const (
-	ShareWithGap   Rule = "share with gap"   // share a poll that starts after the own cursors
-	ShareStale     Rule = "share stale"      // go on polling while the client reads a value for itself
+	ShareWithGap   Rule = "share with gap"   // join a shared poll that starts after the watch's own cursors
+	ShareStale     Rule = "share stale"      // keep polling while the client reads a value separately
 	SkipDropped    Rule = "skip dropped"     // move the cursors past the events that a full queue has dropped
-	ResumeAtImport Rule = "resume at import" // take an import's old timestamp for proof that the client has it
+	ResumeAtImport Rule = "resume at import" // assume from an import's old timestamp that the client has it
 )
 
 // The rules of incremental backups.
 const (
-	SkipJournal    Rule = "skip journal"    // take the log for all that has changed
+	SkipJournal    Rule = "skip journal"    // find changed keys only in the log, ignoring the journal
 	OmitDeletes    Rule = "omit deletes"    // leave deleted keys out of an increment
 	TrustPositions Rule = "trust positions" // accept a position from before a rollback of the whole cluster
 )
@@ -91,12 +91,12 @@ const (
 	WakeNobody     Rule = "wake nobody"     // wake no waiters when a key changes
 	BootstrapAlone Rule = "bootstrap alone" // do not wait for the other founders
 	AdmitCopies    Rule = "admit copies"    // admit a later incarnation although the earlier one responds
-	IgnorePauses   Rule = "ignore pauses"   // look for no pauses of the process
+	IgnorePauses   Rule = "ignore pauses"   // do not detect pauses of the process
 )
 
 // The rules of the Go client, by their numbers in its doc.go.
 const (
-	RepeatWithoutKey Rule = "repeat without key" // 1: repeat renewals and requests for locks without an idempotency key
+	RepeatWithoutKey Rule = "repeat without key" // 1: retry renewals and lock requests without an idempotency key
 	CutAttempts      Rule = "cut attempts"       // 2: cancel an attempt when it is time to try another node
-	OneWindow        Rule = "one window"         // 3: take the queue at a hot key for an overload
+	OneWindow        Rule = "one window"         // 3: treat queuing at a hot key as an overload of the node
 )

@@ -7,17 +7,17 @@ import (
 	"pipelinedht/partition"
 )
 
-// Fitness says how fit a node is to lead partitions. A lower one is better.
+// Fitness rates how suitable a node is as a primary. Lower is better.
 type Fitness uint8
 
 const (
 	Fit        Fitness = iota
-	StepsAside         // some node reaches it badly
-	Slow               // it delays all others
+	StepsAside         // some peer has a bad path to the node, so it should not lead but stays in sync
+	Slow               // the node delays all others, so it should also leave the in-sync sets
 )
 
-// Fitness returns how fit the peer is to lead. This node's own complaint counts before the peer has heard of it, which
-// for one that flaps or keeps crashing may be after its next return.
+// Fitness returns how suitable the peer is as a primary. A bad path measured by this node counts immediately, because a
+// peer that flaps or keeps crashing may not receive the report until it next returns.
 func (p *Peer) Fitness() Fitness {
 	switch {
 	case p.IsSlow():
@@ -28,18 +28,18 @@ func (p *Peer) Fitness() Fitness {
 	return Fit
 }
 
-// isAccused reports whether this node complains of the peer, and can trust its own measurements.
+// isAccused reports whether this node measures a bad path to the peer. A slow node does not trust its own measurements.
 func (p *Peer) isAccused() bool { return p.HasBadPath() && !p.monitor.IsSlow() }
 
-// IsBypassed reports whether in-sync sets should do without the peer where they can.
+// IsBypassed reports whether the peer is slow and should be dropped from the in-sync sets that can spare it.
 func (p *Peer) IsBypassed() bool { return p.IsSlow() && p.mayBeBypassed }
 
-// StaysOut reports whether in-sync sets that do without the peer should go on so.
+// StaysOut reports whether the peer should be kept from rejoining the in-sync sets that can spare it.
 func (p *Peer) StaysOut() bool { return (p.IsSlow() || p.isAccused()) && p.mayBeBypassed }
 
-// chooseBypassed limits the bypass to one node or zone, because each spends a replica. Of several slow nodes it takes
-// the worst, and of equals the one with the lowest ID. It goes by what each says of itself, so that all primaries choose
-// the same.
+// chooseBypassed selects the one node or zone that may be bypassed, since every bypass reduces redundancy. It picks the
+// slowest node, breaking ties by lowest ID. It uses only the nodes' own reports, so that all primaries make the same
+// choice.
 func (m *Monitor) chooseBypassed(agreed *partition.Map, now Instant) {
 	var chosen partition.NodeID
 	var worst LatencyBucket
@@ -64,10 +64,11 @@ func (m *Monitor) chooseBypassed(agreed *partition.Map, now Instant) {
 	}
 }
 
-// assumedHarm stands for the delay of a node that is slow for another reason than its disk, which it cannot measure.
+// assumedHarm is the write delay assumed for a node whose slowness is not caused by its disk. Such a node cannot
+// measure the delay itself.
 const assumedHarm = 200 * time.Millisecond
 
-// harmOf returns by how much a slow node with that disk delays writes.
+// harmOf estimates how much a slow node with the given disk latency delays writes.
 func harmOf(disk LatencyBucket) LatencyBucket {
 	if disk.typical() > diskFloor {
 		return disk
@@ -75,7 +76,7 @@ func harmOf(disk LatencyBucket) LatencyBucket {
 	return bucketOf(assumedHarm)
 }
 
-// sameDomain reports whether a and b are one node, or lie in one of several zones.
+// sameDomain reports whether a and b are the same node, or share a zone in a cluster with several zones.
 func sameDomain(m *partition.Map, a, b partition.NodeID) bool {
 	first, _ := m.Peer(a)
 	second, _ := m.Peer(b)

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// cpu is how busy this process has been. To its peers, a node that has a hot key or most of the clients looks like one
-// that is starved of CPU. But it uses all of its processors, and a starved one does not get them.
+// cpu tracks this process's CPU usage. To its peers, a node with a hot key or most of the clients looks like a node
+// that is starved of CPU. The usage tells them apart: a busy node uses all its processors, and a starved node cannot.
 type cpu struct {
-	used        time.Duration // so far, by each processor
-	usedAtRound time.Duration // the same when the round began
-	// saturated has a bit for each round, the last one lowest, in which the processors were nearly always busy.
+	used        time.Duration // CPU time used so far, per processor
+	usedAtRound time.Duration // value of used at the start of the measurement round
+	// saturated has one bit per measurement round, set if usage exceeded 80%. Bit 0 is the latest round.
 	saturated uint32
 }
 
@@ -30,11 +30,11 @@ func (c *cpu) endRound(length time.Duration) {
 	c.usedAtRound = c.used
 }
 
-// isSaturated reports whether this node's own load explains late responses, to it and from it.
+// isSaturated reports whether this node's own CPU load explains the slow round trips between it and its peers.
 func (m *Monitor) isSaturated() bool { return !m.IsSlow() && m.cpu.explainsStrikes() }
 
-// explainsStrikes reports whether the process was saturated in as many rounds as it takes to keep a complaint up. It
-// looks two rounds further back than the peers, whose rounds end at other times.
+// explainsStrikes reports whether the CPU was saturated in enough rounds to explain why peers report this node as slow.
+// It looks back two rounds further than the peers do, because their rounds are not aligned with this node's.
 func (c *cpu) explainsStrikes() bool {
 	const remembered = 1<<(rememberedRounds+2) - 1
 	return bits.OnesCount32(c.saturated&remembered) >= strikesToBlame-1

@@ -5,23 +5,23 @@ import (
 	"time"
 )
 
-// The rule for sickness
+// Outlier detection
 //
-// A write waits for a round trip to each follower, and for each replica's store. One rule judges both delays, whatever
-// causes them. Time is cut into rounds of 2 s, and each round has its mean delay. A round is a strike if that exceeds
-// four times what is usual among the other nodes, plus a floor. Three strikes in 30 s make the node an outlier, if the
-// mean of its last six rounds is beyond that limit, too. So the milder a delay, the longer it has to last.
+// A write waits for a round trip to each follower, and for each replica's store. The same rule is applied to both
+// delays, whatever their cause. The mean delay is measured in rounds of 2 s. A round is a "strike" if its mean exceeds
+// a limit: four times the other nodes' usual delay, plus a floor. A node is an outlier if it has three strikes in 30 s
+// and the mean of its last six rounds also exceeds the limit. A milder delay must therefore last longer to be detected.
 //
-//	delay of n2, in ms    1   1   2  90   1   1   1   1     a single bad round means nothing
-//	delay of n3, in ms    1 160   1 150   2 170   1 140     it freezes now and then: an outlier from the third strike
-//	delay of n4, in ms    1  80  80  80   1   1   1   1     a burst, which is over before a bypass could gain anything
+//	delay of n2, in ms    1   1   2  90   1   1   1   1     a single bad round is ignored
+//	delay of n3, in ms    1 160   1 150   2 170   1 140     intermittent freezes: an outlier from the third strike
+//	delay of n4, in ms    1  80  80  80   1   1   1   1     a burst, which ends before a bypass could help
 //
-// A mean shows stalls that a median would hide. What is usual for a node is its second worst round. So if all nodes
-// are slow, or all stall in turn, none is an outlier. The price is that among three nodes, two bad rounds of another
-// one can hide a sick node until they are 30 s old.
+// The mean is used because a median would hide stalls. A node's usual delay is that of its second-worst round, so there
+// is no outlier if all nodes are slow or stall in turn. The drawback is that in a three-node cluster, two bad rounds on
+// another node can mask a slow node for 30 s.
 //
-// The two delays are measured apart, because each has a harmless part that only its own measurement can take out: the
-// distance to a peer (round_trip.go), and the amount of data that a store is given (disk.go).
+// The two delays are measured separately, because each has a harmless part to subtract: the distance to a peer
+// (round_trip.go), and the amount of data written to a store (disk.go).
 
 const (
 	rememberedRounds = 15
@@ -29,17 +29,17 @@ const (
 	strikesToBlame   = 3
 	delayFactor      = 4
 
-	// The floors are the least delays that are worth a replica. That of a store is above a spinning disk's fsync. That of
-	// a round trip is lower, because a write through another node takes two.
+	// The floors are the smallest delays that justify bypassing a replica. diskFloor exceeds a spinning disk's fsync.
+	// roundTripFloor is lower, because a forwarded write takes two round trips.
 	diskFloor      = 50 * time.Millisecond
 	roundTripFloor = 25 * time.Millisecond
 )
 
-// waits sums up the waits of one round.
+// waits accumulates the durations measured in one round.
 type waits struct {
 	count   int
 	total   time.Duration
-	squares float64 // the sum of their squares, in square nanoseconds
+	squares float64 // sum of the squared durations, in ns²
 
 	longest, secondLongest time.Duration
 }
@@ -56,11 +56,12 @@ func (w *waits) add(took time.Duration) {
 // mean returns the mean wait; zero if there was none.
 func (w waits) mean() time.Duration { return w.total / time.Duration(max(w.count, 1)) }
 
-// retransmissionTimeout is the least that Linux waits before it sends a lost packet again.
+// retransmissionTimeout is Linux's minimum TCP retransmission timeout.
 const retransmissionTimeout = 200 * time.Millisecond
 
-// meanRoundTrip is the mean, with the longest wait cut back towards the next one by up to a retransmission. Healthy
-// networks lose a packet now and then, and among a round's few heartbeats that alone would be a strike.
+// meanRoundTrip returns the mean after discounting one retransmission: the longest sample is reduced by up to
+// retransmissionTimeout, but not below the second longest. Healthy networks lose occasional packets, and a round has so
+// few heartbeats that one loss would make it look slow.
 func (w waits) meanRoundTrip() time.Duration {
 	if w.count > 1 {
 		w.total -= min(w.longest-w.secondLongest, retransmissionTimeout)
@@ -68,22 +69,22 @@ func (w waits) meanRoundTrip() time.Duration {
 	return w.mean()
 }
 
-// residual is for waits that come one after the other. It returns how long a request that arrives at any moment of the
-// round waits, on average, for the one in progress. The mean would count a long stall once among a thousand quick
-// batches, although every request of that time has queued behind it.
+// residual returns the mean residual time of sequential operations: how long a request arriving at a random moment of
+// the round waits for the operation in progress. A plain mean would count a long stall once among a thousand fast
+// batches, although every request in that period queued behind it.
 func (w waits) residual(round time.Duration) time.Duration {
 	return time.Duration(w.squares / float64(2*max(round, w.total)))
 }
 
-// delays is the recent history of one delay of one node.
+// delays is one node's recent history of one kind of delay, by measurement round.
 type delays struct {
-	rounds    [rememberedRounds]time.Duration // the current one first; zero if nothing was measured
-	ranked    [rememberedRounds]time.Duration // the same, ascending
+	rounds    [rememberedRounds]time.Duration // newest first; zero if nothing was measured
+	ranked    [rememberedRounds]time.Duration // rounds, sorted in ascending order
 	isOutlier bool
-	probation int // for how many more rounds it counts as a recent outlier
+	probation int // remaining rounds in which the node counts as a recent outlier
 }
 
-// record raises the delay of the current round.
+// record raises the current round's delay to at least delay.
 func (d *delays) record(delay time.Duration) {
 	d.rounds[0] = max(d.rounds[0], delay)
 	d.ranked = d.rounds
@@ -98,13 +99,14 @@ func (d *delays) endRound(delay time.Duration) {
 	d.probation = max(d.probation-1, 0)
 }
 
-// worst returns the delay of the nth worst round, from 1; zero if fewer were measured.
+// worst returns the delay of the nth worst round, counting from 1, or zero if fewer rounds were measured.
 func (d *delays) worst(n int) time.Duration { return d.ranked[len(d.ranked)-n] }
 
-// usual returns what other nodes are compared with; zero if it is not known yet.
+// usual returns the baseline that other nodes are compared with: the delay of the second-worst round, or zero if
+// unknown.
 func (d *delays) usual() time.Duration { return d.worst(strikesToBlame - 1) }
 
-// median returns the delay of the median round among the measured ones; zero if too few were.
+// median returns the median delay of the measured rounds, or zero if there are too few.
 func (d *delays) median() time.Duration {
 	unmeasured, _ := slices.BinarySearch(d.ranked[:], 1)
 	measured := d.ranked[unmeasured:]
@@ -114,7 +116,8 @@ func (d *delays) median() time.Duration {
 	return measured[(len(measured)-1)/2]
 }
 
-// recentMean returns the mean delay of the last recentRounds that were measured. Missing ones count as quick.
+// recentMean returns the mean delay of the last recentRounds measured rounds. If there are fewer, the rest count as
+// zero.
 func (d *delays) recentMean() time.Duration {
 	var recent waits
 	for _, delay := range d.rounds {
@@ -125,9 +128,9 @@ func (d *delays) recentMean() time.Duration {
 	return recent.total / recentRounds
 }
 
-// judge applies the rule. others returns the usual delays of the other nodes, as far as they are known. For a recent
-// outlier a strike less is enough: the verdict must not flap, and a fault that shows only while the node has roles
-// should cost clients little the second time. If nobody is left to compare it with, an outlier remains one.
+// judge updates isOutlier. others returns the known usual delays of the other nodes; if there are none, an outlier
+// remains an outlier. A recent outlier needs one strike (slow round) fewer. This keeps the verdict from flapping, and
+// detects a fault sooner if it shows only while the node has roles.
 func (d *delays) judge(floor time.Duration, others func() []time.Duration) {
 	if d.isOutlier {
 		d.probation = rememberedRounds
@@ -148,6 +151,7 @@ func (d *delays) judge(floor time.Duration, others func() []time.Duration) {
 
 	slices.Sort(usual)
 	limit := floor + delayFactor*usual[len(usual)/2]
-	hasNewStrike := max(d.rounds[0], d.rounds[1]) > limit // old ones must not count just because the others' have expired
+	// Require a new slow round. Old rounds must not become strikes just because the other nodes' baseline has dropped.
+	hasNewStrike := max(d.rounds[0], d.rounds[1]) > limit
 	d.isOutlier = delay > limit && (d.isOutlier || (hasNewStrike && d.recentMean() > limit))
 }

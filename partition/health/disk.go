@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// disk is what a node has measured of its own store.
+// disk holds a node's measurements of its own store.
 type disk struct {
 	pending     int           // writes that were started and are not stored yet
 	since       Instant       // when the store last made progress, or when the first pending write was started
 	batchAt     Instant       // when the current batch was started
-	queuedSince Instant       // since when writes wait to be started, and none is pending; zero if none do
-	oldestRead  time.Duration // see Reads.Oldest
-	hungSync    time.Duration // see OnHungSync
-	stuckAt     Instant       // when IsDiskStuck last held
-	stalledAt   Instant       // when the store last kept anything waiting for half of SuspectTimeout
-	longest     time.Duration // see LongestBatch
+	queuedSince Instant       // when writes were queued while none was in progress; zero if none are
+	oldestRead  time.Duration // age of the oldest unfinished read
+	hungSync    time.Duration // age of the oldest unfinished fsync
+	stuckAt     Instant       // when IsDiskStuck was last true
+	stalledAt   Instant       // when a stall last exceeded half of SuspectTimeout
+	longest     time.Duration // duration of the slowest batch so far
 
 	round        diskRound
 	delays       delays
 	outlierSince Instant // zero unless delays.isOutlier
 }
 
-// diskRound is what the store has done in the current round.
+// diskRound holds the store's latencies in the current measurement round.
 type diskRound struct {
 	batches waits
 	reads   waits
@@ -31,21 +31,23 @@ type diskRound struct {
 // Batch describes writes that were stored together.
 type Batch struct {
 	Writes int
-	Bytes  int // of their log entries and chunks
+	Bytes  int // size of the log entries and transfer chunks
 }
 
 // Reads describes the store's reads from its files since the last report.
 type Reads struct {
-	Count  int           // that have finished
-	Took   time.Duration // in total
-	Oldest time.Duration // for how long the oldest unfinished one has been running
+	Count  int           // number of finished reads
+	Took   time.Duration // total duration of the finished reads
+	Oldest time.Duration // age of the oldest unfinished read
 }
 
-// minDiskRate is the throughput that a store is allowed time for, in bytes per second. A node that is being rebuilt, or
-// holds a hot key with large values, takes longer than the others because it does more.
+// minDiskRate is the throughput expected of a healthy store, in bytes per second. The time that a batch needs at this
+// rate does not count as delay, so a node does not look slow just because it is being rebuilt or has a hot key with
+// large values.
 const minDiskRate = 50 << 20
 
-// OnWritesQueued records that writes wait to be started. The store may hang in other work, such as a probe.
+// OnWritesQueued records that writes are waiting to start. This detects a store that hangs in other work, such as a
+// probe.
 func (m *Monitor) OnWritesQueued(now Instant) {
 	if m.disk.pending == 0 && m.disk.queuedSince == 0 {
 		m.disk.queuedSince = now
@@ -79,14 +81,15 @@ func (m *Monitor) OnStored(b Batch, now Instant) {
 	d.batchAt = now
 }
 
-// OnDiskSample records how long the store took for a probe. A pause of the process is not the disk's time.
+// OnDiskSample records the duration of a disk probe. It ignores probes that overlap a pause of the process.
 func (m *Monitor) OnDiskSample(took time.Duration, now Instant) {
 	if now.Add(-took) >= m.pauses.Resumed() {
 		m.disk.round.batches.add(took)
 	}
 }
 
-// OnBackpressure records that the store holds writes back while it works off earlier ones. That wait is due to load.
+// OnBackpressure records that the store is delaying writes while it works through a backlog. That delay is due to load,
+// and does not count as a stall.
 func (m *Monitor) OnBackpressure(now Instant) {
 	m.disk.since = now
 	m.disk.queuedSince = 0
@@ -123,7 +126,8 @@ func (m *Monitor) endDiskRound(quickestTrip time.Duration, now Instant) {
 
 	length := m.thresholds.ProbeInterval
 	delay := max(round.batches.mean(), round.batches.residual(length), round.reads.mean())
-	if delay > 0 && m.cpu.explainsStrikes() { // a batch has waited for a processor about as long as every response has
+	// The CPU is saturated. Subtract the scheduling delay, estimated from the fastest peer's round trips.
+	if delay > 0 && m.cpu.explainsStrikes() {
 		delay = max(delay-quickestTrip, 1)
 	}
 	if m.longestStall(now) >= length { // a store that finishes nothing must not look as if it had recovered
@@ -159,8 +163,8 @@ func (m *Monitor) judgeDisk(now Instant) {
 	}
 }
 
-// hasSlowDisk reports whether the store is an outlier. The peers' rounds end at other times than this node's. So it
-// gives them one more to report that their disks have become slow, too.
+// hasSlowDisk reports whether the store has been an outlier for more than one round. The nodes' rounds are not aligned,
+// so the extra round lets peers report that their disks have slowed down too.
 func (m *Monitor) hasSlowDisk(now Instant) bool {
 	return m.disk.outlierSince != 0 && now.Sub(m.disk.outlierSince) > m.thresholds.ProbeInterval
 }
@@ -170,7 +174,8 @@ func (m *Monitor) DiskLatency() LatencyBucket {
 	return bucketOf(cmp.Or(m.disk.delays.usual(), m.disk.delays.worst(1)))
 }
 
-// SlowestDisk returns about the usual delay of the slowest store among this node and the peers that it hears.
+// SlowestDisk returns the approximate usual delay of the slowest store among this node and the peers that send it
+// reports.
 func (m *Monitor) SlowestDisk(now Instant) time.Duration {
 	slowest := m.DiskLatency()
 	for _, p := range m.peers {

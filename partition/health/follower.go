@@ -4,16 +4,17 @@ import "time"
 
 // Follower describes what the primary of one partition is waiting for from a peer.
 type Follower struct {
-	TermStart    Instant       // nothing counts from before the primary's term
-	AckedAt      Instant       // when the peer last acknowledged anything, of any partition
-	UnackedSince Instant       // since when it has entries and acknowledges none; zero if everything is acknowledged
-	WaitingSince Instant       // since when a response of any kind is outstanding; zero if none is
+	TermStart    Instant       // start of the primary's term; earlier waiting does not count
+	AckedAt      Instant       // when the peer last acknowledged anything, in any partition
+	UnackedSince Instant       // start of the wait for the next Ack; zero if all entries are acknowledged
+	WaitingSince Instant       // start of the wait for any kind of response; zero if none is outstanding
 	Transit      time.Duration // how long a slow network may need for the bytes in flight
 }
 
-// CheckFollower returns why a partition should go on without its replica on the peer; OK if it should wait.
+// CheckFollower returns the reason to drop the peer's replica from a partition, or OK if the primary should keep
+// waiting.
 //
-// A slow acknowledgement alone is no reason: it means a queue, and under load the other replicas have one just as long.
+// Slow acknowledgements alone are no reason. They indicate a backlog, and under load the other replicas have one too.
 func (p *Peer) CheckFollower(f Follower, now Instant) Reason {
 	if reason := p.Liveness(now); reason != OK {
 		return reason
@@ -22,7 +23,8 @@ func (p *Peer) CheckFollower(f Follower, now Instant) Reason {
 	thresholds := &p.monitor.thresholds
 	since := func(t Instant) time.Duration { return p.monitor.awakeSince(max(t, f.TermStart), now) }
 	timedOut := func(t Instant) bool {
-		waited := since(max(t, p.monitor.disk.stuckAt)) // while this node's disk hangs too, a drop would gain nothing
+		// Ignore time in which this node's disk was stuck too, since dropping the peer would not have helped.
+		waited := since(max(t, p.monitor.disk.stuckAt))
 		return waited > thresholds.AckTimeout+f.Transit && p.isToBlame(t, now)
 	}
 
@@ -31,17 +33,18 @@ func (p *Peer) CheckFollower(f Follower, now Instant) Reason {
 		// The lease is about to expire, and reads would stop.
 		return NoLease
 	case since(p.grantedAt) > 2*thresholds.SuspectTimeout:
-		// Acknowledgements show that the peer works, so its grants may be late. But reads cannot wait for ever.
+		// The peer still acknowledges entries, so its lease grants get twice the timeout. Reads cannot wait any longer.
 		return NoLease
 	case p.isBlackholed(now):
 		// The next large entry would never arrive, and all writes behind it would wait.
 		return DataBlackholed
 	case timedOut(f.UnackedSince):
-		// It may respond to every query and still get no entry.
+		// A peer may respond to every Query and still receive no entries.
 		return AckTimeout
 	case p.isStuckAlone(now) && !p.IsSlow():
-		// The peer reports it, so there is no need to wait for AckTimeout. But a slow disk seems stuck whenever a batch takes
-		// several fsyncs, as for a new WAL, and if its replica is still in sync, the partition needs it.
+		// The peer reports a stuck disk itself, so do not wait for AckTimeout. Slow peers are exempt: a slow disk looks
+		// stuck whenever a batch needs several fsyncs, as for a new WAL, and a slow replica is only in sync if the
+		// partition needs it.
 		return DiskStuck
 	case timedOut(f.WaitingSince):
 		// A query or a fetch has no response, which holds up a recovery.

@@ -8,29 +8,30 @@ import (
 
 // Bad links
 //
-// If only the link between two nodes is bad, neither is sick, and a bypass would spend a replica for nothing. But a
-// request at one of them cannot reach a primary on the other. So both step aside: they hand their partitions and the
-// Raft leadership to nodes that all can reach, and stay in sync as followers.
+// If only the link between two nodes is bad, neither node is slow, and bypassing one would reduce redundancy for
+// nothing. But requests received by one node cannot reach primaries on the other. So both nodes "step aside": they hand
+// their primaries and the Raft leadership to nodes that everyone can reach, and stay in sync as followers.
 //
-// The ends of a slow or flapping link complain of each other, and nobody else does. Across a broken link no complaint
-// arrives, and the other end looks dead. So a node asks the others about a peer that it has not heard for 4 s, as in
-// SWIM's indirect probe (Das et al., 2002). If one of them vouches for the peer, the link is to blame.
+// On a slow or flapping link, the two ends report a bad path to each other, and no other node does. On a broken link no
+// report arrives, and the other end looks dead. A node that has received nothing from a peer for 4 s therefore asks the
+// other nodes, as in SWIM's indirect probe (Das et al., 2002). If one of them can reach the peer, the link is at fault.
 
-// IsUnheard reports whether the peer has sent nothing for so long that the others should be asked about it.
+// IsUnheard reports whether the peer has sent nothing for so long that this node should ask other nodes whether they
+// can reach it.
 func (p *Peer) IsUnheard(now Instant) bool {
 	m := p.monitor
 	return m.awakeSince(p.heardAt, now) > m.thresholds.ProbeInterval+2*m.thresholds.SuspectTimeout
 }
 
-// CanVouchFor reports whether this node has been hearing the peer steadily. One that has just come back may not have
-// reached all others yet.
+// CanVouchFor reports whether this node can confirm to others that the peer is alive. That requires steady contact,
+// because a peer that has just returned may not have reached every node yet.
 func (p *Peer) CanVouchFor(now Instant) bool {
 	thresholds := &p.monitor.thresholds
 	isHeard := !p.isQuiet(now) && now.Sub(p.report.at) <= thresholds.ProbeInterval+thresholds.SuspectTimeout/2
 	return p.report.at != 0 && isHeard && now.Sub(p.path.wokeAt) > thresholds.SlowTimeout
 }
 
-// OnVouched records that another node hears the peer.
+// OnVouched records another node's confirmation that the peer is alive.
 func (p *Peer) OnVouched(now Instant) {
 	if p.IsUnheard(now) {
 		p.vouchedAt = now
@@ -47,7 +48,7 @@ func (p *Peer) hasBadLink(now Instant) bool {
 		return false
 	}
 
-	// Large messages may get lost in one direction only. Then the peer has no complaint of its own.
+	// If large messages are lost in only one direction, the peer does not report a bad path itself.
 	return p.report.BadPath || (p.stepsAside && p.isBlackholed(now))
 }
 

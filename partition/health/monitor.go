@@ -6,17 +6,18 @@ import (
 	"pipelinedht/partition"
 )
 
-// TickInterval is the longest time that should pass between two calls of Monitor.Evaluate. It is not quite 100 ms, the
-// period of Linux's CPU quotas. Otherwise every heartbeat would find a throttled peer in the same phase.
+// TickInterval is the longest time that should pass between calls to Monitor.Evaluate. It deliberately differs from 100
+// ms, the period of Linux's CPU quotas, so that heartbeats do not always reach a throttled peer at the same point in
+// that period.
 const TickInterval = 93 * time.Millisecond
 
 // Thresholds are the timeouts of a Monitor.
 type Thresholds struct {
 	SuspectTimeout time.Duration // a peer is suspect after this long without a lease grant, or with a stuck store
-	AckTimeout     time.Duration // or after this long without an acknowledgement, although it grants leases
-	ProbeInterval  time.Duration // between path probes, and the length of a round: see delay.go
-	SlowTimeout    time.Duration // how long a node must be down, or back, before the others rely on that
-	SlowCooldown   time.Duration // how much longer a node stays slow after a relapse; doubles with each further one
+	AckTimeout     time.Duration // a peer that grants leases is suspect after this long without an acknowledgement
+	ProbeInterval  time.Duration // time between path probes, and length of a measurement round (delay.go)
+	SlowTimeout    time.Duration // how long a node must stay down, or back up, before its state counts as stable
+	SlowCooldown   time.Duration // extra time for which a node counts as slow after a relapse; doubles each time
 }
 
 // DefaultThresholds returns the timeouts for a cluster on one site. They depend on the duration of leases: see
@@ -31,26 +32,26 @@ func DefaultThresholds() Thresholds {
 	}
 }
 
-// Monitor is what one node knows of its own health and of its peers'. It covers all peers, because a gray failure
-// shows only in comparison.
+// Monitor tracks the health of one node and its peers. It covers all peers, because a gray failure can only be detected
+// by comparing nodes.
 type Monitor struct {
 	self       partition.NodeID
 	thresholds Thresholds
 	startedAt  Instant
-	pauses     PauseDetector // between any two inputs
+	pauses     PauseDetector // detects long gaps between inputs
 
 	peers         []*Peer
-	local         []partition.NodeID // see localPeers
-	expectedPeers []partition.NodeID // the others in the map, apart from those that were replaced
+	local         []partition.NodeID // peers in this node's zone; see localPeers
+	expectedPeers []partition.NodeID // other nodes in the map, except replaced nodes
 	responding    int                // how many peers responded at the last Evaluate
 	ledAt         Instant            // when this node last was the primary of any partition
 	probedAt      Instant            // when the last round of probes was due
-	arrivedAt     Instant            // when a large message was last known to have reached a peer that is not local
+	arrivedAt     Instant            // when a peer outside local last confirmed a large message
 
 	evaluatedAt Instant
 	roundAt     Instant // when the current round began
-	lateTicks   waits   // of the current round
-	ownPauses   delays  // by which this process delays everything
+	lateTicks   waits   // lateness of the ticks in the current round
+	ownPauses   delays  // delays caused by pauses of this process
 
 	disk    disk
 	cpu     cpu
@@ -59,7 +60,7 @@ type Monitor struct {
 
 // NewMonitor returns the Monitor of a node that starts now.
 func NewMonitor(self partition.NodeID, thresholds Thresholds, now Instant) *Monitor {
-	// A gap of several ticks was a pause. The start counts as the end of one.
+	// A gap of several ticks counts as a pause. Startup is treated as the end of a pause.
 	pauses := PauseDetector{Threshold: thresholds.SuspectTimeout / 2, resumed: now}
 	return &Monitor{self: self, thresholds: thresholds, pauses: pauses, startedAt: now, evaluatedAt: now, roundAt: now}
 }
@@ -91,7 +92,8 @@ func (m *Monitor) awakeSince(t, now Instant) time.Duration {
 	return now.Sub(max(t, m.pauses.Resumed()))
 }
 
-// isRecent reports whether what a peer said at t still counts. Peers repeat themselves with every probe.
+// isRecent reports whether a peer's report received at t is still current. Peers refresh their reports every
+// ProbeInterval.
 func (m *Monitor) isRecent(t, now Instant) bool {
 	return t != 0 && now.Sub(t) <= 3*m.thresholds.ProbeInterval
 }

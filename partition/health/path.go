@@ -8,26 +8,26 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// path is the health of the network path to a peer. An MTU black hole lets every heartbeat through and loses all data.
-// So every two seconds the peer gets a large probe. After 5 s without a response the peer is suspect, whatever its
-// heartbeats say. That way a replica that gets no data holds up no write.
+// path tracks the health of the network path to a peer. An MTU black hole passes heartbeats but drops all large
+// messages, so the peer is sent a large probe every two seconds. After 5 s without a response, the peer is suspect even
+// if its heartbeats arrive. This keeps a replica that receives no data from blocking writes.
 //
-// Both ends of a bad path see the same. Only a comparison shows which node is to blame:
+// A bad path looks the same from both ends, so finding the faulty node takes a comparison:
 //
-//	probes reach                   to blame
-//	other peers, but not this one  the peer, which learns it from Report.BadPath
+//	probes reach                   at fault
+//	other peers, but not this one  the peer, which learns of it from Report.BadPath
 //	no peer                        this node, which drops no replica and reports itself as slow
 //
-// With three zones or more, "other peers" are those in other zones, because the link to a whole zone may be bad.
+// With three or more zones, only peers in other zones count as "other peers", because a whole zone's link may be bad.
 //
-// If only the path between two nodes is bad, each blames the other: see link.go.
+// If only the path between two nodes is bad, each node reports the other; see link.go.
 type path struct {
-	distance       time.Duration // see measureRoundTrip; zero before the first response
-	lostSince      Instant       // since when only small messages get a response; zero if the last probe got one
-	wokeAt         Instant       // when the peer last responded again after it had been quiet
-	ungrantedSince Instant       // the first heartbeat since the last response; zero if there was none
+	distance       time.Duration // shortest round trip, up to maxDistance; zero before the first response
+	lostSince      Instant       // start of the wait for a probe response; zero if the last probe got one
+	wokeAt         Instant       // when the peer last restarted or resumed responding
+	ungrantedSince Instant       // when the first heartbeat since the last response was sent; zero if none was
 	probes         [4]Instant    // when the last probes were sent, the newest first
-	ignoredSince   Instant       // since when the peer's heartbeats arrive, but no responses; zero if one has
+	ignoredSince   Instant       // when the peer began sending heartbeats but no responses; zero after a response
 	retriedFor     Instant       // the value of lostSince for which a probe took the Small lane
 }
 
@@ -40,12 +40,12 @@ func (m *Monitor) ProbesDue(now Instant) bool {
 	return true
 }
 
-// roundsPerIdleProbe is how many intervals may pass between the probes of a node without clients. At the full rate they
-// would be most of an idle cluster's traffic, which clouds bill between zones.
+// roundsPerIdleProbe is the number of probe intervals between the probes of an idle node. At the full rate, probes
+// would be most of an idle cluster's traffic, and cloud providers charge for traffic between zones.
 const roundsPerIdleProbe = 5
 
-// CanSkipProbes reports whether a node without clients may leave out the probes that are due: recent ones have reached
-// all peers, and nothing suggests a bad path. It holds for all peers or none, because they are compared.
+// CanSkipProbes reports whether an idle node may skip this round of probes, because recent probes reached all peers and
+// nothing suggests a bad path. Probes are skipped for all peers or none, since their results are compared.
 func (m *Monitor) CanSkipProbes(now Instant) bool {
 	return m.verdict.reason == OK && !slices.ContainsFunc(m.peers, func(p *Peer) bool {
 		isDue := now.Sub(p.path.probes[0]) >= roundsPerIdleProbe*m.thresholds.ProbeInterval
@@ -61,27 +61,28 @@ func (p *Peer) NextProbe(now Instant) (sent Instant, lane partition.Lane) {
 		path.lostSince = now
 	}
 
-	sent = now - 1 // so that its response differs from the one to an ordinary heartbeat
+	sent = now - 1 // distinguishes the probe's response from that of an ordinary heartbeat
 	copy(path.probes[1:], path.probes[:])
 	path.probes[0] = sent
 
 	if now.Sub(path.lostSince) > p.monitor.thresholds.AckTimeout/2 && path.retriedFor != path.lostSince {
-		// The probe may just be queued behind a large value. The Small lane shows that. It gets only one such probe,
-		// because small operations must go on if the path is bad.
+		// The probe may just be queued behind a large value, so try the Small lane. Do so only once, because on a bad
+		// path the probe blocks small operations too.
 		path.retriedFor = path.lostSince
 		return sent, partition.Small
 	}
 	return sent, partition.Bulk
 }
 
-// isQuiet reports whether the peer does not respond to heartbeats either. Then a lost probe proves nothing. A peer
-// that waits for the outcome of a takeover sends messages, but no grants.
+// isQuiet reports whether the peer does not even respond to heartbeats, in which case a lost probe says nothing about
+// the path. This includes a peer with a pending takeover, which sends messages but no lease grants.
 func (p *Peer) isQuiet(now Instant) bool {
 	overdue := func(since Instant) bool { return since != 0 && now.Sub(since) > p.monitor.thresholds.SuspectTimeout }
 	return p.refused || overdue(p.noResponseSince) || overdue(p.path.ungrantedSince)
 }
 
-// endQuiet discards what was measured while the peer was quiet. It says nothing about the network.
+// endQuiet restarts the path measurements when an unresponsive peer responds again. Its downtime says nothing about the
+// network.
 func (p *Peer) endQuiet(now Instant) {
 	if !p.isQuiet(now) {
 		return
@@ -110,7 +111,8 @@ func (p *Peer) measurePath(sent, now Instant) {
 	}
 }
 
-// OnLargeAck records that the peer has acknowledged data as large as a probe. A probe may wait behind such messages.
+// OnLargeAck records that the peer has acknowledged a message at least as large as a probe. This counts as a successful
+// probe, since the real probe may be queued behind such messages.
 func (p *Peer) OnLargeAck(now Instant) {
 	if !p.isLocal() {
 		p.monitor.arrivedAt = now
@@ -120,10 +122,11 @@ func (p *Peer) OnLargeAck(now Instant) {
 	}
 }
 
-// isLocal reports whether the path to the peer says nothing about this node's link to the other zones.
+// isLocal reports whether the peer is among localPeers, so that reaching it says nothing about the link to other zones.
 func (p *Peer) isLocal() bool { return slices.Contains(p.monitor.local, p.id) }
 
-// localPeers returns the other nodes in the zone of self, if two more zones are up to compare that zone with.
+// localPeers returns the other nodes in self's zone. It returns nil unless at least two other zones are up for
+// comparison.
 func localPeers(m *partition.Map, self partition.NodeID) (local []partition.NodeID) {
 	me, _ := m.Peer(self)
 	var remote []partition.NodeID
@@ -155,22 +158,24 @@ func (p *Peer) losesProbes(now Instant) bool {
 // isBlackholed reports whether large messages do not reach the peer, and the peer is to blame.
 func (p *Peer) isBlackholed(now Instant) bool { return p.isToBlame(p.path.lostSince, now) }
 
-// isToBlame reports whether the peer is to blame if what was sent at since has had no response for AckTimeout. If no
-// other peer has received a large message since then either, it may be this node. A zero since means nothing was sent.
+// isToBlame reports whether a message sent at since has gone unanswered for AckTimeout through the peer's fault. If no
+// other peer has received a large message since then either, the fault may be this node's. A zero since means that
+// nothing was sent.
 func (p *Peer) isToBlame(since, now Instant) bool {
 	m := p.monitor
 	return since != 0 && m.awakeSince(since, now) > m.thresholds.AckTimeout && (m.arrivedAt > since || m.responding == 1)
 }
 
-// ignoresHeartbeats reports whether the peer has long been heard, and has responded to nothing. Each node sends on
-// connections of its own, so a firewall can do that. The time is longer than any gap that isReporting allows.
+// ignoresHeartbeats reports whether the peer has long been sending heartbeats without responding to this node's. A
+// firewall can cause this, because each node sends on its own connections. The threshold exceeds any gap that
+// isReporting allows.
 func (p *Peer) ignoresHeartbeats(now Instant) bool {
 	m := p.monitor
 	since := max(p.path.ignoredSince, m.ledAt) // a peer that is taking over from this node does not respond either
 	return p.path.ignoredSince != 0 && p.isReporting(now) && p.report.at.Sub(since) > 4*m.thresholds.ProbeInterval
 }
 
-// reachesNone reports whether this node's probes reach none of several peers that it hears.
+// reachesNone reports whether this node receives messages from several peers, but its probes reach none of them.
 func (m *Monitor) reachesNone(now Instant) bool {
 	isRemote := func(p *Peer) bool { return (p.isResponding(now) || p.ignoresHeartbeats(now)) && !p.isLocal() }
 	unreached := m.countPeers(func(p *Peer) bool { return isRemote(p) && (p.losesProbes(now) || p.ignoresHeartbeats(now)) })
@@ -184,6 +189,6 @@ func (p *Peer) judgePath(now Instant) {
 	p.hasBadPath = isOutlier || (p.isResponding(now) && p.isBlackholed(now))
 }
 
-// HasBadPath reports whether this node complains of the peer: its responses are late, or large messages do not reach
-// it. Heartbeats pass that on to the peer.
+// HasBadPath reports whether the peer's responses are unusually late, or large messages do not reach it. Heartbeats
+// report the result to the peer.
 func (p *Peer) HasBadPath() bool { return p.hasBadPath }

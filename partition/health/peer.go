@@ -11,24 +11,24 @@ type Peer struct {
 	monitor *Monitor
 	id      partition.NodeID
 
-	refused         bool    // its address has refused a connection since its last message
-	startedAt       Instant // when its present incarnation was first heard
+	refused         bool    // the peer has refused a connection since its last message
+	startedAt       Instant // when the first message of its current incarnation arrived
 	heardAt         Instant // when its last message arrived
-	vouchedAt       Instant // when another node last heard it although this one does not: see link.go
-	heartbeatAt     Instant // when it was last sent a heartbeat
-	noResponseSince Instant // the first heartbeat sent since its last message; zero if there was none
+	vouchedAt       Instant // when another node last confirmed that the peer is alive: see link.go
+	heartbeatAt     Instant // when this node last sent the peer a heartbeat
+	noResponseSince Instant // when the first heartbeat since its last message was sent; zero if none was
 	grantedAt       Instant // when its last valid grant arrived, even one that denies the lease
-	downSince       Instant // since when its heartbeats arrive although it is down; zero if it is not down
+	downSince       Instant // when its first heartbeat arrived after it was marked down; zero if it is up
 	path            path
 	trips           roundTrips
-	hasBadPath      bool // see HasBadPath
-	mayBeBypassed   bool // see chooseBypassed
+	hasBadPath      bool // updated by judgePath
+	mayBeBypassed   bool // updated by chooseBypassed
 
-	// What it reports of itself.
-	stoppingSince Instant // zero if this incarnation has not said that it will stop
+	// State that the peer reports about itself.
+	stoppingSince Instant // when the peer announced a shutdown; zero if it has not
 	stepsAside    bool
 	stuck         bool
-	stuckAt       Instant // when it last said so, or took it back
+	stuckAt       Instant // when the peer last reported a stuck disk, or its recovery
 	report        lastReport
 }
 
@@ -37,16 +37,16 @@ type lastReport struct {
 	at Instant
 }
 
-// Report is what every heartbeat and lease grant says of its sender.
+// Report is the sender's health information, carried by every heartbeat and lease grant.
 type Report struct {
 	Stopping bool
 	Full     bool
 	Slow     bool
-	BadPath  bool // the sender complains of the receiver
+	BadPath  bool // the sender measures a bad path to the receiver
 	Disk     LatencyBucket
 }
 
-// OnRestart forgets what held only for the peer's previous incarnation.
+// OnRestart discards the state that applied only to the peer's previous process.
 func (p *Peer) OnRestart(now Instant) {
 	p.startedAt = now
 	p.path = path{wokeAt: now}
@@ -67,7 +67,7 @@ func (p *Peer) OnMessage(now Instant) {
 	p.noResponseSince = 0
 }
 
-// OnReport records what a heartbeat or lease grant says of the peer.
+// OnReport records the health information in a heartbeat or lease grant from the peer.
 func (p *Peer) OnReport(r Report, now Instant) {
 	if r.Stopping && p.stoppingSince == 0 {
 		p.stoppingSince = now
@@ -78,11 +78,12 @@ func (p *Peer) OnReport(r Report, now Instant) {
 	p.report = lastReport{r, now}
 }
 
-// OnStepsAside records what a heartbeat says of that. Lease grants have no bit left for it.
+// OnStepsAside records whether the peer's heartbeat asks that it not be primary. The flag is not part of Report,
+// because lease grants have no spare bit for it.
 func (p *Peer) OnStepsAside(stepsAside bool) { p.stepsAside = stepsAside }
 
-// isReporting reports whether the peer's last Report still counts. A slow node may not know the latest map, and then it
-// sends heartbeats but no grants.
+// isReporting reports whether the peer's last Report is recent. This does not require lease grants, because a slow node
+// with an outdated map sends only heartbeats.
 func (p *Peer) isReporting(now Instant) bool { return p.monitor.isRecent(p.report.at, now) }
 
 // OnHeartbeatSent records a heartbeat to the peer. It reports whether an earlier one still has no response.
@@ -108,7 +109,7 @@ func (p *Peer) OnResponse(sent Instant, diskStuck bool, now Instant) {
 	p.measurePath(sent, now)
 }
 
-// OnGrant records a valid response: it is the newest, and this node's map is new enough for it.
+// OnGrant records a valid lease grant: it is the peer's newest, and this node's map is recent enough to use it.
 func (p *Peer) OnGrant(now Instant) { p.grantedAt = now }
 
 // LastHeartbeat returns when the peer was last sent a heartbeat.
@@ -139,7 +140,7 @@ func (p *Peer) Liveness(now Instant) Reason {
 // IsSuspect reports whether Liveness is not OK.
 func (p *Peer) IsSuspect(now Instant) bool { return p.Liveness(now) != OK }
 
-// IsSuspectFor is IsSuspect with a longer timeout. That does not apply if the peer's process is known to be gone.
+// IsSuspectFor is like IsSuspect, but with a longer timeout. A peer that refuses connections is suspect immediately.
 func (p *Peer) IsSuspectFor(timeout time.Duration, now Instant) bool {
 	return p.IsSuspect(now) && (p.refused || now.Sub(p.noResponseSince) > timeout)
 }
@@ -152,9 +153,10 @@ func (p *Peer) IsGranting(now Instant) bool {
 	return !p.refused && p.monitor.awakeSince(p.grantedAt, now) <= p.monitor.thresholds.SuspectTimeout
 }
 
-// DeniesLease reports whether the peer must lose its partitions because it is down. Call it for each of its heartbeats,
-// with what the map says. It is true as soon as probes to the peer are known to get lost, and otherwise after three
-// times SlowTimeout. So if only Raft's connections fail for a moment, no request has to wait.
+// DeniesLease reports whether to deny the peer a lease, so that it loses its partitions. Call it for each heartbeat
+// from the peer, with down set if the map marks it down. A down peer is denied as soon as probes to it are being lost,
+// and otherwise after three times SlowTimeout. The delay keeps a brief failure of Raft's connections from stalling
+// requests.
 func (p *Peer) DeniesLease(down bool, now Instant) bool {
 	if !down {
 		p.downSince = 0
@@ -166,7 +168,7 @@ func (p *Peer) DeniesLease(down bool, now Instant) bool {
 	return p.losesProbes(now) || now.Sub(p.downSince) > 3*p.monitor.thresholds.SlowTimeout
 }
 
-// TakeoverReason returns why the takeover delay has run out for a peer that is primary.
+// TakeoverReason returns why the peer, a primary, failed to renew its lease within the takeover delay.
 func (p *Peer) TakeoverReason(now Instant) Reason {
 	switch {
 	case p.refused:
@@ -177,7 +179,7 @@ func (p *Peer) TakeoverReason(now Instant) Reason {
 	return NoHeartbeat
 }
 
-// Draining returns DiskFull or Stopping if the peer must get no new role and lose its current ones; otherwise OK.
+// Draining returns DiskFull or Stopping if the peer should give up its roles for that reason, and otherwise OK.
 func (p *Peer) Draining() Reason {
 	switch {
 	case p.report.Full:

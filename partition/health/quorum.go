@@ -21,13 +21,13 @@ const (
 // QuorumDetector detects quorum loss, during one period without a Raft leader.
 type QuorumDetector struct {
 	leaderlessSince time.Time
-	respondingSince time.Time // since when a quorum responds; zero if it does not
+	respondingSince time.Time // when a quorum began to respond; zero if none responds
 }
 
 // NewQuorumDetector returns the detector for a node that has just lost its leader, or has just started.
 func NewQuorumDetector(now time.Time) *QuorumDetector { return &QuorumDetector{leaderlessSince: now} }
 
-// Observe takes the result of a roll call among the voters, and returns the verdict.
+// Observe records whether a quorum of the voters responded to a poll, and returns the verdict.
 func (d *QuorumDetector) Observe(quorumResponds bool, now time.Time) QuorumVerdict {
 	if !quorumResponds {
 		d.respondingSince = time.Time{}

@@ -10,18 +10,18 @@ import (
 
 // Thresholds of the Raft leader. No lease depends on them, so they are measured with package time.
 const (
-	// DownTimeout is how long a peer that has been heard may go without a response before it is marked down.
+	// DownTimeout is how long a previously responsive peer may go without responding before it is marked down.
 	DownTimeout = 3 * time.Second
-	// UrgentDownTimeout is the same for a peer that blocks a partition until it is marked down.
+	// UrgentDownTimeout replaces DownTimeout if a partition is blocked until the peer is marked down.
 	UrgentDownTimeout = time.Second
 	// BackWithin is how recent a response must be for a peer to be marked up again.
 	BackWithin = time.Second
-	// StuckLogTimeout is how long a peer's Raft log may lag without progress. After that its responses no longer
-	// count. An MTU black hole passes heartbeats and loses entries. A node behind one does not see the map change, so
-	// it cannot even hand its partitions over. The others take them once it is marked down.
+	// StuckLogTimeout is how long a peer's Raft log may lag without progress before its responses are ignored. This
+	// detects an MTU black hole, which passes heartbeats but drops entries. The affected node sees no map changes and
+	// cannot hand its partitions over, so it must be marked down for other nodes to take them.
 	StuckLogTimeout = 8 * time.Second
-	// StartGrace is how long after its own start a leader does not mark a peer down that it has never heard.
-	// Such a peer may be starting at the same time.
+	// StartGrace is how long a newly started leader waits before it marks down a peer that has never responded. The
+	// peer may be starting at the same time.
 	StartGrace = 10 * time.Second
 )
 
@@ -29,11 +29,11 @@ const (
 type RaftFollower struct {
 	since     time.Time     // only responses after this count
 	grace     time.Duration // see Contact.Grace
-	lastIndex uint64        // of its log
-	movedAt   time.Time     // when its log last got an entry, or was complete
+	lastIndex uint64        // last index of the peer's Raft log
+	movedAt   time.Time     // when the peer's log last advanced or was up to date
 }
 
-// NewRaftFollower starts to monitor a peer that has already been silent for silence.
+// NewRaftFollower starts to monitor a peer. silence is how long the peer has already been unresponsive.
 func NewRaftFollower(silence, grace time.Duration, now time.Time) *RaftFollower {
 	return &RaftFollower{since: now.Add(-silence), grace: grace, movedAt: now}
 }
@@ -57,20 +57,20 @@ func (f *RaftFollower) Observe(respondedAt time.Time, lastIndex, leaderIndex uin
 // Contact is what the Raft leader knows of one peer.
 type Contact struct {
 	Heard   bool
-	Silence time.Duration // since it was last heard, or since the leader began to monitor it
-	Grace   time.Duration // how long it may be starting, if it was not heard
+	Silence time.Duration // time since the last response, or since monitoring began
+	Grace   time.Duration // time allowed for startup, if the peer has never responded
 }
 
 // HeardWithin reports whether the peer has responded less than d ago.
 func (c Contact) HeardWithin(d time.Duration) bool { return c.Heard && c.Silence < d }
 
-// SilentFor reports whether the peer has been silent for d, and not because it is starting.
+// SilentFor reports whether the peer has been unresponsive for d, and its startup grace period is over.
 func (c Contact) SilentFor(d time.Duration) bool { return c.Silence >= max(d, c.Grace) }
 
 // IsBack reports whether a peer that is down must be marked as up again.
 func (c Contact) IsBack() bool { return c.HeardWithin(BackWithin) }
 
-// IsDown reports whether peer id must be marked down. silent are all peers that have been silent for
+// IsDown reports whether peer id must be marked down. silent lists all peers that have been unresponsive for
 // UrgentDownTimeout.
 func (c Contact) IsDown(m *partition.Map, id partition.NodeID, silent []partition.NodeID) bool {
 	if c.SilentFor(DownTimeout) {
@@ -79,9 +79,9 @@ func (c Contact) IsDown(m *partition.Map, id partition.NodeID, silent []partitio
 	return c.SilentFor(UrgentDownTimeout) && (blocksRepair(m, id) || blocksDrop(m, id, silent))
 }
 
-// blocksRepair reports whether a partition is below its minimum in sync, and the peer is in its target but not in
-// sync. So the primary suspects it, too. Writes then wait for a replica on another node, which is only placed once the
-// peer is down.
+// blocksRepair reports whether the peer is an out-of-sync target of a partition with too few in-sync replicas, which
+// means that the primary suspects it too. The partition's writes wait for a replacement replica, which is only placed
+// once the peer is marked down.
 func blocksRepair(m *partition.Map, id partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
 		return r.IsShort() && slices.Contains(r.Target, id) && !slices.Contains(r.InSync, id)
@@ -89,7 +89,8 @@ func blocksRepair(m *partition.Map, id partition.NodeID) bool {
 }
 
 // blocksDrop reports whether the peer is in an in-sync set that would shrink to one failure domain without the
-// silent peers. The other replicas may not decide that alone, so they wait.
+// unresponsive peers. The remaining replicas may not make that change on their own, so they wait for the peer to be
+// marked down.
 func blocksDrop(m *partition.Map, id partition.NodeID, silent []partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
 		if !slices.Contains(r.InSync, id) {

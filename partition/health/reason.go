@@ -5,9 +5,9 @@ type State uint8
 
 const (
 	Healthy  State = iota
-	Draining       // it works, but gives up its roles
-	Degraded       // it works, but slows every write that waits for it
-	Suspect        // it seems to have failed, so service goes on without it
+	Draining       // the node works, but is giving up its roles
+	Degraded       // the node works, but slows every write that waits for it
+	Suspect        // the node seems to have failed, so service continues without it
 )
 
 func (s State) String() string { return [...]string{"healthy", "draining", "degraded", "suspect"}[s] }
@@ -18,25 +18,25 @@ type Reason uint8
 const (
 	OK Reason = iota
 
-	Unreachable    // its address refuses connections, or calls to it fail
-	NoHeartbeat    // it responds to no heartbeats; of a primary: it sends none
-	NoLease        // it sends messages, but no lease grants
+	Unreachable    // the node refuses connections, or calls to it fail
+	NoHeartbeat    // the node does not respond to heartbeats or, as primary, sends none
+	NoLease        // the node sends messages, but no lease grants
 	DataBlackholed // heartbeats arrive and large messages do not, as with a wrong MTU
-	DiskStuck      // its store keeps a write or a read waiting
-	AckTimeout     // it grants leases, but does not acknowledge what it was sent
-	Damaged        // its replica is corrupt, or has lost entries
-	MarkedDown     // it sends heartbeats, but the Raft leader has marked it down
-	SteppedDown    // it has given up its term as primary
+	DiskStuck      // a write or read hangs in the node's store
+	AckTimeout     // the node grants leases, but does not acknowledge messages
+	Damaged        // the replica is corrupt, or has lost entries
+	MarkedDown     // the node sends heartbeats, but the Raft leader has marked it down
+	SteppedDown    // the node has given up its term as primary
 
-	SlowDisk    // its store takes much longer than the others
-	SlowNetwork // messages to it or from it are late or lost
-	Pauses      // its process often does not run: it is starved of CPU, frozen, or restarted
-	BadLink     // it and one peer reach each other badly, or not at all
-	Accused     // one peer complains of it, and nothing confirms that
-	ClockStall  // its monotonic clock often stands still
+	SlowDisk    // the node's store is much slower than its peers' stores
+	SlowNetwork // messages to or from the node are late or lost
+	Pauses      // the process is often starved of CPU, frozen, or restarted
+	BadLink     // the link between the node and one peer is slow or broken
+	Accused     // one peer reports a bad path to the node, without confirmation
+	ClockStall  // the node's monotonic clock often stands still
 
-	Stopping // it is about to stop
-	DiskFull // its disk is nearly full
+	Stopping // the node is about to stop
+	DiskFull // the node's disk is nearly full
 )
 
 var reasons = [...]struct {
@@ -69,14 +69,14 @@ func (r Reason) String() string { return reasons[r].name }
 // State returns the state of a node for which the reason holds.
 func (r Reason) State() State { return reasons[r].state }
 
-// SlowComponent returns what is wrong with a sick node: "disk", "network", "pauses", "link" or "clock"; "" for any
-// other reason. The status and the metrics show these words.
+// SlowComponent returns the cause of a node's slowness as shown in the status and metrics: "disk", "network", "pauses",
+// "link" or "clock". It returns "" for any other reason.
 func (r Reason) SlowComponent() string { return reasons[r].component }
 
-// isConfirmed reports whether a node's verdict on itself is more than a suspicion.
+// isConfirmed reports whether r is a problem with more evidence than a single peer's report.
 func (r Reason) isConfirmed() bool { return r != OK && r != Accused }
 
-// fitness returns the consequence of a node's verdict on itself.
+// fitness returns the Fitness of a node that has diagnosed itself with r.
 func (r Reason) fitness() Fitness {
 	switch r {
 	case OK:

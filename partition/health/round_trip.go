@@ -5,21 +5,22 @@ import (
 	"time"
 )
 
-// roundTrips is how long a peer keeps this node waiting, apart from its store. Heartbeats sample that at a steady rate,
-// whether clients write or not, and whether the peer is in sync or bypassed. It outlives the peer's restarts.
+// roundTrips tracks a peer's response times, excluding its store. Heartbeats sample them at a steady rate, even if no
+// client writes or the peer is bypassed. The history survives the peer's restarts.
 type roundTrips struct {
 	round    waits
-	delays   delays  // which other peers are compared with
-	excess   delays  // by which it is judged: without what all peers had in common, which this node may have caused
+	delays   delays  // raw delays, the baseline for judging other peers
+	excess   delays  // delays minus the part common to all peers, which this node may have caused
 	outageAt Instant // when the last outage was recorded
-	isSilent bool    // it has not responded to a heartbeat since its last silence was recorded
+	isSilent bool    // the peer has not responded since its current outage was detected
 }
 
 // maxDistance is the longest round trip that distance alone explains: to the other side of the Earth.
 const maxDistance = 350 * time.Millisecond
 
-// measureRoundTrip records the response to the heartbeat that was sent at sent. The shortest round trip since the
-// peer's start is its distance, which does not count. So a far zone is not sick, and a link that has become slow is.
+// measureRoundTrip records the response to a heartbeat with send time sent. The shortest round trip since the peer
+// started is attributed to distance and subtracted. A remote zone therefore does not look slow, but a link that has
+// slowed down does.
 func (p *Peer) measureRoundTrip(sent, now Instant) {
 	m := p.monitor
 	if sent < max(p.path.wokeAt, m.pauses.Resumed()) {
@@ -31,25 +32,27 @@ func (p *Peer) measureRoundTrip(sent, now Instant) {
 		p.path.distance = min(took, maxDistance)
 	}
 
-	isStarting := now.Sub(p.startedAt) < m.thresholds.ProbeInterval // all its replicas catch up at once
+	// Ignore a peer that has just started, because all its replicas are catching up at once.
+	isStarting := now.Sub(p.startedAt) < m.thresholds.ProbeInterval
 	if !isStarting {
-		p.trips.round.add(took - p.path.distance*5/4) // a long path also varies more
+		p.trips.round.add(took - p.path.distance*5/4) // the extra quarter allows for jitter on long paths
 	}
 }
 
-// OnDropped records that the peer has lost a role because it seemed to have failed. One failure costs it hundreds of
-// roles within a few seconds, and counts once.
+// OnDropped records that the peer lost a role because it seemed to have failed. One failure can cost hundreds of roles
+// within seconds, but counts as one outage.
 func (p *Peer) OnDropped(now Instant) {
 	round := p.monitor.thresholds.ProbeInterval
 	isRecorded := p.trips.outageAt != 0 && now.Sub(p.trips.outageAt) < 2*round
-	wasSilent := p.trips.isSilent || now.Sub(p.path.wokeAt) < round // the map may show a failure only when it is over
+	// The map may show a failure only after the peer has recovered.
+	wasSilent := p.trips.isSilent || now.Sub(p.path.wokeAt) < round
 	if !isRecorded && !wasSilent {
 		p.recordOutage(now)
 	}
 }
 
-// recordOutage counts an unannounced outage as one strike, however long it lasts: requests wait for the peer only
-// until it has lost its roles. So one crash is no sickness, and a link that flaps is.
+// recordOutage counts an unannounced outage as one strike (slow round), regardless of its length, since requests only
+// wait until the peer has lost its roles. A single crash thus does not mark a node as slow, but a flapping link does.
 func (p *Peer) recordOutage(now Instant) {
 	wasUp := p.startedAt != 0 && p.heardAt > p.trips.outageAt
 	if wasUp && p.stoppingSince == 0 {
@@ -59,8 +62,8 @@ func (p *Peer) recordOutage(now Instant) {
 	}
 }
 
-// endPeersRound records how long each peer has kept this node waiting in this round. It returns the least of those
-// delays; zero if no peer has responded.
+// endPeersRound records each peer's mean delay for the round that is ending. It returns the smallest of these delays,
+// or zero if no peer responded.
 func (m *Monitor) endPeersRound() (quickest time.Duration) {
 	var means []time.Duration
 	for _, p := range m.peers {
@@ -107,7 +110,8 @@ func (p *Peer) judgeRoundTrips() bool {
 		for _, other := range m.peers {
 			usual := other.trips.delays.usual()
 			if other != p && usual != 0 {
-				others = append(others, max(usual, m.ownPauses.usual())) // a pause may hit one response only
+				// Allow for this node's own pauses, which may delay only one peer's response.
+				others = append(others, max(usual, m.ownPauses.usual()))
 			}
 		}
 		return others

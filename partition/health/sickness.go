@@ -7,42 +7,42 @@ import (
 	"pipelinedht/partition"
 )
 
-// Sick nodes (gray failure)
+// Slow nodes (gray failure)
 //
-// A write waits for all in-sync replicas, and every node leads its share of the keys. So one node that stalls, limps
-// or flaps slows all clients down. delay.go has the rule that finds it. A node applies that rule to its own store, and
-// to the round trips to each peer. If a peer is an outlier, the heartbeats to it carry a complaint.
+// A write waits for all in-sync replicas, and every node leads a share of the keys, so one slow, stalling or flapping
+// node slows down all clients. Each node applies the outlier rule in delay.go to its own store and to its round trips
+// to each peer. If a peer is an outlier, the heartbeats sent to that peer report a bad path.
 //
-// Each node draws its own verdict, and announces it:
+// Each node then reaches a verdict about itself, and announces it:
 //
 //	evidence                              verdict    consequence
-//	its store is an outlier,              slow       it leads nothing, and the primaries bypass it: they drop it from
-//	or two peers complain                            their in-sync sets, as far as enough replicas remain
-//	a bad link (link.go)                  BadLink    it steps aside: it leads nothing, but stays in sync
-//	one peer complains                    Accused    the same, but the cluster counts as healthy
+//	its store is an outlier, or           slow       it leads no partition, and primaries bypass it: they drop it from
+//	two peers report a bad path                      their in-sync sets, provided that enough replicas remain
+//	a bad link (link.go)                  BadLink    it steps aside: it leads no partition, but stays in sync
+//	one peer reports a bad path           Accused    it steps aside, but the cluster counts as healthy
 //
-// Complaints do not count against a node that is saturated (cpu.go), because its load would follow its partitions.
+// A node whose CPU is saturated (cpu.go) ignores these reports, because the load would just move with its partitions.
 //
-// A bypassed node still gets every entry, so it can be taken back at any time. The verdict ends when its strikes are
-// 30 s old. After a prompt relapse it lasts a minute longer, then two, then four. Example:
+// A bypassed node still receives every entry, so it can rejoin at any time. The verdict ends when the slow rounds are
+// 30 s old. After a quick relapse it lasts one minute longer, then two, then four. Example:
 //
-//	  0 s  node 3 begins to freeze for 0.8 s in every 3
-//	  8 s  nodes 1 and 2 have counted three strikes, and complain; node 3 hands over, and they write without it
-//	 90 s  it freezes for the last time
-//	118 s  the complaints end; node 3 is in sync again, and leads what it led before
+//	  0 s  node 3 begins to freeze for 0.8 s every 3 s
+//	  8 s  nodes 1 and 2 report a bad path after three slow rounds; node 3 hands over, and is bypassed
+//	 90 s  node 3 freezes for the last time
+//	118 s  the reports end; node 3 is in sync again, and gets its primaries back
 
 // verdict is what a node has concluded about itself.
 type verdict struct {
-	reason    Reason  // OK, or one of the state Degraded
+	reason    Reason  // OK, or a Reason whose State is Degraded
 	slowSince Instant // when the node last became slow
 	until     Instant // the end of the cooldown
-	episodes  uint8   // how often in a row the node was slow or had a bad link, up to maxEpisodes
+	episodes  uint8   // consecutive episodes of slowness or a bad link, up to maxEpisodes
 }
 
 // maxEpisodes limits how often the cooldown is doubled.
 const maxEpisodes = 4
 
-// IsSlow reports whether this node is sick, and should be bypassed.
+// IsSlow reports whether this node is slow, and should be bypassed.
 func (m *Monitor) IsSlow() bool { return m.Fitness() == Slow }
 
 // Fitness returns how fit this node is to lead.
@@ -56,11 +56,11 @@ func (m *Monitor) SlowFor(now Instant) time.Duration {
 	return now.Sub(m.verdict.slowSince)
 }
 
-// SlowEpisodes returns how often in a row this node was slow, up to maxEpisodes.
+// SlowEpisodes returns the number of consecutive episodes in which this node was slow, up to maxEpisodes.
 func (m *Monitor) SlowEpisodes() int { return int(m.verdict.episodes) }
 
-// Evaluate updates the complaints about the peers, and the verdict on this node. Call it at every tick. It reports
-// whether Fitness has changed.
+// Evaluate reassesses the paths to all peers and this node's own health, and reports whether Fitness has changed. Call
+// it at every tick.
 func (m *Monitor) Evaluate(agreed *partition.Map, now Instant) (changed bool) {
 	m.measure(now)
 	if slices.ContainsFunc(agreed.Table, func(row partition.Row) bool { return row.Primary == m.self }) {
@@ -95,16 +95,18 @@ func (m *Monitor) measure(now Instant) {
 	m.endDiskRound(quickestTrip, now)
 }
 
-// diagnose returns the verdict that the present evidence calls for.
+// diagnose returns this node's verdict on itself according to the current evidence, ignoring any cooldown.
 func (m *Monitor) diagnose(agreed *partition.Map, now Instant) Reason {
-	// Older releases do not know of stepping aside. Among them one complaint is a verdict, as it is for them.
+	// Releases before LinkLevel cannot step aside, and treat one bad-path report as proof of slowness. Do the same in a
+	// cluster with such releases.
 	knowsLinks := agreed.Level >= partition.LinkLevel
 	complaints := m.countPeers(func(p *Peer) bool {
 		isCredible := !p.IsSlow() || !knowsLinks
 		return p.isReporting(now) && p.report.BadPath && isCredible
 	})
 	needed := 2
-	if !knowsLinks || m.IsSlow() { // a peer that restarts forgets its complaint, which must not end the verdict
+	// One report keeps a slow node slow, because a peer that restarts forgets its measurements.
+	if !knowsLinks || m.IsSlow() {
 		needed = 1
 	}
 
@@ -123,29 +125,31 @@ func (m *Monitor) diagnose(agreed *partition.Map, now Instant) Reason {
 	return OK
 }
 
-// cause returns what probably makes this node slow. It only chooses the word that operators see.
+// cause returns the probable reason why this node is slow. It only affects what operators see.
 func (m *Monitor) cause(now Instant) Reason {
 	switch {
 	case m.ownPauses.usual() > max(diskFloor, m.disk.delays.usual())/delayFactor: // pauses slow the store too
 		return Pauses
 	case m.disk.delays.usual() > diskFloor:
 		return SlowDisk
-	case m.IsSlow(): // the node's own evidence may be gone before the complaints are
+	case m.IsSlow(): // keep the reason: the peers' reports may outlast the local evidence
 		return m.verdict.reason
-	case now.Sub(m.startedAt) < m.thresholds.SlowTimeout: // the complaints are older than this process
+	case now.Sub(m.startedAt) < m.thresholds.SlowTimeout: // the reports are about the previous process
 		return Pauses
 	}
 	return SlowNetwork
 }
 
-// updateVerdict adopts a diagnosis that is as grave as the verdict. A milder one has to wait for the cooldown.
+// updateVerdict adopts a new diagnosis immediately if it is at least as severe as the current verdict. A milder
+// diagnosis must wait for the cooldown to end.
 func (m *Monitor) updateVerdict(agreed *partition.Map, now Instant) {
 	v := &m.verdict
 	found := m.diagnose(agreed, now)
 
-	// A node that hears no other one does not know whether its network is good. Only a large message shows that.
+	// An isolated node cannot tell whether its network has recovered. Only a delivered large message shows that.
 	isIsolated := now.Sub(m.arrivedAt) > 2*m.thresholds.ProbeInterval && len(agreed.Peers) > 1
-	// Only one node is bypassed, and that must not be one that is well again.
+	// End the cooldown early if another node is slow. Only one node is bypassed, and it should not be the one that has
+	// recovered.
 	isCoolingDown := now < v.until && !slices.ContainsFunc(m.peers, func(p *Peer) bool {
 		return p.IsSlow() && p.isReporting(now) && !sameDomain(agreed, p.id, m.self)
 	})
@@ -160,10 +164,11 @@ func (m *Monitor) updateVerdict(agreed *partition.Map, now Instant) {
 	}
 }
 
-// extend begins or continues an episode. The first needs no cooldown, because strikes are remembered for a while.
+// extend begins or continues an episode of slowness. The first episode needs no cooldown, because slow rounds are
+// remembered for a while anyway.
 func (v *verdict) extend(reason Reason, cooldown time.Duration, now Instant) {
 	if !v.reason.isConfirmed() {
-		if now.Sub(v.until) > cooldown { // it is no relapse
+		if now.Sub(v.until) > cooldown { // the last episode is too old for this to be a relapse
 			v.episodes = 0
 		}
 		v.episodes = min(v.episodes+1, maxEpisodes)
@@ -179,7 +184,8 @@ func (v *verdict) extend(reason Reason, cooldown time.Duration, now Instant) {
 	}
 }
 
-// DegradedNodes returns the nodes that are sick or step aside, this one included; nil if there are none.
+// DegradedNodes returns the nodes, including this one, that are slow or otherwise unfit to be primary, or nil if there
+// are none.
 func (m *Monitor) DegradedNodes(agreed *partition.Map, now Instant) (degraded map[partition.NodeID]Reason) {
 	add := func(id partition.NodeID, reason Reason) {
 		if degraded == nil {
@@ -206,8 +212,9 @@ func (m *Monitor) DegradedNodes(agreed *partition.Map, now Instant) (degraded ma
 		case p.IsSlow():
 			add(p.id, p.SlowReason())
 		case p.Fitness() == StepsAside:
-			add(p.id, Accused) // only the peer knows more
-		case p.downSince != 0 && now.Sub(p.downSince) > m.thresholds.SlowTimeout: // although its heartbeats arrive
+			add(p.id, Accused) // only the peer knows the exact reason
+		// The peer is marked down, although its heartbeats arrive.
+		case p.downSince != 0 && now.Sub(p.downSince) > m.thresholds.SlowTimeout:
 			add(p.id, SlowNetwork)
 		}
 	}

@@ -2,10 +2,10 @@ package health
 
 import "pipelinedht/partition"
 
-// View is the agreed partition map, with one node's own verdicts beside it. The map does not show that a peer is slow.
-// And without a quorum it does not show that a peer is gone, because no leader can mark it down.
+// View combines the partition map with one node's own health verdicts. The map alone does not show slow peers. Without
+// a Raft quorum it does not show dead peers either, because there is no leader to mark them down.
 type View struct {
-	Map       *partition.Map              // nil before there is one
+	Map       *partition.Map              // nil until the node has a map
 	Unhealthy map[partition.NodeID]Reason // may be nil
 }
 

@@ -1,5 +1,5 @@
-// Package latency records where time goes: for many operations in a Histogram, and for one request in a Trace.
-// Nothing is decided by either.
+// Package latency records where time is spent: a Histogram aggregates many operations, and a Trace covers one request.
+// Both are only for reporting.
 //
 // It is implementation, not a public API.
 package latency
@@ -32,7 +32,7 @@ func (h *Histogram) Observe(took time.Duration) {
 // Counts is the content of a Histogram.
 type Counts struct {
 	Seconds float64  `json:"seconds"` // the sum of all durations
-	Buckets []uint64 `json:"buckets"` // one for each of Bounds, and one for what took longer
+	Buckets []uint64 `json:"buckets"` // one count for each of Bounds, plus an overflow bucket
 }
 
 // Counts returns what has been counted so far.
@@ -44,7 +44,7 @@ func (h *Histogram) Counts() Counts {
 	return c
 }
 
-// Cumulative returns the counts as Prometheus has them.
+// Cumulative returns the total count and the cumulative count for each bound, as Prometheus expects.
 func (c Counts) Cumulative() (total uint64, upTo map[float64]uint64) {
 	upTo = make(map[float64]uint64)
 	for i, count := range c.Buckets {

@@ -9,7 +9,7 @@ import (
 
 // Cause is something that a request waits for.
 type Cause struct {
-	What    string // it completes "waited for", and never names a key
+	What    string // completes the phrase "waited for ..."; never contains a key
 	Primary string // the node that was to execute the request, if it got that far
 	Stage   Stage
 }
@@ -18,15 +18,15 @@ type Cause struct {
 type Stage uint8
 
 const (
-	AtEntry   Stage = iota // at the node that took it, outside any call
-	InCall                 // for a whole call to a primary
-	AtPrimary              // at the primary, which explains a part of that call
+	AtEntry   Stage = iota // at the node that received the request, outside any call
+	InCall                 // in a call to a primary, for its whole duration
+	AtPrimary              // at the primary; this time is part of an InCall wait
 )
 
 // Lock is the Cause.What of a request whose key a transaction has locked.
 const Lock = "the lock of another transaction"
 
-// Unexplained is the Cause.What of the time in which a request has waited for nothing in the cluster.
+// Unexplained is the Cause.What for the time that no recorded wait accounts for.
 const Unexplained = "its client, or its own work"
 
 // Wait is the total time that a request has waited for one cause.
@@ -57,8 +57,8 @@ func (t *Trace) Value(key any) any {
 	return t.Context.Value(key)
 }
 
-// Record adds a wait that ends now to the Trace of ctx, if it has one. Waits for one cause that overlap, like those of
-// the lines of a batch, count once.
+// Record adds a wait that ends now to the Trace in ctx, if there is one. Overlapping waits for the same cause, as among
+// the operations of a batch, count once.
 func Record(ctx context.Context, cause Cause, since time.Time) {
 	t, ok := ctx.Value(traceKey{}).(*Trace)
 	if !ok {

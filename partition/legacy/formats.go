@@ -192,8 +192,8 @@ type Command struct {
 	Proposer    partition.NodeID
 	Incarnation partition.Incarnation
 	Number      uint64
-	Kind        string         // as in fsm
-	Fields      map[string]any // of the command in fsm
+	Kind        string         // the command's name in package fsm
+	Fields      map[string]any // the command's fields, by their names in package fsm
 }
 
 // ReadCommand decodes an entry of the Raft log.
@@ -411,7 +411,7 @@ type Extent struct {
 	Bytes  int64
 }
 
-// NoWitness is a witness that claims nothing.
+// NoWitness is a witness marker that records no durable bytes.
 const NoWitness = "0-0-0-0"
 
 // Witness parses the value of the witness marker: the durable extents of the newest WAL and the newest manifest.

@@ -9,12 +9,12 @@ import (
 	"pipelinedht/partition"
 )
 
-// Plan is the legacy release's partition.Plan. It follows the same rules, but finds other targets.
+// Plan is release 0.1.0's version of partition.Plan. It follows the same rules, but produces different targets.
 //
-// A node that starts from a legacy Raft log replays its commands. The map must come out exactly as it did then, because
-// later commands depend on it: for example on the peer where a given-up partition was recreated, and on the ring
-// version at that moment. So those commands are planned with this frozen code, which makes the same decisions in the
-// same order with the same random numbers. Do not improve it.
+// A node that starts from a legacy Raft log replays its commands, and must arrive at exactly the original maps. Later
+// commands depend on them, for example on the peer where a lost partition was recreated and on the ring version at that
+// time. This frozen code makes the original decisions in the same order, with the same random numbers. Do not improve
+// it.
 func Plan(m *partition.Map) [][]partition.NodeID {
 	ids := eligiblePeers(m.Peers)
 	replicas := min(m.Settings.Replicas, len(ids))
@@ -49,7 +49,7 @@ func eligiblePeers(peers []partition.Peer) []partition.NodeID {
 // node is the index of a NodeID among the eligible peers.
 type node int
 
-// noNode marks an unfilled place in an assignment, a hole.
+// noNode marks a hole: a place in an assignment that no node fills.
 const noNode node = -1
 
 // prng is a deterministic pseudorandom generator (splitmix64).
@@ -209,8 +209,8 @@ func (b *planner) useSpare() {
 // inSync reports whether the node's replica of the partition is in sync.
 func (b *planner) inSync(p int, n node) bool { return slices.Contains(b.table[p].InSync, b.ids[n]) }
 
-// planPrimaries chooses each partition's preferred primary among its replicas. If the previous one is gone, the role
-// costs nothing on an in-sync replica, or on any replica if none is in sync.
+// planPrimaries chooses each partition's preferred primary among its replicas. If the previous preferred primary is
+// gone, the role costs nothing on an in-sync replica, or on any replica if none is in sync.
 func (b *planner) planPrimaries() {
 	held := make([][]node, len(b.table))
 	free := make([][]node, len(b.table))
@@ -335,8 +335,9 @@ func (l *load) swap(n node, to int) {
 	l.order[slices.Index(l.order, n)], l.order[to] = l.order[to], n
 }
 
-// assignment assigns the places of rows to nodes. No node gets two places of one row, and all nodes get equally many,
-// to within one. A node costs 1 in a row, unless free has it for that row.
+// assignment assigns the places in each row (a partition's replicas, or its primary role) to nodes. No node gets two
+// places in one row, and the nodes' totals differ by at most one. A place costs 0 on the nodes in free, and otherwise
+// 1.
 type assignment struct {
 	held     [][]node // by row
 	free     [][]node // by row, the nodes that cost nothing there
@@ -372,7 +373,7 @@ func (a *assignment) replace(p int, from, to node) {
 	a.load.add(to)
 }
 
-// fill fills holes with nodes that have capacity, the first place of all rows first.
+// fill assigns holes to nodes that have capacity. It fills the first place of every row, then the second, and so on.
 func (a *assignment) fill() {
 	for i := range a.held[0] {
 		for p, more := a.rowOrder.start, true; more && a.holes > 0; p, more = a.rowOrder.next(p) {
@@ -395,7 +396,7 @@ func (a *assignment) balance() {
 	}
 }
 
-// anyOverloaded reports whether any node is overloaded. If one is, so is the most loaded.
+// anyOverloaded reports whether any node is overloaded, by checking the most loaded node.
 func (a *assignment) anyOverloaded() bool {
 	return a.load.overloaded(a.load.order[len(a.load.order)-1])
 }
@@ -459,8 +460,8 @@ type search struct {
 	tries int   // how many more rows may be examined to reuse a path
 }
 
-// hop is a move: its node replaces from in row. If from is noNode, it fills a hole, where the path starts. With noRow,
-// either the path starts here and from is noNode, or the node cedes to from its allowance of one more than floor.
+// hop is one move on a path: a node replaces from in row. If from is noNode, the path starts here, at a hole or, with
+// noRow, at an overloaded node. Otherwise noRow means that the node passes its share of floor+1 to from.
 type hop struct {
 	row  int
 	from node
@@ -599,8 +600,8 @@ func (s *search) relaxRow(p int) {
 	}
 }
 
-// relaxExtra handles a node that would exceed floor although enough nodes already do. One of those must then give up a
-// place, so it extends the path from this node to them.
+// relaxExtra extends a path that ends at a node with floor places when no more nodes may exceed floor. The path
+// continues to the nodes with floor+1 places, one of which must give up a place.
 func (s *search) relaxExtra() {
 	cheapest := noNode
 	for n, price := range s.price {

@@ -19,8 +19,8 @@ func defaultLifetime(ttl time.Duration) (minLife, maxLife time.Duration) {
 	return ttl, ttl + ttl/1000 + 5*time.Second
 }
 
-// RecordClockOutage records a period in which the cluster had lost the time: all nodes were down, and came back with wrong
-// clocks. A value that was due in this period may expire after it, within the usual delay.
+// RecordClockOutage records a period in which the cluster lost track of time, because all nodes were down and restarted
+// with wrong clocks. A value that should have expired in this period may expire after it, within the usual delay.
 func (h *History) RecordClockOutage(from, until time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 // contextLines is how many responses Explain shows before the wrong one.
 const contextLines = 5
 
-// cleanupTTL is the shortest TTL that Explain leaves out, because it only removes a key after the run.
+// cleanupTTL is the threshold from which Explain omits a TTL. Such long TTLs only clean up keys after the run.
 const cleanupTTL = time.Minute
 
 // Explain describes, for people, why the history of a key is not linearizable. It shows the first response that

@@ -34,15 +34,16 @@ const maxCycleLines = 12
 // at which responses arrived, chained in order, so that real time takes O(n) edges instead of O(n²).
 type graph struct {
 	txns []*Txn
-	into [][]edge // by node
+	into [][]edge // incoming edges, by node
 }
 
 type edge struct {
-	node int // at the other end
+	node int // the node at the other end
 	kind dependency
 }
 
-// newGraph returns a graph with the real-time edges. A transaction of unknown outcome has none that lead from it.
+// newGraph returns a graph with the real-time edges. A transaction with an unknown outcome has no outgoing real-time
+// edge.
 func newGraph(txns []*Txn) *graph {
 	var returned []int
 	for i, t := range txns {
@@ -89,7 +90,7 @@ func (g *graph) checkAcyclic() error {
 		len(lines), strings.Join(lines[:min(len(lines), maxCycleLines)], "\n"))
 }
 
-// findOnCycle returns a transaction that is on a cycle, or -1. It is a depth-first search against the edges.
+// findOnCycle returns a transaction that is on a cycle, or -1. It is a depth-first search along incoming edges.
 func (g *graph) findOnCycle() int {
 	const unvisited, onPath, finished = 0, 1, 2
 	state := make([]uint8, len(g.into))
@@ -114,15 +115,16 @@ func (g *graph) findOnCycle() int {
 			case unvisited:
 				path = append(path, from)
 			case onPath:
-				return slices.Min(path[slices.Index(path, from):]) // moments alone form no cycle
+				// Every cycle contains a transaction, and transactions have the lowest node numbers.
+				return slices.Min(path[slices.Index(path, from):])
 			}
 		}
 	}
 	return -1
 }
 
-// pathsTo returns the first edge of the path with the fewest transactions to end, for end itself and the nodes that
-// are closer to it. It is a breadth-first search in which moments add no distance.
+// pathsTo finds the shortest cycle through end. It maps each visited node to the next edge on its shortest path to end.
+// The search is breadth-first, and only transaction nodes count towards the length.
 func (g *graph) pathsTo(end int) map[int]edge {
 	next := make(map[int]edge)
 	for queue := []int{end}; len(queue) > 0; queue = queue[1:] {

@@ -74,7 +74,8 @@ func (l *Lists) Step(rng *rand.Rand, execute Executor) {
 	}
 }
 
-// update returns a transaction that appends to the first list. It appends to each other one, checks it, or gets it.
+// update returns a transaction that appends to the first list, and randomly appends to, checks or reads each other
+// list.
 func (l *Lists) update(rng *rand.Rand, keys []string, lists []Value) *Txn {
 	t := ReadAll(keys...)
 	element := strconv.FormatInt(l.lastElement.Add(1), 10)
@@ -160,8 +161,8 @@ func CheckLists(history []*Txn) error {
 	return g.checkAcyclic()
 }
 
-// effective returns the transactions that are known to have taken effect: the committed ones, and those of unknown
-// outcome of which a read has shown a write. It fails if a read has shown any other value.
+// effective returns the transactions known to have taken effect: those that committed, and those with an unknown
+// outcome whose writes were read. It fails if a read returned a value that no such transaction wrote.
 func effective(history []*Txn) ([]*Txn, error) {
 	writer := make(map[listVersion]*Txn)
 	for _, t := range history {

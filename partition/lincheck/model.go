@@ -34,12 +34,13 @@ import (
 type event struct {
 	Input
 	called, returned int64
-	expiry           expiry // of the value that it writes or renews
+	expiry           expiry // expiry of the value that the operation writes or renews
 
-	versioned     bool // it observes an acknowledged version
+	versioned     bool // the operation observes an acknowledged version
 	lowerVersions int  // number of operations that observe a lower version, which all come first
 
-	// For an open operation, its class and its position in the class, from 0. For others, class is notOpen.
+	// An operation is open if its outcome is unknown and no read saw its value. class groups interchangeable open
+	// operations, and position orders them from 0. For other operations, class is notOpen.
 	class, position int
 	totalClosed     int // number of operations in the history that are not open
 }
@@ -73,8 +74,8 @@ var model = porcupine.Model{
 	DescribeState:     func(s any) string { return fmt.Sprintf("%+v", s.(searchState).register) },
 }
 
-// advance returns the state after an event that leaves the register as to. It returns false to prune this order,
-// if the search tries an equivalent one.
+// advance returns the search state after event e has changed the register to to. It returns false to prune an order
+// that is equivalent to another order in the search.
 func (p searchState) advance(e event, to register) (bool, searchState) {
 	after := p
 	after.register = to

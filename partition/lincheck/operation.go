@@ -7,7 +7,7 @@ type Kind uint8
 
 const (
 	Read        Kind = iota
-	Write            // each must have a unique value
+	Write            // set the value, which must be unique in the history
 	Remove           // delete the key
 	Create           // Write if the key has no value
 	Replace          // Write if the key's value has a certain ETag
@@ -35,8 +35,8 @@ func (k Kind) Unconditional() Kind {
 type Input struct {
 	Kind  Kind
 	Key   string
-	Value string // Write, Create, Replace
-	By    int64  // Add
+	Value string // for Write, Create and Replace
+	By    int64  // the increment of an Add
 	// Tag is the required ETag for Replace, RemoveMatch and Renew, and the ETag that the client knows for Read.
 	Tag string
 	TTL time.Duration // for Write, Create, Replace and Renew; 0 means no expiry
@@ -72,6 +72,6 @@ type Output struct {
 	Unknown bool   // unknown outcome: the operation may or may not have taken effect
 	Refused bool   // the condition did not hold
 	Found   bool   // for Read, the key has a value; for Remove, it had one
-	Value   string // Read; for Add, the sum
+	Value   string // the value of a Read, or the sum of an Add
 	Tag     string // ETag of the key's value after the operation; "" if it has none
 }

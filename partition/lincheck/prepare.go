@@ -21,7 +21,8 @@ func prepare(history []porcupine.Operation, expiryOf func(*porcupine.Operation) 
 	return events, err
 }
 
-// rankByVersion makes the events, and counts for each versioned one how many observe a lower version.
+// rankByVersion creates the events. For each event that observes an acknowledged version, it counts the events that
+// observe a lower version.
 func rankByVersion(history []porcupine.Operation, expiryOf func(*porcupine.Operation) expiry) ([]porcupine.Operation, error) {
 	acked := make(map[string]bool) // tags that were returned to their writer
 	for _, op := range history {
@@ -76,7 +77,8 @@ func observedTag(in Input, out Output) string {
 // unreadValue replaces the values of all open writes. Nothing has read them, so they are interchangeable.
 const unreadValue = "(never read)"
 
-// classifyOpen finds the open operations, and sets the class and position of each.
+// classifyOpen sets the class and position of each open operation: one with an unknown outcome whose value was never
+// read.
 func classifyOpen(events []porcupine.Operation) {
 	read := firstReads(events)
 	var open []int

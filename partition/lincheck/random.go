@@ -55,7 +55,7 @@ func Random(rng *rand.Rand, key, tag, value string) Input {
 		in.Value = value
 	}
 	if in.Kind == Renew || (writes && rng.IntN(3) == 0) {
-		// A batch takes whole seconds only.
+		// The batch API only accepts TTLs in whole seconds.
 		in.TTL = time.Duration(1+rng.IntN(int(LongestTTL/time.Second))) * time.Second
 	}
 

@@ -11,7 +11,7 @@ import (
 type register struct {
 	found      bool
 	value, tag string // tag is "" if it is not known
-	expiry     expiry // of the value
+	expiry     expiry // when the value expires
 	// expiredAt is the earliest time at which the last value can have expired. No operation later in the order
 	// may have returned before it.
 	expiredAt int64
@@ -78,9 +78,9 @@ func impliesAbsent(kind Kind, out Output) bool {
 	return out.Refused && out.Tag == ""
 }
 
-// stepIf steps to next if the condition holds. If the register's tag is not known, the condition may hold or
-// fail. An operation of unknown outcome takes effect if it can. If it had no effect in reality, it has a
-// position at the end of the history.
+// stepIf applies a conditional operation, moving to next if the condition holds. If the register's tag is unknown, both
+// mayHold and mayFail can be true. An operation with an unknown outcome takes effect whenever it can; if it really had
+// no effect, the search can place it at the end of the history.
 func (r register) stepIf(mayHold, mayFail bool, out Output, next register) (bool, register) {
 	switch {
 	case out.Unknown && mayHold:

@@ -28,23 +28,23 @@ type Executor func(*Txn)
 type Op struct {
 	Kind  Kind // Read, Write, Remove or Add
 	Key   string
-	Value string // Write
-	By    int64  // Add, whose sum must not be negative
-	// If makes the transaction depend on the key still having this value. A Read with it is a check, and has no result.
+	Value string // for Write
+	By    int64  // for Add; the sum must not become negative
+	// If, when set, requires that the key still has this value. A Read with If is only a check, and returns no result.
 	If *Value
 }
 
-// Value is a value with its ETag. The zero Value means that a key has none, so no write has an empty Text.
+// Value is a value with its ETag. The zero Value means that the key is absent, so writes must not use an empty Text.
 type Value struct{ Text, Tag string }
 
 // Status is the outcome of a transaction.
 type Status uint8
 
 const (
-	Failed    Status = iota // it certainly had no effect
-	Committed               // it took effect
+	Failed    Status = iota // the transaction certainly had no effect
+	Committed               // the transaction took effect
 	Refused                 // a condition or bound did not hold
-	Unknown                 // it may take effect at any time, or never
+	Unknown                 // the transaction may take effect at any time, or never
 )
 
 func (s Status) String() string { return [...]string{"failed", "committed", "refused", "unknown"}[s] }

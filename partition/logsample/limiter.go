@@ -1,4 +1,4 @@
-// Package logsample keeps a line that recurs from flooding the log, and a blocked log from stalling its writers.
+// Package logsample rate-limits recurring log lines, and keeps a blocked log from stalling its writers.
 //
 // It is implementation, not a public API.
 package logsample
@@ -11,17 +11,17 @@ import (
 // Limiter allows one line per interval for each key. The zero value is ready, and safe for concurrent use.
 type Limiter[K comparable] struct {
 	mu         sync.Mutex
-	suppressed map[K]int // has a key while its interval runs
+	suppressed map[K]int // suppressed lines for each key whose interval is running
 }
 
-// Allow reports whether a line may be logged now. If so, it allows no other with this key for interval.
+// Allow reports whether a line may be logged now. If so, further lines with this key are suppressed for interval.
 func (l *Limiter[K]) Allow(key K, interval time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.allowLocked(key, interval, func(int) {})
 }
 
-// allowLocked is Allow. If it starts an interval, it calls ended at its end.
+// allowLocked is Allow with l.mu held. If it starts an interval, it calls ended when the interval is over.
 func (l *Limiter[K]) allowLocked(key K, interval time.Duration, ended func(suppressed int)) bool {
 	if _, ok := l.suppressed[key]; ok {
 		l.suppressed[key]++

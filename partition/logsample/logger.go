@@ -9,7 +9,7 @@ import (
 const (
 	// loggerInterval is for how long a Logger suppresses lines after it has logged one.
 	loggerInterval = 10 * time.Second
-	// maxGroups is how many groups a Logger tells apart. Further ones share one.
+	// maxGroups is how many groups a Logger limits separately. Additional groups share one limit.
 	maxGroups = 16
 )
 
@@ -21,8 +21,8 @@ func Logger(logger *slog.Logger) *slog.Logger {
 
 type groupKey struct{}
 
-// WithGroup returns a context whose lines have an interval of their own at a Logger, so that a noisy client does not
-// keep the others out of the log.
+// WithGroup returns a context whose lines a Logger rate-limits separately, so that one noisy client does not suppress
+// the lines about other clients.
 func WithGroup(ctx context.Context, group string) context.Context {
 	return context.WithValue(ctx, groupKey{}, group)
 }
@@ -45,7 +45,7 @@ func (h handler) Handle(ctx context.Context, r slog.Record) error {
 		if suppressed > 0 {
 			count := slog.NewRecord(time.Now(), r.Level, "similar log lines were suppressed", 0)
 			count.Add("after", r.Message, "lines", suppressed)
-			_ = h.Handler.Handle(context.Background(), count) // as slog.Logger does
+			_ = h.Handler.Handle(context.Background(), count) // slog.Logger ignores this error too
 		}
 	}
 	if !h.groups.allowLocked(group, loggerInterval, logCount) {

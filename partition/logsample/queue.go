@@ -6,9 +6,10 @@ import (
 )
 
 const (
-	// maxQueuedBytes holds some 30,000 lines, so that a burst in the access log loses none.
+	// maxQueuedBytes allows about 30,000 queued lines, enough for a burst in the access log.
 	maxQueuedBytes = 4 << 20
-	// writePause lets the lines of a busy log gather. A wakeup and a system call for each cost more than the line.
+	// writePause is the delay between writes, which batches the lines of a busy log. A wakeup and a system call per
+	// line would cost more than producing the line.
 	writePause = 10 * time.Millisecond
 	// flushTimeout bounds how long a node that stops waits for its last lines.
 	flushTimeout = time.Second
@@ -17,7 +18,7 @@ const (
 // Queue writes lines in the background, so that a blocked log stalls nobody. When it is full, lines are dropped and
 // counted. It is safe for concurrent use, and has a goroutine only while it has lines.
 type Queue[Line any] struct {
-	// Write gets all lines that have queued up, at least one, and the number that were dropped after them.
+	// Write is called with all queued lines (at least one) and the number of later lines that were dropped.
 	Write func(lines []Line, dropped int)
 
 	mu           sync.Mutex
@@ -28,7 +29,7 @@ type Queue[Line any] struct {
 	drained      chan struct{} // nil unless drain runs
 }
 
-// Add queues a line that takes so many bytes. It never blocks.
+// Add queues a line of the given size. It never blocks.
 func (q *Queue[Line]) Add(line Line, bytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -67,9 +67,9 @@ func (m *merger) Len() int      { return len(m.streams) }
 func (m *merger) Swap(i, j int) { m.streams[i], m.streams[j] = m.streams[j], m.streams[i] }
 func (m *merger) Push(s any)    { m.streams = append(m.streams, s.(*Stream)) }
 
-// Less breaks ties in favor of a stream that has the key. Another stream may have been read up to that key without
-// owning it. If the page ended there first, the cursor would skip the key. For the same reason a common prefix ties with
-// all keys under it, which in reverse would come before it.
+// Less orders streams by position, and on a tie prefers a stream with buffered items. An empty stream may have been
+// read up to another stream's key; if it came first and ended the page, the cursor would skip that key. For the same
+// reason, a common prefix ties with all keys under it, which would precede it in a reverse listing.
 func (m *merger) Less(i, j int) bool {
 	a, b := m.streams[i], m.streams[j]
 	order := Compare(m.listing, a.position(), b.position())
@@ -102,7 +102,7 @@ func SizeOf(item *partition.Listed) int {
 	return size
 }
 
-// IsFull reports whether a page with that many items, of that total size, takes no more.
+// IsFull reports whether a page with the given item count and total size is full.
 func IsFull(l *partition.Listing, items, size int) bool {
 	isAtLimit := l.Limit > 0 && items >= l.Limit
 	return items > 0 && (isAtLimit || size >= l.Bytes)

@@ -6,9 +6,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// Missing returns those of some unread keys that could change a page, in its order. A key cannot if it lies beyond the
-// page's end, or in a folder that the page has anyway. Keys that matter only if an earlier one does too are left out, so
-// the result is short.
+// Missing returns the keys in unread that could change page, in listing order. It skips keys beyond the page's end, and
+// keys under a common prefix that the page already has. To keep the result short, it also omits keys that matter only
+// if an earlier returned key does.
 func Missing(l *partition.Listing, page *partition.Page, unread [][]byte) (keys [][]byte) {
 	Sort(l, unread)
 	var lastFolder []byte

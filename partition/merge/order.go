@@ -23,7 +23,7 @@ func Cursor(l *partition.Listing) []byte {
 	return l.After
 }
 
-// Rest returns what follows a cursor in a listing.
+// Rest returns a copy of l that continues after cursor.
 func Rest(l *partition.Listing, cursor []byte) partition.Listing {
 	rest := *l
 	if l.Reverse {

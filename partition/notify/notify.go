@@ -12,7 +12,7 @@ import (
 // then checks the state, and then waits. The zero value is ready for use.
 type Signal struct {
 	mu sync.Mutex
-	ch chan struct{} // Fire closes and forgets it; nil while no goroutine waits
+	ch chan struct{} // closed and cleared by Fire; nil while no goroutine waits
 }
 
 // Next returns a channel that is closed at the next Fire.

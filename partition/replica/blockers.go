@@ -2,10 +2,10 @@ package replica
 
 import "pipelinedht/partition"
 
-// Blocker is what a request waits for at its primary. Safety does not depend on it.
+// Blocker describes what a request is waiting for at its primary. Safety does not depend on it.
 type Blocker struct {
-	Lock    bool             // a transaction has locked its key
-	Replica partition.NodeID // otherwise this node has yet to store an entry; it may be the primary
+	Lock    bool             // a transaction has locked the request's key
+	Replica partition.NodeID // if not Lock: a node, possibly the primary, that has yet to store the entry
 }
 
 // Blockers calls f for each request that waits in a partition.
@@ -28,7 +28,7 @@ func (n *Node) Blockers(id partition.ID, f func(Ticket, Blocker)) {
 	}
 }
 
-// firstWithout returns a replica that keeps an entry from being committed: this node, or else a follower.
+// firstWithout returns a node that has not yet stored entry seq and so delays its commit. It checks this node first.
 func (p *primary) firstWithout(seq partition.Seq) partition.NodeID {
 	for _, pr := range p.required {
 		if p.durable >= seq && pr.acked < seq {
@@ -38,7 +38,8 @@ func (p *primary) firstWithout(seq partition.Seq) partition.NodeID {
 	return p.node.cfg.Self
 }
 
-// minLockQueue is how many requests must wait for a lock to be reported. One does so by chance.
+// minLockQueue is the number of waiting requests at which Status reports a lock as contended. A single waiter is common
+// and means little.
 const minLockQueue = 2
 
 // countLockQueues adds the contended keys of a partition to a Status.

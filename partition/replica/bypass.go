@@ -8,13 +8,14 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// Bypassing a sick node
+// Bypassing a slow node
 //
-// Package health finds the node (health/sickness.go). It hands its partitions over, and each primary drops it from the
-// in-sync set if the partition can spare it. It stays a learner and gets every entry. So it is back in the set within
-// a round trip when another replica fails, or announces that it will stop.
+// Package health detects slow nodes (health/sickness.go). A slow node hands its partitions over, and each primary drops
+// it from the in-sync set if enough other replicas remain. The bypassed node stays a learner and still receives every
+// entry, so it can rejoin the set within a round trip when another replica fails or announces a shutdown.
 
-// evaluateHealth runs the detectors of sickness, and acts on a new verdict about this node.
+// evaluateHealth runs the failure detectors. If this node's fitness to lead has changed, it notifies the peers and
+// starts any handovers.
 func (n *Node) evaluateHealth() {
 	if len(n.out.writes) > 0 {
 		n.health.OnWritesQueued(n.now)
@@ -25,7 +26,7 @@ func (n *Node) evaluateHealth() {
 		return
 	}
 
-	// A node that leads nothing would tell its peers only with the next probe.
+	// Notify all peers now. A node that leads no partition would otherwise wait for the next path probe.
 	for _, p := range n.m.Peers {
 		if p.ID != n.cfg.Self {
 			n.peer(p.ID).sendHeartbeat()
@@ -34,7 +35,8 @@ func (n *Node) evaluateHealth() {
 	n.shedRoles()
 }
 
-// dropSlow proposes the set without a bypassed follower, if the partition can spare it.
+// dropSlow proposes to remove a slow follower from the in-sync set if enough replicas remain, and reports whether it
+// did.
 func (p *primary) dropSlow() bool {
 	for _, pr := range p.others {
 		if pr.health.IsBypassed() && pr.inSync() && p.canSpare(pr.id) {
@@ -44,11 +46,12 @@ func (p *primary) dropSlow() bool {
 	return false
 }
 
-// staysOut reports whether a learner is too sick to join the in-sync set.
+// staysOut reports whether a learner is kept out of the in-sync set because it is slow and not needed.
 func (pr *progress) staysOut() bool { return pr.health.StaysOut() && pr.primary.canSpare(pr.id) }
 
-// canSpare reports whether the partition has enough replicas without a sick one, which is better than none when a disk
-// or a zone fails. Replicas that are about to go do not count: those that drain, and those outside the target.
+// canSpare reports whether the partition has enough replicas and zones without the given slow node. If not, the node is
+// kept, since a slow replica is better than none when a disk or zone fails. Replicas that are draining or outside the
+// target do not count, because they are about to leave.
 func (p *primary) canSpare(sick partition.NodeID) bool {
 	if p.isBlocked() {
 		return false
@@ -65,8 +68,8 @@ func (p *primary) canSpare(sick partition.NodeID) bool {
 	return len(remaining) >= max(p.row.MinInSync, 2) && spread.Of(n.m, remaining) >= spread.Of(n.m, p.row.Target)
 }
 
-// awaitsBypassed reports whether this stopping replica should wait until a bypassed one has taken its place. One that
-// is too sick to catch up holds the stop up for Config.AckTimeout at most.
+// awaitsBypassed reports whether this node should delay its shutdown until a bypassed (slow) replica has replaced it in
+// the in-sync set. The delay is limited to Config.AckTimeout, in case that replica is too slow to catch up.
 func (r *localReplica) awaitsBypassed() bool {
 	n := r.node
 	if n.now.Sub(n.stoppingSince) >= n.cfg.AckTimeout {
@@ -78,8 +81,8 @@ func (r *localReplica) awaitsBypassed() bool {
 	})
 }
 
-// HasCaughtUp reports whether each replica that this node should have is in sync, or has all that its primary had when
-// they first met. For a bypassed node, the map does not show that.
+// HasCaughtUp reports whether every replica assigned to this node is in sync, or has all the entries that its primary
+// had at the first Query. The partition map cannot show this for a bypassed node, which stays out of the in-sync sets.
 func (n *Node) HasCaughtUp() bool {
 	return n.up && !slices.ContainsFunc(n.replicas, func(r *localReplica) bool {
 		if r == nil || r.inSync() || !slices.Contains(r.row.Target, n.cfg.Self) {
@@ -87,17 +90,19 @@ func (n *Node) HasCaughtUp() bool {
 		}
 		primary := n.peer(r.row.Primary)
 		if n.m.IsSilent(primary.id) || primary.health.IsUnheard(n.now) {
-			return false // waiting would not help
+			return false // the primary is unresponsive, so waiting would not help
 		}
 		return r.goal == nil || r.isUnusable() || r.log.Last.Compare(*r.goal) < 0
 	})
 }
 
-// isTooSlowToHandOver reports whether the primary should step down, so that a follower takes over without it. A handover
-// waits for this node's Raft log twice: to learn who leads Raft, and to see the term in which its successor queries it.
+// isTooSlowToHandOver reports whether this node's disk is so slow that the primary should step down and let a follower
+// take over. A handover would wait for this node's Raft log twice: to learn the Raft leader, and to apply the term in
+// which the successor queries this node.
 func (p *primary) isTooSlowToHandOver() bool {
 	n := p.node
-	if !n.health.IsNearlyStuck(n.now) || n.m.Level < partition.LinkLevel { // an older release may take it back at once
+	// An older release may add this node back immediately.
+	if !n.health.IsNearlyStuck(n.now) || n.m.Level < partition.LinkLevel {
 		return false
 	}
 
@@ -107,8 +112,8 @@ func (p *primary) isTooSlowToHandOver() bool {
 	return !hasUnfitFollower && p.canSpare(n.cfg.Self)
 }
 
-// isStuckAlone reports whether the primary must step down, because its disk hangs and the partition can go on without
-// it. A handover would not do: it cannot apply the new map, nor report its log to a successor.
+// isStuckAlone reports whether the primary must step down because its disk hangs and the partition can continue without
+// it. A handover is impossible, since this node can neither apply the new map nor report its log to a successor.
 func (p *primary) isStuckAlone() bool {
 	n := p.node
 	if !n.isStuck {
@@ -117,6 +122,7 @@ func (p *primary) isStuckAlone() bool {
 
 	hasSuccessor := slices.ContainsFunc(p.others, func(pr *progress) bool { return pr.canLead() && !pr.health.IsDiskStuck() })
 	hasSpare := len(n.responding(p.spares(without(p.row.InSync, n.cfg.Self)))) > 0
-	isRepaired := hasSpare && len(p.row.InSync) <= p.row.MinInSync // no write is acknowledged before the spare is in
+	// The set would fall below its minimum, so no write is acknowledged until the spare learner has joined.
+	isRepaired := hasSpare && len(p.row.InSync) <= p.row.MinInSync
 	return hasSuccessor && (p.worksWithout(n.cfg.Self) || isRepaired)
 }

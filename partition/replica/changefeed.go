@@ -40,8 +40,8 @@ func (n *Node) ClosedTimestamp(
 	return p.log, p.closedTimestamp(), nil
 }
 
-// closedTimestamp returns a timestamp below those of all entries yet to be committed, except imports. It is the map's,
-// unless an uncommitted entry got a lower one before the map closed it.
+// closedTimestamp returns a timestamp that is lower than that of every entry still to be committed, except imports.
+// This is the map's closed timestamp, lowered if an uncommitted entry was timestamped before the map advanced.
 func (p *primary) closedTimestamp() partition.Stamp {
 	closed := p.node.m.Stamp
 	for seq := p.log.Commit + 1; seq <= p.window.last(); seq++ {

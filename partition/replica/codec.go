@@ -21,8 +21,8 @@ import (
 //
 // Each code function both encodes and decodes, depending on the wire.Coder, so the two cannot drift apart.
 
-// EncodeMessage returns the encoding of m, in parts to be concatenated. Large values are parts of their own that alias
-// m's, so they must not change afterwards.
+// EncodeMessage returns the encoding of m as slices to be concatenated. Large values are included by reference, so the
+// caller must not modify them afterwards.
 func EncodeMessage(m Message) [][]byte {
 	c := wire.Borrow(wire.Encoder(bufferBytes(m)))
 	defer c.Return()
@@ -35,8 +35,8 @@ func EncodeMessage(m Message) [][]byte {
 // smallMessageBytes is enough for most messages without entries or values, and for an entry without its key and value.
 const smallMessageBytes = 64
 
-// bufferBytes estimates the buffer that the encoding of m needs. One that grew with each entry would make a quarter of a PUT's
-// garbage.
+// bufferBytes estimates the buffer size needed to encode m. Growing the buffer entry by entry would account for a
+// quarter of the garbage that a PUT creates.
 func bufferBytes(m Message) int {
 	size := smallMessageBytes
 	batch, ok := m.(*AppendBatch)
@@ -116,7 +116,7 @@ func newMessage(k kind) Message {
 	return nil
 }
 
-// codeHealth codes the last byte of Heartbeat and LeaseGrant: five booleans and the disk latency.
+// codeHealth encodes or decodes the last byte of Heartbeat and LeaseGrant: five booleans and the disk latency.
 func codeHealth(c *wire.Coder, latency *health.LatencyBucket, bits ...*bool) {
 	const latencyShift = 5
 	b := byte(*latency) << latencyShift

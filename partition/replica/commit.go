@@ -11,19 +11,19 @@ import (
 
 // waiter is a client request that waits for an entry to commit.
 type waiter struct {
-	seq     partition.Seq // of the entry
+	seq     partition.Seq // the entry to wait for
 	ticket  Ticket
 	kind    waitKind
-	outcome partition.Outcome // for waitUnchanged; of a waitWrite only the TTL, which its entry lacks
-	reply   *txn.Reply        // for a step of a transaction
+	outcome partition.Outcome // the outcome of a waitUnchanged; a waitWrite uses only the TTL
+	reply   *txn.Reply        // set if the request is a transaction step
 }
 
 type waitKind uint8
 
 const (
 	waitWrite     waitKind = iota // a write waits for its own entry
-	waitRead                      // a read waits for the record that the entry makes
-	waitUnchanged                 // a write that changes nothing waits for the entry that decided so
+	waitRead                      // a read waits for a pending write of its key
+	waitUnchanged                 // a request that changes nothing waits for the entry that its result depends on
 )
 
 func (p *primary) wait(w waiter) { p.waiters = append(p.waiters, w) }
@@ -88,7 +88,8 @@ func (p *primary) advanceCommit() {
 func (p *primary) completeCommitted(e *partition.Entry, w waiter) {
 	completion := Completion{Ticket: w.ticket, Reply: w.reply}
 	switch {
-	case w.kind != waitWrite && !p.hasLeases(): // a response without an entry of its own is a read
+	// A request that appended no entry is effectively a read, so it needs leases.
+	case w.kind != waitWrite && !p.hasLeases():
 		completion.Err = ErrRetry
 	case w.kind == waitRead:
 		completion.Record = e.State()
@@ -104,13 +105,13 @@ func (p *primary) completeCommitted(e *partition.Entry, w waiter) {
 	p.node.out.complete(completion)
 }
 
-// persistCommitInterval is how long a partition must be quiet before its replicas persist the commit sequence.
+// persistCommitInterval is how long a partition must go without writes before its replicas persist the commit sequence.
 const persistCommitInterval = time.Second
 
-// persistCommits makes the replicas of quiet partitions persist the commit sequence. Otherwise they would learn it with
-// the next entry, which may come days later, and holdForRescue needs it after a crash.
+// persistCommits makes the replicas of idle partitions persist the commit sequence, which holdForRescue needs after a
+// crash. Replicas normally learn the commit sequence with the next entry, but that may come days later.
 //
-// All partitions do so together, once a second, because each round costs every node an fsync that writes wait for.
+// All partitions are handled together, once a second, because each round costs every node an fsync that delays writes.
 func (n *Node) persistCommits() {
 	if n.now.Sub(n.commitsPersistedAt) < persistCommitInterval {
 		return
@@ -142,7 +143,7 @@ func (p *primary) persistCommit() {
 	}
 }
 
-// releaseBuffers frees what a burst of writes has left allocated: some 30 kB for each partition after a batch.
+// releaseBuffers frees the buffers that grew during a burst of writes, about 30 kB per partition after a batch.
 func (p *primary) releaseBuffers() {
 	const keep = 16
 	if cap(p.waiters) > keep && len(p.waiters)+len(p.pending) == 0 {

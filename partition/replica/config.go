@@ -19,12 +19,13 @@ type Config struct {
 	HeartbeatInterval time.Duration
 	// LeaseDuration is how long a grant lets a primary read, counted from when it sent the heartbeat: 1.2 s.
 	LeaseDuration time.Duration
-	// TakeoverDelay is how long after its primary's last heartbeat a follower must not take over: 1.6 s.
+	// TakeoverDelay is how long a follower must wait after its primary's last heartbeat before it may take over: 1.6 s.
 	TakeoverDelay time.Duration
 	// TakeoverStagger is the time between the takeover attempts of a partition's followers: 200 ms.
 	TakeoverStagger time.Duration
 	health.Thresholds
-	// ProbeBytes is the size of a path probe, more than any network sends in one packet: 10 KiB.
+	// ProbeBytes is the size of a path probe, which tests whether large messages reach a peer. It must exceed any
+	// network's packet size: 10 KiB.
 	ProbeBytes int
 
 	// ResendInterval is how long a message goes without a response before it is resent: 500 ms.
@@ -33,27 +34,28 @@ type Config struct {
 	MinNetworkRate int
 	// MaxInflightBytes limits the unacknowledged entries to one peer. One message may exceed it: 8 MiB.
 	MaxInflightBytes int
-	// LargeEntry is the size from which an entry travels alone, on the Bulk lane: 128 KiB.
+	// LargeEntry is the size at which an entry is sent in its own message, on the Bulk lane: 128 KiB.
 	LargeEntry int
-	// WindowBytes limits the committed entries that a primary keeps in memory for the learners of one partition:
-	// 256 KiB, and more during a transfer.
+	// WindowBytes limits the in-memory log tail, in which a primary keeps one partition's committed entries for
+	// learners: 256 KiB. The limit is higher during a transfer.
 	WindowBytes int
 	// MaxTransfers limits the concurrent transfers from this node: 4.
 	MaxTransfers int
 
 	// LogRecords is how many records each log keeps, however old: 256.
 	LogRecords int
-	// LogRetention is the age up to which a log keeps more records than that: 2 s.
+	// LogRetention is how long a log keeps records in excess of LogRecords: 2 s.
 	LogRetention time.Duration
-	// ChangefeedRetention is the same while the cluster has changefeeds: 3 min.
+	// ChangefeedRetention is how long a log keeps records while the cluster has changefeeds: 3 min.
 	ChangefeedRetention time.Duration
 	// MaxChangefeedRecords limits the records kept for changefeeds in all logs of the node: 1 M, about 100 MB.
 	MaxChangefeedRecords int
 
-	// Tombstones is the number of peers up to which deletes leave tombstones. During imports they always do.
+	// Tombstones is the largest cluster size at which deletes always leave tombstones. Larger clusters write tombstones
+	// only while a peer is importing.
 	Tombstones int
-	// Time is the TTL clock's time at the start, as estimated from the wall clock. It is used only if no peer knows
-	// the time: see ttl_clock.go.
+	// Time estimates the cluster-wide TTL clock at startup, based on the wall clock. It is used only if no peer knows
+	// the time; see ttl_clock.go.
 	Time partition.Time
 }
 
@@ -88,7 +90,8 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 	}
 }
 
-// newLogRecords is the minimum number of log records that a new replica starts with, if there are as many. A replica
-// that falls behind later needs no older ones. Nor does a write that is in flight when the new replica becomes
-// primary, because its node knows the commit sequence to within half as many entries (broadcastCommits).
+// newLogRecords returns the minimum number of log records that a transfer gives a new replica, if available. Older
+// records are not needed to catch up replicas that fall behind later. Nor are they needed to deduplicate a write in
+// flight when the new replica becomes primary: broadcastCommits keeps each sender's commit sequence current to within
+// half this number.
 func (c *Config) newLogRecords() partition.Seq { return partition.Seq(c.LogRecords / 8) }

@@ -7,15 +7,18 @@ import (
 	"pipelinedht/partition"
 )
 
-// Damaged replicas
+// Corrupt replicas
 //
-// A damaged replica stays in the in-sync set until another replica has the data that it lacks. It still stores
-// entries, but does not lead as long as others are in sync. It reports to its primary, which drops it from the set and
-// sends it a snapshot. Nothing is deleted before the primary has read all of that (Job.MustVerify). A damaged primary
-// stays if it is the only in-sync replica, or all are damaged, because its readable part is the best that is left.
+// A corrupt replica stays in the in-sync set until another replica has the data that it lacks. It still stores entries,
+// but does not lead while other replicas are in sync. It reports the corruption to its primary, which drops it from the
+// set and sends it a snapshot. Nothing is deleted until the primary has verified that the whole snapshot is readable
+// (Job.MustVerify).
+//
+// A corrupt primary keeps its role if it is the only in-sync replica or all replicas are corrupt, because its readable
+// data is the best available.
 
-// ReportDamage records that a read has found this node's replica of a partition corrupt. It returns whether that is
-// news.
+// ReportDamage records that a read found corruption in this node's replica of a partition. It returns true if the
+// replica was considered usable until now.
 func (n *Node) ReportDamage(id partition.ID) bool {
 	r := n.replica(id)
 	if r == nil || r.isUnusable() || !n.up {
@@ -28,7 +31,7 @@ func (n *Node) ReportDamage(id partition.ID) bool {
 	return true
 }
 
-// isUnusable reports whether the replica is damaged or incomplete.
+// isUnusable reports whether the replica is corrupt or incomplete.
 func (r *localReplica) isUnusable() bool { return r.damaged || r.log.Missing != nil }
 
 // isUnfitToLead reports whether the replica must not be primary.
@@ -37,8 +40,8 @@ func (r *localReplica) isUnfitToLead() bool {
 	return r.log.Missing != nil || (r.damaged && hasReplacement)
 }
 
-// hasOnlyDamagedFollowers reports whether no follower can take over, and none has an entry that the primary lacks. Such an
-// entry may be an acknowledged one, if the primary's disk was rolled back.
+// hasOnlyDamagedFollowers reports whether all followers are corrupt and none has an entry that the primary lacks. Such
+// an entry matters because it may have been acknowledged before the primary's disk was rolled back.
 func (p *primary) hasOnlyDamagedFollowers() bool {
 	return !slices.ContainsFunc(p.others, func(pr *progress) bool {
 		isNoBetter := pr.state == reported && pr.needsSnapshot && pr.last.Compare(p.log.Last) <= 0
@@ -46,7 +49,8 @@ func (p *primary) hasOnlyDamagedFollowers() bool {
 	})
 }
 
-// announceDamage makes a damaged primary step down. Any other replica reports the damage to its primary.
+// announceDamage reports this replica's corruption to its primary. A corrupt primary steps down instead, if it is unfit
+// to lead.
 func (r *localReplica) announceDamage() {
 	n := r.node
 	if r.primary != nil {
@@ -64,7 +68,8 @@ func (r *localReplica) announceDamage() {
 	}
 }
 
-// onDamaged proposes to drop a damaged follower from the in-sync set. As a learner it then gets a snapshot.
+// onDamaged proposes to drop a corrupt follower from the in-sync set. The follower becomes a learner and receives a
+// snapshot.
 func (pr *progress) onDamaged(last partition.EntryID) {
 	pr.probeLater()
 	pr.state = reported
@@ -74,11 +79,11 @@ func (pr *progress) onDamaged(last partition.EntryID) {
 	pr.primary.reconfigure()
 }
 
-// Each attempt at a transfer may read the whole replica before it fails again.
+// Backoff limits for transfers from a corrupt primary. Each attempt may read the whole replica before it fails.
 const minDamageBackoff, maxDamageBackoff = time.Second, time.Minute
 
-// backOffIfDamaged delays the next transfer, if the last has failed at a damaged primary. It is still worth a try, because
-// clients may overwrite the damaged keys.
+// backOffIfDamaged delays the retry of a failed transfer if the primary is corrupt. Retrying is still worthwhile,
+// because clients may overwrite the corrupt keys.
 func (pr *progress) backOffIfDamaged() {
 	if pr.primary.damaged {
 		pr.backoff = min(max(2*pr.backoff, minDamageBackoff), maxDamageBackoff)

@@ -37,16 +37,18 @@ import (
 
 // dedupe remembers the operations of a primary's newest entries, as far back as the log goes.
 type dedupe struct {
-	from partition.Seq // entries up to here are unknown
-	ops  []executedOp  // of the entries from+1, from+2, ...
-	// highest has the origins of ops. An operation with a higher counter than its origin's is new, and needs no search.
+	from partition.Seq // operations up to and including this sequence are not in ops
+	ops  []executedOp  // operations of the entries from+1, from+2, ...
+	// highest holds the highest operation counter seen from each origin. An operation with a higher counter is new, so
+	// find can skip the search.
 	highest map[origin]highWater
 	loading bool // a JobLog is running
-	// unchanged has the retries that got an outcome without an entry.
+	// unchanged records the retries that completed without appending an entry.
 	unchanged map[partition.OpID]unchangedAttempt
 }
 
-// executedOp is what dedupe keeps of an entry: 48 bytes.
+// executedOp holds the fields of an entry that are needed to recognize a retry and rebuild its outcome. It takes 48
+// bytes.
 type executedOp struct {
 	id      partition.OpID
 	stamp   partition.Stamp
@@ -67,10 +69,11 @@ type highWater struct {
 	seq     partition.Seq
 }
 
-// unchangedAttempt is a retry that changed nothing. No earlier attempt may be executed after it.
+// unchangedAttempt records a retry that completed without changing anything. A delayed earlier attempt of the same
+// operation must not be executed afterwards.
 type unchangedAttempt struct {
 	attempt int
-	last    partition.Seq // newest entry at that time
+	last    partition.Seq // end of the log when the retry was evaluated
 }
 
 // newDedupe returns a dedupe for a term whose first entry comes after last.
@@ -107,14 +110,14 @@ func (d *dedupe) find(op *partition.Op, commit partition.Seq) (partition.Seq, pa
 	return 0, partition.Outcome{}, false
 }
 
-// verdict classifies an operation that find does not know.
+// verdict classifies an operation that dedupe.find did not find.
 type verdict uint8
 
 const (
-	isNew     verdict = iota // it was never executed
-	isLate                   // a later attempt has got its outcome: ignore this one
+	isNew     verdict = iota // the operation was never executed
+	isLate                   // a delayed duplicate: a later attempt has already completed
 	isTooOld                 // the log does not reach back far enough to tell
-	isUnknown                // the log can tell, once it is loaded
+	isUnknown                // the log must be loaded to tell
 )
 
 func (d *dedupe) verdict(op *partition.Op, logStart partition.Seq) verdict {
@@ -130,14 +133,14 @@ func (d *dedupe) verdict(op *partition.Op, logStart partition.Seq) verdict {
 	return isNew
 }
 
-// recordUnchanged records that an attempt got an outcome without an entry. last is the newest entry.
+// recordUnchanged records that an attempt completed without appending an entry. last is the current end of the log.
 func (d *dedupe) recordUnchanged(op *partition.Op, last partition.Seq) {
 	if op.Attempt > 1 { // there is no attempt before the first one
 		d.unchanged[op.ID] = unchangedAttempt{op.Attempt, last}
 	}
 }
 
-// load prepends the log records that come before the first known one.
+// load extends ops backwards with older records that were read from the log.
 func (d *dedupe) load(records []partition.LogRecord) {
 	d.loading = false
 	n := 0
@@ -160,7 +163,7 @@ func (d *dedupe) load(records []partition.LogRecord) {
 	d.from = records[0].ID.Seq - 1
 }
 
-// trim forgets the operations up to upto, which the log has lost.
+// trim forgets the operations up to and including upto, after the log has been trimmed to that point.
 func (d *dedupe) trim(upto partition.Seq) {
 	if upto > d.from {
 		rest := d.ops[upto-d.from:]
@@ -169,9 +172,11 @@ func (d *dedupe) trim(upto partition.Seq) {
 		d.from = upto
 	}
 
-	maps.DeleteFunc(d.highest, func(_ origin, seen highWater) bool { return seen.seq <= upto }) // each start of a peer adds one
+	// Every restart of a peer adds an origin, so remove the obsolete origins.
+	maps.DeleteFunc(d.highest, func(_ origin, seen highWater) bool { return seen.seq <= upto })
 	for id, a := range d.unchanged {
-		if a.last < upto { // MadeAfter is at most a.last, so an earlier attempt is too old
+		// A delayed attempt has MadeAfter <= a.last, so it is now rejected as too old anyway.
+		if a.last < upto {
 			delete(d.unchanged, id)
 		}
 	}
@@ -186,8 +191,8 @@ func outcomeOf(r *partition.LogRecord, commit partition.Seq) partition.Outcome {
 	return out
 }
 
-// broadcastCommits sends all peers the commit sequences that have advanced by half of newLogRecords, 16 entries, since
-// they were last sent. If a peer may have missed a message, it sends those of all partitions.
+// broadcastCommits sends all peers the commit sequence of each partition that has advanced by half of newLogRecords (16
+// entries by default) since its last broadcast. If a peer may have missed a message, all partitions are included.
 func (n *Node) broadcastCommits() {
 	all := n.broadcastAll
 	threshold := max(n.cfg.newLogRecords()/2, 1)

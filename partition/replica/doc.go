@@ -15,7 +15,7 @@
 //	├─ peer               peer.go       for each other node: leases, flow control, health
 //	└─ localReplica       replica.go    for each partition on this node: its log
 //	   └─ primary         primary.go    while it leads, for one term
-//	      ├─ window       window.go     the newest entries
+//	      ├─ logTail      log_tail.go   the newest entries
 //	      └─ progress     progress.go   for each other replica
 //
 // A write passes through write.go (checks), dedupe.go (exactly once), evaluate.go (operation to entry), replicate.go,
@@ -25,7 +25,7 @@
 //	between nodes        messages.go, codec.go, outbox.go, path_probe.go, indirect_probe.go, ttl_clock.go
 //	a primary fails      failover.go, succession.go, recovery.go
 //	a follower fails     drop_follower.go, failure_domains.go
-//	a node is sick       bypass.go
+//	a node is slow       bypass.go
 //	a disk fails         damage.go, rollback.go, rescue.go
 //	replicas move        reconfigure.go, drain.go, removal.go
 //	catching up          transfer.go, transfer_receiver.go, retention.go

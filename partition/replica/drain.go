@@ -8,17 +8,20 @@ import (
 
 // Draining
 //
-// A node drains if it is about to stop, or if its disk is nearly full. It sheds its roles, so that no operation has to
-// wait for a takeover delay. It hands over its primaries, and the other primaries drop it from their in-sync sets as
-// far as the minimum allows. Where it is needed, it stays; on a full disk it then accepts deletes but no new values.
-// Heartbeats and lease grants announce that the node drains. That is only advice: in the map it is a peer like any
-// other, and nothing is lost if nobody hears it.
+// A node drains when it is about to stop or its disk is nearly full. It gives up its roles in advance, so that no
+// request has to wait for a failover: it hands over its primaries, and other primaries drop it from their in-sync sets
+// where the minimum size allows. A full node that must stay in a set accepts deletes but no new values.
 //
-// When all nodes stop together, the in-sync sets must stay as they are. Otherwise only the last node to stop could
-// serve a partition again. So a primary waits a moment before it drops a stopping follower, in case it is stopped
-// too. And a stopping primary does not drop suspect followers: it hands over, and leaves that to a successor that
-// keeps running. It makes an exception if it has such a successor but is still recovering, because it can neither finish
-// that beside a dead follower, nor hand over before.
+// Draining is announced in heartbeats and lease grants, not in the partition map. It is only a hint, and no data is
+// lost if the peers miss it.
+//
+// When all nodes stop together, the in-sync sets must not shrink, or only the last node to stop could serve a partition
+// after the restart. Two rules prevent that:
+//
+//   - A primary waits briefly before it drops a stopping follower, in case the primary is stopped too.
+//   - A stopping primary does not drop suspect followers. It hands over, and leaves the drop to a successor that keeps
+//     running. The exception is a primary that has a successor but is still recovering: it cannot hand over until
+//     recovery ends, and a dead follower blocks recovery.
 
 // Drain starts to shed this node's roles, because it is about to stop. The node keeps serving meanwhile, and stays in
 // the in-sync sets that would be too small without it.
@@ -37,7 +40,7 @@ func (n *Node) IsDrained(now health.Instant) bool {
 	})
 }
 
-// SetFull sets whether this node's disk is nearly full. The caller must keep that from flapping.
+// SetFull records whether this node's disk is nearly full. The caller must keep the value from flapping.
 func (n *Node) SetFull(full bool, now health.Instant) {
 	n.setTime(now)
 	if n.full != full {
@@ -48,7 +51,7 @@ func (n *Node) SetFull(full bool, now health.Instant) {
 
 func (n *Node) isDraining() bool { return n.stopping || n.full }
 
-// shedRoles announces that this node drains or is slow, and proposes the handovers.
+// shedRoles announces that this node is draining or slow, and proposes handovers for the partitions that it leads.
 func (n *Node) shedRoles() {
 	n.sendHeartbeats()
 	for _, r := range n.replicas {
@@ -66,12 +69,13 @@ func (r *localReplica) isDrained() bool {
 	n := r.node
 	p := n.peer(r.row.Primary)
 	now, _ := n.m.Peer(p.id)
-	primaryStops := p.health.StoppingSince() != 0 && now.Incarnation <= p.inc // and has not restarted since
+	// The primary has announced a shutdown and has not restarted since.
+	primaryStops := p.health.StoppingSince() != 0 && now.Incarnation <= p.inc
 	isIrreplaceable := !r.worksWithout(n.cfg.Self) && !r.awaitsBypassed()
 	return primaryStops || p.health.IsUnreachable() || n.m.IsSilent(p.id) || isIrreplaceable
 }
 
 func (p *primary) hasSuccessor() bool { return slices.ContainsFunc(p.others, (*progress).canLead) }
 
-// isDraining reports whether the peer must get no new role and lose its current ones.
+// isDraining reports whether the peer is stopping or nearly out of disk space, and so should hold no roles.
 func (p *peer) isDraining() bool { return p.health.Draining() != health.OK }

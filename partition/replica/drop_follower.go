@@ -9,25 +9,24 @@ import (
 
 // Dropping followers
 //
-// A write waits for every replica in the in-sync set. So the primary proposes the set without a follower that is not
-// healthy. Package health gives the reason, and this file decides whether the partition can do without the follower:
+// A write waits for every replica in the in-sync set, so the primary proposes to drop unhealthy followers. Package
+// health detects the problem (see health.Reason and health.Peer.CheckFollower). This file decides whether the partition
+// can continue without the follower:
 //
-//	state of the follower   dropped by     unless
-//	damaged                 dropFailed
-//	suspect                 dropFailed     one node or zone would remain, and no second opinion (failure_domains.go)
-//	slow                    dropSlow       too few replicas or zones would remain (bypass.go)
-//	draining                dropDraining   the same, or this node drains too
-//
-// The reasons are the values of health.Reason. health.Peer.CheckFollower decides when a follower is suspect.
+//	follower is   dropped by     unless
+//	corrupt       dropFailed
+//	suspect       dropFailed     one node or zone would remain, and the failure is unconfirmed (failure_domains.go)
+//	slow          dropSlow       too few replicas or zones would remain (bypass.go)
+//	draining      dropDraining   too few replicas or zones would remain, or this node is draining too
 
 // DroppedReplica is a replica that leaves the in-sync set because of its health.
 type DroppedReplica struct {
 	Peer       partition.NodeID
-	WasPrimary bool // this node takes over from it
+	WasPrimary bool // Peer was the primary, and this node takes over
 	Reason     health.Reason
 }
 
-// failure returns why the partition should go on without the replica; health.OK if it should wait for it.
+// failure returns the reason to treat the replica as failed, or health.OK if the primary should keep waiting for it.
 func (pr *progress) failure() health.Reason {
 	f := health.Follower{
 		TermStart: pr.primary.termStart, AckedAt: pr.ackedAt, UnackedSince: pr.unackedSince, Transit: pr.transitTime(),
@@ -40,8 +39,8 @@ func (pr *progress) failure() health.Reason {
 
 func (pr *progress) hasFailed() bool { return pr.failure() != health.OK }
 
-// dropFailed proposes the set without the followers that are suspect or damaged and may be dropped. First it
-// cancels the promotion of learners that are no longer healthy, since writes already wait for those too.
+// dropFailed proposes to drop the suspect and corrupt followers that may be dropped, and reports whether it did. It
+// first cancels the promotion of unhealthy learners, because writes already wait for a learner that is being promoted.
 func (p *primary) dropFailed() bool {
 	if p.phase == recovering && p.node.now < p.dropAfter {
 		return false
@@ -63,18 +62,18 @@ func (p *primary) dropFailed() bool {
 	return p.drop(drops, proposal{urgent: true, forced: isForced})
 }
 
-// forcesChange reports whether a primary that cannot drop such a follower should step down. Not for a stuck disk: that
-// may be the first sign that all storage stalls, Raft's too, and its node still grants the leases for reads.
+// forcesChange reports whether a follower's failure should make the primary step down if it cannot drop the follower. A
+// stuck disk does not: all storage may be stalling, including Raft's, and the follower still grants read leases.
 func forcesChange(failure health.Reason) bool {
 	return failure != health.OK && failure != health.DiskStuck
 }
 
-// droppable returns the failed followers that may be dropped now. If others have failed that may not, it marks the
-// primary as blocked. For a stopping node, see drain.go.
+// droppable returns the failed followers that may be dropped now. If a failed follower has to stay, it marks the
+// primary as blocked. A stopping node usually drops no suspect followers; see drain.go.
 func (p *primary) droppable() []DroppedReplica {
 	var damaged, failed []DroppedReplica
 	dropsSuspects := !p.node.stopping || (p.phase == recovering && p.hasSuccessor())
-	selfReported := true // all of them report a stuck disk, which is a second opinion
+	selfReported := true // every suspect follower confirms its failure by reporting a stuck disk
 	for _, pr := range p.others {
 		switch {
 		case !pr.inSync():
@@ -103,7 +102,8 @@ func (p *primary) droppable() []DroppedReplica {
 	return failed
 }
 
-// dropDraining proposes the set without draining followers, as far as the minimum allows.
+// dropDraining proposes to drop as many draining followers as the minimum in-sync size allows, and reports whether it
+// did.
 func (p *primary) dropDraining() bool {
 	n := p.node
 	if n.isDraining() {
@@ -122,13 +122,14 @@ func (p *primary) dropDraining() bool {
 	return p.drop(drops, proposal{urgent: true})
 }
 
-// worksWithout reports whether the in-sync set would still accept writes, in as many zones, without some replicas.
+// worksWithout reports whether the in-sync set would keep its minimum size and its required zones without the given
+// nodes.
 func (r *localReplica) worksWithout(ids ...partition.NodeID) bool {
 	set := without(r.row.InSync, ids...)
 	return len(set) >= r.row.MinInSync && r.keepsZones(set)
 }
 
-// drop proposes the set without drops, unless there are none. It reports whether it did.
+// drop proposes to remove drops from the in-sync set. It returns false if drops is empty.
 func (p *primary) drop(drops []DroppedReplica, prop proposal) bool {
 	if len(drops) > 0 {
 		p.proposeWithout(drops, prop)
@@ -141,8 +142,8 @@ func (p *primary) proposeWithout(drops []DroppedReplica, prop proposal) {
 	p.proposeChange(p.node.cfg.Self, without(p.row.InSync, peersOf(drops)...), prop)
 }
 
-// reportDrops adds the drops of a resolved proposal to Ready, if the map shows them. The proposal may
-// have lost to another one.
+// reportDrops adds the replicas that a resolved proposal removed to Ready.Dropped. It checks the map, because a
+// competing proposal may have won.
 func (p *proposal) reportDrops(n *Node) {
 	row := &n.m.Table[p.change.Partition]
 	for _, d := range p.drops {

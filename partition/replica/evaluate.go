@@ -29,8 +29,8 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 	case op.Kind == partition.OpExpire:
 		isDue := lookup.Record.Expires != 0 && lookup.Record.Expires <= p.node.Time(p.node.now)
 		if out.Existed && (isDue || failpoint.On(failpoint.ExpireRenewed)) {
-			// An expiry is no new write, so it keeps the value's timestamp. If a joining node imports the tombstone, it
-			// deletes only that value, and nothing that was written since.
+			// An expiry is not a new write, so it keeps the value's timestamp. If a joining node later imports the
+			// tombstone, it deletes only the expired value and no newer write.
 			e.Kind = removal
 			e.Import = true
 			e.Stamp = lookup.Record.Stamp
@@ -72,7 +72,7 @@ func (p *primary) nextStamp(wall partition.Stamp) partition.Stamp {
 	return max(wall, p.log.Stamp+1, p.node.m.Stamp+1)
 }
 
-// removalKind returns the kind of entry that deletes a key now.
+// removalKind returns EntryTombstone if deletes must currently leave tombstones, and otherwise EntryDelete.
 func (p *primary) removalKind() partition.EntryKind {
 	if p.node.m.KeepsTombstones(p.node.cfg.Tombstones) {
 		return partition.EntryTombstone
@@ -82,9 +82,9 @@ func (p *primary) removalKind() partition.EntryKind {
 
 // evaluateImport evaluates an import or a restore, which brings a record with its original timestamp.
 func (p *primary) evaluateImport(op *partition.Op, lookup *Lookup, e *partition.Entry, out *partition.Outcome) {
-	// A restore brings back values that were deleted since the backup. If the delete left a tombstone, other nodes may
-	// still import older values of the key. So the restored value becomes a new write: with its original timestamp it
-	// would lose to them.
+	// A restore brings back values that were deleted after the backup. If the delete left a tombstone, other nodes may
+	// still import old values of the key, which could win against the backup's timestamp. In that case the restored
+	// value gets a new timestamp.
 	isAhead := op.Condition.IfAbsent && op.Stamp > e.Stamp
 	isAheadOfNoValue := isAhead && !out.Existed
 	hasTombstone := lookup.Found && lookup.Record.Tombstone
@@ -97,9 +97,9 @@ func (p *primary) evaluateImport(op *partition.Op, lookup *Lookup, e *partition.
 		out.Failed = true
 	case lookup.Found && lookup.Record.Stamp >= op.Stamp:
 		out.Failed = lookup.Record.Stamp > op.Stamp
-		out.Existed = out.Failed // a record with the same timestamp is this one, imported before
+		out.Existed = out.Failed // equal timestamps mean that this record was already imported
 	default:
-		// Above the closed timestamp it counts as an ordinary write, so later timestamps must exceed it.
+		// A record above the closed timestamp counts as an ordinary write, so later timestamps must exceed its own.
 		e.Import = op.Stamp <= p.node.m.Stamp
 		e.Stamp = op.Stamp
 		if op.Kind == partition.OpImportDelete {
@@ -111,8 +111,8 @@ func (p *primary) evaluateImport(op *partition.Op, lookup *Lookup, e *partition.
 	}
 }
 
-// evaluateAdd evaluates an OpAdd. It parses the number even if the condition does not hold, because the client gets it
-// either way. The value keeps its expiry and its fields, including those of a later release.
+// evaluateAdd evaluates an OpAdd. It parses the counter even if the condition fails, because the response always
+// includes the number. The value keeps its expiry and its metadata fields, including fields added by a later release.
 func evaluateAdd(op *partition.Op, lookup *Lookup, holds bool, e *partition.Entry, out *partition.Outcome) {
 	value := partition.Content{}.Value()
 	if out.Existed {

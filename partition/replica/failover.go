@@ -11,20 +11,20 @@ import (
 
 // Failover
 //
-// When a primary's heartbeats stop, a follower proposes a map in which it is primary itself and the old primary is not
-// in sync. It may do so once its takeover delay has run out. By then the old primary's lease from this follower has
-// expired, so it serves no reads. It cannot commit a write without this follower either. Example, in seconds since
-// the last heartbeat arrived:
+// When a primary's heartbeats stop, a follower proposes itself as primary and removes the old primary from the in-sync
+// set. The follower must first wait out its takeover delay. By then its lease to the old primary has expired, so the
+// old primary serves no reads, and it cannot commit writes without this follower either. Example, in seconds since the
+// last heartbeat arrived:
 //
-//	0.475  one or two heartbeats are missing: the follower sends heartbeats to the others, to see which are gone
-//	1.6    the takeover delay is over: the first follower (takeoverRank) proposes itself, the second 0.2 s later
+//	0.475  one or two heartbeats are missing: the follower starts checking which other followers are alive
+//	1.6    the takeover delay ends: the first follower (takeoverRank) proposes itself, the second 0.2 s later
 //	1.61   the map has changed; the new primary recovers (recovery.go) and serves
 //
-// Of two proposals only one wins, since each is a compare-and-swap on the epoch. A follower that would be left alone
-// needs a second opinion (failure_domains.go).
+// Each proposal is a compare-and-swap on the partition's epoch, so only one wins. A follower that would end up as the
+// only in-sync replica needs another node to confirm the failure (failure_domains.go).
 
-// maybeTakeOver proposes this node as primary once the takeover delay has run out and its turn has come. A learner
-// cannot take over, but gives the followers a second opinion.
+// maybeTakeOver proposes this node as primary once the takeover delay has elapsed and it is this follower's turn. A
+// learner cannot take over, so it confirms the primary's failure to the followers instead.
 func (r *localReplica) maybeTakeOver() {
 	n := r.node
 	old := n.peer(r.row.Primary)
@@ -42,7 +42,7 @@ func (r *localReplica) maybeTakeOver() {
 		return
 	}
 
-	// Start early enough to know by then which followers have failed together with the primary.
+	// Start checking the other followers early, to know at takeover time whether they failed together with the primary.
 	if n.now >= due.Add(-n.cfg.SuspectTimeout-n.cfg.HeartbeatInterval/2) {
 		r.heartbeatFollowers()
 		n.busyAt = n.now // tick at the full rate, to take over in time
@@ -75,9 +75,9 @@ func (r *localReplica) takeoverReason(old *peer) health.Reason {
 	return old.health.TakeoverReason(r.node.now)
 }
 
-// earliestTakeover returns when the takeover delay for the replica's primary runs out. It counts from the last lease
-// grant, or from when this node saw the term if it has granted none in it. It also counts from this node's start,
-// because its previous incarnation may have granted a lease.
+// earliestTakeover returns when the takeover delay for the replica's primary ends. The delay starts at the last lease
+// grant or, if there was none in this term, when this node first saw the term. It never starts before this process did,
+// because the previous process may have granted a lease.
 func (r *localReplica) earliestTakeover(old *peer) health.Instant {
 	n := r.node
 	until := old.noTakeoverUntil
@@ -91,8 +91,8 @@ func (r *localReplica) earliestTakeover(old *peer) health.Instant {
 	return until
 }
 
-// heartbeatFollowers sends heartbeats to the other followers. If one has failed together with the primary, neither the
-// takeover nor the recovery then waits for it.
+// heartbeatFollowers sends heartbeats to the other followers to detect any that failed together with the primary, so
+// that takeover and recovery need not wait for them.
 func (r *localReplica) heartbeatFollowers() {
 	n := r.node
 	for _, id := range r.row.InSync {
@@ -106,9 +106,9 @@ func (r *localReplica) heartbeatFollowers() {
 	}
 }
 
-// takeoverRank returns how many followers get to take over before this one. Those in the target come first, in the
-// order of succession, then the others by ID. Suspect ones do not count. This node goes last if it is full or unfit,
-// or if the map shows it as down.
+// takeoverRank returns how many followers may try to take over before this one. Followers in the target come first, in
+// succession order, and then the rest by ID. Suspect followers are skipped. This node goes last if it is full, unfit to
+// lead, or marked down.
 func (r *localReplica) takeoverRank() int {
 	n := r.node
 	rank := 0

@@ -11,29 +11,31 @@ import (
 
 // Failure domains: a minority never outvotes the majority
 //
-// A node that is cut off sees the same as a node whose peers have all died. If it dropped them, or took over, it would
-// be alone in the in-sync set. If it then died, no other replica could lead, although they have every write. So one
-// node's word is not enough to shrink the set to one failure domain (package spread). That takes a second opinion:
+// An isolated node cannot tell its own isolation from the death of all its peers. If it dropped them or took over, it
+// would be the only in-sync replica. If it then died, no other replica could lead, although they have every write.
+// Therefore a node may shrink the in-sync set to one failure domain (a node or zone; see package spread) only if
+// another node confirms the failure, in one of these ways:
 //
-//   - The Raft leader marks the other replicas as down. If a partition waits for that, it takes one second.
-//   - A replica reports that it is damaged.
-//   - For a takeover: a learner in another domain does not hear the primary either (Suspect).
+//   - The Raft leader marks the other replicas as down. This takes one second if a partition is waiting for it.
+//   - A replica reports that it is corrupt.
+//   - For a takeover: a learner in another domain has also lost contact with the primary, and sends Suspect.
 //
-// Without one the primary is blocked: it commits nothing and drops nobody. It repairs first. A spare, which is a
-// learner in another domain, catches up and joins the set. Then the suspect follower can go:
+// Without confirmation the primary is "blocked": it can neither commit nor drop the follower. It first adds a "spare",
+// a learner in another domain, to the set, and then drops the suspect follower:
 //
-//	in sync 1 2      target 1 2 3    the link between 1 and 2 fails; the Raft leader hears both
+//	in sync 1 2      target 1 2 3    the link between 1 and 2 fails; the Raft leader reaches both
 //	in sync 1 2 3                    3 has caught up, even if the primary could not finish its recovery
 //	in sync 1 3
 //
-// A blocked primary that hears no spare either is stranded: probably it is the one that is cut off. It steps down and
-// notifies the spares. They send Suspect, so that a follower takes over.
+// A blocked primary that cannot reach a spare either is probably the isolated node. It steps down and notifies the
+// spares, which send Suspect so that a follower takes over.
 //
-// Two replicas without a spare cannot tell which of them is cut off. Without zones, one that hears the rest of the
-// cluster goes on alone after Config.AckTimeout. With zones they wait for the link or for the Raft leader, because a
-// write must not be acknowledged in one zone while another one is up.
+// Two replicas without a spare cannot tell which of them is isolated. Without zones, a replica that reaches the rest of
+// the cluster continues alone after Config.AckTimeout. With zones, both wait for the link to recover or for the Raft
+// leader to mark one of them down, because a write must not be acknowledged in only one zone while another zone is up.
 
-// requiredSpread returns what the in-sync set must span after a change that this node proposes.
+// requiredSpread returns the failure domains that the in-sync set must still span after a change that this node
+// proposes.
 func (r *localReplica) requiredSpread() spread.Width {
 	if failpoint.On(failpoint.DropAnyone) {
 		return spread.OneNode
@@ -41,27 +43,30 @@ func (r *localReplica) requiredSpread() spread.Width {
 	return spread.Required(r.node.m, r.row, r.node.cfg.Self)
 }
 
-// keepsSpread reports whether this node may make set the in-sync set without a second opinion.
+// keepsSpread reports whether set spans enough failure domains for this node to propose it without another node's
+// confirmation.
 func (r *localReplica) keepsSpread(set []partition.NodeID) bool {
 	n := r.node
 	return spread.Of(n.m, spread.Up(n.m, set, n.cfg.Self)) >= r.requiredSpread()
 }
 
-// keepsZones is keepsSpread for dropping replicas that report themselves as stopping, full or slow. That is a second
-// opinion, but no reason to acknowledge writes in a single zone.
+// keepsZones is like keepsSpread, but enforces only the two-zone requirement. It is used to drop replicas that report
+// themselves as stopping, full or slow. Their report confirms the problem, but does not justify acknowledging writes in
+// a single zone.
 func (r *localReplica) keepsZones(set []partition.NodeID) bool {
 	return r.requiredSpread() < spread.TwoZones || r.keepsSpread(set)
 }
 
-// spares returns the learners any one of which would give set the required spread.
+// spares returns each learner that, added to set, would make it span the required failure domains.
 func (r *localReplica) spares(set []partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(without(r.row.Target, r.row.InSync...), func(id partition.NodeID) bool {
 		return r.node.peer(id).isDraining() || !r.keepsSpread(append(slices.Clip(set), id))
 	})
 }
 
-// breaksTie is called when the in-sync set may not shrink to set, and marks the replica as blocked. It reports whether
-// the set may shrink after all, because two replicas without a spare have waited long enough.
+// breaksTie is called when set spans too few failure domains. It marks the replica as blocked, and reports whether the
+// in-sync set may shrink to set anyway, which is allowed once two replicas without a spare learner have waited long
+// enough.
 func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	n := r.node
 	if r.blockedSince == 0 {
@@ -70,12 +75,13 @@ func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	if r.requiredSpread() == spread.TwoZones || len(spread.Up(n.m, r.row.InSync, n.cfg.Self)) > 2 || len(r.spares(set)) > 0 {
 		return false
 	}
-	// hearsOthers comes first, so that its wait runs beside the AckTimeout.
+	// Call hearsOthers first, so that its timer runs concurrently with AckTimeout.
 	return r.hearsOthers() && n.now.Sub(r.blockedSince) >= n.cfg.AckTimeout
 }
 
-// hearsOthers reports whether this node has heard the rest of the cluster while blocked, or there is none. The first
-// message counts only after SuspectTimeout: a node that was cut off may hear its partner a moment after the others.
+// hearsOthers reports whether a node outside the in-sync set has responded since this replica became blocked, or no
+// such node is up. The first response counts only after SuspectTimeout, because when a network partition heals, the
+// other replica may respond slightly later than the rest.
 func (r *localReplica) hearsOthers() bool {
 	n := r.node
 	hasOthers := false
@@ -98,7 +104,8 @@ func (r *localReplica) hearsOthers() bool {
 // isBlocked reports whether the primary has to wait for a suspect follower that it may not drop.
 func (p *primary) isBlocked() bool { return p.blockedSince != 0 }
 
-// isStranded reports whether the primary is blocked by replicas that it does not hear, and hears no spare.
+// isStranded reports whether the primary is blocked by unresponsive followers and gets no response from a spare learner
+// either, which suggests that the primary itself is isolated.
 func (p *primary) isStranded() bool {
 	if !p.isBlocked() {
 		return false
@@ -107,15 +114,16 @@ func (p *primary) isStranded() bool {
 	return !p.keepsSpread(responding) && len(p.node.responding(p.spares(responding))) == 0
 }
 
-// responding returns those of ids that respond to this node's heartbeats, and this node if it is among them.
+// responding returns the nodes in ids that respond to this node's heartbeats. This node always counts as responding.
 func (n *Node) responding(ids []partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id partition.NodeID) bool {
 		return id != n.cfg.Self && !n.peer(id).health.IsGranting(n.now)
 	})
 }
 
-// isTakeoverAllowed reports whether this follower may drop its primary without breaking the rule above. Followers that
-// it does not hear do not count, because it would have to drop them next.
+// isTakeoverAllowed reports whether this follower may drop its primary: either the remaining set spans enough failure
+// domains, or the failure is confirmed, or breaksTie allows it. Unresponsive followers do not count, because they would
+// be dropped next.
 func (r *localReplica) isTakeoverAllowed() bool {
 	n := r.node
 	set := without(r.row.InSync, r.row.Primary)
@@ -134,7 +142,7 @@ func (r *localReplica) isTakeoverAllowed() bool {
 	return r.breaksTie(set)
 }
 
-// suspectPrimary gives the followers a second opinion that the primary has failed.
+// suspectPrimary sends Suspect to the followers, to confirm that the primary has failed.
 func (r *localReplica) suspectPrimary() {
 	n := r.node
 	wasJustSent := r.suspectSentAt != 0 && n.now.Sub(r.suspectSentAt) < n.cfg.ResendInterval
@@ -154,10 +162,10 @@ func (r *localReplica) onSuspect(from partition.NodeID) {
 	r.suspects[from] = r.node.now
 }
 
-// secondOpinions is the state of a replica that waits for a second opinion, or gives one. It lasts for one term.
+// secondOpinions is a replica's per-term state for sending and awaiting confirmation that another replica has failed.
 type secondOpinions struct {
-	blockedSince  health.Instant                      // since when it wants to drop a replica and may not
-	heardOthersAt health.Instant                      // see hearsOthers; void if it is before blockedSince
+	blockedSince  health.Instant                      // when a drop or takeover became blocked; 0 if none is
+	heardOthersAt health.Instant                      // set by hearsOthers; stale if before blockedSince
 	suspects      map[partition.NodeID]health.Instant // when each node last sent Suspect
-	suspectSentAt health.Instant                      // when this node last did
+	suspectSentAt health.Instant                      // when this node last sent Suspect
 }

@@ -40,17 +40,17 @@ func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 	r.append(m.Entries[known:])
 }
 
-// ack reports the durable sequence to the primary. It is safe at any time, because it acknowledges only an entry of
-// the current term. The primary has made that entry, so both logs are equal up to it. In place of an older entry the
-// primary may have a different one.
+// ack reports the durable sequence to the primary. It is safe to call at any time, because it only acknowledges entries
+// of the current term. The current primary created such an entry, so both logs match up to it. An entry of an older
+// term might differ from the primary's entry with the same sequence.
 func (r *localReplica) ack() {
 	if r.row.Primary != r.node.cfg.Self && r.log.Missing == nil && r.log.TermAt(r.durable).Term == r.row.Term {
 		r.sendAck(r.durable, false)
 	}
 }
 
-// resendAcks repeats the Ack for each partition that the peer leads, because the last one may be lost. It skips damaged
-// replicas, which are about to lose their entries.
+// resendAcks resends the Ack for each partition that the peer leads, in case the last Ack was lost. It skips corrupt
+// replicas, whose entries are about to be discarded.
 func (p *peer) resendAcks() {
 	for _, r := range p.node.replicas {
 		if r != nil && r.row.Primary == p.id && r.detachedAt == 0 && !r.damaged {

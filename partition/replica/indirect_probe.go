@@ -6,8 +6,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// probeIndirectly asks the peers that this node hears about those that it does not. That tells a broken link from a
-// dead node: see health/link.go.
+// probeIndirectly asks the responsive peers whether they can reach the unresponsive peers. This distinguishes a broken
+// link from a dead node; see health/link.go.
 func (n *Node) probeIndirectly() {
 	if n.m.Level < partition.LinkLevel {
 		return

@@ -2,11 +2,11 @@ package replica
 
 import "pipelinedht/partition"
 
-// assert panics if the node's own bookkeeping contradicts itself. To go on could lose acknowledged writes, and a
-// crash costs only a failover.
+// assert panics if the node's own state is inconsistent. Continuing could lose acknowledged writes, while a crash only
+// costs a failover.
 //
-// No input may be able to trigger an assertion: not a message, a map, or what the disk holds. A restored disk image,
-// for one, takes logs and terms back. So the invariants that span nodes are checked by the simulation instead
+// No input (message, map or disk content) may be able to trigger an assertion. For example, restoring a disk image
+// moves logs and terms backwards. Invariants that span nodes are therefore checked by the simulator instead
 // (sim_invariants_test.go).
 func assert(holds bool, invariant string) {
 	if !holds {
@@ -14,8 +14,8 @@ func assert(holds bool, invariant string) {
 	}
 }
 
-// commitTo records that the entries up to seq are committed. The commit sequence falls only when a transfer cuts the
-// log.
+// commitTo records that the entries up to seq are committed. The commit sequence decreases only when a transfer
+// truncates the log.
 func (r *localReplica) commitTo(seq partition.Seq) {
 	assert(seq <= r.log.Last.Seq, "commit <= last")
 	r.log.Commit = max(r.log.Commit, seq)

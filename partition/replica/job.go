@@ -14,16 +14,16 @@ type JobKind uint8
 const (
 	// JobTransfer opens a view of the replica and builds the first chunk of a transfer. Result: Chunk.
 	JobTransfer JobKind = iota + 1
-	// JobNextChunk builds the next chunk of that transfer. Result: Chunk.
+	// JobNextChunk builds the next chunk of a transfer. Result: Chunk.
 	JobNextChunk
-	// JobCancel closes that transfer's view. No result.
+	// JobCancel closes a transfer's view. No result.
 	JobCancel
 	// JobKeys lists the distinct keys of the log records after After. Result: Keys.
 	JobKeys
 	// JobLog lists all log records, oldest first. Result: Records.
 	JobLog
-	// JobRescue imports this replica's records after After, or with Snapshot all of them, into the partition. It
-	// ends when all are written. No result.
+	// JobRescue writes records that a disk rollback lost back to the partition. It imports this replica's records after
+	// the entry After, or all records if Snapshot is set, and ends when they are written. No result.
 	JobRescue
 	// JobIntents reads all intents, with their values. Result: Intents.
 	JobIntents
@@ -39,18 +39,19 @@ type Job struct {
 	To          partition.NodeID
 	Snapshot    bool              // JobTransfer, JobRescue: all of the data
 	SingleChunk bool              // JobTransfer: everything in one chunk
-	Urgent      bool              // JobTransfer, JobNextChunk: it must not be throttled; see transfer.isUrgent
-	After       partition.EntryID // JobTransfer, JobKeys, JobRescue; JobIntents: the end of the log
-	Keys        [][]byte          // JobTransfer: keys to send in addition to those of the records
-	Tail        partition.Seq     // JobTransfer: if the receiver starts a new log, it needs the records after this one
-	Snapshots   int               // JobTransfer: how many were started for that replica since it was last in sync
-	Overwrites  bool              // JobTransfer: the receiver has a copy, which is incomplete from the first chunk to the last
-	Damaged     bool              // JobTransfer: this replica is known to be damaged
+	Urgent      bool              // JobTransfer, JobNextChunk: do not throttle; see transfer.isUrgent
+	After       partition.EntryID // start after this entry; for JobIntents, the end of the log
+	Keys        [][]byte          // JobTransfer: keys to send in addition to those changed after After
+	Tail        partition.Seq     // JobTransfer: a receiver that starts a new log gets the records after Tail
+	Snapshots   int               // JobTransfer: snapshots started since the receiver was last in sync
+	Overwrites  bool              // JobTransfer: the receiver has data, which is incomplete until the last chunk
+	Damaged     bool              // JobTransfer: this replica is known to be corrupt
 
-	PrimaryLog *partition.Position // JobRescue
+	PrimaryLog *partition.Position // JobRescue: position of the primary's log
 }
 
-// errLogCut fails a recovery transfer, which cannot fall back to a snapshot. The primary then starts another one.
+// errLogCut means that the log no longer has the records that a recovery transfer needs. Such a transfer cannot fall
+// back to a snapshot, so it fails and the primary starts another.
 var errLogCut = errors.New("the log has been cut meanwhile")
 
 // Head returns the head of the job's transfer, without its records. pos is the position of the stored replica. Only
@@ -72,14 +73,15 @@ func (j *Job) Head(pos partition.Position) (*partition.TransferHead, error) {
 	return h, nil
 }
 
-// MustVerify reports whether the rest of the transfer must prove readable before this chunk is sent. The receiver gives
-// its copy up at the first chunk, and may have the very keys that are damaged here. A delta deletes nothing and has to
-// outrun the writes, so it is read twice only for a reason.
+// MustVerify reports whether the caller must check that the whole transfer is readable before it sends chunk c. The
+// first chunk makes the receiver give up its replica, which may hold the very keys that are corrupt here. A delta
+// deletes nothing and must keep ahead of new writes, so it is verified only if this replica is known to be corrupt.
 func (j *Job) MustVerify(c *Chunk) bool {
 	return j.Overwrites && c.Head != nil && !c.Last && (c.Head.Reset || j.Damaged)
 }
 
-// JobResult is the result of a Job; see JobKind. With Err there is no result.
+// JobResult is the result of a Job. JobKind lists the field that each kind sets. If Err is set, the other fields are
+// invalid.
 type JobResult struct {
 	Chunk   *Chunk
 	Keys    [][]byte

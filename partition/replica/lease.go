@@ -8,49 +8,46 @@ import (
 
 // Leases
 //
-// A primary may serve a read on its own only while no other replica can have become primary and accepted a write. So
-// it needs a lease from every replica that could. Heartbeats renew the leases four times a second.
+// A primary may serve reads locally only while no other replica can have become primary and accepted a write. It
+// therefore needs a lease from every replica that could take over. Heartbeats renew the leases four times a second.
 //
 //	primary P                                    follower F
 //	0.000 s  Heartbeat (sent at 0.000) ------>   0.010 s  takeover delay: no takeover from P until 1.610
 //	0.020 s  <------ LeaseGrant (sent at 0.000)
 //	         lease: P may read until 1.200
 //
-// The lease runs from when the heartbeat was sent. The takeover delay runs from when it arrived, and is longer by
-// 0.4 s. So the lease expires first, whatever the network does, as long as two clocks do not drift apart by 0.4 s in
-// 1.6 s. Clocks are never compared: each node reads only its own.
+// The lease starts when the heartbeat is sent. The takeover delay starts when it arrives, and is 0.4 s longer. The
+// lease thus expires first regardless of network delays, unless two clocks drift apart by 0.4 s within 1.6 s. Each node
+// reads only its own clock.
 //
-// Two more rules make it safe:
+// Safety needs three more rules:
 //
-//   - A grant covers terms up to the ring version that the heartbeat named. A primary of a newer term must ask again.
-//   - While the outcome of F's own proposal to take over from P is unknown, F grants P nothing. Later grants count
-//     only once P has applied the map in which F took over. Otherwise P could still read a partition that it has lost
-//     without knowing it.
+//   - A grant covers terms up to the ring version in the heartbeat. The primary of a newer term must ask again.
+//   - While F's proposal to take over from P is pending, F grants P no lease. Later grants count only once P has
+//     applied the map in which F took over. Otherwise P could serve reads for a partition that it has unknowingly lost.
+//   - A restarted node has forgotten its grants, so it takes over no partition for the first 1.6 s.
 //
-// A restarted node has forgotten its grants. So it takes over no partition for the first 1.6 s.
+// Nodes that are marked down
 //
-// Nodes that are down
+// The map marks a node as down if it does not respond to the Raft leader. Its heartbeats may still arrive, for example
+// if the network drops only large packets. Many requests then fail to reach the node, and it cannot change the map to
+// drop a failed follower. A down node therefore leads no partition that another node can lead:
 //
-// The map marks a node as down if the Raft leader gets no response from it. Its heartbeats may arrive all the same,
-// for example if the network loses only large packets. Then many requests do not reach the node. And it cannot change
-// the map, so it could not drop a follower that fails. Therefore a node that is down leads no partition that another
-// node can lead:
-//
-//   - The others soon respond to its heartbeats without a lease (health.Peer.DeniesLease). When their takeover delays
-//     have run out, they take over.
+//   - Its peers soon respond to its heartbeats without granting a lease (health.Peer.DeniesLease), and take over after
+//     their takeover delays.
 //   - No primary hands over to it, and it takes over only if no other follower does.
-//   - It drops no follower that responds, even without a lease. Otherwise it could end up alone with the data. It
-//     gets no new maps, so it may not know that it is down. Any response must therefore count as a sign of life.
+//   - It must not drop followers that deny it a lease, or it could become the only in-sync replica. Since it receives
+//     no new maps and may not know that it is down, every node counts any response as a sign of life.
 //
-// The node is up again when the leader hears it, or when it restarts. Then it catches up and gets its primaries back.
+// The node is marked up when it responds to the leader or restarts. It then catches up and gets its primaries back.
 
 // hasLease reports whether this node holds an unexpired lease from the peer that covers term.
 func (p *peer) hasLease(term partition.Term) bool {
 	return p.node.now < p.leaseUntil && p.leaseVersion >= partition.Version(term)
 }
 
-// sendHeartbeats sends one heartbeat to each peer that has a replica of a partition that this node leads, and requests
-// the time if needed.
+// sendHeartbeats sends one heartbeat to each peer that replicates a partition led by this node. It also asks the peers
+// for the TTL clock's time if needed.
 func (n *Node) sendHeartbeats() {
 	for _, r := range n.replicas {
 		if r == nil || r.primary == nil {
@@ -111,8 +108,8 @@ func (p *peer) onHeartbeat(hb *Heartbeat) {
 	n.out.send(p.id, partition.Control, g)
 }
 
-// deniesLease reports whether the peer gets no lease because it is down. If it has a newer map, it may be up again. And
-// if this node is down itself, it could not take over.
+// deniesLease reports whether to deny the peer a lease because the map marks it down. The lease is granted anyway if
+// the peer has a newer map, in which it may be up again, or if this node is marked down too and could not take over.
 func (p *peer) deniesLease(hb *Heartbeat) bool {
 	n := p.node
 	down := n.m.IsSilent(p.id) && hb.Version <= n.m.Version && !n.m.IsSilent(n.cfg.Self)
@@ -142,9 +139,9 @@ func (p *peer) onGrant(g *LeaseGrant) {
 	p.health.OnGrant(n.now)
 }
 
-// ReportClockStall records that the monotonic clock may have stood still, so that any lease may have expired. This node
-// serves no reads until its followers have responded to a new heartbeat. Its own takeover delays are safe, because a
-// stall only lengthens them. t replaces Config.Time, which lacks the lost time.
+// ReportClockStall records that the monotonic clock may have stood still, so any lease may have expired unnoticed. This
+// node then serves no reads until its followers respond to a new heartbeat. Its takeover delays remain safe, because a
+// stall only lengthens them. t replaces Config.Time, which does not account for the stall.
 func (n *Node) ReportClockStall(t partition.Time, now health.Instant) {
 	n.cfg.Time = t
 	n.cfgTimeAt = now

@@ -32,7 +32,7 @@ const (
 	kindCommits
 	kindSuspect       // from partition.SpreadLevel on
 	kindAhead         // from partition.RollbackLevel on
-	kindNotAhead      // likewise
+	kindNotAhead      // from partition.RollbackLevel on
 	kindIndirectProbe // from partition.LinkLevel on
 	kindEnd           // one past the last kind
 )
@@ -45,15 +45,15 @@ type partitionMessage interface {
 
 // Heartbeat requests a LeaseGrant. A primary sends it four times a second.
 type Heartbeat struct {
-	Version     partition.Version    // of the sender's map
+	Version     partition.Version    // version of the sender's map
 	Sent        health.Instant       // on the sender's monotonic clock; the LeaseGrant echoes it
-	Time        partition.Time       // of the TTL clock; 0 if the sender does not know it
+	Time        partition.Time       // the TTL clock's time; 0 if the sender does not know it
 	Stopping    bool                 // the sender is about to stop: see Node.Drain
 	Full        bool                 // the sender's disk is nearly full: see Node.SetFull
-	StepsAside  bool                 // the sender should lead nothing: see health/link.go; only from partition.LinkLevel on
-	Slow        bool                 // the sender is sick: see health/sickness.go
-	BadPath     bool                 // the sender complains of the receiver: see health.Peer.HasBadPath
-	DiskLatency health.LatencyBucket // of the sender's store
+	StepsAside  bool                 // the sender should not be primary (health/link.go); needs partition.LinkLevel
+	Slow        bool                 // the sender is a slow node: see health/sickness.go
+	BadPath     bool                 // the sender's path to the receiver is bad: see health.Peer.HasBadPath
+	DiskLatency health.LatencyBucket // usual latency of the sender's store
 }
 
 func (m *Heartbeat) code(c *wire.Coder) {
@@ -66,11 +66,11 @@ func (m *Heartbeat) code(c *wire.Coder) {
 // LeaseGrant is the response to a Heartbeat. Its sender will not take over from the receiver for Config.TakeoverDelay
 // after the heartbeat's arrival, in any term up to Version.
 type LeaseGrant struct {
-	Version partition.Version // of the Heartbeat; 0 if the lease is denied
-	Sent    health.Instant    // of the Heartbeat
-	// MinVersion is the last ring version at which the sender took a partition over from the receiver, or that of the
-	// sender's "peer up" if it is later. The grant counts only if the receiver's map is at least that new. With an older
-	// one it might not know yet that it has lost a partition.
+	Version partition.Version // copied from the Heartbeat; 0 if the lease is denied
+	Sent    health.Instant    // copied from the Heartbeat
+	// MinVersion is the oldest ring version with which the receiver may use the grant. With an older map, the receiver
+	// might not know that it has lost a partition. It is the version of the sender's last takeover from the receiver or
+	// of the sender's last start, whichever is later.
 	MinVersion  partition.Version
 	Time        partition.Time       // as in Heartbeat
 	Stopping    bool                 // as in Heartbeat
@@ -105,20 +105,20 @@ func (m *Query) code(c *wire.Coder) {
 	codePosition(c, &m.Log)
 }
 
-// Report gives the position of a replica's log, once everything that the replica has accepted is durable. Afterwards
-// the replica acknowledges nothing of an older term. It sends an unsolicited Report, with Number 0, when it sees a new
-// term, when the map newly lists it, or when it is damaged.
+// Report gives the position of a replica's log. It is sent once all accepted writes are durable, and afterwards the
+// replica acknowledges nothing of an older term. A replica also sends an unsolicited Report, with Number 0, when it
+// sees a new term, is newly listed in the map, or is corrupt.
 type Report struct {
 	Partition partition.ID
 	Term      partition.Term
-	Number    uint64            // of the Query
+	Number    uint64            // copied from the Query
 	Last      partition.EntryID // newest entry
-	Commit    partition.Seq     // known to be committed
+	Commit    partition.Seq     // highest sequence known to be committed
 	// NeedsSnapshot means that no part of the replica is usable.
 	NeedsSnapshot bool
-	// Common is the last entry that the replica shares with Query.Log and up to which its data are complete. Keys are
-	// the keys that later entries of its own log have changed. A delta with everything after Common, and with Keys,
-	// makes it equal to the primary.
+	// Common is the last entry that the replica shares with Query.Log and up to which its data is complete. Keys lists
+	// the keys that the replica changed after Common. To match the primary, the replica needs the primary's changes
+	// after Common plus the current records of Keys.
 	Common partition.EntryID
 	Keys   [][]byte
 }
@@ -136,8 +136,9 @@ func (m *Report) code(c *wire.Coder) {
 	}
 }
 
-// Ahead is the response to a Query or a Drop from a primary whose disk was rolled back. The sender's log continues the
-// primary's: see rollback.go. As the response to a Fetch, it says that a later term has replaced the primary's last entry.
+// Ahead tells a primary that its disk was rolled back; see rollback.go. In response to a Query or Drop, it means that
+// the sender's log extends the primary's. In response to a Fetch, it means that a later term replaced the primary's
+// last entry.
 type Ahead struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -149,7 +150,8 @@ func (m *Ahead) code(c *wire.Coder) {
 	codeID(c, &m.Of)
 }
 
-// NotAhead is the other response of a former replica that is detached, and so sends no Report.
+// NotAhead is a detached former replica's response to a Query if it has no committed entries that the primary lacks. A
+// detached replica sends no Report.
 type NotAhead struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -157,7 +159,8 @@ type NotAhead struct {
 
 func (m *NotAhead) code(c *wire.Coder) { codeHeader(c, &m.Partition, &m.Term) }
 
-// Fetch is sent by a recovering primary to a follower with a longer log. It requests all after After, in one Chunk.
+// Fetch is sent by a recovering primary to a follower with a longer log. It requests the entries that follow After, in
+// one Chunk.
 type Fetch struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -176,7 +179,7 @@ type Chunk struct {
 	Transfer       uint64 // number of the transfer at its sender
 	Index          int
 	Last           bool
-	LegacyThrottle bool                    // set by releases before level 4, whose receivers then pause; ignored
+	LegacyThrottle bool                    // ignored; releases before feature level 4 set it to pause the receiver
 	Head           *partition.TransferHead // Index 0 only
 	Values         []partition.KeyState
 	Journal        [][]byte // blocks of the store's change journal; only from partition.IncrementLevel on
@@ -270,7 +273,8 @@ func (m *AppendBatch) code(c *wire.Coder) {
 // AckBatch carries the Acks of any number of partitions, usually those of one batch of the store.
 type AckBatch struct{ Acks []Ack }
 
-// Ack reports that the entries up to Seq are durable at the sender. With Gap it rejects an Append that did not fit.
+// Ack reports that the entries up to Seq are durable at the sender. If Gap is set, it rejects an Append that did not
+// continue the sender's log.
 type Ack struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -296,8 +300,9 @@ type StepDown struct {
 
 func (m *StepDown) code(c *wire.Coder) { codeHeader(c, &m.Partition, &m.Term) }
 
-// Suspect gives a follower a second opinion that the primary of Term has failed: see failure_domains.go. A learner
-// sends it if it does not hear the primary, or the primary does not hear it. A damaged primary sends it about itself.
+// Suspect confirms to a follower that the primary of Term has failed; see failure_domains.go. A learner sends it when
+// contact with the primary is lost in either direction. A primary that is corrupt or has a stuck disk sends it about
+// itself.
 type Suspect struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -322,7 +327,7 @@ func (m *Detached) code(c *wire.Coder) {
 type Drop struct {
 	Partition partition.ID
 	Term      partition.Term
-	Since     partition.Version  // of the Detached
+	Since     partition.Version  // copied from the Detached message
 	Log       partition.Position // as in Query
 }
 
@@ -335,7 +340,7 @@ func (m *Drop) code(c *wire.Coder) {
 // Commits carries commit sequences of partitions that the sender leads. Nodes that route writes need them for
 // partition.Op.MadeAfter: see dedupe.go.
 type Commits struct {
-	// Version is that of the sender's map. A sequence is void if the partition's Row.LostAt is above it.
+	// Version is the version of the sender's map. A partition's sequence must be ignored if its Row.LostAt is higher.
 	Version    partition.Version
 	Partitions []Committed
 }
@@ -355,8 +360,8 @@ func (m *Commits) code(c *wire.Coder) {
 	}
 }
 
-// IndirectProbe asks whether the receiver hears peers that the sender does not, as in SWIM. The response names those
-// that it does.
+// IndirectProbe asks the receiver about peers that the sender cannot reach, as in SWIM. The response lists the peers
+// that the receiver can reach.
 type IndirectProbe struct {
 	IsResponse bool
 	Peers      []partition.NodeID

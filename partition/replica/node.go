@@ -15,54 +15,55 @@ import (
 type Node struct {
 	cfg       Config
 	m         *partition.Map // nil before SetMap; its version only rises
-	now       health.Instant // of the latest input; it never goes back
+	now       health.Instant // time of the latest input; never decreases
 	startedAt health.Instant
 	// cfgTimeAt is the instant to which Config.Time refers.
 	cfgTimeAt health.Instant
-	// changefeedSeenAt is when the map's closed timestamp last rose for changefeeds. It does every 15 s while there
-	// are any.
+	// changefeedSeenAt is when a changefeed last advanced the map's closed timestamp, which happens every 15 s while
+	// the cluster has changefeeds.
 	changefeedSeenAt health.Instant
 
-	// up is set once the map shows this incarnation's "peer up", at ring version upAt. Until then the node may have
-	// forgotten a later map, so it grants, acknowledges, serves, proposes and deletes nothing.
+	// up is set once the map includes the "peer up" command that announced this process's start, at ring version upAt.
+	// Until then the node's map may be older than one that it acted on before the restart, so it must not grant leases,
+	// acknowledge, serve, propose or delete anything.
 	up   bool
 	upAt partition.Version
 
 	clock         ttlClock
 	hadEntries    bool // the store had entries at the start
-	stopping      bool // see Drain
+	stopping      bool // set by Drain
 	stoppingSince health.Instant
-	full          bool // see SetFull
+	full          bool // the disk is nearly full; set by SetFull
 	isStuck       bool // health.Monitor.IsStuckAlone at the last tick
 
 	replicas       []*localReplica                     // by partition; nil where this node has none
-	foundAtStart   map[partition.ID]partition.Position // the stored replicas, until the node is up
+	foundAtStart   map[partition.ID]partition.Position // replicas in the store at startup; nil once the node is up
 	pendingDeletes map[partition.ID]int                // deletions of replicas that are not durable yet
-	peers          map[partition.NodeID]*peer          // all that this node has ever heard of
+	peers          map[partition.NodeID]*peer          // every peer seen since startup
 
 	health     *health.Monitor // the failure detectors
 	succession succession
 	led        ledSummary
 
 	out       outbox
-	unsent    []*primary // with entries to send
+	unsent    []*primary // primaries with entries to send
 	proposals proposalQueue
 	transfers transfers
 	// chunkBytes is the size of the chunks that this node has accepted and not yet stored.
 	chunkBytes int
 	rescues    rescues
 
-	// intents lets a tick skip the search for overdue ones.
+	// intents counts the transaction locks on this node, so that OverdueIntents can skip its search if there are none.
 	// Invariant: it is the sum of len(primary.locks) over all partitions that this node leads.
 	intents          int
-	pausedUntil      health.Instant // see PauseTransactions
+	pausedUntil      health.Instant // end of the pause set by PauseTransactions
 	receiptsWhenFull receiptQuota
 
 	nextHeartbeat      health.Instant
-	busyAt             health.Instant // when there was last work other than heartbeats, or an overdue peer; see isIdle
+	busyAt             health.Instant // last time with non-heartbeat work or an overdue peer; see isIdle
 	usedAt             health.Instant // when a client last read here, or waited for a peer
 	commitsPersistedAt health.Instant // when persistCommits last ran
-	broadcastAll       bool           // see broadcastCommits
+	broadcastAll       bool           // the next broadcastCommits must include all partitions
 }
 
 // New returns the Node of a process that starts now, with the given replicas in its store. It does nothing until
@@ -98,7 +99,8 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 	}
 
 	old := n.m
-	if old != nil && m.Stamp > old.Stamp && len(m.Peers) == len(old.Peers) { // a new peer raises it, too
+	// A join also advances the closed timestamp, so ignore maps that change the number of peers.
+	if old != nil && m.Stamp > old.Stamp && len(m.Peers) == len(old.Peers) {
 		n.changefeedSeenAt = now
 	}
 	n.m = m
@@ -139,9 +141,9 @@ func sameRow(a, b *partition.Row) bool {
 	return a.Epoch == b.Epoch && slices.Equal(a.Target, b.Target) && a.MinInSync == b.MinInSync
 }
 
-// setRow adopts a partition's row, and creates a replica if the row lists this node. If the partition was reset
-// (Row.ResetAt), a replica from before the reset is deleted. That is any replica of a running node. For one found in
-// the store at the start, the term of its last entry decides.
+// setRow applies a partition's row, and creates a replica if the row lists this node. If the partition was reset
+// (Row.ResetAt), data from before the reset is deleted. A running node always deletes its replica. A replica found at
+// startup is deleted if its last entry's term precedes the reset.
 func (n *Node) setRow(id partition.ID, row *partition.Row) {
 	r := n.replicas[id]
 	log, inStore := n.foundAtStart[id]
@@ -188,8 +190,8 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 		return
 	}
 
-	// A node sends nothing important before the map has its current incarnation, so messages from any other one are
-	// ignored. Otherwise an impostor could shut the real node out, or move the TTL clock.
+	// Ignore senders whose incarnation differs from the map's. A node sends nothing important until the map records its
+	// start, and an impostor could otherwise lock the real node out or move the TTL clock.
 	if !n.m.IsUpIn(from, inc) {
 		return
 	}
@@ -225,9 +227,9 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 	}
 }
 
-// receive passes a message on to its partition's replica if it is of the current term. A message of a later term has
-// overtaken the map that starts that term, and is dropped. That costs no time: when the map arrives, this node sends a
-// Report or a Query of its own accord.
+// receive passes a message of the current term to its partition's replica. A message of a later term arrived before the
+// map that starts the term, and is dropped. This adds no delay, because this node sends a Report or Query as soon as it
+// gets that map.
 func (n *Node) receive(from partition.NodeID, m partitionMessage) {
 	if q, ok := m.(*Query); ok && n.isDetachedFormer(q.Partition) {
 		n.respondAsFormer(from, q)
@@ -288,7 +290,7 @@ func (n *Node) Tick(now health.Instant) {
 		}
 	}
 
-	n.transfers.startQueued(n.cfg.MaxTransfers) // one may have become urgent
+	n.transfers.startQueued(n.cfg.MaxTransfers) // a queued transfer may have become urgent
 	n.persistCommits()
 }
 
@@ -322,8 +324,8 @@ func (n *Node) Messages() []Outbound {
 	return n.out.takeMessages()
 }
 
-// MessagesAt is Messages with the time at which they are sent. Otherwise that of the last input counts, which may be
-// a tick ago.
+// MessagesAt is like Messages, but records now as the send time. Messages uses the time of the last input, which may be
+// a tick old.
 func (n *Node) MessagesAt(now health.Instant) []Outbound {
 	n.setTime(now)
 	return n.Messages()
@@ -370,8 +372,8 @@ func batchOf(writes []Write) health.Batch {
 	return b
 }
 
-// ReportDiskLatency records how long the store took for a probe of the caller's. That way a node without writes knows
-// its disk latency, too.
+// ReportDiskLatency records the duration of a disk probe run by the caller, so that a node without writes also knows
+// its disk latency.
 func (n *Node) ReportDiskLatency(took time.Duration, now health.Instant) {
 	n.setTime(now)
 	n.health.OnDiskSample(took, n.now)
@@ -380,10 +382,10 @@ func (n *Node) ReportDiskLatency(took time.Duration, now health.Instant) {
 // ReportReads records the store's reads from its files. Call it at every tick.
 func (n *Node) ReportReads(reads health.Reads) { n.health.OnReads(reads) }
 
-// ReportHungSync is health.Monitor.OnHungSync. Call it at every tick.
+// ReportHungSync records how long the oldest unfinished fsync has been running. Call it at every tick.
 func (n *Node) ReportHungSync(running time.Duration) { n.health.OnHungSync(running) }
 
-// OtherDisksWork is health.Monitor.OtherDisksWork.
+// OtherDisksWork reports whether most peers respond and have working disks; see health.Monitor.OtherDisksWork.
 func (n *Node) OtherDisksWork(now health.Instant) bool {
 	n.setTime(now)
 	return n.health.OtherDisksWork(n.now)
@@ -392,17 +394,18 @@ func (n *Node) OtherDisksWork(now health.Instant) bool {
 // ReportCPUTime records the CPU time that the process has used so far, divided by the number of its processors.
 func (n *Node) ReportCPUTime(used time.Duration) { n.health.OnCPUTime(used) }
 
-// ReportBackpressure records that the store holds writes back, while its disk makes progress with earlier ones.
+// ReportBackpressure records that the store is delaying writes because of load, while its disk is still making
+// progress.
 func (n *Node) ReportBackpressure(now health.Instant) {
 	n.setTime(now)
 	n.health.OnBackpressure(n.now)
 }
 
-// UnstoredChunkBytes returns the size of the chunks that will soon take space in the store.
+// UnstoredChunkBytes returns the size of the transfer chunks that were accepted but are not stored yet.
 func (n *Node) UnstoredChunkBytes() int { return n.chunkBytes }
 
-// Resolved records that the outcome of the last Ready.Changes is known. SetMap must have been called with a map that
-// shows it.
+// Resolved records that Raft has applied or rejected the last Ready.Changes. The caller must first call SetMap with a
+// map that reflects the outcome.
 func (n *Node) Resolved(now health.Instant) {
 	n.setTime(now)
 	done := n.proposals.inflight

@@ -5,8 +5,8 @@ import "pipelinedht/partition"
 const (
 	// defaultLargeEntry is the default of Config.LargeEntry, and also its upper limit.
 	defaultLargeEntry = 128 << 10
-	// maxAppendBytes is a soft limit on the entries of an AppendBatch. They may exceed it by defaultLargeEntry, and the
-	// message still fits the Small lane, which takes 1 MiB.
+	// maxAppendBytes is a soft limit on the size of the entries in an AppendBatch. A batch may exceed it by
+	// defaultLargeEntry and still fit the Small lane's limit of 1 MiB.
 	maxAppendBytes = 512 << 10
 	// maxAcks limits an AckBatch, so that it fits the Control lane.
 	maxAcks = 4096
@@ -18,8 +18,8 @@ type outbox struct {
 	ready    Ready
 	messages []Outbound
 	writes   []Write
-	appends  map[destination]*openBatch     // the batches in messages that can still grow
-	acks     map[partition.NodeID]*AckBatch // likewise
+	appends  map[destination]*openBatch     // queued AppendBatches that can still grow
+	acks     map[partition.NodeID]*AckBatch // queued AckBatches that can still grow
 }
 
 // destination is one lane to one node.
@@ -30,7 +30,7 @@ type destination struct {
 
 type openBatch struct {
 	message *AppendBatch
-	bytes   int // of its entries
+	bytes   int // total size of the message's entries
 }
 
 func (o *outbox) takeMessages() []Outbound {
@@ -47,7 +47,7 @@ func (o *outbox) addJob(j Job) { o.ready.Jobs = append(o.ready.Jobs, j) }
 
 func (o *outbox) write(w Write) { o.writes = append(o.writes, w) }
 
-// send queues a message for Node.Messages, unless it takes the Control lane: that goes out with the next Ready.
+// send queues a message for Node.Messages. A message on the Control lane goes into the next Ready instead.
 func (o *outbox) send(to partition.NodeID, lane partition.Lane, m Message) {
 	if lane == partition.Control {
 		o.sendNow(to, lane, m)
@@ -74,8 +74,8 @@ func (o *outbox) sendAppend(to partition.NodeID, lane partition.Lane, a Append, 
 	open.bytes += bytes
 }
 
-// sendLarge queues a message that travels alone on the Bulk lane. Messages that are queued later stay behind
-// it.
+// sendLarge queues an unbatched message on the Bulk lane. It closes the lane's open batch, so that later entries cannot
+// overtake the message.
 func (o *outbox) sendLarge(to partition.NodeID, m *AppendBatch) {
 	delete(o.appends, destination{to, partition.Bulk})
 	o.send(to, partition.Bulk, m)

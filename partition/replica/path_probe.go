@@ -1,7 +1,7 @@
 package replica
 
-// probePaths sends a path probe to every peer when one is due. Probes show whether large messages arrive: see
-// health/path.go. A node at rest sends fewer, but still the heartbeats that go with them.
+// probePaths periodically sends every peer a path probe, which tests whether large messages arrive; see health/path.go.
+// An idle node skips most probes and sends only a heartbeat.
 func (n *Node) probePaths() {
 	if !n.health.ProbesDue(n.now) {
 		return

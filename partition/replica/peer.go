@@ -10,39 +10,40 @@ import (
 
 // peer is this node's state for another node, shared by all partitions.
 type peer struct {
-	node *Node // this one
+	node *Node // the local node
 	id   partition.NodeID
-	inc  partition.Incarnation // the highest that this node knows
+	inc  partition.Incarnation // the peer's highest known incarnation
 
 	health *health.Peer
 
-	lacksTime       bool           // it does not know the TTL clock's time
-	timeConfirmedAt health.Instant // when this node sent the last heartbeat that the peer has responded to
-	uncertainty     time.Duration  // how far its time may be ahead of what it reported; see ttlClock.uncertainty
+	lacksTime       bool           // the peer does not know the TTL clock's time
+	timeConfirmedAt health.Instant // send time of the last heartbeat that the peer responded to
+	uncertainty     time.Duration  // how far the peer's TTL clock may be ahead; see ttlClock.uncertainty
 
 	// The lease that the peer has granted this node, for terms up to leaseVersion.
 	leaseStart   health.Instant // when the granted heartbeat was sent
 	leaseUntil   health.Instant
 	leaseVersion partition.Version // 0 if the lease is denied
 
-	// The takeover delay of this node's last grant to the peer, for terms up to grantedVersion.
-	// Invariant: on a common clock, the peer's lease expires before noTakeoverUntil.
+	// After granting the peer a lease for terms up to grantedVersion, this node must not take over from it until
+	// noTakeoverUntil.
+	// Invariant: in real time, the peer's lease expires before noTakeoverUntil.
 	noTakeoverUntil health.Instant
 	grantedVersion  partition.Version
 
-	// openTakeovers counts this node's proposals to take over from the peer whose outcome is unknown.
+	// openTakeovers counts this node's pending proposals to take over from the peer.
 	// Invariant: no lease is granted while it is above 0.
 	openTakeovers int
 	// tookOverAt is the last ring version at which this node became primary of a partition that the peer may
 	// have led.
 	tookOverAt partition.Version
 
-	heartbeatVersion partition.Version // the ring version that the last heartbeat named
+	heartbeatVersion partition.Version // ring version in the last heartbeat sent to the peer
 
-	ackedAt    health.Instant    // when it last acknowledged anything
+	ackedAt    health.Instant    // when the peer last acknowledged anything
 	ackLatency latency.Histogram // from sending entries to their acknowledgement; only for reporting
-	// inflightBytes is the size of the entries sent to it and not acknowledged.
-	// Invariant: it is the sum over progress.inflights of all its replicas.
+	// inflightBytes is the size of the unacknowledged entries sent to the peer.
+	// Invariant: it is the sum of progress.inflights over all the peer's replicas.
 	inflightBytes int
 	throttled     []*progress // replicas that wait until inflightBytes is below Config.MaxInflightBytes
 }
@@ -51,7 +52,7 @@ type peer struct {
 func (n *Node) peer(id partition.NodeID) *peer {
 	p := n.peers[id]
 	if p == nil {
-		// leaseStart excludes grants for the heartbeats of an earlier incarnation.
+		// Setting leaseStart rejects grants for heartbeats that this node sent before it restarted.
 		p = &peer{node: n, id: id, health: n.health.AddPeer(id, n.now), leaseStart: n.now}
 		n.peers[id] = p
 	}

@@ -5,8 +5,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Ping sends a peer a heartbeat if one is due. Nodes that share no partition exchange none otherwise, so neither would
-// be among the other's Suspects. Call it at every tick while a response of the peer is awaited.
+// Ping sends the peer a heartbeat if one is due. Call it at every tick while waiting for a response from the peer.
+// Nodes that share no partition exchange no regular heartbeats, so Suspects would otherwise miss the peer's failure.
 func (n *Node) Ping(id partition.NodeID, now health.Instant) {
 	n.setTime(now)
 	n.usedAt = n.now

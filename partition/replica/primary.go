@@ -17,8 +17,8 @@ type primary struct {
 	*localReplica
 	phase     phase
 	termStart health.Instant
-	// dropAfter is when all takeover delays run out that this node had when the term began. Until then, a suspect
-	// follower may be the former primary and still serve reads. So recovery must not go on without it.
+	// dropAfter is when the takeover delays that were running at the start of the term end. Until then, a suspect
+	// follower may be the former primary and still serve reads, so recovery must not drop it.
 	dropAfter health.Instant
 
 	others []*progress // the other replicas in the row, ascending by ID
@@ -26,37 +26,38 @@ type primary struct {
 	// are being promoted.
 	// Invariant: apart from this node, it includes row.InSync and every proposed set whose outcome is unknown.
 	required []*progress
-	proposed *proposal // the change whose outcome is unknown, or nil
+	proposed *proposal // the pending proposal, or nil
 
-	// window has the newest entries.
-	// Invariant: while serving, window.base.Seq <= log.Commit <= durable <= window.last() == log.Last.Seq.
+	// logTail holds the newest entries in memory.
+	// Invariant: while serving, logTail.base.Seq <= log.Commit <= durable <= logTail.last() == log.Last.Seq.
 	window window
 	// waiters are the requests that wait for a commit, in any order.
 	// Invariant: log.Commit < seq <= log.Last.Seq for each. There are none unless serving.
 	waiters []waiter
-	// pending has the newest uncommitted entry of each key.
-	// Invariant: log.Commit < seq <= log.Last.Seq for each, so the window has that entry.
+	// pending maps each key with uncommitted writes to the sequence of its newest entry.
+	// Invariant: log.Commit < seq <= log.Last.Seq for each key, so the entry is in logTail.
 	pending map[string]partition.Seq
-	// dedupe has the operations of the newest entries.
+	// dedupe remembers the operations of recent entries, to recognize retries.
 	// Invariant: while serving, dedupe.from + len(dedupe.ops) == log.Last.Seq.
 	dedupe  dedupe
-	unsent  bool // it is in Node.unsent
-	watched bool // see Node.Watch
+	unsent  bool // this primary is listed in Node.unsent
+	watched bool // set by Node.Watch
 
-	// locks has the intents of transactions, by the key that they lock: see txn_intents.go.
-	// Invariant: while serving, they are those at the end of the log, committed or not (T2). Otherwise there are none.
+	// locks holds the intents (transaction locks), indexed by the locked key; see txn_intents.go.
+	// Invariant: while serving, it reflects the whole log, including uncommitted entries (T2 in package txn). Otherwise
+	// it is empty.
 	locks map[string]*keyLock
-	// resolving has the intents whose removal is in the log, ascending by sequence.
+	// resolving lists the intents whose removal is appended but not committed, in sequence order.
 	// Invariant: log.Commit < seq for each.
 	resolving []resolvingIntent
-	aborted   abortedAttempts // see txn_commit.go
-	recent    recentKeys      // see txn_look.go
-	stored    storedIntents   // while it recovers
+	aborted   abortedAttempts // transaction attempts aborted in this term
+	recent    recentKeys      // recently written keys, for validating optimistic reads
+	stored    storedIntents   // intents loaded from the store during recovery
 
 	fetchSentAt       health.Instant
 	stepDownSentAt    health.Instant
 	broadcastCommit   partition.Seq  // the last commit sequence sent by broadcastCommits
-	commitDirtyAt     health.Instant // time of the last entry whose commit persistCommits has yet to persist
+	commitDirtyAt     health.Instant // time of the last append; 0 once persistCommits has handled it
 	commitPersistedAt health.Instant // when persistCommits last ran for this partition
 }
 
@@ -143,7 +144,8 @@ func (p *primary) progress(id partition.NodeID) *progress {
 }
 
 func (p *primary) receive(from partition.NodeID, m partitionMessage) {
-	switch m := m.(type) { // the row need not list the senders of these
+	// These messages may come from nodes that the row does not list.
+	switch m := m.(type) {
 	case *Detached:
 		p.onDetached(from, m)
 		return
@@ -175,7 +177,8 @@ func (p *primary) tick() {
 		pr.tick()
 	}
 
-	p.dedupeRetention.mark(n.cfg.LogRetention, n.now, p.log.Last.Seq) // there may be no write before the next transfer
+	// Advance the retention mark even without writes, because the next transfer relies on it.
+	p.dedupeRetention.mark(n.cfg.LogRetention, n.now, p.log.Last.Seq)
 	p.aborted.prune(n.Time(n.now))
 	p.advanceRecovery()
 
@@ -192,8 +195,8 @@ func (p *primary) tick() {
 	p.reconfigure()
 }
 
-// isCutOff reports whether the partition has long been stuck waiting for a change of the map,
-// because Raft does not respond or this node may not propose it. Another replica may be better connected.
+// isCutOff reports whether the partition has waited too long for a map change, because Raft does not respond or this
+// node is not allowed to propose the change. Another replica may be better connected.
 func (p *primary) isCutOff() bool {
 	n := p.node
 	if p.proposed != nil && n.hasWaitedForRaft(p.proposed.madeAt) {
@@ -204,17 +207,18 @@ func (p *primary) isCutOff() bool {
 	return p.isStranded() && n.hasWaitedForRaft(p.blockedSince)
 }
 
-// fsyncsPerChange allows for an election, its first entry, one change in the queue and the change itself. Each takes two
-// fsyncs at the leader, and then two at a follower.
+// fsyncsPerChange is the number of fsyncs that a map change may have to wait for. It covers four steps: an election,
+// the new leader's first entry, one queued change, and the change itself. Each step takes two fsyncs at the leader and
+// then two at a follower.
 const fsyncsPerChange = 16
 
-// hasWaitedForRaft reports whether a change of the map has taken longer than slow disks explain. Stepping down would
-// otherwise only add changes, which are just as slow.
+// hasWaitedForRaft reports whether a map change has taken longer than slow disks can explain. If disks are the cause,
+// stepping down would only add more slow changes.
 func (n *Node) hasWaitedForRaft(since health.Instant) bool {
 	return n.now.Sub(since) > n.cfg.TakeoverDelay+fsyncsPerChange*n.health.SlowestDisk(n.now)
 }
 
-// stopServing gives up the term. Unless a new one begins soon, tick announces that.
+// stopServing stops serving for the rest of the term. If no new term begins soon, tick sends StepDown.
 func (p *primary) stopServing() {
 	if p.phase == serving {
 		p.failWaiters()
@@ -224,11 +228,12 @@ func (p *primary) stopServing() {
 	p.stepDownSentAt = p.node.now
 }
 
-// stepDown gives up the term and announces it. tick repeats that until there is a new term.
+// stepDown stops serving and sends StepDown to the other replicas. tick resends it until a new term begins.
 func (p *primary) stepDown() {
 	p.stopServing()
 	for _, pr := range p.others {
-		// A learner that gets a StepDown supports a takeover. One that this node still hears has no reason to.
+		// A learner that receives StepDown confirms the primary's failure to the followers. Skip learners that still
+		// respond, since they are no evidence of a failure.
 		if pr.inSync() || !pr.health.IsGranting(p.node.now) {
 			p.node.out.send(pr.id, partition.Control, &StepDown{Partition: p.id, Term: p.row.Term})
 		}

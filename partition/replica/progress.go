@@ -13,14 +13,14 @@ import (
 //	probing ──> reported ──> transferring ──> replicating
 //	               └────────────────────────────^
 //
-// A replica needs no transfer if the window has all entries that it lacks. From any state it goes back to probing when
-// a message may have been lost or does not fit.
+// The transfer is skipped if the in-memory log tail has all entries that the replica lacks. Any state returns to
+// probing when a message may have been lost or does not match the expected log position.
 type progress struct {
-	*peer   // shared with the node's replicas of other partitions
+	*peer   // shared by all partitions that have a replica on the peer
 	primary *primary
 	state   progressState
 
-	// promoting marks a learner that is about to join the in-sync set, and is therefore required already.
+	// promoting marks a learner that is about to join the in-sync set. Commits already wait for it (primary.required).
 	// Invariant: it is never set for a replica that is in sync.
 	promoting bool
 
@@ -28,44 +28,45 @@ type progress struct {
 	// the primary lacks. It sends no Report, so recovery must not wait for one (see rollback.go).
 	saidNotAhead bool
 
-	// The last Query, and the Report for it. A transfer also advances last.
+	// The number of the last Query, and the fields of the replica's Report. A finished transfer also advances last.
 	queryNumber   uint64
 	last          partition.EntryID
 	needsSnapshot bool
 	common        partition.EntryID
 	keys          [][]byte
 
-	// transfer is the transfer to the replica. A finished one keeps its slot among Config.MaxTransfers, and with it
-	// the larger window, until the replica has been sent what was written meanwhile.
+	// transfer is the current transfer to the replica. A finished transfer still counts against Config.MaxTransfers,
+	// and keeps the log tail enlarged, until the entries written during the transfer have been sent.
 	// Invariant: it is not nil while transferring, and nil while probing.
 	transfer  *transfer
-	snapshots int // started since it was last in sync
-	// A damaged primary whose transfer has failed starts no other before retryAt.
+	snapshots int // snapshots started since the replica was last in sync
+	// retryAt is the earliest time at which a corrupt primary retries a failed transfer.
 	retryAt health.Instant
 	backoff time.Duration
 
-	// acked is the sequence up to which entries are durable at the replica. While replicating it only rises. The commit
-	// sequence never advances beyond that of a required replica.
+	// acked is the last sequence that is durable at the replica. It never decreases while replicating. The commit
+	// sequence never advances past a required replica's acked.
 	// Invariant: acked <= sent.
 	acked partition.Seq
-	// sent is the sequence up to which entries were sent, while replicating. A resend takes it back.
+	// sent is the last sequence sent to the replica while replicating. A resend rewinds it.
 	// Invariant: sent <= primary.log.Last.Seq.
 	sent      partition.Seq
 	lastLarge partition.Seq // the last large entry that was sent
-	// resendUpTo is the last entry that must be resent. Until it is acknowledged, the primary ignores gaps, because
-	// older messages cause them.
+	// resendUpTo is the last entry that must be resent. Until it is acknowledged, the primary ignores reported gaps,
+	// because they are caused by messages from before the resend.
 	resendUpTo partition.Seq
 	// inflights are the unacknowledged messages with entries.
 	// Invariant: all of them travel on lane, so none overtakes another. There are none unless replicating.
 	inflights   []inflight
 	lane        partition.Lane
-	isThrottled bool // it is in peer.throttled
+	isThrottled bool // listed in peer.throttled
 
-	requestSentAt health.Instant // when the last message was sent that needs a response
-	waitingSince  health.Instant // since when a response is outstanding; zero if none is
+	requestSentAt health.Instant // when the last message that needs a response was sent
+	waitingSince  health.Instant // when the wait for a response began; zero if none is outstanding
 	resentAt      health.Instant // replicating: when entries were last resent
-	// unackedSince is zero if all entries are acknowledged. Unlike waitingSince it survives a broken connection,
-	// because a replica that responds to every Query may still receive no entry.
+	// unackedSince is when the wait for the next acknowledgement began, or zero if all entries are acknowledged. Unlike
+	// waitingSince, it survives a broken connection, because a replica may respond to every Query and still receive no
+	// entries.
 	unackedSince health.Instant
 	// bytesAhead is how many bytes may delay the next Ack. It starts as the bytes in flight to the peer when the wait
 	// began. Unlike peer.inflightBytes, it does not fall during the wait.
@@ -75,10 +76,10 @@ type progress struct {
 type progressState uint8
 
 const (
-	probing      progressState = iota // the primary waits for its Report
-	reported                          // the Report is in; it waits for the end of recovery, or for catchUp
-	transferring                      // a transfer to it is running or queued
-	replicating                       // it is sent each entry at once
+	probing      progressState = iota // waiting for the replica's Report
+	reported                          // Report received; waiting for recovery to end, or for catchUp
+	transferring                      // a transfer is running or queued
+	replicating                       // new entries are sent immediately
 )
 
 func (pr *progress) inSync() bool { return slices.Contains(pr.primary.row.InSync, pr.id) }
@@ -90,8 +91,8 @@ func (pr *progress) stop() {
 	pr.state = probing
 }
 
-// probeLater goes back to probing, and leaves the Query to tick, after Config.ResendInterval. Completions to earlier
-// messages no longer count.
+// probeLater returns to probing and lets tick send the Query after Config.ResendInterval. Responses to earlier messages
+// are ignored from now on.
 func (pr *progress) probeLater() {
 	n := pr.primary.node
 	pr.stop()
@@ -108,7 +109,8 @@ func (pr *progress) probe() {
 	pr.sendQuery()
 }
 
-// probeReplicas probes the peer's replicas that may have missed a message: after a restart, all of them.
+// probeReplicas queries each of the peer's replicas that may have missed a message. If the peer has restarted, it
+// queries them all.
 func (p *peer) probeReplicas(restarted bool) {
 	for _, r := range p.node.replicas {
 		if r == nil || r.primary == nil {
@@ -126,8 +128,8 @@ func (p *peer) probeReplicas(restarted bool) {
 	}
 }
 
-// sendQuery requests a Report. A learner is queried only once the primary has every entry that was ever committed (see
-// holdForRescue), or if recovery cannot finish without it.
+// sendQuery requests a Report. Learners are queried only after recovery, unless recovery needs them. Before that the
+// primary may lack committed entries, which holdForRescue would mistake for a disk rollback.
 func (pr *progress) sendQuery() {
 	p := pr.primary
 	if p.phase == recovering && !pr.inSync() && !p.isBlocked() && !p.queriesLearners() {
@@ -159,13 +161,13 @@ func (pr *progress) onReport(m *Report) {
 		beingReplaced := pr.state == transferring && pr.transfer.snapshot
 		isNewlyDamaged := m.NeedsSnapshot && !beingReplaced
 		if pr.state == probing || isNewlyDamaged {
-			pr.probe() // it lacked this map at the last Query, or is damaged
+			pr.probe() // the replica had an older map at the last Query, or is corrupt
 		}
 		return
 	case pr.state != probing || isForOtherQuery:
 		return
 	case pr.inSync() && p.isRolledBack(m.Last):
-		// The replica had these entries, so its disk was rolled back.
+		// The replica has lost entries that it once stored, so its disk was rolled back.
 		pr.onDamaged(m.Last)
 		return
 	case pr.inSync() && p.log.Last.Seq < m.Commit: // this node's disk was rolled back
@@ -173,13 +175,13 @@ func (pr *progress) onReport(m *Report) {
 	}
 
 	if !pr.hasLease(p.row.Term) && n.now.Sub(pr.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval/5 {
-		pr.sendHeartbeat() // it has just started; get its lease without waiting for the next interval
+		pr.sendHeartbeat() // the peer has just started; request a lease without waiting for the next heartbeat
 	}
 	pr.continueFrom(m)
 }
 
-// isRolledBack reports whether an in-sync log that ends at last is from an old disk. It lacks a committed entry, or ends
-// with one that a later term has replaced. For the same at the primary, see onFetch.
+// isRolledBack reports whether a follower whose log ends at last was restored from an old disk: it lacks a committed
+// entry, or a later term has replaced its last entry. onFetch makes the corresponding check for the primary.
 func (p *primary) isRolledBack(last partition.EntryID) bool {
 	hasDiverged := last.Term < p.log.Last.Term && p.log.Lacks(last)
 	return last.Seq < p.log.Commit || hasDiverged
@@ -199,8 +201,9 @@ func (pr *progress) continueFrom(report *Report) {
 	pr.primary.advanceRecovery()
 }
 
-// isSpare reports whether the replica is a learner that catches up during the recovery of a blocked primary. It gets
-// the primary's log, which has every acknowledged write. Once a proposal includes it, it must stay complete.
+// isSpare reports whether the replica is a learner that should catch up during recovery, because the primary is blocked
+// by a follower that it may not drop. The learner gets the primary's log, which has every acknowledged write. A learner
+// in a pending proposal is excluded, because it must stay complete.
 func (pr *progress) isSpare() bool {
 	p := pr.primary
 	return p.phase == recovering && p.isBlocked() && !pr.inSync() && !p.proposed.includes(pr.id)
@@ -212,23 +215,26 @@ func (pr *progress) matchesPrimary() bool {
 		pr.common == pr.last && pr.last == pr.primary.log.Last
 }
 
-// catchUp decides from a learner's Report how to bring it up to date:
+// catchUp uses a learner's Report to choose how to bring the learner up to date:
 //
-//   - by plain replication, if the window has all that it lacks;
-//   - by a snapshot, if none of it is usable, or the log no longer reaches back to the last common entry;
-//   - otherwise by a delta: the keys that have changed since that entry.
+//   - plain replication, if the in-memory log tail has all missing entries;
+//   - a snapshot, if the learner's data is unusable or the log no longer reaches back to the last common entry;
+//   - otherwise a delta, which contains the keys changed since that entry.
 func (pr *progress) catchUp() {
 	p := pr.primary
 	switch {
-	case pr.isFullLearner(): // it gets nothing until it has space
+	case pr.isFullLearner(): // send nothing until the learner has disk space
 	case p.node.now < pr.retryAt:
-	case pr.needsSnapshot && p.proposed.includes(pr.id): // if the proposal succeeds, it is dropped first
+	// The learner may be about to join the in-sync set, and must then be dropped before it gets a snapshot.
+	case pr.needsSnapshot && p.proposed.includes(pr.id):
 	case pr.needsSnapshot && p.durable < pr.resendUpTo:
-		// Acks from before the damage may still arrive. They hold again only if the snapshot has those entries.
+		// Acks sent before the corruption may still arrive. Wait until the snapshot would include the acknowledged
+		// entries, so that those Acks are true again.
 	case pr.needsSnapshot:
 		pr.startTransfer(transfer{snapshot: true})
 	case pr.common != pr.last && len(pr.keys) == 0:
-		// The replica thought that it was in sync, or does not know which keys it has changed.
+		// The logs differ, but the Report lists no keys: the replica considered itself in sync, or does not know which
+		// keys it changed.
 		pr.probeLater()
 	case p.phase == recovering && pr.matchesPrimary():
 		p.reconfigure()
@@ -260,13 +266,13 @@ func (pr *progress) isCatchingUp() bool {
 	return pr.transfer != nil && !pr.inSync() && !pr.hasFailed() && !pr.staysOut()
 }
 
-// isFullLearner reports whether the replica must be sent nothing: its disk is full, and no write waits for it.
+// isFullLearner reports whether the replica's disk is full and no write waits for it. Such a replica is sent nothing.
 func (pr *progress) isFullLearner() bool {
 	return pr.health.IsFull() && !slices.Contains(pr.primary.required, pr)
 }
 
-// tick resends messages that may have been lost. It resends no entries to a suspect peer. Otherwise the whole window
-// would be encoded twice a second for nobody.
+// tick resends messages that may have been lost. Entries are not resent to a suspect peer, to avoid encoding the whole
+// log tail twice a second for a dead node.
 func (pr *progress) tick() {
 	p := pr.primary
 	n := p.node
@@ -278,7 +284,8 @@ func (pr *progress) tick() {
 
 	if pr.state == replicating {
 		if pr.unackedSince != 0 && n.now.Sub(max(pr.unackedSince, pr.ackedAt)) >= resend {
-			pr.bytesAhead = max(pr.bytesAhead, pr.inflightBytes) // nothing arrives, so later bytes may be in the way, too
+			// No Acks are arriving, so bytes sent since the wait began may be delaying them too.
+			pr.bytesAhead = max(pr.bytesAhead, pr.inflightBytes)
 		}
 		if pr.acked < pr.sent && pr.isOverdue(max(pr.waitingSince, pr.resentAt), resend, 4*resend) &&
 			!pr.health.IsSuspect(n.now) {

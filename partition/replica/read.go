@@ -7,17 +7,17 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// CheckRead reports whether the caller may respond with a value that it has just read from the store. term is the
-// partition's term in the map that the caller used before it read. The errors are:
+// CheckRead reports whether the caller may return a value that it has just read from the store. term is the partition's
+// term in the map that the caller saw before the read. The errors are:
 //
 //   - ErrPending: the key has an uncommitted write, so the value could vanish. Call AwaitRead.
 //   - partition.ErrNotPrimary: this node is not the primary of term.
-//   - partition.ErrUnavailable: it is not serving, or a lease has expired.
+//   - partition.ErrUnavailable: the primary is not serving, or a lease has expired.
 //
-// A linearizable read needs this check after it reads the store, and the barrier of transactions before
-// (txn_barrier.go). If the key has no uncommitted write now, the value that was read is committed. If this node serves
-// term now, with leases, no other term was served in between. A term that began after the read says nothing about the
-// value, which is why the caller passes the term.
+// A linearizable read first waits for transaction intents (txn_barrier.go), then reads the store, and then calls
+// CheckRead. If the key has no uncommitted write now, the value read is committed. If this node still serves term and
+// holds its leases, no other primary has served in between. The caller passes term because a term that began after the
+// read proves nothing about the value.
 func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
 	n.usedAt = n.now
@@ -28,8 +28,9 @@ func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now h
 	return p.checkRead(key)
 }
 
-// AwaitRead requests a Completion for t, which has the record of the key's newest uncommitted write once that commits,
-// or ErrRetry. AwaitRead itself returns ErrRetry if there is no such write any more, or the errors of CheckRead.
+// AwaitRead waits for the key's newest uncommitted write. The Completion for t carries that write's record once it
+// commits, or ErrRetry. AwaitRead itself returns ErrRetry if no write is pending any more, and otherwise fails like
+// CheckRead.
 func (n *Node) AwaitRead(t Ticket, id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
 	p, err := n.servingPrimary(id, term)

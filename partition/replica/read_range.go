@@ -8,22 +8,23 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// A listing reads a range of keys from all partitions that this node leads, which may be a thousand. To pass the
-// barrier and CheckRead in each of them would cost many times as much as the read. But leases are between nodes, and
-// few partitions have a write in flight. So the Node keeps a summary, by which it checks all others at once.
+// A listing reads a key range from all partitions that this node leads, possibly a thousand. Checking intents and
+// calling CheckRead in each partition would cost many times more than the read itself. Leases are per node, however,
+// and few partitions have a write in flight, so the Node keeps a summary that checks all idle partitions at once.
 
 // ledSummary summarizes the partitions that this node leads.
 type ledSummary struct {
-	// servedAt is the version of the map for which leases was computed, or 0.
-	// Invariant: if it is the current version, every partition that the map gives this node is serving, and leases
-	// covers all their required replicas.
+	// servedAt is the map version for which leases was computed, or 0 if the summary is invalid.
+	// Invariant: if it is the current version, all partitions that this node leads are serving, and leases covers all
+	// their required replicas.
 	servedAt partition.Version
 	leases   []neededLease
 
-	// active has each partition at most once, and isActive the same ones.
-	// Invariant: it includes all whose primary has an uncommitted write or an intent.
+	// active lists the partitions that may have an uncommitted write or an intent, without duplicates. isActive is the
+	// same set, indexed by partition.
+	// Invariant: no partition with such a write or intent is missing.
 	active   []partition.ID
-	isActive []bool // by partition
+	isActive []bool
 }
 
 // neededLease is the highest term for which any partition needs a lease from a peer.
@@ -47,11 +48,12 @@ func (s *ledSummary) markActive(id partition.ID) {
 	}
 }
 
-// Contended checks the keys in [from, to) of all partitions that this node leads in the map of that version. An empty
-// to means no upper bound. It returns those with an uncommitted write or an intent in the range, which the caller must
-// check one by one. In the others, every key of the range has passed both the barrier and CheckRead.
+// Contended returns the partitions led by this node that have an uncommitted write or an intent in the key range [from,
+// to). An empty to means no upper bound. The caller must check these partitions individually. In all other partitions,
+// the whole range has passed the equivalent of AwaitIntent and CheckRead.
 //
-// If ok is false, nothing has passed: there is a newer map, or some partition is not served.
+// ok is false, and nothing was checked, if version is not the current map version or some partition is not being
+// served.
 func (n *Node) Contended(version partition.Version, from, to []byte, now health.Instant) (ids []partition.ID, ok bool) {
 	n.setTime(now)
 	n.usedAt = n.now

@@ -5,8 +5,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Ready is the work that the caller of a Node should do at once: send the Control messages, deliver the Completions,
-// start the Jobs, and propose the Changes to Raft. When their outcome is known, it calls Node.Resolved.
+// Ready is the work that the caller of a Node should do immediately: send the Control messages, deliver the
+// Completions, start the Jobs, and propose the Changes to Raft. Once the outcome of the Changes is known, the caller
+// calls Node.Resolved.
 type Ready struct {
 	Control     []Outbound // heartbeats, lease grants and other messages that must not queue
 	Completions []Completion
@@ -17,10 +18,11 @@ type Ready struct {
 	// Dropped has the replicas that this node's proposals have removed from in-sync sets, once for each partition. It
 	// is only for logging.
 	Dropped []DroppedReplica
-	// ProvedRollback is set when this node finds that another has started from an old disk. It is only for reporting.
+	// ProvedRollback is set when this node detects that another node was started from an old disk image. It is only for
+	// reporting.
 	ProvedRollback bool
-	Messages       bool // Node.Messages has something
-	Writes         bool // Node.Writes has something
+	Messages       bool // Node.Messages has messages to send
+	Writes         bool // Node.Writes has writes to store
 }
 
 // CommittedEntry is a committed entry of a partition. The entry is shared and must not be changed.
@@ -47,7 +49,7 @@ type Write struct {
 	// Chunk is a chunk of a transfer to store. Missing is what the replica still lacks afterwards, or nil.
 	Chunk   *Chunk
 	Missing *partition.Missing
-	// Commit is the commit sequence that is stored with the batch. A write may have nothing else.
+	// Commit is the commit sequence to store with the batch. It may be the Write's only content.
 	Commit partition.Seq
 	// Trim, if above 0, trims the log up to and including that sequence. Keep says what remains of the records.
 	Trim partition.Seq
@@ -62,12 +64,12 @@ type Write struct {
 // Ticket identifies a client request that waits for a Completion.
 type Ticket uint64
 
-// Completion ends the wait of a client request. It never leaves this node.
+// Completion delivers the result of a waiting client request to the Node's caller. It is never sent to other nodes.
 type Completion struct {
 	Ticket  Ticket
 	Outcome partition.Outcome
-	Record  partition.KeyState // of a read that waited for a write
-	Reply   *txn.Reply         // of a step
+	Record  partition.KeyState // result of a read that waited for a write
+	Reply   *txn.Reply         // result of a transaction step
 	// Err is nil, one of package partition's errors, or ErrRetry.
 	Err error
 }

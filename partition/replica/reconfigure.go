@@ -34,12 +34,12 @@ type proposal struct {
 	change     partition.Change
 	replica    *localReplica
 	oldPrimary *peer // set for a takeover; nil if this node is the primary
-	// urgent is set if clients or a draining node wait for it. Other changes are batched and proposed once per tick,
-	// because each new map costs every node some work.
+	// urgent is set if clients or a draining node are waiting for the change. Other changes are batched and proposed
+	// once per tick, because each new map costs every node some work.
 	urgent bool
-	forced bool // the partition is stuck without it, because a required replica has failed
+	forced bool // a required replica has failed, so the partition is stuck until the change applies
 	madeAt health.Instant
-	drops  []DroppedReplica // the replicas that it removes from the set because of their health
+	drops  []DroppedReplica // unhealthy replicas that the change removes from the in-sync set
 }
 
 // includes reports whether the proposed in-sync set has id. p may be nil.
@@ -50,9 +50,9 @@ func (p *proposal) includes(id partition.NodeID) bool {
 // proposalQueue batches the proposals of a node. Only one batch is in flight at a time.
 type proposalQueue struct {
 	queued   []*proposal
-	inflight []*proposal // handed out, outcome unknown
+	inflight []*proposal // returned in Ready.Changes, outcome still unknown
 	urgent   bool        // a queued proposal is urgent
-	ticked   bool        // there was a tick, so the others are due, too
+	ticked   bool        // a tick has occurred, so non-urgent proposals are due too
 }
 
 func (q *proposalQueue) add(p *proposal) {
@@ -81,7 +81,7 @@ func (q *proposalQueue) take() (list []partition.Change) {
 func (p *proposal) onResolved(n *Node) {
 	p.reportDrops(n)
 	if p.oldPrimary != nil {
-		// The takeover may have failed, and another node may be primary by now. So only the current map counts.
+		// The takeover may have failed, and another node may be primary by now, so use the current map version.
 		assert(p.oldPrimary.openTakeovers > 0, "no lease is granted while a takeover is open")
 		p.oldPrimary.openTakeovers--
 		p.oldPrimary.tookOverAt = max(p.oldPrimary.tookOverAt, n.m.Version)
@@ -124,7 +124,7 @@ func (p *primary) reconfigure() {
 		p.confirmUncleanElection()
 	case p.isUnfitToLead(), p.isStuckAlone(), p.isTooSlowToHandOver():
 	case p.phase == steppedDown:
-		// A stranded primary would only keep the followers from taking over.
+		// Propose a new term, unless this primary is isolated and would only keep its followers from taking over.
 		drops := p.droppable()
 		if len(drops) > 0 || !p.isStranded() {
 			p.proposeWithout(drops, proposal{change: partition.Change{NewTerm: true}, urgent: true})
@@ -137,7 +137,7 @@ func (p *primary) reconfigure() {
 	}
 }
 
-// proposeNextStep proposes the first of these changes that is due. Each reports whether it was.
+// proposeNextStep tries the possible changes in priority order, and stops at the first that makes a proposal.
 func (p *primary) proposeNextStep() {
 	switch {
 	case p.dropSlow():
@@ -148,8 +148,9 @@ func (p *primary) proposeNextStep() {
 	}
 }
 
-// confirmUncleanElection accepts or declines an unclean election. The map does not know whether a former replica is
-// still complete: a transfer may have begun to replace it. A damaged one declines, too, unless it is the last in line.
+// confirmUncleanElection accepts or declines the primary role after an unclean election, which chooses an out-of-sync
+// replica. The replica declines if it is incomplete, which the map cannot know: a transfer may have begun to replace
+// it. A corrupt replica also declines, unless it is the last candidate.
 func (p *primary) confirmUncleanElection() {
 	if p.unstored == 0 {
 		isIncomplete := p.log.Missing != nil || p.log.Last.Seq == 0
@@ -164,9 +165,9 @@ func (p *primary) confirmUncleanElection() {
 // maxLearnerLag is how many entries a learner may lack when its promotion begins.
 const maxLearnerLag = 512
 
-// grow promotes learners that have caught up: first it makes them required, then it proposes the larger set. The order
-// matters. A required replica has every entry that commits from then on. So the larger set has every acknowledged
-// write, whenever Raft applies it.
+// grow promotes learners that have caught up. It first adds them to required, so that commits wait for them, and only
+// then proposes the larger in-sync set. This order ensures that the new members have every acknowledged write, no
+// matter when Raft applies the proposal.
 func (p *primary) grow() bool {
 	var ids []partition.NodeID
 	changed := false
@@ -202,8 +203,8 @@ func (p *primary) grow() bool {
 	return true
 }
 
-// handOver proposes another replica as primary, if that one should lead. The old primary stays in the set: as long as
-// it may not have seen the change, the new one needs its Acks and its lease.
+// handOver proposes a better suited replica as primary, and reports whether it did. The old primary stays in the
+// in-sync set: it may not have seen the change yet, so the new primary needs its Acks and its lease.
 func (p *primary) handOver() bool {
 	if !p.node.isDraining() && p.node.health.Fitness() == health.Fit && slices.ContainsFunc(p.others, (*progress).isCatchingUp) {
 		return false // the next primary would restart the transfer, and may lack the compacted log for a delta
@@ -215,15 +216,15 @@ func (p *primary) handOver() bool {
 	return next != nil
 }
 
-// successor returns the first of the fittest candidates that can lead, or nil if this node should remain primary. A
-// draining node hands over to any follower.
+// successor returns the follower to hand over to, or nil if this node should remain primary. It picks the fittest
+// candidate that can lead, breaking ties by succession order. A draining node hands over to any follower.
 func (p *primary) successor() *progress {
 	n := p.node
 	own := n.health.Fitness()
 	rank := slices.Index(p.row.Target, n.cfg.Self)
 	mustGo := n.isDraining() || rank < 0
 	if !mustGo && own == health.Fit && rank == 0 {
-		return nil // the usual case, in every tick
+		return nil // fast path: this runs at every tick
 	}
 
 	candidates := p.candidates()
@@ -247,7 +248,8 @@ func (p *primary) successor() *progress {
 	}
 
 	next, _ := n.m.Peer(best.id)
-	wouldHandBack := own != health.Fit && next.Level < partition.AddLevel // such a release knows nothing of slow nodes
+	// Releases before AddLevel do not know about slow nodes.
+	wouldHandBack := own != health.Fit && next.Level < partition.AddLevel
 	isBetter := best.health.Fitness() == health.Fit || best.health.Fitness() < own
 	if wouldHandBack || !isBetter {
 		return nil
@@ -255,9 +257,10 @@ func (p *primary) successor() *progress {
 	return best
 }
 
-// shrink proposes the target as the in-sync set once all of it is in sync, so that no complete replica is traded for
-// one that is down. Only a node that leaves the cluster does not wait for peers that are down or slow, provided that
-// enough replicas remain. It does stay as long as no node has capacity for its replacement.
+// shrink proposes to drop the in-sync replicas that are outside the target. It waits until the whole target is in sync,
+// so that a complete replica is not traded for one that is down. If a dropped node is leaving the cluster, shrink does
+// not wait for down or slow peers, provided that enough replicas remain. No replica is dropped while the cluster lacks
+// the space to replace it.
 func (p *primary) shrink() bool {
 	extra := func(id partition.NodeID) bool { return !slices.Contains(p.row.Target, id) }
 	if !slices.ContainsFunc(p.row.InSync, extra) || extra(p.node.cfg.Self) || p.node.m.LacksRoom(p.row) {

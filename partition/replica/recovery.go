@@ -42,7 +42,7 @@ func (p *primary) advanceRecovery() {
 		return
 	}
 
-	// Then bring the others up to it.
+	// Then bring the other replicas up to the same position.
 	equal := true
 	for _, pr := range p.required {
 		if pr.last != p.log.Last {
@@ -63,7 +63,7 @@ func (p *primary) fetch(pr *progress) {
 	n := p.node
 	if p.fetchSentAt == 0 || n.now.Sub(p.fetchSentAt) >= n.cfg.ResendInterval {
 		p.fetchSentAt = n.now
-		pr.expectResponse() // without one for Config.AckTimeout, the follower is dropped
+		pr.expectResponse() // the follower is dropped if it does not respond within Config.AckTimeout
 		n.out.send(pr.id, partition.Small, &Fetch{Partition: p.id, Term: p.row.Term, After: p.log.Last})
 	}
 }
@@ -103,8 +103,9 @@ func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
 		return
 	}
 
-	// Of two in-sync logs, one continues the other. So if a later term has replaced the primary's last entry, its disk
-	// was rolled back. Without a response it would drop this replica.
+	// Of two in-sync logs, one is always a prefix of the other. If a later term has replaced the primary's last entry,
+	// the primary's disk must have been rolled back. Report that, or the primary would drop this replica as
+	// unresponsive.
 	hasDiverged := m.After.Term < r.log.Last.Term && r.log.Lacks(m.After)
 	if hasDiverged && r.node.m.Level >= partition.RollbackLevel {
 		r.node.out.send(from, partition.Small, &Ahead{Partition: r.id, Term: m.Term, Of: m.After})

@@ -18,7 +18,7 @@ import (
 func (r *localReplica) requestDrop() {
 	n := r.node
 	if slices.Contains(r.row.Former, n.cfg.Self) || r.row.GivenUp == n.cfg.Self {
-		return // an unclean election may need this replica, or it alone has some writes
+		return // an unclean election may need this replica, or it holds writes that no other node has
 	}
 	if r.dropRequestedAt == 0 || n.now.Sub(r.dropRequestedAt) >= n.cfg.ResendInterval {
 		r.dropRequestedAt = n.now

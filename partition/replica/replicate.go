@@ -10,8 +10,8 @@ import (
 // inflight is an unacknowledged message with entries.
 type inflight struct {
 	last    partition.Seq
-	bytes   int // as Entry.Size counts them
-	payload int // of keys and values; the message is at least this large
+	bytes   int // sum of Entry.Size
+	payload int // bytes of keys and values, a lower bound on the message size
 	sentAt  health.Instant
 }
 
@@ -37,9 +37,9 @@ func (p *primary) scheduleSend() {
 	}
 }
 
-// sendEntries sends the replica its next entries, as far as flow control allows. Config.MaxInflightBytes limits the
-// unacknowledged entries to a peer across all partitions. So the peer can acknowledge within the time that it takes to
-// store that much, and a queue does not make it suspect. The remaining entries wait in the windows.
+// sendEntries sends the replica as many new entries as flow control allows. The rest wait in the log tail.
+// Config.MaxInflightBytes limits the unacknowledged bytes per peer across all partitions. This bounds the time that the
+// peer needs to acknowledge, so a backlog does not make it look failed.
 func (pr *progress) sendEntries(large **AppendBatch) {
 	p := pr.primary
 	out := &p.node.out
@@ -52,7 +52,7 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		_, size := p.window.unit(pr.sent)
 		isLarge := size >= p.node.cfg.LargeEntry
 		if !pr.chooseLane(isLarge) {
-			return // onAck continues
+			return // onAck resumes sending
 		}
 
 		prev, entries, bytes := p.window.next(pr.sent, p.node.cfg.LargeEntry)
@@ -82,9 +82,9 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 	}
 }
 
-// chooseLane sets the lane for the next entry. A large entry takes the Bulk lane, and small ones follow it there until
-// it is acknowledged. It returns false if the entry must wait for earlier ones on the other lane: it could overtake
-// them, and the replica would reject it.
+// chooseLane selects the lane (connection) for the next entry. A large entry uses the Bulk lane, and so do later
+// entries until it is acknowledged. chooseLane returns false if entries are still in flight on the other lane: the next
+// entry could overtake them, and the replica would reject it.
 func (pr *progress) chooseLane(isLarge bool) bool {
 	lane := partition.Small
 	if isLarge || pr.acked < pr.lastLarge {
@@ -136,7 +136,7 @@ func (pr *progress) onAck(m *Ack) {
 	switch {
 	case pr.state != replicating:
 		return
-	case m.Gap && (m.Seq < pr.acked || m.Seq > pr.sent): // its log is not where this node thought
+	case m.Gap && (m.Seq < pr.acked || m.Seq > pr.sent): // the replica's log does not end where expected
 		pr.probe()
 		return
 	case m.Gap:
@@ -148,7 +148,7 @@ func (pr *progress) onAck(m *Ack) {
 
 	acked := max(pr.acked, min(m.Seq, pr.sent))
 	if acked > pr.acked && len(pr.inflights) > 0 && pr.unackedSince != 0 {
-		sentAt := min(pr.inflights[0].sentAt, pr.unackedSince) // a resend must not shorten the wait
+		sentAt := min(pr.inflights[0].sentAt, pr.unackedSince) // measure from the first send, not a resend
 		pr.ackLatency.Observe(n.now.Sub(sentAt))
 	}
 
@@ -175,7 +175,7 @@ func (pr *progress) onAck(m *Ack) {
 	p.advanceCommit()
 	p.shrinkWindow()
 	if !pr.inSync() {
-		p.reconfigure() // it may have caught up
+		p.reconfigure() // the learner may have caught up
 	}
 }
 
@@ -187,17 +187,17 @@ func (pr *progress) discardInflights() {
 	pr.freeInflights(pr.sent)
 }
 
-// isOverdue reports whether what was sent at since counts as lost, which takes timeout plus the transit time. A peer
-// that acknowledges other messages meanwhile may be working through a queue, so it gets up to maxTimeout.
+// isOverdue reports whether a message sent at since should be considered lost, which is the case after timeout plus the
+// transit time. A peer that is acknowledging other messages may just have a backlog, so it gets up to maxTimeout.
 func (pr *progress) isOverdue(since health.Instant, timeout, maxTimeout time.Duration) bool {
 	now := pr.primary.node.now
 	waited := now.Sub(since) - pr.transitTime()
 	return waited >= timeout && (now.Sub(pr.ackedAt) >= timeout || waited >= maxTimeout)
 }
 
-// transitTime returns how long a slow network may need for what the replica has to acknowledge next. Large values of
-// other partitions may be ahead of it. They count even after they have arrived, because the entries had to wait for
-// them.
+// transitTime returns how long a slow network may take to deliver the data that the replica must acknowledge next. This
+// includes other partitions' data queued ahead of it, even data that has since arrived, because it has already caused a
+// delay.
 func (pr *progress) transitTime() time.Duration {
 	bytes := pr.inflightBytes
 	w := &pr.primary.window

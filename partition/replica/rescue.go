@@ -11,39 +11,39 @@ import (
 
 // Rescue of writes after a disk rollback
 //
-// A rolled-back primary may accept writes before a newer replica returns. Then neither can replace the other, as it
-// does in rollback.go:
+// A primary that was restored from an old disk image may accept writes before a more recent replica returns. Both logs
+// then have unique writes, so one replica cannot simply replace the other as in rollback.go:
 //
 //	node 1   7/100  9/101 9/102                 rolled back to 7/100, then primary in term 9
 //	node 3   7/100  7/101 7/102 ... 7/300       was in sync, and returns later
 //
-// With proof of the rollback, node 3 keeps its replica unchanged, and writes all records after 7/100 to the partition
-// again (JobRescue). They are imports with their original timestamps, so later writes win. The receipts of those
-// writes come back too. Only then does its replica follow the primary.
+// Once node 3 has proof of the rollback, it keeps its replica unchanged and writes all records after 7/100 back to the
+// partition (JobRescue), along with their transaction receipts. The records keep their original timestamps, so later
+// writes win. Only then does node 3 follow the primary.
 //
-// A replica learns a moment late that its newest entries are committed. After a crash they look like entries that
-// never were, which any crash of a primary may leave behind. So they are rescued only if some replica on this node
-// has proof of a rollback. A replica without proof waits a moment for another to find it.
+// A replica learns of a commit with a short delay. After a crash, its last committed entries therefore look like the
+// uncommitted entries that any primary crash can leave behind. They are rescued only if some replica on the same node
+// has proof of a rollback. A replica without proof waits briefly in case another replica finds one.
 //
 // The rescue has limits, so operators are told to start a restored node last:
 //
 //   - The proof needs the primary's log, which has the last 256 writes and a list of the keys that changed before them.
-//     That list may grow to about 1/8 of the partition. Once it overflows, the rollback may go unnoticed, and deleted keys
-//     may come back.
+//     That list may grow to about 1/8 of the partition. Once it overflows, the rollback may go unnoticed, and deleted
+//     keys may come back.
 //   - Deletes are rescued only if they are still in the log of the returning replica.
 //   - Without any proof, a crashed node's last second of writes is lost silently.
-//   - A key may come back if it was changed after the image, and then deleted on the restored node.
-//   - So may one that is deleted between two imports: by two returning replicas, or by one that restarts and repeats
-//     its last batch.
+//   - A key may come back if it was changed after the image was taken, and then deleted on the restored node.
+//   - A key may also come back if it is deleted between two imports of it. That happens when two replicas return, or
+//     when one restarts and repeats its last batch.
 
-// rescues is the state that the rescues of a node share.
+// rescues is the rescue state shared by all replicas of a node.
 type rescues struct {
 	provenAt health.Instant // when a replica last proved a rollback
-	running  int            // jobs
+	running  int            // number of running JobRescue jobs
 }
 
-// rescueWindow is how long one replica's proof also holds for the others. Without a limit, the uncommitted entries of
-// an ordinary failover weeks later would be rescued, too.
+// rescueWindow is how long one replica's proof of a rollback also applies to the node's other replicas. Without a
+// limit, uncommitted entries from an ordinary failover weeks later would be rescued too.
 const rescueWindow = time.Minute
 
 // hasProof reports whether a replica of this node has recently proved a rollback.
@@ -51,9 +51,9 @@ func (r *rescues) hasProof(now health.Instant) bool {
 	return r.provenAt != 0 && now.Sub(r.provenAt) <= rescueWindow
 }
 
-// holdForRescue reports whether the replica must stay unchanged for now, because it has entries that its primary lacks.
-// It also asks to be readmitted, or starts their rescue. log is the primary's. Entries of the current term do not count,
-// because they may have been written after log was sent.
+// holdForRescue reports whether the replica must stay unchanged for now, because it has entries that are missing from
+// log, the primary's log. If a rollback is proven, it also asks to rejoin the in-sync set or starts to rescue the
+// entries. Entries of the current term are ignored, because they may have been written after log was sent.
 func (r *localReplica) holdForRescue(log *partition.Position) bool {
 	n := r.node
 	if r.inSync() || r.isUnusable() || r.log.Last.Term == r.row.Term || !log.Lacks(r.log.Last) ||
@@ -61,13 +61,13 @@ func (r *localReplica) holdForRescue(log *partition.Position) bool {
 		return false
 	}
 	if log.Last.Seq < r.confirmed {
-		return true // the message is late: the primary has fetched these entries since, and committed them itself
+		return true // stale message: the primary has since fetched and committed these entries
 	}
 	if r.log.Last.Term < partition.Term(r.row.RolledBackAt) {
 		return false // an operator has given these entries up, and they would undo later deletes
 	}
 	if r.rescuedUpTo == r.log.Last {
-		return n.rescues.running > 0 // all finish together, so that the proof survives a crash
+		return n.rescues.running > 0 // wait for all rescues, so that the proof of the rollback survives a crash
 	}
 
 	if committed, ok := r.log.IDAt(r.log.Commit); ok && log.Lacks(committed) {
@@ -93,11 +93,11 @@ func (r *localReplica) holdForRescue(log *partition.Position) bool {
 	return true
 }
 
-// passesLock reports whether a write is a rescue that need not wait for its key's intent. It must not: the old image may
-// have intents, and they cannot be resolved before a rescued replica is in sync again.
+// passesLock reports whether a write is part of a rescue and may bypass the intent on its key. Waiting would deadlock:
+// the old disk image may contain intents, which cannot be resolved until the rescuing replica is back in sync.
 //
-// A record that is as new as the intent proves that this was resolved in the lost history, and replaces it. An older
-// record that the key has already changes nothing.
+// A record at least as new as the intent proves that the intent was resolved before the rollback, and replaces it. An
+// older record passes only if the write would change nothing.
 func (p *primary) passesLock(op *partition.Op, lookup *Lookup, l *keyLock) bool {
 	from := p.progress(op.ID.Node)
 	isRescue := op.Imports() && op.Since == 0 && from != nil && !from.inSync()
@@ -106,7 +106,8 @@ func (p *primary) passesLock(op *partition.Op, lookup *Lookup, l *keyLock) bool 
 	return isRescue && (replacesIntent || changesNothing)
 }
 
-// rescueReceipt stores a receipt of the lost history, unless a retry has made another meanwhile.
+// rescueReceipt restores a transaction receipt that a disk rollback lost, unless a retry has since created a new
+// receipt.
 func (p *primary) rescueReceipt(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
 	if s.Attempt.Home != p.id {
 		return errMisdirected
@@ -134,7 +135,7 @@ func (p *primary) rescueReceipt(t Ticket, s *txn.Step, lookups StepLookups, wall
 func (n *Node) onRescued(id partition.ID) {
 	n.rescues.running--
 	r := n.replica(id)
-	if r != nil && r.rescuing { // otherwise it was given up meanwhile
+	if r != nil && r.rescuing { // otherwise the replica was discarded during the rescue
 		r.rescuing = false
 		r.rescuedUpTo = r.log.Last
 	}

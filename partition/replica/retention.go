@@ -26,16 +26,16 @@ import (
 // may be primary when the replica returns. The store bounds the compacted part in proportion to the partition. It is
 // pinned during a transfer: otherwise the receiver could need another snapshot after each one, for ever.
 
-// Keep says what becomes of the records that a Write trims.
+// Keep specifies what happens to the log records that a Write trims.
 type Keep uint8
 
 const (
-	KeepNothing Keep = iota // they are dropped, and the compacted part with them
-	KeepBounded             // they are compacted, unless the store finds the compacted part too large
-	KeepPinned              // they are compacted, whatever the size
+	KeepNothing Keep = iota // drop the records and the log's compacted part
+	KeepBounded             // compact the records, unless the compacted part becomes too large
+	KeepPinned              // compact the records regardless of size
 )
 
-// keepMode returns what must remain of the records that are trimmed now.
+// keepMode returns whether records that are trimmed now must be compacted or can be dropped.
 func (r *localReplica) keepMode() Keep {
 	isAway := func(id partition.NodeID) bool { return !slices.Contains(r.row.InSync, id) }
 	switch {
@@ -45,13 +45,14 @@ func (r *localReplica) keepMode() Keep {
 		return KeepPinned
 	case r.node.full || r.detachedAt != 0:
 		return KeepNothing
-	case len(r.row.Former) > 0 || slices.ContainsFunc(r.row.Target, isAway): // a replaced node is in no target
+	// Check Former too, because a replaced node is no longer in the target.
+	case len(r.row.Former) > 0 || slices.ContainsFunc(r.row.Target, isAway):
 		return KeepBounded
 	}
 	return KeepNothing
 }
 
-// releaseCompacted drops the compacted part once no replica needs it, since the next trim may be days away.
+// releaseCompacted drops the log's compacted part as soon as no replica needs it, since the next trim may be days away.
 func (r *localReplica) releaseCompacted() {
 	if r.log.Compacted.Entries > 0 && r.log.Missing == nil && r.keepMode() == KeepNothing {
 		r.log.Trim(r.log.LogStart - 1)
@@ -59,8 +60,8 @@ func (r *localReplica) releaseCompacted() {
 	}
 }
 
-// retention tracks which records of a log are young. It keeps no time for each record, but marks the end of the log
-// once per retention period.
+// retention tracks which log records are within a retention period. Instead of storing a time per record, it marks the
+// end of the log once per period.
 type retention struct {
 	older, newer logMark // older is at least one period old, or the start of the log
 }
@@ -71,8 +72,8 @@ type logMark struct {
 	last partition.Seq
 }
 
-// maxLogRecords limits a log that is written fast. The first chunk of a transfer carries the whole log. With the
-// longest keys, 4 KiB, that is 32 MiB, which fits in a message.
+// maxLogRecords limits the length of a log under heavy writes. The first chunk of a transfer carries the whole log,
+// which with the longest keys (4 KiB) is 32 MiB and still fits in a message.
 const maxLogRecords = 8192
 
 func (r *retention) reset(log *partition.Position, now health.Instant) {
@@ -94,14 +95,14 @@ func (r *retention) mark(keep time.Duration, now health.Instant, last partition.
 	}
 }
 
-// youngAfter returns a sequence up to which no record is younger than keep. last is where the log ends now.
+// youngAfter returns a sequence up to which all records are at least keep old. last is the current end of the log.
 func (r *retention) youngAfter(keep time.Duration, now health.Instant, last partition.Seq) partition.Seq {
 	r.mark(keep, now, last)
 	return r.older.last
 }
 
-// trim trims the log once it is half again as long as it should be. It returns the last sequence trimmed, or 0. It
-// never trims records that are not known to be committed, or not yet durable: the store reads what it compacts.
+// trim trims the log once it is at least 50% longer than Config.LogRecords, and returns the last sequence trimmed, or
+// 0. It trims only committed records. They must also be durable, because the store reads them back to compact them.
 func (r *localReplica) trim() (partition.Seq, Keep) {
 	minRecords := partition.Seq(r.node.cfg.LogRecords)
 	if r.log.Last.Seq+1-r.log.LogStart < minRecords+minRecords/2 || r.log.Missing != nil {
@@ -124,8 +125,8 @@ func (r *localReplica) trim() (partition.Seq, Keep) {
 	return upto, keep
 }
 
-// idleLogFactor times Config.LogRetention is how long a log must be idle before it is trimmed without a write: 40 s.
-// A failover leaves a log idle too, and the retries that follow need its records. They end after 30 s.
+// A log is trimmed after idleLogFactor * Config.LogRetention (40 s) without writes. This exceeds the 30 s for which
+// writes are retried: a log is also idle during a failover, and its records are needed to deduplicate the retries.
 const idleLogFactor = 20
 
 // trimIfIdle trims a log that a burst of writes has left long. Otherwise a bulk load that visits the partitions in
@@ -142,7 +143,7 @@ func (r *localReplica) trimIfIdle() {
 	}
 }
 
-// trimPoint returns the sequence up to which records are no longer needed. The newest minRecords always are.
+// trimPoint returns the last sequence that may be trimmed. The newest minRecords records are always kept.
 func (r *localReplica) trimPoint(minRecords partition.Seq) partition.Seq {
 	cfg := &r.node.cfg
 	now := r.node.now
@@ -154,7 +155,8 @@ func (r *localReplica) trimPoint(minRecords partition.Seq) partition.Seq {
 	}
 	upto = min(upto, r.log.Commit, last-min(last, minRecords))
 
-	sent := r.changefeedRetention.youngAfter(cfg.ChangefeedRetention, now, last) // changefeeds have it, or start over
+	// A changefeed that has not read up to this sequence must start over.
+	sent := r.changefeedRetention.youngAfter(cfg.ChangefeedRetention, now, last)
 	seenAt := r.node.changefeedSeenAt
 	if seenAt != 0 && now.Sub(seenAt) < cfg.ChangefeedRetention {
 		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(r.node.replicas), maxLogRecords/2))

@@ -8,24 +8,25 @@ import (
 
 // Recovery from a disk rollback
 //
-// A node may start from an old image of its disk, such as a volume snapshot. Then it lacks entries that it had
-// acknowledged. If another replica is in sync, their Reports reveal that, and the old one is replaced as if it were
-// damaged (progress.onReport). But it may be the only one in sync, because it was the last to stop:
+// A node that starts from an old disk image, such as a volume snapshot, lacks entries that it had acknowledged. If
+// another replica is in sync, comparing Reports reveals the rollback, and the rolled-back replica is replaced as if it
+// were corrupt (progress.onReport). But it may be the only in-sync replica, because its node was the last to stop:
 //
 //	node 1   7/100                       primary, rolled back from 7/300
 //	node 3   7/100  7/101 ... 7/300      left the in-sync set when it stopped
 //
-// In any other case a primary has all entries that were ever committed. So if node 3 knows that 7/299 was committed,
-// and the primary's log lacks it, that proves a rollback. Node 3 then keeps its replica unchanged, and responds to the
-// Query with Ahead. The primary readmits it to the in-sync set, in a new term. That is the first case again: node 3
-// leads, and node 1 is replaced.
+// Normally a primary has every committed entry. So if node 3 knows that 7/299 was committed and the primary lacks it, a
+// rollback is proven. Node 3 keeps its replica unchanged and responds to the Query with Ahead. The primary readmits
+// node 3 to the in-sync set in a new term, which leads to the simple case above: node 3 becomes primary, and node 1 is
+// replaced.
 //
-// This works only until the primary appends an entry. So a sole replica that has restarted queries the learners
-// before it serves. It also queries the former replicas, which a new plan may have detached while it was down. If both
-// logs have entries of their own, they must be merged: see rescue.go.
+// This works only until the primary appends an entry, so a sole in-sync replica that has restarted queries the learners
+// before it serves. It also queries the former replicas, which a new placement may have detached in the meantime. If
+// both logs have unique entries, they must be merged; see rescue.go.
 
-// queriesLearners reports whether the primary's recovery includes the learners, because no follower can vouch for its
-// log. A readmitted replica queries them too, since another one may be further ahead.
+// queriesLearners reports whether recovery must query the learners to detect a disk rollback, because the primary has
+// no follower to compare its log with. A replica that was readmitted after a rollback also queries them, since a
+// learner may be even further ahead.
 func (p *primary) queriesLearners() bool {
 	n := p.node
 	isSole := len(p.row.InSync) == 1 && !p.row.Unclean
@@ -41,7 +42,7 @@ func (p *primary) formerToQuery() []partition.NodeID {
 	return nil
 }
 
-// dismissFormer forgets those of them that are detached, at the end of recovery.
+// dismissFormer stops tracking the detached former replicas that were queried during recovery.
 func (p *primary) dismissFormer() {
 	isDetached := func(pr *progress) bool { return !p.row.HasCopy(pr.id) }
 	if slices.ContainsFunc(p.others, isDetached) {
@@ -57,7 +58,7 @@ func (p *primary) awaitsLearners() bool {
 		return false
 	}
 
-	// If this node has completed Raft's quorum, nodes that started earlier come up only now.
+	// If this node's start restored the Raft quorum, nodes that started earlier are only now able to come up.
 	peersAreStarting := p.row.Term == partition.Term(n.upAt) && waited < n.cfg.TakeoverDelay
 	return slices.ContainsFunc(p.others, func(pr *progress) bool {
 		hasResponded := pr.state != probing || pr.saidNotAhead
@@ -85,13 +86,13 @@ func (n *Node) respondAsFormer(from partition.NodeID, q *Query) {
 		return
 	}
 
-	r := n.replica(q.Partition) // an empty one is not stored, so a restart has lost it
+	r := n.replica(q.Partition) // nil if the replica was empty at the last restart, and so was not stored
 	if r == nil || !r.holdForRescue(&q.Log) {
 		n.out.send(from, partition.Small, &NotAhead{Partition: q.Partition, Term: q.Term})
 	}
 }
 
-// canBeReadmitted reports whether this replica can take the place of a rolled-back primary with that log.
+// canBeReadmitted reports whether this replica can replace a rolled-back primary whose log position is log.
 func (r *localReplica) canBeReadmitted(log *partition.Position) bool {
 	m := r.node.m
 	self, _ := m.Peer(r.node.cfg.Self)
@@ -99,19 +100,21 @@ func (r *localReplica) canBeReadmitted(log *partition.Position) bool {
 		return false
 	}
 
-	// If Raft was rolled back too, terms repeat, and do not tell which entries are new.
+	// If Raft was rolled back too, term numbers are reused and no longer show which entries are newer.
 	termsRepeat := r.log.Last.Term > r.row.Term || log.Stamp > r.log.Stamp
 	if termsRepeat || r.log.Lacks(log.Last) {
 		return false
 	}
 
-	// Recovery replaces a primary that lacks committed entries. It fetches the others from the log.
+	// Recovery replaces a primary that lacks committed entries. If it lacks only uncommitted entries, it must be able
+	// to fetch them from this log.
 	_, canFetch := r.log.IDAt(log.Last.Seq)
 	return log.Last.Seq < r.log.Commit || canFetch
 }
 
-// onAhead readmits a replica to the in-sync set. The primary stops serving at once, so that its log stays a prefix of
-// that replica's. If the replica is in sync already, and has refused a Fetch, the primary steps down instead.
+// onAhead handles a replica's report that this primary was rolled back, by readmitting the replica to the in-sync set.
+// The primary stops serving immediately, so that its log remains a prefix of the replica's. If the replica is already
+// in sync and has rejected a Fetch, the primary steps down instead.
 func (p *primary) onAhead(from partition.NodeID, m *Ahead) {
 	if m.Of != p.log.Last {
 		return

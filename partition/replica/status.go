@@ -9,7 +9,8 @@ import (
 	"pipelinedht/partition/latency"
 )
 
-// DegradedNodes returns the nodes that are sick or step aside, this one included; nil if there are none.
+// DegradedNodes returns the nodes, including this one, that are slow or otherwise unfit to be primary, or nil if there
+// are none.
 func (n *Node) DegradedNodes() map[partition.NodeID]health.Reason {
 	return n.health.DegradedNodes(n.m, n.now)
 }
@@ -17,8 +18,8 @@ func (n *Node) DegradedNodes() map[partition.NodeID]health.Reason {
 // BadLinks returns the peers to which this node has a bad link, in ascending order.
 func (n *Node) BadLinks() []partition.NodeID { return n.health.BadLinks(n.now) }
 
-// Suspects returns the peers that seem to have failed, in ascending order; nil if there are none. It covers only the
-// peers of the map. Those all get path probes, whose responses end a suspicion.
+// Suspects returns the peers that seem to have failed, in ascending order, or nil. It includes only peers in the map,
+// because only they receive the path probes that would show their recovery.
 func (n *Node) Suspects(now health.Instant) (suspects []partition.NodeID) {
 	n.setTime(now)
 	for id, p := range n.peers {
@@ -32,23 +33,23 @@ func (n *Node) Suspects(now health.Instant) (suspects []partition.NodeID) {
 
 // Status summarizes the replicas of a node.
 type Status struct {
-	Serving int // partitions that it serves as primary
-	Stalled int // partitions that it is the primary of, and has not served for reportStallAfter
-	Damaged int // replicas that are damaged and not being replaced yet
-	// Irreparable counts those of them that are the only one in sync.
+	Serving int // partitions that the node serves as primary
+	Stalled int // partitions that the node leads but has not served for reportStallAfter
+	Damaged int // corrupt replicas that are not being replaced yet
+	// Irreparable counts the corrupt replicas that are their partition's only in-sync replica.
 	Irreparable int
-	Intents     int // keys that transactions have locked at its primaries
-	// StuckLocks counts those that one transaction has held for a second or more. OldestLock is the oldest of them
-	// that blocks reads, or else the oldest.
+	Intents     int // keys locked by transactions at the node's primaries
+	// StuckLocks counts the keys that one transaction has locked for a second or more. OldestLock is the oldest such
+	// lock, with priority for locks that block reads.
 	StuckLocks int
 	OldestLock StuckLock
-	// LongestBatch is the longest time that its store has taken for one batch of writes.
+	// LongestBatch is the longest time that the store has taken for one batch of writes.
 	LongestBatch time.Duration
-	// DiskDelay and SlowFor are those of its health.Monitor.
+	// DiskDelay is the store's median delay, and SlowFor is how long the node has been slow; see health.Monitor.
 	DiskDelay, SlowFor time.Duration
 	// LockQueues has the number of requests that wait for each contended key.
 	LockQueues map[string]int
-	// Acks has how long each follower has taken to acknowledge entries, by its name.
+	// Acks holds the acknowledgement latencies of each follower, by node name.
 	Acks map[string]latency.Counts
 }
 
@@ -80,10 +81,12 @@ func (n *Node) Status() (s Status) {
 	return s
 }
 
-// reportStallAfter is longer than a failover or a handover takes.
+// reportStallAfter is how long a partition must be unserved to count as stalled. It exceeds a normal failover or
+// handover.
 const reportStallAfter = 5 * time.Second
 
-// trackStall updates r.stalledAt. A stall outlasts terms, since a primary that cannot recover may keep beginning new ones.
+// trackStall updates r.stalledAt. A new term does not reset it, since a primary that cannot recover may keep starting
+// new terms.
 func (r *localReplica) trackStall() {
 	isServing := r.primary != nil && r.primary.phase == serving && r.primary.hasLeases()
 	if isServing || r.row.Primary != r.node.cfg.Self {

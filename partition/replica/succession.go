@@ -6,18 +6,18 @@ import (
 	"pipelinedht/partition"
 )
 
-// succession decides which follower leads a partition while the preferred primary cannot. If it were always the second
-// in the target, one survivor could inherit all primaries of a dead node. So each node's partitions are dealt out
-// among its followers. That depends only on the targets, so all nodes agree on it during a failover.
+// succession decides which follower leads a partition while the preferred primary cannot. Always choosing the second
+// node in the target could give one survivor all of a dead node's primaries, so each node's partitions are spread over
+// its followers. The choice depends only on the map, so all nodes agree on it during a failover.
 type succession struct {
-	version partition.Version  // of the map that heirs is for; it is computed on demand
-	heirs   []partition.NodeID // by partition; 0 if it has no follower
+	version partition.Version  // map version for which successors was last computed
+	heirs   []partition.NodeID // first choice for each partition; 0 if it has no follower
 }
 
 // order returns the target of a partition in the order in which its nodes should lead.
 func (s *succession) order(m *partition.Map, id partition.ID) []partition.NodeID {
 	target := m.Table[id].Target
-	// Older releases keep to the target's order, and would hand the partition back and forth with this one.
+	// Older releases use the target's order. A different order would make nodes hand the partition back and forth.
 	if len(target) < 3 || m.Level < partition.CapacityLevel {
 		return target
 	}
@@ -28,7 +28,8 @@ func (s *succession) order(m *partition.Map, id partition.ID) []partition.NodeID
 	return slices.Concat(target[:1], s.heirs[id:id+1], without(target[1:], s.heirs[id]))
 }
 
-// heirsOf assigns each partition to the follower that has inherited the fewest from the same node, for its weight.
+// heirsOf picks a successor for each partition: the follower that so far has the fewest of the same primary's
+// partitions, relative to its weight.
 func heirsOf(m *partition.Map) []partition.NodeID {
 	heirs := make([]partition.NodeID, len(m.Table))
 	inherited := make(map[[2]partition.NodeID]int)

@@ -17,11 +17,11 @@ import (
 //	                                        <-----   ChunkAck for each, once it is durable
 //	Append: new entries as they come        ----->
 //
-// progress.catchUp decides what the replica needs. Often that is no transfer, only the newest entries.
+// progress.catchUp decides what the replica needs. Often the newest entries are enough, and no transfer is started.
 //
-// Writes go on during a transfer. If the window still has them afterwards, they are sent as entries. Otherwise a
-// follow-up delta sends each key that has changed meanwhile, and so on. Follow-ups are neither throttled nor queued,
-// so each is shorter than the one before, under any load that the replica could keep up with.
+// Writes continue during a transfer. If they are still in the in-memory log tail afterwards, they are sent as entries.
+// Otherwise a follow-up delta sends the keys changed in the meantime, and so on. Follow-ups are neither throttled nor
+// queued, so each is shorter than the last under any load that the replica can sustain.
 
 // transfer is the sender's side of a snapshot or a delta. The caller reads it in chunks from an immutable view of the
 // store. Few chunks are unacknowledged at a time, so a transfer takes constant memory, however large the replica is.
@@ -31,16 +31,16 @@ type transfer struct {
 	// What to send.
 	snapshot    bool
 	singleChunk bool
-	after       partition.EntryID // a delta has everything after this entry,
-	keys        [][]byte          // and the current records of these keys
+	after       partition.EntryID // a delta contains the changes after this entry
+	keys        [][]byte          // additional keys whose current records a delta contains
 
-	followUp bool // it has what was written during the previous transfer
+	followUp bool // carries the writes made during the previous transfer
 
 	to       *progress
 	number   uint64
-	started  bool              // it is in transfers.running; otherwise in transfers.queue
+	started  bool              // true if in transfers.running, false if in transfers.queue
 	building bool              // a Job for the next chunk is running
-	startSeq partition.Seq     // the durable sequence at the start; the view has at least that
+	startSeq partition.Seq     // durable sequence at the start; the view includes at least this entry
 	viewLast partition.EntryID // the last entry in the view; known with the first chunk
 	acked    int               // chunks that are durable at the receiver
 	total    int               // number of chunks; 0 until the last one is built
@@ -50,8 +50,9 @@ type transfer struct {
 	resentAt health.Instant
 }
 
-// isUrgent reports whether the transfer must not be throttled in favor of clients: they wait for it, or it carries only
-// their own writes. During an upgrade no log is compacted yet, so a repeated snapshot has to outrun the window.
+// isUrgent reports whether the transfer is exempt from throttling, because client writes are waiting for it or it is a
+// follow-up. A repeated snapshot is also urgent below partition.CapacityLevel: logs are not compacted at those levels,
+// so it must finish before the log tail overflows.
 func (t *transfer) isUrgent() bool {
 	p := t.to.primary
 	mustOutrunWindow := t.to.snapshots > 1 && p.node.m.Level < partition.CapacityLevel
@@ -71,14 +72,14 @@ func (t *transfer) rank() int {
 	return 3
 }
 
-// isReceiving reports whether a transfer to the replica has started, and it has yet to get what was written since.
+// isReceiving reports whether the replica is receiving a transfer, or the writes made during that transfer.
 func (pr *progress) isReceiving() bool { return pr.transfer != nil && pr.transfer.started }
 
-// resumeAfter returns the sequence after which the receiver will want entries.
+// resumeAfter returns the sequence after which normal replication resumes once the transfer is done.
 func (t *transfer) resumeAfter() partition.Seq { return max(t.startSeq, t.viewLast.Seq) }
 
-// Flow control of a transfer. The limits are enough to cover the receiver's fsync. More would only lengthen the
-// batches that it shares with client writes.
+// Flow control limits for a transfer. They are large enough to keep data flowing during the receiver's fsync. Higher
+// limits would only enlarge the store batches that client writes share with the transfer.
 const (
 	maxUnackedChunks     = 4
 	maxUnackedChunkBytes = 16 << 20
@@ -94,11 +95,12 @@ func (t *transfer) unackedBytes() (bytes int) {
 // transfers schedules the transfers from this node.
 type transfers struct {
 	running    map[uint64]*transfer // by number
-	queue      []*transfer          // waiting for a slot, ordered by rank
-	lastNumber uint64               // the last one given to a transfer or a Query
+	queue      []*transfer          // waiting to start, ordered by rank
+	lastNumber uint64               // last number assigned to a transfer or Query
 }
 
-// startTransfer starts or queues a transfer to the replica. A follow-up inherits the slot of the previous transfer.
+// startTransfer starts or queues a transfer to the replica. A follow-up takes the previous transfer's place among the
+// running transfers.
 func (pr *progress) startTransfer(t transfer) {
 	ts := &pr.primary.node.transfers
 	t.followUp = pr.isReceiving() && !t.snapshot
@@ -121,8 +123,8 @@ func (pr *progress) startTransfer(t transfer) {
 // needsReplica reports whether writes are stuck until another replica is in sync.
 func (p *primary) needsReplica() bool { return p.row.IsShort() || p.isBlocked() }
 
-// startQueued starts queued transfers while fewer than limit are running. Recovery ignores the limit, because clients
-// wait for it. Urgent transfers have as many slots again, because throttled ones may hold theirs for minutes.
+// startQueued starts queued transfers while fewer than limit are running. Recovery transfers ignore the limit, because
+// clients wait for them. Urgent transfers use twice the limit, because throttled transfers may run for minutes.
 func (ts *transfers) startQueued(limit int) {
 	ts.queue = slices.DeleteFunc(ts.queue, func(t *transfer) bool {
 		slots := limit
@@ -153,7 +155,7 @@ func (t *transfer) start() {
 	})
 }
 
-// stopTransfer drops the transfer to the replica, if there is one, and gives its slot to the next.
+// stopTransfer cancels the transfer to the replica, if any, and starts the next queued transfer.
 func (pr *progress) stopTransfer() {
 	n := pr.primary.node
 	if pr.transfer != nil {
@@ -193,7 +195,7 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 		}
 		return
 	case err != nil:
-		t.to.probeLater() // unreadable data may stay so for long: do not retry at once
+		t.to.probeLater() // the read error may persist, so do not retry immediately
 		t.to.backOffIfDamaged()
 		return
 	}
@@ -209,7 +211,7 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 	}
 
 	if len(t.unacked) == 1 {
-		t.to.waitingSince = 0 // building the chunk does not count against the receiver
+		t.to.waitingSince = 0 // time spent building the chunk does not count towards the receiver's timeout
 	}
 	if m.Last {
 		t.total = m.Index + 1
@@ -269,7 +271,8 @@ func (pr *progress) onChunkAck(m *ChunkAck) {
 	pr.releaseTransfer()
 }
 
-// releaseTransfer frees the slot of a finished transfer, unless the replica still needs the larger window.
+// releaseTransfer removes a finished transfer from the running set, unless the replica still needs the enlarged log
+// tail.
 func (pr *progress) releaseTransfer() {
 	if pr.transfer == nil || pr.state == transferring {
 		return
@@ -279,11 +282,12 @@ func (pr *progress) releaseTransfer() {
 	}
 }
 
-// isInProgress reports whether the receiver has acknowledged a chunk and has more to get. Such a transfer is resumed
-// after a loss, because a probe would restart the snapshot.
+// isInProgress reports whether the receiver has acknowledged some chunks, but not all. After message loss such a
+// transfer is resumed, because probing would restart it from the beginning.
 func (t *transfer) isInProgress() bool { return t.to.state == transferring && t.acked > 0 }
 
-// tick resends chunks that may be lost. A disk that stalls for seconds is no reason to give up.
+// tick resends chunks that may have been lost. It tolerates a disk stall of several seconds before it abandons a
+// transfer in progress.
 func (t *transfer) tick() {
 	pr := t.to
 	cfg := &t.to.primary.node.cfg

@@ -4,16 +4,17 @@ import "pipelinedht/partition"
 
 // receiver is the catch-up state of a follower or learner, for one term.
 type receiver struct {
-	query    *Query    // to respond to once all writes are durable
-	report   *Report   // the last one, as long as nothing was written after it
+	query    *Query    // the Query to respond to once all writes are durable
+	report   *Report   // the last Report; nil if the log has changed since
 	incoming *incoming // the transfer being received
-	chunkAck *ChunkAck // the last one sent
+	chunkAck *ChunkAck // the last ChunkAck sent
 	// lastTransfer is the highest number of a transfer or Query so far. Chunks with a lower one are stale.
 	lastTransfer uint64
-	// confirmed is the highest sequence that this term's primary has called committed, so its log is at least as long.
+	// confirmed is the highest commit sequence received from this term's primary. The primary's log is at least this
+	// long.
 	confirmed partition.Seq
-	// goal is the end of the primary's log at its first Query; nil before that. It is zero if the replica was in sync
-	// by then. See Node.HasCaughtUp.
+	// goal is the entry that the replica must reach for Node.HasCaughtUp: the end of the primary's log at its first
+	// Query. It is nil before that Query, and points to zero if the replica was already in sync.
 	goal *partition.EntryID
 }
 
@@ -83,7 +84,8 @@ func (r *localReplica) commonWith(log *partition.Position) (common partition.Ent
 	common, ok = r.log.Common(log)
 	missing := r.log.Missing
 	if missing != nil && missing.After < common.Seq {
-		common, ok = log.IDAt(missing.After) // this log lacks that entry if the transfer has skipped records
+		// Use the primary's log, because this log lacks the entry if a transfer skipped compacted records.
+		common, ok = log.IDAt(missing.After)
 	}
 	lacksEverything := missing != nil && missing.Everything
 	if !ok || r.damaged || lacksEverything {
@@ -95,7 +97,7 @@ func (r *localReplica) commonWith(log *partition.Position) (common partition.Ent
 // maxReportKeyBytes limits the keys of a Report, so that it fits the Small lane. A learner with more gets a snapshot.
 const maxReportKeyBytes = 512 << 10
 
-// onKeysListed sends the Report that has waited for a JobKeys.
+// onKeysListed adds the result of a JobKeys to the pending Report, and sends it.
 func (r *localReplica) onKeysListed(number uint64, keys [][]byte) {
 	if r.report == nil || r.report.Number != number || r.primary != nil || r.incoming != nil {
 		return
@@ -164,8 +166,8 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 	r.write(Write{Chunk: m, Missing: r.log.Missing, from: from})
 }
 
-// canAccept reports whether a transfer can start from the replica's current state. A follower accepts none that would
-// undo an entry, or leave it incomplete even for a moment.
+// canAccept reports whether a transfer can start from the replica's current state. An in-sync replica rejects transfers
+// that would undo an entry or make it incomplete, even briefly.
 func (r *localReplica) canAccept(m *Chunk) bool {
 	h := m.Head
 	if h.After.Seq+partition.Seq(len(h.Records)) != h.Position.Last.Seq {
@@ -211,7 +213,7 @@ func (r *localReplica) beginTransfer(h *partition.TransferHead) {
 	r.resetRetention()
 }
 
-// reset empties the replica for a snapshot. It deletes the stored replica first, so that no damaged part survives.
+// reset empties the replica for a snapshot. It deletes the stored replica first, so that no corrupt data survives.
 func (r *localReplica) reset(h *partition.TransferHead) {
 	r.unstored++
 	r.node.deleteStored(r.id)
@@ -222,7 +224,7 @@ func (r *localReplica) reset(h *partition.TransferHead) {
 	r.resets++
 }
 
-// restartLog empties the log, which continues with the records of the head.
+// restartLog empties the log, so that it can continue with h.Records.
 func (r *localReplica) restartLog(h *partition.TransferHead) {
 	r.log.Restart(h.After)
 	if h.After.Seq > 0 { // holdForRescue on other nodes needs to know where this term began

@@ -11,34 +11,35 @@ import (
 
 // The TTL clock
 //
-// Values expire by one clock that all nodes share, because wall clocks differ by minutes, and jump.
+// Values expire according to one clock that all nodes share, because wall clocks can differ by minutes, and can jump.
 //
 //   - On each node the TTL clock runs at the rate of the monotonic clock.
-//   - Heartbeats and lease grants carry its time. A node that receives a later time than its own adopts it. So no
-//     node's time ever goes back, and each node is at most one message delay behind the fastest.
-//   - A node that has just started does not know how long it was off. It requests the time from all peers, and until
-//     one responds, rejects operations that depend on it. If no peer knows the time, because all have just started or
-//     are suspect, the node uses Config.Time, which comes from its wall clock. Only then can a wall clock that is
-//     ahead expire a value early. One that is behind may still be corrected within ten minutes.
-//   - After a clock stall, as in a paused virtual machine, a node may be behind. It rejects the same operations until
-//     all responding peers have confirmed the time. Otherwise a value would expire early, by the length of the stall.
+//   - Heartbeats and lease grants carry the time, and a node adopts any time that is later than its own. So no node's
+//     time goes backwards, and each node is at most one message delay behind the fastest.
+//   - A node that has just started does not know how long it was off. It asks all peers for the time, and rejects
+//     time-dependent operations until one responds. If all peers have just started or are suspect, the node uses
+//     Config.Time, which comes from its wall clock. Only then can a wall clock that is ahead expire values early. A
+//     wall clock that is behind can still be corrected in the first ten minutes.
+//   - After a clock stall, as in a paused virtual machine, a node may be behind. It rejects time-dependent operations
+//     until all responding peers have confirmed the time. Otherwise new values would expire early by the length of the
+//     stall.
 //
-// Adopting the latest time has a price. If a node's clock runs fast while it is cut off, values expire early by that
-// difference once it reconnects, which is milliseconds under NTP. And a wrong step ahead in those first ten minutes
-// cannot be told from a correction, so it expires values early too.
+// Adopting the latest time has two drawbacks. If an isolated node's clock runs fast, values expire early by the
+// difference once it reconnects (milliseconds under NTP). And a wrong forward step of the wall clock in the first ten
+// minutes looks like a correction, so it also expires values early.
 
 // ttlClock is this node's view of the TTL clock.
 type ttlClock struct {
 	known  bool
-	offset time.Duration // from the monotonic clock
-	// uncertainty is how far this node may be behind its peers, because their responses took time to arrive, or
-	// have yet to. The clock may still jump ahead by as much, so it is added to the TTL of values written here. It is the
-	// maximum over the peers in the map, and shrinks with faster responses.
+	offset time.Duration // TTL clock minus monotonic clock
+	// uncertainty is how far this clock may be behind the peers' clocks, because their responses were delayed or are
+	// still outstanding. The clock may jump ahead by this much, so it is added to the TTL of values written here. It is
+	// the maximum over all peers in the map, and shrinks when faster responses arrive.
 	uncertainty time.Duration
-	// fromOwnWall is set if the time came from this node's wall clock, although the node has values that others may
-	// have written. If that clock turns out to be behind, the TTL clock jumps ahead, once: see ReportWallClockStep.
+	// fromOwnWall is set if the node started with stored data and took the time from its own wall clock. If that clock
+	// turns out to be behind, ReportWallClockStep may advance the TTL clock once.
 	fromOwnWall bool
-	// stalledAt is the time of a clock stall after which the peers have yet to confirm the time; otherwise zero.
+	// stalledAt is when the monotonic clock last stalled. It is reset to zero once the peers have confirmed the time.
 	stalledAt health.Instant
 }
 
@@ -60,17 +61,17 @@ func (c *ttlClock) set(t partition.Time, now health.Instant) {
 	c.offset = time.Duration(t)*time.Microsecond - time.Duration(now)
 }
 
-// TimeTolerance is the precision with which a node stores the time. So after a full outage, the Config.Time of two nodes
-// may differ by twice as much, although their wall clocks are right.
+// TimeTolerance is the precision with which a node persists the TTL clock. After a full outage, two nodes with correct
+// wall clocks may have values of Config.Time that differ by twice this amount.
 const TimeTolerance = 100 * time.Millisecond
 
-// timeRequestTimeout is how long a node that lacks the time waits for a suspect peer before it uses its own wall clock.
-// That clock may be ahead. The others would adopt its time, and all locks would expire. A stalled node waits as long.
+// timeRequestTimeout is how long a node waits for a suspect peer to supply the time, after a start or a clock stall.
+// Falling back to the wall clock is risky: if it is ahead, the peers adopt its time and all locks expire.
 const timeRequestTimeout = 5 * time.Second
 
-// requestTime requests the time from all peers if it is unknown, or after a clock stall. Otherwise every path probe
-// brings it. A node without an in-sync replica, such as a joining one, never falls back to its wall clock, whose offset
-// from the TTL clock it may not know.
+// requestTime asks all peers for the time if it is unknown, or unconfirmed after a clock stall. In normal operation
+// path probes carry the time. If no peer knows it, the node falls back to its wall clock. A node without an in-sync
+// replica, such as a joining node, never falls back, because it may not know the offset between the two clocks.
 func (n *Node) requestTime() {
 	isTrusted := n.clock.known && n.clock.stalledAt == 0
 	if !n.up || isTrusted {
@@ -103,12 +104,14 @@ func (n *Node) requestTime() {
 	}
 }
 
-// awaitsTime reports whether a learner must get the time before its promotion, which would let it fall back to its wall
-// clock. A former replica has had the time, and writes may be waiting for it.
+// awaitsTime reports whether a learner's promotion must wait until the learner knows the TTL clock's time. Once in
+// sync, it could fall back to its wall clock. A former replica is exempt: it has known the time before, and writes may
+// be waiting for it.
 func (pr *progress) awaitsTime() bool { return pr.lacksTime && !pr.primary.row.HasData(pr.id) }
 
-// allowForPeersAhead is called with this node's first time, which may go back to some node's Config.Time. A peer has a
-// later one if it has resumed at the same moment, or has outlived all others while it was cut off. Its response settles that.
+// allowForPeersAhead sets the initial uncertainty when this node first learns the time, which may derive from some
+// node's Config.Time. A peer's time may be later if the peer started at the same moment, or kept running in isolation
+// while all other nodes restarted. The peer's response reduces the uncertainty.
 func (n *Node) allowForPeersAhead() {
 	for i := range n.m.Peers {
 		if id := n.m.Peers[i].ID; id != n.cfg.Self {
@@ -118,9 +121,9 @@ func (n *Node) allowForPeersAhead() {
 	n.updateUncertainty()
 }
 
-// maybeEndStall trusts the time again once every peer has responded since the stall, lacks the time, or is suspect. The
-// last two may be news from before the stall. So unless a peer has confirmed the time, such peers get timeRequestTimeout
-// to respond.
+// maybeEndStall trusts the TTL clock again after a stall, once every peer has responded, lacks the time, or is suspect.
+// The last two states may date from before the stall, so if no peer has confirmed the time, such peers get
+// timeRequestTimeout to respond.
 func (n *Node) maybeEndStall() {
 	var isConfirmed, mayRespond bool
 	for i := range n.m.Peers {
@@ -144,15 +147,16 @@ func (n *Node) maybeEndStall() {
 }
 
 const (
-	// wallStepWindow is how long after a node's start a step of its wall clock counts.
+	// wallStepWindow is how long after startup a forward step of the wall clock may correct the TTL clock.
 	wallStepWindow = 10 * time.Minute
-	// minWallStep is the smallest step that counts. Two wall clocks may differ by less.
+	// minWallStep is the smallest wall clock step that corrects the TTL clock. Smaller differences between nodes are
+	// normal.
 	minWallStep = time.Minute
 )
 
-// ReportWallClockStep records that the wall clock was set ahead since the start, which would make the time t. The step
-// is accepted only if the TTL clock came from this node's wall clock, because no peer knew the time. Without it,
-// values would outlive their TTL by the error of that clock.
+// ReportWallClockStep records that the wall clock has stepped forward since startup. t is the TTL clock's time
+// according to the new wall clock. The step is accepted only if the TTL clock was initialized from this node's wall
+// clock. Without the correction, values would outlive their TTL by that clock's error.
 func (n *Node) ReportWallClockStep(t partition.Time, now health.Instant) (accepted bool) {
 	n.setTime(now)
 	if !n.clock.fromOwnWall || now.Sub(n.startedAt) > wallStepWindow || t < n.clock.at(now).After(minWallStep) {
@@ -163,8 +167,8 @@ func (n *Node) ReportWallClockStep(t partition.Time, now health.Instant) (accept
 	return true
 }
 
-// observeTime handles the time t from the peer, which is 0 if the peer lacks it. requestedAt is when this node sent the
-// heartbeat that the peer responds to, or zero if t is unsolicited.
+// observeTime handles the TTL clock time t reported by the peer, which is 0 if the peer does not know it. requestedAt
+// is the send time of the heartbeat that the peer is responding to, or zero if t is unsolicited.
 func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 	c := &p.node.clock
 	now := p.node.now
@@ -173,9 +177,9 @@ func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 
 	switch {
 	case c.known && t > c.at(now):
-		// A much later time comes from a node whose wall clock was set. Then the time no longer comes from this node,
-		// and a step of its own wall clock must not count a second time. A slightly later time proves nothing,
-		// because this node's own time comes back from its peers.
+		// A much later time means that another node's wall clock was corrected. Clear fromOwnWall, so that a correction
+		// of this node's wall clock is not applied on top. A slightly later time may just be this node's own time,
+		// echoed by a peer.
 		c.fromOwnWall = c.fromOwnWall && t < c.at(now).After(minWallStep)
 		c.set(t, now)
 	case !c.known && t != 0 && requestedAt != 0:

@@ -5,19 +5,21 @@ import (
 	"pipelinedht/partition/failpoint"
 )
 
-// A transaction takes effect when it is decided, in the anchor's partition. Until its intents are resolved, the store
-// has old values for their keys. So a read first waits for the intent on its key (T3 in package txn).
+// The read barrier
 //
-// This barrier must come before the store is read. CheckRead would be too late:
+// A transaction takes effect at its commit point, but the store keeps the old values until the transaction's intents
+// (locks with pending writes) are resolved. A read must therefore wait for the intent on its key (T3 in package txn).
+//
+// The wait must come before the store is read. Checking afterwards, in CheckRead, would allow this:
 //
 //	the reader reads the old value of b
 //	the intent on b is resolved
-//	CheckRead finds nothing, and the reader returns a value that was outdated before it started
+//	CheckRead finds no intent, and the reader returns a value that was stale before the read began
 //
-// An intent that is made after the barrier belongs to a transaction that is decided later still, so it does not matter.
+// An intent created after the barrier can be ignored, because its transaction commits after the read began.
 
-// IsClear reports whether no read of a partition has to wait at the barrier. That stays so until the next Prepare, or
-// the end of the term. term and the errors are as in CheckRead.
+// IsClear reports whether a partition has no intents that a read would have to wait for. A true result holds until the
+// next Prepare or the end of the term. term and the errors are as in CheckRead.
 func (n *Node) IsClear(id partition.ID, term partition.Term) (bool, error) {
 	p, err := n.servingPrimary(id, term)
 	return err == nil && len(p.locks)+len(p.resolving) == 0, err
@@ -42,8 +44,9 @@ func (n *Node) Locked(id partition.ID, from, to []byte) (keys [][]byte) {
 	return keys
 }
 
-// AwaitIntent is the barrier for one key. If it returns true, the caller waits for a Completion for t before it reads.
-// After ErrRetry it starts over. A stuck lock is an error at once. IsClear must have returned no error.
+// AwaitIntent checks whether a read of key must wait for a transaction's intent. If it returns true, the caller waits
+// for the Completion for t before reading, and starts over on ErrRetry. It fails immediately if the lock is stuck.
+// IsClear must have returned no error.
 func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool, err error) {
 	p := n.replicas[id].primary
 	if failpoint.On(failpoint.SkipBarrier) {

@@ -9,9 +9,11 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// This file is the anchor's side of a transaction: it decides attempts, or aborts them. See package txn.
+// This file commits and aborts transaction attempts at the primary of the anchor, a transaction's lowest key. See
+// package txn.
 
-// decide evaluates the last line of an attempt, and appends its write and the receipt as a pair.
+// decide evaluates a transaction's last operation, and atomically appends its write and the receipt that records the
+// decision.
 func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
 	key := s.Line.Op.Key
 	receiptKey := s.Attempt.Receipt.ReceiptKey()
@@ -40,7 +42,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 		return p.enqueue(key, l, &queuedWrite{ticket: t, step: s, lookups: lookups})
 	}
 
-	// Nobody will ask for the decision of a mere read, whose receipt would hold the value for a minute or two.
+	// A read-only request needs no receipt. Nobody would look it up, and it would store the value for a minute or two.
 	onlyReads := s.Receipt.Fingerprint == 0 && len(s.Receipt.Partitions) == 0 && !s.Line.Writes()
 	if !onlyReads {
 		if err := p.checkReceiptSpace(s, &lookups.Key); err != nil {
@@ -60,14 +62,15 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	receipt := s.Receipt
 	receipt.Anchor = reply.Result
 	receipt.Committed = receipt.Committed && !reply.Result.Failed
-	isForgettable := !receipt.Committed && (receipt.Fingerprint == 0 || s.WaitsAgain) // no retry will ask for this refusal
+	// A rejection needs no receipt if no retry will look it up.
+	isForgettable := !receipt.Committed && (receipt.Fingerprint == 0 || s.WaitsAgain)
 	if reply.Status != txn.Done || onlyReads || isForgettable {
 		return p.replyAfter(after, t, reply)
 	}
 
 	if p.isAtReceiptLevel() {
 		if receipt.Committed && len(receipt.Partitions) > 0 {
-			receipt.DecidedAt = p.node.clock.expiry(0, p.node.now) // as for the anchor's own TTL
+			receipt.DecidedAt = p.node.clock.expiry(0, p.node.now) // the same base time as for the anchor key's TTL
 			reply.DecidedAt = receipt.DecidedAt
 		}
 		if receipt.Fingerprint == 0 && len(receipt.Anchor.Value) > maxAnonymousValue {
@@ -87,13 +90,14 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	return nil
 }
 
-// maxAnonymousValue is the size of the largest value that a receipt without an idempotency key keeps. Only a coordinator
-// that has missed the reply asks for it, and can read the key again. If the key has changed since, the client gets an
-// unknown outcome, although the transaction has committed.
+// maxAnonymousValue is the largest value, in bytes, stored in a receipt without an idempotency key. Only a coordinator
+// that missed the reply needs the value, and it can read the key again. If the key has changed by then, the client gets
+// an unknown outcome although the transaction committed.
 const maxAnonymousValue = 1 << 10
 
-// abort makes sure that an attempt is not decided from now on, and responds with the receipt if there is one. That may
-// be of another attempt, and expire before this one's deadline, so the abort is recorded in any case.
+// abort prevents an attempt from being decided in the future, and replies with the request's receipt if one exists. The
+// abort is recorded even then, because the receipt may belong to another attempt and expire before this attempt's
+// deadline.
 func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
 	if s.AtReceiptLevel && !p.isAtReceiptLevel() {
 		return errLevelRises
@@ -116,8 +120,8 @@ func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
 	return p.replyAfter(0, t, &txn.Reply{Status: status})
 }
 
-// isAtReceiptLevel says by which rule this primary has new receipts named (see identity.go in package txn), and whether
-// all nodes can read the fields that records and replies have from that level on.
+// isAtReceiptLevel reports whether the cluster has reached partition.ReceiptLevel. That level changes how receipts are
+// named (txn/identity.go), and adds fields to records and replies.
 func (p *primary) isAtReceiptLevel() bool { return p.node.m.Level >= partition.ReceiptLevel }
 
 // findReceipt responds to a step with the request's receipt, if there is one.
@@ -136,17 +140,18 @@ func (p *primary) findReceipt(t Ticket, s *txn.Step, key []byte, lookup *Lookup)
 	switch {
 	case err != nil:
 		return true, fmt.Errorf("%w: a receipt in partition %d: %v", partition.ErrUnknown, p.id, err)
-	case p.row.IsShort(): // as in completeCommitted
+	case p.row.IsShort(): // too few replicas are in sync to acknowledge a write
 		return true, fmt.Errorf("%w: too few replicas of partition %d have the decision", partition.ErrUnknown, p.id)
 	case isOfOtherRequest || exceedsLane:
-		// The sender has no use for the results, and has not chosen a lane that they fit.
+		// Omit the results. The sender does not need them, and they may be too large for the lane that it chose.
 		receipt.Prepared = nil
 		receipt.Anchor = txn.Result{}
 	}
 	return true, p.replyAfter(after, t, &txn.Reply{Status: txn.Found, Receipt: receipt})
 }
 
-// maxSmallReceipt is above the size of any receipt without values, and far below that of a message on the Small lane.
+// maxSmallReceipt is the size limit for returning a receipt on the Small lane. It exceeds any receipt without values,
+// and is far below the lane's message limit.
 const maxSmallReceipt = 64 << 10
 
 // statusOf returns Done if this primary may still decide an attempt, and otherwise Aborted or TooLate.
@@ -168,10 +173,10 @@ func (p *primary) statusOf(a *txn.Attempt) (txn.Status, error) {
 	return txn.Done, nil
 }
 
-// abortedAttempts has the attempts that were aborted in this term, until their deadlines.
+// abortedAttempts remembers the transaction attempts aborted in this term until their deadlines pass.
 type abortedAttempts struct {
 	ids   map[partition.OpID]bool
-	order []abortedAttempt // about by deadline
+	order []abortedAttempt // roughly sorted by deadline
 }
 
 type abortedAttempt struct {
@@ -197,17 +202,19 @@ func (as *abortedAttempts) prune(now partition.Time) {
 	}
 }
 
-// maxReceiptsWhenFull is how many receipts a node makes within a txn.RetryWindow in partitions without space: about
-// 10 MB. A full disk must not stop counters and deletes (see checkReplicas), but receipts must not use up its reserve.
+// maxReceiptsWhenFull limits the receipts that a node writes per txn.RetryWindow in partitions that are out of space,
+// to about 10 MB. Counters and deletes must keep working on a full disk (see checkReplicas), but their receipts must
+// not exhaust the reserved space.
 const maxReceiptsWhenFull = 100_000
 
-// receiptQuota counts those receipts.
+// receiptQuota counts receipts against maxReceiptsWhenFull.
 type receiptQuota struct {
 	since health.Instant
 	used  int
 }
 
-// checkReceiptSpace is checkReplicas for a Decide.
+// checkReceiptSpace returns an error if too few replicas are in sync or have the disk space for a Decide and its
+// receipt.
 func (p *primary) checkReceiptSpace(s *txn.Step, lookup *Lookup) error {
 	noSpace := p.checkReplicas(&partition.Op{Kind: partition.OpPut}, lookup)
 	if noSpace == nil || len(s.Receipt.Partitions) > 0 || s.Line.Get {

@@ -15,18 +15,19 @@ import (
 
 // Intents
 //
-// An intent is a transaction's lock on one key: see package txn for the protocol and its invariants. It is a record
-// under a hidden key, which the primary also has in memory, with the writes that wait for it.
+// An intent is a transaction's lock on one key; package txn describes the protocol and its invariants. It is stored as
+// a record under a hidden key. The primary also keeps it in memory, along with the requests that wait for it.
 //
-// A lock ends when its Resolve is appended, not when that commits. The next write of the key follows it in the log, and
-// so cannot commit without it. A hot key thus passes from one transaction to the next within one fsync.
+// A lock is released as soon as its Resolve is appended, without waiting for the commit. This is safe because the key's
+// next write comes later in the log and cannot commit first. A hot key thus passes from one transaction to the next
+// within one fsync.
 
-// keyLock is an intent, and what waits for it.
+// keyLock is an intent together with the requests that wait for it.
 type keyLock struct {
 	txn.Intent
-	stamp   partition.Stamp // of the intent's record
-	since   health.Instant  // when the intent was made, or adopted
-	dueAt   health.Instant  // when OverdueIntents returns it next
+	stamp   partition.Stamp // timestamp of the intent's record
+	since   health.Instant  // when the intent was created, or loaded during recovery
+	dueAt   health.Instant  // when OverdueIntents next reports the intent
 	queue   []*queuedWrite  // oldest first
 	readers []Ticket
 	// isReleased is set if the attempt is aborted, but too few replicas are in sync to remove its intent.
@@ -36,25 +37,26 @@ type keyLock struct {
 // queuedWrite is an operation or a step that waits for a locked key. Its lookups are kept current meanwhile.
 type queuedWrite struct {
 	ticket  Ticket
-	op      partition.Op // unless step is set
+	op      partition.Op // unused if step is set
 	step    *txn.Step
 	lookups StepLookups
-	// dueAt is for the lock that a Prepare takes. Its time in the queue counts, because its coordinator may have timed
-	// out meanwhile. A queue of such attempts would otherwise block the key for intentOverdue each.
+	// dueAt becomes keyLock.dueAt when a queued Prepare acquires the lock. Time in the queue counts, because the
+	// coordinator may time out meanwhile. Otherwise each abandoned attempt in the queue would block the key for
+	// intentOverdue.
 	dueAt health.Instant
 }
 
 // StepLookups are the records that a step depends on.
 type StepLookups struct {
-	Key     Lookup // for Prepare, Check and Decide; with the value for a get or an add
-	Receipt Lookup // for Decide, Abort and Rescue; with the value
+	Key     Lookup // for Prepare, Check and Decide; a get or add also needs the value
+	Receipt Lookup // for Decide, Abort and Rescue; includes the value
 }
 
 const (
-	// intentOverdue is the age at which a primary asks whether an intent's coordinator is still at work. Most intents
-	// live for milliseconds.
+	// intentOverdue is the age at which a primary checks whether an intent's coordinator is still running the attempt.
+	// Most intents last for milliseconds.
 	intentOverdue = 500 * time.Millisecond
-	// intentRecheck is how often it asks from then on.
+	// intentRecheck is the interval between further checks of an overdue intent.
 	intentRecheck = 200 * time.Millisecond
 )
 
@@ -101,7 +103,7 @@ func (p *primary) step(t Ticket, s *txn.Step, lookups StepLookups, wall partitio
 	return p.abort(t, s, lookups)
 }
 
-// prepare evaluates a line, and stores the result as an intent.
+// prepare evaluates one operation of a transaction, and stores the result as an intent.
 func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
 	key := s.Line.Op.Key
 	if p.node.now < p.node.pausedUntil {
@@ -145,8 +147,8 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 	return nil
 }
 
-// checkLine evaluates a line of an attempt that is refused anyway. A locked key has no known value, because its intent
-// may be committed.
+// checkLine evaluates an operation of an already rejected transaction, without locking or writing. It replies Busy for
+// a locked key, whose value is unknown because the intent may have committed.
 func (p *primary) checkLine(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
 	key := s.Line.Op.Key
 	if p.locks[string(key)] != nil {
@@ -163,20 +165,22 @@ func (p *primary) checkLine(t Ticket, s *txn.Step, lookups StepLookups, wall par
 		return err
 	}
 
-	// The client is told only of a failure, so only that must wait until the write that it reveals is committed.
+	// The client only sees failed checks, so only a failure must wait for the pending write that it would reveal.
 	if !reply.Result.Failed {
 		after = 0
 	}
 	return p.replyAfter(after, t, reply)
 }
 
-// startsTTL reports whether the entry of an operation has the operation's TTL, and not the expiry of the old value.
+// startsTTL reports whether write starts the operation's TTL, as opposed to keeping the old value's expiry or having
+// none.
 func startsTTL(op *partition.Op, write *partition.Entry) bool {
 	keepsExpiry := write.Existed && (op.KeepEnd || op.Kind == partition.OpAdd)
 	return write.Kind == partition.EntryPut && op.TTL != 0 && !keepsExpiry
 }
 
-// evaluateLine is evaluate for a line of a transaction.
+// evaluateLine evaluates one operation of a transaction. It returns the entry to write, which is zero if nothing
+// changes, and the reply.
 func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp) (partition.Entry, *txn.Reply, error) {
 	op := &s.Line.Op
 	rec := &lookup.Record
@@ -215,8 +219,8 @@ func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp
 	return write, &txn.Reply{Result: res}, nil
 }
 
-// resolve removes an intent, with its write or without, and executes the writes that have waited for it. It needs no
-// disk space, because a full disk must not keep keys locked.
+// resolve removes an intent, applies its write if the transaction committed, and executes the writes queued behind it.
+// It skips the disk space check, because a full disk must not keep keys locked.
 func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 	key := s.Line.Op.Key
 	l := p.locks[string(key)]
@@ -227,7 +231,7 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 		return err
 	}
 
-	if l != nil && l.Attempt.ID != s.Attempt.ID { // its Prepare may still be waiting
+	if l != nil && l.Attempt.ID != s.Attempt.ID { // this attempt's Prepare may still be queued
 		p.dropQueued(l, errReleased, func(id partition.OpID) bool { return id == s.Attempt.ID })
 	}
 	if l == nil || l.Attempt.ID != s.Attempt.ID {
@@ -252,7 +256,7 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 	return nil
 }
 
-// dropQueued fails the steps of some attempts that wait for a lock.
+// dropQueued fails the steps in the lock's queue that belong to matching attempts.
 func (p *primary) dropQueued(l *keyLock, err error, matches func(attempt partition.OpID) bool) {
 	l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool {
 		drop := q.step != nil && matches(q.step.Attempt.ID)
@@ -263,7 +267,8 @@ func (p *primary) dropQueued(l *keyLock, err error, matches func(attempt partiti
 	})
 }
 
-// removeIntent unlocks a key. It appends the removal of the intent, as a pair with write unless that has no Kind.
+// removeIntent unlocks a key and appends the removal of its intent. If write has a Kind, it is appended atomically with
+// the removal.
 func (p *primary) removeIntent(done waiter, key []byte, write partition.Entry, wall partition.Stamp) {
 	l := p.locks[string(key)]
 	p.unlock(string(key))
@@ -290,11 +295,12 @@ func (p *primary) runQueue(key []byte, queue []*queuedWrite, wall partition.Stam
 		if l != nil {
 			l.dueAt = queue[0].dueAt
 		}
-		queue[0] = nil // so that its value can be freed
+		queue[0] = nil // let the garbage collector free the value
 		queue = queue[1:]
 	}
 
-	// Whatever was written here is still uncommitted, so this catches every change that the rest has waited through.
+	// Update the lookups of the writes that stay queued. All entries appended above are still uncommitted, so refresh
+	// sees every change.
 	for _, q := range queue {
 		p.refresh(key, &q.lookups.Key, false)
 		if q.step != nil && q.step.Kind == txn.Decide {
@@ -327,8 +333,8 @@ func (p *primary) runQueued(q *queuedWrite, wall partition.Stamp) {
 	}
 }
 
-// replyAfter responds to a step that has made no entry, once the entry on which the reply depends is committed. Such a
-// reply is a read, so it needs leases.
+// replyAfter replies to a step that appended no entry, once entry seq, on which the reply depends, is committed. Such a
+// reply is effectively a read, so it needs leases.
 func (p *primary) replyAfter(seq partition.Seq, t Ticket, reply *txn.Reply) error {
 	switch {
 	case seq > p.log.Commit:
@@ -361,7 +367,8 @@ func (p *primary) unlock(key string) {
 	p.node.intents--
 }
 
-// dropLocks forgets the intents at the end of the term, and fails what waits for them. None of that took effect.
+// dropLocks discards the in-memory intents at the end of the term, and fails the waiting requests, none of which took
+// effect.
 func (p *primary) dropLocks() {
 	for _, key := range slices.Sorted(maps.Keys(p.locks)) {
 		p.failQueue(p.locks[key], partition.ErrNotPrimary)
@@ -369,7 +376,7 @@ func (p *primary) dropLocks() {
 	}
 }
 
-// failQueue fails all that waits for a lock.
+// failQueue fails all requests that wait for a lock.
 func (p *primary) failQueue(l *keyLock, err error) {
 	for _, q := range l.queue {
 		p.node.out.complete(Completion{Ticket: q.ticket, Err: err})
@@ -398,15 +405,15 @@ func (n *Node) Cancel(t Ticket, id partition.ID) {
 	}
 }
 
-// storedIntents is the progress of loading the intents, the last step of recovery (T2).
+// storedIntents tracks the loading of intents from the store, which is the last step of recovery (T2 in package txn).
 type storedIntents struct {
 	loading bool
 	loaded  bool
-	at      partition.EntryID // where the log ended when they were read
+	at      partition.EntryID // end of the log when the intents were read
 	records []partition.KeyState
 }
 
-// hasIntents reports whether the intents of the log are in memory. If not, it has them read.
+// hasIntents reports whether the partition's intents have been loaded. If not, it starts a job to load them.
 func (p *primary) hasIntents() bool {
 	s := &p.stored
 	hasNone := p.node.m.Level < partition.TxnLevel || p.log.Last.Seq == 0
@@ -440,15 +447,15 @@ func (p *primary) adoptIntents() {
 	p.stored = storedIntents{}
 }
 
-// OverdueIntent is an attempt that has held keys on this node for long.
+// OverdueIntent is a transaction attempt that has held locks on this node for unusually long.
 type OverdueIntent struct {
 	Attempt txn.Attempt
 	Keys    [][]byte
 }
 
-// OverdueIntents returns the attempts that the caller should finish (txn.Finish), unless their coordinators are still
-// at work. It returns them again for as long as their intents exist. It also fails what waits for a stuck lock, so call it
-// at every tick.
+// OverdueIntents returns the attempts that the caller should complete with txn.Finish, unless their coordinators are
+// still running them. An attempt is returned repeatedly while its intents exist. OverdueIntents also fails requests
+// that wait for a stuck lock, so call it at every tick.
 func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
 	n.setTime(now)
 	if n.intents == 0 {
@@ -511,7 +518,7 @@ func (n *Node) OldestIntent(id partition.ID, term partition.Term, now health.Ins
 
 // resolvingIntent is an intent whose Resolve is not committed yet.
 type resolvingIntent struct {
-	seq      partition.Seq // of the entry that removes it
+	seq      partition.Seq // the entry that removes the intent
 	key      []byte
 	deadline partition.Time
 }
@@ -526,7 +533,7 @@ func (p *primary) lastResolve(key []byte) partition.Seq {
 	return 0
 }
 
-// PauseTransactions refuses new intents, and the decisions of attempts that have some, until the given instant. So all
-// intents soon go, and no transaction is in part on this node and in part still to come. An instant that has passed
-// ends the pause.
+// PauseTransactions rejects Prepares, and Decides of attempts that have intents, until the given time. The existing
+// intents are soon resolved, after which no transaction is partly applied on this node. Passing a time in the past ends
+// the pause.
 func (n *Node) PauseTransactions(until health.Instant) { n.pausedUntil = until }

@@ -8,10 +8,11 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// This file is the primary's side of a transaction that reads without locks. Package txn has the argument.
+// This file is the primary's side of optimistic reads, which let a read-only transaction run without locks. Package txn
+// explains why they are correct.
 
-// Look sets l.AtRest. In a first look it also sets l.Since, and the caller reads the key from the store afterwards. That
-// read needs no check of its own, because the second look covers it.
+// Look handles one key of an optimistic read, and sets l.AtRest. In the read round it also sets l.Since, and the caller
+// then reads the key from the store. That read needs no CheckRead, because the validation round covers it.
 func (n *Node) Look(l *txn.Look, now health.Instant) {
 	n.setTime(now)
 	n.usedAt = n.now
@@ -30,7 +31,8 @@ func (n *Node) Look(l *txn.Look, now health.Instant) {
 	l.AtRest = p.isAtRest(l)
 }
 
-// isAtRest reports whether a key has had no entry since the first look, and a plain read would return it at once (T13).
+// isAtRest reports whether the key has not been written since the read round, and an ordinary read of it would succeed
+// without waiting (T13 in package txn).
 func (p *primary) isAtRest(l *txn.Look) bool {
 	lock := p.locks[string(l.Key)]
 	if lock != nil && lock.blocksReads() {
@@ -46,11 +48,12 @@ func (p *primary) isAtRest(l *txn.Look) bool {
 	return p.checkRead(l.Key) == nil && !p.recent.mayHave(l.Key, l.Since.Seq, p.log.Last.Seq)
 }
 
-// recentEntries is how many entries a partition may get between two looks. At 10,000 a second, these last for 12 ms.
+// recentEntries is how many entries a partition may append between the two rounds of an optimistic read before
+// validation fails. At 10,000 writes a second, this covers 12 ms.
 const recentEntries = 128
 
-// recentKeys is a ring with the hashed keys of a term's newest entries. By it, a second look needs no read of the store,
-// and writes of other keys do not disturb it.
+// recentKeys is a ring buffer of the key hashes of a term's newest entries. It lets the primary validate an optimistic
+// read without reading the store, and without conflicts from writes to other keys.
 type recentKeys [recentEntries]uint32
 
 func (r *recentKeys) add(key []byte, seq partition.Seq) { r[seq%recentEntries] = recentHash(key) }
@@ -73,5 +76,5 @@ func (r *recentKeys) mayHave(key []byte, after, last partition.Seq) bool {
 	return false
 }
 
-// recentHash takes the upper bits, because the keys of a partition agree in the lowest.
+// recentHash uses the upper bits of the hash, because the keys of one partition share the low bits.
 func recentHash(key []byte) uint32 { return uint32(xxhash.Sum64(key) >> 32) }

@@ -8,19 +8,20 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// A lock lasts for as long as the partition that decides its attempt is unavailable, or its own has too few replicas to
-// remove it. This file keeps such a lock from blocking more than it must.
+// A transaction's lock cannot be removed while the partition that decides the transaction is unavailable, or while the
+// lock's own partition has too few in-sync replicas. This file limits what such a stuck lock can block.
 
-// stuckAfter is the age from which nothing waits for a lock at its primary. Most locks last for milliseconds.
+// stuckAfter is the age at which a lock counts as stuck, so that requests fail instead of waiting for it. Most locks
+// last for milliseconds.
 const stuckAfter = time.Second
 
-// isStuck reports whether one intent has held its key for long. The reason does not matter, and a queue whose lock
-// passes from one attempt to the next is never stuck, however long it is.
+// isStuck reports whether the intent has held its key for stuckAfter, for whatever reason. A lock that keeps passing
+// from one attempt to the next is never stuck, however long its queue.
 func (l *keyLock) isStuck(now health.Instant) bool { return now.Sub(l.since) >= stuckAfter }
 
-// enqueue has a write or a step wait for the lock on a key, unless that is stuck. A request that is refused waits at the
-// node that took it, and so uses up nothing that this primary needs for other keys. A transaction also releases its
-// other keys before it retries. Otherwise they would be stuck too, and then the keys of those who wait for them.
+// enqueue queues a write or step behind a key's lock, or rejects it if the lock is stuck. A rejected request is retried
+// by the node that received it, so it ties up no resources at this primary. A transaction also releases its other locks
+// before it retries, which keeps stuck locks from cascading.
 func (p *primary) enqueue(key []byte, l *keyLock, q *queuedWrite) error {
 	if l.isStuck(p.node.now) {
 		return l.blockedError(key)
@@ -29,8 +30,9 @@ func (p *primary) enqueue(key []byte, l *keyLock, q *queuedWrite) error {
 	return nil
 }
 
-// admitReaders lets reads pass an intent that was released, but cannot be removed. Its write never takes effect: an
-// attempt whose release fails is not decided. The next primary learns this again when it finishes the intent.
+// admitReaders lets reads ignore an aborted intent that cannot be removed yet. This is safe because an attempt never
+// commits after one of its releases has failed. The flag is not stored; the next primary rediscovers the abort through
+// txn.Finish.
 func (p *primary) admitReaders(key []byte, l *keyLock) {
 	l.isReleased = true
 	earlier := p.lastResolve(key)
@@ -44,7 +46,7 @@ func (p *primary) admitReaders(key []byte, l *keyLock) {
 	l.readers = nil
 }
 
-// blockedError names the lock on a key, for a request that gives up on it.
+// blockedError returns the error for a request that stops waiting for the lock on key.
 func (l *keyLock) blockedError(key []byte) error {
 	return fmt.Errorf("%w: %.100q is still locked by a transaction that partition %d decides",
 		partition.ErrUnavailable, key, l.Attempt.Home)
@@ -53,13 +55,13 @@ func (l *keyLock) blockedError(key []byte) error {
 // StuckLock describes a lock for operators.
 type StuckLock struct {
 	Key         string
-	Partition   partition.ID // of the key
+	Partition   partition.ID // the key's partition
 	DecidedIn   partition.ID // the partition that decides the lock's transaction
 	Age         time.Duration
-	BlocksReads bool // it always blocks writes
+	BlocksReads bool // reads are blocked as well as writes
 }
 
-// outranks reports whether operators should rather learn of l than of other.
+// outranks reports whether l is more important to show to operators than other.
 func (l *StuckLock) outranks(other *StuckLock) bool {
 	switch {
 	case l.BlocksReads != other.BlocksReads:

@@ -8,22 +8,22 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// window holds a primary's newest entries in memory: all uncommitted ones, and those that another replica may still
-// need.
+// logTail holds a primary's newest entries in memory: all uncommitted entries, and committed entries that another
+// replica may still need.
 type window struct {
 	base    partition.EntryID // the last entry that was dropped
 	entries []partition.Entry // after base, without gaps; shared with messages and writes, so read-only
-	bytes   int               // of entries
+	bytes   int               // total size of entries
 	garbage int               // bytes of dropped entries that the backing array still holds
 }
 
 // last returns the sequence of the newest entry.
 func (w *window) last() partition.Seq { return w.base.Seq + partition.Seq(len(w.entries)) }
 
-// at returns an entry that the window holds.
+// at returns the entry with sequence seq, which must be in the tail.
 func (w *window) at(seq partition.Seq) *partition.Entry { return &w.entries[seq-w.base.Seq-1] }
 
-// push appends entries, and returns the window's own copies.
+// push appends entries, and returns the tail's own copies.
 func (w *window) push(entries ...partition.Entry) []partition.Entry {
 	for i := range entries {
 		w.bytes += entries[i].Size()
@@ -33,9 +33,10 @@ func (w *window) push(entries ...partition.Entry) []partition.Entry {
 	return w.entries[n-len(entries) : n : n]
 }
 
-// unit returns how many entries after the sequence after must travel in one message, and their size. A replica stores
-// a message atomically, so no log ends inside a pair. A user's key that a hidden one follows by chance counts as a pair
-// too, which does no harm.
+// unit returns the count and size of the entries, starting at after+1, that must be sent in one message. A
+// transaction's write and the hidden-key entry that follows it form a pair, and a replica stores each message
+// atomically, so no log ends inside a pair. Unrelated entries that happen to look like a pair are also kept together,
+// which is harmless.
 func (w *window) unit(after partition.Seq) (entries, bytes int) {
 	rest := w.entries[after-w.base.Seq:]
 	if len(rest) > 1 && txn.IsHidden(rest[1].Key) && !txn.IsHidden(rest[0].Key) && !failpoint.On(failpoint.SplitPairs) {
@@ -44,8 +45,8 @@ func (w *window) unit(after partition.Seq) (entries, bytes int) {
 	return 1, rest[0].Size()
 }
 
-// next returns the entries for one message, starting after the sequence after, with the ID of the preceding entry and
-// their size. A unit of largeBytes or more travels alone. Smaller ones fill an AppendBatch.
+// next returns the entries for one message, starting at after+1, along with the preceding entry's ID and their total
+// size. An entry or pair of at least largeBytes is returned alone. Smaller entries fill an AppendBatch.
 func (w *window) next(after partition.Seq, largeBytes int) (prev partition.EntryID, entries []partition.Entry, bytes int) {
 	prev = w.base
 	if after > w.base.Seq {
@@ -68,7 +69,7 @@ func (w *window) next(after partition.Seq, largeBytes int) (prev partition.Entry
 	return prev, rest[:n:n], bytes
 }
 
-// maxGarbage limits window.garbage, unless half of the window's size is more.
+// The log tail is reallocated when logTail.garbage exceeds both maxGarbage and half the size of the live entries.
 const maxGarbage = 64 << 10
 
 // drop drops the entries up to and including upto.
@@ -97,13 +98,12 @@ func (w *window) drop(upto partition.Seq) {
 	}
 }
 
-// transferWindowFactor multiplies Config.WindowBytes during a transfer. The window then keeps the entries that are
-// written meanwhile, so that the receiver can continue from it. Config.MaxTransfers limits how many windows grow at a
-// time.
+// transferWindowFactor multiplies Config.WindowBytes during a transfer, so that the log tail can hold the entries that
+// the receiver needs afterwards. Config.MaxTransfers limits how many tails are enlarged at a time.
 const transferWindowFactor = 64
 
-// shrinkWindow drops the committed entries that no replica waits for. Above Config.WindowBytes it also drops those that
-// only learners need.
+// shrinkWindow drops the committed entries that no replica needs. If the log tail still exceeds its limit, it also
+// drops entries that only learners need.
 func (p *primary) shrinkWindow() {
 	keep := p.log.Commit
 	mustKeep := p.log.Commit

@@ -22,7 +22,7 @@ type Lookup struct {
 // live reports whether the key has a value.
 func (s *Lookup) live() bool { return s.Found && !s.Record.Tombstone }
 
-// Applied returns the newest sequence of a partition that the store surely has, for a Lookup.
+// Applied returns the last sequence of a partition that is known to be in the store, for use as Lookup.Applied.
 func (n *Node) Applied(id partition.ID) partition.Seq {
 	r := n.replica(id)
 	if r != nil {
@@ -33,10 +33,11 @@ func (n *Node) Applied(id partition.ID) partition.Seq {
 
 // Propose executes a write on this node as primary. wall is the trusted wall clock. Propose retains op's slices.
 //
-// If accepted is true, a Completion for t will follow; a write of a locked key first waits in its queue. Otherwise nothing
-// took effect, and out or err is the result: ErrNeedRecord, ErrExpired, partition.ErrNotPrimary, ErrUnavailable, or
-// ErrOldID with the commit sequence for a new ID in out. A retry of a committed write gets its first outcome, or
-// partition.ErrUnknown.
+// If accepted is true, a Completion for t will follow. A write to a locked key first waits in the lock's queue.
+//
+// Otherwise this call changed nothing, and out or err is the result. The errors are ErrNeedRecord, ErrExpired,
+// partition.ErrNotPrimary, ErrUnavailable and ErrOldID. With ErrOldID, out.Commit is the commit sequence to use with a
+// new operation ID. A retry of a committed write returns the original outcome, or partition.ErrUnknown.
 func (n *Node) Propose(
 	t Ticket, op *partition.Op, lookup Lookup, now health.Instant, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
@@ -67,7 +68,7 @@ func (p *primary) propose(
 			p.wait(waiter{seq: seq, ticket: t, kind: waitWrite})
 			return true, out, nil
 		}
-		if len(p.row.InSync) < p.minInSync(op) { // as in completeCommitted
+		if len(p.row.InSync) < p.minInSync(op) { // too few replicas are in sync to acknowledge the write
 			return false, out, partition.ErrUnknown
 		}
 		return false, done, nil
@@ -89,7 +90,7 @@ func (p *primary) propose(
 	switch {
 	case lock == nil || failpoint.On(failpoint.IgnoreLocks):
 		lock = nil
-	case op.Kind == partition.OpExpire: // whoever asks for it holds other locks, or a worker, and must not wait
+	case op.Kind == partition.OpExpire: // must not wait, because the caller holds other locks or occupies a worker
 		return false, out, lock.blockedError(op.Key)
 	case !p.passesLock(op, &lookup, lock):
 		err := p.enqueue(op.Key, lock, &queuedWrite{ticket: t, op: *op, lookups: StepLookups{Key: lookup}})
@@ -99,7 +100,7 @@ func (p *primary) propose(
 	isPending := latest != 0
 	oldExpiry := lookup.Record.Expires
 	if !isPending && !op.NeedsRecord() {
-		lookup = Lookup{} // it may be stale, which is good enough for Entry.Ended only
+		lookup = Lookup{} // the lookup may be stale, so use it only for Entry.Ended
 	}
 	if err := p.checkTime(op, &lookup); err != nil {
 		return false, out, err
@@ -122,7 +123,7 @@ func (p *primary) propose(
 		return true, out, nil
 	case isPending: // the outcome depends on an uncommitted entry
 		p.wait(waiter{seq: latest, ticket: t, kind: waitUnchanged, outcome: unchanged})
-	case !p.hasLeases(): // an outcome without an entry is a read
+	case !p.hasLeases(): // a write that changes nothing is effectively a read, so it needs leases
 		return false, out, errNoLease
 	}
 
@@ -131,8 +132,8 @@ func (p *primary) propose(
 	return isPending, unchanged, nil
 }
 
-// refresh replaces a lookup by the key's newest uncommitted entry, if it has one, and returns that entry's sequence.
-// Otherwise it returns 0, and ErrNeedRecord if the lookup is needed and may be stale.
+// refresh updates lookup from the key's newest uncommitted entry, and returns that entry's sequence, or 0 if there is
+// none. It returns ErrNeedRecord if needed is set and the lookup is missing or may be stale.
 func (p *primary) refresh(key []byte, lookup *Lookup, needed bool) (partition.Seq, error) {
 	latest, isPending := p.pending[string(key)]
 	switch {
@@ -145,7 +146,8 @@ func (p *primary) refresh(key []byte, lookup *Lookup, needed bool) (partition.Se
 	return latest, nil
 }
 
-// remainingTTL returns what is left of a TTL after a write that keeps it, whose entry is zero if it failed.
+// remainingTTL returns the key's remaining TTL after a write that preserves the expiry. e is the write's entry, or zero
+// if the write failed.
 func (p *primary) remainingTTL(e *partition.Entry, lookup *Lookup) time.Duration {
 	expires := e.Expires
 	if e.Kind == 0 && lookup.live() {
@@ -157,11 +159,11 @@ func (p *primary) remainingTTL(e *partition.Entry, lookup *Lookup) time.Duration
 	return p.node.Time(p.node.now).Until(expires)
 }
 
-// checkTime returns an error if the operation finds an expired value, or needs the TTL clock while that is unknown.
+// checkTime returns an error if the operation finds an expired value, or needs the TTL clock while the time is unknown.
 //
-// A client learns that a value has expired only once its deletion is committed. Otherwise the next primary, whose
-// clock may be a little behind, could show the value again. An import reveals no expiry to any client, so the later
-// record wins, expired or not.
+// A client may observe an expiry only after the value's deletion has committed. Otherwise the next primary, whose clock
+// may be slightly behind, could return the value again. Imports are exempt because they reveal nothing to clients: the
+// newer record wins, expired or not.
 func (p *primary) checkTime(op *partition.Op, lookup *Lookup) error {
 	expires := op.NeedsRecord() && !op.Imports() && lookup.live() && lookup.Record.Expires != 0
 	now := p.node.Time(p.node.now)
@@ -176,8 +178,8 @@ func (p *primary) checkTime(op *partition.Op, lookup *Lookup) error {
 	return nil
 }
 
-// checkImport returns an error if this node's map is too old for an import, or too new. Nothing is imported from a node
-// that is no longer a peer, because deletes since its removal have left no tombstones.
+// checkImport returns an error if this node's map is older than the import requires, or the importing node is no longer
+// a peer. Deletes since that node's removal have left no tombstones, so its imports could resurrect keys.
 func (p *primary) checkImport(op *partition.Op) error {
 	m := p.node.m
 	if m.Version < op.Since {
@@ -191,7 +193,8 @@ func (p *primary) checkImport(op *partition.Op) error {
 	return nil
 }
 
-// checkID returns an error unless an operation that dedupe does not know has surely never been executed.
+// checkID is called for an operation that dedupe.find did not find. It returns nil only if the operation has certainly
+// never been executed.
 func (p *primary) checkID(op *partition.Op) error {
 	switch p.dedupe.verdict(op, p.log.LogStart) {
 	case isLate:
@@ -211,7 +214,7 @@ func (p *primary) checkID(op *partition.Op) error {
 // minInSync returns how many replicas must be in sync for a write.
 func (p *primary) minInSync(op *partition.Op) int {
 	if op.Imports() && p.progress(op.ID.Node) != nil {
-		return 1 // a rescue: the replica that it comes from can get in sync only afterwards
+		return 1 // a rescue after a disk rollback must finish before its replica can rejoin the in-sync set
 	}
 	return p.row.MinInSync
 }
@@ -268,8 +271,9 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 	return nil
 }
 
-// accept assigns entries their IDs, appends them to the log and starts to replicate them. w waits for the last one. Two
-// entries are a pair: a user's key and then a hidden one, which every replica stores atomically (see window.unit).
+// accept assigns IDs to entries, appends them to the log and starts replicating them. w waits for the last entry. Two
+// entries must be a pair, a user key followed by a hidden key, which every replica stores atomically (see
+// logTail.unit).
 func (p *primary) accept(w waiter, entries ...partition.Entry) {
 	for i := range entries {
 		e := &entries[i]

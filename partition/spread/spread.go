@@ -13,16 +13,16 @@ import (
 	"pipelinedht/partition"
 )
 
-// Width is what a set of replicas spans. A greater width survives more.
+// Width describes how many failure domains a set of replicas spans. A greater width survives more failures.
 type Width uint8
 
 const (
-	OneNode  Width = iota // or none
-	TwoNodes              // or more, in one zone or without zones
-	TwoZones              // or more
+	OneNode  Width = iota // at most one node
+	TwoNodes              // two or more nodes, in one zone or in a cluster without zones
+	TwoZones              // two or more zones
 )
 
-// Of returns what these nodes span. Peers that are down count like all others; see Up.
+// Of returns the Width of nodes. It includes peers that are down; use Up to exclude them.
 func Of(m *partition.Map, nodes []partition.NodeID) Width {
 	if len(nodes) < 2 {
 		return OneNode
@@ -34,7 +34,7 @@ func Of(m *partition.Map, nodes []partition.NodeID) Width {
 	first := ""
 	for _, id := range nodes {
 		switch p, _ := m.Peer(id); {
-		case p.Zone == "": // a leaving peer may have none
+		case p.Zone == "": // a leaving peer may have no zone
 		case first == "":
 			first = p.Zone
 		case p.Zone != first:

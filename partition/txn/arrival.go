@@ -7,18 +7,18 @@ import (
 	"pipelinedht/partition"
 )
 
-// Arrival stands for the time at which a request reached its node.
+// Arrival represents the time at which a request reached its node.
 //
-// A request's deadline runs from when its coordinator starts. If the node was paused before that, the client may long
-// since have repeated the request elsewhere, and that receipt may have expired. Such a request must not be executed.
+// A request's deadline starts only when its coordinator does. If the node was paused before that, the client may have
+// retried elsewhere so long ago that the retry's receipt has expired. Executing the request could then apply it twice.
 type Arrival interface {
-	// IsStale reports whether the request may have waited through a long pause. The coordinator asks after it has taken
-	// its deadline, so that every pause is covered by one or the other.
+	// IsStale reports whether the request may have waited through a long pause. The coordinator calls it after setting
+	// the deadline, so that every pause is caught by either this check or the deadline.
 	IsStale() bool
 }
 
-// ErrStale refuses a request with an idempotency key whose Arrival is stale. It has no code of its own, so the Go client
-// knows it by its first words.
+// ErrStale rejects a request that has an idempotency key and a stale Arrival. It has no error code, so the Go client
+// recognizes it by the start of its text.
 var ErrStale = fmt.Errorf("%w: this node was paused, and the request may have waited too long to be recognized as a retry: "+
 	"send it again with the same idempotency key", partition.ErrUnavailable)
 

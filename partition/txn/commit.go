@@ -12,7 +12,8 @@ import (
 // This file is the coordinator's second phase: one Decide commits the transaction, and Resolves then turn its intents
 // into writes. The primary's side of a Decide is txn_commit.go in package replica.
 
-// commitStep returns the Decide that commits the attempt, unless the anchor's own line fails.
+// commitStep returns the Decide step that commits the attempt, provided that the operation on the anchor (the lowest
+// key) succeeds.
 func (co *coordinator) commitStep() *Step {
 	s := co.decideStep(co.req.Lines[co.anchor])
 	s.Receipt.Committed = true
@@ -34,8 +35,8 @@ func (co *coordinator) decideStep(line Line) *Step {
 	return s
 }
 
-// participants returns the partitions in which the attempt has intents that depend on its decision. Those of a request
-// that only reads do not: to commit them is to release them.
+// participants returns the partitions with intents that depend on the attempt's decision. A read-only request has none,
+// because its intents are simply released in either case.
 func (co *coordinator) participants() []partition.ID {
 	if co.onlyReads() {
 		return nil
@@ -48,7 +49,7 @@ func (co *coordinator) participants() []partition.ID {
 	return slices.Compact(ids)
 }
 
-// decide has the anchor's primary execute a Decide, and returns the request's receipt.
+// decide sends a Decide to the anchor's primary, and returns the request's receipt (its recorded decision).
 func (co *coordinator) decide(s *Step) (Receipt, error) {
 	reply, err := co.sendDecide(s)
 	if err != nil {
@@ -72,7 +73,7 @@ func (co *coordinator) decide(s *Step) (Receipt, error) {
 	return Receipt{}, errAborted
 }
 
-// sendDecide sends a Decide once. If its reply is lost, an Abort finds out what became of it.
+// sendDecide sends a Decide once. If the reply is lost, it sends an Abort to learn the outcome.
 func (co *coordinator) sendDecide(s *Step) (Reply, error) {
 	co.cluster.Send(s)
 	co.failedAt = co.home
@@ -86,7 +87,7 @@ func (co *coordinator) sendDecide(s *Step) (Reply, error) {
 	return reply, err
 }
 
-// earlierReceiptOr returns the receipt of an earlier send of the request, or cause if there is none.
+// earlierReceiptOr returns the stored receipt if the request is a retry, and otherwise the error cause.
 func (co *coordinator) earlierReceiptOr(cause error) (Receipt, error) {
 	reply, err := co.abort(co.fingerprint, partition.ErrUnavailable)
 	if err != nil {
@@ -98,8 +99,8 @@ func (co *coordinator) earlierReceiptOr(cause error) (Receipt, error) {
 	return co.withResults(&reply.Receipt)
 }
 
-// abort retries an Abort until it has a reply. Otherwise its error wraps outcome. A receipt in the reply has its
-// results if it has that fingerprint.
+// abort sends an Abort, retrying until it gets a reply. If it times out, the error wraps outcome. A receipt in the
+// reply includes its results only if it matches fingerprint.
 func (co *coordinator) abort(fingerprint uint64, outcome error) (Reply, error) {
 	for {
 		s := abortStep(co.attempt)

@@ -18,7 +18,7 @@ type Sender interface {
 // Cluster is the coordinator's view of the cluster, for one request.
 type Cluster interface {
 	Sender
-	// Look is Send for looks, which are all first or all second.
+	// Look is like Send, for one round of an optimistic read. All elements must belong to the same round.
 	Look(looks []Look)
 	// Level returns the feature level in this node's map.
 	Level() partition.Level
@@ -27,7 +27,7 @@ type Cluster interface {
 	// Begin returns a new attempt with ID, Cluster, Home and Term. The attempt counts as running until End.
 	Begin(home partition.ID) Attempt
 	End(id partition.OpID)
-	// Retry waits a moment after a step in partition p has failed with cause. If it is time to give up, it returns an
+	// Retry backs off after a step in partition p has failed with cause. If the request has timed out, it returns an
 	// error that wraps outcome.
 	Retry(p partition.ID, cause, outcome error) error
 }
@@ -37,8 +37,8 @@ var (
 	errTooLate = fmt.Errorf("%w: the request could not be decided within %v", partition.ErrUnavailable, Timeout)
 )
 
-// Execute coordinates a request. After partition.ErrUnknown, all of it or nothing takes effect. After any other
-// error this call has changed nothing.
+// Execute coordinates a transaction. If it returns partition.ErrUnknown, the transaction takes effect either completely
+// or not at all. Any other error means that this call changed nothing.
 func Execute(c Cluster, req *Request) (Response, error) {
 	co := newCoordinator(c, req)
 	for {
@@ -63,34 +63,34 @@ func isFinal(err error) bool {
 	return false
 }
 
-// coordinator is the state of one request. The line with the lowest key is its anchor, whose primary decides. A position
-// is an index into prepared, results and held. T5 and T7 are rules in doc.go.
+// coordinator is the state of one request. The operation with the lowest key is the anchor, whose primary decides the
+// transaction. A "position" is an index into prepared, results and held. T5 and T7 are invariants in doc.go.
 type coordinator struct {
 	cluster Cluster
 	req     *Request
 
-	// prepared has the indexes of all lines but the anchor, in lock order: by descending key. The lowest key comes
-	// last, so a write of K that checks K.lock needs no intent for its value, which may be large.
+	// prepared holds the indexes of all operations except the anchor, in lock order, which is by descending key. The
+	// lowest key comes last so that a write of K guarded by K.lock needs no intent for its possibly large value.
 	prepared []int
-	anchor   int          // index of the line with the lowest key
+	anchor   int          // index of the operation with the lowest key
 	home     partition.ID // the anchor's partition
-	maxBytes int          // see Step.MaxBytes
+	maxBytes int          // limit on the size of the values read; 0 if there are no gets
 
 	// name and fingerprint identify the request's receipt: see identity.go.
 	// Invariant: during an attempt, fingerprint is 0 if and only if the request has no idempotency key.
 	name        Name
 	fingerprint uint64
-	level       partition.Level // the feature level for which they were computed
+	level       partition.Level // the feature level for which name and fingerprint were computed
 
-	// deadline is 0 before the first attempt.
-	// Invariant: all attempts have the same one (T5).
+	// deadline is when the request can no longer be decided. It is 0 before the first attempt.
+	// Invariant: all attempts share one deadline (T5).
 	deadline partition.Time
-	// failedAt is the partition of the last step that failed, for which a retry waits.
+	// failedAt is the partition of the last failed step. Cluster.Retry waits for that partition.
 	failedAt partition.ID
 
-	// The other fields are of the current attempt.
+	// The remaining fields describe the current attempt.
 	attempt Attempt
-	// results has what each line's last Prepare has returned.
+	// results holds the result of each operation's last Prepare.
 	// Invariant: len(results) == len(held) == len(prepared).
 	results []Result
 	// held marks the keys that may have an intent which the coordinator has not tried to release.
@@ -125,7 +125,7 @@ func (co *coordinator) try() (Response, error) {
 
 	receipt, err := co.reachDecision()
 	if errors.Is(err, partition.ErrUnknown) {
-		return Response{}, err // the intents may be committed, so they stay until their primaries finish them
+		return Response{}, err // the attempt may have committed, so leave its intents for their primaries to resolve
 	}
 	if err != nil {
 		co.releaseAll()
@@ -143,8 +143,8 @@ func (co *coordinator) begin() error {
 		}
 		co.deadline = now.After(Timeout)
 
-		// If this node is paused for long, the receipt of an earlier send may expire, and the request would be applied
-		// twice. The deadline guards against a pause from now on, and this check against one since the request arrived.
+		// During a long pause of this node, the receipt of a duplicate request may expire, and the request would be
+		// applied twice. The deadline covers pauses from now on. This check covers the time since the request arrived.
 		isStale := co.hasIdempotencyKey() && co.req.Arrival != nil && co.req.Arrival.IsStale()
 		if isStale {
 			return ErrStale
@@ -165,8 +165,8 @@ func (co *coordinator) begin() error {
 	return nil
 }
 
-// reachDecision locks the keys (prepare.go), and has the attempt decided (commit.go). It returns the request's receipt,
-// which is of this attempt, or of an earlier send with the same idempotency key.
+// reachDecision locks the keys (prepare.go) and asks the anchor's primary to decide (commit.go). It returns the receipt
+// of this attempt, or of an earlier request with the same idempotency key.
 func (co *coordinator) reachDecision() (Receipt, error) {
 	co.results = make([]Result, len(co.prepared))
 	co.held = make([]bool, len(co.prepared))
@@ -182,8 +182,8 @@ func (co *coordinator) reachDecision() (Receipt, error) {
 		return co.decide(co.commitStep())
 	}
 
-	// This attempt cannot commit. But with an idempotency key, the cause may be the effect of an earlier send, whose
-	// response then counts. Only the anchor's primary knows.
+	// This attempt cannot commit. But if the request is a retry, the original's own writes may have caused the failure,
+	// and the original response must be returned. Only the anchor's primary knows.
 	co.releaseAll()
 	if isFinal(err) && co.hasIdempotencyKey() {
 		return co.earlierReceiptOr(err)
@@ -191,7 +191,7 @@ func (co *coordinator) reachDecision() (Receipt, error) {
 	return Receipt{}, err
 }
 
-// finish executes the decision of a receipt, and returns the response (response.go).
+// finish commits or releases the intents according to the receipt, and builds the response.
 func (co *coordinator) finish(r *Receipt) (Response, error) {
 	isRepeat := r.Attempt != co.attempt.ID
 	if isRepeat || !r.Committed {
@@ -237,8 +237,8 @@ func (co *coordinator) step(kind StepKind, line Line) *Step {
 
 func (co *coordinator) stepFailed(s *Step) error { return co.failedIn(s.Partition, s.Err) }
 
-// failedIn records where a step or a look has failed, and returns the attempt's error. That is never
-// partition.ErrUnknown: only a Decide can make the outcome of a request unknown.
+// failedIn records the partition in which a step or optimistic read failed, and returns the attempt's error. The error
+// is never partition.ErrUnknown, because only a Decide can make a request's outcome unknown.
 func (co *coordinator) failedIn(p partition.ID, err error) error {
 	co.failedAt = p
 	if errors.Is(err, partition.ErrUnknown) {

@@ -8,28 +8,30 @@ import (
 
 // Consistent cuts
 //
-// A cut is a view of each partition, such that every transaction is in all of them or in none. A consistent backup reads
-// one. Any node opens it, with three rounds of RPCs to all primaries. Each round starts when all have responded to the last:
+// A cut is one view of each partition, such that every transaction is included completely or not at all. A consistent
+// backup reads from a cut. Any node can open a cut with three rounds of RPCs to all primaries. Each round starts when
+// all primaries have responded to the previous round:
 //
-//	Reserve    The primary checks that it serves its partitions and has space. So a dead node pauses nobody.
-//	Pause      It refuses Prepares, and the Decides of attempts that have intents. It responds when it has no intent.
+//	Reserve    Each primary checks that it serves its partitions and has space, so a dead node causes no pause.
+//	Pause      Each primary rejects Prepares, and Decides of attempts with intents. It responds once it has no intents.
 //	           -- call this moment M --
-//	Open       It opens its views, checks that its pause, terms and leases still hold, and ends the pause.
+//	Open       Each primary opens its views, checks that its pause, terms and leases still hold, and ends the pause.
 //
-// The views have exactly the transactions that were decided before M:
+// The views contain exactly the transactions that were decided before M:
 //
-//   - The check in Open shows that each partition had one primary, which was paused, from before M until its view was
-//     opened. So at M no partition has an intent.
-//   - A transaction that was decided before M had made all its intents by then. They are gone, so its decision and its
+//   - The check in Open shows that each partition had a single, paused primary from before M until its view was opened.
+//     So no partition has an intent at M.
+//   - A transaction decided before M had created all its intents by then. Since they are gone, its decision and its
 //     Resolves are committed (T4), and all its writes are in the stores.
-//   - Any other transaction writes to a partition only after a Prepare or a Decide there. The Prepare cannot be before
-//     M, or its intent would still exist. From M until the view is open, both are refused.
+//   - Any other transaction writes to a partition only after a Prepare or a Decide there. The Prepare cannot precede M,
+//     or its intent would still exist. From M until the view is open, both steps are rejected.
 //
-// So a primary need not wait for the others to resume. Opening views in the Pause round would be faster, but they would
-// then be as far apart as the slowest intent takes, and could have a transaction without a write that preceded it.
+// A primary can therefore resume without waiting for the others. Opening the views in the Pause round would be faster,
+// but they would be opened as far apart as the slowest intent takes to resolve. The cut could then contain a
+// transaction but miss an earlier write.
 //
-// Writes of one key, which need no intent, never pause. The cut has all that were acknowledged before M. Of those between
-// M and the end of Open it may have any, so for them it is not one moment.
+// Single-key writes need no intent and never pause. The cut contains all that were acknowledged before M, and any
+// subset of those between M and the end of Open. For these writes a cut is not a single point in time.
 
 // CutID names a cut. It is random, and never 0.
 type CutID uint64
@@ -40,14 +42,14 @@ type Cut struct {
 	Holders []partition.NodeID // by partition: the node that has its view
 }
 
-// View names the view of a partition in a cut. It stays at its holder if the partition moves.
+// View identifies one partition's view in a cut. The view stays on Holder even if the partition moves.
 type View struct {
 	Cut    CutID
 	Holder partition.NodeID
-	// Changes restricts it to the keys that have changed after the entry Since. Deleted ones are read as tombstones.
+	// Changes restricts the view to the keys changed after the entry Since. Deleted keys are read as tombstones.
 	Changes bool
 	Since   partition.EntryID
 }
 
-// ErrViewLost means that a cut cannot be read to its end. Only a new one helps.
+// ErrViewLost means that a cut cannot be read to its end. The caller must open a new cut.
 var ErrViewLost = errors.New("the view of the consistent backup is lost")

@@ -11,12 +11,13 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// CutPosition says where a cut lies in the history of a cluster. Given the position of an earlier cut, a backup reads only
-// the keys of the entries in between. Their values come from the later cut's views, so it needs no rule for transactions.
+// CutPosition locates a cut (a consistent set of partition views) in the cluster's history. An incremental backup reads
+// only the keys written between two positions. It takes their values from the later cut, so transactions need no
+// special handling.
 type CutPosition struct {
 	Cluster partition.ClusterID
-	// Mark is the ID of a backup mark that the cluster has recorded after all terms in Last had begun, or 0. A cluster that
-	// is rolled back as a whole assigns the same entry IDs again, but has then forgotten the mark too.
+	// Mark is the ID of a backup mark that the cluster recorded after all terms in Last had begun, or 0. It detects a
+	// rollback of the whole cluster, which reuses entry IDs but also loses the mark.
 	Mark uint64
 	Last []partition.EntryID // by partition: the last entry in its view
 	// LostAt is the highest partition.Row.LostAt. It is 0 before partition.LossLevel.
@@ -26,19 +27,19 @@ type CutPosition struct {
 // BegunAt returns the ring version at which the latest term in Last began.
 func (p CutPosition) BegunAt() (version partition.Version) {
 	for _, id := range p.Last {
-		version = max(version, partition.Version(id.Term)) // a term is the version of its start
+		version = max(version, partition.Version(id.Term)) // a term's number is the ring version at which it began
 	}
 	return version
 }
 
-// HasGivenUpSince reports whether data was given up after an earlier cut of the same cluster. The terms of that cut rule
-// out an old loss, in case it is from before partition.LossLevel.
+// HasGivenUpSince reports whether an operator gave up data after an earlier cut of the same cluster. A cut from before
+// partition.LossLevel has no LostAt, so its terms are also used to rule out older losses.
 func (p CutPosition) HasGivenUpSince(earlier CutPosition) bool {
 	return p.LostAt > max(earlier.LostAt, earlier.BegunAt())
 }
 
-// IsBehind reports whether the entry IDs prove that a partition has lost entries of an earlier cut of the same cluster.
-// They cannot once new writes have passed the lost sequences in every partition.
+// IsBehind reports whether the entry IDs prove that a partition has lost entries since an earlier cut of the same
+// cluster. It misses the loss once new writes have passed the lost sequence numbers in every partition.
 func (p CutPosition) IsBehind(earlier CutPosition) bool {
 	return !slices.EqualFunc(p.Last, earlier.Last, func(now, then partition.EntryID) bool {
 		hasAdvanced := now.Seq > then.Seq && now.Term >= then.Term
@@ -50,7 +51,8 @@ func (p CutPosition) IsBehind(earlier CutPosition) bool {
 type Increment struct {
 	Cut
 	Position CutPosition
-	// Since is CutPosition.Last of the earlier cut. It is nil if there is none, or else WhyFull says why it is void.
+	// Since is CutPosition.Last of the earlier cut. It is nil if there is no earlier cut, or if that cut is unusable
+	// for the reason in WhyFull.
 	Since   []partition.EntryID
 	WhyFull string
 }
@@ -61,7 +63,7 @@ const WhyRolledBack = "the cluster was rolled back to before the earlier backup"
 // ErrChangesLost means that a view cannot tell what has changed since an entry. The whole view can still be read.
 var ErrChangesLost = errors.New("the partition's changes since that position are not known")
 
-// The first byte of an encoded CutPosition is its format. Backups store these.
+// The first byte of an encoded CutPosition identifies its format. These values are stored in backups.
 const (
 	cutPositionFormat   = 1
 	cutPositionWithLoss = 2 // LostAt follows

@@ -2,9 +2,9 @@ package txn
 
 import "errors"
 
-// Finish ends an attempt whose coordinator has given it up, or does not respond (orphaned). It aborts the attempt
-// unless that has been decided, and resolves its intents on keys accordingly. It tries once, and is safe at any time,
-// also while the coordinator is still at work.
+// Finish completes an attempt whose coordinator has abandoned it or, if orphaned is set, does not respond. It aborts
+// the attempt unless it is already decided, and resolves the intents on keys accordingly. Finish does not retry. It is
+// safe to call even while the coordinator is still running.
 func Finish(c Sender, a Attempt, keys [][]byte, orphaned bool) (committed bool, err error) {
 	abort := abortStep(a)
 	c.Send(abort)

@@ -7,17 +7,19 @@ import (
 	"pipelinedht/partition"
 )
 
-// The name of a receipt
+// Receipt names
 //
-// The IETF's draft puts an idempotency key in quotes. From partition.ReceiptLevel on they are no part of the name, so a
-// quoted idempotency key has a former name and a current one. A request must never get a receipt under both:
+// A receipt (a request's stored decision) is named after the idempotency key. The IETF draft puts that key in quotes,
+// and from partition.ReceiptLevel on the quotes are stripped. A quoted key thus has an old and a new receipt name. Two
+// rules ensure that a request never gets a receipt under both:
 //
-//   - A primary makes a receipt only for a coordinator that is on the same side of that level. The level of a
-//     partition's primaries never falls, so its log has all former names before the first current one.
-//   - A coordinator at that level first asks for the former name, and only a primary at that level responds. If there
-//     is no such receipt, there will never be one.
+//   - A primary creates a receipt only if it agrees with the coordinator on whether that level has been reached. The
+//     level of a partition's primaries never decreases, so all old names precede the first new name in the log.
+//   - A coordinator at that level first looks up the old name, and only a primary at that level responds. If no such
+//     receipt exists then, none ever will.
 
-// identify gives a request with an idempotency key the name and the fingerprint of the present feature level.
+// identify computes the receipt name and fingerprint of a request with an idempotency key, for the current feature
+// level.
 func (co *coordinator) identify() error {
 	level := co.cluster.Level()
 	text := co.req.IdempotencyKey
@@ -48,7 +50,8 @@ func (co *coordinator) nameFor(idempotencyKey string) Name {
 	return nameOf([]byte(co.req.Client), []byte(idempotencyKey), co.keyOf(co.anchor))
 }
 
-// hasReceipt looks a former name up, by aborting an attempt that is begun for nothing else.
+// hasReceipt reports whether a receipt exists under an old-style name. It begins a dummy attempt and aborts it, since
+// Abort returns any existing receipt.
 func (co *coordinator) hasReceipt(name Name) (bool, error) {
 	attempt := co.cluster.Begin(co.home)
 	defer co.cluster.End(attempt.ID)
@@ -63,8 +66,8 @@ func (co *coordinator) hasReceipt(name Name) (bool, error) {
 	return s.Reply.Status == Found, nil
 }
 
-// isOfOtherLevel reports whether a receipt is of this request, but has the fingerprint of another feature level. That
-// may also be a later one, since nodes learn of a new level at different times.
+// isOfOtherLevel reports whether r belongs to this request but was fingerprinted at another feature level. That level
+// may be higher, since nodes learn of a new level at different times.
 func (co *coordinator) isOfOtherLevel(r *Receipt) bool {
 	if r.Fingerprint == co.fingerprint {
 		return false
@@ -73,8 +76,8 @@ func (co *coordinator) isOfOtherLevel(r *Receipt) bool {
 		r.Fingerprint == fingerprintAt(partition.ReceiptLevel, co.req.Lines)
 }
 
-// withResults completes a receipt that a primary has found. If it is of another level, the primary has taken it for
-// another request's and left its results out. So it is asked for again, by its own fingerprint.
+// withResults returns a receipt found by a primary, including its results. A primary omits the results if the
+// fingerprint differs, so a receipt from another feature level is requested again with its own fingerprint.
 func (co *coordinator) withResults(found *Receipt) (Receipt, error) {
 	if !co.isOfOtherLevel(found) {
 		return *found, nil
@@ -92,8 +95,8 @@ func (co *coordinator) withResults(found *Receipt) (Receipt, error) {
 	return reply.Receipt, nil
 }
 
-// reuseError returns the error for a receipt with another fingerprint. A transaction that was committed below
-// partition.ReceiptLevel, in the same partitions, may be this one with its lines in another order.
+// reuseError returns the error for a receipt with a different fingerprint. Below partition.ReceiptLevel, fingerprints
+// depended on the order of operations, so such a receipt for the same partitions may be this request in another order.
 func (co *coordinator) reuseError(r *Receipt) error {
 	isOrdered := r.Committed && len(r.Partitions) > 0 && r.DecidedAt == 0
 	if isOrdered && slices.Equal(r.Partitions, co.participants()) {
@@ -102,7 +105,8 @@ func (co *coordinator) reuseError(r *Receipt) error {
 	return ErrIdempotencyKeyReused
 }
 
-// unquote returns the content of a string as RFC 8941 writes it. Any other text, and the empty string, stay as they are.
+// unquote returns the content of an RFC 8941 quoted string. It returns text unchanged if it is not such a string, or
+// the content is empty.
 func unquote(text string) string {
 	if len(text) < 3 || text[0] != '"' || text[len(text)-1] != '"' {
 		return text

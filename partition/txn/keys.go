@@ -6,16 +6,17 @@ import (
 	"encoding/binary"
 )
 
-// Intents and receipts are records under hidden keys, in the partition of the key that they are about. So logs and
-// transfers carry them like any other record. The store keeps them apart, where no scan of users' keys meets them.
+// Intents and receipts are stored as records under hidden keys, in the partition of the user key that they concern.
+// Logs and transfers carry them like any other record, but the store keeps them out of scans of user keys.
 //
 //	intent     HiddenPrefix | 'i' | the locked key
 //	receipt    HiddenPrefix | 'r' | Name
 
-// HiddenPrefix is random, so that no key of an earlier release has it. It is part of the stored format.
+// HiddenPrefix starts every hidden key. It is random, to avoid collisions with user keys written by earlier releases,
+// and is part of the stored format.
 const HiddenPrefix = "\xff\x9c\x41\xe7\x0b\xd2\x68\xb5\x1e\x83\xfa\x37\xc9\x54\xad\x06"
 
-// The bounds of the two kinds: intents are in [IntentPrefix, ReceiptPrefix), and receipts come last.
+// Key prefixes of intents and receipts. Intents are in [IntentPrefix, ReceiptPrefix), and receipts sort last.
 const (
 	IntentPrefix  = HiddenPrefix + "i"
 	ReceiptPrefix = HiddenPrefix + "r"
@@ -44,7 +45,8 @@ func hiddenKey(prefix string, rest []byte) []byte {
 	return append(append(make([]byte, 0, len(prefix)+len(rest)), prefix...), rest...)
 }
 
-// nameOf hashes its parts. The hash is cryptographic, so that a client cannot aim at the receipt of another.
+// nameOf hashes parts into a receipt name. The hash is cryptographic, so that a client cannot construct a collision
+// with another client's receipt.
 func nameOf(parts ...[]byte) Name {
 	text := make([]byte, 0, 256)
 	for _, part := range parts {

@@ -21,11 +21,12 @@ func lockOrder(lines []Line) []int {
 	return order
 }
 
-// noPosition stands for no position in lock order.
+// noPosition is an invalid position in the lock order.
 const noPosition = -1
 
-// prepare locks all keys but the anchor, or stops at a line that fails. It tries all keys at once. If one is busy, it
-// releases those that come later in lock order, waits for that one alone, and tries the rest at once again (T7).
+// prepare locks all keys except the anchor, stopping early if an operation fails. It tries all keys in parallel. If a
+// key is busy, it releases the keys that come later in lock order to avoid deadlock (T7), waits for the busy key, and
+// then tries the rest in parallel again.
 func (co *coordinator) prepare() error {
 	next := 0       // the keys before this position are locked
 	isBusy := false // the key at next has been found locked by another attempt
@@ -55,7 +56,8 @@ func (co *coordinator) prepare() error {
 	return nil
 }
 
-// prepareSteps returns the Prepares from a position on. With wait it returns only the first, which queues for its key.
+// prepareSteps returns the Prepare steps from position first onwards. If wait is set, it returns only the first step,
+// which queues if its key is locked.
 func (co *coordinator) prepareSteps(first int, wait bool) []*Step {
 	lines := co.prepared[first:]
 	if wait {
@@ -69,11 +71,11 @@ func (co *coordinator) prepareSteps(first int, wait bool) []*Step {
 	return steps
 }
 
-// recordPrepares takes in the replies to the Prepares from the position first on. It returns the first position whose
-// key is busy, or noPosition.
+// recordPrepares records the replies to the Prepare steps that start at position first. It returns the position of the
+// first busy key, or noPosition.
 func (co *coordinator) recordPrepares(first int, steps []*Step) (firstBusy int, err error) {
 	firstBusy = noPosition
-	for i, s := range slices.Backward(steps) { // so that the first error and the first busy key remain
+	for i, s := range slices.Backward(steps) { // backwards, so that the first error and the first busy key win
 		position := first + i
 		co.results[position] = s.Reply.Result
 		switch {
@@ -82,7 +84,7 @@ func (co *coordinator) recordPrepares(first int, steps []*Step) (firstBusy int, 
 			err = co.stepFailed(s)
 		case s.Reply.Status == Busy:
 			firstBusy = position
-		case s.Reply.Result.Failed: // it has made no intent
+		case s.Reply.Result.Failed: // a failed operation creates no intent
 		default:
 			co.held[position] = true
 			if s.Reply.Status == TooLarge {
@@ -97,7 +99,7 @@ func (co *coordinator) recordPrepares(first int, steps []*Step) (firstBusy int, 
 	return firstBusy, err
 }
 
-// hasFailedLine reports whether a Prepare has found that its line's condition or bound does not hold.
+// hasFailedLine reports whether a Prepare found that an operation's condition or counter bound does not hold.
 func (co *coordinator) hasFailedLine() bool {
 	return slices.ContainsFunc(co.results, func(r Result) bool { return r.Failed })
 }
@@ -109,10 +111,12 @@ func (co *coordinator) bytesRead() (bytes int) {
 	return bytes
 }
 
-// releaseAll releases the intents of an attempt that will not commit. An error changes nothing about that outcome.
+// releaseAll releases the intents of an attempt that will not commit. Errors are ignored, since they cannot change that
+// outcome.
 func (co *coordinator) releaseAll() { _ = co.release(0) }
 
-// release releases the intents from a position in lock order on. It tries once: a primary finishes what is left.
+// release releases the intents at position from and later in lock order. It does not retry, because primaries
+// eventually resolve leftover intents themselves.
 func (co *coordinator) release(from int) (err error) {
 	var steps []*Step
 	for i := from; i < len(co.held); i++ {

@@ -8,25 +8,26 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// This file is the coordinator's side of a read without locks, whose argument is in doc.go. The primary's side is
+// This file is the coordinator's side of optimistic (lock-free) reads, which doc.go explains. The primary's side is
 // txn_look.go in package replica.
 
-// LookLevel introduces the Look.
+// LookLevel is the feature level that introduces optimistic reads.
 const LookLevel partition.Level = 9
 
-// Look asks a primary whether a key is at rest. The same Look is sent twice, and the first one also reads the key. It
-// stores nothing, and waits for no write and no lock.
+// Look is the optimistic read of one key. It is sent to the key's primary twice: the read round reads the key, and the
+// validation round confirms that the key is unchanged. It stores nothing, and never waits for a write or a lock.
 type Look struct {
 	Key []byte
 	Get bool // the Value is wanted
 
-	// AtRest is the response. It is also false if the primary cannot tell, or the values of one message exceed
-	// MaxValueBytes.
+	// AtRest is set by the primary if the key has no pending write and is unchanged since the read round. It is false
+	// if the primary cannot tell, or the values in one message exceed MaxValueBytes.
 	AtRest bool
-	// Err is as in Step.
+	// Err is set if the call to the primary failed; see Step.Err.
 	Err error
 
-	// The first look sets the other fields, if the key is at rest. The second takes Since and Expires back.
+	// The read round sets the remaining fields if AtRest is true. The validation round sends Since and Expires back to
+	// the primary.
 	Since   partition.EntryID // the primary's term, and the end of its log
 	Existed bool
 	Stamp   partition.Stamp
@@ -34,10 +35,10 @@ type Look struct {
 	Value   []byte
 }
 
-// IsFirst reports whether the key has yet to be read.
+// IsFirst reports whether l is in the read round, as opposed to the validation round.
 func (l *Look) IsFirst() bool { return l.Since.Term == 0 }
 
-// CodeRequest codes what the primary gets.
+// CodeRequest encodes or decodes the fields sent to the primary.
 func (l *Look) CodeRequest(c *wire.Coder) {
 	c.Flags(&l.Get)
 	c.Bytes(&l.Key)
@@ -46,7 +47,7 @@ func (l *Look) CodeRequest(c *wire.Coder) {
 	wire.Number(c, &l.Expires)
 }
 
-// CodeResponse codes what the primary has set.
+// CodeResponse encodes or decodes the fields that the primary returns.
 func (l *Look) CodeResponse(c *wire.Coder, isFirst bool) {
 	if !isFirst {
 		c.Flags(&l.AtRest)
@@ -61,12 +62,13 @@ func (l *Look) CodeResponse(c *wire.Coder, isFirst bool) {
 	c.Bytes(&l.Value)
 }
 
-// mayReadUnlocked reports whether to try without locks. A single line is its own anchor, and takes none anyway.
+// mayReadUnlocked reports whether to try an optimistic read. A request with a single operation takes no lock anyway.
 func (co *coordinator) mayReadUnlocked() bool {
 	return len(co.req.Lines) > 1 && co.onlyReads() && co.cluster.Level() >= LookLevel
 }
 
-// readUnlocked looks at all keys twice. If ok is false without an error, the request has to lock them.
+// readUnlocked runs both rounds of an optimistic read. If ok is false and err is nil, the request must fall back to
+// locking.
 func (co *coordinator) readUnlocked() (resp Response, ok bool, err error) {
 	looks := make([]Look, len(co.req.Lines))
 	for i := range looks {
@@ -76,7 +78,8 @@ func (co *coordinator) readUnlocked() (resp Response, ok bool, err error) {
 	if ok, err := co.areAtRest(looks); !ok {
 		return Response{}, false, err
 	}
-	// Whether the client learns of this or of a failed line depends on the lock order.
+	// Fall back to locking, because the lock order determines whether the client gets ErrReadTooLarge or a failed
+	// condition.
 	if valueBytes(looks) > MaxValueBytes {
 		return Response{}, false, nil
 	}
@@ -89,13 +92,13 @@ func (co *coordinator) readUnlocked() (resp Response, ok bool, err error) {
 	return co.responseOf(looks), true, nil
 }
 
-// areAtRest sends one round of looks.
+// areAtRest sends one round of an optimistic read, and reports whether it succeeded for all keys.
 func (co *coordinator) areAtRest(looks []Look) (bool, error) {
 	co.cluster.Look(looks)
 	for i := range looks {
 		l := &looks[i]
 		if l.Err != nil && co.hasCondition() {
-			return false, nil // with locks, a failed condition refuses the request even if another key cannot be read
+			return false, nil // fall back to locking, which can report a failed condition despite an unreadable key
 		}
 		if l.Err != nil {
 			return false, co.failedIn(co.cluster.PartitionOf(l.Key), l.Err)
@@ -115,7 +118,8 @@ func valueBytes(looks []Look) (bytes int) {
 	return bytes
 }
 
-// responseOf evaluates the lines on what the looks have read, as primaries do for lines that lock.
+// responseOf builds the response to an optimistic read. It evaluates the conditions, which primaries do in a locking
+// transaction.
 func (co *coordinator) responseOf(looks []Look) Response {
 	resp := Response{Committed: true, Unlocked: true, Results: make([]Result, len(looks))}
 	for i := range looks {

@@ -8,15 +8,15 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Attempt is one try of a coordinator at a request.
+// Attempt identifies one try by a coordinator to execute a request.
 type Attempt struct {
-	ID       partition.OpID // names the coordinator
+	ID       partition.OpID // includes the coordinator's node ID
 	Receipt  Name
-	Deadline partition.Time // of the request
-	// Only the primary of this cluster, partition and term may decide the attempt. Terms start again in the next
-	// cluster, into which a node that leaves takes its replicas along.
+	Deadline partition.Time // shared by all attempts of the request
+	// Only the primary of this cluster, partition and term may decide the attempt. Cluster is needed because a leaving
+	// node takes its replicas into a new cluster, where term numbers restart.
 	Cluster partition.ClusterID
-	Home    partition.ID // of the anchor
+	Home    partition.ID // partition of the anchor, the request's lowest key
 	Term    partition.Term
 }
 
@@ -34,7 +34,7 @@ func (a *Attempt) code(c *wire.Coder) {
 	wire.Number(c, &a.Term)
 }
 
-// CodeID codes the ID of an attempt.
+// CodeID encodes or decodes the ID of an attempt.
 func CodeID(c *wire.Coder, id *partition.OpID) {
 	wire.Number(c, &id.Node)
 	wire.Number(c, &id.Incarnation)
@@ -44,14 +44,15 @@ func CodeID(c *wire.Coder, id *partition.OpID) {
 // Intent is the lock on one key, with the write that takes effect if its attempt commits.
 type Intent struct {
 	Attempt Attempt
-	// Write has Kind, Existed, Expires, Ended and Value. Kind is 0 if the line changes nothing.
+	// Write uses only the fields Kind, Existed, Expires, Ended and Value. Kind is 0 if the operation changes nothing.
 	Write partition.Entry
-	// TTL is set if the write starts one, from partition.ReceiptLevel on. It runs from the commit: see ExpiresAfter.
+	// TTL is set if the write starts a new TTL, which runs from the commit; see ExpiresAfter. It needs
+	// partition.ReceiptLevel.
 	TTL time.Duration
 }
 
-// ExpiresAfter returns the expiry of the write, given Receipt.DecidedAt. Locks may have been waited for since the
-// Prepare, and that time must not count.
+// ExpiresAfter returns the write's expiry, given Receipt.DecidedAt. The TTL starts at the commit, so that time spent
+// waiting for other locks does not shorten it.
 func (in *Intent) ExpiresAfter(decidedAt partition.Time) partition.Time {
 	if in.TTL == 0 || decidedAt == 0 {
 		return in.Write.Expires
@@ -87,16 +88,17 @@ func IntentOf(value []byte) (in Intent, err error) {
 	return in, c.End()
 }
 
-// Receipt is the decision of a request, and its response.
+// Receipt is the stored decision and response of a request.
 type Receipt struct {
 	Attempt     partition.OpID
 	Committed   bool
 	Fingerprint uint64         // 0 without an idempotency key
 	Partitions  []partition.ID // where the attempt has intents that depend on the decision
-	// DecidedAt is when the TTLs of those intents start. It is 0 without any intents, and below partition.ReceiptLevel.
+	// DecidedAt is the commit time, at which the intents' TTLs start. It is 0 if there are no intents, or below
+	// partition.ReceiptLevel.
 	DecidedAt partition.Time
-	// Prepared has the results of all lines but the anchor's, in lock order. Without an idempotency key nobody but
-	// the coordinator asks for them, so they are not stored.
+	// Prepared holds the results of all operations except the anchor's, in lock order. They are stored only for a
+	// request with an idempotency key, since otherwise only the coordinator needs them.
 	Prepared []Result
 	Anchor   Result
 }
@@ -136,8 +138,8 @@ func ReceiptOf(value []byte) (r Receipt, err error) {
 	return r, c.End()
 }
 
-// Expiry returns until when a receipt must be kept, for a request with that deadline. A retry at the end of the
-// RetryWindow has a deadline that is later by as much.
+// Expiry returns how long to keep the receipt of a request with the given deadline. With an idempotency key it adds
+// RetryWindow, to cover the deadline of the last allowed retry.
 func (r *Receipt) Expiry(deadline partition.Time) partition.Time {
 	if r.Fingerprint == 0 {
 		return deadline.After(clockMargin)
@@ -145,8 +147,8 @@ func (r *Receipt) Expiry(deadline partition.Time) partition.Time {
 	return deadline.After(RetryWindow + clockMargin)
 }
 
-// IsObsolete reports whether none of the receipt's intents is left (T6). expiry is that of the receipt, and has
-// passed. oldest has the earliest deadline of the intents that each partition has had since then, or 0 if unknown.
+// IsObsolete reports whether all intents of an expired receipt are resolved, so that it can be deleted (T6). expiry is
+// the receipt's expiry. oldest holds each partition's earliest intent deadline, observed after expiry, or 0 if unknown.
 func (r *Receipt) IsObsolete(expiry partition.Time, oldest []partition.Time) bool {
 	for _, p := range r.Partitions {
 		if int(p) < len(oldest) && oldest[p] <= expiry {

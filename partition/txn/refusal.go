@@ -7,17 +7,18 @@ import (
 	"pipelinedht/partition"
 )
 
-// The first phase stops at a line that fails, and never evaluates the anchor. Which of two failed conditions a client is
-// told of would thus depend on the names of its keys. So a refused attempt checks the remaining lines, without locks.
+// The first phase stops at the first failed operation, and never evaluates the anchor (the lowest key). The failed
+// conditions reported to a client would thus depend on the order of its keys. To avoid that, a rejected attempt checks
+// the remaining operations without locking them.
 
-// CheckLevel introduces the step Check, and refusals whose receipt has the result of one.
+// CheckLevel introduces the Check step, and receipts of rejected requests that contain its result.
 const CheckLevel partition.Level = 9
 
 // CheckTimeout is how long a Sender waits for a Check. It allows for a round trip to a far zone and a pending write, but
 // not for a failover: the outcome is known already.
 const CheckTimeout = 250 * time.Millisecond
 
-// refuse ends an attempt in which a line has failed, and returns the request's receipt.
+// reject ends an attempt in which an operation has failed, and returns the request's receipt.
 func (co *coordinator) refuse() (Receipt, error) {
 	var anchor Result
 	checks, results := co.checkSteps(&anchor)
@@ -33,16 +34,18 @@ func (co *coordinator) refuse() (Receipt, error) {
 	}
 
 	if !co.hasIdempotencyKey() {
-		return Receipt{Attempt: co.attempt.ID, Anchor: anchor}, nil // no retry will ask for it, so it is not stored
+		return Receipt{Attempt: co.attempt.ID, Anchor: anchor}, nil // not stored, because no retry will look it up
 	}
-	// The cause may be the effect of an earlier send, whose response then counts. Only the anchor's primary knows.
+	// If the request is a retry, the original's own writes may have caused the failure, and the original response must
+	// be returned. Only the anchor's primary knows.
 	return co.decide(co.refusalStep(anchor))
 }
 
-// checkSteps returns a Check for each line that may fail unnoticed, and where its result belongs.
+// checkSteps returns a Check step for each unevaluated operation that could fail, and where to store each result.
 //
-// A counter that is no number has another status than a failed condition, and the first failed line sets that of the
-// response. Checks must not change it, so they neither add to such a refusal nor report such a counter.
+// The first failed operation determines the response's status, and a non-numeric counter has a different status than a
+// failed condition. Checks must not change the status, so they are skipped if a counter was non-numeric, and never
+// report such a counter themselves.
 func (co *coordinator) checkSteps(anchor *Result) (steps []*Step, results []*Result) {
 	hasNoNumber := slices.ContainsFunc(co.results, func(r Result) bool { return r.NoNumber })
 	if hasNoNumber || co.cluster.Level() < CheckLevel {
@@ -57,7 +60,7 @@ func (co *coordinator) checkSteps(anchor *Result) (steps []*Step, results []*Res
 
 		op.Value = nil
 		s := co.step(Check, Line{Op: op})
-		s.MaxBytes = 0 // its response has no value
+		s.MaxBytes = 0 // a Check returns no value
 		steps = append(steps, s)
 		results = append(results, result)
 	}
@@ -71,7 +74,7 @@ func (co *coordinator) checkSteps(anchor *Result) (steps []*Step, results []*Res
 	return steps, results
 }
 
-// refusalStep returns the Decide that only records which lines have failed.
+// refusalStep returns a Decide step that only records which operations failed.
 func (co *coordinator) refusalStep(anchor Result) *Step {
 	dropSuccesses(co.results)
 	s := co.decideStep(Line{Op: partition.Op{Key: co.keyOf(co.anchor)}})

@@ -13,11 +13,12 @@ import (
 )
 
 const (
-	// MaxLines limits the lines of a transaction.
+	// MaxLines is the maximum number of operations in a transaction.
 	MaxLines = 128
-	// MaxReadBytes limits the values that a transaction reads. Its receipt may have to hold them.
+	// MaxReadBytes limits the total size of the values that a transaction reads, because its receipt may have to store
+	// them.
 	MaxReadBytes = 1 << 20
-	// MaxValueBytes is that limit for values as they are stored, with their fields.
+	// MaxValueBytes is MaxReadBytes plus the metadata overhead of a stored value.
 	MaxValueBytes = MaxReadBytes + partition.MaxFields
 
 	// Timeout is how long after its start a request can be decided.
@@ -28,14 +29,14 @@ const (
 	clockMargin = 30 * time.Second
 )
 
-// Refusals of a request. Nothing took effect.
+// These errors reject a request. Nothing took effect.
 var (
 	ErrIdempotencyKeyReused = errors.New("this idempotency key was used for another request: nothing was changed; make a new key for each request")
 	ErrReadTooLarge         = errors.New("the transaction reads more than 1 MiB of values: nothing was changed; check their versions instead")
 )
 
-// errMayBeReordered is ErrIdempotencyKeyReused for a receipt whose fingerprint depends on the order of the lines. It does
-// not advise a new idempotency key outright, with which a repeat would take effect a second time.
+// errMayBeReordered is a variant of ErrIdempotencyKeyReused for old receipts, whose fingerprint depends on the order of
+// the operations. It does not suggest a new idempotency key, which would make a reordered retry take effect twice.
 var errMayBeReordered error = reorderedError{}
 
 type reorderedError struct{}
@@ -58,21 +59,22 @@ type Request struct {
 	Stage          Stage
 }
 
-// Stage says how far a write has got that waits for its condition. Such a write has one line and an idempotency key, and
-// is executed once in each stage, or several times as Woken.
+// Stage is the progress of a write that waits for its condition to hold. Such a write has one operation and an
+// idempotency key. It is executed once per stage, and possibly several times as Woken.
 type Stage uint8
 
 const (
-	// Final is the end of the wait, and the only stage of all other requests. Its result is remembered in any case.
+	// Final is the last try of a waiting write, and the only stage of all other requests. Its result is recorded even
+	// if the condition fails.
 	Final Stage = iota
-	// Arrived returns the response to an earlier send, or else ErrNoReceipt. A repeat must not wait for the condition that
-	// it has itself made false, nor may a new request overtake those that wait.
+	// Arrived only checks for a retry: it returns the original response, or ErrNoReceipt. A retry must not wait for a
+	// condition that the original made false, and a new request must not overtake the waiting requests.
 	Arrived
-	// Woken is not remembered if its condition fails, because it then waits again.
+	// Woken is a try after a wakeup. A failed condition is not recorded, because the write then waits again.
 	Woken
 )
 
-// ErrNoReceipt says that a request in the stage Arrived is no repeat.
+// ErrNoReceipt means that a request in the Arrived stage is not a retry.
 var ErrNoReceipt = errors.New("the request has no receipt")
 
 // Level returns the feature level that the request needs.
@@ -85,37 +87,37 @@ func (r *Request) Level() partition.Level {
 
 // Line is one operation of a transaction.
 type Line struct {
-	// Op has the Key and the Condition. For a write it also has the Kind, which is OpPut, OpDelete or OpAdd, and the
-	// arguments. The only line of a request may also be an OpRenew. A line without a Kind is a check or a get.
+	// Op holds the Key and the Condition. A write also sets Kind (OpPut, OpDelete or OpAdd) and its arguments. OpRenew
+	// is allowed only as a request's sole operation. An operation without a Kind is a check or a get.
 	Op  partition.Op
 	Get bool
 }
 
-// Writes reports whether the line may change its key.
+// Writes reports whether the operation may change its key.
 func (l *Line) Writes() bool { return l.Op.Kind != 0 }
 
 // Response is the result of a transaction that was decided.
 type Response struct {
-	Committed bool           // otherwise a line has failed, and nothing took effect
+	Committed bool           // if false, an operation failed and nothing took effect
 	Repeated  bool           // an earlier request with the same idempotency key got this response
-	Unlocked  bool           // it has read several keys without locking them
-	Results   []Result       // for each line
-	Info      partition.Info // of the lowest key, as far as it is known, even with an error
+	Unlocked  bool           // the request ran as an optimistic read, without locks
+	Results   []Result       // one per operation
+	Info      partition.Info // who served the lowest key, as far as known; set even on error
 }
 
-// Result is the result of one line. In a transaction that was not committed, only lines that failed have one.
+// Result is the result of one operation. If the transaction did not commit, it is zero except for failed operations.
 type Result struct {
-	partition.Outcome                // without Commit; for a get, Existed and Stamp describe the value
-	Expires           partition.Time // of the key's value afterwards; the coordinator derives Outcome.TTL from it
-	Value             []byte         // of a get
+	partition.Outcome                // Commit is unset; for a get, Existed and Stamp describe the value
+	Expires           partition.Time // the value's expiry afterwards, from which Outcome.TTL is derived
+	Value             []byte         // the value read by a get
 
-	// These never reach a client.
+	// These fields are never returned to a client.
 	AwaitsCommit bool // Expires is provisional, because the intent's TTL will run from the commit
 	LacksValue   bool // a receipt has left the Value out
 }
 
-// fingerprintAt returns the fingerprint that a new receipt gets at a feature level. From partition.ReceiptLevel on it
-// does not depend on the order of the lines.
+// fingerprintAt returns the fingerprint for a new receipt at the given feature level. From partition.ReceiptLevel on,
+// it is independent of the order of the operations.
 func fingerprintAt(level partition.Level, lines []Line) uint64 {
 	if level >= partition.ReceiptLevel && len(lines) > 1 {
 		lines = slices.Clone(lines)
@@ -124,7 +126,7 @@ func fingerprintAt(level partition.Level, lines []Line) uint64 {
 	return fingerprint(lines)
 }
 
-// fingerprint hashes the lines, to detect that an idempotency key is used for another request. It is never 0.
+// fingerprint hashes the operations, to detect the reuse of an idempotency key for a different request. It is never 0.
 func fingerprint(lines []Line) uint64 {
 	c := wire.Borrow(wire.Encoder(256))
 	defer c.Return()
@@ -142,8 +144,8 @@ func fingerprint(lines []Line) uint64 {
 	return hash.Sum64() | 1
 }
 
-// codeHead codes a line without its value. Receipts store a hash of these bytes, so a new field must not change the
-// encoding of a line that lacks it.
+// codeHead encodes or decodes an operation without its value. Receipts store a hash of these bytes, so a new field must
+// not change the encoding of operations that do not use it.
 func (l *Line) codeHead(c *wire.Coder) {
 	op := &l.Op
 	hasStamps := op.Condition.IfStamp != nil

@@ -7,10 +7,10 @@ import (
 	"pipelinedht/partition"
 )
 
-// RescueReceipt stores a record of partition home again, which a disk rollback has lost together with its writes: see
-// rescue.go in package replica. Without its receipt, a retry would apply the rescued writes a second time.
+// RescueReceipt restores a receipt of partition home that was lost in a disk rollback; see rescue.go in package
+// replica. Without the receipt, a retry would apply the rescued writes a second time.
 //
-// It does nothing unless the record is a receipt that a retry may still ask for. It tries once, and may be repeated.
+// It does nothing unless rec is a receipt that a retry may still look up. It makes one attempt, and is idempotent.
 func RescueReceipt(c Cluster, home partition.ID, key []byte, rec *partition.Record) error {
 	name, isReceipt := bytes.CutPrefix(key, []byte(ReceiptPrefix))
 	if !isReceipt || len(name) != len(Name{}) || c.Level() < partition.ReceiptLevel {

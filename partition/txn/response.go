@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// resultsByLine returns the results of a receipt as the client gets them, in the order of the request's lines.
+// resultsByLine returns a receipt's results for the client, in the order of the request's operations.
 func (co *coordinator) resultsByLine(r *Receipt) []Result {
 	results := make([]Result, len(co.req.Lines))
 	for i, line := range co.prepared {
@@ -28,13 +28,13 @@ func (co *coordinator) resultsByLine(r *Receipt) []Result {
 	return results
 }
 
-// setTTLs derives the remaining TTLs from the expiries. It reads the clock only if there is one.
+// setTTLs computes the remaining TTLs from the expiry times. It reads the clock only if some result has an expiry.
 func (co *coordinator) setTTLs(results []Result) {
 	if !slices.ContainsFunc(results, func(r Result) bool { return r.Expires != 0 }) {
 		return
 	}
 	now, _ := co.cluster.Now()
-	now = cmp.Or(now, co.deadline) // without the clock, rather report too little time than too much
+	now = cmp.Or(now, co.deadline) // if the clock is unavailable, err towards a shorter TTL
 	for i := range results {
 		res := &results[i]
 		if res.Expires != 0 {
@@ -43,7 +43,7 @@ func (co *coordinator) setTTLs(results []Result) {
 	}
 }
 
-// dropSuccesses clears the results of the lines that have not failed, in a transaction that takes no effect.
+// dropSuccesses clears the results of the successful operations of a rejected transaction.
 func dropSuccesses(results []Result) {
 	for i := range results {
 		if !results[i].Failed {
@@ -52,8 +52,8 @@ func dropSuccesses(results []Result) {
 	}
 }
 
-// readAnchorAgain fills in the value of a get, which was lost with the reply to the Decide. A receipt without an
-// idempotency key keeps no large value for so rare a case.
+// readAnchorAgain rereads the value of a get after the reply to the Decide was lost. This is rare, so a receipt without
+// an idempotency key does not store large values.
 func (co *coordinator) readAnchorAgain(res *Result) error {
 	key := co.keyOf(co.anchor)
 	again, err := Execute(co.cluster, &Request{Lines: []Line{{Op: partition.Op{Key: key}, Get: true}}})

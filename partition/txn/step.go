@@ -5,20 +5,22 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// StepKind says what a primary is to do for an attempt.
+// StepKind is the action that a Step asks a primary to perform.
 type StepKind uint8
 
 const (
-	// Prepare evaluates Line, and locks its key with an intent unless the line fails.
+	// Prepare evaluates Line and, if the operation succeeds, locks its key with an intent.
 	Prepare StepKind = iota + 1
 	// Decide evaluates Line, and stores its write together with Receipt, unless there is a receipt already. It is sent
 	// at most once for each attempt.
 	Decide
-	// Resolve removes the attempt's intent on the key of Line, if there is one. Anybody may repeat it.
+	// Resolve removes the attempt's intent on the key of Line, if there is one. It is idempotent, and any node may send
+	// it.
 	Resolve
 	// Abort returns the receipt if there is one, and makes sure that the attempt is not decided afterwards.
 	Abort
-	// Rescue stores Receipt under the attempt's name, unless there is one. It needs partition.ReceiptLevel.
+	// Rescue stores Receipt under the name Attempt.Receipt, unless a receipt exists there. It needs
+	// partition.ReceiptLevel.
 	Rescue
 	// Check evaluates Line and stores nothing. It responds Busy if the key is locked. It needs CheckLevel.
 	Check
@@ -28,26 +30,26 @@ const (
 type Step struct {
 	Kind      StepKind
 	Partition partition.ID
-	Term      partition.Term // in the sender's map, as in partition.Op
+	Term      partition.Term // the partition's term in the sender's map
 	Attempt   Attempt
 	Line      Line
-	// MaxBytes limits the value of a get. It is above 0 in all steps of a request with gets, because the response may be
-	// a receipt with their values.
+	// MaxBytes limits the size of a get's value. It is positive in every step of a request with gets, because the reply
+	// may be a receipt that contains their values.
 	MaxBytes int
 
 	Wait bool // Prepare: queue for a locked key, instead of responding Busy
-	// Receipt is for Decide, which fills in Anchor. If it is not Committed, Line is not evaluated, and Anchor stays.
-	// An Abort has only the Fingerprint.
+	// Receipt is the receipt for a Decide to store. If it is Committed, the primary evaluates Line and fills in Anchor;
+	// otherwise it leaves Anchor unchanged. An Abort sets only Fingerprint.
 	Receipt Receipt
 	Commit  bool // Resolve: execute the intent's write
-	// DecidedAt is that of the receipt, in a Resolve that commits.
+	// DecidedAt is Receipt.DecidedAt, set in a Resolve that commits.
 	DecidedAt partition.Time
-	// Orphaned is set in a Resolve if the coordinator does not respond. Its other attempts then lose their places in
-	// the key's queue, or each would block the key in its turn.
+	// Orphaned is set in a Resolve if the coordinator does not respond. The coordinator's other attempts are then
+	// removed from the key's queue, since each would block the key in turn.
 	Orphaned bool
-	// AtReceiptLevel is set in a Decide or an Abort whose sender names receipts as partition.ReceiptLevel does.
+	// AtReceiptLevel is set in a Decide or Abort if the sender uses the receipt names of partition.ReceiptLevel.
 	AtReceiptLevel bool
-	// WaitsAgain is set in a Decide that leaves no receipt if its line fails: see Woken.
+	// WaitsAgain tells a Decide to store no receipt if the operation fails; see Woken.
 	WaitsAgain bool
 
 	Reply Reply
@@ -65,28 +67,28 @@ func abortStep(a Attempt) *Step { return &Step{Kind: Abort, Partition: a.Home, A
 type Status uint8
 
 const (
-	Done     Status = iota // Prepare, Check and Decide have a Result
+	Done     Status = iota // the step was executed; Prepare, Check and Decide return a Result
 	Busy                   // the key is locked
 	TooLarge               // the value of a get exceeds MaxBytes
 	Found                  // there is a Receipt already, of this attempt or another
 	Aborted                // there is no receipt, and this attempt will never make one
-	TooLate                // the same, but the deadline has passed, so a receipt may have expired
+	TooLate                // like Aborted, but the deadline has passed, so a receipt may have expired
 )
 
 // Reply is a primary's response to a Step.
 type Reply struct {
 	Status Status
 	Result Result
-	// DecidedAt is that of the receipt which a Decide has made.
+	// DecidedAt is the commit time in the receipt that a Decide created.
 	DecidedAt partition.Time
-	// Receipt lacks its results unless it has the Fingerprint of the step.
+	// Receipt is set if Status is Found. Its results are omitted unless its Fingerprint matches the step's.
 	Receipt Receipt
 }
 
 // HasKey reports whether the step has a Line. Otherwise it is about a receipt alone.
 func (s *Step) HasKey() bool { return s.Kind != Abort && s.Kind != Rescue }
 
-// HasReceipt reports whether the step has a Receipt, and depends on the stored one.
+// HasReceipt reports whether the step carries a Receipt, and needs to look up the stored receipt.
 func (s *Step) HasReceipt() bool { return s.Kind == Decide || !s.HasKey() }
 
 // Size estimates the encoded size of the request.
@@ -98,7 +100,7 @@ func (s *Step) Size() int {
 	return size
 }
 
-// Code codes the request.
+// Code encodes or decodes the step's request fields.
 func (s *Step) Code(c *wire.Coder) {
 	wire.Byte(c, &s.Kind)
 	hasTime := s.DecidedAt != 0
@@ -120,7 +122,7 @@ func (s *Step) Code(c *wire.Coder) {
 	c.Check(s.Kind >= Prepare && s.Kind <= Check && s.Term != 0)
 }
 
-// Code codes the response.
+// Code encodes or decodes the reply.
 func (r *Reply) Code(c *wire.Coder) {
 	wire.Byte(c, &r.Status)
 	switch r.Status {

@@ -97,8 +97,8 @@ func (c *Coder) Parts() [][]byte {
 // End returns ErrMalformed unless the input was exactly one valid message.
 func (c *Coder) End() error { return c.in.End() }
 
-// Optional reports whether optional trailing fields follow. A decoder has them if input is left, and an encoder if
-// present is true.
+// Optional reports whether optional trailing fields follow. When decoding, it returns true if input remains. When
+// encoding, it returns present.
 func (c *Coder) Optional(present bool) bool {
 	if c.reading {
 		return c.in.offset < len(c.in.in)
@@ -122,7 +122,7 @@ func (c *Coder) uint(v uint64) {
 	c.out = append(c.out, byte(v))
 }
 
-// Number codes a number. One that does not fit its type, or is negative, is malformed.
+// Number encodes or decodes an unsigned varint. A decoded value that is negative or overflows T is malformed.
 func Number[T ~int | ~int64 | ~uint8 | ~uint32 | ~uint64](c *Coder, v *T) {
 	if !c.reading {
 		c.uint(uint64(*v))
@@ -136,7 +136,7 @@ func Number[T ~int | ~int64 | ~uint8 | ~uint32 | ~uint64](c *Coder, v *T) {
 	}
 }
 
-// Int codes a signed number in zigzag encoding: 0, -1, 1, -2, 2 become 0, 1, 2, 3, 4.
+// Int encodes or decodes a signed number in zigzag form: 0, -1, 1, -2, 2 become 0, 1, 2, 3, 4.
 func (c *Coder) Int(v *int64) {
 	if c.reading {
 		*v = c.in.Int()
@@ -145,7 +145,7 @@ func (c *Coder) Int(v *int64) {
 	}
 }
 
-// Byte codes a small number as one byte.
+// Byte encodes or decodes one byte.
 func Byte[T ~uint8](c *Coder, v *T) {
 	if c.reading {
 		*v = T(c.in.Byte())
@@ -154,7 +154,7 @@ func Byte[T ~uint8](c *Coder, v *T) {
 	}
 }
 
-// Flags codes up to eight booleans as one byte; the first one is bit 0.
+// Flags encodes or decodes up to eight booleans as one byte, starting at bit 0.
 func (c *Coder) Flags(bits ...*bool) {
 	var b byte
 	if c.reading {
@@ -175,7 +175,7 @@ func (c *Coder) Flags(bits ...*bool) {
 	}
 }
 
-// Bytes codes a length-prefixed byte string.
+// Bytes encodes or decodes a length-prefixed byte string.
 func (c *Coder) Bytes(b *[]byte) {
 	if c.reading {
 		*b = c.in.Bytes()
@@ -196,7 +196,8 @@ func (c *Coder) Value(b *[]byte) {
 	c.out = nil
 }
 
-// Rest codes a byte string without a length prefix. It must be the last field of the message, or of the open part.
+// Rest encodes or decodes a byte string without a length prefix. It must be the last field of the message, or of the
+// part started by Open.
 func (c *Coder) Rest(b *[]byte) {
 	switch {
 	case c.reading:
@@ -208,8 +209,8 @@ func (c *Coder) Rest(b *[]byte) {
 	}
 }
 
-// Count codes the number of elements that follow, and returns it. Each element takes at least size bytes. A decoder
-// returns 0 if the input cannot hold that many.
+// Count encodes or decodes the number of elements that follow, and returns it. size is the minimum size of an element
+// in bytes. A decoder returns 0 if the input is too short for the count.
 func (c *Coder) Count(n, size int) int {
 	if c.reading {
 		return c.in.Count(size)
@@ -218,7 +219,8 @@ func (c *Coder) Count(n, size int) int {
 	return n
 }
 
-// List codes the length of a list. The caller then codes each element, which takes at least size bytes.
+// List encodes or decodes the length of a list, and allocates the list when decoding. The caller then handles each
+// element, which must take at least size bytes.
 func List[T any](c *Coder, list *[]T, size int) {
 	if n := c.Count(len(*list), size); c.reading {
 		*list = make([]T, n)
