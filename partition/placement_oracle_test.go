@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// This file is the oracle for placement: it finds the best table by brute force.
+// This file is the oracle for placement: it finds the best placement by brute force.
 
 // choice is one way to fill a row: its nodes, and what it costs.
 type choice struct {
@@ -62,7 +62,7 @@ func cheapest(rows [][]choice, full int, last func(counts) int) int {
 	return best
 }
 
-// fewestMoves returns how many replicas must move from the targets before to any balanced table.
+// fewestMoves returns the minimum number of replicas that must move to balance the targets in before.
 func fewestMoves(eligible []partition.NodeID, wanted int, before [][]partition.NodeID) int {
 	return cheapestEven(len(eligible), allChoices(eligible, wanted, before))
 }
@@ -96,8 +96,8 @@ func allChoices(eligible []partition.NodeID, wanted int, before [][]partition.No
 	return rows
 }
 
-// fewestHandovers returns how many handovers (see there) any balanced choice of primaries has for the replicas
-// in targets. It returns -1 if no choice is balanced.
+// fewestHandovers returns the minimum number of needless primary changes over all balanced choices of primaries for
+// targets, or -1 if no choice is balanced.
 func fewestHandovers(eligible []partition.NodeID, table []partition.Row, before, targets [][]partition.NodeID) int {
 	rows := make([][]choice, len(targets))
 	for p, target := range targets {

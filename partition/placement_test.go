@@ -13,7 +13,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// Any table, even one that no plan produces, is balanced with the fewest moves, as found by brute force.
+// Any placement, even one that Plan would never produce, is balanced with the fewest moves, as found by brute force.
 func TestPlanMovesFewestReplicas(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		for range 20 { // tables that need a path of several moves are rare
@@ -418,7 +418,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 	t.Run("six leave at once", func(t *testing.T) { check(t, w) })
 }
 
-// The largest tables go through joins, leaves and returns, many at the same time.
+// The largest partition maps go through many concurrent joins, leaves and returns.
 func TestPlanOfLargestTables(t *testing.T) {
 	for _, replicas := range []int{2, 3} {
 		t.Run(fmt.Sprintf("%d replicas", replicas), func(t *testing.T) {

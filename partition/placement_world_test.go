@@ -17,7 +17,7 @@ type failer interface {
 	Fatalf(format string, args ...any)
 }
 
-// world is a map that tests change and replan.
+// testMap is a partition map that tests change and replan.
 type world struct {
 	partition.Map
 	lastID uint64

@@ -119,8 +119,8 @@ func (w *world) checkZones(t failer) {
 	}
 }
 
-// Small tables are compared with all possible ones. No other table has replicas in more zones. Of these tables,
-// none has a more even number of replicas on the nodes. Of these, hardly any moves fewer replicas.
+// Small plans are compared with all possible placements. A plan must be optimal first in zone spread and then in
+// balance, and nearly optimal in the number of moves.
 func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 	const pair, square, move = 1_000_000, 1000, 1 // costs
 	soak.Check(t, func(t *rapid.T) {
@@ -323,7 +323,7 @@ func TestPlanSpreadsFailoverOfZone(t *testing.T) {
 	}
 }
 
-// Three nodes have all their replicas together, in 8 of 30 partitions. So they cannot be the primaries of nine.
+// Three nodes hold replicas of the same 8 of 30 partitions and no others, so they cannot lead their even share of nine.
 func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
 	w := newWorld(shape{nodes: 10, partitions: 30, replicas: 3})
 	w.setZones(1, 9)

@@ -176,7 +176,7 @@ func TestDiskThatHangsBeforeWritesStartIsStuck(t *testing.T) {
 	}
 }
 
-// Otherwise it could pass Raft's leadership to that peer.
+// A node with a stuck disk must not pass the Raft leadership to a peer whose disk is stuck too.
 func TestStuckNodeKnowsOfAnotherOne(t *testing.T) {
 	c := newCluster(4)
 	c.OnWritesQueued(c.now)
@@ -305,7 +305,7 @@ func TestWaitingForTheCPUIsNoSlowDisk(t *testing.T) {
 	}
 }
 
-// A peer that restarts forgets its complaint.
+// A peer that restarts forgets its bad-path report, which must not end the bypass.
 func TestOneComplaintUpholdsAVerdict(t *testing.T) {
 	complains := behavior{report: Report{BadPath: true}}
 	c := newCluster(2)
@@ -318,7 +318,7 @@ func TestOneComplaintUpholdsAVerdict(t *testing.T) {
 	}
 }
 
-// A node that the peer has not reached again yet would blame the link.
+// If this node confirmed that the peer is alive, a node that the peer has not reached yet would report a bad link.
 func TestNobodyVouchesForAPeerThatHasJustReturned(t *testing.T) {
 	c := newCluster(2)
 	c.run(10*time.Second, behavior{mute: true})
@@ -333,7 +333,8 @@ func TestNobodyVouchesForAPeerThatHasJustReturned(t *testing.T) {
 	}
 }
 
-// A node that gets no heartbeats from this one loses its partitions first, and misses a probe only later.
+// A peer that gets no regular heartbeats from this node first loses its partitions, and misses a probe only later. Both
+// events must count as one outage.
 func TestOneOutageIsOneStrike(t *testing.T) {
 	c := newCluster(2)
 	p := c.peers[0]

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// While most disks hang, the map cannot change. So it goes on calling a peer replaced that is back.
+// The map cannot change while most disks hang, so it may still list a returned peer as replaced.
 func TestReplacedPeerCountsOnlyWhileItReports(t *testing.T) {
 	works, hangs, dead := behavior{}, behavior{stuck: true}, behavior{mute: true}
 

@@ -164,8 +164,8 @@ func TestPagesCoverWholeListing(t *testing.T) {
 	})
 }
 
-// The page ends where the failed stream ends, even though other streams have more keys. The next page starts after
-// that cursor, so this one must have the key of that name, from whichever stream.
+// The page ends where the failed stream ends, even though other streams have more keys. The next page starts after that
+// cursor, so this page must include the cursor's key if any stream has it.
 func TestPageEndsAtFailedRefill(t *testing.T) {
 	items := func(keys ...string) (items []partition.Listed) {
 		for _, key := range keys {
@@ -186,7 +186,8 @@ func TestPageEndsAtFailedRefill(t *testing.T) {
 	}
 }
 
-// One primary has the folder for its key a/z. The other has stopped at a/m, below which the folder has no key.
+// One primary returns the common prefix a/ for its key a/z. The other has stopped at a/m. No key under a/ sorts before
+// a/m, so the next page could not list the prefix.
 func TestReversePageKeepsFolderInWhichAnotherStreamHasStopped(t *testing.T) {
 	page := Page(&partition.Listing{Reverse: true, Delimiter: []byte("/"), Bytes: 1 << 20}, []*Stream{
 		{After: []byte("a/m")},

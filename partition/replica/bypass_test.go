@@ -9,10 +9,10 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// bypassedWithin is how long a sick node may go on delaying requests.
+// bypassedWithin is the longest time for which a slow node may delay requests.
 const bypassedWithin = 15 * time.Second
 
-// runningWorld is a zonedWorld whose nodes have measured each other.
+// runningWorld returns a zonedWorld that has run long enough for the nodes to have latency baselines.
 func runningWorld(t *testing.T, zones string, replicas int) *world {
 	t.Helper()
 	w := zonedWorld(t, zones, replicas)
@@ -102,7 +102,7 @@ func TestHungDiskCostsNoMoreThanACrash(t *testing.T) {
 	}
 }
 
-// Raft's log is on the same disk, so the node can neither propose a handover in time, nor learn of one.
+// Raft's log is on the slow disk too, so the primary can neither propose nor apply a handover in time.
 func TestNearlyStuckPrimaryIsBypassedWithoutItsRaft(t *testing.T) {
 	w := runningWorld(t, "---", 3)
 	n := w.node(1)
@@ -251,7 +251,7 @@ func TestBypassedNodeKnowsWhenItHasCaughtUp(t *testing.T) {
 	}
 }
 
-// A follower reports unasked at the start of a term, so it may never get a Query.
+// A follower sends an unsolicited Report at the start of a term, so it may never receive a Query.
 func TestFollowerThatIsBypassedWithoutAQueryHasCaughtUp(t *testing.T) {
 	n := New(DefaultConfig(3, 1), nil, start)
 	n.SetMap(inSync(1, 2, 3), start)
@@ -275,7 +275,7 @@ func TestFollowerThatIsBypassedWithoutAQueryHasCaughtUp(t *testing.T) {
 	}
 }
 
-// A node that has restarted is ready only when it leads its partitions again.
+// Delaying a handover would keep a restarted node from becoming ready, since it must first lead its partitions again.
 func TestTransferToBypassedNodeDelaysNoHandover(t *testing.T) {
 	w := runningWorld(t, "---", 3)
 	w.bypass(t, 3)

@@ -52,7 +52,7 @@ func TestFailedConditionNeedsLease(t *testing.T) {
 	}
 }
 
-// The acknowledgement that commits an entry may have been sent before the follower took over, so it is no lease.
+// The Ack that commits an entry may have been sent before the follower took over, so it cannot replace a lease.
 func TestReadAfterPendingWriteNeedsLease(t *testing.T) {
 	for name, wait := range map[string]func(n *Node) bool{
 		"a failed condition": func(n *Node) bool {
@@ -76,7 +76,7 @@ func TestReadAfterPendingWriteNeedsLease(t *testing.T) {
 	}
 }
 
-// The entry is on one disk, so it is not safe. But it is committed, so it has not failed either.
+// The entry is on only one disk, so the write cannot be acknowledged. But it is committed, so it has not failed either.
 func TestCommitBelowMinInSyncHasUnknownOutcome(t *testing.T) {
 	m := inSync(1, 2)
 	m.Table[0].MinInSync = 2
@@ -88,7 +88,7 @@ func TestCommitBelowMinInSyncHasUnknownOutcome(t *testing.T) {
 	}
 }
 
-// The next primary commits the entry if it has got it.
+// The next primary commits the entry if it has received it.
 func TestPendingWriteAtTermEndHasUnknownOutcome(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	storeUncommitted(t, n)
@@ -98,7 +98,7 @@ func TestPendingWriteAtTermEndHasUnknownOutcome(t *testing.T) {
 	}
 }
 
-// Each round costs every node an fsync, for which clients wait.
+// Each round of persistCommits costs every node an fsync, which delays client writes.
 func TestPersistCommitsBatchesPartitions(t *testing.T) {
 	const partitions = 64
 	m := onePartition(1)

@@ -58,7 +58,7 @@ func TestOnlyDamageOfLastReplicaIsIrreparable(t *testing.T) {
 	}
 }
 
-// A proposal that was open when the damage was found may leave the damaged replica alone in the set.
+// A proposal that was pending when the corruption was found may leave the corrupt replica alone in the in-sync set.
 func TestDamagedReplicaServesAgainWhenLeftAlone(t *testing.T) {
 	m := inSync(1, 2)
 	n := newServingPrimary(m)
@@ -127,7 +127,8 @@ func TestDamagedReplicaIsDeletedBeforeSnapshot(t *testing.T) {
 	t.Error("the chunk is not acknowledged")
 }
 
-// An Ack may arrive late over a broken connection. So the snapshot must have every entry that it may acknowledge.
+// An Ack from before the corruption may arrive late, so the snapshot must contain every entry that such an Ack could
+// cover.
 func TestDamagedReplicaSnapshotCoversAllSentEntries(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	if accepted, _, err := n.Propose(1, putOp(1), Lookup{}, start, 1000); !accepted {
@@ -188,8 +189,8 @@ func TestRolledBackFollowerWithDivergedLogIsDropped(t *testing.T) {
 	}
 }
 
-// divergedLogs returns the log of an old disk image, whose last entries were never committed, and one that has others in
-// their place. The commit sequences do not reveal the rollback.
+// divergedLogs returns the log of an old disk image, whose last entries were never committed, and a current log that
+// has replaced those entries. The commit sequences do not reveal the rollback.
 func divergedLogs(last partition.Seq) (image, current partition.Position) {
 	terms := []partition.TermStart{{Term: 3, First: 1}, {Term: 7, First: 4}}
 	image = partition.Position{Last: partition.EntryID{Term: 3, Seq: 6}, LogStart: 1, Terms: terms[:1], Commit: 3}
@@ -219,7 +220,8 @@ func TestRolledBackFollowerIsDroppedBeforeCommitIsKnown(t *testing.T) {
 	}
 }
 
-// Otherwise it would wait for a Fetch that no follower can serve, and then drop those that have the data.
+// A primary that did not step down would wait for a Fetch that no follower can serve, and then drop the followers that
+// have the data.
 func TestRolledBackPrimaryWithDivergedLogStepsDown(t *testing.T) {
 	for _, last := range []partition.Seq{5, 8} {
 		image, current := divergedLogs(last)
@@ -245,7 +247,8 @@ func TestRolledBackPrimaryWithDivergedLogStepsDown(t *testing.T) {
 	}
 }
 
-// No follower would take over. But one with a longer log may have writes that a rolled-back primary has lost.
+// A corrupt follower cannot take over. But the primary must not continue if a follower has a longer log, which may hold
+// writes that the primary lost in a rollback.
 func TestDamagedPrimaryStaysIfAllAreDamaged(t *testing.T) {
 	for last, mayStay := range map[partition.EntryID]bool{{}: true, {Term: 10, Seq: 5}: false} {
 		m := inSync(1, 2, 3)

@@ -171,7 +171,7 @@ func commitsSent(n *Node) (to []partition.NodeID, last *Commits) {
 	return to, last
 }
 
-// Peers without a replica get them, too, because clients may write through these peers.
+// Peers without a replica also need the commit sequences, because clients may write through them.
 func TestCommitBroadcastReachesAllPeers(t *testing.T) {
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 4}, partition.Peer{ID: 5}, partition.Peer{ID: 6, State: partition.Down})
@@ -205,7 +205,8 @@ func TestCommitBroadcastReachesAllPeers(t *testing.T) {
 	}
 }
 
-// An uncommitted entry may be lost with the primary. A write that was made after it may then get its sequence.
+// An uncommitted entry may be lost with its primary. A later write could then reuse its sequence number, and MadeAfter
+// would hide that write from deduplication.
 func TestCommitBroadcastOmitsUncommittedEntries(t *testing.T) {
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 4})

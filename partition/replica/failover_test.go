@@ -18,8 +18,8 @@ func newLastFollower() *Node {
 	return n
 }
 
-// runUntilProposal runs node 1 until its first proposal, which it returns with its time, or until end. Up to silent,
-// the others respond to its heartbeats, and with isPrimary node 2 sends its own.
+// runUntilProposal runs node 1 until its first proposal or until end, and returns the proposal and its time. The peers
+// respond to heartbeats until the time silent. If isPrimary is set, node 2 also sends heartbeats until then.
 func runUntilProposal(n *Node, isPrimary bool, silent, end health.Instant) (change partition.Change, at health.Instant) {
 	for now := n.now; now < end; now = now.Add(tick) {
 		alive := now <= silent
@@ -41,8 +41,8 @@ func runUntilProposal(n *Node, isPrimary bool, silent, end health.Instant) (chan
 	return change, 0
 }
 
-// The follower that is first in the succession has failed, too. The next one does not wait for it, and as primary
-// drops it at once.
+// The first follower in succession order fails together with the primary. The second follower does not wait for it, and
+// drops it right after taking over.
 func TestTakeoverSkipsFollowerThatFailedWithPrimary(t *testing.T) {
 	for _, idle := range []time.Duration{2 * time.Second, 20 * time.Second} {
 		n := newLastFollower()

@@ -19,7 +19,7 @@ var replicationRules = []failpoint.Rule{
 	failpoint.ListUncommitted,
 }
 
-// txnRules show only in histories with transactions.
+// txnRules are the failpoints that only simulations with transactions can detect.
 var txnRules = []failpoint.Rule{
 	failpoint.IgnoreLocks, failpoint.CheckUnlocked, failpoint.ForgetIntents, failpoint.SkipBarrier,
 	failpoint.ForgetAborts, failpoint.DecideAnyTerm, failpoint.IgnoreReceipts, failpoint.IgnoreDeadline,
@@ -27,15 +27,15 @@ var txnRules = []failpoint.Rule{
 	failpoint.WatchHidden, failpoint.ListHidden, failpoint.WriteHidden, failpoint.ListLocked,
 }
 
-// luckySeeds has a seed that catches the bug, for the subtests that would otherwise search for long. It is only where
-// the search starts, so a change of the simulation makes them slower, and does not fail them.
+// luckySeeds holds a seed that catches the bug, for subtests that would otherwise search for a long time. The search
+// only starts there, so a change to the simulator makes a subtest slower without failing it.
 var luckySeeds = map[string]uint64{
 	"read_without_lease": 39, "forget_committed": 95, "forget_aborts": 103, "ignore_deadline": 211, "hide_intents": 141,
 	"resolve_as_new": 183, "write_hidden": 24, "lists/skip_barrier": 1272, "registers/ignore_locks": 91, "registers/skip_barrier": 27,
 }
 
-// failpointSeed is the first seed for a test with a failpoint. It is fixed in the soak too, because a random one
-// sometimes misses a rare bug, which says nothing about the code.
+// failpointSeed returns the first seed for a failpoint test. It is fixed even in soak runs, because a random seed
+// sometimes misses a rare bug, which would fail the test spuriously.
 func failpointSeed(t *testing.T) uint64 {
 	_, subtest, _ := strings.Cut(t.Name(), "/")
 	return cmp.Or(luckySeeds[subtest], 1)
@@ -86,7 +86,8 @@ func TestBrokenRulesAreCaughtByAudits(t *testing.T) {
 	t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
 }
 
-// The oracle sees a bug before any workload does. Without it, each workload must notice one from the responses alone.
+// The oracle normally detects a bug first. With the oracle disabled, each workload must detect it from the responses
+// alone.
 func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
 	for _, c := range []struct {
 		workload string
@@ -109,7 +110,7 @@ func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
 // catchTxnFailpoint plays histories until one fails, with an error that has the prefix.
 func catchTxnFailpoint(t *testing.T, rule failpoint.Rule, prefix string, prepare func(*world)) {
 	failpoint.Set(t, rule)
-	if err := decideOfEarlierTerm(); err != nil { // random histories need about a thousand tries for that
+	if err := decideOfEarlierTerm(); err != nil { // random histories need about a thousand tries to hit this case
 		t.Logf("caught by a history that is scripted: %v", err)
 		return
 	}
@@ -133,7 +134,7 @@ func catchTxnFailpoint(t *testing.T, rule failpoint.Rule, prefix string, prepare
 	t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
 }
 
-// A log that is trimmed while a replica is away loses no write, but the replica needs snapshot after snapshot.
+// Trimming the log while a replica is offline loses no writes, but forces repeated snapshots.
 func TestBrokenRulesAreCaughtByCatchUp(t *testing.T) {
 	failpoint.Set(t, failpoint.KeepNothing)
 	const maxHistories = 200 // it is caught within 5
@@ -147,7 +148,7 @@ func TestBrokenRulesAreCaughtByCatchUp(t *testing.T) {
 	t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
 }
 
-// A node that drops its peers on its own word loses no write, but takes partitions with it when it dies.
+// A node that drops its peers without confirmation loses no writes, but its death makes partitions unavailable.
 func TestBrokenRulesAreCaughtByMinority(t *testing.T) {
 	failpoint.Set(t, failpoint.DropAnyone)
 	const maxHistories = 2000 // it is caught within 10

@@ -67,7 +67,7 @@ func TestIsolatedPrimaryDropsNobody(t *testing.T) {
 	w.expectMinInSync(t, 2)
 }
 
-// Its heartbeats arrive, so the followers' takeover delays never run out.
+// The primary's heartbeats still arrive, so the followers' takeover delays never end.
 func TestPrimaryThatOnlySendsIsReplaced(t *testing.T) {
 	w := zonedWorld(t, "abc", 3)
 	w.cuts[[2]partition.NodeID{2, 1}], w.cuts[[2]partition.NodeID{3, 1}] = true, true
@@ -144,7 +144,7 @@ func TestReconnectedNodeWaitsForItsPartnerBeforeBreakingTie(t *testing.T) {
 	}
 }
 
-// Node 3 is alone in its zone. Only the word of the Raft leader lets the other zone write without it.
+// Node 3 is alone in its zone. The other zone may write without it only once the Raft leader has marked it down.
 func TestWritesNeedTwoZonesUntilOneIsDown(t *testing.T) {
 	for name, fail := range map[string]func(w *world, n *simNode){
 		"cut off":  func(w *world, n *simNode) { w.cut(n.id, 1, 2) },
@@ -213,7 +213,7 @@ func TestMoveToDeadNodeKeepsOldReplica(t *testing.T) {
 	}
 }
 
-// Node 1 still reaches node 4 in its own zone. That does not show that the other zones are to blame.
+// Node 1 still reaches node 4 in its own zone, but must not conclude from this that the other zones are at fault.
 func TestBlackholedZoneHandsOverItsPartitions(t *testing.T) {
 	for _, bothWays := range []bool{true, false} {
 		w := zonedWorld(t, "abcab", 3)
@@ -226,7 +226,8 @@ func TestBlackholedZoneHandsOverItsPartitions(t *testing.T) {
 	}
 }
 
-// Node 1 should lead, and cannot: it does not reach node 3, which is alone in its zone.
+// Node 1 is the preferred primary but cannot serve, because it does not reach node 3, the only replica in the other
+// zone.
 func TestDeposedPrimaryBacksOff(t *testing.T) {
 	for _, level := range []partition.Level{partition.SpreadLevel, partition.NewestLevel} {
 		w := zonedWorld(t, "aab", 3)
@@ -252,7 +253,8 @@ func TestDownPrimaryIsReplacedByIsolatedFollower(t *testing.T) {
 	w.expectMostlyWritable(t)
 }
 
-// The primary has proposed to take node 3 back, and then loses both Raft and node 3. Node 2 still hears it.
+// The primary proposes to add node 3 back, and then loses contact with both Raft and node 3. Its heartbeats still reach
+// node 2.
 func TestPrimaryStepsDownWhenOpenProposalBlocksWrites(t *testing.T) {
 	w := zonedWorld(t, "abc", 3)
 	w.cut(1, 3)

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// These tests are for guards of data that the random histories and worlds seldom or never reach. Each shows that the right
-// input has its effect, so that the wrong one is not ignored for some other reason.
+// These tests cover safety checks that the random simulations rarely or never reach. Each test also sends a valid
+// input, to show that the invalid input is not ignored for an unrelated reason.
 
 // logUpTo returns a committed log of term 5.
 func logUpTo(last partition.Seq) partition.Position {
@@ -95,7 +95,7 @@ func TestReplicaRespondsOnlyToItsPrimary(t *testing.T) {
 	}
 }
 
-// The transfer reads the store, and would miss the entry that is on its way there.
+// The response to a Fetch is read from the store, and would miss an entry that is not stored yet.
 func TestFetchWaitsUntilLogIsStored(t *testing.T) {
 	n := newNodeAt40(2, inSync(1, 2))
 	n.Receive(1, 1, appendAfter(logUpTo(40).Last), start)
@@ -197,7 +197,7 @@ func TestOlderMapGivesNoRoleBack(t *testing.T) {
 	}
 }
 
-// The write that the read has met is committed by now, so no completion would ever come.
+// The pending write that the read saw has already committed, so waiting for it would hang.
 func TestReadStartsAgainIfItsWriteHasCommitted(t *testing.T) {
 	f := &filler{T: t, n: newServingPrimary(onePartition(1))}
 	f.write(1, start)
@@ -207,7 +207,7 @@ func TestReadStartsAgainIfItsWriteHasCommitted(t *testing.T) {
 	}
 }
 
-// With a gap, a retry of an operation in it would count as new, and be applied twice.
+// If the loaded records left a gap, a retry of an operation in the gap would look new and be applied twice.
 func TestDedupeLoadsNoRecordsBeforeGap(t *testing.T) {
 	for last, want := range map[partition.Seq]partition.Seq{40: 30, 38: 40} {
 		d := newDedupe(40)

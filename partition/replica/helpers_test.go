@@ -32,7 +32,7 @@ func inSync(target ...partition.NodeID) *partition.Map {
 	return m
 }
 
-// newServingPrimary returns node 1 as primary of its only partition. It serves, with the leases of the others.
+// newServingPrimary returns node 1 as the serving primary of m's only partition, with leases from all followers.
 func newServingPrimary(m *partition.Map) *Node {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
@@ -57,7 +57,7 @@ type filler struct {
 	written uint64
 }
 
-// write commits that many entries, and returns up to where the log was trimmed meanwhile, or 0.
+// write commits the given number of entries, and returns the last sequence that was trimmed meanwhile, or 0.
 func (f *filler) write(entries int, now health.Instant) (trimmed partition.Seq) {
 	f.Helper()
 	for range entries {
@@ -76,7 +76,7 @@ func (f *filler) write(entries int, now health.Instant) (trimmed partition.Seq) 
 	return trimmed
 }
 
-// newSuccessorPrimary returns a node that became primary after others. Its log has their entries from 151 to 400.
+// newSuccessorPrimary returns a new primary whose log has entries 151 to 400 from an earlier term.
 func newSuccessorPrimary() *Node {
 	had := partition.Position{
 		Last: partition.EntryID{Term: 5, Seq: 400}, LogStart: 151,
@@ -87,7 +87,7 @@ func newSuccessorPrimary() *Node {
 	return n
 }
 
-// nextMap returns the map after n's, in which the partition has a new epoch and is changed by edit.
+// nextMap returns the successor of n's map, with a new epoch for the partition and edit applied to its row.
 func nextMap(n *Node, edit func(row *partition.Row)) *partition.Map {
 	m := *n.m
 	m.Version++

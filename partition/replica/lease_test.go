@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Another replica may be primary by then.
+// Once the lease has expired, another replica may have become primary.
 func TestLeaseExpiryStopsReads(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	end := start.Add(n.cfg.LeaseDuration)
@@ -96,7 +96,7 @@ func TestLeaseIsNotExtendedByLateGrant(t *testing.T) {
 	}
 }
 
-// The follower's takeover delay covers only the terms that the heartbeat could know.
+// The follower's takeover delay covers only terms up to the ring version in the heartbeat.
 func TestLeaseOfEarlierTermAllowsNoRead(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.Term = 11 }), start)
@@ -110,7 +110,7 @@ func TestLeaseOfEarlierTermAllowsNoRead(t *testing.T) {
 	}
 }
 
-// Raft may commit the proposal at any moment. Then the old primary would read with a lease of the new one.
+// Raft may commit the takeover at any moment. A grant would let the old primary keep serving reads afterwards.
 func TestLeaseIsNotGrantedDuringTakeover(t *testing.T) {
 	n, now := New(DefaultConfig(2, 1), nil, start), start
 	n.SetMap(inSync(1, 2), now)

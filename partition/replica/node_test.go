@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// A cluster without clients comes to rest. If its nodes still did something then, they would do it for ever.
+// A cluster without clients must become idle. Any work that it still did would repeat forever.
 func TestIdleClusterStaysIdle(t *testing.T) {
 	for seed := range uint64(10) {
 		w := faultFreeWorld(5000 + seed)

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// Raft may still commit the proposal. Then a replica would be in sync that has been deleted.
+// Raft may still commit the proposal, which would put a deleted replica into the in-sync set.
 func TestRemovalWaitsForProposalThatIncludesReplica(t *testing.T) {
 	n := newServingPrimary(onePartition(1, 2))
 	for _, out := range n.Messages() {

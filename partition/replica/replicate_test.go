@@ -135,7 +135,7 @@ func TestReplicationKeepsOrderAcrossLanes(t *testing.T) {
 	}
 }
 
-// The last entry of a queue does not become overdue because the queue ahead of it has shrunk.
+// The timeout of a queued entry must not shrink as the entries ahead of it are acknowledged.
 func TestReplicationToleratesQueueOnSlowLink(t *testing.T) {
 	p := newPair(t, 64)
 	p.rates[partition.Bulk] = 2 * p.primary.cfg.MinNetworkRate
@@ -171,7 +171,7 @@ func TestResendComesBeforeFollowerIsDropped(t *testing.T) {
 	}
 }
 
-// Large values that were sent after an entry are no reason to wait longer for it.
+// Large values sent after a lost entry must not extend that entry's timeout.
 func TestResendIsNotDelayedByLaterValues(t *testing.T) {
 	p := newPair(t, 1024)
 	p.rates[partition.Bulk] = 50 << 20
@@ -279,7 +279,7 @@ func TestAppendBatchFitsItsLane(t *testing.T) {
 	}
 }
 
-// A suspect peer gets the missing entries once it is heard again.
+// A suspect peer gets the missing entries once it responds again.
 func TestResendSkipsSuspectPeer(t *testing.T) {
 	m := onePartition(1, 2)
 	m.Settings.Partitions = 1

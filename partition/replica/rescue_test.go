@@ -7,8 +7,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// A new primary queries its followers, fetches what it lacks, and commits that. If its first Query arrives only now, the
-// log in it lacks committed entries. A rescue of them would bring back keys that were deleted since.
+// A new primary queries its followers, and then fetches and commits the entries that it lacks. If its first Query is
+// delayed until after that, the Query's log lacks committed entries. Rescuing them would bring back keys deleted since.
 func TestLateQueryProvesNoRollback(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	beforeFetch := partition.Position{Last: partition.EntryID{Term: 5, Seq: 40}, Commit: 40, LogStart: 1, Terms: terms}

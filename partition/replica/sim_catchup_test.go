@@ -11,9 +11,10 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// playCatchUp plays a history in which clients never pause, and a transfer outlasts both log and window. One node is
-// offline and returns, or a partition moves. The cluster must settle, with no snapshot for a returning node and one
-// for a new replica. In half of the histories faults hit the transfers, which may cost more snapshots.
+// playCatchUp simulates catch-up under constant writes, with transfers slow enough to outlast both the log and its
+// in-memory tail. Either a node goes offline and returns, or a partition moves. The cluster must settle with no
+// snapshot for a returning node, and at most one for a new replica. Half of the runs inject faults into the transfers,
+// and may need more snapshots.
 func playCatchUp(seed uint64) (*world, error) {
 	w := faultFreeWorld(seed)
 	w.raft.latest().Level = partition.CapacityLevel
@@ -66,7 +67,7 @@ func playCatchUp(seed uint64) (*world, error) {
 	return w, nil
 }
 
-// disturbTransfers waits for a replica to be incomplete, a few times. Then it crashes a node or breaks the connections.
+// disturbTransfers crashes a node or breaks all connections while a transfer is in progress, up to three times.
 func (w *world) disturbTransfers() error {
 	isIncomplete := func(n *simNode) bool { return n.disk[0] != nil && n.disk[0].missing != nil }
 	for end, faults := w.now+5*time.Second, 3; w.now < end && faults > 0; {
@@ -85,7 +86,7 @@ func (w *world) disturbTransfers() error {
 	return nil
 }
 
-// settleWhileWritten runs until the cluster is settled, and each partition has had entries since the call.
+// settleWhileWritten runs until the cluster is settled and every partition has acknowledged a new write.
 func (w *world) settleWhileWritten() error {
 	limit := 30 * time.Second
 	hasCrashedThrice := func(n *simNode) bool { return n.life/2 >= 3 }
@@ -108,7 +109,7 @@ func TestEveryHistoryCatchesUpWhileClientsWrite(t *testing.T) {
 	playHistories(t, 8, playCatchUp)
 }
 
-// A snapshot of hundreds of megabytes must not begin again because of a hiccup.
+// A snapshot may be hundreds of megabytes, so a brief fault must not restart it.
 func TestSnapshotResumesAfterHiccup(t *testing.T) {
 	for name, hiccup := range map[string]func(w *world, receiver *simNode){
 		"connections break": func(w *world, _ *simNode) { w.breakConnections() },

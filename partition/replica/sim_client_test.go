@@ -9,16 +9,16 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// simClient runs one operation after another. It routes and retries each like a node does for its clients. Some
-// attempts arrive late.
+// simClient runs random operations one at a time, routing and retrying them as a real node does. Some attempts are
+// delayed.
 type simClient struct {
 	w         *world
 	id        int
-	only      []partition.ID // the partitions that it uses; nil: all
+	only      []partition.ID // the partitions to use; nil means all
 	committed [simPartitions]partition.Seq
 	seen      map[string]partition.Stamp
 	call      *simCall
-	isRetired bool // it begins no operation
+	isRetired bool // the client starts no more operations
 }
 
 // simCall is one operation, from invocation to completion.
@@ -31,13 +31,13 @@ type simCall struct {
 	deadline  time.Duration
 	ambiguous bool
 	done      bool
-	ids       []partition.OpID // all IDs with which it was ever sent
+	ids       []partition.OpID // every operation ID used so far
 	// version is the ring version that the latest attempt used. A retry never goes back to an older map.
 	version partition.Version
 
-	then        func() // if set, it is called at the end, in place of the client's next operation
+	then        func() // if set, called on completion instead of starting the next operation
 	hasResponse bool
-	outcome     partition.Outcome // of a read: only its Stamp
+	outcome     partition.Outcome // a read sets only Stamp
 	record      partition.Record
 }
 
@@ -60,7 +60,7 @@ func (c *simClient) next() {
 	}
 	key := w.oracle.keys[id][w.rng.IntN(simKeys)]
 	if w.restore.done {
-		key = w.oracle.keys[id][0] // otherwise every key soon has a later value, and none is missing
+		key = w.oracle.keys[id][0] // use one key, so that new writes do not mask lost writes of the others
 	}
 
 	call := &simCall{client: c, partition: id, start: w.now, deadline: w.now + 4*time.Second}
@@ -86,7 +86,7 @@ func (c *simClient) next() {
 		if w.rng.IntN(3) == 0 {
 			call.op.Kind = partition.OpImportDelete
 		}
-		// Among the timestamps that the partition has assigned, or before them.
+		// Choose a timestamp close to the last one that the client saw for the key.
 		call.op.Stamp = c.seen[key] + partition.Stamp(w.rng.IntN(1000)) - 500
 		if call.op.Stamp > 1<<62 || call.op.Stamp == 0 {
 			call.op.Stamp = partition.Stamp(w.nextOp + 1)
@@ -109,7 +109,7 @@ func (c *simClient) next() {
 	if call.op.Kind != partition.OpAdd {
 		number := fmt.Appendf(nil, "%d", w.nextOp)
 		if w.rng.IntN(8) == 0 {
-			number = append(number, make([]byte, simLarge)...) // no number, so adds fail
+			number = append(number, make([]byte, simLarge)...) // not a number, so adds fail
 		}
 		call.op.Value = partition.Content{Bytes: number}.Value()
 	}
@@ -124,7 +124,7 @@ func (k *simCall) newID(committed partition.Seq) {
 	k.op.ID = partition.OpID{Node: partition.NodeID(1000 + k.client.id), Incarnation: 1, Counter: k.client.w.nextOp}
 	if k.op.Kind == partition.OpImport || k.op.Kind == partition.OpImportDelete {
 		k.op.ID.Node = k.client.w.raft.latest().Peers[0].ID // only peers may import
-		k.op.Since = 1                                      // as after a join; without it, it is a rescue
+		k.op.Since = 1                                      // marks a join's import; 0 would make it a rescue
 	}
 	k.op.Attempt, k.op.MadeAfter = 0, committed
 	if k.op.TTL != 0 {
@@ -139,7 +139,7 @@ func (k *simCall) newID(committed partition.Seq) {
 	k.ids = append(k.ids, k.op.ID)
 }
 
-// attempt sends the operation to the node that some node considers the primary.
+// attempt sends the operation to the primary according to a random node's map.
 func (k *simCall) attempt() {
 	w := k.client.w
 	if k.done {
@@ -182,7 +182,7 @@ func (k *simCall) attempt() {
 	w.after(delay, func() {
 		lost := len(op.Value) >= simLarge && !k.read && w.blackholed[[2]partition.NodeID{via.id, to.id}]
 		if to.core == nil || lost {
-			return // the connection breaks: the timeout below
+			return // the request is lost, and times out below
 		}
 		to.whenAwake(func() {
 			if k.read {
@@ -265,7 +265,7 @@ func (n *simNode) ticket(done func(partition.Outcome, partition.KeyState, error)
 	return n.await(func(a Completion) { done(a.Outcome, a.Record, a.Err) })
 }
 
-// await returns a new ticket, whose response goes to done.
+// await returns a new ticket, and arranges for done to receive its Completion.
 func (n *simNode) await(done func(Completion)) Ticket {
 	n.lastTicket++
 	n.waiting[n.lastTicket] = done

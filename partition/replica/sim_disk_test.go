@@ -10,18 +10,19 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// diskReplica is a replica in the store.
+// diskReplica is a replica's state on a simulated disk.
 type diskReplica struct {
-	base    partition.EntryID // of the record before the first
+	base    partition.EntryID // the entry just before log[0]
 	log     []partition.LogRecord
 	data    map[string]partition.Record
 	missing *partition.Missing
 	stamp   partition.Stamp
 	commit  partition.Seq
-	// compacted are the records before log, of which a store has only the keys. floor is the entry before them.
+	// compacted holds the records that precede log; a real store keeps only their keys. floor is the entry just before
+	// them.
 	compacted []partition.LogRecord
 	floor     partition.EntryID
-	// damaged makes it unreadable until a transfer replaces it.
+	// corrupt makes the replica unreadable until a transfer replaces it.
 	damaged bool
 }
 
@@ -237,7 +238,7 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 	case job.SingleChunk:
 		size = len(v.values)
 	case m.Head != nil && job.Transfer%2 == 0:
-		size = 0 // the head was large
+		size = 0 // simulate a head that fills the whole chunk
 	}
 	size = min(size, len(v.values))
 
@@ -273,7 +274,7 @@ func (v *simView) read(job Job, h *partition.TransferHead) {
 	}
 }
 
-// unreadable reports whether reading a replica fails, and if so reports the damage to the core.
+// unreadable reports whether a replica is corrupt, and if so reports the corruption to the Node.
 func (n *simNode) unreadable(id partition.ID) bool {
 	d := n.disk[id]
 	if d == nil || !d.damaged {

@@ -12,7 +12,7 @@ func (e *event) before(other *event) bool {
 	return e.at < other.at || e.at == other.at && e.seq < other.seq
 }
 
-// eventQueue is a heap. With container/heap it would take a sixth of the time of a history.
+// eventQueue is a min-heap of events. It avoids container/heap, which would take a sixth of the simulation's run time.
 type eventQueue []event
 
 func (q *eventQueue) push(e event) {

@@ -8,12 +8,12 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// faults are the fault probabilities of one history.
+// faults holds the fault probabilities of one simulation run.
 type faults struct {
-	drop, duplicate, slow float64 // a message
-	late                  float64 // an Ack arrives once more, seconds later
-	lost                  float64 // a proposal
-	stall                 float64 // a batch takes long
+	drop, duplicate, slow float64 // a message is dropped, duplicated or delayed
+	late                  float64 // an Ack is delivered again, seconds later
+	lost                  float64 // a Raft proposal is lost
+	stall                 float64 // a store batch stalls
 	disturb               time.Duration
 }
 
@@ -89,11 +89,11 @@ func (w *world) disturb() {
 	}
 }
 
-// sickness is a fault that lasts, or comes back again and again.
+// grayFailure is a persistent or recurring fault that makes a node slow.
 type sickness struct {
 	name   string
 	cause  health.Reason
-	period time.Duration // typically
+	period time.Duration // typical time between occurrences
 	bout   func(n *simNode, period time.Duration)
 }
 
@@ -119,7 +119,7 @@ var sicknesses = []sickness{
 	}},
 }
 
-// afflict gives a node one bout in each period, until it is cured.
+// injectEvery injects the fault into a node once per period, until isCured returns true.
 func (s sickness) afflict(n *simNode, period time.Duration, isCured func() bool) {
 	if !isCured() {
 		s.bout(n, period)
@@ -142,13 +142,13 @@ func (w *world) fillDisk(n *simNode) {
 	})
 }
 
-// pauseClients stops new operations for a while. If the protocol leaves something unfinished, no later write covers
-// that up.
+// pauseClients stops new operations for a while, so that later writes cannot mask work that the protocol left
+// unfinished.
 func (w *world) pauseClients() {
 	w.quietUntil = w.now + time.Duration(w.rng.IntN(3000))*time.Millisecond
 }
 
-// isolate cuts a node off from all others for a while; Raft goes on everywhere.
+// isolate cuts a node off from all others for d. Raft traffic is not affected.
 func (w *world) isolate(n *simNode, d time.Duration) {
 	w.logf("node %d isolated for %v", n.id, d)
 	for _, m := range w.nodes {
@@ -159,7 +159,7 @@ func (w *world) isolate(n *simNode, d time.Duration) {
 	}
 }
 
-// blackholePath loses large messages to a node for a while, or those from it, or both.
+// blackholePath drops large messages for a while, either to a node, from it, or both.
 func (w *world) blackholePath(n *simNode) {
 	d, which := time.Duration(w.rng.IntN(6000))*time.Millisecond, w.rng.IntN(3)
 	w.logf("large messages of node %d are lost for %v, case %d", n.id, d, which)
@@ -173,8 +173,8 @@ func (w *world) blackholePath(n *simNode) {
 	}
 }
 
-// damageReplica damages a node's replica of a partition. It returns false and does nothing if another in-sync replica
-// is damaged, or if an open proposal could make this one the last.
+// damageReplica corrupts a node's replica of a partition. It does nothing and returns false if that could lose data,
+// for example if another in-sync replica is corrupt, or a pending proposal could make this replica the last.
 func (w *world) damageReplica(n *simNode, id partition.ID) bool {
 	d := n.disk[id]
 	row := &w.raft.latest().Table[id]
@@ -198,7 +198,7 @@ func (w *world) damageReplica(n *simNode, id partition.ID) bool {
 	return true
 }
 
-// damageAtStart may damage a replica of a node that is about to start. The node finds the damage when it starts.
+// damageAtStart may corrupt a replica of a node that is about to start. The node detects the corruption at startup.
 func (w *world) damageAtStart(n *simNode) {
 	if !w.calm && n.inc > 1 && w.rng.IntN(4) == 0 {
 		w.damageReplica(n, partition.ID(w.rng.IntN(simPartitions)))
@@ -210,7 +210,7 @@ func (w *world) damageAtStart(n *simNode) {
 	}
 }
 
-// damageRunning damages a replica of a running node, and reports that to its core.
+// damageRunning corrupts a replica of a running node, and reports the corruption to its Node.
 func (w *world) damageRunning(n *simNode) {
 	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageReplica(n, id) {
 		w.oracle.damaged++

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// faultFreeWorld is a world without faults and without zones.
+// faultFreeWorld returns a simulated cluster without faults or zones.
 func faultFreeWorld(seed uint64) *world {
 	w := newWorld(seed)
 	w.faulty, w.calm, w.chunkTime = faults{}, true, 0
@@ -18,7 +18,7 @@ func faultFreeWorld(seed uint64) *world {
 	return w
 }
 
-// waitUntil lets time pass until done returns true, a minute at most.
+// waitUntil runs the simulation until done returns true. It fails the test after a simulated minute.
 func (w *world) waitUntil(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	for end := w.now + time.Minute; !done(); {
@@ -48,7 +48,7 @@ func (w *world) settled() bool {
 	return true
 }
 
-// rolesOf returns how many partitions a node leads, and of how many it has a replica in sync.
+// rolesOf returns how many partitions a node leads, and how many in-sync sets it is in.
 func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
 	for _, row := range w.raft.latest().Table {
 		if row.Primary == id {
@@ -61,7 +61,7 @@ func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
 	return leads, inSync
 }
 
-// withSpareReplicas is a settled world in which each partition can do without one replica.
+// withSpareReplicas returns a settled cluster in which each partition still accepts writes after losing one replica.
 func withSpareReplicas(t *testing.T, seed uint64) *world {
 	w := faultFreeWorld(seed)
 	for i := range w.raft.latest().Table {
@@ -71,7 +71,7 @@ func withSpareReplicas(t *testing.T, seed uint64) *world {
 	return w
 }
 
-// runFor lets time pass.
+// runFor runs the simulation for d.
 func (w *world) runFor(t *testing.T, d time.Duration) {
 	t.Helper()
 	if err := w.runUntil(w.now + d); err != nil {

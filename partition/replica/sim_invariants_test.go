@@ -37,14 +37,15 @@ func (w *world) check() {
 	for _, n := range w.nodes {
 		if n.core != nil && n.core.up && n.stoppedAt == 0 { // a node does nothing during a clock stall
 			w.checkNode(n)
-			if w.seq%16 == 0 { // a wrong summary lasts for many events
+			if w.seq%16 == 0 { // sampling is enough, because a wrong summary persists for many events
 				w.checkSummary(n.core)
 			}
 		}
 	}
 }
 
-// checkRow verifies invariants 1, 2 and 9.
+// checkRow verifies that the primary is in sync, and that every in-sync replica is complete and has all committed
+// entries (invariants 1, 2 and 9).
 func (w *world) checkRow(id partition.ID, row *partition.Row) {
 	t := w.oracle
 	if !slices.Contains(row.InSync, row.Primary) {
@@ -77,7 +78,8 @@ func (w *world) checkRow(id partition.ID, row *partition.Row) {
 	}
 }
 
-// checkNode verifies invariants 4 and 5.
+// checkNode verifies that a node cannot serve stale reads, and that takeover delays cover its leases (invariants 4 and
+// 5).
 func (w *world) checkNode(n *simNode) {
 	t := w.oracle
 	now := n.clock()
@@ -113,7 +115,7 @@ func (w *world) checkNode(n *simNode) {
 	}
 }
 
-// checkSummary verifies that Contended passes only partitions in which a read of any key would pass.
+// checkSummary verifies that a read of any key would succeed in each partition that Contended reports as uncontended.
 func (w *world) checkSummary(n *Node) {
 	contended, ok := n.Contended(n.m.Version, nil, nil, n.now)
 	for id := range partition.ID(len(n.m.Table)) {
@@ -129,12 +131,12 @@ func (w *world) checkSummary(n *Node) {
 	}
 }
 
-// checkRecovered verifies invariant 8.
+// checkRecovered verifies that all in-sync replicas have the primary's log after recovery (invariant 8).
 func (w *world) checkRecovered(n *simNode, r *localReplica) {
 	for _, id := range r.row.InSync {
 		d := w.node(id).disk[r.id]
 		if d != nil && d.damaged {
-			continue // damaged since its report, and it will report that
+			continue // the replica was corrupted after its Report, and has yet to announce that
 		}
 		if r.log.Last.Seq > 0 && (d == nil || d.last() != r.primary.window.base) {
 			w.oracle.fail("invariant 8: node %d recovered partition %d at %v, node %d is not there", n.id, r.id, r.log.Last, id)
@@ -142,7 +144,7 @@ func (w *world) checkRecovered(n *simNode, r *localReplica) {
 	}
 }
 
-// checkReplay verifies invariant 7.
+// checkReplay verifies that a replica's data equals the replay of its log (invariant 7).
 func (w *world) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
 	w.oracle.transfers++
 	want, ok := w.oracle.replay(id, d.last())
@@ -153,7 +155,7 @@ func (w *world) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
 	}
 }
 
-// checkEnd verifies invariant 15.
+// checkEnd verifies that the cluster has converged after the faults (invariant 15).
 func (w *world) checkEnd() error {
 	m := w.raft.latest()
 	for id := range m.Table {

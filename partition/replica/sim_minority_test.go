@@ -10,28 +10,28 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// minority is a history in which only one node, or one zone, has faults: its links flap, stall or work one way,
-// it pauses and restarts, and in the end it dies for good. All the while the others must serve every partition,
-// and no in-sync set may lie inside the minority.
+// minority is a simulation in which only one node or zone has faults: its links flap, stall or fail in one direction,
+// it pauses and restarts, and it finally dies. Throughout, the other nodes must serve every partition, and no in-sync
+// set may consist only of faulty nodes.
 type minority struct {
 	*world
 	inside, outside []*simNode
-	// wholeLinks makes each fault hit all links of the minority, Raft's included. Two replicas without a spare need
-	// that to tell which of them is cut off.
+	// wholeLinks makes each network fault affect all of the minority's links, including Raft's. Otherwise a partition
+	// with only two replicas cannot tell which of them is isolated.
 	wholeLinks bool
 	over       bool
 }
 
 const (
 	minorityFaults = 14 * time.Second
-	// servedWithin is how long a partition may serve no read, or no write. One failover takes 2 s. A Raft election
-	// adds as much, and so does a minority that has got the partition back and fails again.
+	// servedWithin is the longest allowed gap in a partition's reads or writes. A failover takes 2 s. A Raft election
+	// can add another 2 s, as can a faulty node that gets the partition back and fails again.
 	servedWithin = 9 * time.Second
 )
 
 func newMinority(seed uint64) *minority {
 	m := &minority{world: faultFreeWorld(seed)}
-	first := m.raft.latest() // no node has seen it yet
+	first := m.raft.latest() // safe to modify, because no node has seen this map yet
 	first.Level = []partition.Level{partition.SpreadLevel, partition.NewestLevel}[seed/2%2]
 	if m.rng.IntN(2) == 0 {
 		for i := range first.Peers {
@@ -83,12 +83,13 @@ func (m *minority) disturb() {
 		return
 	}
 
-	d := time.Duration(800+m.rng.IntN(1400)) * time.Millisecond // around the timeouts
+	d := time.Duration(800+m.rng.IntN(1400)) * time.Millisecond // close to the protocol's timeouts
 	if m.rng.IntN(4) == 0 {
 		d = time.Duration(m.rng.IntN(12000)) * time.Millisecond
 	}
 	m.after(max(d+time.Duration(m.rng.IntN(1000)-300)*time.Millisecond, 0), m.disturb)
-	if m.rng.IntN(4) == 0 && m.now > m.raft.haltedUntil+5*time.Second { // it had the Raft leader
+	// Simulate an election, as if the Raft leader were in the minority.
+	if m.rng.IntN(4) == 0 && m.now > m.raft.haltedUntil+5*time.Second {
 		m.raft.haltedUntil = m.now + time.Duration(800+m.rng.IntN(800))*time.Millisecond
 	}
 
@@ -109,10 +110,10 @@ func (m *minority) disturb() {
 		for _, other := range m.outside {
 			for i, link := range [][2]partition.NodeID{{n.id, other.id}, {other.id, n.id}} {
 				switch {
-				case kind == 2+i: // the other direction alone fails
+				case kind == 2+i: // only the opposite direction fails
 				case kind < 6 || m.wholeLinks:
 					m.breakLink(link, d, holds)
-				case m.rng.IntN(2) == 0: // each link in its own way
+				case m.rng.IntN(2) == 0: // each link fails independently
 					m.after(time.Duration(m.rng.IntN(1000))*time.Millisecond, func() { m.breakLink(link, d, holds) })
 				}
 			}
@@ -120,7 +121,7 @@ func (m *minority) disturb() {
 	}
 }
 
-// breakLink loses the messages in one direction for a while, or holds them back.
+// breakLink drops the messages in one direction for d, or delays them if holds is set.
 func (m *minority) breakLink(link [2]partition.NodeID, d time.Duration, holds bool) {
 	m.logf("link %v fails for %v, holds: %v", link, d, holds)
 	if holds {
@@ -139,7 +140,7 @@ func (m *minority) breakLink(link [2]partition.NodeID, d time.Duration, holds bo
 
 // play returns the longest time for which a partition was not served.
 func (m *minority) play() (longest time.Duration, err error) {
-	// Any node's first map may be late, and that must not count as a fault of the minority.
+	// Wait for every node's first map, so that its delay is not counted as an outage.
 	if err := m.runUntil(maxMapDelay); err != nil {
 		return 0, err
 	}
@@ -154,7 +155,7 @@ func (m *minority) play() (longest time.Duration, err error) {
 		}
 	})
 
-	// It ends when each partition has been served well after the death.
+	// Run until every partition has served requests at least 2 s after the minority died.
 	for oldest := m.now; oldest < death+2*time.Second; {
 		if err := m.runUntil(m.now + 100*time.Millisecond); err != nil {
 			return longest, err

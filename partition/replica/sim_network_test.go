@@ -24,8 +24,8 @@ func (w *world) breakConnections() {
 	}
 }
 
-// jams reports whether a message is lost on a blackholed path. What follows it on the same connection waits behind it,
-// and is lost when the connection breaks.
+// jams reports whether a message is lost in an MTU black hole. A large message blocks its connection, so later messages
+// are lost too, until the connection breaks.
 func (w *world) jams(from *simNode, line simConn, size int) bool {
 	if w.now < w.jammed[line] {
 		return true
@@ -43,7 +43,7 @@ func (w *world) jams(from *simNode, line simConn, size int) bool {
 	return true
 }
 
-// transmit sends a message. A batch is sometimes split, so that faults hit its partitions one by one.
+// transmit sends a message. It sometimes splits a batch, so that faults affect its partitions independently.
 func (w *world) transmit(from *simNode, out Outbound) {
 	if w.calm || w.rng.IntN(3) > 0 {
 		w.deliver(from, out)
@@ -84,7 +84,7 @@ func (w *world) deliver(from *simNode, out Outbound) {
 	if !w.calm && w.rng.Float64() < w.faulty.slow {
 		delay += time.Duration(w.rng.IntN(2000)) * time.Millisecond
 	}
-	if w.calm { // a connection keeps order
+	if w.calm { // without faults, a connection delivers in order
 		line := simConn{from.id, out.To, out.Lane}
 		arrives := max(w.now+delay, w.lastArrival[line]+1, w.held[[2]partition.NodeID{from.id, out.To}])
 		if w.rate > 0 {
@@ -95,7 +95,7 @@ func (w *world) deliver(from *simNode, out Outbound) {
 
 	deliver := func() {
 		if to.life != life || w.broken != before {
-			return // a connection ends with the process, or by itself
+			return // the receiver has restarted, or the connection has broken
 		}
 		m, err := DecodeMessage(slices.Clone(wire))
 		if err != nil {

@@ -15,7 +15,7 @@ import (
 // simTime is the TTL clock's time at the start, in microseconds.
 const simTime = 1 << 40
 
-// expirer is the node ID in the operation IDs of expiries.
+// expirer is the fake node ID that identifies OpExpire operations to the oracle.
 const expirer = 2000
 
 // simNode is a process with a disk and a clock of its own.
@@ -26,30 +26,30 @@ type simNode struct {
 	inc  partition.Incarnation
 
 	core         *Node // nil while crashed
-	life         int   // counts starts and crashes: an event of an earlier life does nothing
-	dead         bool  // never comes back
+	life         int   // incremented at each start and crash, to invalidate scheduled events
+	dead         bool  // the node is not restarted automatically
 	offset       time.Duration
 	rate         float64
 	pausedUntil  time.Duration
-	stoppedAt    time.Duration // when its clock stopped; 0: it runs
+	stoppedAt    time.Duration // when the node's clock stalled; 0 while it runs
 	raftCutUntil time.Duration
-	mapIndex     int // into simRaft.maps
+	mapIndex     int // index of the node's current map in simRaft.maps
 	polling      bool
-	hearsNoMaps  bool          // although its proposals reach Raft
-	lastContact  time.Duration // when the Raft leader last heard it
-	markedDown   bool          // by the Raft leader, whatever it hears
+	hearsNoMaps  bool          // the node receives no maps, although its proposals reach Raft
+	lastContact  time.Duration // when the Raft leader last reached the node
+	markedDown   bool          // the node stays marked down even if it responds
 	storing      bool
 	sending      bool
 	hasWrites    bool
-	lag          time.Duration // every batch takes so much longer
-	hungUntil    time.Duration // no batch is stored before
-	distance     time.Duration // every message to it or from it takes so much longer
+	lag          time.Duration // extra latency of every store batch
+	hungUntil    time.Duration // the disk hangs until this time
+	distance     time.Duration // extra latency of every message to or from the node
 	views        map[uint64]*simView
 	waiting      map[Ticket]func(Completion)
 	lastTicket   Ticket
 
-	sessions  []*simSession           // the coordinators that run here
-	finishing map[partition.OpID]bool // attempts
+	sessions  []*simSession           // transaction coordinators running on this node
+	finishing map[partition.OpID]bool // overdue attempts that this node is finishing
 	nextSweep time.Duration
 }
 
@@ -62,7 +62,7 @@ func (n *simNode) clock() health.Instant {
 	return health.Instant(n.offset + time.Duration(float64(now)*n.rate))
 }
 
-// wall returns the node's wall clock, which differs from the others as much as its monotonic one.
+// wall returns the node's wall clock, which has the same offset and drift as its monotonic clock.
 func (n *simNode) wall() partition.Stamp {
 	return partition.Stamp(time.Duration(n.clock()) / time.Microsecond)
 }
@@ -72,12 +72,12 @@ func (n *simNode) config() Config {
 	cfg.LogRecords, cfg.WindowBytes, cfg.MaxTransfers, cfg.MaxInflightBytes = 8, n.w.windowBytes, 2, 200
 	cfg.Time = partition.Time(simTime + n.w.elapsed()/time.Microsecond)
 	if n.w.restore.node != nil {
-		cfg.Tombstones = math.MaxInt // so that the end shows every delete
+		cfg.Tombstones = math.MaxInt // always keep tombstones, so that the final check sees every delete
 	}
 	cfg.LogRetention = time.Duration(n.w.seed%3) * 200 * time.Millisecond
 	cfg.ChangefeedRetention, cfg.MaxChangefeedRecords = time.Second, int(n.w.seed%2)*40
 	cfg.ProbeBytes, cfg.SlowCooldown = 2*simLarge, cmp.Or(n.w.slowCooldown, 3*time.Second)
-	if n.w.seed%4 < 2 { // entries take both lanes
+	if n.w.seed%4 < 2 { // make entries use both the Small and Bulk lanes
 		cfg.LargeEntry = simLarge
 	}
 	if n.w.rate > 0 {
@@ -111,8 +111,8 @@ func (n *simNode) start() {
 	n.pollMaps()
 }
 
-// pause stops the process for a while. With clockStops it is a clock stall, as in a paused virtual machine: the
-// monotonic clock stands still, and the wall clock jumps afterwards.
+// pause suspends the process for d. If clockStops is set, the monotonic clock also stands still and the wall clock
+// jumps afterwards, as in a paused virtual machine.
 func (n *simNode) pause(d time.Duration, clockStops bool) {
 	n.w.logf("node %d paused for %v, its clock stops: %v", n.id, d, clockStops)
 	n.pausedUntil = n.w.now + d
@@ -152,7 +152,7 @@ func (n *simNode) crash() {
 	n.w.logf("node %d crashes", n.id)
 	n.core = nil
 	n.life++
-	for _, t := range slices.Sorted(maps.Keys(n.waiting)) { // the same seed, the same history
+	for _, t := range slices.Sorted(maps.Keys(n.waiting)) { // sorted, to keep the run deterministic
 		n.waiting[t](Completion{Err: partition.ErrUnknown})
 	}
 	n.waiting = nil
@@ -218,7 +218,7 @@ func (n *simNode) expireAll(life int) {
 	}
 	n.whenAwake(func() {
 		now := n.core.Time(n.clock())
-		for _, id := range slices.Sorted(maps.Keys(n.disk)) { // the same seed, the same history
+		for _, id := range slices.Sorted(maps.Keys(n.disk)) { // sorted, to keep the run deterministic
 			d := n.disk[id]
 			if n.w.quiet || d.damaged || now == 0 {
 				continue
@@ -233,7 +233,7 @@ func (n *simNode) expireAll(life int) {
 	n.w.after(500*time.Millisecond, func() { n.expireAll(life) })
 }
 
-// whenAwake runs fn now, or when the node's pause is over. If it crashes before, fn does not run.
+// whenAwake runs fn now, or when the node's pause ends. fn does not run if the node crashes first.
 func (n *simNode) whenAwake(fn func()) {
 	life := n.life
 	if n.core == nil {
@@ -250,7 +250,7 @@ func (n *simNode) whenAwake(fn func()) {
 	fn()
 }
 
-// after runs fn later, when the node is awake, unless it crashes before.
+// after runs fn once d has passed and the node is not paused, unless the node crashes first.
 func (n *simNode) after(d time.Duration, fn func()) {
 	life := n.life
 	n.w.after(d, func() {
@@ -260,7 +260,7 @@ func (n *simNode) after(d time.Duration, fn func()) {
 	})
 }
 
-// input gives the core an input, and does the work that is Ready afterwards.
+// input calls step, which passes an input to the Node, and then handles the resulting Ready.
 func (n *simNode) input(step func(now health.Instant)) {
 	if n.core == nil {
 		return
@@ -312,7 +312,7 @@ func (n *simNode) handleReady() {
 	n.store()
 }
 
-// send models the goroutine that sends.
+// send models the host's sender goroutine.
 func (n *simNode) send() {
 	if n.sending {
 		return
@@ -332,7 +332,7 @@ func (n *simNode) send() {
 	})
 }
 
-// store models the goroutine that stores, one batch at a time.
+// store models the host's storage goroutine, which writes one batch at a time.
 func (n *simNode) store() {
 	if n.storing || !n.hasWrites {
 		return
@@ -378,7 +378,8 @@ func (n *simNode) proposeChanges(life int, changes []partition.Change, applied b
 	w := n.w
 	w.after(time.Duration(1+w.rng.IntN(30))*time.Millisecond, func() {
 		if n.life != life {
-			// The node has crashed. Its proposal may still arrive, unless that could make a damaged replica the only one.
+			// The node has crashed. Its proposal may still arrive, unless that could leave only a corrupt replica in
+			// sync.
 			if !applied && w.rng.IntN(2) == 0 && !n.damaged() {
 				w.raft.change(n.id, n.incAt(life), changes)
 			}
@@ -406,7 +407,7 @@ func (n *simNode) damaged() bool {
 	return false
 }
 
-// incAt returns the incarnation that the node had in a life.
+// incAt returns the incarnation that the node had when simNode.runID had the given value.
 func (n *simNode) incAt(life int) partition.Incarnation {
 	return partition.Incarnation((life + 1) / 2)
 }
@@ -423,7 +424,7 @@ func (n *simNode) resolveAt(life, index int) {
 	})
 }
 
-// pollMaps brings newer maps to the node, in their order, sometimes several at once.
+// pollMaps delivers new maps to the node in order, sometimes skipping versions.
 func (n *simNode) pollMaps() {
 	w := n.w
 	if n.polling || n.core == nil {

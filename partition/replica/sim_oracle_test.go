@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// oracle is what the test knows of the whole cluster: the committed history W of each partition, and every entry that
-// was ever stored. sim_invariants_test.go lists the invariants.
+// oracle has a global view of the simulated cluster: the committed history of each partition (called W in failure
+// messages), and every entry ever stored. sim_invariants_test.go lists the invariants that it checks.
 type oracle struct {
 	err         error
 	keys        [simPartitions][]string
@@ -18,24 +18,24 @@ type oracle struct {
 	entries     map[partition.ID]map[partition.EntryID]link
 	ops         map[partition.OpID]partition.EntryID
 	never       map[partition.OpID]bool
-	lifetimes   map[partition.OpID]lifetime   // of the values that have a TTL
-	addends     map[partition.OpID]int64      // of the adds
+	lifetimes   map[partition.OpID]lifetime   // for each write with a TTL
+	addends     map[partition.OpID]int64      // the increment of each add
 	keepsExpiry map[partition.OpID]bool       // the write keeps the previous value's expiry
 	swept       map[string]bool               // the receipts that some replica has deleted
-	expired     int                           // values
+	expired     int                           // number of expired values
 	served      [simPartitions]partition.Term // the latest term that was served
 	closed      [simPartitions]closedTimestamp
-	// lastRead and lastWrite are when a client last got a response that needs leases, and one that needs an entry.
+	// lastRead and lastWrite are when each partition last served a read and acknowledged a write.
 	lastRead, lastWrite [simPartitions]time.Duration
 
 	reads      int
 	writes     int
 	commits    int
-	adds       int // among commits
+	adds       int // committed adds
 	failedAdds int
 	transfers  int
-	damaged    int // replicas found damaged by a running node
-	// compactedDeltas counts the deltas that were read from a compacted log, and snapshots the snapshots by receiver.
+	damaged    int // corrupt replicas found by a running node
+	// compactedDeltas counts the deltas read from a compacted log. snapshots counts the snapshots sent to each replica.
 	compactedDeltas int
 	snapshots       map[snapshotTo]int
 }
@@ -53,22 +53,22 @@ func (t *oracle) recordTransfer(job Job, h *partition.TransferHead) {
 	}
 }
 
-// committedEntry is an entry of W with the time when it was first committed.
+// committedEntry is an entry of the committed history, with the time at which it was first committed.
 type committedEntry struct {
 	link
 	at time.Duration
 }
 
-// closedTimestamp is the latest that a primary could have given a changefeed.
+// closedTimestamp is the highest closed timestamp that a primary could have reported to a changefeed.
 type closedTimestamp struct {
-	after partition.Seq   // all entries after it...
-	stamp partition.Stamp // ...have timestamps above this one, or are imports
+	after partition.Seq   // the commit sequence at that time
+	stamp partition.Stamp // later entries must have higher timestamps, or be imports
 }
 
 // lifetime is a value's TTL, counted from the invocation of its write.
 type lifetime struct{ start, ttl time.Duration }
 
-// link is an entry with the ID of the one before it.
+// link is an entry together with its predecessor's ID.
 type link struct {
 	prev  partition.EntryID
 	entry partition.Entry
@@ -112,7 +112,7 @@ func (t *oracle) fail(format string, args ...any) {
 	}
 }
 
-// recordStored records an entry that a store accepts, and verifies invariant 6.
+// recordStored records a stored entry, and verifies that entries with the same ID are equal (invariant 6).
 func (t *oracle) recordStored(id partition.ID, prev partition.EntryID, e partition.Entry) {
 	known, ok := t.entries[id][e.ID]
 	if !ok {
@@ -143,7 +143,7 @@ func (t *oracle) replay(id partition.ID, at partition.EntryID) (map[string]parti
 	return d.data, true
 }
 
-// isReplay reports whether data are the result of a replay, but for swept receipts. It changes replayed.
+// isReplay reports whether data equals replayed, ignoring receipts that have been deleted. It modifies replayed.
 func (t *oracle) isReplay(data, replayed map[string]partition.Record) bool {
 	for key := range t.swept {
 		if _, ok := data[key]; !ok {
@@ -155,7 +155,7 @@ func (t *oracle) isReplay(data, replayed map[string]partition.Record) bool {
 	})
 }
 
-// observe adds the entries to W that primaries have committed since the last call.
+// observe extends the committed history with the entries that primaries have committed since the last call.
 func (w *world) observe() {
 	t := w.oracle
 	for _, n := range w.nodes {
@@ -180,7 +180,8 @@ func (w *world) observe() {
 	}
 }
 
-// recordCommit adds one entry to W, and verifies invariants 3 and 11.
+// recordCommit adds one entry to the committed history. It verifies that all in-sync replicas have stored the entry,
+// and that its operation takes effect at most once (invariants 3 and 11).
 func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
 	t := w.oracle
 	at, ok := n.disk[r.id].idAt(seq)
@@ -222,8 +223,8 @@ func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
 	}
 }
 
-// checkKeptExpiry verifies that an entry has the expiry of the key's previous one. For an add it also verifies the
-// sum, so no add is lost or executed twice.
+// checkKeptExpiry verifies that an entry keeps the key's previous expiry. For an add it also verifies the sum, which
+// shows that no add was lost or executed twice.
 func (t *oracle) checkKeptExpiry(id partition.ID, e *partition.Entry) {
 	number := func(s partition.KeyState) int64 {
 		if !s.Found || s.Tombstone {
@@ -261,15 +262,15 @@ func (t *oracle) checkKeptExpiry(id partition.ID, e *partition.Entry) {
 	}
 }
 
-// Values expire by the fastest clock, and clocks differ by 4 %. A node that was cut off is behind until it hears the
-// others.
+// Tolerances for expiry times. Values expire by the fastest clock, and clock rates differ by up to 4%. An isolated node
+// lags until it reconnects.
 const (
 	simDrift = 0.04
 	simLag   = 400 * time.Millisecond
-	simLate  = 5 * time.Second // a message about the time may take as long as any other
+	simLate  = 5 * time.Second // messages that carry the time can be delayed like any other
 )
 
-// lastCommitted returns the newest entry of a key in W.
+// lastCommitted returns a key's newest committed entry.
 func (t *oracle) lastCommitted(id partition.ID, key []byte) (last committedEntry, ok bool) {
 	for _, f := range slices.Backward(t.history[id]) {
 		if string(f.entry.Key) == string(key) {
@@ -292,7 +293,7 @@ func (t *oracle) checkExpired(w *world, id partition.ID, e *partition.Entry) {
 	}
 }
 
-// checkRead verifies invariant 14.
+// checkRead verifies that a read is linearizable (invariant 14), and returned no long-expired value.
 func (t *oracle) checkRead(w *world, k *simCall, found bool, stamp partition.Stamp) {
 	t.reads++
 	t.lastRead[k.partition] = w.now
@@ -309,7 +310,8 @@ func (t *oracle) checkRead(w *world, k *simCall, found bool, stamp partition.Sta
 	}
 }
 
-// hadStateDuring reports whether the key of a call has had a value with that timestamp, or none, since the call began.
+// hadStateDuring reports whether the call's key was in the given state (missing, or with that timestamp) at any time
+// since the call began.
 func (t *oracle) hadStateDuring(k *simCall, found bool, stamp partition.Stamp) bool {
 	for _, f := range slices.Backward(t.history[k.partition]) {
 		if string(f.entry.Key) != string(k.op.Key) {
@@ -319,15 +321,15 @@ func (t *oracle) hadStateDuring(k *simCall, found bool, stamp partition.Stamp) b
 		if hasValue == found && (!found || f.entry.Stamp == stamp) {
 			return true
 		}
-		if f.at < k.start { // all earlier states had ended by then
+		if f.at < k.start { // all earlier states ended before the call began
 			return false
 		}
 	}
 	return !found
 }
 
-// checkMinInSync verifies invariant 3 for a response that reaches its client. One that nobody waits for does not
-// count: it may say that a condition did not hold, while a later attempt has written.
+// checkMinInSync verifies that enough replicas were in sync for an acknowledged write (invariant 3). Call it only for
+// responses that reach the client: an abandoned attempt may report a failed condition although a retry has written.
 func (t *oracle) checkMinInSync(n *simNode, op *partition.Op) {
 	at, written := t.ops[op.ID]
 	row := n.core.m.Table[partition.Of(op.Key, simPartitions)]
@@ -336,7 +338,7 @@ func (t *oracle) checkMinInSync(n *simNode, op *partition.Op) {
 	}
 }
 
-// checkWrite verifies a write's outcome against W.
+// checkWrite verifies a write's outcome against the committed history.
 func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 	t.writes++
 	for _, id := range k.ids {
@@ -355,9 +357,9 @@ func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 
 	switch k.op.Kind {
 	case partition.OpImport, partition.OpImportDelete, partition.OpRestore:
-		return // an older one changes nothing, and one with the same timestamp is the record already
+		return // importing a record that is not newer succeeds without an entry
 	case partition.OpSweep:
-		return // a value stays
+		return // sweeping a live value succeeds without an entry
 	}
 	if !out.Failed && k.op.Kind != partition.OpDelete {
 		t.fail("operation %v of kind %d got %+v but is not in W", k.op.ID, k.op.Kind, out)
@@ -370,7 +372,7 @@ func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 	}
 }
 
-// checkFailedAdd verifies that an add that changed nothing returns the number that it has found.
+// checkFailedAdd verifies that a failed add returns the counter value that it found.
 func (t *oracle) checkFailedAdd(k *simCall, out partition.Outcome) {
 	t.failedAdds++
 	if !out.Existed {

@@ -24,7 +24,7 @@ func newSimRaft(rng *rand.Rand, ids []partition.NodeID) *simRaft {
 		Settings: partition.Settings{Partitions: simPartitions, Replicas: simReplicas},
 	}
 	switch rng.IntN(8) {
-	case 0: // an upgrade is under way
+	case 0: // keep level 0, as during an upgrade
 	case 1, 2:
 		m.Level = partition.SpreadLevel
 	default:
@@ -80,7 +80,7 @@ func (a *simRaft) peerUp(id partition.NodeID, inc partition.Incarnation) bool {
 	return true
 }
 
-// change applies ChangeCopies: each partition succeeds or fails alone.
+// change applies a ChangeCopies command. Each partition's change succeeds or fails independently.
 func (a *simRaft) change(id partition.NodeID, inc partition.Incarnation, changes []partition.Change) {
 	m := a.next()
 	if p, _ := m.Peer(id); p.Incarnation != inc {
@@ -120,7 +120,7 @@ func (a *simRaft) change(id partition.NodeID, inc partition.Incarnation, changes
 	}
 }
 
-// markDown marks a node as down for a while, whether it is or not. The node may not learn of it.
+// markDown marks a node as down for a while, even if it is running. The node may not receive that map.
 func (a *simRaft) markDown(n *simNode) {
 	d := time.Duration(a.rng.IntN(5000)) * time.Millisecond
 	a.w.logf("node %d is down for the map for %v", n.id, d)
@@ -139,7 +139,7 @@ func (a *simRaft) detectFailures() {
 	w.after(250*time.Millisecond, a.detectFailures)
 	for _, n := range w.nodes {
 		switch {
-		case w.now < a.haltedUntil: // a new leader begins to count anew
+		case w.now < a.haltedUntil: // a new leader restarts its timers
 			n.lastContact = w.now
 		case n.core != nil && w.now >= n.pausedUntil && a.reaches(n):
 			if n.lastContact = w.now; !n.markedDown {

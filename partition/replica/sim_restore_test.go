@@ -12,9 +12,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// restore is the disk rollback of some histories: all nodes are killed, and one restarts from an old image of its disk.
-// From then on the cluster may serve old values, so most invariants no longer hold. But if a replica on another disk
-// proves that an entry was committed, the entry must exist in the end. So must all later writes.
+// restore simulates a disk rollback: all nodes are killed, and one restarts from an old image of its disk. The cluster
+// may then serve old values, so most invariants no longer hold. But every entry that another disk records as committed
+// must survive, and so must all writes after the rollback.
 type restore struct {
 	node     *simNode                      // nil if no disk is rolled back in this history
 	disk     map[partition.ID]*diskReplica // the image
@@ -27,7 +27,7 @@ func (r *restore) plan(w *world) {
 	r.node = w.nodes[w.rng.IntN(len(w.nodes))]
 	copied := time.Duration(w.rng.Int64N(int64(simFaults)))
 	w.after(copied, func() {
-		if w.calm { // see faultFreeWorld
+		if w.calm { // faultFreeWorld has disabled faults
 			return
 		}
 		w.logf("the disk of node %d is copied", r.node.id)

@@ -8,8 +8,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// rollBackSoleReplica returns a world whose nodes have stopped one by one. The last one is the only in-sync replica
-// of partition 0, and its disk is an old image. The followers stopped at different entries, the second at the last.
+// rollBackSoleReplica returns a cluster in which partition 0's replicas have stopped one by one. The last to stop is
+// the only in-sync replica, and its disk is rolled back to an old image. One follower missed some entries, and the
+// other has all.
 func rollBackSoleReplica(t *testing.T, seed uint64) (w *world, restored *simNode, last partition.EntryID) {
 	w = faultFreeWorld(seed)
 	w.restore.node = nil // deletes leave no tombstones
@@ -53,8 +54,8 @@ func (w *world) startAllBut(except *simNode) {
 	}
 }
 
-// The restored node starts last. No primary may serve an older state, and from then on all
-// invariants hold again.
+// The restored node starts last. No primary may serve the rolled-back state, and afterwards all invariants must hold
+// again.
 func TestRolledBackSoleReplicaYieldsBeforeServing(t *testing.T) {
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -22,9 +22,9 @@ var (
 const (
 	simFaults = 6 * time.Second
 	simCalm   = 17 * time.Second
-	simQuiet  = 3 * time.Second // of simCalm, at the end
-	// maxSerialChunks lengthens simCalm by the delays that a history gives its transfers. One node may have to send eight
-	// snapshots of some 50 chunks, two at a time.
+	simQuiet  = 3 * time.Second // the final part of simCalm, without client requests
+	// maxSerialChunks is how many chunk delays are added to simCalm, to give slow transfers time to finish. One node
+	// may have to send eight snapshots of about 50 chunks, two at a time.
 	maxSerialChunks = 200
 )
 
@@ -55,13 +55,13 @@ func (w *world) describe(logf func(string, ...any)) {
 }
 
 func TestMain(m *testing.M) {
-	// A history needs little memory, so the garbage collector would run all the time.
+	// A simulation has a small live heap, so by default the garbage collector would run constantly.
 	debug.SetGCPercent(1000)
 	m.Run()
 }
 
-// playHistories plays one history for each seed, on all processors. It plays -histories divided by every, and returns
-// that number.
+// playHistories runs simulations with consecutive seeds in parallel, and returns how many it ran: the value of
+// -histories divided by every.
 func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, error)) int64 {
 	first := soak.Seed(t)
 	histories := int64(cmp.Or(*simHistories, soak.Size(200, 1000)))

@@ -9,14 +9,16 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// audits reads keys in transactions, while others change them in the ways that versions do not show: a key comes and
-// goes, is renewed, expires, or gets an old version back. The oracle verifies each response (checkSnapshot).
+// audits is a workload of read-only transactions. Concurrent writes change keys in ways that comparing versions would
+// miss: a key is created and deleted, is renewed, expires, or gets an old version back. checkSnapshot verifies each
+// response.
 type audits struct {
 	sharedKeys
 	saved map[string]txn.Result // the last value that an audit has read of each key
 }
 
-// auditPatience is when a client goes on without its response. Otherwise all would sit out the first fault.
+// auditPatience is how long a client waits for a response before it starts its next operation. Otherwise the first
+// fault would block all clients.
 const auditPatience = 200 * time.Millisecond
 
 func newAudits(x *simTxns) workload {
@@ -38,7 +40,8 @@ func (a *audits) next(c *simClient, done func()) {
 		a.transact([]txn.Line{a.anyWrite(c, keys[0]), a.anyWrite(c, keys[1])}, a.sometimes(), func(*simRequest) { done() })
 	case 1:
 		a.inTurn(c, done, a.anyWrite(c, keys[0]).Op, a.anyWrite(c, keys[1]).Op)
-	case 2, 3, 4, 5: // This audit is torn if it reads the first key before these writes, and the second among them.
+	// The audit is inconsistent if it reads the first key before these writes, and the second key between them.
+	case 2, 3, 4, 5:
 		change, undo := a.changeAndUndo(keys[0])
 		a.audit(c, keys[:2], func() {})
 		a.inTurn(c, done, change, put([]byte(keys[1]), a.w.nextOp, partition.Condition{}).Op, undo)
@@ -79,12 +82,12 @@ func (a *audits) changeAndUndo(key string) (change, undo partition.Op) {
 		renew := partition.Op{Kind: partition.OpRenew, Key: []byte(key), TTL: time.Duration(1+a.w.rng.IntN(2000)) * time.Millisecond}
 		return renew, renew
 	case way == 2:
-		bringBack.Kind = partition.OpImport // as from a node that joins
+		bringBack.Kind = partition.OpImport // as sent by a joining node
 	}
 	return remove, bringBack
 }
 
-// inTurn executes single writes, each as soon as the previous one has ended.
+// inTurn executes single-key writes back to back.
 func (a *audits) inTurn(c *simClient, done func(), ops ...partition.Op) {
 	if len(ops) == 0 {
 		done()
@@ -93,13 +96,15 @@ func (a *audits) inTurn(c *simClient, done func(), ops ...partition.Op) {
 	a.single(c, ops[0], func(*simCall) { a.inTurn(c, done, ops[1:]...) })
 }
 
-// playAudits plays a history with audits. It ends with the faults, because each response is verified at once.
+// playAudits simulates the audits workload. It needs no fault-free final phase, because each response is verified
+// immediately.
 func playAudits(seed uint64) (*world, error) {
 	w := faultFreeWorld(seed)
 	defer w.stopSessions()
 	w.addTransactions(workloadKind{"audits", newAudits})
 
-	// An audit needs many messages in a row. After a troubled start, or at the usual losses, few get to their second looks.
+	// An audit needs many consecutive messages. Start without faults and keep loss rates low, or few audits would reach
+	// their validation round.
 	const startTime = 500 * time.Millisecond
 	w.after(startTime, func() {
 		w.calm = false

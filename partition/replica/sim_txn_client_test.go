@@ -11,22 +11,22 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// simRequest is a transaction as its client sees it, and as the oracle does.
+// simRequest holds the client's and the oracle's view of one transaction.
 type simRequest struct {
 	txn.Request
 	start, end  time.Duration
-	skipped     time.Duration // world.skipped at the start
+	skipped     time.Duration // value of simulation.skipped at the start
 	sends       []*simSend
-	response    *txn.Response // the first; nil if no send has got one
+	response    *txn.Response // the first response; nil if there is none yet
 	then        func(*simRequest)
-	wasAnswered bool // the response came before the client gave up
-	reuses      bool // it has the idempotency key of another request
+	wasAnswered bool // the response arrived before the client timed out
+	reuses      bool // the request reuses another request's idempotency key
 
-	mayReorder  bool // all nodes knew of partition.ReceiptLevel before its first send
-	wasFinished bool // a primary has aborted one of its attempts
+	mayReorder  bool // all nodes were at partition.ReceiptLevel before the first send
+	wasFinished bool // a primary has sent Abort for one of the request's attempts
 
-	// From W:
-	startedAt   int // txnOracle.commits
+	// Facts from the committed history:
+	startedAt   int // value of txnOracle.commits when the request began
 	isDecided   bool
 	committedBy partition.OpID
 	committedAt time.Duration
@@ -37,8 +37,8 @@ type simRequest struct {
 type simSend struct {
 	request     *simRequest
 	isOver      bool
-	hadNoEffect bool // so the node has said
-	wasFirst    bool // it has got a response that was no repeat
+	hadNoEffect bool // the node reported that nothing took effect
+	wasFirst    bool // the response was not marked as Repeated
 }
 
 func (r *simRequest) String() string {
@@ -67,7 +67,7 @@ func (r *simRequest) line(key []byte) *txn.Line {
 	return &r.Lines[slices.IndexFunc(r.Lines, func(l txn.Line) bool { return bytes.Equal(l.Op.Key, key) })]
 }
 
-// newRequest returns a request that is not sent yet. then is called when it has its response, or its client gives up.
+// newRequest returns an unsent request. then is called when the response arrives or the client stops retrying.
 func (x *simTxns) newRequest(lines []txn.Line, hasIdempotencyKey bool, then func(*simRequest)) *simRequest {
 	r := &simRequest{Request: txn.Request{Lines: lines}, start: x.w.now, skipped: x.w.skipped, then: then, startedAt: x.oracle.commits}
 	r.mayReorder = x.w.raft.latest().Level >= partition.ReceiptLevel && !slices.ContainsFunc(x.w.nodes, func(n *simNode) bool {
@@ -79,7 +79,8 @@ func (x *simTxns) newRequest(lines []txn.Line, hasIdempotencyKey bool, then func
 	return r
 }
 
-// transact sends a new request. One with an idempotency key is repeated after an error, and often without one.
+// transact sends a new request. A request with an idempotency key is retried after an error, and often duplicated as
+// well.
 func (x *simTxns) transact(lines []txn.Line, hasIdempotencyKey bool, then func(*simRequest)) {
 	w, r := x.w, x.newRequest(lines, hasIdempotencyKey, then)
 	if hasIdempotencyKey && w.rng.IntN(2) == 0 {
@@ -96,7 +97,7 @@ func (x *simTxns) transact(lines []txn.Line, hasIdempotencyKey bool, then func(*
 	}
 }
 
-// send sends a request to any node, whose coordinator may be doomed.
+// send sends a request to a random node, and sometimes arranges for its coordinator to crash.
 func (x *simTxns) send(r *simRequest) {
 	w := x.w
 	s := &simSession{n: w.nodes[w.rng.IntN(len(w.nodes))]}
@@ -127,7 +128,8 @@ func (x *simTxns) sendTo(s *simSession, r *simRequest) {
 	})
 }
 
-// execute sends the lines of a request in a random order if it may, and returns the results in the request's order.
+// execute runs a request, shuffling its operations if r.mayReorder is set. It returns the results in the original
+// order.
 func (x *simTxns) execute(s *simSession, r *simRequest) (txn.Response, error) {
 	if !r.mayReorder {
 		return txn.Execute(s, &r.Request)

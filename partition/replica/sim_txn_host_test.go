@@ -12,12 +12,12 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// This file does for transactions what package host does (txn_*.go there).
+// This file simulates the transaction handling of package host.
 
 // maxSimLookups limits how often a step reads the store.
 const maxSimLookups = 16
 
-// step reads what a step depends on, and passes it to the core.
+// step reads the records that a transaction step depends on, and passes the step to the Node.
 func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, error)) {
 	if lookupsLeft == 0 || s.Kind != txn.Resolve && n.unreadable(s.Partition) {
 		respond(nil, partition.ErrUnavailable)
@@ -63,7 +63,8 @@ func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, er
 	})
 }
 
-// look passes a look to the core. After a first one it reads the store, which may have changed meanwhile.
+// readOptimistically passes one key of an optimistic read to the Node. In the read round it then reads the store after
+// a delay, during which the key may change.
 func (n *simNode) look(l *txn.Look, respond func(*txn.Look, error)) {
 	isFirst := l.IsFirst()
 	n.core.Look(l, n.clock())
@@ -105,8 +106,8 @@ func unlessRetry(err error) error {
 	return err
 }
 
-// mayCancel cancels a request that may be waiting for a key: at its timeout, or early as when its connection breaks. A
-// primary does not learn otherwise that the caller has given up.
+// mayCancel schedules the cancellation of a request that may be waiting for a lock, either at its timeout or earlier,
+// as if its connection broke. The primary has no other way to learn that the caller is gone.
 func (n *simNode) mayCancel(t Ticket, id partition.ID) {
 	if n.core.intents == 0 {
 		return
@@ -150,21 +151,23 @@ func (n *simNode) passBarrier(id partition.ID, term partition.Term, key []byte, 
 	n.mayCancel(t, id)
 }
 
-// tickTransactions is the periodic work for transactions. It also watches all partitions, to see what a watch would.
+// tickTransactions does the periodic work for transactions. It also watches all partitions, so that the oracle can
+// check what a watch would receive.
 func (n *simNode) tickTransactions() {
 	for _, o := range n.core.OverdueIntents(n.clock()) {
 		n.finish(o)
 	}
 	for id := range partition.ID(simPartitions) {
-		_ = n.core.Watch(id, 0) // it fails where the node is not the primary
+		_ = n.core.Watch(id, 0) // fails for partitions that the node does not lead
 	}
-	if n.w.skipped > 0 && n.w.now >= n.nextSweep { // no receipt expires otherwise
+	if n.w.skipped > 0 && n.w.now >= n.nextSweep { // receipts expire only after skipTime
 		n.nextSweep = n.w.now + time.Second
 		n.sweepReceipts()
 	}
 }
 
-// sweepReceipts asks all primaries for their oldest intents, and then deletes the expired receipts that none needs.
+// sweepReceipts asks all primaries for their oldest intents, and then deletes the expired receipts that no intent
+// needs.
 func (n *simNode) sweepReceipts() {
 	now := n.core.Time(n.clock())
 	if len(n.expiredReceipts(now)) == 0 {

@@ -11,7 +11,7 @@ import (
 // lists is the list-append workload, which package lincheck explains and checks.
 type lists struct {
 	*simTxns
-	history  []func() *lincheck.Txn // evaluated at the end, because a repeat may yet bring a response
+	history  []func() *lincheck.Txn // evaluated at the end, because a retry may still get a response
 	elements int
 }
 
@@ -59,7 +59,7 @@ func (l *lists) record(r *simRequest, t *lincheck.Txn) {
 	l.history = append(l.history, func() *lincheck.Txn {
 		t.Returned = r.end
 		if !r.wasAnswered {
-			t.Returned = l.w.now - 1 // a repeat may have committed it at any time before the final read
+			t.Returned = l.w.now - 1 // a retry may have committed at any time before the final read
 		}
 		switch {
 		case r.succeeded():
@@ -76,7 +76,7 @@ func (l *lists) record(r *simRequest, t *lincheck.Txn) {
 	})
 }
 
-// recordRead adds a read to the history that has just returned these lists.
+// recordRead records a read that has just returned the given lists.
 func (l *lists) recordRead(start time.Duration, keys []string, texts ...string) {
 	t := lincheck.ReadAll(keys...)
 	t.Status = lincheck.Committed

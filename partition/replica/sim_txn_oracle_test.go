@@ -9,26 +9,26 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// txnOracle verifies the invariants T1 to T13 of package txn. It follows W, and executes each transaction by itself at
-// the moment when its receipt is committed. Every response must be the result of that serial execution.
+// txnOracle verifies the invariants T1 to T13 of package txn. It follows the committed history, and re-executes each
+// transaction at the moment its receipt commits. Every response must match that serial execution.
 type txnOracle struct {
 	w *world
-	// isMuted leaves it to the workload to find a bug, from the responses alone.
+	// isMuted disables the oracle, to test that a workload finds a bug from the responses alone.
 	isMuted bool
 
 	attempts   map[partition.OpID]*simSend
-	expiresFor map[uint64]*txn.Step // by the counter of an expiry's ID: the step that waits for it
+	expiresFor map[uint64]*txn.Step // the step waiting for each OpExpire, by OpID.Counter
 
-	// The state after W:
+	// The committed state:
 	records   map[string]partition.Entry // the last entry of each user's key
 	intents   map[string]committedIntent // by the locked key
-	committed map[partition.OpID]bool    // attempts
+	committed map[partition.OpID]bool    // IDs of the committed attempts
 
-	commits  int                     // the length of W, over all partitions
-	versions map[string][]keyVersion // of each user's key, oldest first
-	passed   map[partition.OpID]bool // the attempts whose writing intents a reader has passed
+	commits  int                     // committed entries in all partitions
+	versions map[string][]keyVersion // each user key's versions, oldest first
+	passed   map[partition.OpID]bool // attempts with a writing intent that a read did not wait for
 
-	checked map[*primary]lockState // when checkLocks last ran
+	checked map[*primary]lockState // each primary's state when checkLocks last ran
 }
 
 type committedIntent struct {
@@ -41,7 +41,7 @@ type lockState struct {
 	locks int
 }
 
-// txnWriter is the node ID in the operation IDs that the oracle gives to the writes of transactions, which have none.
+// txnWriter is the node ID in the synthetic operation IDs that the oracle assigns to transactional writes.
 const txnWriter = 3000
 
 func newTxnOracle(w *world) *txnOracle {
@@ -64,11 +64,11 @@ func startsPair(e *partition.Entry) bool {
 	return e.Kind != 0 && e.Op == partition.OpID{} && !txn.IsHidden(e.Key)
 }
 
-// recordCommit takes in the last entry of a partition's W.
+// recordCommit processes the last entry of a partition's committed history.
 func (o *txnOracle) recordCommit(history []committedEntry) {
 	o.commits++
 	e := &history[len(history)-1].entry
-	var write *partition.Entry // the first entry of the pair that e ends
+	var write *partition.Entry // if e ends a pair, the pair's first entry
 	if len(history) > 1 && startsPair(&history[len(history)-2].entry) {
 		write = &history[len(history)-2].entry
 	}
@@ -122,8 +122,8 @@ func (o *txnOracle) recordResolve(key []byte, write *partition.Entry) {
 	}
 }
 
-// recordWrite applies a write of a transaction. It gives the entry in W an ID, by which the oracle of single operations
-// finds the value's lifetime.
+// recordWrite applies a transactional write. It assigns the entry an operation ID, which the single-key oracle needs to
+// look up the value's TTL.
 func (o *txnOracle) recordWrite(r *simRequest, write *partition.Entry) {
 	w, before := o.w, o.records[string(write.Key)]
 	w.nextOp++
@@ -140,7 +140,7 @@ func keepsExpiry(op *partition.Op, before *partition.Entry) bool {
 	return (op.KeepEnd || op.Kind == partition.OpAdd) && before.Kind == partition.EntryPut
 }
 
-// recordReceipt is the commit point of a transaction. anchorWrite is nil if its anchor stays as it is.
+// recordReceipt handles a transaction's commit point. anchorWrite is nil if the anchor key is not written.
 func (o *txnOracle) recordReceipt(e, anchorWrite *partition.Entry) {
 	receipt, _ := txn.ReceiptOf(e.Value)
 	send := o.attempts[receipt.Attempt]
@@ -187,7 +187,7 @@ func (o *txnOracle) recordReceipt(e, anchorWrite *partition.Entry) {
 	}
 }
 
-// commitIntent returns the write that the Resolve of a line's intent must make (T9, T12).
+// commitIntent returns the write that resolving an operation's intent must produce (T9, T12).
 func (o *txnOracle) commitIntent(line *txn.Line, decidedAt partition.Time) *partition.Entry {
 	key := string(line.Op.Key)
 	in, before := o.intents[key], o.records[key]
@@ -199,7 +199,7 @@ func (o *txnOracle) commitIntent(line *txn.Line, decidedAt partition.Time) *part
 	return &in.Write
 }
 
-// execute returns the result of a line in the state after W, and verifies the write that the line has made.
+// execute returns an operation's expected result in the committed state, and verifies the write that it made.
 func (o *txnOracle) execute(r *simRequest, line *txn.Line, write *partition.Entry) (res txn.Result) {
 	op, before := &line.Op, o.records[string(line.Op.Key)]
 	if res.Existed = before.Kind == partition.EntryPut; !res.Existed {
@@ -262,7 +262,8 @@ func (o *txnOracle) checkResponse(r *simRequest, resp *txn.Response) {
 	}
 }
 
-// checkRefusal verifies that a line has failed, and that each one that did was a linearizable read.
+// checkRefusal verifies that a rejected transaction has a failed operation, and that each failure is a linearizable
+// read.
 func (o *txnOracle) checkRefusal(r *simRequest, resp *txn.Response) {
 	if !slices.ContainsFunc(resp.Results, func(res txn.Result) bool { return res.Failed }) {
 		o.fail("%v is refused, but no line has failed: %+v", r, resp)
@@ -286,7 +287,7 @@ func (o *txnOracle) checkRefusal(r *simRequest, resp *txn.Response) {
 	}
 }
 
-// sameResults ignores the remaining TTL, which depends on when a response is made.
+// sameResults reports whether a and b are equal, ignoring the remaining TTL, which depends on the time of the response.
 func sameResults(a, b []txn.Result) bool {
 	return slices.EqualFunc(a, b, func(x, y txn.Result) bool {
 		isSameValue := bytes.Equal(x.Value, y.Value)
@@ -295,7 +296,7 @@ func sameResults(a, b []txn.Result) bool {
 	})
 }
 
-// recordSwept verifies T6 for a receipt that a replica deletes.
+// recordSwept verifies that a deleted receipt has no unresolved intents (T6).
 func (o *txnOracle) recordSwept(key string, receipt *txn.Receipt) {
 	o.w.txns.counts.swept++
 	o.w.oracle.swept[key] = true
@@ -306,14 +307,15 @@ func (o *txnOracle) recordSwept(key string, receipt *txn.Receipt) {
 	}
 }
 
-// checkLogEnd verifies T8 for a log that has just been stored. It also holds after a disk rollback.
+// checkLogEnd verifies that a stored log does not end inside a pair (T8). This must hold even after a disk rollback.
 func (o *txnOracle) checkLogEnd(n *simNode, id partition.ID, last partition.EntryID) {
 	if l := o.w.oracle.entries[id][last]; startsPair(&l.entry) && !o.isMuted {
 		o.w.oracle.fail("T8: the log of node %d, partition %d, ends inside a pair, at %v", n.id, id, last)
 	}
 }
 
-// checkBarrier verifies T3 for a read that passes the barrier without waiting. Only a primary with leases serves it.
+// checkBarrier verifies that a read that did not wait has skipped no live intent (T3). It ignores primaries without
+// leases, which cannot serve the read.
 func (o *txnOracle) checkBarrier(p *primary, key []byte) {
 	in, l := o.intents[string(key)], p.locks[string(key)]
 	if in.Write.Kind == 0 || !p.hasLeases() {
@@ -325,7 +327,7 @@ func (o *txnOracle) checkBarrier(p *primary, key []byte) {
 	o.passed[in.Attempt.ID] = true
 }
 
-// checkWatched verifies T11 for what watches get.
+// checkWatched verifies that watches receive no hidden keys (T11).
 func (o *txnOracle) checkWatched(committed []CommittedEntry) {
 	for _, c := range committed {
 		if txn.IsHidden(c.Entry.Key) {
@@ -377,7 +379,7 @@ func (o *txnOracle) checkLocks(n *simNode, p *primary) {
 	}
 }
 
-// checkQueue verifies T7 for the attempts that wait for a key, also for those that wait for its expiry.
+// checkQueue verifies that no attempt holds a lower key while it waits for key or its expiry (T7).
 func (o *txnOracle) checkQueue(key string, queue []*queuedWrite) {
 	for _, q := range queue {
 		s := q.step

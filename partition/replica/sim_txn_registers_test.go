@@ -11,8 +11,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// registers mixes transactions with single reads and writes. To the linearizability checker all keys together are one
-// object, whose state is their versions. The oracle only tells it what became of operations without a response, which
+// registers is a workload that mixes transactions with single-key reads and writes. The linearizability checker treats
+// the versions of all keys as one object. The oracle supplies only the outcome of operations without a response, which
 // keeps the search short.
 type registers struct {
 	*simTxns
@@ -27,8 +27,8 @@ type timedCall struct {
 // access is what an operation did with one key. The version of a missing key is 0.
 type access struct {
 	key       int
-	condition partition.Condition // that held
-	version   partition.Stamp     // that it read or wrote
+	condition partition.Condition // the condition that held
+	version   partition.Stamp     // the version read or written
 	writes    bool
 }
 
@@ -66,7 +66,7 @@ func (g *registers) next(c *simClient, done func()) {
 	})
 }
 
-// runSingles reads or writes one key after the other without a pause, which may show half of a transaction.
+// runSingles reads or writes the keys back to back, which could expose a partly applied transaction.
 func (g *registers) runSingles(c *simClient, keys []string, done func()) {
 	if len(keys) == 0 {
 		done()
@@ -107,7 +107,7 @@ func (g *registers) check([]string) error {
 		var all []access
 		for i, res := range results {
 			if a := g.accessOf(&r.Lines[i].Op, res.Outcome); res.Failed {
-				add(r.start, end, a) // each line that fails is a read of its own
+				add(r.start, end, a) // each failed operation counts as a separate read
 			} else if !r.wasAnswered || r.response.Committed {
 				all = append(all, a)
 			}

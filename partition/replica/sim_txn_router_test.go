@@ -18,14 +18,15 @@ const simTimeout = 4 * time.Second
 // only events resume, so the history stays deterministic.
 type simSession struct {
 	n       *simNode
-	start   time.Duration // on world.elapsed
+	start   time.Duration // value of simulation.elapsed at the start
 	backoff time.Duration
-	send    *simSend       // nil while it finishes
-	attempt partition.OpID // that it is at work on; zero between attempts
+	send    *simSend       // nil if the session runs txn.Finish
+	attempt partition.OpID // the running attempt; zero between attempts
 
-	early time.Duration // brings the request's deadline forward, so that it passes within the history
-	// The session dies when it has passed that many crash points; 0: never. There is one before and one after each step
-	// is sent. With nodeDies its node crashes. Otherwise it is like a coordinator on a node without replicas.
+	early time.Duration // shortens the request's deadline, so that it can pass during the run
+	// diesAfter is the number of crash points after which the session dies, or 0 for never. There is a crash point
+	// before and after each step is sent. If nodeDies is set, the whole node crashes. Otherwise only the coordinator
+	// does, as on a node without replicas.
 	diesAfter int
 	nodeDies  bool
 	isStalled bool
@@ -39,7 +40,8 @@ type simSession struct {
 // sessionKilled is the panic that unwinds the coroutine of a session.
 type sessionKilled struct{}
 
-// run starts body as the session's coroutine. finished is called outside of it, unless the session is killed.
+// run starts body as the session's coroutine. Afterwards it calls finished outside the coroutine, or killed if the
+// session was killed.
 func (s *simSession) run(body, finished, killed func()) {
 	n := s.n
 	s.start, s.killed = n.w.elapsed(), killed
@@ -89,7 +91,8 @@ func (s *simSession) crashPoint() {
 			s.n.crash()
 		}
 		if !w.calm && w.rng.IntN(8) == 0 {
-			w.after(time.Duration(w.rng.IntN(500))*time.Millisecond, w.skipTime) // while its intents are still there
+			// Advance the TTL clock while the dead coordinator's intents still exist.
+			w.after(time.Duration(w.rng.IntN(500))*time.Millisecond, w.skipTime)
 		}
 	})
 	for {
@@ -97,8 +100,8 @@ func (s *simSession) crashPoint() {
 	}
 }
 
-// stall makes the coordinator seem gone for long enough to have its attempt finished. Often the primary that has aborted
-// the attempt then fails, and the next one gets the Decide.
+// stall makes the coordinator look dead for long enough that a primary may abort its attempt. Sometimes that primary
+// then stops, so that its successor receives the Decide.
 func (s *simSession) stall(home partition.ID) {
 	w := s.n.w
 	if w.rng.IntN(3) == 0 {
@@ -146,7 +149,7 @@ func (s *simSession) Retry(_ partition.ID, cause, outcome error) error {
 	return nil
 }
 
-// Send sends each step by itself, so that faults hit them one by one.
+// Send sends each step in its own message, so that faults affect the steps independently.
 func (s *simSession) Send(steps ...*txn.Step) {
 	w, open := s.n.w, len(steps)
 	for _, step := range steps {
@@ -184,7 +187,7 @@ func (s *simSession) Send(steps ...*txn.Step) {
 	}
 }
 
-// Look sends each look by itself. Some are late by as long as a few writes take.
+// Look sends each key of an optimistic read in its own message. Some are delayed for the duration of a few writes.
 func (s *simSession) Look(looks []txn.Look) {
 	w, open := s.n.w, len(looks)
 	for i := range looks {
@@ -239,8 +242,8 @@ func transmit(w *world, encode, decode func(*wire.Coder)) int {
 	return len(out.Whole())
 }
 
-// call is an RPC with a request of size bytes. done is called once, unless from crashes. A request may still be
-// executed after its caller has given up, but never twice.
+// call simulates an RPC with a request of size bytes. done is called once, unless from crashes. A request may still be
+// executed after its caller has timed out, but never twice.
 func call[R any](from, to *simNode, size int, serve func(respond func(R, error)), done func(R, error)) {
 	w, life, isOver := from.w, from.life, false
 	finish := func(resp R, err error) {
@@ -254,7 +257,7 @@ func call[R any](from, to *simNode, size int, serve func(respond func(R, error))
 		from.after(time.Millisecond, func() { finish(none, fmt.Errorf("%w: connection refused", partition.ErrUnavailable)) })
 		return
 	}
-	timeout := simTimeout // a shorter one would hide deadlocks
+	timeout := simTimeout // a shorter timeout would hide deadlocks
 	if !w.calm {
 		timeout = time.Duration(100+w.rng.IntN(900)) * time.Millisecond
 	}
@@ -281,12 +284,12 @@ func (w *world) carry(from, to *simNode, size int, arrive func()) {
 	to.after(delay, arrive)
 }
 
-// isRunning reports whether the node is at work on an attempt.
+// isRunning reports whether the node is actively coordinating an attempt.
 func (n *simNode) isRunning(id partition.OpID) bool {
 	return slices.ContainsFunc(n.sessions, func(s *simSession) bool { return s.attempt == id && !s.isStalled })
 }
 
-// finish commits or aborts an attempt, unless its coordinator says that it is still at work.
+// finish commits or aborts an overdue attempt, unless its coordinator reports that it is still running.
 func (n *simNode) finish(o OverdueIntent) {
 	id := o.Attempt.ID
 	if n.finishing[id] {

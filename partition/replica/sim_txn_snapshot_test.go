@@ -8,9 +8,11 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// A request that only reads leaves no receipt, so W does not show its commit point. The oracle looks for one instead.
+// A read-only request leaves no receipt, so the committed history does not show its commit point. The oracle instead
+// searches for a point at which all its results were true.
 
-// keyVersion is a write, with the length of W at which it took effect. In a transaction that is the commit point.
+// keyVersion is a write, with the value of txnOracle.commits at which it took effect. A transactional write takes
+// effect at the commit point.
 type keyVersion struct {
 	at    int
 	write partition.Entry
@@ -40,8 +42,8 @@ func (o *txnOracle) isSnapshot(r *simRequest, resp *txn.Response, at int) bool {
 	for i := range r.Lines {
 		line, res := &r.Lines[i], &resp.Results[i]
 		isTrue := o.isResultAt(line, res, at)
-		// The anchor may be read from an uncommitted entry, which no other read can miss from then on. If the other keys
-		// are released before that entry commits, W has it later than it took effect.
+		// The anchor key may be read from an uncommitted entry, which every later read also sees. If the other keys are
+		// released before that entry commits, the committed history shows the entry later than it took effect.
 		if r.wasFinished && !resp.Unlocked && bytes.Equal(line.Op.Key, r.anchor()) {
 			for later := at; !isTrue && later <= o.commits; later++ {
 				isTrue = o.isResultAt(line, res, later)

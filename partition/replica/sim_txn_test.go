@@ -10,14 +10,14 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// simTxns is the part of a world that runs transactions. Its other files are:
+// simTxns is the part of a simulation that runs transactions. Its other files are:
 //
-//	sim_txn_client_test.go      requests, their repeats and their responses
+//	sim_txn_client_test.go      requests, retries and responses
 //	sim_txn_router_test.go      the real coordinator, on a simulated network
-//	sim_txn_host_test.go        what a node does around its core
-//	sim_txn_oracle_test.go      the invariants, as seen from inside
-//	sim_txn_workload_test.go    what clients do, and how they verify it from outside
-//	sim_txn_audits_test.go      the workload for reads without locks
+//	sim_txn_host_test.go        the simulated host around each Node
+//	sim_txn_oracle_test.go      invariant checks on the internal state
+//	sim_txn_workload_test.go    client workloads, and their checks of the responses
+//	sim_txn_audits_test.go      the workload for optimistic reads
 type simTxns struct {
 	w        *world
 	oracle   *txnOracle
@@ -26,17 +26,17 @@ type simTxns struct {
 	requests []*simRequest
 	counts   txnCounts
 
-	open       int  // sends and single operations under way
-	isDraining bool // clients send nothing more of their own accord
+	open       int  // transaction sends and single-key operations in flight
+	isDraining bool // clients start no new requests or retries
 	isOver     bool
-	lastErr    error // of a send
+	lastErr    error // the last error that a send returned
 }
 
-// txnCounts says how much of the protocol some histories have exercised.
+// txnCounts counts protocol events, to show which paths the simulations have exercised.
 type txnCounts struct {
 	histories, committed, refused, repeats, reused, died, finishedCommits, finishedAborts, readsWaited, swept int
 
-	readUnlocked, readLocked, secondLooksRefused int // of requests that only read several keys
+	readUnlocked, readLocked, secondLooksRefused int // for read-only requests with several keys
 }
 
 func (c *txnCounts) all() []*int {
@@ -60,7 +60,7 @@ func (c *txnCounts) String() string {
 		c.readsWaited, c.swept, c.readUnlocked, c.readLocked, c.secondLooksRefused)
 }
 
-// newMixedWorld returns a world that has transactions in half of the cases.
+// newMixedWorld returns a random simulation, which includes transactions for half of the seeds.
 func newMixedWorld(seed uint64) *world {
 	w := newWorld(seed)
 	if w.rng.IntN(2) == 0 {
@@ -69,17 +69,17 @@ func newMixedWorld(seed uint64) *world {
 	return w
 }
 
-// enableTransactions gives a new world all that transactions need, but no clients for them.
+// enableTransactions sets up a new simulation for transactions, without adding clients.
 func (w *world) enableTransactions() *simTxns {
 	x := &simTxns{w: w, oracle: newTxnOracle(w), counts: txnCounts{histories: 1}}
-	for i := 0; len(x.keys) < txnKeys; i++ { // in lock order, the partitions take turns
+	for i := 0; len(x.keys) < txnKeys; i++ { // choose keys that alternate between partitions in lock order
 		if key := fmt.Sprintf("t%02d", i); int(partition.Of([]byte(key), simPartitions)) == len(x.keys)%simPartitions {
 			x.keys = append(x.keys, key)
 		}
 	}
 	w.txns = x
 	if !w.calm {
-		w.after(time.Duration(2000+w.rng.IntN(4000))*time.Millisecond, func() { // the next upgrade ends
+		w.after(time.Duration(2000+w.rng.IntN(4000))*time.Millisecond, func() { // an upgrade to the newest level completes
 			m := w.raft.next()
 			m.Level = partition.NewestLevel
 			w.raft.maps = append(w.raft.maps, m)
@@ -89,7 +89,7 @@ func (w *world) enableTransactions() *simTxns {
 		m.Level = partition.TxnLevel
 		return x
 	}
-	w.after(time.Duration(w.rng.IntN(2000))*time.Millisecond, func() { // the upgrade ends
+	w.after(time.Duration(w.rng.IntN(2000))*time.Millisecond, func() { // an upgrade to TxnLevel completes
 		m := w.raft.next()
 		m.Level = max(m.Level, partition.TxnLevel)
 		w.raft.maps = append(w.raft.maps, m)
@@ -97,10 +97,10 @@ func (w *world) enableTransactions() *simTxns {
 	return x
 }
 
-// txnKeys is the number of keys that a workload has to itself. They are few, so that transactions meet.
+// txnKeys is the number of keys reserved for a workload. It is small, so that transactions conflict.
 const txnKeys = 4
 
-// addTransactions replaces most clients of a new world by clients with a workload.
+// addTransactions replaces most clients of a new simulation with clients that run a transaction workload.
 func (w *world) addTransactions(kind workloadKind) {
 	x := w.enableTransactions()
 	x.workload = kind.start(x)
@@ -116,8 +116,8 @@ func (w *world) addTransactions(kind workloadKind) {
 	}
 }
 
-// schedule starts a client's next operation. All clients start on the same beat, so that they meet often although they
-// do little.
+// schedule schedules a client's next operation. Start times are aligned across clients, so that conflicts are frequent
+// despite the low load.
 func (x *simTxns) schedule(c *simClient) {
 	w, beat := x.w, 100*time.Millisecond
 	if w.calm {
@@ -134,11 +134,12 @@ func (x *simTxns) schedule(c *simClient) {
 // elapsed is the time that has passed for the TTL clock.
 func (w *world) elapsed() time.Duration { return w.now + w.skipped }
 
-// skipTime sets all TTL clocks ahead, as if the whole cluster had slept. Otherwise no receipt would expire in a history.
-// It skips beyond the life of receipts without an idempotency key, to the end of the retry window, or beyond all.
+// skipTime advances all TTL clocks, as if the whole cluster had slept, since no receipt would otherwise expire during a
+// run. It randomly skips past the expiry of receipts without an idempotency key, to the end of the retry window, or
+// past the expiry of all receipts.
 func (w *world) skipTime() {
 	if w.calm || slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.core != nil && !n.core.clock.known }) {
-		return // such a node may yet adopt a time from before
+		return // a node that does not know the time could still adopt a time from before the skip
 	}
 	d := []time.Duration{3 * txn.Timeout, txn.RetryWindow - simQuiet, 2 * txn.RetryWindow}[w.rng.IntN(3)]
 	w.logf("%v pass", d)
@@ -197,8 +198,8 @@ func (x *simTxns) hasIntents() bool {
 	return false
 }
 
-// contend starts many operations at the same instant. Unless the map changes meanwhile, each must get its response: so
-// there is no deadlock, and none starves (T7).
+// contend starts many operations at the same instant. Unless the map changes, all must get a response, which shows that
+// there is no deadlock or starvation (T7).
 func (x *simTxns) contend() error {
 	const clients = 6
 	w := x.w
@@ -234,7 +235,7 @@ func (x *simTxns) readAll() (values []string, err error) {
 	return values, err
 }
 
-// stopSessions frees the coroutines of a world that has ended.
+// stopSessions frees the coroutines of a finished simulation.
 func (w *world) stopSessions() {
 	for _, n := range w.nodes {
 		for _, s := range n.sessions {
@@ -243,7 +244,7 @@ func (w *world) stopSessions() {
 	}
 }
 
-// calmTxnWorld is a settled world without faults and without clients, in which a test can run transactions.
+// calmTxnWorld returns a settled cluster without faults or clients, in which a test can run transactions.
 func calmTxnWorld(t *testing.T, seed uint64) (*world, *simTxns) {
 	w := faultFreeWorld(seed)
 	w.quiet = true
@@ -251,11 +252,11 @@ func calmTxnWorld(t *testing.T, seed uint64) (*world, *simTxns) {
 	x.isDraining = true
 	t.Cleanup(w.stopSessions)
 	w.waitUntil(t, "settled", w.settled)
-	w.runFor(t, 500*time.Millisecond) // for the leases and the TTL clock
+	w.runFor(t, 500*time.Millisecond) // wait for the leases and the TTL clock
 	return w, x
 }
 
-// A failure is of use only if its seed plays it again.
+// A failing seed is only useful if it reproduces the failure.
 func TestSameSeedGivesSameHistory(t *testing.T) {
 	for i, kind := range workloads {
 		play := func() string {

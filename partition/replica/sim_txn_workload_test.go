@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// workload is what the clients of a history do. It verifies the responses without the oracle's view of the nodes.
+// workload generates a simulation's transactions, and verifies the responses without access to the nodes' state.
 type workload interface {
 	// next starts an operation of a client, and calls done when it has ended.
 	next(c *simClient, done func())
@@ -38,7 +38,7 @@ func (x *simTxns) someKeys(atLeast int) []string {
 	return keys[:atLeast+x.w.rng.IntN(txnKeys-atLeast+1)]
 }
 
-// sometimes says whether a request gets an idempotency key, where the workload leaves that open.
+// sometimes randomly decides whether a request gets an idempotency key, for workloads that work either way.
 func (x *simTxns) sometimes() bool { return x.w.rng.IntN(3) == 0 }
 
 func gets(keys []string) (lines []txn.Line) {
@@ -60,7 +60,7 @@ func put(key []byte, value any, condition partition.Condition) txn.Line {
 	return txn.Line{Op: partition.Op{Kind: partition.OpPut, Key: key, Value: content.Value(), Condition: condition}}
 }
 
-// ifUnchanged is the condition that a key still has a version, or with 0 that it is still missing.
+// ifUnchanged returns the condition that a key still has version, or is still missing if version is 0.
 func ifUnchanged(version partition.Stamp) partition.Condition {
 	if version == 0 {
 		return partition.Condition{IfAbsent: true}
@@ -93,7 +93,7 @@ const overdraft = 10
 func (b *bank) next(_ *simClient, done func()) {
 	end := func(*simRequest) { done() }
 	accounts, amount := b.someKeys(2), 1+b.w.rng.Int64N(overdraft/2)
-	paid := amount * int64(len(accounts)-1) // by the first to all others
+	paid := amount * int64(len(accounts)-1) // the first account pays all the others
 
 	switch b.w.rng.IntN(4) {
 	case 0:
@@ -184,8 +184,8 @@ func (c *counters) check(final []string) error {
 	return nil
 }
 
-// sharedKeys runs lines of all kinds, often with a short TTL, on the keys of the clients without transactions. So locks
-// meet expiries, renewals, imports and sweeps. The oracles verify all of that.
+// sharedKeys runs all kinds of operations, often with a short TTL, on the keys that non-transactional clients use.
+// Locks thus interact with expiries, renewals, imports and sweeps. The oracles do the checking.
 type sharedKeys struct{ *simTxns }
 
 func newSharedKeys(x *simTxns) workload {
@@ -197,7 +197,7 @@ func (s sharedKeys) next(c *simClient, done func()) {
 	keys := s.someKeys(1)
 	switch s.w.rng.IntN(20) {
 	case 0:
-		if !s.w.calm { // it is refused until its client gives up
+		if !s.w.calm { // a write to a hidden key is rejected until the client times out
 			s.single(c, put(txn.IntentKey([]byte(keys[0])), "forged", partition.Condition{}).Op, func(*simCall) {})
 		}
 		done()

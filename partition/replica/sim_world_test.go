@@ -12,9 +12,10 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// A world is a simulated cluster. Its network loses, duplicates, delays and reorders messages. Its nodes crash, pause
-// and have their own clocks. Its disks are slow and corrupt data. Its Raft loses, delays and repeats proposals. All of
-// this comes from one random source, so the same seed gives the same history.
+// simulation is a simulated cluster with random faults. The network loses, duplicates, delays and reorders messages.
+// Nodes crash, pause and have their own clocks. Disks are slow and corrupt data. Raft loses, delays and repeats
+// proposals. One run is called a history. All randomness comes from one source, so a seed always gives the same
+// history.
 type world struct {
 	rng    *rand.Rand
 	seed   uint64
@@ -24,25 +25,25 @@ type world struct {
 
 	nodes       []*simNode
 	raft        *simRaft
-	calm        bool // faults are over
+	calm        bool // no more faults are injected
 	quiet       bool // clients begin no more operations
 	quietUntil  time.Duration
-	broken      int // counts breakConnections: messages sent before are lost
+	broken      int // number of breakConnections calls, each of which drops messages in flight
 	cuts        map[[2]partition.NodeID]bool
-	held        map[[2]partition.NodeID]time.Duration // messages arrive only after that time
-	blackholed  map[[2]partition.NodeID]bool          // loses large messages, as with a wrong MTU
-	oldRelease  map[partition.NodeID]bool             // nodes of the last release, which know nothing of slow nodes
-	rate        int                                   // of each connection, in bytes per second; 0 is unlimited
-	jammed      map[simConn]time.Duration             // a message was lost, and nothing more arrives before the connection breaks
-	lastArrival map[simConn]time.Duration             // when the last message on it arrives
+	held        map[[2]partition.NodeID]time.Duration // messages on a link are delayed until this time
+	blackholed  map[[2]partition.NodeID]bool          // links that drop large messages, as with a wrong MTU
+	oldRelease  map[partition.NodeID]bool             // nodes that act like a release without slow-node detection
+	rate        int                                   // bytes per second of each connection; 0 is unlimited
+	jammed      map[simConn]time.Duration             // a lost message blocks the connection until this time
+	lastArrival map[simConn]time.Duration             // arrival time of each connection's last message
 	faulty      faults
 	restore     restore
-	skipped     time.Duration // see skipTime
+	skipped     time.Duration // total time added by skipTime
 
-	chunkTime    time.Duration // that a chunk waits before it is read, unless it is urgent
-	maxCompacted int           // entries in the compacted part of a log, unless it is pinned
+	chunkTime    time.Duration // delay before a non-urgent chunk is read
+	maxCompacted int           // limit on the entries in a log's compacted part, unless it is pinned
 	windowBytes  int           // Config.WindowBytes
-	slowCooldown time.Duration // Config.SlowCooldown of the nodes that start; 0 for a short one
+	slowCooldown time.Duration // Config.SlowCooldown for starting nodes; 0 selects a short default
 
 	oracle   *oracle
 	clients  []*simClient
@@ -52,7 +53,7 @@ type world struct {
 	trace    []string
 	steps    int
 	idle     bool          // the last event has changed nothing, so there is nothing to check
-	lastLate time.Duration // when the last of the Acks arrives that come seconds late
+	lastLate time.Duration // arrival time of the last delayed duplicate Ack
 }
 
 const (
@@ -60,11 +61,12 @@ const (
 	simReplicas   = 3
 	simKeys       = 3 // per partition
 
-	simLarge = 250         // size from which a blackholed path loses a message
-	simBreak = time.Second // after which a jammed connection breaks
+	simLarge = 250         // a blackholed path drops messages of at least this many bytes
+	simBreak = time.Second // time until a blocked connection breaks
 
 	maxMapDelay = 3 * time.Second
-	// maxSickTime is how long after its faults a node may still count as sick: its strikes age, and it cools down.
+	// maxSickTime is how long a node may still count as slow after its faults end, while its slow rounds expire and its
+	// cooldown runs.
 	maxSickTime = 50 * time.Second
 )
 
@@ -134,7 +136,7 @@ func (w *world) logf(format string, args ...any) {
 	w.trace = append(w.trace, fmt.Sprintf("%9.3fs ", w.now.Seconds())+fmt.Sprintf(format, args...))
 }
 
-// run plays the history: faults for a while, then calm until all is settled.
+// run injects faults for faultTime, and then runs without faults until the cluster has settled.
 func (w *world) run(faultTime, calmTime time.Duration) error {
 	defer w.stopSessions()
 	if err := w.runUntil(faultTime); err != nil {
@@ -158,8 +160,8 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		n.startClock()
 	}
 
-	// A cluster at rest shows nothing new, and would take most of the time of a history. So it may end early, unless
-	// the map changes once more, as it does for a node that is found slow.
+	// Simulating a settled cluster shows nothing new and would dominate the run time. End early once the map stops
+	// changing. It can still change late, for example when a node is found to be slow.
 	end := faultTime + calmTime + maxSerialChunks*w.chunkTime
 	for w.now < end-3*simQuiet {
 		before, version := w.now, w.raft.latest().Version
@@ -194,7 +196,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 	if err := w.runUntil(end - simQuiet); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(w.nodes, (*simNode).isUnfit) { // a verdict may come some rounds after the last fault
+	if slices.ContainsFunc(w.nodes, (*simNode).isUnfit) { // a node may be found slow several rounds after the last fault
 		if err := w.runUntil(end + maxSickTime); err != nil {
 			return err
 		}

@@ -16,7 +16,7 @@ func TestSlowDiskIsExcludedUntilItRecovers(t *testing.T) {
 		slow := w.node(w.raft.latest().Table[0].Primary)
 		slow.lag = 700 * time.Millisecond
 		w.waitUntil(t, "excluded", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
-		w.runFor(t, time.Second) // the follower that was first to take over may hand over to the heir
+		w.runFor(t, time.Second) // the follower that took over may hand over to the designated successor
 		version := w.raft.latest().Version
 		w.runFor(t, time.Minute) // 20 times SlowCooldown
 		if now := w.raft.latest().Version; now != version {
@@ -36,7 +36,7 @@ func TestSlowDiskIsDetectedWithoutWrites(t *testing.T) {
 	w.waitUntil(t, "excluded", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
 }
 
-// If all replicas are slow, the reason is the load.
+// If all disks are slow, the cause is load, and dropping a replica would not help.
 func TestSlowDisksOnAllNodesDropNobody(t *testing.T) {
 	for seed := range uint64(10) {
 		w := faultFreeWorld(4001 + 2*seed)
@@ -93,7 +93,7 @@ func TestSlowNodeDoesNotFlapWithOldRelease(t *testing.T) {
 
 var largeChunk = &Chunk{Journal: [][]byte{make([]byte, 16<<20)}}
 
-// A store is allowed time for the bytes of a transfer, too.
+// The time allowed for a store batch must account for transfer chunks too.
 func TestLargeChunkIsALargeBatch(t *testing.T) {
 	if b := batchOf([]Write{{Chunk: largeChunk}}); b.Bytes < 16<<20 {
 		t.Errorf("a batch with a chunk of 16 MiB has %d bytes", b.Bytes)
@@ -121,7 +121,7 @@ func TestSlowNodeRecoversWhileItGetsTransfers(t *testing.T) {
 	}
 }
 
-// An operation of a client comes between two ticks. What has passed since the last tick is not the disk's time.
+// A client's write arrives between two ticks. The time since the last tick must not count as disk latency.
 func TestDiskLatencyExcludesTimeSinceLastTick(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	row := w.raft.latest().Table[0]
@@ -193,7 +193,7 @@ func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 	}
 }
 
-// With two replicas, a slow one is the only one that is left when the other node's disk fails.
+// With two replicas, the slow replica is the only one left if the other node's disk fails.
 func TestSlowSecondOfTwoReplicasStaysInSync(t *testing.T) {
 	w := faultFreeWorld(3001)
 	for i := range w.raft.latest().Table {

@@ -150,8 +150,8 @@ func TestSlowNetworkIsNotReportedWhileTakeoverWaitsForRaft(t *testing.T) {
 	}
 }
 
-// The Raft leader does not hear a node, and many requests do not reach it. But its heartbeats arrive. The others must
-// take its partitions over. The node often does not hear that it is down.
+// The Raft leader and many requests cannot reach a node, although its heartbeats arrive. The other nodes must take over
+// its partitions, whether or not it learns that it is marked down.
 func TestDownNodeLosesItsPrimaries(t *testing.T) {
 	for _, knows := range []bool{true, false} {
 		for seed := range uint64(6) {
@@ -185,8 +185,8 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 	}
 }
 
-// Only the path between two nodes loses large messages. Each of them blames the other one, so both count as slow and
-// lead nothing. That is right: a request from one of them to the other one would need the path.
+// Only the path between two nodes drops large messages. Each reports the other, so neither leads a partition. This is
+// intended, because a request forwarded between them would need that path.
 func TestBlackholeBetweenTwoNodesIsAvoided(t *testing.T) {
 	for seed := range soak.Size[uint64](3, 10) {
 		w := withSpareReplicas(t, 5001+2*seed)
@@ -207,9 +207,9 @@ func TestBlackholeBetweenTwoNodesIsAvoided(t *testing.T) {
 	}
 }
 
-// The path to a node loses large messages, then all messages, and then recovers. While the node hears nobody, it cannot
-// know whether its network is good. If it assumed so, it would count as slow a second time when it hears the others
-// again, and would have to wait out a cooldown.
+// The path to a node drops large messages, then all messages, and then recovers. While isolated, the node cannot know
+// whether its network is healthy. If it assumed so, it would be found slow again on reconnecting, and have to wait out
+// a cooldown.
 func TestSlowNetworkDoesNotRecoverWhileIsolated(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 5001+2*seed)

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// stepper sends steps for the key k to the only replica of a partition. A step has its attempt's number as ticket.
+// stepper sends transaction steps for the key "k" to a partition's only replica. A step's ticket is its attempt number.
 type stepper struct {
 	*testing.T
 	n *Node
@@ -32,7 +32,7 @@ func stepOf(kind txn.StepKind, attempt uint64, op partition.OpKind) *txn.Step {
 	}
 }
 
-// try starts a step for which the store has no receipt, and rec as the key's record.
+// try starts a step as if the store held rec for the key, and no receipt.
 func (s stepper) try(step *txn.Step, rec partition.Record) error {
 	applied := s.n.Applied(0)
 	lookups := StepLookups{Key: Lookup{Read: true, Applied: applied, Found: true, Record: rec}, Receipt: Lookup{Read: true, Applied: applied}}
@@ -86,8 +86,8 @@ func TestAnonymousReceiptKeepsNoLargeValue(t *testing.T) {
 	}
 }
 
-// A retry that waits behind another transaction must see the receipt that the first send has made meanwhile, although
-// that is committed by then.
+// A retry queued behind another transaction must see the receipt that the original request has created in the meantime,
+// even once that receipt is committed.
 func TestQueuedDecideSeesNewReceipt(t *testing.T) {
 	s := newStepper(t)
 	keyed := func(attempt uint64) *txn.Step {
@@ -121,7 +121,8 @@ func TestResolvedDeleteLeavesTombstone(t *testing.T) {
 	}
 }
 
-// Otherwise a request and its retry could each make a receipt, under the names of two levels.
+// If coordinator and primary could disagree on the feature level, a request and its retry could each create a receipt,
+// under different names.
 func TestStepsOfAnotherLevelAreRefused(t *testing.T) {
 	for _, c := range []struct {
 		kind    txn.StepKind

@@ -53,8 +53,8 @@ func TestTTLClockStepsOnceWhenWallClocksAreSetInTurn(t *testing.T) {
 	}
 }
 
-// A virtual machine was paused for an hour. If the node assigned a TTL before it has heard the others, the value would
-// expire an hour early.
+// A virtual machine was paused for an hour. If the node assigned a TTL before its peers confirmed the time, the value
+// would expire an hour early.
 func TestTTLClockIsNotTrustedAfterClockStall(t *testing.T) {
 	const paused = time.Hour
 	n := New(DefaultConfig(1, 1), nil, start)
@@ -76,7 +76,7 @@ func TestTTLClockIsNotTrustedAfterClockStall(t *testing.T) {
 	}
 }
 
-// A peer that was silent before a stall, or lacked the time, may well have it afterwards.
+// A peer that was unresponsive or lacked the time before the stall may know the time afterwards.
 func TestTTLClockWaitsForNewsFromPeersAfterClockStall(t *testing.T) {
 	for name, c := range map[string]struct {
 		event func(n *Node, now health.Instant)
@@ -123,8 +123,8 @@ func TestTTLClockWaitsForNewsFromPeersAfterClockStall(t *testing.T) {
 	}
 }
 
-// The first response with the time was slow, so the clock may still jump ahead by as much. A fast response from the
-// same peer settles that. Otherwise all values would outlive their TTL for as long as the node runs.
+// The first response with the time was slow, so the clock may still jump ahead by that delay. A fast response from the
+// same peer must remove this uncertainty, or values would outlive their TTL for as long as the node runs.
 func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
 	const delay, ttl = 3 * time.Second, 10 * time.Second
 	trueTime := func(now health.Instant) partition.Time {
@@ -146,8 +146,8 @@ func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
 	}
 }
 
-// A time that was resumed from a wall clock is a little behind. Node 3 has a later one, because it has resumed at the
-// same moment, or has outlived all others while it was cut off.
+// A TTL clock that was restored from a wall clock may be slightly behind. Node 3's time is later, because it started at
+// the same moment, or kept running in isolation while the others restarted.
 func TestTTLClockAllowsForUnheardPeerThatIsAhead(t *testing.T) {
 	const ttl, resumed = 2 * time.Second, partition.Time(5_000_000)
 	for source, ofNode2 := range map[string]partition.Time{"its wall clock": 0, "node 2": resumed} {

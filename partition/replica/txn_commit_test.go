@@ -12,8 +12,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// decideOfEarlierTerm sends a primary the Decide of an attempt that began in the term before. The former primary may have
-// aborted it, and only in memory, so it must be refused (T4).
+// decideOfEarlierTerm sends a primary the Decide of an attempt that began in the previous term. It must be rejected,
+// because the former primary may have recorded an abort only in memory (T4).
 func decideOfEarlierTerm() error {
 	m := onePartition(1)
 	m.Level = partition.TxnLevel
@@ -92,7 +92,7 @@ func TestCoordinatorDiesAtEachStep(t *testing.T) {
 	}
 }
 
-// wantSums waits until the cluster is at rest, and verifies that the keys of r are all 1 if it was committed, and
+// wantSums waits until no request or intent is left, and verifies that r's keys are all 1 if it committed, and
 // otherwise all missing.
 func wantSums(t *testing.T, x *simTxns, r *simRequest, when string) {
 	t.Helper()
@@ -111,7 +111,7 @@ func wantSums(t *testing.T, x *simTxns, r *simRequest, when string) {
 	}
 }
 
-// The receipt is on too few disks. If it counted, a retry would be told of a commit that the next failure can undo.
+// The receipt is on too few disks. Returning it would report a commit that the next failure could undo.
 func TestReceiptBelowMinInSyncHasUnknownOutcome(t *testing.T) {
 	for _, kind := range []txn.StepKind{txn.Decide, txn.Abort} {
 		s := newStepper(t)

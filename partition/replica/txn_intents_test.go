@@ -47,7 +47,7 @@ func (k lockedKey) holder(now health.Instant) uint64 {
 	return 0
 }
 
-// A coordinator that has given up on a Prepare releases the key. The Prepare must not take the lock later.
+// A coordinator whose Prepare has timed out releases the key. The queued Prepare must not take the lock later.
 func TestReleaseRemovesWaitingPrepare(t *testing.T) {
 	k := newLockedKey(t)
 	isRefused := func(r Completion) bool { return r.Ticket == 2 && errors.Is(r.Err, partition.ErrUnavailable) }
@@ -60,8 +60,8 @@ func TestReleaseRemovesWaitingPrepare(t *testing.T) {
 	}
 }
 
-// After a stall, a key's queue may be full of attempts whose coordinators have timed out. If each got the full time of a
-// new intent, they would block the key for long enough to make the next ones time out.
+// After a stall, a key's queue may be full of attempts whose coordinators have timed out. If each held the lock for a
+// full intentOverdue, the attempts behind them would time out too.
 func TestWaitingCountsTowardsOverdue(t *testing.T) {
 	k, later := newLockedKey(t), start.Add(intentOverdue)
 	k.step(10, txn.Resolve, 1, later)

@@ -32,7 +32,7 @@ func TestSecondLookFailsOnceEntriesAreForgotten(t *testing.T) {
 	}
 }
 
-// The node may have got entries from another primary in between, which its new term does not remember.
+// Another primary may have written entries between the two terms, and the new term's recentKeys does not include them.
 func TestSecondLookFailsInLaterTerm(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	l := firstLook(t, n, "k")
@@ -52,7 +52,7 @@ func TestSecondLookNeedsLeases(t *testing.T) {
 	}
 }
 
-// The delete of an expired value may be far back in a backlog.
+// An expired value may still be stored, because its deletion can wait in a backlog.
 func TestSecondLookFailsForExpiredValue(t *testing.T) {
 	w, x := calmTxnWorld(t, 1)
 	n := w.node(w.raft.latest().Table[0].Primary)

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// Entries are pushed and dropped at random. Those that the window has returned must not change, and only a limited
-// part of the dropped ones may stay in memory.
+// Entries are pushed and dropped at random. Entries that the tail has returned must not change, and dropped entries may
+// hold only a bounded amount of memory.
 func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	w := window{base: partition.EntryID{Term: 1, Seq: 100}}

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// All attempts have the first one's deadline (T5). With an idempotency key they share a receipt, and otherwise not.
+// All attempts use the first attempt's deadline (T5). They share a receipt only if the request has an idempotency key.
 func TestWhatAttemptsShare(t *testing.T) {
 	for _, key := range []string{"", "k"} {
 		c := &script{T: t, now: 1, rounds: []round{expect("decide a1", status(Aborted)), expect("decide a2")}}
@@ -62,7 +62,7 @@ func TestRepeatIsRecognizedAcrossLevelsAndOrders(t *testing.T) {
 	}
 }
 
-// A new idempotency key would apply such a repeat a second time.
+// Resending such a retry with a new idempotency key would apply it a second time.
 func TestReorderedRepeatOfOlderLevelIsNotToldToChangeItsIdempotencyKey(t *testing.T) {
 	for name, c := range map[string]struct {
 		receipt Receipt
@@ -101,7 +101,7 @@ func TestValueThatReceiptLacksIsReadAgain(t *testing.T) {
 	}
 }
 
-// One token must not get the response of another by using the same idempotency key.
+// A client must not get another client's response by using the same idempotency key.
 func TestClientsDoNotShareReceipts(t *testing.T) {
 	name := func(client string) Name {
 		req := &Request{Lines: []Line{{Op: partition.Op{Key: []byte("a")}}}, IdempotencyKey: "k", Client: client}

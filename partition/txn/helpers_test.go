@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// round is one call of Send: the steps that it must have, and their responses. Steps without one get Done.
+// round is one expected call of Send: its steps, and the responses to give. Steps without a response get Done.
 type round struct {
 	steps     string
 	responses []response
@@ -38,7 +38,7 @@ func result(r Result) response { return func(s *Step) { s.Reply.Result = r } }
 
 func version(v partition.Stamp) Result { return Result{Outcome: partition.Outcome{Stamp: v}} }
 
-// found responds with a committed receipt of an attempt, for a request with two lines.
+// found responds with an attempt's committed receipt, for a request with two operations.
 func found(attempt uint64) response {
 	return func(s *Step) {
 		s.Reply = Reply{Status: Found, Receipt: Receipt{
@@ -99,7 +99,8 @@ func (c *script) Send(steps ...*Step) {
 	}
 }
 
-// Look takes a round such as "look a, look b", or "confirm a, confirm b" for second looks. Its responses are those of steps.
+// Look expects a round such as "look a, look b" (read round) or "confirm a, confirm b" (validation round). It uses the
+// same responses as Send.
 func (c *script) Look(looks []Look) {
 	var names []string
 	for _, l := range looks {
@@ -159,7 +160,7 @@ func (c *script) execute(keys, idempotencyKey string) (Response, error) {
 	return resp, err
 }
 
-// summary is a response in short: its kind, and for each line its version or "failed".
+// summary formats a response as its outcome, followed by each operation's version or "failed".
 func summary(resp Response) string {
 	text := map[bool]string{true: "committed", false: "refused"}[resp.Committed]
 	if resp.Repeated {
