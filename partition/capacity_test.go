@@ -13,7 +13,7 @@ import (
 func TestShortfallPredictsThePlan(t *testing.T) {
 	const size = 1000
 	soak.Check(t, func(t *rapid.T) {
-		w := newWorld(shape{
+		w := newTestMap(shape{
 			nodes:      rapid.IntRange(2, 8).Draw(t, "nodes"),
 			partitions: rapid.IntRange(1, 100).Draw(t, "partitions"),
 			replicas:   rapid.IntRange(1, 4).Draw(t, "replicas"),
@@ -43,7 +43,7 @@ func TestShortfallPredictsThePlan(t *testing.T) {
 // Without a quorum, nodes stay down without being replaced. What is lacking then is nodes, not space.
 func TestShortfallDoesNotBlameSpaceForDownNodes(t *testing.T) {
 	const size, partitions = 1000, 100
-	w := newWorld(shape{nodes: 5, partitions: partitions, replicas: 3})
+	w := newTestMap(shape{nodes: 5, partitions: partitions, replicas: 3})
 	w.plan()
 	w.settle(every)
 	replicas, _ := w.load()

@@ -12,7 +12,7 @@ import (
 
 func TestPlanRespectsReplicaLimits(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		w := newWorld(shape{
+		w := newTestMap(shape{
 			nodes:      rapid.IntRange(2, 8).Draw(t, "nodes"),
 			partitions: rapid.IntRange(1, 100).Draw(t, "partitions"),
 			replicas:   rapid.IntRange(1, 4).Draw(t, "replicas"),
@@ -31,7 +31,7 @@ func TestPlanRespectsReplicaLimits(t *testing.T) {
 
 // checkLimits fails if a node above its limit gets a replica, a partition loses one, or room stays unused that a
 // short partition or an overfull node needs.
-func (w *world) checkLimits(t failer) {
+func (w *testMap) checkLimits(t failer) {
 	t.Helper()
 	replicas, _ := w.load()
 	for p := range w.Table {
@@ -61,7 +61,7 @@ func (w *world) checkLimits(t failer) {
 
 // Two of five nodes are lost. The room that is left goes to the partitions with one replica.
 func TestPlanRepairsTheWeakestPartitionsFirst(t *testing.T) {
-	w := newWorld(shape{nodes: 5, partitions: 100, replicas: 3})
+	w := newTestMap(shape{nodes: 5, partitions: 100, replicas: 3})
 	w.plan()
 	w.settle(every)
 	for i := range w.Peers {

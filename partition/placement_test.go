@@ -17,7 +17,7 @@ import (
 func TestPlanMovesFewestReplicas(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		for range 20 { // tables that need a path of several moves are rare
-			w := drawWorld(t, 6, 8)
+			w := drawTestMap(t, 6, 8)
 			before := w.targets()
 			w.plan()
 			w.checkBalance(t)
@@ -37,7 +37,7 @@ func TestPlanMovesFewestReplicas(t *testing.T) {
 func TestPlanStaysBalancedThroughAnyHistory(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.IntRange(1, 40).Draw(t, "nodes")
-		w := newWorld(shape{
+		w := newTestMap(shape{
 			nodes:      nodes,
 			partitions: rapid.IntRange(16*nodes, 2048).Draw(t, "partitions"),
 			replicas:   rapid.IntRange(1, 7).Draw(t, "replicas"),
@@ -58,7 +58,7 @@ func TestPlanStaysBalancedThroughAnyHistory(t *testing.T) {
 
 func TestPlanIsDeterministic(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		w := drawWorld(t, 8, 40)
+		w := drawTestMap(t, 8, 40)
 		want := partition.Plan(&w.Map)
 		w.Peers = rapid.Permutation(w.Peers).Draw(t, "peers")
 		for i := range w.Peers {
@@ -73,7 +73,7 @@ func TestPlanIsDeterministic(t *testing.T) {
 
 func TestPlanDoesNotModifyMap(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		w := drawWorld(t, 8, 40)
+		w := drawTestMap(t, 8, 40)
 		before := fmt.Sprint(w.Map)
 		partition.Plan(&w.Map)
 		if after := fmt.Sprint(w.Map); after != before {
@@ -84,7 +84,7 @@ func TestPlanDoesNotModifyMap(t *testing.T) {
 
 func TestPlanIsIdempotent(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		w := drawWorld(t, 8, 40)
+		w := drawTestMap(t, 8, 40)
 		if rapid.Bool().Draw(t, "with zones") {
 			w.drawZones(t, 5)
 		}
@@ -99,7 +99,7 @@ func TestPlanIsIdempotent(t *testing.T) {
 
 func TestPlanToleratesMalformedTables(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		w := drawWorld(t, 8, 40)
+		w := drawTestMap(t, 8, 40)
 		zones := rapid.Bool().Draw(t, "with zones")
 		if zones {
 			w.drawZones(t, 5)
@@ -135,7 +135,7 @@ func TestPlanFindsAugmentingPaths(t *testing.T) {
 		{"the rounded-up share must move to another node", 5, 4, table{{b, e}, {e, b, c}, {a, e, c, b}, {}}, 7},
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			w := &world{Map: partition.Map{Settings: partition.Settings{Replicas: x.replicas}}}
+			w := &testMap{Map: partition.Map{Settings: partition.Settings{Replicas: x.replicas}}}
 			for _, id := range []partition.NodeID{a, b, c, d, e}[:x.nodes] {
 				w.Peers = append(w.Peers, partition.Peer{ID: id})
 			}
@@ -377,7 +377,7 @@ func TestPlanKeepsCurrentPrimary(t *testing.T) {
 // Many nodes take over the load of a lost node, because each node shares partitions with nearly all others.
 // This is also true for nodes that joined at the same time or later.
 func TestPlanScattersReplicas(t *testing.T) {
-	check := func(t *testing.T, w *world) {
+	check := func(t *testing.T, w *testMap) {
 		t.Helper()
 		shared := map[[2]partition.NodeID]int{}
 		for _, target := range w.targets() {
@@ -399,7 +399,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 		}
 	}
 
-	w := newWorld(shape{nodes: 12, partitions: 8192, replicas: 3})
+	w := newTestMap(shape{nodes: 12, partitions: 8192, replicas: 3})
 	w.plan()
 	w.settle(every)
 	t.Run("first plan", func(t *testing.T) { check(t, w) })
@@ -422,7 +422,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 func TestPlanOfLargestTables(t *testing.T) {
 	for _, replicas := range []int{2, 3} {
 		t.Run(fmt.Sprintf("%d replicas", replicas), func(t *testing.T) {
-			w := newWorld(shape{nodes: 1000, partitions: soak.Size(8192, 65536), replicas: replicas})
+			w := newTestMap(shape{nodes: 1000, partitions: soak.Size(8192, 65536), replicas: replicas})
 			step := func(name string, change func()) {
 				change()
 				before := w.targets()
@@ -464,7 +464,7 @@ func TestPlanOfLargestTables(t *testing.T) {
 // test fails, Plan has changed: keep the old algorithm too, and let the Raft log say from which entry on the new one
 // applies.
 func TestPlanNeverChanges(t *testing.T) {
-	w := newWorld(shape{nodes: 7, partitions: 512, replicas: 3})
+	w := newTestMap(shape{nodes: 7, partitions: 512, replicas: 3})
 	for _, step := range []struct {
 		name   string
 		change func()

@@ -12,25 +12,25 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-func (w *world) drawWeights(t *rapid.T) {
+func (w *testMap) drawWeights(t *rapid.T) {
 	for i := range w.Peers {
 		w.Peers[i].Weight = rapid.SampledFrom([]int{0, 0, 2, 3, 4, 10, partition.MaxWeight}).Draw(t, "weight")
 	}
 }
 
-func (w *world) drawLimits(t *rapid.T) {
+func (w *testMap) drawLimits(t *rapid.T) {
 	for i := range w.Peers {
 		w.Peers[i].Limited = rapid.Bool().Draw(t, "limited")
 		w.Peers[i].Limit = len(w.Table) * rapid.IntRange(0, 10).Draw(t, "tenths") / 10
 	}
 }
 
-func (w *world) limit(id partition.NodeID) int {
+func (w *testMap) limit(id partition.NodeID) int {
 	p, _ := w.Peer(id)
 	return w.LimitOf(p)
 }
 
-func (w *world) hasCapacity() bool {
+func (w *testMap) hasCapacity() bool {
 	slots := 0
 	for _, id := range w.eligible() {
 		slots += w.limit(id)
@@ -39,7 +39,7 @@ func (w *world) hasCapacity() bool {
 }
 
 // load counts the replicas and the primaries of each node in the targets.
-func (w *world) load() (replicas, primaries map[partition.NodeID]int) {
+func (w *testMap) load() (replicas, primaries map[partition.NodeID]int) {
 	replicas, primaries = map[partition.NodeID]int{}, map[partition.NodeID]int{}
 	for _, target := range w.targets() {
 		for i, id := range target {
@@ -53,7 +53,7 @@ func (w *world) load() (replicas, primaries map[partition.NodeID]int) {
 }
 
 // fair divides total among the nodes by weight, up to their limits. It finds the level by bisection.
-func (w *world) fair(total int, nodes []partition.NodeID, limit func(partition.NodeID) int) map[partition.NodeID]float64 {
+func (w *testMap) fair(total int, nodes []partition.NodeID, limit func(partition.NodeID) int) map[partition.NodeID]float64 {
 	shares := map[partition.NodeID]float64{}
 	for low, high := 0.0, float64(total); high-low > 1e-10; {
 		level, sum := (low+high)/2, 0.0
@@ -80,7 +80,7 @@ func checkShares(t failer, of string, got map[partition.NodeID]int, want map[par
 	}
 }
 
-func (w *world) checkComplete(t failer) {
+func (w *testMap) checkComplete(t failer) {
 	t.Helper()
 	for p, target := range w.targets() {
 		if len(target) != w.wanted() || len(slices.Compact(sorted(target))) != len(target) {
@@ -89,7 +89,7 @@ func (w *world) checkComplete(t failer) {
 	}
 }
 
-func (w *world) checkStable(t failer) {
+func (w *testMap) checkStable(t failer) {
 	t.Helper()
 	if n := moved(w.targets(), partition.Plan(&w.Map)); n > 0 {
 		t.Fatalf("a second plan moves %d replicas\npeers %+v\nfrom %v\nto   %v", n, w.Peers, w.Table, partition.Plan(&w.Map))
@@ -99,7 +99,7 @@ func (w *world) checkStable(t failer) {
 func TestPlanFollowsWeightsThroughAnyHistory(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.IntRange(1, 8).Draw(t, "nodes")
-		w := newWorld(shape{
+		w := newTestMap(shape{
 			nodes:      nodes,
 			partitions: rapid.IntRange(16*nodes, 300).Draw(t, "partitions"),
 			replicas:   rapid.IntRange(1, 5).Draw(t, "replicas"),
@@ -121,7 +121,7 @@ func TestPlanFollowsWeightsThroughAnyHistory(t *testing.T) {
 
 func TestPlanIgnoresEqualWeights(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		w := drawWorld(t, 8, 40)
+		w := drawTestMap(t, 8, 40)
 		w.drawZones(t, 4)
 		want, weight := partition.Plan(&w.Map), rapid.IntRange(1, partition.MaxWeight).Draw(t, "weight")
 		for i := range w.Peers {
@@ -134,7 +134,7 @@ func TestPlanIgnoresEqualWeights(t *testing.T) {
 }
 
 func TestPlanMovesOnlyToAHeavyJoiner(t *testing.T) {
-	w := newWorld(shape{nodes: 6, partitions: 1024, replicas: 3})
+	w := newTestMap(shape{nodes: 6, partitions: 1024, replicas: 3})
 	w.plan()
 	w.settle(every)
 	before, id := w.targets(), w.join()
@@ -148,7 +148,7 @@ func TestPlanMovesOnlyToAHeavyJoiner(t *testing.T) {
 // Zones come before weights, and limits before both.
 func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		w := newWorld(shape{
+		w := newTestMap(shape{
 			nodes:      rapid.IntRange(1, 10).Draw(t, "nodes"),
 			partitions: rapid.IntRange(1, 120).Draw(t, "partitions"),
 			replicas:   rapid.IntRange(1, 5).Draw(t, "replicas"),
@@ -197,7 +197,7 @@ func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 // Zones are chosen before nodes, so with zones the balance can take a few moves.
 func TestPlanForLowerReplicationFactorMovesAlmostNothing(t *testing.T) {
 	for _, zones := range [][]int{nil, {2, 2, 2}} {
-		w := newWorld(shape{nodes: 6, partitions: 1024, replicas: 5})
+		w := newTestMap(shape{nodes: 6, partitions: 1024, replicas: 5})
 		w.setZones(zones...)
 		w.plan()
 		w.settle(every)

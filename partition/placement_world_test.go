@@ -18,7 +18,7 @@ type failer interface {
 }
 
 // testMap is a partition map that tests change and replan.
-type world struct {
+type testMap struct {
 	partition.Map
 	lastID uint64
 }
@@ -26,8 +26,8 @@ type world struct {
 // shape is the size of a cluster.
 type shape struct{ nodes, partitions, replicas int }
 
-func newWorld(s shape) *world {
-	w := &world{Map: partition.Map{
+func newTestMap(s shape) *testMap {
+	w := &testMap{Map: partition.Map{
 		Settings: partition.Settings{Partitions: s.partitions, Replicas: s.replicas, Hash: "xxhash64"},
 		Table:    make([]partition.Row, s.partitions),
 	}}
@@ -38,7 +38,7 @@ func newWorld(s shape) *world {
 }
 
 // join adds a peer whose id falls anywhere among the others.
-func (w *world) join() partition.NodeID {
+func (w *testMap) join() partition.NodeID {
 	w.lastID++
 	id := partition.NodeID(w.lastID * 0xd1342543de82ef95)
 	at, _ := slices.BinarySearchFunc(w.Peers, id, func(p partition.Peer, id partition.NodeID) int {
@@ -48,7 +48,7 @@ func (w *world) join() partition.NodeID {
 	return id
 }
 
-func (w *world) set(id partition.NodeID, s partition.PeerState) {
+func (w *testMap) set(id partition.NodeID, s partition.PeerState) {
 	for i := range w.Peers {
 		if w.Peers[i].ID == id {
 			w.Peers[i].State = s
@@ -57,14 +57,14 @@ func (w *world) set(id partition.NodeID, s partition.PeerState) {
 }
 
 // plan replaces the targets by those of a new plan.
-func (w *world) plan() {
+func (w *testMap) plan() {
 	for p, target := range partition.Plan(&w.Map) {
 		w.Table[p].Target = target
 	}
 }
 
 // settle brings the partitions that f picks to their targets.
-func (w *world) settle(f func(p int) bool) {
+func (w *testMap) settle(f func(p int) bool) {
 	for p := range w.Table {
 		if row := &w.Table[p]; f(p) && len(row.Target) > 0 {
 			row.InSync = slices.Sorted(slices.Values(row.Target))
@@ -76,7 +76,7 @@ func (w *world) settle(f func(p int) bool) {
 func every(int) bool { return true }
 
 // targets returns a copy of the list of targets.
-func (w *world) targets() [][]partition.NodeID {
+func (w *testMap) targets() [][]partition.NodeID {
 	targets := make([][]partition.NodeID, len(w.Table))
 	for p := range w.Table {
 		targets[p] = w.Table[p].Target
@@ -85,7 +85,7 @@ func (w *world) targets() [][]partition.NodeID {
 }
 
 // eligible returns the nodes that a plan uses, as the comment of Plan says.
-func (w *world) eligible() []partition.NodeID {
+func (w *testMap) eligible() []partition.NodeID {
 	in := func(states ...partition.PeerState) (ids []partition.NodeID) {
 		for _, p := range w.Peers {
 			if slices.Contains(states, p.State) {
@@ -100,11 +100,11 @@ func (w *world) eligible() []partition.NodeID {
 	return in(partition.Replaced)
 }
 
-func (w *world) wanted() int { return min(w.Settings.Replicas, len(w.eligible())) }
+func (w *testMap) wanted() int { return min(w.Settings.Replicas, len(w.eligible())) }
 
 // checkBalance fails unless each target is complete and has distinct eligible nodes, and both replicas and primaries
 // are balanced.
-func (w *world) checkBalance(t failer) {
+func (w *testMap) checkBalance(t failer) {
 	t.Helper()
 	nodes, wanted := w.eligible(), w.wanted()
 	replicas, primaries := map[partition.NodeID]int{}, map[partition.NodeID]int{}
@@ -154,7 +154,7 @@ func moved(before, targets [][]partition.NodeID) int {
 }
 
 // change makes one change to the peers that can happen in a cluster. Some replicas may move in the meantime.
-func (w *world) change(t *rapid.T) {
+func (w *testMap) change(t *rapid.T) {
 	pick := func(label string) partition.NodeID {
 		return w.Peers[rapid.IntRange(0, len(w.Peers)-1).Draw(t, label)].ID
 	}
@@ -182,14 +182,14 @@ func (w *world) change(t *rapid.T) {
 	}
 }
 
-// drawWorld draws a small map with random targets and in-sync sets, in some of them skewed towards the first nodes.
+// drawTestMap draws a small map with random targets and in-sync sets, in some of them skewed towards the first nodes.
 // Sizes are sampled, because rapid draws mostly low numbers from a range.
-func drawWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
+func drawTestMap(t *rapid.T, maxNodes, maxPartitions int) *testMap {
 	upTo := func(n int, label string) int {
 		return rapid.SampledFrom(slices.Collect(count(n))).Draw(t, label)
 	}
 
-	w := newWorld(shape{
+	w := newTestMap(shape{
 		nodes:      upTo(maxNodes, "nodes"),
 		partitions: upTo(maxPartitions, "partitions"),
 		replicas:   upTo(4, "replicas"),
@@ -237,8 +237,8 @@ func (s shape) String() string {
 	return fmt.Sprintf("%d nodes, %d partitions, %d replicas", s.nodes, s.partitions, s.replicas)
 }
 
-func (s shape) settled() *world {
-	w := newWorld(s)
+func (s shape) settled() *testMap {
+	w := newTestMap(s)
 	w.plan()
 	w.settle(every)
 	return w

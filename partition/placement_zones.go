@@ -173,7 +173,7 @@ func (p *planner) planZones(quotas []int) [][]int {
 	for i := range p.table {
 		others.add(p.replicas[i]-len(everywhere), more(p.target[i]), more(p.inSync[i]), p.zone[p.preferred[i]])
 	}
-	zones := others.plan(func(f *flow) { p.relieve(f, others.inSync, quotas) })
+	zones := others.plan(func(f *flow) { p.moveFromOverloaded(f, others.inSync, quotas) })
 	for i := range zones {
 		zones[i] = append(zones[i], everywhere...)
 		slices.Sort(zones[i])
@@ -181,9 +181,9 @@ func (p *planner) planZones(quotas []int) [][]int {
 	return zones
 }
 
-// relieve moves replicas between zones, taking them from overloaded nodes. If another node gave up a replica, it would
+// moveFromOverloaded moves replicas between zones, taking them from overloaded nodes. If another node gave up a replica, it would
 // then need a replica from the overloaded node, so two replicas would move instead of one.
-func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
+func (p *planner) moveFromOverloaded(f *flow, inSync [][]int, quotas []int) {
 	load := make([]int, len(p.nodes)) // by node: how many replicas it has
 	for _, nodes := range p.target {
 		for _, n := range nodes {

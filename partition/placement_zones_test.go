@@ -13,7 +13,7 @@ import (
 )
 
 // setZones assigns the peers to zones in order: sizes[0] peers to the first, and so on.
-func (w *world) setZones(sizes ...int) {
+func (w *testMap) setZones(sizes ...int) {
 	i := 0
 	for z, size := range sizes {
 		for range size {
@@ -24,7 +24,7 @@ func (w *world) setZones(sizes ...int) {
 }
 
 // drawZones assigns each peer to a random one of at most maxZones zones.
-func (w *world) drawZones(t *rapid.T, maxZones int) {
+func (w *testMap) drawZones(t *rapid.T, maxZones int) {
 	all := slices.Collect(count(maxZones))
 	all = all[:rapid.SampledFrom(all).Draw(t, "zones")]
 	for i := range w.Peers {
@@ -33,7 +33,7 @@ func (w *world) drawZones(t *rapid.T, maxZones int) {
 }
 
 // zones returns how many of the nodes are in each zone.
-func (w *world) zones(nodes []partition.NodeID) map[string]int {
+func (w *testMap) zones(nodes []partition.NodeID) map[string]int {
 	zones := map[string]int{}
 	for _, id := range nodes {
 		p, _ := w.Peer(id)
@@ -44,7 +44,7 @@ func (w *world) zones(nodes []partition.NodeID) map[string]int {
 
 // crowding returns how many pairs of replicas share a zone. Replicas that are spread over more zones, and more
 // evenly, have fewer such pairs.
-func (w *world) crowding(targets ...[]partition.NodeID) int {
+func (w *testMap) crowding(targets ...[]partition.NodeID) int {
 	pairs := 0
 	for _, target := range targets {
 		for _, n := range w.zones(target) {
@@ -55,14 +55,14 @@ func (w *world) crowding(targets ...[]partition.NodeID) int {
 }
 
 // maxReplicas returns how many replicas a node may have: twice its even share.
-func (w *world) maxReplicas() int {
+func (w *testMap) maxReplicas() int {
 	nodes, total := len(w.eligible()), len(w.Table)*w.wanted()
 	return min(len(w.Table), max(2*total/nodes, (total+nodes-1)/nodes))
 }
 
 // minCrowding returns the lowest crowding that any table can have. It gives out one replica after the other,
 // to the zone where it makes the fewest pairs.
-func (w *world) minCrowding() int {
+func (w *testMap) minCrowding() int {
 	zones, replicas, pairs := w.zones(w.eligible()), map[string]int{}, 0
 	names := slices.Sorted(maps.Keys(zones))
 	for range len(w.Table) * w.wanted() {
@@ -80,7 +80,7 @@ func (w *world) minCrowding() int {
 
 // checkZones fails unless the targets are complete, spread over zones as well as possible, and even inside each
 // zone.
-func (w *world) checkZones(t failer) {
+func (w *testMap) checkZones(t failer) {
 	t.Helper()
 	replicas, primaries := map[partition.NodeID]int{}, map[partition.NodeID]int{}
 	for p, target := range w.targets() {
@@ -124,7 +124,7 @@ func (w *world) checkZones(t failer) {
 func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 	const pair, square, move = 1_000_000, 1000, 1 // costs
 	soak.Check(t, func(t *rapid.T) {
-		w := drawWorld(t, 6, 4)
+		w := drawTestMap(t, 6, 4)
 		w.drawZones(t, 4)
 		before := w.targets()
 		w.plan()
@@ -169,7 +169,7 @@ func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 func TestPlanSpreadsOverZonesThroughAnyHistory(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.SampledFrom(slices.Collect(count(20))).Draw(t, "nodes")
-		w := newWorld(shape{
+		w := newTestMap(shape{
 			nodes:      nodes,
 			partitions: 16 * nodes,
 			replicas:   rapid.SampledFrom(slices.Collect(count(5))).Draw(t, "replicas"),
@@ -203,7 +203,7 @@ func TestPlanSpreadsOverZonesThroughAnyHistory(t *testing.T) {
 
 // checkFewMoves fails if a plan moves many more replicas than the nodes' counts require. It skips a plan that
 // changes the spread over zones, because that moves replicas too.
-func checkFewMoves(t failer, w *world, before [][]partition.NodeID) {
+func checkFewMoves(t failer, w *testMap, before [][]partition.NodeID) {
 	t.Helper()
 	if w.crowding(before...) != w.crowding(w.targets()...) {
 		return
@@ -289,7 +289,7 @@ func TestPlanMovesOnlyToTheJoinerOfAZone(t *testing.T) {
 // One node is alone in its zone. It gets twice its even share, and other zones have the rest. The example in
 // placement_zones.go has these numbers.
 func TestPlanCapsQuotaOfSmallZone(t *testing.T) {
-	w := newWorld(shape{nodes: 10, partitions: 900, replicas: 3})
+	w := newTestMap(shape{nodes: 10, partitions: 900, replicas: 3})
 	w.setZones(5, 4, 1)
 	w.plan()
 	w.settle(every)
@@ -307,7 +307,7 @@ func TestPlanCapsQuotaOfSmallZone(t *testing.T) {
 
 // If a zone is lost, its primaries are spread over all other zones. The second node of a target takes over.
 func TestPlanSpreadsFailoverOfZone(t *testing.T) {
-	w := newWorld(shape{nodes: 9, partitions: 1024, replicas: 3})
+	w := newTestMap(shape{nodes: 9, partitions: 1024, replicas: 3})
 	w.setZones(3, 3, 3)
 	w.plan()
 	next := map[string]int{}
@@ -325,7 +325,7 @@ func TestPlanSpreadsFailoverOfZone(t *testing.T) {
 
 // Three nodes hold replicas of the same 8 of 30 partitions and no others, so they cannot lead their even share of nine.
 func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
-	w := newWorld(shape{nodes: 10, partitions: 30, replicas: 3})
+	w := newTestMap(shape{nodes: 10, partitions: 30, replicas: 3})
 	w.setZones(1, 9)
 
 	others := 0
@@ -376,7 +376,7 @@ func BenchmarkPlanZones1000x65536(b *testing.B) {
 
 // TestPlanWithZonesNeverChanges is TestPlanNeverChanges for clusters with zones.
 func TestPlanWithZonesNeverChanges(t *testing.T) {
-	w := newWorld(shape{nodes: 12, partitions: 512, replicas: 3})
+	w := newTestMap(shape{nodes: 12, partitions: 512, replicas: 3})
 	w.plan()
 	w.settle(every)
 

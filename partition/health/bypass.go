@@ -22,20 +22,20 @@ func (p *Peer) Fitness() Fitness {
 	switch {
 	case p.IsSlow():
 		return Slow
-	case p.stepsAside || p.isAccused():
+	case p.stepsAside || p.hasBadPathFromHere():
 		return StepsAside
 	}
 	return Fit
 }
 
-// isAccused reports whether this node measures a bad path to the peer. A slow node does not trust its own measurements.
-func (p *Peer) isAccused() bool { return p.HasBadPath() && !p.monitor.IsSlow() }
+// hasBadPathFromHere reports whether this node measures a bad path to the peer. A slow node does not trust its own measurements.
+func (p *Peer) hasBadPathFromHere() bool { return p.HasBadPath() && !p.monitor.IsSlow() }
 
 // IsBypassed reports whether the peer is slow and should be dropped from the in-sync sets that can spare it.
 func (p *Peer) IsBypassed() bool { return p.IsSlow() && p.mayBeBypassed }
 
 // StaysOut reports whether the peer should be kept from rejoining the in-sync sets that can spare it.
-func (p *Peer) StaysOut() bool { return (p.IsSlow() || p.isAccused()) && p.mayBeBypassed }
+func (p *Peer) StaysOut() bool { return (p.IsSlow() || p.hasBadPathFromHere()) && p.mayBeBypassed }
 
 // chooseBypassed selects the one node or zone that may be bypassed, since every bypass reduces redundancy. It picks the
 // slowest node, breaking ties by lowest ID. It uses only the nodes' own reports, so that all primaries make the same
@@ -44,9 +44,9 @@ func (m *Monitor) chooseBypassed(agreed *partition.Map, now Instant) {
 	var chosen partition.NodeID
 	var worst LatencyBucket
 	consider := func(id partition.NodeID, disk LatencyBucket) {
-		harm := harmOf(disk)
-		if harm > worst || (harm == worst && id < chosen) {
-			chosen, worst = id, harm
+		writeDelay := writeDelayOf(disk)
+		if writeDelay > worst || (writeDelay == worst && id < chosen) {
+			chosen, worst = id, writeDelay
 		}
 	}
 
@@ -64,16 +64,16 @@ func (m *Monitor) chooseBypassed(agreed *partition.Map, now Instant) {
 	}
 }
 
-// assumedHarm is the write delay assumed for a node whose slowness is not caused by its disk. Such a node cannot
+// assumedWriteDelay is the write delay assumed for a node whose slowness is not caused by its disk. Such a node cannot
 // measure the delay itself.
-const assumedHarm = 200 * time.Millisecond
+const assumedWriteDelay = 200 * time.Millisecond
 
-// harmOf estimates how much a slow node with the given disk latency delays writes.
-func harmOf(disk LatencyBucket) LatencyBucket {
+// writeDelayOf estimates how much a slow node with the given disk latency delays writes.
+func writeDelayOf(disk LatencyBucket) LatencyBucket {
 	if disk.typical() > diskFloor {
 		return disk
 	}
-	return bucketOf(assumedHarm)
+	return bucketOf(assumedWriteDelay)
 }
 
 // sameDomain reports whether a and b are the same node, or share a zone in a cluster with several zones.

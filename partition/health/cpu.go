@@ -31,11 +31,11 @@ func (c *cpu) endRound(length time.Duration) {
 }
 
 // isSaturated reports whether this node's own CPU load explains the slow round trips between it and its peers.
-func (m *Monitor) isSaturated() bool { return !m.IsSlow() && m.cpu.explainsStrikes() }
+func (m *Monitor) isSaturated() bool { return !m.IsSlow() && m.cpu.explainsSlowRounds() }
 
-// explainsStrikes reports whether the CPU was saturated in enough rounds to explain why peers report this node as slow.
+// explainsSlowRounds reports whether the CPU was saturated in enough rounds to explain why peers report this node as slow.
 // It looks back two rounds further than the peers do, because their rounds are not aligned with this node's.
-func (c *cpu) explainsStrikes() bool {
+func (c *cpu) explainsSlowRounds() bool {
 	const remembered = 1<<(rememberedRounds+2) - 1
-	return bits.OnesCount32(c.saturated&remembered) >= strikesToBlame-1
+	return bits.OnesCount32(c.saturated&remembered) >= outlierStrikes-1
 }

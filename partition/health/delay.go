@@ -26,7 +26,7 @@ import (
 const (
 	rememberedRounds = 15
 	recentRounds     = 6
-	strikesToBlame   = 3
+	outlierStrikes   = 3
 	delayFactor      = 4
 
 	// The floors are the smallest delays that justify bypassing a replica. diskFloor exceeds a spinning disk's fsync.
@@ -104,13 +104,13 @@ func (d *delays) worst(n int) time.Duration { return d.ranked[len(d.ranked)-n] }
 
 // usual returns the baseline that other nodes are compared with: the delay of the second-worst round, or zero if
 // unknown.
-func (d *delays) usual() time.Duration { return d.worst(strikesToBlame - 1) }
+func (d *delays) usual() time.Duration { return d.worst(outlierStrikes - 1) }
 
 // median returns the median delay of the measured rounds, or zero if there are too few.
 func (d *delays) median() time.Duration {
 	unmeasured, _ := slices.BinarySearch(d.ranked[:], 1)
 	measured := d.ranked[unmeasured:]
-	if len(measured) < strikesToBlame {
+	if len(measured) < outlierStrikes {
 		return 0
 	}
 	return measured[(len(measured)-1)/2]
@@ -135,9 +135,9 @@ func (d *delays) judge(floor time.Duration, others func() []time.Duration) {
 	if d.isOutlier {
 		d.probation = rememberedRounds
 	}
-	delay := d.worst(strikesToBlame)
+	delay := d.worst(outlierStrikes)
 	if d.probation > 0 {
-		delay = d.worst(strikesToBlame - 1)
+		delay = d.worst(outlierStrikes - 1)
 	}
 	if delay <= floor {
 		d.isOutlier = false

@@ -127,7 +127,7 @@ func (m *Monitor) endDiskRound(quickestTrip time.Duration, now Instant) {
 	length := m.thresholds.ProbeInterval
 	delay := max(round.batches.mean(), round.batches.residual(length), round.reads.mean())
 	// The CPU is saturated. Subtract the scheduling delay, estimated from the fastest peer's round trips.
-	if delay > 0 && m.cpu.explainsStrikes() {
+	if delay > 0 && m.cpu.explainsSlowRounds() {
 		delay = max(delay-quickestTrip, 1)
 	}
 	if m.longestStall(now) >= length { // a store that finishes nothing must not look as if it had recovered

@@ -25,7 +25,7 @@ func (p *Peer) CheckFollower(f Follower, now Instant) Reason {
 	timedOut := func(t Instant) bool {
 		// Ignore time in which this node's disk was stuck too, since dropping the peer would not have helped.
 		waited := since(max(t, p.monitor.disk.stuckAt))
-		return waited > thresholds.AckTimeout+f.Transit && p.isToBlame(t, now)
+		return waited > thresholds.AckTimeout+f.Transit && p.isAtFault(t, now)
 	}
 
 	switch {

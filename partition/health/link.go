@@ -20,27 +20,27 @@ import (
 // can reach it.
 func (p *Peer) IsUnheard(now Instant) bool {
 	m := p.monitor
-	return m.awakeSince(p.heardAt, now) > m.thresholds.ProbeInterval+2*m.thresholds.SuspectTimeout
+	return m.awakeSince(p.lastMessageAt, now) > m.thresholds.ProbeInterval+2*m.thresholds.SuspectTimeout
 }
 
 // CanVouchFor reports whether this node can confirm to others that the peer is alive. That requires steady contact,
 // because a peer that has just returned may not have reached every node yet.
 func (p *Peer) CanVouchFor(now Instant) bool {
 	thresholds := &p.monitor.thresholds
-	isHeard := !p.isQuiet(now) && now.Sub(p.report.at) <= thresholds.ProbeInterval+thresholds.SuspectTimeout/2
-	return p.report.at != 0 && isHeard && now.Sub(p.path.wokeAt) > thresholds.SlowTimeout
+	isInContact := !p.missesHeartbeats(now) && now.Sub(p.report.at) <= thresholds.ProbeInterval+thresholds.SuspectTimeout/2
+	return p.report.at != 0 && isInContact && now.Sub(p.path.resumedAt) > thresholds.SlowTimeout
 }
 
 // OnVouched records another node's confirmation that the peer is alive.
 func (p *Peer) OnVouched(now Instant) {
 	if p.IsUnheard(now) {
-		p.vouchedAt = now
+		p.confirmedAliveAt = now
 	}
 }
 
 // hasBadLink reports whether the link to the peer is bad, rather than the peer.
 func (p *Peer) hasBadLink(now Instant) bool {
-	isBroken := p.vouchedAt > p.heardAt && p.monitor.isRecent(p.vouchedAt, now)
+	isBroken := p.confirmedAliveAt > p.lastMessageAt && p.monitor.isRecent(p.confirmedAliveAt, now)
 	if isBroken {
 		return true
 	}

@@ -67,7 +67,7 @@ func NewMonitor(self partition.NodeID, thresholds Thresholds, now Instant) *Moni
 
 // AddPeer begins to monitor another node.
 func (m *Monitor) AddPeer(id partition.NodeID, now Instant) *Peer {
-	p := &Peer{monitor: m, id: id, grantedAt: now, heardAt: now}
+	p := &Peer{monitor: m, id: id, grantedAt: now, lastMessageAt: now}
 	m.peers = append(m.peers, p)
 	return p
 }

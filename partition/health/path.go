@@ -24,7 +24,7 @@ import (
 type path struct {
 	distance       time.Duration // shortest round trip, up to maxDistance; zero before the first response
 	lostSince      Instant       // start of the wait for a probe response; zero if the last probe got one
-	wokeAt         Instant       // when the peer last restarted or resumed responding
+	resumedAt      Instant       // when the peer last restarted or resumed responding
 	ungrantedSince Instant       // when the first heartbeat since the last response was sent; zero if none was
 	probes         [4]Instant    // when the last probes were sent, the newest first
 	ignoredSince   Instant       // when the peer began sending heartbeats but no responses; zero after a response
@@ -57,7 +57,7 @@ func (m *Monitor) CanSkipProbes(now Instant) bool {
 // time to put into that heartbeat, and the lane for both.
 func (p *Peer) NextProbe(now Instant) (sent Instant, lane partition.Lane) {
 	path := &p.path
-	if p.isQuiet(now) || path.lostSince == 0 {
+	if p.missesHeartbeats(now) || path.lostSince == 0 {
 		path.lostSince = now
 	}
 
@@ -74,20 +74,20 @@ func (p *Peer) NextProbe(now Instant) (sent Instant, lane partition.Lane) {
 	return sent, partition.Bulk
 }
 
-// isQuiet reports whether the peer does not even respond to heartbeats, in which case a lost probe says nothing about
+// missesHeartbeats reports whether the peer does not even respond to heartbeats, in which case a lost probe says nothing about
 // the path. This includes a peer with a pending takeover, which sends messages but no lease grants.
-func (p *Peer) isQuiet(now Instant) bool {
+func (p *Peer) missesHeartbeats(now Instant) bool {
 	overdue := func(since Instant) bool { return since != 0 && now.Sub(since) > p.monitor.thresholds.SuspectTimeout }
 	return p.refused || overdue(p.noResponseSince) || overdue(p.path.ungrantedSince)
 }
 
-// endQuiet restarts the path measurements when an unresponsive peer responds again. Its downtime says nothing about the
+// resetPathAfterOutage restarts the path measurements when an unresponsive peer responds again. Its downtime says nothing about the
 // network.
-func (p *Peer) endQuiet(now Instant) {
-	if !p.isQuiet(now) {
+func (p *Peer) resetPathAfterOutage(now Instant) {
+	if !p.missesHeartbeats(now) {
 		return
 	}
-	p.path.wokeAt = now
+	p.path.resumedAt = now
 	if p.path.lostSince != 0 {
 		p.path.lostSince = now
 	}
@@ -95,7 +95,7 @@ func (p *Peer) endQuiet(now Instant) {
 
 // measurePath records the response to the heartbeat or probe that was sent at sent.
 func (p *Peer) measurePath(sent, now Instant) {
-	p.endQuiet(now)
+	p.resetPathAfterOutage(now)
 	path := &p.path
 	path.ungrantedSince = 0
 	path.ignoredSince = 0
@@ -156,12 +156,12 @@ func (p *Peer) losesProbes(now Instant) bool {
 }
 
 // isBlackholed reports whether large messages do not reach the peer, and the peer is to blame.
-func (p *Peer) isBlackholed(now Instant) bool { return p.isToBlame(p.path.lostSince, now) }
+func (p *Peer) isBlackholed(now Instant) bool { return p.isAtFault(p.path.lostSince, now) }
 
-// isToBlame reports whether a message sent at since has gone unanswered for AckTimeout through the peer's fault. If no
+// isAtFault reports whether a message sent at since has gone unanswered for AckTimeout through the peer's fault. If no
 // other peer has received a large message since then either, the fault may be this node's. A zero since means that
 // nothing was sent.
-func (p *Peer) isToBlame(since, now Instant) bool {
+func (p *Peer) isAtFault(since, now Instant) bool {
 	m := p.monitor
 	return since != 0 && m.awakeSince(since, now) > m.thresholds.AckTimeout && (m.arrivedAt > since || m.responding == 1)
 }
@@ -184,7 +184,7 @@ func (m *Monitor) reachesNone(now Instant) bool {
 
 // judgePath updates HasBadPath.
 func (p *Peer) judgePath(now Instant) {
-	p.noticeSilence(now)
+	p.detectOutage(now)
 	isOutlier := p.judgeRoundTrips()
 	p.hasBadPath = isOutlier || (p.isResponding(now) && p.isBlackholed(now))
 }

@@ -11,18 +11,18 @@ type Peer struct {
 	monitor *Monitor
 	id      partition.NodeID
 
-	refused         bool    // the peer has refused a connection since its last message
-	startedAt       Instant // when the first message of its current incarnation arrived
-	heardAt         Instant // when its last message arrived
-	vouchedAt       Instant // when another node last confirmed that the peer is alive: see link.go
-	heartbeatAt     Instant // when this node last sent the peer a heartbeat
-	noResponseSince Instant // when the first heartbeat since its last message was sent; zero if none was
-	grantedAt       Instant // when its last valid grant arrived, even one that denies the lease
-	downSince       Instant // when its first heartbeat arrived after it was marked down; zero if it is up
-	path            path
-	trips           roundTrips
-	hasBadPath      bool // updated by judgePath
-	mayBeBypassed   bool // updated by chooseBypassed
+	refused          bool    // the peer has refused a connection since its last message
+	startedAt        Instant // when the first message of its current incarnation arrived
+	lastMessageAt    Instant // when its last message arrived
+	confirmedAliveAt Instant // when another node last confirmed that the peer is alive: see link.go
+	heartbeatAt      Instant // when this node last sent the peer a heartbeat
+	noResponseSince  Instant // when the first heartbeat since its last message was sent; zero if none was
+	grantedAt        Instant // when its last valid grant arrived, even one that denies the lease
+	downSince        Instant // when its first heartbeat arrived after it was marked down; zero if it is up
+	path             path
+	trips            roundTrips
+	hasBadPath       bool // updated by judgePath
+	mayBeBypassed    bool // updated by chooseBypassed
 
 	// State that the peer reports about itself.
 	stoppingSince Instant // when the peer announced a shutdown; zero if it has not
@@ -49,7 +49,7 @@ type Report struct {
 // OnRestart discards the state that applied only to the peer's previous process.
 func (p *Peer) OnRestart(now Instant) {
 	p.startedAt = now
-	p.path = path{wokeAt: now}
+	p.path = path{resumedAt: now}
 	p.stoppingSince = 0
 	p.stepsAside = false
 	p.stuck = false
@@ -61,8 +61,8 @@ func (p *Peer) OnRefused() { p.refused = true }
 
 // OnMessage records that the peer has sent anything at all.
 func (p *Peer) OnMessage(now Instant) {
-	p.endQuiet(now)
-	p.heardAt = now
+	p.resetPathAfterOutage(now)
+	p.lastMessageAt = now
 	p.refused = false
 	p.noResponseSince = 0
 }
@@ -105,7 +105,7 @@ func (p *Peer) OnResponse(sent Instant, diskStuck bool, now Instant) {
 		p.stuckAt = now
 	}
 	p.stuck = diskStuck
-	p.trips.isSilent = false
+	p.trips.isInOutage = false
 	p.measurePath(sent, now)
 }
 

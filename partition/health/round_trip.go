@@ -8,11 +8,11 @@ import (
 // roundTrips tracks a peer's response times, excluding its store. Heartbeats sample them at a steady rate, even if no
 // client writes or the peer is bypassed. The history survives the peer's restarts.
 type roundTrips struct {
-	round    waits
-	delays   delays  // raw delays, the baseline for judging other peers
-	excess   delays  // delays minus the part common to all peers, which this node may have caused
-	outageAt Instant // when the last outage was recorded
-	isSilent bool    // the peer has not responded since its current outage was detected
+	round      waits
+	delays     delays  // raw delays, the baseline for judging other peers
+	excess     delays  // delays minus the part common to all peers, which this node may have caused
+	outageAt   Instant // when the last outage was recorded
+	isInOutage bool    // the peer has not responded since its current outage was detected
 }
 
 // maxDistance is the longest round trip that distance alone explains: to the other side of the Earth.
@@ -23,7 +23,7 @@ const maxDistance = 350 * time.Millisecond
 // slowed down does.
 func (p *Peer) measureRoundTrip(sent, now Instant) {
 	m := p.monitor
-	if sent < max(p.path.wokeAt, m.pauses.Resumed()) {
+	if sent < max(p.path.resumedAt, m.pauses.Resumed()) {
 		return
 	}
 
@@ -45,8 +45,8 @@ func (p *Peer) OnDropped(now Instant) {
 	round := p.monitor.thresholds.ProbeInterval
 	isRecorded := p.trips.outageAt != 0 && now.Sub(p.trips.outageAt) < 2*round
 	// The map may show a failure only after the peer has recovered.
-	wasSilent := p.trips.isSilent || now.Sub(p.path.wokeAt) < round
-	if !isRecorded && !wasSilent {
+	wasInOutage := p.trips.isInOutage || now.Sub(p.path.resumedAt) < round
+	if !isRecorded && !wasInOutage {
 		p.recordOutage(now)
 	}
 }
@@ -54,7 +54,7 @@ func (p *Peer) OnDropped(now Instant) {
 // recordOutage counts an unannounced outage as one strike (slow round), regardless of its length, since requests only
 // wait until the peer has lost its roles. A single crash thus does not mark a node as slow, but a flapping link does.
 func (p *Peer) recordOutage(now Instant) {
-	wasUp := p.startedAt != 0 && p.heardAt > p.trips.outageAt
+	wasUp := p.startedAt != 0 && p.lastMessageAt > p.trips.outageAt
 	if wasUp && p.stoppingSince == 0 {
 		p.trips.outageAt = now
 		p.trips.delays.record(p.monitor.thresholds.SuspectTimeout)
@@ -88,17 +88,17 @@ func (m *Monitor) endPeersRound() (quickest time.Duration) {
 	return quickest
 }
 
-// noticeSilence records an outage when the peer stops responding, unless it is this node that is cut off.
-func (p *Peer) noticeSilence(now Instant) {
+// detectOutage records an outage when the peer stops responding, unless it is this node that is cut off.
+func (p *Peer) detectOutage(now Instant) {
 	m := p.monitor
 	since := p.path.ungrantedSince
-	isOverdue := since != 0 && m.awakeSince(max(since, p.heardAt), now) > m.thresholds.SuspectTimeout
-	if p.trips.isSilent || !(p.refused || isOverdue) {
+	isOverdue := since != 0 && m.awakeSince(max(since, p.lastMessageAt), now) > m.thresholds.SuspectTimeout
+	if p.trips.isInOutage || !(p.refused || isOverdue) {
 		return
 	}
 
-	p.trips.isSilent = true
-	if p.refused || m.countPeers(func(other *Peer) bool { return other != p && other.heardAt >= since }) > 0 {
+	p.trips.isInOutage = true
+	if p.refused || m.countPeers(func(other *Peer) bool { return other != p && other.lastMessageAt >= since }) > 0 {
 		p.recordOutage(now)
 	}
 }

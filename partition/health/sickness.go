@@ -100,7 +100,7 @@ func (m *Monitor) diagnose(agreed *partition.Map, now Instant) Reason {
 	// Releases before LinkLevel cannot step aside, and treat one bad-path report as proof of slowness. Do the same in a
 	// cluster with such releases.
 	knowsLinks := agreed.Level >= partition.LinkLevel
-	complaints := m.countPeers(func(p *Peer) bool {
+	badPathReports := m.countPeers(func(p *Peer) bool {
 		isCredible := !p.IsSlow() || !knowsLinks
 		return p.isReporting(now) && p.report.BadPath && isCredible
 	})
@@ -111,15 +111,15 @@ func (m *Monitor) diagnose(agreed *partition.Map, now Instant) Reason {
 	}
 
 	if knowsLinks && m.isSaturated() {
-		complaints = 0
+		badPathReports = 0
 	}
 
 	switch {
-	case m.hasSlowDisk(now) || complaints >= needed || m.reachesNone(now):
+	case m.hasSlowDisk(now) || badPathReports >= needed || m.reachesNone(now):
 		return m.cause(now)
 	case knowsLinks && len(m.BadLinks(now)) > 0:
 		return BadLink
-	case complaints > 0:
+	case badPathReports > 0:
 		return Accused
 	}
 	return OK

@@ -12,7 +12,7 @@ func TestDegradedNodes(t *testing.T) {
 	type nodes = map[partition.NodeID]Reason
 	const fast, slow = 2 * time.Millisecond, 700 * time.Millisecond
 	slowDisk, blackhole := behavior{report: Report{Disk: bucketOf(slow)}}, behavior{losesProbes: true}
-	complains := behavior{report: Report{BadPath: true}}
+	reportsBadPath := behavior{report: Report{BadPath: true}}
 
 	for _, tt := range []struct {
 		name  string
@@ -26,10 +26,10 @@ func TestDegradedNodes(t *testing.T) {
 		{"a peer reports its disk", fast, []behavior{{report: Report{Slow: true, Disk: bucketOf(slow)}}}, nodes{2: SlowDisk}},
 		{"probes miss one peer", fast, []behavior{blackhole}, nodes{2: Accused}},
 		{"probes miss all peers", fast, []behavior{blackhole, blackhole, blackhole}, nodes{1: SlowNetwork}},
-		{"a peer complains", fast, []behavior{complains}, nodes{1: Accused}},
-		{"two peers complain", fast, []behavior{complains, complains}, nodes{1: SlowNetwork}},
+		{"a peer complains", fast, []behavior{reportsBadPath}, nodes{1: Accused}},
+		{"two peers complain", fast, []behavior{reportsBadPath, reportsBadPath}, nodes{1: SlowNetwork}},
 		{"a sick peer complains", fast, []behavior{{report: Report{Slow: true, BadPath: true}}}, nodes{2: SlowNetwork}},
-		{"both ends of a link complain", fast, []behavior{{losesProbes: true, report: complains.report}}, nodes{1: BadLink, 2: BadLink}},
+		{"both ends of a link complain", fast, []behavior{{losesProbes: true, report: reportsBadPath.report}}, nodes{1: BadLink, 2: BadLink}},
 		{"a spinning disk beside flash", 40 * time.Millisecond, nil, nil},
 		{"no peer hears this node", fast, []behavior{{noGrants: true}, {noGrants: true}, {noGrants: true}}, nodes{1: SlowNetwork}},
 		{"a dead peer is not slow", fast, []behavior{{mute: true}}, nil},
@@ -272,7 +272,7 @@ func TestOneComplaintIsAVerdictBesideOlderReleases(t *testing.T) {
 }
 
 func TestSaturatedNodeKeepsItsRoles(t *testing.T) {
-	complains := behavior{report: Report{BadPath: true}}
+	reportsBadPath := behavior{report: Report{BadPath: true}}
 	for busy, want := range map[time.Duration]Fitness{950 * time.Millisecond: Fit, 100 * time.Millisecond: Slow} {
 		c := newCluster(2)
 		for second := range time.Duration(8) {
@@ -280,7 +280,7 @@ func TestSaturatedNodeKeepsItsRoles(t *testing.T) {
 			c.run(time.Second)
 		}
 
-		c.run(26*time.Second, complains, complains)
+		c.run(26*time.Second, reportsBadPath, reportsBadPath)
 
 		if got := c.Fitness(); got != want {
 			t.Errorf("busy for %v of each second: got fitness %d, want %d", busy, got, want)
@@ -307,11 +307,11 @@ func TestWaitingForTheCPUIsNoSlowDisk(t *testing.T) {
 
 // A peer that restarts forgets its bad-path report, which must not end the bypass.
 func TestOneComplaintUpholdsAVerdict(t *testing.T) {
-	complains := behavior{report: Report{BadPath: true}}
+	reportsBadPath := behavior{report: Report{BadPath: true}}
 	c := newCluster(2)
-	c.run(time.Second, complains, complains)
+	c.run(time.Second, reportsBadPath, reportsBadPath)
 
-	c.run(10*time.Second, complains)
+	c.run(10*time.Second, reportsBadPath)
 
 	if !c.IsSlow() {
 		t.Error("the node no longer counts as slow")
@@ -340,13 +340,13 @@ func TestOneOutageIsOneStrike(t *testing.T) {
 	p := c.peers[0]
 	c.run(3*time.Second, behavior{mute: true}) // it has not started yet
 
-	for strikes := 1; strikes <= strikesToBlame; strikes++ {
+	for strikes := 1; strikes <= outlierStrikes; strikes++ {
 		p.OnRestart(c.now)
 		c.run(4 * time.Second)
 		p.OnDropped(c.now)
 		c.run(4*time.Second, behavior{mute: true})
 
-		if got, want := p.HasBadPath(), strikes == strikesToBlame; got != want {
+		if got, want := p.HasBadPath(), strikes == outlierStrikes; got != want {
 			t.Fatalf("after %d outages: complains %v, want %v", strikes, got, want)
 		}
 	}

@@ -52,13 +52,13 @@ func (pr *progress) staysOut() bool { return pr.health.StaysOut() && pr.primary.
 // canSpare reports whether the partition has enough replicas and zones without the given slow node. If not, the node is
 // kept, since a slow replica is better than none when a disk or zone fails. Replicas that are draining or outside the
 // target do not count, because they are about to leave.
-func (p *primary) canSpare(sick partition.NodeID) bool {
+func (p *primary) canSpare(slowNode partition.NodeID) bool {
 	if p.isBlocked() {
 		return false
 	}
 
 	n := p.node
-	remaining := slices.DeleteFunc(without(p.row.InSync, sick), func(id partition.NodeID) bool {
+	remaining := slices.DeleteFunc(without(p.row.InSync, slowNode), func(id partition.NodeID) bool {
 		drains := n.isDraining()
 		if id != n.cfg.Self {
 			drains = n.peer(id).isDraining()

@@ -12,28 +12,28 @@ import (
 // bypassedWithin is the longest time for which a slow node may delay requests.
 const bypassedWithin = 15 * time.Second
 
-// runningWorld returns a zonedWorld that has run long enough for the nodes to have latency baselines.
-func runningWorld(t *testing.T, zones string, replicas int) *world {
+// runningCluster returns a zonedCluster that has run long enough for the nodes to have latency baselines.
+func runningCluster(t *testing.T, zones string, replicas int) *simulation {
 	t.Helper()
-	w := zonedWorld(t, zones, replicas)
+	w := zonedCluster(t, zones, replicas)
 	w.runFor(t, 10*time.Second)
 	return w
 }
 
-func (w *world) hasNoRole(id partition.NodeID) bool {
+func (w *simulation) hasNoRole(id partition.NodeID) bool {
 	leads, inSync := rolesOf(w, id)
 	return leads+inSync == 0
 }
 
 // bypass gives a node a slow disk, and waits until it has no role.
-func (w *world) bypass(t *testing.T, id partition.NodeID) {
+func (w *simulation) bypass(t *testing.T, id partition.NodeID) {
 	t.Helper()
 	w.node(id).lag = 150 * time.Millisecond
 	w.waitUntil(t, "bypassed", func() bool { return w.hasNoRole(id) })
 }
 
 // expectAlways lets time pass, and fails as soon as holds returns false.
-func (w *world) expectAlways(t *testing.T, d time.Duration, what string, holds func() bool) {
+func (w *simulation) expectAlways(t *testing.T, d time.Duration, what string, holds func() bool) {
 	t.Helper()
 	for begin := w.now; w.now < begin+d; w.runFor(t, 50*time.Millisecond) {
 		if !holds() {
@@ -42,33 +42,33 @@ func (w *world) expectAlways(t *testing.T, d time.Duration, what string, holds f
 	}
 }
 
-func (w *world) expectNobodyBlamed(t *testing.T, d time.Duration) {
+func (w *simulation) expectAllNodesFit(t *testing.T, d time.Duration) {
 	t.Helper()
 	w.expectAlways(t, d, "nobody is blamed", func() bool { return !slices.ContainsFunc(w.nodes, (*simNode).isUnfit) })
 }
 
 func TestSickNodeIsBypassedUntilItIsWell(t *testing.T) {
-	for _, sickness := range sicknesses {
+	for _, grayFailure := range grayFailures {
 		for _, zones := range []string{"---", "abcab"} {
-			t.Run(sickness.name+"/"+zones, func(t *testing.T) {
-				w := runningWorld(t, zones, 3)
+			t.Run(grayFailure.name+"/"+zones, func(t *testing.T) {
+				w := runningCluster(t, zones, 3)
 				m := w.raft.next()
 				m.Table[1].Target = []partition.NodeID{2, 1, 3} // as in a real cluster, each node gets heartbeats
 				m.Table[0].Target = []partition.NodeID{3, 1, 2}
 				w.raft.maps = append(w.raft.maps, m)
 				w.waitUntil(t, "settled", w.settled)
-				sick, isCured := w.node(1), false
+				slowNode, hasEnded := w.node(1), false
 
-				sickness.afflict(sick, sickness.period, func() bool { return isCured })
+				grayFailure.injectEvery(slowNode, grayFailure.period, func() bool { return hasEnded })
 				w.runFor(t, bypassedWithin)
 
-				if got := sick.core.DegradedNodes()[sick.id]; got != sickness.cause {
-					t.Errorf("the node says %v of itself, want %v", got, sickness.cause)
+				if got := slowNode.core.DegradedNodes()[slowNode.id]; got != grayFailure.cause {
+					t.Errorf("the node says %v of itself, want %v", got, grayFailure.cause)
 				}
 				w.expectAlways(t, 45*time.Second, "it is bypassed, and no other is blamed", func() bool {
-					return w.hasNoRole(sick.id) && !slices.ContainsFunc(w.nodes[1:], (*simNode).isUnfit)
+					return w.hasNoRole(slowNode.id) && !slices.ContainsFunc(w.nodes[1:], (*simNode).isUnfit)
 				})
-				isCured = true
+				hasEnded = true
 				w.waitUntil(t, "settled again", w.settled)
 			})
 		}
@@ -76,20 +76,20 @@ func TestSickNodeIsBypassedUntilItIsWell(t *testing.T) {
 }
 
 func TestNobodyIsBlamedIfAllAreSick(t *testing.T) {
-	for _, sickness := range sicknesses {
-		t.Run(sickness.name, func(t *testing.T) {
-			w := runningWorld(t, "---", 3)
+	for _, grayFailure := range grayFailures {
+		t.Run(grayFailure.name, func(t *testing.T) {
+			w := runningCluster(t, "---", 3)
 			for _, n := range w.nodes {
-				sickness.afflict(n, sickness.period, func() bool { return false })
+				grayFailure.injectEvery(n, grayFailure.period, func() bool { return false })
 			}
-			w.expectNobodyBlamed(t, time.Minute)
+			w.expectAllNodesFit(t, time.Minute)
 		})
 	}
 }
 
 func TestHungDiskCostsNoMoreThanACrash(t *testing.T) {
 	for hung, rest := range map[partition.NodeID][]partition.NodeID{1: {2, 3}, 2: {1, 3}} {
-		w := runningWorld(t, "abc", 3)
+		w := runningCluster(t, "abc", 3)
 		begin := w.now
 
 		w.node(hung).hungUntil = w.now + time.Hour
@@ -104,7 +104,7 @@ func TestHungDiskCostsNoMoreThanACrash(t *testing.T) {
 
 // Raft's log is on the slow disk too, so the primary can neither propose nor apply a handover in time.
 func TestNearlyStuckPrimaryIsBypassedWithoutItsRaft(t *testing.T) {
-	w := runningWorld(t, "---", 3)
+	w := runningCluster(t, "---", 3)
 	n := w.node(1)
 	n.lag = 700 * time.Millisecond
 	w.runFor(t, 4*time.Second)
@@ -119,7 +119,7 @@ func TestNearlyStuckPrimaryIsBypassedWithoutItsRaft(t *testing.T) {
 }
 
 func TestNearlyStuckPrimaryStaysInSyncWhereItIsNeeded(t *testing.T) {
-	w := runningWorld(t, "---", 2)
+	w := runningCluster(t, "---", 2)
 
 	w.node(1).lag = 700 * time.Millisecond
 
@@ -130,7 +130,7 @@ func TestNearlyStuckPrimaryStaysInSyncWhereItIsNeeded(t *testing.T) {
 }
 
 func TestStallOfAllDisksChangesNoRole(t *testing.T) {
-	w := runningWorld(t, "---", 3)
+	w := runningCluster(t, "---", 3)
 	version := w.raft.latest().Version
 
 	for i, n := range w.nodes {
@@ -141,7 +141,7 @@ func TestStallOfAllDisksChangesNoRole(t *testing.T) {
 }
 
 func TestBypassedNodeReplacesPrimaryWithHungDisk(t *testing.T) {
-	w := runningWorld(t, "abc", 3)
+	w := runningCluster(t, "abc", 3)
 	w.bypass(t, 3)
 	begin := w.now
 
@@ -155,7 +155,7 @@ func TestBypassedNodeReplacesPrimaryWithHungDisk(t *testing.T) {
 
 func TestStoppingNodeTakesBypassedOneBackFirst(t *testing.T) {
 	for stopping, rest := range map[partition.NodeID][]partition.NodeID{1: {2, 3}, 2: {1, 3}} {
-		w := runningWorld(t, "---", 3)
+		w := runningCluster(t, "---", 3)
 		w.bypass(t, 3)
 
 		w.node(stopping).dead = true
@@ -171,7 +171,7 @@ func TestStoppingNodeTakesBypassedOneBackFirst(t *testing.T) {
 
 func TestOnlyOneNodeOrZoneIsBypassed(t *testing.T) {
 	for zones, want := range map[string][]partition.NodeID{"-----": {1, 3, 4, 5}, "aaaaa": {1, 3, 4, 5}, "abcab": {1, 3, 4}} {
-		w := runningWorld(t, zones, 5)
+		w := runningCluster(t, zones, 5)
 		w.raft.latest().Table[0].MinInSync = 3
 
 		w.node(2).lag = 150 * time.Millisecond
@@ -185,7 +185,7 @@ func TestOnlyOneNodeOrZoneIsBypassed(t *testing.T) {
 }
 
 func TestBrokenLinkMovesPrimariesAndSpendsNoReplica(t *testing.T) {
-	w := runningWorld(t, "---", 3)
+	w := runningCluster(t, "---", 3)
 
 	w.cut(1, 2)
 	w.runFor(t, bypassedWithin)
@@ -204,37 +204,37 @@ func TestBrokenLinkMovesPrimariesAndSpendsNoReplica(t *testing.T) {
 }
 
 func TestOneCrashAndPlannedRestartsAreNoSickness(t *testing.T) {
-	w := runningWorld(t, "---", 3)
+	w := runningCluster(t, "---", 3)
 	n := w.node(1)
 	n.dead = true // the test starts it
 
 	n.crash()
-	w.expectNobodyBlamed(t, 20*time.Second)
+	w.expectAllNodesFit(t, 20*time.Second)
 	for range 5 {
 		n.start()
-		w.expectNobodyBlamed(t, 2*time.Second)
+		w.expectAllNodesFit(t, 2*time.Second)
 		n.stop(time.Second)
-		w.expectNobodyBlamed(t, 3*time.Second)
+		w.expectAllNodesFit(t, 3*time.Second)
 	}
 }
 
 func TestNodeThatKeepsCrashingStaysOut(t *testing.T) {
-	w := runningWorld(t, "---", 3)
+	w := runningCluster(t, "---", 3)
 	n := w.node(1)
 	n.dead = true // the test starts it
-	crashLoop := sickness{bout: func(n *simNode, _ time.Duration) {
+	crashLoop := grayFailure{inject: func(n *simNode, _ time.Duration) {
 		n.crash()
 		w.after(2500*time.Millisecond, n.start)
 	}}
 
-	crashLoop.afflict(n, 5*time.Second, func() bool { return false })
+	crashLoop.injectEvery(n, 5*time.Second, func() bool { return false })
 	w.runFor(t, bypassedWithin)
 
 	w.expectAlways(t, time.Minute, "it has no role", func() bool { return w.hasNoRole(n.id) })
 }
 
 func TestBypassedNodeKnowsWhenItHasCaughtUp(t *testing.T) {
-	w := runningWorld(t, "---", 3)
+	w := runningCluster(t, "---", 3)
 	n := w.node(3)
 	n.distance = 100 * time.Millisecond
 	w.waitUntil(t, "unfit", func() bool { return n.core.health.Fitness() != health.Fit })
@@ -277,7 +277,7 @@ func TestFollowerThatIsBypassedWithoutAQueryHasCaughtUp(t *testing.T) {
 
 // Delaying a handover would keep a restarted node from becoming ready, since it must first lead its partitions again.
 func TestTransferToBypassedNodeDelaysNoHandover(t *testing.T) {
-	w := runningWorld(t, "---", 3)
+	w := runningCluster(t, "---", 3)
 	w.bypass(t, 3)
 	w.chunkTime = time.Minute
 	w.isolate(w.node(3), 10*time.Second)
@@ -297,7 +297,7 @@ func TestTransferToBypassedNodeDelaysNoHandover(t *testing.T) {
 }
 
 func TestStopGivesUpOnBypassedNodeThatCannotCatchUp(t *testing.T) {
-	w := runningWorld(t, "---", 3)
+	w := runningCluster(t, "---", 3)
 	w.bypass(t, 3)
 	w.node(3).hungUntil = w.now + time.Hour
 	w.runFor(t, 2*time.Second)

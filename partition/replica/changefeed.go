@@ -44,8 +44,8 @@ func (n *Node) ClosedTimestamp(
 // This is the map's closed timestamp, lowered if an uncommitted entry was timestamped before the map advanced.
 func (p *primary) closedTimestamp() partition.Stamp {
 	closed := p.node.m.Stamp
-	for seq := p.log.Commit + 1; seq <= p.window.last(); seq++ {
-		e := p.window.at(seq)
+	for seq := p.log.Commit + 1; seq <= p.logTail.last(); seq++ {
+		e := p.logTail.at(seq)
 		if !e.Import {
 			closed = min(closed, e.Stamp-1)
 		}

@@ -61,7 +61,7 @@ func (p *primary) advanceCommit() {
 	from := p.log.Commit + 1
 	p.commitTo(upto)
 	for seq := from; seq <= upto; seq++ {
-		e := p.window.at(seq)
+		e := p.logTail.at(seq)
 		if p.pending[string(e.Key)] == seq {
 			delete(p.pending, string(e.Key))
 		}
@@ -78,10 +78,10 @@ func (p *primary) advanceCommit() {
 		if w.seq > upto {
 			return false
 		}
-		p.completeCommitted(p.window.at(w.seq), w)
+		p.completeCommitted(p.logTail.at(w.seq), w)
 		return true
 	})
-	p.shrinkWindow()
+	p.shrinkLogTail()
 }
 
 // completeCommitted completes a waiter whose entry has been committed.

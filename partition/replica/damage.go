@@ -24,34 +24,34 @@ func (n *Node) ReportDamage(id partition.ID) bool {
 	if r == nil || r.isUnusable() || !n.up {
 		return false
 	}
-	r.damaged = true
-	if r.detachedAt == 0 {
-		r.announceDamage()
+	r.corrupt = true
+	if r.detachedVersion == 0 {
+		r.reportCorruption()
 	}
 	return true
 }
 
 // isUnusable reports whether the replica is corrupt or incomplete.
-func (r *localReplica) isUnusable() bool { return r.damaged || r.log.Missing != nil }
+func (r *localReplica) isUnusable() bool { return r.corrupt || r.log.Missing != nil }
 
 // isUnfitToLead reports whether the replica must not be primary.
 func (r *localReplica) isUnfitToLead() bool {
-	hasReplacement := len(r.row.InSync) > 1 && (r.primary == nil || !r.primary.hasOnlyDamagedFollowers())
-	return r.log.Missing != nil || (r.damaged && hasReplacement)
+	hasReplacement := len(r.row.InSync) > 1 && (r.primary == nil || !r.primary.hasOnlyCorruptFollowers())
+	return r.log.Missing != nil || (r.corrupt && hasReplacement)
 }
 
-// hasOnlyDamagedFollowers reports whether all followers are corrupt and none has an entry that the primary lacks. Such
+// hasOnlyCorruptFollowers reports whether all followers are corrupt and none has an entry that the primary lacks. Such
 // an entry matters because it may have been acknowledged before the primary's disk was rolled back.
-func (p *primary) hasOnlyDamagedFollowers() bool {
+func (p *primary) hasOnlyCorruptFollowers() bool {
 	return !slices.ContainsFunc(p.others, func(pr *progress) bool {
 		isNoBetter := pr.state == reported && pr.needsSnapshot && pr.last.Compare(p.log.Last) <= 0
 		return pr.inSync() && !isNoBetter
 	})
 }
 
-// announceDamage reports this replica's corruption to its primary. A corrupt primary steps down instead, if it is unfit
+// reportCorruption reports this replica's corruption to its primary. A corrupt primary steps down instead, if it is unfit
 // to lead.
-func (r *localReplica) announceDamage() {
+func (r *localReplica) reportCorruption() {
 	n := r.node
 	if r.primary != nil {
 		if r.primary.phase != steppedDown && r.isUnfitToLead() {
@@ -60,17 +60,17 @@ func (r *localReplica) announceDamage() {
 		return
 	}
 
-	if r.damageAnnouncedAt == 0 || n.now.Sub(r.damageAnnouncedAt) >= n.cfg.ResendInterval {
-		r.damageAnnouncedAt = n.now
+	if r.corruptionReportedAt == 0 || n.now.Sub(r.corruptionReportedAt) >= n.cfg.ResendInterval {
+		r.corruptionReportedAt = n.now
 		n.out.send(r.row.Primary, partition.Small, &Report{
 			Partition: r.id, Term: r.row.Term, Last: r.log.Last, NeedsSnapshot: true,
 		})
 	}
 }
 
-// onDamaged proposes to drop a corrupt follower from the in-sync set. The follower becomes a learner and receives a
+// onCorrupt proposes to drop a corrupt follower from the in-sync set. The follower becomes a learner and receives a
 // snapshot.
-func (pr *progress) onDamaged(last partition.EntryID) {
+func (pr *progress) onCorrupt(last partition.EntryID) {
 	pr.probeLater()
 	pr.state = reported
 	pr.last = last
@@ -80,13 +80,13 @@ func (pr *progress) onDamaged(last partition.EntryID) {
 }
 
 // Backoff limits for transfers from a corrupt primary. Each attempt may read the whole replica before it fails.
-const minDamageBackoff, maxDamageBackoff = time.Second, time.Minute
+const minCorruptionBackoff, maxCorruptionBackoff = time.Second, time.Minute
 
-// backOffIfDamaged delays the retry of a failed transfer if the primary is corrupt. Retrying is still worthwhile,
+// backOffIfCorrupt delays the retry of a failed transfer if the primary is corrupt. Retrying is still worthwhile,
 // because clients may overwrite the corrupt keys.
-func (pr *progress) backOffIfDamaged() {
-	if pr.primary.damaged {
-		pr.backoff = min(max(2*pr.backoff, minDamageBackoff), maxDamageBackoff)
+func (pr *progress) backOffIfCorrupt() {
+	if pr.primary.corrupt {
+		pr.backoff = min(max(2*pr.backoff, minCorruptionBackoff), maxCorruptionBackoff)
 		pr.retryAt = pr.node.now.Add(pr.backoff)
 	}
 }

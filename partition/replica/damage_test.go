@@ -156,8 +156,8 @@ func TestDamagedReplicaSnapshotCoversAllSentEntries(t *testing.T) {
 }
 
 func TestDamagedLastReplicaIsNotServedAsEmpty(t *testing.T) {
-	damaged := partition.Position{LogStart: 1, Missing: &partition.Missing{Everything: true}}
-	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: damaged}, start)
+	corrupt := partition.Position{LogStart: 1, Missing: &partition.Missing{Everything: true}}
+	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: corrupt}, start)
 	n.SetMap(onePartition(1), start)
 	for now := start; now < start.Add(time.Minute); now = now.Add(50 * time.Millisecond) {
 		n.Tick(now)
@@ -241,7 +241,7 @@ func TestRolledBackPrimaryWithDivergedLogStepsDown(t *testing.T) {
 		}
 
 		keepsPrimary := func(c partition.Change) bool { return c.Primary == old.cfg.Self }
-		if len(proposed) == 0 || slices.ContainsFunc(proposed, keepsPrimary) || !old.replica(0).damaged {
+		if len(proposed) == 0 || slices.ContainsFunc(proposed, keepsPrimary) || !old.replica(0).corrupt {
 			t.Errorf("followers at %s: got the proposals %+v, want that one of them takes over", current.Last, proposed)
 		}
 	}

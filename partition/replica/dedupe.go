@@ -114,17 +114,17 @@ func (d *dedupe) find(op *partition.Op, commit partition.Seq) (partition.Seq, pa
 type verdict uint8
 
 const (
-	isNew     verdict = iota // the operation was never executed
-	isLate                   // a delayed duplicate: a later attempt has already completed
-	isTooOld                 // the log does not reach back far enough to tell
-	isUnknown                // the log must be loaded to tell
+	isNew              verdict = iota // the operation was never executed
+	isDelayedDuplicate                // a delayed duplicate: a later attempt has already completed
+	isTooOld                          // the log does not reach back far enough to tell
+	isUnknown                         // the log must be loaded to tell
 )
 
 func (d *dedupe) verdict(op *partition.Op, logStart partition.Seq) verdict {
 	later, ok := d.unchanged[op.ID]
 	switch {
 	case ok && op.Attempt < later.attempt:
-		return isLate
+		return isDelayedDuplicate
 	case op.MadeAfter+1 < logStart:
 		return isTooOld
 	case op.Attempt > 1 && op.MadeAfter < d.from:

@@ -45,7 +45,7 @@ func TestDrainFullFollowerIsDroppedDownToMinInSync(t *testing.T) {
 
 func TestDrainHandsEverythingOver(t *testing.T) {
 	for seed := range uint64(20) {
-		w := faultFreeWorld(1000 + seed)
+		w := faultFreeCluster(1000 + seed)
 		for _, n := range w.nodes {
 			w.waitUntil(t, "settled", w.settled)
 			n.input(n.core.Drain)
@@ -69,7 +69,7 @@ func TestDrainHandsEverythingOver(t *testing.T) {
 
 func TestDrainOfAllNodesDoesNotDeadlock(t *testing.T) {
 	for seed := range uint64(20) {
-		w := faultFreeWorld(2000 + seed)
+		w := faultFreeCluster(2000 + seed)
 		w.waitUntil(t, "settled", w.settled)
 		for _, n := range w.nodes {
 			n.input(n.core.Drain)
@@ -87,7 +87,7 @@ func TestDrainOfAllNodesDoesNotDeadlock(t *testing.T) {
 // The new primary is still recovering when the old one is gone, and when it is asked to stop itself.
 func TestDrainEndsDuringRecoveryWithDeadFollower(t *testing.T) {
 	for seed := range uint64(40) {
-		w := faultFreeWorld(4000 + seed)
+		w := faultFreeCluster(4000 + seed)
 		w.waitUntil(t, "settled", w.settled)
 		first := w.node(w.raft.latest().Table[0].Primary)
 		first.input(first.core.Drain)
@@ -107,9 +107,9 @@ func TestDrainEndsDuringRecoveryWithDeadFollower(t *testing.T) {
 }
 
 func TestDrainKeepsMinInSync(t *testing.T) {
-	w := faultFreeWorld(3000)
+	w := faultFreeCluster(3000)
 	for seed := w.seed; len(w.nodes) > simReplicas; seed++ {
-		w = faultFreeWorld(seed) // one where every node has every replica
+		w = faultFreeCluster(seed) // one where every node has every replica
 	}
 	w.waitUntil(t, "settled", w.settled)
 	first, second := w.nodes[0], w.nodes[1]

@@ -71,7 +71,7 @@ func forcesChange(failure health.Reason) bool {
 // droppable returns the failed followers that may be dropped now. If a failed follower has to stay, it marks the
 // primary as blocked. A stopping node usually drops no suspect followers; see drain.go.
 func (p *primary) droppable() []DroppedReplica {
-	var damaged, failed []DroppedReplica
+	var corrupt, failed []DroppedReplica
 	dropsSuspects := !p.node.stopping || (p.phase == recovering && p.hasSuccessor())
 	selfReported := true // every suspect follower confirms its failure by reporting a stuck disk
 	for _, pr := range p.others {
@@ -79,7 +79,7 @@ func (p *primary) droppable() []DroppedReplica {
 		case !pr.inSync():
 		case pr.state == reported && pr.needsSnapshot:
 			d := DroppedReplica{Peer: pr.id, Reason: health.Damaged}
-			damaged = append(damaged, d)
+			corrupt = append(corrupt, d)
 			failed = append(failed, d)
 		case dropsSuspects:
 			reason := pr.failure()
@@ -90,11 +90,11 @@ func (p *primary) droppable() []DroppedReplica {
 		}
 	}
 
-	if len(failed) > len(damaged) {
+	if len(failed) > len(corrupt) {
 		set := without(p.row.InSync, peersOf(failed)...)
 		isAllowed := p.keepsSpread(set) || (selfReported && p.keepsZones(set))
 		if !isAllowed && !p.breaksTie(set) {
-			return damaged
+			return corrupt
 		}
 	}
 

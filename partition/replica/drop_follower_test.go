@@ -88,7 +88,7 @@ func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 // into the set. Otherwise it would come and go as fast as Raft can change the map.
 func TestDroppedFollowerDoesNotRejoinOnItsLastGrants(t *testing.T) {
 	for seed := range uint64(20) {
-		w := faultFreeWorld(4000 + seed)
+		w := faultFreeCluster(4000 + seed)
 		w.waitUntil(t, "settled", w.settled)
 		victim := w.nodes[0]
 		victim.dead = true

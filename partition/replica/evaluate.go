@@ -15,7 +15,7 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 		out.Stamp = lookup.Record.Stamp
 	}
 
-	e := partition.Entry{LogRecord: partition.LogRecord{Op: op.ID, Key: op.Key, Existed: out.Existed, Stamp: p.nextStamp(wall)}}
+	e := partition.Entry{LogRecord: partition.LogRecord{Op: op.ID, Key: op.Key, Existed: out.Existed, Stamp: p.nextTimestamp(wall)}}
 	if op.TTL != 0 {
 		e.Expires = p.node.clock.expiry(op.TTL, p.node.now)
 	}
@@ -64,8 +64,8 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 	return e, out
 }
 
-// nextStamp returns the timestamp of the next entry.
-func (p *primary) nextStamp(wall partition.Stamp) partition.Stamp {
+// nextTimestamp returns the timestamp of the next entry.
+func (p *primary) nextTimestamp(wall partition.Stamp) partition.Stamp {
 	if failpoint.On(failpoint.AssignClosed) {
 		return max(wall, p.log.Stamp+1)
 	}

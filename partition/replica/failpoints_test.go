@@ -53,8 +53,8 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 			const maxHistories = 2000 // most are caught within 100
 			first := failpointSeed(t)
 			for i := range uint64(maxHistories) {
-				w := newWorld(first + i)
-				if err := w.run(2*simFaults, simCalm); err != nil {
+				w := newSimulation(first + i)
+				if err := w.run(2*simFaults, simSettleTime); err != nil {
 					t.Logf("caught by history %d (seed %d): %v", i, w.seed, err)
 					return
 				}
@@ -68,7 +68,7 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 func TestBrokenRulesOfTransactionsAreCaught(t *testing.T) {
 	for _, rule := range txnRules {
 		t.Run(string(rule), func(t *testing.T) {
-			catchTxnFailpoint(t, rule, "", func(w *world) { w.addTransactions(workloads[w.seed%uint64(len(workloads))]) })
+			catchTxnFailpoint(t, rule, "", func(w *simulation) { w.addTransactions(workloads[w.seed%uint64(len(workloads))]) })
 		})
 	}
 }
@@ -99,7 +99,7 @@ func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
 	} {
 		t.Run(c.workload+"/"+string(c.rule), func(t *testing.T) {
 			kind := workloads[slices.IndexFunc(workloads, func(k workloadKind) bool { return k.name == c.workload })]
-			catchTxnFailpoint(t, c.rule, c.workload+": ", func(w *world) {
+			catchTxnFailpoint(t, c.rule, c.workload+": ", func(w *simulation) {
 				w.addTransactions(kind)
 				w.txns.oracle.isMuted = true
 			})
@@ -108,7 +108,7 @@ func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
 }
 
 // catchTxnFailpoint plays histories until one fails, with an error that has the prefix.
-func catchTxnFailpoint(t *testing.T, rule failpoint.Rule, prefix string, prepare func(*world)) {
+func catchTxnFailpoint(t *testing.T, rule failpoint.Rule, prefix string, prepare func(*simulation)) {
 	failpoint.Set(t, rule)
 	if err := decideOfEarlierTerm(); err != nil { // random histories need about a thousand tries to hit this case
 		t.Logf("caught by a history that is scripted: %v", err)
@@ -118,9 +118,9 @@ func catchTxnFailpoint(t *testing.T, rule failpoint.Rule, prefix string, prepare
 	first := failpointSeed(t)
 	for i := range uint64(maxHistories) {
 		play := func() error {
-			w := newWorld(first + i)
+			w := newSimulation(first + i)
 			prepare(w)
-			return w.run(2*simFaults, simCalm)
+			return w.run(2*simFaults, simSettleTime)
 		}
 		if err := play(); err != nil && strings.HasPrefix(err.Error(), prefix) {
 			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)

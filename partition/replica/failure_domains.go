@@ -75,14 +75,14 @@ func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	if r.requiredSpread() == spread.TwoZones || len(spread.Up(n.m, r.row.InSync, n.cfg.Self)) > 2 || len(r.spares(set)) > 0 {
 		return false
 	}
-	// Call hearsOthers first, so that its timer runs concurrently with AckTimeout.
-	return r.hearsOthers() && n.now.Sub(r.blockedSince) >= n.cfg.AckTimeout
+	// Call reachesOtherNodes first, so that its timer runs concurrently with AckTimeout.
+	return r.reachesOtherNodes() && n.now.Sub(r.blockedSince) >= n.cfg.AckTimeout
 }
 
-// hearsOthers reports whether a node outside the in-sync set has responded since this replica became blocked, or no
+// reachesOtherNodes reports whether a node outside the in-sync set has responded since this replica became blocked, or no
 // such node is up. The first response counts only after SuspectTimeout, because when a network partition heals, the
 // other replica may respond slightly later than the rest.
-func (r *localReplica) hearsOthers() bool {
+func (r *localReplica) reachesOtherNodes() bool {
 	n := r.node
 	hasOthers := false
 	for _, p := range n.m.Peers {
@@ -92,10 +92,10 @@ func (r *localReplica) hearsOthers() bool {
 
 		hasOthers = true
 		if n.peer(p.ID).health.LastGrant() > r.blockedSince {
-			if r.heardOthersAt < r.blockedSince {
-				r.heardOthersAt = n.now
+			if r.reachedOthersAt < r.blockedSince {
+				r.reachedOthersAt = n.now
 			}
-			return n.now.Sub(r.heardOthersAt) >= n.cfg.SuspectTimeout
+			return n.now.Sub(r.reachedOthersAt) >= n.cfg.SuspectTimeout
 		}
 	}
 	return !hasOthers
@@ -104,9 +104,9 @@ func (r *localReplica) hearsOthers() bool {
 // isBlocked reports whether the primary has to wait for a suspect follower that it may not drop.
 func (p *primary) isBlocked() bool { return p.blockedSince != 0 }
 
-// isStranded reports whether the primary is blocked by unresponsive followers and gets no response from a spare learner
+// isIsolated reports whether the primary is blocked by unresponsive followers and gets no response from a spare learner
 // either, which suggests that the primary itself is isolated.
-func (p *primary) isStranded() bool {
+func (p *primary) isIsolated() bool {
 	if !p.isBlocked() {
 		return false
 	}
@@ -134,8 +134,8 @@ func (r *localReplica) isTakeoverAllowed() bool {
 	}
 
 	for id, at := range r.suspects {
-		seconded := r.keepsSpread(append(slices.Clip(set), id)) && (isShort || r.keepsZones(set))
-		if n.now.Sub(at) <= 2*n.cfg.ResendInterval && (id == r.row.Primary || seconded) {
+		isConfirmedByLearner := r.keepsSpread(append(slices.Clip(set), id)) && (isShort || r.keepsZones(set))
+		if n.now.Sub(at) <= 2*n.cfg.ResendInterval && (id == r.row.Primary || isConfirmedByLearner) {
 			return true
 		}
 	}
@@ -162,10 +162,10 @@ func (r *localReplica) onSuspect(from partition.NodeID) {
 	r.suspects[from] = r.node.now
 }
 
-// secondOpinions is a replica's per-term state for sending and awaiting confirmation that another replica has failed.
-type secondOpinions struct {
-	blockedSince  health.Instant                      // when a drop or takeover became blocked; 0 if none is
-	heardOthersAt health.Instant                      // set by hearsOthers; stale if before blockedSince
-	suspects      map[partition.NodeID]health.Instant // when each node last sent Suspect
-	suspectSentAt health.Instant                      // when this node last sent Suspect
+// failureConfirmation is a replica's per-term state for sending and awaiting confirmation that another replica has failed.
+type failureConfirmation struct {
+	blockedSince    health.Instant                      // when a drop or takeover became blocked; 0 if none is
+	reachedOthersAt health.Instant                      // set by reachesOtherNodes; stale if before blockedSince
+	suspects        map[partition.NodeID]health.Instant // when each node last sent Suspect
+	suspectSentAt   health.Instant                      // when this node last sent Suspect
 }

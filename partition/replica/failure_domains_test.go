@@ -10,13 +10,13 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// zonedWorld is a settled cluster without faults. All its partitions have the first nodes as their target. zones
+// zonedCluster is a settled cluster without faults. All its partitions have the first nodes as their target. zones
 // has a letter for each node, or dashes for a cluster without zones.
-func zonedWorld(t *testing.T, zones string, replicas int) *world {
+func zonedCluster(t *testing.T, zones string, replicas int) *simulation {
 	t.Helper()
-	w := faultFreeWorld(1)
+	w := faultFreeCluster(1)
 	for len(w.nodes) != len(zones) {
-		w = faultFreeWorld(w.seed + 2) // odd seeds have the default timeouts
+		w = faultFreeCluster(w.seed + 2) // odd seeds have the default timeouts
 	}
 	m := w.raft.latest()
 	m.Level = partition.NewestLevel
@@ -36,14 +36,14 @@ func zonedWorld(t *testing.T, zones string, replicas int) *world {
 }
 
 // cut cuts the links between a node and others. The Raft leader still hears all of them.
-func (w *world) cut(a partition.NodeID, others ...partition.NodeID) {
+func (w *simulation) cut(a partition.NodeID, others ...partition.NodeID) {
 	for _, b := range others {
 		w.cuts[[2]partition.NodeID{a, b}], w.cuts[[2]partition.NodeID{b, a}] = true, true
 	}
 }
 
 // waitForWrite waits until partition 0 takes a write with that in-sync set.
-func (w *world) waitForWrite(t *testing.T, set ...partition.NodeID) {
+func (w *simulation) waitForWrite(t *testing.T, set ...partition.NodeID) {
 	t.Helper()
 	w.waitUntil(t, "in sync as wanted", func() bool { return slices.Equal(w.raft.latest().Table[0].InSync, set) })
 	since := w.now
@@ -51,7 +51,7 @@ func (w *world) waitForWrite(t *testing.T, set ...partition.NodeID) {
 }
 
 // expectMinInSync fails if any map so far has fewer replicas in sync.
-func (w *world) expectMinInSync(t *testing.T, replicas int) {
+func (w *simulation) expectMinInSync(t *testing.T, replicas int) {
 	t.Helper()
 	for _, m := range w.raft.maps {
 		if row := m.Table[0]; len(row.InSync) < replicas {
@@ -61,7 +61,7 @@ func (w *world) expectMinInSync(t *testing.T, replicas int) {
 }
 
 func TestIsolatedPrimaryDropsNobody(t *testing.T) {
-	w := zonedWorld(t, "abc", 3)
+	w := zonedCluster(t, "abc", 3)
 	w.cut(1, 2, 3)
 	w.waitForWrite(t, 2, 3)
 	w.expectMinInSync(t, 2)
@@ -69,7 +69,7 @@ func TestIsolatedPrimaryDropsNobody(t *testing.T) {
 
 // The primary's heartbeats still arrive, so the followers' takeover delays never end.
 func TestPrimaryThatOnlySendsIsReplaced(t *testing.T) {
-	w := zonedWorld(t, "abc", 3)
+	w := zonedCluster(t, "abc", 3)
 	w.cuts[[2]partition.NodeID{2, 1}], w.cuts[[2]partition.NodeID{3, 1}] = true, true
 	w.waitForWrite(t, 2, 3)
 	w.expectMinInSync(t, 2)
@@ -77,7 +77,7 @@ func TestPrimaryThatOnlySendsIsReplaced(t *testing.T) {
 
 func TestBlockedPrimaryRepairsBeforeItDrops(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
-		w := zonedWorld(t, "abc", 3)
+		w := zonedCluster(t, "abc", 3)
 		w.cut(1, 3)
 		w.waitForWrite(t, 1, 2)
 		clear(w.cuts)
@@ -94,7 +94,7 @@ func TestBlockedPrimaryRepairsBeforeItDrops(t *testing.T) {
 // The primary has dropped one follower, and then loses the other one, too.
 func TestLearnerSecondsTakeover(t *testing.T) {
 	for _, oneWay := range []bool{false, true} {
-		w := zonedWorld(t, "abc", 3)
+		w := zonedCluster(t, "abc", 3)
 		w.cut(1, 3)
 		w.waitForWrite(t, 1, 2)
 		w.cut(1, 2)
@@ -107,9 +107,9 @@ func TestLearnerSecondsTakeover(t *testing.T) {
 }
 
 func TestDamagedPrimaryIsReplacedByOnlyFollower(t *testing.T) {
-	w := zonedWorld(t, "abc", 2)
+	w := zonedCluster(t, "abc", 2)
 	w.restore.node = nil
-	if !w.damageReplica(w.node(1), 0) {
+	if !w.corruptReplica(w.node(1), 0) {
 		t.Fatal("the replica was not damaged")
 	}
 	w.node(1).unreadable(0)
@@ -118,7 +118,7 @@ func TestDamagedPrimaryIsReplacedByOnlyFollower(t *testing.T) {
 
 func TestTieOfTwoReplicasGoesToConnectedOne(t *testing.T) {
 	for cutOff, stays := range map[partition.NodeID]partition.NodeID{1: 2, 2: 1} {
-		w := zonedWorld(t, "---", 2)
+		w := zonedCluster(t, "---", 2)
 		w.cut(cutOff, stays, 3)
 		w.waitForWrite(t, stays)
 	}
@@ -127,7 +127,7 @@ func TestTieOfTwoReplicasGoesToConnectedOne(t *testing.T) {
 // The network comes back, but not on all links in the same instant.
 func TestReconnectedNodeWaitsForItsPartnerBeforeBreakingTie(t *testing.T) {
 	for first, partner := range map[partition.NodeID]partition.NodeID{1: 2, 2: 1} {
-		w := zonedWorld(t, "---", 2)
+		w := zonedCluster(t, "---", 2)
 		w.cut(1, 2, 3)
 		w.cut(2, 3)
 		w.runFor(t, 8*time.Second)
@@ -146,14 +146,14 @@ func TestReconnectedNodeWaitsForItsPartnerBeforeBreakingTie(t *testing.T) {
 
 // Node 3 is alone in its zone. The other zone may write without it only once the Raft leader has marked it down.
 func TestWritesNeedTwoZonesUntilOneIsDown(t *testing.T) {
-	for name, fail := range map[string]func(w *world, n *simNode){
-		"cut off":  func(w *world, n *simNode) { w.cut(n.id, 1, 2) },
-		"slow":     func(w *world, n *simNode) { n.lag = 700 * time.Millisecond },
-		"stopping": func(w *world, n *simNode) { n.input(n.core.Drain) },
-		"full":     func(w *world, n *simNode) { n.input(func(now health.Instant) { n.core.SetFull(true, now) }) },
+	for name, fail := range map[string]func(w *simulation, n *simNode){
+		"cut off":  func(w *simulation, n *simNode) { w.cut(n.id, 1, 2) },
+		"slow":     func(w *simulation, n *simNode) { n.lag = 700 * time.Millisecond },
+		"stopping": func(w *simulation, n *simNode) { n.input(n.core.Drain) },
+		"full":     func(w *simulation, n *simNode) { n.input(func(now health.Instant) { n.core.SetFull(true, now) }) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := zonedWorld(t, "aab", 3)
+			w := zonedCluster(t, "aab", 3)
 			lone := w.node(3)
 			fail(w, lone)
 			w.runFor(t, 25*time.Second)
@@ -177,7 +177,7 @@ func TestPutNeedsSpaceInTwoZones(t *testing.T) {
 }
 
 // place gives all partitions a new target, as a join or a replaced node does.
-func (w *world) place(target ...partition.NodeID) {
+func (w *simulation) place(target ...partition.NodeID) {
 	m := w.raft.next()
 	for i := range m.Table {
 		m.Table[i].Target = target
@@ -186,7 +186,7 @@ func (w *world) place(target ...partition.NodeID) {
 }
 
 // expectMostlyWritable fails unless partition 0 takes writes in nine of ten seconds, once the fault is noticed.
-func (w *world) expectMostlyWritable(t *testing.T) {
+func (w *simulation) expectMostlyWritable(t *testing.T) {
 	t.Helper()
 	const seconds = 40
 	w.runFor(t, 30*time.Second)
@@ -204,7 +204,7 @@ func (w *world) expectMostlyWritable(t *testing.T) {
 
 func TestMoveToDeadNodeKeepsOldReplica(t *testing.T) {
 	for zones, target := range map[string][]partition.NodeID{"aabb": {1, 2, 4}, "----": {1, 4}} {
-		w := zonedWorld(t, zones, len(target))
+		w := zonedCluster(t, zones, len(target))
 		w.node(4).dead = true
 		w.node(4).crash()
 		w.place(target...)
@@ -216,7 +216,7 @@ func TestMoveToDeadNodeKeepsOldReplica(t *testing.T) {
 // Node 1 still reaches node 4 in its own zone, but must not conclude from this that the other zones are at fault.
 func TestBlackholedZoneHandsOverItsPartitions(t *testing.T) {
 	for _, bothWays := range []bool{true, false} {
-		w := zonedWorld(t, "abcab", 3)
+		w := zonedCluster(t, "abcab", 3)
 		for _, a := range []partition.NodeID{1, 4} {
 			for _, b := range []partition.NodeID{2, 3, 5} {
 				w.blackholed[[2]partition.NodeID{a, b}], w.blackholed[[2]partition.NodeID{b, a}] = true, bothWays
@@ -230,7 +230,7 @@ func TestBlackholedZoneHandsOverItsPartitions(t *testing.T) {
 // zone.
 func TestDeposedPrimaryBacksOff(t *testing.T) {
 	for _, level := range []partition.Level{partition.SpreadLevel, partition.NewestLevel} {
-		w := zonedWorld(t, "aab", 3)
+		w := zonedCluster(t, "aab", 3)
 		w.raft.latest().Level = level
 		w.slowCooldown = time.Minute
 		for _, n := range w.nodes {
@@ -245,7 +245,7 @@ func TestDeposedPrimaryBacksOff(t *testing.T) {
 }
 
 func TestDownPrimaryIsReplacedByIsolatedFollower(t *testing.T) {
-	w := zonedWorld(t, "abcab", 3)
+	w := zonedCluster(t, "abcab", 3)
 	w.cut(2, 3)
 	w.node(1).dead = true
 	w.node(1).crash()
@@ -256,7 +256,7 @@ func TestDownPrimaryIsReplacedByIsolatedFollower(t *testing.T) {
 // The primary proposes to add node 3 back, and then loses contact with both Raft and node 3. Its heartbeats still reach
 // node 2.
 func TestPrimaryStepsDownWhenOpenProposalBlocksWrites(t *testing.T) {
-	w := zonedWorld(t, "abc", 3)
+	w := zonedCluster(t, "abc", 3)
 	w.cut(1, 3)
 	w.waitForWrite(t, 1, 2)
 	w.node(1).raftCutUntil = w.now + time.Hour

@@ -53,7 +53,7 @@ func (r *localReplica) ack() {
 // replicas, whose entries are about to be discarded.
 func (p *peer) resendAcks() {
 	for _, r := range p.node.replicas {
-		if r != nil && r.row.Primary == p.id && r.detachedAt == 0 && !r.damaged {
+		if r != nil && r.row.Primary == p.id && r.detachedVersion == 0 && !r.corrupt {
 			r.ack()
 		}
 	}

@@ -180,8 +180,8 @@ func TestRecoveryNeverFallsBackToSnapshot(t *testing.T) {
 		t.Errorf("for a learner: got %+v, %v, want a snapshot", head, err)
 	}
 	job.SingleChunk = true
-	if head, err := job.Head(trimmed); !errors.Is(err, errLogCut) {
-		t.Errorf("in a recovery: got %+v, %v, want %v", head, err, errLogCut)
+	if head, err := job.Head(trimmed); !errors.Is(err, errLogTrimmed) {
+		t.Errorf("in a recovery: got %+v, %v, want %v", head, err, errLogTrimmed)
 	}
 }
 

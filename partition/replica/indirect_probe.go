@@ -13,22 +13,22 @@ func (n *Node) probeIndirectly() {
 		return
 	}
 
-	var heard, unheard []partition.NodeID
+	var reachable, unreachable []partition.NodeID
 	for _, p := range n.m.Peers {
 		switch {
 		case p.ID == n.cfg.Self:
 		case n.peer(p.ID).health.IsUnheard(n.now):
-			unheard = append(unheard, p.ID)
+			unreachable = append(unreachable, p.ID)
 		default:
-			heard = append(heard, p.ID)
+			reachable = append(reachable, p.ID)
 		}
 	}
-	if len(unheard) == 0 {
+	if len(unreachable) == 0 {
 		return
 	}
 
-	question := &IndirectProbe{Peers: unheard}
-	for _, id := range heard {
+	question := &IndirectProbe{Peers: unreachable}
+	for _, id := range reachable {
 		n.out.send(id, partition.Control, question)
 	}
 }
@@ -43,8 +43,8 @@ func (p *peer) onIndirectProbe(m *IndirectProbe) {
 		return
 	}
 
-	heard := slices.DeleteFunc(known, func(id partition.NodeID) bool { return !n.peer(id).health.CanVouchFor(n.now) })
-	if len(heard) > 0 {
-		n.out.send(p.id, partition.Control, &IndirectProbe{IsResponse: true, Peers: heard})
+	reachable := slices.DeleteFunc(known, func(id partition.NodeID) bool { return !n.peer(id).health.CanVouchFor(n.now) })
+	if len(reachable) > 0 {
+		n.out.send(p.id, partition.Control, &IndirectProbe{IsResponse: true, Peers: reachable})
 	}
 }

@@ -95,7 +95,7 @@ func (p *peer) onHeartbeat(hb *Heartbeat) {
 	}
 
 	g := &LeaseGrant{
-		Version: hb.Version, Sent: hb.Sent, MinVersion: max(p.tookOverAt, n.upAt), Time: n.clock.at(n.now),
+		Version: hb.Version, Sent: hb.Sent, MinVersion: max(p.takeoverVersion, n.upVersion), Time: n.clock.at(n.now),
 		Stopping: n.stopping, Full: n.full, DiskStuck: n.health.IsDiskStuck(n.now),
 		Slow: n.health.IsSlow(), BadPath: p.health.HasBadPath(), DiskLatency: n.health.DiskLatency(),
 	}

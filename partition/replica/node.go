@@ -23,11 +23,11 @@ type Node struct {
 	// the cluster has changefeeds.
 	changefeedSeenAt health.Instant
 
-	// up is set once the map includes the "peer up" command that announced this process's start, at ring version upAt.
+	// up is set once the map includes the "peer up" command that announced this process's start, at ring version upVersion.
 	// Until then the node's map may be older than one that it acted on before the restart, so it must not grant leases,
 	// acknowledge, serve, propose or delete anything.
-	up   bool
-	upAt partition.Version
+	up        bool
+	upVersion partition.Version
 
 	clock         ttlClock
 	hadEntries    bool // the store had entries at the start
@@ -111,7 +111,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 			return
 		}
 		n.up = true
-		n.upAt = self.UpAt
+		n.upVersion = self.UpAt
 		old = nil // no row has been adopted yet
 		n.replicas = make([]*localReplica, len(m.Table))
 		n.led.isActive = make([]bool, len(m.Table))
@@ -163,7 +163,7 @@ func (n *Node) setRow(id partition.ID, row *partition.Row) {
 			log = partition.PositionAfter(partition.EntryID{})
 		}
 		r = newLocalReplica(n, id, log)
-		r.unstored = n.pendingDeletes[id]
+		r.pendingWrites = n.pendingDeletes[id]
 	}
 
 	n.replicas[id] = r

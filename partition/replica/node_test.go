@@ -14,8 +14,8 @@ import (
 // A cluster without clients must become idle. Any work that it still did would repeat forever.
 func TestIdleClusterStaysIdle(t *testing.T) {
 	for seed := range uint64(10) {
-		w := faultFreeWorld(5000 + seed)
-		w.quiet = true
+		w := faultFreeCluster(5000 + seed)
+		w.clientsStopped = true
 		w.waitUntil(t, "settled", w.settled)
 		w.waitUntil(t, "idle", func() bool {
 			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.isIdle() })

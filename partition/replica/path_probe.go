@@ -7,8 +7,8 @@ func (n *Node) probePaths() {
 		return
 	}
 
-	isAtRest := n.isIdle() && n.now.Sub(n.usedAt) >= idleAfter
-	skips := isAtRest && n.health.CanSkipProbes(n.now)
+	isUnused := n.isIdle() && n.now.Sub(n.usedAt) >= idleAfter
+	skips := isUnused && n.health.CanSkipProbes(n.now)
 	for _, other := range n.m.Peers {
 		if other.ID == n.cfg.Self {
 			continue

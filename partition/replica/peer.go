@@ -34,9 +34,9 @@ type peer struct {
 	// openTakeovers counts this node's pending proposals to take over from the peer.
 	// Invariant: no lease is granted while it is above 0.
 	openTakeovers int
-	// tookOverAt is the last ring version at which this node became primary of a partition that the peer may
+	// takeoverVersion is the last ring version at which this node became primary of a partition that the peer may
 	// have led.
-	tookOverAt partition.Version
+	takeoverVersion partition.Version
 
 	heartbeatVersion partition.Version // ring version in the last heartbeat sent to the peer
 

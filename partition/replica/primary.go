@@ -30,7 +30,7 @@ type primary struct {
 
 	// logTail holds the newest entries in memory.
 	// Invariant: while serving, logTail.base.Seq <= log.Commit <= durable <= logTail.last() == log.Last.Seq.
-	window window
+	logTail logTail
 	// waiters are the requests that wait for a commit, in any order.
 	// Invariant: log.Commit < seq <= log.Last.Seq for each. There are none unless serving.
 	waiters []waiter
@@ -166,7 +166,7 @@ func (p *primary) receive(from partition.NodeID, m partitionMessage) {
 	case *Report:
 		pr.onReport(m)
 	case *NotAhead:
-		pr.saidNotAhead = true
+		pr.reportedNotAhead = true
 		p.advanceRecovery()
 	}
 }
@@ -187,7 +187,7 @@ func (p *primary) tick() {
 		p.updateProgress()
 	}
 
-	mustStepDown := p.phase != steppedDown && (p.isCutOff() || p.isStuckAlone() || p.isTooSlowToHandOver())
+	mustStepDown := p.phase != steppedDown && (p.isMapChangeOverdue() || p.isStuckAlone() || p.isTooSlowToHandOver())
 	mustAnnounceAgain := p.phase == steppedDown && n.now.Sub(p.stepDownSentAt) >= n.cfg.ResendInterval
 	if mustStepDown || mustAnnounceAgain {
 		p.stepDown()
@@ -195,16 +195,16 @@ func (p *primary) tick() {
 	p.reconfigure()
 }
 
-// isCutOff reports whether the partition has waited too long for a map change, because Raft does not respond or this
+// isMapChangeOverdue reports whether the partition has waited too long for a map change, because Raft does not respond or this
 // node is not allowed to propose the change. Another replica may be better connected.
-func (p *primary) isCutOff() bool {
+func (p *primary) isMapChangeOverdue() bool {
 	n := p.node
 	if p.proposed != nil && n.hasWaitedForRaft(p.proposed.madeAt) {
 		// Any open proposal holds up recovery, and also the next proposal, which would drop a failed follower.
 		hasLostFollower := slices.ContainsFunc(p.required, func(pr *progress) bool { return forcesChange(pr.failure()) })
 		return p.proposed.forced || p.phase == recovering || hasLostFollower
 	}
-	return p.isStranded() && n.hasWaitedForRaft(p.blockedSince)
+	return p.isIsolated() && n.hasWaitedForRaft(p.blockedSince)
 }
 
 // fsyncsPerChange is the number of fsyncs that a map change may have to wait for. It covers four steps: an election,

@@ -24,9 +24,9 @@ type progress struct {
 	// Invariant: it is never set for a replica that is in sync.
 	promoting bool
 
-	// saidNotAhead marks a detached replica that has answered the Query with NotAhead: it has no committed entry that
+	// reportedNotAhead marks a detached replica that has answered the Query with NotAhead: it has no committed entry that
 	// the primary lacks. It sends no Report, so recovery must not wait for one (see rollback.go).
-	saidNotAhead bool
+	reportedNotAhead bool
 
 	// The number of the last Query, and the fields of the replica's Report. A finished transfer also advances last.
 	queryNumber   uint64
@@ -155,12 +155,12 @@ func (pr *progress) onReport(m *Report) {
 	isForOtherQuery := m.Number != 0 && m.Number != pr.queryNumber
 	switch {
 	case m.NeedsSnapshot && pr.inSync():
-		pr.onDamaged(m.Last)
+		pr.onCorrupt(m.Last)
 		return
 	case m.Number == 0 && (p.phase != recovering || !pr.inSync()):
 		beingReplaced := pr.state == transferring && pr.transfer.snapshot
-		isNewlyDamaged := m.NeedsSnapshot && !beingReplaced
-		if pr.state == probing || isNewlyDamaged {
+		isNewlyCorrupt := m.NeedsSnapshot && !beingReplaced
+		if pr.state == probing || isNewlyCorrupt {
 			pr.probe() // the replica had an older map at the last Query, or is corrupt
 		}
 		return
@@ -168,10 +168,10 @@ func (pr *progress) onReport(m *Report) {
 		return
 	case pr.inSync() && p.isRolledBack(m.Last):
 		// The replica has lost entries that it once stored, so its disk was rolled back.
-		pr.onDamaged(m.Last)
+		pr.onCorrupt(m.Last)
 		return
 	case pr.inSync() && p.log.Last.Seq < m.Commit: // this node's disk was rolled back
-		p.damaged = true
+		p.corrupt = true
 	}
 
 	if !pr.hasLease(p.row.Term) && n.now.Sub(pr.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval/5 {
@@ -238,7 +238,7 @@ func (pr *progress) catchUp() {
 		pr.probeLater()
 	case p.phase == recovering && pr.matchesPrimary():
 		p.reconfigure()
-	case p.phase == serving && pr.common == pr.last && len(pr.keys) == 0 && pr.common.Seq >= p.window.base.Seq:
+	case p.phase == serving && pr.common == pr.last && len(pr.keys) == 0 && pr.common.Seq >= p.logTail.base.Seq:
 		pr.becomeReplicating(pr.common.Seq)
 		p.scheduleSend()
 		p.advanceCommit() // the commit may have waited for this replica

@@ -14,11 +14,11 @@ import (
 
 // ledSummary summarizes the partitions that this node leads.
 type ledSummary struct {
-	// servedAt is the map version for which leases was computed, or 0 if the summary is invalid.
+	// mapVersion is the map version for which leases was computed, or 0 if the summary is invalid.
 	// Invariant: if it is the current version, all partitions that this node leads are serving, and leases covers all
 	// their required replicas.
-	servedAt partition.Version
-	leases   []neededLease
+	mapVersion partition.Version
+	leases     []neededLease
 
 	// active lists the partitions that may have an uncommitted write or an intent, without duplicates. isActive is the
 	// same set, indexed by partition.
@@ -36,7 +36,7 @@ type neededLease struct {
 // invalidate must be called when a primary stops serving, or its required replicas change.
 func (s *ledSummary) invalidate() {
 	if !failpoint.On(failpoint.StaleSummary) {
-		s.servedAt = 0
+		s.mapVersion = 0
 	}
 }
 
@@ -63,7 +63,7 @@ func (n *Node) Contended(version partition.Version, from, to []byte, now health.
 
 	n.led.active = slices.DeleteFunc(n.led.active, func(id partition.ID) bool {
 		r := n.replicas[id]
-		if r == nil || r.primary == nil || r.primary.isQuiet() {
+		if r == nil || r.primary == nil || r.primary.hasNoPendingWrites() {
 			n.led.isActive[id] = false
 			return true
 		}
@@ -77,7 +77,7 @@ func (n *Node) Contended(version partition.Version, from, to []byte, now health.
 
 // servesAll reports whether all partitions that the map gives this node are serving, and have their leases.
 func (n *Node) servesAll() bool {
-	if n.led.servedAt != n.m.Version && !n.summarize() {
+	if n.led.mapVersion != n.m.Version && !n.summarize() {
 		return false
 	}
 	for _, lease := range n.led.leases {
@@ -111,11 +111,11 @@ func (n *Node) summarize() bool {
 	}
 
 	n.led.leases = leases
-	n.led.servedAt = n.m.Version
+	n.led.mapVersion = n.m.Version
 	return true
 }
 
-func (p *primary) isQuiet() bool { return len(p.pending)+len(p.locks)+len(p.resolving) == 0 }
+func (p *primary) hasNoPendingWrites() bool { return len(p.pending)+len(p.locks)+len(p.resolving) == 0 }
 
 // isContended reports whether a key in [from, to) has an uncommitted write or an intent.
 func (p *primary) isContended(from, to []byte) bool {

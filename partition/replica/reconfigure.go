@@ -84,7 +84,7 @@ func (p *proposal) onResolved(n *Node) {
 		// The takeover may have failed, and another node may be primary by now, so use the current map version.
 		assert(p.oldPrimary.openTakeovers > 0, "no lease is granted while a takeover is open")
 		p.oldPrimary.openTakeovers--
-		p.oldPrimary.tookOverAt = max(p.oldPrimary.tookOverAt, n.m.Version)
+		p.oldPrimary.takeoverVersion = max(p.oldPrimary.takeoverVersion, n.m.Version)
 		p.replica.takingOver = false
 		return
 	}
@@ -126,7 +126,7 @@ func (p *primary) reconfigure() {
 	case p.phase == steppedDown:
 		// Propose a new term, unless this primary is isolated and would only keep its followers from taking over.
 		drops := p.droppable()
-		if len(drops) > 0 || !p.isStranded() {
+		if len(drops) > 0 || !p.isIsolated() {
 			p.proposeWithout(drops, proposal{change: partition.Change{NewTerm: true}, urgent: true})
 		}
 	case p.dropFailed():
@@ -152,9 +152,9 @@ func (p *primary) proposeNextStep() {
 // replica. The replica declines if it is incomplete, which the map cannot know: a transfer may have begun to replace
 // it. A corrupt replica also declines, unless it is the last candidate.
 func (p *primary) confirmUncleanElection() {
-	if p.unstored == 0 {
+	if p.pendingWrites == 0 {
 		isIncomplete := p.log.Missing != nil || p.log.Last.Seq == 0
-		yieldsToNext := p.damaged && len(p.row.Former) > 0
+		yieldsToNext := p.corrupt && len(p.row.Former) > 0
 		declines := isIncomplete || yieldsToNext
 		p.proposeChange(p.node.cfg.Self, p.row.InSync, proposal{
 			change: partition.Change{NewTerm: true, Decline: declines}, urgent: true,

@@ -18,7 +18,7 @@ import (
 
 // advanceRecovery takes recovery as far as it can go now.
 func (p *primary) advanceRecovery() {
-	if p.phase != recovering || p.unstored > 0 || p.proposed != nil || p.row.Unclean {
+	if p.phase != recovering || p.pendingWrites > 0 || p.proposed != nil || p.row.Unclean {
 		return
 	}
 	if p.isUnfitToLead() {
@@ -53,7 +53,7 @@ func (p *primary) advanceRecovery() {
 		}
 	}
 
-	if equal && p.hasIntents() && !p.awaitsLearners() {
+	if equal && p.ensureIntentsLoaded() && !p.awaitsLearners() {
 		p.finishRecovery()
 	}
 }
@@ -71,7 +71,7 @@ func (p *primary) fetch(pr *progress) {
 // finishRecovery commits the whole log and starts to serve.
 func (p *primary) finishRecovery() {
 	p.assertInTerm()
-	assert(p.unstored == 0, "a primary has stored its log before it serves")
+	assert(p.pendingWrites == 0, "a primary has stored its log before it serves")
 
 	p.phase = serving
 	p.unverified = false
@@ -81,10 +81,10 @@ func (p *primary) finishRecovery() {
 		p.commitDirtyAt = p.node.now
 	}
 
-	p.window = window{base: p.log.Last}
+	p.logTail = logTail{base: p.log.Last}
 	p.dedupe = newDedupe(p.log.Last.Seq)
 	p.adoptIntents()
-	p.dismissFormer()
+	p.forgetDetachedReplicas()
 
 	for _, pr := range p.others {
 		if slices.Contains(p.required, pr) {
@@ -99,7 +99,7 @@ func (p *primary) finishRecovery() {
 
 // onFetch sends entries to a new primary whose log is shorter than this one.
 func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
-	if from != r.row.Primary || r.unstored > 0 {
+	if from != r.row.Primary || r.pendingWrites > 0 {
 		return
 	}
 
@@ -126,7 +126,7 @@ func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
 // onFetched appends the entries of a follower's response to a Fetch.
 func (p *primary) onFetched(from partition.NodeID, m *Chunk) {
 	h := m.Head
-	if p.phase != recovering || p.unstored > 0 || h == nil || !slices.Contains(p.row.InSync, from) {
+	if p.phase != recovering || p.pendingWrites > 0 || h == nil || !slices.Contains(p.row.InSync, from) {
 		return
 	}
 	continuesLog := !h.Reset && h.After == p.log.Last

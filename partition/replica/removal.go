@@ -22,7 +22,7 @@ func (r *localReplica) requestDrop() {
 	}
 	if r.dropRequestedAt == 0 || n.now.Sub(r.dropRequestedAt) >= n.cfg.ResendInterval {
 		r.dropRequestedAt = n.now
-		n.out.send(r.row.Primary, partition.Small, &Detached{Partition: r.id, Term: r.row.Term, Since: r.detachedAt})
+		n.out.send(r.row.Primary, partition.Small, &Detached{Partition: r.id, Term: r.row.Term, Since: r.detachedVersion})
 	}
 }
 
@@ -41,7 +41,7 @@ func (p *primary) onDetached(from partition.NodeID, m *Detached) {
 }
 
 func (r *localReplica) onDrop(m *Drop) {
-	if r.detachedAt == 0 || r.detachedAt != m.Since {
+	if r.detachedVersion == 0 || r.detachedVersion != m.Since {
 		return // the Drop is for an earlier detachment
 	}
 	if r.holdForRescue(&m.Log) {
@@ -65,7 +65,7 @@ func (n *Node) onDeleted(id partition.ID) {
 		delete(n.pendingDeletes, id)
 	}
 	r := n.replica(id)
-	if r != nil && r.unstored > 0 {
+	if r != nil && r.pendingWrites > 0 {
 		r.writeDone()
 	}
 }

@@ -43,19 +43,19 @@ func (p *primary) scheduleSend() {
 func (pr *progress) sendEntries(large **AppendBatch) {
 	p := pr.primary
 	out := &p.node.out
-	if pr.sent < p.window.base.Seq {
+	if pr.sent < p.logTail.base.Seq {
 		pr.probe()
 		return
 	}
 
-	for pr.sent < p.window.last() && pr.canSend() {
-		_, size := p.window.unit(pr.sent)
+	for pr.sent < p.logTail.last() && pr.canSend() {
+		_, size := p.logTail.unit(pr.sent)
 		isLarge := size >= p.node.cfg.LargeEntry
 		if !pr.chooseLane(isLarge) {
 			return // onAck resumes sending
 		}
 
-		prev, entries, bytes := p.window.next(pr.sent, p.node.cfg.LargeEntry)
+		prev, entries, bytes := p.logTail.next(pr.sent, p.node.cfg.LargeEntry)
 		m := Append{Partition: p.id, Term: p.row.Term, Prev: prev, Commit: p.log.Commit, Entries: entries}
 		pr.sent += partition.Seq(len(entries))
 		pr.inflights = append(pr.inflights, inflight{pr.sent, bytes, bytes - len(entries)*partition.EntryOverhead, p.node.now})
@@ -168,12 +168,12 @@ func (pr *progress) onAck(m *Ack) {
 		pr.unackedSince = 0
 	}
 
-	if len(pr.inflights) == 0 && pr.sent < p.window.last() {
+	if len(pr.inflights) == 0 && pr.sent < p.logTail.last() {
 		p.scheduleSend() // entries may be waiting to switch lanes
 	}
 	pr.releaseTransfer()
 	p.advanceCommit()
-	p.shrinkWindow()
+	p.shrinkLogTail()
 	if !pr.inSync() {
 		p.reconfigure() // the learner may have caught up
 	}
@@ -200,7 +200,7 @@ func (pr *progress) isOverdue(since health.Instant, timeout, maxTimeout time.Dur
 // delay.
 func (pr *progress) transitTime() time.Duration {
 	bytes := pr.inflightBytes
-	w := &pr.primary.window
+	w := &pr.primary.logTail
 	if pr.unackedSince != 0 {
 		bytes = max(bytes, pr.bytesAhead)
 	}

@@ -43,7 +43,7 @@ func (r *localReplica) keepMode() Keep {
 		return KeepNothing
 	case r.primary != nil && slices.ContainsFunc(r.primary.others, (*progress).isReceiving):
 		return KeepPinned
-	case r.node.full || r.detachedAt != 0:
+	case r.node.full || r.detachedVersion != 0:
 		return KeepNothing
 	// Check Former too, because a replaced node is no longer in the target.
 	case len(r.row.Former) > 0 || slices.ContainsFunc(r.row.Target, isAway):
@@ -95,8 +95,8 @@ func (r *retention) mark(keep time.Duration, now health.Instant, last partition.
 	}
 }
 
-// youngAfter returns a sequence up to which all records are at least keep old. last is the current end of the log.
-func (r *retention) youngAfter(keep time.Duration, now health.Instant, last partition.Seq) partition.Seq {
+// lastExpired returns a sequence up to which all records are at least keep old. last is the current end of the log.
+func (r *retention) lastExpired(keep time.Duration, now health.Instant, last partition.Seq) partition.Seq {
 	r.mark(keep, now, last)
 	return r.older.last
 }
@@ -149,14 +149,14 @@ func (r *localReplica) trimPoint(minRecords partition.Seq) partition.Seq {
 	now := r.node.now
 	last := r.log.Last.Seq
 
-	upto := r.dedupeRetention.youngAfter(cfg.LogRetention, now, last)
+	upto := r.dedupeRetention.lastExpired(cfg.LogRetention, now, last)
 	if last+1-r.log.LogStart > maxLogRecords {
 		upto = max(upto, last-maxLogRecords/2)
 	}
 	upto = min(upto, r.log.Commit, last-min(last, minRecords))
 
 	// A changefeed that has not read up to this sequence must start over.
-	sent := r.changefeedRetention.youngAfter(cfg.ChangefeedRetention, now, last)
+	sent := r.changefeedRetention.lastExpired(cfg.ChangefeedRetention, now, last)
 	seenAt := r.node.changefeedSeenAt
 	if seenAt != 0 && now.Sub(seenAt) < cfg.ChangefeedRetention {
 		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(r.node.replicas), maxLogRecords/2))

@@ -42,8 +42,8 @@ func (p *primary) formerToQuery() []partition.NodeID {
 	return nil
 }
 
-// dismissFormer stops tracking the detached former replicas that were queried during recovery.
-func (p *primary) dismissFormer() {
+// forgetDetachedReplicas stops tracking the detached former replicas that were queried during recovery.
+func (p *primary) forgetDetachedReplicas() {
 	isDetached := func(pr *progress) bool { return !p.row.HasCopy(pr.id) }
 	if slices.ContainsFunc(p.others, isDetached) {
 		p.updateProgress()
@@ -59,9 +59,9 @@ func (p *primary) awaitsLearners() bool {
 	}
 
 	// If this node's start restored the Raft quorum, nodes that started earlier are only now able to come up.
-	peersAreStarting := p.row.Term == partition.Term(n.upAt) && waited < n.cfg.TakeoverDelay
+	peersAreStarting := p.row.Term == partition.Term(n.upVersion) && waited < n.cfg.TakeoverDelay
 	return slices.ContainsFunc(p.others, func(pr *progress) bool {
-		hasResponded := pr.state != probing || pr.saidNotAhead
+		hasResponded := pr.state != probing || pr.reportedNotAhead
 		if hasResponded || pr.health.IsUnreachable() || pr.isFullLearner() {
 			return false
 		}
@@ -121,7 +121,7 @@ func (p *primary) onAhead(from partition.NodeID, m *Ahead) {
 	}
 	if slices.Contains(p.row.InSync, from) {
 		if p.phase == recovering && p.fetchSentAt != 0 {
-			p.damaged = true
+			p.corrupt = true
 			p.advanceRecovery()
 		}
 		return

@@ -15,8 +15,8 @@ import (
 // in-memory tail. Either a node goes offline and returns, or a partition moves. The cluster must settle with no
 // snapshot for a returning node, and at most one for a new replica. Half of the runs inject faults into the transfers,
 // and may need more snapshots.
-func playCatchUp(seed uint64) (*world, error) {
-	w := faultFreeWorld(seed)
+func playCatchUp(seed uint64) (*simulation, error) {
+	w := faultFreeCluster(seed)
 	w.raft.latest().Level = partition.CapacityLevel
 	w.chunkTime, w.maxCompacted = time.Duration(100+w.rng.IntN(900))*time.Millisecond, math.MaxInt
 	for _, n := range w.nodes {
@@ -68,7 +68,7 @@ func playCatchUp(seed uint64) (*world, error) {
 }
 
 // disturbTransfers crashes a node or breaks all connections while a transfer is in progress, up to three times.
-func (w *world) disturbTransfers() error {
+func (w *simulation) disturbTransfers() error {
 	isIncomplete := func(n *simNode) bool { return n.disk[0] != nil && n.disk[0].missing != nil }
 	for end, faults := w.now+5*time.Second, 3; w.now < end && faults > 0; {
 		if err := w.runUntil(w.now + time.Duration(w.rng.IntN(300))*time.Millisecond); err != nil {
@@ -87,11 +87,11 @@ func (w *world) disturbTransfers() error {
 }
 
 // settleWhileWritten runs until the cluster is settled and every partition has acknowledged a new write.
-func (w *world) settleWhileWritten() error {
+func (w *simulation) settleWhileWritten() error {
 	limit := 30 * time.Second
-	hasCrashedThrice := func(n *simNode) bool { return n.life/2 >= 3 }
+	hasCrashedThrice := func(n *simNode) bool { return n.runID/2 >= 3 }
 	if slices.ContainsFunc(w.nodes, hasCrashedThrice) {
-		limit += maxSickTime
+		limit += maxSlowTime
 	}
 
 	for begin := w.now; w.now < begin+limit; {
@@ -111,29 +111,29 @@ func TestEveryHistoryCatchesUpWhileClientsWrite(t *testing.T) {
 
 // A snapshot may be hundreds of megabytes, so a brief fault must not restart it.
 func TestSnapshotResumesAfterHiccup(t *testing.T) {
-	for name, hiccup := range map[string]func(w *world, receiver *simNode){
-		"connections break": func(w *world, _ *simNode) { w.breakConnections() },
-		"its disk stalls": func(w *world, n *simNode) {
+	for name, hiccup := range map[string]func(w *simulation, receiver *simNode){
+		"connections break": func(w *simulation, _ *simNode) { w.breakConnections() },
+		"its disk stalls": func(w *simulation, n *simNode) {
 			n.lag = 3 * time.Second
 			w.after(time.Second, func() { n.lag = 0 })
 		},
-		"acknowledgements are lost": func(w *world, n *simNode) {
+		"acknowledgements are lost": func(w *simulation, n *simNode) {
 			pair := [2]partition.NodeID{n.id, w.raft.latest().Table[0].Primary}
 			w.cuts[pair] = true
 			w.after(600*time.Millisecond, func() { delete(w.cuts, pair) })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := faultFreeWorld(1)
+			w := faultFreeCluster(1)
 			w.waitUntil(t, "all keys are written", func() bool {
 				return w.settled() && len(w.oracle.history[0]) > 50 && len(w.node(w.raft.latest().Table[0].Primary).disk[0].data) == simKeys
 			})
-			w.chunkTime, w.quiet = 300*time.Millisecond, true
+			w.chunkTime, w.clientsStopped = 300*time.Millisecond, true
 			row := w.raft.latest().Table[0]
 			receiver := w.node(row.Target[2])
 
 			clear(w.oracle.snapshots)
-			w.damageReplica(receiver, 0)
+			w.corruptReplica(receiver, 0)
 			receiver.input(func(health.Instant) { receiver.core.ReportDamage(0) })
 			w.waitUntil(t, "the snapshot is under way", func() bool {
 				tr := w.node(row.Primary).core.replica(0).primary.progress(receiver.id).transfer

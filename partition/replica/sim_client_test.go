@@ -12,7 +12,7 @@ import (
 // simClient runs random operations one at a time, routing and retrying them as a real node does. Some attempts are
 // delayed.
 type simClient struct {
-	w         *world
+	w         *simulation
 	id        int
 	only      []partition.ID // the partitions to use; nil means all
 	committed [simPartitions]partition.Seq
@@ -43,11 +43,11 @@ type simCall struct {
 
 func (c *simClient) next() {
 	w := c.w
-	if w.quiet || c.isRetired {
+	if w.clientsStopped || c.isRetired {
 		return
 	}
-	if w.now < w.quietUntil {
-		w.after(w.quietUntil-w.now, c.next)
+	if w.now < w.clientsPausedUntil {
+		w.after(w.clientsPausedUntil-w.now, c.next)
 		return
 	}
 
@@ -176,7 +176,7 @@ func (k *simCall) attempt() {
 	}
 
 	delay := time.Duration(20+w.rng.IntN(2000)) * time.Microsecond
-	if !w.calm && w.rng.Float64() < w.faulty.slow/2 {
+	if !w.faultsOff && w.rng.Float64() < w.faulty.slow/2 {
 		delay += time.Duration(w.rng.IntN(2500)) * time.Millisecond
 	}
 	w.after(delay, func() {
@@ -341,9 +341,9 @@ func (n *simNode) readStore(id partition.ID, term partition.Term, key []byte, do
 	if d := n.disk[id]; d != nil {
 		state.Record, state.Found = d.data[string(key)]
 	}
-	life := n.life
+	runID := n.runID
 	n.w.after(time.Duration(n.w.rng.IntN(3000))*time.Microsecond, func() {
-		if n.life != life {
+		if n.runID != runID {
 			return
 		}
 		n.whenAwake(func() {
@@ -386,7 +386,7 @@ func (n *simNode) expire(id partition.ID, key []byte, done func(error)) {
 }
 
 // anyAdd returns a random increment or decrement, often with a bound.
-func (w *world) anyAdd() partition.Add {
+func (w *simulation) anyAdd() partition.Add {
 	add := partition.Add{By: 1}
 	limit := int64(w.nextOp) - int64(w.rng.IntN(20))
 	if w.rng.IntN(3) == 0 {

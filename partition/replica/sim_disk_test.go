@@ -23,7 +23,7 @@ type diskReplica struct {
 	compacted []partition.LogRecord
 	floor     partition.EntryID
 	// corrupt makes the replica unreadable until a transfer replaces it.
-	damaged bool
+	corrupt bool
 }
 
 func (d *diskReplica) clone() *diskReplica {
@@ -154,7 +154,7 @@ func (n *simNode) commit(ws []Write) {
 		if n.w.txns != nil {
 			n.w.txns.oracle.checkLogEnd(n, wr.Partition, d.last())
 		}
-		if wr.Chunk != nil && d.missing == nil && !d.damaged {
+		if wr.Chunk != nil && d.missing == nil && !d.corrupt {
 			n.w.checkReplay(n, wr.Partition, d)
 		}
 	}
@@ -277,7 +277,7 @@ func (v *simView) read(job Job, h *partition.TransferHead) {
 // unreadable reports whether a replica is corrupt, and if so reports the corruption to the Node.
 func (n *simNode) unreadable(id partition.ID) bool {
 	d := n.disk[id]
-	if d == nil || !d.damaged {
+	if d == nil || !d.corrupt {
 		return false
 	}
 	n.input(func(now health.Instant) { n.core.ReportDamage(id) })

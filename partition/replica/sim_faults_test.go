@@ -18,8 +18,8 @@ type faults struct {
 }
 
 // disturb injects one fault and schedules the next.
-func (w *world) disturb() {
-	if w.calm {
+func (w *simulation) disturb() {
+	if w.faultsOff {
 		return
 	}
 
@@ -31,9 +31,9 @@ func (w *world) disturb() {
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	switch w.rng.IntN(23) {
 	case 21, 22:
-		sickness := sicknesses[w.rng.IntN(len(sicknesses))]
-		w.logf("node %d is sick: %s", n.id, sickness.name)
-		sickness.afflict(n, time.Duration(1500+w.rng.IntN(2000))*time.Millisecond, func() bool { return w.calm })
+		grayFailure := grayFailures[w.rng.IntN(len(grayFailures))]
+		w.logf("node %d is sick: %s", n.id, grayFailure.name)
+		grayFailure.injectEvery(n, time.Duration(1500+w.rng.IntN(2000))*time.Millisecond, func() bool { return w.faultsOff })
 	case 19, 20:
 		w.raft.markDown(n)
 	case 18:
@@ -48,7 +48,7 @@ func (w *world) disturb() {
 	case 14:
 		w.fillDisk(n)
 	case 13:
-		w.damageRunning(n)
+		w.corruptRunning(n)
 	case 10, 11:
 		w.isolate(n, time.Duration(1500+w.rng.IntN(2500))*time.Millisecond)
 	case 0, 1:
@@ -90,14 +90,14 @@ func (w *world) disturb() {
 }
 
 // grayFailure is a persistent or recurring fault that makes a node slow.
-type sickness struct {
+type grayFailure struct {
 	name   string
 	cause  health.Reason
 	period time.Duration // typical time between occurrences
-	bout   func(n *simNode, period time.Duration)
+	inject func(n *simNode, period time.Duration)
 }
 
-var sicknesses = []sickness{
+var grayFailures = []grayFailure{
 	{"freezes", health.Pauses, 3 * time.Second, func(n *simNode, _ time.Duration) { n.pause(800*time.Millisecond, false) }},
 	{"throttled", health.Pauses, 340 * time.Millisecond, func(n *simNode, period time.Duration) { n.pause(period*9/10, false) }},
 	{"slow fsyncs", health.SlowDisk, time.Second, func(n *simNode, period time.Duration) {
@@ -119,24 +119,24 @@ var sicknesses = []sickness{
 	}},
 }
 
-// injectEvery injects the fault into a node once per period, until isCured returns true.
-func (s sickness) afflict(n *simNode, period time.Duration, isCured func() bool) {
-	if !isCured() {
-		s.bout(n, period)
-		n.w.after(period, func() { s.afflict(n, period, isCured) })
+// injectEvery injects the fault into a node once per period, until hasEnded returns true.
+func (s grayFailure) injectEvery(n *simNode, period time.Duration, hasEnded func() bool) {
+	if !hasEnded() {
+		s.inject(n, period)
+		n.w.after(period, func() { s.injectEvery(n, period, hasEnded) })
 	}
 }
 
 // fillDisk makes a node's disk nearly full for a while.
-func (w *world) fillDisk(n *simNode) {
+func (w *simulation) fillDisk(n *simNode) {
 	if n.core == nil {
 		return
 	}
-	d, life := time.Duration(w.rng.IntN(5000))*time.Millisecond, n.life
+	d, runID := time.Duration(w.rng.IntN(5000))*time.Millisecond, n.runID
 	w.logf("node %d is full for %v", n.id, d)
 	n.input(func(now health.Instant) { n.core.SetFull(true, now) })
 	w.after(d, func() {
-		if n.life == life {
+		if n.runID == runID {
 			n.input(func(now health.Instant) { n.core.SetFull(false, now) })
 		}
 	})
@@ -144,12 +144,12 @@ func (w *world) fillDisk(n *simNode) {
 
 // pauseClients stops new operations for a while, so that later writes cannot mask work that the protocol left
 // unfinished.
-func (w *world) pauseClients() {
-	w.quietUntil = w.now + time.Duration(w.rng.IntN(3000))*time.Millisecond
+func (w *simulation) pauseClients() {
+	w.clientsPausedUntil = w.now + time.Duration(w.rng.IntN(3000))*time.Millisecond
 }
 
 // isolate cuts a node off from all others for d. Raft traffic is not affected.
-func (w *world) isolate(n *simNode, d time.Duration) {
+func (w *simulation) isolate(n *simNode, d time.Duration) {
 	w.logf("node %d isolated for %v", n.id, d)
 	for _, m := range w.nodes {
 		for _, pair := range [][2]partition.NodeID{{n.id, m.id}, {m.id, n.id}} {
@@ -160,7 +160,7 @@ func (w *world) isolate(n *simNode, d time.Duration) {
 }
 
 // blackholePath drops large messages for a while, either to a node, from it, or both.
-func (w *world) blackholePath(n *simNode) {
+func (w *simulation) blackholePath(n *simNode) {
 	d, which := time.Duration(w.rng.IntN(6000))*time.Millisecond, w.rng.IntN(3)
 	w.logf("large messages of node %d are lost for %v, case %d", n.id, d, which)
 	for _, m := range w.nodes {
@@ -173,16 +173,16 @@ func (w *world) blackholePath(n *simNode) {
 	}
 }
 
-// damageReplica corrupts a node's replica of a partition. It does nothing and returns false if that could lose data,
+// corruptReplica corrupts a node's replica of a partition. It does nothing and returns false if that could lose data,
 // for example if another in-sync replica is corrupt, or a pending proposal could make this replica the last.
-func (w *world) damageReplica(n *simNode, id partition.ID) bool {
+func (w *simulation) corruptReplica(n *simNode, id partition.ID) bool {
 	d := n.disk[id]
 	row := &w.raft.latest().Table[id]
-	if w.restore.node != nil || d == nil || d.damaged || !slices.ContainsFunc(row.InSync, func(o partition.NodeID) bool { return o != n.id }) {
+	if w.restore.node != nil || d == nil || d.corrupt || !slices.ContainsFunc(row.InSync, func(o partition.NodeID) bool { return o != n.id }) {
 		return false
 	}
 	for _, other := range row.InSync {
-		if o := w.node(other).disk[id]; other != n.id && (o == nil || o.damaged) {
+		if o := w.node(other).disk[id]; other != n.id && (o == nil || o.corrupt) {
 			return false
 		}
 	}
@@ -193,27 +193,27 @@ func (w *world) damageReplica(n *simNode, id partition.ID) bool {
 		}
 	}
 	w.logf("node %d finds its replica of partition %d damaged", n.id, id)
-	d.damaged = true
+	d.corrupt = true
 	clear(d.data)
 	return true
 }
 
-// damageAtStart may corrupt a replica of a node that is about to start. The node detects the corruption at startup.
-func (w *world) damageAtStart(n *simNode) {
-	if !w.calm && n.inc > 1 && w.rng.IntN(4) == 0 {
-		w.damageReplica(n, partition.ID(w.rng.IntN(simPartitions)))
+// corruptAtStart may corrupt a replica of a node that is about to start. The node detects the corruption at startup.
+func (w *simulation) corruptAtStart(n *simNode) {
+	if !w.faultsOff && n.inc > 1 && w.rng.IntN(4) == 0 {
+		w.corruptReplica(n, partition.ID(w.rng.IntN(simPartitions)))
 	}
 	for _, d := range n.disk {
-		if d.damaged {
+		if d.corrupt {
 			d.missing = &partition.Missing{Everything: true}
 		}
 	}
 }
 
-// damageRunning corrupts a replica of a running node, and reports the corruption to its Node.
-func (w *world) damageRunning(n *simNode) {
-	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageReplica(n, id) {
-		w.oracle.damaged++
+// corruptRunning corrupts a replica of a running node, and reports the corruption to its Node.
+func (w *simulation) corruptRunning(n *simNode) {
+	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.corruptReplica(n, id) {
+		w.oracle.corrupt++
 		n.input(func(now health.Instant) { n.core.ReportDamage(id) })
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"pipelinedht/partition"
 )
 
-// faultFreeWorld returns a simulated cluster without faults or zones.
-func faultFreeWorld(seed uint64) *world {
-	w := newWorld(seed)
-	w.faulty, w.calm, w.chunkTime = faults{}, true, 0
+// faultFreeCluster returns a simulated cluster without faults or zones.
+func faultFreeCluster(seed uint64) *simulation {
+	w := newSimulation(seed)
+	w.faulty, w.faultsOff, w.chunkTime = faults{}, true, 0
 	for i := range w.nodes {
 		w.raft.latest().Peers[i].Zone = ""
 	}
@@ -19,7 +19,7 @@ func faultFreeWorld(seed uint64) *world {
 }
 
 // waitUntil runs the simulation until done returns true. It fails the test after a simulated minute.
-func (w *world) waitUntil(t *testing.T, what string, done func() bool) {
+func (w *simulation) waitUntil(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	for end := w.now + time.Minute; !done(); {
 		if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
@@ -33,7 +33,7 @@ func (w *world) waitUntil(t *testing.T, what string, done func() bool) {
 }
 
 // settled reports whether all nodes have the latest map, and every partition is settled and served.
-func (w *world) settled() bool {
+func (w *simulation) settled() bool {
 	m := w.raft.latest()
 	for _, n := range w.nodes {
 		if n.core == nil || n.core.m == nil || n.core.m.Version != m.Version || !n.core.up {
@@ -49,7 +49,7 @@ func (w *world) settled() bool {
 }
 
 // rolesOf returns how many partitions a node leads, and how many in-sync sets it is in.
-func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
+func rolesOf(w *simulation, id partition.NodeID) (leads, inSync int) {
 	for _, row := range w.raft.latest().Table {
 		if row.Primary == id {
 			leads++
@@ -62,8 +62,8 @@ func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
 }
 
 // withSpareReplicas returns a settled cluster in which each partition still accepts writes after losing one replica.
-func withSpareReplicas(t *testing.T, seed uint64) *world {
-	w := faultFreeWorld(seed)
+func withSpareReplicas(t *testing.T, seed uint64) *simulation {
+	w := faultFreeCluster(seed)
 	for i := range w.raft.latest().Table {
 		w.raft.latest().Table[i].MinInSync = simReplicas - 1
 	}
@@ -72,7 +72,7 @@ func withSpareReplicas(t *testing.T, seed uint64) *world {
 }
 
 // runFor runs the simulation for d.
-func (w *world) runFor(t *testing.T, d time.Duration) {
+func (w *simulation) runFor(t *testing.T, d time.Duration) {
 	t.Helper()
 	if err := w.runUntil(w.now + d); err != nil {
 		t.Fatal(err)

@@ -28,7 +28,7 @@ import (
 // T1 to T11 are those of package txn: see sim_txn_oracle_test.go.
 
 // check verifies the invariants that must hold after every event.
-func (w *world) check() {
+func (w *simulation) check() {
 	w.observe()
 	m := w.raft.latest()
 	for id := range m.Table {
@@ -46,7 +46,7 @@ func (w *world) check() {
 
 // checkRow verifies that the primary is in sync, and that every in-sync replica is complete and has all committed
 // entries (invariants 1, 2 and 9).
-func (w *world) checkRow(id partition.ID, row *partition.Row) {
+func (w *simulation) checkRow(id partition.ID, row *partition.Row) {
 	t := w.oracle
 	if !slices.Contains(row.InSync, row.Primary) {
 		t.fail("invariant 1: partition %d: primary %d is not in %v", id, row.Primary, row.InSync)
@@ -61,7 +61,7 @@ func (w *world) checkRow(id partition.ID, row *partition.Row) {
 			}
 			continue
 		}
-		if d.damaged {
+		if d.corrupt {
 			continue
 		}
 
@@ -80,7 +80,7 @@ func (w *world) checkRow(id partition.ID, row *partition.Row) {
 
 // checkNode verifies that a node cannot serve stale reads, and that takeover delays cover its leases (invariants 4 and
 // 5).
-func (w *world) checkNode(n *simNode) {
+func (w *simulation) checkNode(n *simNode) {
 	t := w.oracle
 	now := n.clock()
 	for _, r := range n.core.replicas {
@@ -116,7 +116,7 @@ func (w *world) checkNode(n *simNode) {
 }
 
 // checkSummary verifies that a read of any key would succeed in each partition that Contended reports as uncontended.
-func (w *world) checkSummary(n *Node) {
+func (w *simulation) checkSummary(n *Node) {
 	contended, ok := n.Contended(n.m.Version, nil, nil, n.now)
 	for id := range partition.ID(len(n.m.Table)) {
 		row := &n.m.Table[id]
@@ -132,20 +132,20 @@ func (w *world) checkSummary(n *Node) {
 }
 
 // checkRecovered verifies that all in-sync replicas have the primary's log after recovery (invariant 8).
-func (w *world) checkRecovered(n *simNode, r *localReplica) {
+func (w *simulation) checkRecovered(n *simNode, r *localReplica) {
 	for _, id := range r.row.InSync {
 		d := w.node(id).disk[r.id]
-		if d != nil && d.damaged {
+		if d != nil && d.corrupt {
 			continue // the replica was corrupted after its Report, and has yet to announce that
 		}
-		if r.log.Last.Seq > 0 && (d == nil || d.last() != r.primary.window.base) {
+		if r.log.Last.Seq > 0 && (d == nil || d.last() != r.primary.logTail.base) {
 			w.oracle.fail("invariant 8: node %d recovered partition %d at %v, node %d is not there", n.id, r.id, r.log.Last, id)
 		}
 	}
 }
 
 // checkReplay verifies that a replica's data equals the replay of its log (invariant 7).
-func (w *world) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
+func (w *simulation) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
 	w.oracle.transfers++
 	want, ok := w.oracle.replay(id, d.last())
 	if !ok {
@@ -156,7 +156,7 @@ func (w *world) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
 }
 
 // checkEnd verifies that the cluster has converged after the faults (invariant 15).
-func (w *world) checkEnd() error {
+func (w *simulation) checkEnd() error {
 	m := w.raft.latest()
 	for id := range m.Table {
 		row := &m.Table[id]

@@ -14,7 +14,7 @@ import (
 // it pauses and restarts, and it finally dies. Throughout, the other nodes must serve every partition, and no in-sync
 // set may consist only of faulty nodes.
 type minority struct {
-	*world
+	*simulation
 	inside, outside []*simNode
 	// wholeLinks makes each network fault affect all of the minority's links, including Raft's. Otherwise a partition
 	// with only two replicas cannot tell which of them is isolated.
@@ -30,7 +30,7 @@ const (
 )
 
 func newMinority(seed uint64) *minority {
-	m := &minority{world: faultFreeWorld(seed)}
+	m := &minority{simulation: faultFreeCluster(seed)}
 	first := m.raft.latest() // safe to modify, because no node has seen this map yet
 	first.Level = []partition.Level{partition.SpreadLevel, partition.NewestLevel}[seed/2%2]
 	if m.rng.IntN(2) == 0 {
@@ -55,7 +55,7 @@ func newMinority(seed uint64) *minority {
 		}
 		row.Primary, row.InSync, row.MinInSync = row.Target[0], slices.Sorted(slices.Values(row.Target)), replicas-1
 
-		client := &simClient{w: m.world, id: len(m.clients), only: []partition.ID{partition.ID(i)}}
+		client := &simClient{w: m.simulation, id: len(m.clients), only: []partition.ID{partition.ID(i)}}
 		m.clients = append(m.clients, client)
 		m.after(0, client.next)
 	}
@@ -179,11 +179,11 @@ func (m *minority) play() (longest time.Duration, err error) {
 func TestEveryHistoryWithFaultyMinorityIsServed(t *testing.T) {
 	longest := make(chan time.Duration, 1)
 	longest <- 0
-	playHistories(t, 4, func(seed uint64) (*world, error) {
+	playHistories(t, 4, func(seed uint64) (*simulation, error) {
 		m := newMinority(seed)
 		gap, err := m.play()
 		longest <- max(<-longest, gap)
-		return m.world, err
+		return m.simulation, err
 	})
 	t.Logf("the longest time without service: %v", <-longest)
 }

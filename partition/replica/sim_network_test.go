@@ -15,7 +15,7 @@ type simConn struct {
 }
 
 // breakConnections loses all messages in flight, and reports that to the nodes.
-func (w *world) breakConnections() {
+func (w *simulation) breakConnections() {
 	w.broken++
 	for _, n := range w.nodes {
 		for _, m := range w.nodes {
@@ -26,7 +26,7 @@ func (w *world) breakConnections() {
 
 // jams reports whether a message is lost in an MTU black hole. A large message blocks its connection, so later messages
 // are lost too, until the connection breaks.
-func (w *world) jams(from *simNode, line simConn, size int) bool {
+func (w *simulation) jams(from *simNode, line simConn, size int) bool {
 	if w.now < w.jammed[line] {
 		return true
 	}
@@ -34,9 +34,9 @@ func (w *world) jams(from *simNode, line simConn, size int) bool {
 		return false
 	}
 	w.jammed[line] = w.now + simBreak
-	life := from.life
+	runID := from.runID
 	w.after(simBreak, func() {
-		if from.life == life {
+		if from.runID == runID {
 			from.whenAwake(func() { from.input(func(now health.Instant) { from.core.ReportMessageLoss(line.to, now) }) })
 		}
 	})
@@ -44,8 +44,8 @@ func (w *world) jams(from *simNode, line simConn, size int) bool {
 }
 
 // transmit sends a message. It sometimes splits a batch, so that faults affect its partitions independently.
-func (w *world) transmit(from *simNode, out Outbound) {
-	if w.calm || w.rng.IntN(3) > 0 {
+func (w *simulation) transmit(from *simNode, out Outbound) {
+	if w.faultsOff || w.rng.IntN(3) > 0 {
 		w.deliver(from, out)
 		return
 	}
@@ -71,20 +71,20 @@ func splitBatch(m Message) (single []Message) {
 }
 
 // deliver schedules the arrival of a message, or loses it.
-func (w *world) deliver(from *simNode, out Outbound) {
+func (w *simulation) deliver(from *simNode, out Outbound) {
 	to := w.node(out.To)
-	inc, life, before := from.inc, to.life, w.broken
+	inc, runID, before := from.inc, to.runID, w.broken
 	wire := slices.Concat(EncodeMessage(out.Message)...)
-	if w.cuts[[2]partition.NodeID{from.id, out.To}] || !w.calm && w.rng.Float64() < w.faulty.drop ||
+	if w.cuts[[2]partition.NodeID{from.id, out.To}] || !w.faultsOff && w.rng.Float64() < w.faulty.drop ||
 		w.jams(from, simConn{from.id, out.To, out.Lane}, len(wire)) {
 		return
 	}
 
 	delay := time.Duration(50+w.rng.IntN(3000))*time.Microsecond + from.distance + to.distance
-	if !w.calm && w.rng.Float64() < w.faulty.slow {
+	if !w.faultsOff && w.rng.Float64() < w.faulty.slow {
 		delay += time.Duration(w.rng.IntN(2000)) * time.Millisecond
 	}
-	if w.calm { // without faults, a connection delivers in order
+	if w.faultsOff { // without faults, a connection delivers in order
 		line := simConn{from.id, out.To, out.Lane}
 		arrives := max(w.now+delay, w.lastArrival[line]+1, w.held[[2]partition.NodeID{from.id, out.To}])
 		if w.rate > 0 {
@@ -94,7 +94,7 @@ func (w *world) deliver(from *simNode, out Outbound) {
 	}
 
 	deliver := func() {
-		if to.life != life || w.broken != before {
+		if to.runID != runID || w.broken != before {
 			return // the receiver has restarted, or the connection has broken
 		}
 		m, err := DecodeMessage(slices.Clone(wire))
@@ -118,12 +118,12 @@ func (w *world) deliver(from *simNode, out Outbound) {
 	}
 
 	w.after(delay, deliver)
-	if _, ok := out.Message.(*AckBatch); ok && !w.calm && w.rng.Float64() < w.faulty.late {
+	if _, ok := out.Message.(*AckBatch); ok && !w.faultsOff && w.rng.Float64() < w.faulty.late {
 		late := delay + time.Duration(w.rng.IntN(8000))*time.Millisecond
 		w.lastLate = max(w.lastLate, w.now+late)
 		w.after(late, deliver)
 	}
-	if !w.calm && w.rng.Float64() < w.faulty.duplicate {
+	if !w.faultsOff && w.rng.Float64() < w.faulty.duplicate {
 		w.after(delay+time.Duration(w.rng.IntN(1500))*time.Millisecond, deliver)
 	}
 }

@@ -20,33 +20,33 @@ const expirer = 2000
 
 // simNode is a process with a disk and a clock of its own.
 type simNode struct {
-	w    *world
+	w    *simulation
 	id   partition.NodeID
 	disk map[partition.ID]*diskReplica
 	inc  partition.Incarnation
 
-	core         *Node // nil while crashed
-	life         int   // incremented at each start and crash, to invalidate scheduled events
-	dead         bool  // the node is not restarted automatically
-	offset       time.Duration
-	rate         float64
-	pausedUntil  time.Duration
-	stoppedAt    time.Duration // when the node's clock stalled; 0 while it runs
-	raftCutUntil time.Duration
-	mapIndex     int // index of the node's current map in simRaft.maps
-	polling      bool
-	hearsNoMaps  bool          // the node receives no maps, although its proposals reach Raft
-	lastContact  time.Duration // when the Raft leader last reached the node
-	markedDown   bool          // the node stays marked down even if it responds
-	storing      bool
-	sending      bool
-	hasWrites    bool
-	lag          time.Duration // extra latency of every store batch
-	hungUntil    time.Duration // the disk hangs until this time
-	distance     time.Duration // extra latency of every message to or from the node
-	views        map[uint64]*simView
-	waiting      map[Ticket]func(Completion)
-	lastTicket   Ticket
+	core           *Node // nil while crashed
+	runID          int   // incremented at each start and crash, to invalidate scheduled events
+	dead           bool  // the node is not restarted automatically
+	offset         time.Duration
+	rate           float64
+	pausedUntil    time.Duration
+	stoppedAt      time.Duration // when the node's clock stalled; 0 while it runs
+	raftCutUntil   time.Duration
+	mapIndex       int // index of the node's current map in simRaft.maps
+	polling        bool
+	receivesNoMaps bool          // the node receives no maps, although its proposals reach Raft
+	lastContact    time.Duration // when the Raft leader last reached the node
+	markedDown     bool          // the node stays marked down even if it responds
+	storing        bool
+	sending        bool
+	hasWrites      bool
+	lag            time.Duration // extra latency of every store batch
+	hungUntil      time.Duration // the disk hangs until this time
+	distance       time.Duration // extra latency of every message to or from the node
+	views          map[uint64]*simView
+	waiting        map[Ticket]func(Completion)
+	lastTicket     Ticket
 
 	sessions  []*simSession           // transaction coordinators running on this node
 	finishing map[partition.OpID]bool // overdue attempts that this node is finishing
@@ -91,9 +91,9 @@ func (n *simNode) config() Config {
 
 func (n *simNode) start() {
 	n.inc++
-	n.life++
+	n.runID++
 	n.w.logf("node %d starts, incarnation %d", n.id, n.inc)
-	n.w.damageAtStart(n)
+	n.w.corruptAtStart(n)
 	positions := map[partition.ID]partition.Position{}
 	for id, d := range n.disk {
 		positions[id] = d.position()
@@ -103,11 +103,11 @@ func (n *simNode) start() {
 	n.waiting, n.finishing = map[Ticket]func(Completion){}, map[partition.OpID]bool{}
 	n.sending, n.storing, n.polling, n.hasWrites = false, false, false, false
 	n.mapIndex = n.w.rng.IntN(n.mapIndex + 1) // Raft may replay from a snapshot
-	life := n.life
-	n.w.after(0, func() { n.tick(life) })
-	n.w.after(0, func() { n.expireAll(life) })
-	n.w.after(0, func() { n.probeStore(life) })
-	n.proposeUp(life)
+	runID := n.runID
+	n.w.after(0, func() { n.tick(runID) })
+	n.w.after(0, func() { n.expireAll(runID) })
+	n.w.after(0, func() { n.probeStore(runID) })
+	n.proposeUp(runID)
 	n.pollMaps()
 }
 
@@ -134,13 +134,13 @@ func (n *simNode) startClock() {
 }
 
 // proposeUp retries "peer up" until Raft has applied it.
-func (n *simNode) proposeUp(life int) {
+func (n *simNode) proposeUp(runID int) {
 	n.w.after(time.Duration(1+n.w.rng.IntN(100))*time.Millisecond, func() {
-		if n.life != life || n.core == nil {
+		if n.runID != runID || n.core == nil {
 			return
 		}
 		if !n.w.raft.reaches(n) || !n.w.raft.peerUp(n.id, n.inc) {
-			n.proposeUp(life)
+			n.proposeUp(runID)
 		}
 	})
 }
@@ -151,7 +151,7 @@ func (n *simNode) crash() {
 	}
 	n.w.logf("node %d crashes", n.id)
 	n.core = nil
-	n.life++
+	n.runID++
 	for _, t := range slices.Sorted(maps.Keys(n.waiting)) { // sorted, to keep the run deterministic
 		n.waiting[t](Completion{Err: partition.ErrUnknown})
 	}
@@ -173,11 +173,11 @@ func (n *simNode) stop(timeout time.Duration) {
 	}
 	n.w.logf("node %d is to stop", n.id)
 	n.input(n.core.Drain)
-	life, until := n.life, n.w.now+timeout
+	runID, until := n.runID, n.w.now+timeout
 	var look func()
 	look = func() {
 		switch {
-		case n.life != life:
+		case n.runID != runID:
 		case n.w.now >= until || n.core.IsDrained(n.clock()):
 			n.crash()
 		default:
@@ -187,8 +187,8 @@ func (n *simNode) stop(timeout time.Duration) {
 	look()
 }
 
-func (n *simNode) tick(life int) {
-	if n.life != life {
+func (n *simNode) tick(runID int) {
+	if n.runID != runID {
 		return
 	}
 	n.whenAwake(func() {
@@ -196,31 +196,31 @@ func (n *simNode) tick(life int) {
 			n.tickTransactions()
 		}
 	})
-	n.w.after(50*time.Millisecond, func() { n.tick(life) })
+	n.w.after(50*time.Millisecond, func() { n.tick(runID) })
 }
 
 // probeStore measures the disk periodically.
-func (n *simNode) probeStore(life int) {
+func (n *simNode) probeStore(runID int) {
 	took := n.lag + time.Duration(n.w.rng.IntN(3000))*time.Microsecond
 	n.w.after(took, func() {
-		if n.life != life {
+		if n.runID != runID {
 			return
 		}
 		n.whenAwake(func() { n.input(func(now health.Instant) { n.core.ReportDiskLatency(took, now) }) })
-		n.w.after(5*time.Second, func() { n.probeStore(life) }) // as package host does
+		n.w.after(5*time.Second, func() { n.probeStore(runID) }) // as package host does
 	})
 }
 
 // expireAll periodically deletes the expired values of the partitions that the node leads.
-func (n *simNode) expireAll(life int) {
-	if n.life != life {
+func (n *simNode) expireAll(runID int) {
+	if n.runID != runID {
 		return
 	}
 	n.whenAwake(func() {
 		now := n.core.Time(n.clock())
 		for _, id := range slices.Sorted(maps.Keys(n.disk)) { // sorted, to keep the run deterministic
 			d := n.disk[id]
-			if n.w.quiet || d.damaged || now == 0 {
+			if n.w.clientsStopped || d.corrupt || now == 0 {
 				continue
 			}
 			for _, key := range slices.Sorted(maps.Keys(d.data)) {
@@ -230,18 +230,18 @@ func (n *simNode) expireAll(life int) {
 			}
 		}
 	})
-	n.w.after(500*time.Millisecond, func() { n.expireAll(life) })
+	n.w.after(500*time.Millisecond, func() { n.expireAll(runID) })
 }
 
 // whenAwake runs fn now, or when the node's pause ends. fn does not run if the node crashes first.
 func (n *simNode) whenAwake(fn func()) {
-	life := n.life
+	runID := n.runID
 	if n.core == nil {
 		return
 	}
 	if n.w.now < n.pausedUntil {
 		n.w.after(n.pausedUntil-n.w.now, func() {
-			if n.life == life {
+			if n.runID == runID {
 				fn()
 			}
 		})
@@ -252,9 +252,9 @@ func (n *simNode) whenAwake(fn func()) {
 
 // after runs fn once d has passed and the node is not paused, unless the node crashes first.
 func (n *simNode) after(d time.Duration, fn func()) {
-	life := n.life
+	runID := n.runID
 	n.w.after(d, func() {
-		if n.life == life {
+		if n.runID == runID {
 			n.whenAwake(fn)
 		}
 	})
@@ -270,7 +270,7 @@ func (n *simNode) input(step func(now health.Instant)) {
 }
 
 func (n *simNode) handleReady() {
-	w, life := n.w, n.life
+	w, runID := n.w, n.runID
 	r := n.core.Ready()
 	n.hasWrites = r.Writes
 	if r.Messages {
@@ -300,14 +300,14 @@ func (n *simNode) handleReady() {
 			wait += w.chunkTime
 		}
 		w.after(wait, func() {
-			if n.life == life {
+			if n.runID == runID {
 				n.whenAwake(func() { n.runJob(job) })
 			}
 		})
 	}
 
 	if len(r.Changes) > 0 {
-		n.proposeChanges(life, r.Changes, false)
+		n.proposeChanges(runID, r.Changes, false)
 	}
 	n.store()
 }
@@ -317,10 +317,10 @@ func (n *simNode) send() {
 	if n.sending {
 		return
 	}
-	w, life := n.w, n.life
+	w, runID := n.w, n.runID
 	n.sending = true
 	w.after(time.Duration(w.rng.IntN(200))*time.Microsecond, func() {
-		if n.life != life {
+		if n.runID != runID {
 			return
 		}
 		n.whenAwake(func() {
@@ -338,10 +338,10 @@ func (n *simNode) store() {
 		return
 	}
 
-	w, life := n.w, n.life
+	w, runID := n.w, n.runID
 	n.storing = true
 	w.after(time.Duration(w.rng.IntN(200))*time.Microsecond, func() {
-		if n.life != life {
+		if n.runID != runID {
 			return
 		}
 		n.whenAwake(func() {
@@ -349,7 +349,7 @@ func (n *simNode) store() {
 			n.hasWrites = false
 
 			took := time.Duration(100+w.rng.IntN(3000)) * time.Microsecond
-			if !w.calm && w.rng.Float64() < w.faulty.stall {
+			if !w.faultsOff && w.rng.Float64() < w.faulty.stall {
 				took = time.Duration(w.rng.IntN(2000)) * time.Millisecond
 			}
 			took += n.lag + max(n.hungUntil-w.now, 0)
@@ -357,12 +357,12 @@ func (n *simNode) store() {
 
 			// The batch is durable some time before the process learns of it. A crash may come before or after that.
 			w.after(durable, func() {
-				if n.life == life || n.life == life+1 && w.rng.IntN(2) == 0 {
+				if n.runID == runID || n.runID == runID+1 && w.rng.IntN(2) == 0 {
 					n.commit(writes)
 				}
 			})
 			w.after(took, func() {
-				if n.life == life {
+				if n.runID == runID {
 					n.whenAwake(func() {
 						n.storing = false
 						n.input(func(now health.Instant) { n.core.Stored(writes, now) })
@@ -374,33 +374,33 @@ func (n *simNode) store() {
 }
 
 // proposeChanges retries changes until Raft has applied them, and calls Resolved once this node has that map.
-func (n *simNode) proposeChanges(life int, changes []partition.Change, applied bool) {
+func (n *simNode) proposeChanges(runID int, changes []partition.Change, applied bool) {
 	w := n.w
 	w.after(time.Duration(1+w.rng.IntN(30))*time.Millisecond, func() {
-		if n.life != life {
+		if n.runID != runID {
 			// The node has crashed. Its proposal may still arrive, unless that could leave only a corrupt replica in
 			// sync.
-			if !applied && w.rng.IntN(2) == 0 && !n.damaged() {
-				w.raft.change(n.id, n.incAt(life), changes)
+			if !applied && w.rng.IntN(2) == 0 && !n.corrupt() {
+				w.raft.change(n.id, n.incAt(runID), changes)
 			}
 			return
 		}
-		if !w.raft.reaches(n) || !w.calm && w.rng.Float64() < w.faulty.lost {
+		if !w.raft.reaches(n) || !w.faultsOff && w.rng.Float64() < w.faulty.lost {
 			again := time.Duration(w.rng.IntN(1000)) * time.Millisecond
-			w.after(again, func() { n.proposeChanges(life, changes, applied) })
+			w.after(again, func() { n.proposeChanges(runID, changes, applied) })
 			return
 		}
 		w.raft.change(n.id, n.inc, changes)
 		at := len(w.raft.maps) - 1
-		n.resolveAt(life, at)
+		n.resolveAt(runID, at)
 	})
 }
 
 func (n *simNode) isUnfit() bool { return n.core != nil && n.core.health.Fitness() != health.Fit }
 
-func (n *simNode) damaged() bool {
+func (n *simNode) corrupt() bool {
 	for _, d := range n.disk {
-		if d.damaged {
+		if d.corrupt {
 			return true
 		}
 	}
@@ -408,16 +408,16 @@ func (n *simNode) damaged() bool {
 }
 
 // incAt returns the incarnation that the node had when simNode.runID had the given value.
-func (n *simNode) incAt(life int) partition.Incarnation {
-	return partition.Incarnation((life + 1) / 2)
+func (n *simNode) incAt(runID int) partition.Incarnation {
+	return partition.Incarnation((runID + 1) / 2)
 }
 
-func (n *simNode) resolveAt(life, index int) {
+func (n *simNode) resolveAt(runID, index int) {
 	n.w.after(time.Duration(1+n.w.rng.IntN(20))*time.Millisecond, func() {
 		switch {
-		case n.life != life:
+		case n.runID != runID:
 		case n.mapIndex < index:
-			n.resolveAt(life, index)
+			n.resolveAt(runID, index)
 		default:
 			n.whenAwake(func() { n.input(n.core.Resolved) })
 		}
@@ -432,21 +432,21 @@ func (n *simNode) pollMaps() {
 	}
 
 	n.polling = true
-	life := n.life
+	runID := n.runID
 	delay := time.Duration(1+w.rng.IntN(20)) * time.Millisecond
-	if !w.calm && w.rng.IntN(10) == 0 {
+	if !w.faultsOff && w.rng.IntN(10) == 0 {
 		delay = time.Duration(w.rng.IntN(int(maxMapDelay.Milliseconds()))) * time.Millisecond
 	}
 
 	w.after(delay, func() {
-		if n.life != life {
+		if n.runID != runID {
 			return
 		}
 		n.whenAwake(func() {
 			latest := len(w.raft.maps) - 1
 			n.polling, w.idle = false, n.mapIndex == latest && n.core.m != nil
 			if !w.idle {
-				if w.raft.reaches(n) && !n.hearsNoMaps {
+				if w.raft.reaches(n) && !n.receivesNoMaps {
 					n.mapIndex = min(latest, n.mapIndex+1+w.rng.IntN(3))
 					n.input(func(now health.Instant) { n.core.SetMap(w.raft.maps[n.mapIndex], now) })
 				}

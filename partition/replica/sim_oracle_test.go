@@ -34,7 +34,7 @@ type oracle struct {
 	adds       int // committed adds
 	failedAdds int
 	transfers  int
-	damaged    int // corrupt replicas found by a running node
+	corrupt    int // corrupt replicas found by a running node
 	// compactedDeltas counts the deltas read from a compacted log. snapshots counts the snapshots sent to each replica.
 	compactedDeltas int
 	snapshots       map[snapshotTo]int
@@ -156,7 +156,7 @@ func (t *oracle) isReplay(data, replayed map[string]partition.Record) bool {
 }
 
 // observe extends the committed history with the entries that primaries have committed since the last call.
-func (w *world) observe() {
+func (w *simulation) observe() {
 	t := w.oracle
 	for _, n := range w.nodes {
 		if n.core == nil {
@@ -182,7 +182,7 @@ func (w *world) observe() {
 
 // recordCommit adds one entry to the committed history. It verifies that all in-sync replicas have stored the entry,
 // and that its operation takes effect at most once (invariants 3 and 11).
-func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
+func (w *simulation) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
 	t := w.oracle
 	at, ok := n.disk[r.id].idAt(seq)
 	l, known := t.entries[r.id][at]
@@ -281,7 +281,7 @@ func (t *oracle) lastCommitted(id partition.ID, key []byte) (last committedEntry
 }
 
 // checkExpired verifies that no value expires early.
-func (t *oracle) checkExpired(w *world, id partition.ID, e *partition.Entry) {
+func (t *oracle) checkExpired(w *simulation, id partition.ID, e *partition.Entry) {
 	t.expired++
 	f, ok := t.lastCommitted(id, e.Key)
 	l, ends := t.lifetimes[f.entry.Op]
@@ -294,7 +294,7 @@ func (t *oracle) checkExpired(w *world, id partition.ID, e *partition.Entry) {
 }
 
 // checkRead verifies that a read is linearizable (invariant 14), and returned no long-expired value.
-func (t *oracle) checkRead(w *world, k *simCall, found bool, stamp partition.Stamp) {
+func (t *oracle) checkRead(w *simulation, k *simCall, found bool, stamp partition.Stamp) {
 	t.reads++
 	t.lastRead[k.partition] = w.now
 	if f, ok := t.lastCommitted(k.partition, k.op.Key); ok && found && f.entry.Stamp == stamp {
@@ -339,7 +339,7 @@ func (t *oracle) checkMinInSync(n *simNode, op *partition.Op) {
 }
 
 // checkWrite verifies a write's outcome against the committed history.
-func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
+func (t *oracle) checkWrite(w *simulation, k *simCall, out partition.Outcome) {
 	t.writes++
 	for _, id := range k.ids {
 		at, ok := t.ops[id]

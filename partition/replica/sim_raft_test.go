@@ -13,7 +13,7 @@ type simRaft struct {
 	rng         *rand.Rand
 	maps        []*partition.Map
 	haltedUntil time.Duration
-	w           *world
+	w           *simulation
 }
 
 var simZones = []string{"a", "b", "c"}
@@ -125,9 +125,9 @@ func (a *simRaft) markDown(n *simNode) {
 	d := time.Duration(a.rng.IntN(5000)) * time.Millisecond
 	a.w.logf("node %d is down for the map for %v", n.id, d)
 	a.setState(n.id, partition.Down)
-	n.markedDown, n.hearsNoMaps = true, a.rng.IntN(2) == 0
+	n.markedDown, n.receivesNoMaps = true, a.rng.IntN(2) == 0
 	a.w.after(d, func() {
-		n.markedDown, n.hearsNoMaps = false, false
+		n.markedDown, n.receivesNoMaps = false, false
 		a.setState(n.id, partition.Active)
 	})
 }
@@ -181,7 +181,7 @@ func (a *simRaft) setTarget(id partition.ID, target []partition.NodeID) {
 }
 
 // moveTargets gives one partition a new target, as joins and leaves do.
-func (a *simRaft) moveTargets(w *world) {
+func (a *simRaft) moveTargets(w *simulation) {
 	m := a.next()
 	row := &m.Table[a.rng.IntN(len(m.Table))]
 	var ids []partition.NodeID

@@ -23,11 +23,11 @@ type restore struct {
 }
 
 // plan schedules the rollback of a random node's disk, towards the end of the faults.
-func (r *restore) plan(w *world) {
+func (r *restore) plan(w *simulation) {
 	r.node = w.nodes[w.rng.IntN(len(w.nodes))]
 	copied := time.Duration(w.rng.Int64N(int64(simFaults)))
 	w.after(copied, func() {
-		if w.calm { // faultFreeWorld has disabled faults
+		if w.faultsOff { // faultFreeCluster has disabled faults
 			return
 		}
 		w.logf("the disk of node %d is copied", r.node.id)
@@ -39,7 +39,7 @@ func (r *restore) plan(w *world) {
 	w.after(copied+time.Duration(w.rng.Int64N(int64(simFaults-copied)))+1, func() { r.rollBack(w) })
 }
 
-func (r *restore) rollBack(w *world) {
+func (r *restore) rollBack(w *simulation) {
 	if r.disk == nil {
 		return
 	}
@@ -70,7 +70,7 @@ func (r *restore) recordWrite(op *partition.Op, out partition.Outcome) {
 }
 
 // check verifies the final state of a replica.
-func (r *restore) check(w *world, id partition.ID, d *diskReplica) error {
+func (r *restore) check(w *simulation, id partition.ID, d *diskReplica) error {
 	for _, key := range w.oracle.keys[id] {
 		if want := r.minStamp[key]; want > 0 && d.data[key].Stamp < want {
 			return fmt.Errorf("the disk of node %d was rolled back: key %s has %+v in the end, it had %d before",
@@ -96,10 +96,10 @@ func (n *simNode) rescue(job Job) {
 	slices.Sort(keys)
 	n.w.logf("node %d writes %d keys of partition %d again, after %v", n.id, len(keys), job.Partition, job.After)
 
-	life, committed := n.life, partition.Seq(0)
+	runID, committed := n.runID, partition.Seq(0)
 	var next func()
 	next = func() {
-		if n.life != life {
+		if n.runID != runID {
 			return
 		}
 		if len(keys) == 0 {

@@ -11,8 +11,8 @@ import (
 // rollBackSoleReplica returns a cluster in which partition 0's replicas have stopped one by one. The last to stop is
 // the only in-sync replica, and its disk is rolled back to an old image. One follower missed some entries, and the
 // other has all.
-func rollBackSoleReplica(t *testing.T, seed uint64) (w *world, restored *simNode, last partition.EntryID) {
-	w = faultFreeWorld(seed)
+func rollBackSoleReplica(t *testing.T, seed uint64) (w *simulation, restored *simNode, last partition.EntryID) {
+	w = faultFreeCluster(seed)
 	w.restore.node = nil // deletes leave no tombstones
 	first := w.raft.latest()
 	first.Level = partition.RollbackLevel
@@ -34,7 +34,7 @@ func rollBackSoleReplica(t *testing.T, seed uint64) (w *world, restored *simNode
 	w.runFor(t, time.Second)
 	stop(w.node(target[1]))
 	w.runFor(t, time.Second)
-	w.quietUntil = w.now + time.Minute
+	w.clientsPausedUntil = w.now + time.Minute
 	w.runFor(t, 8*time.Second) // all TTLs run out, and the commit sequence is stored
 	stop(w.node(target[2]))
 
@@ -46,7 +46,7 @@ func rollBackSoleReplica(t *testing.T, seed uint64) (w *world, restored *simNode
 }
 
 // startAllBut starts the nodes that are stopped, except for one.
-func (w *world) startAllBut(except *simNode) {
+func (w *simulation) startAllBut(except *simNode) {
 	for _, n := range w.nodes {
 		if n.core == nil && n != except {
 			n.start()
@@ -82,9 +82,9 @@ func TestRolledBackSoleReplicaYieldsBeforeServing(t *testing.T) {
 
 			w.raft.setTarget(0, target)
 			w.restore.done = false
-			w.quietUntil = 0
+			w.clientsPausedUntil = 0
 			w.clients[0].next()
-			if err := w.run(w.now, simCalm); err != nil {
+			if err := w.run(w.now, simSettleTime); err != nil {
 				t.Fatal(err)
 			}
 		})

@@ -20,16 +20,16 @@ var (
 )
 
 const (
-	simFaults = 6 * time.Second
-	simCalm   = 17 * time.Second
-	simQuiet  = 3 * time.Second // the final part of simCalm, without client requests
-	// maxSerialChunks is how many chunk delays are added to simCalm, to give slow transfers time to finish. One node
+	simFaults     = 6 * time.Second
+	simSettleTime = 17 * time.Second
+	simQuiet      = 3 * time.Second // the final part of simSettleTime, without client requests
+	// maxSerialChunks is how many chunk delays are added to simSettleTime, to give slow transfers time to finish. One node
 	// may have to send eight snapshots of about 50 chunks, two at a time.
 	maxSerialChunks = 200
 )
 
 // describe prints the state of every replica.
-func (w *world) describe(logf func(string, ...any)) {
+func (w *simulation) describe(logf func(string, ...any)) {
 	for _, n := range w.nodes {
 		if n.core == nil {
 			continue
@@ -41,11 +41,11 @@ func (w *world) describe(logf func(string, ...any)) {
 			if r == nil {
 				continue
 			}
-			logf("node %d partition %d: %+v missing %+v durable %d unstored %d row %+v", n.id, r.id, r.log, r.log.Missing, r.durable, r.unstored, *r.row)
+			logf("node %d partition %d: %+v missing %+v durable %d unstored %d row %+v", n.id, r.id, r.log, r.log.Missing, r.durable, r.pendingWrites, *r.row)
 			if r.primary == nil {
 				continue
 			}
-			logf("   primary, phase %d window %v-%d proposed %+v", r.primary.phase, r.primary.window.base, r.primary.window.last(), r.primary.proposed)
+			logf("   primary, phase %d window %v-%d proposed %+v", r.primary.phase, r.primary.logTail.base, r.primary.logTail.last(), r.primary.proposed)
 			for _, pr := range r.primary.others {
 				logf("   replica on %d: state %d promoting %v needsSnapshot %v acked %d sent %d last %v common %v transfer %+v unreachable %v requestSentAt %v waitingSince %v",
 					pr.id, pr.state, pr.promoting, pr.needsSnapshot, pr.acked, pr.sent, pr.last, pr.common, pr.transfer, pr.health.IsUnreachable(), pr.requestSentAt, pr.waitingSince)
@@ -62,7 +62,7 @@ func TestMain(m *testing.M) {
 
 // playHistories runs simulations with consecutive seeds in parallel, and returns how many it ran: the value of
 // -histories divided by every.
-func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, error)) int64 {
+func playHistories(t *testing.T, every int64, play func(seed uint64) (*simulation, error)) int64 {
 	first := soak.Seed(t)
 	histories := int64(cmp.Or(*simHistories, soak.Size(200, 1000)))
 	histories = max(histories/every, 1)
@@ -99,12 +99,12 @@ func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, er
 // TestEveryHistoryKeepsTheInvariants simulates whole clusters under random faults. To replay a failing history:
 // -seed N -histories 1 -events.
 func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
-	var reads, writes, commits, adds, refused, transfers, skipping, damaged, expired atomic.Int64
+	var reads, writes, commits, adds, refused, transfers, skipping, corrupt, expired atomic.Int64
 	var mu sync.Mutex
 	var txns txnCounts
-	histories := playHistories(t, 1, func(seed uint64) (*world, error) {
-		w := newMixedWorld(seed)
-		err := w.run(simFaults, simCalm)
+	histories := playHistories(t, 1, func(seed uint64) (*simulation, error) {
+		w := newMixedSimulation(seed)
+		err := w.run(simFaults, simSettleTime)
 		if w.txns != nil {
 			mu.Lock()
 			txns.add(&w.txns.counts)
@@ -118,17 +118,17 @@ func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
 		refused.Add(int64(w.oracle.failedAdds))
 		transfers.Add(int64(w.oracle.transfers))
 		skipping.Add(int64(w.oracle.compactedDeltas))
-		damaged.Add(int64(w.oracle.damaged))
+		corrupt.Add(int64(w.oracle.corrupt))
 		expired.Add(int64(w.oracle.expired))
 		return w, err
 	})
 
 	t.Logf("%d reads, %d writes acknowledged, %d entries committed (%d of adds, %d adds failed), %d transfers (%d from compacted logs), %d replicas found damaged, %d values expired",
-		reads.Load(), writes.Load(), commits.Load(), adds.Load(), refused.Load(), transfers.Load(), skipping.Load(), damaged.Load(), expired.Load())
+		reads.Load(), writes.Load(), commits.Load(), adds.Load(), refused.Load(), transfers.Load(), skipping.Load(), corrupt.Load(), expired.Load())
 	t.Log(&txns)
 
 	isZero := func(n *int) bool { return *n == 0 }
-	if histories >= 100 && (slices.ContainsFunc(txns.all(), isZero) || writes.Load() == 0 || adds.Load() == 0 || refused.Load() == 0 || reads.Load() == 0 || skipping.Load() == 0 || damaged.Load() == 0 || expired.Load() == 0) {
+	if histories >= 100 && (slices.ContainsFunc(txns.all(), isZero) || writes.Load() == 0 || adds.Load() == 0 || refused.Load() == 0 || reads.Load() == 0 || skipping.Load() == 0 || corrupt.Load() == 0 || expired.Load() == 0) {
 		t.Error("the histories did too little to show anything")
 	}
 }

@@ -17,9 +17,9 @@ type audits struct {
 	saved map[string]txn.Result // the last value that an audit has read of each key
 }
 
-// auditPatience is how long a client waits for a response before it starts its next operation. Otherwise the first
+// auditTimeout is how long a client waits for a response before it starts its next operation. Otherwise the first
 // fault would block all clients.
-const auditPatience = 200 * time.Millisecond
+const auditTimeout = 200 * time.Millisecond
 
 func newAudits(x *simTxns) workload {
 	x.w.raft.latest().Level = partition.NewestLevel
@@ -28,7 +28,7 @@ func newAudits(x *simTxns) workload {
 
 func (a *audits) next(c *simClient, done func()) {
 	done = sync.OnceFunc(done)
-	a.w.after(auditPatience, done)
+	a.w.after(auditTimeout, done)
 
 	keys := a.someKeys(2)
 	if a.w.rng.IntN(2) == 0 {
@@ -98,8 +98,8 @@ func (a *audits) inTurn(c *simClient, done func(), ops ...partition.Op) {
 
 // playAudits simulates the audits workload. It needs no fault-free final phase, because each response is verified
 // immediately.
-func playAudits(seed uint64) (*world, error) {
-	w := faultFreeWorld(seed)
+func playAudits(seed uint64) (*simulation, error) {
+	w := faultFreeCluster(seed)
 	defer w.stopSessions()
 	w.addTransactions(workloadKind{"audits", newAudits})
 
@@ -107,7 +107,7 @@ func playAudits(seed uint64) (*world, error) {
 	// their validation round.
 	const startTime = 500 * time.Millisecond
 	w.after(startTime, func() {
-		w.calm = false
+		w.faultsOff = false
 		w.faulty = faults{drop: 0.002, duplicate: 0.05, slow: 0.005, late: 0.05, disturb: 2 * time.Second}
 		w.after(startTime, w.disturb)
 		w.after(time.Duration(w.rng.Int64N(int64(simFaults/2))), w.failPrimary)
@@ -116,7 +116,7 @@ func playAudits(seed uint64) (*world, error) {
 }
 
 // failPrimary crashes or isolates the primary of a partition, or has it hand over.
-func (w *world) failPrimary() {
+func (w *simulation) failPrimary() {
 	n := w.node(w.raft.latest().Table[w.rng.IntN(simPartitions)].Primary)
 	switch w.rng.IntN(3) {
 	case 0:
@@ -131,7 +131,7 @@ func (w *world) failPrimary() {
 func TestAuditsSeeNoTornState(t *testing.T) {
 	var mu sync.Mutex
 	var counts txnCounts
-	histories := playHistories(t, 2, func(seed uint64) (*world, error) {
+	histories := playHistories(t, 2, func(seed uint64) (*simulation, error) {
 		w, err := playAudits(seed)
 
 		mu.Lock()
@@ -141,7 +141,7 @@ func TestAuditsSeeNoTornState(t *testing.T) {
 	})
 
 	t.Log(&counts)
-	if histories >= 50 && (counts.readUnlocked == 0 || counts.secondLooksRefused == 0) {
+	if histories >= 50 && (counts.readUnlocked == 0 || counts.failedValidations == 0) {
 		t.Error("the histories did too little to show anything")
 	}
 }

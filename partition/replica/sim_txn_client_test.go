@@ -101,10 +101,10 @@ func (x *simTxns) transact(lines []txn.Line, hasIdempotencyKey bool, then func(*
 func (x *simTxns) send(r *simRequest) {
 	w := x.w
 	s := &simSession{n: w.nodes[w.rng.IntN(len(w.nodes))]}
-	if !w.calm && w.rng.IntN(16) == 0 {
+	if !w.faultsOff && w.rng.IntN(16) == 0 {
 		s.diesAfter, s.nodeDies = 1+w.rng.IntN(4*len(r.Lines)-1), w.rng.IntN(8) == 0
 	}
-	if !w.calm && r.IdempotencyKey == "" && w.rng.IntN(3) == 0 {
+	if !w.faultsOff && r.IdempotencyKey == "" && w.rng.IntN(3) == 0 {
 		s.early = txn.Timeout - time.Duration(w.rng.IntN(1000))*time.Millisecond
 	}
 	x.sendTo(s, r)
@@ -118,7 +118,7 @@ func (x *simTxns) sendTo(s *simSession, r *simRequest) {
 	x.open++
 	resp, err := txn.Response{}, partition.ErrUnavailable
 	finished := func() { x.onResponse(s.send, &resp, err) }
-	if n.core == nil || !n.core.up || n.core.m.Level < partition.TxnLevel || w.now < n.pausedUntil || !x.mayRepeat(r) {
+	if n.core == nil || !n.core.up || n.core.m.Level < partition.TxnLevel || w.now < n.pausedUntil || !x.mayRetry(r) {
 		w.after(time.Millisecond, finished)
 		return
 	}
@@ -146,8 +146,8 @@ func (x *simTxns) execute(s *simSession, r *simRequest) (txn.Response, error) {
 	return resp, err
 }
 
-// mayRepeat reports whether a request is still within its txn.RetryWindow.
-func (x *simTxns) mayRepeat(r *simRequest) bool {
+// mayRetry reports whether a request is still within its txn.RetryWindow.
+func (x *simTxns) mayRetry(r *simRequest) bool {
 	return x.w.elapsed()-r.start-r.skipped <= txn.RetryWindow
 }
 

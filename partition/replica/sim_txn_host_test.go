@@ -65,7 +65,7 @@ func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, er
 
 // readOptimistically passes one key of an optimistic read to the Node. In the read round it then reads the store after
 // a delay, during which the key may change.
-func (n *simNode) look(l *txn.Look, respond func(*txn.Look, error)) {
+func (n *simNode) readOptimistically(l *txn.Look, respond func(*txn.Look, error)) {
 	isFirst := l.IsFirst()
 	n.core.Look(l, n.clock())
 	if !isFirst || !l.AtRest {
@@ -73,7 +73,7 @@ func (n *simNode) look(l *txn.Look, respond func(*txn.Look, error)) {
 		return
 	}
 
-	n.after(n.w.lookDelay(), func() {
+	n.after(n.w.optimisticReadDelay(), func() {
 		id := partition.Of(l.Key, simPartitions)
 		if n.unreadable(id) {
 			respond(nil, partition.ErrUnavailable)
@@ -113,7 +113,7 @@ func (n *simNode) mayCancel(t Ticket, id partition.ID) {
 		return
 	}
 	wait := simTimeout
-	if !n.w.calm && n.w.rng.IntN(4) == 0 {
+	if !n.w.faultsOff && n.w.rng.IntN(4) == 0 {
 		wait = time.Duration(n.w.rng.ExpFloat64() * float64(100*time.Millisecond))
 	}
 	n.after(wait, func() {

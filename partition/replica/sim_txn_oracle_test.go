@@ -12,7 +12,7 @@ import (
 // txnOracle verifies the invariants T1 to T13 of package txn. It follows the committed history, and re-executes each
 // transaction at the moment its receipt commits. Every response must match that serial execution.
 type txnOracle struct {
-	w *world
+	w *simulation
 	// isMuted disables the oracle, to test that a workload finds a bug from the responses alone.
 	isMuted bool
 
@@ -44,7 +44,7 @@ type lockState struct {
 // txnWriter is the node ID in the synthetic operation IDs that the oracle assigns to transactional writes.
 const txnWriter = 3000
 
-func newTxnOracle(w *world) *txnOracle {
+func newTxnOracle(w *simulation) *txnOracle {
 	return &txnOracle{
 		w: w, attempts: map[partition.OpID]*simSend{}, expiresFor: map[uint64]*txn.Step{},
 		records: map[string]partition.Entry{}, intents: map[string]committedIntent{},
@@ -249,7 +249,7 @@ func (o *txnOracle) checkResponse(r *simRequest, resp *txn.Response) {
 		return
 	}
 	if !resp.Committed {
-		o.checkRefusal(r, resp)
+		o.checkRejection(r, resp)
 		return
 	}
 	if !sameResults(resp.Results, r.results) {
@@ -262,9 +262,9 @@ func (o *txnOracle) checkResponse(r *simRequest, resp *txn.Response) {
 	}
 }
 
-// checkRefusal verifies that a rejected transaction has a failed operation, and that each failure is a linearizable
+// checkRejection verifies that a rejected transaction has a failed operation, and that each failure is a linearizable
 // read.
-func (o *txnOracle) checkRefusal(r *simRequest, resp *txn.Response) {
+func (o *txnOracle) checkRejection(r *simRequest, resp *txn.Response) {
 	if !slices.ContainsFunc(resp.Results, func(res txn.Result) bool { return res.Failed }) {
 		o.fail("%v is refused, but no line has failed: %+v", r, resp)
 	}
@@ -361,7 +361,7 @@ func (o *txnOracle) checkLocks(n *simNode, p *primary) {
 	if d == nil {
 		d = new(diskReplica)
 	}
-	if d.damaged {
+	if d.corrupt {
 		return
 	}
 	var buf [64]byte
@@ -369,7 +369,7 @@ func (o *txnOracle) checkLocks(n *simNode, p *primary) {
 		hidden := append(append(buf[:0], txn.IntentPrefix...), key...)
 		stamp := d.data[string(hidden)].Stamp
 		for seq := d.last().Seq + 1; seq <= p.log.Last.Seq; seq++ {
-			if e := p.window.at(seq); bytes.Equal(e.Key, hidden) {
+			if e := p.logTail.at(seq); bytes.Equal(e.Key, hidden) {
 				stamp = e.State().Stamp
 			}
 		}

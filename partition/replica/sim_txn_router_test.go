@@ -83,14 +83,14 @@ func (s *simSession) crashPoint() {
 	if s.diesAfter--; s.diesAfter != 0 {
 		return
 	}
-	w, life := s.n.w, s.n.life
+	w, runID := s.n.w, s.n.runID
 	w.after(0, func() {
 		w.logf("the coordinator of %v dies", s.attempt)
 		w.txns.counts.died++
-		if s.kill(); s.nodeDies && s.n.life == life {
+		if s.kill(); s.nodeDies && s.n.runID == runID {
 			s.n.crash()
 		}
-		if !w.calm && w.rng.IntN(8) == 0 {
+		if !w.faultsOff && w.rng.IntN(8) == 0 {
 			// Advance the TTL clock while the dead coordinator's intents still exist.
 			w.after(time.Duration(w.rng.IntN(500))*time.Millisecond, w.skipTime)
 		}
@@ -106,7 +106,7 @@ func (s *simSession) stall(home partition.ID) {
 	w := s.n.w
 	if w.rng.IntN(3) == 0 {
 		w.after(2*intentOverdue, func() {
-			if !w.calm {
+			if !w.faultsOff {
 				w.node(w.raft.latest().Table[home].Primary).stop(time.Second)
 			}
 		})
@@ -153,7 +153,7 @@ func (s *simSession) Retry(_ partition.ID, cause, outcome error) error {
 func (s *simSession) Send(steps ...*txn.Step) {
 	w, open := s.n.w, len(steps)
 	for _, step := range steps {
-		if step.Kind == txn.Decide && !w.calm && w.rng.IntN(20) == 0 {
+		if step.Kind == txn.Decide && !w.faultsOff && w.rng.IntN(20) == 0 {
 			s.stall(step.Partition)
 		}
 		if step.Kind == txn.Abort && s.send == nil {
@@ -196,13 +196,15 @@ func (s *simSession) Look(looks []txn.Look) {
 		sent := new(txn.Look)
 		size := transmit(w, l.CodeRequest, sent.CodeRequest)
 
-		serve := func(respond func(*txn.Look, error)) { to.after(w.lookDelay(), func() { to.look(sent, respond) }) }
+		serve := func(respond func(*txn.Look, error)) {
+			to.after(w.optimisticReadDelay(), func() { to.readOptimistically(sent, respond) })
+		}
 		call(s.n, to, size, serve, func(reply *txn.Look, err error) {
 			if l.Err = err; err == nil {
 				transmit(w, func(c *wire.Coder) { reply.CodeResponse(c, isFirst) }, func(c *wire.Coder) { l.CodeResponse(c, isFirst) })
 			}
 			if err == nil && !isFirst && !l.AtRest {
-				w.txns.counts.secondLooksRefused++
+				w.txns.counts.failedValidations++
 			}
 			if *simTrace {
 				w.logf("look of %v on %q (first %v) at node %d: %+v", s.attempt, l.Key, isFirst, to.id, l)
@@ -215,7 +217,7 @@ func (s *simSession) Look(looks []txn.Look) {
 	s.suspend()
 }
 
-func (w *world) lookDelay() time.Duration {
+func (w *simulation) optimisticReadDelay() time.Duration {
 	if w.rng.IntN(6) == 0 {
 		return time.Duration(w.rng.IntN(60)) * time.Millisecond
 	}
@@ -226,13 +228,13 @@ func (w *world) lookDelay() time.Duration {
 func overTheWire[M any, P interface {
 	*M
 	Code(*wire.Coder)
-}](w *world, sent P) (P, int) {
+}](w *simulation, sent P) (P, int) {
 	received := P(new(M))
 	return received, transmit(w, sent.Code, received.Code)
 }
 
 // transmit encodes a message, decodes it, and returns its size.
-func transmit(w *world, encode, decode func(*wire.Coder)) int {
+func transmit(w *simulation, encode, decode func(*wire.Coder)) int {
 	out := wire.Encoder(128)
 	encode(&out)
 	in := wire.Decoder(out.Whole())
@@ -245,9 +247,9 @@ func transmit(w *world, encode, decode func(*wire.Coder)) int {
 // call simulates an RPC with a request of size bytes. done is called once, unless from crashes. A request may still be
 // executed after its caller has timed out, but never twice.
 func call[R any](from, to *simNode, size int, serve func(respond func(R, error)), done func(R, error)) {
-	w, life, isOver := from.w, from.life, false
+	w, runID, isOver := from.w, from.runID, false
 	finish := func(resp R, err error) {
-		if !isOver && from.life == life {
+		if !isOver && from.runID == runID {
 			isOver = true
 			done(resp, err)
 		}
@@ -258,7 +260,7 @@ func call[R any](from, to *simNode, size int, serve func(respond func(R, error))
 		return
 	}
 	timeout := simTimeout // a shorter timeout would hide deadlocks
-	if !w.calm {
+	if !w.faultsOff {
 		timeout = time.Duration(100+w.rng.IntN(900)) * time.Millisecond
 	}
 	from.after(timeout, func() {
@@ -271,9 +273,9 @@ func call[R any](from, to *simNode, size int, serve func(respond func(R, error))
 }
 
 // carry delivers a request or a response, or loses it.
-func (w *world) carry(from, to *simNode, size int, arrive func()) {
+func (w *simulation) carry(from, to *simNode, size int, arrive func()) {
 	delay, path := time.Duration(20+w.rng.IntN(1000))*time.Microsecond, [2]partition.NodeID{from.id, to.id}
-	if from != to && !w.calm {
+	if from != to && !w.faultsOff {
 		if w.cuts[path] || size >= simLarge && w.blackholed[path] || w.rng.Float64() < w.faulty.drop/3 {
 			return
 		}

@@ -19,7 +19,7 @@ import (
 //	sim_txn_workload_test.go    client workloads, and their checks of the responses
 //	sim_txn_audits_test.go      the workload for optimistic reads
 type simTxns struct {
-	w        *world
+	w        *simulation
 	oracle   *txnOracle
 	workload workload
 	keys     []string // ascending
@@ -36,13 +36,13 @@ type simTxns struct {
 type txnCounts struct {
 	histories, committed, refused, repeats, reused, died, finishedCommits, finishedAborts, readsWaited, swept int
 
-	readUnlocked, readLocked, secondLooksRefused int // for read-only requests with several keys
+	readUnlocked, readLocked, failedValidations int // for read-only requests with several keys
 }
 
 func (c *txnCounts) all() []*int {
 	return []*int{
 		&c.histories, &c.committed, &c.refused, &c.repeats, &c.reused, &c.died, &c.finishedCommits, &c.finishedAborts,
-		&c.readsWaited, &c.swept, &c.readUnlocked, &c.readLocked, &c.secondLooksRefused,
+		&c.readsWaited, &c.swept, &c.readUnlocked, &c.readLocked, &c.failedValidations,
 	}
 }
 
@@ -57,12 +57,12 @@ func (c *txnCounts) String() string {
 		"%d reused idempotency keys refused, %d coordinators killed at a step, %d attempts finished as committed and %d as aborted, "+
 		"%d reads waited for an intent, %d receipts swept, %d audits without locks and %d with, %d second looks refused",
 		c.histories, c.committed, c.refused, c.repeats, c.reused, c.died, c.finishedCommits, c.finishedAborts,
-		c.readsWaited, c.swept, c.readUnlocked, c.readLocked, c.secondLooksRefused)
+		c.readsWaited, c.swept, c.readUnlocked, c.readLocked, c.failedValidations)
 }
 
-// newMixedWorld returns a random simulation, which includes transactions for half of the seeds.
-func newMixedWorld(seed uint64) *world {
-	w := newWorld(seed)
+// newMixedSimulation returns a random simulation, which includes transactions for half of the seeds.
+func newMixedSimulation(seed uint64) *simulation {
+	w := newSimulation(seed)
 	if w.rng.IntN(2) == 0 {
 		w.addTransactions(workloads[w.rng.IntN(len(workloads))])
 	}
@@ -70,7 +70,7 @@ func newMixedWorld(seed uint64) *world {
 }
 
 // enableTransactions sets up a new simulation for transactions, without adding clients.
-func (w *world) enableTransactions() *simTxns {
+func (w *simulation) enableTransactions() *simTxns {
 	x := &simTxns{w: w, oracle: newTxnOracle(w), counts: txnCounts{histories: 1}}
 	for i := 0; len(x.keys) < txnKeys; i++ { // choose keys that alternate between partitions in lock order
 		if key := fmt.Sprintf("t%02d", i); int(partition.Of([]byte(key), simPartitions)) == len(x.keys)%simPartitions {
@@ -78,14 +78,14 @@ func (w *world) enableTransactions() *simTxns {
 		}
 	}
 	w.txns = x
-	if !w.calm {
+	if !w.faultsOff {
 		w.after(time.Duration(2000+w.rng.IntN(4000))*time.Millisecond, func() { // an upgrade to the newest level completes
 			m := w.raft.next()
 			m.Level = partition.NewestLevel
 			w.raft.maps = append(w.raft.maps, m)
 		})
 	}
-	if m := w.raft.latest(); m.Level != 0 || w.calm {
+	if m := w.raft.latest(); m.Level != 0 || w.faultsOff {
 		m.Level = partition.TxnLevel
 		return x
 	}
@@ -101,7 +101,7 @@ func (w *world) enableTransactions() *simTxns {
 const txnKeys = 4
 
 // addTransactions replaces most clients of a new simulation with clients that run a transaction workload.
-func (w *world) addTransactions(kind workloadKind) {
+func (w *simulation) addTransactions(kind workloadKind) {
 	x := w.enableTransactions()
 	x.workload = kind.start(x)
 	for _, c := range w.clients[1:] {
@@ -120,10 +120,10 @@ func (w *world) addTransactions(kind workloadKind) {
 // despite the low load.
 func (x *simTxns) schedule(c *simClient) {
 	w, beat := x.w, 100*time.Millisecond
-	if w.calm {
+	if w.faultsOff {
 		beat = 500 * time.Millisecond
 	}
-	start := max(w.now, w.quietUntil).Truncate(beat) + beat + time.Duration(w.rng.IntN(15000))*time.Microsecond
+	start := max(w.now, w.clientsPausedUntil).Truncate(beat) + beat + time.Duration(w.rng.IntN(15000))*time.Microsecond
 	w.after(start-w.now, func() {
 		if !x.isDraining {
 			x.workload.next(c, func() { x.schedule(c) })
@@ -132,13 +132,13 @@ func (x *simTxns) schedule(c *simClient) {
 }
 
 // elapsed is the time that has passed for the TTL clock.
-func (w *world) elapsed() time.Duration { return w.now + w.skipped }
+func (w *simulation) elapsed() time.Duration { return w.now + w.skipped }
 
 // skipTime advances all TTL clocks, as if the whole cluster had slept, since no receipt would otherwise expire during a
 // run. It randomly skips past the expiry of receipts without an idempotency key, to the end of the retry window, or
 // past the expiry of all receipts.
-func (w *world) skipTime() {
-	if w.calm || slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.core != nil && !n.core.clock.known }) {
+func (w *simulation) skipTime() {
+	if w.faultsOff || slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.core != nil && !n.core.clock.known }) {
 		return // a node that does not know the time could still adopt a time from before the skip
 	}
 	d := []time.Duration{3 * txn.Timeout, txn.RetryWindow - simQuiet, 2 * txn.RetryWindow}[w.rng.IntN(3)]
@@ -236,7 +236,7 @@ func (x *simTxns) readAll() (values []string, err error) {
 }
 
 // stopSessions frees the coroutines of a finished simulation.
-func (w *world) stopSessions() {
+func (w *simulation) stopSessions() {
 	for _, n := range w.nodes {
 		for _, s := range n.sessions {
 			s.stop()
@@ -244,10 +244,10 @@ func (w *world) stopSessions() {
 	}
 }
 
-// calmTxnWorld returns a settled cluster without faults or clients, in which a test can run transactions.
-func calmTxnWorld(t *testing.T, seed uint64) (*world, *simTxns) {
-	w := faultFreeWorld(seed)
-	w.quiet = true
+// idleTxnCluster returns a settled cluster without faults or clients, in which a test can run transactions.
+func idleTxnCluster(t *testing.T, seed uint64) (*simulation, *simTxns) {
+	w := faultFreeCluster(seed)
+	w.clientsStopped = true
 	x := w.enableTransactions()
 	x.isDraining = true
 	t.Cleanup(w.stopSessions)
@@ -260,9 +260,9 @@ func calmTxnWorld(t *testing.T, seed uint64) (*world, *simTxns) {
 func TestSameSeedGivesSameHistory(t *testing.T) {
 	for i, kind := range workloads {
 		play := func() string {
-			w := newWorld(uint64(i))
+			w := newSimulation(uint64(i))
 			w.addTransactions(kind)
-			err := w.run(simFaults, simCalm)
+			err := w.run(simFaults, simSettleTime)
 			return fmt.Sprint(w.steps, w.now, w.rng.Uint64(), &w.txns.counts, err)
 		}
 		if first, second := play(), play(); first != second {

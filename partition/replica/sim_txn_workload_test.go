@@ -197,7 +197,7 @@ func (s sharedKeys) next(c *simClient, done func()) {
 	keys := s.someKeys(1)
 	switch s.w.rng.IntN(20) {
 	case 0:
-		if !s.w.calm { // a write to a hidden key is rejected until the client times out
+		if !s.w.faultsOff { // a write to a hidden key is rejected until the client times out
 			s.single(c, put(txn.IntentKey([]byte(keys[0])), "forged", partition.Condition{}).Op, func(*simCall) {})
 		}
 		done()

@@ -16,29 +16,29 @@ import (
 // Nodes crash, pause and have their own clocks. Disks are slow and corrupt data. Raft loses, delays and repeats
 // proposals. One run is called a history. All randomness comes from one source, so a seed always gives the same
 // history.
-type world struct {
+type simulation struct {
 	rng    *rand.Rand
 	seed   uint64
 	now    time.Duration // true time
 	events eventQueue
 	seq    int
 
-	nodes       []*simNode
-	raft        *simRaft
-	calm        bool // no more faults are injected
-	quiet       bool // clients begin no more operations
-	quietUntil  time.Duration
-	broken      int // number of breakConnections calls, each of which drops messages in flight
-	cuts        map[[2]partition.NodeID]bool
-	held        map[[2]partition.NodeID]time.Duration // messages on a link are delayed until this time
-	blackholed  map[[2]partition.NodeID]bool          // links that drop large messages, as with a wrong MTU
-	oldRelease  map[partition.NodeID]bool             // nodes that act like a release without slow-node detection
-	rate        int                                   // bytes per second of each connection; 0 is unlimited
-	jammed      map[simConn]time.Duration             // a lost message blocks the connection until this time
-	lastArrival map[simConn]time.Duration             // arrival time of each connection's last message
-	faulty      faults
-	restore     restore
-	skipped     time.Duration // total time added by skipTime
+	nodes              []*simNode
+	raft               *simRaft
+	faultsOff          bool // no more faults are injected
+	clientsStopped     bool // clients begin no more operations
+	clientsPausedUntil time.Duration
+	broken             int // number of breakConnections calls, each of which drops messages in flight
+	cuts               map[[2]partition.NodeID]bool
+	held               map[[2]partition.NodeID]time.Duration // messages on a link are delayed until this time
+	blackholed         map[[2]partition.NodeID]bool          // links that drop large messages, as with a wrong MTU
+	oldRelease         map[partition.NodeID]bool             // nodes that act like a release without slow-node detection
+	rate               int                                   // bytes per second of each connection; 0 is unlimited
+	jammed             map[simConn]time.Duration             // a lost message blocks the connection until this time
+	lastArrival        map[simConn]time.Duration             // arrival time of each connection's last message
+	faulty             faults
+	restore            restore
+	skipped            time.Duration // total time added by skipTime
 
 	chunkTime    time.Duration // delay before a non-urgent chunk is read
 	maxCompacted int           // limit on the entries in a log's compacted part, unless it is pinned
@@ -65,14 +65,14 @@ const (
 	simBreak = time.Second // time until a blocked connection breaks
 
 	maxMapDelay = 3 * time.Second
-	// maxSickTime is how long a node may still count as slow after its faults end, while its slow rounds expire and its
+	// maxSlowTime is how long a node may still count as slow after its faults end, while its slow rounds expire and its
 	// cooldown runs.
-	maxSickTime = 50 * time.Second
+	maxSlowTime = 50 * time.Second
 )
 
-func newWorld(seed uint64) *world {
+func newSimulation(seed uint64) *simulation {
 	rng := rand.New(rand.NewPCG(seed, 0x9e3779b97f4a7c15))
-	w := &world{
+	w := &simulation{
 		rng: rng, seed: seed, cuts: map[[2]partition.NodeID]bool{}, blackholed: map[[2]partition.NodeID]bool{},
 		held:   map[[2]partition.NodeID]time.Duration{},
 		jammed: map[simConn]time.Duration{}, lastArrival: map[simConn]time.Duration{}, oracle: newOracle(),
@@ -121,12 +121,12 @@ func newWorld(seed uint64) *world {
 	return w
 }
 
-func (w *world) after(d time.Duration, fn func()) {
+func (w *simulation) after(d time.Duration, fn func()) {
 	w.seq++
 	w.events.push(event{at: w.now + d, seq: w.seq, fn: fn})
 }
 
-func (w *world) logf(format string, args ...any) {
+func (w *simulation) logf(format string, args ...any) {
 	if !*simTrace {
 		return
 	}
@@ -137,18 +137,18 @@ func (w *world) logf(format string, args ...any) {
 }
 
 // run injects faults for faultTime, and then runs without faults until the cluster has settled.
-func (w *world) run(faultTime, calmTime time.Duration) error {
+func (w *simulation) run(faultTime, settleTime time.Duration) error {
 	defer w.stopSessions()
 	if err := w.runUntil(faultTime); err != nil {
 		return err
 	}
 
-	w.calm = true
+	w.faultsOff = true
 	clear(w.cuts)
 	clear(w.blackholed)
 	for _, n := range w.nodes {
 		w.raft.setState(n.id, partition.Active)
-		n.hearsNoMaps, n.lag, n.markedDown = false, 0, false
+		n.receivesNoMaps, n.lag, n.markedDown = false, 0, false
 		if n.core != nil && n.core.stopping {
 			n.crash()
 		}
@@ -162,13 +162,13 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 
 	// Simulating a settled cluster shows nothing new and would dominate the run time. End early once the map stops
 	// changing. It can still change late, for example when a node is found to be slow.
-	end := faultTime + calmTime + maxSerialChunks*w.chunkTime
+	end := faultTime + settleTime + maxSerialChunks*w.chunkTime
 	for w.now < end-3*simQuiet {
 		before, version := w.now, w.raft.latest().Version
 		if err := w.runUntil(w.now + time.Second); err != nil {
 			return err
 		}
-		if w.now < faultTime+maxSickTime && slices.ContainsFunc(w.nodes, (*simNode).isUnfit) {
+		if w.now < faultTime+maxSlowTime && slices.ContainsFunc(w.nodes, (*simNode).isUnfit) {
 			end += time.Second
 		}
 
@@ -185,7 +185,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 			return w.checkEnd()
 		}
 
-		w.quiet = false
+		w.clientsStopped = false
 		for _, c := range w.clients {
 			if c.call == nil || c.call.done {
 				c.next()
@@ -197,7 +197,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		return err
 	}
 	if slices.ContainsFunc(w.nodes, (*simNode).isUnfit) { // a node may be found slow several rounds after the last fault
-		if err := w.runUntil(end + maxSickTime); err != nil {
+		if err := w.runUntil(end + maxSlowTime); err != nil {
 			return err
 		}
 	}
@@ -209,18 +209,18 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 }
 
 // runQuiet stops the clients, loses the messages in flight, and lets the nodes finish.
-func (w *world) runQuiet() error {
+func (w *simulation) runQuiet() error {
 	if w.txns != nil && !w.txns.isOver {
 		if err := w.txns.finish(); err != nil {
 			return err
 		}
 	}
-	w.quiet = true
+	w.clientsStopped = true
 	w.breakConnections()
 	return w.runUntil(w.now + simQuiet)
 }
 
-func (w *world) runUntil(t time.Duration) error {
+func (w *simulation) runUntil(t time.Duration) error {
 	for len(w.events) > 0 && w.events[0].at <= t {
 		e := w.events.pop()
 		w.now = e.at
@@ -239,7 +239,7 @@ func (w *world) runUntil(t time.Duration) error {
 }
 
 // step runs one event; a panic is a failure of the history.
-func (w *world) step(fn func()) {
+func (w *simulation) step(fn func()) {
 	defer func() {
 		if r := recover(); r != nil {
 			w.oracle.fail("panic: %v\n%s", r, debug.Stack())
@@ -248,7 +248,7 @@ func (w *world) step(fn func()) {
 	fn()
 }
 
-func (w *world) node(id partition.NodeID) *simNode {
+func (w *simulation) node(id partition.NodeID) *simNode {
 	for _, n := range w.nodes {
 		if n.id == id {
 			return n

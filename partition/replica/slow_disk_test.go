@@ -29,7 +29,7 @@ func TestSlowDiskIsExcludedUntilItRecovers(t *testing.T) {
 
 func TestSlowDiskIsDetectedWithoutWrites(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
-	w.quiet = true
+	w.clientsStopped = true
 	w.runFor(t, 5*time.Second)
 	slow := w.node(w.raft.latest().Table[0].Primary)
 	slow.lag = 700 * time.Millisecond
@@ -39,7 +39,7 @@ func TestSlowDiskIsDetectedWithoutWrites(t *testing.T) {
 // If all disks are slow, the cause is load, and dropping a replica would not help.
 func TestSlowDisksOnAllNodesDropNobody(t *testing.T) {
 	for seed := range uint64(10) {
-		w := faultFreeWorld(4001 + 2*seed)
+		w := faultFreeCluster(4001 + 2*seed)
 		w.waitUntil(t, "settled", w.settled)
 		before := w.raft.latest().Version
 		for _, n := range w.nodes {
@@ -126,7 +126,7 @@ func TestDiskLatencyExcludesTimeSinceLastTick(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	row := w.raft.latest().Table[0]
 	n := w.node(row.Primary).core
-	w.quiet = true
+	w.clientsStopped = true
 	w.runFor(t, 5*time.Second)
 	for i := range uint64(5) {
 		tick := n.now.Add(time.Second)
@@ -195,7 +195,7 @@ func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 
 // With two replicas, the slow replica is the only one left if the other node's disk fails.
 func TestSlowSecondOfTwoReplicasStaysInSync(t *testing.T) {
-	w := faultFreeWorld(3001)
+	w := faultFreeCluster(3001)
 	for i := range w.raft.latest().Table {
 		row := &w.raft.latest().Table[i]
 		row.Target, row.MinInSync = row.Target[:2:2], 1

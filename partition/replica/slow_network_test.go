@@ -17,7 +17,7 @@ func TestSlowNetworkIsNotReportedForLargeValue(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := withSpareReplicas(t, 6001+2*seed)
-			w.quiet = true
+			w.clientsStopped = true
 			w.runFor(t, 5*time.Second)
 			w.rate = 15 << 10
 			for _, n := range w.nodes {
@@ -91,7 +91,7 @@ func TestLargeValueMovesOverSlowLink(t *testing.T) {
 			continue
 		}
 
-		w.quiet = true
+		w.clientsStopped = true
 		w.runFor(t, 5*time.Second)
 		c := &simClient{w: w, id: 9, seen: map[string]partition.Stamp{}}
 		call := &simCall{client: c, partition: 0, start: w.now, deadline: w.now + time.Minute}
@@ -158,7 +158,7 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 			w := withSpareReplicas(t, 3001+2*seed)
 			down := w.raft.latest().Table[0].Primary
 			w.raft.setState(down, partition.Down)
-			w.node(down).markedDown, w.node(down).hearsNoMaps = true, !knows
+			w.node(down).markedDown, w.node(down).receivesNoMaps = true, !knows
 			w.waitUntil(t, "taken over", func() bool { leads, _ := rolesOf(w, down); return leads == 0 })
 			for _, row := range w.raft.latest().Table {
 				if row.IsShort() {
@@ -175,7 +175,7 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 				t.Errorf("seed %d: node %d is down, but its heartbeats arrive: status has %q", w.seed, down, got)
 			}
 
-			w.node(down).hearsNoMaps = false
+			w.node(down).receivesNoMaps = false
 			w.raft.setState(down, partition.Active)
 			w.waitUntil(t, "settled again", w.settled)
 			if got := another.DegradedNodes(); len(got) > 0 {
@@ -241,10 +241,10 @@ func TestSlowNetworkDoesNotRecoverWhileIsolated(t *testing.T) {
 // A path with a wrong MTU lets heartbeats through and loses data. Clients of the other nodes notice it for a few
 // seconds at most.
 func TestBlackholedNodeDoesNotBlockWrites(t *testing.T) {
-	paths := map[string]func(w *world, bad, other partition.NodeID){
-		"to the node":   func(w *world, bad, other partition.NodeID) { w.blackholed[[2]partition.NodeID{other, bad}] = true },
-		"from the node": func(w *world, bad, other partition.NodeID) { w.blackholed[[2]partition.NodeID{bad, other}] = true },
-		"both ways": func(w *world, bad, other partition.NodeID) {
+	paths := map[string]func(w *simulation, bad, other partition.NodeID){
+		"to the node":   func(w *simulation, bad, other partition.NodeID) { w.blackholed[[2]partition.NodeID{other, bad}] = true },
+		"from the node": func(w *simulation, bad, other partition.NodeID) { w.blackholed[[2]partition.NodeID{bad, other}] = true },
+		"both ways": func(w *simulation, bad, other partition.NodeID) {
 			w.blackholed[[2]partition.NodeID{other, bad}], w.blackholed[[2]partition.NodeID{bad, other}] = true, true
 		},
 	}

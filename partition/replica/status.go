@@ -63,7 +63,7 @@ func (n *Node) Status() (s Status) {
 	s.LockQueues = make(map[string]int)
 
 	for _, r := range n.replicas {
-		if r != nil && r.damaged {
+		if r != nil && r.corrupt {
 			s.Damaged++
 			if slices.Equal(r.row.InSync, []partition.NodeID{n.cfg.Self}) {
 				s.Irreparable++

@@ -55,7 +55,7 @@ func (s stepper) commit() []Completion {
 // written returns the uncommitted entry of k.
 func (s stepper) written() *partition.Entry {
 	p := s.n.replicas[0].primary
-	return p.window.at(p.pending["k"])
+	return p.logTail.at(p.pending["k"])
 }
 
 func TestAnonymousReadStoresNothing(t *testing.T) {
@@ -76,7 +76,7 @@ func TestAnonymousReceiptKeepsNoLargeValue(t *testing.T) {
 		get.Receipt.Partitions = []partition.ID{0}
 		s.start(get, partition.Record{Value: value})
 		p := s.n.replicas[0].primary
-		receipt, err := txn.ReceiptOf(p.window.at(p.log.Last.Seq).Value)
+		receipt, err := txn.ReceiptOf(p.logTail.at(p.log.Last.Seq).Value)
 		if kept := len(receipt.Anchor.Value) > 0; err != nil || kept != wantKept || receipt.Anchor.LacksValue == kept {
 			t.Errorf("at level %d the receipt keeps the value: %v, %v", level, kept, err)
 		}
@@ -132,8 +132,8 @@ func TestStepsOfAnotherLevelAreRefused(t *testing.T) {
 		s.n.m.Level = c.primary
 		step := stepOf(c.kind, 1, partition.OpPut)
 		step.Receipt.Fingerprint, step.AtReceiptLevel = 1, c.primary != partition.ReceiptLevel
-		if err := s.try(step, partition.Record{}); !errors.Is(err, errLevelRises) {
-			t.Errorf("%+v: got %v, want %v", c, err, errLevelRises)
+		if err := s.try(step, partition.Record{}); !errors.Is(err, errLevelMismatch) {
+			t.Errorf("%+v: got %v, want %v", c, err, errLevelMismatch)
 		}
 	}
 }

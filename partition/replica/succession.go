@@ -10,8 +10,8 @@ import (
 // node in the target could give one survivor all of a dead node's primaries, so each node's partitions are spread over
 // its followers. The choice depends only on the map, so all nodes agree on it during a failover.
 type succession struct {
-	version partition.Version  // map version for which successors was last computed
-	heirs   []partition.NodeID // first choice for each partition; 0 if it has no follower
+	version    partition.Version  // map version for which successors was last computed
+	successors []partition.NodeID // first choice for each partition; 0 if it has no follower
 }
 
 // order returns the target of a partition in the order in which its nodes should lead.
@@ -23,15 +23,15 @@ func (s *succession) order(m *partition.Map, id partition.ID) []partition.NodeID
 	}
 	if s.version != m.Version {
 		s.version = m.Version
-		s.heirs = heirsOf(m)
+		s.successors = chooseSuccessors(m)
 	}
-	return slices.Concat(target[:1], s.heirs[id:id+1], without(target[1:], s.heirs[id]))
+	return slices.Concat(target[:1], s.successors[id:id+1], without(target[1:], s.successors[id]))
 }
 
-// heirsOf picks a successor for each partition: the follower that so far has the fewest of the same primary's
+// chooseSuccessors picks a successor for each partition: the follower that so far has the fewest of the same primary's
 // partitions, relative to its weight.
-func heirsOf(m *partition.Map) []partition.NodeID {
-	heirs := make([]partition.NodeID, len(m.Table))
+func chooseSuccessors(m *partition.Map) []partition.NodeID {
+	successors := make([]partition.NodeID, len(m.Table))
 	inherited := make(map[[2]partition.NodeID]int)
 	for i := range m.Table {
 		target := m.Table[i].Target
@@ -39,16 +39,16 @@ func heirsOf(m *partition.Map) []partition.NodeID {
 		for _, id := range target[min(1, len(target)):] {
 			peer, _ := m.Peer(id)
 			load := float64(inherited[[2]partition.NodeID{target[0], id}]+1) / float64(peer.Shares())
-			if heirs[i] == 0 || load < minLoad {
-				heirs[i], minLoad = id, load
+			if successors[i] == 0 || load < minLoad {
+				successors[i], minLoad = id, load
 			}
 		}
 
-		if heirs[i] != 0 {
-			inherited[[2]partition.NodeID{target[0], heirs[i]}]++
+		if successors[i] != 0 {
+			inherited[[2]partition.NodeID{target[0], successors[i]}]++
 		}
 	}
-	return heirs
+	return successors
 }
 
 // candidates returns the nodes of the target in the order in which they should lead.

@@ -55,8 +55,8 @@ type transfer struct {
 // so it must finish before the log tail overflows.
 func (t *transfer) isUrgent() bool {
 	p := t.to.primary
-	mustOutrunWindow := t.to.snapshots > 1 && p.node.m.Level < partition.CapacityLevel
-	return t.followUp || p.needsReplica() || mustOutrunWindow
+	mustOutrunLogTail := t.to.snapshots > 1 && p.node.m.Level < partition.CapacityLevel
+	return t.followUp || p.needsReplica() || mustOutrunLogTail
 }
 
 // rank orders the queue, lowest first. A delta is short and restores a replica, so it goes before snapshots.
@@ -151,7 +151,7 @@ func (t *transfer) start() {
 		Kind: JobTransfer, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id,
 		Snapshot: t.snapshot, SingleChunk: t.singleChunk, After: t.after, Keys: t.keys, Urgent: t.isUrgent(),
 		Tail: p.trimPoint(p.node.cfg.newLogRecords()), Snapshots: t.to.snapshots,
-		Overwrites: t.to.last.Seq > 0, Damaged: p.damaged,
+		Overwrites: t.to.last.Seq > 0, Damaged: p.corrupt,
 	})
 }
 
@@ -196,7 +196,7 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 		return
 	case err != nil:
 		t.to.probeLater() // the read error may persist, so do not retry immediately
-		t.to.backOffIfDamaged()
+		t.to.backOffIfCorrupt()
 		return
 	}
 
@@ -277,7 +277,7 @@ func (pr *progress) releaseTransfer() {
 	if pr.transfer == nil || pr.state == transferring {
 		return
 	}
-	if pr.state != replicating || pr.sent == pr.primary.window.last() || pr.health.IsSuspect(pr.node.now) {
+	if pr.state != replicating || pr.sent == pr.primary.logTail.last() || pr.health.IsSuspect(pr.node.now) {
 		pr.stopTransfer()
 	}
 }

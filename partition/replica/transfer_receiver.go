@@ -46,7 +46,7 @@ func (r *localReplica) onQuery(from partition.NodeID, m *Query) {
 // primary's, because it followed an earlier primary. Then the Report lists the keys that the divergent entries changed.
 func (r *localReplica) respondToQuery() {
 	q := r.query
-	if q == nil || r.unstored > 0 {
+	if q == nil || r.pendingWrites > 0 {
 		return
 	}
 	r.query = nil
@@ -88,7 +88,7 @@ func (r *localReplica) commonWith(log *partition.Position) (common partition.Ent
 		common, ok = log.IDAt(missing.After)
 	}
 	lacksEverything := missing != nil && missing.Everything
-	if !ok || r.damaged || lacksEverything {
+	if !ok || r.corrupt || lacksEverything {
 		return partition.EntryID{}, false
 	}
 	return common, true
@@ -215,12 +215,12 @@ func (r *localReplica) beginTransfer(h *partition.TransferHead) {
 
 // reset empties the replica for a snapshot. It deletes the stored replica first, so that no corrupt data survives.
 func (r *localReplica) reset(h *partition.TransferHead) {
-	r.unstored++
+	r.pendingWrites++
 	r.node.deleteStored(r.id)
 	r.log = partition.Position{Missing: &partition.Missing{Everything: true}}
 	r.restartLog(h)
 	r.durable = 0
-	r.damaged = false
+	r.corrupt = false
 	r.resets++
 }
 

@@ -28,7 +28,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	case status != txn.Done:
 		return p.replyAfter(0, t, &txn.Reply{Status: status})
 	case s.Receipt.Fingerprint != 0 && s.AtReceiptLevel != p.isAtReceiptLevel():
-		return errLevelRises
+		return errLevelMismatch
 	case len(s.Receipt.Partitions) > 0 && p.node.now < p.node.pausedUntil:
 		return errPaused
 	}
@@ -53,7 +53,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	var write partition.Entry
 	reply := &txn.Reply{Result: s.Receipt.Anchor}
 	if s.Receipt.Committed {
-		write, reply, err = p.evaluateLine(s, &lookups.Key, wall)
+		write, reply, err = p.evaluateTxnOp(s, &lookups.Key, wall)
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 		}
 	}
 
-	record := hiddenEntry(partition.EntryPut, receiptKey, p.nextStamp(wall), receipt.Value())
+	record := hiddenEntry(partition.EntryPut, receiptKey, p.nextTimestamp(wall), receipt.Value())
 	record.Expires = receipt.Expiry(s.Attempt.Deadline)
 	if write.Kind == 0 {
 		p.accept(waiter{ticket: t, reply: reply}, record)
@@ -100,7 +100,7 @@ const maxAnonymousValue = 1 << 10
 // deadline.
 func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
 	if s.AtReceiptLevel && !p.isAtReceiptLevel() {
-		return errLevelRises
+		return errLevelMismatch
 	}
 
 	status, err := p.statusOf(&s.Attempt)

@@ -56,7 +56,7 @@ func TestCoordinatorDiesAtEachStep(t *testing.T) {
 			outcomes := map[bool]int{}
 			for point, hasDied := 1, true; hasDied; point++ {
 				for _, nodeDies := range []bool{false, true} {
-					w, x := calmTxnWorld(t, uint64(point))
+					w, x := idleTxnCluster(t, uint64(point))
 					if c.isLocked {
 						holder := x.newRequest(gets([]string{x.keys[0], x.keys[txnKeys-1]}), false, nil)
 						x.sendTo(&simSession{n: w.nodes[0], diesAfter: 2}, holder)

@@ -61,13 +61,13 @@ const (
 )
 
 var (
-	errHiddenKey    = fmt.Errorf("%w: the key is reserved", partition.ErrUnavailable)
-	errMisdirected  = fmt.Errorf("%w: the step is not for this partition", partition.ErrUnavailable)
-	errLevelRises   = fmt.Errorf("%w: not all nodes know of the new feature level yet", partition.ErrUnavailable)
-	errPaused       = fmt.Errorf("%w: transactions pause for the start of a backup", partition.ErrUnavailable)
-	errExpiredLater = fmt.Errorf("%w: the value has expired while the key was locked", partition.ErrUnavailable)
-	errOrphaned     = fmt.Errorf("%w: the coordinator did not respond", partition.ErrUnavailable)
-	errReleased     = fmt.Errorf("%w: the attempt was given up while it waited", partition.ErrUnavailable)
+	errHiddenKey     = fmt.Errorf("%w: the key is reserved", partition.ErrUnavailable)
+	errMisdirected   = fmt.Errorf("%w: the step is not for this partition", partition.ErrUnavailable)
+	errLevelMismatch = fmt.Errorf("%w: not all nodes know of the new feature level yet", partition.ErrUnavailable)
+	errPaused        = fmt.Errorf("%w: transactions pause for the start of a backup", partition.ErrUnavailable)
+	errExpiredLater  = fmt.Errorf("%w: the value has expired while the key was locked", partition.ErrUnavailable)
+	errOrphaned      = fmt.Errorf("%w: the coordinator did not respond", partition.ErrUnavailable)
+	errReleased      = fmt.Errorf("%w: the attempt was given up while it waited", partition.ErrUnavailable)
 )
 
 // Step executes a step of a transaction on this node as primary. If it returns nil, a Completion for t will follow.
@@ -92,7 +92,7 @@ func (p *primary) step(t Ticket, s *txn.Step, lookups StepLookups, wall partitio
 	case txn.Prepare:
 		return p.prepare(t, s, lookups, wall)
 	case txn.Check:
-		return p.checkLine(t, s, lookups, wall)
+		return p.checkTxnOp(t, s, lookups, wall)
 	case txn.Resolve:
 		return p.resolve(t, s, wall)
 	case txn.Decide:
@@ -127,7 +127,7 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 		return nil
 	}
 
-	write, reply, err := p.evaluateLine(s, &lookups.Key, wall)
+	write, reply, err := p.evaluateTxnOp(s, &lookups.Key, wall)
 	switch {
 	case err != nil:
 		return err
@@ -137,7 +137,7 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 		return p.replyAfter(after, t, reply)
 	}
 
-	l := &keyLock{Intent: txn.Intent{Attempt: s.Attempt, Write: write}, stamp: p.nextStamp(wall), dueAt: p.node.now.Add(intentOverdue)}
+	l := &keyLock{Intent: txn.Intent{Attempt: s.Attempt, Write: write}, stamp: p.nextTimestamp(wall), dueAt: p.node.now.Add(intentOverdue)}
 	if p.isAtReceiptLevel() && startsTTL(&s.Line.Op, &write) {
 		l.TTL = s.Line.Op.TTL
 		reply.Result.AwaitsCommit = true
@@ -147,9 +147,9 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 	return nil
 }
 
-// checkLine evaluates an operation of an already rejected transaction, without locking or writing. It replies Busy for
+// checkTxnOp evaluates an operation of an already rejected transaction, without locking or writing. It replies Busy for
 // a locked key, whose value is unknown because the intent may have committed.
-func (p *primary) checkLine(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
+func (p *primary) checkTxnOp(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
 	key := s.Line.Op.Key
 	if p.locks[string(key)] != nil {
 		p.node.out.complete(Completion{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
@@ -160,7 +160,7 @@ func (p *primary) checkLine(t Ticket, s *txn.Step, lookups StepLookups, wall par
 	if err != nil {
 		return err
 	}
-	_, reply, err := p.evaluateLine(s, &lookups.Key, wall)
+	_, reply, err := p.evaluateTxnOp(s, &lookups.Key, wall)
 	if err != nil {
 		return err
 	}
@@ -179,9 +179,9 @@ func startsTTL(op *partition.Op, write *partition.Entry) bool {
 	return write.Kind == partition.EntryPut && op.TTL != 0 && !keepsExpiry
 }
 
-// evaluateLine evaluates one operation of a transaction. It returns the entry to write, which is zero if nothing
+// evaluateTxnOp evaluates one operation of a transaction. It returns the entry to write, which is zero if nothing
 // changes, and the reply.
-func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp) (partition.Entry, *txn.Reply, error) {
+func (p *primary) evaluateTxnOp(s *txn.Step, lookup *Lookup, wall partition.Stamp) (partition.Entry, *txn.Reply, error) {
 	op := &s.Line.Op
 	rec := &lookup.Record
 	if !op.NeedsRecord() { // as in propose: the old value does not matter, even if it has expired
@@ -273,7 +273,7 @@ func (p *primary) removeIntent(done waiter, key []byte, write partition.Entry, w
 	l := p.locks[string(key)]
 	p.unlock(string(key))
 
-	removal := hiddenEntry(partition.EntryDelete, txn.IntentKey(key), max(p.nextStamp(wall), write.Stamp+1), nil)
+	removal := hiddenEntry(partition.EntryDelete, txn.IntentKey(key), max(p.nextTimestamp(wall), write.Stamp+1), nil)
 	if write.Kind != 0 {
 		p.accept(done, write, removal)
 	} else {
@@ -413,8 +413,8 @@ type storedIntents struct {
 	records []partition.KeyState
 }
 
-// hasIntents reports whether the partition's intents have been loaded. If not, it starts a job to load them.
-func (p *primary) hasIntents() bool {
+// ensureIntentsLoaded reports whether the partition's intents have been loaded. If not, it starts a job to load them.
+func (p *primary) ensureIntentsLoaded() bool {
 	s := &p.stored
 	hasNone := p.node.m.Level < partition.TxnLevel || p.log.Last.Seq == 0
 	areLoaded := s.loaded && s.at == p.log.Last

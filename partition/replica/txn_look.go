@@ -28,12 +28,12 @@ func (n *Node) Look(l *txn.Look, now health.Instant) {
 	if l.IsFirst() {
 		l.Since = partition.EntryID{Term: p.row.Term, Seq: p.log.Last.Seq}
 	}
-	l.AtRest = p.isAtRest(l)
+	l.AtRest = p.isUnchanged(l)
 }
 
-// isAtRest reports whether the key has not been written since the read round, and an ordinary read of it would succeed
+// isUnchanged reports whether the key has not been written since the read round, and an ordinary read of it would succeed
 // without waiting (T13 in package txn).
-func (p *primary) isAtRest(l *txn.Look) bool {
+func (p *primary) isUnchanged(l *txn.Look) bool {
 	lock := p.locks[string(l.Key)]
 	if lock != nil && lock.blocksReads() {
 		return false

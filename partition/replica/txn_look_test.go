@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func firstLook(t *testing.T, n *Node, key string) *txn.Look {
+func readRound(t *testing.T, n *Node, key string) *txn.Look {
 	t.Helper()
 	l := &txn.Look{Key: []byte(key)}
 	if n.Look(l, start); !l.AtRest {
@@ -19,7 +19,7 @@ func firstLook(t *testing.T, n *Node, key string) *txn.Look {
 
 func TestSecondLookFailsOnceEntriesAreForgotten(t *testing.T) {
 	f := filler{T: t, n: newServingPrimary(onePartition(1))}
-	l := firstLook(t, f.n, "other")
+	l := readRound(t, f.n, "other")
 
 	f.write(recentEntries, start)
 	if f.n.Look(l, start); !l.AtRest {
@@ -35,10 +35,10 @@ func TestSecondLookFailsOnceEntriesAreForgotten(t *testing.T) {
 // Another primary may have written entries between the two terms, and the new term's recentKeys does not include them.
 func TestSecondLookFailsInLaterTerm(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
-	l := firstLook(t, n, "k")
+	l := readRound(t, n, "k")
 
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.Term++ }), start)
-	firstLook(t, n, "k")
+	readRound(t, n, "k")
 	if n.Look(l, start); l.AtRest {
 		t.Error("the look of an earlier term has passed")
 	}
@@ -46,7 +46,7 @@ func TestSecondLookFailsInLaterTerm(t *testing.T) {
 
 func TestSecondLookNeedsLeases(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
-	l := firstLook(t, n, "k")
+	l := readRound(t, n, "k")
 	if n.Look(l, start.Add(time.Minute)); l.AtRest {
 		t.Error("the look has passed, although the follower may have taken over")
 	}
@@ -54,7 +54,7 @@ func TestSecondLookNeedsLeases(t *testing.T) {
 
 // An expired value may still be stored, because its deletion can wait in a backlog.
 func TestSecondLookFailsForExpiredValue(t *testing.T) {
-	w, x := calmTxnWorld(t, 1)
+	w, x := idleTxnCluster(t, 1)
 	n := w.node(w.raft.latest().Table[0].Primary)
 	l := &txn.Look{Key: []byte(x.keys[0])}
 	n.core.Look(l, n.clock())
@@ -69,7 +69,7 @@ func TestSecondLookFailsForExpiredValue(t *testing.T) {
 
 func TestSecondLookFailsAfterEntryWithOldVersion(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
-	l := firstLook(t, n, "k")
+	l := readRound(t, n, "k")
 
 	renewal := putOp(1)
 	renewal.Kind = partition.OpRenew
@@ -79,7 +79,7 @@ func TestSecondLookFailsAfterEntryWithOldVersion(t *testing.T) {
 	}
 	n.Stored(n.Writes(start), start)
 
-	firstLook(t, n, "k")
+	readRound(t, n, "k")
 	if n.Look(l, start); l.AtRest {
 		t.Error("the look has passed a renewal")
 	}

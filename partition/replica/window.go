@@ -10,7 +10,7 @@ import (
 
 // logTail holds a primary's newest entries in memory: all uncommitted entries, and committed entries that another
 // replica may still need.
-type window struct {
+type logTail struct {
 	base    partition.EntryID // the last entry that was dropped
 	entries []partition.Entry // after base, without gaps; shared with messages and writes, so read-only
 	bytes   int               // total size of entries
@@ -18,13 +18,13 @@ type window struct {
 }
 
 // last returns the sequence of the newest entry.
-func (w *window) last() partition.Seq { return w.base.Seq + partition.Seq(len(w.entries)) }
+func (w *logTail) last() partition.Seq { return w.base.Seq + partition.Seq(len(w.entries)) }
 
 // at returns the entry with sequence seq, which must be in the tail.
-func (w *window) at(seq partition.Seq) *partition.Entry { return &w.entries[seq-w.base.Seq-1] }
+func (w *logTail) at(seq partition.Seq) *partition.Entry { return &w.entries[seq-w.base.Seq-1] }
 
 // push appends entries, and returns the tail's own copies.
-func (w *window) push(entries ...partition.Entry) []partition.Entry {
+func (w *logTail) push(entries ...partition.Entry) []partition.Entry {
 	for i := range entries {
 		w.bytes += entries[i].Size()
 	}
@@ -37,7 +37,7 @@ func (w *window) push(entries ...partition.Entry) []partition.Entry {
 // transaction's write and the hidden-key entry that follows it form a pair, and a replica stores each message
 // atomically, so no log ends inside a pair. Unrelated entries that happen to look like a pair are also kept together,
 // which is harmless.
-func (w *window) unit(after partition.Seq) (entries, bytes int) {
+func (w *logTail) unit(after partition.Seq) (entries, bytes int) {
 	rest := w.entries[after-w.base.Seq:]
 	if len(rest) > 1 && txn.IsHidden(rest[1].Key) && !txn.IsHidden(rest[0].Key) && !failpoint.On(failpoint.SplitPairs) {
 		return 2, rest[0].Size() + rest[1].Size()
@@ -47,7 +47,7 @@ func (w *window) unit(after partition.Seq) (entries, bytes int) {
 
 // next returns the entries for one message, starting at after+1, along with the preceding entry's ID and their total
 // size. An entry or pair of at least largeBytes is returned alone. Smaller entries fill an AppendBatch.
-func (w *window) next(after partition.Seq, largeBytes int) (prev partition.EntryID, entries []partition.Entry, bytes int) {
+func (w *logTail) next(after partition.Seq, largeBytes int) (prev partition.EntryID, entries []partition.Entry, bytes int) {
 	prev = w.base
 	if after > w.base.Seq {
 		prev = w.at(after).ID
@@ -73,7 +73,7 @@ func (w *window) next(after partition.Seq, largeBytes int) (prev partition.Entry
 const maxGarbage = 64 << 10
 
 // drop drops the entries up to and including upto.
-func (w *window) drop(upto partition.Seq) {
+func (w *logTail) drop(upto partition.Seq) {
 	upto = min(upto, w.last())
 	if upto <= w.base.Seq {
 		return
@@ -98,20 +98,20 @@ func (w *window) drop(upto partition.Seq) {
 	}
 }
 
-// transferWindowFactor multiplies Config.WindowBytes during a transfer, so that the log tail can hold the entries that
+// transferTailFactor multiplies Config.WindowBytes during a transfer, so that the log tail can hold the entries that
 // the receiver needs afterwards. Config.MaxTransfers limits how many tails are enlarged at a time.
-const transferWindowFactor = 64
+const transferTailFactor = 64
 
-// shrinkWindow drops the committed entries that no replica needs. If the log tail still exceeds its limit, it also
+// shrinkLogTail drops the committed entries that no replica needs. If the log tail still exceeds its limit, it also
 // drops entries that only learners need.
-func (p *primary) shrinkWindow() {
+func (p *primary) shrinkLogTail() {
 	keep := p.log.Commit
 	mustKeep := p.log.Commit
 	limit := p.node.cfg.WindowBytes
 
 	for _, pr := range p.others {
 		if pr.isReceiving() {
-			limit = p.node.cfg.WindowBytes * transferWindowFactor
+			limit = p.node.cfg.WindowBytes * transferTailFactor
 		}
 		if pr.state == replicating {
 			keep = min(keep, pr.acked)
@@ -123,8 +123,8 @@ func (p *primary) shrinkWindow() {
 		mustKeep = min(mustKeep, pr.acked)
 	}
 
-	p.window.drop(keep)
-	for p.window.bytes > limit && p.window.base.Seq < mustKeep {
-		p.window.drop(p.window.base.Seq + 1)
+	p.logTail.drop(keep)
+	for p.logTail.bytes > limit && p.logTail.base.Seq < mustKeep {
+		p.logTail.drop(p.logTail.base.Seq + 1)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // hold only a bounded amount of memory.
 func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	w := window{base: partition.EntryID{Term: 1, Seq: 100}}
+	w := logTail{base: partition.EntryID{Term: 1, Seq: 100}}
 	type sent struct {
 		first   partition.Seq
 		entries []partition.Entry
@@ -54,7 +54,7 @@ func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 
 // A large entry travels alone, so that small ones do not wait behind it in one message.
 func TestWindowSendsLargeEntryAlone(t *testing.T) {
-	w := window{}
+	w := logTail{}
 	for seq, size := range []int{10, 10, defaultLargeEntry, 10} {
 		w.push(partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 1, Seq: partition.Seq(seq + 1)}}, Value: make([]byte, size)})
 	}

@@ -138,7 +138,7 @@ func (p *primary) refresh(key []byte, lookup *Lookup, needed bool) (partition.Se
 	latest, isPending := p.pending[string(key)]
 	switch {
 	case isPending:
-		s := p.window.at(latest).State()
+		s := p.logTail.at(latest).State()
 		*lookup = Lookup{Read: true, Found: s.Found, Record: s.Record}
 	case needed && (!lookup.Read || lookup.Applied < p.log.Commit): // a later commit may have changed the key
 		return 0, ErrNeedRecord
@@ -197,7 +197,7 @@ func (p *primary) checkImport(op *partition.Op) error {
 // never been executed.
 func (p *primary) checkID(op *partition.Op) error {
 	switch p.dedupe.verdict(op, p.log.LogStart) {
-	case isLate:
+	case isDelayedDuplicate:
 		return partition.ErrNotPrimary
 	case isTooOld:
 		return partition.ErrOldID
@@ -287,6 +287,6 @@ func (p *primary) accept(w waiter, entries ...partition.Entry) {
 	p.node.led.markActive(p.id)
 	p.commitDirtyAt = p.node.now
 	p.wait(w)
-	p.append(p.window.push(entries...))
+	p.append(p.logTail.push(entries...))
 	p.scheduleSend()
 }

@@ -117,8 +117,8 @@ func (co *coordinator) try() (Response, error) {
 	}
 	defer co.cluster.End(co.attempt.ID)
 
-	if co.mayReadUnlocked() {
-		if resp, ok, err := co.readUnlocked(); ok || err != nil {
+	if co.mayReadOptimistically() {
+		if resp, ok, err := co.readOptimistically(); ok || err != nil {
 			return resp, err
 		}
 	}
@@ -175,8 +175,8 @@ func (co *coordinator) reachDecision() (Receipt, error) {
 	}
 
 	err := co.prepare()
-	if co.hasFailedLine() {
-		return co.refuse()
+	if co.hasFailedOp() {
+		return co.reject()
 	}
 	if err == nil {
 		return co.decide(co.commitStep())
@@ -193,12 +193,12 @@ func (co *coordinator) reachDecision() (Receipt, error) {
 
 // finish commits or releases the intents according to the receipt, and builds the response.
 func (co *coordinator) finish(r *Receipt) (Response, error) {
-	isRepeat := r.Attempt != co.attempt.ID
-	if isRepeat || !r.Committed {
+	isRetry := r.Attempt != co.attempt.ID
+	if isRetry || !r.Committed {
 		co.releaseAll()
 	}
 
-	if isRepeat {
+	if isRetry {
 		isSameRequest := r.Fingerprint == co.fingerprint && len(r.Prepared) == len(co.prepared)
 		if !isSameRequest {
 			return Response{}, co.reuseError(r)
@@ -218,7 +218,7 @@ func (co *coordinator) finish(r *Receipt) (Response, error) {
 			return Response{}, err
 		}
 	}
-	return Response{Committed: r.Committed, Repeated: isRepeat, Results: co.resultsByLine(r)}, nil
+	return Response{Committed: r.Committed, Repeated: isRetry, Results: co.resultsInRequestOrder(r)}, nil
 }
 
 func (co *coordinator) hasIdempotencyKey() bool { return co.req.IdempotencyKey != "" }

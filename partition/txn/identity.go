@@ -66,9 +66,9 @@ func (co *coordinator) hasReceipt(name Name) (bool, error) {
 	return s.Reply.Status == Found, nil
 }
 
-// isOfOtherLevel reports whether r belongs to this request but was fingerprinted at another feature level. That level
+// isFromOtherLevel reports whether r belongs to this request but was fingerprinted at another feature level. That level
 // may be higher, since nodes learn of a new level at different times.
-func (co *coordinator) isOfOtherLevel(r *Receipt) bool {
+func (co *coordinator) isFromOtherLevel(r *Receipt) bool {
 	if r.Fingerprint == co.fingerprint {
 		return false
 	}
@@ -79,7 +79,7 @@ func (co *coordinator) isOfOtherLevel(r *Receipt) bool {
 // withResults returns a receipt found by a primary, including its results. A primary omits the results if the
 // fingerprint differs, so a receipt from another feature level is requested again with its own fingerprint.
 func (co *coordinator) withResults(found *Receipt) (Receipt, error) {
-	if !co.isOfOtherLevel(found) {
+	if !co.isFromOtherLevel(found) {
 		return *found, nil
 	}
 

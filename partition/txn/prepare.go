@@ -35,7 +35,7 @@ func (co *coordinator) prepare() error {
 		steps := co.prepareSteps(next, isBusy || isLast)
 		co.cluster.Send(steps...)
 		firstBusy, err := co.recordPrepares(next, steps)
-		if err != nil || co.hasFailedLine() {
+		if err != nil || co.hasFailedOp() {
 			return err
 		}
 
@@ -99,8 +99,8 @@ func (co *coordinator) recordPrepares(first int, steps []*Step) (firstBusy int, 
 	return firstBusy, err
 }
 
-// hasFailedLine reports whether a Prepare found that an operation's condition or counter bound does not hold.
-func (co *coordinator) hasFailedLine() bool {
+// hasFailedOp reports whether a Prepare found that an operation's condition or counter bound does not hold.
+func (co *coordinator) hasFailedOp() bool {
 	return slices.ContainsFunc(co.results, func(r Result) bool { return r.Failed })
 }
 

@@ -62,20 +62,20 @@ func (l *Look) CodeResponse(c *wire.Coder, isFirst bool) {
 	c.Bytes(&l.Value)
 }
 
-// mayReadUnlocked reports whether to try an optimistic read. A request with a single operation takes no lock anyway.
-func (co *coordinator) mayReadUnlocked() bool {
+// mayReadOptimistically reports whether to try an optimistic read. A request with a single operation takes no lock anyway.
+func (co *coordinator) mayReadOptimistically() bool {
 	return len(co.req.Lines) > 1 && co.onlyReads() && co.cluster.Level() >= LookLevel
 }
 
-// readUnlocked runs both rounds of an optimistic read. If ok is false and err is nil, the request must fall back to
+// readOptimistically runs both rounds of an optimistic read. If ok is false and err is nil, the request must fall back to
 // locking.
-func (co *coordinator) readUnlocked() (resp Response, ok bool, err error) {
+func (co *coordinator) readOptimistically() (resp Response, ok bool, err error) {
 	looks := make([]Look, len(co.req.Lines))
 	for i := range looks {
 		looks[i] = Look{Key: co.keyOf(i), Get: co.req.Lines[i].Get}
 	}
 
-	if ok, err := co.areAtRest(looks); !ok {
+	if ok, err := co.sendOptimisticRound(looks); !ok {
 		return Response{}, false, err
 	}
 	// Fall back to locking, because the lock order determines whether the client gets ErrReadTooLarge or a failed
@@ -85,15 +85,15 @@ func (co *coordinator) readUnlocked() (resp Response, ok bool, err error) {
 	}
 
 	if !failpoint.On(failpoint.SkipSecondLook) {
-		if ok, err := co.areAtRest(looks); !ok {
+		if ok, err := co.sendOptimisticRound(looks); !ok {
 			return Response{}, false, err
 		}
 	}
 	return co.responseOf(looks), true, nil
 }
 
-// areAtRest sends one round of an optimistic read, and reports whether it succeeded for all keys.
-func (co *coordinator) areAtRest(looks []Look) (bool, error) {
+// sendOptimisticRound sends one round of an optimistic read, and reports whether it succeeded for all keys.
+func (co *coordinator) sendOptimisticRound(looks []Look) (bool, error) {
 	co.cluster.Look(looks)
 	for i := range looks {
 		l := &looks[i]

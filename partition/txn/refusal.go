@@ -19,7 +19,7 @@ const CheckLevel partition.Level = 9
 const CheckTimeout = 250 * time.Millisecond
 
 // reject ends an attempt in which an operation has failed, and returns the request's receipt.
-func (co *coordinator) refuse() (Receipt, error) {
+func (co *coordinator) reject() (Receipt, error) {
 	var anchor Result
 	checks, results := co.checkSteps(&anchor)
 	co.releaseAll()
@@ -38,7 +38,7 @@ func (co *coordinator) refuse() (Receipt, error) {
 	}
 	// If the request is a retry, the original's own writes may have caused the failure, and the original response must
 	// be returned. Only the anchor's primary knows.
-	return co.decide(co.refusalStep(anchor))
+	return co.decide(co.rejectionStep(anchor))
 }
 
 // checkSteps returns a Check step for each unevaluated operation that could fail, and where to store each result.
@@ -74,8 +74,8 @@ func (co *coordinator) checkSteps(anchor *Result) (steps []*Step, results []*Res
 	return steps, results
 }
 
-// refusalStep returns a Decide step that only records which operations failed.
-func (co *coordinator) refusalStep(anchor Result) *Step {
+// rejectionStep returns a Decide step that only records which operations failed.
+func (co *coordinator) rejectionStep(anchor Result) *Step {
 	dropSuccesses(co.results)
 	s := co.decideStep(Line{Op: partition.Op{Key: co.keyOf(co.anchor)}})
 	s.Receipt.Anchor = anchor

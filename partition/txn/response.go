@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// resultsByLine returns a receipt's results for the client, in the order of the request's operations.
-func (co *coordinator) resultsByLine(r *Receipt) []Result {
+// resultsInRequestOrder returns a receipt's results for the client, in the order of the request's operations.
+func (co *coordinator) resultsInRequestOrder(r *Receipt) []Result {
 	results := make([]Result, len(co.req.Lines))
 	for i, line := range co.prepared {
 		res := r.Prepared[i]
