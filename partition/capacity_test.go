@@ -41,7 +41,7 @@ func TestShortfallPredictsThePlan(t *testing.T) {
 }
 
 // Without a quorum, nodes stay down without being replaced. What is lacking then is nodes, not space.
-func TestShortfallDoesNotBlameSpaceForDownNodes(t *testing.T) {
+func TestShortfallExcludesReplicasLackingNodes(t *testing.T) {
 	const size, partitions = 1000, 100
 	w := newTestMap(shape{nodes: 5, partitions: partitions, replicas: 3})
 	w.plan()

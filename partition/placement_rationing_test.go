@@ -60,7 +60,7 @@ func (w *testMap) checkLimits(t failer) {
 }
 
 // Two of five nodes are lost. The room that is left goes to the partitions with one replica.
-func TestPlanRepairsTheWeakestPartitionsFirst(t *testing.T) {
+func TestPlanRepairsPartitionsWithFewestReplicasFirst(t *testing.T) {
 	w := newTestMap(shape{nodes: 5, partitions: 100, replicas: 3})
 	w.plan()
 	w.settle(every)

@@ -97,7 +97,7 @@ func TestPlanIsIdempotent(t *testing.T) {
 	})
 }
 
-func TestPlanToleratesMalformedTables(t *testing.T) {
+func TestPlanToleratesMalformedRows(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		w := drawTestMap(t, 8, 40)
 		zones := rapid.Bool().Draw(t, "with zones")
@@ -419,7 +419,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 }
 
 // The largest partition maps go through many concurrent joins, leaves and returns.
-func TestPlanOfLargestTables(t *testing.T) {
+func TestPlanBalancesLargestMapsWithFewestMoves(t *testing.T) {
 	for _, replicas := range []int{2, 3} {
 		t.Run(fmt.Sprintf("%d replicas", replicas), func(t *testing.T) {
 			w := newTestMap(shape{nodes: 1000, partitions: soak.Size(8192, 65536), replicas: replicas})

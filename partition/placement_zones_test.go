@@ -227,7 +227,7 @@ func checkFewMoves(t failer, w *testMap, before [][]partition.NodeID) {
 }
 
 // When the last peer reports its zone, hardly any replicas move but those that share a zone.
-func TestPlanMovesToZonesOnce(t *testing.T) {
+func TestPlanMovesFewReplicasWhenZonesAreEnabled(t *testing.T) {
 	for _, x := range []struct {
 		shape
 		zones []int
@@ -324,7 +324,7 @@ func TestPlanSpreadsFailoverOfZone(t *testing.T) {
 }
 
 // Three nodes hold replicas of the same 8 of 30 partitions and no others, so they cannot lead their even share of nine.
-func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
+func TestPlanAssignsAllPrimariesWhenBalanceIsImpossible(t *testing.T) {
 	w := newTestMap(shape{nodes: 10, partitions: 30, replicas: 3})
 	w.setZones(1, 9)
 

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestMapReportsZonesThatCannotFail(t *testing.T) {
+func TestMapReportsPartitionsThatDependOnOneZone(t *testing.T) {
 	ids := func(ids ...partition.NodeID) []partition.NodeID { return ids }
 	m := partition.Map{
 		Peers: []partition.Peer{{ID: 1, Zone: "a"}, {ID: 2, Zone: "a"}, {ID: 3, Zone: "b"}, {ID: 4, Zone: "c", State: partition.Down}},

@@ -19,7 +19,7 @@ func TestPauseDetector(t *testing.T) {
 	}
 }
 
-func TestClockStallsAreFrequentFromThreeInTenMinutes(t *testing.T) {
+func TestThreeClockStallsInTenMinutesCountAsFrequent(t *testing.T) {
 	var s ClockStalls
 	for i, want := range []bool{false, false, true} {
 		now := start.Add(time.Duration(i) * time.Minute)

@@ -58,7 +58,7 @@ func (c *cluster) store(d, took time.Duration, bytes int, behaviors ...behavior)
 	}
 }
 
-func TestSlowDiskIsJudgedByItsWork(t *testing.T) {
+func TestSlowDiskDetectionAllowsForBatchSizeAndBursts(t *testing.T) {
 	for _, tt := range []struct {
 		name         string
 		length, took time.Duration
@@ -98,7 +98,7 @@ func TestTrafficDoesNotHideASlowDisk(t *testing.T) {
 	}
 }
 
-func TestRareRetransmissionsAreNoSickness(t *testing.T) {
+func TestRareRetransmissionsDoNotMarkPathBad(t *testing.T) {
 	c := newCluster(2)
 	for range 10 {
 		c.run(2 * time.Second)
@@ -110,7 +110,7 @@ func TestRareRetransmissionsAreNoSickness(t *testing.T) {
 	}
 }
 
-func TestWorstNodeGetsTheBypass(t *testing.T) {
+func TestOnlySlowestNodeIsBypassed(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tt := range []struct {
 		name  string
@@ -133,7 +133,7 @@ func TestWorstNodeGetsTheBypass(t *testing.T) {
 	}
 }
 
-func TestSicknessAfterMinutesOfHealthIsNoRelapse(t *testing.T) {
+func TestSlowEpisodeCountResetsAfterHealthyPeriod(t *testing.T) {
 	c := newCluster(2)
 	for range 3 {
 		c.store(15*time.Second, 700*time.Millisecond, 0)
@@ -144,7 +144,7 @@ func TestSicknessAfterMinutesOfHealthIsNoRelapse(t *testing.T) {
 	}
 }
 
-func TestSlowReadsAreASlowDisk(t *testing.T) {
+func TestSlowReadsMarkDiskSlow(t *testing.T) {
 	c := newCluster(2)
 	for range 15 {
 		c.OnReads(Reads{Count: 10, Took: 2 * time.Second})
@@ -155,7 +155,7 @@ func TestSlowReadsAreASlowDisk(t *testing.T) {
 	}
 }
 
-func TestBackpressureIsNoSickness(t *testing.T) {
+func TestBackpressureDoesNotMarkDiskSlowOrStuck(t *testing.T) {
 	c := newCluster(2)
 	c.OnWritesStarted(1, c.now)
 	for range 100 {
@@ -177,7 +177,7 @@ func TestDiskThatHangsBeforeWritesStartIsStuck(t *testing.T) {
 }
 
 // A node with a stuck disk must not pass the Raft leadership to a peer whose disk is stuck too.
-func TestStuckNodeKnowsOfAnotherOne(t *testing.T) {
+func TestNodeWithStuckDiskAlsoReportsStuckPeer(t *testing.T) {
 	c := newCluster(4)
 	c.OnWritesQueued(c.now)
 
@@ -189,7 +189,7 @@ func TestStuckNodeKnowsOfAnotherOne(t *testing.T) {
 	}
 }
 
-func TestVerdictDoesNotLapseWithoutAFastSample(t *testing.T) {
+func TestNodeStaysSlowUntilFastSampleArrives(t *testing.T) {
 	for name, goOn := range map[string]func(c *cluster){
 		"no peer is left to compare with": func(c *cluster) {
 			c.store(2*time.Minute, 700*time.Millisecond, 0, behavior{mute: true}, behavior{mute: true})
@@ -225,7 +225,7 @@ func TestRelapsesLengthenTheBypass(t *testing.T) {
 	}
 }
 
-func TestCooldownGivesWayToASickPeer(t *testing.T) {
+func TestCooldownEndsEarlyWhenPeerBecomesSlow(t *testing.T) {
 	c := newCluster(4)
 	for range 2 {
 		c.store(15*time.Second, 700*time.Millisecond, 0)
@@ -239,7 +239,7 @@ func TestCooldownGivesWayToASickPeer(t *testing.T) {
 	}
 }
 
-func TestDistanceIsNoSickness(t *testing.T) {
+func TestStableLongDistanceLatencyDoesNotMarkPathBad(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tt := range []struct {
 		first, later time.Duration
@@ -262,7 +262,7 @@ func TestDistanceIsNoSickness(t *testing.T) {
 }
 
 // Older releases would hand partitions back to a node that merely steps aside.
-func TestOneComplaintIsAVerdictBesideOlderReleases(t *testing.T) {
+func TestOneBadPathReportMarksNodeSlowBelowLinkLevel(t *testing.T) {
 	c := newCluster(2)
 	c.agreed.Level = partition.LinkLevel - 1
 	c.run(time.Second, behavior{report: Report{BadPath: true}})
@@ -288,7 +288,7 @@ func TestSaturatedNodeKeepsItsRoles(t *testing.T) {
 	}
 }
 
-func TestWaitingForTheCPUIsNoSlowDisk(t *testing.T) {
+func TestCPUSaturationDoesNotMarkDiskSlow(t *testing.T) {
 	late := behavior{roundTrip: 100 * time.Millisecond, report: Report{Disk: 1}}
 	for batch, want := range map[time.Duration]bool{120 * time.Millisecond: false, 400 * time.Millisecond: true} {
 		c := newCluster(2)
@@ -306,7 +306,7 @@ func TestWaitingForTheCPUIsNoSlowDisk(t *testing.T) {
 }
 
 // A peer that restarts forgets its bad-path report, which must not end the bypass.
-func TestOneComplaintUpholdsAVerdict(t *testing.T) {
+func TestOneBadPathReportKeepsSlowNodeSlow(t *testing.T) {
 	reportsBadPath := behavior{report: Report{BadPath: true}}
 	c := newCluster(2)
 	c.run(time.Second, reportsBadPath, reportsBadPath)
@@ -319,7 +319,7 @@ func TestOneComplaintUpholdsAVerdict(t *testing.T) {
 }
 
 // If this node confirmed that the peer is alive, a node that the peer has not reached yet would report a bad link.
-func TestNobodyVouchesForAPeerThatHasJustReturned(t *testing.T) {
+func TestJustReturnedPeerIsNotConfirmedAlive(t *testing.T) {
 	c := newCluster(2)
 	c.run(10*time.Second, behavior{mute: true})
 
@@ -335,7 +335,7 @@ func TestNobodyVouchesForAPeerThatHasJustReturned(t *testing.T) {
 
 // A peer that gets no regular heartbeats from this node first loses its partitions, and misses a probe only later. Both
 // events must count as one outage.
-func TestOneOutageIsOneStrike(t *testing.T) {
+func TestOutageCountsAsOneSlowRound(t *testing.T) {
 	c := newCluster(2)
 	p := c.peers[0]
 	c.run(3*time.Second, behavior{mute: true}) // it has not started yet
@@ -352,7 +352,7 @@ func TestOneOutageIsOneStrike(t *testing.T) {
 	}
 }
 
-func TestNodeThatRecoversLastIsNotBlamedAfterwards(t *testing.T) {
+func TestRecoveredDiskIsNotMarkedSlowWhenPeersRecover(t *testing.T) {
 	c := newCluster(2)
 	slow := behavior{report: Report{Disk: bucketOf(700 * time.Millisecond)}}
 	c.store(20*time.Second, 700*time.Millisecond, 0, slow, slow)
@@ -365,7 +365,7 @@ func TestNodeThatRecoversLastIsNotBlamedAfterwards(t *testing.T) {
 	}
 }
 
-func TestBadRoundsOfAnotherPeerHideASickOneUntilTheyExpire(t *testing.T) {
+func TestSlowPeerIsDetectedAfterOtherPeersSlowRoundsExpire(t *testing.T) {
 	late := behavior{roundTrip: 150 * time.Millisecond}
 	c := newCluster(2)
 	c.run(10 * time.Second)

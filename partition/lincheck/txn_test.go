@@ -103,7 +103,7 @@ func (s *fakeStore) execute(t *Txn) {
 	}
 }
 
-func TestListsTellACorrectStoreFromABrokenOne(t *testing.T) {
+func TestListAppendCheckFailsOnlyForBrokenStore(t *testing.T) {
 	for _, broken := range []bool{false, true} {
 		lists := NewLists("list-", 6)
 		store := &fakeStore{dropLast: broken, values: make(map[string]Value)}

@@ -47,7 +47,7 @@ func (w *simulation) expectAllNodesFit(t *testing.T, d time.Duration) {
 	w.expectAlways(t, d, "nobody is blamed", func() bool { return !slices.ContainsFunc(w.nodes, (*simNode).isUnfit) })
 }
 
-func TestSickNodeIsBypassedUntilItIsWell(t *testing.T) {
+func TestSlowNodeIsBypassedUntilItRecovers(t *testing.T) {
 	for _, grayFailure := range grayFailures {
 		for _, zones := range []string{"---", "abcab"} {
 			t.Run(grayFailure.name+"/"+zones, func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestSickNodeIsBypassedUntilItIsWell(t *testing.T) {
 	}
 }
 
-func TestNobodyIsBlamedIfAllAreSick(t *testing.T) {
+func TestNoNodeIsMarkedSlowWhenAllAreEquallySlow(t *testing.T) {
 	for _, grayFailure := range grayFailures {
 		t.Run(grayFailure.name, func(t *testing.T) {
 			w := runningCluster(t, "---", 3)
@@ -87,7 +87,7 @@ func TestNobodyIsBlamedIfAllAreSick(t *testing.T) {
 	}
 }
 
-func TestHungDiskCostsNoMoreThanACrash(t *testing.T) {
+func TestWritesResumeAfterHungDiskAsFastAsAfterCrash(t *testing.T) {
 	for hung, rest := range map[partition.NodeID][]partition.NodeID{1: {2, 3}, 2: {1, 3}} {
 		w := runningCluster(t, "abc", 3)
 		begin := w.now
@@ -103,7 +103,7 @@ func TestHungDiskCostsNoMoreThanACrash(t *testing.T) {
 }
 
 // Raft's log is on the slow disk too, so the primary can neither propose nor apply a handover in time.
-func TestNearlyStuckPrimaryIsBypassedWithoutItsRaft(t *testing.T) {
+func TestVerySlowPrimaryIsBypassedWhenCutOffFromRaft(t *testing.T) {
 	w := runningCluster(t, "---", 3)
 	n := w.node(1)
 	n.lag = 700 * time.Millisecond
@@ -153,7 +153,7 @@ func TestBypassedNodeReplacesPrimaryWithHungDisk(t *testing.T) {
 	}
 }
 
-func TestStoppingNodeTakesBypassedOneBackFirst(t *testing.T) {
+func TestStoppingNodeWaitsForBypassedNodeToRejoin(t *testing.T) {
 	for stopping, rest := range map[partition.NodeID][]partition.NodeID{1: {2, 3}, 2: {1, 3}} {
 		w := runningCluster(t, "---", 3)
 		w.bypass(t, 3)
@@ -184,7 +184,7 @@ func TestOnlyOneNodeOrZoneIsBypassed(t *testing.T) {
 	}
 }
 
-func TestBrokenLinkMovesPrimariesAndSpendsNoReplica(t *testing.T) {
+func TestBrokenLinkMovesPrimariesButKeepsReplicasInSync(t *testing.T) {
 	w := runningCluster(t, "---", 3)
 
 	w.cut(1, 2)
@@ -203,7 +203,7 @@ func TestBrokenLinkMovesPrimariesAndSpendsNoReplica(t *testing.T) {
 	w.waitUntil(t, "settled again", w.settled)
 }
 
-func TestOneCrashAndPlannedRestartsAreNoSickness(t *testing.T) {
+func TestOneCrashAndPlannedRestartsDoNotMarkNodeSlow(t *testing.T) {
 	w := runningCluster(t, "---", 3)
 	n := w.node(1)
 	n.dead = true // the test starts it
@@ -218,7 +218,7 @@ func TestOneCrashAndPlannedRestartsAreNoSickness(t *testing.T) {
 	}
 }
 
-func TestNodeThatKeepsCrashingStaysOut(t *testing.T) {
+func TestCrashLoopingNodeStaysOutOfInSyncSets(t *testing.T) {
 	w := runningCluster(t, "---", 3)
 	n := w.node(1)
 	n.dead = true // the test starts it
@@ -252,7 +252,7 @@ func TestBypassedNodeKnowsWhenItHasCaughtUp(t *testing.T) {
 }
 
 // A follower sends an unsolicited Report at the start of a term, so it may never receive a Query.
-func TestFollowerThatIsBypassedWithoutAQueryHasCaughtUp(t *testing.T) {
+func TestBypassedFollowerCountsAsCaughtUpWithoutQuery(t *testing.T) {
 	n := New(DefaultConfig(3, 1), nil, start)
 	n.SetMap(inSync(1, 2, 3), start)
 	n.Receive(1, 1, &Heartbeat{Version: 10, Sent: start}, start)
@@ -296,7 +296,7 @@ func TestTransferToBypassedNodeDelaysNoHandover(t *testing.T) {
 	}
 }
 
-func TestStopGivesUpOnBypassedNodeThatCannotCatchUp(t *testing.T) {
+func TestShutdownProceedsWhenBypassedNodeCannotCatchUp(t *testing.T) {
 	w := runningCluster(t, "---", 3)
 	w.bypass(t, 3)
 	w.node(3).hungUntil = w.now + time.Hour

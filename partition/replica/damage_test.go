@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-func TestDamagedPrimaryStepsDown(t *testing.T) {
+func TestCorruptPrimaryStepsDown(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	if err := n.CheckRead(0, 10, []byte("k"), start); err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func TestDamagedPrimaryStepsDown(t *testing.T) {
 	}
 }
 
-func TestDamagedLastReplicaKeepsServing(t *testing.T) {
+func TestCorruptLastReplicaKeepsServing(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	n.ReportDamage(0)
 	n.Tick(start.Add(time.Second))
@@ -46,7 +46,7 @@ func TestDamagedLastReplicaKeepsServing(t *testing.T) {
 	}
 }
 
-func TestOnlyDamageOfLastReplicaIsIrreparable(t *testing.T) {
+func TestCorruptionIsIrreparableOnlyOnLastReplica(t *testing.T) {
 	for want, m := range []*partition.Map{inSync(1, 2), onePartition(1)} {
 		n := newServingPrimary(m)
 
@@ -59,7 +59,7 @@ func TestOnlyDamageOfLastReplicaIsIrreparable(t *testing.T) {
 }
 
 // A proposal that was pending when the corruption was found may leave the corrupt replica alone in the in-sync set.
-func TestDamagedReplicaServesAgainWhenLeftAlone(t *testing.T) {
+func TestCorruptReplicaServesAgainWhenNoOtherIsInSync(t *testing.T) {
 	m := inSync(1, 2)
 	n := newServingPrimary(m)
 	n.ReportDamage(0)
@@ -82,7 +82,7 @@ func TestDamagedReplicaServesAgainWhenLeftAlone(t *testing.T) {
 	}
 }
 
-func TestDamagedFollowerIsDroppedAndGetsSnapshot(t *testing.T) {
+func TestCorruptFollowerIsDroppedAndGetsSnapshot(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	n.Receive(2, 1, &Report{Term: 10, NeedsSnapshot: true}, start)
 	r := n.Ready()
@@ -102,7 +102,7 @@ func TestDamagedFollowerIsDroppedAndGetsSnapshot(t *testing.T) {
 	t.Error("no snapshot was started")
 }
 
-func TestDamagedReplicaIsDeletedBeforeSnapshot(t *testing.T) {
+func TestCorruptReplicaIsDeletedBeforeSnapshot(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: terms}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
@@ -129,7 +129,7 @@ func TestDamagedReplicaIsDeletedBeforeSnapshot(t *testing.T) {
 
 // An Ack from before the corruption may arrive late, so the snapshot must contain every entry that such an Ack could
 // cover.
-func TestDamagedReplicaSnapshotCoversAllSentEntries(t *testing.T) {
+func TestSnapshotForCorruptReplicaCoversAllSentEntries(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	if accepted, _, err := n.Propose(1, putOp(1), Lookup{}, start, 1000); !accepted {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func TestDamagedReplicaSnapshotCoversAllSentEntries(t *testing.T) {
 	}
 }
 
-func TestDamagedLastReplicaIsNotServedAsEmpty(t *testing.T) {
+func TestCorruptLastReplicaIsNotServedAsEmpty(t *testing.T) {
 	corrupt := partition.Position{LogStart: 1, Missing: &partition.Missing{Everything: true}}
 	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: corrupt}, start)
 	n.SetMap(onePartition(1), start)
@@ -249,7 +249,7 @@ func TestRolledBackPrimaryWithDivergedLogStepsDown(t *testing.T) {
 
 // A corrupt follower cannot take over. But the primary must not continue if a follower has a longer log, which may hold
 // writes that the primary lost in a rollback.
-func TestDamagedPrimaryStaysIfAllAreDamaged(t *testing.T) {
+func TestCorruptPrimaryKeepsRoleWhenAllReplicasAreCorrupt(t *testing.T) {
 	for last, mayStay := range map[partition.EntryID]bool{{}: true, {Term: 10, Seq: 5}: false} {
 		m := inSync(1, 2, 3)
 		n := newServingPrimary(m)

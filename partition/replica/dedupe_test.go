@@ -254,7 +254,7 @@ func TestNewReplicaLogReachesBackToBroadcastCommit(t *testing.T) {
 	}
 }
 
-func TestDedupeForgetsOriginsWithTheirEntries(t *testing.T) {
+func TestDedupeTrimRemovesObsoleteOrigins(t *testing.T) {
 	const starts = 100
 	d := newDedupe(0)
 	idOf := func(seq partition.Seq) partition.OpID {

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestDrainFullPrimaryHandsOver(t *testing.T) {
+func TestPrimaryWithFullDiskHandsOver(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	n.SetFull(true, start)
 	r := n.Ready()
@@ -22,7 +22,7 @@ func TestDrainFullPrimaryHandsOver(t *testing.T) {
 	}
 }
 
-func TestDrainFullFollowerIsDroppedDownToMinInSync(t *testing.T) {
+func TestFollowerWithFullDiskIsDroppedIfMinInSyncAllows(t *testing.T) {
 	for minimum, want := range map[int][]partition.NodeID{2: {1, 3}, 3: nil} {
 		m := inSync(1, 2, 3)
 		m.Table[0].MinInSync = minimum

@@ -86,7 +86,7 @@ func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 
 // A replica whose process is gone is dropped while its last grants are still valid. They must not bring it back
 // into the set. Otherwise it would come and go as fast as Raft can change the map.
-func TestDroppedFollowerDoesNotRejoinOnItsLastGrants(t *testing.T) {
+func TestDeadFollowerDoesNotRejoinWhileItsLeaseIsValid(t *testing.T) {
 	for seed := range uint64(20) {
 		w := faultFreeCluster(4000 + seed)
 		w.waitUntil(t, "settled", w.settled)

@@ -68,14 +68,14 @@ func TestIsolatedPrimaryDropsNobody(t *testing.T) {
 }
 
 // The primary's heartbeats still arrive, so the followers' takeover delays never end.
-func TestPrimaryThatOnlySendsIsReplaced(t *testing.T) {
+func TestPrimaryThatCannotReceiveIsReplaced(t *testing.T) {
 	w := zonedCluster(t, "abc", 3)
 	w.cuts[[2]partition.NodeID{2, 1}], w.cuts[[2]partition.NodeID{3, 1}] = true, true
 	w.waitForWrite(t, 2, 3)
 	w.expectMinInSync(t, 2)
 }
 
-func TestBlockedPrimaryRepairsBeforeItDrops(t *testing.T) {
+func TestPrimaryAddsLearnerBeforeDroppingLastFollower(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
 		w := zonedCluster(t, "abc", 3)
 		w.cut(1, 3)
@@ -92,7 +92,7 @@ func TestBlockedPrimaryRepairsBeforeItDrops(t *testing.T) {
 }
 
 // The primary has dropped one follower, and then loses the other one, too.
-func TestLearnerSecondsTakeover(t *testing.T) {
+func TestFollowerTakesOverWhenLearnerConfirmsFailure(t *testing.T) {
 	for _, oneWay := range []bool{false, true} {
 		w := zonedCluster(t, "abc", 3)
 		w.cut(1, 3)
@@ -106,7 +106,7 @@ func TestLearnerSecondsTakeover(t *testing.T) {
 	}
 }
 
-func TestDamagedPrimaryIsReplacedByOnlyFollower(t *testing.T) {
+func TestCorruptPrimaryIsReplacedByOnlyFollower(t *testing.T) {
 	w := zonedCluster(t, "abc", 2)
 	w.restore.node = nil
 	if !w.corruptReplica(w.node(1), 0) {
@@ -116,7 +116,7 @@ func TestDamagedPrimaryIsReplacedByOnlyFollower(t *testing.T) {
 	w.waitForWrite(t, 2)
 }
 
-func TestTieOfTwoReplicasGoesToConnectedOne(t *testing.T) {
+func TestConnectedReplicaContinuesWhenOtherReplicaIsIsolated(t *testing.T) {
 	for cutOff, stays := range map[partition.NodeID]partition.NodeID{1: 2, 2: 1} {
 		w := zonedCluster(t, "---", 2)
 		w.cut(cutOff, stays, 3)

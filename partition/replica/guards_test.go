@@ -53,7 +53,7 @@ func appendAfter(prev partition.EntryID) *AppendBatch {
 	return &AppendBatch{[]Append{{Term: 10, Prev: prev, Entries: []partition.Entry{entry}}}}
 }
 
-func TestReplicaStoresOnlyWhatItsPrimaryMaySend(t *testing.T) {
+func TestReplicaStoresOnlyValidDataFromItsPrimary(t *testing.T) {
 	follower, learner := inSync(1, 2, 3), onePartition(1, 2, 3)
 	for _, tt := range []struct {
 		name     string
@@ -113,7 +113,7 @@ func TestFetchWaitsUntilLogIsStored(t *testing.T) {
 	}
 }
 
-func TestNewPrimaryTakesOnlyWholeContinuationOfItsLog(t *testing.T) {
+func TestNewPrimaryRejectsPartialOrNonContiguousFetch(t *testing.T) {
 	unfinished := deltaChunk(40, 45)
 	unfinished.Last = false
 
@@ -138,7 +138,7 @@ func TestNewPrimaryTakesOnlyWholeContinuationOfItsLog(t *testing.T) {
 }
 
 // A delta would leave the values of the diverged entries in place, unless the primary learns all their keys.
-func TestLearnerThatCannotNameItsDivergedKeysAsksForSnapshot(t *testing.T) {
+func TestLearnerRequestsSnapshotWhenDivergedKeysCannotBeListed(t *testing.T) {
 	diverged := logUpTo(40)
 	diverged.Commit = 30
 	primaryLog := partition.Position{
@@ -185,7 +185,7 @@ func TestRecoveryNeverFallsBackToSnapshot(t *testing.T) {
 	}
 }
 
-func TestOlderMapGivesNoRoleBack(t *testing.T) {
+func TestSetMapIgnoresOlderMap(t *testing.T) {
 	former := inSync(1, 2)
 	n := newServingPrimary(former)
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.Term, row.Primary = 11, 2 }), start)
@@ -198,7 +198,7 @@ func TestOlderMapGivesNoRoleBack(t *testing.T) {
 }
 
 // The pending write that the read saw has already committed, so waiting for it would hang.
-func TestReadStartsAgainIfItsWriteHasCommitted(t *testing.T) {
+func TestAwaitReadReturnsErrRetryWhenWriteHasCommitted(t *testing.T) {
 	f := &filler{T: t, n: newServingPrimary(onePartition(1))}
 	f.write(1, start)
 
@@ -220,7 +220,7 @@ func TestDedupeLoadsNoRecordsBeforeGap(t *testing.T) {
 	}
 }
 
-func TestPrimaryRefusesDecisionThatItCannotMakeSafely(t *testing.T) {
+func TestPrimaryRejectsUnsafeDecideStep(t *testing.T) {
 	none := Lookup{Read: true}
 	unreadable := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 1, Value: []byte{0xff}}}
 

@@ -62,7 +62,7 @@ func TestRecreatedReplicaReportsOnlyAfterDeletionIsDurable(t *testing.T) {
 }
 
 // The map takes a replica away and gives it back within one term, while the primary's Drop is on its way.
-func TestLateDropSparesReplica(t *testing.T) {
+func TestStaleDropDoesNotDeleteReplica(t *testing.T) {
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 	n.SetMap(inSync(1, 2), start)

@@ -149,7 +149,7 @@ func TestReplicationToleratesQueueOnSlowLink(t *testing.T) {
 }
 
 // The follower reports a gap as soon as the next entry arrives.
-func TestResendFollowsGapAtOnce(t *testing.T) {
+func TestPrimaryResendsImmediatelyAfterGap(t *testing.T) {
 	p := newPair(t, 1)
 	p.lose = func(*Append) bool { return p.sent == 1 }
 	p.put(100)

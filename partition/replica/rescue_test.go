@@ -9,7 +9,7 @@ import (
 
 // A new primary queries its followers, and then fetches and commits the entries that it lacks. If its first Query is
 // delayed until after that, the Query's log lacks committed entries. Rescuing them would bring back keys deleted since.
-func TestLateQueryProvesNoRollback(t *testing.T) {
+func TestDelayedQueryIsNotMistakenForDiskRollback(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	beforeFetch := partition.Position{Last: partition.EntryID{Term: 5, Seq: 40}, Commit: 40, LogStart: 1, Terms: terms}
 	own := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, Commit: 40, LogStart: 1, Terms: terms}
@@ -28,7 +28,7 @@ func TestLateQueryProvesNoRollback(t *testing.T) {
 
 // The replica has committed entries that its primary lacks. After a disk rollback it rescues them. After an operator's
 // rollback it must not, because clients may have deleted these keys since.
-func TestRescueSkipsRolledBackEntries(t *testing.T) {
+func TestRescueSkipsEntriesDiscardedByOperator(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	ahead := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, Commit: 50, LogStart: 1, Terms: terms}
 	behind := partition.Position{Last: partition.EntryID{Term: 5, Seq: 40}, Commit: 40, LogStart: 1, Terms: terms}

@@ -76,7 +76,7 @@ func TestRestartedSoleReplicaWaitsOnlyForLiveLearners(t *testing.T) {
 }
 
 // A write that the primary accepts before or after Ahead arrives must not be lost with its replica.
-func TestServingPrimaryYieldsOnlyWithoutNewWrites(t *testing.T) {
+func TestRolledBackPrimaryStopsServingOnlyWithoutNewWrites(t *testing.T) {
 	for _, writesFirst := range []bool{false, true} {
 		m := onePartition(1, 2)
 		n := newServingPrimary(m)

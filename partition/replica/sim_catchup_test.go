@@ -110,7 +110,7 @@ func TestEveryHistoryCatchesUpWhileClientsWrite(t *testing.T) {
 }
 
 // A snapshot may be hundreds of megabytes, so a brief fault must not restart it.
-func TestSnapshotResumesAfterHiccup(t *testing.T) {
+func TestSnapshotResumesAfterBriefFault(t *testing.T) {
 	for name, hiccup := range map[string]func(w *simulation, receiver *simNode){
 		"connections break": func(w *simulation, _ *simNode) { w.breakConnections() },
 		"its disk stalls": func(w *simulation, n *simNode) {

@@ -56,7 +56,7 @@ func (w *simulation) startAllBut(except *simNode) {
 
 // The restored node starts last. No primary may serve the rolled-back state, and afterwards all invariants must hold
 // again.
-func TestRolledBackSoleReplicaYieldsBeforeServing(t *testing.T) {
+func TestRolledBackSoleReplicaIsReplacedBeforeServing(t *testing.T) {
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w, restored, last := rollBackSoleReplica(t, seed)

@@ -94,7 +94,7 @@ func TestSlowNodeDoesNotFlapWithOldRelease(t *testing.T) {
 var largeChunk = &Chunk{Journal: [][]byte{make([]byte, 16<<20)}}
 
 // The time allowed for a store batch must account for transfer chunks too.
-func TestLargeChunkIsALargeBatch(t *testing.T) {
+func TestBatchSizeIncludesTransferChunks(t *testing.T) {
 	if b := batchOf([]Write{{Chunk: largeChunk}}); b.Bytes < 16<<20 {
 		t.Errorf("a batch with a chunk of 16 MiB has %d bytes", b.Bytes)
 	}
@@ -147,7 +147,7 @@ func TestDiskLatencyExcludesTimeSinceLastTick(t *testing.T) {
 }
 
 // One of three nodes leaves, and another one is slow. The third one must not be the only one with the data.
-func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
+func TestLeaveKeepsTwoReplicasInSyncWhileNodeIsSlow(t *testing.T) {
 	checked := 0
 	for seed := range uint64(20) {
 		w := withSpareReplicas(t, 3001+2*seed)
@@ -194,7 +194,7 @@ func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 }
 
 // With two replicas, the slow replica is the only one left if the other node's disk fails.
-func TestSlowSecondOfTwoReplicasStaysInSync(t *testing.T) {
+func TestSlowFollowerStaysInSyncWithOnlyTwoReplicas(t *testing.T) {
 	w := faultFreeCluster(3001)
 	for i := range w.raft.latest().Table {
 		row := &w.raft.latest().Table[i]

@@ -58,7 +58,7 @@ func (s stepper) written() *partition.Entry {
 	return p.logTail.at(p.pending["k"])
 }
 
-func TestAnonymousReadStoresNothing(t *testing.T) {
+func TestReadWithoutIdempotencyKeyStoresNoReceipt(t *testing.T) {
 	s := newStepper(t)
 	s.start(stepOf(txn.Decide, 1, 0), partition.Record{Value: []byte("value")})
 	r := s.n.Ready()
@@ -67,7 +67,7 @@ func TestAnonymousReadStoresNothing(t *testing.T) {
 	}
 }
 
-func TestAnonymousReceiptKeepsNoLargeValue(t *testing.T) {
+func TestReceiptWithoutIdempotencyKeyOmitsLargeValue(t *testing.T) {
 	value := make([]byte, 100*maxAnonymousValue)
 	for level, wantKept := range map[partition.Level]bool{partition.TxnLevel: true, partition.ReceiptLevel: false} {
 		s := newStepper(t)
@@ -123,7 +123,7 @@ func TestResolvedDeleteLeavesTombstone(t *testing.T) {
 
 // If coordinator and primary could disagree on the feature level, a request and its retry could each create a receipt,
 // under different names.
-func TestStepsOfAnotherLevelAreRefused(t *testing.T) {
+func TestStepIsRejectedWhenFeatureLevelsDiffer(t *testing.T) {
 	for _, c := range []struct {
 		kind    txn.StepKind
 		primary partition.Level
@@ -138,7 +138,7 @@ func TestStepsOfAnotherLevelAreRefused(t *testing.T) {
 	}
 }
 
-func TestPauseRefusesDecideWithIntents(t *testing.T) {
+func TestPauseRejectsDecideWithIntents(t *testing.T) {
 	s := newStepper(t)
 	s.n.PauseTransactions(start.Add(tick))
 	step := stepOf(txn.Decide, 1, partition.OpPut)

@@ -77,7 +77,7 @@ func TestTTLClockIsNotTrustedAfterClockStall(t *testing.T) {
 }
 
 // A peer that was unresponsive or lacked the time before the stall may know the time afterwards.
-func TestTTLClockWaitsForNewsFromPeersAfterClockStall(t *testing.T) {
+func TestTTLClockWaitsForPeerResponsesAfterClockStall(t *testing.T) {
 	for name, c := range map[string]struct {
 		event func(n *Node, now health.Instant)
 		wait  time.Duration
@@ -148,7 +148,7 @@ func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
 
 // A TTL clock that was restored from a wall clock may be slightly behind. Node 3's time is later, because it started at
 // the same moment, or kept running in isolation while the others restarted.
-func TestTTLClockAllowsForUnheardPeerThatIsAhead(t *testing.T) {
+func TestTTLIsNotShortenedWhenLatePeerClockIsAhead(t *testing.T) {
 	const ttl, resumed = 2 * time.Second, partition.Time(5_000_000)
 	for source, ofNode2 := range map[string]partition.Time{"its wall clock": 0, "node 2": resumed} {
 		cfg := DefaultConfig(1, 1)
@@ -174,7 +174,7 @@ func TestTTLClockAllowsForUnheardPeerThatIsAhead(t *testing.T) {
 	}
 }
 
-func TestTTLClockMakesNoAllowanceForRemovedPeer(t *testing.T) {
+func TestTTLClockUncertaintyExcludesRemovedPeer(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(onePartition(1, 2, 3), start)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: 1}, start)
@@ -189,7 +189,7 @@ func TestTTLClockMakesNoAllowanceForRemovedPeer(t *testing.T) {
 }
 
 // Once it is in sync, a node may resume the TTL clock from its own wall clock.
-func TestNewReplicaIsPromotedOnlyWithTheTime(t *testing.T) {
+func TestNewReplicaIsPromotedOnlyAfterLearningTTLClock(t *testing.T) {
 	for name, c := range map[string]struct {
 		time       partition.Time
 		former     []partition.NodeID

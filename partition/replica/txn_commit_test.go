@@ -40,7 +40,7 @@ func TestAttemptOfEarlierTermIsAborted(t *testing.T) {
 
 // The coordinator dies before and after each of its steps, alone or with its node. The transaction must take effect
 // wholly or not at all, leave no intent, and with an idempotency key take effect exactly once when it is repeated.
-func TestCoordinatorDiesAtEachStep(t *testing.T) {
+func TestTransactionIsAtomicWhenCoordinatorDiesAtEachStep(t *testing.T) {
 	for _, c := range []struct {
 		name                        string
 		lines                       int

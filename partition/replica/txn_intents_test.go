@@ -62,7 +62,7 @@ func TestReleaseRemovesWaitingPrepare(t *testing.T) {
 
 // After a stall, a key's queue may be full of attempts whose coordinators have timed out. If each held the lock for a
 // full intentOverdue, the attempts behind them would time out too.
-func TestWaitingCountsTowardsOverdue(t *testing.T) {
+func TestQueueTimeCountsTowardsIntentTimeout(t *testing.T) {
 	k, later := newLockedKey(t), start.Add(intentOverdue)
 	k.step(10, txn.Resolve, 1, later)
 	if got := k.holder(later); got != 2 {

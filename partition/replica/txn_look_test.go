@@ -17,7 +17,7 @@ func readRound(t *testing.T, n *Node, key string) *txn.Look {
 	return l
 }
 
-func TestSecondLookFailsOnceEntriesAreForgotten(t *testing.T) {
+func TestOptimisticReadFailsAfterTooManyWrites(t *testing.T) {
 	f := filler{T: t, n: newServingPrimary(onePartition(1))}
 	l := readRound(t, f.n, "other")
 
@@ -33,7 +33,7 @@ func TestSecondLookFailsOnceEntriesAreForgotten(t *testing.T) {
 }
 
 // Another primary may have written entries between the two terms, and the new term's recentKeys does not include them.
-func TestSecondLookFailsInLaterTerm(t *testing.T) {
+func TestOptimisticReadFailsAfterTermChange(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	l := readRound(t, n, "k")
 
@@ -44,7 +44,7 @@ func TestSecondLookFailsInLaterTerm(t *testing.T) {
 	}
 }
 
-func TestSecondLookNeedsLeases(t *testing.T) {
+func TestOptimisticReadFailsWithoutLeases(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	l := readRound(t, n, "k")
 	if n.Look(l, start.Add(time.Minute)); l.AtRest {
@@ -53,7 +53,7 @@ func TestSecondLookNeedsLeases(t *testing.T) {
 }
 
 // An expired value may still be stored, because its deletion can wait in a backlog.
-func TestSecondLookFailsForExpiredValue(t *testing.T) {
+func TestOptimisticReadFailsForExpiredValue(t *testing.T) {
 	w, x := idleTxnCluster(t, 1)
 	n := w.node(w.raft.latest().Table[0].Primary)
 	l := &txn.Look{Key: []byte(x.keys[0])}
@@ -67,7 +67,7 @@ func TestSecondLookFailsForExpiredValue(t *testing.T) {
 	}
 }
 
-func TestSecondLookFailsAfterEntryWithOldVersion(t *testing.T) {
+func TestOptimisticReadFailsAfterWriteThatKeepsVersion(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	l := readRound(t, n, "k")
 

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestReadersPassReleasedIntentBelowMinInSync(t *testing.T) {
+func TestReadsIgnoreAbortedIntentBelowMinInSync(t *testing.T) {
 	for _, commit := range []bool{false, true} {
 		s := newStepper(t)
 		s.start(stepOf(txn.Prepare, 1, partition.OpPut), partition.Record{})
@@ -34,7 +34,7 @@ func namesLock(err error) bool {
 	return errors.Is(err, partition.ErrUnavailable) && strings.Contains(err.Error(), `"k" is still locked`)
 }
 
-func TestNothingWaitsForStuckLock(t *testing.T) {
+func TestRequestsFailInsteadOfWaitingForStuckLock(t *testing.T) {
 	s := newStepper(t)
 	s.start(stepOf(txn.Prepare, 1, partition.OpPut), partition.Record{})
 	s.commit()
@@ -66,7 +66,7 @@ func TestNothingWaitsForStuckLock(t *testing.T) {
 	}
 }
 
-func TestQueueThatMovesIsNotStuck(t *testing.T) {
+func TestLockIsNotStuckWhileItsQueueAdvances(t *testing.T) {
 	k := newLockedKey(t)
 	k.step(10, txn.Resolve, 1, start.Add(stuckAfter-1))
 	later := start.Add(stuckAfter * 3 / 2)

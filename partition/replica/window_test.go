@@ -10,7 +10,7 @@ import (
 
 // Entries are pushed and dropped at random. Entries that the tail has returned must not change, and dropped entries may
 // hold only a bounded amount of memory.
-func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
+func TestLogTailKeepsOrderAndFreesMemory(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	w := logTail{base: partition.EntryID{Term: 1, Seq: 100}}
 	type sent struct {
@@ -53,7 +53,7 @@ func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 }
 
 // A large entry travels alone, so that small ones do not wait behind it in one message.
-func TestWindowSendsLargeEntryAlone(t *testing.T) {
+func TestLogTailSendsLargeEntryAlone(t *testing.T) {
 	w := logTail{}
 	for seq, size := range []int{10, 10, defaultLargeEntry, 10} {
 		w.push(partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 1, Seq: partition.Seq(seq + 1)}}, Value: make([]byte, size)})

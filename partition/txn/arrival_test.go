@@ -12,7 +12,7 @@ type fakeArrival struct{ stale bool }
 
 func (a fakeArrival) IsStale() bool { return a.stale }
 
-func TestOnlyStaleRequestWithIdempotencyKeyIsRefused(t *testing.T) {
+func TestStaleRequestIsRejectedOnlyWithIdempotencyKey(t *testing.T) {
 	for _, c := range []struct {
 		idempotencyKey string
 		stale          bool
@@ -31,7 +31,7 @@ func TestOnlyStaleRequestWithIdempotencyKeyIsRefused(t *testing.T) {
 	}
 }
 
-func TestStaleRefusalKeepsTheWordsThatClientsKnow(t *testing.T) {
+func TestErrStaleKeepsTextThatClientsMatch(t *testing.T) {
 	if !strings.Contains(ErrStale.Error(), "this node was paused") {
 		t.Errorf("the Go client would not send its write again after %q", ErrStale)
 	}

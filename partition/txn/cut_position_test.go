@@ -8,7 +8,7 @@ import (
 )
 
 // Backups store this text, so later releases must read it.
-func TestCutPositionIsPinnedAndDetectsDamage(t *testing.T) {
+func TestCutPositionEncodingIsStableAndDetectsCorruption(t *testing.T) {
 	const text = "AcEBCQIAAAesAl79dEk"
 	want := CutPosition{Cluster: 0xc1, Mark: 9, Last: []partition.EntryID{{}, {Term: 7, Seq: 300}}}
 	if got, ok := ParseCutPosition(text); !ok || !reflect.DeepEqual(got, want) || want.String() != text {

@@ -44,15 +44,15 @@ const (
 	storedReceipt = "03028407" + "01" + "8102" + "0204ff07" + "02" + "040900ac02036f6c64" + "0300000000" + "000a030000"
 )
 
-func TestStoredIntent(t *testing.T) {
+func TestIntentEncodingIsStable(t *testing.T) {
 	checkStored(t, storedIntent, sampleIntent, sampleIntent.Value(), IntentOf)
 }
 
-func TestStoredReceipt(t *testing.T) {
+func TestReceiptEncodingIsStable(t *testing.T) {
 	checkStored(t, storedReceipt, sampleReceipt, sampleReceipt.Value(), ReceiptOf)
 }
 
-func TestStoredFieldsOfReceiptLevel(t *testing.T) {
+func TestReceiptLevelFieldsKeepTheirEncoding(t *testing.T) {
 	intent := Intent{Attempt: sampleAttempt, Write: sampleIntent.Write, TTL: 7}
 	const attempt = "03028407" + "1030313233343536373839616263646566" + "808080808020" + "4dbc0526"
 	checkStored(t, attempt+"010307ac0205036e6577", intent, intent.Value(), IntentOf)
@@ -82,7 +82,7 @@ func checkStored[T any](t *testing.T, stored string, want T, encoded []byte, dec
 }
 
 // A retry may reach a node of another release, which must find the receipt and recognise the request.
-func TestStoredKeysAndFingerprint(t *testing.T) {
+func TestHiddenKeysAndFingerprintAreStable(t *testing.T) {
 	const prefix = "ff9c41e70bd268b51e83fa37c954ad06"
 	named, anonymous := nameOf([]byte("client"), []byte("key"), []byte("anchor")), anonymousName(sampleID)
 	for want, key := range map[string][]byte{
@@ -99,7 +99,7 @@ func TestStoredKeysAndFingerprint(t *testing.T) {
 	}
 }
 
-func TestOnlyTheWholePrefixHides(t *testing.T) {
+func TestIsHiddenRequiresFullPrefix(t *testing.T) {
 	for _, key := range []string{"", "k", HiddenPrefix[:len(HiddenPrefix)-1], "k" + HiddenPrefix} {
 		if IsHidden(key) {
 			t.Errorf("%q is hidden", key)
@@ -113,7 +113,7 @@ func TestOnlyTheWholePrefixHides(t *testing.T) {
 	}
 }
 
-func TestNameKeepsItsPartsApart(t *testing.T) {
+func TestReceiptNameDependsOnPartBoundaries(t *testing.T) {
 	if nameOf([]byte("ab"), []byte("c")) == nameOf([]byte("a"), []byte("bc")) {
 		t.Error("a client can choose a key that gives it the receipt of another")
 	}

@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestRefusalChecksRemainingLines(t *testing.T) {
+func TestRejectedTransactionChecksRemainingOperations(t *testing.T) {
 	noNumber := result(Result{Outcome: partition.Outcome{Failed: true, NoNumber: true}})
 	for _, c := range []struct {
 		name, want string
@@ -41,7 +41,7 @@ func TestRefusalChecksRemainingLines(t *testing.T) {
 	}
 }
 
-func TestRefusalChecksBoundsOfLowestKey(t *testing.T) {
+func TestRejectedTransactionChecksCounterBoundsOfLowestKey(t *testing.T) {
 	bound := int64(0)
 	for _, c := range []struct {
 		name, want string
