@@ -10,7 +10,7 @@ import (
 
 // Bypassing a slow node
 //
-// Package health detects slow nodes (health/sickness.go). A slow node hands its partitions over, and each primary drops
+// Package health detects slow nodes (health/slow_node.go). A slow node hands its partitions over, and each primary drops
 // it from the in-sync set if enough other replicas remain. The bypassed node stays a learner and still receives every
 // entry, so it can rejoin the set within a round trip when another replica fails or announces a shutdown.
 

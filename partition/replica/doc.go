@@ -26,10 +26,10 @@
 //	a primary fails      failover.go, succession.go, recovery.go
 //	a follower fails     drop_follower.go, failure_domains.go
 //	a node is slow       bypass.go
-//	a disk fails         damage.go, rollback.go, rescue.go
+//	a disk fails         corruption.go, rollback.go, rescue.go
 //	replicas move        reconfigure.go, drain.go, removal.go
 //	catching up          transfer.go, transfer_receiver.go, retention.go
-//	transactions         txn_intents.go, txn_commit.go, txn_barrier.go, txn_look.go, txn_stuck_locks.go
+//	transactions         txn_intents.go, txn_commit.go, txn_barrier.go, txn_optimistic_read.go, txn_stuck_locks.go
 //	self-checks          invariants.go
 //
 // Package health decides whether a node has failed or is slow. This package feeds it, and acts on its verdicts.

@@ -51,7 +51,7 @@ type Heartbeat struct {
 	Stopping    bool                 // the sender is about to stop: see Node.Drain
 	Full        bool                 // the sender's disk is nearly full: see Node.SetFull
 	StepsAside  bool                 // the sender should not be primary (health/link.go); needs partition.LinkLevel
-	Slow        bool                 // the sender is a slow node: see health/sickness.go
+	Slow        bool                 // the sender is a slow node: see health/slow_node.go
 	BadPath     bool                 // the sender's path to the receiver is bad: see health.Peer.HasBadPath
 	DiskLatency health.LatencyBucket // usual latency of the sender's store
 }

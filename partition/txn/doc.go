@@ -1,6 +1,6 @@
 // Package txn implements the transaction protocol: two-phase commit with strict two-phase locking, in which the last
 // participant decides. It contains the messages, the stored records and the coordinator. The participants' side is in
-// package replica (txn_intents.go, txn_commit.go, txn_look.go).
+// package replica (txn_intents.go, txn_commit.go, txn_optimistic_read.go).
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //

@@ -9,7 +9,7 @@ import (
 )
 
 // This file is the coordinator's side of optimistic (lock-free) reads, which doc.go explains. The primary's side is
-// txn_look.go in package replica.
+// txn_optimistic_read.go in package replica.
 
 // LookLevel is the feature level that introduces optimistic reads.
 const LookLevel partition.Level = 9
