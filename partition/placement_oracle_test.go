@@ -134,7 +134,7 @@ func handover(inSync, before, target []partition.NodeID) bool {
 	return !ready(target[0]) && slices.ContainsFunc(target, ready)
 }
 
-// movesNeeded returns a lower bound of the moves: the sum of the nodes' deficits. Very small tables can need more,
+// movesNeeded returns a lower bound of the moves: the sum of the nodes' deficits. Very small maps can need more,
 // because a node may have only one replica of a partition.
 func movesNeeded(eligible []partition.NodeID, wanted int, before [][]partition.NodeID) int {
 	count := map[partition.NodeID]int{}

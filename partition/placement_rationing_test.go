@@ -29,7 +29,7 @@ func TestPlanRespectsReplicaLimits(t *testing.T) {
 	})
 }
 
-// checkLimits fails if a node above its limit gets a replica, a partition loses one, or room stays unused that a
+// checkLimits fails if a node above its limit gets a replica, a partition loses one, or space stays unused that a
 // short partition or an overfull node needs.
 func (w *testMap) checkLimits(t failer) {
 	t.Helper()
@@ -59,7 +59,7 @@ func (w *testMap) checkLimits(t failer) {
 	}
 }
 
-// Two of five nodes are lost. The room that is left goes to the partitions with one replica.
+// Two of five nodes are lost. The remaining space goes to the partitions with one replica.
 func TestPlanRepairsPartitionsWithFewestReplicasFirst(t *testing.T) {
 	w := newTestMap(shape{nodes: 5, partitions: 100, replicas: 3})
 	w.plan()

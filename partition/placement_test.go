@@ -16,7 +16,7 @@ import (
 // Any placement, even one that Plan would never produce, is balanced with the fewest moves, as found by brute force.
 func TestPlanMovesFewestReplicas(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		for range 20 { // tables that need a path of several moves are rare
+		for range 20 { // placements that need a path of several moves are rare
 			w := drawTestMap(t, 6, 8)
 			before := w.targets()
 			w.plan()

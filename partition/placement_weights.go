@@ -97,7 +97,7 @@ func (p *planner) findClaims(m *Map) {
 	})
 }
 
-// hasCapacity reports whether the limits leave room for all replicas.
+// hasCapacity reports whether the nodes' limits allow all replicas.
 func (p *planner) hasCapacity() bool {
 	slots := 0
 	for _, c := range p.claims {

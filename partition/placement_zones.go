@@ -181,8 +181,8 @@ func (p *planner) planZones(quotas []int) [][]int {
 	return zones
 }
 
-// moveFromOverloaded moves replicas between zones, taking them from overloaded nodes. If another node gave up a replica, it would
-// then need a replica from the overloaded node, so two replicas would move instead of one.
+// moveFromOverloaded moves replicas between zones, taking them from overloaded nodes. If another node gave up a
+// replica, it would then need a replica from the overloaded node, so two replicas would move instead of one.
 func (p *planner) moveFromOverloaded(f *flow, inSync [][]int, quotas []int) {
 	load := make([]int, len(p.nodes)) // by node: how many replicas it has
 	for _, nodes := range p.target {

@@ -60,7 +60,7 @@ func (w *testMap) maxReplicas() int {
 	return min(len(w.Table), max(2*total/nodes, (total+nodes-1)/nodes))
 }
 
-// minCrowding returns the lowest crowding that any table can have. It gives out one replica after the other,
+// minCrowding returns the lowest crowding that any plan can have. It gives out one replica after the other,
 // to the zone where it makes the fewest pairs.
 func (w *testMap) minCrowding() int {
 	zones, replicas, pairs := w.zones(w.eligible()), map[string]int{}, 0

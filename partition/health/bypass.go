@@ -28,7 +28,8 @@ func (p *Peer) Fitness() Fitness {
 	return Fit
 }
 
-// hasBadPathFromHere reports whether this node measures a bad path to the peer. A slow node does not trust its own measurements.
+// hasBadPathFromHere reports whether this node measures a bad path to the peer. A slow node does not trust its own
+// measurements.
 func (p *Peer) hasBadPathFromHere() bool { return p.HasBadPath() && !p.monitor.IsSlow() }
 
 // IsBypassed reports whether the peer is slow and should be dropped from the in-sync sets that can spare it.

@@ -33,8 +33,8 @@ func (c *cpu) endRound(length time.Duration) {
 // isSaturated reports whether this node's own CPU load explains the slow round trips between it and its peers.
 func (m *Monitor) isSaturated() bool { return !m.IsSlow() && m.cpu.explainsSlowRounds() }
 
-// explainsSlowRounds reports whether the CPU was saturated in enough rounds to explain why peers report this node as slow.
-// It looks back two rounds further than the peers do, because their rounds are not aligned with this node's.
+// explainsSlowRounds reports whether the CPU was saturated in enough rounds to explain why peers report this node as
+// slow. It looks back two rounds further than the peers do, because their rounds are not aligned with this node's.
 func (c *cpu) explainsSlowRounds() bool {
 	const remembered = 1<<(rememberedRounds+2) - 1
 	return bits.OnesCount32(c.saturated&remembered) >= outlierStrikes-1

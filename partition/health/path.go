@@ -74,15 +74,15 @@ func (p *Peer) NextProbe(now Instant) (sent Instant, lane partition.Lane) {
 	return sent, partition.Bulk
 }
 
-// missesHeartbeats reports whether the peer does not even respond to heartbeats, in which case a lost probe says nothing about
-// the path. This includes a peer with a pending takeover, which sends messages but no lease grants.
+// missesHeartbeats reports whether the peer does not even respond to heartbeats, in which case a lost probe says
+// nothing about the path. This includes a peer with a pending takeover, which sends messages but no lease grants.
 func (p *Peer) missesHeartbeats(now Instant) bool {
 	overdue := func(since Instant) bool { return since != 0 && now.Sub(since) > p.monitor.thresholds.SuspectTimeout }
 	return p.refused || overdue(p.noResponseSince) || overdue(p.path.ungrantedSince)
 }
 
-// resetPathAfterOutage restarts the path measurements when an unresponsive peer responds again. Its downtime says nothing about the
-// network.
+// resetPathAfterOutage restarts the path measurements when an unresponsive peer responds again. Its downtime says
+// nothing about the network.
 func (p *Peer) resetPathAfterOutage(now Instant) {
 	if !p.missesHeartbeats(now) {
 		return

@@ -10,9 +10,9 @@ import (
 
 // Bypassing a slow node
 //
-// Package health detects slow nodes (health/slow_node.go). A slow node hands its partitions over, and each primary drops
-// it from the in-sync set if enough other replicas remain. The bypassed node stays a learner and still receives every
-// entry, so it can rejoin the set within a round trip when another replica fails or announces a shutdown.
+// Package health detects slow nodes (health/slow_node.go). A slow node hands its partitions over, and each primary
+// drops it from the in-sync set if enough other replicas remain. The bypassed node stays a learner and still receives
+// every entry, so it can rejoin the set within a round trip when another replica fails or announces a shutdown.
 
 // evaluateHealth runs the failure detectors. If this node's fitness to lead has changed, it notifies the peers and
 // starts any handovers.

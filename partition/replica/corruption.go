@@ -49,8 +49,8 @@ func (p *primary) hasOnlyCorruptFollowers() bool {
 	})
 }
 
-// reportCorruption reports this replica's corruption to its primary. A corrupt primary steps down instead, if it is unfit
-// to lead.
+// reportCorruption reports this replica's corruption to its primary. A corrupt primary steps down instead, if it is
+// unfit to lead.
 func (r *localReplica) reportCorruption() {
 	n := r.node
 	if r.primary != nil {

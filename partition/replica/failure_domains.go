@@ -79,8 +79,8 @@ func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	return r.reachesOtherNodes() && n.now.Sub(r.blockedSince) >= n.cfg.AckTimeout
 }
 
-// reachesOtherNodes reports whether a node outside the in-sync set has responded since this replica became blocked, or no
-// such node is up. The first response counts only after SuspectTimeout, because when a network partition heals, the
+// reachesOtherNodes reports whether a node outside the in-sync set has responded since this replica became blocked, or
+// no such node is up. The first response counts only after SuspectTimeout, because when a network partition heals, the
 // other replica may respond slightly later than the rest.
 func (r *localReplica) reachesOtherNodes() bool {
 	n := r.node
@@ -162,7 +162,8 @@ func (r *localReplica) onSuspect(from partition.NodeID) {
 	r.suspects[from] = r.node.now
 }
 
-// failureConfirmation is a replica's per-term state for sending and awaiting confirmation that another replica has failed.
+// failureConfirmation is a replica's per-term state for sending and awaiting confirmation that another replica has
+// failed.
 type failureConfirmation struct {
 	blockedSince    health.Instant                      // when a drop or takeover became blocked; 0 if none is
 	reachedOthersAt health.Instant                      // set by reachesOtherNodes; stale if before blockedSince

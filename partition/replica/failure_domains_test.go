@@ -35,7 +35,7 @@ func zonedCluster(t *testing.T, zones string, replicas int) *simulation {
 	return w
 }
 
-// cut cuts the links between a node and others. The Raft leader still hears all of them.
+// cut cuts the links between a node and others. The Raft leader still reaches all of them.
 func (w *simulation) cut(a partition.NodeID, others ...partition.NodeID) {
 	for _, b := range others {
 		w.cuts[[2]partition.NodeID{a, b}], w.cuts[[2]partition.NodeID{b, a}] = true, true

@@ -50,8 +50,8 @@ type Job struct {
 	PrimaryLog *partition.Position // JobRescue: position of the primary's log
 }
 
-// errLogTrimmed means that the log no longer has the records that a recovery transfer needs. Such a transfer cannot fall
-// back to a snapshot, so it fails and the primary starts another.
+// errLogTrimmed means that the log no longer has the records that a recovery transfer needs. Such a transfer cannot
+// fall back to a snapshot, so it fails and the primary starts another.
 var errLogTrimmed = errors.New("the log has been cut meanwhile")
 
 // Head returns the head of the job's transfer, without its records. pos is the position of the stored replica. Only

@@ -23,9 +23,9 @@ type Node struct {
 	// the cluster has changefeeds.
 	changefeedSeenAt health.Instant
 
-	// up is set once the map includes the "peer up" command that announced this process's start, at ring version upVersion.
-	// Until then the node's map may be older than one that it acted on before the restart, so it must not grant leases,
-	// acknowledge, serve, propose or delete anything.
+	// up is set once the map includes the "peer up" command that announced this process's start, at ring version
+	// upVersion. Until then the node's map may be older than one that it acted on before the restart, so it must not
+	// grant leases, acknowledge, serve, propose or delete anything.
 	up        bool
 	upVersion partition.Version
 

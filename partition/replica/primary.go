@@ -195,8 +195,8 @@ func (p *primary) tick() {
 	p.reconfigure()
 }
 
-// isMapChangeOverdue reports whether the partition has waited too long for a map change, because Raft does not respond or this
-// node is not allowed to propose the change. Another replica may be better connected.
+// isMapChangeOverdue reports whether the partition has waited too long for a map change, because Raft does not respond
+// or this node is not allowed to propose the change. Another replica may be better connected.
 func (p *primary) isMapChangeOverdue() bool {
 	n := p.node
 	if p.proposed != nil && n.hasWaitedForRaft(p.proposed.madeAt) {

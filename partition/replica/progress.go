@@ -24,8 +24,8 @@ type progress struct {
 	// Invariant: it is never set for a replica that is in sync.
 	promoting bool
 
-	// reportedNotAhead marks a detached replica that has answered the Query with NotAhead: it has no committed entry that
-	// the primary lacks. It sends no Report, so recovery must not wait for one (see rollback.go).
+	// reportedNotAhead marks a detached replica that has answered the Query with NotAhead: it has no committed entry
+	// that the primary lacks. It sends no Report, so recovery must not wait for one (see rollback.go).
 	reportedNotAhead bool
 
 	// The number of the last Query, and the fields of the replica's Report. A finished transfer also advances last.

@@ -23,8 +23,8 @@ const (
 	simFaults     = 6 * time.Second
 	simSettleTime = 17 * time.Second
 	simQuiet      = 3 * time.Second // the final part of simSettleTime, without client requests
-	// maxSerialChunks is how many chunk delays are added to simSettleTime, to give slow transfers time to finish. One node
-	// may have to send eight snapshots of about 50 chunks, two at a time.
+	// maxSerialChunks is how many chunk delays are added to simSettleTime, to give slow transfers time to finish. One
+	// node may have to send eight snapshots of about 50 chunks, two at a time.
 	maxSerialChunks = 200
 )
 

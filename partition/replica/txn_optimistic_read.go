@@ -31,8 +31,8 @@ func (n *Node) Look(l *txn.Look, now health.Instant) {
 	l.AtRest = p.isUnchanged(l)
 }
 
-// isUnchanged reports whether the key has not been written since the read round, and an ordinary read of it would succeed
-// without waiting (T13 in package txn).
+// isUnchanged reports whether the key has not been written since the read round, and an ordinary read of it would
+// succeed without waiting (T13 in package txn).
 func (p *primary) isUnchanged(l *txn.Look) bool {
 	lock := p.locks[string(l.Key)]
 	if lock != nil && lock.blocksReads() {

@@ -62,13 +62,14 @@ func (l *Look) CodeResponse(c *wire.Coder, isFirst bool) {
 	c.Bytes(&l.Value)
 }
 
-// mayReadOptimistically reports whether to try an optimistic read. A request with a single operation takes no lock anyway.
+// mayReadOptimistically reports whether to try an optimistic read. A request with a single operation takes no lock
+// anyway.
 func (co *coordinator) mayReadOptimistically() bool {
 	return len(co.req.Lines) > 1 && co.onlyReads() && co.cluster.Level() >= LookLevel
 }
 
-// readOptimistically runs both rounds of an optimistic read. If ok is false and err is nil, the request must fall back to
-// locking.
+// readOptimistically runs both rounds of an optimistic read. If ok is false and err is nil, the request must fall back
+// to locking.
 func (co *coordinator) readOptimistically() (resp Response, ok bool, err error) {
 	looks := make([]Look, len(co.req.Lines))
 	for i := range looks {
