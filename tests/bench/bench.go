@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"pipelinedht/tests/chaos"
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -18,7 +18,7 @@ type bench struct {
 	settings
 	ctx   context.Context
 	out   io.Writer
-	cloud *chaos.Cloud // adds network and disk latency to this scope's servers; nil adds none
+	cloud *faultinject.Cloud // adds network and disk latency to this scope's servers; nil adds none
 }
 
 // runPart runs one part and prints how long it took.

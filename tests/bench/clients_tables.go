@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"pipelinedht/tests/bench/app"
-	"pipelinedht/tests/chaos"
+	"pipelinedht/tests/faultinject"
 )
 
 // alternativeOps maps an operation to an alternative that its table shows as an extra row for our store.
@@ -25,7 +25,7 @@ func (b *bench) compareClients(over link, loads []app.Load, others ...string) {
 
 	b.scope(string(over), func(b *bench) {
 		if over == cloudLink {
-			b.cloud = chaos.NewCloud(b, os.TempDir(), cloudRoundTrip, cloudFsync)
+			b.cloud = faultinject.NewCloud(b, os.TempDir(), cloudRoundTrip, cloudFsync)
 		}
 
 		stores := []*store{b.startStore(ourStore, over)}
