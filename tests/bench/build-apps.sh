@@ -17,7 +17,7 @@ go -C "$source" build -o "$bin/dht-release" ./cmd/dht
 
 # The scripts load our clients from bin, where the store for Express finds express-session.
 rm -rf "$bin/clients"
-mkdir "$bin/clients"
-cp -R httpapi/client "$bin/clients/dht"
-cp -R "$source/httpapi/client" "$bin/clients/release"
+mkdir -p "$bin/clients/dht" "$bin/clients/release"
+cp -R httpapi/client/javascript httpapi/client/python "$bin/clients/dht"
+cp -R "$source/httpapi/client/javascript" "$source/httpapi/client/python" "$bin/clients/release"
 echo '{"type": "module"}' >"$bin/clients/package.json"
