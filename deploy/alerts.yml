@@ -122,6 +122,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} found keys whose replicas differ, and its log names them. Do not restart or replace a node yet, because that can spread wrong values. Follow docs/operations/recovery.md#replicas-differ"
+      - alert: DHTMapsDiverged
+        expr: dht_maps_diverged == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found that partition maps have diverged (split brain). Keep all data directories, because a fenced node may have the only copy of some writes. Follow docs/operations/recovery.md#partition-maps-diverged"
       - alert: DHTCertificateEnds
         expr: dht_certificate_days_left < 14
         labels: {severity: warning}

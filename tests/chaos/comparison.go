@@ -23,9 +23,15 @@ func (r *run) checkComparison() {
 		r.violation("%v", err)
 	}
 
+	mapComparisons := 0.0
 	for _, n := range members {
 		pages, _ := n.Metric("dht_compared_pages_total") // a node that does not respond has failed the check above
 		r.Pages += int(pages)
+		count, _ := n.Metric("dht_map_comparisons_total")
+		mapComparisons += count
+	}
+	if mapComparisons == 0 { // the harness fails the test if a comparison has found a divergence
+		r.violation("no partition maps were compared")
 	}
 	if r.Pages == 0 {
 		r.violation("no page of keys was compared")

@@ -325,7 +325,11 @@ func (n *Node) Dump(dir string) error {
 	return nil
 }
 
-// cleanup kills the process and checks its log for crashes. If the test has failed, it prints diagnostics.
+// DivergedMessage is what a node logs when its partition map conflicts with another node's, and so before it is fenced.
+const DivergedMessage = "partition maps diverged"
+
+// cleanup kills the process, and checks its log for crashes and diverged maps. If the test has failed, it prints
+// diagnostics.
 func (n *Node) cleanup() {
 	if n.process != nil {
 		if n.t.Failed() && n.process.running() {
@@ -337,7 +341,7 @@ func (n *Node) cleanup() {
 
 	log := n.Log()
 	n.log.Close()
-	for _, bad := range []string{"panic: ", "fatal error: ", "DATA RACE"} {
+	for _, bad := range []string{"panic: ", "fatal error: ", "DATA RACE", DivergedMessage} {
 		if strings.Contains(log, bad) {
 			n.t.Errorf("%s: its log shows %q", n.Name, bad)
 		}

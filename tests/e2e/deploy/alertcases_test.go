@@ -104,6 +104,7 @@ func diskAndFileCases(t *testing.T) []alertCase {
 		single("DHTRepairWaitsForRoom", "dht_partitions_without_room", "0x60 12x540"),
 		single("DHTLossWouldNotFit", `dht_repair_shortfall_bytes{lost="node"}`, "0x60 5000000000x540"),
 		single("DHTNodeSlow", `dht_slow{why="disk"}`, "0x60 1x540"),
+		single("DHTMapsDiverged", "dht_maps_diverged", "0x60 1x540"),
 		single("DHTReplicasDiffer", "dht_differing_keys", "0x60 1x540"),
 		single("DHTDiskDamages", "dht_copies_found_damaged_total", "0x60 1x540"),
 		single("DHTDiskDamages", "dht_damage_irreparable", "1x600"),

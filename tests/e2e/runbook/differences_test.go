@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,19 +18,24 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// One node has two wrong values, and a key that nobody has written. They are mended in both of the runbook's ways.
+// One node has three wrong values, and a key that nobody has written. The test fixes them in each of the runbook's ways.
 func TestReplicasDiffer(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
-	point := p.awaitPoint()
 	odd := p.nodes[1]
+	servedByOdd := p.catalogKeyOf(odd)
+	typed := p.catalogKeyOf(p.nodes[0])
+	p.run("put", typed, "item", "--ttl", "1h", "--type", "text/x-item")
+	point := p.awaitPoint()
 	p.roll(p.nodes, func(n *node) {
 		if n == odd {
-			plantValues(t, n.dataDir, catalogKey(1), "shop/surplus \xff", catalogKey(2))
+			plantValues(t, n.dataDir, catalogKey(1), "shop/surplus \xff", typed, servedByOdd)
 		}
 	})
 
-	p.awaitDifferingKeys(3)
+	p.awaitSettled()
+	p.awaitDifferingKeys(4)
+	p.takeFullBackup() // it contains the wrong value of servedByOdd
 	p.awaitOutput(odd.name+" differs from", "status")
 	p.run("status") // its exit status stays 0
 	logs := p.nodes[0].log() + p.nodes[1].log() + p.nodes[2].log()
@@ -38,8 +44,16 @@ func TestReplicasDiffer(t *testing.T) {
 		if !strings.Contains(logs, key) {
 			t.Errorf("no log names %s", key)
 		}
-		p.run("put", "--encoded", key, "mending")
+		p.run("put", "--encoded", key, "placeholder")
 		p.run("restore", p.repository, "--at", point, "--encoded", "--key", key, "--exact", "--yes")
+	}
+
+	saved := filepath.Join(harness.Dir(t, "operator"), "saved.ndjson")
+	line, _, _ := strings.Cut(p.run("export", "--encoded", "--prefix", typed), "\n")
+	must(t, os.WriteFile(saved, []byte(line), 0o600))
+	p.run("import", saved)
+	if got := p.run("export", typed); !strings.Contains(got, `"ttl"`) || !strings.Contains(got, "text/x-item") {
+		t.Errorf("after the import: got %s, want a TTL and the media type", got)
 	}
 	p.awaitDifferingKeys(1)
 
@@ -48,7 +62,18 @@ func TestReplicasDiffer(t *testing.T) {
 	p.awaitSettled()
 	p.awaitDifferingKeys(0)
 
+	p.takeFullBackup()
 	p.audit()
+}
+
+// catalogKeyOf returns a key from the end of the catalog whose primary is n.
+func (p *production) catalogKeyOf(n *node) string {
+	ring := p.ringAt(n)
+	for i := catalogItems - 1; ; i-- {
+		if ring.Names()[ring.Table[partition.Of([]byte(catalogKey(i)), partitions)].Primary] == n.name {
+			return catalogKey(i)
+		}
+	}
 }
 
 // awaitDifferingKeys waits until each node has compared all its partitions, and they have found that many keys.

@@ -96,6 +96,14 @@ func (p *production) awaitRecord() {
 	}))
 }
 
+// takeFullBackup starts a new chain, and then the backup service.
+func (p *production) takeFullBackup() {
+	p.t.Helper()
+	p.backup.stop()
+	p.run("backup", p.repository, "--full")
+	p.backup.start()
+}
+
 // audit compares the cluster with what was acknowledged, and so the backup, by the steps of "Rehearse a restore".
 func (p *production) audit() {
 	p.t.Helper()

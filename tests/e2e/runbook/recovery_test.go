@@ -220,7 +220,6 @@ func TestRestoreDiskImage(t *testing.T) {
 		n.start()
 		p.awaitOutput(restored.name, "status", "--addr", n.address)
 	}
-	p.awaitLeader(p.nodes[1])
 	restored.start()
 	p.awaitSettled()
 

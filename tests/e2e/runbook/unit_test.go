@@ -23,6 +23,8 @@ type unit struct {
 	env     map[string]string // a change takes effect at the next start
 	logFile *os.File
 
+	mayDiverge bool // the test makes partition maps diverge on purpose
+
 	// These are nil while the unit is stopped.
 	end   chan func(*harness.Process)
 	ended chan struct{}
@@ -39,6 +41,9 @@ func newUnit(t *testing.T, name string, env map[string]string, args ...string) *
 		log := u.log()
 		if strings.Contains(log, "panic: ") || strings.Contains(log, "fatal error: ") {
 			t.Errorf("%s has crashed", name)
+		}
+		if !u.mayDiverge && strings.Contains(log, harness.DivergedMessage) {
+			t.Errorf("%s has logged %q", name, harness.DivergedMessage)
 		}
 		if t.Failed() {
 			t.Logf("end of the log of %s:\n%s", name, log[max(0, len(log)-2000):])

@@ -1,0 +1,175 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"pipelinedht/partition"
+	"pipelinedht/tests/harness"
+)
+
+func TestRestoreWholeClusterFromSnapshots(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 3})
+	newest := p.nodes[2]
+	p.rollBackAllExcept(newest)
+
+	newest.start()
+	p.awaitOutput(p.nodes[0].name, "status", "--addr", newest.address)
+	p.startNodes()
+	p.awaitSettled()
+
+	p.takeFullBackup()
+	p.audit()
+}
+
+func TestRunbookRecoversWritesOfFencedNodes(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		shape
+		fenced   int
+		rebuilds bool // follow the steps for all nodes, as the runbook says if none is fenced
+	}{
+		"one of three": {shape: shape{nodes: 3, replicas: 3}, fenced: 1},
+		"two of five":  {shape: shape{nodes: 5, replicas: 3}, fenced: 2},
+		"one replica":  {shape: shape{nodes: 3, replicas: 1}, fenced: 1},
+		"all nodes":    {shape: shape{nodes: 3, replicas: 3}, fenced: 1, rebuilds: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := startProduction(t, c.shape)
+			majority, fenced := p.nodes[:c.nodes-c.fenced], p.nodes[c.nodes-c.fenced:]
+			p.diverge(majority, fenced)
+			if c.nodes == c.replicas { // a later write must win over the fenced node's
+				must(t, p.shop.put(catalogKey(0), "written after the split"))
+			}
+
+			dir := harness.Dir(t, "operator")
+			backUp := []string{"backup", dir + "/before.dht", "--consistent", "--addr", majority[0].address}
+			if c.rebuilds {
+				fenced = p.nodes
+			} else if c.replicas > 1 {
+				p.run(backUp...)
+			}
+
+			for _, n := range fenced {
+				n.stop()
+				must(t, os.Rename(n.dataDir, filepath.Join(dir, n.name+".fenced")))
+				harness.ExpectExit(t, harness.Shell(t, salvageScript(t, n.name), dir), harness.ExitOK)
+			}
+
+			p.startNodes()
+			if c.replicas == 1 {
+				p.awaitOutput("--lose-data", "status", "--addr", fenced[0].address)
+				p.run("forget", fenced[0].name, "--lose-data", "--yes")
+				p.run(backUp...)
+			}
+			p.awaitSettled()
+			p.awaitOutput("healthy", "status")
+
+			for _, n := range fenced {
+				file := filepath.Join(dir, n.name+".dht")
+				p.run("restore", file, "--dry-run")
+				p.run("restore", file)
+			}
+
+			p.takeFullBackup()
+			p.shop.connect(p.deployment)
+			p.audit()
+		})
+	}
+}
+
+// salvageScript returns the runbook's commands that save the keys of a fenced node, for harness.Shell. Its argument is the
+// working directory.
+func salvageScript(t *testing.T, name string) string {
+	page, err := os.ReadFile("../../../docs/operations/recovery.md")
+	must(t, err)
+	commands := regexp.MustCompile("cp -a peer3.fenced[^`]+").Find(page)
+	if commands == nil {
+		t.Fatal("recovery.md has no commands that copy peer3.fenced")
+	}
+
+	adapt := strings.NewReplacer("peer3", name, "9877", strconv.Itoa(harness.FreePort(t)), " dht ", ` "$0" `)
+	return `set -e; cd "$1"; trap 'kill $! 2>/dev/null || true' EXIT` + "\n" + adapt.Replace(string(commands))
+}
+
+// diverge rolls back the majority, and lets it elect a leader before the other nodes start. It returns when every status
+// names those nodes as fenced, and they have been restarted once.
+func (p *production) diverge(majority, fenced []*node) {
+	p.rollBackAllExcept(fenced...)
+	for _, n := range p.nodes {
+		n.mayDiverge = true
+	}
+	for _, n := range majority {
+		n.start()
+	}
+	for _, n := range majority {
+		p.awaitLeader(n)
+	}
+	p.startNodes()
+
+	for _, n := range fenced {
+		for _, other := range majority {
+			p.awaitOutput(n.name+" is fenced", "status", "--addr", other.address)
+		}
+		n.powerOff()
+		n.start()
+		p.awaitOutput("this node is fenced", "ready", "--addr", n.address)
+	}
+}
+
+// rollBackAllExcept stops everything, and restores old images of all nodes but the newest. The images lack a Raft snapshot,
+// and writes to the partitions that the newest nodes store.
+func (p *production) rollBackAllExcept(newest ...*node) {
+	p.shop.pause()
+	p.backup.stop()
+	images := make(map[*node]string)
+	for _, n := range p.nodes {
+		n.powerOff()
+	}
+	for _, n := range p.nodes {
+		if !slices.Contains(newest, n) {
+			images[n] = harness.Dir(p.t, "image")
+			copyDisk(p.t, n.dataDir, images[n])
+		}
+	}
+	p.startNodes()
+	p.awaitSettled()
+
+	p.fillRaftLog()
+	ring := p.ringAt(newest[0])
+	isNewest := func(id string) bool {
+		return slices.ContainsFunc(newest, func(n *node) bool { return n.name == ring.Names()[id] })
+	}
+	for i := range 2 * catalogItems { // half of these keys are new
+		row := ring.Table[partition.Of([]byte(catalogKey(i)), partitions)]
+		if slices.ContainsFunc(row.InSync, isNewest) {
+			must(p.t, p.shop.put(catalogKey(i), "written after the images"))
+		}
+	}
+
+	for _, n := range p.nodes {
+		n.powerOff()
+	}
+	for n, image := range images {
+		copyDisk(p.t, image, n.dataDir)
+	}
+}
+
+// fillRaftLog commits enough entries for every node to take a Raft snapshot.
+func (p *production) fillRaftLog() {
+	c := p.adminClient(p.nodes[0])
+	defer c.Close()
+	for i := range 260 {
+		_, err := c.Do("POST", fmt.Sprintf("/dht/config?replace_after=%dm", 60+i), nil)
+		must(p.t, err)
+	}
+}
