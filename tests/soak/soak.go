@@ -4,7 +4,9 @@ package soak
 
 import (
 	"flag"
-	"time"
+	"math/rand/v2"
+	"strings"
+	"sync"
 )
 
 var seedFlag = flag.Uint64("seed", 0, "seed of random tests; 0: a fixed one, or a new one with the build tag soak")
@@ -12,21 +14,51 @@ var seedFlag = flag.Uint64("seed", 0, "seed of random tests; 0: a fixed one, or 
 // gateSeed is the seed of every random test in the gate.
 const gateSeed = 1
 
-// Logger is the part of testing.TB that Seed needs.
-type Logger interface {
+// maxSeed leaves room for tests that derive more seeds by counting up.
+const maxSeed = 1 << 62
+
+// T is the part of testing.TB that Seed needs.
+type T interface {
 	Helper()
+	Name() string
+	Cleanup(func())
 	Logf(format string, args ...any)
 }
 
-// Seed returns the seed of a random test, and logs it so that a failure can be repeated.
-func Seed(t Logger) uint64 {
+// Seed returns the seed for a randomized test, and logs it so that -seed can reproduce a failure. Later calls from the
+// same test or its subtests return the same seed. A test with several synctest bubbles must make its first call outside
+// them, because each bubble otherwise counts as a separate run of the test.
+func Seed(t T) uint64 {
 	t.Helper()
 	seed := *seedFlag
 	if seed == 0 {
-		seed = Size[uint64](gateSeed, uint64(time.Now().UnixNano()))
+		seed = gateSeed
+		if Enabled {
+			seed = randomSeed(t)
+		}
 	}
 	t.Logf("seed %d (repeat with -seed=%d)", seed, seed)
 	return seed
+}
+
+// activeSeeds maps the name of each running test that has drawn a random seed to that uint64.
+var activeSeeds sync.Map
+
+// randomSeed returns the seed that t or one of its parents has drawn, or else draws one. The seed is forgotten when t ends,
+// so that each repetition with -count gets a new one.
+func randomSeed(t T) uint64 {
+	for name := t.Name(); strings.Contains(name, "/"); {
+		name = name[:strings.LastIndex(name, "/")]
+		if seed, ok := activeSeeds.Load(name); ok {
+			return seed.(uint64)
+		}
+	}
+
+	seed, loaded := activeSeeds.LoadOrStore(t.Name(), 1+rand.Uint64N(maxSeed))
+	if !loaded {
+		t.Cleanup(func() { activeSeeds.Delete(t.Name()) })
+	}
+	return seed.(uint64)
 }
 
 // Size returns gate in the gate, and full with the build tag soak.
