@@ -53,7 +53,7 @@ export DHTTEST_BINARY = $(CURDIR)/bin/dht
 .PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim score chaos rehearsal bench bench-clients bench-size bench-sessions bench-faults bench-worse
 build: bin/dht
 
-bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
+bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.*')
 	@echo "build bin/dht (the first time this takes some minutes)"
 	@$(GO) build $(THRIFTY) -o $@ ./cmd/dht
 
@@ -84,18 +84,21 @@ manifest:
 	@header=$$(sed '/^---$$/,$$d' deploy/kubernetes.yaml) && objects=$$(helm template dht deploy/helm) && \
 		printf '%s\n' "$$header" "$$objects" | grep -Ev '^(# Source: .*)?$$' >deploy/kubernetes.yaml
 
+# The nested modules run the staticcheck that the main module pins. go tool -n builds it and prints its path.
+STATICCHECK = "$$($(GO) -C "$(CURDIR)" tool -n staticcheck)"
 ALL_TAGS = e2e,soak,failpoints,rehearsal,bench
 lint:
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo "gofmt: run 'gofmt -w .' on the files above"; exit 1; }
 	$(GO) vet -tags=$(ALL_TAGS) ./...
 	$(GO) tool staticcheck -tags=$(ALL_TAGS) ./...
+	GOOS=darwin $(GO) build -o /dev/null ./cmd/dht
 	GOOS=windows $(GO) build -o /dev/null ./cmd/dht
 	$(GO) mod tidy -diff
-	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
-	cd tests/bench/app/peers && $(GO) mod tidy -diff && $(GO) vet .
+	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(STATICCHECK) . && $(GO) test .
+	cd tests/bench/app/peers && $(GO) mod tidy -diff && $(GO) vet . && $(STATICCHECK) .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
 	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht tests/e2e/deploy/testdata/app.py \
-		$(addprefix docs/examples/,from_redis.py heartbeat.py leader.py) tests/bench/app/scripts/load.py \
+		$(addprefix docs/examples/,from_redis.py heartbeat.py leader.py) tests/bench/app/scripts/*.py \
 		tests/chaos/testdata/caller.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py \
 		tests/e2e/sessions/testdata/*.py)
 	@$(call check,flake8,--max-line-length 110 httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)
@@ -105,7 +108,21 @@ lint:
 	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js sizes.js))
 	@$(call check,tsc,$(CHECK_JS) --module nodenext tests/rehearsal/testdata/shop.mjs tests/chaos/testdata/caller.mjs)
 	@$(call check,tsc,--noEmit --project tests/e2e/deploy/testdata)
-	@$(call check,oxlint,--deny-warnings $(addprefix httpapi/client/javascript/,express.js node.js sharedconn.js frames.js) deploy tests/bench tests/chaos tests/e2e tests/rehearsal)
+	@$(call check,oxlint,--deny-warnings $(JS_FILES))
+	@$(if $(SHELL_FILES),$(call check,shellcheck,$(SHELL_FILES)))
+
+# Every JavaScript and shell file that git does not ignore is linted, even before it is committed.
+JS_FILES = $(call lintable,'*.js' '*.mjs' '*.cjs')
+SHELL_FILES = $(call lintable,'*.sh' '*.bash' .ci)
+lintable = $(filter-out $(LINT_EXEMPT),$(wildcard $(shell git ls-files --cached --others --exclude-standard $(1))))
+
+# The code in these files predates oxlint and shellcheck in this project. Do not add new files to the list.
+LINT_EXEMPT = $(addprefix httpapi/client/javascript/,arguments.js dht.js) \
+	$(patsubst %,httpapi/ui/%.js,activity chart connection feed folders health keys load metadata ring sizes value) \
+	$(patsubst %,deploy/%.sh,kubernetes-rollout package-chart package-clients postinstall postremove preinstall preremove) \
+	$(patsubst %,tests/%.sh,bench/build-apps bench/install-peers bench/install-rivals local/cluster testdata/store) \
+	.ci/install .ci/run cmd/dht/cli/shells/dht.bash deploy/completions/dht.bash deploy/helm/files/kubernetes-rollout.sh \
+	docs/examples/cron-lock.sh
 
 # check runs a tool for Python or JavaScript. Only CI insists on it.
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
