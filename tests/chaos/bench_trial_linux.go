@@ -18,9 +18,10 @@ import (
 
 // side is the nodes and the clients of one version.
 type side struct {
-	name      string
-	program   string // as in shape
-	libraries libraries
+	name        string
+	program     string // as in shape
+	libraries   libraries
+	credentials *credentials
 }
 
 // trial is a scenario with its load. Each client and kind of call in it is a row.
@@ -63,11 +64,11 @@ func chooseTrials(matches func(row string) bool, before, length time.Duration) (
 	return trials
 }
 
-// measure runs one side on a new cluster. It leaves the logs in dir, as benchRow.measure does. There is no TLS,
-// because the handshakes of thousands of waiting calls would take all the CPU.
+// measure runs the trial for one side on a new cluster that requires TLS and a token. It leaves the logs in dir.
 func (tr trial) measure(t harness.T, of side, dir string) figures {
 	t.Helper()
-	c := startCluster(t, shape{nodes: 3, durable: true, proxied: true, partitions: 1024, program: of.program}, dir, nil)
+	config := shape{nodes: 3, durable: true, proxied: true, partitions: 1024, program: of.program, credentials: of.credentials}
+	c := startCluster(t, config, dir, nil)
 	harness.Must(t, c.awaitSettled())
 	harness.Must(t, importKeys(c.members[0], benchKeys, benchKey))
 

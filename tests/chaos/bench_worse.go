@@ -110,11 +110,42 @@ func (c comparison) isWorse(f figure) bool {
 	return today >= worseFactor*release && today-release >= f.floor
 }
 
-// worseInAll returns the figures that are worse today in each of the comparisons, in order.
-func worseInAll(comparisons ...comparison) []figure {
-	return slices.DeleteFunc(comparisons[0].today.sorted(), func(f figure) bool {
-		return slices.ContainsFunc(comparisons, func(c comparison) bool { return !c.isWorse(f) })
-	})
+// worseInAll returns the figures that were worse in every run, sorted.
+func worseInAll(runs ...comparison) []figure { return worseInAtLeast(len(runs), runs) }
+
+// worseInAtLeast returns the figures that were worse in at least count runs, sorted.
+func worseInAtLeast(count int, runs []comparison) []figure {
+	timesWorse := make(map[figure]int)
+	selected := make(figures)
+	for _, c := range runs {
+		for f, value := range c.today {
+			if !c.isWorse(f) {
+				continue
+			}
+			timesWorse[f]++
+			if timesWorse[f] >= count {
+				selected[f] = value
+			}
+		}
+	}
+	return selected.sorted()
+}
+
+const (
+	// confirmingRuns is the number of runs in which a figure must be worse to count as a regression. A figure that depends
+	// on a race is worse in up to a quarter of all runs, and there are thousands of figures, so one rerun is not enough.
+	confirmingRuns = 4
+
+	// suspectRuns is the number of runs in which a figure must be worse to be listed as a suspect.
+	suspectRuns = 2
+)
+
+// findRegressions returns the confirmed regressions in the runs of one trial, and the suspects: figures that were worse
+// repeatedly, but not often enough to rule out noise.
+func findRegressions(runs []comparison) (confirmed, suspects []figure) {
+	confirmed = worseInAtLeast(confirmingRuns, runs)
+	suspects = slices.DeleteFunc(worseInAtLeast(suspectRuns, runs), func(f figure) bool { return slices.Contains(confirmed, f) })
+	return confirmed, suspects
 }
 
 func (f figures) sorted() []figure {

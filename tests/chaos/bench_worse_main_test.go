@@ -14,10 +14,6 @@ import (
 
 var mergeFlag = flag.Bool("merge", false, "in TestBenchWorse, give today's JavaScript client the option merge")
 
-// confirmingRuns is how often a figure must be worse. One that depends on a race is worse in up to a quarter of the runs,
-// and there are thousands of figures, so one rerun would not do.
-const confirmingRuns = 4
-
 // TestBenchWorse is make bench-worse. It fails if a row has got worse, or cannot be measured.
 func TestBenchWorse(t *testing.T) {
 	pattern, err := regexp.Compile(*rowsFlag)
@@ -28,24 +24,29 @@ func TestBenchWorse(t *testing.T) {
 	}
 
 	commit := cmp.Or(*commitFlag, lastReleasedCommit(t))
-	harness.Need(t, "python3", "node")
-	release := side{"release", harness.BuildCommit(t, commit), librariesOf(t, harness.SourceOfCommit(t, commit), t.TempDir())}
-	today := side{"today", harness.Program(), librariesOf(t, harness.Path(t, "."), t.TempDir())}
+	creds := prepareClients(t)
+	release := side{"release", harness.BuildCommit(t, commit), librariesOf(t, harness.SourceOfCommit(t, commit), t.TempDir()), creds}
+	today := side{"today", harness.Program(), librariesOf(t, harness.Path(t, "."), t.TempDir()), creds}
 	today.libraries.merges = *mergeFlag
 
-	var table string
+	var confirmedTable, suspectTable string
 	for _, tr := range trials {
 		runs := compareWhileWorse(t, tr, release, today)
-		if len(runs) < confirmingRuns {
-			continue
+		confirmed, suspects := findRegressions(runs)
+		for _, f := range confirmed {
+			confirmedTable += f.line(tr.rowPrefix(), runs...)
 		}
-		for _, f := range worseInAll(runs...) {
-			table += f.line(tr.rowPrefix(), runs...)
+		for _, f := range suspects {
+			suspectTable += f.line(tr.rowPrefix(), runs...)
 		}
 	}
 
-	if table != "" {
-		fmt.Printf("\nWorse than in %s. Cells have the figure of each run.\n\n%s%s\n", commit, worseHeader(), table)
+	if suspectTable != "" {
+		fmt.Printf("\nSuspects: worse than %s in at least %d runs, but not in %d. Cells show each run.\n\n%s%s\n",
+			commit, suspectRuns, confirmingRuns, worseHeader(), suspectTable)
+	}
+	if confirmedTable != "" {
+		fmt.Printf("\nWorse than %s in all %d runs. Cells show each run.\n\n%s%s\n", commit, confirmingRuns, worseHeader(), confirmedTable)
 		t.Fail()
 	}
 }

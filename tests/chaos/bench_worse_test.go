@@ -54,6 +54,29 @@ func TestRerunMustConfirmTheSameMeasureOfTheSameRow(t *testing.T) {
 	}
 }
 
+func TestFigureThatIsWorseInTwoOrThreeRunsIsSuspect(t *testing.T) {
+	always, first, last := figure{"always", failedCalls}, figure{"first three", failedCalls}, figure{"last two", failedCalls}
+	once := figure{"once", failedCalls}
+	runs := []comparison{
+		{today: figures{always: 50, first: 50, once: 50}},
+		{today: figures{always: 50, first: 50, once: 0}},
+		{today: figures{always: 50, first: 50, last: 50}},
+		{today: figures{always: 50, first: 0, last: 50}},
+	}
+
+	for count, want := range map[int]struct{ confirmed, suspects []figure }{
+		0: {},
+		1: {},
+		3: {suspects: []figure{always, first}},
+		4: {confirmed: []figure{always}, suspects: []figure{first, last}},
+	} {
+		confirmed, suspects := findRegressions(runs[:count])
+		if !slices.Equal(confirmed, want.confirmed) || !slices.Equal(suspects, want.suspects) {
+			t.Errorf("after %d runs: got regressions %v and suspects %v, want %+v", count, confirmed, suspects, want)
+		}
+	}
+}
+
 func TestFiguresCountWhatWasDueDuringTheFault(t *testing.T) {
 	r := emptyRecording()
 	r.calls["Go/put"] = []callResult{
