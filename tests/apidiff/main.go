@@ -27,7 +27,7 @@ const (
 	moduleRoot = "../.." // relative to this directory
 )
 
-// offered lists the public packages, which other programs may import.
+// publicPackages lists the packages that other programs may import.
 var offered = []string{
 	"./cmd/embedded", "./cmd/embedded/embeddedtest", "./fsm", "./httpapi", "./httpapi/client", "./httpapi/errcode",
 	"./httpapi/record", "./partition", "./transport",
@@ -75,7 +75,7 @@ func check(commit string) error {
 	return nil
 }
 
-// existingIn leaves out the packages that are newer than the release in dir.
+// existingIn returns the packages that exist in the source tree at dir, omitting those added since that release.
 func existingIn(dir string, patterns []string) []string {
 	return slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
 		_, err := os.Stat(filepath.Join(dir, pattern))
@@ -102,7 +102,7 @@ func load(dir string, patterns ...string) (map[string]*types.Package, error) {
 	return byPath, err
 }
 
-// breaks returns a line for each incompatible change. after has all packages of before.
+// incompatibleChanges describes each incompatible change in one line. Every package in before must also be in after.
 func breaks(before, after map[string]*types.Package) (found []string) {
 	paths := slices.Sorted(maps.Keys(before))
 	for _, path := range paths {
@@ -119,8 +119,8 @@ func breaks(before, after map[string]*types.Package) (found []string) {
 	return found
 }
 
-// undoMoves gives each type that has moved behind an alias the package and name of that alias. Otherwise apidiff
-// would report the move, and each use of the type, but would not compare its fields and methods.
+// undoMoves finds types that moved and left an alias behind, and gives them the alias's package and name. Otherwise
+// apidiff would report the move and each use of the type, but would not compare its fields and methods.
 func undoMoves(before, after *types.Package) {
 	for _, name := range before.Scope().Names() {
 		was, wasType := before.Scope().Lookup(name).(*types.TypeName)
@@ -133,7 +133,7 @@ func undoMoves(before, after *types.Package) {
 			if !ok || !isImplementation(former.Obj().Pkg()) || former.String() == types.Unalias(is.Type()).String() {
 				continue
 			}
-			nameAfterAlias(was) // it has moved again, from where programs could not name it
+			nameAfterAlias(was) // the type moved again, out of a non-public package
 		}
 		nameAfterAlias(is)
 	}
@@ -145,7 +145,7 @@ func nameAfterAlias(alias *types.TypeName) {
 	}
 }
 
-// isImplementation reports whether p is a package of the module that is not offered.
+// isImplementation reports whether p is a non-public package of this module.
 func isImplementation(p *types.Package) bool {
 	if p == nil {
 		return false

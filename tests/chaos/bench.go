@@ -12,25 +12,25 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// system is what a row of the benchmark runs on.
+// system is the store that a benchmark row measures: etcd, or one or two versions of this project.
 type system struct {
 	name                  string
-	program, otherProgram string // as in shape
+	program, otherProgram string // server binaries for shape.program and shape.otherProgram
 }
 
 func (s system) isEtcd() bool { return s.name == "etcd" }
 
-// benchRow is one measurement, on a cluster of its own. It has a sickness, an incident or a control.
+// benchRow is one measurement on a new cluster. Exactly one of machineFault, incident and control is set.
 type benchRow struct {
 	system   system
 	nodes    int
 	sickness *sickness
-	role     string // of the victim in Raft: leader or follower; "": there is no victim
+	role     string // the victim's Raft role, "leader" or "follower"; "" if there is no victim
 	incident *incident
 	control  *control
 
-	rate           int           // calls a second through each client library
-	traffic        float64       // megabytes a second of further PUTs
+	rate           int           // calls per second through each client library
+	traffic        float64       // background PUT traffic, in MB/s
 	before, length time.Duration // how long the load is measured before the fault, and during it
 }
 
@@ -71,7 +71,8 @@ func (r benchRow) measure(t harness.T, creds *credentials, dir string) *recordin
 		longestCall = patientDeadline
 	}
 
-	// The fault outlasts the last call that counts, or its end would rescue that call.
+	// Keep the fault active until the last measured call has reached its deadline. Otherwise that call could succeed
+	// just because the fault ended.
 	ctx, cancel := context.WithTimeout(context.Background(), r.length+longestCall)
 	defer cancel()
 	began := time.Now()
@@ -89,7 +90,7 @@ func (r benchRow) measure(t harness.T, creds *credentials, dir string) *recordin
 	return rec
 }
 
-// startLoad returns once calls succeed by every way.
+// startLoad starts the load, and returns once calls succeed through every kind of client.
 func (r benchRow) startLoad(c *cluster, v victim, healthy []*member) *openLoad {
 	c.t.Helper()
 	rate, traffic := r.rate, r.traffic
@@ -144,13 +145,13 @@ func (r benchRow) startCluster(t harness.T, creds *credentials, dir string) *clu
 		harness.Must(t, c.loadBenchKeys(ballastMiB))
 	}
 	if readsFromDisk {
-		harness.Must(t, restartInTurn(c)) // which flushes the memtables
+		harness.Must(t, restartInTurn(c)) // a restart flushes the memtables
 		harness.Must(t, c.awaitSettled())
 	}
 	return c
 }
 
-// loadBenchKeys gives the keys of the load values that cannot be compressed, of this size in all.
+// loadBenchKeys fills the benchmark's keys with incompressible values of the given total size.
 func (c *cluster) loadBenchKeys(mebibytes int) error {
 	keys := make([]string, benchKeys)
 	for i := range keys {
@@ -178,7 +179,7 @@ func (c *cluster) awaitLeader() (leader *member) {
 	return leader
 }
 
-// pickVictim returns a member with this role in Raft. Its peer is a follower.
+// pickVictim returns a victim with the given Raft role. Its peer, for link faults, is always a Raft follower.
 func pickVictim(c *cluster, role string) victim {
 	c.t.Helper()
 	leader := c.awaitLeader()
@@ -189,7 +190,7 @@ func pickVictim(c *cluster, role string) victim {
 	return victim{followers[0], c, followers[1]}
 }
 
-// inject keeps up the row's fault until ctx is done, and returns a note for the table.
+// inject keeps the row's fault active until ctx is done, and returns a note for the results table.
 func (r benchRow) inject(ctx context.Context, c *cluster, v victim) (note string, err error) {
 	if r.control != nil {
 		return r.control.run(ctx, c)

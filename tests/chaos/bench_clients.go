@@ -18,13 +18,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// instancesPerNode is the number of clients of each library. They spread over the nodes at random, so with two for each
-// node, the victim has at least one in nine rows of ten.
+// instancesPerNode is how many instances of each client library run per node. Instances choose nodes at random, so with
+// two per node there is about a 90% chance that at least one uses the victim.
 const instancesPerNode = 2
 
-// startLibraries starts calls and watches through the three client libraries. They get the addresses of all proxies,
-// beginning with that of first unless it is nil. They take the CA and the token from the environment. The ticks
-// must have been started.
+// startLibraries starts calls and watches through the three client libraries. Call startTicks first. Each client gets
+// the addresses of all proxies, starting with the member first if it is not nil, and reads the CA and token from the
+// environment.
 func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 	l.t.Helper()
 	members := c.healthy(first)
@@ -32,7 +32,7 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 		members = append([]*member{first}, members...)
 	}
 
-	// The scripts use the libraries that a node serves, so an earlier release is measured with its own.
+	// Download the libraries from a node, so that an earlier release is measured with its own clients.
 	for served, name := range map[string]string{"dht.py": "dht.py", "dht.js": "dht.mjs"} {
 		resp, err := c.members[0].Do("GET", "/client/"+served, nil)
 		harness.Must(l.t, err)
@@ -49,7 +49,7 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 		callers[via] = l.startScript(via, options)
 	}
 
-	// Calls that queued up while an interpreter starts would all open a connection at once.
+	// Wait for the interpreters to start. Otherwise calls would queue up, and then all open connections at once.
 	harness.Must(l.t, l.awaitWatches())
 	for via, do := range callers {
 		l.startCalls(via, rate, do)
@@ -67,22 +67,23 @@ func proxyURLs(members []*member) (urls []string) {
 	return urls
 }
 
-// libraries are the three clients of one version.
+// libraries locates the Go, Python and JavaScript clients of one version.
 type libraries struct {
 	goCaller   string // testdata/caller.go, built with the Go client
 	pythonPath string
-	javaScript string // the module
-	merges     bool   // JavaScript's tables get the option merge
+	javaScript string // path of the JavaScript module
+	merges     bool   // enable the JavaScript client's merge option
 }
 
-// librariesOf returns the clients in a directory with the project's source. It builds into dir.
+// librariesOf returns the clients in the source tree at source. It builds the Go caller in dir.
 func librariesOf(t harness.T, source, dir string) libraries {
 	t.Helper()
 	clients := filepath.Join(source, "httpapi/client")
 	return libraries{buildGoCaller(t, source, dir), filepath.Join(clients, "python"), filepath.Join(clients, "javascript/node.js"), false}
 }
 
-// buildGoCaller builds today's program within any source of the project, and so with its client.
+// buildGoCaller builds the current testdata/caller.go against the Go client in the source tree at source, and returns
+// the binary's path.
 func buildGoCaller(t harness.T, source, dir string) string {
 	t.Helper()
 	program := filepath.Join(dir, "caller")
@@ -93,19 +94,20 @@ func buildGoCaller(t harness.T, source, dir string) string {
 	return program
 }
 
-// script is a program in testdata that has several instances of a client library, and a watch in the first ones. It keeps
-// neither a schedule nor a clock, so all ways are timed alike. It exits at the end of its input.
+// script is a running caller program from testdata. The program creates INSTANCES clients, starts a watch on the first
+// WATCHES of them, and makes one call per input line until EOF. The driver does all scheduling and timing, so that
+// every language is measured in the same way.
 //
-//	arguments  INSTANCES WATCHES DEADLINE_SECONDS PREFIX ADDRESS...    a deadline of 0 is none
-//	input      NUMBER KIND KEY SIZE                                    a call; the instances take turns by NUMBER
+//	arguments  INSTANCES WATCHES DEADLINE_SECONDS PREFIX ADDRESS...    0 seconds means no deadline
+//	input      NUMBER KIND KEY SIZE                                    a call on instance NUMBER % INSTANCES
 //	output     done NUMBER
 //	           failed NUMBER ERROR
-//	           unknown NUMBER ERROR                                    the client says that it may have taken effect
-//	           saw INSTANCE KEY
+//	           unknown NUMBER ERROR                                    the call may have taken effect
+//	           saw INSTANCE KEY                                        a watch received the key
 type script struct {
 	input   io.Writer
-	watches []func(key string) // by instance
-	calls   atomic.Int64       // so far
+	watches []func(key string) // callbacks for watch events, indexed by instance
+	calls   atomic.Int64       // number of calls started
 	pending sync.Map           // a chan error for each call, by number
 	exited  chan struct{}
 }
@@ -121,7 +123,7 @@ type scriptOptions struct {
 	addresses []string
 	instances int
 	watches   int
-	deadline  time.Duration // 0: none
+	deadline  time.Duration // per call; 0 means no deadline
 }
 
 func (o scriptOptions) command(ctx context.Context, via, testdata string) *exec.Cmd {
@@ -138,7 +140,7 @@ func (o scriptOptions) command(ctx context.Context, via, testdata string) *exec.
 	return cmd
 }
 
-// startScript runs the script of a way until the load stops.
+// startScript starts the caller program for the client named via. The program runs until the load stops.
 func (l *openLoad) startScript(via string, o scriptOptions) caller {
 	l.t.Helper()
 	s := &script{exited: make(chan struct{})}

@@ -15,21 +15,23 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// control is a row of the benchmark in which no machine is sick, so none may be bypassed.
+// control is a benchmark row that stresses the cluster without making any one machine faulty. No node should be
+// bypassed.
 type control struct {
 	name string
-	// run keeps up the condition until ctx is done, and returns a note for the table.
+	// run applies the stress until ctx is done, and returns a note for the results table.
 	run func(ctx context.Context, c *cluster) (note string, err error)
 
-	faultyDisks bool          // as in shape
-	farZone     time.Duration // as in shape
+	faultyDisks bool          // run the nodes on disks that can inject faults
+	farZone     time.Duration // round-trip time to the last zone; 0 means no zones
 	ballastMiB  int
-	hasQuota    bool // the nodes get smallQuota, and so only a part of the load
+	hasQuota    bool // limit each node to smallQuota, and reduce the load to match
 }
 
 const (
 	smallQuota = 0.1 // CPUs
-	// Nodes with that quota get a tenth of the calls and a fiftieth of the traffic, or all of them would be saturated.
+	// Under smallQuota, the call rate and background traffic are divided by these factors. The full load would saturate
+	// every node.
 	quotaRateDivisor    = 10
 	quotaTrafficDivisor = 50
 )
@@ -52,7 +54,8 @@ func saturate(ctx context.Context, c *cluster) (string, error) {
 	return fmt.Sprintf("%.0f further PUTs a second", rate), nil
 }
 
-// heatKeyUnderQuota makes the primary of one key use up its quota. That node is busy, and any other would be as well.
+// heatKeyUnderQuota floods one key with reads, so that its primary uses up its CPU quota. A bypass would not help,
+// because any other primary would be just as busy.
 func heatKeyUnderQuota(ctx context.Context, c *cluster) (string, error) {
 	const key = "hot"
 	if err := c.members[0].Put(key, string(noise()[:largeValueSize])); err != nil {
@@ -68,7 +71,7 @@ func heatKeyUnderQuota(ctx context.Context, c *cluster) (string, error) {
 	return fmt.Sprintf("%.0f further GETs a second", rate), nil
 }
 
-// flood makes calls through all nodes as fast as they respond, and returns how many have succeeded in a second.
+// flood sends calls to all nodes as fast as they respond, and returns the successful calls per second.
 func flood(ctx context.Context, c *cluster, next func(client, n int) call) float64 {
 	const floodersPerNode = 48
 	var clients sync.WaitGroup
@@ -95,7 +98,7 @@ func slowAllDisks(ctx context.Context, c *cluster) (string, error) {
 	return "", nil
 }
 
-// burstAllDisks slows each disk now and then, independently of the others, as the neighbours in a cloud do.
+// burstAllDisks slows down each disk at random, independent times, to imitate noisy neighbours in a cloud.
 func burstAllDisks(ctx context.Context, c *cluster) (string, error) {
 	const (
 		delay     = 80 * time.Millisecond
@@ -106,7 +109,7 @@ func burstAllDisks(ctx context.Context, c *cluster) (string, error) {
 	var bursts atomic.Int64
 	for _, m := range c.members {
 		disks.Go(func() {
-			pause := rand.N(meanPause) // the row begins somewhere within a pause
+			pause := rand.N(meanPause) // start at a random point between two bursts
 			for notify.Sleep(ctx, pause) {
 				bursts.Add(1)
 				m.disk.Set(faultinject.SyncDelay(delay))
@@ -126,7 +129,8 @@ func leaveAlone(ctx context.Context, _ *cluster) (string, error) {
 	return "", nil
 }
 
-// repeatTimed repeats an operator's procedure, and notes how long it takes. The last round runs to its end.
+// repeatTimed returns a control that repeats an operator's procedure and reports its duration. It finishes the current
+// round even if ctx is done.
 func repeatTimed(procedure func(*cluster) error) func(context.Context, *cluster) (string, error) {
 	const pause = 5 * time.Second
 	return func(ctx context.Context, c *cluster) (string, error) {

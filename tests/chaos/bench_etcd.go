@@ -13,10 +13,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// etcdQuota is the most that etcd advises. It keeps every revision, so 5 MB/s fill this in about 25 minutes.
+// etcdQuota is the largest storage quota that etcd recommends. etcd keeps every revision, so writing 5 MB/s fills it in
+// about 25 minutes.
 const etcdQuota int64 = 8 << 30
 
-// startEtcd starts etcd with its default timeouts, as members of a cluster on which any sickness can act.
+// startEtcd starts an etcd cluster with default timeouts, and wraps it as a cluster so that machine faults apply to it.
 func startEtcd(t harness.T, s shape, dir string) *cluster {
 	t.Helper()
 	c := &cluster{shape: s, t: t, dir: dir, net: faultinject.NewNetwork(), isEtcd: true}
@@ -55,7 +56,8 @@ func (c *cluster) newEtcdMember(p *faultinject.Proxy, founders string) *member {
 		start = m.disk.StartProcess
 	}
 
-	// The harness fails a test whose node logs a panic, but that is how etcd may stop on a disk error.
+	// etcd may panic on a disk error. Send its output to a separate file, because the harness fails the test if a
+	// node's log contains a panic.
 	output, err := os.Create(filepath.Join(c.dir, p.Name+".etcd.log"))
 	harness.Must(c.t, err)
 	c.t.Cleanup(func() { output.Close() })

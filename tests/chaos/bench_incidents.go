@@ -10,17 +10,18 @@ import (
 	"pipelinedht/tests/faultinject"
 )
 
-// incident is a row of the benchmark in two steps. Disks are faulty for a while, and then comes the event from which the
-// row's times count.
+// incident is a benchmark row with two steps: a disk fault runs for leadTime, and then event happens. The row's times
+// are measured from the event.
 type incident struct {
 	name     string
 	disk     faultinject.DiskRule
-	allDisks bool // otherwise only that of the victim, a Raft follower
+	allDisks bool // inject the fault on every node, not just on one Raft follower
 	leadTime time.Duration
 	event    func(c *cluster, slow *member) error
 }
 
-// bypassTime is ample for the bypass of a slow disk. It is fixed, because etcd has no bypass to wait for.
+// bypassTime is long enough for the cluster to bypass a node with a slow disk. The wait is fixed, because etcd has no
+// bypass to wait for.
 const bypassTime = 30 * time.Second
 
 var incidents = []incident{
@@ -29,7 +30,7 @@ var incidents = []incident{
 	{name: "all disks stall 60 s", disk: hungWrites, allDisks: true, leadTime: time.Minute, event: endStall},
 }
 
-// prepare makes the disks faulty, and returns when the event is due.
+// prepare injects the disk fault and waits for leadTime.
 func (i *incident) prepare(c *cluster, slow *member) {
 	if i.allDisks {
 		c.setDisks(i.disk)
@@ -39,7 +40,7 @@ func (i *incident) prepare(c *cluster, slow *member) {
 	time.Sleep(i.leadTime)
 }
 
-// run causes the event, and waits until ctx is done. It restarts no node, because nothing restarts an embedded one.
+// run triggers the event and waits until ctx is done. Nodes that exit stay down, as an embedded node would.
 func (i *incident) run(ctx context.Context, c *cluster, slow *member) (note string, err error) {
 	defer c.healDisks()
 	if err := i.event(c, slow); err != nil {

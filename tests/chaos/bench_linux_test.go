@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// prepareClients returns new credentials, and puts them where the client libraries look for them.
+// prepareClients creates credentials, and passes them to the client libraries through the environment.
 func prepareClients(t *testing.T) *credentials {
 	harness.Need(t, "python3", "node")
 	creds := newCredentials(t)
@@ -19,7 +19,8 @@ func prepareClients(t *testing.T) *credentials {
 	return creds
 }
 
-// The row gets as far as its fault only if calls succeed by all four ways, and every watch sees keys.
+// This also tests the caller programs: the fault starts only after all four kinds of client succeed and every watch has
+// received a key.
 func TestBenchmarkMeasuresAPulledCable(t *testing.T) {
 	cable := slices.IndexFunc(sicknesses, func(k sickness) bool { return k.name == "cable pulled" })
 	row := benchRow{nodes: 3, sickness: &sicknesses[cable], role: "follower", rate: 5, traffic: 1, length: 2 * time.Second}

@@ -13,29 +13,31 @@ import (
 )
 
 const (
-	callDeadline = 2 * time.Second // the application's own
-	// patientDeadline tells a slow cluster from one that has stopped: a write may need several fsyncs of a slow disk.
+	callDeadline = 2 * time.Second // the deadline that the application sets for each call
+	// patientDeadline is the longer deadline of "patient" PUTs, which distinguish a slow cluster from a stalled one. A
+	// write may need several fsyncs on a slow disk.
 	patientDeadline = 10 * time.Second
-	readyzTimeout   = time.Second            // as in Kubernetes
-	probeInterval   = 100 * time.Millisecond // of patient PUTs and of /readyz
+	readyzTimeout   = time.Second            // Kubernetes' default probe timeout
+	probeInterval   = 100 * time.Millisecond // between patient PUTs, and between /readyz probes
 
 	benchKeys      = 2048
 	smallValueSize = 100
-	largeValueSize = 4096 // several packets; one PUT in ten has it
+	largeValueSize = 4096 // spans several packets; used by one PUT in ten
 
-	// Large values for few keys cost the least CPU: there are few requests, and little is left to compact.
+	// Background traffic writes large values to a few keys. That needs the least CPU: few requests, and little
+	// compaction.
 	trafficKeys      = 64
 	trafficValueSize = 125_000
 
 	// httpRateFactor gives plain HTTP more calls than a library, because the gap between PUTs is measured there.
 	httpRateFactor = 3
 
-	tickPrefix     = "tick/" // of the keys that are watched
+	tickPrefix     = "tick/" // prefix of the keys that the watches follow
 	tickInterval   = 250 * time.Millisecond
 	statusInterval = time.Second
 )
 
-// The ways by which calls reach the cluster.
+// The kinds of client that generate load. Parameters named via hold one of these.
 const (
 	viaHTTP       = "HTTP"
 	viaGo         = "Go"
@@ -43,22 +45,22 @@ const (
 	viaThreads    = "Python threads"
 	viaJavaScript = "JavaScript"
 
-	// These go over plain HTTP too, but have figures of their own.
+	// Background traffic and patient PUTs also use plain HTTP, but are reported separately.
 	viaTraffic = "traffic"
 	viaPatient = "patient"
 )
 
 func benchKey(i int) string { return fmt.Sprint("load/", i) }
 
-// watchKind stands beside the kinds of call in the names of rows.
+// watchKind takes the place of call.kind in the names of rows that measure watches.
 const watchKind = "watch"
 
 // call is a GET or a PUT over plain HTTP, or a call of a client library.
 type call struct {
-	number int    // in its loop; it chooses the node for plain HTTP
+	number int    // sequence number in its loop; selects the node for plain HTTP
 	kind   string // the library's method, as the programs in testdata name it
 	key    string
-	size   int // of the value; 0: a GET
+	size   int // value size in bytes; 0 for a GET
 }
 
 func (c call) isPut() bool { return c.size > 0 }
@@ -74,7 +76,7 @@ var noise = sync.OnceValue(func() []byte {
 	return bytes
 })
 
-// A caller makes a call, and gives up at its deadline if it has one.
+// A caller makes one call and waits until it completes or times out.
 type caller func(call) error
 
 // httpCaller sends each call once, to the next of the members. Like a load balancer, it skips one that is restarting.
@@ -104,8 +106,8 @@ func sendToNode(ctx context.Context, to *harness.Client, c call) (err error) {
 	return err
 }
 
-// openLoad is the benchmark's load. It is an open loop: a call starts when it is due, whatever has become of the
-// earlier ones, so a stall counts against all calls that it would hold up.
+// openLoad generates the benchmark's load as an open loop: each call starts on schedule, even if earlier calls have not
+// returned. A stall therefore counts against every call that it delays.
 type openLoad struct {
 	t       harness.T
 	ctx     context.Context
@@ -136,8 +138,8 @@ func (l *openLoad) record(f func(*recording)) {
 	f(l.rec)
 }
 
-// every calls f in a new goroutine once in each period. The moment within the period is random, so that the loop does
-// not fall into step with a periodic fault.
+// every calls f in a new goroutine once per period. The offset within each period is random, so that the calls do not
+// synchronize with a periodic fault.
 func (l *openLoad) every(period time.Duration, f func(n int, due time.Time)) {
 	start := time.Now()
 	l.running.Go(func() {
@@ -151,7 +153,7 @@ func (l *openLoad) every(period time.Duration, f func(n int, due time.Time)) {
 	})
 }
 
-// startCalls makes rate calls a second, half of them PUTs.
+// startCalls starts making rate calls per second, half GETs and half PUTs.
 func (l *openLoad) startCalls(via string, rate int, do caller) {
 	l.startLoop(via, rate, do, func(n int) call {
 		c := call{number: n, kind: "put", key: benchKey(rand.IntN(benchKeys))}
@@ -167,7 +169,7 @@ func (l *openLoad) startCalls(via string, rate int, do caller) {
 	})
 }
 
-// startLoop makes rate calls a second, and records them under a name.
+// startLoop starts making rate calls per second, and records their results under name.
 func (l *openLoad) startLoop(name string, rate int, do caller, next func(n int) call) {
 	l.record(func(r *recording) { r.calls[name] = nil })
 	l.every(time.Second/time.Duration(rate), func(n int, due time.Time) { l.timeCall(name, next(n), due, do) })
@@ -179,7 +181,7 @@ func (l *openLoad) timeCall(via string, c call, due time.Time, do caller) {
 	l.record(func(r *recording) { r.calls[via] = append(r.calls[via], result) })
 }
 
-// startTraffic writes so many megabytes a second in the background.
+// startTraffic starts background PUTs at the given rate in MB/s.
 func (l *openLoad) startTraffic(megabytes float64, do caller) {
 	if megabytes == 0 {
 		return
@@ -198,11 +200,11 @@ func (l *openLoad) startPatientPuts(do caller) {
 	})
 }
 
-// startReadinessProbes records the moments at which a load balancer would have no member to send to.
+// startReadinessProbes probes the members as a load balancer would, and records the times at which none is ready.
 func (l *openLoad) startReadinessProbes(c *cluster) {
 	path := "/readyz"
 	if c.isEtcd {
-		path = "/health" // which all its releases have
+		path = "/health" // supported by every etcd release
 	}
 	isReady := func(m *member) bool {
 		ctx, cancel := context.WithTimeout(context.Background(), readyzTimeout)
@@ -228,7 +230,7 @@ func (l *openLoad) startTicks(do caller) {
 	})
 }
 
-// addWatch returns the function by which a new watch reports each key that it sees.
+// addWatch registers a watch, and returns the callback that it must call for each key it receives.
 func (l *openLoad) addWatch(via string) (saw func(key string)) {
 	seen := make(keyTimes)
 	l.record(func(r *recording) { r.watches[via] = append(r.watches[via], seen) })
@@ -248,7 +250,8 @@ func (l *openLoad) startStatusPolls(members []*member) {
 	}
 }
 
-// pollStatus lets one poll follow the other, because responses out of order would look like further bypasses.
+// pollStatus records m's status until the load stops. Polls never overlap, because reordered responses would look like
+// extra bypasses.
 func (l *openLoad) pollStatus(m *member) {
 	var tracker mapTracker
 	for next := time.Now(); notify.Sleep(l.ctx, time.Until(next)); {
@@ -278,7 +281,7 @@ func (l *openLoad) awaitWatches() error {
 	})
 }
 
-// awaitWarm waits until the latest calls of each way have succeeded.
+// awaitWarm waits until the last few calls of every kind of client have succeeded.
 func (l *openLoad) awaitWarm() error {
 	const latest = 10
 	return harness.PollEvery(100*time.Millisecond, readyTimeout, func() error {

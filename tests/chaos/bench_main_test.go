@@ -36,7 +36,7 @@ var (
 	logsFlag    = flag.String("logs", "", "absolute path of a directory in which to keep the logs of each row")
 )
 
-// TestBenchFaults is make bench-faults. It fails only if it cannot measure a row.
+// TestBenchFaults implements make bench-faults. It fails only if it cannot measure a row.
 func TestBenchFaults(t *testing.T) {
 	if *rateFlag < 1 || *jobsFlag < 1 {
 		t.Fatal("-rate and -jobs must be at least 1")
@@ -80,12 +80,12 @@ func printRow(t *testing.T, row benchRow, creds *credentials) {
 	}
 }
 
-// unmeasuredLine returns a line of the table that says why it has no figures.
+// unmeasuredLine formats a table line that explains why the row was not measured.
 func (r benchRow) unmeasuredLine(reason string) string {
 	return tableLine(r.system.name, fmt.Sprint(r.nodes), r.fault(), r.role, strings.ReplaceAll(reason, "\n", "; "))
 }
 
-// rowDir returns a directory for the cluster of a subtest, whose logs are kept if -logs says so.
+// rowDir returns a directory for a subtest's cluster. If -logs is set, the logs are copied there when the subtest ends.
 func rowDir(t *testing.T) string {
 	dir := harness.Dir(t, "row")
 	if *logsFlag != "" {
@@ -113,7 +113,7 @@ func chosenRows(t *testing.T) (rows []benchRow) {
 		row.rate = *rateFlag
 		row.traffic = *trafficFlag
 		row.before = *beforeFlag
-		// etcd bypasses nobody, and reads through mmap, where there is no system call to hold up.
+		// Controls test bypasses, which etcd lacks. etcd also reads through mmap, so its reads cannot be made to hang.
 		appliesToEtcd := row.control == nil && row.fault() != hungReads.name
 
 		for size := range strings.SplitSeq(*nodesFlag, ",") {
@@ -175,7 +175,7 @@ func chosenSystems(t *testing.T) (systems []system) {
 		case "release":
 			s.program = lastRelease(t)
 		case "mixed":
-			s.program = lastRelease(t) // it cannot join a cluster that a newer one has founded
+			s.program = lastRelease(t) // the release must be the first node, because it cannot join a newer cluster
 			s.otherProgram = harness.Program()
 		case "etcd":
 			harness.Must(t, etcdErr)

@@ -8,24 +8,24 @@ import (
 
 const (
 	slowCall = 100 * time.Millisecond
-	// reactionTime is how long the cluster and its clients may take to get around a fault.
+	// reactionTime is how long the cluster and its clients may take to route around a fault.
 	reactionTime = 15 * time.Second
-	// steadyTime also leaves time to work off the writes that have queued up meanwhile.
+	// steadyTime is reactionTime plus time to drain the backlog of writes.
 	steadyTime = 20 * time.Second
 )
 
-// recording is all that was observed in a row of the benchmark. Its methods compute the figures.
+// recording holds the raw observations of one benchmark row. Its methods compute the reported figures.
 type recording struct {
-	before, during interval // the fault
-	victim         string   // "": none
+	before, during interval // the measured periods before and during the fault
+	victim         string   // name of the faulty node, if any
 	note           string
 
-	calls    map[string][]callResult  // by way
+	calls    map[string][]callResult  // keyed by kind of client
 	ticks    keyTimes                 // when the write of each watched key was acknowledged
-	watches  map[string][]keyTimes    // by way: when each of its watches first saw a key
-	statuses map[string][]timedStatus // by healthy node, in order
+	watches  map[string][]keyTimes    // when each watch first saw each key, by kind of client
+	statuses map[string][]timedStatus // polled statuses by healthy node, oldest first
 
-	noneReady []time.Time // the probes that found no node ready; only in an incident
+	noneReady []time.Time // times at which no node was ready; recorded only for incidents
 }
 
 func newRecording() *recording {
@@ -35,7 +35,7 @@ func newRecording() *recording {
 	}
 }
 
-// interval includes from, but not to.
+// interval is the half-open time range [from, to).
 type interval struct{ from, to time.Time }
 
 func (i interval) contains(t time.Time) bool { return !t.Before(i.from) && t.Before(i.to) }
@@ -46,13 +46,13 @@ type keyTimes map[string]time.Time
 type timedStatus struct {
 	clusterStatus
 	received   time.Time
-	mapChanged bool // since the status before
+	mapChanged bool // the partition map changed since the previous poll
 }
 
 type callResult struct {
 	call
 	due  time.Time
-	took time.Duration // from when it was due
+	took time.Duration // measured from the scheduled start, due
 	err  error
 }
 
@@ -60,13 +60,13 @@ func (c callResult) hasFailed() bool { return c.err != nil }
 func (c callResult) isUnknown() bool { return errors.Is(c.err, errUnknown) }
 func (c callResult) isSlow() bool    { return c.took > slowCall }
 
-// late is the part of the fault that should cost nothing.
+// late returns the period of the fault after reactionTime, when calls should no longer fail or be slow.
 func (r *recording) late() interval { return interval{r.during.from.Add(reactionTime), r.during.to} }
 
-// steady is the part of the fault in which a PUT should be as fast as before.
+// steady returns the period of the fault after steadyTime, when PUT latency should be back to normal.
 func (r *recording) steady() interval { return interval{r.during.from.Add(steadyTime), r.during.to} }
 
-// count returns how many calls of a way were due in an interval, and how many of those match.
+// count returns how many of client via's calls were scheduled in the interval, and how many of them match.
 func (r *recording) count(via string, in interval, matches func(callResult) bool) (matching, all int) {
 	for _, c := range r.calls[via] {
 		if !in.contains(c.due) {
@@ -80,8 +80,8 @@ func (r *recording) count(via string, in interval, matches func(callResult) bool
 	return matching, all
 }
 
-// medianPut returns the median time of the PUTs over plain HTTP that were due in an interval. A failed one counts as
-// its whole deadline, or a cluster that refuses everything would look fast.
+// medianPut returns the median latency of the plain HTTP PUTs scheduled in the interval. A failed PUT counts as
+// callDeadline, so that a cluster that rejects everything does not look fast.
 func (r *recording) medianPut(in interval) (median time.Duration, ok bool) {
 	var times []time.Duration
 	for _, c := range r.calls[viaHTTP] {
@@ -100,7 +100,7 @@ func (r *recording) medianPut(in interval) (median time.Duration, ok bool) {
 	return times[len(times)/2], true
 }
 
-// trafficRate returns the megabytes a second of background PUTs that have succeeded during the fault.
+// trafficRate returns the throughput of successful background PUTs during the fault, in MB/s.
 func (r *recording) trafficRate() float64 {
 	failed, all := r.count(viaTraffic, r.during, callResult.hasFailed)
 	return float64(all-failed) * trafficValueSize / 1e6 / r.during.length().Seconds()
@@ -122,7 +122,7 @@ func (r *recording) patientSuccesses() (first, slowest time.Duration, ok bool) {
 	return slices.Min(ends), slowest, true
 }
 
-// noneReadyFor returns for how long in all no node was ready after an incident's event.
+// noneReadyFor returns the total time after an incident's event during which no node was ready.
 func (r *recording) noneReadyFor() (total time.Duration) {
 	for _, probed := range r.noneReady {
 		if r.during.contains(probed) {
@@ -148,7 +148,7 @@ func (r *recording) longestPutGap() (longest time.Duration) {
 	return longest
 }
 
-// failingUntil returns how long after the start of the fault the last failed call of a way was due.
+// failingUntil returns the scheduled time of client via's last failed call, relative to the start of the fault.
 func (r *recording) failingUntil(via string) (last time.Duration) {
 	for _, c := range r.calls[via] {
 		if c.hasFailed() && r.during.contains(c.due) {
@@ -158,8 +158,9 @@ func (r *recording) failingUntil(via string) (last time.Duration) {
 	return last
 }
 
-// longestBlindness returns the longest time during the fault for which a watch of a way lacked an acknowledged key. A
-// gap between events would not show a watch that misses only the victim's partitions.
+// longestBlindness returns the longest delay during the fault between a key's acknowledgement and its arrival at one of
+// client via's watches. Measuring gaps between events instead would overlook a watch that misses only the victim's
+// partitions.
 func (r *recording) longestBlindness(via string) (longest time.Duration) {
 	for key, written := range r.ticks {
 		if !r.during.contains(written) {
@@ -176,7 +177,8 @@ func (r *recording) longestBlindness(via string) (longest time.Duration) {
 	return longest
 }
 
-// namedAfter returns how long it took until the status of each healthy node had pointed at the victim.
+// namedAfter returns how long it took until every healthy node's status had reported a problem with the victim. byAll
+// is false if some node never did.
 func (r *recording) namedAfter() (longest time.Duration, byAll bool) {
 	for _, statuses := range r.statuses {
 		first := slices.IndexFunc(statuses, func(s timedStatus) bool {
@@ -190,7 +192,7 @@ func (r *recording) namedAfter() (longest time.Duration, byAll bool) {
 	return longest, true
 }
 
-// bypasses returns how often a node became bypassed, according to the node that has seen most.
+// bypasses counts the new bypasses in each node's statuses, and returns the highest count.
 func (r *recording) bypasses() (most int) {
 	for _, statuses := range r.statuses {
 		count := 0
@@ -218,7 +220,8 @@ func (r *recording) statusesBefore(end time.Time) (all []timedStatus) {
 	return slices.DeleteFunc(all, func(s timedStatus) bool { return !s.received.Before(end) })
 }
 
-// mapChanges returns how many polls during the fault have found the map changed, at the node that has seen most.
+// mapChanges counts, for each node, the polls during the fault that found a changed partition map. It returns the
+// highest count.
 func (r *recording) mapChanges() (most int) {
 	for _, statuses := range r.statuses {
 		count := 0
@@ -232,13 +235,14 @@ func (r *recording) mapChanges() (most int) {
 	return most
 }
 
-// hasStatusDuringFault reports whether any node has said something about the time of the fault.
+// hasStatusDuringFault reports whether any status poll succeeded during the fault.
 func (r *recording) hasStatusDuringFault() bool {
 	return len(r.statusesBefore(r.during.to)) > len(r.statusesBefore(r.during.from))
 }
 
-// replicaShortFor returns for how long during the fault some partition lacked a replica. A status holds until the next.
-// Counting statuses would understate it, because a cluster in trouble gives fewer.
+// replicaShortFor returns how long some partition lacked a replica during the fault. Each status is assumed to hold
+// until the next. Counting statuses instead would understate the time, because a struggling cluster responds to fewer
+// polls.
 func (r *recording) replicaShortFor() (total time.Duration) {
 	until := r.during.length()
 	for _, s := range slices.Backward(r.statusesBefore(r.during.to)) {
@@ -251,7 +255,7 @@ func (r *recording) replicaShortFor() (total time.Duration) {
 	return total
 }
 
-// othersBlamed returns the nodes beside the victim that any status has called sick or slow.
+// othersBlamed returns the nodes other than the victim that any status reported as slow.
 func (r *recording) othersBlamed() []string {
 	var blamed []string
 	for _, statuses := range r.statuses {

@@ -11,16 +11,18 @@ import (
 )
 
 const (
-	sparseRate = 5 // calls a second of each kind
+	sparseRate = 5 // calls per second for each kind of call
 
-	// Two cores cannot take a dense load for long, so one kind of call has it, and only at the start of an incident.
+	// Dense load is a call rate high enough to fill a client's queue. Two cores cannot sustain it, so it applies to one
+	// kind of call, and only for the first denseTime of an incident.
 	denseTime   = 8 * time.Second
-	densePrefix = "dense " // of that kind, in the name of its row
+	densePrefix = "dense " // marks the dense calls in row names
 
-	manyInstances = 25 // of each client
+	manyInstances = 25 // instances of each client library
 	burstKeys     = 4000
 
-	// graceTime follows the last call that counts. A call that has not returned by then is unfinished.
+	// graceTime is how long a trial waits after the last measured call starts. Calls still pending then count as
+	// unfinished.
 	graceTime = callDeadline + time.Second
 )
 
@@ -31,8 +33,9 @@ var (
 	kindsOfNewKeys = []string{"delete", "add", "batch", "atomic", "update", "lock"}
 )
 
-// denseRateOf returns the calls a second that fill a client's queue before it has found a node silent, which takes 2 s.
-// JavaScript has 192 places for a key, and Python 48. More would saturate two cores, and then all figures are noise.
+// denseRateOf returns the calls per second that fill a client's queue within the 2 s that it takes to detect an
+// unresponsive node. The limit for a key is 192 calls in JavaScript and 48 in Python. Higher rates would saturate two
+// cores and make the results meaningless.
 func denseRateOf(via string) int {
 	switch via {
 	case viaJavaScript:
@@ -43,18 +46,23 @@ func denseRateOf(via string) int {
 	return 30
 }
 
-// scenario is an incident in which today's clients and nodes are compared with those of a release.
+// scenario describes an incident under which the current clients and nodes are compared with a release.
 type scenario struct {
-	name      string
-	instances int    // of each client. One has the fullest queue, and many show how they choose their nodes.
-	watches   int    // of each client; 0: one. Many make a failover of 0.21.0 so slow that nothing looks worse beside it.
-	denseKind string // "": none
-	denseKey  string // of all dense calls; "": as for the others
-	// isPure leaves out all that would free places in a full queue: other kinds of call, which fail over, and deadlines.
+	name string
+	// instances is the number of instances of each client library. A single instance tests a full queue, and many
+	// instances test node selection.
+	instances int
+	// watches is the number of watches per client library; 0 means one. Many watches slow down failover in 0.21.0 so
+	// much that they would hide any regression.
+	watches   int
+	denseKind string // the kind of call that gets dense load, if any
+	denseKey  string // the key for all dense calls; "" for random keys
+	// isPure omits deadlines and all other kinds of call. Both free slots in a full queue, the latter by failing over.
 	isPure bool
-	// roundTrips are those from the clients to the second and third node. The first is the victim, which they all prefer.
+	// roundTrips holds the round-trip times from the clients to the second and third nodes. The first node, the victim,
+	// has no delay, so all clients prefer it.
 	roundTrips [2]time.Duration
-	// incident may return before ctx is done.
+	// incident injects the fault. It may return before ctx is done.
 	incident func(ctx context.Context, s stage) error
 }
 
@@ -72,7 +80,7 @@ var scenarios = []scenario{
 	{name: "burst", instances: manyInstances, watches: manyInstances, roundTrips: equallyFar, incident: importWatchedKeys},
 }
 
-// rowKinds returns the last parts of the names of its rows.
+// rowKinds returns the kinds of call that the scenario measures. Each is the last component of a row name.
 func (s scenario) rowKinds() []string {
 	if s.isPure {
 		return []string{densePrefix + s.denseKind}
@@ -85,7 +93,7 @@ func (s scenario) rowKinds() []string {
 	return kinds
 }
 
-// stage is what an incident acts on.
+// scenarioState gives a scenario's incident access to the victim, the cluster and the load.
 type stage struct {
 	victim
 	load *openLoad
@@ -95,7 +103,7 @@ func freezeNearest(ctx context.Context, s stage) error { return frozen(ctx, s.vi
 func killNearest(ctx context.Context, s stage) error   { return killed(ctx, s.victim) }
 func restartAll(_ context.Context, s stage) error      { return restartInTurn(s.cluster) }
 
-// prolongLocks delays the traffic between the nodes. So a key that many transactions want is locked all the time.
+// prolongLocks delays the traffic between nodes, so that a contended key stays locked almost continuously.
 func prolongLocks(_ context.Context, s stage) error {
 	const roundTrip = 40 * time.Millisecond
 	nodes := names(s.cluster.members...)
@@ -103,7 +111,8 @@ func prolongLocks(_ context.Context, s stage) error {
 	return nil
 }
 
-// importWatchedKeys writes many keys that all watches must see. Their delays count from the start of the import.
+// importWatchedKeys writes a burst of keys that every watch must receive. Watch lag is measured from the start of the
+// import.
 func importWatchedKeys(_ context.Context, s stage) error {
 	key := func(i int) string { return fmt.Sprint(tickPrefix, "burst/", i) }
 	began := time.Now()

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// ways is the order of the figures in a cell.
+// cellClients lists the kinds of client in the order in which a table cell shows their figures.
 var ways = []string{viaHTTP, viaGo, viaPython, viaJavaScript}
 
-// notMeasured stands for a figure that a row does not have.
+// notMeasured is printed in place of a missing figure.
 const notMeasured = "-"
 
-// benchHeader returns the legend and the head of the benchmark's Markdown table.
+// benchHeader returns the legend and header of the Markdown results table.
 func benchHeader() string {
 	columns := []string{
 		"system", "nodes", "fault", "victim", "failed %", "slow %", "failed % from 15 s", "slow % from 15 s", "slow % before",
@@ -24,7 +24,7 @@ func benchHeader() string {
 	return legend + tableLine(columns...) + tableLine(slices.Repeat([]string{"---"}, len(columns))...)
 }
 
-// line returns the row's line of the table.
+// line formats rec as one line of the results table.
 func (r benchRow) line(rec *recording) string {
 	bypasses, mapChanges, replicaShort := notMeasured, notMeasured, notMeasured
 	if rec.hasStatusDuringFault() {
@@ -35,7 +35,7 @@ func (r benchRow) line(rec *recording) string {
 
 	named, note := rec.namedCell(), rec.note
 	if r.incident != nil {
-		named = notMeasured // the victim was sick before the event
+		named = notMeasured // the victim was already slow before the event
 		note = fmt.Sprintf("%s; no node ready for %s s; %s", rec.patientNote(), seconds(rec.noneReadyFor()), note)
 	}
 
@@ -61,7 +61,7 @@ func (r benchRow) line(rec *recording) string {
 
 func tableLine(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
 
-// cell joins a figure for each way that was used.
+// cell formats one figure for each kind of client that made calls, separated by slashes.
 func (r *recording) cell(figure func(via string) string) string {
 	var figures []string
 	for _, via := range ways {
@@ -110,7 +110,7 @@ func (r *recording) namedCell() string {
 	return "never"
 }
 
-// percent has two significant digits, so it is 0 only if part is.
+// percent formats part/all as a percentage with at least two significant digits, so a nonzero part is never shown as 0.
 func percent[N int | time.Duration](part, all N) string {
 	if all == 0 {
 		return notMeasured

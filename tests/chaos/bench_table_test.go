@@ -15,7 +15,7 @@ func atSecond(s float64) time.Time {
 	return time.Unix(1000, 0).Add(time.Duration(s * float64(time.Second)))
 }
 
-// emptyRecording is of a fault of peer1 that lasts for 25 s.
+// emptyRecording returns a recording with no observations, for a 25 s fault on peer1.
 func emptyRecording() *recording {
 	r := newRecording()
 	r.before = interval{atSecond(-3), atSecond(0)}
@@ -38,12 +38,12 @@ func TestBenchLineCountsCallsByWhenTheyWereDue(t *testing.T) {
 	r.calls[viaHTTP] = []callResult{
 		{put, atSecond(-4), time.Second, timeout}, // in the warm-up
 		{put, atSecond(-2), slowCall, nil},
-		{put, atSecond(-1), 2 * time.Second, nil}, // the gap begins at its end
-		{call{}, atSecond(5), 0, nil},             // a GET ends no gap
+		{put, atSecond(-1), 2 * time.Second, nil}, // the PUT gap starts when this call returns
+		{call{}, atSecond(5), 0, nil},             // a GET does not end the gap
 		{put, atSecond(14), 2 * time.Second, timeout},
 		{put, atSecond(20), 0, nil},
 		{put, atSecond(17), time.Second, nil},
-		{put, atSecond(25), time.Second, timeout}, // after the end
+		{put, atSecond(25), time.Second, timeout}, // after the fault
 	}
 	r.calls[viaPython] = []callResult{{put, atSecond(15), 0, timeout}}
 	row := benchRow{system: system{name: "current"}, nodes: 3, sickness: &hungReads, role: "leader"}

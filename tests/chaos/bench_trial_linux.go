@@ -16,23 +16,23 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// side is the nodes and the clients of one version.
+// side is one of the two versions being compared: its server binary and its client libraries.
 type side struct {
 	name        string
-	program     string // as in shape
+	program     string // path of the server binary
 	libraries   libraries
 	credentials *credentials
 }
 
-// trial is a scenario with its load. Each client and kind of call in it is a row.
+// trial is a scenario combined with a load. It produces one row for each client and kind of call.
 type trial struct {
 	scenario
-	deadline       time.Duration       // the caller's own; 0: none
-	kinds          map[string][]string // by client
-	before, length time.Duration       // as in benchRow
+	deadline       time.Duration       // per call; 0 means no deadline
+	kinds          map[string][]string // the kinds of call that each client makes
+	before, length time.Duration       // how long the load runs before and during the incident
 }
 
-// rowPrefix begins the names of the trial's rows.
+// rowPrefix returns the common prefix of the trial's row names.
 func (tr trial) rowPrefix() string {
 	if tr.deadline == 0 {
 		return tr.name + "/patient/"
@@ -40,7 +40,8 @@ func (tr trial) rowPrefix() string {
 	return tr.name + "/deadline/"
 }
 
-// chooseTrials returns the trials that have rows with a matching name, and in them only those rows.
+// chooseTrials returns the trials needed to measure the rows whose names match. Each trial makes calls only for those
+// rows.
 func chooseTrials(matches func(row string) bool, before, length time.Duration) (trials []trial) {
 	for _, s := range scenarios {
 		for _, deadline := range []time.Duration{0, callDeadline} {
@@ -80,7 +81,7 @@ func (tr trial) measure(t harness.T, of side, dir string) figures {
 
 	ctx, cancel := context.WithTimeout(context.Background(), tr.length+graceTime)
 	defer cancel()
-	context.AfterFunc(ctx, s.load.cancel) // An incident may overrun, and calls must not pile up meanwhile.
+	context.AfterFunc(ctx, s.load.cancel) // don't let calls pile up if the incident overruns
 
 	var betweenNodes, withClients uint64
 	s.load.running.Go(func() { betweenNodes, withClients = c.net.CountBytes(ctx) })
@@ -101,7 +102,8 @@ func (tr trial) measure(t harness.T, of side, dir string) figures {
 	return f
 }
 
-// startClients returns a caller for each client, once its instances have chosen their nodes and watch.
+// startClients starts the client libraries, and returns a caller for each once its instances have chosen a node and its
+// watches work.
 func (tr trial) startClients(s stage, libs libraries) map[string]caller {
 	c, load := s.cluster, s.load
 	c.t.Helper()
@@ -124,7 +126,7 @@ func (tr trial) startClients(s stage, libs libraries) map[string]caller {
 	return callers
 }
 
-// letSpread makes enough calls, over enough time, that each instance of a client has measured its nodes and chosen one.
+// letSpread makes warm-up calls, so that every instance of a client measures the nodes' latencies and chooses a node.
 func (tr trial) letSpread(do caller) error {
 	const rounds, pause = 8, 200 * time.Millisecond
 	gets := slices.Repeat([]call{{kind: "get", key: benchKey(0)}}, tr.instances)
@@ -171,7 +173,8 @@ func callOfKind(kind string) call {
 	return call{kind: kind, key: key, size: smallValueSize}
 }
 
-// awaitCalm waits until the calls of each row succeed without a backlog. If both sides began with one, none would look worse.
+// awaitCalm waits until every row's recent calls succeed promptly. A backlog from before the incident could hide a
+// regression.
 func (l *openLoad) awaitCalm() error {
 	const recent, timeout = time.Second, 15 * time.Second
 	return harness.PollEvery(100*time.Millisecond, timeout, func() error {

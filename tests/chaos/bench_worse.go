@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// worseFactor is how many times the release's figure today's must be to count as worse.
+// worseFactor is the minimum ratio of the current figure to the release's figure that counts as worse.
 const worseFactor = 1.5
 
-// measure is something of which less is better.
+// measure is a measured quantity for which lower is better.
 type measure struct {
 	name  string
-	floor float64 // A smaller difference is noise, whatever the factor.
+	floor float64 // smaller absolute differences are ignored as noise
 }
 
 var (
@@ -23,10 +23,11 @@ var (
 	unknownOutcomes = measure{"unknown outcomes", 10}
 	megabytes       = measure{"MB", 2}
 
-	// The mean shows the stalls, whose length varies by a second or two.
+	// meanTime reveals stalls. Its floor is high because their length varies by a second or two.
 	meanTime = measure{"ms, mean", 500}
-	// lastingTime is the upper quartile in the fault's last third. It shows what a failover leaves behind, such as a far node.
-	// That of all calls would jump whenever the stall holds up just over a quarter of them.
+	// lastingTime is the 75th percentile of latency in the last third of the fault. It reveals lasting effects of a
+	// failover, such as staying on a distant node. Over the whole fault, this percentile would jump whenever a stall
+	// delayed just over a quarter of the calls.
 	lastingTime = measure{"ms, at the end", 30}
 )
 
@@ -36,10 +37,10 @@ type figure struct {
 	measure
 }
 
-// figures are what one side has shown in one run.
+// figures holds the results of one version in one run.
 type figures map[figure]float64
 
-// addCalls adds the figures of a row of calls. One that has not finished counts with the time that it has had.
+// addCalls computes and adds the figures for one row. An unfinished call counts with its elapsed time.
 func (f figures) addCalls(row string, calls []callResult, lastThird interval) {
 	if len(calls) == 0 {
 		return
@@ -71,7 +72,8 @@ func (f figures) addCalls(row string, calls []callResult, lastThird interval) {
 	}
 }
 
-// figures returns those of the calls that were due during the fault, and of the watches. They end at the given time.
+// figures computes the results for the calls and watched writes made during the fault. A key that a watch never
+// received counts as delayed until end.
 func (r *recording) figures(end time.Time) figures {
 	f := make(figures)
 	lastThird := interval{r.during.to.Add(-r.during.length() / 3), r.during.to}
@@ -85,7 +87,8 @@ func (r *recording) figures(end time.Time) figures {
 	return f
 }
 
-// deliveries returns a call for each watch and each key that was written during the fault. It lasts until the watch sees it.
+// deliveries represents watch events as calls, one for each watch and each key written during the fault. The latency is
+// the time from the write until the watch received the key.
 func (r *recording) deliveries(watches []keyTimes, end time.Time) (calls []callResult) {
 	for key, written := range r.ticks {
 		if !r.during.contains(written) {
@@ -102,7 +105,7 @@ func (r *recording) deliveries(watches []keyTimes, end time.Time) (calls []callR
 	return calls
 }
 
-// comparison is one run of each side.
+// comparison holds the results of one run of the release and one run of the current code.
 type comparison struct{ release, today figures }
 
 func (c comparison) isWorse(f figure) bool {
@@ -158,7 +161,7 @@ func worseHeader() string {
 	return tableLine("row", "measure", "release", "today") + tableLine("---", "---", "---", "---")
 }
 
-// line returns a line of the table, whose cells have the figure of each comparison.
+// line formats f as a line of the results table, listing its value in each run.
 func (f figure) line(rowPrefix string, comparisons ...comparison) string {
 	var release, today []string
 	for _, c := range comparisons {

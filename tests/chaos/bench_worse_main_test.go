@@ -14,7 +14,8 @@ import (
 
 var mergeFlag = flag.Bool("merge", false, "in TestBenchWorse, give today's JavaScript client the option merge")
 
-// TestBenchWorse is make bench-worse. It fails if a row has got worse, or cannot be measured.
+// TestBenchWorse implements make bench-worse. It fails if a regression is confirmed or a row cannot be measured.
+// Suspects are only listed.
 func TestBenchWorse(t *testing.T) {
 	pattern, err := regexp.Compile(*rowsFlag)
 	harness.Must(t, err)
@@ -51,7 +52,8 @@ func TestBenchWorse(t *testing.T) {
 	}
 }
 
-// compareWhileWorse compares the sides again and again, as long as some figure has been worse each time.
+// compareWhileWorse compares the two versions up to confirmingRuns times. It stops early once no figure has been worse
+// in every run.
 func compareWhileWorse(t *testing.T, tr trial, release, today side) (runs []comparison) {
 	for len(runs) < confirmingRuns {
 		// The order alternates, so that a machine that is getting busier does not count against one side.
@@ -73,7 +75,7 @@ func compareWhileWorse(t *testing.T, tr trial, release, today side) (runs []comp
 	return runs
 }
 
-// measureSide returns nil if it has failed.
+// measureSide measures one version in a subtest. It returns nil if the measurement was aborted.
 func measureSide(t *testing.T, tr trial, of side) (f figures) {
 	t.Run(tr.rowPrefix()+of.name, func(t *testing.T) { f = tr.measure(t, of, rowDir(t)) })
 	return f

@@ -26,7 +26,7 @@ var (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// TestChaos executes runs with consecutive seeds, until -chaos.time has passed or five have failed.
+// TestChaos executes runs with consecutive seeds, until -chaos.time has passed or five runs have failed.
 func TestChaos(t *testing.T) {
 	seed, duration := soak.Seed(t), *runFlag
 	failpointProgram := harness.Build(t, "failpoints")

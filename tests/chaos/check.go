@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// checkerClient is the first of the client ids in the history that the final checks use.
+// checkerClient is the lowest client ID that the final checks use in the history.
 const checkerClient = 2_000_000
 
 // check stops the workload. Then it checks the responses that clients got, and the final state of every key.
@@ -24,7 +24,7 @@ func (r *run) check() {
 	}
 
 	r.workload.stop()
-	<-time.After(max(lincheck.LongestTTL, lockTTL)) // no key expires during the final reads
+	<-time.After(max(lincheck.LongestTTL, lockTTL)) // so that no key expires during the final reads
 
 	for _, lock := range r.workload.locks {
 		r.recordResult(lock.Check())

@@ -20,7 +20,7 @@ const replicas = 3
 const (
 	changeTimeout = 120 * time.Second // a join or leave
 	readyTimeout  = 60 * time.Second
-	settleTimeout = 6 * time.Minute // a node that has relapsed stays bypassed for up to four
+	settleTimeout = 6 * time.Minute // a node that was slow repeatedly stays bypassed for up to four minutes
 )
 
 // retryInterval is the wait before retrying a request such as a join or leave. For example, a join fails until the
@@ -38,7 +38,7 @@ type cluster struct {
 
 	net    *faultinject.Network // nil: the nodes connect directly, so there are no network faults
 	onJoin func(*member)
-	isEtcd bool // only in the benchmark
+	isEtcd bool // the members run etcd, for the benchmark
 }
 
 // startCluster starts the nodes and joins them. onJoin is called for each new member, now and later.
@@ -244,14 +244,14 @@ func (c *cluster) stop(m *member) error {
 // comes back empty and rejoins under its old name, by --join or by request, which replaces the dead node.
 func (c *cluster) restart(rng *rand.Rand, nodes ...*member) error {
 	var flags []string
-	var standalone []*member // until they get a join request
+	var standalone []*member // nodes that restart empty and need a join request
 	if rng.IntN(2) == 0 {    // a node that has its data must ignore --join
 		flags = joinFlags(contacts(c.healthy()...)...)
 	} else {
 		standalone = slices.DeleteFunc(slices.Clone(nodes), (*member).hasData)
 	}
 	for _, m := range standalone {
-		m.setAllowed(false) // until it has joined, its responses are not the cluster's
+		m.setAllowed(false) // keep clients away while the node is standalone
 	}
 
 	for _, i := range rng.Perm(len(nodes)) {
@@ -312,7 +312,7 @@ func (c *cluster) stopped() []*member {
 	return slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m.Running() })
 }
 
-// healthy returns the members that no fault affects now, leaving out except.
+// healthy returns the members that no fault currently affects, excluding those in except.
 func (c *cluster) healthy(except ...*member) []*member {
 	return slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return !m.healthy.Load() || slices.Contains(except, m) })
 }
@@ -327,7 +327,7 @@ func (c *cluster) leader() (*member, error) {
 	return nil, errors.New("no healthy member is the Raft leader")
 }
 
-// maxVoters is how many nodes vote in Raft at most.
+// maxVoters is the maximum number of Raft voters.
 const maxVoters = 5
 
 // awaitSettled waits until all members agree on a settled partition map that lists exactly them, all active and none
@@ -368,7 +368,7 @@ func (c *cluster) checkSettled() error {
 	if err != nil {
 		return err
 	}
-	want := min(len(nodes), maxVoters) // but never four
+	want := min(len(nodes), maxVoters) // a cluster of four has only three voters
 	if want == 4 {
 		want = 3
 	}

@@ -6,10 +6,12 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// compareAllTheTime makes a node that is built with failpoints begin the next comparison of its replicas at once.
+// compareAllTheTime is an environment setting that makes a node compare its replicas continuously. It needs a
+// failpoints build.
 const compareAllTheTime = "DHT_TEST_COMPARE=1s"
 
-// checkComparison checks that no node has ever found replicas that differ, and that all are equal in the end.
+// checkComparison checks that the nodes' background comparison never found differing replicas, and that a final
+// comparison succeeds.
 func (r *run) checkComparison() {
 	var members []*harness.Node
 	for _, m := range r.cluster.launched {
@@ -25,7 +27,7 @@ func (r *run) checkComparison() {
 
 	mapComparisons := 0.0
 	for _, n := range members {
-		pages, _ := n.Metric("dht_compared_pages_total") // a node that does not respond has failed the check above
+		pages, _ := n.Metric("dht_compared_pages_total") // an unresponsive node was already reported above
 		r.Pages += int(pages)
 		count, _ := n.Metric("dht_map_comparisons_total")
 		mapComparisons += count

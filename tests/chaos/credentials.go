@@ -12,10 +12,10 @@ import (
 
 // credentials secure a cluster as for production: a secret between the nodes, and TLS and a token for clients.
 type credentials struct {
-	flags  []string // of every node
+	flags  []string // command-line flags for every node
 	caFile string
 	token  string
-	tls    *tls.Config // of a client
+	tls    *tls.Config // client-side configuration
 }
 
 func newCredentials(t harness.T) *credentials {

@@ -1,20 +1,21 @@
 // Package chaos tests clusters of real processes in the style of Jepsen: it injects faults under client load, and then
-// checks the recorded history. A fault is what the test injects; a violation is what the checker finds.
+// checks the recorded history for violations of the store's guarantees. Package faultinject provides the network and disk
+// faults.
 //
-//	run.go                    one run: start a cluster and its clients, inject one fault after another
-//	check.go, comparison.go   the checks at the end of a run; that of the nodes' own comparison of replicas
-//	shape.go, sizes.go        the kinds of clusters, among them large and nearly full ones
-//	cluster.go, member.go     the nodes, and which of them clients may use
-//	quota.go                  CPU quotas, as containers have them
-//	credentials.go, status.go a secured cluster; whom a node's status blames
-//	workload*.go              the clients, each kind with its checker; packages clients and lincheck have more
-//	faults*.go                the faults; scene.go and target.go have the helpers that they share
-//	sickness.go               the ways in which one machine dies, stalls, limps or flaps
-//	bench*.go                 the benchmark of those faults
-//	report.go                 the results, as JSON and as tables
-//	planted_test.go           shows that the checks catch planted bugs
+//	run.go                    starts a cluster and its clients, and injects one fault after another
+//	check.go, comparison.go   the final checks of the workloads and the replicas
+//	shape.go, sizes.go        cluster configurations, including large and nearly full clusters
+//	cluster.go, member.go     manage the nodes, and track which nodes clients may use
+//	quota.go                  CPU quotas through cgroups
+//	credentials.go            TLS certificates, tokens and the cluster secret
+//	status.go                 reads which nodes the cluster reports as faulty
+//	workload*.go              the clients and their checkers; packages clients and lincheck have more
+//	faults*.go                the faults; fault_state.go and target.go contain their helpers
+//	machine_fault.go          single-machine faults, shared with the benchmarks
+//	bench*.go                 make bench-faults and make bench-worse
+//	report.go                 reports results as JSON and Markdown
+//	planted_test.go           shows that the checks catch deliberately planted bugs
 //	kubernetes_linux_test.go  runs the pods of deploy/kubernetes.yaml
 //
-// The seed determines everything in a run except the scheduling of the processes. README.md says how to use
-// this package.
+// The seed determines everything in a run except process scheduling. See README.md for usage.
 package chaos

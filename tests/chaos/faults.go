@@ -13,7 +13,7 @@ import (
 type fault struct {
 	name         string
 	precondition func(*cluster) bool // nil: always possible
-	inject       func(*scene)        // scene.must aborts it
+	inject       func(*scene)        // aborts through faultState.must if a step fails
 }
 
 // possibleFaults returns the faults whose precondition holds and whose name matches nameFilter.
@@ -24,13 +24,13 @@ func possibleFaults(c *cluster, nameFilter string) []fault {
 	if !c.brief {
 		all = slices.Concat(all, sickFaults(), diskFaults, damageFaults)
 	}
-	if isFull(c) { // many of the others need a leave to succeed
+	if isFull(c) { // many other faults need a leave, which may not fit in a full cluster
 		all = slices.Concat(processFaults, sizeFaults)
 	}
 	return slices.DeleteFunc(all, func(f fault) bool { return !f.matches(nameFilter) || !f.isPossible(c) })
 }
 
-// matches reports whether the fault's name contains one of the texts that "|" separates.
+// matches reports whether the fault's name contains any of the "|"-separated substrings in nameFilter.
 func (f fault) matches(nameFilter string) bool {
 	return slices.ContainsFunc(strings.Split(nameFilter, "|"), func(text string) bool { return strings.Contains(f.name, text) })
 }

@@ -8,11 +8,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// clockFaults restart all nodes with a wrong wall clock, which is corrected some seconds later, as by NTP. All nodes
-// must stop: while one runs, the others take the time from it and their wall clocks do not matter.
+// clockFaults restart all nodes with a wrong wall clock, and correct it a few seconds later as NTP would. All nodes
+// must stop, because restarted nodes would otherwise take the time from a running node and ignore their wall clocks.
 //
-// No clock is minutes ahead. The nodes could really have been down for that long, so they trust such a clock, and keys
-// would rightly expire early.
+// No fault sets the clocks minutes ahead. Nodes cannot distinguish that from real downtime, so they would correctly
+// expire keys early.
 var clockFaults = []fault{
 	{"stop all, their clocks are minutes behind at boot", hasFailpoints, func(s *scene) {
 		s.bootAtWrongTime(-s.randDuration(2*time.Minute, time.Hour))

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// damageAdvice is in the last words of a node that gives up on its files.
+// damageAdvice is part of the message that a node logs when it exits because of corruption that it cannot repair.
 const damageAdvice = "start the node under its name"
 
 var damageFaults = []fault{
@@ -20,11 +20,12 @@ var damageFaults = []fault{
 
 func isScrubbedSoon(c *cluster) bool { return c.durable && c.size == "" }
 
-// damageTable stops the node for the damage, because a start begins a scrub.
+// damageTable flips a bit in one node's sstable, and checks that the node repairs it or reports that it cannot. The
+// node is restarted, because startup begins the scrub that finds the corruption.
 func damageTable(s *scene) {
 	victim := s.randomMember()
-	s.must(harness.PollEvery(retryInterval, settleTimeout, victim.checkScrubbed)) // a resumed pass may be beyond the table
-	s.must(s.awaitSettled())                                                      // P17 needs the other replicas
+	s.must(harness.PollEvery(retryInterval, settleTimeout, victim.checkScrubbed)) // a resumed scrub could skip the sstable
+	s.must(s.awaitSettled())                                                      // repair (P17) needs the other replicas
 	s.must(s.stop(victim))
 	table := s.flipBitInLargestTable(victim)
 
@@ -37,7 +38,7 @@ func damageTable(s *scene) {
 		return nil
 	}))
 
-	s.sleep(3*time.Second, 4*time.Second) // it may be about to exit
+	s.sleep(3*time.Second, 4*time.Second) // the node may be about to exit
 	servesOn := victim.reportsIrreparableDamage()
 	if !servesOn && victim.WaitReady(readyTimeout) == nil {
 		s.log("%s has healed", victim.Name)
@@ -59,7 +60,7 @@ func (m *member) reportsIrreparableDamage() bool {
 	return err == nil && value == 1
 }
 
-// checkScrubbed fails unless a scrub has ended since the node's start.
+// checkScrubbed returns an error unless the node has completed a scrub since it started.
 func (m *member) checkScrubbed() error {
 	started, startErr := m.Metric("process_start_time_seconds")
 	scrubbed, scrubErr := m.Metric("dht_scrub_last_success_timestamp_seconds")
@@ -69,7 +70,8 @@ func (m *member) checkScrubbed() error {
 	return fmt.Errorf("%s still scrubs", m.Name)
 }
 
-// flipBitInLargestTable returns the table's path. A node that has stopped cleanly has at least one.
+// flipBitInLargestTable corrupts m's largest sstable and returns its path. A cleanly stopped node has at least one
+// sstable.
 func (s *scene) flipBitInLargestTable(m *member) (path string) {
 	tables, err := filepath.Glob(filepath.Join(m.DataDir, "store", "*.sst"))
 	s.must(err)
@@ -86,7 +88,7 @@ func (s *scene) flipBitInLargestTable(m *member) (path string) {
 		s.must(fmt.Errorf("%s has no table", m.Name))
 	}
 
-	const footerBytes = 64 // its padding is never read
+	const footerBytes = 64 // skip the footer, whose padding is never read
 	offset := s.rng.IntN(len(largest) - footerBytes)
 	largest[offset] ^= 1 << s.rng.IntN(8)
 	s.log("byte %d of %d in %s", offset, len(largest), path)

@@ -8,14 +8,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// diskFaults are those in which the cluster may have no way around a bad disk, and must wait for it.
+// diskFaults cover cases in which the cluster may be unable to bypass a bad disk, and must wait for it.
 var diskFaults = []fault{
 	{"disks: all stall", hasFaultyDisks, stallAllDisks},
 	{"disks: one is at 300 ms, and the leader dies", hasFaultyDisks, killLeaderBesideSlowDisk},
 }
 
-// stallAllDisks outlasts the 10 s after which a node gives up on a disk that hangs alone. Here no other node could take
-// over, so none may exit.
+// stallAllDisks hangs writes on every disk, and checks that no node exits. A node exits after 10 s if only its own disk
+// hangs, but here no other node could take over.
 func stallAllDisks(s *scene) {
 	defer markFaulty(s.members...)()
 	s.setDisks(hungWrites)
@@ -29,7 +29,8 @@ func stallAllDisks(s *scene) {
 	s.awaitWrites(s.members...)
 }
 
-// killLeaderBesideSlowDisk makes a cluster of three need the slow disk for an election, and for every write.
+// killLeaderBesideSlowDisk kills the Raft leader while another node has a slow disk. A cluster of three then needs the
+// slow node for the election and for every write.
 func killLeaderBesideSlowDisk(s *scene) {
 	s.must(s.awaitSettled()) // only one node is bypassed at a time
 	slow := s.randomMember(s.mustLeader())
@@ -46,7 +47,7 @@ func killLeaderBesideSlowDisk(s *scene) {
 	s.log("%s is bypassed, and the leader %s dies", slow.Name, leader.Name)
 	s.kill(leader)
 
-	const writers = 128 // a few would take minutes for all partitions on this disk
+	const writers = 128 // with few writers, writing to every partition would take minutes
 	s.awaitWritesBy(writers, s.healthy())
 
 	slow.disk.Heal()

@@ -12,7 +12,7 @@ const (
 	proxyRetries
 )
 
-// grayFaults are gray failures: nothing is down, but something is degraded. Each run ends with one of them.
+// grayFaults are gray failures: everything is up, but something works badly. A soak run ends with one of them.
 var grayFaults = [...]fault{
 	mtuBlackhole: {"lose large packets between two nodes", hasProxies, func(s *scene) {
 		t := s.pickTarget(func(*member, []*member) bool { return true })
@@ -23,7 +23,7 @@ var grayFaults = [...]fault{
 		defer markFaulty(primary, follower)()
 		routes := faultinject.RoutesBetween(names(primary), names(follower))
 		s.net.Set(faultinject.Rule{DropLarge: true}, routes[:1+s.rng.IntN(2)]...)
-		s.fillPartition(t.partition) // succeeds only if the partition drops one of the two
+		s.fillPartition(t.partition) // succeeds only once one of the two nodes leaves the in-sync set
 		s.sleep(4*time.Second, 10*time.Second)
 		s.net.Heal()
 	}},

@@ -10,16 +10,17 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// identityFaults test P13: no second cluster, and no second process in the place of a node.
+// identityFaults test guarantee P13: an empty node must not found a second cluster, and a clone must not replace a live
+// node.
 var identityFaults = []fault{
 	{"start one empty and cut off", hasProxies, (*scene).startEmptyAndCutOff},
 	{"run a copy of a live node", isDurable, (*scene).runCopy},
 }
 
-// startEmptyAndCutOff restarts a node without its data, as the first of the founders. It reaches nobody for longer than
-// a bootstrap takes.
+// startEmptyAndCutOff restarts a node without its data, listed first in --bootstrap-expect, and isolates it for longer
+// than a bootstrap takes. The node must not found its own cluster.
 func (s *scene) startEmptyAndCutOff() {
-	s.must(s.awaitSettled()) // so that the victim has no last replica
+	s.must(s.awaitSettled()) // so that the victim holds no partition's only replica
 	victim := s.randomMember()
 	founders := slices.Concat([]*member{victim}, s.healthy(victim))
 	flags := append(joinFlags(contacts(founders...)...), "--bootstrap-expect", strings.Join(names(founders...), ","))
@@ -40,7 +41,7 @@ func (s *scene) startEmptyAndCutOff() {
 func (s *scene) runCopy() {
 	original := s.randomMember()
 	s.must(s.snapshotDataDir(original))
-	s.must(s.awaitSettled()) // the copy of a node that does not respond may take its place
+	s.must(s.awaitSettled()) // a clone is allowed to replace an unresponsive node
 
 	dir, err := os.MkdirTemp(s.dir, "copy-")
 	s.must(err)
@@ -67,7 +68,7 @@ func (s *scene) runCopy() {
 	s.must(s.restart(s.rng, original))
 }
 
-// checkNotDisplaced returns an error if another member's map has the copy in the place of the original.
+// checkNotDisplaced returns an error if another member's partition map lists the clone instead of the original.
 func (s *scene) checkNotDisplaced(original *member, clone *harness.Node) error {
 	ring, err := s.randomMember(original).Ring()
 	if err != nil {

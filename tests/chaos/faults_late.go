@@ -11,23 +11,25 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// lateFaults hold the connections of Go clients for longer than they wait for a silent node.
+// lateFaults delay Go clients' requests for longer than the clients wait for an unresponsive node.
 var lateFaults = []fault{
 	{"deliver clients' requests late", hasProxies, deliverLate},
 }
 
 const (
-	// lateKeys is so many that every node is likely to be the primary of some.
+	// lateKeys is large enough that every node is probably the primary for some of the keys.
 	lateKeys = 32
-	// lateTTL outlasts the fault, so that a late renewal shows as a TTL.
+	// lateTTL outlasts the fault, so that a key that gets a delayed renewal still exists and shows the TTL.
 	lateTTL = time.Hour
-	// lateCallTimeout ends the calls that do not fail over, which would wait for the end of the hold.
+	// lateCallTimeout bounds calls that do not fail over, which would otherwise block for as long as traffic is held.
 	lateCallTimeout = 8 * time.Second
 )
 
-// deliverLate holds what clients send to one node, and delivers it when they have gone on elsewhere. That hits the crowd.
-// But the crowd soon overwrites a version that it has renewed, which hides most late renewals. So the fault also makes
-// keys of its own permanent, and they must stay so.
+// deliverLate holds the requests that clients send to one node, and delivers them after the clients have failed over.
+//
+// This affects the crowd workload, but the crowd overwrites its keys too quickly to expose most delayed renewals. So
+// the fault also renews keys of its own and then removes their TTLs. A delayed duplicate of a renewal must not bring a
+// TTL back.
 func deliverLate(s *scene) {
 	victim := s.randomMember()
 	var others []string
@@ -67,20 +69,20 @@ func deliverLate(s *scene) {
 	}
 	s.log("%d of %d keys were made permanent, and have stayed so", checked, len(keys))
 
-	for _, key := range keys { // The final check accepts no key that it does not know.
+	for _, key := range keys { // the final check rejects unknown keys
 		s.must(harness.PollEvery(retryInterval, failoverTimeout, key.remove))
 	}
 }
 
-// lateKey is a key that is renewed during a hold.
+// lateKey is a key that deliverLate renews while requests are held.
 type lateKey struct {
 	client *client.Client
 	name   string
 	value  client.Value
-	err    error // of the first call that has failed, after which nothing is promised about the key
+	err    error // the first failed call's error; if set, the key is not checked
 }
 
-// eachLateKey takes a step with all keys at once, except those that have failed one.
+// eachLateKey runs step concurrently on every key that has had no error so far.
 func eachLateKey(keys []lateKey, step func(*lateKey, context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), lateCallTimeout)
 	defer cancel()

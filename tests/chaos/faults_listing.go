@@ -100,7 +100,7 @@ func (s *scene) roundRobin() func() string {
 	}
 }
 
-// longResponse is a call of harness.Proxy.OnLongResponse.
+// longResponse holds the arguments of one call to harness.Proxy.OnLongResponse.
 type longResponse struct {
 	node string // host:port
 	path string // with the query

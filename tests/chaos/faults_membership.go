@@ -23,7 +23,7 @@ var membershipFaults = []fault{
 		s.leaveAndRejoin(leaver)
 	}},
 	{"leave, then restart, then join again", isDurable, (*scene).restartLeaver},
-	{"joins and leaves at once", nil, func(s *scene) { // up to almost half of the nodes
+	{"joins and leaves at once", nil, func(s *scene) { // replaces up to a minority of the nodes
 		leavers := s.shuffled()
 		leavers = leavers[:1+s.rng.IntN((len(leavers)-1)/2)]
 		var joiners []*member
@@ -67,7 +67,7 @@ var membershipFaults = []fault{
 	killDuringLeave("kill another in the middle of a leave", func(s *scene, _ *member) *member { return s.randomMember() }),
 	killDuringLeave("kill Raft's leader in the middle of a leave", func(s *scene, leaver *member) *member {
 		if status, err := leaver.Raft(); err != nil || status.State == "leader" {
-			return leaver // it is withdrawn, so mustLeader would not find it
+			return leaver // mustLeader does not consider withdrawn members
 		}
 		return s.mustLeader()
 	}),
@@ -102,8 +102,8 @@ func (s *scene) restartLeaver() {
 	s.admit(leaver)
 }
 
-// readIfOpen writes a new register in the cluster, and reads it through the leaver if clients may use that. On a busy
-// machine, the workload's own requests may all miss that moment.
+// readIfOpen writes a new register to the cluster and reads it through the leaver, if the leaver is open to clients. On
+// a busy machine, the regular workload might send no request during that short period.
 func (s *scene) readIfOpen(leaver *member) {
 	done, isOpen := leaver.tryAcquire()
 	if !isOpen {
@@ -111,7 +111,7 @@ func (s *scene) readIfOpen(leaver *member) {
 	}
 	defer done()
 
-	// The history has the outcomes.
+	// Errors are ignored here, because the history check verifies the outcomes.
 	key := fmt.Sprintf("register-left-%d", s.rng.Uint64())
 	_, _, _ = harness.Send(s.history, checkerClient, s.randomMember().Client, lincheck.Input{Kind: lincheck.Write, Key: key, Value: "v"})
 	_, _, _ = harness.Send(s.history, checkerClient, leaver.Client, lincheck.Input{Kind: lincheck.Read, Key: key})
@@ -142,7 +142,7 @@ func (s *scene) startLoadBalancer(m *member) (stop func()) {
 func killDuringJoin(name string, victim func(s *scene, joiner, contact *member) *member) fault {
 	return fault{name, nil, func(s *scene) {
 		joiner, contact := s.startNode(), s.randomMember()
-		if s.durable { // otherwise its keys may die with it
+		if s.durable { // an in-memory joiner would lose these keys if it is killed
 			s.seedKeys(joiner)
 		}
 		client := joiner.Client
@@ -164,7 +164,7 @@ func killDuringLeave(name string, victim func(s *scene, leaver *member) *member)
 		client := leaver.Client
 		s.killDuring(client.Leave, dead)
 		if dead == leaver && !s.durable {
-			s.must(s.join(leaver)) // it came back empty, and restart has rejoined it
+			s.must(s.join(leaver)) // the leaver came back empty, and restart has already rejoined it
 			return
 		}
 		s.leaveAndRejoin(leaver)

@@ -65,7 +65,8 @@ func (s *scene) stutter(victims ...*member) {
 	})
 }
 
-// holdOneWay is an asymmetric partition: it holds the victims' outbound traffic if sent, else their inbound traffic.
+// holdOneWay creates an asymmetric network partition. It holds the victims' outbound traffic if sent is true, and
+// otherwise their inbound traffic.
 func (s *scene) holdOneWay(sent bool, victims ...*member) {
 	routes := slices.DeleteFunc(s.routesAcross(victims...), func(w faultinject.Route) bool { return slices.Contains(names(victims...), w.From) != sent })
 	s.disturbUntilServed(faultinject.Rule{Hold: true}, routes, victims...)

@@ -17,7 +17,8 @@ var networkFaults = []fault{
 			s.isolate(victims...)
 			return
 		}
-		others := s.healthy(victims...) // affected too: a partition may have all its replicas on the victims
+		// Requests through the majority may fail too, because the victims may hold all replicas of a partition.
+		others := s.healthy(victims...)
 		s.disturb(s.cutOrHold(), faultinject.RoutesBetween(names(victims...), names(others...)), s.members...)
 	}},
 	{"kill one while another is cut off", func(c *cluster) bool { return hasProxies(c) && hasFiveNodes(c) }, func(s *scene) {

@@ -12,17 +12,18 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// pauseFaults freeze a node for seconds, and let it find that ten minutes have passed. The other nodes' clocks run as
-// usual, since the workloads rely on their TTLs and receipts.
+// pauseFaults freeze a node for a few seconds, and advance its clock so that the pause appears to last ten minutes. The
+// other nodes' clocks are unchanged, because the workloads rely on them to expire TTLs and receipts.
 var pauseFaults = []fault{
 	{"a pause of ten minutes", hasFailpoints, (*scene).pauseForTenMinutes},
 }
 
-// executedAfterPause is in the violation of a node that executes what has waited.
+// executedAfterPause is part of the violation message for a node that executes a request queued during its pause.
 const executedAfterPause = "has executed a request that waited through its pause"
 
-// pauseForTenMinutes has adds with idempotency keys wait in a socket's buffer and in the listen backlog of a frozen
-// node. They have no receipts, like those whose retries took effect ten minutes ago, so the node must not execute them.
+// pauseForTenMinutes queues adds with idempotency keys at a frozen node, one in a socket buffer and one in the listen
+// backlog. The node must not execute them when it resumes: a retry could have succeeded elsewhere, and the receipt that
+// detects duplicates would have expired by then.
 func (s *scene) pauseForTenMinutes() {
 	victim := s.randomMember()
 	clock := filepath.Join(s.dir, fmt.Sprintf("%s.%x.pause", victim.Name, s.rng.Uint32()))
@@ -50,7 +51,8 @@ func (s *scene) pauseForTenMinutes() {
 
 	for _, conn := range waiting {
 		s.must(conn.SetDeadline(time.Now().Add(failoverTimeout)))
-		// The node may also close the connection, as its timeouts have passed. The counter tells what it has done.
+		// The node may close the connection instead of responding, because its timeouts have expired. The counter shows
+		// whether it executed the add.
 		if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
 			s.log("%s responds %s", victim.Name, resp.Status)
 			s.must(resp.Body.Close())

@@ -11,7 +11,7 @@ import (
 
 var processFaults = []fault{
 	{"kill one", nil, func(s *scene) {
-		if s.rng.IntN(2) == 0 { // it restarts before the others notice
+		if s.rng.IntN(2) == 0 { // restart the node before the others notice
 			victim := s.randomMember()
 			s.kill(victim)
 			s.sleep(0, 500*time.Millisecond)
@@ -87,9 +87,9 @@ var processFaults = []fault{
 		if len(all) > maxVoters {
 			s.must(s.awaitSettled()) // after a fault, fewer nodes may vote
 		}
-		defer markFaulty(all...)() // requests through the first ones may fail too
+		defer markFaulty(all...)() // requests through the nodes that restart first may fail too
 
-		// The first ones need a majority of the voters, even if all the late ones vote.
+		// The nodes that restart first must include a Raft quorum, even if all the late nodes are voters.
 		late := (min(len(all), maxVoters) - 1) / 2
 		first := s.shuffled()[:len(all)-late]
 		if s.stopOrKill(all...) {
@@ -97,7 +97,7 @@ var processFaults = []fault{
 			if len(all)-len(first) < replicas { // every partition has a running replica
 				s.awaitWrites(first...)
 			}
-		} else { // only the last ones to stop may have the newest data
+		} else { // don't wait for writes: the newest data may be only on the late nodes
 			for _, m := range first {
 				s.must(m.launch(m.Port))
 			}
@@ -114,7 +114,7 @@ var processFaults = []fault{
 		s.stopOrKill(all...)
 		s.must(s.restartOnNewPorts())
 	}},
-	{"put a directory back", isDurable, func(s *scene) { // a disk rollback by some seconds
+	{"put a directory back", isDurable, func(s *scene) { // rolls a disk back by a few seconds
 		victim := s.randomMember()
 		s.must(s.snapshotDataDir(victim))
 		s.sleep(0, 5*time.Second)

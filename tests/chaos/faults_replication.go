@@ -13,7 +13,8 @@ import (
 // protocol. Without that rule clients would see a violation, as planted_test.go shows.
 var replicationFaults = []fault{
 	{"freeze a primary, which hears nothing when it goes on", hasProxies, func(s *scene) {
-		// Another replica has taken over meanwhile and has a newer value, so the old primary must not serve reads.
+		// While the primary is frozen, another replica takes over and accepts a write. The old primary must not serve
+		// stale reads when it resumes.
 		t := s.pickTarget(func(leader *member, replicas []*member) bool { return leader != replicas[0] })
 		if t == nil {
 			return
@@ -53,8 +54,8 @@ var replicationFaults = []fault{
 		s.net.Heal()
 	}},
 	{"cut a copy off that its primary does not know to be back", hasFiveWithProxies, func(s *scene) {
-		// The map has the replica in sync, so it may take over. The primary must therefore acknowledge nothing
-		// without it, although it has not yet learned of the change from Raft.
+		// The partition map lists the returning replica as in sync, so it may take over. The primary has not learned
+		// that from Raft yet, but must still not acknowledge writes that the replica lacks.
 		t := s.pickTarget(leaderIsNoReplica)
 		if t == nil {
 			return
@@ -89,14 +90,14 @@ var replicationFaults = []fault{
 
 func hasFiveWithProxies(c *cluster) bool { return hasProxies(c) && len(c.healthy()) >= 5 }
 
-// leaderIsNoReplica accepts a partition whose replicas can be cut off without a Raft election.
+// leaderIsNoReplica reports whether the replicas exclude the Raft leader, so that cutting them off causes no election.
 func leaderIsNoReplica(leader *member, replicas []*member) bool {
 	return !slices.Contains(replicas, leader)
 }
 
 // restartSuccessorWithoutRaft freezes a primary until a successor takes over. It then restarts the successor, which
-// cannot reach the Raft leader, and thaws the former primary. The successor must not grant it a lease before the map
-// shows the successor's restart, because only then does the successor know again that it took over.
+// cannot send proposals to the Raft leader, and resumes the former primary. Until the successor's partition map shows
+// its own restart, it may not know that it took over, so it must not grant the former primary a lease.
 func (s *scene) restartSuccessorWithoutRaft() {
 	t := s.pickTarget(func(*member, []*member) bool { return true })
 	if t == nil {

@@ -25,7 +25,7 @@ var settingFaults = []fault{
 		s.must(s.awaitSettled())
 		more := replicas + 1 + s.rng.IntN(2)
 		s.setReplicas(more)
-		if s.rng.IntN(2) == 0 { // while the new replicas are being created
+		if s.rng.IntN(2) == 0 { // kill a node while the new replicas are being created
 			s.sleep(0, time.Second)
 			s.killForAWhile(s.randomMember())
 		}

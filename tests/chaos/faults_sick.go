@@ -9,17 +9,18 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// sickFaults returns a fault for each sickness, and those in which a second node dies.
+// sickFaults wraps each machineFault as a fault for chaos runs, and adds variants in which a second node dies.
 func sickFaults() []fault {
 	var faults []fault
 	for _, k := range sicknesses {
 		faults = append(faults, fault{"sick: " + k.name, k.isPossible, func(s *scene) {
-			// The sickness may end before the others act on it, or after the node has given up on its disk.
+			// A short fault may end before the cluster reacts. A long disk fault may make the node exit.
 			s.whileSick(k, func(victim) { s.sleep(5*time.Second, 20*time.Second) })
 		}})
 	}
 
-	// With these the victim can still vote, so even three nodes keep their quorum.
+	// These two faults leave the victim able to vote, so even a cluster of three keeps its quorum when a second node
+	// dies.
 	for _, k := range []sickness{stuttering, stalledDisk} {
 		faults = append(faults, fault{"sick: " + k.name + ", and a second node dies during the bypass", k.isPossible, func(s *scene) {
 			s.must(s.awaitSettled()) // only one node is bypassed at a time
@@ -29,7 +30,7 @@ func sickFaults() []fault {
 	return faults
 }
 
-// whileSick keeps a member sick while f runs. Then it restarts the members that have stopped.
+// whileSick injects k into a random member while f runs, and then restarts any members that have stopped.
 func (s *scene) whileSick(k sickness, f func(victim)) {
 	v := victim{member: s.randomMember(), cluster: s.cluster}
 	if leader, err := s.leader(); err == nil && s.rng.IntN(3) == 0 {
@@ -50,7 +51,7 @@ func (s *scene) whileSick(k sickness, f func(victim)) {
 	cure()
 	s.must(<-cured)
 
-	// A node may be about to exit over what its disk has done.
+	// The node may be about to exit because of the disk fault.
 	if k.part == inDisk {
 		s.sleep(3*time.Second, 4*time.Second)
 	}
@@ -62,19 +63,19 @@ func (s *scene) whileSick(k sickness, f func(victim)) {
 	s.must(v.WaitReady(readyTimeout))
 }
 
-// killDuringBypass waits until the victim is bypassed, and kills another node. All partitions must take writes again
-// while the one is still sick and the other dead.
+// killDuringBypass waits until the victim is bypassed, and kills another node. Every partition must accept writes again
+// while both faults are still active.
 func (s *scene) killDuringBypass(v victim) {
 	second := s.randomMember()
 	s.awaitBypass(v.member, second)
 
-	s.sleep(0, 3*time.Second) // the roles may still be moving
+	s.sleep(0, 3*time.Second) // primaries may still be moving off the victim
 	s.log("%s is bypassed, and %s dies", v.Name, second.Name)
 	s.kill(second)
 	s.awaitWrites(s.healthy()...)
 }
 
-// awaitBypass waits until the witness's status has a member as bypassed.
+// awaitBypass waits until observer's status reports the slow member as bypassed.
 func (s *scene) awaitBypass(sick, witness *member) {
 	s.must(harness.PollEvery(retryInterval, mapChangeTimeout, func() error {
 		status, err := readStatus(context.Background(), witness.Client)

@@ -10,8 +10,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// sizeFaults need a cluster with much data. They check that catch-up converges and that repair causes no outage. Each
-// has its size in its name, by which run.pickFault prefers it.
+// sizeFaults need a cluster with a lot of data. They check that catch-up converges and that repair causes no outage.
+// Each name must contain the value of a size constant, which run.pickFault uses to prefer these faults.
 var sizeFaults = []fault{
 	{"restart a replica of the large partition", isLarge, (*scene).restartHotKeyReplica},
 	{"kill one, nearly full", isFull, func(s *scene) {
@@ -27,8 +27,9 @@ var sizeFaults = []fault{
 // while all its replicas are up.
 const missedAdds = 1000
 
-// restartHotKeyReplica stops a replica of the hot counter for a while. It must catch up although the writes never
-// pause, and within a budget: about the delta if it has kept its data, and otherwise each of its partitions once.
+// restartHotKeyReplica stops a replica of the hot counter for a while, and checks that it catches up under continuous
+// writes. The bytes transferred must be close to the missed writes, or, for a node that lost its data, to one snapshot
+// of each partition.
 func (s *scene) restartHotKeyReplica() {
 	s.must(s.awaitSettled())
 	place, err := s.randomMember().Placement(hotCounter)
@@ -44,7 +45,7 @@ func (s *scene) restartHotKeyReplica() {
 	s.must(s.awaitSettled())
 	s.awaitAdds(1)
 
-	limit := 3*(s.once.size()-written) + largePartitionBytes/4 // the quarter allows for other clients' small writes
+	limit := 3*(s.once.size()-written) + largePartitionBytes/4 // the second term allows for other small writes
 	if !s.durable {
 		limit += s.once.size() * 6 / 5
 	}

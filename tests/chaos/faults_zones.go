@@ -20,7 +20,7 @@ var zoneFaults = []fault{
 			s.must(s.stop(m))
 			m.SetArgs(s.args(m, true)...)
 			s.must(s.restart(s.rng, m))
-			if !s.durable { // it has lost its replicas
+			if !s.durable { // an in-memory node loses its replicas on restart
 				s.must(s.awaitSettled())
 			}
 		}
@@ -76,7 +76,8 @@ func (s *scene) wipeZone() {
 	s.must(s.awaitSettled()) // the next fault could destroy the remaining replicas
 }
 
-// killZoneOfFiveReplicas kills a zone while it has up to two replicas of each partition. The other three take writes.
+// killZoneOfFiveReplicas raises the replication factor to five and kills a zone, which holds up to two replicas of each
+// partition. The remaining replicas must accept writes.
 func (s *scene) killZoneOfFiveReplicas() {
 	s.must(s.awaitSettled())
 	s.setReplicas(5)
@@ -90,8 +91,8 @@ func (s *scene) killZoneOfFiveReplicas() {
 	s.awaitReplicas(replicas)
 }
 
-// checkZoneSpread returns an error if the loss of one zone would cost a partition more replicas than necessary, or
-// Raft its quorum.
+// checkZoneSpread returns an error if a partition's replicas span too few zones, or if one zone has a majority of the
+// Raft voters.
 func (c *cluster) checkZoneSpread(ring *harness.Ring, voters []string) error {
 	zone := make(map[string]string)
 	names := ring.Names()

@@ -27,14 +27,14 @@ import (
 type kubernetes struct {
 	t         *testing.T
 	namespace string
-	ipPrefix  string // of the pods' addresses; host 1 is the DNS server
+	ipPrefix  string // first three octets of the pods' addresses; .1 is the DNS server
 	args      []string
 	env       []variable
 	service   struct { // the headless service
 		name            string
 		publishNotReady bool
 	}
-	secrets string // directory
+	secrets string // directory with the secret and token files
 	token   string
 
 	mu       sync.Mutex // guards the following
@@ -264,7 +264,7 @@ func needPods(t *testing.T) {
 	harness.NeedPermission(t, "make mounts of its own", "unshare", "--mount", "true")
 }
 
-// The test starts the pods, and restarts all of them at once. Last comes a rolling update.
+// The cluster must keep its data through a restart of all pods and a rolling update.
 func TestKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
 	t.Parallel()
 	needPods(t)
@@ -284,13 +284,14 @@ func TestKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
 	harness.Verify(t, pairs, k.nodes()...)
 }
 
-// A pod that has lost its volume and reaches no peer cannot tell itself from the first pod of a new cluster.
+// A pod that has lost its volume and cannot reach its peers looks like the first pod of a new cluster, so a lone pod
+// must wait.
 func TestKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
 	t.Parallel()
 	needPods(t)
 	k := newKubernetes(t, "default", "127.77.1.")
 	k.start(0, t.TempDir())
-	// Without founders, a node bootstraps when it has been alone for 5 s.
+	// Wait well past the 5 s after which a lone node would bootstrap if it had no list of founders.
 	for range 100 {
 		if k.pods[0].CheckReady() == nil {
 			t.Fatal("a lone pod is ready")
@@ -303,8 +304,8 @@ func TestKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
 	harness.CheckPeers(t, k.nodes()...)
 }
 
-// The copies have production's secret and remember its addresses. They restart once, so that they are the later
-// incarnations.
+// The cloned volumes contain production's addresses, and the pods share its secret. The clones restart once, so that
+// their incarnation numbers are higher than production's.
 func TestKubernetesCopiesInAnotherNamespaceStayApart(t *testing.T) {
 	t.Parallel()
 	needPods(t)

@@ -34,20 +34,20 @@ func names(members ...*member) []string {
 // member is one node, across its restarts.
 type member struct {
 	*harness.Node
-	listenAddr   atomic.Pointer[string] // host:port of its last start
+	listenAddr   atomic.Pointer[string] // host:port of the latest process
 	sharedClient *harness.Client        // for the clients that pick a random node
-	proxy        *faultinject.Proxy     // in front of the node; nil: none
-	peerAddr     string                 // where the proxy forwards to; "": the address for clients
-	disk         *faultinject.Disk      // nil: it has no disk faults
-	credentials  *credentials           // nil: it serves plain HTTP to anyone
-	zone         string                 // its real zone, even if it is not configured; "": no zones
+	proxy        *faultinject.Proxy     // nil if the cluster has no network faults
+	peerAddr     string                 // the proxy's target; "" means listenAddr
+	disk         *faultinject.Disk      // nil if the cluster has no disk faults
+	credentials  *credentials           // nil for plain HTTP without tokens
+	zone         string                 // set even if the node runs without --zone; "" if unzoned
 	weight       int
 
-	healthy    atomic.Bool  // no fault affects it now
-	faultCount atomic.Int64 // faults that have affected it
+	healthy    atomic.Bool  // no fault currently affects the node
+	faultCount atomic.Int64 // number of faults that have affected the node
 
 	inUse         sync.RWMutex    // read-locked during each client request
-	allowed       context.Context // clients may use the node until it is done; guarded by inUse
+	allowed       context.Context // cancelled when clients must stop using the node; guarded by inUse
 	cancelAllowed func()          // cancels allowed
 }
 
@@ -63,7 +63,8 @@ func (m *member) newClient() *harness.Client {
 	return client
 }
 
-// addressViaProxy returns the address at which network faults affect a client, if the cluster has them.
+// addressViaProxy returns the proxy's address, where network faults affect clients too. Without a proxy, it returns the
+// node's address.
 func (m *member) addressViaProxy() string {
 	if m.proxy == nil {
 		return *m.listenAddr.Load()
@@ -80,7 +81,7 @@ func (m *member) launch(port int, flags ...string) error {
 		return nil
 	}
 	m.proxy.SetPID(m.PID())
-	return m.proxy.Serve(cmp.Or(m.peerAddr, address)) // makes it reachable for the other nodes
+	return m.proxy.Serve(cmp.Or(m.peerAddr, address))
 }
 
 // beginFault marks the node as affected by a fault. Requests through it may fail until endFault.

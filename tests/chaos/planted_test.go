@@ -16,8 +16,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// maxInjections is how often a test injects its fault before it gives up on seeing a violation. The first injection
-// usually shows one. Even at one in three, a test would fail by chance less than once in 100,000 runs.
+// maxInjections is how many times a test injects its fault while waiting for a violation. The first injection usually
+// causes one. Even if only one injection in three did, a test would fail by chance less than once in 100,000 runs.
 const maxInjections = 30
 
 // Only the tests that stop their workload are parallel. One workload takes most of two cores, and several starve the nodes
@@ -26,7 +26,7 @@ const maxInjections = 30
 // TestPlantedFaultsAreCaught runs nodes with one rule of the replication protocol disabled. The history of the
 // matching fault must show a violation.
 //
-// Package node plants the bugs that need drifting clocks or waiters. Seven are planted only in the protocol's
+// cmd/internal/simulation tests the bugs that need drifting clocks or waiters. Seven are tested only in the protocol's
 // simulation, because whole nodes would rarely expose them:
 //
 //	take early           The old primary must serve a read in the last third of a second of its lease.
@@ -45,7 +45,7 @@ func TestPlantedFaultsAreCaught(t *testing.T) {
 	for _, p := range []struct {
 		rule  string
 		shape shape
-		fault string // a part of its name
+		fault string // a substring of the fault's name
 	}{
 		{"read without lease", shape{nodes: 3}, "freeze a primary, which hears nothing"},
 		{"grow uncounted", shape{nodes: 5}, "cut two copies off"},
@@ -102,7 +102,7 @@ func TestPlantedTransactionFaultsAreCaught(t *testing.T) {
 	}
 }
 
-// txnViolations returns what the transactional workloads find in a short run.
+// txnViolations returns the violations that the transactional workloads find in a short run.
 func txnViolations(t *testing.T, seed uint64, s shape) []string {
 	fake := &fakeTest{T: t}
 	defer fake.runCleanups()
@@ -117,8 +117,8 @@ func txnViolations(t *testing.T, seed uint64, s shape) []string {
 	return r.Violations
 }
 
-// TestPlantedDropByMinorityIsCaught runs nodes that drop followers on their own suspicion alone. The history stays
-// linearizable, but a node that flaps and dies leaves its partitions unavailable.
+// TestPlantedDropByMinorityIsCaught runs primaries that drop a follower without confirmation by another node. The
+// history stays linearizable, but a node that flaps and dies leaves its partitions unavailable.
 func TestPlantedDropByMinorityIsCaught(t *testing.T) {
 	seed := soak.Seed(t)
 	r := newFailingRun(t, seed, shape{
@@ -132,7 +132,8 @@ func TestPlantedDropByMinorityIsCaught(t *testing.T) {
 	t.Logf("caught by fault %d: %.500s", len(r.Faults), r.Violations[0])
 }
 
-// TestPlantedIdentityFaultsAreCaught runs nodes that do not wait for their founders, or that admit copies.
+// TestPlantedIdentityFaultsAreCaught runs nodes that bootstrap without the other founders, or that let a clone replace
+// a live node.
 func TestPlantedIdentityFaultsAreCaught(t *testing.T) {
 	t.Parallel()
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
@@ -187,7 +188,8 @@ func TestFaultyEnvironmentIsCaught(t *testing.T) {
 	}
 }
 
-// TestPlantedIgnoredPauseIsCaught injects the same pause into correct nodes, and into nodes that look for no pauses.
+// TestPlantedIgnoredPauseIsCaught injects the same pause into correct nodes and into nodes with pause detection
+// disabled.
 func TestPlantedIgnoredPauseIsCaught(t *testing.T) {
 	t.Parallel()
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
@@ -208,12 +210,12 @@ func TestPlantedIgnoredPauseIsCaught(t *testing.T) {
 	}
 }
 
-// TestPlantedWrongIncrementIsCaught runs a node that leaves deleted keys out of its increments.
+// TestPlantedWrongIncrementIsCaught runs a node that omits deletions from incremental backups.
 func TestPlantedWrongIncrementIsCaught(t *testing.T) {
 	t.Parallel()
 	r := newFailingRun(t, soak.Seed(t), shape{nodes: 1, partitions: 8, program: harness.Build(t, "failpoints"), env: []string{"DHT_FAILPOINT=omit deletes"}})
 	r.workload.stop()
-	r.workload.dir = t.TempDir() // so that the first point is full
+	r.workload.dir = t.TempDir() // a new repository, so that the first restore point is full
 	r.workload.points = r.workload.newRestorePoints()
 	node := r.cluster.members[0]
 	harness.Must(t, node.Put("deleted", "value"))
@@ -226,7 +228,7 @@ func TestPlantedWrongIncrementIsCaught(t *testing.T) {
 	}
 }
 
-// newFailingRun is newRun for a run whose violations the test expects, so they do not fail it.
+// newFailingRun is like newRun, but violations are only recorded and do not fail the test.
 func newFailingRun(t *testing.T, seed uint64, s shape) *run {
 	fake := &fakeTest{T: t}
 	var r *run
@@ -240,7 +242,8 @@ func newFailingRun(t *testing.T, seed uint64, s shape) *run {
 	return r
 }
 
-// injectUntilViolation injects the fault whose name contains name, at most so many times.
+// injectUntilViolation repeats the fault whose name contains name, until it causes a violation or has run the given
+// number of times.
 func (r *run) injectUntilViolation(name string, times int) {
 	for range times {
 		if !r.settle() || !r.inject(possibleFaults(r.cluster, name)[0], true) {

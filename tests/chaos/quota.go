@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// quotaPeriod is the default of the kernel and of Kubernetes, in microseconds.
+// quotaPeriod is the CPU quota period in microseconds. It is the default in both Linux and Kubernetes.
 const quotaPeriod = 100_000
 
-// cpuGroup is the directory of a cgroup with a CPU quota. It is a child of the test's own, whose limits still apply.
+// cpuGroup is the directory of a cgroup with a CPU quota. It is nested in the test's cgroup, whose limits still apply.
 type cpuGroup string
 
 // checkCPUQuotas returns an error if this process may not set CPU quotas.
@@ -61,7 +61,7 @@ func ownCPUGroup() (dir string, isV1 bool, err error) {
 		if slices.Contains(strings.Split(controllers, ","), "cpu") {
 			return filepath.Join("/sys/fs/cgroup/cpu", group), true, nil
 		}
-		if controllers == "" { // the line of v2 is the last
+		if controllers == "" { // cgroups v2, which is always listed last
 			return filepath.Join("/sys/fs/cgroup", group), false, nil
 		}
 	}
@@ -71,10 +71,10 @@ func ownCPUGroup() (dir string, isV1 bool, err error) {
 // add moves a process into the group, with all its threads.
 func (g cpuGroup) add(pid int) error { return g.write("cgroup.procs", pid) }
 
-// remove fails while the group has a process.
+// remove deletes the cgroup. It fails if the cgroup still contains a process.
 func (g cpuGroup) remove() error { return os.Remove(string(g)) }
 
-// write creates no file, so it fails in a directory that is no cgroup.
+// write sets a control file of the cgroup. It never creates the file, so it fails if g is an ordinary directory.
 func (g cpuGroup) write(file string, value any) error {
 	f, err := os.OpenFile(filepath.Join(string(g), file), os.O_WRONLY, 0)
 	if err != nil {
@@ -84,7 +84,8 @@ func (g cpuGroup) write(file string, value any) error {
 	return errors.Join(err, f.Close())
 }
 
-// limitCPU gives a running member a quota of its own, and kills it at the end of the test.
+// limitCPU moves a running member into a new cgroup with a CPU quota. When the test ends, it kills the member and
+// removes the cgroup.
 func (c *cluster) limitCPU(m *member, cpus float64) error {
 	g, err := newCPUGroup(cpus)
 	if err != nil {

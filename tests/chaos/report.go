@@ -18,7 +18,7 @@ type report struct {
 	Nodes      int
 	Storage    string // disk or memory
 	Network    string // direct or proxies
-	Zones      int    // 0: none
+	Zones      int    // 0 if the cluster has no zones
 	Partitions int
 	Size       size `json:",omitempty"`
 	Took       time.Duration
@@ -32,12 +32,12 @@ type report struct {
 	Violations []string
 
 	Transactions lincheck.TxnCounts // the requests that were transactions
-	Repeats      int                // responses that were those of an earlier request with the same Idempotency-Key
+	Repeats      int                // responses replayed for a retry with the same Idempotency-Key
 
 	Listings   int // small listings, folders and counts that were compared with their model
-	Points     int // restore points that equal the full backup of their cut
-	Increments int // those of them that were not full
-	Pages      int // of keys, that the last members have compared since their starts
+	Points     int // restore points that matched a full backup of the same moment
+	Increments int // how many of those restore points were incremental
+	Pages      int // pages of keys that the final members compared across replicas since they last started
 }
 
 type faultReport struct {

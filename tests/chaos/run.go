@@ -91,8 +91,8 @@ func (r *run) injectFaults(duration time.Duration, nameFilter string) bool {
 	return r.settle() && r.awaitTraffic("after the last fault")
 }
 
-// pickFault returns a random candidate. In a cluster with zones or with much data, the first fault and half of the
-// others are among those made for it.
+// pickFault returns a random candidate. If the cluster has zones or a lot of data, it prefers the faults designed for
+// such clusters: always for the first fault, and half of the time afterwards.
 func (r *run) pickFault(candidates []fault) fault {
 	topic := cmp.Or(string(r.cluster.size), "zone")
 	preferred := slices.DeleteFunc(slices.Clone(candidates), func(f fault) bool { return !strings.Contains(f.name, topic) })
@@ -102,7 +102,7 @@ func (r *run) pickFault(candidates []fault) fault {
 	return candidates[r.rng.IntN(len(candidates))]
 }
 
-// inject injects one fault and adds it to the report. It returns false if scene.must aborted the fault.
+// inject injects one fault and adds it to the report. It returns false if faultState.must aborted the fault.
 func (r *run) inject(f fault, settled bool) (ok bool) {
 	start := time.Now()
 	before := r.workload.totals()
@@ -143,7 +143,7 @@ func (r *run) settle() bool {
 	return true
 }
 
-// awaitTraffic rejects the run unless the workload is making progress.
+// awaitTraffic waits for the workload to make progress. On timeout it records a violation and returns false.
 func (r *run) awaitTraffic(when string) bool {
 	err := awaitResponses(func() int { return r.workload.totals().done })
 	if err != nil {

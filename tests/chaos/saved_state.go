@@ -13,17 +13,18 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// expirySlack is by how much two readings of an expiry may differ. A node may be frozen while it reports one, and the TTL
-// clock lags after a boot at a wrong time. The TTLs of trees differ by days.
+// expirySlack is how much two readings of a key's expiry may differ. A node may be frozen while it reports the expiry,
+// and the TTL clock lags after a boot with a wrong clock. The tree workload's TTLs differ by days, so wrong TTLs are
+// still detected.
 const expirySlack = time.Minute
 
-// savedState is all keys of a backup, or of a cluster.
+// savedState holds the contents of a backup or a cluster, by key.
 type savedState map[string]savedValue
 
 type savedValue struct {
 	value, mediaType string
 	version          uint64
-	expiry           time.Time // zero: none
+	expiry           time.Time // zero if the key has no TTL
 }
 
 // String implements fmt.Stringer.
@@ -41,12 +42,13 @@ func (v savedValue) equals(other savedValue) bool {
 	return v.value == other.value && v.mediaType == other.mediaType && v.version == other.version
 }
 
-// mayHaveExpired reports whether a reader may lack the value. Even a cut leaves out what has expired when it is read.
+// mayHaveExpired reports whether the value may legitimately be missing. Even a consistent backup omits keys that expire
+// before they are read.
 func (v savedValue) mayHaveExpired() bool {
 	return !v.expiry.IsZero() && time.Until(v.expiry) < expirySlack
 }
 
-// add adds a record that was read at some time.
+// add adds r, whose TTL is relative to the time at. A duplicate key is an error.
 func (s savedState) add(r record.Record, at time.Time) error {
 	if _, isKnown := s[r.Key]; isKnown {
 		return fmt.Errorf("%q is there twice", r.Key)
@@ -70,7 +72,7 @@ func readState(source backupfile.Source) (savedState, error) {
 	})
 }
 
-// listState returns the keys with a prefix that a cluster has now.
+// listState lists the cluster's current keys and values under prefix.
 func listState(address, prefix string) (savedState, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), fullReadTimeout)
 	defer cancel()
@@ -88,7 +90,7 @@ func listState(address, prefix string) (savedState, error) {
 	return state, nil
 }
 
-// compare returns an error unless s has exactly the keys of want.
+// compare returns an error unless s equals want. Keys that may have expired can be missing from either.
 func (s savedState) compare(want savedState) error {
 	both := maps.Clone(s)
 	maps.Copy(both, want)

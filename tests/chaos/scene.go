@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// scene is what a fault acts on: the cluster, and the state of the workload.
+// faultState gives a running fault access to the cluster and the workload.
 type scene struct {
 	*cluster
 	rng     *rand.Rand
@@ -29,15 +29,14 @@ const (
 	failoverTimeout = 60 * time.Second
 	// dataLossAdvice appears in the error for a write to a partition whose in-sync replicas are all down.
 	dataLossAdvice = "dht forget --lose-data"
-	// faultClient is the first of the client ids in the history that faults use.
+	// faultClient is the lowest client ID that faults use in the history.
 	faultClient = 1_000_000
 )
 
 // faultFailure is the value with which must panics.
 type faultFailure struct{ error }
 
-// must aborts the fault if a step fails that has to work despite the fault. run.inject recovers the panic and records
-// a violation.
+// must aborts the fault by panicking if err is not nil. run.inject recovers the panic and records a violation.
 func (s *scene) must(err error) {
 	if err != nil {
 		panic(faultFailure{err})
@@ -97,8 +96,8 @@ func (s *scene) awaitFailover() {
 // awaitWrites waits until every partition accepts a write through the members.
 func (s *scene) awaitWrites(members ...*member) { s.awaitWritesBy(8, members) }
 
-// awaitWritesBy is like awaitWrites, with so many writers at once. Once one partition has failed, the others get no
-// retries, so that the timeouts do not add up.
+// awaitWritesBy is like awaitWrites, with the given number of concurrent writers. After one partition fails, the others
+// are not retried, so that their timeouts do not add up.
 func (s *scene) awaitWritesBy(writers int, members []*member) {
 	var gaveUp atomic.Bool
 	s.must(harness.EachKey(harness.KeyOfEachPartition(s.partitions), writers, func(i int, key string) error {

@@ -6,27 +6,27 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// shape describes the cluster of a run.
+// shape is the configuration of a test cluster.
 type shape struct {
 	nodes            int
-	durable          bool          // with data directories
+	durable          bool          // the nodes have data directories
 	zoned            bool          // the nodes are in three zones
-	zonesConfigured  bool          // nodes start with --zone; a zoned cluster may get this later, by a fault
-	farZone          time.Duration // the round trip to the last zone, from the start until the network is healed
+	zonesConfigured  bool          // nodes start with --zone; a fault may enable this later
+	farZone          time.Duration // round-trip time to the last zone, until the first Network.Heal
 	weighted         bool          // the nodes have different weights
 	partitions       int
 	size             size
-	lastFault        *fault       // ends the run if it is possible; nil: none
+	lastFault        *fault       // injected at the end of the run if its precondition holds; may be nil
 	proxied          bool         // the nodes connect through a network that can inject faults
 	startTogether    bool         // bootstrap by --join; otherwise one node after another joins by request
-	program          string       // a binary from harness.Build; "": the one under test
-	otherProgram     string       // the binary of every second node, in a mixed cluster; "": program
-	flags            []string     // of every node
+	program          string       // a binary from harness.Build; "" for the binary under test
+	otherProgram     string       // if set, every second node runs this binary instead
+	flags            []string     // extra flags for every node
 	credentials      *credentials // nil: no secret, token or TLS
 	faultyDisks      bool         // each node runs on a disk that can inject faults
-	brief            bool         // the run has no time to wait for the return of a bypassed node
-	env              []string     // of every node
-	failpointProgram string       // a binary with the build tag failpoints, for clock faults; "": none
+	brief            bool         // short run: skip faults that may leave a node bypassed for minutes
+	env              []string     // extra environment variables for every node
+	failpointProgram string       // a failpoints build for clock faults; "" disables those faults
 	// faultyEnv plants bugs in the environment: the load balancer ignores /readyz, the clients' proxy hides
 	// truncation, and zones fail although the nodes were not configured with them.
 	faultyEnv bool

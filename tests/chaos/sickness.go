@@ -8,32 +8,32 @@ import (
 	"pipelinedht/tests/faultinject"
 )
 
-// part is what a sickness affects.
+// faultScope is the part of a machine that a machineFault affects.
 type part uint8
 
 const (
 	inProcess part = iota
 	inDisk
-	inNetwork // all connections of the machine, also those of clients that use its proxy
+	inNetwork // all of the machine's connections, including clients that use its proxy
 	inLink    // the connections between two machines, which are both healthy
 )
 
-// sickness is a way in which one machine dies, stalls, limps or flaps. The chaos test checks that it loses nothing, and
-// the benchmark measures what it costs.
+// machineFault makes one machine crash, stall, slow down or fail intermittently. The chaos test checks correctness
+// under each such fault, and the benchmark measures its effect on clients.
 type sickness struct {
 	name   string
 	part   part
 	course course
 }
 
-// A course keeps up a fault until ctx is done, and then removes its cause. It may leave the victim stopped.
+// An injectFunc keeps a fault active until ctx is done, and then removes it. It may leave the victim stopped.
 type course func(ctx context.Context, v victim) error
 
-// victim is the machine that falls sick.
+// victim is the member that a machineFault affects.
 type victim struct {
 	*member
 	cluster *cluster
-	peer    *member // the other end of a sick link
+	peer    *member // the other end of the faulty link, for inLink faults
 }
 
 var (
@@ -135,7 +135,7 @@ func cutFromPeer(ctx context.Context, v victim) error {
 	return nil
 }
 
-// periodic runs a course at the start of every period.
+// periodic returns an injectFunc that runs episode for length at the start of every period.
 func periodic(length, period time.Duration, episode course) course {
 	return func(ctx context.Context, v victim) error {
 		for {

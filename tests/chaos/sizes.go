@@ -21,13 +21,13 @@ const (
 const (
 	// largePartitionBytes is about the size of each partition in a cluster of 60 GB.
 	largePartitionBytes = 58 << 20
-	// A node of a full cluster has half of its memory limit as its space.
+	// An in-memory node can store half of its memory limit.
 	fullMemoryLimit = "GOMEMLIMIT=256MiB"
 	fullSpace       = 128 << 20
-	// targetUsage is the fraction of its space that each such node uses. The repair reserve begins at 0.77.
+	// targetUsage is the fraction of fullSpace to fill on each node. The repair reserve begins at 0.77.
 	targetUsage    = 0.7
 	usageTolerance = 0.05
-	// maxFillRounds is over twice as many rounds of fillEvenly as five nodes need.
+	// maxFillRounds bounds fillEvenly. Five nodes need less than half as many rounds.
 	maxFillRounds = 100
 	// replaceAfter is how long a full cluster waits for a dead node before it repairs.
 	replaceAfter = 5 * time.Second
@@ -36,7 +36,7 @@ const (
 func isLarge(c *cluster) bool { return c.size == large }
 func isFull(c *cluster) bool  { return c.size == full }
 
-// fill writes ballast until the cluster has its size.
+// fill writes filler keys until the cluster holds as much data as its size requires.
 func (r *run) fill() error {
 	c := r.cluster
 	switch {
@@ -86,7 +86,7 @@ func (r *run) fillEvenly() error {
 	return fmt.Errorf("rejected: the nodes are not full after %d values in each partition", maxFillRounds)
 }
 
-// ballast hands out keys by partition, each once.
+// ballast generates unique filler keys for chosen partitions.
 type ballast struct {
 	unused [][]string // by partition
 	next   int

@@ -11,13 +11,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// statusTimeout is far longer than a node waits for the reports of the others.
+// statusTimeout bounds a status request. It is much longer than a node waits for its peers' reports.
 const statusTimeout = 30 * time.Second
 
-// clusterStatus is the part of GET /dht/status that can name a node, or shows what a bypass costs.
+// clusterStatus holds the fields of GET /dht/status that identify faulty nodes or show the cost of a bypass.
 type clusterStatus struct {
-	Version uint64      // of the map
-	Lacking map[int]int // partitions, by the number of replicas that they lack
+	Version uint64      // version of the partition map
+	Lacking map[int]int // number of partitions, keyed by how many replicas they lack
 	Reasons []string
 	Nodes   []struct {
 		Name, State, Slow string
@@ -40,7 +40,8 @@ func readStatus(ctx context.Context, c *harness.Client) (status clusterStatus, e
 	return status, err
 }
 
-// mapTracker follows a node's partition map. The version alone says too little, because watches raise it as well.
+// mapTracker detects changes in a node's partition map. Comparing versions is not enough, because watches also raise
+// the version.
 type mapTracker struct{ last harness.Ring }
 
 // update reads the map if this version is new, and reports whether a peer or a partition has changed.
@@ -74,7 +75,8 @@ func (s clusterStatus) bypassed() []string {
 	return nodes
 }
 
-// blamed returns the names of the nodes that are called sick or slow, bypassed or not. A name may be repeated.
+// slowNodes returns the nodes that the status reports as slow or as an end of a slow link, whether or not they are
+// bypassed. Names may repeat.
 func (s clusterStatus) blamed() []string {
 	var nodes []string
 	for _, sick := range s.Sick {

@@ -15,11 +15,11 @@ import (
 // mapChangeTimeout is how long the map may take to show the effect of a fault.
 const mapChangeTimeout = 60 * time.Second
 
-// target is the partition at which a fault aims.
+// target is the partition that a replication fault acts on.
 type target struct {
 	*scene
 	replicas  []*member // the primary first, then in the order in which they may take over
-	witness   *member   // its view of the map counts
+	witness   *member   // the member whose partition map the fault consults
 	partition int
 	probeKey  string // a key of the partition that no client writes
 	nonce     uint32 // makes the keys of this fault unique
@@ -70,7 +70,7 @@ func (t *target) newKey(prefix string) string {
 	}
 }
 
-// await waits until the partition's placement in the witness's map satisfies cond.
+// await waits until the partition's placement in the observer's map satisfies cond.
 func (t *target) await(what string, cond func(*harness.Placement) bool) {
 	err := harness.Poll(mapChangeTimeout, func() error {
 		place, err := t.witness.Placement(t.probeKey)
@@ -84,7 +84,7 @@ func (t *target) await(what string, cond func(*harness.Placement) bool) {
 	}
 }
 
-// awaitServed waits until a read of the partition succeeds through the witness.
+// awaitServed waits until a read of the partition succeeds through the observer.
 func (t *target) awaitServed() {
 	t.must(harness.PollEvery(20*time.Millisecond, failoverTimeout, func() error {
 		_, _, err := t.witness.Get(t.probeKey)
@@ -98,10 +98,11 @@ func (t *target) drop(m *member) {
 	t.await(m.Name+" is dropped", func(p *harness.Placement) bool { return !p.InSyncOn(m.Name) })
 }
 
-// reconnect heals a replica's routes other than except, and waits until it is back in the in-sync set. It returns false
-// if the partition has moved meanwhile, so that the fault has lost its aim. That is no violation: a node that is down is
-// replaced at once if any partition needs that, and gets other partitions when it returns. A primary at one end of a slow
-// link hands over.
+// reconnect restores m's routes, apart from those in except, and waits until m is back in the in-sync set.
+//
+// It returns false if the partition has moved, in which case the fault cannot continue. A move is not a violation. A
+// down node is replaced at once if any partition requires it, and gets different partitions when it returns. A primary
+// on a slow link also hands over its role.
 func (t *target) reconnect(m *member, except ...faultinject.Route) bool {
 	routes := slices.DeleteFunc(t.routesAround(m), func(rt faultinject.Route) bool { return slices.Contains(except, rt) })
 	t.net.Set(faultinject.Rule{}, routes...)
@@ -116,7 +117,7 @@ func (t *target) reconnect(m *member, except ...faultinject.Route) bool {
 	return !moved
 }
 
-// isPlannedOn reports whether the witness's map wants a replica of the partition on a member.
+// isPlannedOn reports whether the observer's partition map assigns a replica of the partition to m.
 func (t *target) isPlannedOn(m *member) bool {
 	ring, err := t.witness.Ring()
 	t.must(err)
@@ -153,8 +154,8 @@ func (t *target) writeNew(client *harness.Client, n int) {
 	t.write(client, t.newKey("register"), fmt.Sprint(n))
 }
 
-// readAll reads all registers of this fault through the witness. Call it before the network heals: afterwards a
-// returning replica could restore what the others have lost, and hide the loss.
+// readAll reads all of this fault's registers through the observer. Call it before the network is restored, because a
+// returning replica could bring back lost writes and hide the loss.
 func (t *target) readAll() {
 	keys := slices.DeleteFunc(t.history.Keys(), func(key string) bool {
 		return !strings.HasPrefix(key, fmt.Sprintf("register-%08x-", t.nonce))

@@ -19,7 +19,7 @@ const (
 	maxThinkTime = 16 * time.Millisecond
 	// failureBackoff replaces the think time after a failed request.
 	failureBackoff = 50 * time.Millisecond
-	// roamingClient is the first of the client ids in the history for clients that pick a random node.
+	// roamingClient is the lowest client ID in the history for clients that pick a random node.
 	roamingClient  = 500_000
 	lockTTL        = 2 * time.Second
 	clientsPerLock = 3
@@ -47,10 +47,10 @@ type workload struct {
 	trees    treeListings
 	points   *restorePoints
 
-	clusterID       string // for DHT-Cluster
+	clusterID       string // sent in the DHT-Cluster header
 	seed            uint64
 	dir             string // for backups
-	muchData        bool   // a backup of all keys would take long
+	muchData        bool   // the cluster is too large for frequent full backups
 	smallValuesOnly bool   // large values would fill a nearly full cluster
 	ctx             context.Context
 	cancel          context.CancelFunc
@@ -66,7 +66,7 @@ type workload struct {
 // counts tallies requests by outcome.
 type counts struct {
 	done, failed, unknown int
-	failedHealthy         int                // the part of failed and unknown that went through healthy nodes
+	failedHealthy         int                // failed or unknown requests that went through healthy nodes
 	txns                  lincheck.TxnCounts // the requests that were transactions
 }
 
@@ -101,7 +101,7 @@ func (w *workload) add(m *member) {
 	w.members = append(w.members, m)
 }
 
-// start opens the bank through a member, and starts the clients that pick a random node.
+// start creates the bank's accounts through the given member, and starts the clients that pick a random node.
 func (w *workload) start(through *member) error {
 	ring, err := through.Ring()
 	if err != nil {

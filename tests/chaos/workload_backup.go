@@ -14,8 +14,8 @@ import (
 // maxBackupPause bounds the random pause between two consistent backups.
 const maxBackupPause = 8 * time.Second
 
-// backUpBank takes consistent backups through random nodes until ctx is done. A fault may make one fail. Most have only
-// the accounts, because that is quick. The others could also show hidden keys.
+// backUpBank takes consistent backups through random nodes until ctx is done. Backups may fail during faults. For
+// speed, most cover only the bank's accounts; the rest cover all keys, and would reveal leaked hidden keys.
 func (w *workload) backUpBank(ctx context.Context, c *clients.Client) {
 	for notify.Sleep(ctx, time.Duration(c.Rand.Int64N(int64(maxBackupPause)))) {
 		prefix := accountPrefix
@@ -30,7 +30,7 @@ func (w *workload) backUpBank(ctx context.Context, c *clients.Client) {
 	}
 }
 
-// backUp takes a consistent backup, and checks the bank in it.
+// backUp takes a consistent backup and checks the account balances in it.
 func (w *workload) backUp(ctx context.Context, through *member, prefix string) error {
 	args := []string{"--consistent"}
 	if prefix != "" {
@@ -73,8 +73,8 @@ func (r *run) checkBackup() {
 	r.awaitBackup("consistent backup", func() error { return r.workload.backUp(context.Background(), r.cluster.members[0], accountPrefix) })
 }
 
-// awaitBackup repeats a kind of backup until it succeeds. One that the faults have interrupted may hold its place for a
-// minute. A nearly full cluster may refuse it, because repairs can leave a node only its reserves.
+// awaitBackup retries backUp until it succeeds, because a backup that a fault interrupted can block new ones for a
+// minute. A nearly full cluster may reject the backup, because repairs can use up all of a node's unreserved space.
 func (r *run) awaitBackup(kind string, backUp func() error) {
 	err := harness.PollEvery(time.Second, fullReadTimeout, func() error {
 		err := backUp()

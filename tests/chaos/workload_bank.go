@@ -14,7 +14,7 @@ const accountPrefix = txnPrefix + "account-"
 
 var accounts = clients.Accounts(accountPrefix, 8)
 
-// bank is a clients.Bank with what a run has found in it and in its backups. It is safe for concurrent use.
+// bank wraps a clients.Bank, and collects the violations found in audits and backups. It is safe for concurrent use.
 type bank struct {
 	*clients.Bank
 

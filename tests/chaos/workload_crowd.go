@@ -15,18 +15,18 @@ const (
 	// crowdCalls is how many calls each caller makes before the crowd moves on to new keys.
 	crowdCalls     = 8
 	crowdThinkTime = 600 * time.Millisecond
-	// crowdTimeout ends a run whose calls a fault holds up.
+	// crowdTimeout bounds one round of calls, which a fault may block.
 	crowdTimeout = 8 * time.Second
 )
 
-// runCrowd lets hundreds of callers share one Go client, which merges their calls. The client is replaced only when the
-// addresses of the open nodes change. checkRegisters checks the history.
+// runCrowd runs hundreds of callers on one Go client, which multiplexes their calls. The client is replaced only when
+// the set of usable node addresses changes. checkRegisters checks the history.
 func (w *workload) runCrowd(ctx context.Context, c *clients.Client) {
 	var shared *client.Client
 	var known []string
 	for notify.Sleep(ctx, failureBackoff) {
 		w.withOpenMembers(ctx, func(ctx context.Context, addresses []string) {
-			if len(addresses) < 2 { // a client with one address would follow its node out of the cluster
+			if len(addresses) < 2 { // a client with a single address would keep using a node that has left
 				return
 			}
 			if !slices.Equal(addresses, known) {
@@ -39,7 +39,8 @@ func (w *workload) runCrowd(ctx context.Context, c *clients.Client) {
 	}
 }
 
-// withOpenMembers calls f with the nodes that are open to clients. Its context ends when one of them is about to leave.
+// withOpenMembers calls f with the addresses of the nodes that clients may use. f's context is cancelled when one of
+// those nodes is about to leave, or after crowdTimeout.
 func (w *workload) withOpenMembers(ctx context.Context, f func(ctx context.Context, addresses []string)) {
 	w.mu.Lock()
 	members := slices.Clone(w.members)

@@ -16,9 +16,10 @@ import (
 	"pipelinedht/partition/lincheck"
 )
 
-// A group is three keys that the linearizability checker treats as one object. Transactions and plain requests are its
-// operations. Unlike list-append, this covers blind writes, deletes and refusals, but it needs a search. So that the
-// search stays small, clients move on to a new group after maxGroupOps operations, or maxGroupUnknown of unknown outcome.
+// A group is three keys that the linearizability checker treats as one object, with transactions and plain requests as
+// its operations. Unlike list-append, this covers blind writes, deletes and failed conditions, but the checker must
+// search for a valid order. To keep the search small, clients move to a new group after maxGroupOps operations or
+// maxGroupUnknown unknown outcomes.
 const (
 	groupSize       = 3
 	maxGroupOps     = 300
@@ -43,7 +44,7 @@ type keyGroup struct {
 	keys    []string // ascending
 	history []*lincheck.Txn
 	unknown int
-	latest  map[string]lincheck.Value // by key, from the latest response; for conditions
+	latest  map[string]lincheck.Value // the last value seen for each key, used to build conditions
 }
 
 // newKeyGroups returns a workload whose keys have a prefix.
@@ -67,8 +68,8 @@ func (gs *keyGroups) Step(rng *rand.Rand, execute lincheck.Executor) {
 	}
 }
 
-// Chase polls the lowest key of a group, which a transaction writes first. When that changes, it reads the other keys at
-// once, to catch the transaction half done.
+// Chase tries to observe a partly applied transaction. It polls the group's lowest key, which transactions write first,
+// and reads the other keys as soon as that key changes.
 func (gs *keyGroups) Chase(_ *rand.Rand, execute lincheck.Executor) {
 	const maxPolls = 8
 	gs.mu.Lock()
@@ -90,7 +91,7 @@ func (gs *keyGroups) Chase(_ *rand.Rand, execute lincheck.Executor) {
 	}
 }
 
-// Read reads the nth group of Keys in one transaction.
+// Read reads all keys of the nth group in one transaction.
 func (gs *keyGroups) Read(n int, execute lincheck.Executor) *lincheck.Txn {
 	gs.mu.Lock()
 	g := gs.groups[n]
@@ -177,7 +178,7 @@ func (gs *keyGroups) execute(g *keyGroup, t *lincheck.Txn, execute lincheck.Exec
 	}
 }
 
-// History returns the transactions so far that say something about a group.
+// History returns the recorded transactions of all groups. It omits failed requests, and reads with an unknown outcome.
 func (gs *keyGroups) History() (all []*lincheck.Txn) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
@@ -215,7 +216,8 @@ func (g *keyGroup) check() error {
 	}
 
 	var text strings.Builder
-	for i, t := range g.history { // the last responses before it, and the writes that were under way
+	// For context, show the preceding responses and the requests that were still in flight.
+	for i, t := range g.history {
 		isContext := i < wrong && (i >= wrong-groupContextLines || t.Status == lincheck.Unknown)
 		wasUnderWay := i > wrong && t.Called < g.history[wrong].Returned
 		if isContext || wasUnderWay {
@@ -248,11 +250,12 @@ func (g *keyGroup) checkUpTo(last int) porcupine.CheckResult {
 	}, ops, groupTimeout)
 }
 
-// groupState has the value of each key, or "". Values are unique, so they stand for their ETags.
+// groupState holds each key's value, or "" if the key is missing. Values are unique, so the model compares them instead
+// of ETags.
 type groupState [groupSize]string
 
-// step is the sequential specification. A transaction of unknown outcome takes effect if it can. If it had no effect in
-// reality, it has a position at the end of the history.
+// step is the sequential specification. It applies a transaction with an unknown outcome whenever its conditions hold.
+// If that transaction never took effect, the checker can order it last, where no read observes it.
 func (g *keyGroup) step(before groupState, t *lincheck.Txn, status lincheck.Status) (possible bool, after groupState) {
 	after = before
 	holds := true

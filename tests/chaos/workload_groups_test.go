@@ -71,7 +71,7 @@ func TestGroupsShowTheFirstWrongResponse(t *testing.T) {
 
 // fakeStore executes transactions one at a time, and loses every 20th response.
 type fakeStore struct {
-	dropLast bool // it forgets the last write of each transaction with several operations
+	dropLast bool // lose the last write of each transaction that has several operations
 
 	mu       sync.Mutex
 	values   map[string]lincheck.Value

@@ -15,24 +15,25 @@ import (
 const (
 	// hiddenPrefix is the first byte of the keys under which nodes store intents and receipts. No client writes such a key.
 	hiddenPrefix = "\xff"
-	// hiddenInterval is how often a client looks for them, while transactions are under way.
+	// hiddenInterval is how often a client probes for hidden keys while transactions run.
 	hiddenInterval = 3 * time.Second
 )
 
-// isHidden reports whether the key of a listing or backup is an intent or a receipt. Such a key is not UTF-8, so a
-// harness.Record has "" for it.
+// isHidden reports whether a key from a listing or backup is a transaction's internal record (an intent or receipt).
+// Such keys are not valid UTF-8, so they appear as "" in a harness.Record.
 func isHidden(key string) bool { return key == "" || strings.HasPrefix(key, hiddenPrefix) }
 
 // hiddenKeys checks that no watch, listing or count shows an intent or a receipt. It is safe for concurrent use.
 type hiddenKeys struct {
-	mirror *harness.Mirror // of hiddenPrefix
+	mirror *harness.Mirror // watches hiddenPrefix
 
 	mu         sync.Mutex
 	looks      int
 	violations findings
 }
 
-// look lists and counts the hidden keys. Requests that fail show nothing.
+// probe lists and counts the keys under hiddenPrefix, and records a violation if it finds any. Failed requests are
+// ignored.
 func (h *hiddenKeys) look(through *harness.Client) {
 	records, listErr := through.List(hiddenPrefix)
 	count, countErr := through.Count(hiddenPrefix)
@@ -55,15 +56,15 @@ func (h *hiddenKeys) check() (violations []string, summary string) {
 	return h.violations, fmt.Sprintf("%d listings and counts looked for hidden keys", h.looks)
 }
 
-// lookForHiddenKeys looks through random nodes until ctx is done.
+// lookForHiddenKeys probes random nodes for hidden keys until ctx is done.
 func (w *workload) lookForHiddenKeys(ctx context.Context, c *clients.Client) {
 	for notify.Sleep(ctx, hiddenInterval) {
 		w.withRandomMember(c.Rand, func(_ context.Context, m *member) { w.hidden.look(m.sharedClient) })
 	}
 }
 
-// checkHiddenKeys checks that a count and a backup have no more keys than the listings, whose keys other checks
-// account for. The nodes still have the receipts of the last minutes.
+// checkHiddenKeys checks that a count and a backup contain exactly as many keys as listed, whose contents other checks
+// verify. The nodes still store recent receipts at this point, so a leak would show.
 func (r *run) checkHiddenKeys(listed map[string]string) {
 	m := r.cluster.members[0]
 	r.workload.hidden.look(m.Client)

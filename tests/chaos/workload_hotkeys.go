@@ -19,7 +19,7 @@ const (
 	hotCounter = hotPrefix + "counter"
 	// adders is how many clients add to the counter, each about a hundred times a second.
 	adders = 2
-	// skewedKeys is how many keys one more client overwrites. The most popular one gets a fifth of the writes.
+	// skewedKeys is the number of keys that writeSkewed overwrites. The most popular key gets a fifth of the writes.
 	skewedKeys = 500
 )
 

@@ -24,9 +24,11 @@ import (
 
 const (
 	counterClients = 2
-	// repeatWindow is how long after its first send a request is repeated. A node remembers it for five minutes.
+	// repeatWindow is how long a request may be retried after it is first sent. Nodes remember an idempotency key for
+	// five minutes.
 	repeatWindow = 2 * time.Minute
-	// abandonOneIn of the proxy's attempts get less than maxAbandonTimeout, which is about what a transaction takes.
+	// The proxy gives one attempt in abandonOneIn a random timeout below maxAbandonTimeout, which is roughly a
+	// transaction's latency.
 	abandonOneIn      = 3
 	maxAbandonTimeout = 10 * time.Millisecond
 )
@@ -37,8 +39,8 @@ var counterKeys = []string{txnPrefix + "counter-a", txnPrefix + "counter-b"}
 type increment struct {
 	id       string // the Idempotency-Key
 	counters []string
-	sent     time.Time // first
-	response string    // the first one: its ETag and body; "": none yet
+	sent     time.Time // when the request was first sent
+	response string    // ETag and body of the first response; "" until then
 	original bool      // a response came without DHT-Repeated
 }
 
@@ -47,7 +49,7 @@ type increment struct {
 type idempotentCounters struct {
 	mu         sync.Mutex
 	sent       map[string]int            // requests for each counter
-	sums       map[string]map[int]string // for each counter, the request that has returned a sum
+	sums       map[string]map[int]string // for each counter, maps a sum to the request that returned it
 	repeats    int                       // responses with DHT-Repeated
 	violations findings
 }
@@ -115,7 +117,8 @@ func (c *idempotentCounters) recordSums(inc *increment, body string) {
 	}
 }
 
-// checkFinal checks that the counters have one step for each request with a response, and at most one for each other.
+// checkFinal checks that the counters include each acknowledged increment once, and each unacknowledged increment at
+// most once.
 func (c *idempotentCounters) checkFinal(execute lincheck.Executor) {
 	t := lincheck.ReadAll(counterKeys...)
 	execute(t)
@@ -169,7 +172,7 @@ func (w *workload) runCounterClient(ctx context.Context, c *clients.Client) {
 	})(ctx, c)
 }
 
-// sendIncrement sends a request once, and reports whether it got a response that ends it.
+// sendIncrement sends inc once, and reports whether the response was final, so that no retry is needed.
 func (w *workload) sendIncrement(to *harness.Client, inc *increment) bool {
 	path := harness.KeyPath(inc.counters[0]) + "?add=1"
 	var body []byte
@@ -199,10 +202,10 @@ func (w *workload) sendIncrement(to *harness.Client, inc *increment) bool {
 	return invalid
 }
 
-// newRepeatingProxy returns a proxy that sends each attempt to a random node, and abandons many of them early. An
-// abandoned attempt may outlast its node's membership, so requests need DHT-Cluster.
+// newRepeatingProxy returns a proxy that sends each attempt to a random node, and abandons many attempts early. An
+// abandoned attempt may execute after its node has left the cluster, so requests must carry DHT-Cluster.
 func (w *workload) newRepeatingProxy(seed uint64) *harness.Proxy {
-	var mu sync.Mutex // a request whose client has given up may overlap with the next
+	var mu sync.Mutex // guards rng: a request that timed out may overlap the next one
 	rng := harness.Rand(seed, 0)
 	proxy := harness.NewProxy(func() (address string) { // "" makes the attempt fail
 		mu.Lock()

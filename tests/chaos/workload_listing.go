@@ -15,7 +15,7 @@ import (
 // reader is a client that reads all keys with their values.
 type reader struct {
 	kind  string // "list" or "backup"
-	query string // identifies its long requests, as a part of their query
+	query string // a query substring that identifies the reader's long requests
 	read  func() ([]harness.Record, error)
 }
 
@@ -25,7 +25,8 @@ func (s *scene) newLister(address string) *reader {
 	return &reader{"list", "values", func() ([]harness.Record, error) { return client.List("") }}
 }
 
-// newBackup returns a client that runs dht backup, and keeps it from bypassing address.
+// newBackup returns a reader that runs dht backup. The peers are hidden from the command, so all its requests go
+// through address.
 func (s *scene) newBackup(address string) *reader {
 	return &reader{"backup", "snapshot", func() ([]harness.Record, error) {
 		front, stop := harness.HidePeers(address)
@@ -98,7 +99,7 @@ func (s *scene) checkComplete(r *reader, called time.Duration, written map[strin
 	}
 	for key, rec := range byKey {
 		if !isRegister(key) {
-			continue // of another workload, or written meanwhile
+			continue // only registers have a history
 		}
 		out := lincheck.Output{Found: rec.ETag != "", Value: rec.Value}
 		if out.Found {

@@ -13,14 +13,17 @@ import (
 )
 
 const (
-	// One in fillEvery points is followed by the start of a full backup, of about piecesPerBackup pieces.
+	// After one restore point in fillEvery, the workload starts a full backup that is split into about piecesPerBackup
+	// pieces.
 	fillEvery       = 4
 	piecesPerBackup = 4
-	// maxFillRequests bounds the changes of the store after which a backup in pieces is cut off. A piece takes four.
+	// maxFillRequests bounds the random number of object store writes and deletes that succeed before such a backup is
+	// interrupted. Each piece needs four.
 	maxFillRequests = 16
 )
 
-// addPieces sometimes begins a full backup in pieces, or else goes on with one. The next point after its end is full.
+// addPieces continues an unfinished piecewise full backup, or occasionally starts one. Once all pieces exist, the next
+// restore point is a full one.
 func (p *restorePoints) addPieces(ctx context.Context, through *member, random *rand.Rand) error {
 	if !p.isFilling && random.IntN(fillEvery) != 0 {
 		return nil
@@ -50,7 +53,8 @@ func (p *restorePoints) addPieces(ctx context.Context, through *member, random *
 
 var errStoreGone = errors.New("the store is gone")
 
-// failingStore takes only some more changes. That leaves what an outage, or a kill of the command, leaves at that step.
+// failingStore allows a limited number of writes and deletes, and fails the rest. This simulates an outage or a killed
+// backup command at that step.
 type failingStore struct {
 	objstore.Store
 	objstore.Writer

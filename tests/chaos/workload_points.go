@@ -24,26 +24,27 @@ import (
 // maxPointPause bounds the random pause between two restore points.
 const maxPointPause = 5 * time.Second
 
-// restorePoints adds points to a real repository. Each must read as exactly the full backup of the same cut, which no
-// command gives. So this workload calls what dht backup calls. One client owns it until the workload stops.
+// restorePoints adds restore points to a real repository, and checks each against a full backup of the same cut (a
+// consistent view of all partitions). No command produces both, so the workload calls the code behind dht backup
+// directly. One goroutine owns it until the workload stops.
 type restorePoints struct {
 	dir    string
 	prefix string
 	bank   *bank
 
 	points, increments, failed int
-	changed, held              int // the keys in all increments, and in their full backups
+	changed, held              int // total keys in the increments, and in the matching full backups
 	violations, failures       findings
 
-	inPieces  int           // full points
-	isFilling bool          // a full backup lacks pieces
-	fullTime  time.Duration // what the last full backup of a cut has taken
+	inPieces  int           // number of full restore points that were built in pieces
+	isFilling bool          // a piecewise full backup is unfinished
+	fullTime  time.Duration // duration of the last full backup
 
 	latest *checkedPoint
-	sample *checkedPoint // a random one from before the workload stopped
+	sample *checkedPoint // a random restore point taken while the workload ran
 }
 
-// checkedPoint is a point with its keys.
+// checkedPoint is a verified restore point and its contents.
 type checkedPoint struct {
 	repository.Point
 	state savedState
@@ -57,7 +58,7 @@ func (w *workload) newRestorePoints() *restorePoints {
 	return p
 }
 
-// addPoints adds points through random nodes until ctx is done. A fault may make one fail.
+// addPoints adds restore points through random nodes until ctx is done. Attempts may fail during faults.
 func (w *workload) addPoints(ctx context.Context, c *clients.Client) {
 	for notify.Sleep(ctx, time.Duration(c.Rand.Int64N(int64(maxPointPause)))) {
 		w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
@@ -81,7 +82,7 @@ func (w *workload) addPoints(ctx context.Context, c *clients.Client) {
 // cutRecorder is a repository.Cluster that takes a full backup of each cut, before the repository reads it.
 type cutRecorder struct {
 	client *client.Client
-	file   bytes.Buffer // of the last cut
+	file   bytes.Buffer // full backup of the latest cut
 	took   time.Duration
 }
 
@@ -100,7 +101,8 @@ func (r *cutRecorder) OpenCut(ctx context.Context, options client.CutOptions) (*
 	return cut, nil
 }
 
-// add adds a point, and checks it. An error means that there is no new point.
+// add creates a restore point and verifies it. It returns an error only if no point was created; a mismatch is recorded
+// as a violation.
 func (p *restorePoints) add(ctx context.Context, through *member) (added repository.Added, err error) {
 	store, err := objstore.Open(p.dir, objstore.Options{Create: true})
 	if err != nil {
@@ -148,7 +150,8 @@ func (p *restorePoints) add(ctx context.Context, through *member) (added reposit
 	return added, nil
 }
 
-// comparePoint reads a point as dht restore does. It is an error if that differs from the full backup in file.
+// comparePoint reads a restore point as dht restore does, and returns an error if it differs from the full backup in
+// file.
 func comparePoint(store objstore.Store, point repository.Point, file []byte) (savedState, error) {
 	full, err := backupfile.OpenFile(bytes.NewReader(file))
 	if err != nil {
@@ -171,7 +174,8 @@ func comparePoint(store objstore.Store, point repository.Point, file []byte) (sa
 	return got, got.compare(want)
 }
 
-// checkPoints checks that an increment succeeds after the faults, and records the results of all points.
+// checkPoints checks that an incremental backup succeeds after the faults, and reports the results for all restore
+// points.
 func (r *run) checkPoints() {
 	p := r.workload.points
 	through := r.cluster.members[0]
@@ -199,13 +203,14 @@ func (r *run) checkPoints() {
 		p.points, p.increments, p.changed, p.held, p.inPieces, p.failed))
 }
 
-// checkExactRestore checks the whole repository, and sets the cluster back to a random point. So it is the last check.
+// checkExactRestore verifies the repository and restores the cluster to a random restore point. It overwrites the data,
+// so it must run after the other workload checks.
 func (r *run) checkExactRestore() {
 	p := r.workload.points
 	through := r.cluster.members[0]
 	point := cmp.Or(p.sample, p.latest)
 	if point == nil {
-		return // checkPoints has said why
+		return // checkPoints has already reported the reason
 	}
 
 	for _, flags := range [][]string{{"--check"}, {"--exact", "--yes", "--at", point.Time.Format(repository.TimeFormat)}} {

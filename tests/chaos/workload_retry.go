@@ -40,7 +40,7 @@ const (
 	shortTimeoutOneIn = 8
 	maxShortTimeout   = 2 * time.Millisecond
 	retryClients      = 3
-	// firstRetryClient is the first of the client ids in the history for retry clients.
+	// firstRetryClient is the lowest client ID that retry clients use in the history.
 	firstRetryClient = 1_500_000
 )
 
@@ -51,11 +51,11 @@ type retryClient struct {
 	rng           *rand.Rand
 	client        *harness.Client
 	shortTimeouts bool         // its proxy abandons some attempts early
-	attempts      atomic.Int32 // of the current request
-	retries       int          // over all requests
+	attempts      atomic.Int32 // the proxy's attempts for the current request
+	retries       int          // total for all requests
 }
 
-// withRetryingProxies runs retry clients for as long as during runs.
+// withRetryingProxies calls during while retry clients run in the background.
 func (s *scene) withRetryingProxies(during func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	errs := make([]error, retryClients)

@@ -18,14 +18,14 @@ import (
 
 const (
 	treePrefix = "tree/"
-	// treeCount is how many trees are in use at a time. Most then outlive several faults.
+	// treeCount is the number of trees in use at a time. It is large enough that most trees survive several faults.
 	treeCount = 6
-	// writesPerListing keeps the load low while nodes have no index.
+	// writesPerListing limits the rate of listings, which are expensive while nodes have no key index.
 	writesPerListing = 4
 )
 
-// tree is a few keys in nested folders. It has a single writer, which therefore knows what each listing must show. Its
-// deletes, long TTLs and renewals also give the increments of a repository something to get wrong.
+// tree models a few keys in nested folders. It has a single writer, so the result of every listing is known. Its
+// deletes, long TTLs and renewals also exercise incremental backups.
 type tree struct {
 	root string
 	keys map[string]bool
@@ -78,13 +78,14 @@ func (t *tree) expected(query url.Values) (lines []string) {
 	return slices.Compact(lines)
 }
 
-// treeListings has the results of small listings, folders and counts. One client owns it until the workload stops.
+// treeListings collects the results of comparing listings and counts with their trees. One goroutine owns it until the
+// workload stops.
 type treeListings struct {
 	checked    int
 	violations findings
 }
 
-// compare sends a query, and checks all pages of its response. A request that fails shows nothing.
+// compare sends a query and checks all pages of the response against t. Failed requests are ignored.
 func (l *treeListings) compare(ctx context.Context, through *harness.Client, t *tree, query url.Values) {
 	want := t.expected(query)
 	var got []string
@@ -119,7 +120,7 @@ func (w *workload) runTrees(ctx context.Context, c *clients.Client) {
 		}
 
 		if !w.changeTree(c.Rand, trees[i]) {
-			trees[i] = nil // the write may take effect at any time
+			trees[i] = nil // abandon the tree: the write may still take effect at any time
 		} else if step%writesPerListing == 0 {
 			w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
 				ctx, cancel := contextOfBoth(ctx, allowed)

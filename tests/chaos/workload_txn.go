@@ -18,24 +18,24 @@ import (
 )
 
 const (
-	// txnPrefix starts the keys of the bank, the lists, the groups and the idempotent counters.
+	// txnPrefix is the key prefix of the bank, list, group and idempotent counter workloads.
 	txnPrefix = "txn-"
 	listKeys  = 6
 
 	bankClients, listClients, groupClients = 2, 2, 3
 
-	// A transaction costs as much as several writes. So its clients are mostly idle, and then all send a burst at the
-	// same moment. That gives many conflicts for little load.
+	// A transaction costs as much as several writes, so transactional clients are mostly idle and send their bursts
+	// simultaneously. This produces many conflicts with little load.
 	burstInterval = 300 * time.Millisecond
 	burstSteps    = 3
-	// maxAuditLead is about as long as an audit takes over a slow link.
+	// maxAuditLead bounds how long before a burst an audit starts. It is roughly an audit's latency over a slow link.
 	maxAuditLead = 32 * time.Millisecond
 
 	// unlockTimeout is how long intents may remain in a settled cluster without clients.
 	unlockTimeout = 60 * time.Second
 )
 
-// inBursts returns a client that calls step until ctx is done.
+// inBursts returns a client that calls step burstSteps times at each multiple of burstInterval, until ctx is done.
 func inBursts(step func(*rand.Rand)) func(context.Context, *clients.Client) {
 	return func(ctx context.Context, c *clients.Client) {
 		for notify.Sleep(ctx, time.Until(time.Now().Truncate(burstInterval).Add(burstInterval))) {
@@ -46,7 +46,7 @@ func inBursts(step func(*rand.Rand)) func(context.Context, *clients.Client) {
 	}
 }
 
-// transacting returns a client that takes the steps of a workload, with each request through a random node.
+// transacting returns a client that runs step in bursts, sending each request through a random node.
 func (w *workload) transacting(step func(*rand.Rand, lincheck.Executor)) func(context.Context, *clients.Client) {
 	return inBursts(func(rng *rand.Rand) {
 		step(rng, w.throughRandomMember(rng))
@@ -60,8 +60,9 @@ func (w *workload) throughRandomMember(rng *rand.Rand) lincheck.Executor {
 	}
 }
 
-// runAuditor audits the bank just before each burst. Audits within a burst mostly lock. These find the accounts at rest,
-// and some then meet the first transfers between their two looks.
+// runAuditor audits the bank just before each burst, to exercise optimistic reads. Audits during a burst mostly fall
+// back to locking. These earlier audits find no pending writes, and some race with the first transfers between their
+// read round and validation round.
 func (w *workload) runAuditor(ctx context.Context, c *clients.Client) {
 	for {
 		burst := time.Now().Add(maxAuditLead).Truncate(burstInterval).Add(burstInterval)
@@ -75,7 +76,7 @@ func (w *workload) runAuditor(ctx context.Context, c *clients.Client) {
 	}
 }
 
-// transact sends a transaction through a node, and counts its outcome. The error is that of harness.Client.Transact.
+// transact sends a transaction through m, counts its outcome, and returns the error from harness.Client.Transact.
 func (w *workload) transact(m *member, t *lincheck.Txn) error {
 	stayedHealthy := m.trackHealth()
 	outcome, err := m.sharedClient.Transact(w.clusterID, t)
@@ -122,7 +123,7 @@ func (r *run) checkTransactions(listed map[string]string) {
 	r.checkUnlockedReads()
 }
 
-// checkUnlockedReads checks that the histories have transactions that read without locks.
+// checkUnlockedReads checks that the run exercised read-only transactions that take no locks.
 func (r *run) checkUnlockedReads() {
 	total := 0.0
 	for _, m := range r.cluster.members {
@@ -139,7 +140,7 @@ func (r *run) checkUnlockedReads() {
 	r.log("%.0f transactions since their nodes last started have read without locks", total)
 }
 
-// checkTxnHistories checks the responses that the transactional workloads have got. They must have stopped.
+// checkTxnHistories checks the histories of the transactional workloads, which must have stopped.
 func (r *run) checkTxnHistories() {
 	w := r.workload
 	r.recordResult(w.bank.check())
@@ -160,7 +161,7 @@ func (r *run) checkTxnHistory(name string, history []*lincheck.Txn, anomaly erro
 	r.log("%s: %d requests were checked", name, len(history))
 }
 
-// checkUnlocked checks that no intent remains. The workload must have stopped.
+// checkUnlocked checks that no transaction has left a key locked. The workload must have stopped.
 func (r *run) checkUnlocked() {
 	err := harness.PollEvery(retryInterval, unlockTimeout, func() error {
 		return harness.Concurrently(r.cluster.members, func(m *member) error {

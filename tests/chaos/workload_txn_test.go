@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// returning is a store in which a read finds these values, separated by commas.
+// returning returns an Executor that commits every transaction with the given comma-separated results.
 func returning(values string) lincheck.Executor {
 	return func(t *lincheck.Txn) {
 		t.Status = lincheck.Committed

@@ -16,7 +16,7 @@ import (
 
 const (
 	oncePrefix = "once-"
-	// Ballast keys are write-once keys that give a cluster its size. No client watches them.
+	// Ballast keys are write-once keys that fill a cluster with data. No client watches them.
 	ballastPrefix     = "ballast-"
 	ballastValueBytes = 60 << 10
 	// onceWriters is the number of clients that write write-once keys.
@@ -31,16 +31,16 @@ func isWrittenOnce(key string) bool {
 type writeOutcome uint8
 
 const (
-	acknowledged  writeOutcome = iota // it must exist, with its value
-	indeterminate                     // it may exist, with its value
-	rejected                          // it must not exist
+	acknowledged  writeOutcome = iota // the key must exist with its value
+	indeterminate                     // the key may be missing, or exist with its value
+	rejected                          // the key must not exist
 )
 
 // writeOnceKeys tracks the keys that are written exactly once. It is safe for concurrent use.
 type writeOnceKeys struct {
 	mu       sync.Mutex
 	outcomes map[string]writeOutcome
-	bytes    int // of the values that may exist
+	bytes    int // total size of the values that may exist
 }
 
 // size returns the total size of the values that may exist.
@@ -115,7 +115,7 @@ func (w *workload) writeKeys(ctx context.Context, c *clients.Client) {
 	}
 }
 
-// preload is putAll with count new keys.
+// preload writes count new write-once keys. Call it before the first fault.
 func (w *workload) preload(count int) error {
 	keys := make([]string, count)
 	for i := range keys {

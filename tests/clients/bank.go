@@ -13,22 +13,22 @@ import (
 const (
 	// OpeningBalance is what each account of a Bank starts with.
 	OpeningBalance = 100
-	// maxTransfer is high enough that some transfers are refused for lack of money.
+	// maxTransfer is high enough that some transfers are rejected for insufficient funds.
 	maxTransfer = 60
 )
 
-// Bank moves money between accounts. Every snapshot of them must have the same total, and no overdraft. The errors of
-// its methods are violations: a transaction that fails is none. It is safe for concurrent use.
+// Bank moves money between accounts. Every snapshot of the accounts must have the same total and no overdraft. Its
+// methods return errors only for violations, not for failed transactions. It is safe for concurrent use.
 type Bank struct {
 	accounts []string
 
 	mu sync.Mutex
-	// low and high bound what the transfers have added to each account. They differ by those of unknown outcome.
+	// low and high bound the net change of each account. They differ when transfers have unknown outcomes.
 	low, high         map[string]int64
 	transfers, audits int
 }
 
-// Accounts returns the keys of that many accounts.
+// Accounts returns count account keys with the given prefix.
 func Accounts(prefix string, count int) (keys []string) {
 	for i := range count {
 		keys = append(keys, prefix+strconv.Itoa(i))
@@ -36,12 +36,12 @@ func Accounts(prefix string, count int) (keys []string) {
 	return keys
 }
 
-// NewBank returns a Bank with at least three accounts.
+// NewBank returns a Bank for the given account keys. There must be at least three.
 func NewBank(accounts []string) *Bank {
 	return &Bank{accounts: accounts, low: make(map[string]int64), high: make(map[string]int64)}
 }
 
-// Opening returns the transaction that must precede all others.
+// Opening returns the transaction that funds the accounts. It must run before all others.
 func (b *Bank) Opening() *lincheck.Txn {
 	t := new(lincheck.Txn)
 	for _, key := range b.accounts {
@@ -64,7 +64,7 @@ func (b *Bank) Transfer(rng *rand.Rand, execute lincheck.Executor) {
 	b.Record(t)
 }
 
-// Record books a transfer that has ended.
+// Record updates the expected balances with the outcome of a finished transfer.
 func (b *Bank) Record(t *lincheck.Txn) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -83,7 +83,8 @@ func (b *Bank) Record(t *lincheck.Txn) {
 	}
 }
 
-// Audit checks the balances in one transaction, and returns them. It returns none if the transaction fails.
+// Audit reads all balances in one transaction, checks them and returns them. It returns nil, nil if the transaction
+// fails.
 func (b *Bank) Audit(execute lincheck.Executor) (balances []string, err error) {
 	t := lincheck.ReadAll(b.accounts...)
 	execute(t)
@@ -117,8 +118,8 @@ func (b *Bank) CheckSnapshot(source string, balances []string) error {
 	return nil
 }
 
-// CheckFinal checks that each account has all committed transfers and no refused one. The total alone would not show
-// a transfer that was lost or repeated as a whole. No transfer may be in flight.
+// CheckFinal checks that each balance reflects every committed transfer and no rejected transfer. The total alone would
+// not reveal a whole transfer that was lost or duplicated. No transfer may be in flight.
 func (b *Bank) CheckFinal(execute lincheck.Executor) error {
 	balances, err := b.Audit(execute)
 
@@ -128,7 +129,7 @@ func (b *Bank) CheckFinal(execute lincheck.Executor) error {
 		key := b.accounts[i]
 		low := OpeningBalance + b.low[key]
 		high := OpeningBalance + b.high[key]
-		balance, _ := strconv.ParseInt(text, 10, 64) // Audit has reported what is no number
+		balance, _ := strconv.ParseInt(text, 10, 64) // Audit has already reported malformed balances
 		if balance < low || balance > high {
 			err = errors.Join(err, fmt.Errorf("%s ends with %q, want %d to %d", key, text, low, high))
 		}

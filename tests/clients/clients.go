@@ -27,8 +27,8 @@ import (
 // Client is one client of a workload. It belongs to one goroutine.
 type Client struct {
 	Rand *rand.Rand
-	// Send executes in through any node, records it in the history, and backs off after a failure. It must be safe
-	// for concurrent use by different clients.
+	// Send executes the operation through any node, records it in the history, and backs off after a failure. It must
+	// be safe for concurrent use by different clients.
 	Send func(ctx context.Context, c *Client, in lincheck.Input) (lincheck.Output, harness.Outcome)
 }
 

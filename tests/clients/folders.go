@@ -17,7 +17,7 @@ import (
 // Folders describes a data set of folders with ten keys each. Neither its keys nor its values compress.
 type Folders struct {
 	Count                 int
-	NameBytes, ValueBytes int // of a key after its folder, and of a value; multiples of 4
+	NameBytes, ValueBytes int // sizes of a key (without its folder) and of a value; multiples of 4
 }
 
 // KeysPerFolder is how many keys Folders.Load writes into each folder.
@@ -75,8 +75,8 @@ func (f Folders) loadRange(n *harness.Node, first, end int) error {
 	return err
 }
 
-// Listers are clients that replace a key in a folder of their own, and then list that folder and another. No request may
-// fail, and each listing must have exactly the folder's keys.
+// Listers runs clients that each own a share of the folders. In each round, a client replaces one key, and then lists
+// that folder and one that it changed earlier. No request may fail, and every listing must be exact.
 type Listers struct {
 	t       harness.T
 	folders Folders
@@ -108,8 +108,8 @@ func (l *Listers) stop() {
 // lister is the state of one client.
 type lister struct {
 	rng     *rand.Rand
-	changed []int            // the folders that it has written to
-	keys    map[int][]string // of these, sorted
+	changed []int            // the folders that this client has written to
+	keys    map[int][]string // the expected keys of each changed folder, sorted
 }
 
 func (l *Listers) run(number int) {
@@ -160,7 +160,7 @@ func (c *lister) round(n *harness.Node, folder int) error {
 	return nil
 }
 
-// AwaitTraffic waits for some more rounds.
+// AwaitTraffic waits until the clients have completed about ten more rounds each.
 func (l *Listers) AwaitTraffic() {
 	l.t.Helper()
 	want := l.rounds.Load() + 10*listers

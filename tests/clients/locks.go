@@ -28,7 +28,8 @@ type Lock struct {
 	violations []string
 }
 
-// update writes to the counter with a fencing token. Being fenced before heldUntil is a violation.
+// update writes to the guarded counter with a fencing token. It records a violation if the token is rejected before
+// heldUntil.
 func (l *Lock) update(token uint64, heldUntil time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

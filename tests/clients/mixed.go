@@ -19,7 +19,7 @@ type MixedWorkload struct {
 	*RegisterWorkload
 	nodes   []*harness.Node
 	stable  harness.Pairs     // these keys never change
-	mirrors []*harness.Mirror // of all registers, and of single ones
+	mirrors []*harness.Mirror // some watch all registers, and others a single one
 	lock    Lock
 }
 
@@ -50,7 +50,7 @@ func StartMixedWorkload(t harness.T, nodes []*harness.Node) *MixedWorkload {
 	return w
 }
 
-// send sends a request to a random member, and records a failure.
+// send sends a request to a random member, and records the error if it fails.
 func (w *MixedWorkload) send(rng *rand.Rand, what string, request func(n *harness.Node) error) {
 	time.Sleep(thinkTime)
 	w.mu.RLock()
@@ -104,7 +104,7 @@ func (w *MixedWorkload) batch(rng *rand.Rand) {
 	}
 }
 
-// useLock acquires the lock and changes what it guards, in a loop.
+// useLock runs one client of the lock workload until the workload stops.
 func (w *MixedWorkload) useLock(rng *rand.Rand) {
 	w.lock.Run(w.stopped, &Client{Rand: rng, Send: func(
 		ctx context.Context, c *Client, in lincheck.Input,
@@ -159,7 +159,7 @@ func StartWatch(t harness.T, mirror *harness.Mirror, nodes ...*harness.Node) {
 	go func() {
 		defer close(done)
 		for i := 0; ctx.Err() == nil; i++ {
-			_ = mirror.Follow(ctx, nodes[i%len(nodes)].Client) // it breaks when the node is killed
+			_ = mirror.Follow(ctx, nodes[i%len(nodes)].Client) // fails when the node is killed
 		}
 	}()
 }

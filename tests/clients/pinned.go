@@ -11,8 +11,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// StartPinned starts two clients for each node, which read and write registers at its address whether it is up or not.
-// So requests may fail. verify stops the clients, and checks that their history is linearizable.
+// StartPinned starts two register clients for each node. They keep using their node even while it is down, so requests
+// may fail. The returned function stops the clients and checks that the history is linearizable.
 func StartPinned(t harness.T, nodes []*harness.Node) (verify func()) {
 	t.Helper()
 	history := lincheck.NewHistory()
@@ -45,13 +45,13 @@ func StartPinned(t harness.T, nodes []*harness.Node) (verify func()) {
 	t.Cleanup(stop)
 	return func() {
 		t.Helper()
-		awaitOutcomes(t, history, 200) // so that the history shows what the last fault has left
+		awaitOutcomes(t, history, 200) // so that the history covers the state after the last fault
 		stop()
 		harness.CheckHistory(t, history)
 	}
 }
 
-// awaitOutcomes waits for that many more operations with a known outcome.
+// awaitOutcomes waits until the history has gained the given number of operations with a known outcome.
 func awaitOutcomes(t harness.T, history *lincheck.History, more int) {
 	t.Helper()
 	known := func() int {

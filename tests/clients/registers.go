@@ -92,8 +92,8 @@ func (w *RegisterWorkload) fail(what string, through *harness.Node, err error) {
 
 const registerKeys = 12
 
-// thinkTime is a client's pause between two requests. Without one, a test would take all CPU for as long as it waits
-// for a node. The soak does that.
+// thinkTime is a client's pause between requests. It keeps the clients from using all the CPU while a test waits for a
+// node. Soak runs have no pause.
 var thinkTime = soak.Size(5*time.Millisecond, 0)
 
 // AwaitTraffic waits until the clients have completed another round of operations, including a write.

@@ -36,12 +36,13 @@ func (w *Waits) Run(ctx context.Context, c *Client) {
 
 // round starts waiters on a key, and then creates it, deletes it, lets it expire or overwrites it.
 func (w *Waits) round(ctx context.Context, c *Client, key string) {
-	// The long poll outlasts the deadline. Otherwise a forgotten waiter would see the change when its poll times out.
+	// The long poll must outlast NotifyTimeout. Otherwise a waiter that the node forgot would still see the change in
+	// time, when its poll times out.
 	wait := lincheck.Input{Kind: lincheck.Read, Key: key, Wait: 2 * w.NotifyTimeout}
 	change := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "changed"}
 	first := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "first"}
 
-	const create, remove, expire = 0, 1, 2 // 3 overwrites
+	const create, remove, expire = 0, 1, 2 // kind 3 overwrites the key
 	kind := c.Rand.IntN(4)
 	switch kind {
 	case remove:

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Writers are clients that each count up in a key of their own, through all nodes in turn.
+// Writers runs clients that each write increasing numbers to their own key, through all nodes in turn.
 type Writers struct {
 	all     [6]writer
 	stopped atomic.Bool
@@ -18,14 +18,14 @@ type Writers struct {
 	running sync.WaitGroup
 }
 
-// writer is one of them. Its fields belong to its goroutine until Stop returns.
+// writer is the state of one client. Only its goroutine may access the fields until Stop returns.
 type writer struct {
 	key          string
 	acknowledged int // the last number that was acknowledged
 	attempted    int // the last number that was sent, whatever the outcome
 }
 
-// StartWriters starts the clients. Each round has keys of its own.
+// StartWriters starts the clients. Different values of round use different keys.
 func StartWriters(nodes []*harness.Node, round int) *Writers {
 	w := new(Writers)
 	clients := make([]*harness.Client, len(nodes))
@@ -49,7 +49,7 @@ func StartWriters(nodes []*harness.Node, round int) *Writers {
 	return w
 }
 
-// AwaitAcknowledged waits for that many more acknowledged writes.
+// AwaitAcknowledged waits until the given number of additional writes have been acknowledged.
 func (w *Writers) AwaitAcknowledged(t harness.T, more int64) {
 	t.Helper()
 	want := w.acks.Load() + more
@@ -77,7 +77,7 @@ func (w *Writers) Verify(t harness.T, nodes []*harness.Node) harness.Pairs {
 		value, found, err := nodes[i%len(nodes)].Get(one.key)
 		harness.Must(t, err)
 		if !found && one.acknowledged == 0 {
-			continue // the other clients were quicker
+			continue // this client never completed a write
 		}
 
 		got, err := strconv.Atoi(value)

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Cloud gives any servers on this machine the latencies of a network and of remote disks. It is for benchmarks.
+// Cloud adds network and remote-disk latency to servers that run on this machine, for benchmarks.
 type Cloud struct {
 	t         harness.T
 	roundTrip time.Duration
@@ -16,10 +16,10 @@ type Cloud struct {
 	disk      *Disk
 }
 
-// NewCloud returns a Cloud that adds these delays until the end of the test. Its disk has the files below dir.
+// NewCloud returns a Cloud that adds the given delays until the test ends. The fsync delay applies to files below dir.
 func NewCloud(t harness.T, dir string, roundTrip, fsync time.Duration) *Cloud {
 	t.Helper()
-	// To intercept reads and writes too would slow down only the programs that use pread and pwrite.
+	// Intercept only syncs. Intercepting pread and pwrite too would unfairly slow down the programs that use them.
 	c := &Cloud{t: t, roundTrip: roundTrip, net: NewNetwork(), disk: newDiskFor(t, dir, DiskSync)}
 	c.net.Opaque = true
 	t.Cleanup(c.net.Close)
@@ -27,17 +27,18 @@ func NewCloud(t harness.T, dir string, roundTrip, fsync time.Duration) *Cloud {
 	return c
 }
 
-// StartProcess is a harness.Starter for a process whose fsyncs are delayed, like those of its children.
+// StartProcess is a harness.Starter that delays the fsyncs of the new process and its children.
 func (c *Cloud) StartProcess(line, env []string, log *os.File) (*harness.Process, error) {
 	return c.disk.StartProcess(line, env, log)
 }
 
-// Proxy returns an address that is one round trip away from target. The caller's side must be the first to send.
+// Proxy starts a proxy that adds the round-trip delay to connections to target, and returns its address. It works only
+// for protocols in which the client sends first.
 func (c *Cloud) Proxy(target string) string {
 	c.t.Helper()
 	p := c.net.NewProxy(target, fmt.Sprint("localhost:", harness.FreePort(c.t)))
 
-	// No proxy is told its server's process, so the servers count as Outsiders too.
+	// SetPID is never called on these proxies, so connections between servers also count as coming from Outsiders.
 	c.net.Set(Rule{Delay: c.roundTrip / 2}, Route{Outsiders, p.Name}, Route{p.Name, Outsiders})
 	harness.Must(c.t, p.Serve(target))
 	return p.Address

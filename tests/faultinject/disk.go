@@ -14,8 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// DiskOps is a set of the kinds of system calls that wait for a disk. A plain write is not among them, because it only
-// fills the page cache.
+// DiskOps is a bit set of the kinds of system call that wait for a disk. It omits write(2), which only fills the page
+// cache.
 type DiskOps uint8
 
 // The kinds of system call that a DiskRule can select.
@@ -27,7 +27,7 @@ const (
 	allDiskOps = DiskRead | DiskWrite | DiskSync
 )
 
-// diskCall is a system call that waits for its verdict.
+// diskCall is an intercepted system call, blocked until Disk.admit returns.
 type diskCall struct {
 	op     DiskOps
 	thread uint32
@@ -40,25 +40,25 @@ func (c diskCall) isBelow(dir string) bool {
 	return err == nil && strings.HasPrefix(path, dir+"/")
 }
 
-// DiskRule says what happens to some kinds of calls. The zero value lets everything pass.
+// DiskRule describes the fault to inject into the system calls in Ops. The zero value injects nothing.
 type DiskRule struct {
 	Ops   DiskOps
-	Fail  bool // with EIO
-	Hang  bool // until the rule is replaced
+	Fail  bool // return EIO
+	Hang  bool // block until the rule is replaced
 	Delay time.Duration
 }
 
-// SyncDelay returns the rule of a disk whose every fsync takes that much longer.
+// SyncDelay returns a rule that adds delay to every fsync and fdatasync.
 func SyncDelay(delay time.Duration) DiskRule { return DiskRule{Ops: DiskSync, Delay: delay} }
 
 // Disk injects faults into the file I/O of the processes that it starts. It acts on their system calls, so it works on
 // any program, and needs neither root nor a mount.
 type Disk struct {
-	// dir has the files that are on the disk. Others must be spared: Go's runtime reads its cgroup's CPU limit, and the
-	// whole process would stop if that hung.
+	// dir limits faults to the files below it. Other files must keep working: the Go runtime reads its cgroup's CPU
+	// limit, and the whole process would stop if that read hung.
 	dir      string
-	onThread chan func()  // runs on the thread whose children are intercepted
-	hits     atomic.Int64 // calls to which a rule has applied
+	onThread chan func()  // functions to run on the thread that has the seccomp filter
+	hits     atomic.Int64 // number of calls that a rule has affected
 
 	mu      sync.Mutex // guards the following
 	rule    DiskRule
@@ -68,7 +68,7 @@ type Disk struct {
 // NewDisk returns a healthy disk for the files in dir. Its processes are killed at the end of the test.
 func NewDisk(t harness.T, dir string) *Disk { return newDiskFor(t, dir, allDiskOps) }
 
-// newDiskFor is NewDisk for rules on some kinds of calls. The others are not intercepted, and so cost nothing more.
+// newDiskFor is like NewDisk, but intercepts only the system calls in ops, so other calls have no overhead.
 func newDiskFor(t harness.T, dir string, ops DiskOps) *Disk {
 	t.Helper()
 	dir, err := filepath.Abs(dir)
@@ -95,7 +95,7 @@ func openDisk(dir string, ops DiskOps) (*Disk, error) {
 	d := &Disk{dir: dir, onThread: make(chan func()), changed: make(chan struct{})}
 	intercepted := make(chan error)
 	go func() {
-		// The interception cannot be undone, so the thread stays locked, and ends with this goroutine.
+		// A seccomp filter cannot be removed, so never unlock the thread. It exits with this goroutine.
 		runtime.LockOSThread()
 		err := interceptDiskCalls(ops, d.admit)
 		intercepted <- err
@@ -140,7 +140,8 @@ func (d *Disk) Heal() { d.Set(DiskRule{}) }
 // Hits returns the number of system calls that rules have affected so far.
 func (d *Disk) Hits() int64 { return d.hits.Load() }
 
-// admit holds a call up for as long as the rule says. It returns the call's error, or 0 to let the kernel execute it.
+// admit applies the current rule to c, blocking if necessary. It returns the error to inject, or 0 to let the kernel
+// execute the call.
 func (d *Disk) admit(c diskCall) syscall.Errno {
 	d.mu.Lock()
 	r := d.rule

@@ -22,7 +22,7 @@ type seccompRequest struct {
 	id     uint64
 	thread uint32
 	_      uint32   // flags
-	number uint32   // of the system call
+	number uint32   // system call number
 	_      [12]byte // architecture and instruction pointer
 	args   [6]uint64
 }
@@ -35,8 +35,8 @@ type seccompResponse struct {
 	flags uint32
 }
 
-// interceptDiskCalls makes these disk calls of the current thread, and of the processes that it starts, wait for admit.
-// Other threads are not affected. It needs Linux 5.8.
+// interceptDiskCalls installs a seccomp filter that blocks each system call in ops until admit returns. The filter
+// applies only to the current thread and the processes that it starts. It needs Linux 5.8 or later.
 func interceptDiskCalls(ops DiskOps, admit func(diskCall) syscall.Errno) error {
 	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // loads the call's number
 	for number, op := range diskCalls {
@@ -78,7 +78,8 @@ func serveDiskCalls(listener uintptr, admit func(diskCall) syscall.Errno) {
 			return
 		}
 
-		// Both ioctls fail if a signal has interrupted the call. A caller that survives the signal calls again.
+		// Both ioctls fail if a signal has interrupted the system call. If the process survives the signal, it retries
+		// the call.
 		var request seccompRequest
 		if ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&request)) != 0 {
 			continue

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// Route is one direction between two nodes, by name.
+// Route identifies the traffic from one named node to another, in that direction only.
 type Route struct{ From, To string }
 
-// Outsiders stands in a route for all callers that are not nodes.
+// Outsiders is the name that a Route uses for every caller that is not a node, such as a client.
 const Outsiders = ""
 
 // RoutesBetween returns the routes between two groups of nodes, in both directions.
@@ -35,7 +35,7 @@ type Rule struct {
 	// DropLarge is an MTU black hole, as in a tunnel where path MTU discovery fails. A packet above pathMTU is lost
 	// on every retransmission, so nothing that follows it on the same connection arrives either.
 	DropLarge bool
-	// HoldClose delivers data, but not the end of a connection. So a node executes a request whose sender has gone.
+	// HoldClose delivers data but withholds EOF, so a node executes a request even though its sender has disconnected.
 	HoldClose bool
 	Filter    ConnFilter
 }
@@ -59,8 +59,8 @@ func (r Rule) appliesTo(kind string) bool {
 // A connection between nodes starts with an HTTP request, whose Dht-Hello header names the caller and the kind of
 // connection in JSON. That is all that a proxy needs of the protocol to apply rules by pair, direction and kind.
 type Network struct {
-	// Opaque is for connections without a readable header, as under TLS. The proxies then ask the kernel which process
-	// has called, and cannot tell the kinds apart.
+	// Opaque must be set before use if the proxies cannot read the Dht-Hello header, as with TLS. They then identify
+	// the caller by asking the kernel which process owns the socket, and cannot tell Raft connections from others.
 	Opaque bool
 
 	mu      sync.Mutex // guards the following
@@ -68,7 +68,7 @@ type Network struct {
 	changed chan struct{}     // closed and replaced when rules change
 	names   map[string]string // node names by advertised address
 	proxies []*Proxy
-	links   map[*link]struct{} // nil after close
+	links   map[*link]struct{} // open connections; nil after Close
 
 	running sync.WaitGroup
 }
@@ -166,7 +166,7 @@ func (n *Network) NewProxy(name, address string) *Proxy {
 	return p
 }
 
-// callerOf returns the advertised address of the node whose process has opened a connection, or "" if it is no node.
+// callerOf returns the advertised address of the node that opened the connection, or "" if the caller is not a node.
 func (n *Network) callerOf(in net.Conn) (string, error) {
 	socket, err := remoteSocket(in)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// CountBytes returns how many bytes pass the proxies until ctx is done. It polls the kernel's counters, so it misses the
-// last moments of a connection that closes.
+// CountBytes counts the bytes that pass through the proxies until ctx is done. It polls the kernel's counters, so it
+// misses the bytes that a connection carries between the last poll and its close.
 func (n *Network) CountBytes(ctx context.Context) (betweenNodes, withClients uint64) {
 	const pollInterval = 250 * time.Millisecond
 
@@ -43,7 +43,7 @@ func (n *Network) bytesOfLinks() map[*link]uint64 {
 	for _, l := range links {
 		socket, err := l.in.(*net.TCPConn).SyscallConn()
 		if err != nil {
-			continue // it has just been closed
+			continue // the link has just been closed
 		}
 		socket.Control(func(fd uintptr) {
 			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {

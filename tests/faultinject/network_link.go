@@ -17,7 +17,7 @@ type link struct {
 	in, out net.Conn // in is the caller's side
 
 	once   sync.Once
-	closed chan struct{} // closed by close
+	closed chan struct{}
 }
 
 // chunk is the result of one read, waiting for delivery.
@@ -48,7 +48,7 @@ func (l *link) forward(head []byte) {
 	wg.Wait()
 }
 
-// receive queues what one side sends, until it closes.
+// receive reads from src and queues the chunks for delivery, until src or the link is closed.
 func (l *link) receive(src net.Conn, to chan<- chunk) {
 	buf := make([]byte, 32<<10)
 	for {

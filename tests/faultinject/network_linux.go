@@ -59,7 +59,7 @@ func remoteSocket(in net.Conn) (inode uint32, err error) {
 		return 0, err
 	}
 
-	// An error message quotes the query, so it is no shorter than a reply.
+	// A netlink error message includes the query, so it is long enough to be read as a socketReply.
 	var reply socketReply
 	if err := binary.Read(kernel, binary.NativeEndian, &reply); err != nil {
 		return 0, err
@@ -74,7 +74,7 @@ func remoteSocket(in net.Conn) (inode uint32, err error) {
 func hasOpen(pid int, inode uint32) bool {
 	dir := fmt.Sprintf("/proc/%d/fd", pid)
 	socket := fmt.Sprintf("socket:[%d]", inode)
-	files, _ := os.ReadDir(dir) // a process that has exited has none
+	files, _ := os.ReadDir(dir) // an exited process has no open files
 	return slices.ContainsFunc(files, func(file os.DirEntry) bool {
 		name, err := os.Readlink(filepath.Join(dir, file.Name()))
 		return err == nil && name == socket

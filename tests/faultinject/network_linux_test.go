@@ -12,7 +12,7 @@ func TestOpaqueNetworkKnowsCallersByTheirProcess(t *testing.T) {
 	a := startProxy(t, n, "a")
 	b := startProxy(t, n, "b")
 
-	// The header says both times that a is calling.
+	// Both connections claim to come from node a. An opaque network must ignore that header.
 	fromOutsider := dialAsPeer(t, b, a, "raft")
 	if echoed, err := ping(t, fromOutsider, echoTimeout); !echoed {
 		t.Fatalf("no echo: %v", err)

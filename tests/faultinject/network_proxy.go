@@ -17,8 +17,8 @@ import (
 type Proxy struct {
 	network *Network
 	Name    string
-	Address string       // that the node advertises
-	pid     atomic.Int64 // of the node's last start
+	Address string       // the proxy's listen address, which the node advertises
+	pid     atomic.Int64 // the node's latest process ID; 0 if unknown
 
 	mu sync.Mutex // guards ln
 	ln net.Listener
@@ -87,8 +87,8 @@ func (p *Proxy) forward(in net.Conn, target string) {
 // identify finds out the caller and the kind of a new link. It returns the bytes that it has consumed.
 func (l *link) identify() (head []byte, err error) {
 	if l.network.Opaque {
-		// The search for the caller is spared for clients. They connect by the hundred when their calls time out, and it
-		// would take the CPU that the cluster needs to recover.
+		// Skip the expensive process lookup for clients. They open hundreds of connections when their calls time out,
+		// and the lookups would use up the CPU that the cluster needs to recover.
 		head, err = readFirstPacket(l.in)
 		if err == nil && !isTLSOfClient(head) {
 			l.caller, err = l.network.callerOf(l.in)
@@ -99,7 +99,7 @@ func (l *link) identify() (head []byte, err error) {
 	head, r, err := readRequest(l.in)
 	const sharedPreface = "\x00dht-merge\r\n"
 	if bytes.HasPrefix(head, []byte(sharedPreface)) {
-		return head, nil // a Go client's shared connection is not HTTP
+		return head, nil // a client's multiplexed connection, which is not HTTP
 	}
 	if err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func readFirstPacket(in net.Conn) ([]byte, error) {
 	return packet[:n], err
 }
 
-// isTLSOfClient reports whether a packet is a ClientHello without the ALPN protocol of nodes.
+// isTLSOfClient reports whether packet is a TLS ClientHello from a client. Nodes are recognized by their ALPN protocol.
 func isTLSOfClient(packet []byte) bool {
 	const (
 		handshakeRecord = 22

@@ -47,7 +47,7 @@ func startEchoNode(t *testing.T) string {
 	return ln.Addr().String()
 }
 
-// dialAsPeer connects to p with the handshake of the node behind from.
+// dialAsPeer connects to p, and identifies itself as the node whose proxy is from.
 func dialAsPeer(t *testing.T, p *Proxy, from *Proxy, kind string) net.Conn {
 	t.Helper()
 	nc, err := net.Dial("tcp", p.Address)

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sleepExactly is time.Sleep by a timer of the kernel. An idle Go program waits in whole milliseconds, which would
-// double a delay of half of one.
+// sleepExactly is like time.Sleep, but uses a timerfd for precision. An idle Go runtime sleeps in whole milliseconds,
+// which would double a delay of 0.5 ms.
 func sleepExactly(d time.Duration) {
 	if d <= 0 {
 		return // a timer that is set to zero never fires

@@ -26,7 +26,7 @@ import (
 
 // Format is a Go type with its codec. Encode and Decode take a pointer to a Type.
 type Format struct {
-	Name   string // of its samples
+	Name   string // the label of the format's samples in the golden files
 	Type   reflect.Type
 	Encode func(v any) ([]byte, error)
 	Decode func(b []byte, v any) error
@@ -55,7 +55,7 @@ func Check(t *testing.T, formats ...Format) {
 }
 
 func (f Format) check(t *testing.T, samples [][]byte) {
-	// A filled value has every field, so it lists those that the samples must set.
+	// Use a value with every field set to enumerate the fields that the samples must cover.
 	full := filled(f.Type)
 	unpinned := make(map[string]bool)
 	visitSetFields(reflect.ValueOf(full), "", func(path string, field reflect.StructField) {
@@ -91,8 +91,8 @@ func (f Format) encode(t *testing.T, v any) []byte {
 	return b
 }
 
-// visitSetFields calls visit for each field below v that encoding/json encodes and that is not zero. A path reads
-// like .Map.Peers.Zone. An embedded struct without a tag is no field of its own, as in JSON.
+// visitSetFields recursively calls visit for each nonzero field of v that encoding/json encodes. Paths look like
+// .Map.Peers.Zone. As in JSON, an embedded struct without a tag is flattened into its parent.
 func visitSetFields(v reflect.Value, path string, visit func(path string, field reflect.StructField)) {
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -114,14 +114,14 @@ func visitSetFields(v reflect.Value, path string, visit func(path string, field 
 	}
 }
 
-// isExtension reports whether got is the sample with further object members, which an older release ignores. That
-// happens when a type has gained a field without omitempty.
+// isExtension reports whether got equals sample apart from additional JSON fields, which older releases ignore. This
+// happens when a type gains a field without omitempty.
 func isExtension(got, sample []byte) bool {
 	var a, b any
 	return len(got) > len(sample) && json.Unmarshal(got, &a) == nil && json.Unmarshal(sample, &b) == nil && contains(a, b)
 }
 
-// contains reports whether the JSON value a has all that b has.
+// contains reports whether the JSON value a equals b, ignoring object fields that only a has.
 func contains(a, b any) bool {
 	switch b := b.(type) {
 	case map[string]any:
@@ -168,7 +168,7 @@ func readSamples(t *testing.T) map[string][][]byte {
 	return samples
 }
 
-// formatSample returns encoded bytes as a golden file has them.
+// formatSample formats encoded bytes for a golden file: the envelope in hex, followed by the JSON.
 func formatSample(b []byte) string {
 	start := 0
 	for start < len(b) && (b[start] != '{' || !json.Valid(b[start:])) {

@@ -15,8 +15,8 @@ import (
 // AtomicPath is where transactions are sent.
 const AtomicPath = "/db?atomic"
 
-// Transact sends a transaction once, to a node that must be in the cluster with this ID, and sets its Status and
-// Results. The error is nil only with Done.
+// Transact sends t once and sets its Status and Results. The node rejects the request unless its cluster has the given
+// ID. The error is nil only if the outcome is Done.
 func (c *Client) Transact(cluster string, t *lincheck.Txn) (Outcome, error) {
 	send := c.sendAtomic
 	if t.Plain {
@@ -38,7 +38,8 @@ func (c *Client) Transact(cluster string, t *lincheck.Txn) (Outcome, error) {
 	return outcome, err
 }
 
-// OutcomeOf classifies the result of a request with DHT-Cluster, whose condition may fail.
+// OutcomeOf classifies the result of a request. A failed condition (412) counts as Done, and a DHT-Cluster mismatch
+// (421) as Failed.
 func OutcomeOf(resp Response, err error) Outcome {
 	var network *net.OpError
 	switch {
@@ -82,7 +83,7 @@ func (c *Client) sendAtomic(ops []lincheck.Op, headers ...string) (Response, []l
 	return resp, results, err
 }
 
-// conditionOf returns the header, or the member of a line, which requires that a key still has a value.
+// conditionOf returns the condition that a key still equals v, for use as an HTTP header or a JSON field.
 func conditionOf(v *lincheck.Value) (name, value string) {
 	if v.Tag == "" {
 		return "if-none-match", "*"
@@ -90,7 +91,7 @@ func conditionOf(v *lincheck.Value) (name, value string) {
 	return "if-match", v.Tag
 }
 
-// AtomicBody returns the lines of a transaction.
+// AtomicBody encodes a transaction as an NDJSON request body.
 func AtomicBody(ops []lincheck.Op) []byte {
 	var body bytes.Buffer
 	for _, op := range ops {
@@ -108,12 +109,12 @@ func AtomicBody(ops []lincheck.Op) []byte {
 		case lincheck.Add:
 			line["op"], line["by"], line["min"] = "add", op.By, 0
 		}
-		_ = json.NewEncoder(&body).Encode(line) // strings and numbers, to memory
+		_ = json.NewEncoder(&body).Encode(line) // cannot fail for strings and numbers
 	}
 	return body.Bytes()
 }
 
-// AtomicResults parses the response to a committed transaction of count lines. Its error is a CorruptError.
+// AtomicResults parses the response to a committed transaction with count operations. Any error is a CorruptError.
 func AtomicResults(body string, count int) ([]lincheck.Value, error) {
 	var results []lincheck.Value
 	for text := range strings.Lines(body) {

@@ -41,7 +41,7 @@ func BackupContext(ctx context.Context, address, dir string, args ...string) ([]
 	if err != nil {
 		return nil, err
 	}
-	defer context.AfterFunc(ctx, func() { _ = p.signal(os.Interrupt) })() // otherwise the timeout ends it
+	defer context.AfterFunc(ctx, func() { _ = p.signal(os.Interrupt) })() // backupTimeout applies if this fails
 
 	if !p.waitFor(backupTimeout) {
 		p.Kill()
@@ -68,7 +68,7 @@ func readBackup(name string) ([]Record, error) {
 	}
 	defer z.Close()
 
-	var all, latest []Record // latest holds the current partition
+	var all, latest []Record // latest holds the current partition's records
 	partition := -1
 	for in := bufio.NewReader(z); ; {
 		line, err := in.ReadBytes('\n')

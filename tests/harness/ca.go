@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// CA is a certificate authority for tests. It keeps NAME.crt and NAME.key in Dir; its own are named "ca".
+// CA is a certificate authority for tests. It stores each certificate as NAME.crt and NAME.key in Dir. The root
+// certificate is named "ca".
 type CA struct {
 	Dir  string
 	t    T

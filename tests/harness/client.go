@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// requestTimeout exceeds every documented response time, so a request that reaches it hangs.
+	// requestTimeout exceeds every documented response time, so a timeout means that the request hung.
 	requestTimeout = 35 * time.Second
 	// changeTimeout bounds a join or a leave, which move data.
 	changeTimeout = 90 * time.Second
@@ -24,7 +24,7 @@ const (
 // Client is an HTTP client for one address, with its own connection pool. It follows no redirects, since the API
 // has none.
 type Client struct {
-	Token     string // sent with each request; "": none
+	Token     string // bearer token for each request, if not empty
 	address   string // host:port
 	http      *http.Client
 	transport *http.Transport
@@ -237,7 +237,7 @@ func (c *Client) lines(path string) ([]string, error) {
 	return strings.Split(body, "\r\n"), nil
 }
 
-// Peers returns the names that the node lists, in its order.
+// Peers returns the names from GET /dht/peers, in response order.
 func (c *Client) Peers() ([]string, error) { return c.lines("/dht/peers") }
 
 // Join makes the node join a cluster through the contacts (name:host:port), which it tries in order.

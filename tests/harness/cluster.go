@@ -81,7 +81,7 @@ func Settled(nodes []*Node) (*Ring, error) {
 
 		if first == nil {
 			first = ring
-			if first.Unsettled() != nil { // querying the others would only take CPU from them
+			if first.Unsettled() != nil { // don't load the other nodes with needless requests
 				return nil, first.Unsettled()
 			}
 		}
@@ -160,7 +160,7 @@ func PrimaryOf(t T, key string, nodes []*Node) int {
 	return slices.IndexFunc(nodes, func(n *Node) bool { return n.Name == place.Primary.Name })
 }
 
-// Addresses returns where clients reach these nodes.
+// Addresses returns each node's host:port for clients.
 func Addresses(nodes []*Node) (all []string) {
 	for _, n := range nodes {
 		all = append(all, n.Address())

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// CheckReplicasAgree waits until the nodes have compared all their partitions anew, and fails if they have ever found a
-// difference. They need DHT_TEST_COMPARE, or it takes a day.
+// CheckReplicasAgree waits until the nodes have compared the replicas of all their partitions again, and returns an
+// error if they have ever found a difference. Start the nodes with DHT_TEST_COMPARE, because a comparison otherwise
+// takes a day.
 func CheckReplicasAgree(timeout time.Duration, nodes ...*Node) error {
 	start := time.Now()
 	for _, n := range nodes {
@@ -41,7 +42,7 @@ func (n *Node) checkComparedSince(start time.Time) error {
 	return fmt.Errorf("%s has not compared all its partitions since %v: %+v", n.Name, start, status.Nodes)
 }
 
-// CheckNoDifferenceLogged fails if the node has ever found replicas that differ.
+// CheckNoDifferenceLogged returns an error if the node has ever logged that replicas differ.
 func (n *Node) CheckNoDifferenceLogged() error {
 	for line := range strings.Lines(n.Log()) {
 		if strings.Contains(line, "replicas differ") {

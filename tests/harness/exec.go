@@ -11,7 +11,7 @@ import (
 
 // Result is the exit status and output of a command.
 type Result struct {
-	Exit           int // exit status; -1: it was killed
+	Exit           int // exit status; -1 if killed by a signal
 	Stdout, Stderr string
 }
 

@@ -10,13 +10,13 @@
 //	status.go, ring.go     a node's metrics, Raft state and partition map
 //	pairs.go               load keys and verify them
 //	send.go, batch.go      operations on registers, and their outcomes
-//	history.go             record those for the linearizability checker, partition/lincheck
+//	history.go             record operations for the linearizability checker, partition/lincheck
 //	listing.go, backup.go  read all keys
 //	mirror.go              a client-side cache that is maintained by watches
 //	ports.go, server.go    ports that no other test gets; fake servers on them
 //	proxy.go               a reverse proxy between clients and nodes
 //	ca.go, tokens.go       certificates and tokens
-//	repository.go          the files of the repository; markdown.go reads its pages
+//	repository.go          find files in the repository; markdown.go parses the manual
 //	poll.go                wait for a condition
 //	need.go                skip a test that lacks a program or a permission
 //

@@ -7,8 +7,8 @@ import (
 	"pipelinedht/partition/lincheck"
 )
 
-// Send executes an operation for the numbered client and records it in h, unless it certainly had no effect. Every
-// third client sends batches of one line, so that the batch endpoint is checked too.
+// Send executes an operation for the given client ID and records it in h, unless it certainly had no effect. Every
+// third client sends single-operation batches, so that the batch endpoint is checked too.
 func Send(h *lincheck.History, client int, to *Client, in lincheck.Input) (Reply, Outcome, error) {
 	return SendContext(context.Background(), h, client, to, in)
 }
@@ -19,7 +19,7 @@ type Recorder interface {
 	Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration)
 }
 
-// SendContext is Send for a client that disconnects when ctx is done.
+// SendContext is like Send, but disconnects when ctx is done. Operations sent as a batch ignore ctx.
 func SendContext(
 	ctx context.Context, h Recorder, client int, to *Client, in lincheck.Input,
 ) (reply Reply, outcome Outcome, err error) {

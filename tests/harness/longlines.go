@@ -16,7 +16,7 @@ func WriteLongLine(w io.Writer, start string) {
 	}
 }
 
-// ServeLongLines starts a fake node that responds to every request for keys with such a line.
+// ServeLongLines starts a fake node that responds to every request for keys with a 1 GiB line, and returns its address.
 func ServeLongLines(t T) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)

@@ -13,7 +13,7 @@ type MarkdownPage struct {
 	Blocks []CodeBlock
 }
 
-// CodeBlock is a fenced block of a page.
+// CodeBlock is a fenced code block in a Markdown file.
 type CodeBlock struct{ Language, Text string }
 
 var fencedBlock = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```\n")
@@ -30,7 +30,7 @@ func ReadPage(t T, name string) MarkdownPage {
 	return p
 }
 
-// MarkdownFiles returns the paths of all pages.
+// MarkdownFiles returns the paths of all Markdown files in the repository.
 func MarkdownFiles(t T) []string {
 	t.Helper()
 	return slices.DeleteFunc(RepositoryFiles(t), func(name string) bool { return path.Ext(name) != ".md" })

@@ -29,7 +29,7 @@ type Mirror struct {
 	mu         sync.Mutex // guards the following
 	keys       map[string]mirrorEntry
 	events     int
-	changes    int // the events that are a put or a delete
+	changes    int // number of put and delete events
 	resets     int
 	violations []string
 }
@@ -38,7 +38,7 @@ type mirrorEntry struct {
 	Record
 	partition int
 	stale     bool // not sent again since the last reset; removed at the next "synced"
-	deleted   bool // ETag is that of the last value
+	deleted   bool // if set, ETag belongs to the deleted value
 }
 
 // NewMirror returns an empty mirror.
@@ -103,7 +103,7 @@ func (m *Mirror) clearStale() {
 type event struct {
 	Record
 	Event     string
-	Partition *int // nil: all
+	Partition *int // nil for all partitions
 	ID        string
 }
 

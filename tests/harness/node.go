@@ -28,31 +28,31 @@ const (
 // Spec describes how to start a node.
 type Spec struct {
 	Name      string
-	Dir       string   // for its log and data; "": a new one from Dir
-	Durable   bool     // with a data directory
-	Host      string   // to listen on; "": localhost
-	Prefix    []string // a wrapper command that runs the binary, such as unshare; nil: none
-	Output    *os.File // for stdout and stderr; nil: its log
-	Advertise string   // host:port at which other nodes reach it; "": its own
-	Token     string   // sent by its Client; "": none
-	Program   string   // a binary from Build; "": the one under test
-	Env       []string // added to the test's environment, from which DHT_… is removed
-	Args      []string // added to the flags that follow from the other fields
+	Dir       string   // directory for the log and data; "" creates a temporary one
+	Durable   bool     // give the node a data directory
+	Host      string   // listen address; "" means localhost
+	Prefix    []string // optional wrapper command that runs the binary, such as unshare
+	Output    *os.File // receives stdout and stderr; nil means the node's log file
+	Advertise string   // host:port that other nodes dial; "" means the listen address
+	Token     string   // optional bearer token for Node.Client
+	Program   string   // a binary from Build; "" for the binary under test
+	Env       []string // added to the test's environment, after DHT_* and GOGC are removed
+	Args      []string // extra flags for dht serve
 
-	Dial  Dial    // of its Client, as for TLS; nil: plain TCP
-	Start Starter // nil: StartProcess
+	Dial  Dial    // dialer for Node.Client, for example with TLS; nil means plain TCP
+	Start Starter // nil means StartProcess
 }
 
 // Starter starts a command line, like StartProcess.
 type Starter func(line, env []string, log *os.File) (*Process, error)
 
-// Node is one node, running or not. Its Client talks to the address of its last start.
+// Node is a running or stopped node. Its Client uses the address at which the node was last started.
 type Node struct {
 	*Client
 	Name        string
 	Port        int
-	DataDir     string        // "": in memory
-	StartupTime time.Duration // from the last start until it served GET /
+	DataDir     string        // "" for an in-memory node
+	StartupTime time.Duration // how long the last WaitReady took
 
 	t       T
 	spec    Spec
@@ -166,8 +166,8 @@ func (n *Node) Launch(port int, extraArgs ...string) {
 	n.process = p
 }
 
-// pointClientAt prepares the Client for a new process. At the same port it changes no field, because other goroutines
-// may send requests throughout a restart.
+// pointClientAt prepares the Client for a new process on port. If the port is unchanged it modifies no fields, because
+// other goroutines may send requests during a restart.
 func (n *Node) pointClientAt(port int) {
 	if n.Client != nil {
 		n.Client.Close()
@@ -234,7 +234,7 @@ func (n *Node) Freeze() error {
 // Thaw resumes a frozen node.
 func (n *Node) Thaw() error { return n.signal(syscall.SIGCONT) }
 
-// signal signals the node's process. It is no error if the process has exited.
+// signal sends sig to the node's process. It returns nil if the process has already exited.
 func (n *Node) signal(sig syscall.Signal) error {
 	if err := n.process.signal(sig); err != nil {
 		return fmt.Errorf("%v to %s: %w", sig, n.Name, err)
@@ -348,7 +348,7 @@ func (n *Node) cleanup() {
 	}
 
 	if n.t.Failed() {
-		beforeDump, _, _ := strings.Cut(log, "SIGQUIT: quit") // the goroutines come after it
+		beforeDump, _, _ := strings.Cut(log, "SIGQUIT: quit") // omit the goroutine dump
 		lines := strings.Split(strings.TrimRight(beforeDump, "\n"), "\n")
 		n.t.Logf("end of the log of %s:\n%s", n.Name, strings.Join(lines[max(0, len(lines)-logTailLines):], "\n"))
 	}

@@ -15,7 +15,7 @@ const (
 	maxShownKeys = 10
 )
 
-// Pairs is what a cluster should hold: values by key.
+// Pairs maps keys to the values that a cluster is expected to hold.
 type Pairs map[string]string
 
 // NumberedPairs returns pairs whose keys begin with prefix.
@@ -142,7 +142,7 @@ func VerifyListed(t T, want []string, nodes ...*Node) {
 	}
 }
 
-// ClearKeys deletes all keys of a node, for a test that shares it.
+// ClearKeys deletes all of a node's keys, so that another test can reuse the node.
 func ClearKeys(t T, n *Node) {
 	t.Helper()
 	keys, err := n.Keys()
@@ -152,8 +152,8 @@ func ClearKeys(t T, n *Node) {
 	}
 }
 
-// LoadLongKeys writes keys of 4 kB. Choose their number so that a listing is several times larger than what the
-// node and the kernel can buffer of an unread response.
+// LoadLongKeys writes the given number of 4 kB keys. Choose enough that a listing is several times larger than the
+// node's and the kernel's buffers.
 func LoadLongKeys(t T, n *Node, keys int) {
 	t.Helper()
 	var lines bytes.Buffer

@@ -7,20 +7,20 @@ import (
 	"sync"
 )
 
-// Ports are below the kernel's ephemeral range (32768 and up on Linux). So a restarted node finds its port free, and
-// dialing a dead node's port cannot end in a TCP self-connection. They are above the ports in the stored data
-// directories of earlier releases, whose nodes call their former peers.
+// Test ports lie below the kernel's ephemeral range (32768 and up on Linux), so a restarted node finds its port free,
+// and dialing a dead node cannot create a TCP self-connection. They lie above the ports recorded in the data directory
+// fixtures, because nodes started from those fixtures dial their former peers.
 const (
 	minPort = 20000
 	maxPort = 32000
 )
 
-// reservations holds a UDP socket for each port that has been given out, until the process ends. Nodes use only
-// TCP, so the socket is a lock among all test processes: none takes the port of another's node while that is down.
+// reservations keeps a UDP socket open on each allocated port until the process exits. Nodes use only TCP, so the
+// socket acts as a lock between test processes: no other test can take the port of a node that is temporarily down.
 var reservations sync.Map
 
-// FreePort returns a free port on localhost that no running test process has got before. Another program may take the
-// port before it is used; Start then retries with a new one.
+// FreePort returns a free localhost port that no running test process has used. An unrelated program may still take the
+// port first; Start then retries with a new one.
 func FreePort(t T) int {
 	t.Helper()
 	l := Listen(t)
@@ -28,7 +28,7 @@ func FreePort(t T) int {
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-// Listen returns a listener on localhost, at a port that no running test process has got before. Close it.
+// Listen listens on a localhost port that no running test process has used. The caller must close the listener.
 func Listen(t T) net.Listener {
 	t.Helper()
 	const maxAttempts = 200

@@ -41,7 +41,7 @@ func (p *Process) running() bool {
 	}
 }
 
-// signal sends a signal. It is no error if the process has exited.
+// signal sends sig to the process. It returns nil if the process has already exited.
 func (p *Process) signal(sig os.Signal) error {
 	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
@@ -70,7 +70,7 @@ func (p *Process) Wait() int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// Terminate sends SIGTERM and waits for the process to exit. It kills one that takes too long.
+// Terminate sends SIGTERM and waits for the process to exit. It sends SIGKILL after exitTimeout.
 func (p *Process) Terminate() {
 	_ = p.signal(syscall.SIGTERM) // an error means that it has exited already
 	if !p.waitFor(exitTimeout) {

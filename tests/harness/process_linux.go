@@ -25,7 +25,8 @@ func checkFrozen(pid int) error {
 		if err != nil {
 			return err // the thread has exited, so the next call will not list it
 		}
-		// The format is "id (name) state …", and the name may contain any character. State t is T under a tracer.
+		// The format is "id (name) state …", and the name may contain any character. A stopped thread has state T, or
+		// t if it is being traced.
 		state := stat[bytes.LastIndexByte(stat, ')')+2]
 		if state != 'T' && state != 't' {
 			return fmt.Errorf("thread %s is in state %c", thread.Name(), state)

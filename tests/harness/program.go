@@ -14,7 +14,7 @@ import (
 // UseProgram sets these before any test runs.
 var (
 	program  string // the path of the binary under test
-	buildDir string // for all binaries that are built
+	buildDir string // output directory for all builds
 )
 
 // Main is the body of a package's TestMain: it builds the binary, runs the tests and exits.
@@ -41,7 +41,7 @@ func run(m interface{ Run() int }) int {
 func UseProgram(path, dir string) error {
 	program, buildDir = path, dir
 	if program != "" {
-		// The test cache tracks the files that a test looks at, so this makes a new binary invalidate it.
+		// go test tracks the files that a test accesses, so this Stat makes a new binary invalidate cached results.
 		_, err := os.Stat(program)
 		return err
 	}
@@ -71,7 +71,8 @@ func buildOnce(t T, name string, create func(to string) error) string {
 	return to
 }
 
-// build builds the module in dir, or this one if dir is "". Like a release it has no cgo, whatever the test has.
+// build builds cmd/dht from the module in dir, or from the current module if dir is "". As in a release, cgo is off
+// unless DHTTEST_RACE is set.
 func build(to, dir string, flags ...string) error {
 	if err := trackSources(); err != nil {
 		return err

@@ -23,8 +23,8 @@ type Proxy struct {
 	IgnoreReset bool
 	// OnLongResponse, if set, is called when longResponseBytes of a response have been forwarded.
 	OnLongResponse func(node, path string)
-	// MaxAttempts is how often the proxy sends a request until a node responds, like nginx's proxy_next_upstream.
-	// 0 means once. If all attempts fail, the client's connection is aborted.
+	// MaxAttempts limits how many times the proxy sends a request that gets no response, like nginx's
+	// proxy_next_upstream. 0 means once. If all attempts fail, the client's connection is aborted.
 	MaxAttempts int
 	// BeforeAttempt, if set, is called before each attempt, counted from 1. It returns the body to send and the
 	// timeout for the whole response.
@@ -36,7 +36,7 @@ type Proxy struct {
 
 const longResponseBytes = 1 << 20
 
-// NewProxy starts a proxy that sends each request to the node at the address that next returns. Close it.
+// NewProxy starts a proxy that calls next to choose the node's address for each attempt. The caller must close it.
 func NewProxy(next func() string) *Proxy {
 	p := &Proxy{next: next}
 	p.server = httptest.NewServer(p)

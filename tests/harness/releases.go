@@ -26,7 +26,7 @@ func BuildCommit(t T, commit string) string {
 	t.Helper()
 	source := SourceOfCommit(t, commit)
 
-	// The directory is new in each run. With its path in the binary, the build cache would never be hit.
+	// The source directory differs in each run, so the build cache only works with -trimpath.
 	return buildOnce(t, url.PathEscape(commit), func(to string) error { return build(to, source, "-trimpath") })
 }
 
@@ -49,7 +49,8 @@ func SourceOfCommit(t T, commit string) string {
 	})
 }
 
-// FileOfCommit returns the only file of an earlier commit with this base name. Its folder may differ between releases.
+// FileOfCommit returns the contents of a file in an earlier commit. It finds the file by its base name, which must be
+// unique, because files move between releases.
 func FileOfCommit(t T, commit, name string) string {
 	t.Helper()
 	root := requireCommit(t, commit)

@@ -31,7 +31,7 @@ func Path(t T, name string) string {
 	return filepath.Join(root, name)
 }
 
-// RepositoryFiles returns the paths of all files, without git's and without what make builds.
+// RepositoryFiles returns the paths of all files in the repository, except those in .git, bin and dist.
 func RepositoryFiles(t T) []string {
 	t.Helper()
 	var names []string

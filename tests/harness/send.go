@@ -26,7 +26,7 @@ func (v Outcome) String() string { return [...]string{"done", "failed", "unknown
 // Reply is the result of an operation on a register.
 type Reply struct {
 	lincheck.Output
-	RingVersion uint64 // with which the node served the request
+	RingVersion uint64 // version of the partition map that served the request
 }
 
 // Send executes an operation and classifies the response. The error is nil only with Done.
@@ -34,7 +34,7 @@ func (c *Client) Send(in lincheck.Input) (Reply, Outcome, error) {
 	return c.SendContext(context.Background(), in)
 }
 
-// SendContext is Send for a client that disconnects when ctx is done.
+// SendContext is like Send, but disconnects when ctx is done.
 func (c *Client) SendContext(ctx context.Context, in lincheck.Input) (Reply, Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, in.Wait+requestTimeout)
 	defer cancel()
@@ -113,11 +113,11 @@ func classify(in lincheck.Input, resp Response, err error) (Reply, Outcome, erro
 	return Reply{out, version}, Done, nil
 }
 
-// contradicts reports whether a response that would count as Done is inconsistent in itself or with its request.
+// contradicts reports whether an otherwise successful response contradicts itself or its request.
 func contradicts(in lincheck.Input, out lincheck.Output) bool {
 	switch {
 	case out.Refused && in.Kind == lincheck.Renew && in.Tag == "":
-		return out.Tag != "" // 404
+		return out.Tag != "" // a 404 must not have an ETag
 	case out.Refused:
 		isUnconditional := in.Kind != lincheck.Renew && in.Kind.Unconditional() == in.Kind
 		return isUnconditional || out.Tag == in.Tag // Create sends no tag

@@ -5,8 +5,8 @@ import (
 	"net/http/httptest"
 )
 
-// NewServer starts an HTTP server that closes with the test. Unlike with httptest.NewServer, no later server gets its
-// port. So a client that outlives the test, as a watch or a lock may, cannot reach the server of another.
+// NewServer starts an HTTP server that is closed when the test ends. Unlike httptest.NewServer, it never reuses a port,
+// so a watch or lock that outlives its test cannot reach another test's server.
 func NewServer(t T, handler http.Handler) *httptest.Server {
 	t.Helper()
 	server := NewUnstartedServer(t, handler)

@@ -6,7 +6,7 @@ import (
 )
 
 func TestClosedServerKeepsItsPort(t *testing.T) {
-	const servers = 500 // among this many, the kernel gives some port out twice
+	const servers = 500 // enough that kernel-assigned ports would repeat
 	seen := make(map[string]bool)
 	for range servers {
 		server := NewServer(t, http.NotFoundHandler())

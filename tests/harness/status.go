@@ -64,7 +64,7 @@ func MaxDurationMetric(metric string, nodes []*Node) (longest time.Duration, err
 // RaftStatus is the part of GET /dht/raft that tests read.
 type RaftStatus struct {
 	State  string   // leader, follower, candidate or shutdown
-	Leader string   // its node id; "" if none is known
+	Leader string   // the leader's node ID; "" if unknown
 	Voters []string // node ids
 }
 

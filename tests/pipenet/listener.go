@@ -15,7 +15,7 @@ type Listener struct {
 	once    sync.Once
 }
 
-// NewListener returns a Listener on no network, for a test with one server.
+// NewListener returns a Listener that belongs to no Net, for tests with a single server.
 func NewListener() *Listener {
 	return &Listener{arrived: make(chan net.Conn), closed: make(chan struct{})}
 }
@@ -27,7 +27,7 @@ func (l *Listener) Connect() net.Conn {
 	return near
 }
 
-// Offer waits until the server has accepted c. If the Listener is closed, it closes c.
+// Offer passes c to Accept, blocking until the server takes it. If the Listener is closed, Offer closes c.
 func (l *Listener) Offer(c net.Conn) { _ = l.offer(context.Background(), c) }
 
 func (l *Listener) offer(ctx context.Context, c net.Conn) error {

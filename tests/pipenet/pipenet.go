@@ -1,5 +1,5 @@
-// Package pipenet is a network of net.Pipe connections for tests, with faults. It works in simulated time
-// (testing/synctest). A pipe has no buffer, so a test sees at once that the other side does not read.
+// Package pipenet provides an in-memory network of net.Pipe connections, with fault injection. It works in simulated
+// time (testing/synctest). Pipes are unbuffered, so a write blocks as soon as the other side stops reading.
 package pipenet
 
 import (
@@ -14,15 +14,15 @@ import (
 	"time"
 )
 
-// Net is a network. Its nodes are known by their address.
+// Net is an in-memory network whose nodes are identified by address.
 type Net struct {
 	isRefusing atomic.Bool
 
 	mu        sync.Mutex           // guards the fields below
-	listeners map[string]*Listener // the latest of each address, even if it is closed
+	listeners map[string]*Listener // the latest listener for each address, even if closed
 	cut       map[link]bool
 	conns     map[*Conn]struct{}
-	delay     func() time.Duration // of a write; nil: none
+	delay     func() time.Duration // returns the delay for each write; may be nil
 }
 
 // New returns a network without nodes.
@@ -41,7 +41,7 @@ func (n *Net) Listen(address string) *Listener {
 	return l
 }
 
-// Dial connects a caller without an address of its own to a node.
+// Dial connects to the node at address as an anonymous client.
 func (n *Net) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return n.dial(ctx, new(Listener), address)
 }
@@ -67,14 +67,14 @@ func (n *Net) dial(ctx context.Context, from *Listener, address string) (net.Con
 // Refuse sets whether all dials fail.
 func (n *Net) Refuse(isRefusing bool) { n.isRefusing.Store(isRefusing) }
 
-// Slow delays each write by what delay returns. Nil removes the delay.
+// Slow makes each write first sleep for the duration that delay returns. A nil delay turns this off.
 func (n *Net) Slow(delay func() time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.delay = delay
 }
 
-// Each calls f with both ends of each open connection.
+// Each calls f once for each open end of each connection.
 func (n *Net) Each(f func(*Conn)) {
 	n.mu.Lock()
 	conns := slices.Collect(maps.Keys(n.conns))

@@ -9,10 +9,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ErrCut is the error of a dial over a cut link, once it has timed out.
+// ErrCut is returned when a dial times out because its link is cut.
 var ErrCut = errors.New("network cut")
 
-// ListenRaft is Listen for a Raft node. Such a node dials under its own address, so its links can be cut.
+// ListenRaft is like Listen, but returns a raft.StreamLayer. Its outgoing connections carry the node's address, so Cut
+// applies to them.
 func (n *Net) ListenRaft(address raft.ServerAddress) raft.StreamLayer {
 	return streamLayer{n.Listen(string(address)), n}
 }

@@ -13,11 +13,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// isShort reports whether the run is too short for the real timers: no alert would wait out its "for".
+// isShort reports whether timers must be scaled down, because the run is too short for the alerts' "for" durations.
 func isShort() bool { return *length < time.Hour }
 
-// scaled shortens a timer as much as the run is shorter than an hour. Failovers do not get faster, so runs of less
-// than five minutes would see false alarms.
+// scaled multiplies d by the run's length in hours, if that is less than one. Failovers do not get faster, so runs
+// under five minutes would raise false alerts.
 func scaled(d time.Duration) time.Duration {
 	share := min(length.Hours(), 1)
 	return max(time.Duration(float64(d)*share).Round(time.Second), time.Second)
@@ -25,19 +25,19 @@ func scaled(d time.Duration) time.Duration {
 
 var prometheusDuration = regexp.MustCompile(`(for: |_interval: |\[)(\d+[smh])\b`)
 
-// scaleDurations scales the waits, ranges and intervals in a file of Prometheus. An hour's run changes nothing.
+// scaleDurations applies scaled to the durations in a Prometheus configuration or rule file.
 func scaleDurations(text string) string {
 	if !isShort() {
 		return text
 	}
 	return prometheusDuration.ReplaceAllStringFunc(text, func(match string) string {
 		parts := prometheusDuration.FindStringSubmatch(match)
-		d, _ := time.ParseDuration(parts[2]) // the pattern admits nothing else
+		d, _ := time.ParseDuration(parts[2]) // the pattern matches only valid durations
 		return fmt.Sprintf("%s%.0fs", parts[1], scaled(d).Seconds())
 	})
 }
 
-// query returns the series of a PromQL expression, sorted, each as its alert's name and its instance.
+// query evaluates a PromQL expression, and returns the sorted series as "alertname instance".
 func (s *site) query(expression string) (series []string, err error) {
 	body, err := s.office.try(`curl -fsS localhost:9090/api/v1/query --data-urlencode "query=$QUERY"`, "QUERY="+expression)
 	if err != nil {
@@ -58,7 +58,8 @@ func (s *site) query(expression string) (series []string, err error) {
 	return series, err
 }
 
-// checkAlerts fails the test unless exactly these alerts have fired since a time. It waits until they have ended.
+// checkAlerts waits until no alert is firing. It then fails the test unless exactly the alerts in want have fired since
+// the given time.
 func (s *site) checkAlerts(since time.Time, want []string) {
 	s.t.Helper()
 	s.await("no alert fires", func() error {
@@ -73,7 +74,7 @@ func (s *site) checkAlerts(since time.Time, want []string) {
 	if !slices.Equal(fired, want) {
 		s.t.Errorf("alerts: got %q, want %q", fired, want)
 	}
-	// A rule that cannot be evaluated is silent too.
+	// A rule that fails to evaluate never fires, so check for that too.
 	if rules := s.office.run("curl -fsS localhost:9090/api/v1/rules"); strings.Contains(rules, `"health":"err"`) {
 		s.t.Errorf("a rule fails: %s", rules)
 	}

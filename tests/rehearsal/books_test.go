@@ -15,13 +15,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// books runs the shops, and keeps track of what the cluster must hold.
+// ledger runs the sample applications (shops), and tracks the data that the cluster must hold.
 type books struct {
 	*site
 	shops []*job
-	read  map[*job]int      // bytes of each shop's log
-	want  map[string]string // the keys that were acknowledged
-	locks int               // how often the till was counted
+	read  map[*job]int      // how many bytes of each shop's log have been processed
+	want  map[string]string // acknowledged values, by key
+	locks int               // completed lock tasks; each increments shop/till
 }
 
 func newBooks(s *site) *books {
@@ -45,7 +45,7 @@ func (b *books) load(pairs map[string]string) {
 	maps.Copy(b.want, pairs)
 }
 
-// loadCatalog writes the first items of the catalog. Their values depend on the edition.
+// loadCatalog writes the given number of catalog items, with random values seeded by edition.
 func (b *books) loadCatalog(items int, edition uint64) {
 	random, pairs := harness.Rand(edition, 0), make(map[string]string)
 	for i := range items {
@@ -67,8 +67,9 @@ func (b *books) openShops() {
 	}
 }
 
-// review reads what the shops have printed since the last call, and returns how often each task was done, and how many
-// outcomes were unknown. The guarantees allow one error: after a crash, a put without a condition may end as unknown.
+// readShopLogs processes the shops' new output, and returns the number of completions per task and the number of
+// unknown outcomes. Any error fails the test, with one exception: after a crash, an unconditional put may have an
+// unknown outcome.
 func (b *books) review(afterCrash bool) (done map[string]int, unknown int) {
 	b.t.Helper()
 	done = make(map[string]int)
@@ -115,8 +116,8 @@ func (b *books) closeShops() {
 	b.review(false)
 }
 
-// balance compares the cluster's keys with the books, after the shops have closed. A transfer that was applied twice
-// or in part shows in the accounts.
+// verifyData compares the cluster's keys with the ledger, after the shops have stopped. A duplicated or partly applied
+// transfer shows up as a wrong balance.
 func (b *books) balance() {
 	got := make(map[string]string)
 	for line := range strings.Lines(b.office.run(b.operate("dht export shop/"))) {

@@ -1,12 +1,13 @@
-// Package rehearsal takes a cluster through what happens in production, while applications in three languages use it.
-// The cluster is set up by the very blocks of docs/operations/production.md. It needs Linux and root: make rehearsal.
+// Package rehearsal takes a cluster through upgrades, failures and restores while applications in three languages use
+// it. It sets up the cluster by running the code blocks of docs/operations/production.md. Run it with make rehearsal,
+// as root on Linux.
 //
-//	rehearsal_test.go   the steps
-//	recovery_test.go    two of them: a drill beside production, and destroyed replicas
-//	site_test.go        the machines, and the recipe that sets them up
-//	machine_test.go     a machine, made of namespaces; testdata/systemctl.py stands in for its systemd
+//	rehearsal_test.go   the sequence of steps
+//	recovery_test.go    the recovery steps: a restore drill, and the loss of all replicas of a partition
+//	site_test.go        sets up the machines from the manual
+//	machine_test.go     simulates a machine with namespaces; testdata/systemctl.py replaces systemd
 //	network_test.go     the network, which delays packets between zones
-//	alerts_test.go      what Prometheus reports, and how a short run shortens its rules
-//	shop_test.go        the application in Go; testdata has it in Python and JavaScript
-//	books_test.go       what the applications report, and its comparison with the data
+//	alerts_test.go      checks Prometheus alerts, and scales their timers for short runs
+//	shop_test.go        the sample application in Go; testdata has the Python and JavaScript versions
+//	ledger_test.go      compares the applications' acknowledged writes with the cluster's data
 package rehearsal

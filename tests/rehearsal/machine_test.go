@@ -16,7 +16,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// commandTimeout bounds each script, and the end of a job.
+// commandTimeout bounds each script, and the wait for a background job to exit.
 const commandTimeout = 3 * time.Minute
 
 // bootScript is a machine's first process. It gives the machine its own /etc, /usr, /var and /run, and reaps orphans.
@@ -39,13 +39,13 @@ sleep infinity &
 wait
 `
 
-// machine is a set of namespaces. All its processes end with the test, even if the test crashes.
+// machine simulates a host with Linux namespaces. All its processes exit with the test, even if the test crashes.
 type machine struct {
 	t                   *testing.T
 	name, address, zone string
 	dir                 string
 	init                *harness.Process
-	env                 []string // of every script
+	env                 []string // environment for every script
 }
 
 func bootMachine(t *testing.T, dir, name, address, zone string) *machine {
@@ -59,7 +59,8 @@ func bootMachine(t *testing.T, dir, name, address, zone string) *machine {
 		"bash", "-c", bootScript, "boot", m.dir, name, harness.Path(t, "tests/rehearsal/testdata/systemctl.py")}, nil, os.Stderr)
 	harness.Must(t, err)
 	t.Cleanup(m.init.Kill)
-	// Until the home exists, a script could still change the files of the real machine.
+	// bootScript creates the home directory after the mounts. A script that ran earlier could modify the real host's
+	// files.
 	harness.Await(t, time.Minute, name+" has booted", func() error {
 		_, err := os.Stat(m.home(""))
 		return err
@@ -95,7 +96,7 @@ func (m *machine) try(script string, env ...string) (string, error) {
 	return strings.TrimSpace(stdout.String()), nil
 }
 
-// run is try for a script that must succeed.
+// run is like try, but fails the test if the script fails.
 func (m *machine) run(script string, env ...string) string {
 	m.t.Helper()
 	out, err := m.try(script, env...)
@@ -111,7 +112,7 @@ type job struct {
 	cancel context.CancelFunc
 }
 
-// start runs a command in the background. Its output goes to the log of this name.
+// start runs a command in the background. m.log(name) returns its output.
 func (m *machine) start(name, command string, env ...string) *job {
 	m.t.Helper()
 	ctx, cancel := context.WithCancel(m.t.Context())
@@ -121,7 +122,7 @@ func (m *machine) start(name, command string, env ...string) *job {
 	return j
 }
 
-// interrupt is Ctrl-C. It fails if the job has ended already.
+// interrupt sends SIGINT to the job. It fails if the job has already exited.
 func (j *job) interrupt() error {
 	_, err := j.on.try(fmt.Sprintf("kill -INT $(cat /run/%s.pid)", j.name))
 	return err

@@ -22,18 +22,18 @@ const (
 	mtu       = 9000
 )
 
-// network is a switch in user space, because not every kernel has netem. Each machine's only interface is a TUN device
-// that ends here, so no packet can leave the test.
+// network is a user-space packet switch, used because not every kernel has netem. Each machine connects only to this
+// switch, through a TUN device, so no packet can leave the test.
 type network struct {
 	mu       sync.Mutex // guards the following
 	ports    map[netip.Addr]*port
-	darkZone string // drops all its packets
+	darkZone string // the zone whose packets are dropped, if any
 }
 
 type port struct {
 	zone    string
 	device  *os.File
-	delayed chan packet // from other zones; all have the same delay, so they are due in order
+	delayed chan packet // packets from other zones; the delay is constant, so a FIFO suffices
 }
 
 type packet struct {
@@ -102,7 +102,7 @@ func (n *network) cutOff(zone string) {
 	n.darkZone = zone
 }
 
-// forward passes on what a machine sends, until its device is closed.
+// forward routes the packets that a machine sends, until its device is closed.
 func (n *network) forward(from *port) {
 	buffer := make([]byte, mtu)
 	for {
@@ -151,5 +151,5 @@ func (p *port) deliver(done <-chan struct{}) {
 }
 
 func (p *port) write(data []byte) {
-	_, _ = p.device.Write(data) // an error is a lost packet
+	_, _ = p.device.Write(data) // treat an error as packet loss
 }

@@ -14,8 +14,9 @@ import (
 
 const drillNodes = "10.0.0.50:9001,10.0.0.50:9002,10.0.0.50:9003"
 
-// drill runs copies of three nodes on another machine, and loses them in the middle of a restore. The copies list the
-// other nodes at their real addresses. If the restore went on there, the final balance would find an old catalog.
+// drill starts clones of three nodes on another machine, and kills them in the middle of a restore. The clones still
+// list the other nodes' production addresses. If the restore failed over to production, verifyData would find an
+// outdated catalog.
 func (r rehearsal) drill() {
 	before := time.Now().UTC().Format(time.RFC3339Nano)
 	r.loadCatalog(catalogItems/2, 3)
@@ -35,11 +36,12 @@ func (r rehearsal) drill() {
 	time.Sleep(3 * time.Second)
 	lab.init.Kill()
 	time.Sleep(10 * time.Second)
-	_ = restore.interrupt() // it may have ended already
+	_ = restore.interrupt() // the restore may have exited already
 	r.t.Logf("the restore in the drill: %v\n%s", restore.wait(), r.office.log("drill"))
 }
 
-// startCopies follows "Copies of a node" in docs/operations/clustering.md, and returns the machine of the copies.
+// startCopies clones the nodes by following "Copies of a node" in docs/operations/clustering.md, and returns the
+// machine that runs the clones.
 func (r rehearsal) startCopies(originals []*machine) *machine {
 	lab := r.boot("lab", "10.0.0.50", zones[2])
 	lab.run(`install "$PROGRAM" /usr/bin/dht`, "PROGRAM="+harness.Program())
@@ -57,8 +59,8 @@ func (r rehearsal) startCopies(originals []*machine) *machine {
 	return lab
 }
 
-// destroyReplicas follows "All replicas are destroyed" in docs/operations/recovery.md, which has the clients stopped.
-// The backup service keeps running.
+// destroyReplicas follows "All replicas are destroyed" in docs/operations/recovery.md. That procedure requires the
+// clients to be stopped. The backup service keeps running.
 func (r rehearsal) destroyReplicas() {
 	r.t.Logf("%s destroyed replicas", time.Now().Format(time.TimeOnly))
 	r.awaitRestorePoint()
@@ -83,7 +85,8 @@ func (r rehearsal) destroyReplicas() {
 	r.awaitHealthy()
 }
 
-// replicasBesideQuorum returns the machines with all replicas of a partition, without which Raft keeps its quorum.
+// replicasBesideQuorum returns the machines that hold one partition's replicas, choosing a partition for which losing
+// them all leaves Raft a quorum.
 func (r rehearsal) replicasBesideQuorum() []*machine {
 	const getRaft = `curl -fsS --cacert ca.crt -H "Authorization: Bearer $DHT_TOKEN" https://${NODES%%,*}/dht/raft`
 	var ring harness.Ring

@@ -32,13 +32,14 @@ func TestMain(m *testing.M) {
 
 type rehearsal struct{ *books }
 
-// step is a part of the run. What is left of its time passes quietly, so that late alerts can fire.
+// step is one phase of the rehearsal. After do returns, the test waits out the rest of the step's time, so that delayed
+// alerts can fire.
 type step struct {
 	name    string
-	minutes time.Duration // of an hour's run
+	minutes time.Duration // the step's length in minutes, in a one-hour run
 	do      func()
 	crashes bool
-	alerts  []string // that must fire
+	alerts  []string // the alerts that must fire
 }
 
 func TestRehearsal(t *testing.T) {
@@ -106,7 +107,7 @@ func (r rehearsal) checkDelay() {
 	}
 }
 
-// verified runs dht verify during a change. It does not run all the time, because it costs more than all the rest.
+// withVerify runs dht verify while change runs. Running it throughout would cost more than the rest of the rehearsal.
 func (r rehearsal) verified(change func()) {
 	r.t.Helper()
 	const margin = 3 * time.Second
@@ -122,7 +123,8 @@ func (r rehearsal) verified(change func()) {
 	r.t.Log(strings.TrimSpace(r.office.log("verify")))
 }
 
-// upgrade follows docs/operations/upgrade.md. The recipe has already set the variables that old-releases.md asks for.
+// upgrade follows docs/operations/upgrade.md. The production setup has already set the variables that old-releases.md
+// requires.
 func (r rehearsal) upgrade() {
 	token := "DHT_TOKEN=" + r.office.run("cat admin.token")
 	r.verified(func() {
@@ -135,13 +137,13 @@ func (r rehearsal) upgrade() {
 	})
 }
 
-// loseZone cuts the power of the first zone, for long enough that its replicas are rebuilt in the others. It has the
-// first address of every list, at which the clients have arrived again after the upgrade.
+// loseZone simulates a power failure in the first zone, long enough for its replicas to be rebuilt elsewhere. That zone
+// contains the first node in the clients' address list, which they are using again after the upgrade.
 func (r rehearsal) loseZone() {
 	lost := []*machine{r.nodes[0], r.nodes[3]}
 	returns := time.Now().Add(scaled(11 * time.Minute))
 	r.verified(func() {
-		r.network.cutOff(zones[0]) // first, so that nobody learns of the end of a connection
+		r.network.cutOff(zones[0]) // before the kill, so that no peer sees its connections close
 		for _, n := range lost {
 			n.run("systemctl kill --signal=KILL dht")
 		}
@@ -165,7 +167,7 @@ func (r rehearsal) loseZone() {
 	})
 }
 
-// replaceDisk empties a founder, to which the clients have failed over.
+// replaceDisk wipes the data of the second node, a founding member to which the clients have failed over.
 func (r rehearsal) replaceDisk() {
 	r.verified(func() {
 		r.nodes[1].run("systemctl kill --signal=KILL dht; rm -r /var/lib/dht; systemctl start dht")
@@ -181,7 +183,8 @@ func (r rehearsal) join() {
 	r.monitor()
 }
 
-// deleteAndUndo needs an increment for the right values, and must pass over a later point that has the mistake.
+// deleteAndUndo deletes the catalog by mistake and restores it. The restore needs an incremental backup for the right
+// values, and must skip a later restore point that includes the deletion.
 func (r rehearsal) deleteAndUndo() {
 	r.loadCatalog(catalogItems/10, 2)
 	r.awaitRestorePoint()
@@ -196,7 +199,8 @@ func (r rehearsal) deleteAndUndo() {
 	r.verified(func() { r.office.run(r.operate(r.recipe("dht restore")), "BEFORE="+before) })
 }
 
-// checkServices fails the test if a service has exited by itself, because nothing restarts it, or if a backup is damaged.
+// checkServices fails the test if a service has exited or a backup is corrupt. Nothing restarts services here, so an
+// earlier exit is still visible.
 func (r rehearsal) checkServices() {
 	for _, n := range r.nodes {
 		n.run("systemctl is-active dht")

@@ -40,7 +40,7 @@ const (
 type shop struct {
 	*client.Client
 	sessions []session // oldest first
-	orders   []string  // the latest
+	orders   []string  // keys of the most recent orders
 
 	mu    sync.Mutex // guards cache
 	cache map[string]string
@@ -110,7 +110,8 @@ func (s *shop) session(ctx context.Context, n int) error {
 	return nil
 }
 
-// lock counts in the till under a lock that all shops share. A second holder would make the write's condition fail.
+// lock increments shop/till while holding a lock that all shops share. If two shops held the lock, the conditional
+// write would fail.
 func (s *shop) lock(ctx context.Context, _ int) (err error) {
 	held, err := s.Lock(ctx, "shop/lock", lockTTL)
 	if err != nil {
@@ -175,7 +176,7 @@ func (s *shop) audit(ctx context.Context) error {
 	return nil
 }
 
-// order creates a key. A listing must have it at once, and the cache soon.
+// order creates a key, which must appear in a listing immediately and in the watch's cache soon afterwards.
 func (s *shop) order(ctx context.Context, n int) error {
 	key := fmt.Sprintf("shop/orders/go/%06d", n)
 	if _, err := s.Put(ctx, key, fmt.Append(nil, n), client.PutOptions{Condition: client.Condition{IfAbsent: true}}); err != nil {

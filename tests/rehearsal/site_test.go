@@ -16,17 +16,17 @@ import (
 
 const (
 	recipePage = "docs/operations/production.md"
-	repository = "s3://bucket/production" // as in the recipe
+	repository = "s3://bucket/production" // must match recipePage
 )
 
 var (
 	zones = []string{"eu-1a", "eu-1b", "eu-1c"}
-	// The recipe is written for Amazon, so these lines are added to it.
+	// The manual assumes Amazon S3. These extra variables point its commands at the test's own S3 server.
 	s3Endpoint = "AWS_ENDPOINT_URL=https://10.0.0.100:9000"
 	s3Account  = []string{"AWS_REGION=eu-west-1", "AWS_ACCESS_KEY_ID=rehearsal", "AWS_SECRET_ACCESS_KEY=rehearsal-secret"}
 )
 
-// site is all machines of a rehearsal.
+// site holds all the machines of a rehearsal.
 type site struct {
 	t       *testing.T
 	dir     string
@@ -51,7 +51,7 @@ func (s *site) boot(name, address, zone string) *machine {
 	return m
 }
 
-// recipe returns the only block of the page that contains these words.
+// recipe returns the code block of recipePage that contains words. Exactly one block must match.
 func (s *site) recipe(words string) string {
 	s.t.Helper()
 	blocks := slices.DeleteFunc(harness.ReadPage(s.t, recipePage).Blocks, func(b harness.CodeBlock) bool {
@@ -63,7 +63,7 @@ func (s *site) recipe(words string) string {
 	return blocks[0].Text
 }
 
-// nodeList returns the recipe's variable NODES.
+// nodeList returns the assignment of the NODES variable that the manual's commands use.
 func (s *site) nodeList() string {
 	var addresses []string
 	for _, n := range s.nodes {
@@ -72,7 +72,7 @@ func (s *site) nodeList() string {
 	return "NODES=" + strings.Join(addresses, ",")
 }
 
-// install does what rpm does with the package of a commit, or of the working tree if commit is "".
+// install imitates rpm installing the package for commit, or for the working tree if commit is "".
 func (s *site) install(m *machine, commit string, isUpgrade bool) {
 	s.t.Helper()
 	program := harness.Program()
@@ -122,7 +122,7 @@ func (s *site) addNode(commit string) {
 	n.run(s.recipe("/etc/dht/dht.env"))
 }
 
-// operate returns a script for the office, in the shell that the recipe has prepared.
+// operatorScript prefixes script with the environment that the manual sets up for the operator's shell.
 func (s *site) operate(script string) string {
 	exports, _, _ := strings.Cut(s.recipe("dht status"), "\n")
 	return s.nodeList() + "\n" + exports + "\n" + script
@@ -147,7 +147,7 @@ func (s *site) await(what string, try func() error) {
 	}
 }
 
-// monitor starts Prometheus with the present nodes as its targets, or restarts it.
+// monitor starts or restarts Prometheus, with the current nodes as its targets.
 func (s *site) monitor() {
 	s.office.write("alerts.yml", scaleDurations(s.deployFile("alerts.yml")))
 	s.office.run("install -d -o prometheus /var/lib/prometheus")
@@ -161,7 +161,7 @@ func (s *site) monitor() {
 	})
 }
 
-// startBackup starts S3 in the office, and the continuous backup on the node of its zone.
+// startBackup starts an S3 server on the operator's machine, and the continuous backup on a node in the same zone.
 func (s *site) startBackup() {
 	s.office.run(s.recipe("subjectAltName") + "mkdir -p s3/bucket")
 	s.office.start("s3", `rclone serve s3 s3 --addr $ADDRESS:9000 --cert $NAME.crt --key $NAME.key \
@@ -183,7 +183,7 @@ func (s *site) startBackup() {
 // lastPointScript prints the time of the last restore point.
 const lastPointScript = "dht restore " + repository + " --list | tail -n 1 | cut -d ' ' -f 1"
 
-// awaitRestorePoint waits until the repository has a point that is later than the call.
+// awaitRestorePoint waits until the repository has a restore point that was taken after this call began.
 func (s *site) awaitRestorePoint() {
 	s.t.Helper()
 	called := time.Now()
@@ -193,14 +193,14 @@ func (s *site) awaitRestorePoint() {
 			return err
 		}
 		at, err := time.Parse(time.RFC3339, last)
-		if err == nil && at.Before(called.Add(time.Second)) { // a point gets its time just after its cut
+		if err == nil && at.Before(called.Add(time.Second)) { // a point's timestamp is slightly later than its data
 			return fmt.Errorf("the last one is of %s", last)
 		}
 		return err
 	})
 }
 
-// roundTrip returns the shortest time of ten TCP handshakes between the office and a node.
+// roundTrip returns the fastest of ten TCP handshakes between the operator's machine and a node.
 func (s *site) roundTrip(to *machine) time.Duration {
 	s.t.Helper()
 	seconds := s.office.run(`for i in $(seq 10); do curl -sS -o /dev/null -w '%{time_connect}\n' $TO:9876/readyz; done |

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// gateChecks is how many cases a property gets in the gate. In the soak it gets rapid's 100.
+// gateChecks is the number of cases per property in make test. Soak runs use rapid's default of 100.
 const gateChecks = 40
 
 // Package rapid takes its settings only from flags. This sets their defaults, so the command line still overrides them.
@@ -22,7 +22,8 @@ func init() {
 	}
 }
 
-// Check is rapid.Check with the gate's fixed seed, or a new one in the soak. A failure says how to repeat it.
+// Check runs rapid.Check with a fixed seed, or with a random seed under the soak tag. A failure prints how to reproduce
+// it.
 func Check(t rapid.TB, property func(*rapid.T)) {
 	t.Helper()
 	rapid.Check(t, property)

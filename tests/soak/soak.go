@@ -1,5 +1,6 @@
-// Package soak lets one test serve two runs. The gate, a plain go test ./..., runs it small and with a fixed seed, so
-// that a failure is the fault of the change at hand. With the build tag soak it runs in full and with a new seed.
+// Package soak lets a randomized test run in two modes. By default, as in make test, the test is small and has a fixed
+// seed, so a new failure points to the change under test. With the soak build tag, it runs at full size with a random
+// seed.
 package soak
 
 import (
@@ -11,7 +12,7 @@ import (
 
 var seedFlag = flag.Uint64("seed", 0, "seed of random tests; 0: a fixed one, or a new one with the build tag soak")
 
-// gateSeed is the seed of every random test in the gate.
+// gateSeed is the seed of every randomized test when the soak tag is not set.
 const gateSeed = 1
 
 // maxSeed leaves room for tests that derive more seeds by counting up.
@@ -61,7 +62,7 @@ func randomSeed(t T) uint64 {
 	return seed.(uint64)
 }
 
-// Size returns gate in the gate, and full with the build tag soak.
+// Size returns full under the soak build tag, and small otherwise.
 func Size[T any](gate, full T) T {
 	if Enabled {
 		return full

@@ -1,4 +1,4 @@
-// Calls and watches through the Go client. The type script in bench_clients.go describes its lines.
+// Caller makes calls and runs watches through the Go client. The script type in bench_clients.go documents its protocol.
 package main
 
 import (
@@ -116,7 +116,7 @@ func report(number int, err error) {
 func watch(c *client.Client, instance int, prefix string) {
 	for event, err := range c.Watch(context.Background(), client.Watching{Prefix: prefix}) {
 		if err != nil {
-			log.Print(err) // The watch counts as blind from here on.
+			log.Print(err) // the benchmark reports any missed keys as watch lag
 		} else if event.Key != "" {
 			fmt.Println("saw", instance, event.Key)
 		}

@@ -21,29 +21,31 @@ const (
 	defaultCallers = 200
 	// firstCaller is the first client ID in the history.
 	firstCaller = 700_000
-	// keysPerRun keeps the calls that overlap at one key few enough for the checker.
+	// keysPerRun is large enough that few calls overlap on one key, which keeps the linearizability check fast.
 	keysPerRun = 40
-	// One call in cancelOneIn is cancelled, after 1 us to 2^cancelScales us, so that every stage of a call is hit.
+	// One call in cancelOneIn is cancelled. The delay is 2^n microseconds for a random n below cancelScales, so that
+	// cancellations hit every stage of a call.
 	cancelOneIn  = 6
 	cancelScales = 17
 )
 
-// Crowd is a workload on registers.
+// Crowd is a workload in which many goroutines read and write registers through one client.
 type Crowd struct {
 	History    *lincheck.History
-	Callers    int           // 0: defaultCallers
-	Prefix     string        // of its keys
+	Callers    int           // 0 means defaultCallers
+	Prefix     string        // prefix of all keys
 	Think      time.Duration // a caller's longest pause after a call
-	NoCounters bool          // for a release that cannot add
+	NoCounters bool          // don't call Add, which old releases lack
 
 	Done      atomic.Int64          // calls with a result
-	Cancelled atomic.Int64          // calls that a cancellation has ended
-	failure   atomic.Pointer[error] // of the last call that has failed otherwise
+	Cancelled atomic.Int64          // calls that ended by cancellation
+	failure   atomic.Pointer[error] // the latest error that was not a cancellation
 
 	runs int
 }
 
-// Check runs a new Crowd on a healthy node. No call may fail by itself, and the history must be linearizable.
+// Check runs an unused Crowd against a healthy node. It returns an error if a call fails without being cancelled, or if
+// the history is not linearizable.
 func (c *Crowd) Check(ctx context.Context, seed uint64, calls int, address string) error {
 	shared := client.New(address)
 	defer shared.Close()
@@ -61,7 +63,7 @@ func (c *Crowd) Check(ctx context.Context, seed uint64, calls int, address strin
 	return err
 }
 
-// Run lets each caller make so many calls, on new keys. It returns early when ctx is done.
+// Run has each caller make the given number of calls, on new keys. It returns early when ctx is done.
 func (c *Crowd) Run(ctx context.Context, shared *client.Client, seed uint64, calls int) {
 	c.runs++
 	var callers sync.WaitGroup
@@ -81,7 +83,8 @@ func (c *Crowd) runCaller(ctx context.Context, shared *client.Client, id int, rn
 	for n := 0; n < calls && ctx.Err() == nil; n++ {
 		in := lincheck.Random(rng, key, tag, fmt.Sprintf("%d of caller %d", n, id))
 		in.Wait = 0
-		isBlindRenewal := in.Kind == lincheck.Renew && in.Tag == "" // the client does not say which version it renews
+		// Renew does not return the version that it renewed, so replace unconditional renewals with reads.
+		isBlindRenewal := in.Kind == lincheck.Renew && in.Tag == ""
 		if in.Kind == lincheck.Read || isBlindRenewal {
 			in = lincheck.Input{Kind: lincheck.Read, Key: key}
 		}
@@ -94,7 +97,8 @@ func (c *Crowd) runCaller(ctx context.Context, shared *client.Client, id int, rn
 	}
 }
 
-// call records a call, unless the client says that it has had no effect. If that is wrong, a read will show it.
+// call makes one call and records it in the history, unless the client returns ErrNotDone. If such a call took effect
+// anyway, a later read exposes the violation.
 func (c *Crowd) call(ctx context.Context, shared *client.Client, id int, rng *rand.Rand, in lincheck.Input) lincheck.Output {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -37,7 +37,7 @@ func OpenBrowser(t *testing.T) *Page {
 	return &Page{t, browser}
 }
 
-// Navigate opens an address.
+// Navigate loads the URL address.
 func (p *Page) Navigate(address string) { p.t.Helper(); p.Do(chromedp.Navigate(address)) }
 
 // OpenPage opens an address in a new browser. The test fails if the page throws an exception or violates its
@@ -68,7 +68,6 @@ func (p *Page) Do(steps ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// Click clicks on an element.
 func (p *Page) Click(on chromedp.CSS) { p.t.Helper(); p.Do(chromedp.Click(on)) }
 
 // Fill replaces the text of a field.
@@ -77,7 +76,7 @@ func (p *Page) Fill(field chromedp.CSS, text string) {
 	p.Do(chromedp.Clear(field), chromedp.SendKeys(field, text))
 }
 
-// Await waits until the user can read a text in an element.
+// Await waits until the element that matches a CSS selector displays text.
 func (p *Page) Await(element, text string) {
 	p.t.Helper()
 	harness.Await(p.t, time.Minute, fmt.Sprintf("the page says %q", text), func() error {

@@ -26,10 +26,11 @@ func StartDefaultNginx(t *testing.T, upstream *httptest.Server) string {
 	return address
 }
 
-// StartLossyProxy starts nginx with its defaults and two upstreams. Both lead to the node, and break the connection
-// after the node has executed a write. It returns the address of nginx and the count of those writes.
+// StartLossyProxy starts nginx with its default settings and two upstreams. Both forward to the node, but drop the
+// connection after the node has executed a write. It returns nginx's address and a counter of those writes.
 //
-// They hide the feature level, so clients send no idempotency keys, with which a retry would be harmless.
+// The upstreams hide the node's feature level. Clients therefore send no idempotency keys, which would make retries
+// harmless.
 func StartLossyProxy(t *testing.T, n *harness.Node) (address string, writes *atomic.Int32) {
 	t.Helper()
 	harness.Need(t, "nginx")
@@ -55,7 +56,7 @@ func StartLossyProxy(t *testing.T, n *harness.Node) (address string, writes *ato
 
 	c := harness.NewClient(address)
 	defer c.Close()
-	_, _ = c.Do("DELETE", "/db/k", nil) // 502
+	_, _ = c.Do("DELETE", "/db/k", nil) // expected to fail with 502
 	if got := writes.Swap(0); got != 2 {
 		t.Fatalf("nginx sent a DELETE %d times, so this test shows nothing", got)
 	}

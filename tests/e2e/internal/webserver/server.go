@@ -16,12 +16,12 @@ import (
 
 // Server describes how to run a reverse proxy.
 type Server struct {
-	Name     string // in docs/operations/proxies.md
-	command  string // DIR, FILE and PORT stand for its directory, its configuration, and the port where it listens
+	Name     string // the proxy's name in docs/operations/proxies.md
+	command  string // command line, with placeholders DIR, FILE (the configuration) and PORT
 	template string // the configuration file, with SETTINGS as a placeholder
 }
 
-// The proxies of the manual.
+// The proxies that docs/operations/proxies.md covers.
 var (
 	Nginx = Server{
 		Name:    "nginx",
