@@ -28,7 +28,7 @@ const (
 )
 
 // publicPackages lists the packages that other programs may import.
-var offered = []string{
+var publicPackages = []string{
 	"./cmd/embedded", "./cmd/embedded/embeddedtest", "./fsm", "./httpapi", "./httpapi/client", "./httpapi/errcode",
 	"./httpapi/record", "./partition", "./transport",
 }
@@ -60,16 +60,16 @@ func check(commit string) error {
 		return fmt.Errorf("tar: %w: %s", err, out)
 	}
 
-	before, err := load(released, existingIn(released, offered)...)
+	before, err := load(released, existingIn(released, publicPackages)...)
 	if err != nil {
 		return err
 	}
-	after, err := load(moduleRoot, offered...)
+	after, err := load(moduleRoot, publicPackages...)
 	if err != nil {
 		return err
 	}
 
-	if found := breaks(before, after); len(found) > 0 {
+	if found := incompatibleChanges(before, after); len(found) > 0 {
 		return fmt.Errorf("these changes break programs that were written for %.7s:\n\t%s", commit, strings.Join(found, "\n\t"))
 	}
 	return nil
@@ -103,7 +103,7 @@ func load(dir string, patterns ...string) (map[string]*types.Package, error) {
 }
 
 // incompatibleChanges describes each incompatible change in one line. Every package in before must also be in after.
-func breaks(before, after map[string]*types.Package) (found []string) {
+func incompatibleChanges(before, after map[string]*types.Package) (found []string) {
 	paths := slices.Sorted(maps.Keys(before))
 	for _, path := range paths {
 		undoMoves(before[path], after[path])
@@ -151,5 +151,5 @@ func isImplementation(p *types.Package) bool {
 		return false
 	}
 	path, isOurs := strings.CutPrefix(p.Path(), module+"/")
-	return isOurs && !slices.Contains(offered, "./"+path)
+	return isOurs && !slices.Contains(publicPackages, "./"+path)
 }

@@ -63,7 +63,7 @@ func TestOnlyIncompatibleChangesAreReported(t *testing.T) {
 		{"a move that loses a field", move("Operation struct{ Key", "Operation struct{ Name"), "partition: Op.Key: removed"},
 		{"a move that loses a method", move("(Operation) Size", "(Operation) Len"), "partition: Op.Size: removed"},
 	} {
-		found := breaks(before, loadChanged(t, c.change...))
+		found := incompatibleChanges(before, loadChanged(t, c.change...))
 		if got := strings.Join(found, "\n"); len(found) > 1 || !strings.HasPrefix(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s: got %q, want %q", c.name, found, c.want)
 		}
@@ -80,7 +80,7 @@ func TestTypeBehindAliasMayMoveAgain(t *testing.T) {
 		"Op.Key: removed":  {"Operation struct{ Key", "Moved struct{ Name"},
 		"Op.Size: removed": {"(Operation) Size", "(Moved) Len"},
 	} {
-		got := strings.Join(breaks(behindAlias("Operation"), behindAlias("Moved", change...)), "\n")
+		got := strings.Join(incompatibleChanges(behindAlias("Operation"), behindAlias("Moved", change...)), "\n")
 		if !strings.HasSuffix(got, want) || (want == "" && got != "") {
 			t.Errorf("got %q, want %q", got, want)
 		}

@@ -22,12 +22,12 @@ func (s system) isEtcd() bool { return s.name == "etcd" }
 
 // benchRow is one measurement on a new cluster. Exactly one of machineFault, incident and control is set.
 type benchRow struct {
-	system   system
-	nodes    int
-	sickness *sickness
-	role     string // the victim's Raft role, "leader" or "follower"; "" if there is no victim
-	incident *incident
-	control  *control
+	system       system
+	nodes        int
+	machineFault *machineFault
+	role         string // the victim's Raft role, "leader" or "follower"; "" if there is no victim
+	incident     *incident
+	control      *control
 
 	rate           int           // calls per second through each client library
 	traffic        float64       // background PUT traffic, in MB/s
@@ -41,7 +41,7 @@ func (r benchRow) fault() string {
 	if r.incident != nil {
 		return r.incident.name
 	}
-	return r.sickness.name
+	return r.machineFault.name
 }
 
 func (r benchRow) hasQuota() bool { return r.control != nil && r.control.hasQuota }
@@ -55,13 +55,13 @@ func (r benchRow) measure(t harness.T, creds *credentials, dir string) *recordin
 		v = pickVictim(c, r.role)
 	}
 	healthy := c.healthy(v.member)
-	if r.sickness != nil && r.sickness.part == inLink {
+	if r.machineFault != nil && r.machineFault.scope == inLink {
 		healthy = c.members
 	}
 
 	load := r.startLoad(c, v, healthy)
 	time.Sleep(r.before)
-	calmUntil := time.Now()
+	baselineEnd := time.Now()
 
 	longestCall := callDeadline
 	if r.incident != nil {
@@ -80,7 +80,7 @@ func (r benchRow) measure(t harness.T, creds *credentials, dir string) *recordin
 	harness.Must(t, err)
 
 	rec := load.stop()
-	rec.before = interval{calmUntil.Add(-r.before), calmUntil}
+	rec.before = interval{baselineEnd.Add(-r.before), baselineEnd}
 	rec.during = interval{began, began.Add(r.length)}
 	rec.note = note
 	if v.member != nil {
@@ -117,7 +117,7 @@ func (r benchRow) startLoad(c *cluster, v victim, healthy []*member) *openLoad {
 func (r benchRow) startCluster(t harness.T, creds *credentials, dir string) *cluster {
 	t.Helper()
 	s := shape{nodes: r.nodes, durable: true, proxied: true, partitions: 1024}
-	s.faultyDisks = r.incident != nil || (r.sickness != nil && r.sickness.part == inDisk)
+	s.faultyDisks = r.incident != nil || (r.machineFault != nil && r.machineFault.scope == inDisk)
 	if r.system.isEtcd() {
 		return startEtcd(t, s, dir)
 	}
@@ -199,10 +199,10 @@ func (r benchRow) inject(ctx context.Context, c *cluster, v victim) (note string
 		return r.incident.run(ctx, c, v.member)
 	}
 
-	if err := r.sickness.course(ctx, v); err != nil {
+	if err := r.machineFault.inject(ctx, v); err != nil {
 		return "", err
 	}
-	if r.sickness.part == inDisk && v.disk.Hits() == 0 {
+	if r.machineFault.scope == inDisk && v.disk.Hits() == 0 {
 		return "", fmt.Errorf("%s: the fault has hit no system call of %s", r.fault(), v.Name)
 	}
 	if others := slices.DeleteFunc(c.stopped(), func(m *member) bool { return m == v.member }); len(others) > 0 {

@@ -72,7 +72,7 @@ type libraries struct {
 	goCaller   string // testdata/caller.go, built with the Go client
 	pythonPath string
 	javaScript string // path of the JavaScript module
-	merges     bool   // enable the JavaScript client's merge option
+	multiplex  bool   // enable the JavaScript client's merge option
 }
 
 // librariesOf returns the clients in the source tree at source. It builds the Go caller in dir.
@@ -131,7 +131,7 @@ func (o scriptOptions) command(ctx context.Context, via, testdata string) *exec.
 		viaGo:         {o.goCaller},
 		viaPython:     {"python3", "-B", filepath.Join(testdata, "caller.py"), "asyncio"},
 		viaThreads:    {"python3", "-B", filepath.Join(testdata, "caller.py"), "threads"},
-		viaJavaScript: {"node", filepath.Join(testdata, "caller.mjs"), o.javaScript, fmt.Sprint(o.merges)},
+		viaJavaScript: {"node", filepath.Join(testdata, "caller.mjs"), o.javaScript, fmt.Sprint(o.multiplex)},
 	}[via]
 	line = append(line, fmt.Sprint(o.instances), fmt.Sprint(o.watches), fmt.Sprint(o.deadline.Seconds()), tickPrefix)
 

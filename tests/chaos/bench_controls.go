@@ -40,7 +40,7 @@ var controls = []control{
 	{name: "saturation", run: saturate},
 	{name: "all disks slow", run: slowAllDisks, faultyDisks: true},
 	{name: "disks with bursts", run: burstAllDisks, faultyDisks: true},
-	{name: "hot key under a CPU quota", run: heatKeyUnderQuota, hasQuota: true},
+	{name: "hot key under a CPU quota", run: floodKeyUnderQuota, hasQuota: true},
 	{name: "a zone 50 ms away", run: leaveAlone, farZone: 50 * time.Millisecond},
 	{name: "rebuilds", run: repeatTimed(rebuildLast), ballastMiB: 128},
 	{name: "rolling restarts", run: repeatTimed(restartInTurn)},
@@ -54,9 +54,9 @@ func saturate(ctx context.Context, c *cluster) (string, error) {
 	return fmt.Sprintf("%.0f further PUTs a second", rate), nil
 }
 
-// heatKeyUnderQuota floods one key with reads, so that its primary uses up its CPU quota. A bypass would not help,
+// floodKeyUnderQuota floods one key with reads, so that its primary uses up its CPU quota. A bypass would not help,
 // because any other primary would be just as busy.
-func heatKeyUnderQuota(ctx context.Context, c *cluster) (string, error) {
+func floodKeyUnderQuota(ctx context.Context, c *cluster) (string, error) {
 	const key = "hot"
 	if err := c.members[0].Put(key, string(noise()[:largeValueSize])); err != nil {
 		return "", err

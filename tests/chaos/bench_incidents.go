@@ -25,8 +25,8 @@ type incident struct {
 const bypassTime = 30 * time.Second
 
 var incidents = []incident{
-	{name: "disk at 300 ms, leader killed", disk: faultinject.SyncDelay(300 * time.Millisecond), leadTime: bypassTime, event: killWellLeader},
-	{name: "disk at 500 ms, follower stopped", disk: faultinject.SyncDelay(500 * time.Millisecond), leadTime: bypassTime, event: stopWellFollower},
+	{name: "disk at 300 ms, leader killed", disk: faultinject.SyncDelay(300 * time.Millisecond), leadTime: bypassTime, event: killHealthyLeader},
+	{name: "disk at 500 ms, follower stopped", disk: faultinject.SyncDelay(500 * time.Millisecond), leadTime: bypassTime, event: stopHealthyFollower},
 	{name: "all disks stall 60 s", disk: hungWrites, allDisks: true, leadTime: time.Minute, event: endStall},
 }
 
@@ -57,7 +57,7 @@ func (i *incident) run(ctx context.Context, c *cluster, slow *member) (note stri
 	return fmt.Sprintf("nodes exited: %d", exited), nil
 }
 
-func killWellLeader(c *cluster, slow *member) error {
+func killHealthyLeader(c *cluster, slow *member) error {
 	leader := c.awaitLeader()
 	if leader == slow {
 		return fmt.Errorf("%s has become the Raft leader despite its slow disk", slow.Name)
@@ -66,7 +66,7 @@ func killWellLeader(c *cluster, slow *member) error {
 	return nil
 }
 
-func stopWellFollower(c *cluster, slow *member) error {
+func stopHealthyFollower(c *cluster, slow *member) error {
 	followers := c.healthy(slow, c.awaitLeader())
 	err := c.stop(followers[0])
 	if _, hasExited := errors.AsType[*exec.ExitError](err); hasExited && c.isEtcd {

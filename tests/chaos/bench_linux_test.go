@@ -22,14 +22,14 @@ func prepareClients(t *testing.T) *credentials {
 // This also tests the caller programs: the fault starts only after all four kinds of client succeed and every watch has
 // received a key.
 func TestBenchmarkMeasuresAPulledCable(t *testing.T) {
-	cable := slices.IndexFunc(sicknesses, func(k sickness) bool { return k.name == "cable pulled" })
-	row := benchRow{nodes: 3, sickness: &sicknesses[cable], role: "follower", rate: 5, traffic: 1, length: 2 * time.Second}
+	cable := slices.IndexFunc(machineFaults, func(k machineFault) bool { return k.name == "cable pulled" })
+	row := benchRow{nodes: 3, machineFault: &machineFaults[cable], role: "follower", rate: 5, traffic: 1, length: 2 * time.Second}
 
 	rec := row.measure(t, prepareClients(t), harness.Dir(t, "row"))
 
 	t.Log(benchHeader() + row.line(rec))
 	waited := 0
-	for _, via := range ways {
+	for _, via := range cellClients {
 		slow, all := rec.count(via, rec.during, callResult.isSlow)
 		if all == 0 {
 			t.Errorf("%s: no call during the fault", via)

@@ -134,13 +134,13 @@ func chosenFaults(t *testing.T) (rows []benchRow) {
 	pattern, err := regexp.Compile(*rowsFlag)
 	harness.Must(t, err)
 
-	for _, k := range sicknesses {
+	for _, k := range machineFaults {
 		for role := range strings.SplitSeq(*rolesFlag, ",") {
 			if role != "follower" && role != "leader" {
 				t.Fatalf("-roles: got %q, want follower or leader", role)
 			}
 			if pattern.MatchString(k.name) || pattern.MatchString("sick") {
-				rows = append(rows, benchRow{sickness: &k, role: role, length: *lengthFlag})
+				rows = append(rows, benchRow{machineFault: &k, role: role, length: *lengthFlag})
 			}
 		}
 	}

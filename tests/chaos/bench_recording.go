@@ -158,10 +158,10 @@ func (r *recording) failingUntil(via string) (last time.Duration) {
 	return last
 }
 
-// longestBlindness returns the longest delay during the fault between a key's acknowledgement and its arrival at one of
+// longestWatchLag returns the longest delay during the fault between a key's acknowledgement and its arrival at one of
 // client via's watches. Measuring gaps between events instead would overlook a watch that misses only the victim's
 // partitions.
-func (r *recording) longestBlindness(via string) (longest time.Duration) {
+func (r *recording) longestWatchLag(via string) (longest time.Duration) {
 	for key, written := range r.ticks {
 		if !r.during.contains(written) {
 			continue
@@ -177,12 +177,12 @@ func (r *recording) longestBlindness(via string) (longest time.Duration) {
 	return longest
 }
 
-// namedAfter returns how long it took until every healthy node's status had reported a problem with the victim. byAll
+// detectionTime returns how long it took until every healthy node's status had reported a problem with the victim. byAll
 // is false if some node never did.
-func (r *recording) namedAfter() (longest time.Duration, byAll bool) {
+func (r *recording) detectionTime() (longest time.Duration, byAll bool) {
 	for _, statuses := range r.statuses {
 		first := slices.IndexFunc(statuses, func(s timedStatus) bool {
-			return r.during.contains(s.received) && s.pointsAt(r.victim)
+			return r.during.contains(s.received) && s.reportsProblemWith(r.victim)
 		})
 		if first < 0 {
 			return 0, false
@@ -240,10 +240,10 @@ func (r *recording) hasStatusDuringFault() bool {
 	return len(r.statusesBefore(r.during.to)) > len(r.statusesBefore(r.during.from))
 }
 
-// replicaShortFor returns how long some partition lacked a replica during the fault. Each status is assumed to hold
+// underReplicatedFor returns how long some partition lacked a replica during the fault. Each status is assumed to hold
 // until the next. Counting statuses instead would understate the time, because a struggling cluster responds to fewer
 // polls.
-func (r *recording) replicaShortFor() (total time.Duration) {
+func (r *recording) underReplicatedFor() (total time.Duration) {
 	until := r.during.length()
 	for _, s := range slices.Backward(r.statusesBefore(r.during.to)) {
 		from := max(s.received.Sub(r.during.from), 0)
@@ -255,14 +255,14 @@ func (r *recording) replicaShortFor() (total time.Duration) {
 	return total
 }
 
-// othersBlamed returns the nodes other than the victim that any status reported as slow.
-func (r *recording) othersBlamed() []string {
-	var blamed []string
+// otherSlowNodes returns the nodes other than the victim that any status reported as slow.
+func (r *recording) otherSlowNodes() []string {
+	var slowNodes []string
 	for _, statuses := range r.statuses {
 		for _, s := range statuses {
-			blamed = append(blamed, s.blamed()...)
+			slowNodes = append(slowNodes, s.slowNodes()...)
 		}
 	}
-	slices.Sort(blamed)
-	return slices.DeleteFunc(slices.Compact(blamed), func(name string) bool { return name == r.victim })
+	slices.Sort(slowNodes)
+	return slices.DeleteFunc(slices.Compact(slowNodes), func(name string) bool { return name == r.victim })
 }

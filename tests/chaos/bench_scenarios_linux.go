@@ -57,13 +57,13 @@ type scenario struct {
 	watches   int
 	denseKind string // the kind of call that gets dense load, if any
 	denseKey  string // the key for all dense calls; "" for random keys
-	// isPure omits deadlines and all other kinds of call. Both free slots in a full queue, the latter by failing over.
-	isPure bool
+	// denseOnly omits deadlines and all other kinds of call. Both free slots in a full queue, the latter by failing over.
+	denseOnly bool
 	// roundTrips holds the round-trip times from the clients to the second and third nodes. The first node, the victim,
 	// has no delay, so all clients prefer it.
 	roundTrips [2]time.Duration
 	// incident injects the fault. It may return before ctx is done.
-	incident func(ctx context.Context, s stage) error
+	incident func(ctx context.Context, s scenarioState) error
 }
 
 var (
@@ -73,7 +73,7 @@ var (
 
 var scenarios = []scenario{
 	{name: "frozen node", instances: 1, denseKind: "batch", roundTrips: equallyFar, incident: freezeNearest},
-	{name: "frozen node, one kind", instances: 1, denseKind: "batch", isPure: true, roundTrips: equallyFar, incident: freezeNearest},
+	{name: "frozen node, one kind", instances: 1, denseKind: "batch", denseOnly: true, roundTrips: equallyFar, incident: freezeNearest},
 	{name: "nearest node dies", instances: manyInstances, denseKind: "get", roundTrips: nearAndFar, incident: killNearest},
 	{name: "rolling restart", instances: 1, denseKind: "put", roundTrips: equallyFar, incident: restartAll},
 	{name: "locked key", instances: 1, denseKind: "atomic", denseKey: "hot", roundTrips: equallyFar, incident: prolongLocks},
@@ -82,7 +82,7 @@ var scenarios = []scenario{
 
 // rowKinds returns the kinds of call that the scenario measures. Each is the last component of a row name.
 func (s scenario) rowKinds() []string {
-	if s.isPure {
+	if s.denseOnly {
 		return []string{densePrefix + s.denseKind}
 	}
 
@@ -94,17 +94,17 @@ func (s scenario) rowKinds() []string {
 }
 
 // scenarioState gives a scenario's incident access to the victim, the cluster and the load.
-type stage struct {
+type scenarioState struct {
 	victim
 	load *openLoad
 }
 
-func freezeNearest(ctx context.Context, s stage) error { return frozen(ctx, s.victim) }
-func killNearest(ctx context.Context, s stage) error   { return killed(ctx, s.victim) }
-func restartAll(_ context.Context, s stage) error      { return restartInTurn(s.cluster) }
+func freezeNearest(ctx context.Context, s scenarioState) error { return frozen(ctx, s.victim) }
+func killNearest(ctx context.Context, s scenarioState) error   { return killed(ctx, s.victim) }
+func restartAll(_ context.Context, s scenarioState) error      { return restartInTurn(s.cluster) }
 
 // prolongLocks delays the traffic between nodes, so that a contended key stays locked almost continuously.
-func prolongLocks(_ context.Context, s stage) error {
+func prolongLocks(_ context.Context, s scenarioState) error {
 	const roundTrip = 40 * time.Millisecond
 	nodes := names(s.cluster.members...)
 	s.cluster.net.Set(faultinject.Rule{Delay: roundTrip / 2}, faultinject.RoutesBetween(nodes, nodes)...)
@@ -113,7 +113,7 @@ func prolongLocks(_ context.Context, s stage) error {
 
 // importWatchedKeys writes a burst of keys that every watch must receive. Watch lag is measured from the start of the
 // import.
-func importWatchedKeys(_ context.Context, s stage) error {
+func importWatchedKeys(_ context.Context, s scenarioState) error {
 	key := func(i int) string { return fmt.Sprint(tickPrefix, "burst/", i) }
 	began := time.Now()
 	s.load.record(func(r *recording) {

@@ -8,7 +8,7 @@ import (
 )
 
 // cellClients lists the kinds of client in the order in which a table cell shows their figures.
-var ways = []string{viaHTTP, viaGo, viaPython, viaJavaScript}
+var cellClients = []string{viaHTTP, viaGo, viaPython, viaJavaScript}
 
 // notMeasured is printed in place of a missing figure.
 const notMeasured = "-"
@@ -20,7 +20,7 @@ func benchHeader() string {
 		"PUT ms before", "PUT ms from 20 s", "MB/s", "no PUT for", "calls fail until", "watch blind for", "named after",
 		"bypasses", "map changes", "replica short %", "others blamed", "note",
 	}
-	legend := fmt.Sprintf("Cells have figures for %s. Times are in seconds. Slow is over %v.\n\n", strings.Join(ways, " / "), slowCall)
+	legend := fmt.Sprintf("Cells have figures for %s. Times are in seconds. Slow is over %v.\n\n", strings.Join(cellClients, " / "), slowCall)
 	return legend + tableLine(columns...) + tableLine(slices.Repeat([]string{"---"}, len(columns))...)
 }
 
@@ -30,10 +30,10 @@ func (r benchRow) line(rec *recording) string {
 	if rec.hasStatusDuringFault() {
 		bypasses = fmt.Sprint(rec.bypasses())
 		mapChanges = fmt.Sprint(rec.mapChanges())
-		replicaShort = percent(rec.replicaShortFor(), rec.during.length())
+		replicaShort = percent(rec.underReplicatedFor(), rec.during.length())
 	}
 
-	named, note := rec.namedCell(), rec.note
+	named, note := rec.detectionCell(), rec.note
 	if r.incident != nil {
 		named = notMeasured // the victim was already slow before the event
 		note = fmt.Sprintf("%s; no node ready for %s s; %s", rec.patientNote(), seconds(rec.noneReadyFor()), note)
@@ -50,12 +50,12 @@ func (r benchRow) line(rec *recording) string {
 		fmt.Sprintf("%.1f", rec.trafficRate()),
 		seconds(rec.longestPutGap()),
 		rec.cell(func(via string) string { return seconds(rec.failingUntil(via)) }),
-		rec.cell(rec.blindnessFigure),
+		rec.cell(rec.watchLagFigure),
 		named,
 		bypasses,
 		mapChanges,
 		replicaShort,
-		strings.Join(rec.othersBlamed(), ", "),
+		strings.Join(rec.otherSlowNodes(), ", "),
 		note)
 }
 
@@ -64,7 +64,7 @@ func tableLine(cells ...string) string { return "| " + strings.Join(cells, " | "
 // cell formats one figure for each kind of client that made calls, separated by slashes.
 func (r *recording) cell(figure func(via string) string) string {
 	var figures []string
-	for _, via := range ways {
+	for _, via := range cellClients {
 		if len(r.calls[via]) > 0 {
 			figures = append(figures, figure(via))
 		}
@@ -93,18 +93,18 @@ func (r *recording) patientNote() string {
 		seconds(first), seconds(slowest), seconds(r.failingUntil(viaPatient)))
 }
 
-func (r *recording) blindnessFigure(via string) string {
+func (r *recording) watchLagFigure(via string) string {
 	if len(r.watches[via]) == 0 {
 		return notMeasured
 	}
-	return seconds(r.longestBlindness(via))
+	return seconds(r.longestWatchLag(via))
 }
 
-func (r *recording) namedCell() string {
+func (r *recording) detectionCell() string {
 	if r.victim == "" || len(r.statuses) == 0 {
 		return notMeasured
 	}
-	if after, byAll := r.namedAfter(); byAll {
+	if after, byAll := r.detectionTime(); byAll {
 		return seconds(after)
 	}
 	return "never"

@@ -31,7 +31,7 @@ func statusAt(t *testing.T, second float64, text string) timedStatus {
 	return s
 }
 
-func TestBenchLineCountsCallsByWhenTheyWereDue(t *testing.T) {
+func TestBenchLineCountsCallsByScheduledTime(t *testing.T) {
 	put := call{size: 1}
 	timeout := context.DeadlineExceeded
 	r := emptyRecording()
@@ -46,7 +46,7 @@ func TestBenchLineCountsCallsByWhenTheyWereDue(t *testing.T) {
 		{put, atSecond(25), time.Second, timeout}, // after the fault
 	}
 	r.calls[viaPython] = []callResult{{put, atSecond(15), 0, timeout}}
-	row := benchRow{system: system{name: "current"}, nodes: 3, sickness: &hungReads, role: "leader"}
+	row := benchRow{system: system{name: "current"}, nodes: 3, machineFault: &hungReads, role: "leader"}
 
 	got := row.line(r)
 
@@ -64,13 +64,13 @@ func TestPutGapLastsUntilTheEndIfNoPutSucceedsAgain(t *testing.T) {
 	}
 }
 
-func TestOneFailureIsNotRoundedToNone(t *testing.T) {
+func TestPercentDoesNotRoundOneFailureToZero(t *testing.T) {
 	if got := percent(1, 40_000); got != "0.0025" {
 		t.Errorf("got %s, want 0.0025", got)
 	}
 }
 
-func TestWatchIsBlindWhileItLacksAnyKey(t *testing.T) {
+func TestWatchLagIsLongestDelayOfAnyKey(t *testing.T) {
 	r := emptyRecording()
 	r.ticks = keyTimes{"early": atSecond(-1), "a": atSecond(1), "b": atSecond(2)}
 	prompt := keyTimes{"a": atSecond(0.5), "b": atSecond(2)}
@@ -79,13 +79,13 @@ func TestWatchIsBlindWhileItLacksAnyKey(t *testing.T) {
 	r.watches[viaJavaScript] = []keyTimes{{"a": atSecond(1)}}
 
 	for via, want := range map[string]string{viaGo: "0", viaPython: "7.0", viaJavaScript: "23.0"} {
-		if got := r.blindnessFigure(via); got != want {
+		if got := r.watchLagFigure(via); got != want {
 			t.Errorf("%s: got %s, want %s", via, got, want)
 		}
 	}
 }
 
-func TestVictimIsNamedOnceEveryHealthyNodePointsAtIt(t *testing.T) {
+func TestFaultIsDetectedOnceEveryHealthyNodeReportsVictim(t *testing.T) {
 	const sick = `{"sick":[{"node":"peer1"}]}`
 	for status, want := range map[string]string{
 		sick: "7.0",
@@ -101,7 +101,7 @@ func TestVictimIsNamedOnceEveryHealthyNodePointsAtIt(t *testing.T) {
 		r.statuses["peer2"] = []timedStatus{statusAt(t, 2, sick), statusAt(t, 9, sick)}
 		r.statuses["peer3"] = []timedStatus{statusAt(t, -1, sick), statusAt(t, 3, `{}`), statusAt(t, 7, status)}
 
-		if got := r.namedCell(); got != want {
+		if got := r.detectionCell(); got != want {
 			t.Errorf("%s: got %s, want %s", status, got, want)
 		}
 	}
@@ -117,12 +117,12 @@ func TestEachBypassCountsOnce(t *testing.T) {
 	if got := r.bypasses(); got != 2 {
 		t.Errorf("got %d bypasses, want 2", got)
 	}
-	if got := r.othersBlamed(); len(got) != 1 || got[0] != "peer3" {
+	if got := r.otherSlowNodes(); len(got) != 1 || got[0] != "peer3" {
 		t.Errorf("others blamed: got %v, want peer3", got)
 	}
 }
 
-func TestRefusedPutsDoNotLowerTheMedian(t *testing.T) {
+func TestRejectedPutsDoNotLowerMedianLatency(t *testing.T) {
 	refused := callResult{call{size: 1}, atSecond(21), 0, context.Canceled}
 	r := emptyRecording()
 	r.calls[viaHTTP] = []callResult{refused, {call{size: 1}, atSecond(22), time.Millisecond, nil}, refused}
@@ -147,7 +147,7 @@ func TestMapChangesAndMissingReplicasCountOnlyDuringTheFault(t *testing.T) {
 	if got := r.mapChanges(); got != 1 {
 		t.Errorf("got %d changes of the map, want 1", got)
 	}
-	if got := r.replicaShortFor(); got != 7*time.Second {
+	if got := r.underReplicatedFor(); got != 7*time.Second {
 		t.Errorf("a replica short for %v, want 7s", got)
 	}
 }

@@ -45,7 +45,7 @@ func (tr trial) rowPrefix() string {
 func chooseTrials(matches func(row string) bool, before, length time.Duration) (trials []trial) {
 	for _, s := range scenarios {
 		for _, deadline := range []time.Duration{0, callDeadline} {
-			if s.isPure && deadline > 0 {
+			if s.denseOnly && deadline > 0 {
 				continue
 			}
 
@@ -66,18 +66,18 @@ func chooseTrials(matches func(row string) bool, before, length time.Duration) (
 }
 
 // measure runs the trial for one side on a new cluster that requires TLS and a token. It leaves the logs in dir.
-func (tr trial) measure(t harness.T, of side, dir string) figures {
+func (tr trial) measure(t harness.T, version side, dir string) figures {
 	t.Helper()
-	config := shape{nodes: 3, durable: true, proxied: true, partitions: 1024, program: of.program, credentials: of.credentials}
+	config := shape{nodes: 3, durable: true, proxied: true, partitions: 1024, program: version.program, credentials: version.credentials}
 	c := startCluster(t, config, dir, nil)
 	harness.Must(t, c.awaitSettled())
 	harness.Must(t, importKeys(c.members[0], benchKeys, benchKey))
 
-	s := stage{pickVictim(c, "follower"), newOpenLoad(t)}
-	callers := tr.startClients(s, of.libraries)
+	s := scenarioState{pickVictim(c, "follower"), newOpenLoad(t)}
+	callers := tr.startClients(s, version.libraries)
 	tr.startSparseRows(s.load, callers)
 	time.Sleep(tr.before)
-	harness.Must(t, s.load.awaitCalm())
+	harness.Must(t, s.load.awaitNoBacklog())
 
 	ctx, cancel := context.WithTimeout(context.Background(), tr.length+graceTime)
 	defer cancel()
@@ -104,7 +104,7 @@ func (tr trial) measure(t harness.T, of side, dir string) figures {
 
 // startClients starts the client libraries, and returns a caller for each once its instances have chosen a node and its
 // watches work.
-func (tr trial) startClients(s stage, libs libraries) map[string]caller {
+func (tr trial) startClients(s scenarioState, libs libraries) map[string]caller {
 	c, load := s.cluster, s.load
 	c.t.Helper()
 	others := c.healthy(s.member)
@@ -122,12 +122,12 @@ func (tr trial) startClients(s stage, libs libraries) map[string]caller {
 		callers[via] = load.startScript(via, options)
 	}
 	harness.Must(c.t, load.awaitWatches())
-	harness.Must(c.t, harness.Concurrently(slices.Collect(maps.Values(callers)), tr.letSpread))
+	harness.Must(c.t, harness.Concurrently(slices.Collect(maps.Values(callers)), tr.warmUp))
 	return callers
 }
 
-// letSpread makes warm-up calls, so that every instance of a client measures the nodes' latencies and chooses a node.
-func (tr trial) letSpread(do caller) error {
+// warmUp makes warm-up calls, so that every instance of a client measures the nodes' latencies and chooses a node.
+func (tr trial) warmUp(do caller) error {
 	const rounds, pause = 8, 200 * time.Millisecond
 	gets := slices.Repeat([]call{{kind: "get", key: benchKey(0)}}, tr.instances)
 	for range rounds {
@@ -173,9 +173,9 @@ func callOfKind(kind string) call {
 	return call{kind: kind, key: key, size: smallValueSize}
 }
 
-// awaitCalm waits until every row's recent calls succeed promptly. A backlog from before the incident could hide a
+// awaitNoBacklog waits until every row's recent calls succeed promptly. A backlog from before the incident could hide a
 // regression.
-func (l *openLoad) awaitCalm() error {
+func (l *openLoad) awaitNoBacklog() error {
 	const recent, timeout = time.Second, 15 * time.Second
 	return harness.PollEvery(100*time.Millisecond, timeout, func() error {
 		l.mu.Lock()

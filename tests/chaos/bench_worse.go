@@ -23,12 +23,12 @@ var (
 	unknownOutcomes = measure{"unknown outcomes", 10}
 	megabytes       = measure{"MB", 2}
 
-	// meanTime reveals stalls. Its floor is high because their length varies by a second or two.
-	meanTime = measure{"ms, mean", 500}
-	// lastingTime is the 75th percentile of latency in the last third of the fault. It reveals lasting effects of a
+	// meanLatency reveals stalls. Its floor is high because their length varies by a second or two.
+	meanLatency = measure{"ms, mean", 500}
+	// finalLatency is the 75th percentile of latency in the last third of the fault. It reveals lasting effects of a
 	// failover, such as staying on a distant node. Over the whole fault, this percentile would jump whenever a stall
 	// delayed just over a quarter of the calls.
-	lastingTime = measure{"ms, at the end", 30}
+	finalLatency = measure{"ms, at the end", 30}
 )
 
 // figure names one measure of one row.
@@ -65,10 +65,10 @@ func (f figures) addCalls(row string, calls []callResult, lastThird interval) {
 
 	f[figure{row, failedCalls}] = failed
 	f[figure{row, unknownOutcomes}] = unknown
-	f[figure{row, meanTime}] = total / float64(len(calls))
+	f[figure{row, meanLatency}] = total / float64(len(calls))
 	if len(lastTimes) > 0 {
 		slices.Sort(lastTimes)
-		f[figure{row, lastingTime}] = lastTimes[len(lastTimes)*3/4]
+		f[figure{row, finalLatency}] = lastTimes[len(lastTimes)*3/4]
 	}
 }
 

@@ -28,7 +28,7 @@ func TestBenchWorse(t *testing.T) {
 	creds := prepareClients(t)
 	release := side{"release", harness.BuildCommit(t, commit), librariesOf(t, harness.SourceOfCommit(t, commit), t.TempDir()), creds}
 	today := side{"today", harness.Program(), librariesOf(t, harness.Path(t, "."), t.TempDir()), creds}
-	today.libraries.merges = *mergeFlag
+	today.libraries.multiplex = *mergeFlag
 
 	var confirmedTable, suspectTable string
 	for _, tr := range trials {
@@ -76,8 +76,8 @@ func compareWhileWorse(t *testing.T, tr trial, release, today side) (runs []comp
 }
 
 // measureSide measures one version in a subtest. It returns nil if the measurement was aborted.
-func measureSide(t *testing.T, tr trial, of side) (f figures) {
-	t.Run(tr.rowPrefix()+of.name, func(t *testing.T) { f = tr.measure(t, of, rowDir(t)) })
+func measureSide(t *testing.T, tr trial, version side) (f figures) {
+	t.Run(tr.rowPrefix()+version.name, func(t *testing.T) { f = tr.measure(t, version, rowDir(t)) })
 	return f
 }
 

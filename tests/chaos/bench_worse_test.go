@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestWorseNeedsBothTheFactorAndTheFloor(t *testing.T) {
+func TestRegressionMustReachRelativeAndAbsoluteThresholds(t *testing.T) {
 	for _, c := range []struct {
 		measure        measure
 		release, today float64
@@ -22,10 +22,10 @@ func TestWorseNeedsBothTheFactorAndTheFloor(t *testing.T) {
 		{failedCalls, 0, 9, false},
 		{failedCalls, 0, 10, true},
 		{unknownOutcomes, 2, 8, false},
-		{lastingTime, 2, 20, false},
-		{lastingTime, 20, 85, true},
-		{meanTime, 100, 400, false},
-		{meanTime, 2000, 12000, true},
+		{finalLatency, 2, 20, false},
+		{finalLatency, 20, 85, true},
+		{meanLatency, 100, 400, false},
+		{meanLatency, 2000, 12000, true},
 		{megabytes, 0.1, 1, false},
 		{megabytes, 5, 77, true},
 	} {
@@ -77,7 +77,7 @@ func TestFigureThatIsWorseInTwoOrThreeRunsIsSuspect(t *testing.T) {
 	}
 }
 
-func TestFiguresCountWhatWasDueDuringTheFault(t *testing.T) {
+func TestFiguresCountOnlyCallsScheduledDuringFault(t *testing.T) {
 	r := emptyRecording()
 	r.calls["Go/put"] = []callResult{
 		{due: atSecond(-1), took: time.Minute, err: errUnknown},
@@ -95,8 +95,8 @@ func TestFiguresCountWhatWasDueDuringTheFault(t *testing.T) {
 	}
 
 	want := figures{
-		{"Go/put", failedCalls}: 3, {"Go/put", unknownOutcomes}: 1, {"Go/put", lastingTime}: 7000, {"Go/put", meanTime}: 2000,
-		{"Go/watch", failedCalls}: 1, {"Go/watch", unknownOutcomes}: 0, {"Go/watch", lastingTime}: 8000, {"Go/watch", meanTime}: 3000,
+		{"Go/put", failedCalls}: 3, {"Go/put", unknownOutcomes}: 1, {"Go/put", finalLatency}: 7000, {"Go/put", meanLatency}: 2000,
+		{"Go/watch", failedCalls}: 1, {"Go/watch", unknownOutcomes}: 0, {"Go/watch", finalLatency}: 8000, {"Go/watch", meanLatency}: 3000,
 	}
 	if got := r.figures(atSecond(28)); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)

@@ -13,7 +13,7 @@ import (
 type fault struct {
 	name         string
 	precondition func(*cluster) bool // nil: always possible
-	inject       func(*scene)        // aborts through faultState.must if a step fails
+	inject       func(*faultState)   // aborts through faultState.must if a step fails
 }
 
 // possibleFaults returns the faults whose precondition holds and whose name matches nameFilter.
@@ -22,7 +22,7 @@ func possibleFaults(c *cluster, nameFilter string) []fault {
 		processFaults, zoneFaults, networkFaults, minorityFaults, replicationFaults, membershipFaults, listingFaults, clockFaults,
 		pauseFaults, settingFaults, identityFaults, sizeFaults, lateFaults, grayFaults[:])
 	if !c.brief {
-		all = slices.Concat(all, sickFaults(), diskFaults, damageFaults)
+		all = slices.Concat(all, singleMachineFaults(), diskFaults, corruptionFaults)
 	}
 	if isFull(c) { // many other faults need a leave, which may not fit in a full cluster
 		all = slices.Concat(processFaults, sizeFaults)

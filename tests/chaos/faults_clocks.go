@@ -14,13 +14,13 @@ import (
 // No fault sets the clocks minutes ahead. Nodes cannot distinguish that from real downtime, so they would correctly
 // expire keys early.
 var clockFaults = []fault{
-	{"stop all, their clocks are minutes behind at boot", hasFailpoints, func(s *scene) {
+	{"stop all, their clocks are minutes behind at boot", hasFailpoints, func(s *faultState) {
 		s.bootAtWrongTime(-s.randDuration(2*time.Minute, time.Hour))
 	}},
-	{"stop all, their clocks are years behind at boot", hasFailpoints, func(s *scene) {
+	{"stop all, their clocks are years behind at boot", hasFailpoints, func(s *faultState) {
 		s.bootAtWrongTime(-s.randDuration(year, 50*year))
 	}},
-	{"stop all, their clocks are years ahead at boot", hasFailpoints, func(s *scene) {
+	{"stop all, their clocks are years ahead at boot", hasFailpoints, func(s *faultState) {
 		s.bootAtWrongTime(s.randDuration(year, 50*year))
 	}},
 }
@@ -33,7 +33,7 @@ const maxSessionTTL = 25 * time.Second
 
 // bootAtWrongTime restarts all nodes with wall clocks that are wrong by offset for some seconds. Sessions must expire
 // neither early nor late.
-func (s *scene) bootAtWrongTime(offset time.Duration) {
+func (s *faultState) bootAtWrongTime(offset time.Duration) {
 	all := s.shuffled()
 	defer markFaulty(all...)()
 	sessions := s.createSessions(all)
@@ -48,7 +48,7 @@ func (s *scene) bootAtWrongTime(offset time.Duration) {
 }
 
 // createSessions writes registers with random TTLs, and returns their keys.
-func (s *scene) createSessions(members []*member) []string {
+func (s *faultState) createSessions(members []*member) []string {
 	var keys []string
 	round := s.rng.Uint32()
 	for i := range 20 {
@@ -64,7 +64,7 @@ func (s *scene) createSessions(members []*member) []string {
 
 // awaitExpiry polls the keys until all have expired. The reads go into the history, whose check verifies the expiry
 // times.
-func (s *scene) awaitExpiry(keys []string) {
+func (s *faultState) awaitExpiry(keys []string) {
 	s.must(harness.PollEvery(200*time.Millisecond, 2*maxSessionTTL, func() error {
 		left := 0
 		for i, key := range keys {

@@ -11,12 +11,12 @@ import (
 // diskFaults cover cases in which the cluster may be unable to bypass a bad disk, and must wait for it.
 var diskFaults = []fault{
 	{"disks: all stall", hasFaultyDisks, stallAllDisks},
-	{"disks: one is at 300 ms, and the leader dies", hasFaultyDisks, killLeaderBesideSlowDisk},
+	{"disks: one is at 300 ms, and the leader dies", hasFaultyDisks, killLeaderWhileDiskIsSlow},
 }
 
 // stallAllDisks hangs writes on every disk, and checks that no node exits. A node exits after 10 s if only its own disk
 // hangs, but here no other node could take over.
-func stallAllDisks(s *scene) {
+func stallAllDisks(s *faultState) {
 	defer markFaulty(s.members...)()
 	s.setDisks(hungWrites)
 	s.sleep(15*time.Second, 25*time.Second)
@@ -29,9 +29,9 @@ func stallAllDisks(s *scene) {
 	s.awaitWrites(s.members...)
 }
 
-// killLeaderBesideSlowDisk kills the Raft leader while another node has a slow disk. A cluster of three then needs the
+// killLeaderWhileDiskIsSlow kills the Raft leader while another node has a slow disk. A cluster of three then needs the
 // slow node for the election and for every write.
-func killLeaderBesideSlowDisk(s *scene) {
+func killLeaderWhileDiskIsSlow(s *faultState) {
 	s.must(s.awaitSettled()) // only one node is bypassed at a time
 	slow := s.randomMember(s.mustLeader())
 	defer markFaulty(slow)()

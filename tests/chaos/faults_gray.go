@@ -14,7 +14,7 @@ const (
 
 // grayFaults are gray failures: everything is up, but something works badly. A soak run ends with one of them.
 var grayFaults = [...]fault{
-	mtuBlackhole: {"lose large packets between two nodes", hasProxies, func(s *scene) {
+	mtuBlackhole: {"lose large packets between two nodes", hasProxies, func(s *faultState) {
 		t := s.pickTarget(func(*member, []*member) bool { return true })
 		if t == nil {
 			return
@@ -27,7 +27,7 @@ var grayFaults = [...]fault{
 		s.sleep(4*time.Second, 10*time.Second)
 		s.net.Heal()
 	}},
-	slowDisk: {"a slow disk", hasFaultyDisks, func(s *scene) {
+	slowDisk: {"a slow disk", hasFaultyDisks, func(s *faultState) {
 		victim := s.randomMember()
 		defer markFaulty(victim)()
 		victim.disk.Set(faultinject.SyncDelay(700 * time.Millisecond))
@@ -35,7 +35,7 @@ var grayFaults = [...]fault{
 		s.sleep(4*time.Second, 10*time.Second)
 		victim.disk.Heal()
 	}},
-	proxyRetries: {"a proxy repeats requests", nil, func(s *scene) {
+	proxyRetries: {"a proxy repeats requests", nil, func(s *faultState) {
 		s.withRetryingProxies(func() {
 			if s.sleep(2*time.Second, 5*time.Second); s.rng.IntN(2) == 0 {
 				s.freeze(s.randomMember()) // so that abandoned attempts take effect late

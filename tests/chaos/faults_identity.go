@@ -13,13 +13,13 @@ import (
 // identityFaults test guarantee P13: an empty node must not found a second cluster, and a clone must not replace a live
 // node.
 var identityFaults = []fault{
-	{"start one empty and cut off", hasProxies, (*scene).startEmptyAndCutOff},
-	{"run a copy of a live node", isDurable, (*scene).runCopy},
+	{"start one empty and cut off", hasProxies, (*faultState).startEmptyAndCutOff},
+	{"run a copy of a live node", isDurable, (*faultState).runCopy},
 }
 
 // startEmptyAndCutOff restarts a node without its data, listed first in --bootstrap-expect, and isolates it for longer
 // than a bootstrap takes. The node must not found its own cluster.
-func (s *scene) startEmptyAndCutOff() {
+func (s *faultState) startEmptyAndCutOff() {
 	s.must(s.awaitSettled()) // so that the victim holds no partition's only replica
 	victim := s.randomMember()
 	founders := slices.Concat([]*member{victim}, s.healthy(victim))
@@ -38,7 +38,7 @@ func (s *scene) startEmptyAndCutOff() {
 }
 
 // runCopy starts a process on a copy of a node's data directory, and then restarts the original.
-func (s *scene) runCopy() {
+func (s *faultState) runCopy() {
 	original := s.randomMember()
 	s.must(s.snapshotDataDir(original))
 	s.must(s.awaitSettled()) // a clone is allowed to replace an unresponsive node
@@ -69,7 +69,7 @@ func (s *scene) runCopy() {
 }
 
 // checkNotDisplaced returns an error if another member's partition map lists the clone instead of the original.
-func (s *scene) checkNotDisplaced(original *member, clone *harness.Node) error {
+func (s *faultState) checkNotDisplaced(original *member, clone *harness.Node) error {
 	ring, err := s.randomMember(original).Ring()
 	if err != nil {
 		return err

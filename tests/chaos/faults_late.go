@@ -30,7 +30,7 @@ const (
 // This affects the crowd workload, but the crowd overwrites its keys too quickly to expose most delayed renewals. So
 // the fault also renews keys of its own and then removes their TTLs. A delayed duplicate of a renewal must not bring a
 // TTL back.
-func deliverLate(s *scene) {
+func deliverLate(s *faultState) {
 	victim := s.randomMember()
 	var others []string
 	for _, m := range s.healthy(victim) {

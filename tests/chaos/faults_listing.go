@@ -15,10 +15,10 @@ import (
 // listingFaults hit a node in the middle of a long response, while a client reads all keys through a proxy that speaks
 // HTTP/1.0 to the nodes. The read may fail, but a result that looks complete must be complete.
 var listingFaults = []fault{
-	{"kill one in the middle of a list", nil, func(s *scene) { s.interruptRead(s.newLister, s.killForAWhile) }},
-	{"kill one in the middle of a backup", nil, func(s *scene) { s.interruptRead(s.newBackup, s.killForAWhile) }},
-	{"freeze one in the middle of a list", nil, func(s *scene) { s.interruptRead(s.newLister, s.freeze) }},
-	{"freeze one in the middle of a backup", nil, func(s *scene) { s.interruptRead(s.newBackup, s.freeze) }},
+	{"kill one in the middle of a list", nil, func(s *faultState) { s.interruptRead(s.newLister, s.killForAWhile) }},
+	{"kill one in the middle of a backup", nil, func(s *faultState) { s.interruptRead(s.newBackup, s.killForAWhile) }},
+	{"freeze one in the middle of a list", nil, func(s *faultState) { s.interruptRead(s.newLister, s.freeze) }},
+	{"freeze one in the middle of a backup", nil, func(s *faultState) { s.interruptRead(s.newBackup, s.freeze) }},
 }
 
 const (
@@ -32,7 +32,7 @@ const (
 
 // interruptRead injects a fault in the middle of a long response, while a client reads all keys repeatedly. The victim
 // is usually the node that is responding.
-func (s *scene) interruptRead(newReader func(address string) *reader, inject func(...*member)) {
+func (s *faultState) interruptRead(newReader func(address string) *reader, inject func(...*member)) {
 	s.fillPartition(s.rng.IntN(s.partitions))
 
 	proxy := harness.NewProxy(s.roundRobin())
@@ -68,7 +68,7 @@ func (s *scene) interruptRead(newReader func(address string) *reader, inject fun
 }
 
 // fillPartition writes fillBytes of large values into a partition.
-func (s *scene) fillPartition(partition int) {
+func (s *faultState) fillPartition(partition int) {
 	start, round := time.Now(), s.rng.Uint32()
 	for n, left := 0, fillBytes; left > 0; n++ {
 		key := fmt.Sprintf(oncePrefix+"long-%08x-%d", round, n)
@@ -85,7 +85,7 @@ func (s *scene) fillPartition(partition int) {
 }
 
 // roundRobin returns a function that returns the address of the next healthy member.
-func (s *scene) roundRobin() func() string {
+func (s *faultState) roundRobin() func() string {
 	members := slices.Clone(s.members)
 	var turn atomic.Uint32
 	return func() string {
@@ -107,7 +107,7 @@ type longResponse struct {
 }
 
 // awaitLongResponse returns a node that is in the middle of a long response to a request that contains query.
-func (s *scene) awaitLongResponse(long <-chan longResponse, query string) (*member, error) {
+func (s *faultState) awaitLongResponse(long <-chan longResponse, query string) (*member, error) {
 	timeout := time.After(fullReadTimeout)
 	for {
 		select {

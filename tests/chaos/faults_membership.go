@@ -12,18 +12,18 @@ import (
 
 // membershipFaults are joins and leaves: alone, concurrent, and combined with other faults.
 var membershipFaults = []fault{
-	{"join, then leave", nil, func(s *scene) {
+	{"join, then leave", nil, func(s *faultState) {
 		s.must(s.join(s.startJoiner()))
 		s.sleep(0, time.Second)
 		s.decommission(s.randomMember())
 	}},
-	{"leave, then join again", nil, func(s *scene) {
+	{"leave, then join again", nil, func(s *faultState) {
 		leaver := s.randomMember()
 		s.withdraw(leaver)
 		s.leaveAndRejoin(leaver)
 	}},
-	{"leave, then restart, then join again", isDurable, (*scene).restartLeaver},
-	{"joins and leaves at once", nil, func(s *scene) { // replaces up to a minority of the nodes
+	{"leave, then restart, then join again", isDurable, (*faultState).restartLeaver},
+	{"joins and leaves at once", nil, func(s *faultState) { // replaces up to a minority of the nodes
 		leavers := s.shuffled()
 		leavers = leavers[:1+s.rng.IntN((len(leavers)-1)/2)]
 		var joiners []*member
@@ -42,7 +42,7 @@ var membershipFaults = []fault{
 			s.must(s.stop(m))
 		}
 	}},
-	{"leave while another is dead", hasFiveNodes, func(s *scene) {
+	{"leave while another is dead", hasFiveNodes, func(s *faultState) {
 		dead := s.randomMember()
 		leaver := s.randomMember(dead)
 		s.kill(dead)
@@ -52,7 +52,7 @@ var membershipFaults = []fault{
 		s.must(s.restart(s.rng, dead))
 		s.leaveAndRejoin(leaver)
 	}},
-	{"join while another is dead", nil, func(s *scene) {
+	{"join while another is dead", nil, func(s *faultState) {
 		joiner, dead := s.startJoiner(), s.randomMember()
 		s.kill(dead)
 		s.sleep(0, 2*time.Second)
@@ -60,12 +60,12 @@ var membershipFaults = []fault{
 		s.must(s.restart(s.rng, dead))
 		s.decommission(s.randomMember())
 	}},
-	killDuringJoin("kill the joiner in the middle", func(_ *scene, joiner, _ *member) *member { return joiner }),
-	killDuringJoin("kill the joiner's contact in the middle", func(_ *scene, _, contact *member) *member { return contact }),
-	killDuringJoin("kill Raft's leader in the middle of a join", func(s *scene, _, _ *member) *member { return s.mustLeader() }),
-	killDuringLeave("kill the leaver in the middle", func(_ *scene, leaver *member) *member { return leaver }),
-	killDuringLeave("kill another in the middle of a leave", func(s *scene, _ *member) *member { return s.randomMember() }),
-	killDuringLeave("kill Raft's leader in the middle of a leave", func(s *scene, leaver *member) *member {
+	killDuringJoin("kill the joiner in the middle", func(_ *faultState, joiner, _ *member) *member { return joiner }),
+	killDuringJoin("kill the joiner's contact in the middle", func(_ *faultState, _, contact *member) *member { return contact }),
+	killDuringJoin("kill Raft's leader in the middle of a join", func(s *faultState, _, _ *member) *member { return s.mustLeader() }),
+	killDuringLeave("kill the leaver in the middle", func(_ *faultState, leaver *member) *member { return leaver }),
+	killDuringLeave("kill another in the middle of a leave", func(s *faultState, _ *member) *member { return s.randomMember() }),
+	killDuringLeave("kill Raft's leader in the middle of a leave", func(s *faultState, leaver *member) *member {
 		if status, err := leaver.Raft(); err != nil || status.State == "leader" {
 			return leaver // mustLeader does not consider withdrawn members
 		}
@@ -76,7 +76,7 @@ var membershipFaults = []fault{
 // restartLeaver makes a member leave, and restarts it a few times while the cluster keeps running. Without --join the
 // node must stay unready until it has rejoined. Otherwise a load balancer that trusts /readyz would send clients to
 // a standalone node.
-func (s *scene) restartLeaver() {
+func (s *faultState) restartLeaver() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
 	s.must(s.leave(leaver))
@@ -104,7 +104,7 @@ func (s *scene) restartLeaver() {
 
 // readIfOpen writes a new register to the cluster and reads it through the leaver, if the leaver is open to clients. On
 // a busy machine, the regular workload might send no request during that short period.
-func (s *scene) readIfOpen(leaver *member) {
+func (s *faultState) readIfOpen(leaver *member) {
 	done, isOpen := leaver.tryAcquire()
 	if !isOpen {
 		return
@@ -118,7 +118,7 @@ func (s *scene) readIfOpen(leaver *member) {
 }
 
 // startLoadBalancer opens a node to clients whenever its /readyz returns 200, until stop is called.
-func (s *scene) startLoadBalancer(m *member) (stop func()) {
+func (s *faultState) startLoadBalancer(m *member) (stop func()) {
 	const probeInterval = 20 * time.Millisecond
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -139,8 +139,8 @@ func (s *scene) startLoadBalancer(m *member) (stop func()) {
 }
 
 // killDuringJoin returns a fault that kills a node in the middle of a join. A retry of the join must succeed.
-func killDuringJoin(name string, victim func(s *scene, joiner, contact *member) *member) fault {
-	return fault{name, nil, func(s *scene) {
+func killDuringJoin(name string, victim func(s *faultState, joiner, contact *member) *member) fault {
+	return fault{name, nil, func(s *faultState) {
 		joiner, contact := s.startNode(), s.randomMember()
 		if s.durable { // an in-memory joiner would lose these keys if it is killed
 			s.seedKeys(joiner)
@@ -155,9 +155,9 @@ func killDuringJoin(name string, victim func(s *scene, joiner, contact *member) 
 // killDuringLeave returns a fault that kills a node in the middle of a leave. A retry of the leave must succeed, and
 // then the leaver rejoins. Without data directories it needs five nodes: killed nodes come back empty, so they must
 // not be a majority of those that stay.
-func killDuringLeave(name string, victim func(s *scene, leaver *member) *member) fault {
+func killDuringLeave(name string, victim func(s *faultState, leaver *member) *member) fault {
 	precondition := func(c *cluster) bool { return isDurable(c) || hasFiveNodes(c) }
-	return fault{name, precondition, func(s *scene) {
+	return fault{name, precondition, func(s *faultState) {
 		leaver := s.randomMember()
 		s.withdraw(leaver)
 		dead := victim(s, leaver)
@@ -172,7 +172,7 @@ func killDuringLeave(name string, victim func(s *scene, leaver *member) *member)
 }
 
 // killDuring starts a request, kills the victim shortly afterwards and restarts it. The request may succeed or fail.
-func (s *scene) killDuring(request func() error, victim *member) {
+func (s *faultState) killDuring(request func() error, victim *member) {
 	result := make(chan error, 1)
 	go func() { result <- request() }()
 	s.sleep(0, 400*time.Millisecond)
@@ -185,7 +185,7 @@ func (s *scene) killDuring(request func() error, victim *member) {
 
 // leaveAndRejoin makes a withdrawn member leave, unless it has left already. The standalone node gets some keys and
 // rejoins.
-func (s *scene) leaveAndRejoin(leaver *member) {
+func (s *faultState) leaveAndRejoin(leaver *member) {
 	s.must(s.leave(leaver))
 	s.sleep(0, time.Second)
 	s.seedKeys(leaver)
@@ -193,21 +193,21 @@ func (s *scene) leaveAndRejoin(leaver *member) {
 }
 
 // decommission makes a member leave, and stops its process.
-func (s *scene) decommission(leaver *member) {
+func (s *faultState) decommission(leaver *member) {
 	s.withdraw(leaver)
 	s.must(s.leave(leaver))
 	s.must(s.stop(leaver))
 }
 
 // startJoiner starts a standalone node that has some keys.
-func (s *scene) startJoiner() *member {
+func (s *faultState) startJoiner() *member {
 	m := s.startNode()
 	s.seedKeys(m)
 	return m
 }
 
 // seedKeys writes keys to a standalone node. They must be in the cluster after its join.
-func (s *scene) seedKeys(m *member) {
+func (s *faultState) seedKeys(m *member) {
 	round := s.rng.Uint32()
 	for i := range 30 {
 		_, err := s.once.put(m.Client, fmt.Sprintf(oncePrefix+"%s-%08x-%d", m.Name, round, i))

@@ -15,7 +15,7 @@ import (
 // pauseFaults freeze a node for a few seconds, and advance its clock so that the pause appears to last ten minutes. The
 // other nodes' clocks are unchanged, because the workloads rely on them to expire TTLs and receipts.
 var pauseFaults = []fault{
-	{"a pause of ten minutes", hasFailpoints, (*scene).pauseForTenMinutes},
+	{"a pause of ten minutes", hasFailpoints, (*faultState).pauseForTenMinutes},
 }
 
 // executedAfterPause is part of the violation message for a node that executes a request queued during its pause.
@@ -24,7 +24,7 @@ const executedAfterPause = "has executed a request that waited through its pause
 // pauseForTenMinutes queues adds with idempotency keys at a frozen node, one in a socket buffer and one in the listen
 // backlog. The node must not execute them when it resumes: a retry could have succeeded elsewhere, and the receipt that
 // detects duplicates would have expired by then.
-func (s *scene) pauseForTenMinutes() {
+func (s *faultState) pauseForTenMinutes() {
 	victim := s.randomMember()
 	clock := filepath.Join(s.dir, fmt.Sprintf("%s.%x.pause", victim.Name, s.rng.Uint32()))
 	s.must(s.stop(victim))
@@ -69,7 +69,7 @@ func (s *scene) pauseForTenMinutes() {
 }
 
 // connect opens a connection to a node's own port. The kernel completes it even if the node is frozen.
-func (s *scene) connect(m *member) net.Conn {
+func (s *faultState) connect(m *member) net.Conn {
 	conn, err := net.DialTimeout("tcp", *m.listenAddr.Load(), failoverTimeout)
 	s.must(err)
 	return conn

@@ -10,7 +10,7 @@ import (
 )
 
 var processFaults = []fault{
-	{"kill one", nil, func(s *scene) {
+	{"kill one", nil, func(s *faultState) {
 		if s.rng.IntN(2) == 0 { // restart the node before the others notice
 			victim := s.randomMember()
 			s.kill(victim)
@@ -20,18 +20,18 @@ var processFaults = []fault{
 		}
 		s.killForAWhile(s.randomMember())
 	}},
-	{"kill Raft's leader", nil, func(s *scene) { s.killForAWhile(s.mustLeader()) }},
-	{"kill two at once", hasFiveNodes, func(s *scene) { // the most that three replicas can survive
+	{"kill Raft's leader", nil, func(s *faultState) { s.killForAWhile(s.mustLeader()) }},
+	{"kill two at once", hasFiveNodes, func(s *faultState) { // the most that three replicas can survive
 		first := s.randomMember()
 		s.killForAWhile(first, s.randomMember(first))
 	}},
-	{"kill all at once", isDurable, func(s *scene) {
+	{"kill all at once", isDurable, func(s *faultState) {
 		all := s.shuffled()
 		s.kill(all...)
 		s.sleep(0, time.Second)
 		s.must(s.restart(s.rng, all...))
 	}},
-	{"kill a majority", isDurable, func(s *scene) { // quorum loss: the partition map cannot change meanwhile
+	{"kill a majority", isDurable, func(s *faultState) { // quorum loss: the partition map cannot change meanwhile
 		all := s.shuffled()
 		defer markFaulty(all...)() // requests through the survivors may fail too
 		victims := all[:len(all)/2+1]
@@ -39,7 +39,7 @@ var processFaults = []fault{
 		s.sleep(0, 4*time.Second)
 		s.must(s.restart(s.rng, victims...))
 	}},
-	{"kill one again and again", isDurable, func(s *scene) { // a crash loop
+	{"kill one again and again", isDurable, func(s *faultState) { // a crash loop
 		victim := s.randomMember()
 		for range 4 {
 			s.kill(victim)
@@ -50,9 +50,9 @@ var processFaults = []fault{
 		s.kill(victim)
 		s.must(s.restart(s.rng, victim))
 	}},
-	{"freeze one", nil, func(s *scene) { s.freeze(s.randomMember()) }},
-	{"freeze Raft's leader", nil, func(s *scene) { s.freeze(s.mustLeader()) }},
-	{"freeze all at once", nil, func(s *scene) { // like a suspended machine
+	{"freeze one", nil, func(s *faultState) { s.freeze(s.randomMember()) }},
+	{"freeze Raft's leader", nil, func(s *faultState) { s.freeze(s.mustLeader()) }},
+	{"freeze all at once", nil, func(s *faultState) { // like a suspended machine
 		all := s.shuffled()
 		defer markFaulty(all...)()
 		for _, m := range all {
@@ -64,7 +64,7 @@ var processFaults = []fault{
 			s.sleep(0, 300*time.Millisecond)
 		}
 	}},
-	{"kill one while another is frozen", hasFiveNodes, func(s *scene) {
+	{"kill one while another is frozen", hasFiveNodes, func(s *faultState) {
 		dead := s.randomMember()
 		frozen := s.randomMember(dead)
 		defer markFaulty(frozen)()
@@ -75,14 +75,14 @@ var processFaults = []fault{
 		s.must(frozen.Thaw())
 		s.must(s.restart(s.rng, dead))
 	}},
-	{"stop one (SIGTERM)", nil, func(s *scene) {
+	{"stop one (SIGTERM)", nil, func(s *faultState) {
 		victim := s.randomMember()
 		s.must(s.stop(victim))
 		s.awaitFailover()
 		s.sleep(0, 4*time.Second)
 		s.must(s.restart(s.rng, victim))
 	}},
-	{"stop all, a majority comes back first", isDurable, func(s *scene) {
+	{"stop all, a majority comes back first", isDurable, func(s *faultState) {
 		all := s.shuffled()
 		if len(all) > maxVoters {
 			s.must(s.awaitSettled()) // after a fault, fewer nodes may vote
@@ -108,13 +108,13 @@ var processFaults = []fault{
 			s.must(m.WaitReady(readyTimeout))
 		}
 	}},
-	{"stop all, they come back at new addresses", func(c *cluster) bool { return c.durable && c.net == nil }, func(s *scene) {
+	{"stop all, they come back at new addresses", func(c *cluster) bool { return c.durable && c.net == nil }, func(s *faultState) {
 		all := s.shuffled()
 		defer markFaulty(all...)()
 		s.stopOrKill(all...)
 		s.must(s.restartOnNewPorts())
 	}},
-	{"put a directory back", isDurable, func(s *scene) { // rolls a disk back by a few seconds
+	{"put a directory back", isDurable, func(s *faultState) { // rolls a disk back by a few seconds
 		victim := s.randomMember()
 		s.must(s.snapshotDataDir(victim))
 		s.sleep(0, 5*time.Second)
@@ -126,7 +126,7 @@ var processFaults = []fault{
 		s.must(victim.rollBackDataDir())
 		s.must(s.restart(s.rng, down...))
 	}},
-	{"rolling restart (SIGTERM)", isDurable, func(s *scene) {
+	{"rolling restart (SIGTERM)", isDurable, func(s *faultState) {
 		for _, m := range slices.Clone(s.members) {
 			s.must(s.stop(m))
 			s.must(s.restart(s.rng, m))
@@ -135,7 +135,7 @@ var processFaults = []fault{
 }
 
 // killForAWhile kills the victims, waits for the failover, and restarts them some time later.
-func (s *scene) killForAWhile(victims ...*member) {
+func (s *faultState) killForAWhile(victims ...*member) {
 	s.kill(victims...)
 	s.awaitFailover()
 	s.sleep(0, 4*time.Second)
@@ -144,7 +144,7 @@ func (s *scene) killForAWhile(victims ...*member) {
 
 // stopOrKill terminates the nodes in one of two ways, at random: SIGTERM to all at once, or SIGTERM or SIGKILL to one
 // after another, with random gaps.
-func (s *scene) stopOrKill(nodes ...*member) (atOnce bool) {
+func (s *faultState) stopOrKill(nodes ...*member) (atOnce bool) {
 	if s.rng.IntN(2) == 0 {
 		s.must(harness.Concurrently(nodes, s.stop))
 		return true
@@ -163,7 +163,7 @@ func (s *scene) stopOrKill(nodes ...*member) (atOnce bool) {
 }
 
 // snapshotDataDir copies a node's data directory while the node is frozen, so that the copy is crash-consistent.
-func (s *scene) snapshotDataDir(m *member) error {
+func (s *faultState) snapshotDataDir(m *member) error {
 	defer markFaulty(m)()
 	if err := m.Freeze(); err != nil {
 		return err
@@ -172,7 +172,7 @@ func (s *scene) snapshotDataDir(m *member) error {
 }
 
 // freeze pauses the victims for longer than their leases last, and until the others have taken over.
-func (s *scene) freeze(victims ...*member) {
+func (s *faultState) freeze(victims ...*member) {
 	defer markFaulty(victims...)()
 	for _, m := range victims {
 		s.must(m.Freeze())

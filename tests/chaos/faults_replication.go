@@ -12,7 +12,7 @@ import (
 // replicationFaults target the replicas of one partition. Each is timed to exercise one rule of the replication
 // protocol. Without that rule clients would see a violation, as planted_test.go shows.
 var replicationFaults = []fault{
-	{"freeze a primary, which hears nothing when it goes on", hasProxies, func(s *scene) {
+	{"freeze a primary, which hears nothing when it goes on", hasProxies, func(s *faultState) {
 		// While the primary is frozen, another replica takes over and accepts a write. The old primary must not serve
 		// stale reads when it resumes.
 		t := s.pickTarget(func(leader *member, replicas []*member) bool { return leader != replicas[0] })
@@ -24,16 +24,16 @@ var replicationFaults = []fault{
 		s.net.Set(faultinject.Rule{Hold: true}, s.routesAround(primary)...)
 		s.must(primary.Freeze())
 		t.await(primary.Name+" is replaced", func(p *harness.Placement) bool { return p.Primary.Name != primary.Name })
-		t.write(t.witness.Client, key, "without "+primary.Name)
+		t.write(t.observer.Client, key, "without "+primary.Name)
 		s.must(primary.Thaw())
 		defer t.startLoop(primary, func(client *harness.Client, _ int) { t.read(client, key) })()
 		s.sleep(2*time.Second, 4*time.Second)
 		s.net.Heal()
 	}},
-	{"cut two copies off as the third comes back", hasFiveWithProxies, func(s *scene) {
+	{"cut two copies off as the third comes back", hasFiveWithProxies, func(s *faultState) {
 		// The third replica rejoins over a slow link. As soon as it is in sync, the other two are cut off, so it must
 		// have every acknowledged write by then.
-		t := s.pickTarget(leaderIsNoReplica)
+		t := s.pickTarget(leaderHoldsNoReplica)
 		if t == nil {
 			return
 		}
@@ -53,10 +53,10 @@ var replicationFaults = []fault{
 		t.readAll()
 		s.net.Heal()
 	}},
-	{"cut a copy off that its primary does not know to be back", hasFiveWithProxies, func(s *scene) {
+	{"cut a copy off that its primary does not know to be back", hasFiveWithProxies, func(s *faultState) {
 		// The partition map lists the returning replica as in sync, so it may take over. The primary has not learned
 		// that from Raft yet, but must still not acknowledge writes that the replica lacks.
-		t := s.pickTarget(leaderIsNoReplica)
+		t := s.pickTarget(leaderHoldsNoReplica)
 		if t == nil {
 			return
 		}
@@ -85,27 +85,27 @@ var replicationFaults = []fault{
 		s.net.Heal()
 	}},
 	{"restart a new primary that Raft does not hear, thaw the old one", func(c *cluster) bool { return hasProxies(c) && c.durable },
-		func(s *scene) { s.restartSuccessorWithoutRaft() }},
+		func(s *faultState) { s.restartSuccessorWithoutRaft() }},
 }
 
 func hasFiveWithProxies(c *cluster) bool { return hasProxies(c) && len(c.healthy()) >= 5 }
 
-// leaderIsNoReplica reports whether the replicas exclude the Raft leader, so that cutting them off causes no election.
-func leaderIsNoReplica(leader *member, replicas []*member) bool {
+// leaderHoldsNoReplica reports whether the replicas exclude the Raft leader, so that cutting them off causes no election.
+func leaderHoldsNoReplica(leader *member, replicas []*member) bool {
 	return !slices.Contains(replicas, leader)
 }
 
 // restartSuccessorWithoutRaft freezes a primary until a successor takes over. It then restarts the successor, which
 // cannot send proposals to the Raft leader, and resumes the former primary. Until the successor's partition map shows
 // its own restart, it may not know that it took over, so it must not grant the former primary a lease.
-func (s *scene) restartSuccessorWithoutRaft() {
+func (s *faultState) restartSuccessorWithoutRaft() {
 	t := s.pickTarget(func(*member, []*member) bool { return true })
 	if t == nil {
 		return
 	}
 	defer markFaulty(t.replicas...)()
 	former, successor := t.replicas[0], t.replicas[1]
-	t.witness = s.moveLeaderOff(former, successor)
+	t.observer = s.moveLeaderOff(former, successor)
 	key := t.newKey("register")
 	t.write(former.Client, key, "by the former primary")
 	s.net.Set(faultinject.Rule{Cut: true, Filter: faultinject.OnlyRaft}, s.routesAround(former)...)
@@ -136,7 +136,7 @@ func (s *scene) restartSuccessorWithoutRaft() {
 }
 
 // moveLeaderOff forces Raft elections until the leader is none of the excluded nodes, and returns the leader.
-func (s *scene) moveLeaderOff(excluded ...*member) *member {
+func (s *faultState) moveLeaderOff(excluded ...*member) *member {
 	for {
 		leader := s.awaitLeader(s.members)
 		if !slices.Contains(excluded, leader) {
@@ -149,7 +149,7 @@ func (s *scene) moveLeaderOff(excluded ...*member) *member {
 }
 
 // awaitLeader waits until one of the members reports that it is the Raft leader.
-func (s *scene) awaitLeader(members []*member) (leader *member) {
+func (s *faultState) awaitLeader(members []*member) (leader *member) {
 	s.must(harness.Poll(mapChangeTimeout, func() error {
 		for _, m := range members {
 			if status, err := m.Raft(); err == nil && status.State == "leader" {

@@ -13,7 +13,7 @@ const maxWeight = 3
 
 // settingFaults are changes by an operator: weights, the replication factor, and a cancelled leave.
 var settingFaults = []fault{
-	{"restart one with another weight", canCheckWeights, func(s *scene) {
+	{"restart one with another weight", canCheckWeights, func(s *faultState) {
 		victim := s.randomMember()
 		s.must(s.stop(victim))
 		victim.weight = (victim.weight+s.rng.IntN(maxWeight-1))%maxWeight + 1
@@ -21,7 +21,7 @@ var settingFaults = []fault{
 		s.must(s.restart(s.rng, victim))
 		s.must(harness.PollEvery(retryInterval, settleTimeout, func() error { return errors.Join(s.cluster.checkSettled(), s.checkWeightedShares()) }))
 	}},
-	{"more replicas, then fewer", nil, func(s *scene) {
+	{"more replicas, then fewer", nil, func(s *faultState) {
 		s.must(s.awaitSettled())
 		more := replicas + 1 + s.rng.IntN(2)
 		s.setReplicas(more)
@@ -33,7 +33,7 @@ var settingFaults = []fault{
 		s.setReplicas(replicas)
 		s.awaitReplicas(replicas)
 	}},
-	{"fewer replicas, then more", nil, func(s *scene) {
+	{"fewer replicas, then more", nil, func(s *faultState) {
 		s.must(s.awaitSettled())
 		fewer := 1 + s.rng.IntN(replicas-1)
 		s.setReplicas(fewer)
@@ -43,7 +43,7 @@ var settingFaults = []fault{
 		s.setReplicas(replicas)
 		s.awaitReplicas(replicas) // the next fault relies on the full replication factor
 	}},
-	{"cancel a leave", nil, (*scene).cancelLeave},
+	{"cancel a leave", nil, (*faultState).cancelLeave},
 }
 
 // canCheckWeights reports whether weights alone determine the nodes' shares. Zones take precedence over weights, and
@@ -70,13 +70,13 @@ func (c *cluster) checkWeightedShares() error {
 }
 
 // setReplicas changes the replication factor. The request is idempotent, so it is retried.
-func (s *scene) setReplicas(count int) {
+func (s *faultState) setReplicas(count int) {
 	s.log("%d replicas", count)
 	s.must(harness.PollEvery(retryInterval, changeTimeout, func() error { return s.randomMember().SetReplicas(count) }))
 }
 
 // awaitReplicas waits until the cluster has settled with count in-sync replicas per partition, or one on each node.
-func (s *scene) awaitReplicas(count int) {
+func (s *faultState) awaitReplicas(count int) {
 	s.must(harness.PollEvery(retryInterval, settleTimeout, func() error {
 		ring, err := s.randomMember().Ring()
 		if err != nil {
@@ -93,7 +93,7 @@ func (s *scene) awaitReplicas(count int) {
 
 // cancelLeave cancels a leave at a random moment. Either the cancel succeeds and the leave fails, or the cancel comes
 // too late. They must not both succeed.
-func (s *scene) cancelLeave() {
+func (s *faultState) cancelLeave() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
 	result := leaver.startLeave()

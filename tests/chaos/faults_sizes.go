@@ -13,14 +13,14 @@ import (
 // sizeFaults need a cluster with a lot of data. They check that catch-up converges and that repair causes no outage.
 // Each name must contain the value of a size constant, which run.pickFault uses to prefer these faults.
 var sizeFaults = []fault{
-	{"restart a replica of the large partition", isLarge, (*scene).restartHotKeyReplica},
-	{"kill one, nearly full", isFull, func(s *scene) {
+	{"restart a replica of the large partition", isLarge, (*faultState).restartHotKeyReplica},
+	{"kill one, nearly full", isFull, func(s *faultState) {
 		victim := s.randomMember()
 		s.kill(victim)
 		s.awaitRepairWithinCapacity()
 		s.must(s.restart(s.rng, victim))
 	}},
-	{"leave, nearly full", isFull, (*scene).leaveFullCluster},
+	{"leave, nearly full", isFull, (*faultState).leaveFullCluster},
 }
 
 // missedAdds is how many adds to the hot counter the stopped replica misses. That is more than a partition's log holds
@@ -30,7 +30,7 @@ const missedAdds = 1000
 // restartHotKeyReplica stops a replica of the hot counter for a while, and checks that it catches up under continuous
 // writes. The bytes transferred must be close to the missed writes, or, for a node that lost its data, to one snapshot
 // of each partition.
-func (s *scene) restartHotKeyReplica() {
+func (s *faultState) restartHotKeyReplica() {
 	s.must(s.awaitSettled())
 	place, err := s.randomMember().Placement(hotCounter)
 	s.must(err)
@@ -57,7 +57,7 @@ func (s *scene) restartHotKeyReplica() {
 }
 
 // awaitAdds waits until the hot counter has risen by count. It may rise slowly, but must not stall.
-func (s *scene) awaitAdds(count int64) {
+func (s *faultState) awaitAdds(count int64) {
 	for sum, end := s.hot.sum(), s.hot.sum()+count; sum < end; sum = s.hot.sum() {
 		s.must(harness.Poll(failoverTimeout, func() error {
 			if s.hot.sum() == sum {
@@ -69,7 +69,7 @@ func (s *scene) awaitAdds(count int64) {
 }
 
 // transferred returns the bytes that the members have sent in transfers since they started.
-func (s *scene) transferred(members []*member) (bytes int) {
+func (s *faultState) transferred(members []*member) (bytes int) {
 	for _, m := range members {
 		sent, err := m.Metric("dht_transfer_bytes_total")
 		s.must(err)
@@ -80,7 +80,7 @@ func (s *scene) transferred(members []*member) (bytes int) {
 
 // leaveFullCluster makes a member leave whose replicas barely fit on the others. The leave may be rejected, wait for
 // space or complete, but clients must be able to write.
-func (s *scene) leaveFullCluster() {
+func (s *faultState) leaveFullCluster() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
 	result := leaver.startLeave()
@@ -104,7 +104,7 @@ func (s *scene) leaveFullCluster() {
 
 // awaitRepairWithinCapacity waits until the healthy members and the additional senders have stopped transferring
 // replicas. No member may run out of space meanwhile, and afterwards every partition must accept writes.
-func (s *scene) awaitRepairWithinCapacity(senders ...*member) {
+func (s *faultState) awaitRepairWithinCapacity(senders ...*member) {
 	const quiet = 2 * replaceAfter
 	senders = append(senders, s.healthy()...)
 	first := s.transferred(senders)

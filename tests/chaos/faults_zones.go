@@ -15,7 +15,7 @@ const zones = 3
 // zoneFaults hit a whole zone at once. The other two have replicas of every partition and a Raft quorum, so they must
 // serve every key meanwhile.
 var zoneFaults = []fault{
-	{"tell the nodes their zones, one after another", func(c *cluster) bool { return c.zoned && !c.zonesConfigured && !c.faultyEnv }, func(s *scene) {
+	{"tell the nodes their zones, one after another", func(c *cluster) bool { return c.zoned && !c.zonesConfigured && !c.faultyEnv }, func(s *faultState) {
 		for _, m := range s.shuffled() {
 			s.must(s.stop(m))
 			m.SetArgs(s.args(m, true)...)
@@ -26,11 +26,11 @@ var zoneFaults = []fault{
 		}
 		s.zonesConfigured = true
 	}},
-	{"kill a zone", canLoseZone, func(s *scene) { s.killForAWhile(s.randomZone()...) }},
-	{"kill a zone, whose disks are lost", func(c *cluster) bool { return c.durable && canLoseZone(c) }, (*scene).wipeZone},
-	{"five replicas, and a zone dies", func(c *cluster) bool { return c.zonesConfigured && canLoseZone(c) }, (*scene).killZoneOfFiveReplicas},
-	{"freeze a zone", canLoseZone, func(s *scene) { s.freeze(s.randomZone()...) }},
-	{"cut a zone off", canCutZone, func(s *scene) {
+	{"kill a zone", canLoseZone, func(s *faultState) { s.killForAWhile(s.randomZone()...) }},
+	{"kill a zone, whose disks are lost", func(c *cluster) bool { return c.durable && canLoseZone(c) }, (*faultState).wipeZone},
+	{"five replicas, and a zone dies", func(c *cluster) bool { return c.zonesConfigured && canLoseZone(c) }, (*faultState).killZoneOfFiveReplicas},
+	{"freeze a zone", canLoseZone, func(s *faultState) { s.freeze(s.randomZone()...) }},
+	{"cut a zone off", canCutZone, func(s *faultState) {
 		s.isolate(s.randomZone()...)
 	}},
 }
@@ -56,13 +56,13 @@ func canLoseZone(c *cluster) bool {
 }
 
 // randomZone returns the members in a random zone.
-func (s *scene) randomZone() []*member {
+func (s *faultState) randomZone() []*member {
 	zone := s.randomMember().zone
 	return slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m.zone != zone })
 }
 
 // wipeZone kills all nodes of a zone, which come back with empty disks.
-func (s *scene) wipeZone() {
+func (s *faultState) wipeZone() {
 	s.must(s.awaitSettled()) // so that every partition has a replica in each zone
 	s.settled = true
 	victims := s.randomZone()
@@ -78,7 +78,7 @@ func (s *scene) wipeZone() {
 
 // killZoneOfFiveReplicas raises the replication factor to five and kills a zone, which holds up to two replicas of each
 // partition. The remaining replicas must accept writes.
-func (s *scene) killZoneOfFiveReplicas() {
+func (s *faultState) killZoneOfFiveReplicas() {
 	s.must(s.awaitSettled())
 	s.setReplicas(5)
 	s.awaitReplicas(5)

@@ -286,7 +286,7 @@ func TestKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
 
 // A pod that has lost its volume and cannot reach its peers looks like the first pod of a new cluster, so a lone pod
 // must wait.
-func TestKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
+func TestKubernetesEmptyPodDoesNotBootstrapAlone(t *testing.T) {
 	t.Parallel()
 	needPods(t)
 	k := newKubernetes(t, "default", "127.77.1.")
@@ -306,7 +306,7 @@ func TestKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
 
 // The cloned volumes contain production's addresses, and the pods share its secret. The clones restart once, so that
 // their incarnation numbers are higher than production's.
-func TestKubernetesCopiesInAnotherNamespaceStayApart(t *testing.T) {
+func TestKubernetesClonesInAnotherNamespaceDoNotJoinOriginal(t *testing.T) {
 	t.Parallel()
 	needPods(t)
 	production := newKubernetes(t, "production", "127.77.2.")

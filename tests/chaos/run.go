@@ -42,7 +42,7 @@ type run struct {
 func newRun(t harness.T, rep *report, s shape) *run {
 	t.Helper()
 	r := &run{report: rep, t: t, dir: runDir(t, rep.Seed), rng: harness.Rand(rep.Seed, 0), workload: newWorkload(rep.Seed)}
-	r.workload.dir, r.workload.muchData, r.workload.smallValuesOnly = r.dir, s.size != "", s.size == full
+	r.workload.dir, r.workload.hasLargeDataSet, r.workload.smallValuesOnly = r.dir, s.size != "", s.size == full
 	if s.size == large {
 		r.workload.mirrors = nil // nodes keep longer logs for watchers, which would hide a bad catch-up
 	}
@@ -106,7 +106,7 @@ func (r *run) pickFault(candidates []fault) fault {
 func (r *run) inject(f fault, settled bool) (ok bool) {
 	start := time.Now()
 	before := r.workload.totals()
-	s := &scene{
+	s := &faultState{
 		cluster: r.cluster, rng: r.rng, history: r.workload.history, once: r.workload.once, hot: r.workload.hot,
 		log: r.log, settled: settled,
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestStatesDifferByAnythingButExpiredKeys(t *testing.T) {
+func TestStateComparisonIgnoresOnlyExpiredKeysAndTTLRounding(t *testing.T) {
 	now := time.Now()
 	plain := savedValue{value: "v", version: 1}
 	expiring := func(in time.Duration) savedValue { return savedValue{value: "v", version: 1, expiry: now.Add(in)} }

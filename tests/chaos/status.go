@@ -77,7 +77,7 @@ func (s clusterStatus) bypassed() []string {
 
 // slowNodes returns the nodes that the status reports as slow or as an end of a slow link, whether or not they are
 // bypassed. Names may repeat.
-func (s clusterStatus) blamed() []string {
+func (s clusterStatus) slowNodes() []string {
 	var nodes []string
 	for _, sick := range s.Sick {
 		nodes = append(nodes, sick.Node)
@@ -93,8 +93,8 @@ func (s clusterStatus) blamed() []string {
 	return nodes
 }
 
-// pointsAt reports whether the status tells an operator, in any way, that something is wrong with a node.
-func (s clusterStatus) pointsAt(name string) bool {
+// reportsProblemWith reports whether the status tells an operator, in any way, that something is wrong with a node.
+func (s clusterStatus) reportsProblemWith(name string) bool {
 	for _, n := range s.Nodes {
 		isAway := n.State == "down" || !n.Answers
 		if n.Name == name && isAway {
@@ -102,5 +102,5 @@ func (s clusterStatus) pointsAt(name string) bool {
 		}
 	}
 	word := regexp.MustCompile(`\b` + regexp.QuoteMeta(name) + `\b`)
-	return slices.Contains(s.blamed(), name) || slices.ContainsFunc(s.Reasons, word.MatchString)
+	return slices.Contains(s.slowNodes(), name) || slices.ContainsFunc(s.Reasons, word.MatchString)
 }

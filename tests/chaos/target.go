@@ -17,9 +17,9 @@ const mapChangeTimeout = 60 * time.Second
 
 // target is the partition that a replication fault acts on.
 type target struct {
-	*scene
+	*faultState
 	replicas  []*member // the primary first, then in the order in which they may take over
-	witness   *member   // the member whose partition map the fault consults
+	observer  *member   // the member whose partition map the fault consults
 	partition int
 	probeKey  string // a key of the partition that no client writes
 	nonce     uint32 // makes the keys of this fault unique
@@ -27,7 +27,7 @@ type target struct {
 }
 
 // pickTarget returns a random partition whose replicas pass accept, or nil if there is none or the map is unsettled.
-func (s *scene) pickTarget(accept func(leader *member, replicas []*member) bool) *target {
+func (s *faultState) pickTarget(accept func(leader *member, replicas []*member) bool) *target {
 	leader := s.mustLeader()
 	ring, err := leader.Ring()
 	s.must(err)
@@ -43,7 +43,7 @@ func (s *scene) pickTarget(accept func(leader *member, replicas []*member) bool)
 	}
 
 	for _, partition := range s.rng.Perm(len(ring.Table)) {
-		t := &target{scene: s, witness: leader, partition: partition, nonce: s.rng.Uint32()}
+		t := &target{faultState: s, observer: leader, partition: partition, nonce: s.rng.Uint32()}
 		for _, id := range ring.Table[partition].Target {
 			if m := members[ids[id]]; m != nil {
 				t.replicas = append(t.replicas, m)
@@ -73,7 +73,7 @@ func (t *target) newKey(prefix string) string {
 // await waits until the partition's placement in the observer's map satisfies cond.
 func (t *target) await(what string, cond func(*harness.Placement) bool) {
 	err := harness.Poll(mapChangeTimeout, func() error {
-		place, err := t.witness.Placement(t.probeKey)
+		place, err := t.observer.Placement(t.probeKey)
 		if err == nil && !cond(place) {
 			err = fmt.Errorf("partition %d: %+v", t.partition, place)
 		}
@@ -87,7 +87,7 @@ func (t *target) await(what string, cond func(*harness.Placement) bool) {
 // awaitServed waits until a read of the partition succeeds through the observer.
 func (t *target) awaitServed() {
 	t.must(harness.PollEvery(20*time.Millisecond, failoverTimeout, func() error {
-		_, _, err := t.witness.Get(t.probeKey)
+		_, _, err := t.observer.Get(t.probeKey)
 		return err
 	}))
 }
@@ -119,7 +119,7 @@ func (t *target) reconnect(m *member, except ...faultinject.Route) bool {
 
 // isPlannedOn reports whether the observer's partition map assigns a replica of the partition to m.
 func (t *target) isPlannedOn(m *member) bool {
-	ring, err := t.witness.Ring()
+	ring, err := t.observer.Ring()
 	t.must(err)
 	names := ring.Names()
 	return slices.ContainsFunc(ring.Table[t.partition].Target, func(id string) bool { return names[id] == m.Name })
@@ -161,7 +161,7 @@ func (t *target) readAll() {
 		return !strings.HasPrefix(key, fmt.Sprintf("register-%08x-", t.nonce))
 	})
 	t.must(harness.EachKey(keys, 8, func(_ int, key string) error {
-		t.read(t.witness.Client, key)
+		t.read(t.observer.Client, key)
 		return nil
 	}))
 }

@@ -50,7 +50,7 @@ type workload struct {
 	clusterID       string // sent in the DHT-Cluster header
 	seed            uint64
 	dir             string // for backups
-	muchData        bool   // the cluster is too large for frequent full backups
+	hasLargeDataSet bool   // the cluster is too large for frequent full backups
 	smallValuesOnly bool   // large values would fill a nearly full cluster
 	ctx             context.Context
 	cancel          context.CancelFunc
@@ -141,7 +141,7 @@ func (w *workload) start(through *member) error {
 	run(counterClients, w.runCounterClient)
 
 	run(1, w.backUpBank)
-	run(1, w.lookForHiddenKeys)
+	run(1, w.probeHiddenKeys)
 	run(1, w.runTrees)
 	run(1, w.addPoints)
 	run(1, w.runCrowd)

@@ -19,7 +19,7 @@ const maxBackupPause = 8 * time.Second
 func (w *workload) backUpBank(ctx context.Context, c *clients.Client) {
 	for notify.Sleep(ctx, time.Duration(c.Rand.Int64N(int64(maxBackupPause)))) {
 		prefix := accountPrefix
-		if !w.muchData && c.Rand.IntN(4) == 0 {
+		if !w.hasLargeDataSet && c.Rand.IntN(4) == 0 {
 			prefix = ""
 		}
 		w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {

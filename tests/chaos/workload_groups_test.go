@@ -105,7 +105,7 @@ func (s *fakeStore) execute(t *lincheck.Txn) {
 	}
 }
 
-func TestGroupsTellACorrectStoreFromABrokenOne(t *testing.T) {
+func TestGroupCheckerAcceptsCorrectStoreAndRejectsBrokenStore(t *testing.T) {
 	for _, broken := range []bool{false, true} {
 		groups := newKeyGroups("group-")
 		store := &fakeStore{dropLast: broken, values: make(map[string]lincheck.Value)}

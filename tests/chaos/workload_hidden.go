@@ -28,13 +28,13 @@ type hiddenKeys struct {
 	mirror *harness.Mirror // watches hiddenPrefix
 
 	mu         sync.Mutex
-	looks      int
+	probes     int
 	violations findings
 }
 
 // probe lists and counts the keys under hiddenPrefix, and records a violation if it finds any. Failed requests are
 // ignored.
-func (h *hiddenKeys) look(through *harness.Client) {
+func (h *hiddenKeys) probe(through *harness.Client) {
 	records, listErr := through.List(hiddenPrefix)
 	count, countErr := through.Count(hiddenPrefix)
 	h.mu.Lock()
@@ -43,7 +43,7 @@ func (h *hiddenKeys) look(through *harness.Client) {
 		h.violations.addf("%s lists %d hidden keys, and counts %d", through.Address(), len(records), count)
 	}
 	if listErr == nil && countErr == nil {
-		h.looks++
+		h.probes++
 	}
 }
 
@@ -53,13 +53,13 @@ func (h *hiddenKeys) check() (violations []string, summary string) {
 	if changes := h.mirror.Changes(); changes > 0 {
 		h.violations.addf("a watch has shown %d changes of hidden keys", changes)
 	}
-	return h.violations, fmt.Sprintf("%d listings and counts looked for hidden keys", h.looks)
+	return h.violations, fmt.Sprintf("%d listings and counts looked for hidden keys", h.probes)
 }
 
-// lookForHiddenKeys probes random nodes for hidden keys until ctx is done.
-func (w *workload) lookForHiddenKeys(ctx context.Context, c *clients.Client) {
+// probeHiddenKeys probes random nodes for hidden keys until ctx is done.
+func (w *workload) probeHiddenKeys(ctx context.Context, c *clients.Client) {
 	for notify.Sleep(ctx, hiddenInterval) {
-		w.withRandomMember(c.Rand, func(_ context.Context, m *member) { w.hidden.look(m.sharedClient) })
+		w.withRandomMember(c.Rand, func(_ context.Context, m *member) { w.hidden.probe(m.sharedClient) })
 	}
 }
 
@@ -67,12 +67,12 @@ func (w *workload) lookForHiddenKeys(ctx context.Context, c *clients.Client) {
 // verify. The nodes still store recent receipts at this point, so a leak would show.
 func (r *run) checkHiddenKeys(listed map[string]string) {
 	m := r.cluster.members[0]
-	r.workload.hidden.look(m.Client)
+	r.workload.hidden.probe(m.Client)
 	r.recordResult(r.workload.hidden.check())
 	if count, err := m.Count(""); err != nil || count != len(listed) {
 		r.violation("the nodes list %d keys, and count %d: %v", len(listed), count, err)
 	}
-	if r.workload.muchData {
+	if r.workload.hasLargeDataSet {
 		return
 	}
 	if records, err := harness.Backup(m.Address(), r.dir); err != nil || len(records) != len(listed) {

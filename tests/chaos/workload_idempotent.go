@@ -24,9 +24,9 @@ import (
 
 const (
 	counterClients = 2
-	// repeatWindow is how long a request may be retried after it is first sent. Nodes remember an idempotency key for
+	// retryWindow is how long a request may be retried after it is first sent. Nodes remember an idempotency key for
 	// five minutes.
-	repeatWindow = 2 * time.Minute
+	retryWindow = 2 * time.Minute
 	// The proxy gives one attempt in abandonOneIn a random timeout below maxAbandonTimeout, which is roughly a
 	// transaction's latency.
 	abandonOneIn      = 3
@@ -148,14 +148,14 @@ func (c *idempotentCounters) check() (violations []string, summary string) {
 
 // runCounterClient increments the counters through its own proxy until ctx is done.
 func (w *workload) runCounterClient(ctx context.Context, c *clients.Client) {
-	proxy := w.newRepeatingProxy(c.Rand.Uint64())
+	proxy := w.newRetryingProxy(c.Rand.Uint64())
 	defer proxy.Close()
 	client := harness.NewClient(proxy.Address())
 	defer client.Close()
 
 	var recent []*increment
 	inBursts(func(rng *rand.Rand) {
-		recent = slices.DeleteFunc(recent, func(inc *increment) bool { return time.Since(inc.sent) > repeatWindow })
+		recent = slices.DeleteFunc(recent, func(inc *increment) bool { return time.Since(inc.sent) > retryWindow })
 		if len(recent) > 0 && rng.IntN(3) == 0 {
 			w.sendIncrement(client, recent[rng.IntN(len(recent))])
 			return
@@ -164,7 +164,7 @@ func (w *workload) runCounterClient(ctx context.Context, c *clients.Client) {
 		counters := [][]string{counterKeys[:1], counterKeys[1:], counterKeys}[rng.IntN(3)]
 		inc := w.counters.begin(fmt.Sprintf("%016x", rng.Uint64()), counters...)
 		recent = append(recent, inc)
-		for !w.sendIncrement(client, inc) && time.Since(inc.sent) < repeatWindow {
+		for !w.sendIncrement(client, inc) && time.Since(inc.sent) < retryWindow {
 			if !notify.Sleep(ctx, failureBackoff) {
 				return
 			}
@@ -202,9 +202,9 @@ func (w *workload) sendIncrement(to *harness.Client, inc *increment) bool {
 	return invalid
 }
 
-// newRepeatingProxy returns a proxy that sends each attempt to a random node, and abandons many attempts early. An
+// newRetryingProxy returns a proxy that sends each attempt to a random node, and abandons many attempts early. An
 // abandoned attempt may execute after its node has left the cluster, so requests must carry DHT-Cluster.
-func (w *workload) newRepeatingProxy(seed uint64) *harness.Proxy {
+func (w *workload) newRetryingProxy(seed uint64) *harness.Proxy {
 	var mu sync.Mutex // guards rng: a request that timed out may overlap the next one
 	rng := harness.Rand(seed, 0)
 	proxy := harness.NewProxy(func() (address string) { // "" makes the attempt fail

@@ -20,14 +20,14 @@ type reader struct {
 }
 
 // newLister returns a client that lists all keys with their values.
-func (s *scene) newLister(address string) *reader {
+func (s *faultState) newLister(address string) *reader {
 	client := harness.NewClient(address)
 	return &reader{"list", "values", func() ([]harness.Record, error) { return client.List("") }}
 }
 
 // newBackup returns a reader that runs dht backup. The peers are hidden from the command, so all its requests go
 // through address.
-func (s *scene) newBackup(address string) *reader {
+func (s *faultState) newBackup(address string) *reader {
 	return &reader{"backup", "snapshot", func() ([]harness.Record, error) {
 		front, stop := harness.HidePeers(address)
 		defer stop()
@@ -37,7 +37,7 @@ func (s *scene) newBackup(address string) *reader {
 
 // readRepeatedly reads all keys in a loop, until ctx is done and at least one result was complete. It returns an error
 // if a result that looked complete is wrong, or if none completes in time.
-func (s *scene) readRepeatedly(ctx context.Context, r *reader) error {
+func (s *faultState) readRepeatedly(ctx context.Context, r *reader) error {
 	start := time.Now()
 	complete, truncated := 0, 0
 	defer func() { s.log("%d times a %s was complete, %d times it was truncated", complete, r.kind, truncated) }()
@@ -68,7 +68,7 @@ func (s *scene) readRepeatedly(ctx context.Context, r *reader) error {
 
 // checkComplete checks a result that looked complete. written has the outcomes of the write-once keys as of the start
 // of the read. Each register goes into the history as a read.
-func (s *scene) checkComplete(r *reader, called time.Duration, written map[string]writeOutcome, records []harness.Record) error {
+func (s *faultState) checkComplete(r *reader, called time.Duration, written map[string]writeOutcome, records []harness.Record) error {
 	byKey := make(map[string]harness.Record)
 	var violations []string
 	for _, rec := range records {

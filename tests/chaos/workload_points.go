@@ -52,7 +52,7 @@ type checkedPoint struct {
 
 func (w *workload) newRestorePoints() *restorePoints {
 	p := &restorePoints{dir: filepath.Join(w.dir, "repository"), bank: w.bank}
-	if w.muchData {
+	if w.hasLargeDataSet {
 		p.prefix = hotPrefix
 	}
 	return p

@@ -56,7 +56,7 @@ type retryClient struct {
 }
 
 // withRetryingProxies calls during while retry clients run in the background.
-func (s *scene) withRetryingProxies(during func()) {
+func (s *faultState) withRetryingProxies(during func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	errs := make([]error, retryClients)
 	clients := make([]*retryClient, retryClients)
@@ -83,7 +83,7 @@ func (s *scene) withRetryingProxies(during func()) {
 }
 
 // randomRouter returns a function that returns the address of a random member, healthy or not.
-func (s *scene) randomRouter() func() string {
+func (s *faultState) randomRouter() func() string {
 	rng, members := rand.New(rand.NewPCG(s.rng.Uint64(), 2)), s.shuffled()
 	return func() string { return *members[rng.IntN(len(members))].listenAddr.Load() }
 }

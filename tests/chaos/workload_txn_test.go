@@ -75,7 +75,7 @@ func TestBankDetectsAnInconsistentBackup(t *testing.T) {
 	}
 }
 
-func TestIdempotentCountersDetectASecondEffect(t *testing.T) {
+func TestIdempotentCountersDetectDuplicateExecution(t *testing.T) {
 	type response struct {
 		request       int
 		sum, repeated string
@@ -120,13 +120,13 @@ func TestHiddenKeysAreDetected(t *testing.T) {
 			}
 		}))
 		client, h := harness.NewClient(node.Listener.Addr().String()), newWorkload(1).hidden
-		h.look(client)
+		h.probe(client)
 		_ = h.mirror.Follow(t.Context(), client) // ends with the response
 		node.Close()
 		violations, _ := h.check()
 		expectViolation(t, violations, want)
 	}
-	s := &scene{history: lincheck.NewHistory()}
+	s := &faultState{history: lincheck.NewHistory()}
 	if err := s.checkComplete(&reader{kind: "backup"}, 0, nil, []harness.Record{{Value: "v", ETag: "1"}}); err == nil {
 		t.Error("a backup with a hidden key passes")
 	}

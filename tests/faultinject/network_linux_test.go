@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestOpaqueNetworkKnowsCallersByTheirProcess(t *testing.T) {
+func TestOpaqueNetworkIdentifiesCallersByProcess(t *testing.T) {
 	n := NewNetwork()
 	n.Opaque = true
 	t.Cleanup(n.Close)

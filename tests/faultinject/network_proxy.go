@@ -90,15 +90,15 @@ func (l *link) identify() (head []byte, err error) {
 		// Skip the expensive process lookup for clients. They open hundreds of connections when their calls time out,
 		// and the lookups would use up the CPU that the cluster needs to recover.
 		head, err = readFirstPacket(l.in)
-		if err == nil && !isTLSOfClient(head) {
+		if err == nil && !isClientTLSHello(head) {
 			l.caller, err = l.network.callerOf(l.in)
 		}
 		return head, err
 	}
 
 	head, r, err := readRequest(l.in)
-	const sharedPreface = "\x00dht-merge\r\n"
-	if bytes.HasPrefix(head, []byte(sharedPreface)) {
+	const muxPreface = "\x00dht-merge\r\n"
+	if bytes.HasPrefix(head, []byte(muxPreface)) {
 		return head, nil // a client's multiplexed connection, which is not HTTP
 	}
 	if err != nil {
@@ -123,8 +123,8 @@ func readFirstPacket(in net.Conn) ([]byte, error) {
 	return packet[:n], err
 }
 
-// isTLSOfClient reports whether packet is a TLS ClientHello from a client. Nodes are recognized by their ALPN protocol.
-func isTLSOfClient(packet []byte) bool {
+// isClientTLSHello reports whether packet is a TLS ClientHello from a client. Nodes are recognized by their ALPN protocol.
+func isClientTLSHello(packet []byte) bool {
 	const (
 		handshakeRecord = 22
 		nodeProtocol    = "pipelinedht-node"

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestClosedServerKeepsItsPort(t *testing.T) {
+func TestPortOfClosedServerIsNotReused(t *testing.T) {
 	const servers = 500 // enough that kernel-assigned ports would repeat
 	seen := make(map[string]bool)
 	for range servers {

@@ -39,7 +39,7 @@ func scaleDurations(text string) string {
 
 // query evaluates a PromQL expression, and returns the sorted series as "alertname instance".
 func (s *site) query(expression string) (series []string, err error) {
-	body, err := s.office.try(`curl -fsS localhost:9090/api/v1/query --data-urlencode "query=$QUERY"`, "QUERY="+expression)
+	body, err := s.operator.try(`curl -fsS localhost:9090/api/v1/query --data-urlencode "query=$QUERY"`, "QUERY="+expression)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (s *site) checkAlerts(since time.Time, want []string) {
 		s.t.Errorf("alerts: got %q, want %q", fired, want)
 	}
 	// A rule that fails to evaluate never fires, so check for that too.
-	if rules := s.office.run("curl -fsS localhost:9090/api/v1/rules"); strings.Contains(rules, `"health":"err"`) {
+	if rules := s.operator.run("curl -fsS localhost:9090/api/v1/rules"); strings.Contains(rules, `"health":"err"`) {
 		s.t.Errorf("a rule fails: %s", rules)
 	}
 }

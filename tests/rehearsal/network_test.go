@@ -25,9 +25,9 @@ const (
 // network is a user-space packet switch, used because not every kernel has netem. Each machine connects only to this
 // switch, through a TUN device, so no packet can leave the test.
 type network struct {
-	mu       sync.Mutex // guards the following
-	ports    map[netip.Addr]*port
-	darkZone string // the zone whose packets are dropped, if any
+	mu           sync.Mutex // guards the following
+	ports        map[netip.Addr]*port
+	isolatedZone string // the zone whose packets are dropped, if any
 }
 
 type port struct {
@@ -99,7 +99,7 @@ func openTUN(namespace, name string) (*os.File, error) {
 func (n *network) cutOff(zone string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.darkZone = zone
+	n.isolatedZone = zone
 }
 
 // forward routes the packets that a machine sends, until its device is closed.
@@ -132,7 +132,7 @@ func (n *network) route(from *port, data []byte) *port {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	to := n.ports[netip.AddrFrom4([4]byte(data[16:20]))]
-	if to == nil || to.zone == n.darkZone || from.zone == n.darkZone {
+	if to == nil || to.zone == n.isolatedZone || from.zone == n.isolatedZone {
 		return nil
 	}
 	return to

@@ -21,23 +21,23 @@ func (r rehearsal) drill() {
 	before := time.Now().UTC().Format(time.RFC3339Nano)
 	r.loadCatalog(catalogItems/2, 3)
 	lab := r.startCopies(r.nodes[:3])
-	atDrill := func(command string) string { return r.operate("DHT_ADDR=" + drillNodes + "\n" + command) }
+	atDrill := func(command string) string { return r.operatorScript("DHT_ADDR=" + drillNodes + "\n" + command) }
 
 	r.await("the drill responds", func() error {
-		_, err := r.office.try(atDrill("dht ring"))
+		_, err := r.operator.try(atDrill("dht ring"))
 		return err
 	})
-	if _, err := r.office.try(atDrill("dht leave peer5")); err == nil {
+	if _, err := r.operator.try(atDrill("dht leave peer5")); err == nil {
 		r.t.Error("a node that is not in the drill has left")
 	}
 
-	r.office.write("drill.sh", atDrill("exec dht restore "+repository+" --at "+before+" --overwrite --yes"))
-	restore := r.office.start("drill", "bash drill.sh")
+	r.operator.write("drill.sh", atDrill("exec dht restore "+repository+" --at "+before+" --overwrite --yes"))
+	restore := r.operator.start("drill", "bash drill.sh")
 	time.Sleep(3 * time.Second)
 	lab.init.Kill()
 	time.Sleep(10 * time.Second)
 	_ = restore.interrupt() // the restore may have exited already
-	r.t.Logf("the restore in the drill: %v\n%s", restore.wait(), r.office.log("drill"))
+	r.t.Logf("the restore in the drill: %v\n%s", restore.wait(), r.operator.log("drill"))
 }
 
 // startCopies clones the nodes by following "Copies of a node" in docs/operations/clustering.md, and returns the
@@ -45,8 +45,8 @@ func (r rehearsal) drill() {
 func (r rehearsal) startCopies(originals []*machine) *machine {
 	lab := r.boot("lab", "10.0.0.50", zones[2])
 	lab.run(`install "$PROGRAM" /usr/bin/dht`, "PROGRAM="+harness.Program())
-	r.office.run(r.recipe("subjectAltName"), "NAME="+lab.name, "ADDRESS="+lab.address)
-	r.office.send(lab, "secret", "tokens", "lab.crt", "lab.key")
+	r.operator.run(r.recipe("subjectAltName"), "NAME="+lab.name, "ADDRESS="+lab.address)
+	r.operator.send(lab, "secret", "tokens", "lab.crt", "lab.key")
 
 	for _, n := range originals {
 		n.run(`systemctl stop dht; cp -r /var/lib/dht "$TO"; systemctl start dht; dht ready --wait`, "TO="+lab.home(n.name))
@@ -64,35 +64,35 @@ func (r rehearsal) startCopies(originals []*machine) *machine {
 func (r rehearsal) destroyReplicas() {
 	r.t.Logf("%s destroyed replicas", time.Now().Format(time.TimeOnly))
 	r.awaitRestorePoint()
-	lost := r.replicasBesideQuorum()
+	lost := r.replicasNotNeededForQuorum()
 	for _, n := range lost {
 		n.run("systemctl kill --signal=KILL dht; rm -r /var/lib/dht")
 	}
 
-	lastPoint := r.office.run(lastPointScript)
+	lastPoint := r.operator.run(lastPointScript)
 	for _, n := range lost {
-		r.office.run(r.operate("dht forget --lose-data --yes " + n.name))
+		r.operator.run(r.operatorScript("dht forget --lose-data --yes " + n.name))
 	}
 	r.awaitRestorePoint()
-	if list := r.office.run("dht restore --list " + repository); !strings.Contains(list, "data was given up") {
+	if list := r.operator.run("dht restore --list " + repository); !strings.Contains(list, "data was given up") {
 		r.t.Errorf("the repository does not show the loss:\n%s", list)
 	}
 
-	r.t.Log(r.office.run(r.operate("dht restore " + repository + " --at " + lastPoint)))
+	r.t.Log(r.operator.run(r.operatorScript("dht restore " + repository + " --at " + lastPoint)))
 	for _, n := range lost {
 		n.run("systemctl start --no-block dht")
 	}
 	r.awaitHealthy()
 }
 
-// replicasBesideQuorum returns the machines that hold one partition's replicas, choosing a partition for which losing
+// replicasNotNeededForQuorum returns the machines that hold one partition's replicas, choosing a partition for which losing
 // them all leaves Raft a quorum.
-func (r rehearsal) replicasBesideQuorum() []*machine {
+func (r rehearsal) replicasNotNeededForQuorum() []*machine {
 	const getRaft = `curl -fsS --cacert ca.crt -H "Authorization: Bearer $DHT_TOKEN" https://${NODES%%,*}/dht/raft`
 	var ring harness.Ring
 	var raft harness.RaftStatus
-	harness.Must(r.t, json.Unmarshal([]byte(r.office.run(r.operate("dht ring --json"))), &ring))
-	harness.Must(r.t, json.Unmarshal([]byte(r.office.run(r.operate(getRaft))), &raft))
+	harness.Must(r.t, json.Unmarshal([]byte(r.operator.run(r.operatorScript("dht ring --json"))), &ring))
+	harness.Must(r.t, json.Unmarshal([]byte(r.operator.run(r.operatorScript(getRaft))), &raft))
 
 	names := ring.Names()
 	for _, row := range ring.Table {

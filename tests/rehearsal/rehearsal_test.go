@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-type rehearsal struct{ *books }
+type rehearsal struct{ *ledger }
 
 // step is one phase of the rehearsal. After do returns, the test waits out the rest of the step's time, so that delayed
 // alerts can fire.
@@ -54,10 +54,10 @@ func TestRehearsal(t *testing.T) {
 	}
 	s.awaitHealthy()
 	s.monitor()
-	r := rehearsal{newBooks(s)}
+	r := rehearsal{newLedger(s)}
 	r.checkDelay()
 	r.loadCatalog(catalogItems, 1)
-	r.openShops()
+	r.startShops()
 
 	since := time.Now()
 	for _, next := range []step{
@@ -71,24 +71,24 @@ func TestRehearsal(t *testing.T) {
 		{name: "join", minutes: 6, do: r.join},
 		{name: "wrong delete", minutes: 6, do: r.deleteAndUndo},
 	} {
-		r.take(next, since)
+		r.runStep(next, since)
 		since = time.Now()
 	}
-	r.closeShops()
-	r.balance()
+	r.stopShops()
+	r.verifyData()
 
 	r.destroyReplicas()
-	r.balance()
+	r.verifyData()
 	r.checkServices()
 }
 
-func (r rehearsal) take(s step, begun time.Time) {
+func (r rehearsal) runStep(s step, begun time.Time) {
 	r.t.Logf("%s %s", begun.Format(time.TimeOnly), s.name)
 	s.do()
 	time.Sleep(time.Until(begun.Add(*length * s.minutes / 60)))
 	r.awaitHealthy()
 	r.checkAlerts(begun, s.alerts)
-	done, unknown := r.review(s.crashes)
+	done, unknown := r.readShopLogs(s.crashes)
 	for _, shop := range r.shops {
 		for _, task := range []string{"session", "lock", "transfer", "order"} {
 			if done[shop.name+" "+task] == 0 {
@@ -108,11 +108,11 @@ func (r rehearsal) checkDelay() {
 }
 
 // withVerify runs dht verify while change runs. Running it throughout would cost more than the rest of the rehearsal.
-func (r rehearsal) verified(change func()) {
+func (r rehearsal) withVerify(change func()) {
 	r.t.Helper()
 	const margin = 3 * time.Second
-	r.office.write("verify.sh", r.operate("exec dht verify --time 1h"))
-	verify := r.office.start("verify", "bash verify.sh")
+	r.operator.write("verify.sh", r.operatorScript("exec dht verify --time 1h"))
+	verify := r.operator.start("verify", "bash verify.sh")
 	time.Sleep(margin)
 	change()
 	time.Sleep(margin)
@@ -120,14 +120,14 @@ func (r rehearsal) verified(change func()) {
 	if err := verify.wait(); err != nil {
 		r.t.Errorf("dht verify: %v", err)
 	}
-	r.t.Log(strings.TrimSpace(r.office.log("verify")))
+	r.t.Log(strings.TrimSpace(r.operator.log("verify")))
 }
 
 // upgrade follows docs/operations/upgrade.md. The production setup has already set the variables that old-releases.md
 // requires.
 func (r rehearsal) upgrade() {
-	token := "DHT_TOKEN=" + r.office.run("cat admin.token")
-	r.verified(func() {
+	token := "DHT_TOKEN=" + r.operator.run("cat admin.token")
+	r.withVerify(func() {
 		for _, n := range r.nodes {
 			r.install(n, "", true)
 			if _, err := n.try("dht ready --wait && dht status", token); err != nil {
@@ -142,7 +142,7 @@ func (r rehearsal) upgrade() {
 func (r rehearsal) loseZone() {
 	lost := []*machine{r.nodes[0], r.nodes[3]}
 	returns := time.Now().Add(scaled(11 * time.Minute))
-	r.verified(func() {
+	r.withVerify(func() {
 		r.network.cutOff(zones[0]) // before the kill, so that no peer sees its connections close
 		for _, n := range lost {
 			n.run("systemctl kill --signal=KILL dht")
@@ -158,7 +158,7 @@ func (r rehearsal) loseZone() {
 		return err
 	})
 	r.awaitRestorePoint()
-	r.verified(func() {
+	r.withVerify(func() {
 		r.network.cutOff("")
 		for _, n := range lost {
 			n.run("systemctl start --no-block dht")
@@ -169,14 +169,14 @@ func (r rehearsal) loseZone() {
 
 // replaceDisk wipes the data of the second node, a founding member to which the clients have failed over.
 func (r rehearsal) replaceDisk() {
-	r.verified(func() {
+	r.withVerify(func() {
 		r.nodes[1].run("systemctl kill --signal=KILL dht; rm -r /var/lib/dht; systemctl start dht")
 		r.awaitHealthy()
 	})
 }
 
 func (r rehearsal) join() {
-	r.verified(func() {
+	r.withVerify(func() {
 		r.addNode("")
 		r.awaitHealthy()
 	})
@@ -189,14 +189,14 @@ func (r rehearsal) deleteAndUndo() {
 	r.loadCatalog(catalogItems/10, 2)
 	r.awaitRestorePoint()
 	before := time.Now().UTC().Format(time.RFC3339Nano)
-	r.verified(func() {
-		left := r.office.run(r.operate("dht del -r --yes shop/catalog/; dht put shop/catalog/stray 1; dht keys shop/catalog/"))
+	r.withVerify(func() {
+		left := r.operator.run(r.operatorScript("dht del -r --yes shop/catalog/; dht put shop/catalog/stray 1; dht keys shop/catalog/"))
 		if left != "shop/catalog/stray" {
 			r.t.Errorf("after the delete the catalog has %.200q", left)
 		}
 	})
 	r.awaitRestorePoint()
-	r.verified(func() { r.office.run(r.operate(r.recipe("dht restore")), "BEFORE="+before) })
+	r.withVerify(func() { r.operator.run(r.operatorScript(r.recipe("dht restore")), "BEFORE="+before) })
 }
 
 // checkServices fails the test if a service has exited or a backup is corrupt. Nothing restarts services here, so an
@@ -209,6 +209,6 @@ func (r rehearsal) checkServices() {
 		}
 	}
 	r.nodes[2].run("systemctl is-active dht-backup")
-	r.t.Log(r.office.run("dht restore --check " + repository))
-	r.t.Log(r.office.run(r.operate("dht status")))
+	r.t.Log(r.operator.run("dht restore --check " + repository))
+	r.t.Log(r.operator.run(r.operatorScript("dht status")))
 }

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	pause, patience                   = time.Second, time.Minute
+	pause, watchTimeout               = time.Second, time.Minute
 	sessionTTL, expiryMargin, lockTTL = 20 * time.Second, 5 * time.Second, 15 * time.Second
 	accounts, total                   = 10, 1000
 	page                              = 20
@@ -79,7 +79,7 @@ func runShop() error {
 		})
 	}
 	workers.Wait()
-	return harness.PollEvery(pause, patience, func() error { return s.compareCache(ctx) })
+	return harness.PollEvery(pause, watchTimeout, func() error { return s.compareCache(ctx) })
 }
 
 // session writes a key with a TTL and reads it back. Earlier sessions must expire.
@@ -194,7 +194,7 @@ func (s *shop) order(ctx context.Context, n int) error {
 	if !slices.Equal(listed, s.orders[1:]) {
 		return fmt.Errorf("the listing after %s is %q", s.orders[0], listed)
 	}
-	return harness.PollEvery(pause, patience, func() error {
+	return harness.PollEvery(pause, watchTimeout, func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if _, ok := s.cache[key]; !ok {

@@ -28,20 +28,20 @@ var (
 
 // site holds all the machines of a rehearsal.
 type site struct {
-	t       *testing.T
-	dir     string
-	network *network
-	office  *machine // runs the operator's commands, the applications, Prometheus and S3
-	nodes   []*machine
+	t        *testing.T
+	dir      string
+	network  *network
+	operator *machine // runs the operator's commands, the applications, Prometheus and S3
+	nodes    []*machine
 }
 
 func newSite(t *testing.T) *site {
 	s := &site{t: t, dir: harness.Dir(t, "machines"), network: &network{ports: make(map[netip.Addr]*port)}}
-	s.office = s.boot("office", "10.0.0.100", zones[2])
-	s.office.env = append(s.office.env, s3Endpoint, "AWS_CA_BUNDLE=ca.crt")
-	s.office.env = append(s.office.env, s3Account...)
-	s.office.run(`install "$PROGRAM" /usr/bin/dht`, "PROGRAM="+harness.Program())
-	s.office.run(s.recipe("openssl rand"))
+	s.operator = s.boot("office", "10.0.0.100", zones[2])
+	s.operator.env = append(s.operator.env, s3Endpoint, "AWS_CA_BUNDLE=ca.crt")
+	s.operator.env = append(s.operator.env, s3Account...)
+	s.operator.run(`install "$PROGRAM" /usr/bin/dht`, "PROGRAM="+harness.Program())
+	s.operator.run(s.recipe("openssl rand"))
 	return s
 }
 
@@ -113,8 +113,8 @@ func (s *site) addNode(commit string) {
 	number := len(s.nodes) + 1
 	n := s.boot(fmt.Sprint("peer", number), fmt.Sprint("10.0.0.", number), zones[len(s.nodes)%len(zones)])
 	s.nodes = append(s.nodes, n)
-	s.office.run(s.recipe("subjectAltName"), "NAME="+n.name, "ADDRESS="+n.address)
-	s.office.send(n, "secret", "tokens", "ca.crt", n.name+".crt", n.name+".key")
+	s.operator.run(s.recipe("subjectAltName"), "NAME="+n.name, "ADDRESS="+n.address)
+	s.operator.send(n, "secret", "tokens", "ca.crt", n.name+".crt", n.name+".key")
 	s.install(n, commit, false)
 	if isShort() {
 		n.run(fmt.Sprintf("echo DHT_REPLACE_AFTER=%v >>/etc/dht/dht.env", scaled(5*time.Minute)))
@@ -123,7 +123,7 @@ func (s *site) addNode(commit string) {
 }
 
 // operatorScript prefixes script with the environment that the manual sets up for the operator's shell.
-func (s *site) operate(script string) string {
+func (s *site) operatorScript(script string) string {
 	exports, _, _ := strings.Cut(s.recipe("dht status"), "\n")
 	return s.nodeList() + "\n" + exports + "\n" + script
 }
@@ -132,7 +132,7 @@ func (s *site) operate(script string) string {
 func (s *site) awaitHealthy() {
 	s.t.Helper()
 	s.await("the cluster is healthy", func() error {
-		status, err := s.office.try(s.recipe("dht status"), s.nodeList())
+		status, err := s.operator.try(s.recipe("dht status"), s.nodeList())
 		if err == nil && strings.Count(status, " up  ") != len(s.nodes) {
 			return fmt.Errorf("want %d nodes up:\n%s", len(s.nodes), status)
 		}
@@ -149,9 +149,9 @@ func (s *site) await(what string, try func() error) {
 
 // monitor starts or restarts Prometheus, with the current nodes as its targets.
 func (s *site) monitor() {
-	s.office.write("alerts.yml", scaleDurations(s.deployFile("alerts.yml")))
-	s.office.run("install -d -o prometheus /var/lib/prometheus")
-	s.office.run(scaleDurations(s.recipe("prometheus.yml")), s.nodeList())
+	s.operator.write("alerts.yml", scaleDurations(s.deployFile("alerts.yml")))
+	s.operator.run("install -d -o prometheus /var/lib/prometheus")
+	s.operator.run(scaleDurations(s.recipe("prometheus.yml")), s.nodeList())
 	s.await("Prometheus scrapes all nodes", func() error {
 		targets, err := s.query(`up{job="dht"} == 1 and dht_ready`)
 		if err == nil && len(targets) != len(s.nodes) {
@@ -163,15 +163,15 @@ func (s *site) monitor() {
 
 // startBackup starts an S3 server on the operator's machine, and the continuous backup on a node in the same zone.
 func (s *site) startBackup() {
-	s.office.run(s.recipe("subjectAltName") + "mkdir -p s3/bucket")
-	s.office.start("s3", `rclone serve s3 s3 --addr $ADDRESS:9000 --cert $NAME.crt --key $NAME.key \
+	s.operator.run(s.recipe("subjectAltName") + "mkdir -p s3/bucket")
+	s.operator.start("s3", `rclone serve s3 s3 --addr $ADDRESS:9000 --cert $NAME.crt --key $NAME.key \
 		--auth-key $AWS_ACCESS_KEY_ID,$AWS_SECRET_ACCESS_KEY`)
 	s.await("S3 listens", func() error {
-		_, err := s.office.try("curl -sS --cacert ca.crt $AWS_ENDPOINT_URL")
+		_, err := s.operator.try("curl -sS --cacert ca.crt $AWS_ENDPOINT_URL")
 		return err
 	})
 	n := s.nodes[2]
-	s.office.send(n, "backup.token")
+	s.operator.send(n, "backup.token")
 	n.run(fmt.Sprintf(`printf '%%s\n' %s AWS_CA_BUNDLE=/etc/dht/ca.crt >>/etc/dht/backup.env`, s3Endpoint))
 	if isShort() {
 		n.run(fmt.Sprintf("echo BACKUP_EVERY=%v >>/etc/dht/backup.env", scaled(time.Minute)))
@@ -188,7 +188,7 @@ func (s *site) awaitRestorePoint() {
 	s.t.Helper()
 	called := time.Now()
 	s.await("there is a new restore point", func() error {
-		last, err := s.office.try(lastPointScript)
+		last, err := s.operator.try(lastPointScript)
 		if err != nil {
 			return err
 		}
@@ -203,7 +203,7 @@ func (s *site) awaitRestorePoint() {
 // roundTrip returns the fastest of ten TCP handshakes between the operator's machine and a node.
 func (s *site) roundTrip(to *machine) time.Duration {
 	s.t.Helper()
-	seconds := s.office.run(`for i in $(seq 10); do curl -sS -o /dev/null -w '%{time_connect}\n' $TO:9876/readyz; done |
+	seconds := s.operator.run(`for i in $(seq 10); do curl -sS -o /dev/null -w '%{time_connect}\n' $TO:9876/readyz; done |
 		sort -n | sed -n 1p`, "TO="+to.address)
 	d, err := time.ParseDuration(seconds + "s")
 	harness.Must(s.t, err)

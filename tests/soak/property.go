@@ -7,15 +7,15 @@ import (
 	"pgregory.net/rapid"
 )
 
-// gateChecks is the number of cases per property in make test. Soak runs use rapid's default of 100.
-const gateChecks = 40
+// defaultChecks is the number of cases per property in make test. Soak runs use rapid's default of 100.
+const defaultChecks = 40
 
 // Package rapid takes its settings only from flags. This sets their defaults, so the command line still overrides them.
 func init() {
 	if Enabled {
 		return
 	}
-	for name, value := range map[string]int{"rapid.seed": gateSeed, "rapid.checks": gateChecks} {
+	for name, value := range map[string]int{"rapid.seed": fixedSeed, "rapid.checks": defaultChecks} {
 		if err := flag.Set(name, strconv.Itoa(value)); err != nil {
 			panic(err)
 		}

@@ -12,8 +12,8 @@ import (
 
 var seedFlag = flag.Uint64("seed", 0, "seed of random tests; 0: a fixed one, or a new one with the build tag soak")
 
-// gateSeed is the seed of every randomized test when the soak tag is not set.
-const gateSeed = 1
+// fixedSeed is the seed of every randomized test when the soak tag is not set.
+const fixedSeed = 1
 
 // maxSeed leaves room for tests that derive more seeds by counting up.
 const maxSeed = 1 << 62
@@ -33,7 +33,7 @@ func Seed(t T) uint64 {
 	t.Helper()
 	seed := *seedFlag
 	if seed == 0 {
-		seed = gateSeed
+		seed = fixedSeed
 		if Enabled {
 			seed = randomSeed(t)
 		}
@@ -63,9 +63,9 @@ func randomSeed(t T) uint64 {
 }
 
 // Size returns full under the soak build tag, and small otherwise.
-func Size[T any](gate, full T) T {
+func Size[T any](small, full T) T {
 	if Enabled {
 		return full
 	}
-	return gate
+	return small
 }

@@ -46,7 +46,7 @@ func containsAll(text string, words []string) bool {
 }
 
 // Clients without TLS need --plain, and nodes without the secret need --plain-nodes. These are separate decisions.
-func TestPlainFlagAdmitsNoNodeWithoutSecret(t *testing.T) {
+func TestPlainFlagDoesNotAdmitNodesWithoutSecret(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
@@ -80,9 +80,9 @@ func TestInsecureSettingsLogWarnings(t *testing.T) {
 	n.AwaitLog("tokens do not protect this node")
 }
 
-// TestNodeCAAuthenticatesNoClient adds the nodes' CA to --tls-ca while the node runs. The node must reject the file,
+// TestNodeCACannotAuthenticateClients adds the nodes' CA to --tls-ca while the node runs. The node must reject the file,
 // because it could no longer distinguish the certificates of nodes and clients.
-func TestNodeCAAuthenticatesNoClient(t *testing.T) {
+func TestNodeCACannotAuthenticateClients(t *testing.T) {
 	t.Parallel()
 	nodes, clients, tokens := harness.NewCA(t), harness.NewCA(t), harness.NewTokenFile(t)
 	nodes.Issue("tls", time.Hour)

@@ -112,7 +112,7 @@ func TestConsistentBackupOfBankHasTheRightSum(t *testing.T) {
 	})
 }
 
-func TestConsistentBackupBeginsAnewWhenNodeFails(t *testing.T) {
+func TestConsistentBackupRestartsWhenNodeFails(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "64")
 	bank := transferForever(t, nodes[0], nodes[1])
@@ -144,7 +144,7 @@ func killAfterViewsOpen(t *testing.T, behind, victim *harness.Node) string {
 	return server.Listener.Addr().String()
 }
 
-func TestBackupRouteRefusesBadRequests(t *testing.T) {
+func TestBackupRouteRejectsBadRequests(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	text := fmt.Sprintf("all %x read:\nusers %x read:users/ write:\n", sha256.Sum256([]byte("all")), sha256.Sum256([]byte("users")))

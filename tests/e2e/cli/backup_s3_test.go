@@ -39,7 +39,7 @@ func startS3(t *testing.T, dir string) (env string) {
 		port, ca.File("ca.crt"))
 }
 
-func TestBackupToS3AndBack(t *testing.T) {
+func TestBackupToS3CanBeRestored(t *testing.T) {
 	t.Parallel()
 	const repository = "s3://bucket/production"
 	dir := t.TempDir()

@@ -24,7 +24,7 @@ func (s *shellSession) typeUntil(keys, want string) {
 	})
 }
 
-func TestCLITopQuitsAtOneKeyAndRestoresTerminal(t *testing.T) {
+func TestCLITopQuitsOnKeypressAndRestoresTerminal(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	for _, key := range []string{"q", "\x03"} {
@@ -38,7 +38,7 @@ func TestCLITopQuitsAtOneKeyAndRestoresTerminal(t *testing.T) {
 }
 
 // A question would suspend a background job.
-func TestCLIAsksOnlyInForeground(t *testing.T) {
+func TestCLIPromptsOnlyInForeground(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	s := startSession(t, "bash", n)
@@ -48,7 +48,7 @@ func TestCLIAsksOnlyInForeground(t *testing.T) {
 	harness.ExpectOutput(t, n, "2\n", "config", "replicas")
 }
 
-func TestCLIQuestionEndsAtFirstInterrupt(t *testing.T) {
+func TestCLIPromptAbortsOnFirstInterrupt(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	must(t, n.Put("users/7", "Ada"))

@@ -12,7 +12,7 @@ import (
 )
 
 // The certificate has the name that clients use, but not the address that the node advertises.
-func TestCLINamesTheAddressThatACertificateLacks(t *testing.T) {
+func TestCLIReportsAddressMissingFromCertificate(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	ca.Issue("node", 90*24*time.Hour)

@@ -86,7 +86,7 @@ func verifyBehind(t *testing.T, intercept func(http.ResponseWriter, *http.Reques
 	return harness.Exec(t, "", append([]string{"verify", "--addr", front}, args...)...)
 }
 
-func TestVerifyDetectsHalfATransaction(t *testing.T) {
+func TestVerifyDetectsPartlyAppliedTransaction(t *testing.T) {
 	t.Parallel()
 	r := verifyBehind(t, func(w http.ResponseWriter, r *http.Request, node http.Handler) {
 		body, _ := io.ReadAll(r.Body)
@@ -104,7 +104,7 @@ func TestVerifyDetectsHalfATransaction(t *testing.T) {
 	}
 }
 
-func TestVerifySaysThatItHasNotCheckedTransactions(t *testing.T) {
+func TestVerifyReportsWhenTransactionsWereNotChecked(t *testing.T) {
 	t.Parallel()
 	olderRelease := func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 		http.Error(w, "unknown parameter atomic", http.StatusBadRequest)

@@ -11,7 +11,7 @@ import (
 )
 
 // An older node does not merge calls, so the client has to stay with single requests.
-func TestCrowdOnOneClientWorksWithEachRelease(t *testing.T) {
+func TestConcurrentCallsOnOneClientWorkWithEachRelease(t *testing.T) {
 	for i := range harness.Releases(t) {
 		t.Run(fmt.Sprint("level ", i+1), func(t *testing.T) {
 			n := harness.StartSpec(t, harness.Spec{Name: "peer1", Program: buildRelease(t, i+1), Args: []string{"--partitions", "4"}})

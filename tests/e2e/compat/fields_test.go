@@ -78,7 +78,7 @@ func exposedFields(t *testing.T, n *harness.Node, key string) map[string]bool {
 }
 
 // Alerts, dashboards and scripts of users read these fields and metrics.
-func TestFieldsAndMetricsIncludeWhatWasReleased(t *testing.T) {
+func TestReleasedFieldsAndMetricsStillExist(t *testing.T) {
 	t.Parallel()
 	n := harness.StartDurable(t, "peer1", "--cluster", "tests", "--zone", "a")
 	first := harness.Start(t, "peer2", "--cluster", "tests", "--zone", "b")

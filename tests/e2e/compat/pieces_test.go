@@ -61,7 +61,7 @@ func glob(t *testing.T, dir, pattern string) []string {
 	return names
 }
 
-func TestPiecesOfEachReleaseRestore(t *testing.T) {
+func TestPiecewiseBackupOfEachReleaseRestores(t *testing.T) {
 	const firstWithPieces = "d8b761a6"
 	t.Parallel()
 	for _, release := range storedReleases[slices.Index(storedReleases, firstWithPieces):] {
@@ -77,7 +77,7 @@ func TestPiecesOfEachReleaseRestore(t *testing.T) {
 	}
 }
 
-func TestReleaseWithoutPiecesIsRightOrFailsLoudly(t *testing.T) {
+func TestOldReleaseReadsRepositoryUntilPiecewiseBackupCompletes(t *testing.T) {
 	old, current := buildRelease(t, pieceLevel-1), harness.Program()
 	t.Parallel()
 	source, dir := harness.StartSpec(t, slowNode), harness.Dir(t, "repository")
@@ -148,7 +148,7 @@ func TestReleaseWithoutPiecesIsRightOrFailsLoudly(t *testing.T) {
 	}
 }
 
-func TestNoPiecesWhileClusterCanBeRolledBack(t *testing.T) {
+func TestBackupIsNotSplitWhileClusterCanBeRolledBack(t *testing.T) {
 	spec := slowNode
 	spec.Program = buildRelease(t, pieceLevel-1)
 	t.Parallel()

@@ -17,7 +17,7 @@ const incrementLevel = 7
 // firstWithRepository is the first of storedReleases that has also stored a repository.
 const firstWithRepository = "dad45d25"
 
-func TestRepositoryOfEachReleaseRestoresAndTakesNewPoints(t *testing.T) {
+func TestRepositoryOfEachReleaseRestoresAndAcceptsNewBackups(t *testing.T) {
 	t.Parallel()
 	for _, release := range storedReleases[slices.Index(storedReleases, firstWithRepository):] {
 		dir := unpackRelease(t, release)
@@ -47,7 +47,7 @@ func TestRepositoryOfEachReleaseRestoresAndTakesNewPoints(t *testing.T) {
 	}
 }
 
-func TestPointsAreFullUntilAllNodesAreUpgraded(t *testing.T) {
+func TestBackupsAreNotIncrementalUntilAllNodesAreUpgraded(t *testing.T) {
 	old := buildRelease(t, incrementLevel-1)
 	t.Parallel()
 	nodes := harness.ClusterOf(t, 2, harness.Spec{Durable: true, Program: old, Args: []string{"--partitions", "16"}})

@@ -28,7 +28,7 @@ func startOnComment(t *testing.T, spec harness.Spec) (nodes []*harness.Node, fil
 	return harness.ClusterOf(t, 3, spec), file
 }
 
-func TestUpgradeRetiresCommentInSecretFile(t *testing.T) {
+func TestCommentInSecretFileIsNoLongerASecretAfterUpgrade(t *testing.T) {
 	old := buildRelease(t, levelBeforeComments)
 	t.Parallel()
 	nodes, _ := startOnComment(t, harness.Spec{Program: old, Durable: true})
@@ -48,7 +48,7 @@ func TestUpgradeRetiresCommentInSecretFile(t *testing.T) {
 }
 
 // An empty node cannot tell its old peers from strangers who have guessed the comment. It must not serve alone either.
-func TestEmptyNodeWaitsForClusterThatRunsOnComment(t *testing.T) {
+func TestEmptyNodeWaitsWhenClusterUsesCommentAsSecret(t *testing.T) {
 	old := buildRelease(t, levelBeforeComments)
 	t.Parallel()
 	nodes, file := startOnComment(t, harness.Spec{Program: old})

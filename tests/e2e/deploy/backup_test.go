@@ -98,7 +98,7 @@ func TestHelmBackupPodSavesAndRestoresWithTokenAndTLS(t *testing.T) {
 }
 
 // Such an installation may lack the Secret, and a pod that mounted it would never start.
-func TestHelmBackupKeepsTokenOfExtraEnv(t *testing.T) {
+func TestHelmBackupUsesTokenFromExtraEnv(t *testing.T) {
 	t.Parallel()
 	objects := renderChart(t, "dht", `backup: {repository: "s3://bucket/a", extraEnv: [{name: DHT_TOKEN, value: own}]}`)
 

@@ -50,7 +50,7 @@ func TestDashboardCountsOperations(t *testing.T) {
 
 // In the first minute peer1 is ready and reports 1, while peer2 is cut off and reports 64. In the second minute
 // neither is ready.
-func TestDashboardBelievesReadyNodes(t *testing.T) {
+func TestDashboardPrefersMetricsFromReadyNodes(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "promtool")
 	seriesByPanel := map[string]string{

@@ -195,7 +195,7 @@ func (m manifest) podEnv(t *testing.T, statefulSet string) map[string]string {
 }
 
 // The manifest is the chart with its default values, so this covers it too.
-func TestHelmPodVariables(t *testing.T) {
+func TestHelmValuesSetPodEnvironment(t *testing.T) {
 	t.Parallel()
 	const ownValues = `extraEnv: [{name: DHT_BOOTSTRAP_EXPECT, value: a}, {name: DHT_CLUSTER_LABEL, value: b},
   {name: DHT_TOKEN, value: c}, {name: TMPDIR, value: d}, {name: DHT_RETIRE_ON_LEAVE, value: e}]`
@@ -261,7 +261,7 @@ func TestHelmPackageHasVersionAndLinkedFiles(t *testing.T) {
 	}
 }
 
-func TestHelmRefusesBadValues(t *testing.T) {
+func TestHelmRejectsBadValues(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
 		"replicas: 0":                                  "replicas",
@@ -286,7 +286,7 @@ func TestHelmRefusesBadValues(t *testing.T) {
 	}
 }
 
-func TestHelmAlertsAreTheCommonOnesForOneRelease(t *testing.T) {
+func TestHelmAlertsMatchAlertsFileExceptForJobLabel(t *testing.T) {
 	t.Parallel()
 	objects := renderChart(t, "dht", "monitoring: {podMonitor: true, alerts: true}")
 	matcher := fmt.Sprintf("job=%q", objects.text("PodMonitor/dht", "spec.podMetricsEndpoints.0.relabelings.0.replacement"))

@@ -41,7 +41,7 @@ func TestPackageScriptsKeepServiceRunning(t *testing.T) {
 }
 
 // A removal stops the node. The next installation has the same arguments as an upgrade, except before it unpacks.
-func TestPackageStartsNodeAfterRemoval(t *testing.T) {
+func TestPackageStartsNodeWhenReinstalled(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
 	for _, step := range []struct{ args, want string }{

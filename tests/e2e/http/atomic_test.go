@@ -166,7 +166,7 @@ func TestAddRespondsWithTheCountersTTL(t *testing.T) {
 	}
 }
 
-func TestRetryMayQuoteItsIdempotencyKeyAndReorderItsLines(t *testing.T) {
+func TestRetryMayQuoteIdempotencyKeyAndReorderOperations(t *testing.T) {
 	t.Parallel()
 	c := harness.Start(t, "peer1", "--partitions", "4").Client
 	const a, b = `{"op":"add","key":"a","by":1}`, `{"op":"add","key":"b","by":2}`

@@ -17,7 +17,7 @@ import (
 
 // A lock is a key with a TTL, written only if absent. No other client may acquire it before it expires, and any client
 // can afterwards, even if its primary was killed meanwhile.
-func TestTTLOfLockExpiresNoEarlierAfterFailover(t *testing.T) {
+func TestLockDoesNotExpireEarlyAfterFailover(t *testing.T) {
 	t.Parallel()
 	const ttl = 4 * time.Second
 	nodes := harness.DurableCluster(t, 3, "--partitions", "32")

@@ -21,7 +21,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestRepositoryOutlastsFullDiskAndKill(t *testing.T) {
+func TestRepositorySurvivesFullDiskAndKill(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--partitions", "4"}})
 	disk := newSmallDisk(t)

@@ -14,7 +14,7 @@ import (
 )
 
 // The table is larger than the memory that its import may take. Only a real node gets several requests at once.
-func TestImportStreams(t *testing.T) {
+func TestImportOfLargeCSVUsesBoundedMemory(t *testing.T) {
 	t.Parallel()
 	const rows, rowBytes, maxMiB = 3000, 50_000, 95 // 150 MB within 100 MB
 	n := harness.Start(t, "peer1", "--partitions", "4")
@@ -47,7 +47,7 @@ func TestImportStreams(t *testing.T) {
 }
 
 // Through a pipe, zstd --long=31 asks for a window of 2 GiB, however little it compresses.
-func TestImportOfLongZstdWindowUnderMemoryLimit(t *testing.T) {
+func TestImportAcceptsLargeZstdWindowUnderMemoryLimit(t *testing.T) {
 	t.Parallel()
 	limit := "409600" // KiB
 	if os.Getenv("DHTTEST_RACE") != "" {

@@ -136,7 +136,7 @@ func upgradeWithoutRoom(t *testing.T, nodes []*harness.Node) *clients.Listers {
 	return listers
 }
 
-func TestUpgradeOfNearlyFullMemory(t *testing.T) {
+func TestUpgradeSucceedsWhenMemoryIsNearlyFull(t *testing.T) {
 	old := buildWithoutIndex(t)
 	t.Parallel()
 	nodes := harness.ClusterOf(t, 3, smallMemory(old))
@@ -144,7 +144,7 @@ func TestUpgradeOfNearlyFullMemory(t *testing.T) {
 	upgradeWithoutRoom(t, nodes).Verify()
 }
 
-func TestUpgradeOfNearlyFullDisks(t *testing.T) {
+func TestUpgradePostponesIndexWhenDisksAreNearlyFull(t *testing.T) {
 	const free = 56 << 20 // within the repair reserve, but no compaction makes a node full
 	old := buildWithoutIndex(t)
 	t.Parallel()
@@ -174,7 +174,7 @@ func TestUpgradeOfNearlyFullDisks(t *testing.T) {
 }
 
 // The index is dropped in time: no write is refused.
-func TestDataThatFittedWithoutIndexStillFits(t *testing.T) {
+func TestIndexIsDroppedWhenDataNeedsItsMemory(t *testing.T) {
 	old := buildWithoutIndex(t)
 	t.Parallel()
 	const mib = 27

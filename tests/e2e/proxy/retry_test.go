@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestNginxRetriesNoCLIWrite(t *testing.T) {
+func TestNginxDoesNotRetryCLIWrites(t *testing.T) {
 	t.Parallel()
 	address, writes := webserver.StartLossyProxy(t, harness.Start(t, "peer1", "--partitions", "4"))
 	for _, line := range []string{"put k v", "put new v --if-absent", "add n", "expire k 1h", "del k", "del new --if-present", "import -"} {
@@ -27,7 +27,7 @@ func TestNginxRetriesNoCLIWrite(t *testing.T) {
 }
 
 // nginx repeats a DELETE whose connection breaks. The client sees only the second response, which is a node's 503.
-func TestCLISettlesDeleteThatNginxHasRepeated(t *testing.T) {
+func TestCLIReportsOriginalResultWhenNginxRetriesDelete(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "nginx")
 	n := harness.Start(t, "peer1", "--partitions", "4")

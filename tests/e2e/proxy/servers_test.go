@@ -166,7 +166,7 @@ func TestProxiesSupportClientUseCases(t *testing.T) {
 }
 
 // The way back to single requests is silent, so every other test of a crowd would pass without merging.
-func TestClientSharesConnectionThroughTCPRelay(t *testing.T) {
+func TestClientMultiplexesThroughTCPRelay(t *testing.T) {
 	t.Parallel()
 	l := startRelay(t, harness.Start(t, "peer1", "--partitions", "4").Address())
 	callers := crowd.Crowd{Callers: 8}
@@ -179,7 +179,7 @@ func TestClientSharesConnectionThroughTCPRelay(t *testing.T) {
 }
 
 // A shared connection through a proxy would pass by its rules, so neither our client nor anyone else may get one.
-func TestProxiesCarryNoSharedConnection(t *testing.T) {
+func TestHTTPProxiesDoNotCarryMultiplexedConnections(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	for _, p := range proxies {

@@ -75,7 +75,7 @@ func TestKeysOfEachReleaseExpire(t *testing.T) {
 
 // One node goes forward, back and forward again, while the other keeps the level from rising. Each release replaces the
 // large values that the other has written.
-func TestRollbackAfterRebuildOfSegmentFilter(t *testing.T) {
+func TestLargeValuesSurviveRollbackAfterSegmentFilterRebuild(t *testing.T) {
 	const lastWithoutRebuild, keys = 8, 32
 	old := buildRelease(t, lastWithoutRebuild)
 	t.Parallel()

@@ -9,10 +9,10 @@ import (
 )
 
 // faultScope is the part of a machine that a machineFault affects.
-type part uint8
+type faultScope uint8
 
 const (
-	inProcess part = iota
+	inProcess faultScope = iota
 	inDisk
 	inNetwork // all of the machine's connections, including clients that use its proxy
 	inLink    // the connections between two machines, which are both healthy
@@ -20,14 +20,14 @@ const (
 
 // machineFault makes one machine crash, stall, slow down or fail intermittently. The chaos test checks correctness
 // under each such fault, and the benchmark measures its effect on clients.
-type sickness struct {
+type machineFault struct {
 	name   string
-	part   part
-	course course
+	scope  faultScope
+	inject injectFunc
 }
 
 // An injectFunc keeps a fault active until ctx is done, and then removes it. It may leave the victim stopped.
-type course func(ctx context.Context, v victim) error
+type injectFunc func(ctx context.Context, v victim) error
 
 // victim is the member that a machineFault affects.
 type victim struct {
@@ -40,12 +40,12 @@ var (
 	hungWrites = faultinject.DiskRule{Ops: faultinject.DiskWrite | faultinject.DiskSync, Hang: true}
 	slowSyncs  = faultinject.SyncDelay(120 * time.Millisecond)
 
-	hungReads   = sickness{"hung reads", inDisk, withDisk(faultinject.DiskRule{Ops: faultinject.DiskRead, Hang: true})}
-	stuttering  = sickness{"freeze 0.8 s of 3", inProcess, periodic(800*time.Millisecond, 3*time.Second, frozen)}
-	stalledDisk = sickness{"disk stalls 0.8 s of 3", inDisk, periodic(800*time.Millisecond, 3*time.Second, withDisk(hungWrites))}
+	hungReads   = machineFault{"hung reads", inDisk, withDisk(faultinject.DiskRule{Ops: faultinject.DiskRead, Hang: true})}
+	stuttering  = machineFault{"freeze 0.8 s of 3", inProcess, periodic(800*time.Millisecond, 3*time.Second, frozen)}
+	stalledDisk = machineFault{"disk stalls 0.8 s of 3", inDisk, periodic(800*time.Millisecond, 3*time.Second, withDisk(hungWrites))}
 )
 
-var sicknesses = []sickness{
+var machineFaults = []machineFault{
 	{"kill", inProcess, killed},
 	{"freeze", inProcess, frozen},
 	// A container that has used up its CPU quota is stopped for the rest of each period of 100 ms.
@@ -66,8 +66,8 @@ var sicknesses = []sickness{
 	{"large packets lost", inNetwork, withNetwork(faultinject.Rule{DropLarge: true})},
 }
 
-func (k sickness) isPossible(c *cluster) bool {
-	switch k.part {
+func (k machineFault) isPossible(c *cluster) bool {
+	switch k.scope {
 	case inProcess:
 		return isDurable(c)
 	case inDisk:
@@ -99,7 +99,7 @@ func frozen(ctx context.Context, v victim) error {
 }
 
 // withDisk applies a rule to the victim's disk. If the victim exits, it is restarted on that disk, as by a supervisor.
-func withDisk(r faultinject.DiskRule) course {
+func withDisk(r faultinject.DiskRule) injectFunc {
 	const restartDelay = 2 * time.Second
 	return func(ctx context.Context, v victim) error {
 		v.disk.Set(r)
@@ -122,7 +122,7 @@ func withDisk(r faultinject.DiskRule) course {
 }
 
 // withNetwork applies a rule to all traffic of the victim.
-func withNetwork(r faultinject.Rule) course {
+func withNetwork(r faultinject.Rule) injectFunc {
 	return func(ctx context.Context, v victim) error {
 		everyone := append(names(v.cluster.members...), faultinject.Outsiders)
 		v.cluster.net.SetUntil(ctx, r, faultinject.RoutesBetween(names(v.member), everyone))
@@ -136,7 +136,7 @@ func cutFromPeer(ctx context.Context, v victim) error {
 }
 
 // periodic returns an injectFunc that runs episode for length at the start of every period.
-func periodic(length, period time.Duration, episode course) course {
+func periodic(length, period time.Duration, episode injectFunc) injectFunc {
 	return func(ctx context.Context, v victim) error {
 		for {
 			episodeCtx, cancel := context.WithTimeout(ctx, length)

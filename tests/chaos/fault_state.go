@@ -13,7 +13,7 @@ import (
 )
 
 // faultState gives a running fault access to the cluster and the workload.
-type scene struct {
+type faultState struct {
 	*cluster
 	rng     *rand.Rand
 	history *lincheck.History
@@ -37,39 +37,39 @@ const (
 type faultFailure struct{ error }
 
 // must aborts the fault by panicking if err is not nil. run.inject recovers the panic and records a violation.
-func (s *scene) must(err error) {
+func (s *faultState) must(err error) {
 	if err != nil {
 		panic(faultFailure{err})
 	}
 }
 
 // randomMember returns a random healthy member that is not in except.
-func (s *scene) randomMember(except ...*member) *member {
+func (s *faultState) randomMember(except ...*member) *member {
 	healthy := s.healthy(except...)
 	return healthy[s.rng.IntN(len(healthy))]
 }
 
 // shuffled returns all members in random order.
-func (s *scene) shuffled() []*member {
+func (s *faultState) shuffled() []*member {
 	all := slices.Clone(s.members)
 	s.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all
 }
 
 // mustLeader returns the Raft leader.
-func (s *scene) mustLeader() *member {
+func (s *faultState) mustLeader() *member {
 	leader, err := s.leader()
 	s.must(err)
 	return leader
 }
 
 // randDuration returns a random duration in [low, high).
-func (s *scene) randDuration(low, high time.Duration) time.Duration {
+func (s *faultState) randDuration(low, high time.Duration) time.Duration {
 	return low + time.Duration(s.rng.Int64N(int64(high-low)))
 }
 
 // sleep sleeps for a random duration in [low, high).
-func (s *scene) sleep(low, high time.Duration) { <-time.After(s.randDuration(low, high)) }
+func (s *faultState) sleep(low, high time.Duration) { <-time.After(s.randDuration(low, high)) }
 
 // markFaulty marks the members as affected by a fault until endFault is called.
 func markFaulty(members ...*member) (endFault func()) {
@@ -85,7 +85,7 @@ func markFaulty(members ...*member) (endFault func()) {
 
 // awaitFailover waits until every partition accepts writes through the healthy members. It does nothing if the cluster
 // was not settled before the fault, because then the victims may have a partition's only replicas.
-func (s *scene) awaitFailover() {
+func (s *faultState) awaitFailover() {
 	if s.settled {
 		start := time.Now()
 		s.awaitWrites(s.healthy()...)
@@ -94,11 +94,11 @@ func (s *scene) awaitFailover() {
 }
 
 // awaitWrites waits until every partition accepts a write through the members.
-func (s *scene) awaitWrites(members ...*member) { s.awaitWritesBy(8, members) }
+func (s *faultState) awaitWrites(members ...*member) { s.awaitWritesBy(8, members) }
 
 // awaitWritesBy is like awaitWrites, with the given number of concurrent writers. After one partition fails, the others
 // are not retried, so that their timeouts do not add up.
-func (s *scene) awaitWritesBy(writers int, members []*member) {
+func (s *faultState) awaitWritesBy(writers int, members []*member) {
 	var gaveUp atomic.Bool
 	s.must(harness.EachKey(harness.KeyOfEachPartition(s.partitions), writers, func(i int, key string) error {
 		err := harness.PollEvery(retryInterval, failoverTimeout, func() error {
@@ -117,7 +117,7 @@ func (s *scene) awaitWritesBy(writers int, members []*member) {
 }
 
 // restartWithFailpoint restarts nodes with the failpoint binary and an environment variable, for this start only.
-func (s *scene) restartWithFailpoint(variable string, nodes ...*member) error {
+func (s *faultState) restartWithFailpoint(variable string, nodes ...*member) error {
 	for _, m := range nodes {
 		m.SetProgram(s.failpointProgram)
 		m.SetEnv(append(slices.Clone(s.env), variable)...)

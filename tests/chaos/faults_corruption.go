@@ -11,42 +11,42 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// damageAdvice is part of the message that a node logs when it exits because of corruption that it cannot repair.
-const damageAdvice = "start the node under its name"
+// corruptionAdvice is part of the message that a node logs when it exits because of corruption that it cannot repair.
+const corruptionAdvice = "start the node under its name"
 
-var damageFaults = []fault{
-	{"damage: flip a bit in a table", isScrubbedSoon, damageTable},
+var corruptionFaults = []fault{
+	{"damage: flip a bit in a table", isScrubbedSoon, corruptSSTable},
 }
 
 func isScrubbedSoon(c *cluster) bool { return c.durable && c.size == "" }
 
-// damageTable flips a bit in one node's sstable, and checks that the node repairs it or reports that it cannot. The
+// corruptSSTable flips a bit in one node's sstable, and checks that the node repairs it or reports that it cannot. The
 // node is restarted, because startup begins the scrub that finds the corruption.
-func damageTable(s *scene) {
+func corruptSSTable(s *faultState) {
 	victim := s.randomMember()
 	s.must(harness.PollEvery(retryInterval, settleTimeout, victim.checkScrubbed)) // a resumed scrub could skip the sstable
 	s.must(s.awaitSettled())                                                      // repair (P17) needs the other replicas
 	s.must(s.stop(victim))
-	table := s.flipBitInLargestTable(victim)
+	table := s.flipBitInLargestSSTable(victim)
 
 	logged := len(victim.Log())
 	s.must(victim.launch(victim.Port))
 	s.must(harness.PollEvery(retryInterval, settleTimeout, func() error {
-		if _, err := os.Stat(table); err == nil && victim.Running() && !victim.reportsIrreparableDamage() {
+		if _, err := os.Stat(table); err == nil && victim.Running() && !victim.reportsIrreparableCorruption() {
 			return fmt.Errorf("%s still has %s", victim.Name, table)
 		}
 		return nil
 	}))
 
 	s.sleep(3*time.Second, 4*time.Second) // the node may be about to exit
-	servesOn := victim.reportsIrreparableDamage()
-	if !servesOn && victim.WaitReady(readyTimeout) == nil {
+	keepsServing := victim.reportsIrreparableCorruption()
+	if !keepsServing && victim.WaitReady(readyTimeout) == nil {
 		s.log("%s has healed", victim.Name)
 		victim.endFault()
 		return
 	}
 
-	if !servesOn && !strings.Contains(victim.Log()[logged:], damageAdvice) {
+	if !keepsServing && !strings.Contains(victim.Log()[logged:], corruptionAdvice) {
 		s.must(fmt.Errorf("%s neither serves nor says what to do", victim.Name))
 	}
 	s.log("%s cannot heal, and starts empty", victim.Name)
@@ -55,7 +55,7 @@ func damageTable(s *scene) {
 	s.must(s.restart(s.rng, victim))
 }
 
-func (m *member) reportsIrreparableDamage() bool {
+func (m *member) reportsIrreparableCorruption() bool {
 	value, err := m.Metric("dht_damage_irreparable")
 	return err == nil && value == 1
 }
@@ -70,9 +70,9 @@ func (m *member) checkScrubbed() error {
 	return fmt.Errorf("%s still scrubs", m.Name)
 }
 
-// flipBitInLargestTable corrupts m's largest sstable and returns its path. A cleanly stopped node has at least one
+// flipBitInLargestSSTable corrupts m's largest sstable and returns its path. A cleanly stopped node has at least one
 // sstable.
-func (s *scene) flipBitInLargestTable(m *member) (path string) {
+func (s *faultState) flipBitInLargestSSTable(m *member) (path string) {
 	tables, err := filepath.Glob(filepath.Join(m.DataDir, "store", "*.sst"))
 	s.must(err)
 
