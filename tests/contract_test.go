@@ -12,8 +12,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// TestOriginalContract checks what the first release has promised, which stays byte for byte. Its nodes get nothing
-// but a name and a port. They are more than a partition has replicas, so joins and leaves move data.
+// TestOriginalContract checks that the first release's API still works byte for byte. The nodes are started with only a
+// name and a port. There are more nodes than replicas per partition, so joins and leaves move data.
 func TestOriginalContract(t *testing.T) {
 	t.Parallel()
 	c := &contract{nodes: harness.StartAll(t, soak.Size(4, 10))}

@@ -9,7 +9,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The binary under test is built like a release. A branch that the compiler had kept would need the name of its rule.
+// The binary under test is built like a release. If the compiler kept a failpoint's branch, the binary would contain
+// that failpoint's name.
 func TestBinaryHasNoFailpoints(t *testing.T) {
 	binary, err := os.ReadFile(harness.Program())
 	must(t, err)

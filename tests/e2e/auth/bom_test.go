@@ -26,7 +26,8 @@ func startWithSecretFile(t *testing.T, name, text string) *harness.Node {
 	return harness.StartSpec(t, harness.Spec{Name: name, Durable: true, Args: []string{"--secret-file", file, "--partitions", "4"}})
 }
 
-// Both nodes derive a key within the first handshake. That needs CPU, so this test does not run beside the floods.
+// Both nodes derive a key during their first handshake, which is CPU-intensive. So this test does not run in parallel
+// with the flood tests.
 func TestSecretFileIgnoresBOM(t *testing.T) {
 	plain, withBOM := startWithSecretFile(t, "plain", plainSecret), startWithSecretFile(t, "marked", secretWithBOM)
 	must(t, withBOM.Join(plain.Contact()))

@@ -20,7 +20,7 @@ func serveAndStop(t *testing.T, n *harness.Node) {
 	must(t, n.Stop())
 }
 
-// A log whose reader has gone, is stuck or never existed must not kill or block the node, nor its graceful shutdown.
+// If the log's reader has exited, is stuck or never existed, the node must still keep serving and shut down gracefully.
 func TestLogWithoutReaderDoesNotBlockNode(t *testing.T) {
 	t.Parallel()
 	pipe := func(t *testing.T) (reader, writer *os.File) {

@@ -30,7 +30,7 @@ func TestSignalsOtherThanTermAndIntAreIgnored(t *testing.T) {
 	must(t, n.Stop())
 }
 
-// timeout(1), and wrappers that forward what the terminal has already sent, deliver the same signal twice.
+// A node can receive the same signal twice, from timeout(1) or from a wrapper that forwards the terminal's signal.
 func TestGracefulShutdownSurvivesSecondSignal(t *testing.T) {
 	t.Parallel()
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {

@@ -37,7 +37,7 @@ func TestCLITopQuitsOnKeypressAndRestoresTerminal(t *testing.T) {
 	}
 }
 
-// A question would suspend a background job.
+// Prompting for confirmation would suspend a background job.
 func TestCLIPromptsOnlyInForeground(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
@@ -60,7 +60,7 @@ func TestCLIPromptAbortsOnFirstInterrupt(t *testing.T) {
 	harness.ExpectOutput(t, n, "Ada", "get", "users/7")
 }
 
-// The lock is released or expires when dht is gone, so nothing that it has started may go on.
+// Once dht exits, its lock is released or expires, so none of its child processes may keep running.
 func TestCLILockLeavesNothingRunning(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")

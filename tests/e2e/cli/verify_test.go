@@ -119,7 +119,8 @@ func TestVerifyReportsWhenTransactionsWereNotChecked(t *testing.T) {
 	}
 }
 
-// The nodes know each other by IP address, and their certificate is for localhost, which names all but the last one.
+// The nodes advertise IP addresses, but their certificate is for localhost. That name reaches the first two nodes, so
+// dht verify must use them and skip the third.
 func TestVerifyOverTLSUsesHostNames(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)

@@ -13,8 +13,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// TestCrashOfAllNodesLosesNoAcknowledgedWrite kills all nodes while clients write; one round uses SIGTERM instead.
-// The nodes restart without a new join, and after a kill with the roles that they had.
+// TestCrashOfAllNodesLosesNoAcknowledgedWrite kills all nodes while clients write; one round uses SIGTERM instead. The
+// nodes must restart without joining again, and must keep their roles after a kill.
 func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 	for _, count := range []int{1, soak.Size(3, 4)} {
 		t.Run(fmt.Sprint(count, " nodes"), func(t *testing.T) {

@@ -30,7 +30,7 @@ head -c 2000 /dev/urandom >value
 for i in $(seq 20); do curl -s -T value -w '%{http_code}\n' 127.0.0.1:9876/db/$i; done
 `
 
-// Heartbeats are small enough to pass an MTU black hole, and data is not: a gray failure.
+// An MTU black hole drops large data packets but lets small heartbeats through, so the node still appears to be up.
 func TestMTUBlackholeAtOneNodeBlocksNoWrites(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "ip", "nft", "curl")

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// An older node does not merge calls, so the client has to stay with single requests.
+// Older nodes do not support multiplexing, so the client must fall back to separate HTTP requests.
 func TestConcurrentCallsOnOneClientWorkWithEachRelease(t *testing.T) {
 	for i := range harness.Releases(t) {
 		t.Run(fmt.Sprint("level ", i+1), func(t *testing.T) {

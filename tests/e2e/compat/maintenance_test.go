@@ -53,7 +53,7 @@ func awaitCensus(t *testing.T, n *harness.Node, want storagetest.Census) {
 	must(t, harness.PollEvery(200*time.Millisecond, time.Minute, func() error { return checkCensus(n, want) }))
 }
 
-// The stores in tests/testdata have no keys with TTLs, so the releases write them here.
+// The fixtures in tests/testdata contain no keys with TTLs, so this test runs the old releases to write some.
 func TestKeysOfEachReleaseExpire(t *testing.T) {
 	for level := 1; level <= len(harness.Releases(t)); level++ {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
@@ -73,8 +73,8 @@ func TestKeysOfEachReleaseExpire(t *testing.T) {
 	}
 }
 
-// One node goes forward, back and forward again, while the other keeps the level from rising. Each release replaces the
-// large values that the other has written.
+// One node is upgraded, rolled back and upgraded again, while the other stays on the old release to hold the feature
+// level. Each release overwrites the large values that the other wrote.
 func TestLargeValuesSurviveRollbackAfterSegmentFilterRebuild(t *testing.T) {
 	const lastWithoutRebuild, keys = 8, 32
 	old := buildRelease(t, lastWithoutRebuild)

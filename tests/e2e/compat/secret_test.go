@@ -47,7 +47,8 @@ func TestCommentInSecretFileIsNoLongerASecretAfterUpgrade(t *testing.T) {
 	}
 }
 
-// An empty node cannot tell its old peers from strangers who have guessed the comment. It must not serve alone either.
+// Old releases treated a comment line in the secret file as a secret. An upgraded node without data cannot tell such
+// peers from attackers who guessed the comment, so it must wait instead of joining or serving alone.
 func TestEmptyNodeWaitsWhenClusterUsesCommentAsSecret(t *testing.T) {
 	old := buildRelease(t, levelBeforeComments)
 	t.Parallel()

@@ -138,8 +138,9 @@ func (c *receiptChecker) sendAndRepeat(when string) {
 	checkUpgradeTransfers(c.T, len(c.first), c.nodes...)
 }
 
-// Receipts get other names and fingerprints after the last release of level 5. A retry must find its receipt whichever
-// release has made it, at old and new nodes, also after a rollback and when the level has risen.
+// A receipt is the stored result of an idempotent request. Its key and fingerprint changed after the last release of
+// feature level 5. Old and new nodes must find receipts from either release, including after a rollback and after the
+// level rises.
 func TestRetriesAreRecognizedThroughoutUpgrade(t *testing.T) {
 	old := buildRelease(t, txnLevel)
 	t.Parallel()

@@ -51,8 +51,8 @@ func buildRelease(t *testing.T, level int) string {
 }
 
 // A cluster of each earlier release is upgraded under load, and no request may fail. Until the last node is upgraded,
-// none may write what the old release cannot read, so midway one node is rolled back. With the last release two are,
-// which rolls the cluster back completely.
+// all data must stay readable by the old release, so the test rolls one node back midway. For the latest release it
+// rolls back both upgraded nodes.
 func TestRollingUpgradeFromEachRelease(t *testing.T) {
 	newest := featureLevel(t, harness.Start(t, "alone"))
 	lastReleased := len(harness.Releases(t))
@@ -177,7 +177,8 @@ func TestSecretWithBOMSurvivesUpgrade(t *testing.T) {
 	}
 }
 
-// A standalone node has the newest level, and so a key index. After it has joined an older cluster, it can be rolled back.
+// A standalone node runs at the newest feature level, so it has a key index. After joining an older cluster, it can be
+// rolled back to a release that does not maintain the index.
 func TestIndexIsNotTrustedAfterJoinOfOlderCluster(t *testing.T) {
 	const lastWithoutIndex = 6
 	old := buildRelease(t, lastWithoutIndex)

@@ -97,7 +97,8 @@ func TestHelmBackupPodSavesAndRestoresWithTokenAndTLS(t *testing.T) {
 	}
 }
 
-// Such an installation may lack the Secret, and a pod that mounted it would never start.
+// An installation that sets its own token may lack the chart's token Secret, and a pod that mounts a missing Secret
+// never starts.
 func TestHelmBackupUsesTokenFromExtraEnv(t *testing.T) {
 	t.Parallel()
 	objects := renderChart(t, "dht", `backup: {repository: "s3://bucket/a", extraEnv: [{name: DHT_TOKEN, value: own}]}`)

@@ -28,7 +28,7 @@ func dashboardPanels(t *testing.T) []panel {
 	return dashboard.Panels
 }
 
-// A query by route would count a batch or a transaction once, whatever its lines do.
+// Counting requests by route would count a batch or transaction only once, regardless of its operations.
 func TestDashboardCountsOperations(t *testing.T) {
 	t.Parallel()
 	seen := 0

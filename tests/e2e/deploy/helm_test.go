@@ -194,7 +194,7 @@ func (m manifest) podEnv(t *testing.T, statefulSet string) map[string]string {
 	return env
 }
 
-// The manifest is the chart with its default values, so this covers it too.
+// This also covers deploy/kubernetes.yaml, which is the chart rendered with its default values.
 func TestHelmValuesSetPodEnvironment(t *testing.T) {
 	t.Parallel()
 	const ownValues = `extraEnv: [{name: DHT_BOOTSTRAP_EXPECT, value: a}, {name: DHT_CLUSTER_LABEL, value: b},
@@ -227,7 +227,7 @@ func TestHelmValuesSetPodEnvironment(t *testing.T) {
 	}
 }
 
-// A package cannot link to files outside it.
+// A packaged chart cannot link to outside files, so it must contain copies of them.
 func TestHelmPackageHasVersionAndLinkedFiles(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "helm")

@@ -79,7 +79,7 @@ const (
 	podContainer = podSpec + "containers.0."
 )
 
-// TestKubernetesManifestAppliesOverEachRelease is quick. It counts as long because it needs the releases' commits.
+// TestKubernetesManifestAppliesOverEachRelease is fast, but is not in make test because it needs the git history.
 func TestKubernetesManifestAppliesOverEachRelease(t *testing.T) {
 	t.Parallel()
 	now := parseManifest(t, plainManifest(t))

@@ -40,7 +40,8 @@ func TestPackageScriptsKeepServiceRunning(t *testing.T) {
 	}
 }
 
-// A removal stops the node. The next installation has the same arguments as an upgrade, except before it unpacks.
+// Removing the package stops the node. On reinstallation, postinstall gets the same arguments as in an upgrade, so only
+// preinstall can tell that the node must be started.
 func TestPackageStartsNodeWhenReinstalled(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
@@ -94,7 +95,7 @@ func runPackageScript(t *testing.T, dir, name, args string) string {
 	return string(reported)
 }
 
-// TestMakeDistBuildsPackages runs make dist on a copy of the source. The soak run gives that a git tag, and also builds
+// TestMakeDistBuildsPackages runs make dist on a copy of the source. A soak run also tags the copy in git and builds
 // for Windows.
 func TestMakeDistBuildsPackages(t *testing.T) {
 	t.Parallel()

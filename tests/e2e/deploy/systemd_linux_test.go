@@ -130,8 +130,8 @@ func TestSystemdUnitDoesNotBlockBoot(t *testing.T) {
 	}
 }
 
-// The unit forbids a restart after the exit status for invalid settings, which is also Go's default for a crash. So a
-// crash must end the process in another way.
+// The unit does not restart a node that exits with the status for invalid settings. By default Go uses the same status
+// for a crash, so a crashing node must exit differently.
 func TestSystemdCanRestartAfterCrash(t *testing.T) {
 	t.Parallel()
 	const line = `"$0" serve --name peer1 --port "$1" & "$0" ready --wait --addr "localhost:$1" && kill -s "$2" $!; wait $!`

@@ -178,7 +178,8 @@ func TestRetryMayQuoteIdempotencyKeyAndReorderOperations(t *testing.T) {
 	}
 }
 
-// The lowest key is written by the decision, and the other through an intent.
+// The two keys cover both write paths: the lowest key is written together with the commit decision, and the other
+// through an intent (a locked, pending write).
 func TestTransactionKeepsExpiries(t *testing.T) {
 	t.Parallel()
 	c := harness.Start(t, "peer1", "--partitions", "4").Client

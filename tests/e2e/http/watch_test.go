@@ -14,8 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestWatchResumesOnAnotherNode mirrors the table by a watch alone, while clients write and the watch's node is
-// killed. A join, a restart and a leave follow. In the end the mirror must equal the table.
+// TestWatchResumesOnAnotherNode mirrors the cluster's keys using only a watch, while clients write and the watch's node
+// is killed. A join, a restart and a leave follow. In the end the mirror must match the cluster.
 func TestWatchResumesOnAnotherNode(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--partitions", "32")

@@ -13,7 +13,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The table is larger than the memory that its import may take. Only a real node gets several requests at once.
+// The CSV input is larger than the memory that the import may use. The test needs a real node, because only then does
+// the import send concurrent requests.
 func TestImportOfLargeCSVUsesBoundedMemory(t *testing.T) {
 	t.Parallel()
 	const rows, rowBytes, maxMiB = 3000, 50_000, 95 // 150 MB within 100 MB
@@ -46,7 +47,7 @@ func TestImportOfLargeCSVUsesBoundedMemory(t *testing.T) {
 	}
 }
 
-// Through a pipe, zstd --long=31 asks for a window of 2 GiB, however little it compresses.
+// When it reads from a pipe, zstd --long=31 declares a 2 GiB window, even for tiny input.
 func TestImportAcceptsLargeZstdWindowUnderMemoryLimit(t *testing.T) {
 	t.Parallel()
 	limit := "409600" // KiB

@@ -129,7 +129,8 @@ func TestMemoryLimitHoldsWithSlowReaders(t *testing.T) {
 	}
 }
 
-// Each size of value in turn pushes the previous one out of the caches. Together they are larger than the limit.
+// The test reads values of one size after another, so each size evicts the previous size from the caches. The total
+// exceeds the memory limit.
 func TestMemoryLimitHoldsWithReadsOfMixedSizes(t *testing.T) {
 	const limit, callers = 128, 32
 	n := harness.StartSpec(t, harness.Spec{
@@ -220,7 +221,8 @@ func TestMemoryLimitHoldsWithStalledClients(t *testing.T) {
 	}
 }
 
-// A shared feed costs most for each watch if it has only two. Each prefix has one that stalls, and all match each write.
+// Watches on the same prefix share a changefeed, whose cost per watch is highest with just two watches. So each prefix
+// gets two, one of which stalls, and every write matches every prefix.
 func TestMemoryLimitHoldsWithManySharedWatches(t *testing.T) {
 	const limit, prefixes = 128, 500
 	n := harness.StartSpec(t, harness.Spec{

@@ -25,7 +25,8 @@ func slowClient(t *testing.T, n *harness.Node, request string) net.Conn {
 	return c
 }
 
-// These uploads have no length. Reserving the maximum size for 16 of them would take all memory for large values.
+// Chunked uploads have no Content-Length. Reserving the maximum value size for 16 of them would use up the memory
+// budget for large values.
 func TestSlowChunkedUploadsDoNotExhaustMemory(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -38,7 +39,7 @@ func TestSlowChunkedUploadsDoNotExhaustMemory(t *testing.T) {
 	}
 }
 
-// Large values get a quarter of the memory limit, which here holds just one.
+// Large values share a quarter of the memory limit, which in this test fits only one value.
 func TestMemoryLimitBoundsConcurrentLargeValues(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Env: []string{"GOMEMLIMIT=64MiB"}})

@@ -44,8 +44,8 @@ func restartAs(t *testing.T, listers *clients.Listers, n *harness.Node, program 
 	})
 }
 
-// One node is rolled back on the way, and so writes without the index after the new release has had its directory. Another
-// is restarted during its build.
+// One node is rolled back midway, so the old release writes to its upgraded directory without maintaining the key
+// index. Another node is restarted while it builds the index.
 func TestUpgradeBuildsIndexWithinMemoryLimit(t *testing.T) {
 	const limitMiB, valueBytes = 256, 1000
 	spec := harness.Spec{Durable: true, Program: buildWithoutIndex(t), Env: []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", limitMiB)}}
@@ -173,7 +173,7 @@ func TestUpgradePostponesIndexWhenDisksAreNearlyFull(t *testing.T) {
 	listers.Verify()
 }
 
-// The index is dropped in time: no write is refused.
+// Data that fitted in a release without the key index must still fit, with no rejected writes.
 func TestIndexIsDroppedWhenDataNeedsItsMemory(t *testing.T) {
 	old := buildWithoutIndex(t)
 	t.Parallel()

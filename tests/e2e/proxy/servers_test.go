@@ -165,7 +165,8 @@ func TestProxiesSupportClientUseCases(t *testing.T) {
 	}
 }
 
-// The way back to single requests is silent, so every other test of a crowd would pass without merging.
+// The client silently falls back to separate HTTP requests, so the other concurrency tests would pass even if
+// multiplexing were broken.
 func TestClientMultiplexesThroughTCPRelay(t *testing.T) {
 	t.Parallel()
 	l := startRelay(t, harness.Start(t, "peer1", "--partitions", "4").Address())
@@ -178,7 +179,7 @@ func TestClientMultiplexesThroughTCPRelay(t *testing.T) {
 	}
 }
 
-// A shared connection through a proxy would pass by its rules, so neither our client nor anyone else may get one.
+// A multiplexed connection through an HTTP proxy would bypass the proxy's rules, so no client may be able to open one.
 func TestHTTPProxiesDoNotCarryMultiplexedConnections(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
