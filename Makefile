@@ -169,7 +169,7 @@ RACE = CGO_ENABLED=1 $(GO) test -exec 'env GOGC=100' -count=1 -race -tags=pebble
 RACE_PARTLY = ./cmd/embedded ./cmd/internal/node ./cmd/internal/simulation ./partition/host
 RACE_MARKED = $(shell sed -n '\,^//test:race$$,{n;s/^func \([^ ]*\).t .*/\1/p;}' $(addsuffix /*_test.go,$(RACE_PARTLY)) | paste -s -d '|' -)
 race:
-	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... \
+	$(RACE) ./transport ./httpapi ./httpapi/internal/... ./httpapi/auth ./httpapi/client ./fsm/... \
 		$(addprefix ./cmd/dht/,cli data keys lock objstore repository serve tools) \
 		$(addprefix ./partition/,admission kv router storage/memory)
 	$(RACE) -run '^($(RACE_MARKED))$$' $(RACE_PARTLY)
