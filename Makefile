@@ -1,24 +1,33 @@
-# make            builds bin/dht
-# make run        starts a cluster of three on this machine and prints curl lines to try
-# make dist       binaries, deb and rpm, the clients' packages, the Helm chart and checksums in dist/, for a release: PLATFORMS=…
-# make manifest   generates deploy/kubernetes.yaml from the Helm chart
-# make lint       gofmt, vet, staticcheck, go mod tidy, apidiff, a build for Windows; mypy, flake8, tsc and oxlint if they are installed
-# make test       the gate, which every change must pass: go test ./...
-# make e2e        end-to-end tests, with real processes and other programs: E2E=./tests/e2e/cli for one folder
-# make soak       the random tests in full and with new seeds, planted bugs, the race detector, and some fuzzing
-# make test-long  make e2e, and then make soak
-# make test-all   all three
-# make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
-# make sim        long random histories, and a crash at every step, in simulated time: SEED=… HISTORIES=… WORLDS=…
-# make score      how many random worlds it takes to catch each planted bug: BUGS="skip fsync,expiry" SEED=…
-# make chaos      kills, freezes and cuts real nodes under traffic, and checks the history: SEED=… TIME=… FLAGS=…
-# make rehearsal  an hour of production in network namespaces, as root: LENGTH=5m for a short one
-# make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
-# make bench-clients our clients beside those of etcd, NATS, PostgreSQL, Redis and the last release: FLAGS=… (-h lists them)
-# make bench-size    nodes with far more data than memory; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
-# make bench-sessions its last part alone: sessions on a simulated cloud disk; it needs 6 GB in TMPDIR: SESSIONS=…
-# make bench-faults  what applications feel of a sick machine, beside etcd: FLAGS=… (tests/chaos/README.md lists them)
-# make bench-worse   what has got worse since the last release, for clients under faults: FLAGS=… (the same page lists them)
+# Variables that a target accepts are in brackets, as in: make chaos SEED=4711 TIME=2h
+#
+# Build
+#   make                 Build bin/dht.
+#   make run             Start a local three-node cluster, and print curl commands to try.
+#   make dist            Build release binaries, deb, rpm and client packages, the Helm chart and checksums in dist/. [PLATFORMS]
+#   make manifest        Generate deploy/kubernetes.yaml from the Helm chart.
+#
+# Test
+#   make lint            Run gofmt, vet, staticcheck, go mod tidy and apidiff, and compile for macOS and Windows.
+#                        Also run mypy, flake8, tsc, oxlint and shellcheck if they are installed.
+#   make test            Run the tests that every change must pass, with fixed seeds.
+#   make e2e             Run the end-to-end tests, which use real processes and third-party programs. [E2E=./tests/e2e/cli]
+#   make soak            Run the randomized tests at full size with new seeds, the planted-bug tests, make race and some fuzzing.
+#   make test-long       Run e2e and soak.
+#   make test-all        Run test, e2e and soak.
+#   make race            Run the most concurrent tests under the race detector.
+#   make fuzz            Fuzz every parser of external input. [FUZZ=2000x, the number of inputs per parser]
+#   make sim             Run long random simulations, and simulate a crash at every step of cluster changes. [SEED HISTORIES WORLDS]
+#   make score           Count the random simulations needed to catch each planted bug. [BUGS="skip fsync,expiry" SEED]
+#   make chaos           Inject faults into real nodes under load, and check the history. [SEED TIME FLAGS]
+#   make rehearsal       Rehearse an hour of production operations in network namespaces. Needs root. [LENGTH=5m]
+#
+# Benchmark (go run ./tests/bench -h and tests/chaos/README.md list the flags)
+#   make bench           Measure clusters on this machine.
+#   make bench-clients   Compare our clients with those of etcd, NATS, PostgreSQL, Redis and the last release. [FLAGS]
+#   make bench-size      Measure nodes with far more data than memory. Needs 55 GB in TMPDIR. [FLAGS]
+#   make bench-sessions  Run only the last part of bench-size: sessions on a simulated cloud disk. Needs 6 GB in TMPDIR. [SESSIONS]
+#   make bench-faults    Measure how one faulty machine affects applications, compared with etcd. [FLAGS]
+#   make bench-worse     Find regressions since the last release in how clients behave under faults. [FLAGS]
 
 GO ?= go
 
@@ -35,19 +44,19 @@ GOTESTSUM = gotest.tools/gotestsum@v1.13.0
 LAST_RELEASE = $(shell tail -n 1 tests/testdata/releases.txt | cut -d " " -f 1)
 CHAOS_REPORT ?= $(CURDIR)/bin/chaos.jsonl
 
-# All is built in one way, so that it is compiled once: the program, its tests, and what make dist makes.
-# Without C, all memory of the store on disk belongs to Go, which keeps to the limit of the process.
-# C's allocator keeps hundreds of MiB.
-# Without paths in it, the same commit gives the same bytes anywhere.
-# Debug information takes a fifth of the compiler's time, and releases have none. Stack traces and profiles do not need it.
+# The program, its tests and make dist use the same build flags, so each package is compiled only once.
+# - Without cgo, the disk store allocates from Go's heap, which obeys the process's memory limit. C's allocator would
+#   retain hundreds of MiB.
+# - With -trimpath, a commit builds to the same bytes in any directory.
+# - DWARF takes a fifth of the compile time. Releases omit it, and stack traces and profiles do not need it.
 export CGO_ENABLED = 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -ldflags=-w
 
-# Half of a first make test is compiling and linking. Go already runs a tool on each processor, and each takes a quarter less
-# CPU with one thread and without collecting garbage.
+# Compiling and linking take half of a first make test. Go already runs one tool per core, and each tool uses a quarter less
+# CPU with a single thread and no garbage collection.
 THRIFTY = -toolexec 'env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=600MiB'
 
-# The tests of whole nodes run this binary. They build their own without it.
+# Tests that start real nodes use this binary. If the variable is unset, they build their own.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
 .PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim score chaos rehearsal bench bench-clients bench-size bench-sessions bench-faults bench-worse
@@ -60,7 +69,7 @@ bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f 
 run: build
 	@sh tests/local/cluster.sh bin/dht
 
-# The same commit gives the same bytes. All packages get the version that the program prints.
+# The output is reproducible. Every package gets the version that dht version prints.
 dist:
 	@[ -d .git ] || { echo "make dist needs a git clone, no worktree and no archive: Go finds the commit there"; exit 1; }
 	@rm -rf dist && mkdir dist
@@ -79,7 +88,7 @@ dist:
 	sh deploy/package-chart.sh "$$VERSION" dist
 	@cd dist && sha256sum * >SHA256SUMS
 
-# The comment at the top of the manifest stays. Versions of Helm differ in blank lines.
+# Keep the manifest's header comment. Remove blank lines, because they differ between Helm versions.
 manifest:
 	@header=$$(sed '/^---$$/,$$d' deploy/kubernetes.yaml) && objects=$$(helm template dht deploy/helm) && \
 		printf '%s\n' "$$header" "$$objects" | grep -Ev '^(# Source: .*)?$$' >deploy/kubernetes.yaml
@@ -124,48 +133,50 @@ LINT_EXEMPT = $(addprefix httpapi/client/javascript/,arguments.js dht.js) \
 	.ci/install .ci/run cmd/dht/cli/shells/dht.bash deploy/completions/dht.bash deploy/helm/files/kubernetes-rollout.sh \
 	docs/examples/cron-lock.sh
 
-# check runs a tool for Python or JavaScript. Only CI insists on it.
+# $(call check,TOOL,ARGS) runs an optional linter. A missing linter is an error only in CI.
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
 CHECK_JS = --strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es2022,dom
 
-# Real nodes suspect a peer after a second, so no two targets run beside each other, even with make -j.
+# Never run targets in parallel, even with make -j. Real nodes suspect a peer that is starved of CPU for a second.
 .NOTPARALLEL:
 
-# The tools and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
+# Save CPU by collecting garbage less often. The test harness does not pass GOGC on to the nodes.
 lint test e2e soak: export GOGC = 300
 
-# This is go test ./... in two halves that run side by side. make lint runs go vet, and make e2e the tests of the harnesses.
-# The tests of whole nodes use one processor. The other half gives way to them, or they would end alone, long after it.
+# This runs go test ./... as two concurrent jobs. The whole-node simulation uses a single core and would otherwise finish
+# long after the rest, so the other job runs at a lower priority. go vet is left to make lint, and the tests of the benchmark
+# and fault tools to make e2e.
 WHOLE_NODES = pipelinedht/cmd/internal/simulation
 OTHERS = $(filter-out $(WHOLE_NODES) pipelinedht/tests/bench pipelinedht/tests/chaos pipelinedht/tests/faultinject,$(shell $(GO) list ./...))
 test: build
 	@$(GO) test $(THRIFTY) -vet=off $(WHOLE_NODES) & \
 	nice -n 5 $(GO) test $(THRIFTY) -vet=off -p 3 $(OTHERS); status=$$?; wait $$! && exit $$status
 
-# This is go test, but it ends with the tests that failed or were skipped, and why.
+# Like go test, but ends with a summary of the failed and skipped tests, with reasons.
 LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off -timeout 30m
 
-# These tests wait more than they work. Those of the clients run alone, since a client leaves a node that takes a second.
+# These tests mostly wait, so several run at once. The client tests (sdk) run alone, because a client switches away from a
+# node that takes a second to respond.
 E2E_PACKAGES = $(shell $(GO) list -tags=e2e $(E2E))
 e2e: build
 	@status=0; for packages in "$(filter %/sdk,$(E2E_PACKAGES))" "$(filter-out %/sdk,$(E2E_PACKAGES))"; do \
 		[ -z "$$packages" ] || $(LONG_TEST) -tags=e2e -p 2 -parallel 4 $$packages || status=1; \
 	done; exit $$status
 
-# Only the packages whose tests import tests/soak behave differently with its tag. With the tag failpoints, some of
-# them have further tests: each disables one rule, and expects a violation.
+# The soak tag affects only packages whose tests import tests/soak. The failpoints tag adds the planted-bug tests, each of
+# which disables one protocol rule and expects a violation.
 SOAKED = $(shell $(GO) list -tags=soak -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/\[.*tests\/soak/ {print $$1}')
 soak: build
 	$(LONG_TEST) -tags=soak,failpoints $(SOAKED)
 	$(LONG_TEST) -tags=e2e,soak -run 'Install|MakeDist|OnceAllNodesAreUpgraded|ReleasedPrograms' ./tests/e2e/deploy ./tests/e2e/sdk
 	@$(MAKE) --no-print-directory race fuzz FUZZ=2000x GUIDANCE='-gcflags=pipelinedht/...=-d=libfuzzer'
 
-# The race detector makes tests ten times as slow, so it sees only those in which most goes on at once. It multiplies the
-# memory too, so garbage is collected as usual. With more than one processor it breaks off in simulated time
-# (golang/go#78156). It needs C, and the tag keeps Pebble from compiling a C library for zstd.
+# The race detector slows tests down tenfold, so only the most concurrent tests use it. It also multiplies memory use, so
+# GOGC is reset to its default. -cpu 1 avoids a crash in simulated time (golang/go#78156). The detector needs cgo, and the
+# pebblegozstd tag stops Pebble from compiling the C zstd library.
 RACE = CGO_ENABLED=1 $(GO) test -exec 'env GOGC=100' -count=1 -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
 
-# Of these packages it sees the tests that have the line //test:race above them.
+# In these packages, only the tests marked with a //test:race line run under the race detector.
 RACE_PARTLY = ./cmd/embedded ./cmd/internal/node ./cmd/internal/simulation ./partition/host
 RACE_MARKED = $(shell sed -n '\,^//test:race$$,{n;s/^func \([^ ]*\).t .*/\1/p;}' $(addsuffix /*_test.go,$(RACE_PARTLY)) | paste -s -d '|' -)
 race:
@@ -178,9 +189,9 @@ test-long: e2e soak
 
 test-all: test test-long
 
-# FUZZ is a number of inputs: Go 1.26 sometimes calls it a failure when a time is over (golang/go#75804). By default Go also takes
-# up to a minute to make an input shorter that has found something new.
-# GUIDANCE says whose coverage guides the fuzzer. That of all packages means compiling the dependencies once more.
+# FUZZ is a number of inputs rather than a duration, because Go 1.26 sometimes reports the end of the time limit as a failure
+# (golang/go#75804). Minimization is limited, because by default it takes up to a minute per interesting input. GUIDANCE
+# selects the packages whose coverage guides the fuzzer. The default is all packages, which recompiles the dependencies.
 GUIDANCE = -fuzz .
 fuzz:
 	@set -e; program=$(CURDIR)/bin/fuzz.test; cache=$$($(GO) env GOCACHE)/fuzz/pipelinedht; \
@@ -193,8 +204,9 @@ fuzz:
 		done; \
 	done
 
-# First the replication protocol alone; then whole nodes in the worlds that seeds draw; then joins, leaves, failovers and stops
-# with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters or restart.
+# The four commands simulate the replication protocol alone; whole nodes under random faults; a crash at every step of joins,
+# leaves, failovers and stops (the regular tests try only some steps); and extra rounds of nodes that change clusters or
+# restart.
 sim:
 	$(GO) test -tags=soak -run 'EveryHistory|AuditsSeeNoTornState' -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
 	$(GO) test -tags=soak -count=1 -run AtRandom -timeout 0 ./cmd/internal/simulation -seed $(SEED) -worlds $(WORLDS)
@@ -223,12 +235,12 @@ bench-size: build
 	$(GO) run ./tests/bench size -other $(LAST_RELEASE) $(FLAGS)
 	$(if $(FLAGS),,$(MAKE) bench-sessions)
 
-# The part of bench-size that needs a simulated disk, and so cannot start the binary.
+# This part of bench-size needs a simulated disk, so it runs as a Go test instead of starting the binary.
 SESSIONS ?= 20000000
 bench-sessions:
 	$(GO) -C partition/host test -tags=bench -vet=off -run '^TestSessionsOnColdDisk$$' -timeout 0 -sessions $(SESSIONS)
 
-# etcd takes part if make bench-clients has installed it. In the package's own directory, go test prints each row at once.
+# etcd is included if make bench-clients has installed it. Running go test in the package's directory streams its output.
 bench-faults: build
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) -C tests/chaos test -tags=e2e,bench -vet=off -run '^TestBenchFaults$$' -timeout 0 $(FLAGS)
 

@@ -27,7 +27,7 @@ var (
 	systemsFlag = flag.String("systems", "", "any of current, release, mixed and etcd; \"\": current, and etcd if it is installed")
 	releaseFlag = flag.String("release", "", "the binary for release and mixed; \"\": build the last release")
 	beforeFlag  = flag.Duration("before", 3*time.Second, "how long to measure before each fault")
-	lengthFlag  = flag.Duration("length", 25*time.Second, "how long to measure a sickness or an incident")
+	lengthFlag  = flag.Duration("length", 25*time.Second, "how long to measure a fault or an incident")
 	controlFlag = flag.Duration("control", 10*time.Minute, "how long to measure a control")
 	rateFlag    = flag.Int("rate", 20, "calls a second through each library; plain HTTP gets three times as many")
 	trafficFlag = flag.Float64("traffic", 5, "megabytes a second of further PUTs in the background")
