@@ -1,6 +1,6 @@
 // Command dht runs a node of the key-value store (dht serve) and is its command-line client (all other commands).
 //
-// Each command is in the file of its name, in the package of its subject:
+// The commands are grouped into packages by subject, and each command's file is named after it:
 //
 //	keys     get, put, add, expire, del, keys, count, du, atomic, watch
 //	lock     lock
@@ -9,10 +9,10 @@
 //	serve    serve; the only package that imports the node
 //	tools    bench, verify, version, manual
 //
-// These packages do not import each other. They share cli, the frame of flags, help, output and errors, and term,
-// which handles the terminal. Package importfile reads the input of import and atomic, and loadgen drives bench.
+// These packages do not import each other. They share package cli for flags, help, output and errors, and package term
+// for the terminal. Package importfile parses the input of import and atomic, and loadgen generates the load for bench.
 //
-// A command's tests lie beside it, and use clitest. The tests here are about what holds across commands.
+// A command's tests are in its own package and use clitest. The tests here cover behaviour that commands share.
 package main
 
 import (

@@ -1,12 +1,12 @@
 //go:build unix
 
-// Package embedded runs a node inside a Go program. It is the node that dht serve runs, and can be in a cluster with
-// such nodes. Use it through package pipelinedht/httpapi/client, at Node.Addr. For tests, see package embeddedtest.
+// Package embedded runs a node inside a Go program. It is the same node that dht serve runs, and both kinds can share a
+// cluster. Connect to Node.Addr with package pipelinedht/httpapi/client. For tests, see package embeddedtest.
 //
-// A node leaves its process alone: it handles no signals, never exits, and changes neither the garbage collector's
-// settings nor resource limits. It has its own HTTP server and metrics. Any number of nodes can run in one process.
+// An embedded node does not handle signals, exit the process, or change garbage collector settings or resource limits.
+// It has its own HTTP server and metrics, so any number of nodes can run in one process.
 //
-// The package needs Unix. docs/guides/embedding.md has more.
+// The package requires Unix. See docs/guides/embedding.md.
 package embedded
 
 import (
@@ -23,36 +23,38 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// Config configures a node. The zero Config is a standalone node in memory, on a free loopback port.
+// Config configures a node. The zero Config is a standalone in-memory node on a free loopback port.
 //
-// Errors and logs call each setting by its flag of dht serve, which is given here in parentheses.
+// Errors and logs refer to each setting by its dht serve flag, shown here in parentheses.
 type Config struct {
-	// Name is the node's unique name in its cluster (--name). By default it is the name stored in DataDir, or else
-	// made from the address.
+	// Name is the node's unique name in its cluster (--name). It defaults to the name stored in DataDir, or else to a
+	// name derived from the address.
 	Name string
-	// Listen is the host:port for clients and other nodes (--host, --port). Port 0 picks a free one. The default is
-	// 127.0.0.1:0. Any host but a loopback address needs both Secret and TokensFile.
+	// Listen is the host:port for clients and other nodes (--host, --port). Port 0 picks a free port. The default is
+	// 127.0.0.1:0. A non-loopback host requires both Secret and TokensFile.
 	Listen string
-	// Advertise is the host:port at which others reach the node, if that is not Listen (--advertise). It is required
-	// if Listen stands for all addresses, as ":9876" does.
+	// Advertise is the host:port at which others reach the node, if it differs from Listen (--advertise). It is
+	// required if Listen is a wildcard address, such as ":9876".
 	Advertise string
 	// DataDir is the data directory, which is created if needed (--data-dir). Without one, the data is in memory, and
 	// lost at Close.
 	DataDir string
-	// Join has the host:port of nodes of the cluster to join (--join). Without any, a new node starts a cluster.
+	// Join lists nodes of the cluster to join, as host:port (--join). If it is empty, a new node starts its own
+	// cluster.
 	Join []string
-	// BootstrapExpect has the nodes that a new cluster waits for, so that one which starts empty and cut off does not
-	// serve alone: their names with commas between them, or their number (--bootstrap-expect). Start them concurrently.
+	// BootstrapExpect lists the nodes that a new cluster waits for, as comma-separated names or a count
+	// (--bootstrap-expect). It prevents an empty node that cannot reach the others from serving alone. Start these
+	// nodes concurrently.
 	BootstrapExpect string
-	// ClusterLabel names the deployment. Nodes with different labels refuse each other (--cluster-label).
+	// ClusterLabel names the deployment (--cluster-label). Nodes with different labels reject each other.
 	ClusterLabel string
-	// Secret authenticates and encrypts the connections between nodes (DHT_SECRET). It has at least 16 bytes, and is
-	// the same on all.
+	// Secret authenticates and encrypts the connections between nodes (DHT_SECRET). It must be at least 16 bytes long,
+	// and the same on all nodes.
 	Secret string
 	// TokensFile has the clients' tokens and permissions (--tokens). Without it, any client may do anything.
 	TokensFile string
-	// Logger gets the node's log, until it has stopped. The default is slog.Default(). It is called in the
-	// background, and while it blocks, lines are dropped and counted.
+	// Logger receives the node's log until the node has stopped. The default is slog.Default(). It is called from a
+	// background goroutine. If it blocks, log lines are dropped and counted.
 	Logger *slog.Logger
 }
 
@@ -108,7 +110,7 @@ func start(ctx context.Context, cfg Config) (*Node, error) {
 		}
 
 		select {
-		case <-ctx.Done(): // the next round has the latest reason
+		case <-ctx.Done(): // loop once more, to report why the node is not ready
 		case <-inner.Done():
 			return nil, n.Close()
 		case <-time.After(readyPollInterval):
@@ -123,17 +125,17 @@ func (n *Node) Addr() string { return n.addr }
 // it can no longer write or trust its data. Close then returns the cause.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// Close stops the node, and releases its port, files and goroutines. First the node hands its partitions over to the
-// others and finishes its requests, for up to 30 seconds. It stays a member of its cluster.
+// Close stops the node, and releases its port, files and goroutines. The node first hands its partitions over to other
+// nodes and finishes its requests, for up to 30 seconds. It remains a member of its cluster.
 //
-// Close may be called more than once, and always returns the same.
+// Close may be called more than once, and always returns the same result.
 func (n *Node) Close() error {
 	n.stop()
 	<-n.done
 	return n.err
 }
 
-// forNode checks each field, and translates c. node.Open checks how the fields go together.
+// forNode validates each field, and converts c to a node.Config. node.Open validates combinations of fields.
 func (c Config) forNode() (node.Config, error) {
 	var errs []error
 	check := func(field string, err error) {
@@ -170,7 +172,7 @@ func (c Config) forNode() (node.Config, error) {
 	}, errors.Join(errs...)
 }
 
-// splitListen parses an address as net.Listen takes it, in which an empty host stands for all addresses.
+// splitListen parses an address in the format of net.Listen, where an empty host means all addresses.
 func splitListen(address string) (host string, port int, err error) {
 	host, digits, splitErr := net.SplitHostPort(address)
 	number, portErr := strconv.ParseUint(digits, 10, 16)

@@ -19,11 +19,11 @@ import (
 const (
 	// completionTimeout bounds how long a shell waits for the node.
 	completionTimeout = time.Second
-	// maxCompletions limits the keys that are offered.
+	// maxCompletions is the maximum number of keys offered to the shell.
 	maxCompletions = 100
 )
 
-// loadCommands has, for each shell, the command that loads its completion script.
+// loadCommands maps each shell to the command that loads its completion script.
 var loadCommands = map[string]string{
 	"bash": "source <(dht completion bash)", "zsh": "source <(dht completion zsh)", "fish": "dht completion fish | source",
 	"powershell": "dht completion powershell | Out-String | Invoke-Expression",
@@ -50,7 +50,7 @@ var completers = map[string]completer{
 	"KEY": completeKeys, "PREFIX": completeKeys, "NAME": completePeers,
 }
 
-// completer returns the words that may complete what was typed.
+// completer returns the possible completions of a partly typed word.
 type completer func(ctx context.Context, c *client.Client, typed string) []string
 
 // RegisterCompletion completes the operands of cmd, and its --prefix, by querying the node.
@@ -77,7 +77,7 @@ func (p *Program) RegisterCompletion(cmd *cobra.Command, node *Remote) {
 	}
 }
 
-// complete queries the node for candidates. On an error there are none.
+// complete queries the node for completions. It returns no completions if the query fails.
 func (p *Program) complete(cmd *cobra.Command, node *Remote, candidates completer, typed string) (found []string, directive cobra.ShellCompDirective) {
 	directive = cobra.ShellCompDirectiveNoFileComp
 	if p.readEnvironment(cmd) != nil {
@@ -85,7 +85,7 @@ func (p *Program) complete(cmd *cobra.Command, node *Remote, candidates complete
 	}
 
 	node.Timeout = completionTimeout
-	node.Address = os.Expand(node.Address, func(name string) string { // the scripts expand nothing
+	node.Address = os.Expand(node.Address, func(name string) string { // our shell scripts pass $VAR unexpanded
 		value, _ := p.LookupEnv(name)
 		return value
 	})
@@ -101,16 +101,16 @@ func (p *Program) complete(cmd *cobra.Command, node *Remote, candidates complete
 	return p.safeCandidates(found), directive
 }
 
-// safeCandidates returns the candidates that are safe to offer to a shell. Keys and node names are untrusted:
-// other people chose them.
+// safeCandidates returns the candidates that are safe to offer to a shell. Keys and node names are untrusted input,
+// because other users may have chosen them.
 func (p *Program) safeCandidates(candidates []string) (safe []string) {
 	for _, word := range candidates {
 		switch {
-		case strings.HasPrefix(word, "-"): // it would be a flag, such as --all or --addr=HOST
-		case !term.IsSafe(word): // the shell would pass it on to the terminal
+		case strings.HasPrefix(word, "-"): // would be parsed as a flag, such as --all or --addr=HOST
+		case !term.IsSafe(word): // the shell would print its control characters to the terminal
 		case p.quotesCandidates:
-			safe = append(safe, url.PathEscape(word)) // suggest decodes it; cobra would trim spaces
-		case shell.IsPlain(word): // for cobra's scripts: PowerShell's, and those saved from earlier releases
+			safe = append(safe, url.PathEscape(word)) // escaped because cobra trims spaces; suggest decodes it
+		case shell.IsPlain(word): // cobra's scripts (PowerShell, or saved from older releases) quote unsafely
 			safe = append(safe, word)
 		}
 	}
@@ -120,13 +120,13 @@ func (p *Program) safeCandidates(candidates []string) (safe []string) {
 // keyDelimiter separates the levels of a key, as in a file path.
 const keyDelimiter = "/"
 
-// completeKeys returns the keys that start with typed, each cut after its next delimiter.
+// completeKeys returns the keys that start with typed, each truncated after its next delimiter.
 func completeKeys(ctx context.Context, c *client.Client, typed string) (keys []string) {
 	for r, err := range c.List(ctx, client.Listing{Prefix: typed, Delimiter: keyDelimiter}) {
 		if err != nil || len(keys) == maxCompletions {
 			break
 		}
-		if string(httpapi.AppendLine(nil, []byte(r.Key))) == r.Key { // others have to be typed with --encoded
+		if string(httpapi.AppendLine(nil, []byte(r.Key))) == r.Key { // skip keys that need --encoded
 			keys = append(keys, r.Key)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/cmd/dht/term"
 )
 
-// Confirmation is the question that a command asks before it destroys something, and the flag --yes that answers it.
+// Confirmation prompts the user before a destructive action. The flag --yes skips the prompt.
 type Confirmation struct {
 	program *Program
 	Yes     bool
@@ -25,14 +25,15 @@ func (p *Program) NewConfirmation(g FlagGroup, usage string) *Confirmation {
 	return c
 }
 
-// WouldAsk reports whether Ask shows its question: --yes is absent, and there is a terminal to see and answer it.
+// WouldAsk reports whether Ask would show its question: --yes is absent, and the command runs in a terminal.
 func (c *Confirmation) WouldAsk() bool {
 	p := c.program
 	isSeen := term.IsTerminal(p.Stdout) || term.IsTerminal(p.Stderr)
 	return !c.Yes && isSeen && term.HasKeyboard(p.Stdin)
 }
 
-// Ask returns an error unless the user agrees. Where nobody can be asked it returns nil, so that scripts go on.
+// Ask prompts the user, and returns an error unless the user agrees. Without a terminal, or in a CI job, it returns nil
+// so that scripts continue.
 func (c *Confirmation) Ask(question string) error {
 	if !c.WouldAsk() {
 		return nil
@@ -44,19 +45,19 @@ func (c *Confirmation) Ask(question string) error {
 	return c.Require(question)
 }
 
-// isCIJob reports whether a CI system runs the program. Some give their jobs a terminal, at which nobody types.
+// isCIJob reports whether the program runs in CI. Some CI systems give jobs a terminal, where a prompt would hang.
 func (p *Program) isCIJob() bool {
 	value, _ := p.LookupEnv("CI")
 	isSet, err := strconv.ParseBool(value)
 	return err == nil && isSet
 }
 
-// Require is Ask for a command that needs --yes in a script.
+// Require is like Ask, but fails if there is no terminal and --yes is absent.
 func (c *Confirmation) Require(question string) error {
 	return c.RequireWord(question+" Type yes to continue: ", "yes")
 }
 
-// RequireWord is Require with a prompt of its own, to which the user must type want.
+// RequireWord is like Require with a custom prompt. The user must type want to agree.
 func (c *Confirmation) RequireWord(prompt, want string) error {
 	p := c.program
 	switch {
@@ -67,7 +68,7 @@ func (c *Confirmation) RequireWord(prompt, want string) error {
 	}
 
 	screen := p.Stdout
-	if !term.IsTerminal(screen) { // the question must not vanish in a file
+	if !term.IsTerminal(screen) { // keep the prompt visible when stdout is redirected
 		screen = p.Stderr
 	}
 
@@ -88,8 +89,8 @@ func (c *Confirmation) RequireWord(prompt, want string) error {
 	return nil
 }
 
-// interruptibleReader is a reader whose Read returns as soon as ctx is done. A command that catches signals needs it
-// for standard input, where a signal does not end a read.
+// interruptibleReader is a reader whose Read returns as soon as ctx is done. It wraps standard input, because a signal
+// that the command catches does not interrupt a blocked read.
 type interruptibleReader struct {
 	ctx  context.Context
 	from io.Reader

@@ -15,10 +15,10 @@ import (
 // EnvAnnotation marks a flag that is also read from the environment.
 const EnvAnnotation = "environment"
 
-// DeprecatedAnnotation marks a deprecated flag. Its value says what applies instead.
+// DeprecatedAnnotation marks a deprecated flag. The annotation's value describes the replacement.
 const DeprecatedAnnotation = "deprecated"
 
-// OwnsEnvironment annotates a command for which all DHT_* variables are meant, so that it warns of each unknown one.
+// OwnsEnvironment annotates a command that treats all DHT_* variables as its own, and warns about any unknown one.
 const OwnsEnvironment = "owns-environment"
 
 // EnvName returns the environment variable of a flag: DHT_DATA_DIR for data-dir.
@@ -26,12 +26,13 @@ func EnvName(flag string) string {
 	return "DHT_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// BindEnv makes the flags that the group has so far readable from the environment.
+// BindEnv lets environment variables set the flags that have been added to the group so far.
 func (g FlagGroup) BindEnv() {
 	g.VisitAll(func(f *pflag.Flag) { f.Annotations = map[string][]string{EnvAnnotation: nil} })
 }
 
-// readEnvironment sets the flags that the command line left unset. An empty variable counts as unset.
+// readEnvironment applies environment variables to the flags that the command line left unset. An empty variable counts
+// as unset.
 func (p *Program) readEnvironment(cmd *cobra.Command) error {
 	p.warnUnknownVariables(cmd, os.Environ())
 

@@ -9,18 +9,18 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// otherVariables matches the known DHT_* variables that belong to no flag: those of the client and of dht backup, the
-// one that dht lock sets, and those of a build with failpoints.
+// otherVariables matches the known DHT_* variables that have no flag: client credentials, the fencing token that dht
+// lock sets, and the test hooks of a failpoints build.
 var otherVariables = regexp.MustCompile(`^DHT_(TOKEN|TOKEN_FILE|CA|CERT|KEY|LOCK_TOKEN|FAILPOINT|TEST_CLOCK|TEST_COMPARE|TEST_DISK)$`)
 
 // serviceLink matches the NAME=value entries that Kubernetes injects for a service named dht, or dht-something.
 var serviceLink = regexp.MustCompile(`^DHT(_\w+)?_(SERVICE_HOST=|SERVICE_PORT(_\w+)?=|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?=|PORT=\w+://)`)
 
-// warnUnknownVariables warns of the DHT_* variables in environ that nothing reads. With DHT_DATADIR a node would run
-// in memory, and with DHT_ADDRESS a command would write to the default node.
+// warnUnknownVariables warns about DHT_* variables in environ that dht does not read. Such typos are dangerous: with
+// DHT_DATADIR a node would run in memory, and with DHT_ADDRESS a command would write to the default node.
 //
-// A node warns of each. Other commands run in scripts that may have variables of their own, so they warn only of one
-// that resembles a setting of theirs which is not set. Values are never shown: one may be a secret.
+// dht serve warns about every unknown variable. Other commands run in scripts that may define their own variables, so
+// they warn only if the name resembles one of their unset flags. Values may be secrets and are never printed.
 func (p *Program) warnUnknownVariables(cmd *cobra.Command, environ []string) {
 	own := boundFlags(cmd.Flags())
 	_, ownsAll := cmd.Annotations[OwnsEnvironment]
@@ -64,7 +64,7 @@ func boundFlags(flags *pflag.FlagSet) (bound []*pflag.Flag) {
 	return bound
 }
 
-// variablesOf returns the variables of the flags of cmd and of all its subcommands.
+// variablesOf returns the environment variables that set flags of cmd or of its subcommands.
 func variablesOf(cmd *cobra.Command) (names []string) {
 	for _, f := range boundFlags(cmd.Flags()) {
 		names = append(names, EnvName(f.Name))
@@ -75,13 +75,13 @@ func variablesOf(cmd *cobra.Command) (names []string) {
 	return names
 }
 
-// closestFlag returns the flag that a mistyped variable was probably meant for, or nil. Case and underscores do not
-// count.
+// closestFlag returns the flag that a mistyped variable was probably meant for, or nil. It ignores case and
+// underscores.
 func closestFlag(variable string, flags []*pflag.Flag) *pflag.Flag {
 	typed := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(variable, "DHT_"), "_", ""))
 	byName := make(map[string]*pflag.Flag)
 	var names []string
-	extended := "" // the longest name that typed starts with, as addr in DHT_ADDRESS
+	extended := "" // the longest flag name that is a prefix of typed, such as addr for DHT_ADDRESS
 	for _, f := range flags {
 		if _, deprecated := f.Annotations[DeprecatedAnnotation]; deprecated {
 			continue

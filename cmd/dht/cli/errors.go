@@ -68,7 +68,7 @@ func DescribeResult(result *record.Answer) string {
 	return result.Detail
 }
 
-// describeRequestError says why a request failed. It drops the error kinds that a node prepends for programs.
+// describeRequestError explains why a request failed. It strips the machine-readable prefix from the node's message.
 func describeRequestError(e *client.Error) string {
 	text := strings.TrimPrefix(e.Detail, httpapi.ErrConflict.Error()+": ")
 	text = strings.TrimPrefix(text, httpapi.ErrNoPeer.Error()+": ")
@@ -83,14 +83,14 @@ func describeRequestError(e *client.Error) string {
 		}
 	case e.Code == errcode.ValueTooLarge:
 		text += maxValueAdvice
-	case e.Code != "": // a node has responded, and its text says what to do
+	case e.Code != "": // the node's message already says what to do
 	case strings.HasPrefix(text, "<"): // an HTML error page
 		text = fmt.Sprintf("a proxy responds with %q: give the address of the node itself with --addr", http.StatusText(e.Status))
-	case strings.Contains(text, "HTTP request to an HTTPS server"): // the text of net/http
+	case strings.Contains(text, "HTTP request to an HTTPS server"): // net/http's error message
 		text = "this node speaks https: write --addr https://HOST:PORT"
 	}
 
-	if e.Unknown && !strings.Contains(text, "may have taken effect") { // not twice
+	if e.Unknown && !strings.Contains(text, "may have taken effect") { // avoid repeating the warning
 		text = fmt.Sprintf("%s. The request may have taken effect%s", strings.TrimSuffix(text, "."), readFirstAdvice)
 	}
 	return text
@@ -138,7 +138,8 @@ func HTTPStatus(err error) int {
 	return 0
 }
 
-// adviseRerun replaces the advice for an unknown outcome in message, if the user has given an idempotency key.
+// adviseRerun rewrites the message for an unknown outcome if --idempotency-key was given. A retry is safe then, so it
+// advises running the command again instead of reading first.
 func adviseRerun(cmd *cobra.Command, message string) string {
 	if !cmd.Flags().Changed("idempotency-key") {
 		return message

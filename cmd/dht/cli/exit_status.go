@@ -10,7 +10,7 @@ import (
 // Exit statuses, for scripts.
 const (
 	ExitOK              = 0
-	ExitError           = 1 // failure; nothing took effect except what the message names
+	ExitError           = 1 // failure; nothing changed unless the message says so
 	ExitUsage           = 2 // the command line is wrong
 	ExitNotFound        = 3 // the key has no value
 	ExitConditionFailed = 4 // the condition of a write did not hold

@@ -25,7 +25,7 @@ var sizeUnits = []struct {
 	bytes  int
 }{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 
-// maxSize is the largest size. It is low enough that applying a unit cannot overflow.
+// maxSize is the largest accepted size in bytes. It is low enough that applying a unit cannot overflow.
 const maxSize = 1 << 50
 
 // sizePattern matches a number, the first letter of its unit, and the rest of the unit.
@@ -93,8 +93,8 @@ func (d *durationFlag) Set(text string) error {
 // Type implements pflag.Value.
 func (d *durationFlag) Type() string { return "duration" }
 
-// decimalFlag wraps an integer flag of pflag, which would read 010 as octal. A number with leading zeros usually
-// comes from date(1) or printf.
+// decimalFlag makes a pflag integer flag ignore leading zeros. pflag would read 010 as octal, but such a number usually
+// comes from date(1) or printf and is decimal.
 type decimalFlag struct{ pflag.Value }
 
 var leadingZeros = regexp.MustCompile(`^([+-]?)0+(\d)`)
@@ -107,12 +107,12 @@ func (d decimalFlag) Set(text string) error {
 // EncodedFlag is the flag --encoded: keys and prefixes on the command line are percent-encoded.
 type EncodedFlag bool
 
-// AddTo adds --encoded to the group. what names the operands that it applies to.
+// AddTo adds --encoded to the group. The parameter what names the affected operands in the help, such as "KEY".
 func (e *EncodedFlag) AddTo(g FlagGroup, what string) {
 	g.BoolVar((*bool)(e), "encoded", false, what+" is percent-encoded, as 'dht keys' prints keys")
 }
 
-// Decode returns the key or prefix that text stands for.
+// Decode percent-decodes text if --encoded was given, and otherwise returns it unchanged.
 func (e EncodedFlag) Decode(text string) (string, error) {
 	if !e {
 		return text, nil
@@ -124,7 +124,7 @@ func (e EncodedFlag) Decode(text string) (string, error) {
 	return decoded, nil
 }
 
-// DecodeKey is decode for an operand that must not be empty.
+// DecodeKey is like Decode, but rejects an empty key.
 func (e EncodedFlag) DecodeKey(arg string) (string, error) {
 	key, err := e.Decode(arg)
 	if err == nil && key == "" {

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/cmd/internal/shell"
 )
 
-// This file translates what users of Redis, etcd and Consul type. A translation keeps the atomicity and the TTL of
-// the original, or there is none.
+// This file suggests dht equivalents for the commands and flags of Redis, etcd and Consul. It only suggests equivalents
+// that preserve the original's atomicity and TTL.
 
 // foreignCommands maps commands of Redis, etcd, Consul and other tools to their equivalents here.
 var foreignCommands = map[string]string{
@@ -50,13 +50,13 @@ var foreignCommands = map[string]string{
 	"run":       "dht serve --data-dir DIR",
 }
 
-// foreignAddressFlags are what the clients of other stores have instead of --addr.
+// foreignAddressFlags are other clients' equivalents of --addr.
 var foreignAddressFlags = []string{"host", "port", "p", "endpoints", "http-addr"}
 
-// foreignTokenFlags are what they have instead of DHT_TOKEN.
+// foreignTokenFlags are other clients' equivalents of DHT_TOKEN.
 var foreignTokenFlags = []string{"token", "password", "pass", "user"}
 
-// foreignPrefixFlags are what they, and some commands here, have beside --prefix.
+// foreignPrefixFlags are flags that users may try instead of --prefix. Some dht commands do accept -r and --recursive.
 var foreignPrefixFlags = []string{"r", "recursive", "recurse", "pattern", "match"}
 
 // shellCommands start the interactive mode of other clients.
@@ -73,7 +73,7 @@ func isRedisOption(word string) bool {
 	return ok
 }
 
-// describeRedisOptions returns the error for options of Redis that follow the operands of cmd.
+// describeRedisOptions returns a usage error that translates Redis options, such as NX or EX 10, into flags of cmd.
 func describeRedisOptions(cmd *cobra.Command, words []string) error {
 	line := cmd.Root().Name() + " " + cmd.Use
 	for i := 0; i < len(words); i++ {

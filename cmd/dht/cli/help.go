@@ -121,7 +121,7 @@ func (h helpWriter) commands(cmd *cobra.Command) {
 	}
 }
 
-// flagColumn is the width of the column with each flag and the name of its value.
+// flagColumn is the width of the help column that shows "--flag VALUE".
 const flagColumn = len("--shutdown-timeout TIME")
 
 // flags prints a heading and each flag of a group:
@@ -161,7 +161,7 @@ func DefaultSuffix(f *pflag.Flag) string {
 	return fmt.Sprintf(" (default %s)", strings.Replace(f.DefValue, "m0s", "m", 1))
 }
 
-// helpCommand shows the help of a command, or lists the commands whose help has a word: dht help locks.
+// helpCommand builds dht help. It shows a command's help, or lists the commands whose help contains a given word.
 func helpCommand(p *Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND | WORD]",

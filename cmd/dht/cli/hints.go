@@ -35,25 +35,25 @@ func UnknownCommand(parent *cobra.Command, name string) error {
 	return errors.New(text)
 }
 
-// allKeysCommands maps a command to its form for all keys, where that is not the command alone.
+// allKeysCommands lists the commands that need an extra flag to operate on all keys.
 var allKeysCommands = map[string]string{"del": "del --all", "get": "get -r ''"}
 
-// flagsToKeep returns the given flags that a suggested command line must repeat. Without them it would go to another
-// cluster, restore another point, or write what the user only wanted to try.
+// flagsToKeep returns the user's --addr, --at and --dry-run flags, which a suggested command line must repeat. Without
+// them, the suggestion could go to another cluster, restore another point, or turn a dry run into a write.
 func flagsToKeep(flags *pflag.FlagSet) (text string) {
 	for _, name := range []string{"addr", "at"} {
 		if flags.Changed(name) {
 			text += " --" + name + " " + shell.Quote(flags.Lookup(name).Value.String())
 		}
 	}
-	isDryRun, _ := flags.GetBool("dry-run") // not every command has it
+	isDryRun, _ := flags.GetBool("dry-run") // false if the command has no such flag
 	if isDryRun {
 		text += " --dry-run"
 	}
 	return text
 }
 
-// Advice returns a command line to suggest, for the same cluster as this one.
+// Advice returns a command line to suggest to the user, including the current --addr, --at and --dry-run flags.
 func (p *Program) Advice(command, operands string) string {
 	return strings.TrimSpace("dht " + command + p.keptFlags + " " + operands)
 }
@@ -66,20 +66,20 @@ func (p *Program) withPrefix(command, prefix string) string {
 	return p.Advice(command+" --prefix "+shell.Quote(prefix), "")
 }
 
-// HintGlob suggests command with a prefix if typed looks like a glob pattern as in Redis. A star is legal in keys,
-// so call it only after nothing was found.
+// HintGlob suggests --prefix if typed looks like a Redis glob pattern. A star is legal in keys, so call HintGlob only
+// if the command found nothing.
 func (p *Program) HintGlob(typed, command string) {
 	prefix, rest, hasStar := strings.Cut(typed, "*")
 	switch {
 	case !hasStar:
 	case rest == "":
 		p.Warnf("a star is an ordinary character here. Type: %s", p.withPrefix(command, prefix))
-	default: // the prefix has more keys than the pattern, and command might delete them
+	default: // suggest no prefix: it would match more keys than the pattern, and command may delete them
 		p.Warnf("a star is an ordinary character here, and only a prefix selects keys. To find others, filter the output of dht keys")
 	}
 }
 
-// HintPrefix suggests command with a prefix if a key without a value looks like a pattern or a folder.
+// HintPrefix suggests --prefix if a missing key looks like a glob pattern or a folder.
 func (p *Program) HintPrefix(key, command string) {
 	if LooksLikeFolder(key) {
 		p.HintOneKey(key, command)
@@ -87,12 +87,12 @@ func (p *Program) HintPrefix(key, command string) {
 	p.HintGlob(key, command)
 }
 
-// LooksLikeFolder reports whether key ends with a usual delimiter, and is no glob pattern.
+// LooksLikeFolder reports whether key ends with "/" or ":" and is not a glob pattern.
 func LooksLikeFolder(key string) bool {
 	return !strings.Contains(key, "*") && (strings.HasSuffix(key, "/") || strings.HasSuffix(key, ":"))
 }
 
-// HintOneKey says that command has not taken key for a prefix.
+// HintOneKey warns that command treated key as a single key, and shows how to use it as a prefix.
 func (p *Program) HintOneKey(key, command string) {
 	p.Warnf("%q is one key here. For all keys that start with it, type: %s", Truncate(key), p.withPrefix(command, key))
 }

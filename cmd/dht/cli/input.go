@@ -7,7 +7,8 @@ import (
 	"pipelinedht/cmd/dht/term"
 )
 
-// OpenInput opens a file, or standard input if name is "-". On a terminal it prompts the user to type what.
+// OpenInput opens a file, or standard input if name is "-". If standard input is a terminal, it prints a prompt, in
+// which the parameter what describes the expected input.
 func (p *Program) OpenInput(name, what string) (io.ReadCloser, error) {
 	if name != "-" {
 		return os.Open(name)

@@ -13,15 +13,15 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// KeyCounter counts processed keys and failures. On a terminal it shows the count once a second, with a bar and
-// the time left if total or fraction is set.
+// KeyCounter counts processed keys and failures. On a terminal it shows the count once a second, with a bar and the
+// time left if Total or Fraction is set.
 type KeyCounter struct {
 	Progress *term.Progress
 	Keys     int
-	Failed   int            // included in keys
-	unknown  bool           // a key that has failed may have been written
-	Total    int            // 0 if unknown
-	Fraction func() float64 // of the work done, from 0 to 1; used if total is unknown; may be nil
+	Failed   int            // number of keys that failed
+	unknown  bool           // some failed write has an unknown outcome
+	Total    int            // expected number of keys; 0 if unknown
+	Fraction func() float64 // returns the progress from 0 to 1; used if Total is 0; may be nil
 
 	start, lastShown time.Time
 }
@@ -40,12 +40,12 @@ func (c *KeyCounter) Add() {
 	}
 }
 
-// IsDue reports whether the line should be updated.
+// IsDue reports whether it is time to redraw the progress line.
 func (c *KeyCounter) IsDue() bool {
 	return c.Progress.Terminal && time.Since(c.lastShown) >= time.Second
 }
 
-// Show updates the line, with text after the bar.
+// Show redraws the progress line, with text after the bar.
 func (c *KeyCounter) Show(text string) {
 	c.lastShown = time.Now()
 	columns := term.Width(c.Progress.To) - 1 // some terminals wrap at the last column, which defeats \r
@@ -62,12 +62,12 @@ func (c *KeyCounter) Show(text string) {
 //
 //	[========>           ]  42 %, 2m18s left, 840000 keys
 //
-// It is ASCII, whatever the locale. A narrow terminal gets it without the bar.
+// The line is ASCII in every locale. The bar is omitted if the terminal is too narrow.
 func progressBar(fraction float64, elapsed time.Duration, text string, columns int) string {
 	const width, widest = 20, len("100 %, 10h59m left, 1000000000 keys")
 	fraction = min(fraction, 1)
 	line := fmt.Sprintf("%3d %%, ", int(100*fraction))
-	if fraction >= 0.001 { // below that an estimate is meaningless
+	if fraction >= 0.001 { // an earlier estimate would be meaningless
 		line += formatTimeLeft(time.Duration(float64(elapsed)*(1-fraction)/fraction)) + " left, "
 	}
 	line += text
@@ -80,7 +80,7 @@ func progressBar(fraction float64, elapsed time.Duration, text string, columns i
 	return "[" + bar[:width] + "] " + line
 }
 
-// formatTimeLeft rounds an estimate to seconds, or from ten minutes on to minutes.
+// formatTimeLeft rounds an estimate to seconds, or to minutes if it is ten minutes or more.
 func formatTimeLeft(d time.Duration) string {
 	if d < 10*time.Minute {
 		return max(d.Round(time.Second), time.Second).String()
@@ -88,7 +88,7 @@ func formatTimeLeft(d time.Duration) string {
 	return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
 }
 
-// FractionRead returns a KeyCounter.fraction that follows the offset of a regular file. It returns nil for other
+// FractionRead returns a KeyCounter.Fraction that tracks the read offset of a regular file. It returns nil for other
 // streams, whose length is unknown.
 func FractionRead(stream io.Reader) func() float64 {
 	file, isFile := stream.(*os.File)
@@ -120,13 +120,13 @@ func (c *KeyCounter) Fail(what, detail string) {
 	}
 }
 
-// FailKey calls fail for a result of a batch.
+// FailKey records a failed operation of a batch, including whether its outcome is unknown.
 func (c *KeyCounter) FailKey(result *record.Answer) {
 	c.unknown = c.unknown || isUnknownOutcome(result)
 	c.Fail(Truncate(string(httpapi.AppendLine(nil, []byte(result.Key)))), DescribeResult(result))
 }
 
-// isUnknownOutcome reports whether an operation of a batch may have taken effect, though it has failed.
+// isUnknownOutcome reports whether a failed operation of a batch may still have taken effect.
 func isUnknownOutcome(result *record.Answer) bool {
 	return result.Status >= http.StatusInternalServerError && result.Status != http.StatusServiceUnavailable
 }

@@ -13,14 +13,14 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// Listing is what dht keys, get --prefix or export prints.
+// Listing selects the keys and the output format for dht keys, get --prefix and export.
 type Listing struct {
-	Command string // its name, for hints
+	Command string // the command's name, for hints
 	Prefix  string
-	Range   Range       // as it was typed
-	Encoded EncodedFlag // for Range
+	Range   Range       // not yet percent-decoded
+	Encoded EncodedFlag // whether the bounds in Range are percent-encoded
 	Values  bool
-	Limit   int // 0: none
+	Limit   int // maximum number of keys; 0 means no limit
 	Format  OutputFormat
 }
 
@@ -55,7 +55,8 @@ func WithPrefixHint(err error, prefix, command string) error {
 // PrintRecords prints a line for each record, up to the limit, and returns how many there were.
 func (p *Program) PrintRecords(l Listing, records iter.Seq2[record.Record, error]) (printed int, err error) {
 	count := p.NewKeyCounter()
-	count.Progress.Terminal = count.Progress.Terminal && !term.IsTerminal(p.Stdout) // the records show the progress
+	// Show no progress line if the records themselves go to the terminal.
+	count.Progress.Terminal = count.Progress.Terminal && !term.IsTerminal(p.Stdout)
 	defer count.Progress.Clear()
 
 	out := bufio.NewWriter(p.Stdout)

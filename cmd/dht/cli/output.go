@@ -79,7 +79,7 @@ func JSONLine(r interface{ Write(*bufio.Writer) }) []byte {
 	w := bufio.NewWriter(&line)
 	r.Write(w)
 	w.WriteByte('\n')
-	w.Flush() // to memory, which cannot fail
+	w.Flush() // writes to memory, so it cannot fail
 	return line.Bytes()
 }
 
@@ -95,7 +95,7 @@ func Truncate(text string) string {
 // FormatKeyCount returns "1 key" or "2 keys".
 func FormatKeyCount(n int) string { return english.Count(n, "key", "keys") }
 
-// PrefixPhrase returns the words that follow "keys" if they are limited to a prefix.
+// PrefixPhrase returns ` with the prefix "p"` for use in a message, or "" if prefix is empty.
 func PrefixPhrase(prefix string) string {
 	if prefix == "" {
 		return ""
@@ -110,7 +110,7 @@ func (p *Program) Noticef(format string, args ...any) {
 	}
 }
 
-// Warnf prints a line on standard error, also for scripts.
+// Warnf prints a line on standard error, whether or not that is a terminal.
 func (p *Program) Warnf(format string, args ...any) {
 	fmt.Fprintf(&term.Writer{To: p.Stderr}, "dht: "+format+"\n", args...)
 }

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// endOfInputKeys is what ends standard input at a terminal.
+	// endOfInputKeys is the key combination that ends standard input in a terminal.
 	endOfInputKeys = "Ctrl-D"
 	// errConnRefused is the error of a connection to a port where nothing listens.
 	errConnRefused = unix.ECONNREFUSED

@@ -6,13 +6,13 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// PrefixFlag is --prefix, which selects keys in the same way in every command that works on many. Some commands
-// also take the prefix as an operand, or as KEY with --recursive.
+// PrefixFlag implements --prefix for all commands that operate on many keys. Some commands also accept the prefix as an
+// operand, or as KEY with --recursive.
 type PrefixFlag struct {
-	given []string // each value on the command line; the last one counts
+	given []string // all values on the command line; the last one is used
 }
 
-// PrefixFlag adds --prefix to the group. usage has `PREFIX` in backquotes.
+// PrefixFlag adds --prefix to the group. usage must contain `PREFIX` in backquotes.
 func (g FlagGroup) PrefixFlag(usage string) *PrefixFlag {
 	f := new(PrefixFlag)
 	g.Var(f, "prefix", usage)
@@ -42,8 +42,8 @@ func (f *PrefixFlag) Type() string { return "string" }
 // IsSet reports whether the flag was given.
 func (f *PrefixFlag) IsSet() bool { return f.given != nil }
 
-// InsteadOf returns a check of the operands: none with --prefix, and otherwise what check allows. name is the
-// operand that the flag replaces.
+// InsteadOf returns an operand validator for a command in which --prefix replaces the operand called name. With
+// --prefix the validator rejects all operands. Otherwise it calls check.
 func (f *PrefixFlag) InsteadOf(name string, check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {
@@ -73,7 +73,8 @@ func (f *PrefixFlag) Decode(args []string, encoded EncodedFlag) (string, error) 
 	return encoded.Decode(args[0])
 }
 
-// warnRepeatedPrefix says that only the last --prefix counts. Otherwise a backup would lack keys without a word.
+// warnRepeatedPrefix warns if --prefix was given with several different values. Only the last is used, so a backup
+// would otherwise silently omit keys.
 func (p *Program) warnRepeatedPrefix(cmd *cobra.Command) {
 	flag := cmd.Flags().Lookup("prefix")
 	if flag == nil {

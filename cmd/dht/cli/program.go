@@ -23,14 +23,14 @@ type Program struct {
 	LookupEnv func(name string) (value string, ok bool)
 	Flush     func() // called after the last message, for a command that buffers the streams; may be nil
 
-	parsed           bool // the command line was accepted, so later errors are usage errors only if marked
-	quotesCandidates bool // completions go to one of our scripts, which quote any word
+	parsed           bool // the command line was accepted; later usage errors must wrap ErrUsage
+	quotesCandidates bool // completions go to one of our shell scripts, which can quote any word safely
 
-	keptFlags  string // see flagsToKeep
+	keptFlags  string // flags that suggested command lines repeat, such as --addr
 	argFilters map[*cobra.Command]ArgFilter
 }
 
-// NewProgram returns the invocation that has the streams and the environment of this process.
+// NewProgram returns a Program that uses this process's standard streams and environment.
 func NewProgram(commands []Group) *Program {
 	setUpProcess()
 	term.SetUpConsole()
@@ -75,9 +75,9 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	return p.ExitCode(err)
 }
 
-// printError prints the error that has ended a command, and after wrong usage where to find help.
+// printError prints a command's error. For a usage error it adds the usage line and a pointer to --help.
 func (p *Program) printError(cmd *cobra.Command, args []string, err error) {
-	verbose, _ := cmd.Flags().GetBool("verbose") // not every command has it
+	verbose, _ := cmd.Flags().GetBool("verbose") // false if the command has no such flag
 	text := DescribeError(err, verbose)
 	if errors.Is(err, client.ErrUnknown) {
 		text = adviseRerun(cmd, text)
@@ -110,7 +110,7 @@ func (p *Program) RunE(body func(cmd *cobra.Command, args []string) error) func(
 			return err
 		}
 
-		p.keptFlags = flagsToKeep(cmd.Flags()) // before the environment sets any
+		p.keptFlags = flagsToKeep(cmd.Flags()) // before readEnvironment, to keep only flags that the user typed
 		if err := p.readEnvironment(cmd); err != nil {
 			return err
 		}

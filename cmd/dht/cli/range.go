@@ -1,6 +1,6 @@
 package cli
 
-// Range has the flags that narrow a listing, and choose its direction.
+// Range holds the flags that set a listing's bounds and direction.
 type Range struct {
 	After, Before string
 	Reverse       bool
@@ -16,7 +16,7 @@ func (r *Range) AddTo(g FlagGroup) {
 // IsSet reports whether any of the flags was given.
 func (r *Range) IsSet() bool { return *r != Range{} }
 
-// decode returns the range with the keys that its bounds stand for.
+// decode returns the range with its bounds percent-decoded if --encoded was given.
 func (r *Range) decode(encoded EncodedFlag) (Range, error) {
 	after, err := encoded.Decode(r.After)
 	if err != nil {

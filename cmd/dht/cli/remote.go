@@ -18,16 +18,16 @@ import (
 // Remote is the node that a command talks to.
 type Remote struct {
 	Address string        // --addr: one address or a list
-	Timeout time.Duration // 0: none
-	verbose bool          // errors show the request
+	Timeout time.Duration // 0 means no timeout
+	verbose bool          // include the HTTP request in error messages
 }
 
-// DefaultTimeout is the default of --timeout. It is longer than a node lets a request wait. Commands that move
-// data have no timeout by default.
+// DefaultTimeout is the default of --timeout. It exceeds a node's own request timeout. Commands that move data have no
+// timeout by default.
 const DefaultTimeout = time.Minute
 
-// Flags returns the flags that select the node, with timeout as the default of --timeout. If that is 0, the command
-// ignores DHT_TIMEOUT: the variable is meant for single requests, and must not cut a backup or a lock short.
+// Flags returns the connection flags, with timeout as the default of --timeout. If timeout is 0, the command ignores
+// DHT_TIMEOUT, which is meant for single requests and must not abort a backup or a lock.
 func (r *Remote) Flags(timeout time.Duration) FlagGroup {
 	variables := "DHT_ADDR, DHT_TIMEOUT"
 	if timeout == 0 {
@@ -54,8 +54,8 @@ func (r *Remote) Addresses() ([]string, error) {
 	return all, err
 }
 
-// mayHoldToken reports whether an invalid address has a URL's user information or query, so that no message may
-// quote it.
+// mayHoldToken reports whether an invalid address contains URL user information or a query. Either may include a token,
+// so error messages must not quote the address.
 func mayHoldToken(address string) bool { return strings.ContainsAny(address, "@?") }
 
 var errTokenInAddress = errors.New("an address has no user, password or query: give host:port, and put a token into DHT_TOKEN")
@@ -127,8 +127,8 @@ func (r *Remote) WithClient(ctx context.Context, body func(context.Context, *cli
 	return body(ctx, c)
 }
 
-// ClientCommand sets cmd up as a command that talks to a node, and returns it. It adds the flag groups in own, the
-// flags of remote and shell completion, and makes body the command's action.
+// ClientCommand sets cmd up as a command that talks to a node, and returns it. It adds the given flag groups, the
+// connection flags and shell completion, and makes body the command's action.
 func (p *Program) ClientCommand(
 	cmd *cobra.Command, scope Scope, timeout time.Duration,
 	body func(context.Context, *client.Client, []string) error, own ...FlagGroup,

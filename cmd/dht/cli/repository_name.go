@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// RepositoryName returns what a cluster calls the repository of a backup. It has no host, because a pod gets a new one
-// with each start.
+// RepositoryName returns the name under which the cluster tracks a backup repository. The name omits the local host
+// name, because a pod's host name changes with each start.
 func RepositoryName(location string) string {
 	if strings.HasPrefix(location, "s3://") {
 		return strings.TrimRight(location, "/")

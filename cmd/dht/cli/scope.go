@@ -14,24 +14,25 @@ import (
 	"pipelinedht/httpapi/errcode"
 )
 
-// Scope says what a command is about, and so which of the nodes in --addr it asks.
+// Scope determines which of the nodes in --addr a command contacts.
 type Scope int
 
 const (
-	// KeysScope lets the client choose and fail over. It warns if all given nodes have left their cluster.
+	// KeysScope lets the client choose a node and fail over. It warns if all given nodes have left their cluster.
 	KeysScope Scope = iota
-	// ClusterScope asks the first node that responds and has not left.
+	// ClusterScope uses the first node that responds and has not left its cluster.
 	ClusterScope
-	// NodeScope asks the first node, and warns if there are more.
+	// NodeScope uses the first node, and warns if --addr lists more.
 	NodeScope
-	// NodeKeysScope is NodeScope for the keys of that node. It also warns if the only given node has left.
+	// NodeKeysScope is like NodeScope, for commands that read one node's keys. If --addr names a single node, it also
+	// warns if that node has left its cluster.
 	NodeKeysScope
 )
 
-// Connect calls body with a client for the node that the scope asks for.
+// Connect calls body with a client for the node that scope selects.
 func (p *Program) Connect(cmd *cobra.Command, r *Remote, scope Scope, body func(context.Context, *client.Client) error) error {
 	return r.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-		addresses, _ := r.Addresses() // WithClient has checked them
+		addresses, _ := r.Addresses() // WithClient has validated the addresses
 		switch {
 		case len(addresses) == 1:
 			if scope == KeysScope || scope == NodeKeysScope {
@@ -51,8 +52,8 @@ func (p *Program) Connect(cmd *cobra.Command, r *Remote, scope Scope, body func(
 	})
 }
 
-// probe asks whether a node is ready. It returns the reason why not, or nil. It leaves most of --timeout to the
-// command itself.
+// probe checks a node's readiness, and returns nil if the node is ready. It uses at most a second, and at most a
+// quarter of the remaining --timeout.
 func probe(ctx context.Context, c *client.Client) *client.Error {
 	timeout := time.Second
 	if deadline, ok := ctx.Deadline(); ok {
@@ -64,17 +65,20 @@ func probe(ctx context.Context, c *client.Client) *client.Error {
 	return notReady
 }
 
-// warnIfLeft warns if the node has left its cluster. It still serves requests, but the cluster sees no write and no
-// lock there. Only /readyz tells, which costs a round trip on the connection that the command uses next.
+// warnIfLeft warns if the node has left its cluster. Such a node still serves requests, but its writes and locks are
+// invisible to the cluster. Only /readyz reveals this, so the check costs one round trip. The command reuses the
+// connection.
 func (p *Program) warnIfLeft(ctx context.Context, c *client.Client, address string) {
 	if hasLeft(probe(ctx, c)) {
 		p.warnLeft(c.Address(), address)
 	}
 }
 
-// keysClient returns a client for several nodes. That skips nodes that have left as long as there is another, so
-// keysClient warns only if all have. A node that has just let the probe time out comes last: a command cannot learn
-// from the one before, so each would spend a short --timeout there.
+// keysClient returns a client for several nodes. The client avoids nodes that have left their cluster, so keysClient
+// warns only if all of them have left.
+//
+// If the probe of a node times out, that node moves to the end of the list. Commands share no state, so with a short
+// --timeout every command would otherwise time out on the same node.
 func (p *Program) keysClient(ctx context.Context, addresses []string) *client.Client {
 	var notReady *client.Error
 	first := slices.IndexFunc(addresses, func(address string) bool {
@@ -106,8 +110,8 @@ func probeAddress(ctx context.Context, address string) *client.Error {
 	return probe(ctx, c)
 }
 
-// firstResponding returns a client whose first node is the first that responds and has not left. If there is none,
-// the order stays.
+// firstResponding returns a client that starts with the first node that responds and has not left its cluster. If no
+// node qualifies, the client uses the addresses in the given order.
 func (p *Program) firstResponding(ctx context.Context, addresses []string) *client.Client {
 	first := slices.IndexFunc(addresses, func(address string) bool {
 		notReady := probeAddress(ctx, address)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// isUnderNohup is read at the start, because any handler of the signal changes the answer.
+// isUnderNohup is computed at startup, because installing a SIGHUP handler changes the result of signal.Ignored.
 var isUnderNohup = signal.Ignored(syscall.SIGHUP)
 
 // Interruptible returns a context that SIGINT, SIGTERM or SIGHUP cancels. Another signal, after ForceExitDelay, kills
@@ -28,6 +28,6 @@ func Interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// ForceExitDelay is how long after the first signal a second one kills the process. An earlier one is taken for a
-// duplicate: Ctrl-C goes to the whole process group, and some of its processes forward it.
+// ForceExitDelay is the time after the first signal during which further signals are ignored. They are probably
+// duplicates: Ctrl-C goes to the whole process group, and some processes forward it. A later signal kills the process.
 const ForceExitDelay = time.Second

@@ -2,8 +2,8 @@ package cli
 
 import "strings"
 
-// closestName returns the name that a mistyped or abbreviated one stands for, or "" if none is close. A short word may
-// have only one mistake: two turn it into another word, such as --ttl into --all.
+// closestName returns the entry of names that typed misspells or abbreviates, or "" if none is close. Short words may
+// differ by only one edit, because two edits can produce an unrelated word, such as --all from --ttl.
 func closestName(typed string, names []string) string {
 	const maxShortWord = 5
 	typed = strings.ToLower(typed)
@@ -22,8 +22,8 @@ func closestName(typed string, names []string) string {
 	return ""
 }
 
-// isWithinEdits reports whether that many edits turn a into b. An edit adds, drops or replaces a letter, or swaps two
-// neighbours, as in the Damerau-Levenshtein distance.
+// isWithinEdits reports whether the Damerau-Levenshtein distance between a and b is at most edits. An edit inserts,
+// deletes or replaces a letter, or swaps two adjacent letters.
 func isWithinEdits(a, b string, edits int) bool {
 	switch {
 	case a == "" || b == "":

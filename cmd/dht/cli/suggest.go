@@ -28,7 +28,7 @@ func useOwnScript(cmd *cobra.Command) {
 		return
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		bare, _ := cmd.Flags().GetBool("no-descriptions") // cobra gives each shell this flag
+		bare, _ := cmd.Flags().GetBool("no-descriptions") // cobra defines this flag for every shell
 		_, err := io.WriteString(cmd.OutOrStdout(), strings.ReplaceAll(string(script), "DESCRIPTIONS", strconv.FormatBool(!bare)))
 		return err
 	}
@@ -71,15 +71,15 @@ func suggestCommand(p *Program) *cobra.Command {
 // The kinds of candidates.
 const (
 	wholeWords   = "words"
-	wordPrefixes = "prefixes" // no space follows
-	fileNames    = "files"    // the shell finds them itself
+	wordPrefixes = "prefixes" // the shell must not append a space
+	fileNames    = "files"    // the shell completes file names itself
 )
 
-// candidate is a word that can replace the one that is being typed.
+// candidate is a possible completion of the word being typed.
 type candidate struct{ word, description string }
 
-// forReadline returns the text that readline inserts after head. If COMP_TYPE says that it only lists the
-// candidates, the description is included.
+// forReadline returns the text that readline inserts after head. It includes the description if compType (bash's
+// COMP_TYPE) shows that readline will only list the candidates.
 func (c candidate) forReadline(head shell.Line, compType string) string {
 	const onlyLists = "63" // '?'
 	text := head.Continue(strings.TrimPrefix(c.word, head.Last()))
@@ -113,7 +113,7 @@ func (p *Program) suggest(ctx context.Context, line shell.Line) (kind string, ca
 		}
 	}
 
-	number, _ := strconv.Atoi(strings.TrimPrefix(lines[len(lines)-1], ":")) // after an error: the default
+	number, _ := strconv.Atoi(strings.TrimPrefix(lines[len(lines)-1], ":")) // 0 on error, the default directive
 	switch directive := cobra.ShellCompDirective(number); {
 	case directive&cobra.ShellCompDirectiveNoSpace != 0:
 		return wordPrefixes, candidates

@@ -12,13 +12,13 @@ import (
 // Constructor builds a command for one invocation.
 type Constructor func(*Program) *cobra.Command
 
-// Group is a heading of the help, with its commands in the order in which it lists them.
+// Group is a section of the top-level help, with its commands in display order.
 type Group struct {
 	Title    string
 	Commands []Constructor
 }
 
-func init() { cobra.EnableCommandSorting = false } // a Group has the common commands first
+func init() { cobra.EnableCommandSorting = false } // keep each Group's order, with common commands first
 
 // Root builds the command tree.
 func (p *Program) Root() *cobra.Command {
@@ -38,7 +38,7 @@ Start with: dht serve --data-dir data`,
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { printHelp(cmd, nil) })
 	root.SetHelpCommand(helpCommand(p))
 	root.SetFlagErrorFunc(DescribeFlagError)
-	root.SetVersionTemplate("dht {{.Version}}\n") // of dht --version
+	root.SetVersionTemplate("dht {{.Version}}\n") // the output of dht --version
 
 	for _, group := range p.Commands {
 		root.AddGroup(&cobra.Group{ID: group.Title, Title: group.Title})
@@ -60,7 +60,7 @@ Start with: dht serve --data-dir data`,
 // ArgFilter rewrites or rejects a whole command line before its flags are parsed.
 type ArgFilter func(cmd *cobra.Command, args []string) ([]string, error)
 
-// SetArgFilter is for a command whose operands may look like flags.
+// SetArgFilter installs a filter for cmd's arguments. Commands use it if their operands may look like flags.
 func (p *Program) SetArgFilter(cmd *cobra.Command, filter ArgFilter) {
 	if p.argFilters == nil {
 		p.argFilters = make(map[*cobra.Command]ArgFilter)

@@ -16,18 +16,19 @@ import (
 // ErrUsage marks usage errors that are detected after parsing, in the body of a command.
 var ErrUsage = errors.New("wrong usage")
 
-// A flagError is certainly about a flag, not about a key that starts with '-'. It gets no hint about "--".
+// flagError marks an error that concerns a flag, and cannot have been caused by a key that starts with '-'. It
+// suppresses the hint to put such keys after "--".
 type flagError struct{ error }
 
 func (e flagError) Unwrap() error { return e.error }
 
-// FlagErrorf is fmt.Errorf for an error that is certainly about a flag.
+// FlagErrorf is like fmt.Errorf, but marks the error as concerning a flag, which suppresses the hint about "--".
 func FlagErrorf(format string, args ...any) error {
 	return flagError{fmt.Errorf(format, args...)}
 }
 
-// Operands returns a check of the number of operands. A maxArgs of -1 means no limit. Errors name the operands as
-// cmd.Use does.
+// Operands returns a validator for the number of operands. A maxArgs of -1 means no limit. Error messages take the
+// operand names from cmd.Use.
 func Operands(minArgs, maxArgs int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		names := slices.DeleteFunc(strings.Fields(cmd.Use)[1:], func(word string) bool { return word == "--" })
@@ -59,7 +60,7 @@ func DescribeFlagError(cmd *cobra.Command, err error) error {
 	var empty *pflag.ValueRequiredError
 	var invalid *pflag.InvalidValueError
 
-	// meant reports whether the user gave one of the other names for a flag that the command has.
+	// meant reports whether the unknown flag is listed in others, and the command has the equivalent flag.
 	meant := func(flag string, others ...string) bool {
 		return errors.As(err, &unknown) && cmd.Flags().Lookup(flag) != nil && slices.Contains(others, unknown.GetSpecifiedName())
 	}
@@ -70,7 +71,7 @@ func DescribeFlagError(cmd *cobra.Command, err error) error {
 	case meant("addr", foreignTokenFlags...):
 		return FlagErrorf("put your token into the variable DHT_TOKEN: other users of a machine can see a command line")
 	case meant("prefix", foreignPrefixFlags...),
-		errors.As(err, &empty) && empty.GetFlag().Name == "prefix": // in etcd it is a switch
+		errors.As(err, &empty) && empty.GetFlag().Name == "prefix": // etcdctl's --prefix takes no value
 		return FlagErrorf("name a prefix like this: %s --prefix PREFIX", cmd.CommandPath())
 	case meant("key-prefix", "prefix"):
 		return FlagErrorf("--prefix selects keys, which this command does not. To put text in front of each key: --key-prefix PREFIX")
@@ -126,8 +127,8 @@ func describeUsageError(root *cobra.Command, args []string, err error) error {
 	return err
 }
 
-// commandName returns the argument that cobra takes for the command: the first that is neither a flag nor a flag's
-// value, which may be a token.
+// commandName returns the argument that cobra treats as the command name. It skips flags and their values, so that an
+// error message never quotes a value that may be a token.
 func commandName(args []string) string {
 	for i := 0; i < len(args); i++ {
 		switch arg := args[i]; {

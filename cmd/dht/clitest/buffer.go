@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Buffer collects the output of a command, and can be read while that runs.
+// Buffer collects the output of a command. It is safe to read while the command runs.
 type Buffer struct {
 	mu   sync.Mutex
 	text strings.Builder

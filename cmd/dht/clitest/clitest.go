@@ -1,5 +1,5 @@
-// Package clitest runs command lines of dht in the process of a test. A test names the commands that it needs, so its
-// binary has the node only if dht serve is among them.
+// Package clitest runs dht command lines inside the test process. Each test lists the commands that it needs, so the
+// test binary links the node only if it uses dht serve.
 package clitest
 
 import (
@@ -20,7 +20,7 @@ import (
 // CLI is dht with some or all of its commands.
 type CLI []cli.Group
 
-// With returns dht with these commands.
+// With returns a CLI that has only the given commands.
 func With(commands ...cli.Constructor) CLI { return CLI{{Title: "Commands", Commands: commands}} }
 
 // Result is the outcome of one command line.
@@ -63,18 +63,18 @@ type Node struct {
 	Address string
 	Stdout  *Buffer
 	Stderr  *Buffer
-	Stop    func() int // as SIGTERM does; returns the exit status
+	Stop    func() int // stops the node as SIGTERM would, and returns the exit status
 
 	dht CLI
 }
 
-// At returns a Node that only has an address, such as that of a fake.
+// At returns a Node for a server that is already running, such as a fake. Only its Address is set.
 func (c CLI) At(address string) *Node { return &Node{dht: c, Address: address} }
 
 var startLine = regexp.MustCompile(`serves http://(\S+),`)
 
-// StartNode starts a node on a free port and waits for its first line. Unless the test sets a number, the node has few
-// partitions, which saves CPU time.
+// StartNode starts a node on a free port and waits until it prints its address. To save CPU time, the node has only
+// four partitions unless the test overrides that.
 func (c CLI) StartNode(t *testing.T, environment []string, args ...string) *Node {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -99,7 +99,7 @@ func (c CLI) StartNode(t *testing.T, environment []string, args ...string) *Node
 
 		select {
 		case status := <-ended:
-			ended <- status // for stop, which would wait for ever
+			ended <- status // put the status back, or Stop would block forever
 			t.Fatalf("dht serve %q ended with %d: %s", args, status, n.Stderr)
 		case <-time.After(time.Until(deadline)):
 			t.Fatalf("dht serve %q says nothing: %s", args, n.Stderr)
@@ -114,7 +114,7 @@ func (n *Node) Run(t *testing.T, stdin string, args ...string) Result {
 	return n.dht.Run(t, stdin, []string{"DHT_ADDR=" + n.Address}, args...)
 }
 
-// RunOnTerminal runs a command at a terminal. stdin is what its user types.
+// RunOnTerminal runs a command in a simulated terminal, with stdin as the keyboard input.
 func (n *Node) RunOnTerminal(t *testing.T, stdin string, args ...string) Result {
 	t.Helper()
 	var stdout, stderr bytes.Buffer

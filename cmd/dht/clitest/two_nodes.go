@@ -9,16 +9,17 @@ import (
 	"testing"
 )
 
-// twoNodes are two fake nodes. The user names the seed, whose partition map names the other one. That address is
-// not a loopback address, so a token sent there without TLS counts as leaked. Both abort listings, watches and
-// status requests, which makes commands try the other node. The fourth abort calls interrupt.
+// twoNodes is a pair of fake nodes for detecting leaked tokens. A command is given Seed, and finds Discovered in the
+// partition map. Discovered is not a loopback address, so a token sent there without TLS counts as leaked.
+//
+// Both nodes abort listings, watches and status requests, to make commands fail over. The fourth abort calls interrupt.
 type twoNodes struct {
 	Seed, Discovered string // host:port
 	aborted          atomic.Int64
 	Leaked           atomic.Int64 // requests with a token at the discovered node
 }
 
-// NewTwoNodes starts both nodes for the length of the test.
+// NewTwoNodes starts both fake nodes, and stops them when the test ends.
 func NewTwoNodes(t *testing.T, interrupt func()) *twoNodes {
 	n := new(twoNodes)
 	second := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -66,7 +66,8 @@ dht config replace-after 2h`,
 			return err
 		}
 
-		if change.Replicas != 0 && confirm.WouldAsk() { // with a request of its own, so that --timeout does not count the answer
+		// Connect separately, so that the time at the prompt does not count towards --timeout.
+		if change.Replicas != 0 && confirm.WouldAsk() {
 			if err := p.Connect(cmd, &node, cli.ClusterScope, read); err != nil {
 				return err
 			}
@@ -154,7 +155,7 @@ func settingValues(s *client.Settings) map[string]any {
 	}
 }
 
-// printSettings prints all settings, the value of one, or the result of a change, by the number of operands.
+// printSettings prints all settings (no operands), one setting (one operand) or the result of a change (two).
 func printSettings(p *cli.Program, s *client.Settings, args []string) (err error) {
 	switch len(args) {
 	case 0:

@@ -63,7 +63,7 @@ would read stale data there.`,
 	return cmd
 }
 
-// describeRemoval says what has become of a node and its data.
+// describeRemoval describes the result of dht forget, including any data loss.
 func describeRemoval(name string, report client.ForgetReport) string {
 	state := " is removed as soon as its partitions are re-replicated"
 	if report.Gone {

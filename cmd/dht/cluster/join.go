@@ -43,7 +43,7 @@ time. Finally, retire the damaged node with dht leave.`,
 		}
 
 		p.Noticef("waiting until rebalancing is done")
-		stopReports := reportStalls(ctx, p, c) // a member first leaves its cluster
+		stopReports := reportStalls(ctx, p, c) // a node first leaves its current cluster, which may stall
 		report, err := c.Join(ctx, peers)
 		stopReports()
 		if report.Damaged > 0 {

@@ -48,7 +48,7 @@ dht leave --cancel peer3`,
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		scope := cli.NodeScope
 		if len(args) > 0 {
-			scope = cli.ClusterScope // any member knows the address
+			scope = cli.ClusterScope // any member can look up the named node's address
 		}
 
 		return p.Connect(cmd, &node, scope, func(ctx context.Context, c *client.Client) (err error) {
@@ -81,7 +81,8 @@ dht leave --cancel peer3`,
 	return cmd
 }
 
-// warnIfStillServing warns if the node that c talks to has left its cluster without retiring.
+// warnIfStillServing warns if the node has left its cluster but still accepts writes, as it does without
+// --retire-on-leave.
 func warnIfStillServing(ctx context.Context, p *cli.Program, c *client.Client) {
 	ctx, cancel := context.WithTimeout(ctx, cli.DefaultTimeout)
 	defer cancel()
@@ -101,7 +102,7 @@ func cancelLeave(ctx context.Context, p *cli.Program, c *client.Client) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, cli.DefaultTimeout)
 	defer cancel()
-	name := "the node" // the cancel has worked, even if the next request fails
+	name := "the node" // fallback; a failed name lookup must not fail the command
 	if names, err := c.Peers(ctx); err == nil && len(names) > 0 {
 		name = names[0]
 	}
@@ -131,7 +132,7 @@ func reportStalls(ctx context.Context, p *cli.Program, c *client.Client) (stop f
 			stalled := notReady.Code == errcode.LeaveStalled
 			if stalled && !wasStalled {
 				reason := strings.TrimPrefix(notReady.Detail, partition.ErrUnavailable.Error()+": ")
-				p.Warnf("%s", strings.TrimSuffix(reason, "; try again")) // the leave goes on by itself
+				p.Warnf("%s", strings.TrimSuffix(reason, "; try again")) // the leave continues without a retry
 			}
 			wasStalled = stalled
 		}

@@ -17,8 +17,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// DirectoryRecoverer is dht raft recover --data-dir. It returns how many partitions were kept. It is passed in, so that
-// this package does not import the node.
+// DirectoryRecoverer implements dht raft recover --data-dir, and returns the number of partitions kept. It is injected
+// so that this package does not import the node.
 type DirectoryRecoverer func(dir string, log *slog.Logger) (kept int, err error)
 
 // Raft returns the constructor of dht raft.
@@ -96,7 +96,7 @@ func recoverCommand(p *cli.Program, recoverDirectory DirectoryRecoverer) *cobra.
 	return cmd
 }
 
-// recoverNode shows what a node would keep and, after confirmation, makes it a cluster of its own.
+// recoverNode shows which data a node would keep and, after confirmation, turns the node into a standalone cluster.
 func recoverNode(ctx context.Context, p *cli.Program, node *cli.Remote, confirm *cli.Confirmation) error {
 	var plan []byte
 	err := node.WithClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
@@ -117,7 +117,7 @@ func recoverNode(ctx context.Context, p *cli.Program, node *cli.Remote, confirm 
 		return err
 	}
 
-	// --timeout starts anew, since the user may have thought for long.
+	// Restart --timeout, because the user may have spent a long time at the prompt.
 	err = node.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return c.Recover(ctx) })
 	if err != nil {
 		return err

@@ -16,8 +16,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Ring is kept, hidden and with unchanged output, for scripts written for earlier releases. dht status and
-// dht where replace it.
+// Ring builds dht ring, a hidden command that dht status and dht where have replaced. Its output must not change,
+// because scripts written for earlier releases parse it.
 func Ring(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	key := flags.String("key", "", "`KEY` show the replicas of this key instead")
@@ -65,7 +65,7 @@ func printPlace(out io.Writer, place *client.Place) error {
 }
 
 func printRing(out io.Writer, ring *client.Ring) error {
-	down := make(map[string]string) // names by id
+	down := make(map[string]string) // node ID to name
 	for _, peer := range ring.Peers {
 		if peer.Away() {
 			down[peer.ID] = peer.Name

@@ -87,13 +87,13 @@ func fetchStatus(ctx context.Context, c *client.Client) (json.RawMessage, *statu
 	return text, s, nil
 }
 
-// forgetBackups is --clear-backup.
+// forgetBackups implements --clear-backup, for the repository in args or for all repositories.
 func forgetBackups(ctx context.Context, c *client.Client, args []string) error {
 	if len(args) == 0 {
 		return c.ForgetBackup(ctx)
 	}
 
-	// A program may have recorded any name, so that comes first.
+	// Try the name verbatim before normalizing it as a path, because API clients can record a backup under any name.
 	err := c.ForgetBackupOf(ctx, args[0])
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusConflict {
 		return c.ForgetBackupOf(ctx, cli.RepositoryName(args[0]))

@@ -23,7 +23,7 @@ type statusView struct {
 	text io.Writer    // writes to buf; for a terminal it escapes control characters
 
 	coloured bool
-	width    int // at which lines are wrapped
+	width    int // the column at which lines wrap
 }
 
 func newStatusView(p *cli.Program) *statusView {
@@ -38,7 +38,8 @@ func newStatusView(p *cli.Program) *statusView {
 	return v
 }
 
-// flushTo writes the view to w. It bypasses a Writer, which would escape the colour codes.
+// flushTo writes the view to w. If w is a term.Writer, flushTo bypasses its filter, which would escape the colour
+// codes.
 func (v *statusView) flushTo(w io.Writer) error {
 	_, err := v.buf.WriteTo(term.Unfiltered(w))
 	return err
@@ -64,7 +65,7 @@ func (v *statusView) paint(colour, text string) {
 func (v *statusView) addSummary(s *status.Status) {
 	colour := map[status.Health]string{status.Healthy: green, status.Degraded: yellow}[s.Health]
 	v.paint(cmp.Or(colour, red), string(s.Health))
-	if s.Summary != "" { // older releases send none
+	if s.Summary != "" { // older releases send no summary
 		io.WriteString(v.text, ": ")
 		v.addWrapped(len(s.Health)+len(": "), s.Summary)
 	} else {
@@ -128,7 +129,7 @@ func (v *statusView) addBackup(b *status.Backup) {
 	v.addWrapped(len(label), b.Summary)
 }
 
-// zonesOf returns the zones of all nodes. "" is among them if a node has none.
+// zonesOf returns the set of the nodes' zones. It includes "" if some node has no zone.
 func zonesOf(s *status.Status) map[string]bool {
 	zones := make(map[string]bool)
 	for i := range s.Nodes {
@@ -137,7 +138,7 @@ func zonesOf(s *status.Status) map[string]bool {
 	return zones
 }
 
-// versionsOf returns the different versions of the nodes that respond. That of an older release is "".
+// versionsOf returns the distinct release versions of the responding nodes. Older releases report "".
 func versionsOf(s *status.Status) (versions []string) {
 	for _, n := range s.Nodes {
 		if n.NodeReport != nil && !slices.Contains(versions, n.Version) {
@@ -177,13 +178,14 @@ func (v *statusView) addNodes(s, before *status.Status) {
 	if hasWeights {
 		columns += "\tWEIGHT" // last, so that the other columns keep their places
 	}
-	hasVersions := len(versionsOf(s)) > 1 // otherwise the summary has it
+	hasVersions := len(versionsOf(s)) > 1 // a single version is shown in the summary instead
 	if hasVersions {
 		columns += "\tVERSION"
 	}
 
 	if before != nil {
-		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY\tFSYNC\tACK" // instead of the others, to fit a terminal
+		// Replace the usual columns, so that the table fits a terminal.
+		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY\tFSYNC\tACK"
 	}
 	fmt.Fprintf(table, "%s\tSTATE\t%s\n", title, columns)
 
@@ -215,7 +217,7 @@ func (v *statusView) addNodes(s, before *status.Status) {
 		all := loadSince(s, before, nodes...)
 		fmt.Fprintf(table, "all\t\t%s\n", all.columns(s.Latencies, ""))
 	}
-	table.Flush() // to memory, which cannot fail
+	table.Flush() // writes to memory, so it cannot fail
 
 	for i, line := range strings.SplitAfter(text.String(), "\n") {
 		colour := ""

@@ -42,7 +42,7 @@ the latest slow requests.`,
 
 		ctx, quit := context.WithCancel(ctx)
 		defer quit()
-		if term.IsTerminal(p.Stdout) { // otherwise a pager may need the keyboard
+		if term.IsTerminal(p.Stdout) { // if the output is piped, a pager may need the keyboard
 			restore := term.OnKey(p.Stdin, 'q', quit)
 			defer restore()
 		}
@@ -72,8 +72,9 @@ the latest slow requests.`,
 	})
 }
 
-// baselineReports returns the reports to compute the rates of s against, normally those in last. In a large
-// cluster a node's report may be unchanged since last. It then keeps its baseline in before, and so its rates.
+// baselineReports returns the earlier node reports from which the rates in s are computed. These are normally the
+// reports in last, the previous status. In a large cluster a node's report may not have been refreshed since then. Such
+// a node keeps its baseline from before, so its rates stay the same.
 func baselineReports(s, last, before *status.Status) *status.Status {
 	earlier := new(status.Status)
 	for _, n := range s.Nodes {
@@ -96,13 +97,15 @@ func findReport(s *status.Status, id partition.NodeID) *status.NodeReport {
 	return nil
 }
 
-// statusSource stays at a node for as long as that responds, so that a silent one delays only one frame.
+// statusSource fetches the status from the same node until that node fails, so that an unresponsive node delays only
+// one frame.
 type statusSource struct {
 	given   *client.Client
-	current *client.Client // the last that has responded, or nil
+	current *client.Client // the node that responded most recently, or nil
 }
 
-// fetch tries the current node, the given one, and then those that responded in last.
+// fetch returns a new status. It tries the current node, then the node in --addr, and then the nodes that were
+// responding in the previous status.
 func (src *statusSource) fetch(ctx context.Context, last *status.Status) (s *status.Status, err error) {
 	clients := slices.Compact([]*client.Client{cmp.Or(src.current, src.given), src.given})
 	for _, n := range last.Nodes {
@@ -182,7 +185,7 @@ func (v *statusView) addUsage(u *httpapi.Usage) {
 // oneLine shortens a key or name, and escapes it as a listing does.
 func oneLine(text string) string { return cli.Truncate(string(httpapi.AppendLine(nil, []byte(text)))) }
 
-// addSlowRequests adds the latest slow request of the nodes that have had one last.
+// addSlowRequests adds the three most recent slow requests, at most one per node.
 func (v *statusView) addSlowRequests(s *status.Status) {
 	const shown = 3
 	age := func(n status.NodeStatus) time.Duration { return n.At.Sub(n.SlowRequest.At).Round(time.Second) }

@@ -20,10 +20,11 @@ type workload struct {
 	readTimes, writeTimes, fsyncs, acks histogram
 }
 
-// histogram has counts for the bounds in status.Status.Latencies.
+// histogram holds one count per latency bucket. The bucket bounds are in status.Status.Latencies.
 type histogram []uint64
 
-// baselineOf returns the report in before to compare a node's with. It is nil after a restart or without a new report.
+// baselineOf returns n's earlier report in before. It returns nil if no rates can be computed, because the node has
+// restarted or has sent no new report.
 func baselineOf(before *status.Status, n *status.NodeStatus) *status.NodeReport {
 	prev := findReport(before, n.ID)
 	if n.NodeReport == nil || prev == nil || !prev.Started.Equal(n.Started) || !n.At.After(prev.At) {
@@ -32,8 +33,8 @@ func baselineOf(before *status.Status, n *status.NodeStatus) *status.NodeReport 
 	return prev
 }
 
-// comparableCounts returns the operations in two reports of a node, or else its requests. An older release counts only
-// those, and leaves the operations out of the reports that it passes on.
+// comparableCounts returns the operation counts of two reports, or the request counts if either report lacks operation
+// counts. Older releases count only requests, and drop operation counts from the reports that they forward.
 func comparableCounts(r, prev *status.NodeReport) (now, then map[string]*httpapi.Load) {
 	if r.Operations == nil || prev.Operations == nil {
 		return r.Requests, prev.Requests
@@ -41,8 +42,8 @@ func comparableCounts(r, prev *status.NodeReport) (now, then map[string]*httpapi
 	return r.Operations, prev.Operations
 }
 
-// loadSince returns the load of some nodes of s since an earlier status. It is known only if that of each is, or it
-// would look too small.
+// loadSince returns the combined load of the given nodes since an earlier status. If any reporting node lacks a
+// baseline, the load is unknown, because a partial sum would be misleading.
 func loadSince(s, before *status.Status, nodes ...status.NodeStatus) (l workload) {
 	for _, n := range nodes {
 		if n.NodeReport == nil {
@@ -66,7 +67,7 @@ func loadSince(s, before *status.Status, nodes ...status.NodeStatus) (l workload
 	return l
 }
 
-// addReport adds what a node has counted between two of its reports.
+// addReport adds a node's rates and latencies between the reports prev and r.
 func (l *workload) addReport(r, prev *status.NodeReport) {
 	seconds := r.At.Sub(prev.At).Seconds()
 	counts, prevCounts := comparableCounts(r, prev)
@@ -95,7 +96,8 @@ func (l *workload) columns(latencies []float64, memory string) string {
 		l.failed, memory, l.fsyncs.p99(latencies), l.acks.p99(latencies))
 }
 
-// addSince adds the growth of a node's counts. Some of them start anew when it changes its cluster.
+// addSince adds the increase of each bucket between two reports. A count that has decreased was reset, which can happen
+// when the node changes clusters, and is added in full.
 func (h *histogram) addSince(now, then []uint64) {
 	for i, count := range now {
 		if i == len(*h) {

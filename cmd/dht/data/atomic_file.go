@@ -13,8 +13,8 @@ import (
 	"pipelinedht/cmd/dht/localfs"
 )
 
-// partialPrefix starts the name of a file that writeFileAtomic has not finished. It does not depend on the final name, since
-// that often has a date, and the next run must still find what a killed one has left.
+// partialPrefix is the name prefix of writeFileAtomic's temporary files. It is independent of the final name, which
+// often contains a date, so that the next run can find the files that a killed run left behind.
 const partialPrefix = ".dht-partial-"
 
 // writeFileAtomic calls write to fill a partial file, syncs it and renames it to name. On Unix only the owner can read the
@@ -50,8 +50,8 @@ func writeFileAtomic(name string, write func(*os.File) error) (size int64, err e
 	return size, localfs.SyncDir(os.Open, dir)
 }
 
-// removeAbandonedFiles removes the partial files in dir that no process is writing. What it cannot list or remove, such as
-// another user's file, is no reason to go without a backup.
+// removeAbandonedFiles removes the partial files in dir that no process is writing. It ignores errors, for example on
+// another user's file, because a failed cleanup must not prevent the backup.
 func removeAbandonedFiles(dir string) {
 	entries, _ := os.ReadDir(dir)
 	for _, entry := range entries {

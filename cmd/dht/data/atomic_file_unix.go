@@ -12,7 +12,7 @@ import (
 	"pipelinedht/cmd/dht/localfs"
 )
 
-// createPartialFile creates a file in dir, and marks it as in use by a lock, which ends with the process.
+// createPartialFile creates a file in dir and locks it to mark it as in use. The lock is released if the process dies.
 func createPartialFile(dir string) (*os.File, error) {
 	for {
 		f, err := os.CreateTemp(dir, partialPrefix)
@@ -20,7 +20,8 @@ func createPartialFile(dir string) (*os.File, error) {
 			return nil, err
 		}
 
-		// Another process may take the file for abandoned until it is locked. On a file system without locks, none does.
+		// Until the file is locked, another process may remove it as abandoned, in which case we retry. On a file
+		// system without locks, abandoned files are never removed.
 		isTaken := errors.Is(localfs.TryLock(f), localfs.ErrLocked)
 		_, err = os.Stat(f.Name())
 		if !isTaken && !errors.Is(err, fs.ErrNotExist) {
@@ -30,7 +31,7 @@ func createPartialFile(dir string) (*os.File, error) {
 	}
 }
 
-// removeUnlessInUse removes a partial file if it can take its lock.
+// removeUnlessInUse removes a partial file if the file's lock can be acquired.
 func removeUnlessInUse(name string) {
 	f, err := os.OpenFile(name, os.O_RDWR|unix.O_NOFOLLOW, 0) // on NFS, an exclusive lock needs write access
 	if err != nil {

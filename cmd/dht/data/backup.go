@@ -18,17 +18,17 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// backup is a run of dht backup.
+// backup holds the flags of one dht backup invocation.
 type backup struct {
 	*cli.Program
 	prefix string
 	format *cli.OutputFormat
 
-	// For a file:
+	// Flags for a backup to a file.
 	consistent bool
 	confirm    *cli.Confirmation
 
-	// For a repository:
+	// Flags for a backup to a repository.
 	every, keep time.Duration // 0 if not given
 	full        bool
 }
@@ -93,8 +93,8 @@ dht backup users.dht --prefix users/`,
 	}, f)
 }
 
-// mayAwaitMount reports whether target may be a service's repository whose disk is not mounted yet. That must be no
-// usage error, after which systemd would not try again.
+// mayAwaitMount reports whether target could be a repository on a disk that is not mounted yet. That case must not be
+// reported as a usage error, because systemd would then not restart the backup service.
 func mayAwaitMount(target string) bool {
 	if !filepath.IsAbs(target) || objstore.IsLocation(target) {
 		return false
@@ -103,7 +103,8 @@ func mayAwaitMount(target string) bool {
 	return err != nil
 }
 
-// keepFlag is the value of --keep. It is stricter than other durations, because one that is too short deletes backups.
+// keepFlag is the value of --keep. Unlike other durations it requires a unit, because an accidentally short retention
+// deletes backups.
 type keepFlag time.Duration
 
 // String implements pflag.Value.
@@ -142,12 +143,12 @@ func (b *backup) checkFlags(cmd *cobra.Command, target string) error {
 	return nil
 }
 
-// describe says what has been saved.
+// describe summarizes a finished backup for the user.
 func (b *backup) describe(keys int, target string, size int64) string {
 	return fmt.Sprintf("%s%s in %s (%s bytes)", cli.FormatKeyCount(keys), cli.PrefixPhrase(b.prefix), target, cli.FormatSize(uint64(size)))
 }
 
-// backupProgress shows on a terminal how far one file or point has come.
+// backupProgress shows the progress of one backup file or restore point on a terminal.
 type backupProgress struct {
 	*cli.Program
 	count *cli.KeyCounter

@@ -10,7 +10,8 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// reloadCredentials lets a service outlive a rotation of its CA, certificate or token. What it cannot read stays as it was.
+// reloadCredentials rereads the CA, certificate and token files, so that a continuous backup survives their rotation.
+// If a file cannot be read, the previous credential stays in use.
 func (b *backup) reloadCredentials(c *client.Client) {
 	private.Of(c).ReloadTLS()
 	if err := b.loadToken(c); err != nil {

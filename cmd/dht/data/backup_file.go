@@ -39,7 +39,7 @@ func (b *backup) toFile(ctx context.Context, c *client.Client, name string) erro
 		return write(b.Stdout)
 	}
 
-	options.TempDir = filepath.Dir(name) // it has space for a backup, while TMPDIR may be a tmpfs
+	options.TempDir = filepath.Dir(name) // the destination has space for a backup, but TMPDIR may be a tmpfs
 	options.Check = func(cluster string, left bool) error {
 		if err := checkReplacement(b.Program, name, cluster, left); err != nil {
 			return err

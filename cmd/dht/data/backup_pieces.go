@@ -12,15 +12,17 @@ import (
 )
 
 const (
-	// minPieceTime is well above the second for which nodes refuse another cut.
+	// minPieceTime is the lower bound of pieceTime. Each piece needs a new cut (a consistent view of the partitions),
+	// and nodes reject another cut for one second after the last.
 	minPieceTime = 2 * time.Second
-	// maxPieceTime bounds what an interruption costs, and how long nodes keep overwritten values.
+	// maxPieceTime limits the work that an interruption loses, and how long nodes must retain overwritten values.
 	maxPieceTime = 30 * time.Second
-	// progressStep is the per cent of a full backup between two lines in the log of a service.
+	// progressStep is the progress of a background full backup, in per cent, between two log lines.
 	progressStep = 10
 )
 
-// pieceTime is at most half an interval where it can be, so that a full backup in one step delays no point.
+// pieceTime returns the time budget for one piece, a separately saved part of a full backup. It aims for half of
+// --every, so that a full backup that fits into one piece does not delay the next restore point.
 func (r *repositoryBackup) pieceTime() time.Duration {
 	if r.every == 0 {
 		return maxPieceTime
@@ -28,7 +30,7 @@ func (r *repositoryBackup) pieceTime() time.Duration {
 	return min(max(r.every/2, minPieceTime), maxPieceTime)
 }
 
-// fill adds the pieces of a full backup, with its progress on a terminal.
+// fill saves the pieces of a full backup in the foreground, and shows progress on a terminal.
 func (r *repositoryBackup) fill(ctx context.Context) error {
 	progress := r.startProgress(r.client)
 	defer progress.clear()
@@ -44,7 +46,7 @@ func (r *repositoryBackup) fill(ctx context.Context) error {
 
 // startFill adds the pieces of a full backup in the background. The result goes to r.filled.
 func (r *repositoryBackup) startFill(ctx context.Context) {
-	c := *r.client // each point sets Waits
+	c := *r.client // copy the client, because each restore point overwrites r.client.Waits
 	c.Waits = func(cause error) { r.Warnf("the full backup waits: %s", cli.DescribeError(cause, false)) }
 	options := r.addOptions()
 	options.Progress = r.progressLogger()
@@ -57,7 +59,7 @@ func (r *repositoryBackup) startFill(ctx context.Context) {
 
 // keepFilling retries Fill until it succeeds, or fails in a way that may end the command.
 func (r *repositoryBackup) keepFilling(ctx context.Context, c *client.Client, options repository.AddOptions) error {
-	defer c.Close() // after a rotation, it has connections of its own
+	defer c.Close() // after a certificate rotation, c no longer shares r.client's connections
 	for {
 		r.reloadCredentials(c)
 		err := r.writer.Fill(ctx, c, options)
@@ -71,7 +73,7 @@ func (r *repositoryBackup) keepFilling(ctx context.Context, c *client.Client, op
 		case <-ctx.Done():
 		}
 		if errors.Is(err, repository.ErrMismatch) {
-			return err // the next point shows whether that is final
+			return err // the next restore point shows whether the mismatch persists
 		}
 	}
 }

@@ -11,10 +11,11 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-// recordTimeout keeps a cluster without a quorum from holding up the next point.
+// recordTimeout limits how long a cluster without a quorum can delay the next restore point.
 const recordTimeout = 10 * time.Second
 
-// record tells the cluster of the point. The backup of a prefix does not, or it would hide that the others have stopped.
+// record reports a new restore point to the cluster, for dht status and the overdue alert. Backups of a prefix are not
+// reported, because they would mask that backups of the whole cluster have stopped.
 func (r *repositoryBackup) record(ctx context.Context, added repository.Added) {
 	if added.HasOlderNode || r.prefix != "" {
 		return
@@ -33,13 +34,13 @@ func (r *repositoryBackup) record(ctx context.Context, added repository.Added) {
 	}
 }
 
-// nameOtherSchedules says how to end the alert for the repositories that a new one may replace, as with a folder for each
-// month. Only the user knows whether it does.
+// nameOtherSchedules prints how to clear the overdue alert of each other repository that the cluster tracks. A new
+// repository may replace an old one, for example with one folder per month, but only the user can know that.
 func (r *repositoryBackup) nameOtherSchedules(ctx context.Context) {
 	var cluster status.Status
 	text, err := r.client.Status(ctx)
 	if err != nil || json.Unmarshal(text, &cluster) != nil || cluster.Backup == nil {
-		return // a backup needs no permission for the status, and the alert gives the same advice
+		return // the token may lack permission to read the status; the alert gives the same advice
 	}
 
 	for _, other := range cluster.Backup.Repositories {

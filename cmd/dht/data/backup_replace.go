@@ -11,9 +11,9 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// checkReplacement decides whether a backup of cluster may replace the file name. A node that has left has only a part of
-// its former cluster's keys, so its backup replaces none of another cluster. Otherwise a new cluster ID may be right, as after
-// a recovery, and causes a warning.
+// checkReplacement returns an error if the new backup must not overwrite the file name. A node that has left its
+// cluster holds only some of the keys, so its backup must not replace a backup with a different cluster ID. For other
+// nodes a different ID only causes a warning, because it is expected after a recovery.
 func checkReplacement(p *cli.Program, name, cluster string, left bool) error {
 	former, err := clusterOfBackup(name)
 	switch {
@@ -39,7 +39,7 @@ func clusterOfBackup(name string) (string, error) {
 	return client.BackupCluster(file)
 }
 
-// confirmReplacement asks before a backup of a cluster's keys with a prefix replaces anything but an older one of them.
+// confirmReplacement prompts before the file name is overwritten, unless the new backup supersedes it.
 func confirmReplacement(confirm *cli.Confirmation, name, cluster, prefix string) error {
 	if !confirm.WouldAsk() {
 		return nil
@@ -52,11 +52,12 @@ func confirmReplacement(confirm *cli.Confirmation, name, cluster, prefix string)
 	if err := confirm.Ask(fmt.Sprintf("%s %s. Replace it?", name, loss)); err != nil {
 		return err
 	}
-	confirm.Yes = true // a consistent backup that begins anew does not ask again
+	confirm.Yes = true // do not prompt again if a consistent backup restarts
 	return nil
 }
 
-// describeLoss says what the file name is, or returns "" if the new backup supersedes it.
+// describeLoss explains why overwriting the file name could lose data. It returns "" if the file is missing or empty,
+// or is a backup of the same cluster that the new prefix covers.
 func describeLoss(name, cluster, prefix string) string {
 	if info, err := os.Stat(name); err != nil || info.Size() == 0 {
 		return ""

@@ -19,26 +19,27 @@ import (
 
 const (
 	minInterval = time.Second
-	// maxRetryDelay keeps one failure from costing a daily backup a whole day.
+	// maxRetryDelay caps the wait after a failure, so that a daily backup does not wait a whole day to retry.
 	maxRetryDelay = time.Minute
-	// expiriesPerKeep is how often old points are looked for within the time of --keep. Each look lists the whole repository.
+	// expiriesPerKeep is the maximum number of scans for expired restore points per --keep period. Each scan lists the
+	// whole repository.
 	expiriesPerKeep = 100
-	// uploadGCPercent keeps garbage from doubling the memory of a long backup to S3. Its heap is mostly the buffers of
-	// uploads, which have no pointers, so a collection is cheap.
+	// uploadGCPercent is the GOGC value for backups to S3, where the default would double the memory use. The heap
+	// consists mostly of pointer-free upload buffers, so frequent collections are cheap.
 	uploadGCPercent = 15
 )
 
-// repositoryBackup is a run of dht backup into a repository.
+// repositoryBackup holds the state of a dht backup invocation that writes to a repository.
 type repositoryBackup struct {
 	*backup
 	client   *client.Client
 	location string
 	writer   *repository.Writer
 
-	points     int       // added so far
-	nextPoint  time.Time // with --every
+	points     int       // number of restore points added so far
+	nextPoint  time.Time // when the next point is due; only set with --every
 	nextExpiry time.Time
-	filled     <-chan error // nil unless pieces are being added in the background
+	filled     <-chan error // receives the result of the background full backup; nil if none is running
 }
 
 func (b *backup) toRepository(ctx context.Context, c *client.Client, location string) error {
@@ -61,7 +62,7 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 	if err != nil {
 		return err
 	}
-	defer writer.Close() // a lock that is not released runs out
+	defer writer.Close() // if releasing the lock fails, it expires by itself
 	writer.Warn = func(err error) { b.Warnf("warning: %s", err) }
 
 	r := &repositoryBackup{backup: b, client: c, location: store.String(), writer: writer}
@@ -81,7 +82,7 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 	return r.repeat(ctx)
 }
 
-// repeat adds points until a signal comes, or another attempt cannot help.
+// repeat adds a restore point every --every, until ctx is done or an error is permanent.
 func (r *repositoryBackup) repeat(ctx context.Context) error {
 	for ctx.Err() == nil {
 		r.nextPoint = time.Now().Add(r.every)
@@ -89,7 +90,8 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 
 		before := r.points
 		err := r.addPoint(ctx)
-		isMisconfigured := errors.Is(err, repository.ErrMismatch) && r.points == 0 // later it may be one stray node
+		// After a successful point, a cluster mismatch may come from one stray node, so it is retried.
+		isMisconfigured := errors.Is(err, repository.ErrMismatch) && r.points == 0
 		switch {
 		case err == nil, ctx.Err() != nil:
 		case isMisconfigured, errors.Is(err, objstore.ErrLockLost):
@@ -119,7 +121,8 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 	return nil
 }
 
-// addPoint adds the point that is due. While a full one is not ready, or fails, the previous chain gets an increment.
+// addPoint adds the next restore point. If a full backup is due but is unfinished or fails, addPoint extends the
+// previous chain (a full point and its increments) instead.
 func (r *repositoryBackup) addPoint(ctx context.Context) error {
 	if r.filled != nil {
 		return r.addIncrementMeanwhile(ctx)
@@ -150,7 +153,7 @@ func (r *repositoryBackup) addPoint(ctx context.Context) error {
 	}
 }
 
-// addIncrementMeanwhile adds an increment if a chain can take one.
+// addIncrementMeanwhile adds an incremental point while a full backup is pending, if there is a chain to extend.
 func (r *repositoryBackup) addIncrementMeanwhile(ctx context.Context) error {
 	added, err := r.save(ctx, r.writer.AddIncrement)
 	switch {
@@ -158,7 +161,7 @@ func (r *repositoryBackup) addIncrementMeanwhile(ctx context.Context) error {
 		return nil
 	case err != nil:
 		return err
-	case r.every == 0: // scripts expect one line, which is that of the full point
+	case r.every == 0: // scripts expect a single line on stdout, for the full point
 		r.Warnf("until the full backup is complete, the last point is the increment of %s", added.Time.Format(repository.TimeFormat))
 		return nil
 	}
@@ -168,14 +171,14 @@ func (r *repositoryBackup) addIncrementMeanwhile(ctx context.Context) error {
 func (r *repositoryBackup) addOptions() repository.AddOptions {
 	options := repository.AddOptions{Prefix: r.prefix, Full: r.full && r.points == 0, PieceTime: r.pieceTime()}
 	if _, err := os.Stat(r.location); err == nil {
-		options.TempDir = r.location // it has space for a backup, while TMPDIR may be a tmpfs
+		options.TempDir = r.location // the destination has space for a backup, but TMPDIR may be a tmpfs
 	}
 	return options
 }
 
 type addFunc func(context.Context, repository.Cluster, repository.AddOptions) (repository.Added, error)
 
-// save adds one point, and tells the cluster.
+// save adds one restore point and reports it to the cluster.
 func (r *repositoryBackup) save(ctx context.Context, add addFunc) (repository.Added, error) {
 	progress := r.startProgress(r.client)
 	options := r.addOptions()
@@ -203,7 +206,7 @@ func (r *repositoryBackup) warnAbout(added repository.Added) {
 	if added.WhyFull != "" {
 		r.Warnf("this point is full, because %s", added.WhyFull)
 	}
-	if added.Loss != "" && added.Loss != repository.Replaced { // for that, the user has just given --full
+	if added.Loss != "" && added.Loss != repository.Replaced { // Replaced is expected: the user gave --full
 		r.Warnf("warning: %s after the point of %s: to get it back, restore with --at %[2]s",
 			added.Loss.Clause(), added.Previous.Format(repository.TimeFormat))
 	}
@@ -227,7 +230,9 @@ func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
 	}
 
 	var timeout <-chan time.Time
-	if r.every != 0 { // a chain that is being read back must not delay the next point, nor this one's line for long
+	// Expire waits for the chain's verification. Limit that wait, which would delay the next point and this point's
+	// output.
+	if r.every != 0 {
 		timeout = time.After(min(time.Until(r.nextPoint), r.pieceTime()))
 	}
 	points, err = r.writer.Expire(ctx, r.keep, timeout)
@@ -242,7 +247,7 @@ func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
 	return points, err
 }
 
-// printPoint prints one line, also as JSON, since --every prints many.
+// printPoint prints one line per restore point. JSON is also kept on one line, because --every prints many points.
 func (r *repositoryBackup) printPoint(added repository.Added, expired int) error {
 	at := added.Time.Format(repository.TimeFormat)
 	kind := added.Kind()

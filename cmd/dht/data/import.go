@@ -21,17 +21,17 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// importer is a run of dht import.
+// importer holds the state of one dht import invocation.
 type importer struct {
 	p          *cli.Program
 	source     *importfile.Source
 	rows       *pipeline
 	count      *cli.KeyCounter // counts results, and rows that cannot be sent
 	duplicates *importfile.Duplicates
-	example    string // the first duplicate that was noticed
+	example    string // describes the first duplicate key found, for the warning
 
-	singular, plural string              // what the summary counts
-	lastAcked        importfile.Position // of the last row with a result
+	singular, plural string              // the unit in the summary: line, file or row
+	lastAcked        importfile.Position // position of the last row that the cluster responded to
 }
 
 // maxKeyBytes is the longest key that any release has stored.
@@ -131,12 +131,13 @@ func (i *importer) note(text string) {
 // eachRow calls use for the rows that can be sent, and counts the others as failures.
 func (i *importer) eachRow(ctx context.Context, use func(*importfile.Row) error) error {
 	return i.source.Each(func(row importfile.Row) error {
-		if i.rows.err != nil { // it has ended a read, so this row may be cut short
+		if i.rows.err != nil { // the pipeline's error aborted a read, so this row may be truncated
 			return i.rows.err
 		}
 
 		op := &row.Op
-		if len(op.Key) > maxKeyBytes || len(op.Value) > importfile.MaxValueBytes { // encoding it would take several times its size in memory
+		// Reject an oversized row early, because encoding it would take several times its size in memory.
+		if len(op.Key) > maxKeyBytes || len(op.Value) > importfile.MaxValueBytes {
 			row.Err = cmp.Or(row.Err, fmt.Errorf("key of %d bytes, value of %d bytes: no node accepts a record that large", len(op.Key), len(op.Value)))
 		}
 		if row.Err != nil {
@@ -144,7 +145,7 @@ func (i *importer) eachRow(ctx context.Context, use func(*importfile.Row) error)
 			return ctx.Err()
 		}
 
-		// Several adds, deletes or conditional writes of a key are intended, and replace no row.
+		// Only unconditional puts count as duplicates. Repeated adds, deletes and conditional writes are intentional.
 		replaces := (op.Op == "" || op.Op == "put") && op.IfMatch == "" && op.IfNoneMatch == ""
 		if replaces && i.duplicates.Add(op.Key) && i.example == "" {
 			i.example = fmt.Sprintf(", such as %q in %v", cli.Truncate(op.Key), row.Position)
@@ -196,8 +197,8 @@ func (i *importer) write(ctx context.Context) error {
 	return fmt.Errorf("%w; %s before it done, %d failed, and the rest was not read", readErr, i.done(), i.count.Failed)
 }
 
-// interrupted says how to go on after a request has failed. The rows after lastAcked may or may not be written. The
-// cause comes last, because it may end in a command to type.
+// interrupted wraps a request error with advice on resuming the import. Rows after lastAcked may or may not have been
+// written. The cause comes last in the message, because it may end with a command to copy.
 func (i *importer) interrupted(err error) error {
 	if i.rows.sentAdds {
 		return fmt.Errorf("%s done, %d failed, and some after them may be done too. A second run would repeat the adds, "+

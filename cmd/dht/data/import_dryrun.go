@@ -28,7 +28,8 @@ func (i *importer) dryRun(ctx context.Context, output cli.OutputFormat) error {
 	})
 }
 
-// checkWithoutNode finds what every node would refuse. Conditions, permissions and --max-value need a node.
+// checkWithoutNode validates the key, TTL and media type locally. Only a node can check conditions, permissions and
+// --max-value.
 func checkWithoutNode(op *record.Operation) error {
 	isPut := op.Op == "" || op.Op == "put"
 	isNew := op.Op == "add" || (isPut && op.Version == 0)

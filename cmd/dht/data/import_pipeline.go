@@ -15,55 +15,55 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// An import keeps several batches in flight, so that the nodes store some while the next is read and sent. Each batch is
-// a run of rows, which the node that takes it spreads over all primaries. Three rules give the effect of sending the
-// batches one by one:
+// An import keeps several batches in flight, so that the nodes store earlier batches while the next is read and sent. A
+// batch holds consecutive rows, and the receiving node distributes them to the primaries. Three rules make the result
+// the same as sending one batch at a time:
 //
-//   - A batch waits for the earlier ones that have one of its keys, so the later of two rows wins.
-//   - Results are reported in the order of the file, and end at the first request that fails. Rows after it may be
-//     written too, but a second run that repeats them leaves the same values.
-//   - That does not hold for an add or a conditional write. From the first of these on, each batch goes alone.
+//   - A batch waits for any earlier batch that shares a key with it, so the later row wins.
+//   - Results are reported in file order, up to the first failed request. Later rows may have been written too, but
+//     importing them again produces the same values.
+//   - Adds and conditional writes are not safe to repeat, so the first such row switches to one batch at a time.
 //
-// A node that refuses several requests at a time may still take one. So a refused batch is repeated, and from then on
-// each goes alone too. Behind a proxy they all do: it may limit connections, and its 503 does not prove that the batch
-// has had no effect.
+// If an overloaded node rejects a batch, the import retries it and also switches to one batch at a time. It never
+// pipelines through a proxy: the proxy may limit connections, and its 503 does not prove that a batch had no effect.
 
 const (
 	maxBatchesInFlight = 4
-	// importBatchBytes ends a batch. With escapes or base64 it is still one request of Client.Batch.
+	// importBatchBytes is the size at which a batch is sent. Even after escaping or base64, it fits into one request of
+	// Client.Batch.
 	importBatchBytes = 384 << 10
-	// rowOverhead is about what a line has besides its key, value and type.
+	// rowOverhead estimates the bytes of an NDJSON line, excluding its key, value and media type.
 	rowOverhead = 96
 )
 
-// batchFunc is Client.Batch.
+// batchFunc is the signature of Client.Batch.
 type batchFunc func(context.Context, iter.Seq[record.Operation]) iter.Seq2[record.Answer, error]
 
 // pipeline sends the rows of an import. It is not safe for concurrent use, and after an error only wait may be called.
 type pipeline struct {
 	ctx         context.Context
 	batch       batchFunc
-	reachesNode func() bool                               // no proxy is in between; a small import never asks
+	reachesNode func() bool                               // reports that there is no proxy; evaluated lazily
 	report      func(importfile.Position, *record.Answer) // called within add, flush and finishUntil
 
-	next     *importBatch            // collects rows
+	next     *importBatch            // the batch being filled
 	inFlight []*importBatch          // sent and not reported yet, oldest first
-	batchOf  map[string]*importBatch // by key; no two of these batches share one
+	batchOf  map[string]*importBatch // maps a key to the one unfinished batch that contains it
 	started  bool                    // a batch has been sent
-	sentAdds bool                    // a batch with an add has been sent, which a second run would repeat
-	isSerial bool                    // each batch goes alone from now on
-	err      error                   // of the first batch that has failed
+	sentAdds bool                    // an add has been sent, so a rerun would apply it twice
+	isSerial bool                    // send one batch at a time from now on
+	err      error                   // the error of the first failed batch
 }
 
-// importBatch is a run of rows.
+// importBatch holds consecutive rows that are sent together.
 type importBatch struct {
 	ops         []record.Operation
 	positions   []importfile.Position
 	bytes       int
-	isPipelined bool // others may be in flight with it
+	isPipelined bool // other batches may be in flight at the same time
 
 	done    chan struct{}   // closed when the fields below may be read
-	results []record.Answer // after an error, only those of the first rows
+	results []record.Answer // in row order; incomplete if err is set
 	err     error
 }
 
@@ -79,7 +79,8 @@ func newPipeline(ctx context.Context, batch batchFunc, reachesNode func(context.
 	}
 }
 
-// add takes a row. The caller may reuse its value afterwards.
+// add appends a row to the next batch, and sends the batch if it is full. The caller may reuse the row's value
+// afterwards.
 func (p *pipeline) add(row *importfile.Row) error {
 	op := row.Op
 	b := p.next
@@ -90,7 +91,7 @@ func (p *pipeline) add(row *importfile.Row) error {
 		}
 	}
 
-	// A large value is written before add returns, so that it needs no copy, and memory holds only one.
+	// A large value is written before add returns. That avoids a copy, and keeps only one large value in memory.
 	isLarge := len(op.Value) >= importBatchBytes
 	if !isLarge {
 		op.Value = bytes.Clone(op.Value)
@@ -105,7 +106,7 @@ func (p *pipeline) add(row *importfile.Row) error {
 	case b.bytes < importBatchBytes:
 		return nil
 	case !p.started, p.isSerial, isLarge, !p.reachesNode():
-		// The first goes alone, so that a wrong address or token shows at once.
+		// The first batch is sent alone, so that a wrong address or token fails immediately.
 		return p.flush()
 	}
 	return p.send(maxBatchesInFlight - 1)
@@ -123,7 +124,7 @@ func (p *pipeline) flush() error {
 	return p.finishAllBut(0)
 }
 
-// send starts the next batch, once at most so many others are in flight.
+// send starts the next batch, after waiting until the number of batches in flight is at most others.
 func (p *pipeline) send(others int) error {
 	if err := p.finishAllBut(others); err != nil {
 		return err
@@ -151,7 +152,7 @@ func (p *pipeline) execute(b *importBatch) error {
 		if err != nil {
 			return err
 		}
-		result.Value = nil // that of a get may be large
+		result.Value = nil // drop the value of a get, which may be large
 		b.results = append(b.results, result)
 	}
 	return nil
@@ -203,14 +204,15 @@ func (p *pipeline) finishOldest() error {
 	return p.err
 }
 
-// isOverload reports whether a request has certainly had no effect, and may have been one too many.
+// isOverload reports whether a request was rejected with 503 or 429, and certainly had no effect.
 func isOverload(err error) bool {
 	status := cli.HTTPStatus(err)
 	isRefusal := status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
 	return isRefusal && errors.Is(err, client.ErrNotDone)
 }
 
-// wait returns when no request is open. To cancel them instead would leave writes that could overtake a second run's.
+// wait blocks until all requests in flight have finished. Cancelling them instead could leave delayed writes that
+// overwrite the writes of a later import.
 func (p *pipeline) wait() {
 	for _, b := range p.inFlight {
 		<-b.done

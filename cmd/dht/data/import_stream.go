@@ -5,15 +5,15 @@ import (
 	"os"
 )
 
-// streamReader reads an input that may stall for any time, such as a pipe. Meanwhile the pipeline goes on reporting
-// results, and its failure ends the read.
+// streamReader reads an input that may block indefinitely, such as a pipe. While a read is blocked, the pipeline keeps
+// reporting results, and a pipeline error aborts the read.
 type streamReader struct {
 	from   io.Reader
 	rows   *pipeline
-	buffer [64 << 10]byte // an abandoned read must not write to the caller's
+	buffer [64 << 10]byte // an abandoned read must not write to the caller's buffer
 }
 
-// mayStall reports whether an input is anything but a file or folder that was given by name.
+// mayStall reports whether reads may block indefinitely. Only regular files and folders opened by name are exempt.
 func mayStall(in io.Reader) bool {
 	file, isFile := in.(*os.File)
 	if !isFile {

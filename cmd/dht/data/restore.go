@@ -26,14 +26,15 @@ keys and asks for confirmation. Without a terminal it needs --yes.
 If a restore is interrupted, run it again: it skips what the cluster has already. With a repository, give --at
 the time of the point that it has printed, because there may be later points by then.`
 
-// restoreRetryMinutes lets a restore, which may take hours, outlast the reboot of a machine.
+// restoreRetryMinutes is how long a restore retries failed requests. A restore may take hours, so it should survive the
+// reboot of a machine.
 const restoreRetryMinutes = 10
 
-// restore is a run of dht restore.
+// restore holds the state of one dht restore invocation.
 type restore struct {
 	*cli.Program
 	cmd     *cobra.Command
-	source  string // the operand, as messages show it
+	source  string // the file or repository, as shown in messages
 	node    cli.Remote
 	options client.Restoring
 	at      momentFlag
@@ -43,9 +44,11 @@ type restore struct {
 	format  *cli.OutputFormat
 	confirm *cli.Confirmation
 
-	point      string         // the time of the selected point of a repository
-	beforeLoss string         // the time of the last point before the latest loss that the selected one follows
-	previewed  map[string]int // how many keys a dry run has named, by verb
+	point string // time of the selected restore point; "" for a file
+	// If the selected point follows a data loss, beforeLoss is the time of the last point before the most recent such
+	// loss.
+	beforeLoss string
+	previewed  map[string]int // number of keys that a dry run has printed, per entry of previewVerbs
 }
 
 // Restore builds dht restore.
@@ -120,7 +123,7 @@ func (r *restore) selectKey(keys []string, encoded cli.EncodedFlag) (err error) 
 // verifiedBackup is a file, or a point of a repository, that is ready to be restored.
 type verifiedBackup struct {
 	*client.OpenedBackup
-	fraction func() float64 // how much of it the current pass has read; may be nil
+	fraction func() float64 // returns the current pass's progress from 0 to 1; may be nil
 }
 
 // write restores the backup.
@@ -150,7 +153,8 @@ func (r *restore) warnIfLeft(b *client.OpenedBackup) {
 	}
 }
 
-// rerunAdvice says how to finish a restore that has failed. The same command line might select a later point by then.
+// rerunAdvice explains how to finish a failed restore. It includes --at, because the same command line might select a
+// newer restore point next time.
 func (r *restore) rerunAdvice() string {
 	if r.point == "" {
 		return "run this again for the rest"

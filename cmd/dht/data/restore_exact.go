@@ -12,12 +12,13 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// exactRestore is a run of dht restore --exact. Unless it has --yes, it makes a dry run first, whose numbers it asks about.
+// exactRestore implements dht restore --exact. Without --yes it first makes a dry run, shows the counts, and asks for
+// confirmation.
 type exactRestore struct {
 	*restore
 	backup  verifiedBackup
 	client  *client.Client
-	cluster string // of the first pass
+	cluster string // the cluster ID that the first pass saw
 }
 
 // exactCounts are the results of one pass.
@@ -39,7 +40,7 @@ func (e *exactRestore) run(ctx context.Context) error {
 	if e.options.DryRun || !e.confirm.Yes {
 		planned, err := e.pass(ctx, true)
 		if reqErr, ok := errors.AsType[*client.Error](err); ok {
-			reqErr.Unknown = false // its batch had only reads
+			reqErr.Unknown = false // a dry run only reads, so it cannot have taken effect
 		}
 		if err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
@@ -63,7 +64,7 @@ func (e *exactRestore) run(ctx context.Context) error {
 	return e.report(done)
 }
 
-// commandLine returns the command for hints, which add a prefix to it.
+// commandLine returns the command that hints suggest, without its --prefix flag.
 func (e *exactRestore) commandLine() string { return "restore " + shell.Quote(e.source) + " --exact" }
 
 func (e *exactRestore) question() string {
@@ -118,7 +119,8 @@ func (e *exactRestore) pass(ctx context.Context, dryRun bool) (*exactCounts, err
 	return count, nil
 }
 
-// checkCluster warns of what may be a wrong --addr, and keeps the restore in the cluster that the user has agreed to.
+// checkCluster warns if the backup is from another cluster, which may mean a wrong --addr. It fails if a different
+// cluster responds than in the first pass, which the user confirmed.
 func (e *exactRestore) checkCluster(cluster string) error {
 	if e.cluster != "" && e.cluster != cluster {
 		return fmt.Errorf("the keys were counted in cluster %s, but now cluster %s responds", e.cluster, cluster)

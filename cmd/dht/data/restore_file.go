@@ -13,7 +13,7 @@ import (
 	"pipelinedht/httpapi/client/tempfile"
 )
 
-// runOnFile is dht restore for a single file, or standard input.
+// runOnFile implements dht restore for a single file or standard input.
 func (r *restore) runOnFile() error {
 	file, err := r.openSpooled(r.source)
 	if err != nil {
@@ -39,7 +39,7 @@ func (r *restore) runOnFile() error {
 	return r.write(verifiedBackup{b, cli.FractionRead(file.file)})
 }
 
-// verify reads the whole backup and checks it, so that nothing is written from a damaged one.
+// verify reads and checks the whole backup, so that nothing is restored from a corrupt file.
 func (r *restore) verify(file *spooledFile) (*client.OpenedBackup, error) {
 	count := r.NewKeyCounter()
 	defer count.Progress.Clear()
@@ -65,7 +65,7 @@ func (r *restore) printSummary(b *client.OpenedBackup) error {
 		kind = "complete, consistent"
 	}
 	if b.Prefix != "" {
-		summary["prefix"] = strings.ReplaceAll(url.PathEscape(b.Prefix), "%2F", "/") // as --encoded takes it
+		summary["prefix"] = strings.ReplaceAll(url.PathEscape(b.Prefix), "%2F", "/") // in the format of --encoded
 		scope = "the keys" + cli.PrefixPhrase(b.Prefix) + " in cluster"
 	}
 	if b.Left {

@@ -50,8 +50,8 @@ type mergeCounts struct {
 	newer     int // keys written after the backup
 	expired   int // keys whose TTL in the backup has run out
 
-	otherTTL    int    // keys that have the saved value, and another expiry
-	otherTTLKey string // one of them
+	otherTTL    int    // keys with the backup's value but a different expiry
+	otherTTLKey string // an example of such a key
 }
 
 // tally counts the results by outcome.

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// momentFlag is the value of --at: a time in RFC 3339, or how long ago. It is zero if the flag is absent.
+// momentFlag is the value of --at: an RFC 3339 time, or an age such as 10m. It is zero if the flag is absent.
 type momentFlag struct {
 	time.Time
 	text string
@@ -29,7 +29,8 @@ func (m *momentFlag) Set(text string) (err error) {
 	return err
 }
 
-// parseMoment refuses what has two readings, since they would restore different data.
+// parseMoment parses a time or an age. It rejects ambiguous input, such as a bare number or a time without a zone,
+// because a wrong guess would restore the wrong data.
 func parseMoment(text string, now time.Time) (time.Time, error) {
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
 		return time.Time{}, errors.New("a number may be a time or an age: write 2026-12-26T14:05:00Z, or an age with its unit, such as 10m")

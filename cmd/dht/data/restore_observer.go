@@ -14,14 +14,15 @@ import (
 	"pipelinedht/httpapi/errcode"
 )
 
-// restoreObserver tells the user what one pass of a restore waits for, and what it may have left on its way to a node.
+// restoreObserver tells the user why a restore is waiting, and warns about abandoned writes that a node may still
+// apply.
 type restoreObserver struct {
 	*cli.Program
 	count *cli.KeyCounter
 
 	mu         sync.Mutex
-	lastFull   time.Time                   // when a write was last refused for lack of space
-	lateWrites map[string]private.LateHarm // the worst, by the node's address
+	lastFull   time.Time                   // when a write was last rejected for lack of space
+	lateWrites map[string]private.LateHarm // per node address, the worst effect that abandoned writes could have
 }
 
 // observe returns the context for a pass, and the function to call after it.
@@ -31,7 +32,7 @@ func (r *restore) observe(ctx context.Context, c *client.Client, count *cli.KeyC
 	return private.WithRestoreObserver(ctx, o), o.warnOfLateWrites
 }
 
-// waits is the Client.Waits of a pass.
+// waits is the Client.Waits callback. It prints why the restore is retrying.
 func (o *restoreObserver) waits(cause error) {
 	if reqErr, ok := errors.AsType[*client.Error](cause); ok && reqErr.Code == errcode.NoSpace {
 		o.AwaitsSpace(cause)
@@ -43,8 +44,8 @@ func (o *restoreObserver) waits(cause error) {
 	o.warnf("retrying for up to %d minutes: %s", restoreRetryMinutes, cli.DescribeError(cause, false))
 }
 
-// AwaitsSpace implements private.RestoreObserver. Client.Waits names only the first cause of a wait, which in a cluster
-// that fills up is often a passing one.
+// AwaitsSpace implements private.RestoreObserver by warning that the cluster is full. Client.Waits is not enough for
+// this: it reports only the first error of a wait, which is often an unrelated transient error.
 func (o *restoreObserver) AwaitsSpace(cause error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -64,7 +65,8 @@ func (o *restoreObserver) Abandoned(address string, harm private.LateHarm) {
 	o.lateWrites[address] = max(o.lateWrites[address], harm)
 }
 
-// warnOfLateWrites comes last, where the user looks after a restore of hours.
+// warnOfLateWrites names the nodes that may still apply abandoned writes. It runs at the end, so that the warning is
+// not buried in the output of a long restore.
 func (o *restoreObserver) warnOfLateWrites() {
 	effects := map[private.LateHarm]string{
 		private.Resurrects: "bring back keys that you delete meanwhile",

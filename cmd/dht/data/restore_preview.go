@@ -8,10 +8,10 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// maxPreviewed is how many keys a dry run names for each outcome.
+// maxPreviewed is the maximum number of keys that a dry run prints for each outcome.
 const maxPreviewed = 20
 
-// previewVerbs has the outcomes that a dry run names, by the status of a key's result.
+// previewVerbs maps the HTTP status of a key's result to the phrase that a dry run prints.
 var previewVerbs = map[int]string{
 	http.StatusOK:                 "would write",
 	http.StatusNoContent:          "would delete",
@@ -19,7 +19,8 @@ var previewVerbs = map[int]string{
 	http.StatusGone:               "would leave out the expired",
 }
 
-// preview names the key of a result, if this is a dry run. It uses standard error, because scripts read the counts.
+// preview prints a key and its outcome during a dry run. It uses standard error, because scripts parse the counts on
+// standard output.
 func (r *restore) preview(count *cli.KeyCounter, result *record.Answer) {
 	verb := previewVerbs[result.Status]
 	if !r.options.DryRun || verb == "" || r.previewed[verb] > maxPreviewed {

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// runOnRepository is dht restore for a directory or a bucket. It takes no lock, so a backup may go on meanwhile.
+// runOnRepository implements dht restore for a directory or bucket. It takes no lock, so a backup can run concurrently.
 func (r *restore) runOnRepository() error {
 	store, err := objstore.Open(r.source, objstore.Options{Notify: func(message string) { r.Warnf("%s", message) }})
 	if err != nil {
@@ -37,7 +37,7 @@ func (r *restore) runOnRepository() error {
 	return describeInterruption(ctx, err)
 }
 
-// describeInterruption replaces the error that a signal has caused.
+// describeInterruption replaces err with "interrupted" if a signal has cancelled ctx.
 func describeInterruption(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return errors.New("interrupted")
@@ -70,7 +70,7 @@ func (r *restore) restorePoint(ctx context.Context, store objstore.Store) error 
 	return r.write(verifiedBackup{client.BackupOf(reader), reader.Fraction})
 }
 
-// selectPoint finds the point of --at, and tells the user about it.
+// selectPoint finds the restore point that --at selects, and prints its time and any warnings.
 func (r *restore) selectPoint(ctx context.Context, store objstore.Store) (repository.Point, error) {
 	points, err := repository.List(ctx, store)
 	if err != nil {
@@ -81,7 +81,7 @@ func (r *restore) selectPoint(ctx context.Context, store objstore.Store) (reposi
 		return repository.Point{}, err
 	}
 
-	if r.at.After(time.Now()) { // local time that is written with a Z selects a point after the mistake
+	if r.at.After(time.Now()) { // probably local time written with a Z, which selects too late a point
 		r.Warnf("warning: --at %s is in the future, so check its time zone: now it is %s", r.at.text, time.Now().UTC().Format(time.RFC3339))
 	}
 	r.point = point.Time.Format(repository.TimeFormat)
@@ -101,8 +101,8 @@ func (r *restore) openPoint(ctx context.Context, store objstore.Store, point rep
 	return reader, nil
 }
 
-// warnOfLosses names the last point before each loss that the selected point follows. Only the user knows whether the
-// data has been restored since.
+// warnOfLosses warns about each data loss that precedes the selected point, and suggests the last point before that
+// loss. Only the user knows whether the lost data has been restored since.
 func (r *restore) warnOfLosses(points []repository.Point, selected repository.Point) {
 	for i, p := range points {
 		if before, ok := repository.BeforeLoss(points, i); ok {
@@ -131,10 +131,10 @@ type pointRow struct {
 	Time  string `json:"time"`
 	Kind  string `json:"kind"`
 	Bytes int64  `json:"bytes"`
-	Error string `json:"error,omitempty"` // why it cannot be restored
+	Error string `json:"error,omitempty"` // why the point cannot be restored
 
 	Loss       repository.Loss `json:"loss,omitempty"`
-	BeforeLoss string          `json:"before_loss,omitempty"` // the time of the last point before it
+	BeforeLoss string          `json:"before_loss,omitempty"` // time of the last point before the loss
 }
 
 func rowsOf(points []repository.Point) []pointRow {
@@ -151,7 +151,7 @@ func rowsOf(points []repository.Point) []pointRow {
 	return rows
 }
 
-// listPoints is --list.
+// listPoints implements --list.
 func (r *restore) listPoints(ctx context.Context, store objstore.Store) error {
 	points, err := repository.List(ctx, store)
 	switch {
@@ -179,7 +179,7 @@ func (r *restore) listPoints(ctx context.Context, store objstore.Store) error {
 	return table.Flush()
 }
 
-// checkPoints is --check. An empty repository fails it, because nothing can be restored from there.
+// checkPoints implements --check. An empty repository fails the check, because nothing can be restored from it.
 func (r *restore) checkPoints(ctx context.Context, store objstore.Store) error {
 	points, damage, err := r.findDamage(ctx, store)
 	if err != nil {
@@ -203,7 +203,7 @@ func (r *restore) checkPoints(ctx context.Context, store objstore.Store) error {
 	return err
 }
 
-// findDamage reads the whole repository, or with --at only what that point needs.
+// findDamage verifies the whole repository or, with --at, only the objects that the selected point needs.
 func (r *restore) findDamage(ctx context.Context, store objstore.Store) (points []repository.Point, damage []error, err error) {
 	count := r.NewKeyCounter()
 	defer count.Progress.Clear()
@@ -218,7 +218,7 @@ func (r *restore) findDamage(ctx context.Context, store objstore.Store) (points 
 	return repository.CheckPoint(ctx, store, point, showVerified(count))
 }
 
-// describeRestorable returns a line for each run of points that are all whole, or all damaged.
+// describeRestorable returns one line for each run of consecutive points that can, or cannot, be restored.
 func describeRestorable(rows []pointRow) (text string) {
 	for len(rows) > 0 {
 		isWhole := rows[0].Error == ""

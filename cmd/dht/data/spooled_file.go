@@ -5,12 +5,12 @@ import (
 	"os"
 )
 
-// spooledFile is a seekable reader of a regular file, or of a pipe that it appends to a temporary file. The pipe is
-// read only on demand, so input that is not a backup is rejected before it fills the disk.
+// spooledFile is a seekable reader for a regular file or a pipe. Data from a pipe is copied to a temporary file as it
+// is read, so input that is not a backup is rejected before it fills the disk.
 type spooledFile struct {
 	file     *os.File
-	pipe     io.ReadCloser // nil if file has everything
-	spoolErr error         // of the last append to file
+	pipe     io.ReadCloser // nil if the input is a regular file
+	spoolErr error         // the error of the last append to file
 
 	onRead func() // called before each read, for progress; may be nil
 }
@@ -34,7 +34,7 @@ func (r *spooledFile) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Seek implements io.Seeker, within what was read.
+// Seek implements io.Seeker. For a pipe, the offset must be within the data read so far.
 func (r *spooledFile) Seek(offset int64, whence int) (int64, error) {
 	return r.file.Seek(offset, whence)
 }

@@ -15,14 +15,15 @@ import (
 	"pipelinedht/cmd/internal/memlimit"
 )
 
-// unpacked is the content of a file that may be compressed.
+// unpacked reads a file's content, decompressed if necessary.
 type unpacked struct {
 	io.Reader
 	compressed bool
 	close      func()
 }
 
-// decompress recognizes compression by its magic number. No text starts with one of them.
+// decompress detects the compression format by its magic number, and returns a reader for the content. No text file
+// starts with one of these numbers.
 func decompress(file io.Reader, r *report) (unpacked, error) {
 	const magicBytes = 10
 	magic, in, err := peek(file, magicBytes)
@@ -33,8 +34,8 @@ func decompress(file io.Reader, r *report) (unpacked, error) {
 	u := unpacked{compressed: true, close: func() {}}
 	switch magic := string(magic); {
 	case strings.HasPrefix(magic, "\x1f\x8b"):
-		u.Reader, err = gzip.NewReader(in) // klauspost's takes a cut within a later member's name for the end
-	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"), strings.HasPrefix(magic, "\x50\x2a\x4d\x18"): // the second is pzstd's
+		u.Reader, err = gzip.NewReader(in) // klauspost's gzip misses a truncation inside a later member's name
+	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"), strings.HasPrefix(magic, "\x50\x2a\x4d\x18"): // pzstd writes the second
 		return openZstd(in, memlimit.Obtainable)
 	case strings.HasPrefix(magic, "BZh") && strings.HasSuffix(magic, "1AY&SY"):
 		u.Reader = bzip2.NewReader(in)
@@ -104,7 +105,7 @@ func unzip(in io.Reader, r *report) (io.Reader, error) {
 	return content, nil
 }
 
-// damageReporter explains the errors of a decompressor.
+// damageReporter rewrites a decompressor's errors into messages for users.
 type damageReporter struct {
 	io.Reader
 	explain func(error) error

@@ -6,10 +6,11 @@ import (
 	"io"
 )
 
-// csvScanner splits a table into rows, by RFC 4180. A quote within a cell that is not quoted is text, as in 5" disk.
+// csvScanner splits CSV or TSV into rows, following RFC 4180. A quote inside an unquoted cell is literal, as in 5"
+// disk.
 //
-// encoding/csv allows that only with LazyQuotes, with which a quote that is not closed swallows the following rows
-// without an error. It also has no limit on a row, and does not know CR as the end of a line.
+// encoding/csv accepts such quotes only with LazyQuotes, which lets an unclosed quote silently swallow the following
+// rows. It also has no row size limit, and does not accept a lone CR as a line ending.
 type csvScanner struct {
 	*lineReader
 	options   *Options
@@ -19,28 +20,28 @@ type csvScanner struct {
 	row   csvRow
 	state cellState
 	text  []byte // the cells of the row, one after another
-	start int    // of the current cell in text
-	ends  []int  // of each finished cell in text
+	start int    // offset of the current cell in text
+	ends  []int  // end offset of each finished cell in text
 }
 
-// csvRow is a row, with what the scanner has noticed about its spelling.
+// csvRow is a parsed row, with details of its syntax for dialect detection and warnings.
 type csvRow struct {
 	cells []string
-	line  int   // the first
+	line  int   // the line on which the row starts
 	err   error // affects only this row
 
 	hasQuotes        bool
 	quotedSeparators int
-	lineBreaks       int  // within cells
-	leadingSpaces    int  // how many cells start with a space; if the table is padded, how many spaces were dropped
-	lostCR           bool // a line break has become LF
+	lineBreaks       int  // number of line breaks inside cells
+	leadingSpaces    int  // number of cells that start with a space, or of dropped spaces if the file is padded
+	lostCR           bool // a CR or CRLF inside a cell was converted to LF
 	lostMark         bool // a byte-order mark in front of the row was dropped
 }
 
-// maxCells is four times the width of Excel's sheets.
+// maxCells limits the cells in a row. It is four times Excel's column limit.
 const maxCells = 1 << 16
 
-// nullCell is NULL in the text exports of PostgreSQL and MySQL. It is read as empty, which their CSV has in its place.
+// nullCell is NULL in the text exports of PostgreSQL and MySQL. It is read as an empty cell, as in their CSV exports.
 const nullCell = `\N`
 
 const quoteAdvice = `If quotes are text in this file, add --quotes no; if it writes them as \", add --escapes yes`
@@ -51,8 +52,8 @@ type cellState int
 
 const (
 	unquoted   cellState = iota
-	quoted               // between its quotes
-	afterQuote           // which either closes the cell, or is the first of two
+	quoted               // inside a quoted cell
+	afterQuote           // after a quote that either closes the cell or starts an escaped quote ("")
 	closed               // in spaces after the closing quote
 )
 
@@ -101,7 +102,7 @@ func (s *csvScanner) take(c byte) error {
 		s.takeUnquoted(c)
 	case c == ' ':
 		s.state = closed
-	case s.row.lineBreaks > 0: // the quotes may be paired wrongly, so the rows after this are in doubt
+	case s.row.lineBreaks > 0: // the quotes may be mismatched, so later rows cannot be trusted
 		return lineErrorf(s.row.line, "a quote in this row is not closed, or one in line %d is not doubled. %s", s.line, quoteAdvice)
 	default:
 		s.state = unquoted
@@ -128,7 +129,7 @@ func (s *csvScanner) takeUnquoted(c byte) {
 	}
 
 	s.text = append(s.text, c)
-	if len(s.ends) == 0 && string(s.text) == byteOrderMark && !s.options.Verbatim { // of a file that was appended
+	if len(s.ends) == 0 && string(s.text) == byteOrderMark && !s.options.Verbatim { // from concatenated files
 		s.row.lostMark = true
 		s.text = s.text[:0]
 	}
@@ -188,7 +189,7 @@ func (s *csvScanner) finishRow() csvRow {
 	return s.row
 }
 
-// skipTo skips the lines above a line. It returns how many of them have content.
+// skipTo advances to the given line number, and returns how many non-empty lines it skipped.
 func (s *csvScanner) skipTo(line int) (skipped int, err error) {
 	for s.line < line {
 		text, err := s.readLine()

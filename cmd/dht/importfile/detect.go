@@ -12,11 +12,13 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// The first line that is neither empty nor a comment decides the format: a bracket starts JSON, NAME= starts a .env
-// file, and anything else a table. There is one exception. A file with a record on a line of its own is records,
-// whatever stands above it, because the first releases knew no other format and skipped such lines.
+// Format detection looks at the first line that is neither empty nor a comment. A bracket means JSON, NAME= means a
+// .env file, and anything else means CSV or TSV.
+//
+// There is one exception, for compatibility: if some line holds a complete record, the format is Records, whatever
+// precedes that line. The first releases supported only that format, and skipped the other lines.
 
-// arrayStart tells a JSON array from a title such as "[INFO] keys".
+// arrayStart matches the start of a JSON array, but not a title such as "[INFO] keys".
 var arrayStart = regexp.MustCompile(`^\[\s*($|[{\["\]])`)
 
 // detect chooses the reader for a text.
@@ -57,7 +59,7 @@ func detectText(h head, o *Options) (Format, reader, error) {
 	switch {
 	case isEnv && (recordAt < 0 || isInEnvValue(h, o, recordAt)):
 		return Env, readEnv, rejectBinary(h.text)
-	case recordAt >= 0, statement == nil && !h.whole: // records may follow
+	case recordAt >= 0, statement == nil && !h.whole: // records may start beyond the head
 		return Records, readRecords, nil
 	case statement == nil && o.Key == "":
 		if commentsMayBeTable(h, o) {
@@ -67,16 +69,16 @@ func detectText(h head, o *Options) (Format, reader, error) {
 	}
 
 	format, read, err := detectTable(h, o)
-	if errors.Is(err, errUnknownFormat) && !h.whole { // records may follow
+	if errors.Is(err, errUnknownFormat) && !h.whole { // records may start beyond the head
 		return Records, readRecords, nil
 	}
 	return format, read, err
 }
 
-// commentsMayBeTable reports whether one of the comments can be a header. Any text is a table of one column, so
-// there "# prose" and "#NAME=value" do not count.
+// commentsMayBeTable reports whether a file in which every line starts with # could be CSV. Any text parses as a single
+// column, so single-column lines such as "# prose" and "#NAME=value" do not count as headers.
 func commentsMayBeTable(h head, o *Options) bool {
-	rows, _ := headerCandidates(h, o) // what cannot be split is no table
+	rows, _ := headerCandidates(h, o) // text that fails to parse is not CSV
 	return slices.ContainsFunc(rows, func(r *header) bool {
 		isComment := strings.HasPrefix(r.names[0], "# ") || strings.Contains(r.names[0], "=")
 		return r.fitsData && (len(r.names) > 1 || !isComment)
@@ -107,8 +109,8 @@ func detectTable(h head, o *Options) (Format, reader, error) {
 	return CSV, t.read, err
 }
 
-// explainNoTable replaces the error of a table without a header if the file has signs of another format. That error
-// quotes a line, which in a .env file may have a password.
+// explainNoTable replaces the error for a missing CSV header if the file looks like another format. The original error
+// quotes a line, which in a .env file may contain a password.
 func explainNoTable(h head, o *Options, err error) error {
 	lines := splitLines(h.text)
 	hasVariables := slices.ContainsFunc(lines, isAssignment)
@@ -116,7 +118,7 @@ func explainNoTable(h head, o *Options, err error) error {
 
 	switch {
 	case errors.Is(err, errUnknownFormat) && !h.whole:
-	case errors.Is(err, errDrawnTable): // it quotes nothing, and names the flag that helps
+	case errors.Is(err, errDrawnTable): // keep this error: it quotes no input, and names the right flag
 	case hasVariables && o.Key != "":
 		return fmt.Errorf("the file is not a table with the column %.80q. If it is a .env file, its names are the keys: leave --key out", o.Key)
 	case hasVariables:
@@ -135,7 +137,7 @@ func firstRecord(h head, o *Options) int {
 		text := bytes.TrimSpace(bytes.TrimPrefix(line, []byte(byteOrderMark)))
 		isCut := !h.whole && !bytes.HasSuffix(line, []byte("\n"))
 		switch {
-		case o.Key != "" && (arrayStart.Match(text) || string(text) == "{"): // the lines below are parts of one value
+		case o.Key != "" && (arrayStart.Match(text) || string(text) == "{"): // the following lines belong to one JSON value
 			return -1
 		case !bytes.HasPrefix(text, []byte("{")):
 		case o.Key != "":
@@ -143,7 +145,7 @@ func firstRecord(h head, o *Options) int {
 				return offset
 			}
 		case isCut:
-			if len(bytes.TrimSpace(h.text[:offset])) > 0 { // a long first line may as well be a map
+			if len(bytes.TrimSpace(h.text[:offset])) > 0 { // a long first line could also be a JSON map
 				return offset
 			}
 		default:
@@ -156,7 +158,7 @@ func firstRecord(h head, o *Options) int {
 	return -1
 }
 
-// startsMultiline reports whether the first line starts JSON that goes on in the next, or is an array.
+// startsMultiline reports whether text starts with a JSON array, or with a JSON value that spans several lines.
 func startsMultiline(text []byte) bool {
 	first, _, _ := bytes.Cut(bytes.TrimSpace(text), []byte("\n"))
 	_, err := record.ParseOperation(first)

@@ -12,8 +12,8 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// Several JSON objects are rows. A single one is a row if it has the key's field. Otherwise it is a map, or with
-// --key the wrapper around an array of rows.
+// If a file contains several JSON objects, each is a row. A single object is a row if it has the key field. Otherwise
+// it is read as a map of keys to values or, with --key, as a wrapper around an array of rows.
 
 const mapAdvice = "if each member is a key, add --format map"
 
@@ -52,7 +52,8 @@ func errSeveralArrays(names []string) error {
 	return fmt.Errorf("the file has several arrays of objects, %s: %s", listNames(names), adviseOneOf(names, rowsFlag))
 }
 
-// checkMap looks for the second readings of an object that would be read as a map.
+// checkMap returns an error or warns if an object that would be read as a map may mean something else: a single row, a
+// wrapper around rows, or an error response.
 func checkMap(h head, obj *outline, o *Options) error {
 	switch {
 	case len(obj.lists) > 0 && exportAdvice(obj.names) == etcdAdvice:
@@ -70,7 +71,7 @@ func checkMap(h head, obj *outline, o *Options) error {
 	return nil
 }
 
-// isErrorResponse reports whether an object with these members is what a node sends in place of a listing or a watch.
+// isErrorResponse reports whether the object is a node's error response, as a failed listing or watch leaves in a file.
 func isErrorResponse(text []byte, names []string) bool {
 	for _, name := range names {
 		if !slices.Contains([]string{"status", "detail", "title", "type", "code", "line", "outcome", "ended", "permission"}, name) {
@@ -81,7 +82,7 @@ func isErrorResponse(text []byte, names []string) bool {
 	return err == nil && answer.Status >= http.StatusBadRequest && answer.Detail != ""
 }
 
-// withMapAdvice names the second reading of a single object if it fails as a record.
+// withMapAdvice wraps read so that row errors also suggest --format map.
 func withMapAdvice(read reader) reader {
 	return func(in *bufio.Reader, o *Options, emit func(Row) error) error {
 		return read(in, o, func(row Row) error {
@@ -93,14 +94,14 @@ func withMapAdvice(read reader) reader {
 	}
 }
 
-// outline describes the first JSON object of a text, as far as the head has it.
+// outline summarizes a file's first JSON object, or the part of it that lies within the head.
 type outline struct {
 	names      []string
 	lists      []string // the members that are arrays of objects
-	keyedLists []string // those in which an object has the key's field
-	isWhole    bool     // it is valid, and ends within the head
-	isLine     bool     // it has one line to itself
-	hasSibling bool     // more text follows it
+	keyedLists []string // the subset of lists in which some object has the key field
+	isWhole    bool     // the object is valid and ends within the head
+	isLine     bool     // the object is alone on a single line
+	hasSibling bool     // more text follows the object
 }
 
 func outlineObject(h head, key string) (o outline) {
@@ -128,7 +129,7 @@ func outlineObject(h head, key string) (o outline) {
 	})
 
 	lastLine := s.line
-	if err != nil { // the reader reports it, if it is not just the end of the head
+	if err != nil { // either the head ends here, or the format's reader will report the error
 		o.isLine = lastLine == firstLine
 		o.hasSibling = o.isLine && bytes.ContainsRune(bytes.TrimSpace(h.text), '\n')
 		return o

@@ -22,11 +22,11 @@ type Duplicates struct {
 	seed      maphash.Seed
 	runLength int
 	recent    map[uint64]struct{}
-	count     int // within the runs
+	count     int // duplicates found so far
 
 	file *os.File
 	runs int
-	err  error // why runs are missing
+	err  error // the error from writing a run; later runs are discarded
 }
 
 const hashBytes = 8
@@ -62,14 +62,14 @@ func (d *Duplicates) writeRun() (err error) {
 	}
 	out := bufio.NewWriter(d.file)
 	for _, hash := range slices.Sorted(maps.Keys(d.recent)) {
-		out.Write(binary.LittleEndian.AppendUint64(out.AvailableBuffer(), hash)) // an error sticks
+		out.Write(binary.LittleEndian.AppendUint64(out.AvailableBuffer(), hash)) // Flush reports any error
 	}
 	d.runs++
 	return out.Flush()
 }
 
-// Count returns the number of duplicates. With an error, which is from the temporary file, it is a lower bound.
-// Call it once, after the last Add.
+// Count returns the number of duplicates. If the temporary file failed, Count returns the error and a lower bound. Call
+// it once, after the last Add.
 func (d *Duplicates) Count() (int, error) {
 	if d.err != nil || d.runs == 0 {
 		return d.count, d.err
@@ -113,7 +113,7 @@ func (d *Duplicates) Close() {
 	}
 }
 
-// run is a cursor in sorted, distinct hashes.
+// run iterates over one sorted run of distinct hashes.
 type run struct {
 	in   *bufio.Reader
 	hash uint64
@@ -128,7 +128,7 @@ func (r *run) advance() error {
 	return err
 }
 
-// runHeap has the run with the lowest hash first.
+// runHeap is a min-heap of runs, ordered by their current hash.
 type runHeap []*run
 
 // Len implements heap.Interface.

@@ -18,7 +18,8 @@ import (
 
 const byteOrderMark = "\uFEFF"
 
-// errNotUTF8 asks instead of guessing, because the same bytes are valid in most legacy encodings.
+// errNotUTF8 asks the user to name the encoding. Guessing is unsafe, because the same bytes are valid in most legacy
+// encodings.
 var errNotUTF8 = errors.New("the text is not UTF-8: name its encoding, such as --encoding windows-1252 " +
 	"(Excel in Western Europe and the Americas), windows-1251, shift_jis, gbk or macintosh")
 
@@ -28,13 +29,14 @@ func CheckEncoding(name string) error {
 	return err
 }
 
-// encodingAliases has names that Python and iconv know, and the registries do not. They are written without hyphens.
+// encodingAliases maps encoding names that Python and iconv accept, but the HTML and IANA indexes do not. The keys omit
+// hyphens.
 var encodingAliases = map[string]string{
 	"utf8sig": "utf-8", "utf16": "utf-16", "utf16le": "utf-16le", "utf16be": "utf-16be", "macroman": "macintosh",
 	"latin9": "iso-8859-15", "cp932": "shift_jis", "cp949": "euc-kr", "cp950": "big5",
 }
 
-// encodingNamed finds an encoding, however the parts of its name are joined: latin1, latin-1 or latin_1.
+// encodingNamed looks up an encoding, and accepts variant spellings such as latin1, latin-1 and latin_1.
 func encodingNamed(name string) (encoding.Encoding, error) {
 	hyphenated := strings.ReplaceAll(strings.ToLower(name), "_", "-")
 	joined := strings.ReplaceAll(hyphenated, "-", "")
@@ -42,14 +44,15 @@ func encodingNamed(name string) (encoding.Encoding, error) {
 		if e, err := htmlindex.Get(spelling); err == nil && e != encoding.Replacement {
 			return e, nil
 		}
-		if e, err := ianaindex.IANA.Encoding(spelling); err == nil && e != nil { // it also has the code pages of MS-DOS
+		if e, err := ianaindex.IANA.Encoding(spelling); err == nil && e != nil { // IANA also has the MS-DOS code pages
 			return e, nil
 		}
 	}
 	return nil, errors.New("unknown encoding: give one such as windows-1252, iso-8859-2, shift_jis, cp850 or utf-16le")
 }
 
-// wideMarks are the byte-order marks of UTF-32 and UTF-16. The first starts like the third, so their order matters.
+// wideMarks are the byte-order marks of UTF-32 and UTF-16. UTF-32LE must come first, because its mark starts with the
+// mark of UTF-16LE.
 var wideMarks = []struct {
 	mark    string
 	decoder wideDecoder
@@ -75,7 +78,7 @@ func decode(in io.Reader, o *Options) (text io.Reader, transcoded bool, err erro
 		return in, false, err
 	case o.Encoding != "":
 		return decodeNamed(in, o)
-	// Without a mark, UTF-16 shows by the zero byte of each Latin letter.
+	// Without a byte-order mark, detect UTF-16 by the zero byte in each Latin character.
 	case len(start) == 4 && start[0] != 0 && start[1] == 0 && start[2] != 0 && start[3] == 0:
 		return transform.NewReader(in, utf16LE), true, nil
 	case len(start) == 4 && start[0] == 0 && start[1] != 0 && start[2] == 0 && start[3] != 0:
@@ -101,14 +104,14 @@ func decodeNamed(in io.Reader, o *Options) (text io.Reader, transcoded bool, err
 	return transform.NewReader(in, transform.Chain(e.NewDecoder(), strictDecoding{name: name})), true, nil
 }
 
-// looksLikeUTF8 reports whether text has characters beyond ASCII, and all are valid UTF-8. In other encodings that
-// is rare. The last character may be cut off.
+// looksLikeUTF8 reports whether text is valid UTF-8 and contains non-ASCII characters, which is unlikely for text in
+// another encoding. The last character may be truncated.
 func looksLikeUTF8(text []byte) bool {
 	text = text[:bytes.LastIndexFunc(text, func(r rune) bool { return r < utf8.RuneSelf })+1]
 	return utf8.Valid(text) && utf8.RuneCount(text) < len(text)
 }
 
-// strictDecoding fails at U+FFFD, which a decoder silently writes for bytes that its encoding does not have.
+// strictDecoding returns an error at the first U+FFFD, which decoders silently substitute for invalid bytes.
 type strictDecoding struct {
 	transform.NopResetter
 	name string

@@ -9,18 +9,20 @@ import (
 	"unicode/utf8"
 )
 
-// A .env file has no standard. The plain reading is what the dotenv libraries and Docker Compose have in common, and
-// where they differ there is a warning. Variables are not expanded: the environment of an import is not that of the
-// application. A file may have comments, "export" before a name, and quoted values of several lines. In double quotes,
-// \n, \r, \t, \", \\ and \$ are escapes. Single quotes may be interrupted for an apostrophe, as shells write it.
+// There is no standard for .env files. By default we accept the syntax that the dotenv libraries and Docker Compose
+// share, and warn where they differ. Variables are not expanded, because the import does not run in the application's
+// environment.
 //
-// Messages never quote more of a line than its name, because such files hold passwords.
+// A file may contain comments, "export" before a name, and quoted multi-line values. In double quotes, \n, \r, \t, \",
+// \\ and \$ are escapes. A single-quoted value may be closed and reopened to insert an apostrophe, as in a shell.
+//
+// Messages quote only a variable's name, because the values are often passwords.
 
 var (
 	envAssignment = regexp.MustCompile(`^[ \t\x{FEFF}]*(?:export[ \t]+)?([\pL\pN_][\pL\pM\pN_./-]*)[ \t]*=`)
-	// valueSign precedes a value in any dialect, also in those that are not read, such as "set A=1" and "A: 1".
+	// valueSign matches the separator before a value, including in unsupported dialects such as "set A=1" and "A: 1".
 	valueSign = regexp.MustCompile(`=|\b: `)
-	// shellApostrophes is what a shell puts between two single-quoted parts: \' or "'", once or more.
+	// shellApostrophes matches the shell idioms for apostrophes between two single-quoted strings: \' and "'".
 	shellApostrophes = regexp.MustCompile(`^(?:\\'|"'+")+`)
 	iniSection       = regexp.MustCompile(`^\[[^\[\]]+\]$`)
 )
@@ -29,7 +31,7 @@ const (
 	blanks = " \t"
 
 	doubleQuoteEscapes = `nrt"\$`
-	singleQuoteEscapes = `'\` // of python-dotenv; a shell has none
+	singleQuoteEscapes = `'\` // as in python-dotenv; shells have no escapes in single quotes
 
 	envQuoteAdvice   = "If quotes are text in this file, add --quotes no; if backslashes are, add --escapes no"
 	propertiesAdvice = "if this is a Java .properties file, add --quotes no --escapes yes"
@@ -41,7 +43,7 @@ var errNeverClosed = errors.New("never closed")
 type envReader struct {
 	*lineReader
 	options *Options
-	row     Row // the current one
+	row     Row // the row being read
 }
 
 func readEnv(in *bufio.Reader, o *Options, emit func(Row) error) error {
@@ -61,7 +63,7 @@ func readEnv(in *bufio.Reader, o *Options, emit func(Row) error) error {
 		}
 
 		text := string(line)
-		if isBlankOrComment(strings.TrimPrefix(text, byteOrderMark)) { // a file that was appended brings its own mark
+		if isBlankOrComment(strings.TrimPrefix(text, byteOrderMark)) { // concatenated files may each have a byte-order mark
 			continue
 		}
 		if err := r.readAssignment(text); err != nil {
@@ -78,7 +80,7 @@ func isBlankOrComment(text string) bool {
 	return text == "" || text[0] == '#'
 }
 
-// readAssignment fills in the row that starts with a line.
+// readAssignment parses the NAME=value assignment that starts on line into r.row.
 func (r *envReader) readAssignment(line string) error {
 	name := envAssignment.FindStringSubmatch(line)
 	switch {
@@ -118,7 +120,7 @@ func (r *envReader) readValue(text string) (string, error) {
 
 	bare := strings.Trim(cutComment(text), blanks)
 	isQuoted := r.isQuoted(whole, bare)
-	isProperty := strings.Contains(r.row.Op.Key, ".") // no shell has such a variable
+	isProperty := strings.Contains(r.row.Op.Key, ".") // shell variable names cannot contain dots
 	if o.Quotes == Unset && isProperty && (isQuoted || bare != whole) {
 		o.warnf("line %d is read without its quotes, comment or trailing space (--quotes yes): "+propertiesAdvice, r.row.Line)
 	}
@@ -132,19 +134,20 @@ func (r *envReader) readValue(text string) (string, error) {
 	return r.readUnquoted(bare)
 }
 
-// cutComment removes the comment, which needs a blank in front of it, from an unquoted value.
+// cutComment removes a trailing comment from an unquoted value. The # must follow a space or tab.
 func cutComment(text string) string {
 	text, _, _ = strings.Cut(text, " #")
 	text, _, _ = strings.Cut(text, "\t#")
 	return text
 }
 
-// isQuoted reports whether a value starts with a quote. bare is what it would be otherwise.
+// isQuoted reports whether text is a quoted value. bare is text parsed as an unquoted value, without its comment.
 func (r *envReader) isQuoted(text, bare string) bool {
 	if !strings.HasPrefix(text, "`") {
 		return strings.HasPrefix(text, `"`) || strings.HasPrefix(text, "'")
 	}
-	// Only Node's dotenv has backticks. They are text unless that would cut a pair of them in half.
+	// Only Node's dotenv treats backticks as quotes. By default they are literal, unless stripping a comment would
+	// remove the closing backtick, as in `a #b`.
 	_, rest, isClosed := strings.Cut(text[1:], "`")
 	return r.options.Quotes == Yes || (isClosed && isBlankOrComment(rest) && strings.Count(bare, "`") == 1)
 }
@@ -174,7 +177,7 @@ func (r *envReader) readUnquoted(text string) (string, error) {
 	return value, nil
 }
 
-// quotedValue is a value in quotes, as far as it has been read.
+// quotedValue accumulates a quoted value, which may span lines.
 type quotedValue struct {
 	text        strings.Builder
 	isMultiline bool
@@ -189,7 +192,7 @@ func (r *envReader) readQuoted(quote byte, text string) (string, error) {
 		return "", err
 	}
 
-	hasEscapedQuote := strings.Contains(v.text.String(), "'") // which no shell writes
+	hasEscapedQuote := strings.Contains(v.text.String(), "'") // shells cannot escape ' inside single quotes
 	isFromShell := quote == '\'' && !hasEscapedQuote && shellApostrophes.MatchString(rest)
 	if isFromShell {
 		if rest, err = r.readShellParts(&v, rest); err != nil {
@@ -199,7 +202,7 @@ func (r *envReader) readQuoted(quote byte, text string) (string, error) {
 
 	switch {
 	case isBlankOrComment(rest):
-	case v.isMultiline: // it has swallowed the assignments in between
+	case v.isMultiline: // an unclosed quote has probably swallowed other assignments
 		return "", lineErrorf(r.row.Line, "the quote of %.80s is not closed, or text follows it. %s", r.row.Op.Key, envQuoteAdvice)
 	default:
 		r.row.Err = errors.New("text follows the closing quote: put the whole value into one pair of quotes. " + envQuoteAdvice)
@@ -216,7 +219,8 @@ func (r *envReader) readQuoted(quote byte, text string) (string, error) {
 	return r.unescapeQuoted(quote, v.text.String()), nil
 }
 
-// readToQuote adds to v the text and further lines up to the quote that find locates. It returns the rest of that line.
+// readToQuote appends text to v, and reads more lines if necessary, until find locates the closing quote. It returns
+// the remainder of the line after that quote.
 func (r *envReader) readToQuote(v *quotedValue, text string, find func(line string) int) (rest string, _ error) {
 	end := find(text)
 	for ; end < 0; end = find(text) {
@@ -239,7 +243,8 @@ func (r *envReader) readToQuote(v *quotedValue, text string, find func(line stri
 	return text[end+1:], nil
 }
 
-// readShellParts adds to v the apostrophes and single-quoted parts that rest starts with, and returns what follows.
+// readShellParts continues a single-quoted value that a shell has split to insert apostrophes. It appends the remaining
+// parts to v, and returns the text after them.
 func (r *envReader) readShellParts(v *quotedValue, rest string) (_ string, err error) {
 	for err == nil {
 		between := shellApostrophes.FindString(rest)

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// PostgreSQL's and MySQL's text exports, Java's properties and some dotenv libraries write backslash escapes. They
-// agree on the meaning of those that they share, so one table serves all.
+// Backslash escapes appear in PostgreSQL and MySQL text exports, Java properties and some dotenv files. These formats
+// never give one escape different meanings, so a single set covers them all.
 
 const (
 	controlEscapes = "nrtbfv0"
@@ -15,10 +15,10 @@ const (
 	allEscapes     = controlEscapes + literalEscapes + "u"
 )
 
-// unicodeEscape is one character, which may be a surrogate pair.
+// unicodeEscape matches a \uXXXX escape, or two that form a surrogate pair.
 var unicodeEscape = regexp.MustCompile(`^(\\u[dD][89abAB][[:xdigit:]]{2})?\\u[[:xdigit:]]{4}`)
 
-// unescape decodes the escapes whose second character is in known. Other backslashes stay, and are counted in strays.
+// unescape decodes the escapes whose second character is in known. It keeps other backslashes, and returns their count.
 func unescape(text, known string) (decoded string, strays int) {
 	if !strings.Contains(text, `\`) {
 		return text, 0
@@ -43,7 +43,7 @@ func unescape(text, known string) (decoded string, strays int) {
 	}
 }
 
-// firstEscape decodes the escape at the start of text. A backslash that starts none stands for itself.
+// firstEscape decodes the escape at the start of text. If it is not a known escape, the backslash is literal.
 func firstEscape(text, known string) (character string, length int) {
 	if len(text) < 2 || strings.IndexByte(known, text[1]) < 0 {
 		return `\`, 1
@@ -65,13 +65,15 @@ func firstEscape(text, known string) (character string, length int) {
 	return string(decoded), len(escape)
 }
 
-// mayBeEscaped reports whether text has a second reading besides plain: each backslash in it starts a known escape.
+// mayBeEscaped reports whether every backslash in text starts a known escape, and decoding them gives a result other
+// than plain, the default interpretation.
 func mayBeEscaped(text, plain, known string) bool {
 	decoded, strays := unescape(text, known)
 	return strays == 0 && decoded != plain
 }
 
-// looksEscaped is mayBeEscaped for an unquoted text. The separator or line end after it can be escaped, too.
+// looksEscaped is like mayBeEscaped for unquoted text, where a final backslash may escape the following separator or
+// line ending.
 func looksEscaped(text string) bool {
 	return strings.Contains(text, `\`) && mayBeEscaped(text+"\n", text+"\n", allEscapes)
 }

@@ -9,11 +9,11 @@ import (
 	"pipelinedht/cmd/internal/english"
 )
 
-// This file has what JSON objects and the rows of a table share: finding a field, and making a key of it.
+// This file contains the field lookup and key validation that JSON objects and CSV rows share.
 
 const jsonType = "application/json"
 
-// findName returns the index of name, or -1. Letter case matters only if several names differ by it alone.
+// findName returns the index of name, or -1. Without an exact match, it accepts a unique case-insensitive match.
 func findName(names []string, name string) int {
 	exact := slices.Index(names, name)
 	if exact >= 0 {
@@ -27,7 +27,7 @@ func findName(names []string, name string) int {
 	return i
 }
 
-// listNames returns names for a message.
+// listNames formats names as a quoted list for a message.
 func listNames(names []string) string {
 	if len(names) == 0 {
 		return "no fields"
@@ -37,7 +37,7 @@ func listNames(names []string) string {
 
 func isID(name string) bool { return strings.EqualFold(name, "id") || name == "_id" }
 
-// keyAdvice says how to import rows with these fields. Whoever follows it loses no TTL.
+// keyAdvice suggests the flags for importing rows with these fields, including --ttl-field if a field looks like a TTL.
 func keyAdvice(names []string) string {
 	if advice := exportAdvice(names); advice != "" {
 		return advice + "; otherwise, " + flagAdvice(names)
@@ -63,10 +63,11 @@ func flagAdvice(names []string) string {
 	return advice
 }
 
-// roundedNumber is how spreadsheets and jq write an ID that is too long for a float.
+// roundedNumber matches the scientific notation in which spreadsheets and jq write an ID that is too long for a float.
 var roundedNumber = regexp.MustCompile(`^-?\d([.,]\d+)?[eE]\+\d+$`)
 
-// checkKey rejects the content of a key field if it would merge rows, or is not the key that was meant.
+// checkKey rejects a key that is empty or that a spreadsheet has mangled. A rounded ID would give several rows the same
+// key.
 func checkKey(field, key string, o *Options) error {
 	switch {
 	case key == "":
@@ -74,7 +75,7 @@ func checkKey(field, key string, o *Options) error {
 	case o.Verbatim:
 	case strings.Contains(key, "+") && roundedNumber.MatchString(key):
 		return fmt.Errorf("%.80q is %.80s, a number that has lost its last digits: export the field as text, or if this is the key, add --verbatim", field, key)
-	case strings.HasPrefix(key, `="`) && strings.HasSuffix(key, `"`): // how exports keep Excel from dropping leading zeros
+	case strings.HasPrefix(key, `="`) && strings.HasSuffix(key, `"`): // exports write ="007" so that Excel keeps leading zeros
 		return fmt.Errorf("%.80q is the formula %.80q: export the field as plain text, or if this is the key, add --verbatim", field, key)
 	}
 	return nil

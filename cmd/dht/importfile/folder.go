@@ -13,8 +13,8 @@ import (
 	"pipelinedht/cmd/internal/english"
 )
 
-// OpenFolder reads the files below root, in the order of their names. Each file is a value, and its path the key.
-// With o.Key or o.Format, each is instead read for its rows.
+// OpenFolder reads the files below root in lexical order. By default each file becomes one value, with its relative
+// path as the key. If o.Key or o.Format is set, each file is parsed into rows instead.
 func OpenFolder(root string, o Options) *Source {
 	o.report = newReport(newTally(), o.Note)
 	s := &Source{Format: Folder, Tally: o.tally, prefix: o.KeyPrefix, close: func() {}}
@@ -61,7 +61,8 @@ func readFolder(root string, o *Options, emit func(Row) error) error {
 	return err
 }
 
-// isHidden reports whether a file manager hides the name. Such files are version control, secrets and thumbnails.
+// isHidden reports whether file managers hide the name. Hidden files usually hold version control data, secrets or
+// thumbnails, so they are not imported.
 func isHidden(name string) bool {
 	return strings.HasPrefix(name, ".") || isFileManagerData(name)
 }

@@ -13,19 +13,23 @@ import (
 	"pipelinedht/cmd/internal/shell"
 )
 
-// A table's header and separator are found together, by one rule: the header is the first row that can be one. A row
-// can be one if, split by some separator, it has the key's column, and most rows below it have as many cells. It is only
-// a title if the next row does not fit it, and can be the header itself, or if tabs give a wider header below it.
-// A row that has the key's name only by chance, among data that does not fit its header, cannot be one.
-// Any text is a table of one column, so such rows come last.
-// If no row fits its data, the first with the key's column is taken, and the rows that do not fit it fail.
+// This file detects a CSV file's header and separator together. The header is the first row that, split by some
+// separator, names the key column and has as many cells as most rows below it. There are three refinements:
+//
+//   - A row is skipped as a title if the next row has a different width and could be the header itself, or if a wider,
+//     tab-separated header follows.
+//   - In a file with uneven rows, a data row that happens to contain the key column's name is skipped.
+//   - Single-column candidates are tried last, because any text parses as a single column.
+//
+// If no candidate matches the width of its data, the first row that names the key column is used, and rows of other
+// widths fail.
 
 var (
 	separators = []byte(",;\t|")
 	digits     = regexp.MustCompile(`^\d+$`)
-	// separatorLine is a first line such as sep=;, which Excel obeys. So does an import without --separator.
+	// separatorLine matches Excel's separator declaration, a first line such as "sep=;". --separator overrides it.
 	separatorLine = regexp.MustCompile(`^"?[sS][eE][pP]=([\t -~])"?$`)
-	// ruleLine is the line below the header of a table that is drawn in text, such as |---|:--| or ----+----.
+	// ruleLine matches the rule below the header of a Markdown or psql table, such as |---|:--| or ----+----.
 	ruleLine = regexp.MustCompile(`\A(?:.*\n){1,5}[| :]*---+[ :]*[|+][-|+ :]+\r?\n`)
 
 	errUnknownFormat = errors.New("the file is not JSON, a table or a .env file. If it is a table of one column, add --key NAME; " +
@@ -35,15 +39,15 @@ var (
 var errDrawnTable = errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV. " +
 	"If the dashes are data, add --separator '|'")
 
-// header is a row that may name a table's columns.
+// header is a candidate for a CSV file's header row.
 type header struct {
 	csvRow
 	separator byte
 	names     []string // the cells, trimmed, and without the empty ones at the end
-	fitsData  bool     // most rows below it fit it
-	fitsNext  bool     // the next row fits it
-	previous  *header  // the row above it, or nil
-	nextLine  int      // of the next row, or 0
+	fitsData  bool     // most later rows have this row's width
+	fitsNext  bool     // the next row has this row's width
+	previous  *header  // the preceding row, or nil
+	nextLine  int      // line number of the next row; 0 if there is none
 }
 
 // fits reports whether a row has a cell for each column, and nothing beyond them.
@@ -60,7 +64,7 @@ func (h *header) flags() string {
 	return fmt.Sprintf("--header %d --separator %s", h.line, separator)
 }
 
-// findHeader applies the rule. It also returns the other rows that could be meant.
+// findHeader returns the most likely header row, and the other plausible candidates for a warning.
 func findHeader(h head, o *Options) (found *header, rivals []*header, err error) {
 	rows, scanErr := headerCandidates(h, o)
 	if len(rows) == 0 {
@@ -69,7 +73,7 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 
 	key := cmp.Or(o.Key, "key")
 	keyed := slices.DeleteFunc(slices.Clone(rows), func(r *header) bool { return findName(r.names, key) < 0 })
-	likely := firstThatFits(rows) // what the header would be, whatever the key
+	likely := firstThatFits(rows) // the best candidate, ignoring the key column
 	if len(keyed) == 0 {
 		return nil, nil, errNoKeyColumn(likely, o)
 	}
@@ -80,7 +84,7 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 	found = firstThatFits(slices.DeleteFunc(slices.Clone(keyed), isRaggedData))
 	switch {
 	case len(found.names) == 1 && len(likely.names) > 1 && strings.IndexByte(o.Key, likely.separator) >= 0:
-		// By another separator the whole header would be one column of this name.
+		// --key lists all the columns, and matched only because a wrong separator left the header unsplit.
 		return nil, nil, fmt.Errorf("--key takes one column, and the table has %s", listNames(likely.names))
 	case found.separator == '|' && o.Separator == 0 && ruleLine.Match(h.text):
 		return nil, nil, errDrawnTable
@@ -100,7 +104,7 @@ func firstThatFits(rows []*header) *header {
 	return rows[0]
 }
 
-// isTitleOf reports whether h gives way to a header further down.
+// isTitleOf reports whether h looks like a title line, and below like the real header.
 func (h *header) isTitleOf(below *header) bool {
 	switch {
 	case below.line <= h.line, !below.fitsData, len(below.names) == 1:
@@ -111,13 +115,15 @@ func (h *header) isTitleOf(below *header) bool {
 	return below.line == h.nextLine && !h.fitsNext
 }
 
-// isDataOf reports whether h is an ordinary row below found, with a cell that only resembles the key's name.
+// isDataOf reports whether h is a data row under the header found, in which a cell happens to match the key column's
+// name in a different case.
 func (h *header) isDataOf(found *header, key string) bool {
 	return h.isBelow(found) && found.fitsData && found.fits(h.cells) && h.onlyResembles(key, found)
 }
 
-// isRaggedDataOf reports whether h is data of the header above, whatever their widths. Since that header could also be a
-// title, it takes more evidence than isDataOf: a number in the key's column, or a row of the same width before h.
+// isRaggedDataOf reports whether h is a data row under the header above, even if their widths differ. Since above could
+// then be a title, this needs more evidence than isDataOf: h has a number in the key column, or follows a row of its
+// own width.
 func (h *header) isRaggedDataOf(above *header, key string) bool {
 	if !h.isBelow(above) || len(above.names) == 1 {
 		return false
@@ -133,32 +139,32 @@ func (h *header) isBelow(other *header) bool {
 	return h.line > other.line && h.separator == other.separator
 }
 
-// onlyResembles reports whether neither the user nor the header above spells the key's name as h does. Idaho's "ID" below
-// the header "id" is such a cell.
+// onlyResembles reports whether h's matching cell differs in case from both key and the header above. An example is the
+// state code "ID" in a file with the column "id".
 func (h *header) onlyResembles(key string, above *header) bool {
 	cell := h.names[findName(h.names, key)]
 	return cell != key && !slices.Contains(above.names, cell)
 }
 
-// isRivalOf reports whether h, which has the key's column too, is a second reading of the table.
+// isRivalOf reports whether h, which also names the key column, could be the header instead of found.
 func (h *header) isRivalOf(found *header) bool {
 	switch {
 	case h.line < found.line:
 		return true
 	case len(h.names) == 1, slices.Equal(h.names, found.names):
 		return false
-	case h.separator == '\t' && h.fitsData: // tabs in most rows are hardly lists within cells
+	case h.separator == '\t' && h.fitsData: // tabs in most rows are unlikely to be cell content
 		return true
-	case h.line == found.nextLine && h.fitsData: // found may be a title that fits by chance
+	case h.line == found.nextLine && h.fitsData: // found may be a title that happens to have the right width
 		return true
 	}
 
-	// A later row that has the name only by another separator has it inside a cell, as the list "en,id,ms" has.
+	// Ignore a later row that matches only with another separator. The name is then part of a cell, as in "en,id,ms".
 	return h.line == found.line || h.separator == found.separator || len(found.names) == 1
 }
 
-// headerCandidates returns the first rows, split by each possible separator, in the order in which the rule tries
-// them. The error says why a separator yields no row.
+// headerCandidates returns the file's first rows, split by each possible separator, with the preferred candidates
+// first. scanErr is the first parse error of a separator that produced no rows.
 func headerCandidates(h head, o *Options) (rows []*header, scanErr error) {
 	for _, separator := range possibleSeparators(h, o) {
 		sample, err := sampleRows(h, o, separator)
@@ -176,7 +182,8 @@ func headerCandidates(h head, o *Options) (rows []*header, scanErr error) {
 		return cmp.Or(oneColumnLast, a.line-b.line, len(b.names)-len(a.names))
 	})
 
-	// A line without any separator counts once. Otherwise it would always fit by one that the file does not have.
+	// Keep one candidate for a line without separators. Otherwise the line would always qualify as a single-column
+	// header, using a separator that the file does not contain.
 	isSame := func(a, b *header) bool { return a.line == b.line && slices.Equal(a.cells, b.cells) }
 	return slices.CompactFunc(rows, isSame), scanErr
 }
@@ -194,7 +201,7 @@ func possibleSeparators(h head, o *Options) []byte {
 	return separators
 }
 
-// sampleRows returns the first rows that are not empty, as far as they can be read with the separator.
+// sampleRows parses up to 200 non-empty rows with the given separator, and stops at the first fatal error.
 func sampleRows(h head, o *Options, separator byte) (rows []*header, err error) {
 	const maxRows = 200
 	s := csvScanner{lineReader: newLineReader(h.reader()), options: o, separator: separator}

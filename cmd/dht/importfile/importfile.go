@@ -1,23 +1,23 @@
-// Package importfile reads the files that dht import takes, and turns them into operations. It streams: memory
-// depends on the longest row, and not on the size of the file. It knows no node. It is implementation, and not
-// offered to other programs.
+// Package importfile parses the input of dht import into operations. It streams, so memory use depends on the longest
+// row and not on the file size. It never contacts a node. It is not a public API.
 //
-// A file passes three stages:
+// A file passes through three stages:
 //
 //	compression.go  gzip, zstd, bzip2, xz, zip
 //	encoding.go     UTF-16 and legacy encodings to UTF-8
-//	detect.go       chooses one of the readers by the start of the text, never by the file's name
+//	detect.go       chooses a reader from the start of the text, never from the file name
 //
-// The readers are records.go (JSON lines), json.go, table.go (CSV and TSV), env.go and folder.go.
+// The readers are records.go (JSON lines), json.go, table.go (CSV and TSV), env.go and folder.go. In this package, a
+// table is a CSV or TSV file.
 //
-// No guess is silent (P15 in ARCHITECTURE.md).
-// Each reader takes the plain reading, by a rule that stands at the top of detect.go,
-// detect_object.go, header.go or env.go. If a second reading fits too and would store something else, a message names
-// its flag: a warning where a release has imported such files rightly, and an error otherwise. What is left out or
-// changed is counted in a Tally. roundtrip_test.go checks this on random files.
+// The package never guesses silently (guarantee P15). Each reader has a default interpretation, described at the top of
+// detect.go, detect_object.go, header.go or env.go. If another interpretation also fits and would store different data,
+// a message names the flag that selects it. That message is a warning if an earlier release imported such files
+// correctly, and an error otherwise. A Tally counts everything that is omitted or changed. roundtrip_test.go checks
+// these rules on random files.
 //
-// There are two kinds of error. A bad row has Row.Err, and reading continues. If the rest of the file cannot be
-// trusted, as after a quote that is not closed, reading ends with an error.
+// There are two kinds of error. A bad row sets Row.Err, and reading continues. If the rest of the file cannot be
+// trusted, for example after an unclosed quote, reading stops with an error.
 package importfile
 
 import (
@@ -32,8 +32,8 @@ import (
 
 // Position is where a row starts.
 type Position struct {
-	File string // within a folder
-	Line int    // from 1; 0 if the row is the whole file
+	File string // path within the imported folder; "" for a single file
+	Line int    // starts at 1; 0 if the row is the whole file
 }
 
 // String returns the position for a message.
@@ -47,7 +47,8 @@ func (p Position) String() string {
 	return fmt.Sprintf("%q, line %d", p.File, p.Line)
 }
 
-// Row is an operation, or the reason why a part of the file yields none. Its value is valid until the next row.
+// Row is one parsed operation, or the error for a row that could not be parsed. Op.Value is valid only until the next
+// row is read.
 type Row struct {
 	Position
 	Op  record.Operation
@@ -57,7 +58,7 @@ type Row struct {
 // Source is an opened file or folder.
 type Source struct {
 	Format Format
-	// Plain means that the file was neither compressed nor transcoded, so other programs count the same lines.
+	// Plain is set if the file was neither compressed nor transcoded, so its line numbers work with tools such as tail.
 	Plain bool
 	Tally Tally // complete when Each has returned
 
@@ -69,13 +70,14 @@ type Source struct {
 // reader reads one format. It passes each row to emit, and returns the first error of emit.
 type reader func(in *bufio.Reader, o *Options, emit func(Row) error) error
 
-// headBytes is how much of the text decides its format. If the structure breaks within it, nothing is imported.
+// headBytes is the length of the text used for format detection. A structural error within it is found before anything
+// is imported.
 const headBytes = 256 << 10
 
-// head is the start of a text.
+// head holds the first headBytes of the decoded input.
 type head struct {
 	text  []byte
-	whole bool // nothing follows
+	whole bool // text is the entire input
 }
 
 // Open detects the format of in. If the file is ambiguous or cannot be read, the error says what to do.
@@ -112,7 +114,7 @@ func open(in io.Reader, o Options) (_ *Source, err error) {
 	if err == nil {
 		err = o.checkFormat(format)
 	}
-	if err == nil && format != Records { // each record stands alone, so a bad one does not keep the others out
+	if err == nil && format != Records { // records are independent, so a bad record must not block the others
 		err = precheck(h, read, &o)
 	}
 	if err != nil {
@@ -130,10 +132,10 @@ func open(in io.Reader, o Options) (_ *Source, err error) {
 	}, nil
 }
 
-// errEndOfHead is the error of reading past a head that is not the whole text.
+// errEndOfHead is returned instead of io.EOF at the end of a head, if the input continues beyond it.
 var errEndOfHead = errors.New("end of the head")
 
-// bufferSize is small for a small text, because a folder may have many.
+// bufferSize returns the read buffer's size. Small files get small buffers, because a folder may contain many of them.
 func (h head) bufferSize() int { return min(len(h.text)+1, 64<<10) }
 
 func (h head) reader() *bufio.Reader {
@@ -163,14 +165,14 @@ func precheck(h head, read reader, o *Options) error {
 		return nil
 	}
 
-	for _, text := range warnings { // a wrong guess further up may be the cause
+	for _, text := range warnings { // an earlier wrong guess may have caused the error
 		err = fmt.Errorf("%w. Note that %s", err, text)
 	}
 	return err
 }
 
-// peek returns the first n bytes of in, or all if it has fewer, and a reader of all its bytes. Unlike
-// bufio.Reader.Peek it remembers the end, which a terminal reports only once.
+// peek returns up to n bytes from the start of in, and a reader for the entire input. Unlike bufio.Reader.Peek, it
+// remembers EOF, which a terminal reports only once.
 func peek(in io.Reader, n int64) (start []byte, all io.Reader, err error) {
 	start, err = io.ReadAll(io.LimitReader(in, n))
 	if int64(len(start)) < n {

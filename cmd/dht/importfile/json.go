@@ -7,14 +7,14 @@ import (
 	"unicode/utf8"
 )
 
-// readJSON reads objects that stand in arrays or one after another, indented or not.
+// readJSON reads JSON objects that are concatenated or in arrays, with any indentation.
 func readJSON(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	r := objectReader{jsonScanner: newJSONScanner(in, o), emit: emit}
 	return r.eachRow(r.readObject)
 }
 
-// readWrappedArray reads the rows of an object such as {"count":2,"users":[{…},{…}]}, as many APIs return it. They
-// are in the member o.Rows, or else in the only array of objects.
+// readWrappedArray reads the rows from a typical API response such as {"count":2,"users":[{…},{…}]}. It uses the
+// member o.Rows if that is set, and otherwise the only array of objects.
 func readWrappedArray(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	r := objectReader{jsonScanner: newJSONScanner(in, o), emit: emit}
 	var arrays []string
@@ -50,7 +50,7 @@ func readWrappedArray(in *bufio.Reader, o *Options, emit func(Row) error) error 
 	return r.expectEnd()
 }
 
-// objectReader makes rows of JSON objects.
+// objectReader converts JSON objects into rows.
 type objectReader struct {
 	*jsonScanner
 	emit    func(Row) error
@@ -74,7 +74,7 @@ func (r *objectReader) readObject() error {
 			row.Err = notObject
 		}
 
-		// If the first item is no record at all, neither are the others, and one message is enough.
+		// If the first item is not a record, the others probably are not either. Stop instead of reporting each one.
 		if !r.started && r.options.Key == "" && !isRecord(obj.names) {
 			return lineErrorf(line, "%w", row.Err)
 		}

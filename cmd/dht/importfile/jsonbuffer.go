@@ -10,11 +10,12 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// errTooLarge affects only its row.
+// errTooLarge fails a single row, and the import continues.
 var errTooLarge = fmt.Errorf("the key or value is larger than %d MiB, which no node accepts", MaxValueBytes>>20)
 
-// jsonBuffer collects the JSON of one row. With escapes, a row may be six times as long as what it stores, and parsing
-// copies it several times. So the buffer follows how much the text will store, and stops keeping one that no node takes.
+// jsonBuffer accumulates the JSON text of one row. Escapes can make the text six times as long as the stored value, and
+// parsing copies it several times. To bound memory, the buffer tracks the decoded size, and discards a row once it is
+// too large for any node.
 type jsonBuffer struct {
 	text   spool
 	length int
@@ -22,12 +23,12 @@ type jsonBuffer struct {
 	content    int // the length without indentation, and with escapes decoded
 	maxContent int
 	inString   bool
-	escape     []byte // as much as has arrived of the current one
+	escape     []byte // the incomplete escape sequence being read
 
 	options *Options
-	depth   int      // of brackets
-	path    []string // the open members that lead towards Options.Value
-	name    []byte   // the start of the last string, which is a member's name if a colon follows
+	depth   int      // bracket nesting depth
+	path    []string // names of the enclosing members on the path to Options.Value
+	name    []byte   // the first bytes of the last string, which may be a member's name
 }
 
 // maxNameBytes bounds jsonBuffer.name.
@@ -35,7 +36,7 @@ const maxNameBytes = 256
 
 func newJSONBuffer(o *Options) jsonBuffer { return jsonBuffer{options: o, maxContent: maxRowBytes} }
 
-// startMember sets the limit for the member whose name has just ended.
+// startMember adjusts maxContent for the member whose name has just been read.
 func (b *jsonBuffer) startMember() {
 	o := b.options
 	b.path = b.path[:b.depth-1]
@@ -55,7 +56,7 @@ func (b *jsonBuffer) startMember() {
 	}
 }
 
-// add appends a copy of chunk. It returns lines.ErrTooLong if the row may be endless.
+// add appends a copy of chunk. It returns lines.ErrTooLong once the raw text exceeds lines.MaxBytes.
 func (b *jsonBuffer) add(chunk []byte) error {
 	b.length += len(chunk)
 	switch {
@@ -91,7 +92,7 @@ func (b *jsonBuffer) measure(chunk []byte) {
 	}
 }
 
-// followStructure takes a byte that lies outside the strings.
+// followStructure updates the nesting state for a byte outside any string.
 func (b *jsonBuffer) followStructure(c byte) {
 	switch {
 	case c == '"':
@@ -124,7 +125,8 @@ func (b *jsonBuffer) measureEscape(c byte) {
 	b.escape = b.escape[:0]
 }
 
-// finish returns the text that ends with last, or errTooLarge, or lines.ErrTooLong. A text of one chunk is not copied.
+// finish appends the last chunk and returns the whole text, or errTooLarge or lines.ErrTooLong. If last is the only
+// chunk, it is returned without a copy.
 func (b *jsonBuffer) finish(last []byte) ([]byte, error) {
 	if b.length == 0 {
 		return last, nil

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// jsonScanner splits a stream of JSON into values, which encoding/json then validates. json.Decoder could do both,
-// but it knows no line numbers and no limit on a value.
+// jsonScanner splits a JSON stream into values, which encoding/json then validates. json.Decoder could do both, but it
+// neither tracks line numbers nor limits a value's size.
 type jsonScanner struct {
 	in      *bufio.Reader
 	line    int
@@ -35,7 +35,7 @@ func (s *jsonScanner) peek() (byte, error) {
 	}
 }
 
-// peekInside is peek within an array or object, where the file must not end.
+// peekInside is like peek for use inside an array or object, where EOF means that the file is truncated.
 func (s *jsonScanner) peekInside() (byte, error) {
 	c, err := s.peek()
 	if err == io.EOF {
@@ -58,7 +58,7 @@ func (s *jsonScanner) expect(want byte) error {
 
 func (s *jsonScanner) unexpected(want string) error {
 	found, _ := s.in.Peek(20)                                // fewer bytes will do
-	shown := valueSign.Split(string(firstLine(found)), 2)[0] // in a .env file a password may follow
+	shown := valueSign.Split(string(firstLine(found)), 2)[0] // a password may follow "=" in a .env file
 	return lineErrorf(s.line, "not JSON from %q on: expected %s", shown, want)
 }
 
@@ -74,7 +74,7 @@ func (s *jsonScanner) expectEnd() error {
 	}
 }
 
-// eachRow calls read at each object that stands by itself, and at each item of an array, up to the end of the file.
+// eachRow calls read for each top-level object and for each item of a top-level array, until EOF.
 func (s *jsonScanner) eachRow(read func() error) error {
 	for {
 		c, err := s.peek()
@@ -97,7 +97,7 @@ func (s *jsonScanner) eachRow(read func() error) error {
 	}
 }
 
-// eachItem calls read at each item between the brackets. It allows a comma after the last.
+// eachItem calls read for each item between the brackets. It allows a trailing comma.
 func (s *jsonScanner) eachItem(opening, closing byte, read func() error) error {
 	if err := s.expect(opening); err != nil {
 		return err
@@ -124,7 +124,7 @@ func (s *jsonScanner) eachItem(opening, closing byte, read func() error) error {
 func (s *jsonScanner) eachMember(read func(name string, line int) error) error {
 	return s.eachItem('{', '}', func() error {
 		line := s.line
-		if c, _ := s.peek(); c != '"' { // eachItem has seen the byte
+		if c, _ := s.peek(); c != '"' { // cannot fail: eachItem has already peeked this byte
 			return s.unexpected("a name in double quotes")
 		}
 
@@ -145,7 +145,7 @@ func (s *jsonScanner) eachMember(read func(name string, line int) error) error {
 	})
 }
 
-// atArrayOfObjects reports whether the next value starts as one.
+// atArrayOfObjects reports whether the next value is an array whose first item is an object.
 func (s *jsonScanner) atArrayOfObjects() bool {
 	if c, _ := s.peek(); c != '[' { // an error recurs when the value is read
 		return false
@@ -198,7 +198,7 @@ func (s *jsonScanner) consumeValue() ([]byte, error) {
 		lineBreaks += bytes.Count(chunk, []byte("\n"))
 
 		if isLast {
-			if !end.inString { // a string that is cut off by the end of its line lies on that line
+			if !end.inString { // report an unterminated string on its own line
 				s.line += lineBreaks
 			}
 			return buffer.finish(chunk)
@@ -232,7 +232,7 @@ func (e *valueEnd) find(chunk []byte) (n int, found bool) {
 		case e.inString:
 			e.escaped = c == '\\'
 			e.inString = c != '"'
-			if (!e.inString && e.depth == 0) || c == '\n' { // no string has a line break, so do not search further
+			if (!e.inString && e.depth == 0) || c == '\n' { // a string cannot contain a raw line break
 				return i + 1, true
 			}
 		case c == '"':

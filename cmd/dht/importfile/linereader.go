@@ -5,12 +5,12 @@ import (
 	"io"
 )
 
-// lineReader reads text whose lines end in LF, CRLF or CR, and returns each of these as LF.
+// lineReader reads text, and normalizes the line endings CRLF and CR to LF.
 type lineReader struct {
 	in      *bufio.Reader
-	line    int    // of the next byte
-	lineEnd string // the last one, as the file has it
-	err     error  // that was met when looking past a CR
+	line    int    // line number of the next byte
+	lineEnd string // the last line ending, before normalization
+	err     error  // pending error from peeking past a CR
 }
 
 func newLineReader(in *bufio.Reader) *lineReader { return &lineReader{in: in, line: 1} }
@@ -55,8 +55,8 @@ func (r *lineReader) readLine() (line []byte, err error) {
 	return nil, lineErrorf(r.line, "the line is longer than %d MiB", maxRowBytes>>20)
 }
 
-// lineBreak returns what a value gets for the last line end, which lay within it. That is LF unless verbatim is set,
-// because editors and git convert all line ends of a file alike.
+// lineBreak returns the text to store for a line ending inside a value. That is LF unless verbatim is set, because a CR
+// there usually comes from an editor or git converting the whole file.
 func (r *lineReader) lineBreak(verbatim bool) (text string, changed bool) {
 	if verbatim {
 		return r.lineEnd, false

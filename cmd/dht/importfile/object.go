@@ -15,14 +15,15 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// object is a JSON object with its members in order. Values stay text, so no number passes through a float.
+// object is a JSON object with its members in order. Values stay raw JSON, so numbers never lose precision.
 type object struct {
 	text   []byte
 	names  []string
-	values [][]byte // parts of text
+	values [][]byte // subslices of text
 }
 
-// objectRow makes a row of a JSON object: by its field o.Key, or else as a record.
+// objectRow converts a JSON object into a row. If o.Key is set, that field is the key. Otherwise the object must be a
+// record, in the format of dht export.
 func objectRow(line int, text []byte, o *Options) Row {
 	row := Row{Position: Position{Line: line}}
 	if o.Key == "" {
@@ -81,7 +82,7 @@ func (obj object) ttl(o *Options) (time.Duration, error) {
 	return parseTTL(strings.Trim(string(raw), `"`), o)
 }
 
-// namesExcept returns the names of the members that none of the fields is, or lies in.
+// namesExcept returns the member names other than the given fields. A path such as user.id excludes the member user.
 func (obj object) namesExcept(fields ...string) []string {
 	return slices.DeleteFunc(slices.Clone(obj.names), func(name string) bool {
 		return slices.ContainsFunc(fields, func(field string) bool {
@@ -103,7 +104,7 @@ func parseObject(text []byte) (object, error) {
 		return object{}, fmt.Errorf("%.40q is not a JSON object", text)
 	}
 
-	// A document has dozens of members, so they share their allocations.
+	// Documents often have dozens of members, so preallocate the slices and store all names in one buffer.
 	const maxGuess = 256
 	guess := min(bytes.Count(text, []byte(":")), maxGuess)
 	obj := object{text: text, names: make([]string, 0, guess), values: make([][]byte, 0, guess)}
@@ -137,7 +138,8 @@ func members(text []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// cutValue cuts a name or a value, and the punctuation after it, off the inside of a valid object.
+// cutValue splits the next name or value off text, which is the remainder of a valid object. rest starts after the
+// following colon or comma.
 func cutValue(text []byte) (value, rest []byte) {
 	depth := 0
 	for i := 0; ; i++ {
@@ -176,7 +178,8 @@ func checkJSON(text []byte) error {
 	return err
 }
 
-// field returns a member. If none has that name, a path such as user.id leads into nested objects.
+// field returns the value of the named member. If there is no such member, it treats name as a path into nested
+// objects, such as user.id.
 func (obj object) field(name string) ([]byte, error) {
 	i := findName(obj.names, name)
 	if i >= 0 {
@@ -197,10 +200,11 @@ func (obj object) field(name string) ([]byte, error) {
 	return nil, fmt.Errorf("the object has no field %.80q, but %s", name, listNames(obj.names))
 }
 
-// wholeFloat is how pandas writes an integer of a column that has gaps. Longer ones may have been rounded.
+// wholeFloat matches numbers such as 42.0, which pandas writes for an integer column with missing values. Numbers of
+// more than 15 digits do not match, because they may have been rounded.
 var wholeFloat = regexp.MustCompile(`^-?\d{1,15}\.0+$`)
 
-// keyOf returns the key that a field's JSON value stands for.
+// keyOf converts a field's JSON value, a string or a number, into a key.
 func keyOf(field string, raw []byte, o *Options) (string, error) {
 	switch c := raw[0]; {
 	case c == '"':
@@ -236,7 +240,7 @@ func isComposite(raw []byte) bool { return raw[0] == '{' || raw[0] == '[' }
 // compact removes the white space from valid JSON. json.Compact would validate it again, at several times the cost.
 func compact(raw []byte) []byte {
 	out := make([]byte, 0, len(raw))
-	start := 0 // of what is not copied yet
+	start := 0 // offset of the first byte not yet copied
 	for i := 0; i < len(raw); i++ {
 		switch {
 		case raw[i] == '"':

@@ -8,7 +8,7 @@ import (
 // Format is a kind of file.
 type Format string
 
-// The formats. Folder is only ever detected.
+// The supported formats. Folder cannot be selected with --format.
 const (
 	Records Format = "records" // a JSON object on each line
 	JSON    Format = "json"    // an array of objects, or objects one after another
@@ -32,32 +32,32 @@ func ParseFormat(name string) (Format, error) {
 
 func (f Format) isTable() bool { return f == CSV || f == TSV }
 
-// Choice is the user's answer to a question about a file's dialect.
+// Choice is the value of a yes/no flag for a file's dialect, such as --quotes.
 type Choice string
 
-// The answers. Unset takes the plain reading, and warns where the other one fits too.
+// The values of a Choice. Unset uses the format's default, and warns if the alternative also fits the file.
 const (
 	Unset Choice = ""
 	Yes   Choice = "yes"
 	No    Choice = "no"
 )
 
-// IsValid reports whether c is one of the answers.
+// IsValid reports whether c is Unset, Yes or No.
 func (c Choice) IsValid() bool { return c == Unset || c == Yes || c == No }
 
-// topLevel is the Options.Rows of a file whose outermost objects are the rows, as jq writes it.
+// topLevel is the value of Options.Rows that selects the outermost objects as rows. The syntax follows jq.
 const topLevel = "."
 
 // Options say how to read a file. With the zero value everything is detected.
 type Options struct {
 	Format    Format
-	Encoding  string // of a file without a byte-order mark; "" means UTF-8
-	Separator byte   // of a table
-	Header    int    // the line of a table's header
+	Encoding  string // used if the file has no byte-order mark; "" means UTF-8
+	Separator byte   // the CSV cell separator; 0 means detect
+	Header    int    // line number of the CSV header; 0 means detect
 	Rows      string // the member of a JSON object that has the rows, or topLevel
-	Quotes    Choice // whether quotes enclose a cell or a variable's value, or are text
-	Escapes   Choice // whether a backslash starts an escape there, or is text
-	Verbatim  bool   // keep spaces, line ends, and the rows and keys that look like accidents
+	Quotes    Choice // whether quotes delimit CSV cells and .env values, or are literal
+	Escapes   Choice // whether backslashes start escapes in CSV and .env files, or are literal
+	Verbatim  bool   // keep spaces, line endings, repeated headers and suspicious keys unchanged
 
 	Key       string // the field that has each row's key; "" if the file names its keys itself
 	Value     string // the field that has the value; "" means the whole row, as a JSON object

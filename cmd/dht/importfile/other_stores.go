@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The exports of other stores have fields with our names and another meaning. They are read like any file, but the
-// messages lead to the manual's recipes. Nothing here decides what is stored.
+// Exports from other stores use our field names with different meanings, such as a base64 "value". This file recognizes
+// them, so that messages can point to the migration guide. It does not affect what is stored.
 
 const (
 	recipeAdvice = "convert it with jq, by the recipe in docs/guides/migration.md"
@@ -16,7 +16,7 @@ const (
 	etcdAdvice   = "if this is from etcd, its keys and values are in base64, which no flag decodes: " + recipeAdvice
 )
 
-// exportAdvice returns the advice for an object with these members if it looks like Consul's or etcd's, or else "".
+// exportAdvice returns conversion advice if the member names look like a Consul or etcd export, and otherwise "".
 func exportAdvice(names []string) string {
 	has := func(name string) bool { return findName(names, name) >= 0 }
 	switch {
@@ -28,7 +28,7 @@ func exportAdvice(names []string) string {
 	return ""
 }
 
-// reportEncodedValue warns of a row of such an export, whose value is about to be stored in base64.
+// reportEncodedValue warns if a value from a Consul or etcd export is about to be stored still base64-encoded.
 func reportEncodedValue(obj object, o *Options) {
 	i := findName(obj.names, "value")
 	if i < 0 || obj.values[i][0] != '"' {
@@ -44,9 +44,9 @@ func reportEncodedValue(obj object, o *Options) {
 	}
 }
 
-// reportUnixTime warns of a TTL that is more likely the time of expiry, as DynamoDB and memcached have it.
+// reportUnixTime warns if a TTL is so large that it is probably a Unix expiry time, as DynamoDB and memcached use.
 func reportUnixTime(row *Row, o *Options) {
-	const earliest, year = 1e9 * time.Second, 365 * 24 * time.Hour // as a Unix time, that is in 2001
+	const earliest, year = 1e9 * time.Second, 365 * 24 * time.Hour // Unix time 1e9 is in 2001
 	if row.Err == nil && row.Op.TTL >= earliest {
 		o.warnf("line %d has a TTL of %d years: if the number is a Unix time, %s", row.Line, row.Op.TTL/year, recipeAdvice)
 	}

@@ -40,7 +40,7 @@ func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
 			continue
 		default:
 			row = objectRow(number, text, o)
-			if isFirst && errors.Is(row.Err, record.ErrNotLines) { // only a part of such a file would be imported
+			if isFirst && errors.Is(row.Err, record.ErrNotLines) { // multi-line JSON would be imported only in part
 				return lineErrorf(number, "%w", row.Err)
 			}
 			if text[0] != '{' && row.Err != nil {
@@ -80,7 +80,7 @@ func readJSONLine(in *bufio.Reader, o *Options) ([]byte, error) {
 	}
 }
 
-// LongLineError ends a file of records at a line above the limit.
+// LongLineError reports a line longer than lines.MaxBytes, which stops the import of a file of records.
 type LongLineError struct {
 	Line int
 }
@@ -90,7 +90,7 @@ func (e *LongLineError) Error() string {
 	return fmt.Sprintf("line %d: the line is %v. Each record needs a line of its own", e.Line, lines.ErrTooLong)
 }
 
-// importRecord is parseRecord with the advice and the warnings of an import.
+// importRecord parses and validates a record for dht import. It warns about ignored fields, and adds advice to errors.
 func importRecord(text []byte, o *Options) (record.Operation, error) {
 	op, err := parseRecord(text, o)
 	isPut := op.Op == "" || op.Op == "put"
@@ -98,7 +98,7 @@ func importRecord(text []byte, o *Options) (record.Operation, error) {
 	case err != nil:
 	case op.IsOfNoKey():
 		return op, nil
-	case op.IsPrefix: // it would be sent as a key
+	case op.IsPrefix: // the prefix would be sent as a key
 		err = errors.New(`the line has no "key"`)
 	case !isPut && !slices.Contains([]string{"add", "delete", "get", "restore"}, op.Op):
 		err = fmt.Errorf("unknown op %.40q: use put, add, delete, get or restore", op.Op)
@@ -109,7 +109,7 @@ func importRecord(text []byte, o *Options) (record.Operation, error) {
 		return op, nil
 	}
 
-	// The line is refused. Its fields may give a better reason.
+	// The line is invalid. Look at its fields for a more helpful error.
 	obj, notObject := parseObject(text)
 	switch {
 	case notObject != nil:
@@ -123,8 +123,8 @@ func importRecord(text []byte, o *Options) (record.Operation, error) {
 	return op, err
 }
 
-// reportIgnored tells of the members of a valid record that have no effect. A record may have those of a batch's
-// results and of events, such as "status" and "id", but there they may as well be the user's data.
+// reportIgnored warns about members of a valid record that have no effect. The parser accepts the fields of batch
+// results and watch events, such as "status" and "id", but in an imported file they may be the user's data.
 func reportIgnored(text []byte, op *record.Operation, o *Options) {
 	keys, values := 0, 0
 	others := make([][]byte, 0, 8)
@@ -144,7 +144,7 @@ func reportIgnored(text []byte, op *record.Operation, o *Options) {
 			isIgnored = op.Event == ""
 		case "id", "found", "line", "code", "detail", "outcome", "ended":
 			isIgnored = true
-		default: // of two members with one name, only one counts
+		default: // a duplicate member is ignored
 			isIgnored = slices.ContainsFunc(others, func(other []byte) bool { return bytes.EqualFold(other, name) })
 			if !isIgnored {
 				others = append(others, name)
@@ -159,14 +159,15 @@ func reportIgnored(text []byte, op *record.Operation, o *Options) {
 	}
 }
 
-// parseRecord parses a record. It takes more than a node does: see normalizeRecord.
+// parseRecord parses a record. It is more lenient than a node, and also accepts the forms that normalizeRecord
+// converts.
 func parseRecord(text []byte, o *Options) (op record.Operation, err error) {
 	obj, needsNormalizing := recordWithDocument(text)
 	if !needsNormalizing {
 		op, err = record.ParseOperation(text)
 	}
 	if err != nil {
-		obj, _ = parseObject(text) // what is no object has no names
+		obj, _ = parseObject(text) // on error, obj.names is empty
 		needsNormalizing = isRecord(obj.names)
 	}
 
@@ -179,8 +180,8 @@ func parseRecord(text []byte, o *Options) (op record.Operation, err error) {
 	return op, err
 }
 
-// recordWithDocument recognizes most records whose "value" is an object or an array. Package record would take two slow
-// passes to refuse each of them.
+// recordWithDocument cheaply recognizes most records whose "value" is an object or array. These need normalizeRecord,
+// and trying package record first would waste two slow passes on each.
 func recordWithDocument(text []byte) (obj object, ok bool) {
 	_, value, _ := bytes.Cut(text, []byte(`"value":`))
 	value = trimJSON(value)
@@ -188,7 +189,7 @@ func recordWithDocument(text []byte) (obj object, ok bool) {
 		return object{}, false
 	}
 
-	obj, _ = parseObject(text) // what is no object has no names
+	obj, _ = parseObject(text) // on error, obj.names is empty
 	i := slices.Index(obj.names, "value")
 	return obj, i >= 0 && isComposite(obj.values[i]) && isRecord(obj.names)
 }
@@ -238,8 +239,8 @@ var recordFields = []string{
 
 func isForeignField(name string) bool { return !slices.Contains(recordFields, strings.ToLower(name)) }
 
-// isRecord reports whether an object with these members is meant as a record. A large value may hide the key from
-// the head, so a value counts too if nothing speaks against it.
+// isRecord reports whether an object with these members is meant as a record. A large value may push "key" beyond the
+// text that format detection sees, so "value" is enough if all other members are record fields.
 func isRecord(names []string) bool {
 	has := func(name string) bool { return findName(names, name) >= 0 }
 	hasValue := has("value") || has("value64")

@@ -5,10 +5,9 @@ import (
 	"strings"
 )
 
-// Unit is something that an import can leave out or change. It is a noun that takes an s in the plural.
+// Unit is a kind of item that an import can omit or change. The summary forms its plural by appending "s".
 type Unit string
 
-// The units.
 const (
 	unitFile   Unit = "file"
 	unitLine   Unit = "line"
@@ -20,20 +19,20 @@ const (
 	unitTTL    Unit = "TTL"
 )
 
-// Tally counts what does not arrive as the file has it. Syntax, such as comments and empty lines, does not count.
+// Tally counts the data that an import omitted or changed. Syntax, such as comments and empty lines, is not counted.
 type Tally struct {
 	LeftOut, Changed map[Unit]int
 }
 
 func newTally() Tally { return Tally{LeftOut: make(map[Unit]int), Changed: make(map[Unit]int)} }
 
-// report takes what the user must learn about one file, though nothing has failed.
+// report collects the warnings and the Tally for one file.
 type report struct {
 	tally  Tally
 	note   func(text string)
-	warned map[string]bool // by format string
+	warned map[string]bool // format strings of the warnings already given
 
-	lastUnused []string // most rows leave out the same fields, whose names need only one look
+	lastUnused []string // the unused fields that reportUnusedTTL checked last; most rows have the same
 }
 
 func newReport(tally Tally, note func(string)) *report {
@@ -64,14 +63,14 @@ func (r *report) leaveOut(unit Unit, n int) {
 
 func (r *report) change(unit Unit) { r.tally.Changed[unit]++ }
 
-// trial returns the options for a reading that only tests the file, and so reports nothing.
+// trial returns a copy of the options that discards warnings and counts, for a trial parse.
 func (o *Options) trial() *Options {
 	silent := *o
 	silent.report = newReport(newTally(), nil)
 	return &silent
 }
 
-// adviseOneOf names the flags of the first few readings.
+// adviseOneOf suggests the flags that select each of the first four interpretations of an ambiguous file.
 func adviseOneOf[T any](readings []T, flags func(T) string) string {
 	const maxNamed = 4
 	var advice []string

@@ -8,10 +8,10 @@ import (
 	"pipelinedht/httpapi/client/tempfile"
 )
 
-// spool collects a row that may turn out to be endless. What follows its first maxRowBytes waits in a temporary file,
-// because a decompressor's window may hold the whole row in memory already.
+// spool buffers a row of unknown length. Bytes beyond maxRowBytes go to a temporary file, because a decompressor's
+// window may already hold the whole row in memory.
 type spool struct {
-	chunks [][]byte // a growing slice would take several times the row's length
+	chunks [][]byte // growing a single slice would allocate several times the row's length
 	rest   *os.File
 	length int
 }

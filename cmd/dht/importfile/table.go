@@ -13,11 +13,11 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// table reads CSV and TSV. Every cell is text: a table does not say whether 007 or 1,234 is a number.
+// table reads CSV and TSV. Every cell is stored as a string, because CSV does not say whether 007 or 1,234 is a number.
 type table struct {
 	*header
 	columns                    []string // the names under which the cells are stored
-	key, value, ttl, mediaType int      // columns; -1 if there is none
+	key, value, ttl, mediaType int      // column indexes; -1 if absent
 	padded                     bool     // each separator of the header is followed by a space
 
 	object []byte // the last row's JSON
@@ -26,7 +26,8 @@ type table struct {
 // endOfFileMark is Ctrl-Z, which Windows appends when it joins files by "copy *.csv all.csv".
 const endOfFileMark = "\x1a"
 
-// newTable checks a header. Without o.Key, the columns must be those of a record.
+// newTable validates a header and locates its columns. Without o.Key, the columns must be key, value, and optionally
+// ttl and type.
 func newTable(h *header, o *Options) (*table, error) {
 	t := &table{header: h, key: findName(h.names, cmp.Or(o.Key, "key")), mediaType: -1}
 	t.padded = !o.Verbatim && len(h.names) > 1 && h.leadingSpaces >= len(h.names)-1
@@ -134,7 +135,7 @@ func (t *table) read(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	}
 }
 
-// skips reports whether a row has no data: it is empty, or left over from joining files.
+// skips reports whether to skip a row: it is empty, or is a repeated header or Ctrl-Z from concatenating files.
 func (t *table) skips(row *csvRow, o *Options) bool {
 	switch {
 	case filledWidth(row.cells) == 0:

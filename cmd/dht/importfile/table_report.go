@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// This file tells the user of a table's second readings, and of what the plain reading leaves out or changes. Nothing
-// here decides what is stored.
+// This file warns about ambiguous CSV and TSV input, and reports data that is omitted or changed. It does not affect
+// what is stored.
 
 func (t *table) reportHeader(row *csvRow, titles int, o *Options) {
 	o.leaveOut(unitLine, titles)
@@ -62,7 +62,7 @@ func (t *table) quotesMayBeText(row *csvRow) bool {
 
 func mayHaveEscapes(cell string) bool { return cell == nullCell || looksEscaped(cell) }
 
-// reportChanges tells how a row that is imported differs from the file.
+// reportChanges counts and warns about the normalizations applied to an imported row.
 func (t *table) reportChanges(row *csvRow, key string, o *Options) {
 	if row.lostCR || row.lostMark || (t.padded && row.leadingSpaces > 0) {
 		o.change(unitRow)
@@ -78,7 +78,7 @@ func (t *table) reportChanges(row *csvRow, key string, o *Options) {
 		o.change(unitKey)
 		o.warnf("line %d has white space around its key, which is dropped: to keep it, add --verbatim", row.line)
 	}
-	if !o.Verbatim && strings.HasSuffix(key, ".0") && wholeFloat.MatchString(key) { // it may be a version
+	if !o.Verbatim && strings.HasSuffix(key, ".0") && wholeFloat.MatchString(key) { // kept, since it may be a version number
 		o.warnf("line %d has the key %q, which keeps its \".0\": if the column has integers, export them as such", row.line, key)
 	}
 }

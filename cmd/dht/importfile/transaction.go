@@ -8,11 +8,11 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// EachRecord calls use for each record of a transaction, with its line and its JSON. The records may stand on lines,
-// be indented or be in an array, and may have all that an import takes in a record.
+// EachRecord parses the input of dht atomic, and calls use with each record's line number, JSON text and operation. The
+// records may be one per line, indented or in an array, with the same lenient syntax as in an import.
 //
-// Unlike an import it skips nothing, not even an event without a key. It stops at the first error, which it returns
-// with the line, and it recommends no flag. It calls warnf for each key or TTL that it changes.
+// Unlike an import, EachRecord skips nothing, not even an event without a key. It stops at the first error, which
+// includes the line number and suggests no import flag. It calls warnf for each key or TTL that it changes.
 func EachRecord(text []byte, warnf func(format string, args ...any), use func(line int, text []byte, op record.Operation) error) error {
 	o := new(Options).trial()
 	decoded, _, err := decode(bytes.NewReader(text), o)
@@ -49,7 +49,8 @@ func EachRecord(text []byte, warnf func(format string, args ...any), use func(li
 	return nil
 }
 
-// parseTransactionRecord is parseRecord for a command that has no summary in which to count the changes.
+// parseTransactionRecord is like parseRecord, but warns about each changed key or TTL, because dht atomic prints no
+// summary. It also rejects an empty TTL.
 func parseTransactionRecord(line int, text []byte, warnf func(format string, args ...any)) (record.Operation, error) {
 	o := new(Options).trial()
 	op, err := parseRecord(text, o)
@@ -69,10 +70,10 @@ func parseTransactionRecord(line int, text []byte, warnf func(format string, arg
 	return op, nil
 }
 
-// hasEmptyTTL reports whether a record has "ttl":"". In an export that is an empty cell, but in a script's
-// transaction it comes from an unset variable.
+// hasEmptyTTL reports whether a record has "ttl":"". In an export that means no expiry, but in a transaction it usually
+// comes from an unset shell variable.
 func hasEmptyTTL(text []byte) bool {
-	obj, _ := parseObject(text) // it has no members after an error
+	obj, _ := parseObject(text) // on error, obj has no members
 	ttl, err := obj.field("ttl")
 	return err == nil && string(ttl) == `""`
 }
@@ -85,6 +86,6 @@ func eachJSONValue(text []byte, o *Options, use func(line int, text []byte) erro
 		if err != nil {
 			return err
 		}
-		return use(line, bytes.Clone(value)) // the operation refers to it, and outlives the scanner's buffer
+		return use(line, bytes.Clone(value)) // the operation aliases value, and outlives the scanner's buffer
 	})
 }

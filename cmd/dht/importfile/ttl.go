@@ -11,11 +11,11 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// The names of fields decide only what is advised, and never what is stored.
+// These patterns only select warnings and advice. They never affect what is stored.
 var (
-	// ttlName matches the usual names for the seconds that a value has left.
+	// ttlName matches common field names for a TTL in seconds.
 	ttlName = regexp.MustCompile(`(?i)^((expiration_?)?ttl(_?seconds)?|expires_?in)$`)
-	// expiryName also matches those that may have another unit, or a date.
+	// expiryName matches any field name related to expiry, including dates and TTLs in other units.
 	expiryName = regexp.MustCompile(`(?i:expir|(^|[^a-z])p?ttl)|[a-z](TTL|Ttl)`)
 )
 
@@ -34,7 +34,7 @@ func reportUnusedTTL(unused []string, o *Options) {
 	}
 }
 
-// parseTTL parses seconds or a duration. It rounds up to whole seconds, which is what a record can say.
+// parseTTL parses seconds or a duration. It rounds up, because a record's TTL is in whole seconds.
 func parseTTL(text string, o *Options) (time.Duration, error) {
 	seconds, err := strconv.ParseFloat(text, 64)
 	if text == "" || (err == nil && seconds == 0) {
@@ -57,7 +57,8 @@ func parseTTL(text string, o *Options) (time.Duration, error) {
 	return rounded, nil
 }
 
-// checkRedisNoExpiry accepts a TTL of -1 in another program's field. In our own records it means that the value has expired.
+// checkRedisNoExpiry handles a TTL of -1. With --ttl-field it means no expiry, as in Redis, and causes a warning.
+// Otherwise it is an error, because in our own records -1 means that the value has expired.
 func checkRedisNoExpiry(o *Options) error {
 	if o.TTL == "" {
 		return errors.New("invalid ttl -1: if it means no expiry, as in Redis, leave it out, " +

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// wideDecoder converts UTF-16 or UTF-32 to UTF-8. The decoders of x/text write U+FFFD for a broken character, which
-// cannot be told from one that the file really has.
+// wideDecoder converts UTF-16 or UTF-32 to UTF-8, and fails on invalid input. The x/text decoders substitute U+FFFD
+// instead, which is indistinguishable from a real U+FFFD in the file.
 type wideDecoder struct {
 	transform.NopResetter
 	order     binary.ByteOrder

@@ -14,11 +14,11 @@ func newXZReader(in io.Reader) (io.Reader, error) {
 	return xz.NewReader(bufio.NewReader(&xzInput{in: in}))
 }
 
-// xzInput fails unless the file ends with a stream footer. Package xz takes the end of the input in front of a block,
-// or within a block's header, for the end of the stream.
+// xzInput detects a truncated xz file by requiring a stream footer at EOF. Package xz reports a clean EOF if the input
+// ends before a block or inside a block header.
 type xzInput struct {
 	in   io.Reader
-	tail []byte // the last bytes before the zeros that may pad a stream, and some of those
+	tail []byte // the possible footer: the last bytes read, with at most xzFooterBytes of zero padding
 }
 
 // xzFooterBytes is the length of a footer: a CRC-32, the six bytes that it covers, and "YZ".

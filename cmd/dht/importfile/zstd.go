@@ -12,20 +12,21 @@ import (
 	"pipelinedht/cmd/internal/english"
 )
 
-// A zstd frame declares its window: how far back its matches may reach. The decoder allocates all of it at once, and
-// zstd --long=31 declares 2 GiB. If the process cannot have that, the first frame's header is rewritten with a window
-// that fits. Most files never reach further back. One that does fails at that match, and yields no wrong byte.
+// A zstd frame declares a window size, the maximum distance of a back-reference. The decoder allocates the whole window
+// up front, and zstd --long=31 declares 2 GiB. If that much memory is not available, we rewrite the first frame's
+// header with a smaller window. Most files still decode. A longer back-reference causes an error, never wrong output.
 
 const (
-	// maxZstdWindow is that of zstd --long=31, the largest.
+	// maxZstdWindow is the largest window, which zstd --long=31 uses.
 	maxZstdWindow = min(1<<31, math.MaxInt/2)
-	// plainZstdWindow is the largest without --long or --ultra. It is never reduced.
+	// plainZstdWindow is the largest window without --long or --ultra. Windows are never reduced below it.
 	plainZstdWindow = 8 << 20
-	// zstdHeadroom is the memory for all else that an import does.
+	// zstdHeadroom is the memory reserved for the rest of the import, in bytes.
 	zstdHeadroom = 64 << 20
 )
 
-// openZstd starts to decompress. obtainable is memlimit.Obtainable.
+// openZstd returns a zstd decompressor whose window fits into memory. obtainable is memlimit.Obtainable, except in
+// tests.
 func openZstd(in io.Reader, obtainable func(wanted int64) int64) (unpacked, error) {
 	start, in, err := peek(in, zstd.HeaderMaxSize+1)
 	if err != nil {
@@ -61,8 +62,8 @@ func windowOf(h *zstd.Header) uint64 {
 	return h.WindowSize
 }
 
-// withWindow rewrites the header of the frame that in starts with. That begins with a magic number, a byte of flags,
-// and a byte for the window, which a single segment lacks (RFC 8878).
+// withWindow rewrites the window size in the first frame's header. A frame starts with a magic number, a flags byte and
+// a window byte. Single-segment frames omit the window byte, so it is inserted (RFC 8878).
 func withWindow(in io.Reader, isSingleSegment bool, window uint64) (io.Reader, error) {
 	const flagsAt, windowAt, singleSegmentFlag = 4, 5, 1 << 5
 	header := make([]byte, windowAt+1)
@@ -79,7 +80,8 @@ func withWindow(in io.Reader, isSingleSegment bool, window uint64) (io.Reader, e
 	return io.MultiReader(bytes.NewReader(header), in), nil
 }
 
-// windowDescriptor rounds a window down to a power of two from 1 KiB on, plus some eighths of that.
+// windowDescriptor encodes a window size, rounding down. The format is a power of two of at least 1 KiB, plus zero to
+// seven eighths of that power.
 func windowDescriptor(window uint64) byte {
 	log := bits.Len64(window) - 1
 	eighths := (window >> (log - 3)) & 7

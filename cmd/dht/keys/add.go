@@ -69,9 +69,9 @@ dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 
 // escapeNegativeNumber moves the number in "dht add KEY -2" behind "--", so that it is not parsed as a flag.
 func escapeNegativeNumber(cmd *cobra.Command, args []string) ([]string, error) {
-	words := 0 // seen so far, of "add" and KEY
+	words := 0 // non-flag arguments seen so far; the number follows "add" and KEY
 	for i, arg := range args {
-		_, parseErr := strconv.ParseFloat(arg, 64) // the command says why it is no whole number
+		_, parseErr := strconv.ParseFloat(arg, 64) // accept floats too, so that the command can reject them clearly
 		switch {
 		case arg == "--":
 			return args, nil

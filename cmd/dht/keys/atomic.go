@@ -54,7 +54,7 @@ echo '{"op":"add","key":"anna","by":-30,"min":0}
 		if len(args) > 0 {
 			file = args[0]
 		}
-		t, err := readTransaction(p, file) // before --timeout starts, because somebody may be typing
+		t, err := readTransaction(p, file) // read before --timeout starts, because the user may be typing
 		if err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
 		}
@@ -69,7 +69,7 @@ echo '{"op":"add","key":"anna","by":-30,"min":0}
 // transaction is the input of dht atomic.
 type transaction struct {
 	operations []record.Operation
-	lines      []int // of each operation in the file. A node counts differently, because it gets no empty lines
+	lines      []int // each operation's line number in the input, for error messages
 }
 
 func readTransaction(p *cli.Program, file string) (*transaction, error) {
@@ -91,20 +91,20 @@ func readTransaction(p *cli.Program, file string) (*transaction, error) {
 	if err := importfile.EachRecord(text, p.Warnf, t.add); err != nil {
 		return nil, err
 	}
-	if len(t.operations) == 0 { // the program in front of the pipe may have failed
+	if len(t.operations) == 0 { // an earlier command in the pipeline may have failed
 		return nil, errors.New(`the transaction is empty: give lines such as {"key":"k","value":"v"}`)
 	}
 	return &t, nil
 }
 
-// add appends the operation that text stands for. It rejects what a node would, but cannot see, because the operation is
-// encoded anew.
+// add appends a parsed operation. It rejects mistakes in the original text that the node could not detect, because the
+// client re-encodes the operation.
 func (t *transaction) add(line int, text []byte, op record.Operation) error {
 	isBlindWrite := op.Op != "get" && op.Op != "check" && op.IfMatch == "" && op.IfNoneMatch == ""
 	switch {
 	case op.IsOfNoKey(), op.IsPrefix:
 		return errors.New(`the line has no "key"`)
-	case record.HasEmptyCondition(text): // from an unset variable
+	case record.HasEmptyCondition(text): // probably an unset shell variable
 		return errors.New("the condition is empty: give a version or *, or leave it out")
 	case isBlindWrite && op.Version == 0 && record.HasETag(text):
 		return errors.New(`"etag" is no condition: put the version into "if-match", or leave it out`)
@@ -115,7 +115,7 @@ func (t *transaction) add(line int, text []byte, op record.Operation) error {
 	return nil
 }
 
-// commit runs the transaction. It prints the results if there are any, as there are after a failed condition, too.
+// commit runs the transaction and prints any results. A failed condition also produces results.
 func (t *transaction) commit(ctx context.Context, c *client.Client, stdout io.Writer) error {
 	results, err := c.Atomic(ctx, t.operations)
 	if reqErr, ok := errors.AsType[*client.Error](err); ok {
@@ -136,7 +136,7 @@ func (t *transaction) commit(ctx context.Context, c *client.Client, stdout io.Wr
 	return err
 }
 
-// renumber makes an error about an operation name its line in the file.
+// renumber replaces the operation's index in a node's error message with its line number in the input.
 func (t *transaction) renumber(e *client.Error) {
 	if e.Line < 1 || e.Line > len(t.lines) {
 		return

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// del is a run of dht del.
+// del holds the state of one dht del invocation.
 type del struct {
 	*cli.Program
 	flags     *keyFlags
@@ -23,7 +23,7 @@ type del struct {
 	all       bool
 	confirm   *cli.Confirmation
 
-	deleted int // keys so far
+	deleted int // number of keys deleted so far
 }
 
 // Del builds dht del.
@@ -172,7 +172,7 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 		return false, listErr
 	case count.Failed == 0 && listErr != nil:
 		return true, fmt.Errorf("%w; run this again for the rest", listErr)
-	case count.Failed > 0: // the error is only an exit status, which prints nothing
+	case count.Failed > 0: // print the details here, because count.Err only sets the exit status
 		if listErr != nil {
 			d.Warnf("%s", cli.DescribeError(listErr, false))
 		}

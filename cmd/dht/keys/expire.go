@@ -12,8 +12,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Expire changes only the TTL. dht put --ttl would rewrite the value, and could overwrite a concurrent
-// write.
+// Expire builds dht expire, which changes only the TTL. dht put --ttl would rewrite the value, and could overwrite a
+// concurrent write.
 func Expire(p *cli.Program) *cobra.Command {
 	return newKeyFlags(false).keyCommand(p, &cobra.Command{
 		Use:   "expire KEY TIME",

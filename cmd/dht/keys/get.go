@@ -15,7 +15,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// get is a run of dht get.
+// get holds the flags of one dht get invocation.
 type get struct {
 	*cli.Program
 	flags        *keyFlags

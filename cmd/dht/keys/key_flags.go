@@ -34,7 +34,7 @@ func newKeyFlags(writes bool) *keyFlags {
 	return f
 }
 
-// AddTo adds the flags to cmd. Call it after defining the command's own.
+// addTo adds the flags to cmd. Call it after defining the command's own flags.
 func (f *keyFlags) addTo(cmd *cobra.Command, p *cli.Program) {
 	cli.AddFlagGroups(cmd, f.FlagGroup, f.node.Flags(cli.DefaultTimeout))
 	p.RegisterCompletion(cmd, &f.node)
@@ -65,7 +65,7 @@ func (f *keyFlags) key(arg string) (string, error) {
 	return f.encoded.DecodeKey(arg)
 }
 
-// keys calls key for each operand.
+// keys decodes and validates each key operand.
 func (f *keyFlags) keys(args []string) ([]string, error) {
 	var keys []string
 	for _, arg := range args {
@@ -82,8 +82,8 @@ func (f *keyFlags) condition() client.Condition {
 	return client.Condition{IfAbsent: f.ifAbsent, IfPresent: f.ifPresent, IfVersion: client.Version(f.ifVersion)}
 }
 
-// reportMissing reports that key has no value, with the exit status for it. command is the one to suggest if key
-// looks like a prefix.
+// reportMissing prints that key has no value, and returns ExitNotFound. If key looks like a prefix, it suggests running
+// command with --prefix.
 func reportMissing(p *cli.Program, key, command string) error {
 	fmt.Fprintf(p.Stderr, "dht: the key %q has no value\n", cli.Truncate(key))
 	p.HintPrefix(key, command)

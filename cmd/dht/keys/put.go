@@ -79,9 +79,9 @@ dht put session/7 anna --ttl 30m`,
 	return cmd
 }
 
-// rejectFlagAsValue rejects a put with a flag in the place of VALUE. In
-// "dht put k $V", a V of -f/etc/hostname would store that file, and -h would store nothing. A flag that takes the
-// next argument is allowed there, as in "dht put k --file f", because a value is never two arguments.
+// rejectFlagAsValue rejects a put that has a flag in the position of VALUE. Otherwise "dht put k $V" would store a
+// local file if V is -f/etc/hostname, and nothing if V is -h. A flag with a separate argument, as in "dht put k --file
+// f", is allowed, because a value is never two arguments.
 func rejectFlagAsValue(cmd *cobra.Command, args []string) ([]string, error) {
 	_, ownArgs, _ := cmd.Root().Find(args) // without the command's name
 	flags := cmd.Flags()
@@ -98,7 +98,7 @@ func rejectFlagAsValue(cmd *cobra.Command, args []string) ([]string, error) {
 	}
 
 	if name, _, hasValue := strings.Cut(value, "="); hasValue {
-		value = name + "=..." // it may be a token
+		value = name + "=..." // the flag's value may be a token
 	}
 	return nil, fmt.Errorf("VALUE %q looks like a flag: put flags before KEY", cli.Truncate(value))
 }

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// retryFlags say how a write is made safe to repeat. Without them, the client gives a random idempotency key to
-// adds, transactions and conditional writes, and retries only those.
+// retryFlags holds --retry and --idempotency-key, which make a write safe to retry. By default, the client retries only
+// adds, transactions and conditional writes, and gives each a random idempotency key.
 type retryFlags struct {
 	plainWrites bool
 	key         idempotencyKey
@@ -21,7 +21,7 @@ func (f *retryFlags) addKeyFlag(g cli.FlagGroup) {
 	g.Var(&f.key, "idempotency-key", "`ID` the same command with the same ID, within 5 minutes, changes nothing and prints the first result")
 }
 
-// AddTo adds --idempotency-key and --retry, for put and del.
+// addTo adds --idempotency-key and --retry, for put and del.
 func (f *retryFlags) addTo(g cli.FlagGroup) {
 	g.BoolVar(&f.plainWrites, "retry", false, "if a node fails, retry so that the write takes effect once; a condition implies this")
 	f.addKeyFlag(g)
@@ -39,7 +39,8 @@ func (f *retryFlags) apply(ctx context.Context, c *client.Client) context.Contex
 // idempotencyKey is the value of --idempotency-key.
 type idempotencyKey string
 
-// Set implements pflag.Value. HTTP would drop space at the ends, so that two keys became one.
+// Set implements pflag.Value. It rejects leading and trailing spaces, which HTTP would strip, making distinct keys
+// equal.
 func (k *idempotencyKey) Set(text string) error {
 	const maxBytes = 255
 	if text == "" || len(text) > maxBytes || strings.TrimSpace(text) != text || strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c > '~' }) {

@@ -14,12 +14,12 @@ import (
 
 const (
 	dialTimeout    = 5 * time.Second
-	defaultTimeout = 30 * time.Second       // for a response
-	stopTimeout    = 2 * time.Second        // for the responses in flight when a run is cancelled
-	redialBackoff  = 100 * time.Millisecond // after a failed dial
+	defaultTimeout = 30 * time.Second       // default of Load.Timeout
+	stopTimeout    = 2 * time.Second        // how long a cancelled run waits for responses in flight
+	redialBackoff  = 100 * time.Millisecond // delay after a failed dial
 )
 
-// client is one closed loop, with one connection at a time.
+// client sends requests on one connection, each after the previous response.
 type client struct {
 	*Load
 	target Target
@@ -30,7 +30,7 @@ type client struct {
 	key    []byte
 
 	mu    sync.Mutex
-	tally Tally // since the last takeTally
+	tally Tally // results since the last takeTally
 }
 
 func (l *Load) newClient(target Target, zipf *Zipf) *client {
@@ -116,7 +116,7 @@ type conn struct {
 	stopAfterFunc func() bool // stops watching the context
 }
 
-// dial connects to address. When ctx is done, the response in flight has stopTimeout left.
+// dial connects to address. Once ctx is done, a pending response must arrive within stopTimeout.
 func dial(ctx context.Context, address string, tlsConfig *tls.Config, codec Codec, timeout time.Duration) (*conn, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	connect := dialer.DialContext

@@ -12,7 +12,7 @@ type Histogram struct {
 	buckets [(64 - subBits) << subBits]uint64
 }
 
-const subBits = 5 // 32 buckets
+const subBits = 5 // 32 buckets per power of two
 
 // Add counts one latency.
 func (h *Histogram) Add(d time.Duration) {

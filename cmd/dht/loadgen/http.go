@@ -28,9 +28,9 @@ type httpCodec struct {
 
 // httpRequest is a preformatted request. Only its key and nonce are overwritten each time.
 type httpRequest struct {
-	bytes       []byte // nil if it is not prepared yet
+	bytes       []byte // nil until first use
 	keyOffset   int
-	nonceOffset int // 0 if it has no value
+	nonceOffset int // 0 if the request has no body
 }
 
 // Request implements Codec.

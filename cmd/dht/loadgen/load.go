@@ -1,13 +1,13 @@
 // Package loadgen is the closed-loop load generator of dht bench and tests/bench: each connection sends its next
-// request when it has the response to the last one.
+// request when it has received the previous response.
 //
 // The generator often shares a machine with the server that it measures, so it must be cheap. It writes to raw
-// connections. Each connection formats its requests once, and then overwrites only the key and the start of the
-// value. A request allocates nothing, and only the status and the length of a response are parsed.
+// connections. Each connection formats its requests once, and then overwrites only the key and the start of the value.
+// A request allocates nothing, and only the status and the length of a response are parsed.
 //
-// Of the store, the package knows only the URL path of a key. A Protocol can change what is sent.
+// The only dependency on the store is the URL path of a key. Implement Protocol to load another server.
 //
-// This package is implementation: it is not offered to other programs, and any release may change it.
+// This package is not a public API, and any release may change it.
 package loadgen
 
 import (
@@ -37,7 +37,7 @@ type Load struct {
 	// distribution. With a skew, the first key of a target is the most popular one.
 	Skew    float64
 	Think   time.Duration // think time between a response and the next request
-	Timeout time.Duration // for a response; 0 means 30 s
+	Timeout time.Duration // how long to wait for a response; 0 means 30 s
 	// Watch, if set, is called once a second with the results since the last call.
 	Watch func(*Tally)
 }
@@ -121,7 +121,7 @@ func (l *Load) Each(ctx context.Context, op Op, progress func(done int)) error {
 				status, err := c.conn.roundTrip(running, time.Now(), op, key, rand.Uint64())
 				switch {
 				case ctx.Err() != nil:
-					return ctx.Err() // the error of the connection may only say that its deadline has passed
+					return ctx.Err() // the connection would report the cancellation as a timeout
 				case status != StatusOK && status != NoResponse:
 					return fmt.Errorf("%s of %s: status %d", op, key, status)
 				case err != nil:
@@ -158,7 +158,7 @@ func (l *Load) validate() error {
 
 // connect creates all clients. After an error it returns those that are connected, for the caller to close.
 func (l *Load) connect(ctx context.Context) ([]*client, error) {
-	zipfs := make(map[int]*Zipf) // by the number of keys
+	zipfs := make(map[int]*Zipf) // keyed by the number of keys
 	var clients []*client
 	for i := range l.Connections {
 		target := l.Targets[i%len(l.Targets)]

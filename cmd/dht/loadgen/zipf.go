@@ -15,7 +15,7 @@ const YCSBSkew = 0.99
 type Zipf struct {
 	n           int
 	skew        float64
-	sum, second float64 // of all 1/k^skew, and of the first two
+	sum, second float64 // the sum of 1/k^skew over all k, and over k = 1 and 2
 	alpha, eta  float64
 }
 
@@ -26,7 +26,7 @@ func NewZipf(n int, skew float64) *Zipf {
 		return z
 	}
 
-	// Beyond the first terms the sum equals its integral to nine digits, so millions of keys cost nothing.
+	// Approximate the tail of the sum by its integral. That is accurate to nine digits, and cheap for millions of keys.
 	summed := min(n, 10_000)
 	for k := range summed {
 		z.sum += math.Pow(float64(k+1), -skew)

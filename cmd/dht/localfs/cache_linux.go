@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DropCache advises the kernel to forget its copy of a synced file, so that the next read shows what the disk has.
+// DropCache asks the kernel to evict a synced file from the page cache, so that the next read comes from the disk.
 func DropCache(f *os.File) {
 	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // some file systems have no cache to drop
 }

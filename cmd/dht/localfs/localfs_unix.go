@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TryLock takes an exclusive lock, or returns ErrLocked. The lock ends when f is closed, however the process ends.
+// TryLock takes an exclusive lock, or returns ErrLocked. The lock is released when f is closed or the process dies.
 func TryLock(f *os.File) error {
 	err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// TryLock takes an exclusive lock, or returns ErrLocked. The lock ends when f is closed, however the process ends.
+// TryLock takes an exclusive lock, or returns ErrLocked. The lock is released when f is closed or the process dies.
 func TryLock(f *os.File) error {
 	const flags = windows.LOCKFILE_EXCLUSIVE_LOCK | windows.LOCKFILE_FAIL_IMMEDIATELY
 	err := windows.LockFileEx(windows.Handle(f.Fd()), flags, 0, 1, 0, new(windows.Overlapped))

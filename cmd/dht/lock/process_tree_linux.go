@@ -8,16 +8,16 @@ import (
 	"syscall"
 )
 
-// listProcesses returns the processes that this one can see.
+// listProcesses returns all visible processes.
 func listProcesses() (all []processEntry) {
-	entries, _ := os.ReadDir("/proc") // without it, no descendants are found
+	entries, _ := os.ReadDir("/proc") // on error, no descendants are found
 	for _, entry := range entries {
 		id, err := strconv.Atoi(entry.Name())
 		if err != nil {
 			continue
 		}
 
-		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat") // empty if it has exited
+		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat") // empty if the process has exited
 		afterName := stat[bytes.LastIndexByte(stat, ')')+1:]      // the name may contain anything
 		var state string
 		var parent int
@@ -28,7 +28,7 @@ func listProcesses() (all []processEntry) {
 	return all
 }
 
-// terminateWithParent returns the attributes by which a child gets SIGTERM if this process is killed.
+// terminateWithParent returns attributes that make the kernel send SIGTERM to the child if this process dies.
 func terminateWithParent() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 }

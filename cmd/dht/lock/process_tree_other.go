@@ -9,9 +9,10 @@ import (
 	"syscall"
 )
 
-// listProcesses returns the processes that this one can see. ps is the only interface that macOS and the BSDs share.
+// listProcesses returns all visible processes. It runs ps, the only interface that macOS and the BSDs share.
 func listProcesses() (all []processEntry) {
-	table, _ := exec.Command("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "state=").Output() // without it, no descendants are found
+	// On error, no descendants are found.
+	table, _ := exec.Command("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "state=").Output()
 	for line := range strings.Lines(string(table)) {
 		var p processEntry
 		var state string
@@ -23,5 +24,5 @@ func listProcesses() (all []processEntry) {
 	return all
 }
 
-// terminateWithParent returns no attributes: only on Linux does a child get a signal if this process is killed.
+// terminateWithParent returns nil. Signalling a child when this process dies is implemented only for Linux.
 func terminateWithParent() *syscall.SysProcAttr { return nil }

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// processTree is a process and those of its descendants that a scan has found, by process ID.
+// processTree holds a process and its known descendants, keyed by process ID.
 //
-// A process group would be simpler. But a command in a group of its own cannot use the terminal, and misses the
-// signals for the group of dht.
+// A process group would be simpler, but a command in its own group cannot use the terminal, and misses signals sent to
+// dht's group.
 type processTree map[int]*os.Process
 
 // scan drops the processes that have exited, and adds the descendants of the others.
@@ -34,7 +34,7 @@ func (t processTree) scan() {
 	}
 
 	for _, p := range all {
-		if p.isZombie { // in a container, nobody may ever wait for it
+		if p.isZombie { // in a container, a zombie may never be reaped
 			delete(t, p.id)
 		}
 	}
@@ -52,7 +52,7 @@ func (t processTree) stop() {
 
 func (t processTree) signal(s os.Signal) {
 	for _, p := range t {
-		_ = p.Signal(s) // it may have exited
+		_ = p.Signal(s) // the process may have exited
 	}
 }
 

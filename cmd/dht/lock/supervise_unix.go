@@ -19,11 +19,11 @@ const lockStopHelp = `If it is
 lost, COMMAND and its child processes get SIGTERM, and are killed 5 seconds later. Signals are passed on to COMMAND.
 If SIGTERM ends it, the children that it leaves are stopped in the same way, before the lock is released.`
 
-// supervise runs a command, and stops it when ctx is done. It also stops the command's descendants: a shell script
-// that is terminated leaves its current program running, which would go on without the lock.
+// supervise runs a command, and stops it when ctx is done. It also stops the command's descendants, because a
+// terminated shell script would leave its current child running without the lock.
 //
-// Signals are forwarded to the command. With a terminal, Ctrl-C and Ctrl-\ are not: the command gets them directly,
-// and many commands take a second one as a demand to quit at once.
+// Signals are forwarded to the command, except for Ctrl-C and Ctrl-\ in a terminal. The command receives those
+// directly, and many programs skip their cleanup on a second signal.
 func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	fromTerminal := []os.Signal{syscall.SIGINT, syscall.SIGQUIT}
 	signals := make(chan os.Signal, 8)
@@ -35,7 +35,7 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 		return err
 	}
 
-	runtime.LockOSThread() // the command's life is tied to the thread that starts it
+	runtime.LockOSThread() // Pdeathsig fires when the thread that started the command exits
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = terminateWithParent()
 	if err := cmd.Start(); err != nil {
@@ -50,10 +50,10 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 		select {
 		case s := <-signals:
 			if s == syscall.SIGTERM {
-				tree.scan() // once the command has exited, nothing links its children to it
+				tree.scan() // find the children now; they are reparented when the command exits
 			}
 			if !hasTerminal || !slices.Contains(fromTerminal, s) {
-				_ = cmd.Process.Signal(s) // it may have exited
+				_ = cmd.Process.Signal(s) // the command may have exited
 			}
 		case <-ctx.Done():
 			tree.stop()

@@ -18,10 +18,10 @@ import (
 const lockStopHelp = `If it is
 lost, COMMAND and its child processes are killed at once, since Windows has no SIGTERM. Ctrl-C goes to COMMAND.`
 
-// supervise runs a command, and kills it with its descendants when ctx is done or this process dies. A job object
-// holds them together.
+// supervise runs a command in a job object, which kills the command and its descendants when ctx is done or this
+// process dies.
 func supervise(ctx context.Context, cmd *exec.Cmd) error {
-	interrupts := make(chan os.Signal, 1) // the console sends Ctrl-C to the command too, and the lock must outlast it
+	interrupts := make(chan os.Signal, 1) // ignore Ctrl-C, which the command receives too, and keep holding the lock
 	signal.Notify(interrupts, os.Interrupt)
 	defer signal.Stop(interrupts)
 
@@ -47,11 +47,11 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	go func() { exited <- cmd.Wait() }()
 	select {
 	case <-ctx.Done():
-		_ = windows.TerminateJobObject(job, cli.ExitError) // closing the job kills them too
-		_ = cmd.Process.Kill()                             // it may have exited
+		_ = windows.TerminateJobObject(job, cli.ExitError) // on error, closing the job still kills its processes
+		_ = cmd.Process.Kill()                             // the command may have exited
 		return <-exited
 	case err := <-exited:
-		_ = setJobLimits(job, 0) // as on Unix, what the command has left in the background goes on
+		_ = setJobLimits(job, 0) // as on Unix, let the command's background processes continue
 		return err
 	}
 }
@@ -59,7 +59,7 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 func setJobLimits(job windows.Handle, flags uint32) error {
 	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
 	limits.BasicLimitInformation.LimitFlags = flags
-	var pinner runtime.Pinner // the call takes the address as a number, so the stack must not hold limits
+	var pinner runtime.Pinner // the address is passed as a uintptr, so limits must not move
 	pinner.Pin(&limits)
 	defer pinner.Unpin()
 	_, err := windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,

@@ -25,7 +25,7 @@ type lockWaiter struct {
 	key    string
 	held   bool // a poll has seen the lock held
 	stuck  bool // the last poll found a value without a TTL, which never expires
-	warned bool // of that
+	warned bool // the warning about the missing TTL has been printed
 }
 
 const (
@@ -55,17 +55,17 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 	switch inTime := stop(); {
 	case inTime && err == nil:
 		return lock, nil
-	case inTime && cli.IsBadTLS(err): // no node has responded, nor will one
+	case inTime && cli.IsBadTLS(err): // a TLS mismatch is permanent
 		w.Warnf("cannot request the lock %q: %s", w.key, cli.DescribeError(err, false))
 		return nil, cli.ExitStatus(exitUnavailable)
 	case inTime:
 		return nil, err
-	case err == nil: // granted, but its context is cancelled, so it is not renewed
-		_ = unlock(lock) // otherwise it expires
+	case err == nil: // granted after the context was cancelled, so the lock would not be renewed
+		_ = unlock(lock) // on error, the lock expires
 		err = context.Canceled
 	}
 
-	// The wait was cut short. Tell why the lock was not granted.
+	// The wait timed out or was interrupted. Explain why the lock was not granted.
 	if waitCtx.Err() != nil {
 		fmt.Fprintf(w.Stderr, "dht: interrupted. If this process acquired the lock %q just then, it expires after %v\n", w.key, ttl)
 		return nil, cli.ExitStatus(w.ExitCode(err))
@@ -113,7 +113,7 @@ func (w *lockWaiter) reportWait(ctx context.Context) {
 	}
 }
 
-// warnIfStuck says, once, that the wait may never end.
+// warnIfStuck warns once if the key has no TTL, because the wait may then never end.
 func (w *lockWaiter) warnIfStuck() {
 	if w.stuck && !w.warned {
 		w.warned = true
@@ -130,8 +130,8 @@ func (w *lockWaiter) poll(ctx context.Context) error {
 	value, err := w.client.Get(ctx, w.key)
 	w.stuck = value.Found && value.TTL == 0
 	if cli.HTTPStatus(err) == http.StatusForbidden {
-		// A lock needs only the permission to write. A renewal of a version that no value has changes nothing, and
-		// its error names the current one.
+		// Locking requires only write permission, so the token may be unable to read the key. Instead, try a renewal
+		// with an impossible version. It changes nothing, and its error reports the current version.
 		const impossible = math.MaxUint64
 		renewErr, ok := errors.AsType[*client.Error](w.client.Renew(ctx, w.key, time.Second, client.Condition{IfVersion: impossible}))
 		if ok && renewErr.Is(client.ErrCondition) {

@@ -25,7 +25,7 @@ const (
 	dirMode  = 0o700
 )
 
-// directory is a Store with a file for each object. Its os.Root follows no symbolic link to the outside.
+// directory is a Store with one file per object. os.Root prevents symbolic links from escaping the directory.
 type directory struct {
 	root   *os.Root
 	notify func(message string) // may be nil
@@ -90,7 +90,7 @@ func (d directory) List(ctx context.Context, prefix string) ([]Object, error) {
 
 		matches := strings.HasPrefix(name, prefix)
 		isOnTheWay := strings.HasPrefix(prefix, name+"/")
-		isHidden := isReserved(name) || name == "lost+found" // at the top of a volume, and only root may read it
+		isHidden := isReserved(name) || name == "lost+found" // only root can read a volume's lost+found
 		isWanted := (matches || isOnTheWay) && !isHidden
 		switch {
 		case entry.IsDir() && !isWanted:
@@ -152,8 +152,8 @@ type directoryWriter struct {
 // Unlock leaves the lock file, because the next writer may have opened it already.
 func (w *directoryWriter) Unlock() error { return w.lock.Close() }
 
-// checkLock fails if the lock file was removed, which lets another writer lock a new one. It goes by the path, because
-// the root stays with a directory that was renamed, or hidden by a mount.
+// checkLock fails if the lock file was removed or replaced, because another writer could then lock a new file. It looks
+// the file up by path, since w.root would still refer to a directory that was renamed or hidden by a mount.
 func (w *directoryWriter) checkLock() error {
 	held, err := w.lock.Stat()
 	if err != nil {
@@ -193,7 +193,7 @@ func (w *directoryWriter) Put(ctx context.Context, name string, content io.Reade
 		return err
 	}
 
-	// Even a directory that exists may not be durable, if its creator was killed.
+	// Sync all ancestors. Even an existing directory may not be durable, if the process that created it was killed.
 	for child := name; child != "."; child = path.Dir(child) {
 		if err := localfs.SyncDir(w.root.Open, path.Dir(child)); err != nil {
 			return err
@@ -215,7 +215,7 @@ func (w *directoryWriter) writeFile(name string, content io.Reader) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	localfs.DropCache(f) // the cache would hide a bad write from whoever verifies the file
+	localfs.DropCache(f) // verification must read from the disk, or it would miss a bad write
 	return errors.Join(err, f.Close())
 }
 
@@ -237,6 +237,6 @@ func (w *directoryWriter) Delete(ctx context.Context, name string) error {
 }
 
 func (w *directoryWriter) removeIfEmpty(dir string) bool {
-	info, err := w.root.Lstat(dir) // Remove would also take a link to a directory that has files
+	info, err := w.root.Lstat(dir) // Remove would also delete a symbolic link to a non-empty directory
 	return err == nil && info.IsDir() && w.root.Remove(dir) == nil
 }

@@ -2,8 +2,8 @@ package objstore
 
 import "bytes"
 
-// freeList keeps large buffers for reuse. A sync.Pool would hold one back for each processor, and drop the others in a
-// collection. Either makes a long upload allocate more buffers than it uses at once.
+// freeList keeps large buffers for reuse. A sync.Pool caches a buffer per processor and drops buffers during garbage
+// collection, so a long upload would allocate more buffers than it needs.
 type freeList chan *bytes.Buffer
 
 // get returns an empty buffer with this capacity.

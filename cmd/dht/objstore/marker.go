@@ -2,8 +2,8 @@ package objstore
 
 import "context"
 
-// Marker is a Store in which a reader can leave empty objects for the writer to see. Their names have no slash. They
-// need no lock, and need not be durable. A directory and a bucket are Markers.
+// Marker lets a reader of a Store create empty objects, such as pins, for the writer to see. Marker names contain no
+// slash. Markers need no lock, and need not be durable. Both directories and buckets implement Marker.
 type Marker interface {
 	Mark(ctx context.Context, name string) error
 	Unmark(ctx context.Context, name string) error

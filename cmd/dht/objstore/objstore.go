@@ -32,7 +32,7 @@ const (
 	lockName = ".lock"
 )
 
-// In both patterns, a single letter before the colon would be a drive on Windows.
+// Both patterns require two characters before the colon, so that they do not match a Windows drive letter.
 var (
 	urlScheme = regexp.MustCompile(`^\w\w+://`)
 	// remotePlace matches a URL, and the forms of other tools, such as s3:bucket and user@host:path.
@@ -41,7 +41,8 @@ var (
 
 // Store is a set of named objects.
 type Store interface {
-	// Get opens an object. The error for a missing one is fs.ErrNotExist, and for a forbidden or archived one fs.ErrPermission.
+	// Get opens an object. It returns fs.ErrNotExist if the object is missing, and fs.ErrPermission if it is forbidden
+	// or archived.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
 	// List returns all objects whose names start with prefix, sorted by name.
 	List(ctx context.Context, prefix string) ([]Object, error)
@@ -54,10 +55,10 @@ type Store interface {
 
 // Writer holds the lock of a Store.
 type Writer interface {
-	// Put creates or replaces an object, atomically and durably. If content fails, nothing is stored. After any other
-	// error the object may exist, and then it is whole.
+	// Put creates or replaces an object, atomically and durably. If reading content fails, nothing is stored. After any
+	// other error the object may exist, but is never partial.
 	Put(ctx context.Context, name string, content io.Reader) error
-	// Delete removes an object durably. A missing object is no error.
+	// Delete removes an object durably. Deleting a missing object is not an error.
 	Delete(ctx context.Context, name string) error
 	// Unlock releases the lock.
 	Unlock() error
@@ -73,7 +74,7 @@ type Object struct {
 type Options struct {
 	// Create creates a missing directory. A bucket is never created.
 	Create bool
-	// Notify is told why a call takes long, or what it has left undone. It may be nil.
+	// Notify receives messages for the user about slow calls and failed cleanups. It may be nil.
 	Notify func(message string)
 }
 
@@ -94,7 +95,7 @@ func Open(location string, o Options) (Store, error) {
 	if !remotePlace.MatchString(location) {
 		return openDirectory(location, o)
 	}
-	if !strings.HasPrefix(location, s3Scheme) { // a local directory of that name would pass for a backup elsewhere
+	if !strings.HasPrefix(location, s3Scheme) { // the user expects a remote backup, so do not create a local directory
 		return nil, errors.New("a repository is a local directory or s3://BUCKET/PATH: for other stores that speak S3, " +
 			"also set AWS_ENDPOINT_URL; start a local path with ./ if it has a colon")
 	}
@@ -106,7 +107,8 @@ func Open(location string, o Options) (Store, error) {
 	return openBucket(location, cfg, o)
 }
 
-// checkName keeps a name, which may come from a repository of unknown origin, inside the store.
+// checkName rejects object names that are reserved or would escape the store. Names may come from an untrusted
+// repository.
 func checkName(name string) error {
 	if !fs.ValidPath(name) || isReserved(name) || strings.Contains(name, `\`) {
 		return fmt.Errorf("%q is not a valid name for an object", excerpt.Of(name))

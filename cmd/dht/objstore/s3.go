@@ -20,13 +20,13 @@ type bucket struct {
 	client    *minio.Core
 	transport *http.Transport
 	name      string
-	prefix    string // of all keys: empty, or a path with a final slash
+	prefix    string // prepended to object names; empty, or a path with a final slash
 	partSize  int
 	notify    func(message string)
 
-	buffers          freeList    // for parts
+	buffers          freeList    // reusable buffers for upload parts
 	hasAnswered      atomic.Bool // a request has succeeded, so the settings are right
-	isOutageReported atomic.Bool // since the last success
+	isOutageReported atomic.Bool // the user was told of the current outage
 }
 
 func openBucket(location string, cfg s3Config, o Options) (Store, error) {
@@ -44,12 +44,12 @@ func openBucket(location string, cfg s3Config, o Options) (Store, error) {
 		Secure:     cfg.endpoint.Scheme == "https",
 		Region:     cfg.region,
 		Transport:  transport,
-		MaxRetries: 1, // one attempt: see retry
+		MaxRetries: 1, // a single attempt; bucket.retry does the retrying
 	})
 	if err != nil {
 		return nil, err
 	}
-	client.SetS3EnableDualstack(false) // as in AWS's tools, for which private networks are set up
+	client.SetS3EnableDualstack(false) // use the same endpoints as AWS's tools, which private networks expect
 
 	if o.Notify == nil {
 		o.Notify = func(string) {}
@@ -85,7 +85,7 @@ func (b *bucket) Close() error {
 	return nil
 }
 
-// describe prepares an error, which may be nil, for leaving this package.
+// describe adds the operation and object name to err, and rewords it for users. It returns nil if err is nil.
 func (b *bucket) describe(verb, name string, err error) error {
 	if err == nil {
 		return nil
@@ -109,7 +109,7 @@ func (b *bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 	return objects, nil
 }
 
-// list returns the objects with a prefix, reserved ones too. Their keys are relative to the store.
+// list returns the objects with a prefix, including reserved objects such as locks. Keys are relative to the store.
 func (b *bucket) list(ctx context.Context, prefix string) ([]minio.ObjectInfo, error) {
 	var objects []minio.ObjectInfo
 	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, FetchOwner: new(false)}
@@ -118,7 +118,7 @@ func (b *bucket) list(ctx context.Context, prefix string) ([]minio.ObjectInfo, e
 		start := options.StartAfter
 		for info := range b.client.ListObjectsIter(ctx, b.name, options) {
 			if info.Err != nil && options.StartAfter > start {
-				return nil // after progress, the attempts count anew
+				return nil // the listing made progress, so resume with a fresh retry budget
 			}
 			if info.Err != nil {
 				return info.Err
@@ -168,7 +168,7 @@ func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 
 var errCannotResume = errors.New("the response broke off, and the server cannot resume it")
 
-// download reads an object. If the response breaks off, it requests the rest.
+// download reads an object. If the response is interrupted, it resumes with a range request.
 type download struct {
 	ctx    context.Context
 	bucket *bucket

@@ -21,15 +21,15 @@ import (
 // s3Config says how to reach S3.
 type s3Config struct {
 	endpoint    *url.URL
-	region      string // "": ask the bucket
-	caBundle    string // a file; "": the system's CAs
+	region      string // "" means look up the bucket's region
+	caBundle    string // path of a PEM file; "" means the system's CAs
 	credentials credentials.Provider
-	partSize    int // of the first parts of an upload
+	partSize    int // initial part size of multipart uploads, in bytes
 	dial        func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// readS3Config reads the variables and files that AWS's own tools read. It uses no network. Its errors quote no value
-// and no line, which could be a secret in the wrong place.
+// readS3Config reads the same variables and files as AWS's own tools, without using the network. Its errors never quote
+// a value or line, which could contain a misplaced secret.
 func readS3Config(getenv func(string) string) (s3Config, error) {
 	profile, err := readProfile(getenv)
 	if err != nil {
@@ -59,8 +59,8 @@ func isOrigin(u *url.URL) bool {
 	return isHTTP && u.Host != "" && u.User == nil && u.RequestURI() == "/"
 }
 
-// chooseCredentials returns the first source that is configured. The library's chain would hide each error, and end at
-// the instance metadata service or with anonymous requests.
+// chooseCredentials returns the first configured credential source. It avoids minio's credential chain, which hides
+// errors and falls back to the instance metadata service or to anonymous requests.
 func chooseCredentials(getenv func(string) string, profile map[string]string, region string) (credentials.Provider, error) {
 	id := strings.TrimSpace(getenv("AWS_ACCESS_KEY_ID"))
 	secret := strings.TrimSpace(getenv("AWS_SECRET_ACCESS_KEY"))
@@ -78,7 +78,7 @@ func chooseCredentials(getenv func(string) string, profile map[string]string, re
 	case cmp.Or(profile["aws_access_key_id"], profile["credential_process"], profile["sso_role_name"]) != "":
 		return &profileCredentials{getenv: getenv}, nil
 	case cmp.Or(getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"), getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI")) != "":
-		return &credentials.IAM{}, nil // it reads these variables itself
+		return &credentials.IAM{}, nil // IAM reads these variables itself
 	case strings.EqualFold(getenv("AWS_EC2_METADATA_DISABLED"), "false"):
 		return &credentials.IAM{Endpoint: strings.TrimSuffix(getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), "/")}, nil
 	}
@@ -137,7 +137,7 @@ func readProfile(getenv func(string) string) (map[string]string, error) {
 	return profile, nil
 }
 
-// readAWSFile parses the file that a variable names, or else one in ~/.aws. A missing file is empty.
+// readAWSFile parses the file that the environment variable names, or else ~/.aws/base. A missing file counts as empty.
 func readAWSFile(getenv func(string) string, variable, base string) (*ini.File, error) {
 	name := getenv(variable)
 	home := cmp.Or(getenv("HOME"), getenv("USERPROFILE"))
@@ -148,7 +148,7 @@ func readAWSFile(getenv func(string) string, variable, base string) (*ini.File, 
 	name = cmp.Or(name, filepath.Join(home, ".aws", base))
 	file, err := ini.LoadSources(ini.LoadOptions{Loose: true, AllowNestedValues: true}, name)
 	if err == nil {
-		_, err = ini.LooseLoad(name) // as the library parses it
+		_, err = ini.LooseLoad(name) // check that minio's parser settings accept the file too
 	}
 	if _, ok := errors.AsType[*fs.PathError](err); ok || err == nil {
 		return file, err

@@ -14,27 +14,28 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// The lock of a bucket is a lease. It needs listings that show all finished writes. It needs neither conditional writes,
-// which many stores ignore, nor clocks that agree. Each writer has two objects with a random ID:
+// A bucket's lock is a lease. It requires strongly consistent listings, but needs neither conditional writes, which
+// many stores ignore, nor synchronized clocks. Each writer has two objects with a random ID:
 //
 //	.lock/ID.claim      written once
 //	.lock/ID.heartbeat  overwritten with new content every renewInterval
 //
-// To acquire, a writer stores its claim and then lists. It has the lock if it finds nobody else. Of two that race, at
-// least one finds the other.
+// To acquire the lock, a writer stores its claim and then lists the locks. It holds the lock if it finds no other
+// writer. If two writers race, at least one sees the other.
 //
-// To renew, it stores its heartbeat and then lists. If its claim is still there, it may write for leaseTerm from the
-// start of that renewal. So a lease that has run out during an outage resumes, unless it was taken over.
+// To renew, the writer stores its heartbeat and then lists. If its claim still exists, it may write for leaseTerm from
+// the start of that renewal. A lease that expired during an outage therefore resumes, unless it was taken over.
 //
-// To take over, a writer watches these objects stay unchanged for abandonedAfter, by when their lease has run out. It
-// deletes the claim and then lists. Either it finds a new heartbeat, or that heartbeat's renewal finds no claim.
+// To take over, a new writer waits until the lock objects have been unchanged for abandonedAfter, by which time the
+// lease has expired. It deletes the old claim and then lists. If the old writer renews concurrently, either the new
+// writer sees the heartbeat, or the old writer sees that its claim is gone.
 const (
 	renewInterval  = 10 * time.Second
 	leaseTerm      = 30 * time.Second
 	abandonedAfter = 45 * time.Second
 	watchInterval  = time.Second
 
-	// cleanupTimeout limits what is still done for a caller that has given up.
+	// cleanupTimeout limits cleanup requests, which run even after the caller's context is cancelled.
 	cleanupTimeout = 10 * time.Second
 
 	lockPrefix  = lockName + "/"
@@ -46,9 +47,9 @@ var errLeaseExpired = errors.New("S3 responds too slowly to keep the repository'
 // bucketWriter is the Writer of a bucket.
 type bucketWriter struct {
 	*bucket
-	claim, heartbeat string // names of objects
+	claim, heartbeat string // names of this writer's lock objects
 
-	renewed atomic.Pointer[time.Time] // the start of a successful renewal
+	renewed atomic.Pointer[time.Time] // when the last successful renewal started
 	isLost  atomic.Bool
 
 	stopRenewing context.CancelFunc
@@ -63,7 +64,7 @@ func (b *bucket) Lock(ctx context.Context) (Writer, error) {
 	id := lockPrefix + rand.Text()
 	w := &bucketWriter{bucket: b, claim: id + claimSuffix, heartbeat: id + ".heartbeat", hasStopped: make(chan struct{})}
 	if err := w.acquire(ctx); err != nil {
-		w.release() // what stays is taken over
+		w.release() // on error, the next writer takes the leftover claim over
 		return nil, b.describe("lock", "", err)
 	}
 
@@ -77,7 +78,7 @@ func (b *bucket) Lock(ctx context.Context) (Writer, error) {
 	return w, nil
 }
 
-// listLocks returns a version for each claim and heartbeat, by name.
+// listLocks maps the name of each claim and heartbeat object to a string that changes with every write.
 func (b *bucket) listLocks(ctx context.Context) (map[string]string, error) {
 	objects, err := b.list(ctx, lockPrefix)
 	versions := make(map[string]string)
@@ -89,7 +90,8 @@ func (b *bucket) listLocks(ctx context.Context) (map[string]string, error) {
 	return versions, err
 }
 
-// awaitUnlocked returns ErrLocked as soon as a writer shows a sign of life. It removes the lock of one that shows none.
+// awaitUnlocked watches any existing lock, and returns ErrLocked as soon as its holder renews it. If the lock stays
+// unchanged for abandonedAfter, awaitUnlocked removes it.
 func (b *bucket) awaitUnlocked(ctx context.Context) error {
 	locks, err := b.listLocks(ctx)
 	if err != nil || len(locks) == 0 {
@@ -116,7 +118,8 @@ func (b *bucket) awaitUnlocked(ctx context.Context) error {
 	return b.removeLocks(ctx, locks, "")
 }
 
-// checkUnchanged returns ErrLocked if a lock was written since these were listed. It drops those that are gone.
+// checkUnchanged returns ErrLocked if a lock object was written since locks was listed. Otherwise it removes the
+// objects that no longer exist from the map.
 func (b *bucket) checkUnchanged(ctx context.Context, locks map[string]string) error {
 	current, err := b.listLocks(ctx)
 	if err != nil {
@@ -145,7 +148,8 @@ func (b *bucket) removeLocks(ctx context.Context, locks map[string]string, suffi
 	return nil
 }
 
-// acquire backs off after a tie, so that one of the writers wins.
+// acquire stores the claim and checks for other writers. After a tie it withdraws the claim and retries with a random
+// backoff, so that one writer wins.
 func (w *bucketWriter) acquire(ctx context.Context) error {
 	return retryBriefly(ctx, func() error {
 		w.renewed.Store(new(time.Now()))
@@ -170,7 +174,7 @@ func (w *bucketWriter) keepRenewing(ctx context.Context) {
 	defer close(w.hasStopped)
 	for notify.Sleep(ctx, renewInterval) && !w.isLost.Load() {
 		attempt, cancel := context.WithTimeout(ctx, renewInterval)
-		retryBriefly(attempt, func() error { return w.renew(attempt) }) // checkLock reports a failure, once it matters
+		retryBriefly(attempt, func() error { return w.renew(attempt) }) // checkLock reports the failure if the lease expires
 		cancel()
 	}
 }
@@ -194,7 +198,8 @@ func (w *bucketWriter) renew(ctx context.Context) error {
 	return nil
 }
 
-// hasLease asks the wall clock too, because the monotonic clock stops while a machine sleeps.
+// hasLease reports whether the lease is still valid. It also checks the wall clock, because Go's monotonic clock stops
+// while the machine sleeps.
 func (w *bucketWriter) hasLease() bool {
 	renewed := *w.renewed.Load()
 	return max(time.Since(renewed), time.Since(renewed.Round(0))) < leaseTerm
@@ -215,8 +220,8 @@ func (w *bucketWriter) checkLock(ctx context.Context) error {
 	return err
 }
 
-// whileLocked retries a request that changes the store. Nothing can recall a request that is on its way, so a success
-// counts only if the lock has outlasted it.
+// whileLocked runs a mutating request with retries, and checks the lock before and after it. A request in flight cannot
+// be recalled, so it counts as successful only if the lock is still held afterwards.
 func (w *bucketWriter) whileLocked(ctx context.Context, request func() error) error {
 	err := w.retry(ctx, func() error {
 		if err := w.checkLock(ctx); err != nil {

@@ -17,8 +17,8 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// The library's own retries are off. They cover neither a response that breaks off, nor the requests for the region and
-// for credentials, and they would go on after the lock is lost.
+// We disable minio's own retries. They cover neither interrupted responses nor the requests for the region and
+// credentials, and they would continue after the lock is lost.
 const (
 	maxAttempts  = 7
 	firstBackoff = 200 * time.Millisecond
@@ -26,7 +26,8 @@ const (
 	maxOutage = 5 * time.Minute
 )
 
-// retry is retryBriefly, but outlasts an outage. Before the first success, a wrong endpoint is the likelier cause.
+// retry is like retryBriefly, but keeps trying for up to maxOutage if an earlier request has succeeded. Before any
+// success it fails sooner, because a wrong endpoint is more likely than an outage.
 func (b *bucket) retry(ctx context.Context, attempt func() error) error {
 	start := time.Now()
 	for {
@@ -47,7 +48,8 @@ func (b *bucket) retry(ctx context.Context, attempt func() error) error {
 	}
 }
 
-// retryBriefly calls attempt until it succeeds, fails for good, or has failed maxAttempts times.
+// retryBriefly calls attempt with exponential backoff until it succeeds, fails permanently, or has failed maxAttempts
+// times.
 func retryBriefly(ctx context.Context, attempt func() error) error {
 	backoff := firstBackoff
 	for attempts := 1; ; attempts++ {
@@ -70,7 +72,7 @@ func isTransient(err error) bool {
 		case http.StatusBadRequest:
 			return response.Code == "RequestTimeout" || response.Code == "BadDigest" || response.Code == "ExpiredToken"
 		}
-		// The completion of an upload can fail after its status 200.
+		// CompleteMultipartUpload can return an error in the body of a 200 response.
 		return response.StatusCode >= http.StatusInternalServerError || response.StatusCode < http.StatusMultipleChoices
 	}
 
@@ -98,8 +100,8 @@ type deniedError struct{ error }
 
 func (deniedError) Unwrap() error { return fs.ErrPermission }
 
-// explain rewords an error of the library. It keeps a server's code and drops its text, since servers and proxies
-// quote the request's credentials there.
+// explain rewords a minio error for users. It keeps the server's error code but drops the message, in which servers and
+// proxies may echo the request's credentials.
 func explain(err error) error {
 	if refusal, ok := errors.AsType[credentials.ErrorResponse](err); ok {
 		return fmt.Errorf("STS answers %s: check AWS_ROLE_ARN and the role's trust policy", excerpt.Of(refusal.STSError.Code))
@@ -112,7 +114,7 @@ func explain(err error) error {
 	switch {
 	case errors.Is(err, ErrLocked), errors.Is(err, ErrLockLost), errors.Is(err, context.Canceled):
 		return err
-	case !isResponse: // unwrapped, so that a missing token file or a broken connection does not pass for a damaged repository
+	case !isResponse: // drop the error chain, so that a missing token file or broken connection is not mistaken for corruption
 		return errors.New(err.Error())
 	case response.Code == minio.NoSuchKey:
 		return fs.ErrNotExist

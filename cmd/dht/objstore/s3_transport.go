@@ -14,10 +14,11 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// stallTimeout ends a request that makes no progress. One that is merely slow may take any time.
+// stallTimeout aborts a request that transfers no bytes for this long. There is no limit on a request's total time.
 const stallTimeout = 30 * time.Second
 
-// newTransport returns a transport for HTTP/1, where a stalled request is a stalled connection.
+// newTransport returns an HTTP/1 transport. Without multiplexing, a connection deadline is enough to detect a stalled
+// request.
 func newTransport(cfg s3Config) (*http.Transport, error) {
 	roots, err := loadRoots(cfg.caBundle, x509.SystemCertPool)
 	if err != nil {
@@ -40,7 +41,8 @@ func newTransport(cfg s3Config) (*http.Transport, error) {
 	}, nil
 }
 
-// loadRoots returns the CAs in a file, or else the system's. Our container image has none, so it gets Mozilla's.
+// loadRoots returns the CAs in file, or else the system's. If the system has no CAs, as in our container image, it
+// returns the bundled Mozilla roots.
 func loadRoots(file string, systemPool func() (*x509.CertPool, error)) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if file != "" {

@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// An object's size is not known in advance, and S3 allows only maxParts. Cloudflare R2 also wants them of one size. So
-// parts grow only after 78 GiB, which is far more than a piece of a backup has. The buffers take 64 MiB until then, and
-// 640 MiB up to the limit of 859 GiB.
+// Part sizes for multipart uploads. An object's size is not known in advance and S3 allows only maxParts, so parts must
+// grow for huge objects. Cloudflare R2 requires equal parts, so they grow only after 78 GiB, far more than one piece of
+// a backup. The buffers use 64 MiB until then, and 640 MiB up to the maximum object size of 859 GiB.
 const (
 	firstPartSize = 16 << 20
 	equalParts    = 5000
@@ -30,14 +30,14 @@ const (
 )
 
 const (
-	// uploadPrefix has a note for each multipart upload in progress. S3's own list of uploads cannot tell ours from
-	// those of other programs, or of a repository in a subfolder.
+	// uploadPrefix is the folder for notes: small objects that each record one of our multipart uploads in progress.
+	// S3's own list of uploads would include those of other programs, and of repositories in subfolders.
 	uploadPrefix = ".uploads/"
-	// uploadMetadata names the note of the upload that has made an object.
+	// uploadMetadata is the object metadata key that identifies the upload that created the object, by its note's name.
 	uploadMetadata = "Dht-Upload"
 )
 
-// upload is the content of a note.
+// upload identifies a multipart upload. It is stored as JSON below uploadPrefix.
 type upload struct {
 	Name string `json:"name"`
 	ID   string `json:"id"`
@@ -69,8 +69,8 @@ func (w *bucketWriter) Put(ctx context.Context, name string, content io.Reader) 
 	return w.describe("write", name, err)
 }
 
-// digests returns the MD5, which every store checks, and the SHA-256 for the signature. Without the latter the library
-// would sign in chunks, which not every store understands.
+// digests returns the MD5, which every store checks, and the SHA-256 for the request signature. Without the SHA-256,
+// minio would use chunked signing, which some stores do not support.
 func digests(data []byte) (md5Base64, sha256Hex string) {
 	short := md5.Sum(data)
 	long := sha256.Sum256(data)
@@ -96,7 +96,7 @@ func (w *bucketWriter) putMultipart(ctx context.Context, name string, first *byt
 		return w.describe("write", name, err)
 	}
 
-	defer func() { // if this fails, the note stays for the next writer
+	defer func() { // if the cleanup fails, the next writer finds the note and retries
 		cleanup, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 		defer cancel()
 		if err == nil || w.abort(cleanup, u) == nil {
@@ -104,7 +104,7 @@ func (w *bucketWriter) putMultipart(ctx context.Context, name string, first *byt
 		}
 	}()
 
-	text, _ := json.Marshal(u) // strings cannot fail
+	text, _ := json.Marshal(u) // cannot fail for a struct of strings
 	if err := w.whileLocked(ctx, func() error { return w.putWhole(ctx, note, text) }); err != nil {
 		return w.describe("write", name, err)
 	}
@@ -151,8 +151,8 @@ func (w *bucketWriter) putParts(ctx context.Context, u upload, next *bytes.Buffe
 	return nil, errors.New("the backup is too large for one object in S3: use a repository for each prefix, or a directory")
 }
 
-// readPart reads the part with an index into one of the buffers. With io.ReadFull, content that fails with
-// io.ErrUnexpectedEOF would look complete.
+// readPart reads the next part into a buffer whose size depends on index. It avoids io.ReadFull, with which an
+// io.ErrUnexpectedEOF from content would look like a short final part.
 func (b *bucket) readPart(content io.Reader, index int) (*bytes.Buffer, error) {
 	size := b.partSize
 	if index >= equalParts {
@@ -180,7 +180,7 @@ func (b *bucket) complete(ctx context.Context, u upload, note string, parts []mi
 	if minio.ToErrorResponse(err).Code != minio.NoSuchUpload {
 		return err
 	}
-	// An earlier attempt may have succeeded, and lost its response.
+	// An earlier attempt may have completed the upload even though its response was lost.
 	info, statErr := b.client.StatObject(ctx, b.name, b.prefix+u.Name, minio.StatObjectOptions{})
 	if info.UserMetadata[uploadMetadata] == note {
 		return nil
@@ -193,7 +193,8 @@ func (b *bucket) abort(ctx context.Context, u upload) error {
 	return ignoreCode(err, minio.NoSuchUpload)
 }
 
-// abortAbandonedUploads frees the parts that earlier writers have left. No listing shows them, but they are billed.
+// abortAbandonedUploads aborts the multipart uploads that earlier writers left behind. Their parts do not appear in
+// object listings, but are still billed.
 func (w *bucketWriter) abortAbandonedUploads(ctx context.Context) error {
 	notes, err := w.list(ctx, uploadPrefix)
 	if err != nil {
@@ -218,7 +219,7 @@ func (w *bucketWriter) abortNoted(ctx context.Context, note string) error {
 
 	var u upload
 	if json.Unmarshal(text, &u) != nil || checkName(u.Name) != nil || u.ID == "" {
-		return nil // it is not ours
+		return nil // not one of our notes
 	}
 
 	if err := w.checkLock(ctx); err != nil {

@@ -28,29 +28,29 @@ const (
 const (
 	chainPrefix    = "chain-"
 	piecesFolder   = "pieces/"
-	maxChainNumber = 999_999_999 // as in namePattern
+	maxChainNumber = 999_999_999 // the largest number that namePattern matches
 	timeInID       = "20060102T150405.000Z"
-	// TimeFormat shows the time of a point in full, so that Find gives that point for it.
+	// TimeFormat prints a point's time at full precision, so that passing the printed time to Find selects that point.
 	TimeFormat = "2006-01-02T15:04:05.000Z07:00"
 )
 
-// namePattern matches an ID with its chain, index and time, and then the extension.
+// namePattern matches an object name, and captures the point's ID, chain, index and time, and the extension.
 var namePattern = regexp.MustCompile(`^(chain-(\d{6}|[1-9]\d{6,8})/(?:pieces/)?(\d{4}|[1-9]\d{4,8})-([\dT.]{19}Z)-[0-9a-f]{8})` +
 	`(\.zst|\.json|\.pending|\.expired|\.verified|\.given-up|\.rolled-back|\.replaced)$`)
 
-// Point is a restore point. Within this package it may also be a piece.
+// Point is a restore point. Inside this package it also represents a piece, one part of a large full backup.
 type Point struct {
 	ID   string
-	Time time.Time // of its cut, by the writer's clock
+	Time time.Time // when the data was captured, by the writer's clock
 	Full bool
-	Size int64 // of its own objects, and its pieces
-	Err  error // why it cannot be restored, if that is known
-	Loss Loss  // since the point before it, or ""
+	Size int64 // bytes in the point's objects, including its pieces
+	Err  error // why the point cannot be restored; nil if no problem is known
+	Loss Loss  // data loss since the previous point, or ""
 
 	chain, index int
-	sizes        map[string]int64 // of the objects that exist, by extension
+	sizes        map[string]int64 // size of each existing object, by extension
 	isPiece      bool
-	pieces       chain // of a full point; nil if it was made in one step
+	pieces       chain // a full point's pieces; nil if it was written in one step
 }
 
 func newPoint(chain, index int, at time.Time) Point {
@@ -66,13 +66,13 @@ func newPiece(chain, index int, at time.Time) Point {
 
 func chainName(number int) string { return fmt.Sprintf("%s%06d", chainPrefix, number) }
 
-// parseName returns the point that an object belongs to, unless the object is not ours.
+// parseName returns the point that an object belongs to. ok is false if the name is not in our format.
 func parseName(name string) (p Point, ext string, ok bool) {
 	parts := namePattern.FindStringSubmatch(name)
 	if parts == nil {
 		return Point{}, "", false
 	}
-	chain, _ := strconv.Atoi(parts[2]) // the pattern has checked both
+	chain, _ := strconv.Atoi(parts[2]) // namePattern has validated both numbers
 	index, _ := strconv.Atoi(parts[3])
 	at, err := time.Parse(timeInID, parts[4])
 	isPiece := strings.Contains(name, piecesFolder)
@@ -92,20 +92,20 @@ func (p Point) has(ext string) bool {
 	return ok
 }
 
-// isUnfinished reports whether a point's objects are garbage. An older release that deletes a point leaves the markers
-// that it does not know.
+// isUnfinished reports whether a point's objects are garbage, because the point was never committed or only its markers
+// remain. An older release that deletes a point leaves behind the markers that it does not recognize.
 func (p Point) isUnfinished() bool {
 	isStrayMarker := len(p.names(p.markedLoss().ext(), verifiedExt)) == len(p.sizes)
 	return isStrayMarker || (p.has(pendingExt) && !p.has(manifestExt))
 }
 
-// isBeingDeleted reports whether the deletion of a point's chain has begun. The marker alone does not tell, because it
-// stays in a copy of the repository that takes no deletes.
+// isBeingDeleted reports whether deletion of the point's chain has begun. The expired marker alone is not enough,
+// because a mirror that does not replicate deletes keeps the marker next to an intact chain.
 func (p Point) isBeingDeleted() bool {
 	return p.has(expiredExt) && !(p.has(manifestExt) && p.has(dataExt))
 }
 
-// withPieces returns the points, each after its pieces.
+// withPieces returns the points with their pieces, listing each point's pieces before the point.
 func withPieces(points []Point) (all []Point) {
 	for _, p := range points {
 		all = append(append(all, p.pieces...), p)
@@ -113,7 +113,7 @@ func withPieces(points []Point) (all []Point) {
 	return all
 }
 
-// names returns the names of those objects that exist.
+// names returns the names of the point's existing objects with the given extensions.
 func (p Point) names(exts ...string) (names []string) {
 	for _, ext := range exts {
 		if p.has(ext) {
@@ -123,14 +123,14 @@ func (p Point) names(exts ...string) (names []string) {
 	return names
 }
 
-// chain is the points with one chain number, or its pieces, by index.
+// chain is a full point followed by its increments, ordered by index. The type also holds the pieces of a full point.
 type chain []Point
 
 func (c chain) last() Point { return c[len(c)-1] }
 
 func (c chain) number() int { return c[0].chain }
 
-// size leaves out the pieces of a full point.
+// size returns the total bytes of the chain's objects, excluding the pieces of its full point.
 func (c chain) size() (size int64) {
 	for _, p := range c {
 		size += p.Size - p.pieces.size()
@@ -138,9 +138,9 @@ func (c chain) size() (size int64) {
 	return size
 }
 
-// findMissing sets Err for the points that lack an object, or have no whole point to build on.
+// findMissing sets Err on each point that lacks an object, or that depends on a missing or incomplete point.
 func (c chain) findMissing() {
-	nextIndex := 0 // each index below it has a whole point
+	nextIndex := 0 // every lower index has a complete point
 	var cause error
 	for i, p := range c {
 		switch {
@@ -160,21 +160,24 @@ func (c chain) findMissing() {
 	}
 }
 
-// catalog is what the names and sizes of a repository's objects tell.
+// catalog describes a repository, using only the names and sizes from a listing.
 type catalog struct {
 	chains    []chain  // oldest first
-	lastChain int      // the highest number in use, garbage included
-	trash     []*trash // of each chain
+	lastChain int      // the highest chain number in use, including garbage
+	trash     []*trash // objects to delete, one entry per chain
 
-	// The pieces of lastChain, if it has no point yet. Their trash is apart, because Fill may be writing one of them.
+	// pieces holds the pieces of lastChain if that chain has no point yet. Their garbage is tracked separately in
+	// pieceTrash, because Fill may still be writing an unfinished piece.
 	pieces     chain
 	pieceTrash *trash
 }
 
-// trash is what the writer deletes: first the garbage, and then the markers that tell it from damage.
+// trash lists objects to delete. The markers must be deleted last, because garbage without its marker looks like a
+// corrupt point.
 type trash struct{ garbage, markers []string }
 
-// sift returns the points that count, and takes the objects of the others. If isDead, none counts.
+// sift returns the live points, and adds the objects of unfinished points to t. If isDead is set, all points are
+// garbage.
 func (t *trash) sift(points []Point, isDead bool) (kept chain) {
 	for _, p := range points {
 		p.Loss = p.markedLoss()
@@ -226,9 +229,10 @@ func pointsOf(objects []objstore.Object) (points []Point) {
 	return points
 }
 
-// addChain takes all points and pieces with one chain number.
+// addChain adds one chain to the catalog, given all its points and pieces.
 func (c *catalog) addChain(all []Point) {
-	slices.SortStableFunc(all, func(a, b Point) int { return cmp.Compare(a.index, b.index) }) // numbers may outgrow their padding
+	// Sort numerically, because an index may outgrow its zero padding.
+	slices.SortStableFunc(all, func(a, b Point) int { return cmp.Compare(a.index, b.index) })
 	var points, pieces chain
 	for _, p := range all {
 		if p.isPiece {

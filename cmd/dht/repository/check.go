@@ -8,9 +8,9 @@ import (
 	"pipelinedht/cmd/dht/objstore"
 )
 
-// Check reads and verifies every object. It returns the points, with Err set for those that cannot be restored, and an
-// error for each object that is missing or damaged. err means that the check itself has failed. progress, which may be
-// nil, counts bytes. A writer may be running.
+// Check reads and verifies every object. It returns the points, with Err set on those that cannot be restored, and one
+// error for each missing or corrupt object. err is set if the check itself failed. progress, which may be nil, receives
+// byte counts. Check can run concurrently with a writer.
 func Check(ctx context.Context, store objstore.Store, progress func(done, total int64)) (points []Point, damage []error, err error) {
 	points, err = List(ctx, store)
 	if err != nil {
@@ -19,7 +19,7 @@ func Check(ctx context.Context, store objstore.Store, progress func(done, total 
 	return check(ctx, store, points, progress)
 }
 
-// CheckPoint is Check for one point, and those that it builds on.
+// CheckPoint is like Check, but verifies only p and the points that it depends on.
 func CheckPoint(ctx context.Context, store objstore.Store, p Point, progress func(done, total int64)) (points []Point, damage []error, err error) {
 	points, err = listUpTo(ctx, store, p)
 	if err != nil {
@@ -37,7 +37,7 @@ func check(ctx context.Context, store objstore.Store, points []Point, progress f
 	if err != nil {
 		return nil, nil, err
 	}
-	points = slices.DeleteFunc(points, func(p Point) bool { // what has expired meanwhile is not damaged
+	points = slices.DeleteFunc(points, func(p Point) bool { // do not report chains that expired during the check
 		return !slices.ContainsFunc(now.chains, func(c chain) bool { return c.number() == p.chain })
 	})
 
@@ -49,17 +49,17 @@ func check(ctx context.Context, store objstore.Store, points []Point, progress f
 	return points, damage, nil
 }
 
-// verify reads whole chains. It sets the Err of each point to the damage of its own objects, or else to that of its parent.
-// It skips the first points, which are known to be whole.
+// verify reads the given points, which must form complete chains, and sets Err on each point that is corrupt or has a
+// corrupt ancestor. It skips points[:known], which were verified earlier.
 func verify(ctx context.Context, store objstore.Store, points []Point, known int, progress func(done, total int64)) error {
 	stored := withPieces(points[known:])
-	lastKnown := points[max(known-1, 0):known] // the next point is compared with its manifest
+	lastKnown := points[max(known-1, 0):known] // its manifest is needed to validate the next point
 	all, err := readManifests(ctx, store, slices.Concat(lastKnown, stored))
 	if err != nil {
 		return err
 	}
 
-	damage := make(map[string]error) // by ID
+	damage := make(map[string]error) // keyed by point ID
 	var readable []*manifest
 	for _, p := range stored {
 		m, err := all.get(p.ID)

@@ -13,14 +13,14 @@ type Cluster interface {
 	OpenCut(context.Context, client.CutOptions) (*client.Cut, error)
 }
 
-// cutData is the methods of a client.Cut.
+// cutData has the methods of client.Cut, a transactionally consistent view of all partitions.
 type cutData interface {
 	Backup(context.Context, io.Writer, client.BackupOptions) (keys int, err error)
 	Increment(context.Context, io.Writer, client.BackupOptions) (keys int, err error)
 	Close()
 }
 
-// openFunc opens a cut. Its data is apart from its description, so that a model can stand in for the cluster.
+// openFunc opens a cut. It returns the cut's metadata and data separately, so that tests can fake the data.
 type openFunc func(context.Context, client.CutOptions) (*client.Cut, cutData, error)
 
 func cutsOf(cluster Cluster) openFunc {
@@ -30,7 +30,8 @@ func cutsOf(cluster Cluster) openFunc {
 	}
 }
 
-// isDeadEnd reports whether no increment can build on a cut, because a node is too old, or Raft has no quorum.
+// isDeadEnd reports whether a cut cannot be the base of an increment. That happens if a node runs too old a release, or
+// Raft has no quorum.
 func isDeadEnd(cut *client.Cut) bool {
 	position, ok := txn.ParseCutPosition(cut.Position)
 	return cut.Position == "" || (ok && position.Mark == 0)

@@ -11,10 +11,11 @@ import (
 // writeFunc writes the data of a point or piece.
 type writeFunc func(ctx context.Context, out io.Writer) error
 
-// commit stores the objects of a point in the order that the package comment explains. It fills in the sizes.
+// commit stores a point's pending marker, data and manifest in that order, and then deletes the marker. It sets the
+// sizes in p and m.
 //
-// After an error it leaves them to the next attempt. The last put may still land, and without the pending marker it would
-// look like a damaged point.
+// After an error it leaves the cleanup to the next attempt. The failed put may still take effect, and without the
+// pending marker its object would look like a corrupt point.
 func (w *Writer) commit(ctx context.Context, p *Point, m *manifest, write writeFunc) error {
 	if err := w.putMarker(ctx, m.ID+pendingExt); err != nil {
 		return err
@@ -47,7 +48,7 @@ func (w *Writer) putMarker(ctx context.Context, name string) error {
 	return w.lock.Put(ctx, name, bytes.NewReader(nil))
 }
 
-// putStream stores what write writes. It returns the error of the side that has failed first.
+// putStream streams the output of write into an object. It returns the first error from either write or the store.
 func (w *Writer) putStream(ctx context.Context, name string, write writeFunc) error {
 	in, out := io.Pipe()
 	group, ctx := errgroup.WithContext(ctx)

@@ -9,17 +9,19 @@ import (
 	"time"
 )
 
-// longestPause is how much the longest gap between two points counts towards the age of those before it. A clock that
-// has jumped by a year looks just like backups that had stopped, and neither should wipe out the history.
+// longestPause caps how much the single longest gap between two points adds to the age of earlier points. Without the
+// cap, a clock jump or a long break in backups would expire the whole history at once.
 const longestPause = time.Hour
 
-// ErrUnverified means that Expire has deleted nothing, because a chain is still being read back. A later call goes on.
+// ErrUnverified means that Expire deleted nothing, because a retained chain is still being verified. Call Expire again
+// later.
 var ErrUnverified = errors.New("no chain that stays has been read back yet")
 
-// Expire deletes the chains whose points are all more than keep older than the latest one, and returns the number of
-// their points. It leaves the chains of other clusters, and deletes nothing unless a whole chain stays.
+// Expire deletes each chain whose points are all more than keep older than the latest point, and returns the number of
+// points deleted. It keeps the chains of other clusters, and deletes nothing unless an intact chain remains.
 //
-// To know that, it may have to read a chain back. If the timeout, which may be nil, comes first, it returns ErrUnverified.
+// Expire may have to verify that chain by reading it back. If timeout fires first, it returns ErrUnverified. A nil
+// timeout waits indefinitely.
 func (w *Writer) Expire(ctx context.Context, keep time.Duration, timeout <-chan time.Time) (points int, err error) {
 	c, err := readCatalog(ctx, w.store, chainPrefix)
 	if err != nil {
@@ -34,23 +36,24 @@ func (w *Writer) Expire(ctx context.Context, keep time.Duration, timeout <-chan 
 	if err := w.ensureWholeChainStays(ctx, kept, newest, timeout); err != nil {
 		return 0, err
 	}
-	expired, err = w.withoutPinned(ctx, expired) // again, because the read may have taken hours
+	expired, err = w.withoutPinned(ctx, expired) // check pins again, because verification may have taken hours
 	if err != nil {
 		return 0, err
 	}
 
 	points, err = w.deleteChains(ctx, expired)
-	if points > 0 { // a deletion that keeps failing must not cost a read each time
+	if points > 0 { // only after progress, so that a failing deletion does not trigger a reread each time
 		w.rereading = 0
 	}
 	if err != nil && w.verdictOn(newest).wholePoints > 0 {
-		// A legal hold may last for months. Without this marker, each run from cron would read the chain back again.
+		// Record the verification. A legal hold can block deletion for months, and each run from cron would otherwise
+		// read the whole chain again.
 		_ = w.putMarker(ctx, newest[0].ID+verifiedExt)
 	}
 	return points, err
 }
 
-// findExpired returns the chains to delete, and those within keep that have no known damage.
+// findExpired returns the chains to delete, and the retained chains that have no known corruption.
 func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Duration) (expired, kept []chain, err error) {
 	old := countOld(chains, keep)
 	if old == 0 {
@@ -81,14 +84,15 @@ func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Dura
 	return expired, kept, err
 }
 
-// ensureWholeChainStays returns nil if one of the kept chains has been read back.
+// ensureWholeChainStays returns nil if it is safe to delete old chains, which normally requires that a retained chain
+// has been verified by reading it back.
 func (w *Writer) ensureWholeChainStays(ctx context.Context, kept []chain, newest chain, timeout <-chan time.Time) error {
 	hasSpare := len(kept) > 1
 	if hasSpare && slices.ContainsFunc(kept, w.isVerified) {
 		return nil
 	}
 
-	// If everything will depend on one chain, a verdict that may be a week old is not enough.
+	// If only one chain will remain, verify it again, because the earlier result may be a week old.
 	if !hasSpare && w.rereading != newest.number() && w.verdictOn(newest).damage == nil {
 		w.forgetVerdict(newest)
 		w.rereading = newest.number()
@@ -106,7 +110,7 @@ func (w *Writer) ensureWholeChainStays(ctx context.Context, kept []chain, newest
 		return fmt.Errorf("%w; the older chains stay until there is a new one, as with --full", v.damage)
 	case v.wholePoints > 0:
 		return nil
-	case v.isDenied() && hasSpare: // this writer will never know more than the sizes, and must not fill the store
+	case v.isDenied() && hasSpare: // without read access, trust the sizes, or the store would fill up
 		return nil
 	}
 	return cmp.Or(v.err, ErrUnverified)
@@ -116,9 +120,10 @@ func (w *Writer) isVerified(c chain) bool {
 	return w.verdictOn(c).wholePoints > 0 || c[0].has(verifiedExt)
 }
 
-// deleteChains deletes what it can, and returns the number of points that are gone, and the first error.
+// deleteChains deletes the chains, continuing after errors. It returns the number of points deleted and the first
+// error.
 func (w *Writer) deleteChains(ctx context.Context, chains []chain) (points int, first error) {
-	w.growing = 0 // so that the next point finishes this, if it fails
+	w.growing = 0 // make the next point sweep all chains, in case this deletion fails
 	for _, old := range chains {
 		err := w.beginDeletion(ctx, old)
 		if err == nil {
@@ -134,10 +139,10 @@ func (w *Writer) deleteChains(ctx context.Context, chains []chain) (points int, 
 	return points, cmp.Or(first, err)
 }
 
-// beginDeletion turns a chain into garbage: see Point.isBeingDeleted.
+// beginDeletion marks a chain as expired and deletes its first manifest, which turns the whole chain into garbage.
 func (w *Writer) beginDeletion(ctx context.Context, c chain) error {
 	if w.reading != nil && w.reading.chain == c.number() {
-		w.stopReadBack() // it would report the deletion as damage
+		w.stopReadBack() // the verification would report the deleted objects as corruption
 	}
 	delete(w.verdicts, c.number())
 
@@ -147,8 +152,8 @@ func (w *Writer) beginDeletion(ctx context.Context, c chain) error {
 	return w.lock.Delete(ctx, c[0].ID+manifestExt)
 }
 
-// countOld returns how many chains at the start have no point within keep. The newest is never among them. Ages add up
-// from point to point, so that a step of the clock affects only one gap.
+// countOld returns the number of leading chains whose points are all older than keep. It never counts the newest chain.
+// A point's age is the sum of the gaps between later points, so a clock jump distorts only one gap.
 func countOld(chains []chain, keep time.Duration) int {
 	var later time.Time
 	var longestGap, otherGaps time.Duration
@@ -157,7 +162,7 @@ func countOld(chains []chain, keep time.Duration) int {
 			gap := max(later.Sub(p.Time), 0)
 			later = p.Time
 			if p.Loss != "" {
-				later = time.Time{} // the outage before a loss must not age the point that can undo it
+				later = time.Time{} // ignore the gap before a data loss, to retain the point that can undo it
 			}
 
 			otherGaps += min(gap, longestGap)

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/record/backupfile"
 )
 
-// ErrNeedsPieces means that no point was added, because a full backup is due that is too large for one step.
+// ErrNeedsPieces means that no point was added, because a full backup is due and is too large to write in one step.
 var ErrNeedsPieces = errors.New("the full backup has to be made in pieces")
 
 var (
@@ -19,10 +19,10 @@ var (
 	errDeadEnd    = errors.New("the cluster cannot make increments now")
 )
 
-// Fill adds pieces to the next chain until they have all partitions. The next Add then makes a full point of them. Fill
-// resumes where an earlier one has stopped, also in another process. AddIncrement and Expire may run meanwhile.
+// Fill writes a large full backup in pieces, until they cover all partitions. The next Add turns the pieces into a full
+// point. Fill resumes an interrupted Fill, even from another process. AddIncrement and Expire may run concurrently.
 //
-// If the cluster cannot be backed up in pieces, Fill returns nil too, and the next Add takes all in one step.
+// If the cluster cannot be backed up in pieces, Fill also returns nil, and the next Add writes the backup in one step.
 func (w *Writer) Fill(ctx context.Context, cluster Cluster, o AddOptions) error {
 	return w.fill(ctx, cutsOf(cluster), o)
 }
@@ -73,7 +73,7 @@ func (w *Writer) tryFill(ctx context.Context, open openFunc, o AddOptions) (piec
 	return pieces, nil
 }
 
-// verifyResumedPieces reads the pieces of an earlier run back, since they may have been lying there for days.
+// verifyResumedPieces verifies the pieces of an earlier run before they are reused, since they may be days old.
 func (w *Writer) verifyResumedPieces(ctx context.Context, next *plan) error {
 	if next.lastPiece == nil || next.nextChain == w.trustedPieces {
 		return nil
@@ -98,7 +98,7 @@ func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error 
 	case next.lastPiece != nil:
 		since = next.lastPiece.Position
 	case next.latest != nil && !next.Full:
-		since = next.latest.Position // only to learn fillState.WhyFull
+		since = next.latest.Position // only so that the cut reports WhyFull
 	}
 
 	cut, data, err := w.openCut(ctx, open, next, since)
@@ -112,7 +112,7 @@ func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error 
 
 	piece, m := next.pieceFor(cut)
 	err = w.commit(ctx, &piece, m, func(ctx context.Context, out io.Writer) error {
-		defer data.Close() // the upload may take much longer
+		defer data.Close() // release the cut now; the upload may take much longer
 		_, err := data.Increment(ctx, newPieceWriter(out, m, next.AddOptions), client.BackupOptions{TempDir: next.TempDir})
 		return err
 	})
@@ -125,8 +125,8 @@ func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error 
 	return nil
 }
 
-// planPieces decides whether the next chain goes on from the pieces that exist. If not, it gets a higher number, which
-// makes them garbage.
+// planPieces decides whether the next chain resumes from the existing pieces. If not, the chain gets a higher number,
+// which turns those pieces into garbage.
 func (w *Writer) planPieces(ctx context.Context, next *plan) error {
 	last, err := w.lastReadable(ctx, next.pieces)
 	if err != nil || last == nil || w.mustTakeOneStep {
@@ -135,7 +135,7 @@ func (w *Writer) planPieces(ctx context.Context, next *plan) error {
 
 	isWhole := next.pieces.checkSizes(last) == nil
 	isCurrent := last.ID != w.voidPiece && w.now().Sub(next.pieces.last().Time) < maxChainAge
-	isTrusted := last.Fill.IsForced || !next.Full // the user may know of harm that the nodes cannot see
+	isTrusted := last.Fill.IsForced || !next.Full // with --full, the user may know of a problem that affects older pieces
 	if isWhole && isCurrent && isTrusted && string(last.Prefix) == next.Prefix {
 		next.lastPiece = last
 		next.nextChain = next.pieces.last().chain
@@ -145,7 +145,7 @@ func (w *Writer) planPieces(ctx context.Context, next *plan) error {
 
 func (p *plan) hasAllPieces() bool { return p.lastPiece != nil && p.lastPiece.completesPieces() }
 
-// pieceFor is pointFor for the next piece.
+// pieceFor returns the next piece for a cut, and its manifest. commit fills in the sizes.
 func (p *plan) pieceFor(cut *client.Cut) (Point, *manifest) {
 	m := p.manifestFor(cut)
 	m.Format = piecesFormat

@@ -8,13 +8,15 @@ import (
 	"pipelinedht/partition/excerpt"
 )
 
-// A drill on copied data directories has the cluster ID of production, and another label. But production may change its
-// label too. What tells them apart is that the copy lacks the history up to the latest point.
+// A recovery drill on copied data directories has production's cluster ID but a different label, and must not add
+// points to production's repository. A new label alone does not prove a drill, because production may be relabelled. So
+// a backup is rejected only if its cluster also lacks history up to the latest point.
 //
-// A copy that is newer than that point passes with a warning, since it equals production after a full stop and a start
-// with a new label. It must not lock production out, so a known label is always accepted.
+// A copy taken after that point is accepted with a warning, because it is indistinguishable from production restarted
+// with a new label. Labels seen before are always accepted, so that such a copy cannot lock production out.
 
-// checkLabel keeps a drill from becoming the latest point.
+// checkLabel rejects a cut that appears to come from a drill: it has a new label, and does not continue the latest
+// point.
 func (p *plan) checkLabel(cut *client.Cut) error {
 	former := p.labelBefore(cut.Label)
 	if p.Full || former == "" || lossBetween(p.latest, cut) == "" {
@@ -25,7 +27,8 @@ func (p *plan) checkLabel(cut *client.Cut) error {
 		ErrMismatch, excerpt.Of(cut.Label), excerpt.Of(former))
 }
 
-// labelBefore returns the newest label of the earlier points, if none of them has this one. Otherwise it returns "".
+// labelBefore returns the most recently added label of the earlier points if label is new to the repository, and
+// otherwise "".
 func (p *plan) labelBefore(label string) string {
 	if p.latest == nil || label == "" {
 		return ""

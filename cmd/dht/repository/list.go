@@ -12,7 +12,7 @@ import (
 	"pipelinedht/cmd/dht/objstore"
 )
 
-// List returns the points, oldest first. It reads no data, so it finds missing objects but not damaged ones.
+// List returns the points, oldest first. It reads no backup data, so it detects missing objects but not corruption.
 func List(ctx context.Context, store objstore.Store) ([]Point, error) {
 	c, err := readCatalog(ctx, store, chainPrefix)
 	if err == nil && slices.ContainsFunc(c.chains, func(c chain) bool { return c.last().Err != nil }) {
@@ -37,8 +37,9 @@ func List(ctx context.Context, store objstore.Store) ([]Point, error) {
 	return slices.Concat(c.chains...), nil
 }
 
-// findMissingLastPiece sets Err for all points if the piece that they build on is gone. That leaves no gap in the names,
-// so only the first manifest tells. If it cannot be read, the names have to do: a user may be allowed only to list.
+// findMissingLastPiece sets Err on all points if the full backup's last piece is missing. That leaves no gap in the
+// piece numbers, so only the full point's manifest reveals it. If the manifest cannot be read, the check is skipped,
+// because the user may only have permission to list.
 func (c chain) findMissingLastPiece(ctx context.Context, store objstore.Store) {
 	m, err := readManifest(ctx, store, c[0])
 	if err != nil || !m.followsPieces() {
@@ -53,7 +54,7 @@ func (c chain) findMissingLastPiece(ctx context.Context, store objstore.Store) {
 	}
 }
 
-// listUpTo returns the points from the start of its chain up to p.
+// listUpTo returns the points of p's chain, up to and including p.
 func listUpTo(ctx context.Context, store objstore.Store, p Point) ([]Point, error) {
 	c, err := readCatalog(ctx, store, chainName(p.chain)+"/")
 	if err != nil {
@@ -62,8 +63,8 @@ func listUpTo(ctx context.Context, store objstore.Store, p Point) ([]Point, erro
 	return slices.DeleteFunc(slices.Concat(c.chains...), func(other Point) bool { return other.index > p.index }), nil
 }
 
-// Find returns the last point at or before a time, or for the zero time the last of all. It does not pass over a damaged
-// point: only the user can tell whether an older one will do.
+// Find returns the last point at or before a time, or the newest point if at is zero. It does not skip a corrupt point,
+// because only the user can decide whether an older point is acceptable.
 func Find(points []Point, at time.Time) (Point, error) {
 	if len(points) == 0 {
 		return Point{}, errors.New("the repository has no restore point")
@@ -72,7 +73,8 @@ func Find(points []Point, at time.Time) (Point, error) {
 		return points[len(points)-1], nil
 	}
 
-	byTime := slices.SortedStableFunc(slices.Values(points), func(a, b Point) int { return a.Time.Compare(b.Time) }) // clocks step back
+	// Sort by time, because the clock may have stepped back between points.
+	byTime := slices.SortedStableFunc(slices.Values(points), func(a, b Point) int { return a.Time.Compare(b.Time) })
 	for _, p := range slices.Backward(byTime) {
 		if !p.Time.After(at) {
 			return p, nil

@@ -7,25 +7,25 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// A point is a true copy of its cluster, also of one that has just lost data. Backups must go on then, but the latest
-// point is no longer the one to restore. So the first point after a loss has a marker. That is an empty object, which a
-// listing shows, and which older releases ignore.
+// Backups continue after a cluster has lost data, so later points lack that data too, and the user should restore an
+// earlier point. To show this, the first point after a loss gets a marker. The marker is an empty object, so it is
+// visible in a listing, and older releases ignore it.
 
-// Loss says why a point may lack data that the point before it has, though no client has deleted it.
+// Loss is the reason why a point may lack data from the previous point that no client deleted.
 type Loss string
 
-// These are the extensions of the markers, and appear in the output of commands.
+// The kinds of Loss. The values are the markers' file extensions, and also appear in command output.
 const (
 	GivenUp    Loss = "given-up"    // partitions have restarted empty, or from a stale replica
 	RolledBack Loss = "rolled-back" // nodes have started from old copies of their disks
-	Replaced   Loss = "replaced"    // the point is of another cluster, as after a recovery
+	Replaced   Loss = "replaced"    // the cluster ID has changed, as after a recovery
 )
 
 var losses = []Loss{GivenUp, RolledBack, Replaced}
 
 func (l Loss) ext() string { return "." + string(l) }
 
-// Clause says what has happened.
+// Clause describes the loss, for use in a message.
 func (l Loss) Clause() string {
 	switch l {
 	case GivenUp:
@@ -68,8 +68,8 @@ func lossBetween(previous *manifest, cut *client.Cut) Loss {
 	return ""
 }
 
-// BeforeLoss returns the last whole point before the loss that points[i] records. ok is false if it records none, or no
-// such point is left.
+// BeforeLoss returns the last restorable point before points[i], if points[i] is marked with a Loss. ok is false if it
+// is not marked, or no such point remains.
 func BeforeLoss(points []Point, i int) (before Point, ok bool) {
 	if points[i].Loss == "" {
 		return Point{}, false

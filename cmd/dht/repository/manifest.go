@@ -14,12 +14,14 @@ import (
 )
 
 const (
-	// A manifest has the lowest format that will do. Releases that know only firstFormat refuse the other. They would
-	// overlook pieces, and the points after maxFirstFormatIndex.
+	// Manifest format versions. A manifest uses piecesFormat only if its chain has pieces, or its index has reached
+	// maxFirstFormatIndex. Older releases would overlook pieces and higher indexes, so they must reject these
+	// manifests.
 	firstFormat         = 1
 	piecesFormat        = 2
 	maxFirstFormatIndex = 9999
-	// maxManifestBytes is far above the position of a cluster with the most partitions.
+	// maxManifestBytes limits a manifest's size. It leaves ample space for Position, even with the maximum number of
+	// partitions.
 	maxManifestBytes = 8 << 20
 )
 
@@ -32,36 +34,36 @@ type manifest struct {
 	Prefix     []byte `json:"prefix64,omitempty"`
 	Partitions int    `json:"partitions"`
 	Data       digest `json:"data"`
-	// EarlierSize is the size of all earlier objects of the chain. With it, a listing shows that one has been truncated.
+	// EarlierSize is the total size of the chain's earlier points, so that a listing can detect a truncated object.
 	EarlierSize int64 `json:"earlier_size"`
-	// Position is where the next increment starts. Only the nodes understand it.
+	// Position is the token from which the nodes compute the next increment.
 	Position string `json:"position,omitempty"`
-	// PiecesSize is like EarlierSize, which leaves them out, for the pieces of a point's chain.
+	// PiecesSize is the total size of the chain's pieces, which EarlierSize excludes. It also detects truncation.
 	PiecesSize int64 `json:"pieces_size,omitempty"`
-	// Labels has the cluster labels of this point and all earlier ones (label.go).
+	// Labels lists the cluster labels of this and all earlier points, to detect backups from a drill (label.go).
 	Labels []string `json:"labels,omitempty"`
-	// Fill is set in a piece.
+	// Fill is the progress of the full backup if this manifest describes a piece, and otherwise nil.
 	Fill *fillState `json:"fill,omitempty"`
 }
 
-// fillState says how far a full backup has come with a piece.
+// fillState records a full backup's progress, up to and including one piece.
 type fillState struct {
 	Has      partitionSet `json:"partitions64"`
-	Keys     int          `json:"keys"`               // that each of these partitions had when it was first read
-	IsForced bool         `json:"forced,omitempty"`   // it began with AddOptions.Full
-	WhyFull  string       `json:"why_full,omitempty"` // why its first cut could not build on the latest point
+	Keys     int          `json:"keys"`               // total keys in these partitions when each was first read
+	IsForced bool         `json:"forced,omitempty"`   // the backup was started with AddOptions.Full
+	WhyFull  string       `json:"why_full,omitempty"` // why an increment on the latest point was impossible
 }
 
 func (m *manifest) isPiece() bool { return m.Fill != nil }
 
 func (m *manifest) completesPieces() bool { return m.isPiece() && m.Fill.Has.len() == m.Partitions }
 
-// followsPieces reports whether m is of a full point that was made in pieces.
+// followsPieces reports whether m describes a full point that was written in pieces.
 func (m *manifest) followsPieces() bool {
 	return !m.isPiece() && strings.Contains(m.Parent, piecesFolder)
 }
 
-// isWholeFile reports whether the data is a backup by itself.
+// isWholeFile reports whether the point's data object is a self-contained full backup.
 func (m *manifest) isWholeFile() bool { return m.Parent == "" && !m.isPiece() }
 
 func (m *manifest) encode() ([]byte, error) {
@@ -97,7 +99,8 @@ func readManifest(ctx context.Context, store objstore.Store, p Point) (*manifest
 	return m, nil
 }
 
-// describes reports whether m fits its name. So following parents never leaves the chain, and always ends.
+// describes reports whether m is consistent with the object name of p. The check guarantees that following Parent links
+// stays within the chain and terminates.
 func (m *manifest) describes(p Point) bool {
 	if m.ID != p.ID || m.isPiece() != p.isPiece {
 		return false
@@ -127,7 +130,8 @@ type manifestResult struct {
 	damage   error
 }
 
-// readManifests reads the manifests of points, without their positions. Damage is no error here.
+// readManifests reads the points' manifests, without their Position. Missing and corrupt manifests are recorded in the
+// result instead of failing the call.
 func readManifests(ctx context.Context, store objstore.Store, points []Point) (manifests, error) {
 	all := make(manifests)
 	group, ctx := errgroup.WithContext(ctx)
@@ -143,7 +147,7 @@ func readManifests(ctx context.Context, store objstore.Store, points []Point) (m
 				return nil
 			}
 			if err == nil {
-				m.Position = "" // most of its memory, and only a writer needs it
+				m.Position = "" // Position is large, and only a writer needs it
 				result.manifest = m
 			}
 			return err

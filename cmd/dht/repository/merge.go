@@ -11,19 +11,19 @@ import (
 	"pipelinedht/httpapi/record/backupfile"
 )
 
-// merger merges the runs of the increments into the records of the full backup, one partition at a time. Of each key the
-// newest line counts.
+// merger merges the increments' sorted runs with the records of the full backup, one partition at a time. For each key,
+// the newest record wins.
 type merger struct {
 	ctx       context.Context
 	runs      *runFile
 	emit      backupfile.LineFunc
-	isStarted []bool    // by partition
-	cursors   []*cursor // by age; all partitions use the same
+	isStarted []bool    // indexed by partition
+	cursors   []*cursor // newest run first; reused for each partition
 
 	partition int
-	isWhole   bool       // the full backup's records of this partition do not count
+	isWhole   bool       // the runs replace the full backup's records for this partition
 	open      cursorHeap // the cursors that have not ended
-	lastKey   []byte     // the highest key that has been decided
+	lastKey   []byte     // the last key processed
 	line      []byte
 }
 
@@ -31,7 +31,7 @@ func newMerger(ctx context.Context, runs *runFile, partitions int, emit backupfi
 	return &merger{ctx: ctx, runs: runs, emit: emit, isStarted: make([]bool, partitions), partition: noPartition}
 }
 
-// add takes the next record of the full backup.
+// add merges the next record of the full backup.
 func (m *merger) add(key, line []byte, snapshot *backupfile.Marker) error {
 	if *snapshot.Partition != m.partition {
 		if err := m.start(*snapshot.Partition); err != nil {
@@ -54,7 +54,8 @@ func (m *merger) add(key, line []byte, snapshot *backupfile.Marker) error {
 	return m.emit(line, snapshot)
 }
 
-// finish emits the rest, which includes the partitions that are empty in the full backup. It tells progress which one is next.
+// finish emits the remaining records, including partitions that add never saw. It calls progress before each such
+// partition.
 func (m *merger) finish(progress func(partition int)) error {
 	for p, isStarted := range m.isStarted {
 		if isStarted {
@@ -68,7 +69,7 @@ func (m *merger) finish(progress func(partition int)) error {
 	return m.drain()
 }
 
-// start ends the current partition, and opens the runs of another.
+// start finishes the current partition, and opens the runs of partition p.
 func (m *merger) start(p int) error {
 	if err := m.drain(); err != nil {
 		return err
@@ -105,7 +106,7 @@ func (m *merger) drain() error {
 	return m.ctx.Err()
 }
 
-// step takes the lowest key of the runs, and emits its line unless that is outdated or a delete.
+// step pops the lowest key of the runs, and emits its record unless it is superseded or a delete.
 func (m *merger) step() error {
 	c := heap.Pop(&m.open).(*cursor)
 	isNewest, err := m.decide(c.key)
@@ -125,7 +126,8 @@ func (m *merger) step() error {
 	return m.advance(c)
 }
 
-// decide reports whether key comes for the first time, and so with its newest line.
+// decide reports whether this is the first occurrence of key, which is its newest record. It fails if keys are out of
+// order.
 func (m *merger) decide(key []byte) (isNewest bool, err error) {
 	order := bytes.Compare(key, m.lastKey)
 	if order < 0 || len(key) == 0 {
@@ -135,7 +137,7 @@ func (m *merger) decide(key []byte) (isNewest bool, err error) {
 	return order > 0, nil
 }
 
-// advance moves a cursor on, and puts it into the heap unless it has ended.
+// advance moves a cursor to its next key, and pushes it onto the heap unless its run has ended.
 func (m *merger) advance(c *cursor) error {
 	err := c.next()
 	if err == io.EOF {
@@ -147,7 +149,7 @@ func (m *merger) advance(c *cursor) error {
 	return err
 }
 
-// cursorHeap is a heap.Interface with the lowest key on top, and of equal keys the newest.
+// cursorHeap is a min-heap of cursors, ordered by key and then newest first.
 type cursorHeap []*cursor
 
 func (h cursorHeap) Len() int      { return len(h) }

@@ -12,10 +12,10 @@ import (
 	"pipelinedht/httpapi/record/backupfile"
 )
 
-// maxRequests is how many small objects are read or deleted at once. In a bucket each takes a round trip.
+// maxRequests is the number of small objects that are read or deleted concurrently, to hide S3's latency.
 const maxRequests = 16
 
-// damageError is the error for an object that is missing or wrong, as opposed to one that cannot be read just now.
+// damageError reports a missing or corrupt object, as opposed to a temporary failure to read it.
 type damageError struct{ object, problem string }
 
 func (e damageError) Error() string { return e.object + " " + e.problem }
@@ -31,7 +31,8 @@ func isDamage(err error) bool {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// digest covers the stored bytes of an object. The text inside has its own SHA-256, so a cheap checksum will do.
+// digest is the size and checksum of an object's stored bytes. A CRC is enough, because the content has its own
+// SHA-256.
 type digest struct {
 	Size   int64  `json:"size"`
 	CRC32C uint32 `json:"crc32c"`
@@ -69,7 +70,7 @@ type dataReader struct {
 	onRead func(bytes int64)
 }
 
-// read calls parse, which must read to the end, with the data of a point.
+// read passes a point's data to parse, and verifies its checksum. parse must read to EOF.
 func (r dataReader) read(m *manifest, parse func(io.Reader) error) error {
 	name := m.ID + dataExt
 	object, err := openObject(r.ctx, r.store, name)
@@ -79,7 +80,7 @@ func (r dataReader) read(m *manifest, parse func(io.Reader) error) error {
 	defer object.Close()
 	in := &meteredReader{dataReader: r, object: object}
 	if m.followsPieces() {
-		_, _ = io.CopyN(io.Discard, in, int64(len(backupfile.PiecesNotice))) // the digest covers it, and in has the error
+		_, _ = io.CopyN(io.Discard, in, int64(len(backupfile.PiecesNotice))) // skip the notice; in still checksums it and records any error
 	}
 
 	err = parse(in)
@@ -109,7 +110,8 @@ func (r dataReader) scan(m *manifest, fn backupfile.LineFunc) (c *backupfile.Con
 	return c, nil
 }
 
-// meteredReader keeps the error of the store, which a parser would take for damage.
+// meteredReader checksums an object and reports progress. It records errors from the store, which a parser would
+// misreport as corruption.
 type meteredReader struct {
 	dataReader
 	object io.Reader

@@ -11,20 +11,22 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// This file decides where a piece ends, and whether a full backup needs pieces at all. Both go by what the backup
-// observes, since neither the size of a prefix nor the rate that the nodes allow is known in advance.
+// This file decides whether a full backup must be split into pieces, and where each piece ends. Both decisions use the
+// observed progress, because neither the data size nor the rate that the nodes allow is known in advance.
 
 const (
-	// maxPieceBytes is the size from which a piece begins no further partition.
+	// maxPieceBytes is the size at which a piece stops adding partitions.
 	maxPieceBytes = 1 << 30
-	// A backup in one step is judged by its rate once it has stored sampleBytes, and run for a share of a piece's time.
+	// A one-step backup's total size and duration are extrapolated once it has written sampleBytes, and has run for
+	// PieceTime/sampleTimeShare.
 	sampleBytes     = 256 << 10
 	sampleTimeShare = 8
-	// oneStepGrace is how much longer than a piece such a backup may take. A busy machine should not split small data.
+	// oneStepGrace is how long a one-step backup may exceed PieceTime, so that a busy machine does not split a small
+	// backup.
 	oneStepGrace = 10 * time.Second
 )
 
-// meteredWriter counts bytes for other goroutines.
+// meteredWriter counts the bytes written. Other goroutines may read the count.
 type meteredWriter struct {
 	out  io.Writer
 	size atomic.Int64
@@ -36,7 +38,8 @@ func (w *meteredWriter) Write(p []byte) (int, error) {
 	return w.out.Write(p)
 }
 
-// backUpIfSmall writes a full backup in one step, or returns ErrNeedsPieces as soon as that proves larger than a piece.
+// backUpIfSmall writes a full backup in one step. It aborts with ErrNeedsPieces if the backup is likely to exceed the
+// size or time limit of one piece.
 func backUpIfSmall(ctx context.Context, data cutData, out io.Writer, o AddOptions) (keys int, err error) {
 	limited, giveUp := context.WithTimeout(ctx, o.PieceTime+oneStepGrace)
 	defer giveUp()
@@ -63,7 +66,7 @@ func backUpIfSmall(ctx context.Context, data cutData, out io.Writer, o AddOption
 	return keys, err
 }
 
-// pieceWriter is the backupfile.Piece that fills in a manifest.
+// pieceWriter implements backupfile.Piece, and records the saved partitions in the piece's manifest.
 type pieceWriter struct {
 	meteredWriter
 	options  AddOptions
@@ -71,7 +74,7 @@ type pieceWriter struct {
 	earlier  partitionSet
 	start    time.Time
 
-	firstPartition sync.Once // sets the two limits
+	firstPartition sync.Once // sets deadline and maxSize
 	deadline       time.Time
 	maxSize        int64
 }
@@ -83,8 +86,8 @@ func newPieceWriter(out io.Writer, m *manifest, o AddOptions) *pieceWriter {
 // Lacks implements backupfile.Piece.
 func (w *pieceWriter) Lacks(partition int) bool { return !w.earlier.has(partition) }
 
-// HasRoom implements backupfile.Piece. A piece takes at least one partition, and spends at least as much on new ones as
-// it has spent on changes. So the backup ends, however fast clients write.
+// HasRoom implements backupfile.Piece. A piece adds at least one new partition. It allows at least as much time and
+// space for new partitions as it spent on changes to earlier ones, so the backup finishes however fast clients write.
 func (w *pieceWriter) HasRoom() bool {
 	isFirst := false
 	w.firstPartition.Do(func() {

@@ -13,17 +13,18 @@ import (
 	"pipelinedht/cmd/dht/objstore"
 )
 
-// A restore reads its chain several times, and changes the cluster in between. A pin keeps Expire from deleting the
-// chain meanwhile. It is a lease: an empty object whose name has the chain, the lease's end, and a random number.
+// A restore reads its chain several times, and modifies the cluster in between. A pin prevents Expire from deleting the
+// chain meanwhile. A pin is a lease, stored as an empty object whose name contains the chain, the expiry time and a
+// random number.
 
 const (
 	pinPrefix = "pin-"
-	// pinLifetime is far above pinInterval, to allow for an outage of the store, and for the writer's clock.
+	// pinLifetime is much longer than the renewal interval, to tolerate store outages and clock skew with the writer.
 	pinLifetime = time.Hour
 	pinInterval = 10 * time.Minute
-	// pinTimeout keeps a store that is full, and takes no pin, from holding up a restore.
+	// pinTimeout limits how long a store that rejects writes, for example because it is full, can delay a restore.
 	pinTimeout = 10 * time.Second
-	// unpinTimeout limits the removal of a pin, which otherwise runs out.
+	// unpinTimeout limits the time for removing a pin. A pin that is not removed expires.
 	unpinTimeout = 5 * time.Second
 )
 
@@ -50,7 +51,7 @@ func Pin(ctx context.Context, store objstore.Store, p Point) (unpin func(), err 
 	}, nil
 }
 
-// renewPin replaces a pin by later ones until ctx ends, and then removes it.
+// renewPin replaces the pin every pinInterval until ctx is done, and then removes it.
 func renewPin(ctx context.Context, marker objstore.Marker, chain int, name string) {
 	for {
 		select {
@@ -77,10 +78,10 @@ func putPin(ctx context.Context, marker objstore.Marker, chain int) (name string
 func removePin(marker objstore.Marker, name string) {
 	ctx, cancel := context.WithTimeout(context.Background(), unpinTimeout)
 	defer cancel()
-	_ = marker.Unmark(ctx, name) // a pin that stays runs out
+	_ = marker.Unmark(ctx, name) // on error, the pin expires
 }
 
-// withoutPinned returns the chains that no restore is reading. It deletes the pins that have run out.
+// withoutPinned returns the chains that no restore is reading. It also deletes expired pins.
 func (w *Writer) withoutPinned(ctx context.Context, chains []chain) ([]chain, error) {
 	objects, err := w.store.List(ctx, pinPrefix)
 	if err != nil {

@@ -13,41 +13,42 @@ import (
 )
 
 const (
-	// maxIncrements bounds the time and the memory of a restore. A chain takes more only until the next one is ready.
+	// maxIncrements limits a chain's length, and so a restore's time and memory. A chain exceeds it only while the next
+	// full backup is unfinished.
 	maxIncrements = 1000
-	// maxChainAge bounds how long new points depend on an object that may have rotted unnoticed. It also lets the chains
-	// of infrequent backups expire.
+	// maxChainAge limits how long new points depend on old objects, which may have been silently corrupted. It also
+	// lets the chains of infrequent backups end and expire.
 	maxChainAge = 7 * 24 * time.Hour
 )
 
 // ErrMismatch means that the repository belongs to another cluster, deployment or prefix.
 var ErrMismatch = errors.New("nothing was added")
 
-// plan is what the repository's contents mean for its next point.
+// plan describes the next point to add: whether it must be full, and what it builds on.
 type plan struct {
 	AddOptions
-	newest    chain     // nil in an empty repository
-	latest    *manifest // the last that is readable, or nil
+	newest    chain     // the newest chain; nil in an empty repository
+	latest    *manifest // the newest readable manifest, or nil
 	nextChain int
 	since     string // the position that an increment starts from; empty if the point must be full
-	damage    error  // of the newest chain
+	damage    error  // corruption found in the newest chain, or nil
 	isFullDue bool
 
-	pieces    chain     // that no point builds on yet
-	lastPiece *manifest // nil unless the next chain goes on from them
+	pieces    chain     // the pieces of an unfinished full backup
+	lastPiece *manifest // the piece to resume from; nil if pieces will not be reused
 }
 
-// planNext removes what earlier runs have left, and decides whether the next point can be an increment.
+// planNext deletes garbage from earlier runs, and decides whether the next point can be an increment.
 func (w *Writer) planNext(ctx context.Context, o AddOptions, onlyIncrement bool) (*plan, error) {
 	growing := w.growing
 	w.growing = 0
 	if growing != 0 && (onlyIncrement || !w.mayHavePieces) {
-		// Most points need not list the older chains, which may have millions of objects.
+		// Usually it is enough to list the current chain. The older chains may have millions of objects.
 		next, err := w.planFrom(ctx, chainName(growing)+"/", o, onlyIncrement)
 		if err != nil {
 			return nil, err
 		}
-		later, err := readCatalog(ctx, w.store, chainName(growing+1)+"/") // from a former writer
+		later, err := readCatalog(ctx, w.store, chainName(growing+1)+"/") // a previous lock holder may have added it
 		if err != nil {
 			return nil, err
 		}
@@ -59,7 +60,7 @@ func (w *Writer) planNext(ctx context.Context, o AddOptions, onlyIncrement bool)
 	return w.planFrom(ctx, chainPrefix, o, onlyIncrement)
 }
 
-// planFrom is planNext for the objects with a prefix.
+// planFrom is like planNext, but lists only the objects with the given name prefix.
 func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, onlyIncrement bool) (*plan, error) {
 	c, err := w.sweep(ctx, prefix)
 	if err != nil {
@@ -72,7 +73,8 @@ func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, only
 
 	if next.newest != nil {
 		next.damage = cmp.Or(w.verdictOn(next.newest).damage, next.newest.checkSizes(next.latest))
-		isStale := w.now().Sub(next.newest.last().Time) >= maxChainAge // without journals, an increment would have all keys
+		// The nodes' change journals do not reach back this far, so an increment would contain all keys.
+		isStale := w.now().Sub(next.newest.last().Time) >= maxChainAge
 		if !o.Full && !isStale && next.damage == nil {
 			next.since = next.latest.Position
 		}
@@ -90,7 +92,7 @@ func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, only
 	return next, w.planPieces(ctx, next)
 }
 
-// newPlan finds the latest point, and checks that it is of the same keys.
+// newPlan finds the latest point, and checks that it has the same key prefix as this backup.
 func (w *Writer) newPlan(ctx context.Context, c *catalog, o AddOptions) (next *plan, err error) {
 	if c.lastChain == maxChainNumber {
 		return nil, fmt.Errorf("no chain can follow %s: give another directory", chainName(c.lastChain))
@@ -120,7 +122,7 @@ func describePrefix(prefix string) string {
 	return fmt.Sprintf("the keys with the prefix %q", excerpt.Of(prefix))
 }
 
-// lastReadable returns the last manifest of the points that is not damaged, or nil.
+// lastReadable returns the newest intact manifest among the points, or nil.
 func (w *Writer) lastReadable(ctx context.Context, points []Point) (*manifest, error) {
 	for _, p := range slices.Backward(points) {
 		m, err := readManifest(ctx, w.store, p)
@@ -131,7 +133,8 @@ func (w *Writer) lastReadable(ctx context.Context, points []Point) (*manifest, e
 	return nil, nil
 }
 
-// checkSizes finds the damage that shows without reading any data. latest is the result of lastReadable.
+// checkSizes detects missing, duplicate and truncated objects without reading any data. latest is the result of
+// lastReadable.
 func (c chain) checkSizes(latest *manifest) error {
 	for i, p := range c {
 		if p.Err != nil {
@@ -154,10 +157,11 @@ func (c chain) checkSizes(latest *manifest) error {
 	return nil
 }
 
-// fullSize returns the size of a whole chain's full backup.
+// fullSize returns the size of the chain's full backup, including its pieces. The chain must be intact.
 func (c chain) fullSize() int64 { return c[0].sizes[dataExt] + c[0].pieces.size() }
 
-// hasEnded reports whether it is time for the chain after a whole one.
+// hasEnded reports whether a new full backup is due, because of the increments' size or number, or the chain's age. The
+// chain must be intact.
 func (c chain) hasEnded(now time.Time) bool {
 	var increments int64
 	for _, p := range c[1:] {
@@ -166,7 +170,8 @@ func (c chain) hasEnded(now time.Time) bool {
 	return increments >= c.fullSize() || len(c[1:]) >= maxIncrements || now.Sub(c[0].Time) >= maxChainAge
 }
 
-// checkCluster keeps a wrong address, or an empty cluster in the place of a lost one, from becoming the latest point.
+// checkCluster rejects a cut from a different cluster. Otherwise a wrong address, or an empty replacement for a lost
+// cluster, would produce the latest restore point.
 func (p *plan) checkCluster(cut *client.Cut) error {
 	switch {
 	case p.latest == nil:
@@ -190,7 +195,8 @@ func (p *plan) manifestFor(cut *client.Cut) *manifest {
 	}
 }
 
-// pointFor returns the point that a cut becomes, and its manifest, both without what only the data can tell.
+// pointFor returns the next point for a cut, and its manifest. The key count, data size and checksum are filled in when
+// the data is written.
 func (p *plan) pointFor(cut client.Cut) (Added, *manifest) {
 	m := p.manifestFor(&cut)
 	point := newPoint(p.nextChain, 0, cut.Time)
@@ -226,7 +232,7 @@ func (p *plan) pointFor(cut client.Cut) (Added, *manifest) {
 	return added, m
 }
 
-// chainWith returns the chain that a new point ends.
+// chainWith returns the newest chain, including the point just added.
 func (p *plan) chainWith(added Point) chain {
 	if added.Full {
 		return chain{added}

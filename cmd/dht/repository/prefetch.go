@@ -9,14 +9,15 @@ import (
 	"pipelinedht/cmd/dht/objstore"
 )
 
-// maxPrefetchBytes is the size up to which the round trip for an object costs more than its transfer.
+// maxPrefetchBytes is the size below which objects are prefetched, because latency dominates their transfer time.
 const maxPrefetchBytes = 1 << 20
 
-// prefetcher is a Store for one goroutine that gets the data of some points in order. It fetches small objects ahead.
+// prefetcher is a Store that reads small data objects ahead. A single goroutine must get the objects in the given
+// order.
 type prefetcher struct {
 	objstore.Store
 	upcoming []*manifest
-	started  map[string]<-chan fetched // by name
+	started  map[string]<-chan fetched // keyed by object name
 	fetching sync.WaitGroup
 }
 
@@ -25,7 +26,7 @@ type fetched struct {
 	err  error
 }
 
-// newPrefetcher returns a prefetcher. The caller waits for fetching in the end.
+// newPrefetcher returns a prefetcher for the points' data. The caller must call fetching.Wait when it is done.
 func newPrefetcher(store objstore.Store, points []*manifest) *prefetcher {
 	return &prefetcher{Store: store, upcoming: points, started: make(map[string]<-chan fetched)}
 }

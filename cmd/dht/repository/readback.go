@@ -10,34 +10,35 @@ import (
 	"time"
 )
 
-// A listing shows an object that is missing or truncated, but only reading it shows a flipped bit. That may take hours,
-// so a Writer reads in the background, one chain at a time. It remembers how far each chain is whole, and so reads each
-// object once. Damage ends the chain (plan.go), and Expire deletes nothing until a chain that stays is known to be whole.
+// A listing reveals missing and truncated objects, but only reading an object back reveals a flipped bit. That may take
+// hours, so a Writer verifies in the background, one chain at a time. It remembers how many points of each chain are
+// verified, to avoid reading them again. Corruption forces a new full backup (plan.go), and Expire waits until a
+// retained chain is verified.
 
-// verdict is what is known of a chain from reading it back.
+// verdict is the result of verifying a chain.
 type verdict struct {
-	wholePoints int   // counted from its start
-	damage      error // why its last point cannot be restored
-	err         error // why the last read has come to no result
+	wholePoints int   // number of verified points, from the start of the chain
+	damage      error // the corruption that makes the last point unrestorable, or nil
+	err         error // why the last verification could not finish, or nil
 }
 
-// isDenied reports whether the store keeps the data from this writer, by its permissions or in an archive.
+// isDenied reports whether verification failed because the writer lacks read permission, or the data is archived.
 func (v verdict) isDenied() bool { return errors.Is(v.err, fs.ErrPermission) }
 
-// readBack is a read in the background.
+// readBack is a chain verification that runs in the background.
 type readBack struct {
 	chain   int
-	skipped int // points that were known to be whole
+	skipped int // number of leading points that were already verified
 	stop    context.CancelFunc
 	result  chan verdict
 }
 
-// judge reads the points or pieces of a chain, except for the first ones, which are known to be whole.
+// judge verifies a chain's points or pieces, skipping c[:known], which were verified earlier.
 func (w *Writer) judge(ctx context.Context, c chain, known int) verdict {
 	c = slices.Clone(c) // verify sets Err
 	err := verify(ctx, w.store, c, known, nil)
 	switch {
-	case errors.Is(err, syscall.EIO): // a bad sector, or a file system that has checksums of its own
+	case errors.Is(err, syscall.EIO): // a bad sector, or a checksum error in the file system
 		return verdict{damage: err}
 	case err != nil:
 		return verdict{wholePoints: known, err: err}
@@ -47,12 +48,13 @@ func (w *Writer) judge(ctx context.Context, c chain, known int) verdict {
 	return verdict{wholePoints: len(c)}
 }
 
-// trusts reports whether all that is unread in a chain are this Writer's own uploads, which the store has verified.
+// trusts reports whether verification can be skipped, because the chain's unread points are all this Writer's own
+// uploads, whose checksums the store has checked.
 func (w *Writer) trusts(c chain) bool {
 	return w.TrustsUploads && (c.number() == w.begun || w.verdictOn(c).wholePoints > 0)
 }
 
-// startReadBack begins to read what is new in a chain, unless another read is still running.
+// startReadBack starts verifying a chain's unverified points, unless another verification is running.
 func (w *Writer) startReadBack(ctx context.Context, c chain) {
 	known := w.verdictOn(c)
 	if w.reading != nil || known.wholePoints >= len(c) || known.damage != nil || known.isDenied() {
@@ -72,7 +74,7 @@ func (w *Writer) startReadBack(ctx context.Context, c chain) {
 	}()
 }
 
-// warnOf reports a bad verdict at once, because the next point may be a day away.
+// warnOf reports a failed verification immediately, because the next point may be a day away.
 func (w *Writer) warnOf(v verdict, chain int) {
 	if v.damage != nil {
 		w.warn(fmt.Errorf("the last point of %s cannot be restored, so check the storage: %w", chainName(chain), v.damage))
@@ -82,7 +84,7 @@ func (w *Writer) warnOf(v verdict, chain int) {
 	}
 }
 
-// verdictOn returns what is known of a chain by now. It never waits.
+// verdictOn returns the latest verification result for a chain, without waiting.
 func (w *Writer) verdictOn(c chain) verdict {
 	if w.reading != nil && len(w.reading.result) > 0 {
 		w.awaitReadBack(nil)
@@ -90,7 +92,7 @@ func (w *Writer) verdictOn(c chain) verdict {
 	return w.verdicts[c.number()]
 }
 
-// awaitReadBack records the verdict of the running read, if there is one. It returns false if the timeout comes first.
+// awaitReadBack waits for any running verification and records its result. It returns false if timeout fires first.
 func (w *Writer) awaitReadBack(timeout <-chan time.Time) bool {
 	if w.reading == nil {
 		return true
@@ -106,7 +108,7 @@ func (w *Writer) awaitReadBack(timeout <-chan time.Time) bool {
 	}
 }
 
-// forgetVerdict makes the next verdict on a chain come from a read of all its objects.
+// forgetVerdict discards a chain's verification result, so that the next result covers all its objects.
 func (w *Writer) forgetVerdict(c chain) {
 	isUnderWay := w.reading != nil && w.reading.chain == c.number() && w.reading.skipped == 0
 	if !isUnderWay {
@@ -115,7 +117,7 @@ func (w *Writer) forgetVerdict(c chain) {
 	delete(w.verdicts, c.number())
 }
 
-// stopReadBack ends the running read, if there is one, without a verdict.
+// stopReadBack cancels any running verification, and discards its result.
 func (w *Writer) stopReadBack() {
 	if w.reading != nil {
 		w.reading.stop()

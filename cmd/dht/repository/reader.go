@@ -18,37 +18,38 @@ import (
 type OpenOptions struct {
 	// Prefix limits the Reader to the keys that start with it.
 	Prefix string
-	// Progress, if not nil, is told how many bytes have been verified.
+	// Progress, if not nil, receives the number of bytes verified so far.
 	Progress func(done, total int64)
 }
 
-// Reader reads a point as if it were a full backup. It streams the full backup of the point's chain, and merges the
-// increments into it from a temporary file. So each key comes once, however often it has changed.
+// Reader reads a point as if it were a full backup. It streams the chain's full backup, and merges in the increments
+// from a temporary file, so each key appears once.
 //
-// To undo a mistake, a restore makes up to four passes over a prefix that is usually a small part of the full backup. So
-// if there is room, the verification copies that part into the temporary file, and the full backup is read only once.
+// A restore of a prefix makes up to four passes over what is usually a small part of the backup. If there is enough
+// free space, Open therefore copies that prefix into the temporary file while verifying, and the full backup is read
+// only once.
 type Reader struct {
 	data      dataReader
 	prefix    []byte
 	summary   backupfile.Summary
-	copyLimit int64 // how many bytes the copy of the prefix may take
+	copyLimit int64 // maximum bytes for the prefix's copy in the temporary file
 
 	bases  []*base
-	baseOf map[int]*base // by partition
-	runs   *runFile      // the copy and the increments; nil if there is neither
+	baseOf map[int]*base // keyed by partition
+	runs   *runFile      // holds the copied prefix and the increments; nil if there are none
 
-	// The progress of this pass.
-	streamedBytes    int64        // of the bases that are not copied
-	bytesRead        atomic.Int64 // of those
+	// Progress of the current call to Records.
+	streamedBytes    int64        // total size of the bases that each pass reads from the store
+	bytesRead        atomic.Int64 // how much of streamedBytes has been read
 	partitionsMerged atomic.Int64
 }
 
-// base is an object with the first snapshot of some partitions: a full backup in one file, or a piece. What a piece has
-// of other partitions counts as an increment.
+// base is an object that holds the initial snapshot of some partitions: either a one-file full backup or a piece. A
+// piece's changes to earlier partitions are treated as an increment.
 type base struct {
 	*manifest
 	contents *backupfile.Contents
-	isCopied bool // runs has all that is wanted of it
+	isCopied bool // all its records with the prefix are in Reader.runs
 }
 
 // Open verifies every object that a point needs. The Reader works until ctx ends. The caller closes it.
@@ -76,7 +77,7 @@ func open(ctx context.Context, store objstore.Store, p Point, o OpenOptions, cop
 	return r, nil
 }
 
-// readLineage returns the manifests from the start of its chain up to p.
+// readLineage returns the manifests of p and all its ancestors, oldest first.
 func readLineage(ctx context.Context, store objstore.Store, p Point) (lineage []*manifest, err error) {
 	points, err := listUpTo(ctx, store, p)
 	if err != nil {
@@ -117,10 +118,12 @@ func (r *Reader) load(data dataReader, m *manifest) (err error) {
 	return r.runs.endPoint()
 }
 
-// errNoCopy means that a copy of the prefix is too large, or would be the whole backup.
+// errNoCopy means that the prefix is not copied to the temporary file, because it is too large or covers the whole
+// backup.
 var errNoCopy = errors.New("the prefix is not copied")
 
-// loadBase verifies a base, and tries to copy the prefix. The copy only saves time, so its failure is no error.
+// loadBase verifies a base, and tries to copy its records with the prefix to the temporary file. The copy is only an
+// optimization, so failing to make it is not an error.
 func (r *Reader) loadBase(data dataReader, b *base) (err error) {
 	copyErr := r.beginCopy(b)
 	b.contents, err = data.scan(b.manifest, func(line []byte, snapshot *backupfile.Marker) error {
@@ -153,7 +156,7 @@ func (r *Reader) loadBase(data dataReader, b *base) (err error) {
 	if len(r.bases) > 1 {
 		return r.runs.endPointWithout(func(p int) bool { return r.baseOf[p] == b })
 	}
-	_ = r.Close() // nothing will be read from that file
+	_ = r.Close() // the temporary file holds only the failed copy
 	r.runs = nil
 	return nil
 }
@@ -202,7 +205,8 @@ func (r *Reader) Records(fn backupfile.LineFunc) error {
 
 type keyFunc func(key, line []byte, snapshot *backupfile.Marker) error
 
-// readFull calls fn with the records of the full backup that have the prefix, unless they are copied.
+// readFull calls fn for the full backup's records with the prefix, skipping bases that were copied to the temporary
+// file.
 func (r *Reader) readFull(fn keyFunc) error {
 	for _, b := range r.bases {
 		if b.isCopied {

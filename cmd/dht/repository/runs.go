@@ -21,33 +21,34 @@ import (
 // runBlockBytes is the unit of compression. A merge holds one block of each increment.
 const runBlockBytes = 8 << 10
 
-// runFile holds the increments of a chain for an external merge, and may hold a prefix of its full backup before them.
-// A run is what one point has of one partition, sorted by key. Each run links to the one before it of its partition, so
-// the memory does not grow with the chain.
+// runFile is a temporary file that holds a chain's increments for an external merge, and optionally one key prefix of
+// the full backup. A run is one point's records for one partition, sorted by key. Each run links to its partition's
+// previous run, so the in-memory index does not grow with the chain.
 //
-// A run is an S2 stream. It has three numbers: the extent of the previous run, and its own time. Then each line follows
-// as two numbers, the lengths of the key and the line, and then these two. A delete has an empty line.
+// A run is an S2 stream. It starts with three varints: the previous run's offset and size, and this run's time in Unix
+// milliseconds. Each record is then two varints, the lengths of the key and the NDJSON line, followed by the key and
+// the line. A delete has an empty line.
 type runFile struct {
 	file   *os.File
-	prefix []byte       // other keys are left out
-	newest map[int]link // by partition
+	prefix []byte       // only keys with this prefix are stored
+	newest map[int]link // each partition's newest run
 
 	out     countingWriter
 	s2      *s2.Writer
-	adding  map[int]link // the runs of the current point; another attempt at a partition replaces the first
+	adding  map[int]link // the current point's runs; a retried partition replaces its earlier attempt
 	current int          // the partition whose run is being written, or noPartition
 	scratch []byte
 }
 
 const noPartition = -1
 
-// extent is the place of a run. The zero value stands for none.
+// extent locates a run in the file. The zero value means no run.
 type extent struct{ offset, size int64 }
 
-// link leads to the runs of a partition.
+// link is the head of a partition's list of runs.
 type link struct {
 	extent
-	isWhole bool // the oldest of them is a whole snapshot, which replaces that of the full backup
+	isWhole bool // the oldest run is a complete snapshot, which replaces the full backup's records
 }
 
 type countingWriter struct {
@@ -80,13 +81,14 @@ func explainTempError(err error) error {
 	return fmt.Errorf("cannot keep the increments while they are merged: %w; set TMPDIR to a directory with more space", err)
 }
 
-// add takes the next line of a point.
+// add appends the next line of a point's data.
 func (f *runFile) add(line []byte, snapshot *backupfile.Marker) error {
 	if backupfile.IsMarker(line) {
 		return f.startRun(snapshot)
 	}
 
-	// A line that has broken off may have no key. Another attempt replaces its run, or else the merge refuses the empty key.
+	// A truncated line may have no key. Either a retry of the partition replaces this run, or the merge rejects the
+	// empty key.
 	key, err := backupfile.Key(line)
 	if err == nil && !bytes.HasPrefix(key, f.prefix) {
 		return nil
@@ -124,7 +126,7 @@ func (f *runFile) endRun() error {
 	return explainTempError(err)
 }
 
-// endPoint makes the lines since its last call readable.
+// endPoint flushes the current point's runs, and makes them visible to a merge.
 func (f *runFile) endPoint() error {
 	if err := f.endRun(); err != nil {
 		return err
@@ -134,7 +136,7 @@ func (f *runFile) endPoint() error {
 	return explainTempError(f.out.buffer.Flush())
 }
 
-// endPointWithout is endPoint, but forgets what the point has of some partitions.
+// endPointWithout is like endPoint, but discards the current point's runs for the partitions that isDropped selects.
 func (f *runFile) endPointWithout(isDropped func(partition int) bool) error {
 	if err := f.endRun(); err != nil {
 		return err
@@ -156,7 +158,8 @@ func (f *runFile) write(p []byte) error {
 	return explainTempError(err)
 }
 
-// cursor reads a run. It holds only the current key, since a thousand large values would not fit into memory.
+// cursor reads a run. It buffers only the current key, because one large value from each of a thousand runs might not
+// fit into memory.
 type cursor struct {
 	buffer *bufio.Reader
 	s2     *s2.Reader
@@ -164,14 +167,14 @@ type cursor struct {
 	age       int // 0 for the newest run
 	time      time.Time
 	key       []byte
-	lineBytes int64 // of the key's line, which is still unread
+	lineBytes int64 // length of the current key's line, if it is still unread
 }
 
 func newCursor(age int) *cursor {
 	return &cursor{age: age, buffer: bufio.NewReader(nil), s2: s2.NewReader(nil, s2.ReaderMaxBlockSize(runBlockBytes))}
 }
 
-// open moves before the first key of a run, and returns the run before it.
+// open positions the cursor before a run's first key, and returns the extent of the previous run.
 func (c *cursor) open(f *runFile, run extent) (previous extent, err error) {
 	c.buffer.Reset(io.NewSectionReader(f.file, run.offset, run.size))
 	c.s2.Reset(c.buffer)

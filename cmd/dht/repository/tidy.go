@@ -12,10 +12,11 @@ import (
 	"pipelinedht/cmd/dht/objstore"
 )
 
-// Garbage harms no point, because its markers stay until it is gone. So an object that cannot be deleted, as under a
-// legal hold, holds up neither the next point nor the deletion of other objects.
+// Leftover garbage is harmless, because its markers remain until it is gone. An object that cannot be deleted, for
+// example under a legal hold, therefore blocks neither new points nor other deletions.
 
-// maxFailedDeletes is when a series of deletes gives up. Beyond that, the store probably refuses them all, or is down.
+// maxFailedDeletes is the number of failures after which deleteAll stops. The store is then probably down, or rejects
+// all deletes.
 const maxFailedDeletes = 16
 
 // sweep lists the objects with a prefix, and deletes unfinished points, abandoned pieces and expired chains.
@@ -27,7 +28,8 @@ func (w *Writer) sweep(ctx context.Context, prefix string) (*catalog, error) {
 	return c, w.tolerate(ctx, w.empty(ctx, c.trash...))
 }
 
-// sweepPieces is sweep for Fill, which deletes only its own unfinished pieces.
+// sweepPieces is like sweep, but deletes only unfinished pieces. Fill uses it, because points may be written
+// concurrently.
 func (w *Writer) sweepPieces(ctx context.Context, prefix string) (*catalog, error) {
 	c, err := readCatalog(ctx, w.store, prefix)
 	if err != nil {
@@ -36,7 +38,7 @@ func (w *Writer) sweepPieces(ctx context.Context, prefix string) (*catalog, erro
 	return c, w.tolerate(ctx, w.empty(ctx, c.pieceTrash))
 }
 
-// tolerate turns a failure to tidy up into a warning, unless it ends the writer's work anyway.
+// tolerate turns a cleanup error into a warning, unless ctx is done or the lock is lost.
 func (w *Writer) tolerate(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, objstore.ErrLockLost) {
 		return err
@@ -45,7 +47,8 @@ func (w *Writer) tolerate(ctx context.Context, err error) error {
 	return nil
 }
 
-// empty deletes what it can of each chain's trash, and returns the first error.
+// empty deletes each chain's garbage, and then its markers if that succeeded. It continues after errors, and returns
+// the first.
 func (w *Writer) empty(ctx context.Context, chains ...*trash) (first error) {
 	for _, t := range chains {
 		err := w.deleteAll(ctx, t.garbage)
@@ -57,7 +60,7 @@ func (w *Writer) empty(ctx context.Context, chains ...*trash) (first error) {
 	return first
 }
 
-// deleteAll deletes what it can, and returns the first error.
+// deleteAll deletes the objects concurrently, tolerating up to maxFailedDeletes failures. It returns the first error.
 func (w *Writer) deleteAll(ctx context.Context, names []string) error {
 	var group errgroup.Group
 	group.SetLimit(maxRequests)

@@ -12,34 +12,34 @@ import (
 	"pipelinedht/httpapi/record/backupfile"
 )
 
-// maxAttempts is how often a point or piece begins, if nodes fail while it is read.
+// maxAttempts limits the attempts at one point or piece. A node failure during the read forces a new attempt.
 const maxAttempts = 4
 
 // Writer adds and expires points. It holds the repository's lock. After objstore.ErrLockLost all its calls fail.
 type Writer struct {
-	// ReadsBack makes each new point start a read of its chain in the background (readback.go).
+	// ReadsBack enables background verification of the chain after each new point.
 	ReadsBack bool
-	// TrustsUploads limits ReadsBack to one read of the chain that an earlier run has left. It is for a store that verifies
-	// the checksum of each upload, and charges for downloads.
+	// TrustsUploads restricts ReadsBack to a single verification of the chain from an earlier run. Set it for stores
+	// that check each upload's checksum and charge for downloads.
 	TrustsUploads bool
-	// Warn, if not nil, is told of the problems that fail no call. Any goroutine may call it.
+	// Warn, if not nil, receives non-fatal errors. It may be called from any goroutine.
 	Warn func(error)
 
 	store objstore.Store
 	lock  objstore.Writer
 	now   func() time.Time
 
-	growing   int             // the chain of the last point, if no other chain can have garbage; otherwise 0
+	growing   int             // the only chain that the next point needs to list; 0 means list all
 	begun     int             // the last chain whose full point this Writer has added, or 0
-	verdicts  map[int]verdict // by chain
-	reading   *readBack       // nil if there is none
-	rereading int             // the chain that Expire reads anew for its next deletion, or 0
+	verdicts  map[int]verdict // verification results, by chain number
+	reading   *readBack       // the running verification, or nil
+	rereading int             // the chain that Expire is verifying again before it deletes, or 0
 
-	// Add and Fill share these. AddIncrement and Expire must not use them, since they may run beside Fill.
-	mayHavePieces   bool   // that no point builds on
-	voidPiece       string // the ID of a piece that is of no use, by damage or because the cluster rejects its position
+	// Only Add and Fill may use the following fields, because AddIncrement and Expire can run concurrently with Fill.
+	mayHavePieces   bool   // an unfinished full backup may exist
+	voidPiece       string // ID of a piece not to resume from, because of corruption or a rejected position
 	trustedPieces   int    // the chain whose pieces this Writer has written or read back
-	mustTakeOneStep bool   // for the next full point
+	mustTakeOneStep bool   // the next full backup must not be split into pieces
 }
 
 // NewWriter locks the repository, or returns objstore.ErrLocked.
@@ -66,14 +66,14 @@ func (w *Writer) warn(err error) {
 // AddOptions configures Add and Fill.
 type AddOptions struct {
 	Prefix string
-	// Full starts a new chain, which may be of another cluster.
+	// Full forces a new chain, and allows it to come from a different cluster.
 	Full bool
-	// PieceTime is how long a piece takes further partitions. If it is 0, Add makes each full backup in one step.
+	// PieceTime is how long one piece of a full backup keeps adding partitions. If it is 0, full backups are not split.
 	PieceTime time.Duration
 	// TempDir and Progress are as in client.BackupOptions.
 	TempDir  string
 	Progress func(partitions, of, keys int)
-	// Retrying, if not nil, is told why the point or piece begins anew.
+	// Retrying, if not nil, is called with the cause before a point or piece is restarted.
 	Retrying func(cause error)
 }
 
@@ -92,16 +92,16 @@ func (o AddOptions) reportRetry(cause error) {
 // Added describes a new point.
 type Added struct {
 	Point
-	Keys     int       // in an increment: written or deleted; after pieces: as in fillState
-	WhyFull  string    // a clause, if the point is full because something is amiss
-	Previous time.Time // of the point before it, or zero
-	// FormerLabel is the cluster label of the earlier points, if this is the first with another.
+	Keys     int       // keys saved, including an increment's deletes; approximate after pieces
+	WhyFull  string    // the problem that forced a full point, worded to follow "because"; or ""
+	Previous time.Time // time of the previous point; zero if there is none
+	// FormerLabel is the previous cluster label if this point introduces a new label, and otherwise "".
 	FormerLabel string
-	// HasOlderNode means that the cluster can neither make increments nor record the time of a backup.
+	// HasOlderNode is set if a node's release is too old for increments, and for recording the time of a backup.
 	HasOlderNode bool
 }
 
-// FullError is the failure of a full point, in whose place the newest chain could take an increment.
+// FullError wraps the failure of a full point when the newest chain can still be extended with AddIncrement.
 type FullError struct{ error }
 
 // Unwrap returns the cause.
@@ -112,7 +112,7 @@ func (w *Writer) Add(ctx context.Context, cluster Cluster, o AddOptions) (Added,
 	return w.add(ctx, cutsOf(cluster), o, false)
 }
 
-// AddIncrement adds an increment even if a full point is due. If no chain can take one, it returns ErrNeedsPieces.
+// AddIncrement adds an increment even if a full point is due. If no chain can be extended, it returns ErrNeedsPieces.
 func (w *Writer) AddIncrement(ctx context.Context, cluster Cluster, o AddOptions) (Added, error) {
 	return w.add(ctx, cutsOf(cluster), o, true)
 }
@@ -145,7 +145,7 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 		since = next.lastPiece.Position
 	}
 
-	// The cut is opened even if pieces are missing, so that a wrong cluster shows at once.
+	// Open the cut even if pieces are missing, to detect a wrong cluster immediately.
 	cut, data, err := w.openCut(ctx, open, next, since)
 	if err != nil {
 		return Added{}, err
@@ -160,7 +160,7 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 
 	maySplit := m.isWholeFile() && o.PieceTime != 0 && !w.mustTakeOneStep && !isDeadEnd(cut)
 	err = w.commit(ctx, &added.Point, m, func(ctx context.Context, out io.Writer) (err error) {
-		defer data.Close() // the upload may take much longer
+		defer data.Close() // release the cut now; the upload may take much longer
 		added.Keys, err = next.writePoint(ctx, data, out, m, maySplit)
 		return err
 	})

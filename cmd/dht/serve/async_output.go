@@ -15,7 +15,7 @@ import (
 type asyncWriter struct {
 	queue   *logsample.Queue[outputLine] // shared by all streams, which keeps their lines in order
 	to      io.Writer
-	notices io.Writer // leads there too; for the number of dropped lines
+	notices io.Writer // the same stream in the log's format, for reporting dropped lines
 }
 
 type outputLine struct {
@@ -32,7 +32,7 @@ func (w *asyncWriter) Write(line []byte) (int, error) {
 // maxAtomicWrite is PIPE_BUF on Linux. Up to this size, the lines of processes that share a pipe do not mix.
 const maxAtomicWrite = 4096
 
-// writeLines joins lines into few system calls, to keep up with the access log of a batch.
+// writeLines coalesces lines into few system calls, so that it keeps up when a batch floods the access log.
 func writeLines(lines []outputLine, dropped int) {
 	stream := lines[0].stream
 	text := lines[0].text

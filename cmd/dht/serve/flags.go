@@ -130,8 +130,8 @@ func warnEmptyAuthVariables(p *cli.Program, cfg node.Config) {
 	}
 }
 
-// warnLocalhostInContainer logs a warning for a node that passes its container's health check, but cannot be reached
-// from outside. Our image sets the variable.
+// warnLocalhostInContainer warns if a node in a container listens only on localhost. It would pass the health check,
+// but be unreachable from outside. Our image sets the environment variable "container".
 func warnLocalhostInContainer(p *cli.Program, cfg node.Config) {
 	if _, inContainer := p.LookupEnv("container"); inContainer && cfg.Host == node.DefaultHost {
 		cfg.Logger.Warn("this node listens only on its container's localhost, so no published port leads to it: set DHT_HOST=0.0.0.0 " +
@@ -147,7 +147,7 @@ func warnUTF16Secret(cfg node.Config) {
 	}
 	file, err := os.Open(cfg.SecretFile)
 	if err != nil {
-		return // the node reports it when it reads the file
+		return // the node reports the error when it reads the file
 	}
 	defer file.Close()
 

@@ -21,10 +21,10 @@ const (
 	logJSON       = "json"
 )
 
-// runWithLog makes body the body of dht serve. body gets the destination for the node's logger.
+// runWithLog installs body as the action of dht serve, and passes it the writer for the node's log.
 //
-// With --log-format json, all else that the command prints becomes JSON too: its first and last line, warnings about
-// the environment, and the error that ends it. A log collector would drop or garble other lines.
+// With --log-format json, all other output becomes JSON too: the start and stop lines, warnings about the environment,
+// and the final error. A log collector would drop or garble plain lines.
 func runWithLog(p *cli.Program, cmd *cobra.Command, body func(log *asyncWriter) error) {
 	checkOperands := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -52,7 +52,8 @@ func runWithLog(p *cli.Program, cmd *cobra.Command, body func(log *asyncWriter) 
 	}
 }
 
-// logsJSON reports whether the log is to be JSON. It does not wait until the environment is read, which may print already.
+// logsJSON reports whether the log format is JSON. It checks DHT_LOG_FORMAT directly, because the normal parsing of the
+// environment may already print warnings.
 func logsJSON(p *cli.Program, cmd *cobra.Command) bool {
 	if flag := cmd.Flags().Lookup(logFormatFlag); flag.Changed {
 		return flag.Value.String() == logJSON
@@ -70,13 +71,13 @@ func logError(p *cli.Program, cmd *cobra.Command, log io.Writer, err error) erro
 	return cli.ExitStatus(p.ExitCode(err))
 }
 
-// newJSONHandler returns a handler whose values, except for numbers and booleans, read as in the text log: a
-// duration is "1.5s", not a count of nanoseconds. So a log index does not get a field for each field of a struct.
+// newJSONHandler returns a handler that formats durations and structs as strings, as the text log does. A duration is
+// "1.5s" instead of nanoseconds, and a struct does not add each of its fields to the log index.
 func newJSONHandler(w io.Writer, level slog.Leveler) slog.Handler {
 	return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		kind := a.Value.Kind()
 		if a.Key == slog.TimeKey && kind != slog.KindTime {
-			a.Key = "duration" // Raft calls one "time", which would replace the line's timestamp in a parser
+			a.Key = "duration" // Raft logs a duration as "time", which would shadow the line's timestamp
 		}
 		if kind == slog.KindDuration || kind == slog.KindAny {
 			a.Value = slog.StringValue(a.Value.String())

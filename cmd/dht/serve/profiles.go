@@ -8,10 +8,10 @@ import (
 	"runtime"
 )
 
-// Importing net/http/pprof adds its handlers to http.DefaultServeMux. This program never serves that, but one that
-// embeds a node may. So no package below the command line imports it.
+// Importing net/http/pprof registers handlers on http.DefaultServeMux. dht never serves that mux, but a program that
+// embeds a node might, so only the command line imports net/http/pprof.
 
-// mutexSampling is how many contended locks there are for each that is recorded.
+// mutexSampling makes the mutex profile record one in this many contention events.
 const mutexSampling = 100
 
 // enableProfiles returns the handler for --pprof. It leaves out the command line, which may have the cluster's secret.

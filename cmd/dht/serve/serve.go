@@ -96,8 +96,8 @@ func serve(ctx context.Context, p *cli.Program, cfg node.Config, shutdownTimeout
 	})
 }
 
-// markUsageError gives ExitUsage to those errors of a node that only other settings can mend, so that a supervisor
-// does not restart it.
+// markUsageError marks configuration errors as usage errors, so that the process exits with ExitUsage and its
+// supervisor does not restart it.
 func markUsageError(err error) error {
 	if errors.Is(err, node.ErrConfig) || errors.Is(err, node.ErrOtherName) || errors.Is(err, node.ErrOtherSettings) {
 		return fmt.Errorf("%w: %w", cli.ErrUsage, err)
@@ -105,7 +105,7 @@ func markUsageError(err error) error {
 	return err
 }
 
-// RecoverDirectory is dht raft recover --data-dir. It returns how many partitions were kept.
+// RecoverDirectory implements dht raft recover --data-dir. It returns the number of partitions kept.
 func RecoverDirectory(dir string, log *slog.Logger) (int, error) {
 	kept, err := node.RecoverDirectory(dir, log)
 	return kept, markUsageError(err)

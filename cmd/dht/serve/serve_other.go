@@ -14,7 +14,8 @@ import (
 var errNeedsUnix = errors.New("a node needs Unix, such as Linux or macOS. On Windows, run it in WSL or in a container: " +
 	"the other commands work here, with --addr HOST:PORT")
 
-// Command stands in for dht serve, and accepts any flags, so that a command line from the manual gets the reason.
+// Command builds a dht serve that only explains that nodes need Unix. It accepts any flags, so that the user sees this
+// explanation instead of a flag error.
 func Command(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:                "serve",

@@ -1,3 +1,2 @@
-// Package term handles a terminal: it detects one, escapes untrusted text for it, wraps prose, shows progress and
-// reads single keys.
+// Package term detects terminals, escapes untrusted text for them, wraps prose, shows progress and reads key presses.
 package term

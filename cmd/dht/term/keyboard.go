@@ -17,8 +17,8 @@ func HasKeyboard(stream io.Reader) bool {
 	return !isFile || !isBackgroundJob(file)
 }
 
-// OnKey calls pressed once the user has typed key, without waiting for Enter. It takes all input from then on. Call
-// restore before the process ends, or the terminal stays without echo. Without a keyboard it does nothing.
+// OnKey calls pressed when the user types key, without waiting for Enter. It discards all other input. Call restore
+// before exiting, to turn the terminal's echo back on. Without a keyboard, OnKey does nothing.
 func OnKey(stream io.Reader, key byte, pressed func()) (restore func()) {
 	restore = func() {}
 	if !HasKeyboard(stream) {

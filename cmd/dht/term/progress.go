@@ -16,7 +16,7 @@ type Progress struct {
 // NewProgress returns a status line on a stream.
 func NewProgress(to io.Writer) *Progress { return &Progress{To: to, Terminal: IsTerminal(to)} }
 
-// Show updates the line. text is not escaped, so it must be our own.
+// Show updates the line. text is not escaped, so it must not contain untrusted input.
 func (p *Progress) Show(text string) {
 	p.shown.Store(true)
 	if p.Terminal {

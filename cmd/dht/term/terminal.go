@@ -11,12 +11,12 @@ import (
 	"unicode/utf8"
 )
 
-// Writer escapes untrusted text, such as values and nodes' responses, on its way to a terminal. Control
-// characters are commands there, and bidirectional controls reorder a line. Both are written as %XX, as is
-// invalid UTF-8. Pipes and files are not wrapped in it, and get every byte unchanged.
+// Writer escapes untrusted text, such as values and nodes' responses, for a terminal. It writes control characters,
+// bidirectional controls and invalid UTF-8 as %XX, so that they cannot run terminal commands or reorder a line. Results
+// that go to a pipe or file bypass Writer, and stay unchanged.
 type Writer struct {
 	To      io.Writer
-	Last    byte   // of the last Write
+	Last    byte   // the last byte passed to Write
 	partial []byte // the start of a character that the next Write completes
 }
 

@@ -17,7 +17,7 @@ func terminalColumns(file *os.File) (columns int, isTerminal bool) {
 	return int(size.Col), true
 }
 
-// SetUpConsole does nothing: a terminal understands escape sequences as it is.
+// SetUpConsole does nothing, because Unix terminals support escape sequences by default.
 func SetUpConsole() {}
 
 // isBackgroundJob reports whether another process group has the terminal.
@@ -41,7 +41,8 @@ func enterCbreakMode(file *os.File) (restore func()) {
 	return func() { _ = unix.IoctlSetTermios(fd, setTermios, before) }
 }
 
-// HasControllingTerminal reports whether a terminal can send signals to this process, wherever its streams lead.
+// HasControllingTerminal reports whether a terminal can send signals to this process, even if its streams are
+// redirected.
 func HasControllingTerminal() bool {
 	tty, err := os.Open("/dev/tty")
 	if err != nil {

@@ -13,7 +13,7 @@ func terminalColumns(file *os.File) (columns int, isTerminal bool) {
 		return 0, false
 	}
 	var info windows.ConsoleScreenBufferInfo
-	if windows.GetConsoleScreenBufferInfo(console, &info) != nil { // input has no width
+	if windows.GetConsoleScreenBufferInfo(console, &info) != nil { // fails for console input, which has no width
 		return 0, true
 	}
 	return int(info.Window.Right-info.Window.Left) + 1, true
@@ -24,7 +24,7 @@ func SetUpConsole() {
 	for _, stream := range []*os.File{os.Stdout, os.Stderr} {
 		var mode uint32
 		if console := windows.Handle(stream.Fd()); windows.GetConsoleMode(console, &mode) == nil {
-			_ = windows.SetConsoleMode(console, mode|windows.ENABLE_VIRTUAL_TERMINAL_PROCESSING) // only looks depend on it
+			_ = windows.SetConsoleMode(console, mode|windows.ENABLE_VIRTUAL_TERMINAL_PROCESSING) // a failure is only cosmetic
 		}
 	}
 }

@@ -2,7 +2,7 @@ package term
 
 import "golang.org/x/sys/unix"
 
-// The requests of ioctl(2) for the modes of a terminal.
+// The ioctl(2) requests that get and set terminal attributes.
 const (
 	getTermios = unix.TCGETS
 	setTermios = unix.TCSETS

@@ -39,7 +39,7 @@ const (
 	maxBenchKeys          = 1_000_000_000
 )
 
-// benchPrefix matches the key prefix of a run. The check keeps --remove away from all other keys.
+// benchPrefix matches the key prefixes that dht bench generates, so that --remove cannot delete other keys.
 var benchPrefix = regexp.MustCompile(`^bench-[0-9a-f]{12}$`)
 
 // bench is one run of dht bench.
@@ -59,7 +59,7 @@ type bench struct {
 	prefix    string // keys start with prefix + "-"
 	client    *client.Client
 	ring      *client.Ring
-	addresses []string // of the nodes that get requests
+	addresses []string // the nodes that receive load
 }
 
 // Bench builds dht bench.
@@ -150,7 +150,7 @@ func (b *bench) validate(flags *pflag.FlagSet) error {
 const (
 	// cleanupTimeout bounds the removal of the keys after a run.
 	cleanupTimeout = 2 * time.Minute
-	// benchProbeTimeout is how long a further node of --addr may take to name its cluster.
+	// benchProbeTimeout limits each request that checks a node before the run.
 	benchProbeTimeout = 5 * time.Second
 )
 
@@ -181,8 +181,8 @@ func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 	return b.checkNodes(ctx)
 }
 
-// checkNodes fails before any key is written if an address in the partition map leads to another deployment, or to a
-// node whose certificate is not valid for it. That may have only the name that clients use.
+// checkNodes verifies the partition map's addresses before any key is written. It fails if an address leads to another
+// deployment, or does not match the node's certificate, which may list only the name that clients use.
 func (b *bench) checkNodes(ctx context.Context) error {
 	for _, address := range b.addresses {
 		nodeCtx, cancel := context.WithTimeout(ctx, benchProbeTimeout)
@@ -196,16 +196,16 @@ func (b *bench) checkNodes(ctx context.Context) error {
 	return nil
 }
 
-// isMisdirected reports whether a node has refused a request that is for another cluster or deployment.
+// isMisdirected reports whether a node rejected a request as meant for another cluster or deployment.
 func isMisdirected(err error) bool {
 	refusal, ok := errors.AsType[*client.Error](err)
 	return ok && refusal.Code == errcode.WrongCluster
 }
 
-// addNamedNodes adds the other nodes of --addr to those that get requests. It leaves out a node of another cluster,
-// where keys would stay behind.
+// addNamedNodes adds the remaining nodes in --addr to b.addresses. It skips nodes of other clusters, where the cleanup
+// would miss keys.
 func (b *bench) addNamedNodes(ctx context.Context) {
-	named, _ := b.node.Addresses() // WithClient has checked them
+	named, _ := b.node.Addresses() // WithClient has validated the addresses
 	for _, url := range named {
 		_, address := client.SplitAddress(url)
 		if slices.Contains(b.addresses, address) {
@@ -308,7 +308,7 @@ func (k primaryKeys) Append(dst []byte, number int) []byte {
 			return key
 		}
 	}
-	return k.Keys.Append(dst, number) // the node is primary of none
+	return k.Keys.Append(dst, number) // the node is not the primary for any key
 }
 
 // removeKeys deletes all keys that this bench may have put.

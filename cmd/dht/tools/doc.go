@@ -1,2 +1,2 @@
-// Package tools has the commands that test a cluster, bench and verify, and the small ones: version, manual and pause.
+// Package tools implements the commands bench and verify, which test a cluster, and version, manual and pause.
 package tools

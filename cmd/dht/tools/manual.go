@@ -34,7 +34,7 @@ func Manual(p *cli.Program) *cobra.Command {
 func writeManual(page *bytes.Buffer, cmd *cobra.Command) {
 	var help bytes.Buffer
 	cmd.SetOut(&term.Writer{To: &help}) // wrap as for a terminal
-	_ = cmd.Help()                      // to memory, which cannot fail
+	_ = cmd.Help()                      // writes to memory, so it cannot fail
 	text, _, _ := strings.Cut(help.String(), "\nExit status: 0 success")
 	fmt.Fprintf(page, ".SH %s\n.in 0\n.nf\n%s\n.fi\n", strings.ToUpper(cmd.CommandPath()), escapeRoff(text))
 	for _, sub := range cmd.Commands() {

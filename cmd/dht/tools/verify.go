@@ -37,9 +37,9 @@ Exit status:
   5  too many requests got no response to decide`
 
 const (
-	// verifyKeys are enough that each node probably has one. Each key has verifyClients clients.
+	// verifyKeys is large enough that every node probably holds a key. Each key has verifyClients clients.
 	verifyKeys, verifyClients = 16, 3
-	// maxVerifyThinkTime bounds a client's random delay between requests. It makes about 500 requests a second in all.
+	// maxVerifyThinkTime bounds a client's random delay between requests, for a total of about 500 requests a second.
 	maxVerifyThinkTime = 200 * time.Millisecond
 	// verifyTimeout bounds each request. A failover takes two seconds.
 	verifyTimeout = 5 * time.Second
@@ -69,7 +69,7 @@ func Verify(p *cli.Program) *cobra.Command {
 			return fmt.Errorf("%w: --time %v: give a duration, such as 1m", cli.ErrUsage, duration)
 		}
 
-		addresses, _ := (&cli.Remote{Address: cmd.Flag("addr").Value.String()}).Addresses() // ClientCommand has checked them
+		addresses, _ := (&cli.Remote{Address: cmd.Flag("addr").Value.String()}).Addresses() // ClientCommand has validated the addresses
 		v, err := newVerification(ctx, c, hostsOf(addresses), duration)
 		if err != nil {
 			return err
@@ -101,14 +101,14 @@ type verification struct {
 	txns     txnVerification
 	listings listingVerification
 
-	seed      *client.Client // for --addr
-	hosts     []string       // of --addr
+	seed      *client.Client // the client for --addr
+	hosts     []string       // the host names in --addr
 	nodes     atomic.Pointer[verifiedNodes]
-	certified sync.Map // the results of certifiedAddress, by the peer's own address
+	certified sync.Map // caches certifiedAddress, keyed by the peer's advertised address
 
 	mu              sync.Mutex
 	failed          int                       // requests that certainly had no effect
-	lastErr         error                     // of a request that failed or had an unknown outcome
+	lastErr         error                     // the most recent request error
 	lastResponse    [verifyKeys]time.Duration // for each key, on the history's clock
 	longestGap      time.Duration             // the longest time without a response for one key
 	longestGapStart time.Duration
@@ -171,7 +171,7 @@ func (v *verification) run(ctx context.Context, duration time.Duration, progress
 	for ctx.Err() == nil {
 		select {
 		case <-refresh.C:
-			_ = v.findNodes(ctx, v.randomNode().Client) // on an error the known addresses stay
+			_ = v.findNodes(ctx, v.randomNode().Client) // on error, keep the known addresses
 		case <-show.C:
 			if progress.Terminal {
 				progress.Show(v.progress(duration))
@@ -186,7 +186,8 @@ func (v *verification) run(ctx context.Context, duration time.Duration, progress
 	v.deleteKeys(context.WithoutCancel(ctx))
 }
 
-// deleteKeys deletes through all nodes until one has deleted all, since any may hang. Keys that are left expire.
+// deleteKeys deletes the test keys through all nodes in parallel, because any node may hang. It stops when one node has
+// succeeded. Any remaining keys expire.
 func (v *verification) deleteKeys(ctx context.Context) {
 	keys := v.txns.lists.Keys()
 	for i := range verifyKeys {
@@ -274,7 +275,8 @@ func (v *verification) recordResponse(key int) {
 	v.lastResponse[key] = now
 }
 
-// endGaps counts the gaps that are still open. From now on no client asks, so a late response proves no outage.
+// endGaps closes each key's current gap between responses, and stops measuring. Clients send no more requests, so a
+// later gap would not indicate an outage.
 func (v *verification) endGaps() {
 	for i := range verifyKeys {
 		v.recordResponse(i)

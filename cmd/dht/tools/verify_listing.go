@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	// verifyListingPause keeps listings rare, because at a node without an index one costs as much as hundreds of reads.
+	// verifyListingPause is the delay between listings. On a node without a key index, a listing costs as much as
+	// hundreds of reads.
 	verifyListingPause = 250 * time.Millisecond
-	// listerID is the client of listings in the history.
+	// listerID is the client ID under which listings appear in the history.
 	listerID = verifyKeys * verifyClients
 )
 
@@ -26,7 +27,7 @@ type listingVerification struct {
 	mu              sync.Mutex
 	checked, failed int
 	lastErr         error
-	malformed       error // of a listing whose keys were out of order, or outside its prefix
+	malformed       error // set if a listing returned keys out of order, or outside its prefix
 }
 
 // runLister lists the keys through one node after another, until ctx is done.
@@ -38,8 +39,8 @@ func (v *verification) runLister(ctx context.Context) {
 	}
 }
 
-// checkListing lists the keys. A listing is no snapshot, but it shows each key as a read at the same time could. So it
-// goes into the history as a read of every key, and one that it lacks was not found.
+// checkListing lists the keys, and records the result as a separate read of each key. A listing is not a snapshot, but
+// each key in it must be linearizable. An unlisted key is recorded as not found.
 func (v *verification) checkListing(ctx context.Context, node verifiedNode) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()

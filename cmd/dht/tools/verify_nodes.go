@@ -13,7 +13,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// verifyProbeTimeout bounds the request that tries a node's certificate.
+// verifyProbeTimeout limits the request that checks a node's certificate.
 const verifyProbeTimeout = 2 * time.Second
 
 type verifiedNode struct {
@@ -24,9 +24,9 @@ type verifiedNode struct {
 // verifiedNodes are the nodes of a cluster at one moment.
 type verifiedNodes struct {
 	usable []verifiedNode
-	// The others get no requests, because:
+	// The number of nodes that are skipped, by reason.
 	cleartext   int // the token would travel without TLS
-	uncertified int // the certificate is not for their address, or for any host name that is known for them
+	uncertified int // the certificate matches neither the node's address nor a known host name
 }
 
 // findNodes fetches the addresses of all nodes. The address in --addr is always used too, because it may be a load
@@ -65,8 +65,9 @@ func (v *verification) findNodes(ctx context.Context, from *client.Client) error
 	return nil
 }
 
-// certifiedAddress returns an address of a peer for which its certificate is valid, or "". Nodes mostly know each other
-// by IP address, and certificates mostly have only host names. What a node has shown is kept for while it is down.
+// certifiedAddress returns an address of the peer that matches its certificate, or "". Nodes usually advertise IP
+// addresses, while certificates usually list host names. The result is cached, so it stays available while the node is
+// down.
 func (v *verification) certifiedAddress(ctx context.Context, peer client.Peer) string {
 	node := v.seed.At(peer.Address)
 	if node == nil || node.TLS() == nil {
@@ -92,9 +93,9 @@ func (v *verification) certifiedAddress(ctx context.Context, peer client.Peer) s
 	return address
 }
 
-// namedAddress returns the peer's address with a host name that is in cert and resolves to the peer, or "". It tries
-// the hosts of --addr, and the peer's name, alone and in their domains. It never takes a name from cert itself, which
-// nothing has authenticated: whoever sent it would get the token.
+// namedAddress returns the peer's address with a host name that matches cert and resolves to the peer, or "". It tries
+// the hosts in --addr, the peer's name, and the peer's name in those hosts' domains. It never takes a name from cert,
+// which is unauthenticated, because an attacker could then obtain the token.
 func namedAddress(
 	ctx context.Context, peer client.Peer, hosts []string, cert *x509.Certificate, lookup func(context.Context, string) ([]string, error),
 ) string {

@@ -16,13 +16,13 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// verifyLists are few enough that the transactions of verifyTxnClients clients conflict.
+// The number of lists is small, so that the clients' transactions conflict.
 const (
 	verifyLists      = 6
 	verifyTxnClients = 4
 )
 
-// txnVerification is the part of dht verify that checks transactions, by list-append.
+// txnVerification checks transactions for dht verify, using a list-append workload.
 type txnVerification struct {
 	lists  *lincheck.Lists
 	keyTTL time.Duration
@@ -32,8 +32,8 @@ type txnVerification struct {
 	lastErr error
 }
 
-// run runs the clients until ctx is done. They begin once the cluster has transactions, which may be after an upgrade
-// during the run.
+// run runs the transaction clients until ctx is done. They start once the cluster supports transactions, which may be
+// after an upgrade during the run.
 func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNode) {
 	for !v.probe(ctx, randomNode()) {
 		if !notify.Sleep(ctx, maxVerifyThinkTime) {
@@ -62,10 +62,10 @@ func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNod
 	}
 	clients.Wait()
 
-	v.lists.Execute(lincheck.ReadAll(v.lists.Keys()...), execute) // shows whether the last writes were whole
+	v.lists.Execute(lincheck.ReadAll(v.lists.Keys()...), execute) // a final read checks that the last writes were atomic
 }
 
-// probe reports whether a node executes a transaction that only reads.
+// probe reports whether a read-only transaction succeeds on the node.
 func (v *txnVerification) probe(ctx context.Context, node verifiedNode) bool {
 	err := v.execute(context.WithoutCancel(ctx), node, lincheck.ReadAll(v.lists.Keys()...))
 	v.mu.Lock()
@@ -74,14 +74,14 @@ func (v *txnVerification) probe(ctx context.Context, node verifiedNode) bool {
 	return err == nil
 }
 
-// execute sends a transaction to a node, and sets its outcome. A condition that does not hold is no error.
+// execute sends a transaction to a node, and records its outcome in t. A failed condition is not an error.
 func (v *txnVerification) execute(ctx context.Context, node verifiedNode, t *lincheck.Txn) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 
 	var answers []record.Answer
 	t.Node = node.name
-	if t.Plain { // list-append has no plain writes
+	if t.Plain { // outside transactions, the workload only reads
 		var value client.Value
 		value, err = node.Get(ctx, t.Ops[0].Key)
 		answers = []record.Answer{{Record: record.Record{Value: value.Bytes, Version: uint64(value.Version)}}}
@@ -135,7 +135,7 @@ func versionTag(version uint64) string {
 	return strconv.Quote(strconv.FormatUint(version, 10))
 }
 
-// verdict sums up the check, which has found anomaly.
+// verdict summarizes the transaction check. anomaly is the checker's result, or nil if it found no violation.
 func (v *txnVerification) verdict(anomaly error) string {
 	switch {
 	case anomaly != nil:

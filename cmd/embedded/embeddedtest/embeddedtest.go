@@ -1,6 +1,6 @@
 //go:build unix
 
-// Package embeddedtest gives a test a cluster that runs in its own process.
+// Package embeddedtest runs a cluster inside a test's process.
 package embeddedtest
 
 import (
