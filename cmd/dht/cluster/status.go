@@ -95,7 +95,7 @@ func forgetBackups(ctx context.Context, c *client.Client, args []string) error {
 
 	// Try the name verbatim before normalizing it as a path, because API clients can record a backup under any name.
 	err := c.ForgetBackupOf(ctx, args[0])
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusConflict {
+	if reqErr, ok := errors.AsType[*client.Error](err); ok && reqErr.Status == http.StatusConflict {
 		return c.ForgetBackupOf(ctx, cli.RepositoryName(args[0]))
 	}
 	return err

@@ -169,7 +169,7 @@ func (p backupProgress) show(partitions, total, keys int) {
 
 func (p backupProgress) clear() { p.count.Progress.Clear() }
 
-func (p backupProgress) beginAnew(cause error) {
+func (p backupProgress) reportRestart(cause error) {
 	p.clear()
 	p.Warnf("beginning anew: %s", cli.DescribeError(cause, false))
 }

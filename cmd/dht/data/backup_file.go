@@ -49,7 +49,7 @@ func (b *backup) toFile(ctx context.Context, c *client.Client, name string) erro
 
 	size, err := writeFileAtomic(name, func(file *os.File) error {
 		options.Rewind = func(cause error) error {
-			progress.beginAnew(cause)
+			progress.reportRestart(cause)
 			_, err := file.Seek(0, io.SeekStart)
 			return errors.Join(err, file.Truncate(0))
 		}

@@ -39,7 +39,7 @@ func (r *repositoryBackup) fill(ctx context.Context) error {
 	options.Progress = progress.show
 	options.Retrying = func(cause error) {
 		progress.clear()
-		r.warnOfRepeatedPiece(cause)
+		r.warnAboutPieceRetry(cause)
 	}
 	return r.writer.Fill(ctx, r.client, options)
 }
@@ -50,7 +50,7 @@ func (r *repositoryBackup) startFill(ctx context.Context) {
 	c.Waits = func(cause error) { r.Warnf("the full backup waits: %s", cli.DescribeError(cause, false)) }
 	options := r.addOptions()
 	options.Progress = r.progressLogger()
-	options.Retrying = r.warnOfRepeatedPiece
+	options.Retrying = r.warnAboutPieceRetry
 
 	filled := make(chan error, 1)
 	r.filled = filled
@@ -89,6 +89,6 @@ func (r *repositoryBackup) progressLogger() func(partitions, total, keys int) {
 	}
 }
 
-func (r *repositoryBackup) warnOfRepeatedPiece(cause error) {
+func (r *repositoryBackup) warnAboutPieceRetry(cause error) {
 	r.Warnf("beginning a piece anew: %s", cli.DescribeError(cause, false))
 }

@@ -30,13 +30,13 @@ func (r *repositoryBackup) record(ctx context.Context, added repository.Added) {
 
 	startsSchedule := r.every != 0 && added.Previous.IsZero()
 	if err == nil && startsSchedule {
-		r.nameOtherSchedules(limited)
+		r.warnAboutOtherSchedules(limited)
 	}
 }
 
-// nameOtherSchedules prints how to clear the overdue alert of each other repository that the cluster tracks. A new
+// warnAboutOtherSchedules prints how to clear the overdue alert of each other repository that the cluster tracks. A new
 // repository may replace an old one, for example with one folder per month, but only the user can know that.
-func (r *repositoryBackup) nameOtherSchedules(ctx context.Context) {
+func (r *repositoryBackup) warnAboutOtherSchedules(ctx context.Context) {
 	var cluster status.Status
 	text, err := r.client.Status(ctx)
 	if err != nil || json.Unmarshal(text, &cluster) != nil || cluster.Backup == nil {

@@ -183,7 +183,7 @@ func (r *repositoryBackup) save(ctx context.Context, add addFunc) (repository.Ad
 	progress := r.startProgress(r.client)
 	options := r.addOptions()
 	options.Progress = progress.show
-	options.Retrying = progress.beginAnew
+	options.Retrying = progress.reportRestart
 	added, err := add(ctx, r.client, options)
 	progress.clear()
 	if err != nil {

@@ -207,8 +207,8 @@ func (p *pipeline) finishOldest() error {
 // isOverload reports whether a request was rejected with 503 or 429, and certainly had no effect.
 func isOverload(err error) bool {
 	status := cli.HTTPStatus(err)
-	isRefusal := status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
-	return isRefusal && errors.Is(err, client.ErrNotDone)
+	isRejected := status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
+	return isRejected && errors.Is(err, client.ErrNotDone)
 }
 
 // wait blocks until all requests in flight have finished. Cancelling them instead could leave delayed writes that

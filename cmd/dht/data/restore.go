@@ -37,7 +37,7 @@ type restore struct {
 	source  string // the file or repository, as shown in messages
 	node    cli.Remote
 	options client.Restoring
-	at      momentFlag
+	at      timeOrAgeFlag
 	exact   bool
 	list    bool
 	check   bool

@@ -181,7 +181,7 @@ func (r *restore) listPoints(ctx context.Context, store objstore.Store) error {
 
 // checkPoints implements --check. An empty repository fails the check, because nothing can be restored from it.
 func (r *restore) checkPoints(ctx context.Context, store objstore.Store) error {
-	points, damage, err := r.findDamage(ctx, store)
+	points, damage, err := r.findCorruption(ctx, store)
 	if err != nil {
 		return err
 	}
@@ -203,8 +203,8 @@ func (r *restore) checkPoints(ctx context.Context, store objstore.Store) error {
 	return err
 }
 
-// findDamage verifies the whole repository or, with --at, only the objects that the selected point needs.
-func (r *restore) findDamage(ctx context.Context, store objstore.Store) (points []repository.Point, damage []error, err error) {
+// findCorruption verifies the whole repository or, with --at, only the objects that the selected point needs.
+func (r *restore) findCorruption(ctx context.Context, store objstore.Store) (points []repository.Point, damage []error, err error) {
 	count := r.NewKeyCounter()
 	defer count.Progress.Clear()
 	if r.at.IsZero() {

@@ -54,7 +54,7 @@ func decompress(file io.Reader, r *report) (unpacked, error) {
 		return unpacked{}, damaged(err)
 	}
 
-	u.Reader = damageReporter{u.Reader, damaged}
+	u.Reader = errorExplainer{u.Reader, damaged}
 	return u, nil
 }
 
@@ -105,14 +105,14 @@ func unzip(in io.Reader, r *report) (io.Reader, error) {
 	return content, nil
 }
 
-// damageReporter rewrites a decompressor's errors into messages for users.
-type damageReporter struct {
+// errorExplainer rewrites a decompressor's errors into messages for users.
+type errorExplainer struct {
 	io.Reader
 	explain func(error) error
 }
 
 // Read implements io.Reader.
-func (r damageReporter) Read(p []byte) (int, error) {
+func (r errorExplainer) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
 	if err != nil && err != io.EOF {
 		err = r.explain(err)

@@ -34,8 +34,8 @@ type csvRow struct {
 	quotedSeparators int
 	lineBreaks       int  // number of line breaks inside cells
 	leadingSpaces    int  // number of cells that start with a space, or of dropped spaces if the file is padded
-	lostCR           bool // a CR or CRLF inside a cell was converted to LF
-	lostMark         bool // a byte-order mark in front of the row was dropped
+	droppedCR        bool // a CR or CRLF inside a cell was converted to LF
+	droppedBOM       bool // a byte-order mark in front of the row was dropped
 }
 
 // maxCells limits the cells in a row. It is four times Excel's column limit.
@@ -74,7 +74,7 @@ func (s *csvScanner) scan() (csvRow, error) {
 		case err == io.EOF, c == '\n' && s.state != quoted:
 			return s.finishRow(), nil
 		case err == nil:
-			err = s.take(c)
+			err = s.consume(c)
 		}
 		if err != nil {
 			return csvRow{}, err
@@ -85,21 +85,21 @@ func (s *csvScanner) scan() (csvRow, error) {
 		maxRowBytes>>20, maxCells, quoteAdvice)
 }
 
-// take consumes a byte that does not end the row.
-func (s *csvScanner) take(c byte) error {
+// consume processes a byte that does not end the row.
+func (s *csvScanner) consume(c byte) error {
 	isInCell := s.state == unquoted || s.state == quoted
 	switch {
 	case c == '\\' && isInCell && s.options.Escapes == Yes:
-		return s.takeEscape()
+		return s.consumeEscape()
 	case s.state == quoted && c == '"':
 		s.state = afterQuote
 	case s.state == quoted, s.state == afterQuote && c == '"':
 		s.state = quoted
-		s.takeLiteral(c)
+		s.consumeLiteral(c)
 	case c == s.separator:
 		s.finishCell()
 	case s.state == unquoted:
-		s.takeUnquoted(c)
+		s.consumeUnquoted(c)
 	case c == ' ':
 		s.state = closed
 	case s.row.lineBreaks > 0: // the quotes may be mismatched, so later rows cannot be trusted
@@ -112,7 +112,7 @@ func (s *csvScanner) take(c byte) error {
 	return nil
 }
 
-func (s *csvScanner) takeUnquoted(c byte) {
+func (s *csvScanner) consumeUnquoted(c byte) {
 	cell := s.text[s.start:]
 	if c == '"' && s.options.Quotes != No && len(bytes.TrimRight(cell, " ")) == 0 {
 		s.state = quoted
@@ -130,13 +130,13 @@ func (s *csvScanner) takeUnquoted(c byte) {
 
 	s.text = append(s.text, c)
 	if len(s.ends) == 0 && string(s.text) == byteOrderMark && !s.options.Verbatim { // from concatenated files
-		s.row.lostMark = true
+		s.row.droppedBOM = true
 		s.text = s.text[:0]
 	}
 }
 
-// takeEscape keeps the byte after a backslash from ending the cell. finishRow decodes the escape.
-func (s *csvScanner) takeEscape() error {
+// consumeEscape keeps the byte after a backslash from ending the cell. finishRow decodes the escape.
+func (s *csvScanner) consumeEscape() error {
 	c, err := s.next()
 	if err == io.EOF {
 		return lineErrorf(s.line, "the file ends in a backslash: it is truncated")
@@ -144,16 +144,16 @@ func (s *csvScanner) takeEscape() error {
 	if c != s.separator && c != '\n' {
 		s.text = append(s.text, '\\')
 	}
-	s.takeLiteral(c)
+	s.consumeLiteral(c)
 	return err
 }
 
-// takeLiteral consumes a byte that is quoted or escaped.
-func (s *csvScanner) takeLiteral(c byte) {
+// consumeLiteral consumes a byte that is quoted or escaped.
+func (s *csvScanner) consumeLiteral(c byte) {
 	if c == '\n' {
 		lineBreak, changed := s.lineBreak(s.options.Verbatim)
 		s.row.lineBreaks++
-		s.row.lostCR = s.row.lostCR || changed
+		s.row.droppedCR = s.row.droppedCR || changed
 		s.text = append(s.text, lineBreak...)
 		return
 	}

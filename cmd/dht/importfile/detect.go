@@ -90,13 +90,13 @@ func detectTable(h head, o *Options) (Format, reader, error) {
 		return "", nil, err
 	}
 
-	found, rivals, err := findHeader(h, o)
+	found, alternatives, err := findHeader(h, o)
 	if err != nil {
 		return "", nil, explainNoTable(h, o, err)
 	}
-	if len(rivals) > 0 {
+	if len(alternatives) > 0 {
 		o.warnf("the table is read as with %s, but the key's column is named elsewhere too: if that is the header, %s",
-			found.flags(), adviseOneOf(rivals, (*header).flags))
+			found.flags(), adviseOneOf(alternatives, (*header).flags))
 	}
 
 	t, err := newTable(found, o)
@@ -135,7 +135,7 @@ func firstRecord(h head, o *Options) int {
 	offset := 0
 	for line := range bytes.Lines(h.text) {
 		text := bytes.TrimSpace(bytes.TrimPrefix(line, []byte(byteOrderMark)))
-		isCut := !h.whole && !bytes.HasSuffix(line, []byte("\n"))
+		isTruncated := !h.whole && !bytes.HasSuffix(line, []byte("\n"))
 		switch {
 		case o.Key != "" && (arrayStart.Match(text) || string(text) == "{"): // the following lines belong to one JSON value
 			return -1
@@ -144,7 +144,7 @@ func firstRecord(h head, o *Options) int {
 			if hasField(text, o.Key) {
 				return offset
 			}
-		case isCut:
+		case isTruncated:
 			if len(bytes.TrimSpace(h.text[:offset])) > 0 { // a long first line could also be a JSON map
 				return offset
 			}

@@ -181,7 +181,7 @@ func (r *envReader) readUnquoted(text string) (string, error) {
 type quotedValue struct {
 	text        strings.Builder
 	isMultiline bool
-	lostCR      bool
+	droppedCR   bool
 }
 
 // readQuoted returns the value for the text after an opening quote.
@@ -209,7 +209,7 @@ func (r *envReader) readQuoted(quote byte, text string) (string, error) {
 		return "", nil
 	}
 
-	if v.lostCR {
+	if v.droppedCR {
 		r.options.change(unitRow)
 		r.options.warnf(lineBreakWarning, r.row.Line)
 	}
@@ -226,7 +226,7 @@ func (r *envReader) readToQuote(v *quotedValue, text string, find func(line stri
 	for ; end < 0; end = find(text) {
 		lineBreak, changed := r.lineBreak(r.options.Verbatim)
 		v.isMultiline = true
-		v.lostCR = v.lostCR || changed
+		v.droppedCR = v.droppedCR || changed
 		v.text.WriteString(text)
 		v.text.WriteString(lineBreak)
 
@@ -286,12 +286,12 @@ func (r *envReader) unescapeQuoted(quote byte, text string) string {
 		known = all
 	}
 
-	value, strays := unescape(text, known)
+	value, literalBackslashes := unescape(text, known)
 	switch {
 	case r.options.Escapes == Yes:
 	case mayBeEscaped(text, value, all):
 		r.options.warnf("line %d has backslashes that are stored as they are: if they are escapes, add --escapes yes", r.row.Line)
-	case quote == '"' && strays > 0 && value != text: // as in "C:\Users\new"
+	case quote == '"' && literalBackslashes > 0 && value != text: // as in "C:\Users\new"
 		r.options.warnf("line %d has backslashes of which only some are escapes: if all are text, add --escapes no", r.row.Line)
 	}
 	return value

@@ -19,7 +19,7 @@ const (
 var unicodeEscape = regexp.MustCompile(`^(\\u[dD][89abAB][[:xdigit:]]{2})?\\u[[:xdigit:]]{4}`)
 
 // unescape decodes the escapes whose second character is in known. It keeps other backslashes, and returns their count.
-func unescape(text, known string) (decoded string, strays int) {
+func unescape(text, known string) (decoded string, literalBackslashes int) {
 	if !strings.Contains(text, `\`) {
 		return text, 0
 	}
@@ -30,12 +30,12 @@ func unescape(text, known string) (decoded string, strays int) {
 		start := strings.IndexByte(text, '\\')
 		if start < 0 {
 			out.WriteString(text)
-			return out.String(), strays
+			return out.String(), literalBackslashes
 		}
 
 		character, length := firstEscape(text[start:], known)
 		if length == 1 {
-			strays++
+			literalBackslashes++
 		}
 		out.WriteString(text[:start])
 		out.WriteString(character)
@@ -68,8 +68,8 @@ func firstEscape(text, known string) (character string, length int) {
 // mayBeEscaped reports whether every backslash in text starts a known escape, and decoding them gives a result other
 // than plain, the default interpretation.
 func mayBeEscaped(text, plain, known string) bool {
-	decoded, strays := unescape(text, known)
-	return strays == 0 && decoded != plain
+	decoded, literalBackslashes := unescape(text, known)
+	return literalBackslashes == 0 && decoded != plain
 }
 
 // looksEscaped is like mayBeEscaped for unquoted text, where a final backslash may escape the following separator or

@@ -65,7 +65,7 @@ func (h *header) flags() string {
 }
 
 // findHeader returns the most likely header row, and the other plausible candidates for a warning.
-func findHeader(h head, o *Options) (found *header, rivals []*header, err error) {
+func findHeader(h head, o *Options) (found *header, alternatives []*header, err error) {
 	rows, scanErr := headerCandidates(h, o)
 	if len(rows) == 0 {
 		return nil, nil, cmp.Or(scanErr, errors.New("the table has no header"))
@@ -90,8 +90,8 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 		return nil, nil, errDrawnTable
 	}
 
-	isNoRival := func(r *header) bool { return r.isDataOf(found, key) || !r.isRivalOf(found) }
-	return found, slices.DeleteFunc(keyed, isNoRival), nil
+	isImplausible := func(r *header) bool { return r.isDataOf(found, key) || !r.isAlternativeTo(found) }
+	return found, slices.DeleteFunc(keyed, isImplausible), nil
 }
 
 func firstThatFits(rows []*header) *header {
@@ -146,8 +146,8 @@ func (h *header) onlyResembles(key string, above *header) bool {
 	return cell != key && !slices.Contains(above.names, cell)
 }
 
-// isRivalOf reports whether h, which also names the key column, could be the header instead of found.
-func (h *header) isRivalOf(found *header) bool {
+// isAlternativeTo reports whether h, which also names the key column, could be the header instead of found.
+func (h *header) isAlternativeTo(found *header) bool {
 	switch {
 	case h.line < found.line:
 		return true

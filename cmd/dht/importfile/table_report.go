@@ -23,8 +23,8 @@ func (t *table) reportHeader(row *csvRow, titles int, o *Options) {
 		return
 	}
 	for i, name := range t.names {
-		hasLostCR := row.lostCR && strings.Contains(name, "\n")
-		if hasLostCR || (name != "" && name != row.cells[i]) {
+		hasDroppedCR := row.droppedCR && strings.Contains(name, "\n")
+		if hasDroppedCR || (name != "" && name != row.cells[i]) {
 			o.change(unitName)
 			o.warnf("the name of the column %.40q loses white space: to keep it, add --verbatim", name)
 		}
@@ -64,13 +64,13 @@ func mayHaveEscapes(cell string) bool { return cell == nullCell || looksEscaped(
 
 // reportChanges counts and warns about the normalizations applied to an imported row.
 func (t *table) reportChanges(row *csvRow, key string, o *Options) {
-	if row.lostCR || row.lostMark || (t.padded && row.leadingSpaces > 0) {
+	if row.droppedCR || row.droppedBOM || (t.padded && row.leadingSpaces > 0) {
 		o.change(unitRow)
 	}
-	if row.lostCR {
+	if row.droppedCR {
 		o.warnf(lineBreakWarning, row.line)
 	}
-	if row.lostMark {
+	if row.droppedBOM {
 		o.warnf("line %d starts with a byte-order mark, which is dropped: to keep it, add --verbatim", row.line)
 	}
 

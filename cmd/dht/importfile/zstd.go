@@ -52,7 +52,7 @@ func openZstd(in io.Reader, obtainable func(wanted int64) int64) (unpacked, erro
 	if err != nil {
 		return unpacked{}, explain(err)
 	}
-	return unpacked{Reader: damageReporter{z, explain}, compressed: true, close: z.Close}, nil
+	return unpacked{Reader: errorExplainer{z, explain}, compressed: true, close: z.Close}, nil
 }
 
 func windowOf(h *zstd.Header) uint64 {

@@ -79,9 +79,9 @@ func fetchSizes(ctx context.Context, p *cli.Program, c *client.Client, query url
 		}
 	})
 
-	refusal, ok := errors.AsType[*client.Error](err)
-	if ok && refusal.Status == http.StatusBadRequest && strings.Contains(refusal.Detail, "sizes") {
-		refusal.Detail = "the node has an older release, which cannot add up sizes: upgrade all nodes first"
+	reqErr, ok := errors.AsType[*client.Error](err)
+	if ok && reqErr.Status == http.StatusBadRequest && strings.Contains(reqErr.Detail, "sizes") {
+		reqErr.Detail = "the node has an older release, which cannot add up sizes: upgrade all nodes first"
 	}
 	return report, err
 }

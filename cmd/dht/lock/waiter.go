@@ -21,11 +21,11 @@ import (
 // the key, which has a value while the lock is held.
 type lockWaiter struct {
 	*cli.Program
-	client *client.Client
-	key    string
-	held   bool // a poll has seen the lock held
-	stuck  bool // the last poll found a value without a TTL, which never expires
-	warned bool // the warning about the missing TTL has been printed
+	client      *client.Client
+	key         string
+	held        bool // a poll has seen the lock held
+	hasNoTTL    bool // the last poll found a value without a TTL, which never expires
+	warnedNoTTL bool // the warning about the missing TTL has been printed
 }
 
 const (
@@ -80,7 +80,7 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 	}
 
 	fmt.Fprintf(w.Stderr, "dht: others held the lock %q for %v\n", w.key, timeout)
-	w.warnIfStuck()
+	w.warnIfNoTTL()
 	return nil, cli.ExitStatus(cli.ExitConditionFailed)
 }
 
@@ -107,16 +107,16 @@ func (w *lockWaiter) reportWait(ctx context.Context) {
 		}
 		if isHeld && !wasHeld {
 			w.Noticef("waiting for the lock %q: it is held", w.key)
-			w.warnIfStuck()
+			w.warnIfNoTTL()
 		}
 		wasHeld, wasFailing = isHeld, isFailing
 	}
 }
 
-// warnIfStuck warns once if the key has no TTL, because the wait may then never end.
-func (w *lockWaiter) warnIfStuck() {
-	if w.stuck && !w.warned {
-		w.warned = true
+// warnIfNoTTL warns once if the key has no TTL, because the wait may then never end.
+func (w *lockWaiter) warnIfNoTTL() {
+	if w.hasNoTTL && !w.warnedNoTTL {
+		w.warnedNoTTL = true
 		w.Warnf("the key %q has no TTL, so it never expires. It may hold data, not a lock: then give another KEY. To see its value: %s",
 			cli.Truncate(w.key), w.Advice("get", shell.Operand(w.key)))
 	}
@@ -128,7 +128,7 @@ func (w *lockWaiter) poll(ctx context.Context) error {
 	defer cancel()
 
 	value, err := w.client.Get(ctx, w.key)
-	w.stuck = value.Found && value.TTL == 0
+	w.hasNoTTL = value.Found && value.TTL == 0
 	if cli.HTTPStatus(err) == http.StatusForbidden {
 		// Locking requires only write permission, so the token may be unable to read the key. Instead, try a renewal
 		// with an impossible version. It changes nothing, and its error reports the current version.

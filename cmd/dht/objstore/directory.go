@@ -89,9 +89,9 @@ func (d directory) List(ctx context.Context, prefix string) ([]Object, error) {
 		}
 
 		matches := strings.HasPrefix(name, prefix)
-		isOnTheWay := strings.HasPrefix(prefix, name+"/")
+		isAncestor := strings.HasPrefix(prefix, name+"/")
 		isHidden := isReserved(name) || name == "lost+found" // only root can read a volume's lost+found
-		isWanted := (matches || isOnTheWay) && !isHidden
+		isWanted := (matches || isAncestor) && !isHidden
 		switch {
 		case entry.IsDir() && !isWanted:
 			return fs.SkipDir

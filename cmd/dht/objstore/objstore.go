@@ -35,8 +35,8 @@ const (
 // Both patterns require two characters before the colon, so that they do not match a Windows drive letter.
 var (
 	urlScheme = regexp.MustCompile(`^\w\w+://`)
-	// remotePlace matches a URL, and the forms of other tools, such as s3:bucket and user@host:path.
-	remotePlace = regexp.MustCompile(`^[\w.@-]{2,}:`)
+	// remoteLocation matches a URL, and the forms of other tools, such as s3:bucket and user@host:path.
+	remoteLocation = regexp.MustCompile(`^[\w.@-]{2,}:`)
 )
 
 // Store is a set of named objects.
@@ -92,7 +92,7 @@ func IsLocation(arg string) bool {
 
 // Open opens a directory, or a location of the form s3://bucket/path.
 func Open(location string, o Options) (Store, error) {
-	if !remotePlace.MatchString(location) {
+	if !remoteLocation.MatchString(location) {
 		return openDirectory(location, o)
 	}
 	if !strings.HasPrefix(location, s3Scheme) { // the user expects a remote backup, so do not create a local directory

@@ -25,7 +25,7 @@ type bucket struct {
 	notify    func(message string)
 
 	buffers          freeList    // reusable buffers for upload parts
-	hasAnswered      atomic.Bool // a request has succeeded, so the settings are right
+	hasSucceeded     atomic.Bool // a request has succeeded, so the settings are right
 	isOutageReported atomic.Bool // the user was told of the current outage
 }
 

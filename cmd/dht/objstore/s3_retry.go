@@ -33,12 +33,12 @@ func (b *bucket) retry(ctx context.Context, attempt func() error) error {
 	for {
 		err := retryBriefly(ctx, attempt)
 		if err == nil {
-			b.hasAnswered.Store(true)
+			b.hasSucceeded.Store(true)
 			b.isOutageReported.Store(false)
 			return nil
 		}
 
-		isOutage := isTransient(err) && b.hasAnswered.Load() && ctx.Err() == nil
+		isOutage := isTransient(err) && b.hasSucceeded.Load() && ctx.Err() == nil
 		if !isOutage || time.Since(start) >= maxOutage {
 			return err
 		}

@@ -176,13 +176,13 @@ type catalog struct {
 // corrupt point.
 type trash struct{ garbage, markers []string }
 
-// sift returns the live points, and adds the objects of unfinished points to t. If isDead is set, all points are
+// collectGarbage returns the live points, and adds the objects of unfinished points to t. If allGarbage is set, all points are
 // garbage.
-func (t *trash) sift(points []Point, isDead bool) (kept chain) {
+func (t *trash) collectGarbage(points []Point, allGarbage bool) (kept chain) {
 	for _, p := range points {
 		p.Loss = p.markedLoss()
 		t.markers = append(t.markers, p.names(pendingExt, expiredExt)...)
-		if isDead || p.isUnfinished() {
+		if allGarbage || p.isUnfinished() {
 			t.garbage = append(t.garbage, p.names(manifestExt, dataExt, verifiedExt, p.Loss.ext())...)
 		} else {
 			kept = append(kept, p)
@@ -246,14 +246,14 @@ func (c *catalog) addChain(all []Point) {
 	c.trash = append(c.trash, unwanted)
 
 	isExpired := slices.ContainsFunc(points, Point.isBeingDeleted)
-	points = unwanted.sift(points, isExpired)
+	points = unwanted.collectGarbage(points, isExpired)
 	if isFilling := points == nil && !isExpired && all[0].chain == c.lastChain; isFilling {
-		c.pieces = c.pieceTrash.sift(pieces, false)
+		c.pieces = c.pieceTrash.collectGarbage(pieces, false)
 		c.pieces.findMissing()
 		return
 	}
 
-	pieces = unwanted.sift(pieces, points == nil)
+	pieces = unwanted.collectGarbage(pieces, points == nil)
 	if points == nil {
 		return
 	}

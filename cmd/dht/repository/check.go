@@ -71,7 +71,7 @@ func verify(ctx context.Context, store objstore.Store, points []Point, known int
 
 	err = readEach(ctx, store, readable, progress, func(data dataReader, m *manifest) error {
 		_, err := data.scan(m, nil)
-		if err != nil && !isDamage(err) {
+		if err != nil && !isCorruption(err) {
 			return err
 		}
 		_, parentErr := all.parent(m)

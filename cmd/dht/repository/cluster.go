@@ -30,9 +30,9 @@ func cutsOf(cluster Cluster) openFunc {
 	}
 }
 
-// isDeadEnd reports whether a cut cannot be the base of an increment. That happens if a node runs too old a release, or
+// cannotBaseIncrement reports whether a cut cannot be the base of an increment. That happens if a node runs too old a release, or
 // Raft has no quorum.
-func isDeadEnd(cut *client.Cut) bool {
+func cannotBaseIncrement(cut *client.Cut) bool {
 	position, ok := txn.ParseCutPosition(cut.Position)
 	return cut.Position == "" || (ok && position.Mark == 0)
 }

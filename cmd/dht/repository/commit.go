@@ -41,7 +41,7 @@ func (w *Writer) commit(ctx context.Context, p *Point, m *manifest, write writeF
 	if err := w.lock.Put(ctx, m.ID+manifestExt, bytes.NewReader(text)); err != nil {
 		return err
 	}
-	return w.tolerate(ctx, w.lock.Delete(ctx, m.ID+pendingExt))
+	return w.warnIfCleanupFailed(ctx, w.lock.Delete(ctx, m.ID+pendingExt))
 }
 
 func (w *Writer) putMarker(ctx context.Context, name string) error {

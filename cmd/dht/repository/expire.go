@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// longestPause caps how much the single longest gap between two points adds to the age of earlier points. Without the
+// maxCountedGap caps how much the single longest gap between two points adds to the age of earlier points. Without the
 // cap, a clock jump or a long break in backups would expire the whole history at once.
-const longestPause = time.Hour
+const maxCountedGap = time.Hour
 
 // ErrUnverified means that Expire deleted nothing, because a retained chain is still being verified. Call Expire again
 // later.
@@ -33,7 +33,7 @@ func (w *Writer) Expire(ctx context.Context, keep time.Duration, timeout <-chan 
 	}
 
 	newest := c.chains[len(c.chains)-1]
-	if err := w.ensureWholeChainStays(ctx, kept, newest, timeout); err != nil {
+	if err := w.ensureIntactChainRemains(ctx, kept, newest, timeout); err != nil {
 		return 0, err
 	}
 	expired, err = w.withoutPinned(ctx, expired) // check pins again, because verification may have taken hours
@@ -43,9 +43,9 @@ func (w *Writer) Expire(ctx context.Context, keep time.Duration, timeout <-chan 
 
 	points, err = w.deleteChains(ctx, expired)
 	if points > 0 { // only after progress, so that a failing deletion does not trigger a reread each time
-		w.rereading = 0
+		w.reverifyingChain = 0
 	}
-	if err != nil && w.verdictOn(newest).wholePoints > 0 {
+	if err != nil && w.verifyResultOf(newest).verifiedPoints > 0 {
 		// Record the verification. A legal hold can block deletion for months, and each run from cron would otherwise
 		// read the whole chain again.
 		_ = w.putMarker(ctx, newest[0].ID+verifiedExt)
@@ -75,7 +75,7 @@ func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Dura
 
 		if i < old {
 			expired = append(expired, c)
-		} else if c.checkSizes(m) == nil && w.verdictOn(c).damage == nil {
+		} else if c.checkSizes(m) == nil && w.verifyResultOf(c).damage == nil {
 			kept = append(kept, c)
 		}
 	}
@@ -84,31 +84,31 @@ func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Dura
 	return expired, kept, err
 }
 
-// ensureWholeChainStays returns nil if it is safe to delete old chains, which normally requires that a retained chain
+// ensureIntactChainRemains returns nil if it is safe to delete old chains, which normally requires that a retained chain
 // has been verified by reading it back.
-func (w *Writer) ensureWholeChainStays(ctx context.Context, kept []chain, newest chain, timeout <-chan time.Time) error {
+func (w *Writer) ensureIntactChainRemains(ctx context.Context, kept []chain, newest chain, timeout <-chan time.Time) error {
 	hasSpare := len(kept) > 1
 	if hasSpare && slices.ContainsFunc(kept, w.isVerified) {
 		return nil
 	}
 
 	// If only one chain will remain, verify it again, because the earlier result may be a week old.
-	if !hasSpare && w.rereading != newest.number() && w.verdictOn(newest).damage == nil {
-		w.forgetVerdict(newest)
-		w.rereading = newest.number()
+	if !hasSpare && w.reverifyingChain != newest.number() && w.verifyResultOf(newest).damage == nil {
+		w.discardVerifyResult(newest)
+		w.reverifyingChain = newest.number()
 	}
-	if w.verdictOn(newest).wholePoints == 0 {
+	if w.verifyResultOf(newest).verifiedPoints == 0 {
 		w.startReadBack(ctx, newest)
 		if !w.awaitReadBack(timeout) {
 			return ErrUnverified
 		}
 	}
 
-	v := w.verdictOn(newest)
+	v := w.verifyResultOf(newest)
 	switch {
 	case v.damage != nil:
 		return fmt.Errorf("%w; the older chains stay until there is a new one, as with --full", v.damage)
-	case v.wholePoints > 0:
+	case v.verifiedPoints > 0:
 		return nil
 	case v.isDenied() && hasSpare: // without read access, trust the sizes, or the store would fill up
 		return nil
@@ -117,13 +117,13 @@ func (w *Writer) ensureWholeChainStays(ctx context.Context, kept []chain, newest
 }
 
 func (w *Writer) isVerified(c chain) bool {
-	return w.verdictOn(c).wholePoints > 0 || c[0].has(verifiedExt)
+	return w.verifyResultOf(c).verifiedPoints > 0 || c[0].has(verifiedExt)
 }
 
 // deleteChains deletes the chains, continuing after errors. It returns the number of points deleted and the first
 // error.
 func (w *Writer) deleteChains(ctx context.Context, chains []chain) (points int, first error) {
-	w.growing = 0 // make the next point sweep all chains, in case this deletion fails
+	w.activeChain = 0 // make the next point sweep all chains, in case this deletion fails
 	for _, old := range chains {
 		err := w.beginDeletion(ctx, old)
 		if err == nil {
@@ -134,7 +134,7 @@ func (w *Writer) deleteChains(ctx context.Context, chains []chain) (points int, 
 
 	c, err := readCatalog(ctx, w.store, chainPrefix)
 	if err == nil {
-		err = w.empty(ctx, c.trash...)
+		err = w.emptyTrash(ctx, c.trash...)
 	}
 	return points, cmp.Or(first, err)
 }
@@ -144,7 +144,7 @@ func (w *Writer) beginDeletion(ctx context.Context, c chain) error {
 	if w.reading != nil && w.reading.chain == c.number() {
 		w.stopReadBack() // the verification would report the deleted objects as corruption
 	}
-	delete(w.verdicts, c.number())
+	delete(w.verifyResults, c.number())
 
 	if err := w.putMarker(ctx, c[0].ID+expiredExt); err != nil {
 		return err
@@ -168,7 +168,7 @@ func countOld(chains []chain, keep time.Duration) int {
 			otherGaps += min(gap, longestGap)
 			longestGap = max(gap, longestGap)
 			byClock := chains[len(chains)-1].last().Time.Sub(p.Time)
-			age := min(otherGaps+min(longestGap, longestPause), byClock)
+			age := min(otherGaps+min(longestGap, maxCountedGap), byClock)
 			if age > keep && p.ID == c.last().ID {
 				return i + 1
 			}

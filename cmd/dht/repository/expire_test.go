@@ -195,7 +195,7 @@ func TestKeepBoundsRepositoryOfEndlessBackup(t *testing.T) {
 	}
 
 	w.expectWhole()
-	if young, old := peaks[1], peaks[chains-1]; old > 2*young || len(w.writer.verdicts) > 2 {
-		t.Errorf("the objects beside each chain are %v, with %d verdicts in the end: want no growth", peaks, len(w.writer.verdicts))
+	if young, old := peaks[1], peaks[chains-1]; old > 2*young || len(w.writer.verifyResults) > 2 {
+		t.Errorf("the objects beside each chain are %v, with %d verdicts in the end: want no growth", peaks, len(w.writer.verifyResults))
 	}
 }

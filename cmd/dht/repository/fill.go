@@ -15,8 +15,8 @@ import (
 var ErrNeedsPieces = errors.New("the full backup has to be made in pieces")
 
 var (
-	errVoidPieces = errors.New("the pieces so far are of no use")
-	errDeadEnd    = errors.New("the cluster cannot make increments now")
+	errUnusablePieces = errors.New("the pieces so far are of no use")
+	errNoIncrements   = errors.New("the cluster cannot make increments now")
 )
 
 // Fill writes a large full backup in pieces, until they cover all partitions. The next Add turns the pieces into a full
@@ -36,11 +36,11 @@ func (w *Writer) fill(ctx context.Context, open openFunc, o AddOptions) error {
 		}
 
 		isLast := attempt == maxAttempts
-		if errors.Is(err, backupfile.ErrNoPieces) || (err == errDeadEnd && isLast) {
+		if errors.Is(err, backupfile.ErrNoPieces) || (err == errNoIncrements && isLast) {
 			w.mustTakeOneStep = true
 			return nil
 		}
-		if !helpsToBeginAnew(err) || isLast {
+		if !isRetryable(err) || isLast {
 			return err
 		}
 		o.reportRetry(err)
@@ -79,13 +79,13 @@ func (w *Writer) verifyResumedPieces(ctx context.Context, next *plan) error {
 		return nil
 	}
 
-	v := w.judge(ctx, next.pieces, 0)
+	v := w.verifyChain(ctx, next.pieces, 0)
 	if v.damage != nil {
-		w.voidPiece = next.lastPiece.ID
-		return fmt.Errorf("%w, because %w", errVoidPieces, v.damage)
+		w.unusablePieceID = next.lastPiece.ID
+		return fmt.Errorf("%w, because %w", errUnusablePieces, v.damage)
 	}
 	if v.isDenied() {
-		w.warnOf(v, next.nextChain)
+		w.warnIfVerifyFailed(v, next.nextChain)
 		return nil
 	}
 	return v.err
@@ -106,8 +106,8 @@ func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error 
 		return err
 	}
 	defer data.Close()
-	if isDeadEnd(cut) {
-		return errDeadEnd
+	if cannotBaseIncrement(cut) {
+		return errNoIncrements
 	}
 
 	piece, m := next.pieceFor(cut)
@@ -134,7 +134,7 @@ func (w *Writer) planPieces(ctx context.Context, next *plan) error {
 	}
 
 	isWhole := next.pieces.checkSizes(last) == nil
-	isCurrent := last.ID != w.voidPiece && w.now().Sub(next.pieces.last().Time) < maxChainAge
+	isCurrent := last.ID != w.unusablePieceID && w.now().Sub(next.pieces.last().Time) < maxChainAge
 	isTrusted := last.Fill.IsForced || !next.Full // with --full, the user may know of a problem that affects older pieces
 	if isWhole && isCurrent && isTrusted && string(last.Prefix) == next.Prefix {
 		next.lastPiece = last

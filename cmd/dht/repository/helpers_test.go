@@ -134,7 +134,7 @@ func (w *world) clone(t testing.TB) *world {
 }
 
 func (w *world) restart() {
-	w.writer = &Writer{store: w.store, lock: w.store, now: func() time.Time { return w.cut.Time }, verdicts: make(map[int]verdict)}
+	w.writer = &Writer{store: w.store, lock: w.store, now: func() time.Time { return w.cut.Time }, verifyResults: make(map[int]verifyResult)}
 }
 
 func (w *world) noise(size int) string {

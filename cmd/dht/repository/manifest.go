@@ -142,7 +142,7 @@ func readManifests(ctx context.Context, store objstore.Store, points []Point) (m
 		all[p.ID] = result
 		group.Go(func() error {
 			m, err := readManifest(ctx, store, p)
-			if isDamage(err) {
+			if isCorruption(err) {
 				result.damage = err
 				return nil
 			}

@@ -48,7 +48,7 @@ func (m *merger) add(key, line []byte, snapshot *backupfile.Marker) error {
 	if m.isWhole {
 		return nil
 	}
-	if isNewest, err := m.decide(key); !isNewest {
+	if isNewest, err := m.visitKey(key); !isNewest {
 		return err
 	}
 	return m.emit(line, snapshot)
@@ -109,7 +109,7 @@ func (m *merger) drain() error {
 // step pops the lowest key of the runs, and emits its record unless it is superseded or a delete.
 func (m *merger) step() error {
 	c := heap.Pop(&m.open).(*cursor)
-	isNewest, err := m.decide(c.key)
+	isNewest, err := m.visitKey(c.key)
 	if err != nil {
 		return err
 	}
@@ -126,9 +126,9 @@ func (m *merger) step() error {
 	return m.advance(c)
 }
 
-// decide reports whether this is the first occurrence of key, which is its newest record. It fails if keys are out of
+// visitKey reports whether this is the first occurrence of key, which is its newest record. It fails if keys are out of
 // order.
-func (m *merger) decide(key []byte) (isNewest bool, err error) {
+func (m *merger) visitKey(key []byte) (isNewest bool, err error) {
 	order := bytes.Compare(key, m.lastKey)
 	if order < 0 || len(key) == 0 {
 		return false, fmt.Errorf("the chain is invalid: the keys of partition %d are out of order", m.partition)

@@ -15,17 +15,17 @@ import (
 // maxRequests is the number of small objects that are read or deleted concurrently, to hide S3's latency.
 const maxRequests = 16
 
-// damageError reports a missing or corrupt object, as opposed to a temporary failure to read it.
-type damageError struct{ object, problem string }
+// corruptionError reports a missing or corrupt object, as opposed to a temporary failure to read it.
+type corruptionError struct{ object, problem string }
 
-func (e damageError) Error() string { return e.object + " " + e.problem }
+func (e corruptionError) Error() string { return e.object + " " + e.problem }
 
-func missing(object string) error { return damageError{object, "is missing"} }
+func missing(object string) error { return corruptionError{object, "is missing"} }
 
-func damaged(object, why string) error { return damageError{object, "is damaged: " + why} }
+func damaged(object, why string) error { return corruptionError{object, "is damaged: " + why} }
 
-func isDamage(err error) bool {
-	_, ok := errors.AsType[damageError](err)
+func isCorruption(err error) bool {
+	_, ok := errors.AsType[corruptionError](err)
 	return ok
 }
 

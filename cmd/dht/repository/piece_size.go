@@ -41,12 +41,12 @@ func (w *meteredWriter) Write(p []byte) (int, error) {
 // backUpIfSmall writes a full backup in one step. It aborts with ErrNeedsPieces if the backup is likely to exceed the
 // size or time limit of one piece.
 func backUpIfSmall(ctx context.Context, data cutData, out io.Writer, o AddOptions) (keys int, err error) {
-	limited, giveUp := context.WithTimeout(ctx, o.PieceTime+oneStepGrace)
-	defer giveUp()
+	limited, abort := context.WithTimeout(ctx, o.PieceTime+oneStepGrace)
+	defer abort()
 
 	start := time.Now()
 	metered := &meteredWriter{out: out}
-	judge := func(done, total, keys int) {
+	checkProgress := func(done, total, keys int) {
 		o.report(done, total, keys)
 
 		elapsed := time.Since(start)
@@ -55,11 +55,11 @@ func backUpIfSmall(ctx context.Context, data cutData, out io.Writer, o AddOption
 		hasSample := size >= sampleBytes && elapsed >= o.PieceTime/sampleTimeShare
 		isTooLarge := elapsed.Seconds()/share > o.PieceTime.Seconds() || float64(size)/share > maxPieceBytes
 		if hasSample && isTooLarge && 2*done < total {
-			giveUp()
+			abort()
 		}
 	}
 
-	keys, err = data.Backup(limited, metered, client.BackupOptions{TempDir: o.TempDir, Progress: judge})
+	keys, err = data.Backup(limited, metered, client.BackupOptions{TempDir: o.TempDir, Progress: checkProgress})
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		return 0, ErrNeedsPieces
 	}

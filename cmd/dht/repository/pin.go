@@ -103,5 +103,5 @@ func (w *Writer) withoutPinned(ctx context.Context, chains []chain) ([]chain, er
 	}
 
 	chains = slices.DeleteFunc(chains, func(c chain) bool { return isPinned[chainName(c.number())] })
-	return chains, w.tolerate(ctx, w.deleteAll(ctx, ended))
+	return chains, w.warnIfCleanupFailed(ctx, w.deleteAll(ctx, ended))
 }

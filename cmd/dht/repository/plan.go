@@ -40,15 +40,15 @@ type plan struct {
 
 // planNext deletes garbage from earlier runs, and decides whether the next point can be an increment.
 func (w *Writer) planNext(ctx context.Context, o AddOptions, onlyIncrement bool) (*plan, error) {
-	growing := w.growing
-	w.growing = 0
-	if growing != 0 && (onlyIncrement || !w.mayHavePieces) {
+	activeChain := w.activeChain
+	w.activeChain = 0
+	if activeChain != 0 && (onlyIncrement || !w.mayHavePieces) {
 		// Usually it is enough to list the current chain. The older chains may have millions of objects.
-		next, err := w.planFrom(ctx, chainName(growing)+"/", o, onlyIncrement)
+		next, err := w.planFrom(ctx, chainName(activeChain)+"/", o, onlyIncrement)
 		if err != nil {
 			return nil, err
 		}
-		later, err := readCatalog(ctx, w.store, chainName(growing+1)+"/") // a previous lock holder may have added it
+		later, err := readCatalog(ctx, w.store, chainName(activeChain+1)+"/") // a previous lock holder may have added it
 		if err != nil {
 			return nil, err
 		}
@@ -72,7 +72,7 @@ func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, only
 	}
 
 	if next.newest != nil {
-		next.damage = cmp.Or(w.verdictOn(next.newest).damage, next.newest.checkSizes(next.latest))
+		next.damage = cmp.Or(w.verifyResultOf(next.newest).damage, next.newest.checkSizes(next.latest))
 		// The nodes' change journals do not reach back this far, so an increment would contain all keys.
 		isStale := w.now().Sub(next.newest.last().Time) >= maxChainAge
 		if !o.Full && !isStale && next.damage == nil {
@@ -85,8 +85,8 @@ func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, only
 	}
 
 	w.mayHavePieces = next.pieces != nil
-	next.isFullDue = next.isFullDue || w.mayHavePieces || next.newest.hasEnded(w.now())
-	if err := w.tolerate(ctx, w.empty(ctx, c.pieceTrash)); err != nil {
+	next.isFullDue = next.isFullDue || w.mayHavePieces || next.newest.needsNewFullBackup(w.now())
+	if err := w.warnIfCleanupFailed(ctx, w.emptyTrash(ctx, c.pieceTrash)); err != nil {
 		return nil, err
 	}
 	return next, w.planPieces(ctx, next)
@@ -126,7 +126,7 @@ func describePrefix(prefix string) string {
 func (w *Writer) lastReadable(ctx context.Context, points []Point) (*manifest, error) {
 	for _, p := range slices.Backward(points) {
 		m, err := readManifest(ctx, w.store, p)
-		if !isDamage(err) {
+		if !isCorruption(err) {
 			return m, err
 		}
 	}
@@ -160,9 +160,9 @@ func (c chain) checkSizes(latest *manifest) error {
 // fullSize returns the size of the chain's full backup, including its pieces. The chain must be intact.
 func (c chain) fullSize() int64 { return c[0].sizes[dataExt] + c[0].pieces.size() }
 
-// hasEnded reports whether a new full backup is due, because of the increments' size or number, or the chain's age. The
+// needsNewFullBackup reports whether a new full backup is due, because of the increments' size or number, or the chain's age. The
 // chain must be intact.
-func (c chain) hasEnded(now time.Time) bool {
+func (c chain) needsNewFullBackup(now time.Time) bool {
 	var increments int64
 	for _, p := range c[1:] {
 		increments += p.sizes[dataExt]

@@ -15,67 +15,67 @@ import (
 // verified, to avoid reading them again. Corruption forces a new full backup (plan.go), and Expire waits until a
 // retained chain is verified.
 
-// verdict is the result of verifying a chain.
-type verdict struct {
-	wholePoints int   // number of verified points, from the start of the chain
-	damage      error // the corruption that makes the last point unrestorable, or nil
-	err         error // why the last verification could not finish, or nil
+// verifyResult is the result of verifying a chain.
+type verifyResult struct {
+	verifiedPoints int   // number of verified points, from the start of the chain
+	damage         error // the corruption that makes the last point unrestorable, or nil
+	err            error // why the last verification could not finish, or nil
 }
 
 // isDenied reports whether verification failed because the writer lacks read permission, or the data is archived.
-func (v verdict) isDenied() bool { return errors.Is(v.err, fs.ErrPermission) }
+func (v verifyResult) isDenied() bool { return errors.Is(v.err, fs.ErrPermission) }
 
 // readBack is a chain verification that runs in the background.
 type readBack struct {
 	chain   int
 	skipped int // number of leading points that were already verified
 	stop    context.CancelFunc
-	result  chan verdict
+	result  chan verifyResult
 }
 
-// judge verifies a chain's points or pieces, skipping c[:known], which were verified earlier.
-func (w *Writer) judge(ctx context.Context, c chain, known int) verdict {
+// verifyChain verifies a chain's points or pieces, skipping c[:known], which were verified earlier.
+func (w *Writer) verifyChain(ctx context.Context, c chain, known int) verifyResult {
 	c = slices.Clone(c) // verify sets Err
 	err := verify(ctx, w.store, c, known, nil)
 	switch {
 	case errors.Is(err, syscall.EIO): // a bad sector, or a checksum error in the file system
-		return verdict{damage: err}
+		return verifyResult{damage: err}
 	case err != nil:
-		return verdict{wholePoints: known, err: err}
+		return verifyResult{verifiedPoints: known, err: err}
 	case c.last().Err != nil:
-		return verdict{damage: c.last().Err}
+		return verifyResult{damage: c.last().Err}
 	}
-	return verdict{wholePoints: len(c)}
+	return verifyResult{verifiedPoints: len(c)}
 }
 
-// trusts reports whether verification can be skipped, because the chain's unread points are all this Writer's own
+// canSkipReadBack reports whether verification can be skipped, because the chain's unread points are all this Writer's own
 // uploads, whose checksums the store has checked.
-func (w *Writer) trusts(c chain) bool {
-	return w.TrustsUploads && (c.number() == w.begun || w.verdictOn(c).wholePoints > 0)
+func (w *Writer) canSkipReadBack(c chain) bool {
+	return w.TrustsUploads && (c.number() == w.lastOwnChain || w.verifyResultOf(c).verifiedPoints > 0)
 }
 
 // startReadBack starts verifying a chain's unverified points, unless another verification is running.
 func (w *Writer) startReadBack(ctx context.Context, c chain) {
-	known := w.verdictOn(c)
-	if w.reading != nil || known.wholePoints >= len(c) || known.damage != nil || known.isDenied() {
+	known := w.verifyResultOf(c)
+	if w.reading != nil || known.verifiedPoints >= len(c) || known.damage != nil || known.isDenied() {
 		return
 	}
 
 	ctx, stop := context.WithCancel(ctx)
-	r := &readBack{chain: c.number(), skipped: known.wholePoints, stop: stop, result: make(chan verdict, 1)}
+	r := &readBack{chain: c.number(), skipped: known.verifiedPoints, stop: stop, result: make(chan verifyResult, 1)}
 	w.reading = r
 	go func() {
 		defer stop()
-		v := w.judge(ctx, c, r.skipped)
+		v := w.verifyChain(ctx, c, r.skipped)
 		if ctx.Err() == nil {
-			w.warnOf(v, r.chain)
+			w.warnIfVerifyFailed(v, r.chain)
 		}
 		r.result <- v
 	}()
 }
 
-// warnOf reports a failed verification immediately, because the next point may be a day away.
-func (w *Writer) warnOf(v verdict, chain int) {
+// warnIfVerifyFailed reports a failed verification immediately, because the next point may be a day away.
+func (w *Writer) warnIfVerifyFailed(v verifyResult, chain int) {
 	if v.damage != nil {
 		w.warn(fmt.Errorf("the last point of %s cannot be restored, so check the storage: %w", chainName(chain), v.damage))
 	}
@@ -84,12 +84,12 @@ func (w *Writer) warnOf(v verdict, chain int) {
 	}
 }
 
-// verdictOn returns the latest verification result for a chain, without waiting.
-func (w *Writer) verdictOn(c chain) verdict {
+// verifyResultOf returns the latest verification result for a chain, without waiting.
+func (w *Writer) verifyResultOf(c chain) verifyResult {
 	if w.reading != nil && len(w.reading.result) > 0 {
 		w.awaitReadBack(nil)
 	}
-	return w.verdicts[c.number()]
+	return w.verifyResults[c.number()]
 }
 
 // awaitReadBack waits for any running verification and records its result. It returns false if timeout fires first.
@@ -100,7 +100,7 @@ func (w *Writer) awaitReadBack(timeout <-chan time.Time) bool {
 
 	select {
 	case v := <-w.reading.result:
-		w.verdicts[w.reading.chain] = v
+		w.verifyResults[w.reading.chain] = v
 		w.reading = nil
 		return true
 	case <-timeout:
@@ -108,13 +108,13 @@ func (w *Writer) awaitReadBack(timeout <-chan time.Time) bool {
 	}
 }
 
-// forgetVerdict discards a chain's verification result, so that the next result covers all its objects.
-func (w *Writer) forgetVerdict(c chain) {
+// discardVerifyResult discards a chain's verification result, so that the next result covers all its objects.
+func (w *Writer) discardVerifyResult(c chain) {
 	isUnderWay := w.reading != nil && w.reading.chain == c.number() && w.reading.skipped == 0
 	if !isUnderWay {
 		w.stopReadBack()
 	}
-	delete(w.verdicts, c.number())
+	delete(w.verifyResults, c.number())
 }
 
 // stopReadBack cancels any running verification, and discards its result.

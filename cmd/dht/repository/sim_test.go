@@ -93,7 +93,7 @@ func (s *simulation) disturb(c *modelCut) error {
 
 // checkNewPoints is the oracle, after a step with this result. It also finds the points whose writer has seen an error.
 func (s *simulation) checkNewPoints(result error) {
-	expected := []error{nil, errKilled, client.ErrViewLost, errVoidPieces, ErrNeedsPieces}
+	expected := []error{nil, errKilled, client.ErrViewLost, errUnusablePieces, ErrNeedsPieces}
 	if !slices.ContainsFunc(expected, func(err error) bool { return errors.Is(result, err) }) {
 		s.violation = errors.Join(s.violation, result)
 	}

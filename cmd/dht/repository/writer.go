@@ -29,15 +29,15 @@ type Writer struct {
 	lock  objstore.Writer
 	now   func() time.Time
 
-	growing   int             // the only chain that the next point needs to list; 0 means list all
-	begun     int             // the last chain whose full point this Writer has added, or 0
-	verdicts  map[int]verdict // verification results, by chain number
-	reading   *readBack       // the running verification, or nil
-	rereading int             // the chain that Expire is verifying again before it deletes, or 0
+	activeChain      int                  // the only chain that the next point needs to list; 0 means list all
+	lastOwnChain     int                  // the last chain whose full point this Writer has added, or 0
+	verifyResults    map[int]verifyResult // verification results, by chain number
+	reading          *readBack            // the running verification, or nil
+	reverifyingChain int                  // the chain that Expire is verifying again before it deletes, or 0
 
 	// Only Add and Fill may use the following fields, because AddIncrement and Expire can run concurrently with Fill.
 	mayHavePieces   bool   // an unfinished full backup may exist
-	voidPiece       string // ID of a piece not to resume from, because of corruption or a rejected position
+	unusablePieceID string // ID of a piece not to resume from, because of corruption or a rejected position
 	trustedPieces   int    // the chain whose pieces this Writer has written or read back
 	mustTakeOneStep bool   // the next full backup must not be split into pieces
 }
@@ -48,7 +48,7 @@ func NewWriter(ctx context.Context, store objstore.Store) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{store: store, lock: lock, now: time.Now, verdicts: make(map[int]verdict)}, nil
+	return &Writer{store: store, lock: lock, now: time.Now, verifyResults: make(map[int]verifyResult)}, nil
 }
 
 // Close releases the lock.
@@ -120,15 +120,15 @@ func (w *Writer) AddIncrement(ctx context.Context, cluster Cluster, o AddOptions
 func (w *Writer) add(ctx context.Context, open openFunc, o AddOptions, onlyIncrement bool) (Added, error) {
 	for attempt := 1; ; attempt++ {
 		added, err := w.tryAdd(ctx, open, o, onlyIncrement)
-		if !helpsToBeginAnew(err) || attempt == maxAttempts {
+		if !isRetryable(err) || attempt == maxAttempts {
 			return added, err
 		}
 		o.reportRetry(err)
 	}
 }
 
-func helpsToBeginAnew(err error) bool {
-	return errors.Is(err, client.ErrViewLost) || errors.Is(err, errVoidPieces) || err == errDeadEnd
+func isRetryable(err error) bool {
+	return errors.Is(err, client.ErrViewLost) || errors.Is(err, errUnusablePieces) || err == errNoIncrements
 }
 
 func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIncrement bool) (Added, error) {
@@ -158,14 +158,14 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 		return Added{}, ErrNeedsPieces
 	}
 
-	maySplit := m.isWholeFile() && o.PieceTime != 0 && !w.mustTakeOneStep && !isDeadEnd(cut)
+	maySplit := m.isWholeFile() && o.PieceTime != 0 && !w.mustTakeOneStep && !cannotBaseIncrement(cut)
 	err = w.commit(ctx, &added.Point, m, func(ctx context.Context, out io.Writer) (err error) {
 		defer data.Close() // release the cut now; the upload may take much longer
 		added.Keys, err = next.writePoint(ctx, data, out, m, maySplit)
 		return err
 	})
 	if added.Full {
-		w.mustTakeOneStep = w.mustTakeOneStep && helpsToBeginAnew(err)
+		w.mustTakeOneStep = w.mustTakeOneStep && isRetryable(err)
 	}
 	if err != nil && added.Full && next.since != "" {
 		err = FullError{err}
@@ -174,11 +174,11 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 		return Added{}, err
 	}
 
-	w.growing = added.chain
+	w.activeChain = added.chain
 	if added.Full {
-		w.begun = added.chain
+		w.lastOwnChain = added.chain
 	}
-	if c := next.chainWith(added.Point); w.ReadsBack && !w.trusts(c) {
+	if c := next.chainWith(added.Point); w.ReadsBack && !w.canSkipReadBack(c) {
 		w.startReadBack(ctx, c)
 	}
 	return added, nil
@@ -193,8 +193,8 @@ func (w *Writer) openCut(ctx context.Context, open openFunc, next *plan, since s
 
 	err = next.checkCluster(cut)
 	if err == nil && next.lastPiece != nil && cut.WhyFull != "" {
-		w.voidPiece = next.lastPiece.ID
-		err = fmt.Errorf("%w, because %s", errVoidPieces, cut.WhyFull)
+		w.unusablePieceID = next.lastPiece.ID
+		err = fmt.Errorf("%w, because %s", errUnusablePieces, cut.WhyFull)
 	}
 	if err != nil {
 		data.Close()

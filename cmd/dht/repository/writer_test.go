@@ -165,7 +165,7 @@ func TestChainEnds(t *testing.T) {
 
 	long := make(chain, 1+maxIncrements)
 	long[0].sizes = map[string]int64{dataExt: 1}
-	if !long.hasEnded(long[0].Time) || long[:maxIncrements].hasEnded(long[0].Time) {
+	if !long.needsNewFullBackup(long[0].Time) || long[:maxIncrements].needsNewFullBackup(long[0].Time) {
 		t.Errorf("a chain does not end at %d increments", maxIncrements)
 	}
 }

@@ -198,8 +198,8 @@ func (b *bench) checkNodes(ctx context.Context) error {
 
 // isMisdirected reports whether a node rejected a request as meant for another cluster or deployment.
 func isMisdirected(err error) bool {
-	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && refusal.Code == errcode.WrongCluster
+	reqErr, ok := errors.AsType[*client.Error](err)
+	return ok && reqErr.Code == errcode.WrongCluster
 }
 
 // addNamedNodes adds the remaining nodes in --addr to b.addresses. It skips nodes of other clusters, where the cleanup

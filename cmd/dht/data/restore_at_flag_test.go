@@ -21,7 +21,7 @@ func TestAtTakesOnlyWhatHasOneReading(t *testing.T) {
 		"":                         "give a time such as",
 		"0001-01-01T00:00:00Z":     "give a time such as", // it would stand for the last point
 	} {
-		at, err := parseMoment(text, now)
+		at, err := parseTimeOrAge(text, now)
 		got := at.UTC().Format(time.RFC3339Nano)
 		if err != nil {
 			got = err.Error()

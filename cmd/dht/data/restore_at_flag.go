@@ -10,28 +10,28 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// momentFlag is the value of --at: an RFC 3339 time, or an age such as 10m. It is zero if the flag is absent.
-type momentFlag struct {
+// timeOrAgeFlag is the value of --at: an RFC 3339 time, or an age such as 10m. It is zero if the flag is absent.
+type timeOrAgeFlag struct {
 	time.Time
 	text string
 }
 
 // String implements pflag.Value.
-func (m *momentFlag) String() string { return m.text }
+func (m *timeOrAgeFlag) String() string { return m.text }
 
 // Type implements pflag.Value.
-func (m *momentFlag) Type() string { return "time" }
+func (m *timeOrAgeFlag) Type() string { return "time" }
 
 // Set implements pflag.Value.
-func (m *momentFlag) Set(text string) (err error) {
+func (m *timeOrAgeFlag) Set(text string) (err error) {
 	m.text = text
-	m.Time, err = parseMoment(text, time.Now())
+	m.Time, err = parseTimeOrAge(text, time.Now())
 	return err
 }
 
-// parseMoment parses a time or an age. It rejects ambiguous input, such as a bare number or a time without a zone,
+// parseTimeOrAge parses a time or an age. It rejects ambiguous input, such as a bare number or a time without a zone,
 // because a wrong guess would restore the wrong data.
-func parseMoment(text string, now time.Time) (time.Time, error) {
+func parseTimeOrAge(text string, now time.Time) (time.Time, error) {
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
 		return time.Time{}, errors.New("a number may be a time or an age: write 2026-12-26T14:05:00Z, or an age with its unit, such as 10m")
 	}

@@ -25,7 +25,7 @@ func (w *Writer) sweep(ctx context.Context, prefix string) (*catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c, w.tolerate(ctx, w.empty(ctx, c.trash...))
+	return c, w.warnIfCleanupFailed(ctx, w.emptyTrash(ctx, c.trash...))
 }
 
 // sweepPieces is like sweep, but deletes only unfinished pieces. Fill uses it, because points may be written
@@ -35,11 +35,11 @@ func (w *Writer) sweepPieces(ctx context.Context, prefix string) (*catalog, erro
 	if err != nil {
 		return nil, err
 	}
-	return c, w.tolerate(ctx, w.empty(ctx, c.pieceTrash))
+	return c, w.warnIfCleanupFailed(ctx, w.emptyTrash(ctx, c.pieceTrash))
 }
 
-// tolerate turns a cleanup error into a warning, unless ctx is done or the lock is lost.
-func (w *Writer) tolerate(ctx context.Context, err error) error {
+// warnIfCleanupFailed turns a cleanup error into a warning, unless ctx is done or the lock is lost.
+func (w *Writer) warnIfCleanupFailed(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, objstore.ErrLockLost) {
 		return err
 	}
@@ -47,9 +47,9 @@ func (w *Writer) tolerate(ctx context.Context, err error) error {
 	return nil
 }
 
-// empty deletes each chain's garbage, and then its markers if that succeeded. It continues after errors, and returns
+// emptyTrash deletes each chain's garbage, and then its markers if that succeeded. It continues after errors, and returns
 // the first.
-func (w *Writer) empty(ctx context.Context, chains ...*trash) (first error) {
+func (w *Writer) emptyTrash(ctx context.Context, chains ...*trash) (first error) {
 	for _, t := range chains {
 		err := w.deleteAll(ctx, t.garbage)
 		if err == nil {
