@@ -10,7 +10,7 @@ import (
 	"pipelinedht/cmd/dht/term"
 )
 
-func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
+func TestDestructiveCommandsPromptOnlyOnTerminal(t *testing.T) {
 	n, other := dht.StartNode(t, nil, "--name", "peer1"), dht.StartNode(t, nil, "--name", "other")
 	t.Chdir(t.TempDir())
 	run := func(line string) string {
@@ -80,7 +80,7 @@ func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
 }
 
 // A script that was started at a terminal would wait for ever, with the question in its log.
-func TestQuestionThatNobodySeesIsNotAsked(t *testing.T) {
+func TestPromptIsSkippedWhenOutputIsRedirected(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	clitest.AwaitReady(t, n)
 	var log strings.Builder
@@ -92,7 +92,7 @@ func TestQuestionThatNobodySeesIsNotAsked(t *testing.T) {
 }
 
 // Some CI systems give a job a terminal, at which nobody types.
-func TestCIJobGetsNoticeInsteadOfOptionalQuestion(t *testing.T) {
+func TestOptionalPromptBecomesWarningInCI(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	t.Chdir(t.TempDir())
 	n.Run(t, "", "put", "k", "v")

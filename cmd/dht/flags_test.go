@@ -11,7 +11,7 @@ import (
 	"pipelinedht/cmd/dht/keys"
 )
 
-func TestTimesNeedNoUnit(t *testing.T) {
+func TestDurationFlagsAcceptPlainSeconds(t *testing.T) {
 	for text, want := range map[string]time.Duration{"5": 5 * time.Second, "0": 0, "0.5": time.Second / 2, "2m": 2 * time.Minute, "1d": 24 * time.Hour} {
 		for command, flag := range map[string]string{"lock": "ttl", "get": "wait", "put": "timeout", "bench": "time", "verify": "time"} {
 			cmd, _, _ := (&cli.Program{Commands: dht}).Root().Find([]string{command})

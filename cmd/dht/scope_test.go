@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestCommandsForKeysWarnAtNodeThatHasLeft(t *testing.T) {
+func TestKeyCommandsWarnWhenNodeHasLeftCluster(t *testing.T) {
 	first := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4")
 	n := dht.StartNode(t, nil, "--name", "peer2", "--join", first.Address)
 	n.Run(t, "", "ready", "--wait").Expect(t, "ready", cli.ExitOK, "")
@@ -44,7 +44,7 @@ func TestCommandsForKeysWarnAtNodeThatHasLeft(t *testing.T) {
 	}
 }
 
-func TestSeveralAddresses(t *testing.T) {
+func TestClusterCommandsFailOverButNodeCommandsUseFirstAddress(t *testing.T) {
 	live := dht.StartNode(t, nil, "--name", "peer1")
 	clitest.AwaitReady(t, live)
 	// The live node is named twice, so that a probe that times out on a busy machine has a second chance.

@@ -11,7 +11,7 @@ import (
 // Here the client and the node are in one process, so the race detector sees both ends of a shared connection.
 //
 //test:race
-func TestCrowdOnOneClientIsLinearizable(t *testing.T) {
+func TestConcurrentCallsOnOneClientAreLinearizable(t *testing.T) {
 	n := start(t, embedded.Config{})
 	must(t, new(crowd.Crowd).Check(t.Context(), soak.Seed(t), soak.Size(10, 100), n.Addr()))
 }

@@ -125,7 +125,7 @@ func TestNodeKeepsDataAndNameAcrossRestart(t *testing.T) {
 	}
 }
 
-func TestClusterSurvivesOneNode(t *testing.T) {
+func TestClusterSurvivesLossOfOneNode(t *testing.T) {
 	expectNoLeak(t)
 	nodes := embeddedtest.Cluster(t)
 	var s struct{ Nodes []struct{ Version string } }
@@ -209,7 +209,7 @@ func TestStartRejectsBadConfig(t *testing.T) {
 }
 
 // A node reads the memory limit once for each process, so the test runs in one of its own.
-func TestNodeLeavesProcessAlone(t *testing.T) {
+func TestNodeDoesNotChangeProcessSettings(t *testing.T) {
 	const variable = "DHTTEST_EMBEDS"
 	if os.Getenv(variable) == "" {
 		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
@@ -237,7 +237,7 @@ func TestNodeLeavesProcessAlone(t *testing.T) {
 }
 
 // The program may serve http.DefaultServeMux to anybody.
-func TestImportRegistersNoProfiles(t *testing.T) {
+func TestImportingPackageRegistersNoPprofHandlers(t *testing.T) {
 	_, pattern := http.DefaultServeMux.Handler(httptest.NewRequest("GET", "/debug/pprof/", nil))
 	if pattern != "" {
 		t.Errorf("http.DefaultServeMux serves %s", pattern)

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/httpapi/errcode"
 )
 
-func TestAdviceDependsOnCodeAndNotOnText(t *testing.T) {
+func TestErrorAdviceDependsOnCodeNotMessage(t *testing.T) {
 	for want, err := range map[string]*client.Error{
 		"Set DHT_TOKEN":                 {Status: http.StatusUnauthorized, Code: errcode.NoToken},
 		"with the permission read:k":    {Status: http.StatusUnauthorized, Code: errcode.NoToken, Permission: "read:k"},

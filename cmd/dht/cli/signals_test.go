@@ -28,7 +28,7 @@ func TestDuplicateSignalInterruptsOnce(t *testing.T) {
 }
 
 // A closed terminal must not leave the partial file of a backup, or the lock of a bucket.
-func TestHangupInterrupts(t *testing.T) {
+func TestSIGHUPInterruptsCommand(t *testing.T) {
 	defer func(was bool) { isUnderNohup = was }(isUnderNohup)
 	isUnderNohup = false
 	ctx, stop := Interruptible(t.Context())

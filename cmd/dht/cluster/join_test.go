@@ -19,12 +19,12 @@ func TestJoinReportsExistingMembership(t *testing.T) {
 	got.Expect(t, "dht join at a member", 0, "the node is a member of that cluster already\n")
 }
 
-func TestJoinReportsStallOfItsLeave(t *testing.T) {
+func TestJoinReportsStallWhileLeavingOldCluster(t *testing.T) {
 	t.Parallel()
 	expectStallOnce(t, "join", "localhost:9877")
 }
 
-func TestJoinWarnsOfDamageAlsoWithJSON(t *testing.T) {
+func TestJoinWarnsAboutCorruptionWithJSONOutput(t *testing.T) {
 	t.Parallel()
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("DHT-Import-Damaged", "2")

@@ -46,7 +46,7 @@ func expectStallOnce(t *testing.T, args ...string) {
 	}
 }
 
-func TestLeaveWarnsIfNodeStillTakesWrites(t *testing.T) {
+func TestLeaveWarnsIfNodeStillAcceptsWrites(t *testing.T) {
 	t.Parallel()
 	for reason, wantWarning := range map[string]bool{
 		fmt.Sprint(admin.ErrLeft):                   true,

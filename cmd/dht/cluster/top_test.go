@@ -100,7 +100,7 @@ func TestTopFailsOverToAnotherNode(t *testing.T) {
 	dht.At(first.URL).RunUntil(t, "the first node is down", "top")
 }
 
-func TestTopStaysAwayFromNodeThatHasFailed(t *testing.T) {
+func TestTopDoesNotReturnToFailedNode(t *testing.T) {
 	var attempts atomic.Int32
 	failed := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		attempts.Add(1)
@@ -150,7 +150,7 @@ func TestTopQuitsOnQ(t *testing.T) {
 	}
 }
 
-func TestTopShowsOperationsAndWhatTheyWaitFor(t *testing.T) {
+func TestTopShowsOperationRatesLatenciesAndSlowRequests(t *testing.T) {
 	const text = `{"latencies":[0.001,0.5],"usage":{"clients":[{"name":"w\neb","address":"::1","connections":1,"rate":80}]},"nodes":[
 		{"name":"a","id":"0000000000000001","at":"2026-01-01T00:00:02Z","requests":{"batch":{"requests":80}},
 			"operations":{"write":{"requests":160,"conflicts":20,"buckets":[0,160,0]}},"fsyncs":{"buckets":[9,0,0]},"acks":{"b":{"buckets":[0,9,0]}},
@@ -179,7 +179,7 @@ func TestTopShowsOperationsAndWhatTheyWaitFor(t *testing.T) {
 }
 
 // An older node leaves the operations out of the reports that it passes on.
-func TestTopComparesLikeCountsWhenAnotherReleaseResponds(t *testing.T) {
+func TestTopUsesRequestCountsWhenReportLacksOperations(t *testing.T) {
 	statusAt := func(second int64, operations map[string]*httpapi.Load) *status.Status {
 		requests := map[string]*httpapi.Load{"read": {Requests: uint64(10 * second)}}
 		report := &status.NodeReport{At: time.Unix(second, 0), Requests: requests, Operations: operations}

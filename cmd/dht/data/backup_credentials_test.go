@@ -58,7 +58,7 @@ func (g *gateway) rotate(t *testing.T, serverCA, clientCA *harness.CA, token str
 	}
 }
 
-func TestServiceOutlivesRotationOfItsCredentials(t *testing.T) {
+func TestContinuousBackupSurvivesCredentialRotation(t *testing.T) {
 	g := startGateway(t, dht.StartNode(t, nil))
 	t.Chdir(t.TempDir())
 	t.Setenv("DHT_CA", "ca")
@@ -96,7 +96,7 @@ func TestServiceOutlivesRotationOfItsCredentials(t *testing.T) {
 	expectMessages(t, clitest.Result{Status: status, Stderr: messages.String()}, cli.ExitOK, "the last token stays in use")
 }
 
-func TestBackupRefusesUnusableTokenFile(t *testing.T) {
+func TestBackupRejectsUnusableTokenFile(t *testing.T) {
 	t.Chdir(t.TempDir())
 	harness.Must(t, os.WriteFile("tokens", []byte("backup sha256:00 read:\n"), 0o600))
 	harness.Must(t, os.WriteFile("wide", []byte("\xff\xfet\x00\r\x00\n\x00"), 0o600))

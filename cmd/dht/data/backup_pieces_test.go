@@ -41,7 +41,7 @@ func leaveOnePiece(t *testing.T, address, dir string) {
 	}
 }
 
-func TestServiceAddsPointsWhileItResumesPieces(t *testing.T) {
+func TestContinuousBackupAddsPointsWhileResumingFullBackup(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil), t.TempDir()
 	for i := range 20 {

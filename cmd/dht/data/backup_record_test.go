@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-func TestBackupEndsOnlyTheAlertOfItsOwnRepository(t *testing.T) {
+func TestBackupClearsOverdueAlertOnlyForItsRepository(t *testing.T) {
 	n, dir := dht.StartNode(t, nil), t.TempDir()
 	c := client.New(n.Address)
 	defer c.Close()
@@ -33,7 +33,7 @@ func TestBackupEndsOnlyTheAlertOfItsOwnRepository(t *testing.T) {
 	expectMessages(t, status("--clear-backup "+dir), cli.ExitError, "no backups are expected")
 }
 
-func TestClearBackupNamesItsEffectIfStatusIsRefused(t *testing.T) {
+func TestClearBackupReportsSuccessWhenStatusRequestFails(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodDelete {
 			http.Error(w, "it needs metrics", http.StatusForbidden)
@@ -46,7 +46,7 @@ func TestClearBackupNamesItsEffectIfStatusIsRefused(t *testing.T) {
 	expectMessages(t, r, cli.ExitError, "--clear-backup is done", "it needs metrics")
 }
 
-func TestServiceInANewFolderSaysHowToEndTheAlertOfTheOld(t *testing.T) {
+func TestBackupToNewRepositoryExplainsHowToClearOldAlert(t *testing.T) {
 	t.Parallel()
 	n, january, february := dht.StartNode(t, nil), t.TempDir(), t.TempDir()
 	if got := serveUntilFullPoint(t, n, january); got.Stderr != "" {

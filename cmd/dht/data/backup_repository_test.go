@@ -21,7 +21,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestBackupRefusesFlagsThatItCannotHonour(t *testing.T) {
+func TestBackupRejectsInvalidFlags(t *testing.T) {
 	t.Chdir(t.TempDir())
 	n := dht.At(harness.DeadAddress(t))
 	for line, want := range map[string]string{
@@ -49,7 +49,7 @@ func TestBackupRefusesFlagsThatItCannotHonour(t *testing.T) {
 }
 
 // Otherwise the backup of one prefix would hide that those of the other keys have stopped.
-func TestOnlyAPointOfAllKeysIsRecorded(t *testing.T) {
+func TestPrefixBackupIsNotRecordedInStatus(t *testing.T) {
 	t.Parallel()
 	n := dht.StartNode(t, nil)
 	var records atomic.Int64
@@ -78,7 +78,7 @@ func (w lineWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func TestRepeatedBackupOutlivesFailureAndEndsWithItsLock(t *testing.T) {
+func TestContinuousBackupRetriesFailuresAndExitsOnLockLoss(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil), t.TempDir()
 	for _, key := range strings.Split("abcdefgh", "") {
@@ -140,7 +140,7 @@ func TestRepeatedBackupOutlivesFailureAndEndsWithItsLock(t *testing.T) {
 	}
 }
 
-func TestServiceReplacesADamagedChain(t *testing.T) {
+func TestContinuousBackupReplacesCorruptChain(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil), t.TempDir()
 	for i := range 30 { // so that the chain does not end by its size

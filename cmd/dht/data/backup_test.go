@@ -52,7 +52,7 @@ func TestBackupAndRestoreOfPrefixWithScopedToken(t *testing.T) {
 	runWith("all", "keys").Expect(t, "keys", cli.ExitOK, "users\nusers/1\nusers/2\nz\n")
 }
 
-func TestBackupOfNodeThatHasLeftKeepsThatOfAnotherCluster(t *testing.T) {
+func TestBackupOfDepartedNodeDoesNotOverwriteClusterBackup(t *testing.T) {
 	member := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4")
 	n := dht.StartNode(t, nil, "--name", "peer2", "--partitions", "4")
 	clitest.AwaitReady(t, member)

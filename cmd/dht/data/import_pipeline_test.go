@@ -178,7 +178,7 @@ func TestPipelineHoldsOneLargeValue(t *testing.T) {
 	}
 }
 
-func TestPipelineGoesOnWhereFewRequestsAreTaken(t *testing.T) {
+func TestPipelineCompletesWhenNodeLimitsConcurrency(t *testing.T) {
 	for _, refusal := range []error{&client.Error{Status: http.StatusServiceUnavailable}, &client.Error{Status: http.StatusTooManyRequests}} {
 		for capacity := 1; capacity < maxBatchesInFlight; capacity++ {
 			c := &slowCluster{t: t, capacity: capacity, refusal: refusal}
@@ -202,7 +202,7 @@ func TestPipelineIsSerialBehindProxy(t *testing.T) {
 	}
 }
 
-func TestPipelineRepeatsNoBatchWithUnknownOutcome(t *testing.T) {
+func TestPipelineDoesNotRetryBatchWithUnknownOutcome(t *testing.T) {
 	c := &slowCluster{t: t, refuseAt: rowsPerBatch + 1}
 
 	reported, err := c.importRows(12, unchanged)
@@ -212,7 +212,7 @@ func TestPipelineRepeatsNoBatchWithUnknownOutcome(t *testing.T) {
 	}
 }
 
-func TestImportFailsWhileInputStalls(t *testing.T) {
+func TestImportReportsFailureWhileInputIsBlocked(t *testing.T) {
 	const rows = 4 * rowsPerBatch
 	var text strings.Builder
 	for line := 1; line <= rows; line++ {

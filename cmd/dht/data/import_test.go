@@ -118,7 +118,7 @@ func TestImportReportsWhereToResume(t *testing.T) {
 	}
 }
 
-func TestImportCountsWhatItLeavesOutOrChanges(t *testing.T) {
+func TestImportCountsOmittedAndChangedData(t *testing.T) {
 	for _, c := range []struct{ text, flags, want string }{
 		{"Title\nid,n,t,x\n a,1,0.5,y\nid,n,t,x\n", "--key id --value n --ttl-field t --header 2", "; left out: 1 column, 2 lines; changed: 1 TTL, 1 key"},
 		{`{"id":1,"users":[{"id":2,"n":3,"x":4}]}`, "--key id --value n --rows users", "; left out: 2 fields"},

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestAtTakesOnlyWhatHasOneReading(t *testing.T) {
+func TestAtFlagRejectsAmbiguousTimes(t *testing.T) {
 	now := time.Date(2026, 12, 26, 15, 0, 0, 0, time.FixedZone("CET", 3600))
 	for text, want := range map[string]string{
 		"10m":                      "2026-12-26T13:50:00Z",

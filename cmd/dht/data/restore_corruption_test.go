@@ -49,7 +49,7 @@ func nodeWithUnreadableKey(t *testing.T) *clitest.Node {
 	return dht.At(node.URL)
 }
 
-func TestRestoreGetsPastAnUnreadableKey(t *testing.T) {
+func TestRestoreContinuesAfterUnreadableKey(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	runAll(t, n, "put bad v", "put good v", "backup "+dir)

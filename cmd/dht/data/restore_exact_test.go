@@ -156,7 +156,7 @@ func TestExactRestoreFencesTheHoldersOfChangedLocks(t *testing.T) {
 }
 
 // The address leads to another cluster by the time the user agrees, as after a change of a forwarded port.
-func TestExactRestoreStaysInTheClusterThatItHasAskedAbout(t *testing.T) {
+func TestExactRestoreFailsIfClusterChangesAfterPrompt(t *testing.T) {
 	asked, other := dht.StartNode(t, nil), dht.StartNode(t, nil)
 	file := filepath.Join(t.TempDir(), "backup")
 	runAll(t, asked, "backup "+file, "put mistake v")
@@ -180,7 +180,7 @@ func TestExactRestoreStaysInTheClusterThatItHasAskedAbout(t *testing.T) {
 }
 
 // The restore goes into a cluster with another number of partitions, which refuses one request after another.
-func TestExactRestoreIsFinishedByTheNextRun(t *testing.T) {
+func TestInterruptedExactRestoreCompletesOnRerun(t *testing.T) {
 	source, n := dht.StartNode(t, nil, "--name", "source"), dht.StartNode(t, nil, "--name", "peer1", "--partitions", "3", "--missing", "404")
 	runAll(t, source, "put a v", "put b v", "put c v", "put d v")
 	backup := source.Run(t, "", "backup", "-").Stdout

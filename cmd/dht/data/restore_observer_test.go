@@ -32,7 +32,7 @@ func holdFirstCopies(t *testing.T, n *clitest.Node) (proxy *clitest.Node, delive
 	}
 }
 
-func TestLateCopyOfARestoreUndoesNoLaterWrite(t *testing.T) {
+func TestDelayedRestoreRequestDoesNotUndoLaterWrite(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	runAll(t, n, "put a old", "put b old", "backup "+dir)
@@ -79,7 +79,7 @@ func TestRestoreOverwritesAKeyThatKeepsChanging(t *testing.T) {
 	n.Run(t, "", "get", "k").Expect(t, "get", cli.ExitOK, "old")
 }
 
-func TestExactRestoreCountsAKeyThatAnotherHasJustDeleted(t *testing.T) {
+func TestExactRestoreCountsConcurrentlyDeletedKey(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil, "--partitions", "1", "--missing", "404"), t.TempDir()
 	runAll(t, n, "backup "+dir, "put k v")
@@ -88,7 +88,7 @@ func TestExactRestoreCountsAKeyThatAnotherHasJustDeleted(t *testing.T) {
 	expectMessages(t, proxy.Run(t, "", "restore", "--exact", "--yes", dir), cli.ExitOK, "1 deleted")
 }
 
-func TestRestoreReportsFailedLinesBehindAnotherCause(t *testing.T) {
+func TestRestoreReportsFullClusterAndUnconfirmedWritesAfterOtherError(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	runAll(t, n, "put k v", "backup "+dir)

@@ -79,7 +79,7 @@ func eachDamage(t *testing.T, name string, check func()) {
 	must(os.WriteFile(name, whole, 0o600))
 }
 
-func TestRestoreNamesTheLastPointBeforeALoss(t *testing.T) {
+func TestRestoreSuggestsLastPointBeforeDataLoss(t *testing.T) {
 	lost, dir := dht.StartNode(t, nil, "--name", "lost"), t.TempDir()
 	n := dht.StartNode(t, nil, "--name", "new")
 	restore := func(flags string) clitest.Result { return n.Run(t, "", clitest.SplitArgs("restore "+dir+" "+flags)...) }

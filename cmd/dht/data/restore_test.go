@@ -94,7 +94,7 @@ func TestRestoreAndImportAcceptLongLegacyKeys(t *testing.T) {
 	}
 }
 
-func TestRestoreOfOneKeyLeavesLongerOnesAlone(t *testing.T) {
+func TestRestoreDoesNotTreatKeyFlagAsPrefix(t *testing.T) {
 	n, dir := dht.StartNode(t, nil, "--missing", "404"), t.TempDir()
 	restore := func(flags string) clitest.Result { return n.Run(t, "", clitest.SplitArgs("restore "+dir+" "+flags)...) }
 	runAll(t, n, "put u/7 old", "put u/70 old", "backup --prefix u/ "+dir, "del u/70", "put u/71 new", "put u/80 new", "put u new")
@@ -190,7 +190,7 @@ func TestSecondRestoreSendsOnlyWhatTheClusterLacks(t *testing.T) {
 	}
 }
 
-func TestKeepSparesTheChainOfARunningRestore(t *testing.T) {
+func TestRetentionKeepsChainDuringRestore(t *testing.T) {
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	runAll(t, n, "put k old", "backup "+dir)
 	want, _ := stateOf(t, n)
@@ -219,7 +219,7 @@ func TestRestoreReplacesTheValuesOfAnEarlierPoint(t *testing.T) {
 	expectMessages(t, spare.Run(t, "", "get", "k"), cli.ExitOK, "new")
 }
 
-func TestRestoreKeepsRenewalsAndWarnsOfThem(t *testing.T) {
+func TestRestoreKeepsRenewedTTLsWithWarning(t *testing.T) {
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	spare := dht.StartNode(t, nil, "--partitions", "1")
 	runAll(t, n, "put m "+strings.Repeat("v", 32<<10)) // the keys before it are read, and those after it are listed

@@ -61,7 +61,7 @@ func TestCompressedFiles(t *testing.T) {
 	expect(t, "a backup", read(compress("zstd", `{"event":"backup","format":1}`), Options{}), "refused: …dht restore…")
 }
 
-func TestArchivesAndBinaryFiles(t *testing.T) {
+func TestOpenReadsSingleFileZipAndRejectsOtherBinaries(t *testing.T) {
 	for names, want := range map[string]string{
 		"d/ d/a __MACOSX/._a":                 "A=1",
 		"a .DS_Store d/Thumbs.db ._a":         "A=1",
@@ -93,7 +93,7 @@ func TestArchivesAndBinaryFiles(t *testing.T) {
 }
 
 // Each file is two streams, so only the cut between them leaves a whole file.
-func TestCompressedFileCutAtEveryByte(t *testing.T) {
+func TestTruncatedCompressedFileIsDetectedAtEveryOffset(t *testing.T) {
 	const text = "A=1\nB=2\nC=3\n"
 	var xzBlocks, zstdBlocks bytes.Buffer
 	x := must(xz.WriterConfig{DictCap: 1 << 12, BlockSize: 4}.NewWriter(&xzBlocks))
@@ -133,7 +133,7 @@ func namedGzip(text string) string {
 	return out.String()
 }
 
-func TestZipCutAtEveryByte(t *testing.T) {
+func TestTruncatedZipIsDetectedAtEveryOffset(t *testing.T) {
 	file := must(os.Create(filepath.Join(t.TempDir(), "file")))
 	defer file.Close()
 	w := zip.NewWriter(file)

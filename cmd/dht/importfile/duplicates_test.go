@@ -31,7 +31,7 @@ func TestDuplicatesAreCountedAcrossRuns(t *testing.T) {
 	}
 }
 
-func TestDuplicatesWithoutTemporaryFileAreALowerBound(t *testing.T) {
+func TestDuplicateCountIsLowerBoundWithoutTemporaryFile(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()+"/missing")
 	d := NewDuplicates()
 	defer d.Close()

@@ -2,7 +2,7 @@ package importfile
 
 import "testing"
 
-func TestEncodingNamesAsPythonSpellsThem(t *testing.T) {
+func TestPythonEncodingNamesAreAccepted(t *testing.T) {
 	for name, text := range map[string]string{
 		"latin-1": "A=\xe9", "Latin_1": "A=\xe9", "cp-1252": "A=\xe9", "iso8859_15": "A=\xe9", "mac_roman": "A=\x8e",
 		"utf_8": "A=é", "utf-8-sig": "A=é", "utf-16-le": "A\x00=\x00\xe9\x00",
@@ -11,7 +11,7 @@ func TestEncodingNamesAsPythonSpellsThem(t *testing.T) {
 	}
 }
 
-func TestBrokenCharacterIsNotReplaced(t *testing.T) {
+func TestInvalidCharacterIsNotSilentlyReplaced(t *testing.T) {
 	const start = "\xff\xfeA\x00=\x00"
 	check(t, map[string]example{
 		"half a unit":    {start + "x", Options{}, "refused: …truncated"},

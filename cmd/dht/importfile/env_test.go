@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestEnv(t *testing.T) {
+func TestEnvFileParsing(t *testing.T) {
 	check(t, map[string]example{
 		"plain":          {"# settings\r\n\r\nA=1\r\nexport b_c = x y \r\nEMPTY=\r\nURL=http://h/?a=b,c#d", Options{}, "A=1\nb_c=x y\nEMPTY=\nURL=http://h/?a=b,c#d"},
 		"comments":       {"A=1 # one\nB= # none\nC=\"# x\" # y\nD=#fff\n", Options{}, "A=1\nB=\nC=# x\nD=#fff"},
@@ -40,7 +40,7 @@ func TestEnvDialects(t *testing.T) {
 	})
 }
 
-func TestMessagesNeverQuoteAVariablesValue(t *testing.T) {
+func TestMessagesNeverQuoteEnvValues(t *testing.T) {
 	for _, text := range []string{
 		"A=sesame\n", "A=x,sesame\nB=x,sesame\n", "set -a\nA=x;sesame\nB=x;sesame\n", "A=sesame\n{\"key\":\"k\",\"value\":\"v\"}\n",
 		"A=`\n[sesame]\n`", "A='sesame", "A='x'sesame", "A=sesame,key,id\nB=sesame\n",
@@ -55,7 +55,7 @@ func TestMessagesNeverQuoteAVariablesValue(t *testing.T) {
 	}
 }
 
-func TestCommentsThatMayBeATable(t *testing.T) {
+func TestCommentOnlyFileWarnsIfItCouldBeCSV(t *testing.T) {
 	const colors = "#hex,name\n#f00,red\n"
 	check(t, map[string]example{
 		"two columns":       {colors, Options{}, "note: …--format env…--key FIELD"},
@@ -66,7 +66,7 @@ func TestCommentsThatMayBeATable(t *testing.T) {
 	})
 }
 
-func TestEnvWithApostropheAsShellsWriteIt(t *testing.T) {
+func TestEnvAcceptsShellQuotedApostrophes(t *testing.T) {
 	check(t, map[string]example{
 		"bash":          {`export SHOP='Baker'\''s' # note`, Options{}, "SHOP=Baker's"},
 		"dash":          {`A='Baker'"'"'s'"''"`, Options{}, "A=Baker's''"},

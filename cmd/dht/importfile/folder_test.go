@@ -23,7 +23,7 @@ func readFolderAt(root string, o Options) string {
 	return describe(o, func(o Options) (*Source, error) { return OpenFolder(root, o), nil })
 }
 
-func TestFolderOfValues(t *testing.T) {
+func TestFolderImportStoresEachFileAsValue(t *testing.T) {
 	root := makeFolder(t, map[string]string{"a": "A=1\r", "d/é b": "", ".git/config": "x", "d/.env": "x", "large": ""})
 	link := filepath.Join(t.TempDir(), "link")
 	err := errors.Join(os.Symlink("a", root+"/file"), os.Symlink(".", root+"/loop"), os.Symlink(root, link), os.Truncate(root+"/large", MaxValueBytes+1))
@@ -38,7 +38,7 @@ note: 2 hidden files or folders are not imported: ".git", "d/.env"`
 	expect(t, "the working directory", readFolderAt(".", Options{KeyPrefix: "p/"}), want)
 }
 
-func TestFolderOfTables(t *testing.T) {
+func TestFolderImportReadsRowsOfEachFile(t *testing.T) {
 	root := makeFolder(t, map[string]string{"a.csv": "id\n1\n,\"x\"\n", "b.txt": "hello", "c.json.gz": compress("gzip", `{"id":2}`)})
 	expect(t, "rows", readFolderAt(root, Options{Key: "id", KeyPrefix: "p/"}), `p/1={"id":"1"}
 failed: "a.csv", line 3: …

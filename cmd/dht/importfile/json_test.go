@@ -21,7 +21,7 @@ func TestJSONGivesTheSameRowsInEachLayout(t *testing.T) {
 	}
 }
 
-func TestJSON(t *testing.T) {
+func TestJSONFileParsing(t *testing.T) {
 	long := strings.Repeat("x", headBytes)
 	check(t, map[string]example{
 		"a map":               {`{"a":"é\n","b":12345678901234567890,"c":{"x": [1]},"d":null}`, Options{}, "a=é\n\nb=12345678901234567890\nc={\"x\":[1]}\nd=null"},
@@ -60,7 +60,7 @@ failed: line 6: "7" is not a JSON object
 	})
 }
 
-func TestJSONWithASecondReading(t *testing.T) {
+func TestAmbiguousJSONSuggestsFlag(t *testing.T) {
 	const export = `{"id":"export-9","users":[{"id":1},{"id":2}]}`
 	const session = `{"id":"a","n":"1","ttl":60}`
 	check(t, map[string]example{

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-func TestJSONBufferMeasuresWhatIsStored(t *testing.T) {
+func TestJSONBufferMeasuresDecodedSize(t *testing.T) {
 	for text, stored := range map[string]string{
 		"[\n  1,\n  \"a b\"\n]":            `[1,"a b"]`,
 		`"\"\\u \n"`:                       "\"\"\\u \n\"",
@@ -27,7 +27,7 @@ func TestJSONBufferMeasuresWhatIsStored(t *testing.T) {
 }
 
 // All allocations together bound the peak, whenever the garbage collector runs.
-func TestOversizedRowIsRefusedInBoundedMemory(t *testing.T) {
+func TestOversizedRowIsRejectedInBoundedMemory(t *testing.T) {
 	const maxAllocated = 100 << 20
 	for _, c := range []struct {
 		options   Options

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestExportsInBase64NameTheirRecipe(t *testing.T) {
+func TestBase64ExportsGetMigrationAdvice(t *testing.T) {
 	for _, export := range []string{
 		`[{"key":"a","flags":0,"value":"aGk="}]`,
 		`[{"LockIndex":0,"Key":"a","Flags":0,"Value":"aGk=","CreateIndex":5,"ModifyIndex":5}]`,
@@ -22,7 +22,7 @@ func TestExportsInBase64NameTheirRecipe(t *testing.T) {
 	expect(t, "not base64", read(`[{"key":"a","flags":0,"value":"hi!"}]`, Options{Key: "key", Value: "value"}), "a=hi!")
 }
 
-func TestTTLThatIsUnixTime(t *testing.T) {
+func TestTTLThatLooksLikeUnixTimeCausesWarning(t *testing.T) {
 	const warned = "note: line …57 years…Unix time…migration.md…\nk=v for 500000h0m0s"
 	byField := Options{Key: "id", Value: "v", TTL: "ttl"}
 	check(t, map[string]example{

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRecordsAsOtherProgramsWriteThem(t *testing.T) {
+func TestRecordsAcceptOtherProgramsSyntax(t *testing.T) {
 	for line, want := range map[string]string{
 		`{"key":"k","value":5}`:                      "k=5",
 		`{"key":7,"value":false}`:                    "7=false",

@@ -17,7 +17,7 @@ import (
 
 // P15 for files: random data is written as other programs write it, and imported. The import gives exactly the
 // original, or its messages name flags with which it does. A file without traps gets no message at all.
-func TestImportGivesTheOriginalOrNamesAFlag(t *testing.T) {
+func TestImportRoundTripsOrSuggestsCorrectFlag(t *testing.T) {
 	seed := soak.Seed(t)
 	cases, advised := soak.Size(10_000, 200_000), 0
 	for i := range cases {

@@ -41,7 +41,7 @@ func saveSheet(separator string, quoteAll bool) (lines []string) {
 	return lines
 }
 
-func TestTableGivesTheSameRowsHoweverItIsSaved(t *testing.T) {
+func TestCSVVariantsGiveSameRows(t *testing.T) {
 	// In a layout, H is the header, 1 to 3 are the rows, and _ is the separator.
 	layouts := map[string]string{
 		"plain":             "H\n1\n2\n3\n",
@@ -99,7 +99,7 @@ func TestTableGivesTheSameRowsHoweverItIsSaved(t *testing.T) {
 	}
 }
 
-func TestTable(t *testing.T) {
+func TestCSVFileParsing(t *testing.T) {
 	check(t, map[string]example{
 		"letter case and space": {"ID ,n\n a , b \n", byID, "note: …--verbatim\nnote: line 2 …--verbatim\n" + `a={"ID":" a ","n":" b "}`},
 		"one column":            {"id\n1\n2\n", byID, "1={\"id\":\"1\"}\n2={\"id\":\"2\"}"},
@@ -139,7 +139,7 @@ p/4={"id":"4","n":"d"}`},
 	})
 }
 
-func TestTableWithASecondReading(t *testing.T) {
+func TestAmbiguousCSVSuggestsFlag(t *testing.T) {
 	const titles = "id\ttitle\n1\t\"Untitled\n2\tSingle 7\"\n"
 	const sessions = "key,value,ttl,owner\na,1,60,me\n"
 	check(t, map[string]example{
@@ -173,7 +173,7 @@ func (r repeater) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestEndlessRowIsCutOff(t *testing.T) {
+func TestEndlessRowFailsAtSizeLimit(t *testing.T) {
 	for _, c := range []struct {
 		start   string
 		then    repeater
@@ -185,7 +185,7 @@ func TestEndlessRowIsCutOff(t *testing.T) {
 	}
 }
 
-func TestTitleThatFitsTheRowsBelowIt(t *testing.T) {
+func TestTitleThatResemblesHeaderCausesWarning(t *testing.T) {
 	check(t, map[string]example{
 		"above TSV":     {"id;7\nid\tid;no\tx\n1\ta;b\tc\n", byID, "note: …add --header 1 --separator ';'\nnote: the header is line 2…\n1=…"},
 		"above CSV":     {"id;7\n\nid,id;no,x\n1,a;b,c\n", byID, "note: …add --header 3 --separator ','\n…\n…"},
@@ -194,7 +194,7 @@ func TestTitleThatFitsTheRowsBelowIt(t *testing.T) {
 	})
 }
 
-func TestCellThatResemblesKeyNameIsNoHeader(t *testing.T) {
+func TestCellResemblingKeyColumnIsNotMistakenForHeader(t *testing.T) {
 	states := Options{Key: "id", Value: "state"}
 	check(t, map[string]example{
 		"the first row":  {"id,state\n1,ID\n2,WA\n", states, "1=ID\n2=WA"},
@@ -203,7 +203,7 @@ func TestCellThatResemblesKeyNameIsNoHeader(t *testing.T) {
 	})
 }
 
-func TestRaggedDataIsNoHeader(t *testing.T) {
+func TestUnevenDataRowIsNotMistakenForHeader(t *testing.T) {
 	const allFail = "note: …--header…\nfailed: line 2: …\nfailed: line 3: …\nfailed: line 4: …"
 	check(t, map[string]example{
 		"short rows":    {"id,name,state,note\n1,Ann,CA\n2,Bob,ID\n3,Cy,TX\n", byID, allFail},

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestEachRecord(t *testing.T) {
+func TestEachRecordParsesLayoutsAndReportsErrorLines(t *testing.T) {
 	const both = "1: a=1 0s\n2: 7={\"n\":2} 30s"
 	records := strings.NewReplacer("A", `{"key":"a","value":"1"}`, "B", `{"key":7,"value":{"n":2},"ttl":"30s"}`)
 	for layout, want := range map[string]string{

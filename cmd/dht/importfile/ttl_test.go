@@ -2,7 +2,7 @@ package importfile
 
 import "testing"
 
-func TestExpiryOfOtherStores(t *testing.T) {
+func TestExpiryFieldsOfOtherStoresGetAdvice(t *testing.T) {
 	row := func(member string) string { return `[{"key":"k","value":"v",` + member + `}]` }
 	values := Options{Key: "key", Value: "value"}
 	withTTL := Options{Key: "key", Value: "value", TTL: "ttl"}

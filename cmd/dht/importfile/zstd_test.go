@@ -11,7 +11,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-func TestZstdWindowThatDoesNotFitMemory(t *testing.T) {
+func TestZstdWindowShrinksToAvailableMemory(t *testing.T) {
 	noise := make([]byte, 4<<10)
 	rand.NewChaCha8([32]byte{}).Read(noise)
 	near := slices.Concat(noise, make([]byte, plainZstdWindow+2<<20))

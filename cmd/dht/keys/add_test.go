@@ -40,7 +40,7 @@ func TestAddUpdatesCounterWithinBounds(t *testing.T) {
 }
 
 // After status 1 without a word about the sum, a script would add again.
-func TestAddNamesSumThatItCannotPrint(t *testing.T) {
+func TestAddReportsSumInErrorWhenStdoutFails(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	reader, closed := io.Pipe()
 	reader.Close()

@@ -99,7 +99,7 @@ func TestAtomicRejectsBadInput(t *testing.T) {
 }
 
 // After status 1 without a word about the commit, a script would run the transaction again.
-func TestAtomicNamesCommitThatItCannotPrint(t *testing.T) {
+func TestAtomicReportsCommitInErrorWhenStdoutFails(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	reader, closed := io.Pipe()
 	reader.Close()
@@ -126,7 +126,7 @@ func TestTransactionLineWithOnlyAnETagIsRejected(t *testing.T) {
 	}
 }
 
-func TestAtomicTakesRecordsAsImportDoes(t *testing.T) {
+func TestAtomicAcceptsSameRecordsAsImport(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	const transfer = `[
   {"op": "add", "key": "bert", "by": 500},
@@ -149,7 +149,7 @@ func TestAtomicTakesRecordsAsImportDoes(t *testing.T) {
 	}
 }
 
-func TestAtomicWarnsOfWhatItChanges(t *testing.T) {
+func TestAtomicWarnsWhenItNormalizesInput(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	const unchanged = "\n" + `{"key":7,"value":"v","ttl":"30s"}`
 	for line, want := range map[string]string{

@@ -35,7 +35,7 @@ func TestDelRecursiveNeedsConfirmation(t *testing.T) {
 	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "")
 }
 
-func TestDelNamesWhatItDeletedBeforeAnError(t *testing.T) {
+func TestDelReportsDeletedCountOnError(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "a", "v").Expect(t, "put", cli.ExitOK, "")
 	got := n.Run(t, "", "del", "a", "b", "--if-present")

@@ -47,7 +47,7 @@ func TestDuPrintsLargestFirstAndEscapesNames(t *testing.T) {
 `)
 }
 
-func TestDuPrintsNothingWithoutWholeReport(t *testing.T) {
+func TestDuPrintsNothingWhenReportIsIncomplete(t *testing.T) {
 	for want, respond := range map[string]http.HandlerFunc{
 		"older release": func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, `unknown parameter "sizes"`, http.StatusBadRequest)

@@ -128,7 +128,7 @@ func TestLockWithOnlyWritePermissionSeesThatItIsHeld(t *testing.T) {
 	n.Run(t, "", "lock", "--timeout", "100ms", "k", "--", "true").Expect(t, "a lock that others hold", cli.ExitConditionFailed, "")
 }
 
-func TestLockSaysWhenItCanNeverCome(t *testing.T) {
+func TestLockWarnsWhenKeyHasNoTTL(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "k", "a value").Expect(t, "put", cli.ExitOK, "")
 	n.RunUntil(t, `the key "k" has no TTL, so it never expires`, "lock", "k", "--", "true")

@@ -14,7 +14,7 @@ func newDirectory(t *testing.T) Store {
 	return s
 }
 
-func TestDirectoryKeepsContract(t *testing.T) {
+func TestDirectorySatisfiesStoreContract(t *testing.T) {
 	checkContract(t, newDirectory(t))
 	checkSingleWriter(t, newDirectory(t))
 }
@@ -48,7 +48,7 @@ func TestDirectoryWriterStopsWhenItsDirectoryIsReplaced(t *testing.T) {
 	}
 }
 
-func TestDirectoryFollowsNoLinkToTheOutside(t *testing.T) {
+func TestDirectoryRejectsEscapingSymlinks(t *testing.T) {
 	s, outside := newDirectory(t), newDirectory(t)
 	must(t, put(t, lock(t, outside), "a", 1))
 	for _, name := range []string{"link", partialDir} {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestPartReusesItsBufferAcrossCollections(t *testing.T) {
+func TestUploadBufferIsReusedAfterGarbageCollection(t *testing.T) {
 	b := &bucket{partSize: testPartSize, buffers: make(freeList, partBuffers)}
 	first, err := b.readPart(strings.NewReader(content(2*testPartSize)), 0)
 	must(t, err)

@@ -107,7 +107,7 @@ func checkSingleWriter(t *testing.T, s Store) {
 	lock(t, s)
 }
 
-func TestOtherURLIsNoDirectory(t *testing.T) {
+func TestUnsupportedURLIsNotOpenedAsDirectory(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, location := range []string{"gs://bucket/", "S3://bucket/prod"} {
 		if _, err := Open(location, Options{Create: true}); err == nil || !IsLocation(location) {

@@ -73,7 +73,7 @@ role_arn = arn
 	}
 }
 
-func TestBadS3LocationIsRefused(t *testing.T) {
+func TestInvalidS3LocationIsRejected(t *testing.T) {
 	for _, rest := range []string{"", "host:9000/bucket", "SECRET1:SECRET2/x@bucket", "bucket/a/../b", "bucket//a", "bucket/a?key=SECRET2"} {
 		_, _, err := parseS3Location(s3Scheme + rest)
 		expectMessage(t, err, "s3://BUCKET/PATH")
@@ -160,14 +160,14 @@ func TestWorkloadIdentityIsRefreshed(t *testing.T) {
 	}
 }
 
-func TestSystemWithoutCAsGetsBuiltInOnes(t *testing.T) {
+func TestBundledCAsAreUsedWhenSystemHasNone(t *testing.T) {
 	pool, err := loadRoots("", func() (*x509.CertPool, error) { return x509.NewCertPool(), nil })
 	if err != nil || pool.Equal(x509.NewCertPool()) {
 		t.Errorf("got no CAs: %v", err)
 	}
 }
 
-func TestAWSFilesInUTF16AreRefusedWithThatCause(t *testing.T) {
+func TestUTF16AWSFilesAreRejectedWithEncodingError(t *testing.T) {
 	name := writeFile(t, "\xff\xfe[\x00a\x00]\x00\r\x00\n\x00")
 
 	_, profileErr := readProfile(func(string) string { return name })

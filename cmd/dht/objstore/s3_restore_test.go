@@ -34,7 +34,7 @@ func readLastPoint(ctx context.Context, store objstore.Store) (records []string,
 	return records, err
 }
 
-func TestRestoreOutlastsOutageWithinEachObject(t *testing.T) {
+func TestRestoreSurvivesOutageDuringEachDownload(t *testing.T) {
 	dir, err := objstore.Open(storedRepository, objstore.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func TestRestoreOutlastsOutageWithinEachObject(t *testing.T) {
 	})
 }
 
-func TestRestoreGivesUpOnLongOutageAndFindsNoDamage(t *testing.T) {
+func TestRestoreFailsOnLongOutageWithoutReportingCorruption(t *testing.T) {
 	objstore.WithBreakingBucket(t, os.DirFS(storedRepository), time.Hour, func(t *testing.T, bucket objstore.Store) {
 		if _, err := readLastPoint(t.Context(), bucket); err == nil || !strings.HasPrefix(err.Error(), "read s3://") {
 			t.Errorf("got %v, want a failed read", err)

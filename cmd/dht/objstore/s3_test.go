@@ -47,7 +47,7 @@ func only(matches func(r *http.Request) bool, f fault) fault {
 	}
 }
 
-func TestBucketKeepsContractWhenEachRequestFailsOnce(t *testing.T) {
+func TestBucketSatisfiesStoreContractWhenEachRequestFailsOnce(t *testing.T) {
 	for name, failure := range map[string]fault{
 		"none": pass, "500": outage, "429": answer(http.StatusTooManyRequests, "SlowDown"),
 		"stall": stall, "lost response": loseResponse, "half a response": stallHalfway,
@@ -106,7 +106,7 @@ func TestDownloadDoesNotMixTwoVersions(t *testing.T) {
 	})
 }
 
-func TestUploadReadsNoFurtherThanItsBuffers(t *testing.T) {
+func TestUploadReadAheadIsBounded(t *testing.T) {
 	withS3(t, func(t *testing.T, f *fakeS3) {
 		c := f.open()
 		w := lock(t, c)
@@ -186,7 +186,7 @@ func TestOneOfRacingWritersWins(t *testing.T) {
 	})
 }
 
-func TestLockOutlastsOutageUnlessItIsTakenOver(t *testing.T) {
+func TestLockSurvivesOutageUnlessTakenOver(t *testing.T) {
 	withS3(t, func(t *testing.T, f *fakeS3) {
 		c := f.open()
 		first := lock(t, c)
@@ -230,7 +230,7 @@ func TestTakeoverYieldsToLastMomentRenewal(t *testing.T) {
 	})
 }
 
-func TestRequestThatArrivesAfterTakeoverIsNoSuccess(t *testing.T) {
+func TestRequestDelayedPastLockTakeoverFails(t *testing.T) {
 	withS3(t, func(t *testing.T, f *fakeS3) {
 		holder, taker := f.open(), f.open()
 		w := lock(t, holder)
@@ -246,7 +246,7 @@ func TestRequestThatArrivesAfterTakeoverIsNoSuccess(t *testing.T) {
 	})
 }
 
-func TestRequestsOutlastMinutesOfOutage(t *testing.T) {
+func TestRequestsSurviveMinutesOfOutage(t *testing.T) {
 	withS3(t, func(t *testing.T, f *fakeS3) {
 		c := f.open()
 		w := lock(t, c)
@@ -270,7 +270,7 @@ func TestRequestsOutlastMinutesOfOutage(t *testing.T) {
 	})
 }
 
-func TestStoreThatHasNeverAnsweredFailsSoon(t *testing.T) {
+func TestRequestFailsFastIfStoreNeverResponded(t *testing.T) {
 	withS3(t, func(t *testing.T, f *fakeS3) {
 		c := f.open()
 		c.set(outage)
@@ -282,7 +282,7 @@ func TestStoreThatHasNeverAnsweredFailsSoon(t *testing.T) {
 	})
 }
 
-func TestPartsHaveOneSize(t *testing.T) {
+func TestUploadPartsHaveEqualSize(t *testing.T) {
 	withS3(t, func(t *testing.T, f *fakeS3) {
 		c := f.open()
 		w := lock(t, c)
@@ -293,7 +293,7 @@ func TestPartsHaveOneSize(t *testing.T) {
 	})
 }
 
-func TestOnlyLastingRefusalToReadIsErrPermission(t *testing.T) {
+func TestGetReturnsErrPermissionOnlyForPermanentDenial(t *testing.T) {
 	for code, want := range map[string]bool{"AccessDenied": true, "InvalidObjectState": true, "RequestTimeTooSkewed": false} {
 		withS3(t, func(t *testing.T, f *fakeS3) {
 			c := f.open()

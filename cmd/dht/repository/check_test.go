@@ -13,7 +13,7 @@ import (
 	"pipelinedht/cmd/dht/objstore"
 )
 
-func TestEachDamagedObjectIsNamedAndNeverRestored(t *testing.T) {
+func TestCorruptObjectsAreReportedAndNeverRestored(t *testing.T) {
 	whole := newWorld(t)
 	whole.grow("fFii")
 	harms := map[string]func(w *world, name string){
@@ -62,7 +62,7 @@ func TestEachDamagedObjectIsNamedAndNeverRestored(t *testing.T) {
 	}
 }
 
-func TestPointThatHasVanishedIsNamed(t *testing.T) {
+func TestMissingPointIsReported(t *testing.T) {
 	w := newWorld(t)
 	lost := w.grow("fi")
 	w.grow("i")
@@ -75,7 +75,7 @@ func TestPointThatHasVanishedIsNamed(t *testing.T) {
 	}
 }
 
-func TestObjectOfAnotherPointIsDamage(t *testing.T) {
+func TestObjectFromAnotherPointIsReportedAsCorrupt(t *testing.T) {
 	whole := newWorld(t)
 	a, b := whole.grow("fi"), whole.grow("i")
 	for _, ext := range []string{dataExt, manifestExt} {
@@ -98,7 +98,7 @@ func (s watchedStore) Get(ctx context.Context, name string) (io.ReadCloser, erro
 }
 
 // These manifests have the right checksum.
-func TestManifestFromElsewhereLeadsNowhere(t *testing.T) {
+func TestManifestWithInvalidFieldsIsRejected(t *testing.T) {
 	whole := newWorld(t)
 	other, p := whole.grow("f"), whole.grow("Fi").Point
 	for _, edit := range []func(*manifest){
@@ -133,7 +133,7 @@ func TestManifestFromElsewhereLeadsNowhere(t *testing.T) {
 	}
 }
 
-func TestFailingStoreIsNoDamage(t *testing.T) {
+func TestStoreErrorIsNotReportedAsCorruption(t *testing.T) {
 	w := newWorld(t)
 	w.keys["too large to prefetch"] = w.noise(maxPrefetchBytes)
 	w.grow("f")
@@ -163,7 +163,7 @@ func (s *staleStore) List(ctx context.Context, prefix string) ([]objstore.Object
 	return listing, nil
 }
 
-func TestCheckBesideWriterFindsNoDamage(t *testing.T) {
+func TestCheckFindsNoCorruptionDuringConcurrentWrites(t *testing.T) {
 	w := newWorld(t)
 	last := w.grow("fiF")
 	beforeExpiry, _ := w.store.List(t.Context(), "")

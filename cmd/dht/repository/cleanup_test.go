@@ -24,7 +24,7 @@ func (h legalHold) Delete(ctx context.Context, name string) error {
 	return h.Writer.Delete(ctx, name)
 }
 
-func TestObjectThatCannotBeDeletedHoldsUpNothingElse(t *testing.T) {
+func TestUndeletableObjectDoesNotBlockOtherWork(t *testing.T) {
 	start := newWorld(t)
 	start.grow("fFiFF")
 	objects, _ := start.store.List(t.Context(), chainName(2))
@@ -56,7 +56,7 @@ func TestObjectThatCannotBeDeletedHoldsUpNothingElse(t *testing.T) {
 	}
 }
 
-func TestPointsGoOnInAStoreThatDeletesNothing(t *testing.T) {
+func TestBackupsContinueWhenStoreRejectsDeletes(t *testing.T) {
 	w := newWorld(t)
 	w.writer.lock = legalHold{w.store, ""}
 	w.fillHalf(AddOptions{})
@@ -71,7 +71,7 @@ func TestPointsGoOnInAStoreThatDeletesNothing(t *testing.T) {
 	w.expectWhole()
 }
 
-func TestMarkersThatAnOlderReleaseLeavesAreGarbage(t *testing.T) {
+func TestMarkersLeftByOlderReleaseCountAsGarbage(t *testing.T) {
 	w := newWorld(t)
 	id := newPoint(1, 0, w.cut.Time).ID
 	w.store.objects[id+verifiedExt] = nil
@@ -84,7 +84,7 @@ func TestMarkersThatAnOlderReleaseLeavesAreGarbage(t *testing.T) {
 	}
 }
 
-func TestLostLockIsNoFailureToTidyUp(t *testing.T) {
+func TestAddFailsWhenLockIsLostDuringCleanup(t *testing.T) {
 	w := newWorld(t)
 	w.store.intercept = func(apply func()) error {
 		if len(w.store.objects) == 3 { // only the marker's delete is left
@@ -99,7 +99,7 @@ func TestLostLockIsNoFailureToTidyUp(t *testing.T) {
 	expectError(t, err, objstore.ErrLockLost.Error())
 }
 
-func TestPutThatLandsAfterItsFailureBreaksNoPoint(t *testing.T) {
+func TestFailedPutThatAppliesLaterCorruptsNoPoint(t *testing.T) {
 	for failAt := 1; failAt <= 3; failAt++ { // the marker, the data and the manifest
 		w := newWorld(t)
 		w.grow("f")

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestKeepDeletesOnlyWhatNoKeptPointNeeds(t *testing.T) {
+func TestExpireKeepsObjectsThatRetainedPointsNeed(t *testing.T) {
 	w := newWorld(t)
 	first := w.grow("f")
 	foreign := []string{"notes.txt", "chain-000001/notes.pending", "chain-1/x.zst", first.ID + ".zst.copy", "copy/" + first.ID + ".zst"}
@@ -26,7 +26,7 @@ func TestKeepDeletesOnlyWhatNoKeptPointNeeds(t *testing.T) {
 	}
 }
 
-func TestKeepLeavesTheLastWholeChain(t *testing.T) {
+func TestExpireKeepsLastIntactChain(t *testing.T) {
 	w := newWorld(t)
 	old := w.grow("f")
 	w.flip(w.grow("F").ID + dataExt)
@@ -38,7 +38,7 @@ func TestKeepLeavesTheLastWholeChain(t *testing.T) {
 	w.expectWhole()
 }
 
-func TestKeepOutlastsStepsOfTheClock(t *testing.T) {
+func TestRetentionToleratesClockJumps(t *testing.T) {
 	const year, keep = 365 * 24, 3 * time.Hour
 	for _, c := range []struct {
 		hours []int // a chain of one point at each
@@ -63,7 +63,7 @@ func TestKeepOutlastsStepsOfTheClock(t *testing.T) {
 	}
 }
 
-func TestCopyThatTakesNoDeletesKeepsItsChains(t *testing.T) {
+func TestMirrorWithoutDeletesKeepsExpiredChains(t *testing.T) {
 	w := newWorld(t)
 	replica := make(map[string][]byte)
 	w.store.intercept = func(apply func()) error {
@@ -85,7 +85,7 @@ func TestCopyThatTakesNoDeletesKeepsItsChains(t *testing.T) {
 	}
 }
 
-func TestPointsGoOnWhileKeepReadsChainBack(t *testing.T) {
+func TestBackupsContinueWhileExpireVerifiesChain(t *testing.T) {
 	w := newWorld(t)
 	w.grow("fF")
 	resume := make(chan struct{})
@@ -105,7 +105,7 @@ func TestPointsGoOnWhileKeepReadsChainBack(t *testing.T) {
 	w.expectExpires(time.Second, 1)
 }
 
-func TestKeepDoesNotTrustTheReadBackOfAnEarlierChain(t *testing.T) {
+func TestExpireDoesNotRelyOnEarlierChainsVerification(t *testing.T) {
 	w := newWorld(t)
 	verified := w.grow("fF")
 	w.writer.startReadBack(t.Context(), chain{w.expectWhole()[1]})
@@ -118,7 +118,7 @@ func TestKeepDoesNotTrustTheReadBackOfAnEarlierChain(t *testing.T) {
 	w.expectRestores(verified.Point, "")
 }
 
-func TestKeepDoesNotTrustTwoUnreadChains(t *testing.T) {
+func TestExpireKeepsOldChainWhenNewerChainsAreCorrupt(t *testing.T) {
 	w := newWorld(t)
 	old := w.grow("f")
 	w.flip(w.grow("F").ID + dataExt)
@@ -130,7 +130,7 @@ func TestKeepDoesNotTrustTwoUnreadChains(t *testing.T) {
 	w.expectRestores(old.Point, "")
 }
 
-func TestKeepReadsAnOnlyChainAgain(t *testing.T) {
+func TestExpireReverifiesSoleRemainingChain(t *testing.T) {
 	w := newWorld(t)
 	w.flip(w.grow("fF").ID + dataExt) // a damaged chain is no spare
 	w.flip(w.serve("if").ID + dataExt)
@@ -140,7 +140,7 @@ func TestKeepReadsAnOnlyChainAgain(t *testing.T) {
 	expectError(t, err, "the older chains stay")
 }
 
-func TestSlowReadOfAnOnlyChainAllowsOneDeletion(t *testing.T) {
+func TestExpireReverifiesSoleChainBeforeEachDeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.serve("fFF")
@@ -161,7 +161,7 @@ func TestSlowReadOfAnOnlyChainAllowsOneDeletion(t *testing.T) {
 	})
 }
 
-func TestKeepSparesAChainThatIsPinnedDuringTheReadBack(t *testing.T) {
+func TestExpireKeepsChainPinnedDuringVerification(t *testing.T) {
 	w := newWorld(t)
 	w.grow("fF")
 	w.onData(func(string) error {
@@ -173,7 +173,7 @@ func TestKeepSparesAChainThatIsPinnedDuringTheReadBack(t *testing.T) {
 }
 
 // Chains end by themselves here, as they do under a backup that runs for years.
-func TestKeepBoundsRepositoryOfEndlessBackup(t *testing.T) {
+func TestExpireBoundsRepositorySizeUnderContinuousBackup(t *testing.T) {
 	const keep, chains, maxPoints = time.Minute, 10, 1000
 	w := newWorld(t)
 	w.keys = state{"ballast": w.noise(1000)}

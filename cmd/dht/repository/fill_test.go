@@ -42,7 +42,7 @@ func (w *world) pieceObjects() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.store.objects)), func(name string) bool { return !strings.Contains(name, piecesFolder) })
 }
 
-func TestKillAtEachStepCostsOnePiece(t *testing.T) {
+func TestKilledFullBackupLosesAtMostOnePiece(t *testing.T) {
 	const steps = 5*4 - 1 // the requests of four pieces and their point, up to its manifest
 	for step := range steps {
 		w := newWorld(t)
@@ -73,7 +73,7 @@ func TestKillAtEachStepCostsOnePiece(t *testing.T) {
 	}
 }
 
-func TestPointsGoOnWhateverStopsTheFullBackup(t *testing.T) {
+func TestIncrementsContinueWhenFullBackupFails(t *testing.T) {
 	w := newWorld(t)
 	w.grow("f")
 	expectIncrement := func() {
@@ -108,7 +108,7 @@ func TestPointsGoOnWhateverStopsTheFullBackup(t *testing.T) {
 	}
 }
 
-func TestWhichPiecesAreResumed(t *testing.T) {
+func TestFullBackupResumesOnlyUsablePieces(t *testing.T) {
 	forced := AddOptions{Full: true}
 	for name, c := range map[string]struct {
 		first, second AddOptions
@@ -148,7 +148,7 @@ func TestWhichPiecesAreResumed(t *testing.T) {
 	}
 }
 
-func TestPiecesAreOfTheRepositorysCluster(t *testing.T) {
+func TestFillRejectsOtherClusterUnlessForced(t *testing.T) {
 	w := newWorld(t)
 	w.grow("f")
 	w.cut.Cluster = "two"
@@ -160,7 +160,7 @@ func TestPiecesAreOfTheRepositorysCluster(t *testing.T) {
 	}
 }
 
-func TestDamagedPieceIsNamedAndNeverRestored(t *testing.T) {
+func TestCorruptPieceIsReportedAndNeverRestored(t *testing.T) {
 	whole := newWorld(t)
 	full := whole.growInPieces()
 	last := whole.grow("i")
@@ -177,7 +177,7 @@ func TestDamagedPieceIsNamedAndNeverRestored(t *testing.T) {
 	}
 }
 
-func TestNoFileOfBackupInPiecesPassesForWhole(t *testing.T) {
+func TestPieceFilesAreRejectedAsStandaloneBackups(t *testing.T) {
 	w := newWorld(t)
 	w.growInPieces()
 	for name, data := range w.store.objects {
@@ -204,7 +204,7 @@ func TestRestoreStreamsPieces(t *testing.T) {
 }
 
 // Older releases do not see indexes of five digits, so they must refuse the last point that they do see.
-func TestChainOutgrowsFourDigits(t *testing.T) {
+func TestChainSupportsFiveDigitIndexes(t *testing.T) {
 	w := newWorld(t)
 	next := &plan{newest: chain{newPoint(1, maxFirstFormatIndex-1, w.cut.Time)}, latest: new(manifest)}
 	for range 2 {
@@ -233,7 +233,7 @@ func TestPiecesOfAnotherPrefixAreNotResumed(t *testing.T) {
 	w.expectWhole()
 }
 
-func TestCompletePiecesOfAnEarlierRunAreReadBack(t *testing.T) {
+func TestCompletePiecesFromEarlierRunAreVerified(t *testing.T) {
 	w := newWorld(t)
 	must(t, w.fill(AddOptions{}))
 	w.restart()
@@ -247,7 +247,7 @@ func TestCompletePiecesOfAnEarlierRunAreReadBack(t *testing.T) {
 }
 
 // The writer sees this by the PiecesSize that each increment hands on.
-func TestLossOfTheLastPiecesShowsWithoutReadingData(t *testing.T) {
+func TestMissingLastPiecesAreDetectedWithoutReadingData(t *testing.T) {
 	whole := newWorld(t)
 	whole.growInPieces()
 	whole.grow("ii")

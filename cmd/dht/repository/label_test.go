@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestRepositoryRefusesDrillButNotNewLabel(t *testing.T) {
+func TestRepositoryRejectsStaleCloneButAcceptsRelabelledCluster(t *testing.T) {
 	const behind, latest, ahead = 1, 2, 3
 	cutOf := func(label string, seq partition.Seq) *client.Cut {
 		return &client.Cut{Label: label, Position: txn.CutPosition{Last: []partition.EntryID{{Term: 1, Seq: seq}}}.String()}
@@ -40,7 +40,7 @@ func TestRepositoryRefusesDrillButNotNewLabel(t *testing.T) {
 }
 
 // A copy that lacks no write cannot be told from production with a new label.
-func TestCompleteCopyWithNewLabelIsAcceptedAndNamed(t *testing.T) {
+func TestUpToDateCloneWithNewLabelIsAcceptedAndReported(t *testing.T) {
 	position := txn.CutPosition{Last: []partition.EntryID{{Term: 1, Seq: 2}}}.String()
 	for label, want := range map[string]string{"drill": "production", "production": "", "": ""} {
 		next := &plan{isFullDue: true}

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestLossBetweenTwoCuts(t *testing.T) {
+func TestDataLossIsDetectedBetweenRestorePoints(t *testing.T) {
 	at := func(term partition.Term, seq partition.Seq, lostAt partition.Version) string {
 		return txn.CutPosition{Last: []partition.EntryID{{Term: 1, Seq: 1}, {Term: term, Seq: seq}}, LostAt: lostAt}.String()
 	}
@@ -59,7 +59,7 @@ func TestLossMarkerLivesAsLongAsItsPoint(t *testing.T) {
 	w.expectWhole()
 }
 
-func TestKeepCountsFromALoss(t *testing.T) {
+func TestRetentionIgnoresOutageBeforeDataLoss(t *testing.T) {
 	var chains []chain
 	for i, minute := range []time.Duration{0, 120, 125, 131} {
 		chains = append(chains, chain{newPoint(i+1, 0, endOfCentury.Add(minute*time.Minute))})

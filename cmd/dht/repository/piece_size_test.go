@@ -31,7 +31,7 @@ func (d pacedData) Backup(ctx context.Context, out io.Writer, o client.BackupOpt
 	return 0, nil
 }
 
-func TestOnlySmallBackupTakesOneStep(t *testing.T) {
+func TestOnlyLargeBackupIsSplitIntoPieces(t *testing.T) {
 	const pieceTime = 8 * time.Second
 	for name, c := range map[string]struct {
 		data   pacedData

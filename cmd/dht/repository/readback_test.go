@@ -40,7 +40,7 @@ func (w *world) onData(read func(name string) error) {
 	}}
 }
 
-func TestServiceReadsEachObjectBackOnce(t *testing.T) {
+func TestContinuousBackupVerifiesEachObjectOnce(t *testing.T) {
 	w := newWorld(t)
 	w.writer.Warn = func(err error) { t.Error(err) }
 	reads := 0
@@ -58,7 +58,7 @@ func TestServiceReadsEachObjectBackOnce(t *testing.T) {
 	}
 }
 
-func TestServiceThatTrustsUploadsReadsOnlyAtItsStartAndToDelete(t *testing.T) {
+func TestWriterWithTrustedUploadsVerifiesOnlyAtStartAndBeforeDeleting(t *testing.T) {
 	w := newWorld(t)
 	w.grow("fi")
 	w.restart()
@@ -85,7 +85,7 @@ func TestServiceThatTrustsUploadsReadsOnlyAtItsStartAndToDelete(t *testing.T) {
 	}
 }
 
-func TestDamageThatIsReadBackEndsTheChain(t *testing.T) {
+func TestCorruptionFoundByVerificationStartsNewChain(t *testing.T) {
 	whole := newWorld(t)
 	whole.growInPieces()
 	whole.grow("i")
@@ -103,7 +103,7 @@ func TestDamageThatIsReadBackEndsTheChain(t *testing.T) {
 	}
 }
 
-func TestBadSectorInAnIncrementEndsTheChain(t *testing.T) {
+func TestBadSectorInIncrementStartsNewChain(t *testing.T) {
 	w := newWorld(t)
 	w.serve("fi")
 	w.onData(func(string) error { return syscall.EIO })
@@ -111,7 +111,7 @@ func TestBadSectorInAnIncrementEndsTheChain(t *testing.T) {
 	w.serve("if")
 }
 
-func TestOutageDuringTheReadBackDelaysOnlyDeletion(t *testing.T) {
+func TestOutageDuringVerificationDelaysOnlyDeletion(t *testing.T) {
 	w := newWorld(t)
 	w.onData(func(string) error { return errKilled })
 	w.serve("fiFF")
@@ -123,7 +123,7 @@ func TestOutageDuringTheReadBackDelaysOnlyDeletion(t *testing.T) {
 	w.expectExpires(time.Minute, 2)
 }
 
-func TestWriterThatMayNotReadDataGoesOn(t *testing.T) {
+func TestWriterContinuesWithoutReadPermission(t *testing.T) {
 	w := newWorld(t)
 	w.fillHalf(AddOptions{})
 	w.onData(func(string) error { return fs.ErrPermission })
@@ -141,7 +141,7 @@ func TestWriterThatMayNotReadDataGoesOn(t *testing.T) {
 	expectError(t, err, "permission denied") // the sizes do not vouch for an only chain
 }
 
-func TestShortChainIsNoSpareForAWriterThatMayNotRead(t *testing.T) {
+func TestExpireWithoutReadPermissionFailsWhenSpareChainIsTruncated(t *testing.T) {
 	w := newWorld(t)
 	w.onData(func(string) error { return fs.ErrPermission })
 	short := w.serve("fiF").ID + dataExt
@@ -172,7 +172,7 @@ func (w *world) slowDownReads(delay time.Duration) {
 	}}
 }
 
-func TestDeletionOfAChainEndsItsReadBack(t *testing.T) {
+func TestDeletingChainCancelsItsVerification(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		old := w.grow("f")

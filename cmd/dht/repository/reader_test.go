@@ -16,7 +16,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-func TestEachPointRestoresTheStateOfItsCut(t *testing.T) {
+func TestEachPointRestoresStateAtBackupTime(t *testing.T) {
 	w := newWorld(t)
 	w.random = rand.New(rand.NewPCG(soak.Seed(t), 0))
 	w.isUnreliable, w.cut.Partitions = true, 8
@@ -62,7 +62,7 @@ func TestPrefixIsReadFromTheStoreOnce(t *testing.T) {
 	}
 }
 
-func TestPrefixWithoutRoomIsStreamed(t *testing.T) {
+func TestPrefixIsStreamedWithoutTemporarySpace(t *testing.T) {
 	const copyLimit = 20_000
 	w := newWorld(t)
 	for i := range 20 {
@@ -107,7 +107,7 @@ func TestMergeHoldsOneValueAtATime(t *testing.T) {
 	}
 }
 
-func TestIncrementIsNoBackupByItself(t *testing.T) {
+func TestIncrementIsRejectedAsStandaloneBackup(t *testing.T) {
 	w := newWorld(t)
 	_, err := backupfile.OpenFile(bytes.NewReader(w.store.objects[w.grow("f").ID+dataExt]))
 	must(t, err)
@@ -115,7 +115,7 @@ func TestIncrementIsNoBackupByItself(t *testing.T) {
 	expectError(t, err, "restore from the repository")
 }
 
-func TestOpenSaysWhereItNeedsSpace(t *testing.T) {
+func TestOpenSuggestsTMPDIRWhenTemporaryFileFails(t *testing.T) {
 	w := newWorld(t)
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
 	w.keys["a/1"] = "1"

@@ -123,7 +123,7 @@ func (s *simulation) compare(p Point, prefix string) error {
 	return s.compareRecords(r, p, prefix)
 }
 
-func TestEachPointIsItsCutUnderFaults(t *testing.T) {
+func TestEachPointRestoresCorrectlyUnderFaults(t *testing.T) {
 	must(t, simulate(t, soak.Seed(t), soak.Size(8, 100), nil))
 }
 

@@ -73,14 +73,14 @@ func expectRecovers(w *world, kept []Point) {
 	}
 }
 
-func TestBackupKilledAtEachStep(t *testing.T) {
+func TestBackupRecoversFromKillAtEachStep(t *testing.T) {
 	atEachStep(t, func(bool, func()) error { return errors.New("killed") }, func(w *world, kept []Point) {
 		w.restart()
 		expectRecovers(w, kept)
 	})
 }
 
-func TestResponseLostAtEachStep(t *testing.T) {
+func TestBackupRecoversFromLostResponseAtEachStep(t *testing.T) {
 	atEachStep(t, func(isFirst bool, apply func()) error {
 		apply()
 		if isFirst {
@@ -90,7 +90,7 @@ func TestResponseLostAtEachStep(t *testing.T) {
 	}, expectRecovers)
 }
 
-func TestLateRequestOfFormerWriterHarmsNoPoint(t *testing.T) {
+func TestDelayedRequestFromFormerWriterCorruptsNoPoint(t *testing.T) {
 	var late []func()
 	atEachStep(t, func(isFirst bool, apply func()) error {
 		if isFirst {
@@ -151,7 +151,7 @@ func TestFailedPointNamesItsCauseAndLeavesOnlyItsMarker(t *testing.T) {
 	expectRecovers(w, nil)
 }
 
-func TestChainEnds(t *testing.T) {
+func TestNewChainStartsAtLimitsOrOnRejectedPosition(t *testing.T) {
 	w := newWorld(t)
 	w.grow("fi")
 	w.keys["as large as the rest"] = w.noise(3000)

@@ -101,7 +101,7 @@ func TestServeLogsStartupErrorsAsJSON(t *testing.T) {
 	}
 }
 
-func TestJSONLogHasValuesAsInText(t *testing.T) {
+func TestJSONLogFormatsValuesLikeTextLog(t *testing.T) {
 	var log bytes.Buffer
 	slog.New(newJSONHandler(&log, nil)).Warn("failed to contact", "time", 1500*time.Millisecond, "error", io.EOF, "peers", 2)
 	line := parseLog(t, log.String())[0]

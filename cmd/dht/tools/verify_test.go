@@ -112,7 +112,7 @@ func TestVerifyClientSticksToTheFirstOfSeveralAddresses(t *testing.T) {
 	}
 }
 
-func TestVerifyCountsNoOutageAfterItsEnd(t *testing.T) {
+func TestVerifyCountsNoOutageAfterRunEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &verification{history: lincheck.NewHistory()}
 		time.Sleep(time.Second)
@@ -127,7 +127,7 @@ func TestVerifyCountsNoOutageAfterItsEnd(t *testing.T) {
 	})
 }
 
-func TestVerifyDeletesItsKeysBesideFrozenNode(t *testing.T) {
+func TestVerifyDeletesItsKeysDespiteFrozenNode(t *testing.T) {
 	frozen := httptest.NewUnstartedServer(nil)
 	defer frozen.Close()
 	var deletes atomic.Int32
