@@ -79,7 +79,7 @@ func TestDestructiveCommandsPromptOnlyOnTerminal(t *testing.T) {
 	}
 }
 
-// A script that was started at a terminal would wait for ever, with the question in its log.
+// Otherwise a script started from a terminal would hang at a prompt that appears only in its log file.
 func TestPromptIsSkippedWhenOutputIsRedirected(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	clitest.AwaitReady(t, n)
@@ -91,7 +91,7 @@ func TestPromptIsSkippedWhenOutputIsRedirected(t *testing.T) {
 	}
 }
 
-// Some CI systems give a job a terminal, at which nobody types.
+// Some CI systems give jobs a terminal, where a prompt would hang.
 func TestOptionalPromptBecomesWarningInCI(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	t.Chdir(t.TempDir())

@@ -68,7 +68,7 @@ func TestHintForDashes(t *testing.T) {
 	}
 }
 
-// Whoever pastes a suggestion must lose no data, no atomicity and no TTL.
+// Running a suggested command must not lose data, atomicity or a TTL.
 func TestAdviceIsSafeToFollow(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	t.Chdir(t.TempDir())

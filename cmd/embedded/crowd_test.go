@@ -8,7 +8,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// Here the client and the node are in one process, so the race detector sees both ends of a shared connection.
+// Here the client and the node are in one process, so the race detector sees both ends of a multiplexed connection.
 //
 //test:race
 func TestConcurrentCallsOnOneClientAreLinearizable(t *testing.T) {

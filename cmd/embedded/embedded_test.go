@@ -208,7 +208,7 @@ func TestStartRejectsBadConfig(t *testing.T) {
 	}
 }
 
-// A node reads the memory limit once for each process, so the test runs in one of its own.
+// The memory limit is read once per process, so the test runs in a subprocess.
 func TestNodeDoesNotChangeProcessSettings(t *testing.T) {
 	const variable = "DHTTEST_EMBEDS"
 	if os.Getenv(variable) == "" {
@@ -236,7 +236,7 @@ func TestNodeDoesNotChangeProcessSettings(t *testing.T) {
 	time.Sleep(time.Minute)
 }
 
-// The program may serve http.DefaultServeMux to anybody.
+// The embedding program may expose http.DefaultServeMux publicly.
 func TestImportingPackageRegistersNoPprofHandlers(t *testing.T) {
 	_, pattern := http.DefaultServeMux.Handler(httptest.NewRequest("GET", "/debug/pprof/", nil))
 	if pattern != "" {

@@ -27,7 +27,7 @@ func TestDuplicateSignalInterruptsOnce(t *testing.T) {
 	}
 }
 
-// A closed terminal must not leave the partial file of a backup, or the lock of a bucket.
+// Closing the terminal must not leave a partial backup file or a bucket lock behind.
 func TestSIGHUPInterruptsCommand(t *testing.T) {
 	defer func(was bool) { isUnderNohup = was }(isUnderNohup)
 	isUnderNohup = false

@@ -67,7 +67,7 @@ func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
 	}
 }
 
-// The first frames of a large cluster have only the load of the queried node. That must not pass for the total.
+// In a large cluster, the first frames include only the queried node's load, which must not be shown as the total.
 func TestTopOmitsPartialTotal(t *testing.T) {
 	statusAt := func(second int64) *status.Status {
 		return &status.Status{Nodes: []status.NodeStatus{
@@ -178,7 +178,7 @@ func TestTopShowsOperationRatesLatenciesAndSlowRequests(t *testing.T) {
 	}
 }
 
-// An older node leaves the operations out of the reports that it passes on.
+// An older release drops the operation counts from the reports that it forwards.
 func TestTopUsesRequestCountsWhenReportLacksOperations(t *testing.T) {
 	statusAt := func(second int64, operations map[string]*httpapi.Load) *status.Status {
 		requests := map[string]*httpapi.Load{"read": {Requests: uint64(10 * second)}}

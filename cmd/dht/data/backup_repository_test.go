@@ -48,7 +48,7 @@ func TestBackupRejectsInvalidFlags(t *testing.T) {
 	}
 }
 
-// Otherwise the backup of one prefix would hide that those of the other keys have stopped.
+// Otherwise a prefix backup would mask that backups of the whole cluster have stopped.
 func TestPrefixBackupIsNotRecordedInStatus(t *testing.T) {
 	t.Parallel()
 	n := dht.StartNode(t, nil)

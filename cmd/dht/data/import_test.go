@@ -24,7 +24,7 @@ func TestImportContinuesAfterTitleLine(t *testing.T) {
 // convertLinesCommand is the advice for objects that are not records.
 const convertLinesCommand = "--key id"
 
-// The readers have their own tests. This one follows each format into a node.
+// Package importfile tests the parsers. This test imports each format into a real node.
 func TestImportWritesEachFormat(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	folder := t.TempDir()

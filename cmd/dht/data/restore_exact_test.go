@@ -179,7 +179,7 @@ func TestExactRestoreFailsIfClusterChangesAfterPrompt(t *testing.T) {
 	expectMessages(t, clitest.Result{Status: status, Stderr: screen.String()}, cli.ExitError, "the keys were counted in cluster")
 }
 
-// The restore goes into a cluster with another number of partitions, which refuses one request after another.
+// The target cluster has a different number of partitions, and rejects each request of the restore in turn.
 func TestInterruptedExactRestoreCompletesOnRerun(t *testing.T) {
 	source, n := dht.StartNode(t, nil, "--name", "source"), dht.StartNode(t, nil, "--name", "peer1", "--partitions", "3", "--missing", "404")
 	runAll(t, source, "put a v", "put b v", "put c v", "put d v")

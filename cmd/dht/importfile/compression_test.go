@@ -92,7 +92,7 @@ func TestOpenReadsSingleFileZipAndRejectsOtherBinaries(t *testing.T) {
 	})
 }
 
-// Each file is two streams, so only the cut between them leaves a whole file.
+// Each file has two concatenated streams, so truncating it exactly between them leaves a valid file.
 func TestTruncatedCompressedFileIsDetectedAtEveryOffset(t *testing.T) {
 	const text = "A=1\nB=2\nC=3\n"
 	var xzBlocks, zstdBlocks bytes.Buffer

@@ -22,7 +22,7 @@ func liveHeap() int {
 	return int(stats.HeapAlloc)
 }
 
-// The files are 4 MB each. The duplicates' runs are scaled down with them.
+// The files are only 4 MB each, so the duplicate counter's run length is scaled down to match.
 func TestMemoryDoesNotGrowWithTheFile(t *testing.T) {
 	const rows, maxGrowth = 40_000, 1 << 20
 	padding := strings.Repeat("x", 80)

@@ -26,7 +26,7 @@ func TestJSONBufferMeasuresDecodedSize(t *testing.T) {
 	}
 }
 
-// All allocations together bound the peak, whenever the garbage collector runs.
+// The test measures total allocations, which bound peak memory regardless of when the garbage collector runs.
 func TestOversizedRowIsRejectedInBoundedMemory(t *testing.T) {
 	const maxAllocated = 100 << 20
 	for _, c := range []struct {

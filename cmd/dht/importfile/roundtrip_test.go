@@ -15,8 +15,9 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// P15 for files: random data is written as other programs write it, and imported. The import gives exactly the
-// original, or its messages name flags with which it does. A file without traps gets no message at all.
+// This test checks that an import never guesses silently (P15). It writes random data in other programs' formats, and
+// imports it. The import must reproduce the data exactly, or suggest flags that do. An unambiguous file must cause no
+// message.
 func TestImportRoundTripsOrSuggestsCorrectFlag(t *testing.T) {
 	seed := soak.Seed(t)
 	cases, advised := soak.Size(10_000, 200_000), 0

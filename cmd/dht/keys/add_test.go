@@ -39,7 +39,7 @@ func TestAddUpdatesCounterWithinBounds(t *testing.T) {
 	}
 }
 
-// After status 1 without a word about the sum, a script would add again.
+// The error must say that the add took effect, or the caller would repeat it after exit status 1.
 func TestAddReportsSumInErrorWhenStdoutFails(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	reader, closed := io.Pipe()

@@ -98,7 +98,7 @@ func TestAtomicRejectsBadInput(t *testing.T) {
 	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "word\n")
 }
 
-// After status 1 without a word about the commit, a script would run the transaction again.
+// The error must say that the transaction committed, or the caller would repeat it after exit status 1.
 func TestAtomicReportsCommitInErrorWhenStdoutFails(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	reader, closed := io.Pipe()

@@ -64,7 +64,7 @@ func TestGetSeparatesValues(t *testing.T) {
 	n.RunOnTerminal(t, "", "get", "a", "b", "--separator", ",").Expect(t, "on a terminal", cli.ExitOK, "1,2\n")
 }
 
-// A script that refreshes a file has a terminal whenever somebody starts it by hand, or through ssh -t.
+// A prompt would block scripts that refresh a file, whenever they are started by hand or through ssh -t.
 func TestGetReplacesFileWithoutAsking(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	file := filepath.Join(t.TempDir(), "app.conf")

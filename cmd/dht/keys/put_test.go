@@ -63,7 +63,7 @@ func TestPutStoresDashAndWarnsOfUnreadPipe(t *testing.T) {
 	n.Run(t, "", "get", "k").Expect(t, "get", cli.ExitOK, "-")
 }
 
-// A script that puts "$VALUE" must store just that, or fail and say how to type it.
+// dht put KEY "$VALUE" must store exactly that value, or fail and explain how to pass it.
 func TestPutNeverParsesValueAsFlag(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	file := filepath.Join(t.TempDir(), "secret")

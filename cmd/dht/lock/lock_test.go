@@ -32,7 +32,7 @@ func TestLockRunsCommandAndReturnsItsStatus(t *testing.T) {
 	n.Run(t, "", "get", "k").Expect(t, "the others' lock", cli.ExitOK, "somebody else's")
 }
 
-// In a crontab, status 4 means that another machine does the work. If no node responds, none does.
+// For a cron job, exit status 4 means that another machine runs the job. That is not true if no node responds.
 func TestLockDistinguishesUnreachableFromHeld(t *testing.T) {
 	hung, err := net.Listen("tcp", "localhost:0") // accepts connections and never responds
 	if err != nil {

@@ -35,7 +35,7 @@ func TestDirectoryWriterStopsWithoutItsLockFile(t *testing.T) {
 	expectError(t, err, fs.ErrNotExist)
 }
 
-// Otherwise a backup would fail for ever, or go on in a directory where no restore looks.
+// Otherwise a backup would fail forever, or keep writing to a directory that no restore reads.
 func TestDirectoryWriterStopsWhenItsDirectoryIsReplaced(t *testing.T) {
 	rename := func(dir string) error { return os.Rename(dir, dir+".old") }
 	for _, takeAway := range []func(string) error{rename, os.RemoveAll} {

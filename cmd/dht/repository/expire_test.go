@@ -172,7 +172,7 @@ func TestExpireKeepsChainPinnedDuringVerification(t *testing.T) {
 	w.expectExpires(time.Second, 0)
 }
 
-// Chains end by themselves here, as they do under a backup that runs for years.
+// No full backup is forced here. Chains end at their normal limits, as in a backup that runs for years.
 func TestExpireBoundsRepositorySizeUnderContinuousBackup(t *testing.T) {
 	const keep, chains, maxPoints = time.Minute, 10, 1000
 	w := newWorld(t)

@@ -203,7 +203,7 @@ func TestRestoreStreamsPieces(t *testing.T) {
 	}
 }
 
-// Older releases do not see indexes of five digits, so they must refuse the last point that they do see.
+// Older releases ignore five-digit indexes. They must reject point 9999, or they would mistake it for the latest point.
 func TestChainSupportsFiveDigitIndexes(t *testing.T) {
 	w := newWorld(t)
 	next := &plan{newest: chain{newPoint(1, maxFirstFormatIndex-1, w.cut.Time)}, latest: new(manifest)}
@@ -246,7 +246,7 @@ func TestCompletePiecesFromEarlierRunAreVerified(t *testing.T) {
 	w.expectWhole()
 }
 
-// The writer sees this by the PiecesSize that each increment hands on.
+// The writer detects the loss from PiecesSize, which each increment copies from its parent.
 func TestMissingLastPiecesAreDetectedWithoutReadingData(t *testing.T) {
 	whole := newWorld(t)
 	whole.growInPieces()

@@ -39,7 +39,7 @@ func TestRepositoryRejectsStaleCloneButAcceptsRelabelledCluster(t *testing.T) {
 	}
 }
 
-// A copy that lacks no write cannot be told from production with a new label.
+// A clone that has every write is indistinguishable from production with a new label.
 func TestUpToDateCloneWithNewLabelIsAcceptedAndReported(t *testing.T) {
 	position := txn.CutPosition{Last: []partition.EntryID{{Term: 1, Seq: 2}}}.String()
 	for label, want := range map[string]string{"drill": "production", "production": "", "": ""} {

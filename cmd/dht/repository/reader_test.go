@@ -144,8 +144,8 @@ func TestFindReachesEachPointAfterTheClockHasGoneBack(t *testing.T) {
 	expectError(t, err, "the first is of 2026-12-26T14:01:00.000Z")
 }
 
-// Release 0.9.0 has written testdata/format-1 from a real node. Its empty files stand for what a killed run leaves.
-// Never write it again: users have such repositories.
+// Release 0.9.0 wrote testdata/format-1 from a real node. Its empty files simulate the leftovers of a killed run. Never
+// regenerate it, because users have repositories in this format.
 func TestStoredRepositoryRestores(t *testing.T) {
 	store, err := objstore.Open("testdata/format-1", objstore.Options{})
 	must(t, err)
