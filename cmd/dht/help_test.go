@@ -87,3 +87,22 @@ func TestHelpNamesFlagsAndExitStatuses(t *testing.T) {
 		}
 	}
 }
+
+func TestHelpWarnsAboutStepsThatCanLoseWrites(t *testing.T) {
+	for line, warnings := range map[string][]string{
+		"raft recover": {"dht status on the other nodes", "Do not join a fenced node", `"Partition maps diverged"`},
+		"forget":       {"Keep the node's data directory"},
+		"join":         {"copy its data directory, even if you have backups"},
+		"leave":        {"Keep its data directory"},
+		"restore":      {"back up the cluster", "--dry-run first"},
+		"add":          {"new ID for each write", "$(uuidgen)"},
+	} {
+		help := dht.Run(t, "", nil, append(strings.Fields(line), "--help")...).Stdout
+		unwrapped := strings.Join(strings.Fields(help), " ")
+		for _, want := range warnings {
+			if !strings.Contains(unwrapped, want) {
+				t.Errorf("dht %s --help does not contain %q", line, want)
+			}
+		}
+	}
+}

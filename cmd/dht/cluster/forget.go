@@ -17,21 +17,26 @@ func Forget(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	loseData := flags.Bool("lose-data", false, "give up the data that only this node has")
 	outFormat := flags.OutputFlag()
-	confirm := p.NewConfirmation(flags, "with --lose-data: do not ask")
+	confirm := p.NewConfirmation(flags, "do not ask for confirmation of --lose-data")
 	var node cli.Remote
 
 	cmd := &cobra.Command{
 		Use:   "forget NAME",
-		Short: "Remove a dead node for good",
-		Long: `Remove the node called NAME from the cluster of the node at --addr. Its process must have ended for good. To
-remove a running node, use dht leave. NAME may also be the id that dht status -o json shows. If the other nodes
-lack the space for its replicas, it is still removed, and the repair waits for room.
+		Short: "Permanently remove a dead node",
+		Long: `Remove the dead node NAME from the cluster. Its process must have stopped permanently. To remove a running node, use
+dht leave instead. NAME may also be the node's id from dht status -o json. If the other nodes lack the space for its
+replicas, the node is still removed, and re-replication waits for free space.
 
-If the node has the only in-sync replica of some partitions, it is not removed. Restart it. If you cannot, add
---lose-data. Each of these partitions then continues from its newest older replica, without the writes since. If
-that replica's node is down, the partition waits until you start or forget it. A partition without another
-replica starts empty. First make sure that the node is not still running behind a network partition. Its clients
-would read stale data there.`,
+If the node has the only in-sync replica of a partition, the command fails. Restart the node if you can. Otherwise add
+--lose-data, which gives up the writes that only this node has. Each affected partition continues from its newest
+remaining replica. If that replica's node is down, the partition waits until you start or forget that node. A partition
+with no other replica restarts empty.
+
+Before you use --lose-data, make sure that the node is not still running behind a network partition, where its clients
+would read stale data.
+
+Keep the node's data directory at least until dht status reports a healthy cluster. After --lose-data, do not delete it:
+it may hold the only copy of the writes that you gave up.`,
 		Example: `dht forget peer3`,
 		Args:    cli.Operands(1, 1),
 	}

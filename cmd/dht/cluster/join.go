@@ -19,18 +19,22 @@ func Join(p *cli.Program) *cobra.Command {
 	return p.ClientCommand(&cobra.Command{
 		Use:   "join HOST:PORT...",
 		Short: "Move a node into another cluster",
-		Long: `Make the node at --addr join the cluster of the first peer that responds. The node leaves its current cluster, and
-its keys are merged into the new one. The command returns when rebalancing is done.
+		Long: `Make the node at --addr join the cluster of the first HOST:PORT that responds. The node leaves its current cluster,
+and its keys are merged into the new cluster. If both have the same key, the later write replaces the other, so back up
+both first if you may need either value. The command returns when rebalancing is done.
 
-A join also salvages most of a damaged replica that no other node can repair, and deletes the rest. So without backups,
-copy the stopped node's data directory first. Start any nodes that are down, stop the clients, and let the backup add a
-point if it still can. If the damaged node is alone, join it to a new node. Otherwise:
+A join can also salvage a damaged replica that no other node can repair. It copies the keys that the node can still
+serve, and deletes the rest. NODE is the damaged node's address, and MEMBER is the address of any other node.
 
-  1. Stop the node, run dht forget NAME --lose-data, and start it again. It keeps its data.
-  2. Run dht leave --addr NODE, and then dht join --addr NODE MEMBER.
+  1. Start any nodes that are down, and stop the clients. Add a restore point with dht backup, if that still works.
+  2. Stop the damaged node and copy its data directory, even if you have backups. They may lack the latest writes.
+  3. Run dht forget NAME --lose-data, and start the node again. It keeps its data.
+  4. Run dht leave --addr NODE, and then dht join --addr NODE MEMBER.
+  5. Run dht restore DIR --at TIME with the last restore point from before step 3. Add --exact only if the clients had
+     stopped by that time, because it undoes later writes.
+  6. Decommission the damaged node with dht leave.
 
-Then restore the last point from before, with dht restore --at TIME. Add --exact if the clients had stopped by that
-time. Finally, retire the damaged node with dht leave.`,
+If the damaged node is your only node, start it again and join it to a new node instead of steps 3 and 4.`,
 		Example: `dht join --addr localhost:9877 localhost:9876`,
 		Args:    cli.Operands(1, -1),
 	}, cli.NodeScope, 0, func(ctx context.Context, c *client.Client, peers []string) error {

@@ -22,21 +22,23 @@ import (
 // Leave builds dht leave.
 func Leave(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
-	alone := flags.Bool("alone", false, "keep using the node standalone: it becomes ready for clients")
-	cancel := flags.Bool("cancel", false, "take back a leave that is under way")
+	alone := flags.Bool("alone", false, "make the node ready for clients as a standalone node")
+	cancel := flags.Bool("cancel", false, "cancel a leave that is in progress")
 	var node cli.Remote
 
 	cmd := &cobra.Command{
 		Use:   "leave [NAME]",
 		Short: "Decommission a node: it hands off its data and leaves",
-		Long: `Decommission the node called NAME, or the node at --addr. The command returns when the other nodes have all data.
-If they lack the space for it, the leave is refused, and nothing moves. A leave goes on if you interrupt the
-command. --cancel takes it back, until the node has handed off its last replica.
+		Long: `Decommission the node NAME, or the node at --addr. The command returns when the other nodes have all its data. If they
+lack the space, the command fails and nothing moves. Interrupting the command does not stop the leave. Use --cancel for
+that, which works until the node has handed off its last replica.
 
-The node keeps the keys for which it was primary. It is not ready then, but still takes writes, which the
-cluster does not see. A node that runs with --retire-on-leave refuses all requests for keys instead.
-If it restarts with --join, it joins the cluster again; without, it stays unready. To use it standalone,
-add --alone. You can also do this later.`,
+Afterwards the node keeps the keys for which it was primary. It reports that it is not ready, but it still accepts writes,
+which the cluster does not see. Keep its data directory if clients may have written to it since the leave. A node that
+runs with --retire-on-leave rejects all requests for keys instead.
+
+If the node restarts with --join, it rejoins the cluster. Otherwise it stays unready. To use it as a standalone node, run
+dht leave --alone, now or later.`,
 		Example: `dht leave peer3
 dht leave --addr 10.0.0.3:9876
 dht leave --cancel peer3`,

@@ -41,27 +41,42 @@ func Raft(recoverDirectory DirectoryRecoverer) cli.Constructor {
 	}
 }
 
-const recoverHelp = `Use this if a cluster has lost its Raft quorum for good. Each surviving node then bootstraps a cluster of
-its own, with all its complete replicas. Those that were out of sync may be old.
+const recoverHelp = `Recover a cluster that has permanently lost its Raft quorum. Each surviving node becomes a standalone cluster with
+all its complete replicas, and you then merge these clusters. Replicas that were out of sync may hold old data.
 
-  1. Stop the clients. Each survivor will be ready with only its own part of the keys.
-  2. Run dht raft recover --addr HOST:PORT for each survivor. It shows what it would keep, and asks for
-     confirmation, unless you give --yes.
-  3. Make all of them join one of them with dht join, before you start the clients. That merges their data.
-     If two nodes have the same key, the last write wins.
+Do not recover a node that is only cut off from a working quorum, because the other nodes would stop serving. Run
+dht status on the other nodes first. Recovery cannot be undone, so keep a copy of each data directory, taken while its
+node is stopped. Do not stop a node that runs without --data-dir: it would lose its data.
 
-This is lost:
-  - keys of partitions of which no recovered node had a complete replica
-  - writes that only lost nodes had, and writes with an unknown outcome
-  - deletes that a recovered replica has missed: these keys come back, also if another node has the delete
-  - parts of transactions that were under way: the node's log names each key whose write it gives up
+  1. Stop the clients. Until step 3 is done, each survivor serves only some of the keys.
+  2. Run dht raft recover --addr HOST:PORT for each survivor. The command shows what it would keep, and asks for
+     confirmation unless you give --yes.
+  3. Choose one survivor, and join the others to it with dht join. This merges their data. If two nodes have the same
+     key, the later write wins.
+  4. Start the clients.
 
-The more up-to-date node has the higher Raft term, or the same term and the higher index. If a node
-of the old cluster comes back later, it serves nothing, and says that the cluster was recovered. Recover it in
-the same way, and make it join. Do not start a majority of the old voters together: they can revive the old cluster.
+Recovery loses:
+  - the partitions for which no recovered node has a complete replica
+  - writes that only the lost nodes had, and writes with an unknown outcome
+  - deletes that a recovered replica missed: those keys come back, even if another node has the delete
+  - parts of unfinished transactions: the node logs each key whose write it discards
 
-If a node does not start because its Raft directory is damaged, and no other node has its data: move that directory
-away, run dht raft recover --data-dir DIR as the node's user, and start the node.`
+Step 2 prints each node's Raft term and index. The node with the higher term, or with the same term and the higher
+index, is more up to date.
+
+If a node of the old cluster returns later, it serves no keys, and reports that the cluster was recovered. Recover and
+join it in the same way. Do not start a majority of the old voters together, because they could revive the old cluster.
+
+If a node cannot start because its Raft directory is damaged, and no other node has its data, recover it offline:
+
+  1. Copy the node's data directory, DIR, and keep the copy.
+  2. Move DIR/raft-* out of DIR.
+  3. Run dht raft recover --data-dir DIR as the user that runs the node.
+  4. Start the node.
+
+A fenced node has stopped serving because its partition map differs from the cluster's. It may hold the only copy of
+some writes. Do not join a fenced node back to the cluster after an offline recovery, because the join would skip its
+writes. Follow "Partition maps diverged" in the manual (docs/operations/recovery.md) instead.`
 
 func recoverCommand(p *cli.Program, recoverDirectory DirectoryRecoverer) *cobra.Command {
 	var r cli.Remote
@@ -75,17 +90,20 @@ func recoverCommand(p *cli.Program, recoverDirectory DirectoryRecoverer) *cobra.
 
 	flags := cli.NewFlagGroup("Flags")
 	confirm := p.NewConfirmation(flags, "do not ask for confirmation")
-	flags.StringVar(&dir, "data-dir", "", "recover the data in `DIR` of a node that cannot start")
+	flags.StringVar(&dir, "data-dir", "", "`DIR` recover offline, from the data directory of a stopped node")
 	cli.AddFlagGroups(cmd, flags, r.Flags(cli.DefaultTimeout))
 
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, _ []string) error {
 		if dir != "" {
-			if err := confirm.Ask(fmt.Sprintf("Take the node in %s out of its cluster for good?", dir)); err != nil {
+			question := fmt.Sprintf("This cannot be undone, so copy %s first. Take its node out of its cluster for good?", dir)
+			if err := confirm.Ask(question); err != nil {
 				return err
 			}
 
 			kept, err := recoverDirectory(dir, slog.New(slog.NewTextHandler(p.Stderr, nil)))
 			if err == nil {
+				p.Warnf("if this node was fenced, start it without --join, and do not join it back, which would skip its writes: " +
+					`see "Partition maps diverged" in docs/operations/recovery.md`)
 				_, err = fmt.Fprintf(p.Stdout, "done: the data of %s is kept, and may be old. Start the node: it runs standalone.\n",
 					english.Count(kept, "partition", "partitions"))
 			}
@@ -151,6 +169,7 @@ func printRecovery(w io.Writer, r *status.Recovery) {
 			english.Count(r.AbortedWrites, "write whose commit is unknown here", "writes whose commit is unknown here"))
 	}
 
+	fmt.Fprintln(w, "Do not continue if dht status on another node shows a working quorum.")
 	fmt.Fprintf(w, "This node leaves the cluster %s for good. What may be lost: dht raft recover --help\n", r.Cluster)
 }
 

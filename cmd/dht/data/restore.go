@@ -12,19 +12,21 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-const restoreHelp = `Write the keys of a backup into the cluster. DIR is a repository, which may also be s3://bucket/path. The command
-takes its last point, or the one that --at selects. If FILE is '-', the backup comes from standard input. If the
-backup is damaged, nothing is written.
+const restoreHelp = `Write the keys of a backup into the cluster. DIR is a backup repository: a directory or s3://bucket/path. The command
+uses its latest restore point, or the point that --at selects. If FILE is '-', the backup is read from standard input. If
+the backup is damaged, nothing is written.
 
-A key that was changed after the backup keeps its new value, unless you give --overwrite. A key that was deleted
-after the backup comes back. Keys that are not in the backup stay. Clients can keep working meanwhile.
+By default, a key that was changed after the backup keeps its newer value, and a key that was deleted comes back. Keys that
+are not in the backup are not touched. Clients can keep working during the restore.
 
-With --exact the cluster, or the prefix, becomes what it was: keys that the backup lacks are deleted, and those
-that differ are written with new versions. That is not atomic, so stop the writers first. The command counts the
-keys and asks for confirmation. Without a terminal it needs --yes.
+--overwrite also replaces newer values. --exact returns the cluster, or the prefix, to its state at the backup: it deletes
+the keys that the backup lacks, and rewrites the keys that differ, with new versions. That is not atomic, so stop the
+writers first. --exact counts the changes and asks for confirmation. Without a terminal it requires --yes.
 
-If a restore is interrupted, run it again: it skips what the cluster has already. With a repository, give --at
-the time of the point that it has printed, because there may be later points by then.`
+Both flags discard writes that may exist nowhere else. Check with --dry-run first, and back up the cluster to a new file.
+
+If a restore is interrupted, run it again. It skips the keys that are already restored. With a repository, add --at with
+the time that the first run printed, because there may be newer points by then.`
 
 // restoreRetryMinutes is how long a restore retries failed requests. A restore may take hours, so it should survive the
 // reboot of a machine.
@@ -61,14 +63,14 @@ func Restore(p *cli.Program) *cobra.Command {
 	prefix := f.PrefixFlag("restore only the keys that start with `PREFIX`")
 	keys := f.StringArray("key", nil, "restore only this `KEY`")
 	encoded.AddTo(f, "PREFIX or KEY")
-	f.Var(&r.at, "at", "the last point at or before `TIME`: 2026-12-26T14:05:00Z, or 10m for ten minutes ago")
+	f.Var(&r.at, "at", "use the last restore point at or before `TIME`, such as 2026-12-26T14:05:00Z, or 10m for ten minutes ago")
 	f.BoolVar(&r.options.Overwrite, "overwrite", false, "also replace values that are newer than the backup")
 	f.BoolVar(&r.exact, "exact", false, "also replace newer values, and delete the keys that the backup lacks")
 	f.BoolVar(&r.options.DryRun, "dry-run", false, "only report what would be changed")
-	f.BoolVar(&r.list, "list", false, "only list the points of a repository; this needs no node")
-	f.BoolVar(&r.check, "check", false, "only verify the backup, or the point of --at; this needs no node")
+	f.BoolVar(&r.list, "list", false, "list a repository's restore points, without contacting a node")
+	f.BoolVar(&r.check, "check", false, "verify the backup, or only the point at --at, without contacting a node")
 	r.format = f.OutputFlag()
-	r.confirm = p.NewConfirmation(f, "with --overwrite or --exact: do not ask")
+	r.confirm = p.NewConfirmation(f, "do not ask for confirmation of --overwrite or --exact")
 
 	r.cmd = &cobra.Command{
 		Use:   "restore DIR|FILE",
@@ -77,7 +79,7 @@ func Restore(p *cli.Program) *cobra.Command {
 		Example: `dht restore today.dht --dry-run
 dht restore today.dht --prefix users/
 dht restore backups/ --list
-dht restore backups/ --at 10m --prefix users/ --exact`,
+dht restore backups/ --at 10m --prefix users/ --exact --dry-run`,
 		Args: cli.Operands(1, 1),
 	}
 	cli.AddFlagGroups(r.cmd, f, r.node.Flags(0))

@@ -18,12 +18,14 @@ type retryFlags struct {
 
 // addKeyFlag adds --idempotency-key.
 func (f *retryFlags) addKeyFlag(g cli.FlagGroup) {
-	g.Var(&f.key, "idempotency-key", "`ID` the same command with the same ID, within 5 minutes, changes nothing and prints the first result")
+	g.Var(&f.key, "idempotency-key",
+		"`ID` make the command safe to rerun: for 5 minutes, a rerun with this ID changes nothing and prints the first result; "+
+			"generate a new ID for each write")
 }
 
 // addTo adds --idempotency-key and --retry, for put and del.
 func (f *retryFlags) addTo(g cli.FlagGroup) {
-	g.BoolVar(&f.plainWrites, "retry", false, "if a node fails, retry so that the write takes effect once; a condition implies this")
+	g.BoolVar(&f.plainWrites, "retry", false, "retry if a node fails, without applying the write twice; implied by the --if-* flags")
 	f.addKeyFlag(g)
 }
 
@@ -44,7 +46,7 @@ type idempotencyKey string
 func (k *idempotencyKey) Set(text string) error {
 	const maxBytes = 255
 	if text == "" || len(text) > maxBytes || strings.TrimSpace(text) != text || strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c > '~' }) {
-		return fmt.Errorf("give 1 to %d printable ASCII characters without space at the ends, such as order-4711", maxBytes)
+		return fmt.Errorf("give 1 to %d printable ASCII characters without space at the ends, such as the output of uuidgen", maxBytes)
 	}
 	*k = idempotencyKey(text)
 	return nil
