@@ -13,7 +13,7 @@ func TestHelpFitsTerminalWidth(t *testing.T) {
 	for _, line := range []string{"", "serve", "get", "lock", "token", "raft recover", "forget", "verify", "config", "leave"} {
 		got := n.RunOnTerminal(t, "", append(strings.Fields(line), "--help")...)
 		for text := range strings.Lines(got.Stdout) {
-			if len(text) > 80 && !strings.Contains(text, "  dht ") && !strings.HasPrefix(text, "Node to talk to") { // examples are not wrapped
+			if len(text) > 80 && !strings.Contains(text, "  dht ") { // examples are not wrapped
 				t.Errorf("dht %s --help: %d columns: %s", line, len(text), text)
 			}
 		}
@@ -45,7 +45,7 @@ func TestHelpOfServeFitsOneScreen(t *testing.T) {
 			t.Errorf("%d characters, want at most 100: %s", len(line), line)
 		}
 	}
-	for _, words := range []string{"Exit status: 0 success", "--data-dir as", "-n, --name NAME", "-k, --host HOST", "-p, --port PORT",
+	for _, words := range []string{"Exit status: 0 success", "DHT_DATA_DIR for --data-dir", "-n, --name NAME", "-k, --host HOST", "-p, --port PORT",
 		"(default localhost)", "(default 9876)", "(default 5m)"} {
 		if !strings.Contains(help, words) {
 			t.Errorf("no %q in\n%s", words, help)
@@ -62,7 +62,7 @@ func TestHelpNamesFlagsAndExitStatuses(t *testing.T) {
 		"token":        "read:PREFIX",
 		"raft":         "recover",
 		"raft recover": "--yes",
-		"bench":        "(default 10000, or as many as make 256MiB)",
+		"bench":        "(default 10000, or fewer to stay within 256MiB)",
 		"version":      "dht version",
 	} {
 		got := dht.Run(t, "", nil, append(strings.Fields(line), "--help")...)

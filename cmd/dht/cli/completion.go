@@ -34,7 +34,8 @@ func setupCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	all, _, _ := root.Find([]string{"completion"})
 	all.Short = "Print a script for shell completion"
-	all.Long = all.Short + " of commands, keys and node names. The packages install it. Otherwise add the line below to ~/.bashrc."
+	all.Long = all.Short + " of commands, keys and node names. " +
+		"The dht packages install this script. Otherwise add the example below to ~/.bashrc."
 	all.Example = loadCommands["bash"]
 
 	for _, cmd := range all.Commands() {

@@ -14,8 +14,8 @@ import (
 )
 
 // ExitHelp ends the help of every command.
-const ExitHelp = "Exit status: 0 success; 1 error, no effect but what it names; 2 wrong usage; 3 key not found; " +
-	"4 condition failed; 5 outcome unknown: read before you retry."
+const ExitHelp = "Exit status: 0 success; 1 error (nothing changed unless the message says so); 2 wrong usage; 3 key not found; " +
+	"4 condition failed; 5 outcome unknown (read before you retry)."
 
 // helpWriter lays out help text.
 type helpWriter struct {

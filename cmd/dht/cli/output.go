@@ -23,7 +23,7 @@ const (
 // OutputFlag adds --output to the group.
 func (g FlagGroup) OutputFlag() *OutputFormat {
 	o := OutputText
-	g.VarP(&o, "output", "o", "`FORM` output format: text or json")
+	g.VarP(&o, "output", "o", "`FORMAT` output format: text or json")
 	return &o
 }
 

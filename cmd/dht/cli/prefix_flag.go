@@ -20,7 +20,7 @@ func (g FlagGroup) PrefixFlag(usage string) *PrefixFlag {
 }
 
 // PrefixOperandUsage is the usage of --prefix in a command whose operand is the prefix.
-const PrefixOperandUsage = "`PREFIX` the same as the argument"
+const PrefixOperandUsage = "`PREFIX` same as the PREFIX argument"
 
 // String implements pflag.Value.
 func (f *PrefixFlag) String() string {

@@ -8,9 +8,9 @@ type Range struct {
 
 // AddTo adds --after, --before and --reverse to a group.
 func (r *Range) AddTo(g FlagGroup) {
-	g.StringVar(&r.After, "after", "", "`KEY` only keys above this one, which need not exist")
-	g.StringVar(&r.Before, "before", "", "`KEY` only keys below this one")
-	g.BoolVar(&r.Reverse, "reverse", false, "go from the highest key down")
+	g.StringVar(&r.After, "after", "", "`KEY` only keys that sort after KEY, which need not exist")
+	g.StringVar(&r.Before, "before", "", "`KEY` only keys that sort before KEY")
+	g.BoolVar(&r.Reverse, "reverse", false, "list keys in descending order")
 }
 
 // IsSet reports whether any of the flags was given.

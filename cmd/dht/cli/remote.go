@@ -34,11 +34,11 @@ func (r *Remote) Flags(timeout time.Duration) FlagGroup {
 		variables = "DHT_ADDR"
 	}
 
-	g := NewFlagGroup("Node to talk to (or " + variables + " in the environment; DHT_TOKEN is your token)")
+	g := NewFlagGroup("Connection (also read from " + variables + "; put your token in DHT_TOKEN)")
 	g.StringVar(&r.Address, "addr", client.DefaultAddress, "`ADDRESS` host:port or https://host/path; separate several with commas")
-	g.TimeVar(&r.Timeout, "timeout", "", timeout, "`TIME` how long to wait for the response; 0s: no limit")
+	g.TimeVar(&r.Timeout, "timeout", "", timeout, "`TIME` how long to wait; 0s means no limit")
 	g.BindEnv()
-	g.BoolVar(&r.verbose, "verbose", false, "show the request behind an error")
+	g.BoolVar(&r.verbose, "verbose", false, "include the HTTP request in error messages")
 	if timeout == 0 {
 		g.Lookup("timeout").Annotations = nil
 	}

@@ -18,16 +18,16 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-const configHelp = `Show the settings of the cluster, or change one while the cluster runs. A change needs the permission membership.
+const configHelp = `Show the cluster's settings, or change one while the cluster runs. A change requires the membership permission.
 
-  replicas       replicas of each partition, 1 to 7. They are added or deleted in the background: see dht status. A
-                 raise is refused if the nodes lack the space.
+  replicas       number of replicas of each partition, 1 to 7. Replicas are added or deleted in the background, and
+                 dht status shows the progress. An increase fails if the nodes lack the space.
   missing        HTTP status for a missing key: 200 (with an empty body) or 404
-  replace-after  downtime after which a node's data is re-replicated, also if it is down already. Raise it for
-                 maintenance. With the value unset, the nodes' --replace-after counts again.
+  replace-after  how long a node may be down before its data is re-replicated. A change also applies to nodes that are
+                 already down. Raise it for maintenance. Set it to "unset" to use the nodes' --replace-after again.
 
-The cluster's name and the number of partitions are fixed at bootstrap. Nodes need no restart after a change, and
-may keep a --replicas or --missing with a value that the cluster once had.`
+The cluster's name and the number of partitions are fixed at bootstrap. You need not restart the nodes after a change, or
+update their --replicas and --missing flags: any value that the cluster has had before is accepted.`
 
 // Config builds dht config.
 func Config(p *cli.Program) *cobra.Command {

@@ -18,7 +18,7 @@ import (
 func Status(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	outFormat := flags.OutputFlag()
-	clearBackup := flags.Bool("clear-backup", false, "stop reporting backups as overdue, after you have ended them on purpose")
+	clearBackup := flags.Bool("clear-backup", false, "stop reporting backups as overdue, after you have turned them off")
 	raw := flags.Bool("json", false, "print the node's response on one line; exit status 0 if there is one")
 	flags.Lookup("json").Hidden = true // a flag of an earlier release; -o json has replaced it
 
@@ -26,12 +26,13 @@ func Status(p *cli.Program) *cobra.Command {
 		Use:     "status",
 		Aliases: []string{"info"},
 		Short:   "Show the health of the cluster and of its nodes",
-		Long: `Show the health of the cluster and of its nodes. You can ask any node. PRIMARY counts the partitions for which a node is
-primary, and COPIES counts its replicas.
+		Long: `Show the health of the cluster and of its nodes. You can ask any node. PRIMARY is the number of partitions for which a
+node is primary, and COPIES is its number of replicas.
 
-With --clear-backup, an argument names one repository to forget, as the status shows it. Otherwise all are forgotten.
+--clear-backup stops tracking all backup repositories, and deletes no backups. To stop tracking only one, add its name from
+the status as an argument.
 
-The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no node responds.`,
+The exit status is 0 if the cluster is healthy, and 1 if it is unhealthy or no node responds.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if *clearBackup {
 				return cli.Operands(0, 1)(cmd, args)

@@ -15,19 +15,19 @@ func Token(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "token NAME [PERMISSION...]",
 		Short: "Create a token for a client",
-		Long: `Create a token for a client. You get two lines:
+		Long: `Create a token for a client. The command prints two lines:
 
   - on standard output, the line for the nodes' tokens file (dht serve --tokens FILE). It does not reveal
     the token. Nodes reload the file when it changes.
   - on standard error, the token itself. Give it to the client only.
 
-The client passes it in DHT_TOKEN, or with curl -u :TOKEN.
+The client passes the token in DHT_TOKEN, or with curl -u :TOKEN.
 
 Permissions:
   read:PREFIX, write:PREFIX  for keys that start with PREFIX, percent-encoded; read: and write: for all keys
   membership                 to join, leave and forget nodes
   metrics                    for /metrics and /dht/status
-A token without any listed permission has all of them.`,
+If you list no permissions, the token gets all permissions.`,
 		Example: `dht token web read:users/ write:users/ >> tokens
 DHT_TOKEN=... dht get users/7`,
 		Args: cli.Operands(1, -1),

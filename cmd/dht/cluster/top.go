@@ -30,9 +30,9 @@ func Top(p *cli.Program) *cobra.Command {
 	return p.ClientCommand(&cobra.Command{
 		Use:   "top",
 		Short: "Show the load of each node, hot keys and clients; q quits",
-		Long: `Show each node's operations and their p99 latency, until q or Ctrl-C. Each line of a batch or transaction counts.
-FSYNC is the p99 of the node's disk, and ACK that of the others' wait for it. Below are the busiest keys and clients, and
-the latest slow requests.`,
+		Long: `Show each node's operations per second and p99 latency, until you press q or Ctrl-C. Each operation in a batch or
+transaction counts separately. FSYNC is the p99 time of the node's disk syncs. ACK is the p99 time that primaries wait for
+the node to acknowledge a write. Below the table are the busiest keys and clients, and the latest slow requests.`,
 		Args: cli.Operands(0, 0),
 	}, cli.ClusterScope, 0, func(ctx context.Context, c *client.Client, _ []string) error {
 		_, s, err := fetchStatus(ctx, c)

@@ -40,28 +40,29 @@ func Backup(p *cli.Program) *cobra.Command {
 	f := cli.NewFlagGroup("Flags")
 	prefix := f.PrefixFlag("back up only the keys that start with `PREFIX`")
 	encoded.AddTo(f, "PREFIX")
-	f.TimeVar(&b.every, "every", "", 0, "`TIME` keep running, and add a point to DIR this often")
-	f.Var((*keepFlag)(&b.keep), "keep", "`TIME` delete older points from DIR, unless newer ones need them")
-	f.BoolVar(&b.full, "full", false, "make the next point full, even if DIR is of another cluster")
-	f.BoolVar(&b.consistent, "consistent", false, "save each transaction in FILE whole or not at all")
+	f.TimeVar(&b.every, "every", "", 0, "`TIME` keep running, and add a restore point to DIR at this interval")
+	f.Var((*keepFlag)(&b.keep), "keep", "`TIME` delete points older than this, unless newer points depend on them")
+	f.BoolVar(&b.full, "full", false, "force a full backup, even if DIR belongs to another cluster")
+	f.BoolVar(&b.consistent, "consistent", false, "never save only part of a transaction in FILE")
 	b.format = f.OutputFlag()
-	b.confirm = p.NewConfirmation(f, "replace FILE without asking, whatever it holds")
+	b.confirm = p.NewConfirmation(f, "replace FILE without asking, whatever it contains")
 
 	cmd := &cobra.Command{
 		Use:   "backup DIR|FILE",
 		Short: "Back up the cluster, once or continuously",
-		Long: `Save all keys of the cluster, with values, versions, media types and TTLs. Clients can keep writing, and nodes
-may join or fail meanwhile.
+		Long: `Back up all keys of the cluster, with their values, versions, media types and TTLs. Clients can keep writing, and nodes
+may join or fail during the backup.
 
-DIR is a repository: a directory that exists or ends in a slash, or s3://bucket/path. Each backup adds a restore
-point. The first is full, and later ones hold what has changed. A point has each transaction whole or not at
-all: transactions pause while it starts, and it needs the permission to read all keys.
+DIR is a backup repository: an existing directory, a path that ends in a slash, or s3://bucket/path. Each backup adds a
+restore point to it. The first point is a full backup, and later points normally hold only the changes. A point never
+contains part of a transaction. For that, transactions pause while the point starts, and your token needs permission to
+read all keys.
 
-FILE gets one full backup, and appears when that is complete. If FILE is '-', the backup goes to standard output.
-It may have half a transaction, unless you give --consistent.
+FILE receives one full backup, and appears only when the backup is complete. If FILE is '-', the backup goes to standard
+output. A file may contain part of a transaction unless you give --consistent.
 
-DHT_TOKEN_FILE may name a file with the token, which replaces DHT_TOKEN. With --every, each point reads that
-file again, and those of DHT_CA, DHT_CERT and DHT_KEY.`,
+To read the token from a file, set DHT_TOKEN_FILE, which overrides DHT_TOKEN. With --every, that file and the files in
+DHT_CA, DHT_CERT and DHT_KEY are read again before each point, so you can rotate them.`,
 		Example: `dht backup backups/
 dht backup s3://bucket/prod --every 1m --keep 7d
 dht backup bank.dht --consistent

@@ -43,16 +43,16 @@ func Import(p *cli.Program) *cobra.Command {
 	return p.ClientCommand(&cobra.Command{
 		Use:   "import FILE",
 		Short: "Write keys from CSV, JSON, a .env file, a folder, or dht export",
-		Long: `Write the keys in FILE into the cluster. If FILE is '-', they come from standard input. The content decides the
-format. The file may be compressed (gzip, zstd, bzip2, xz, zip), and may be UTF-16.
+		Long: `Write the keys in FILE into the cluster, replacing any existing values. If FILE is '-', it is read from standard input.
+The format is detected from the content. The file may be UTF-16, and may be compressed with gzip, zstd, bzip2, xz or zip.
 
-A table (CSV, TSV) and JSON objects need --key, and each row is stored as a JSON object. These name their keys
-themselves: the records that dht export prints, a table with the columns key and value, a JSON map, and a .env file.
-In a folder each file is a value, and its path is the key.
+For CSV, TSV and JSON objects, name the key's column or field with --key. Each row is then stored as a JSON object. You
+need no --key for the output of dht export, a CSV file with the columns key and value, a JSON map, or a .env file. If FILE
+is a folder, each file in it becomes a value, with its path as the key.
 
-If a row fails, the command says why and continues. If a key comes twice, the later row wins, and the command says so.
-If the file can be read in two ways, a message names the flag for the other. The last line counts what was left out
-or changed.`,
+If a row fails, the command reports it and continues. If a key appears twice, the later row wins, with a warning. If the
+file is ambiguous, a message names the flag that selects the other interpretation. The final summary counts everything that
+was omitted or changed.`,
 		Example: `dht import people.csv --key id --key-prefix people/ --dry-run
 dht import people.json.gz --key id --key-prefix people/
 dht import .env --key-prefix config/

@@ -20,18 +20,18 @@ type importFlags struct {
 func newImportFlags() *importFlags {
 	f := &importFlags{FlagGroup: cli.NewFlagGroup("Flags")}
 	f.StringVar(&f.given.Key, "key", "", "`FIELD` the column or JSON field that has each row's key")
-	f.StringVar(&f.given.KeyPrefix, "key-prefix", "", "`PREFIX` put this in front of every key")
+	f.StringVar(&f.given.KeyPrefix, "key-prefix", "", "`PREFIX` prepend this to every key")
 	f.StringVar(&f.given.Value, "value", "", "`FIELD` with --key: store only this field, and not the whole row")
 	f.StringVar(&f.given.TTL, "ttl-field", "", "`FIELD` with --key: the field that has each row's time to live")
 
-	f.StringVar(&f.format, "format", "", "`FORMAT` records, json, map, csv, tsv or env, if the guess is wrong")
-	f.StringVar(&f.separator, "separator", "", "`CHARACTER` between a table's cells, if it is not a comma, semicolon, tab or |")
-	f.IntVar(&f.given.Header, "header", 0, "`LINE` the number of the line that names a table's columns")
+	f.StringVar(&f.format, "format", "", "`FORMAT` records, json, map, csv, tsv or env, instead of detecting the format")
+	f.StringVar(&f.separator, "separator", "", "`CHARACTER` the CSV separator, if it is not a comma, semicolon, tab or |")
+	f.IntVar(&f.given.Header, "header", 0, "`LINE` the line number of the CSV header")
 	f.StringVar(&f.given.Rows, "rows", "", "`FIELD` the JSON array that has the rows, or . for the object itself")
-	f.StringVar((*string)(&f.given.Quotes), "quotes", "", "`yes|no` whether quotes enclose values in a table or .env file")
-	f.StringVar((*string)(&f.given.Escapes), "escapes", "", "`yes|no` whether backslashes start escapes in a table or .env file")
-	f.BoolVar(&f.given.Verbatim, "verbatim", false, "keep spaces, line ends, repeated headers and odd keys as they are")
-	f.StringVar(&f.given.Encoding, "encoding", "", "`NAME` of a file that is not Unicode, such as windows-1252")
+	f.StringVar((*string)(&f.given.Quotes), "quotes", "", "`yes|no` whether quotes enclose values in a CSV or .env file")
+	f.StringVar((*string)(&f.given.Escapes), "escapes", "", "`yes|no` whether backslashes start escapes in a CSV or .env file")
+	f.BoolVar(&f.given.Verbatim, "verbatim", false, "keep spaces, line endings, repeated headers and suspicious keys unchanged")
+	f.StringVar(&f.given.Encoding, "encoding", "", "`NAME` the encoding of a file that is not Unicode, such as windows-1252")
 
 	f.BoolVar(&f.dryRun, "dry-run", false, "read the whole file and show its first keys, but write nothing")
 	f.output = f.OutputFlag()

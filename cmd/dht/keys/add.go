@@ -28,10 +28,11 @@ func Add(p *cli.Program) *cobra.Command {
 		Use:     "add KEY [N]",
 		Aliases: []string{"incr"},
 		Short:   "Increment or decrement a counter",
-		Long: `Atomically add N, or 1, to the counter at KEY, and print the sum. A key without a value counts as 0.
+		Long: `Atomically add N, or 1, to the counter at KEY, and print the sum. A missing key counts as 0. If the sum would be below
+--min or above --max, nothing changes, and the exit status is 4.
 
-If the sum would pass --min or --max, nothing changes, and the exit status is 4. If a node fails, the command
-retries, and N is added once.`,
+If a node fails, the command retries without adding N twice. Running the command again does add N again, unless both runs
+have the same --idempotency-key.`,
 		Example: `dht add hits
 dht add stock/shoe -2 --min 0
 dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute

@@ -30,18 +30,22 @@ func Atomic(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "atomic [FILE]",
 		Short: "Run a transaction on several keys",
-		Long: `Run the operations in FILE, or on standard input, as one transaction: all take effect, or none. Each is a JSON
-object, on a line or in an array, and gets a line with its result. A transaction has up to 128 of them, and each key occurs once.
+		Long: `Run the operations in FILE, or on standard input, as one transaction: either all take effect, or none does. Give the
+operations as JSON objects, one per line or in an array. The command prints one result line for each. A transaction can
+have up to 128 operations, each on a different key. Their fields are:
 
-  op             put (the default), delete, add, get, or check, which only tests its condition
-  key, value     text or any JSON as the value; or key64 and value64, in base64
-  if-match       the condition that the key has this version, or with "*" any value
-  if-none-match  with "*", the condition that the key has no value
+  op             put (the default), delete, add, get, or check, which only tests a condition
+  key, value     the key, and its value as a string or any JSON; use key64 and value64 for base64
+  if-match       require the key to have this version; "*" requires it to exist
+  if-none-match  "*" requires the key not to exist
   by, min, max   for add: the increment, and the bounds of the sum
-  ttl, type      time to live, such as 30 or "15m", or "keep" to leave the expiry as it is; and media type
+  ttl            time to live, such as 30 or "15m"; "keep" leaves the expiry unchanged
+  type           the value's media type
 
-If a condition or bound fails, nothing changes, the command names the line, and the exit status is 4. If a node fails,
-the command retries, and the transaction takes effect once.`,
+If a condition or bound fails, nothing changes, the error names the line, and the exit status is 4.
+
+If a node fails, the command retries without applying the transaction twice. Running the command again starts a new
+transaction, unless both runs have the same --idempotency-key.`,
 		Example: `dht atomic transfer.jsonl
 echo '{"op":"add","key":"anna","by":-30,"min":0}
       {"op":"add","key":"bert","by":30}' | dht atomic`,

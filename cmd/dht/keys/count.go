@@ -20,8 +20,8 @@ func Count(p *cli.Program) *cobra.Command {
 	return p.ClientCommand(&cobra.Command{
 		Use:   "count [PREFIX]",
 		Short: "Count the keys of the cluster, or those with a prefix",
-		Long: `Print how many keys start with PREFIX, or how many the cluster has. The nodes count their keys and send
-none. A key that is written or deleted meanwhile may or may not be counted.`,
+		Long: `Print the number of keys that start with PREFIX, or of all keys. The nodes do the counting, so no keys are transferred.
+A key that is written or deleted during the count may or may not be included.`,
 		Example: `dht count --prefix users/`,
 		Args:    prefixFlag.InsteadOf("PREFIX", cli.Operands(0, 1)),
 	}, cli.KeysScope, 0, func(ctx context.Context, c *client.Client, args []string) error {

@@ -31,15 +31,15 @@ func Del(p *cli.Program) *cobra.Command {
 	d := del{Program: p, flags: newKeyFlags(true)}
 	d.flags.BoolVar(&d.strict, "strict", false, "exit with status 3 if a key had no value")
 	d.prefix = d.flags.PrefixFlag("delete all keys that start with `PREFIX`")
-	d.flags.BoolVarP(&d.recursive, "recursive", "r", false, "take each KEY as a prefix")
+	d.flags.BoolVarP(&d.recursive, "recursive", "r", false, "treat each KEY as a prefix")
 	d.flags.BoolVar(&d.all, "all", false, "delete all keys of the cluster")
-	d.confirm = p.NewConfirmation(d.flags.FlagGroup, "with a prefix or --all: do not ask")
+	d.confirm = p.NewConfirmation(d.flags.FlagGroup, "delete a prefix or --all without asking for confirmation")
 
 	cmd := &cobra.Command{
 		Use:     "del KEY...",
 		Aliases: []string{"delete", "rm"},
 		Short:   "Delete keys, or all keys with a prefix",
-		Long: `Delete keys. A key without a value is not an error.
+		Long: `Delete keys. Deleting a missing key is not an error.
 
 With a prefix or --all, the command counts the keys and asks for confirmation. Without a terminal it needs --yes.`,
 		Example: `dht del users/7

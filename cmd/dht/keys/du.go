@@ -24,16 +24,16 @@ func Du(p *cli.Program) *cobra.Command {
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")
 	prefixFlag := f.PrefixFlag(cli.PrefixOperandUsage)
-	limit := f.Int("limit", sizes.DefaultLimit, "`N` show the N largest")
-	delimiter := f.String("delimiter", "", "`TEXT` what ends a folder's name, instead of / and :")
+	limit := f.Int("limit", sizes.DefaultLimit, "`N` show the N largest entries")
+	delimiter := f.String("delimiter", "", "`TEXT` the folder separator, instead of / and :")
 	encoded.AddTo(f, "PREFIX")
 	outFormat := f.OutputFlag()
 
 	return p.ClientCommand(&cobra.Command{
 		Use:   "du [PREFIX]",
 		Short: "Show which folders and keys take the most space",
-		Long: `Show the largest folders and keys directly below PREFIX. A size is the bytes of keys and values, of
-one replica and before compression. The nodes read each key as background work, and send no values.`,
+		Long: `Show the largest folders and keys directly below PREFIX. Sizes are the uncompressed bytes of keys and values, for one
+replica. The nodes scan the keys at background priority, and transfer no values.`,
 		Example: `dht du
 dht du logs/ --limit 5 -o json`,
 		Args: func(cmd *cobra.Command, args []string) error {

@@ -35,10 +35,10 @@ func Get(p *cli.Program) *cobra.Command {
 	g := get{Program: p, flags: newKeyFlags(false)}
 	g.flags.StringVarP(&g.file, "file", "f", "", "`FILE` write the value to this file instead of standard output")
 	g.flags.BoolVar(&g.printVersion, "print-version", false, "print the value's version on standard error, for --if-version")
-	g.flags.TimeVar(&g.wait, "wait", "", 0, "`TIME` how long to wait for a value if there is none")
+	g.flags.TimeVar(&g.wait, "wait", "", 0, "`TIME` if the key is missing, wait this long for a value")
 	g.flags.Var(&g.separator, "separator", "`TEXT` print this between the values; \\n, \\t and \\0 are a newline, a tab and NUL")
 	g.prefix = g.flags.PrefixFlag("print all keys that start with `PREFIX`, and their values")
-	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "take each KEY as a prefix")
+	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "treat each KEY as a prefix")
 	g.limit = addLimitFlag(g.flags.FlagGroup, "`N` print only the first N keys of a prefix")
 	g.keyRange.AddTo(g.flags.FlagGroup)
 	g.format = g.flags.OutputFlag()
@@ -47,10 +47,10 @@ func Get(p *cli.Program) *cobra.Command {
 		Use:     "get KEY...",
 		Aliases: []string{"cat"},
 		Short:   "Print the value of a key, or all values with a prefix",
-		Long: `Print the value of a key, byte for byte. The values of several keys follow each other. With
---separator, a missing key leaves its place empty, and a newline or NUL also follows the last value.
+		Long: `Print the value of a key, byte for byte. The values of several keys are concatenated, unless you give --separator. With a
+separator, a missing key prints an empty value. A newline or NUL separator is also printed after the last value.
 
-With --prefix, each line has a key, a tab and its value. Control characters and '%' are percent-encoded there.`,
+With --prefix, each line has a key, a tab and the value, with control characters and '%' percent-encoded.`,
 		Example: `dht get users/7
 dht get users/7 users/8 --separator '\n'
 dht get --prefix users/

@@ -28,7 +28,7 @@ func Keys(p *cli.Program) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the keys of the cluster, or those with a prefix",
 		Long: `List the keys that start with PREFIX, or all keys of the cluster. Each line has one key, in byte
-order. Control characters and '%' are percent-encoded. To use such a key, add --encoded to the other command.`,
+order. Control characters and '%' are percent-encoded. To pass such a key to another command, add --encoded.`,
 		Example: `dht keys --prefix users/
 dht keys users/ --limit 10 -o json
 dht keys log/ --reverse --limit 20`,

@@ -23,7 +23,7 @@ func Put(p *cli.Program) *cobra.Command {
 	var file, mediaType string
 	var ttl ttlFlag
 	var version bool
-	f.StringVarP(&file, "file", "f", "", "`FILE` read the value from this file; -: standard input")
+	f.StringVarP(&file, "file", "f", "", "`FILE` read the value from this file; - means standard input")
 	f.Var(&ttl, "ttl", "`TIME` time to live, such as 30s, 24h or 7d; without it, the value does not expire")
 	f.StringVar(&mediaType, "type", "", "`TYPE` media type of the value, such as text/plain; readers get it as Content-Type")
 	f.BoolVar(&version, "print-version", false, "print the value's new version on standard error, for --if-version")

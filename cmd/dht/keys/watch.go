@@ -20,18 +20,18 @@ func Watch(p *cli.Program) *cobra.Command {
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")
 	prefix := f.PrefixFlag("watch all keys that start with `PREFIX`")
-	f.StringVar(&watch.Since, "since", "", "`ID` resume after this synced event; now: print only new changes")
+	f.StringVar(&watch.Since, "since", "", "`ID` resume after the synced event with this ID; 'now' prints only new changes")
 	encoded.AddTo(f, "KEY or PREFIX")
 	outFormat := f.OutputFlag()
 
 	return p.ClientCommand(&cobra.Command{
 		Use:   "watch [KEY]",
 		Short: "Watch a key or a prefix, and print each change",
-		Long: `Print the value of KEY, and print it again after each change, until Ctrl-C. Without KEY and --prefix, watch all
+		Long: `Print the value of KEY, and print it again after each change, until you press Ctrl-C. Without KEY or --prefix, watch all
 keys. If the node stops, the watch resumes on another node.
 
-Each line has the word put, the key and its value, or the word delete and the key, with tabs between them. With
--o json, each line is an event as the node sends it. Then there are also synced and reset events.`,
+Each line is either "put KEY VALUE" or "delete KEY", separated by tabs. With -o json, each line is an event as the node sends
+it, including synced and reset events.`,
 		Example: `dht watch flags/beta
 dht watch --prefix users/ --since now`,
 		Args: prefix.InsteadOf("KEY", func(cmd *cobra.Command, args []string) error {

@@ -34,14 +34,14 @@ func Command(p *cli.Program) *cobra.Command {
 	var ttl time.Duration
 	f := cli.NewFlagGroup("Flags")
 	encoded.AddTo(f, "KEY")
-	f.TimeVar(&ttl, "ttl", "", 30*time.Second, "`TIME` lease: the lock expires this long after this machine fails")
+	f.TimeVar(&ttl, "ttl", "", 30*time.Second, "`TIME` the lock expires if it is not renewed for this long")
 
 	cmd := &cobra.Command{
 		Use:   "lock KEY -- COMMAND [ARG...]",
 		Short: "Run a command under a distributed lock",
 		Long: `Acquire the lock KEY, waiting if it is held, and run COMMAND. The lock is renewed until COMMAND ends. ` + lockStopHelp + `
 
-A paused holder can lose the lock without noticing. So DHT_LOCK_TOKEN has a fencing token, which increases with each
+A paused holder can lose the lock without noticing. COMMAND gets a fencing token in DHT_LOCK_TOKEN, which increases with each
 holder. Pass it to the protected resource, which must reject tokens lower than the highest it has seen.
 
 The exit status is that of COMMAND, or
@@ -49,7 +49,7 @@ The exit status is that of COMMAND, or
   4    others held the lock for the whole --timeout
   125  no node responded within --timeout`,
 		Example: `dht lock nightly -- ./report.sh
-dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs it`,
+dht lock nightly --timeout 1s -- ./report.sh   # skip if already running`,
 		Args:                  cli.Operands(2, -1),
 		DisableFlagsInUseLine: true, // flags must not follow COMMAND
 	}

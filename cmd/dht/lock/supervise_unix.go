@@ -15,9 +15,9 @@ import (
 )
 
 // lockStopHelp is the part of dht lock's help that describes supervise.
-const lockStopHelp = `If it is
-lost, COMMAND and its child processes get SIGTERM, and are killed 5 seconds later. Signals are passed on to COMMAND.
-If SIGTERM ends it, the children that it leaves are stopped in the same way, before the lock is released.`
+const lockStopHelp = `If the lock
+is lost, COMMAND and its child processes get SIGTERM, and are killed 5 seconds later. Signals are forwarded to COMMAND.
+If SIGTERM ends COMMAND, its remaining children are stopped in the same way before the lock is released.`
 
 // supervise runs a command, and stops it when ctx is done. It also stops the command's descendants, because a
 // terminated shell script would leave its current child running without the lock.

@@ -15,7 +15,7 @@ import (
 )
 
 // lockStopHelp is the part of dht lock's help that describes supervise.
-const lockStopHelp = `If it is
+const lockStopHelp = `If the lock is
 lost, COMMAND and its child processes are killed at once, since Windows has no SIGTERM. Ctrl-C goes to COMMAND.`
 
 // supervise runs a command in a job object, which kills the command and its descendants when ctx is done or this

@@ -46,54 +46,54 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 	identity.StringVarP(&c.Name, "name", "n", node.MachineName, "`NAME` unique name in the cluster (default: the machine's name)")
 	identity.Lookup("name").DefValue = ""
 	identity.StringVarP(&c.Host, "host", "k", node.DefaultHost, "`HOST` where to listen, and where others reach this node")
-	identity.IntVarP(&c.Port, "port", "p", 9876, "`PORT` for clients, nodes and --pprof; 0: any free port")
+	identity.IntVarP(&c.Port, "port", "p", 9876, "`PORT` for clients, nodes and --pprof; 0 picks a free port")
 	identity.BoolVar(&f.pprof, "pprof", false, "serve Go's profiles at /debug/pprof/")
 	identity.Lookup("pprof").Hidden = true // the help of --port mentions it
 	identity.StringVar(&c.Advertise, "advertise", "",
-		"`ADDRESS` host:port for others, behind a proxy or port forwarding")
+		"`ADDRESS` host:port at which others reach this node, e.g. through a proxy")
 	identity.StringVar(&c.Zone, "zone", "", "`NAME` data centre or rack; replicas are spread across zones")
 	identity.IntVar(&c.Weight, "weight", 1, "`N` this node's share of the data, relative to the others")
 	identity.Var(&f.browserHosts, "browser-host",
-		"`NAME` another host name for browsers; CORS: --allow-origin URL")
+		"`NAME` extra host name that browsers may use; for CORS, --allow-origin URL")
 	identity.StringSliceVar(&c.AllowOrigins, "allow-origin", nil, "`URL` such as https://app.example.com")
 	identity.Lookup("allow-origin").Hidden = true // the help of --browser-host mentions it
 
 	data := cli.NewFlagGroup("Data")
 	data.StringVar(&c.DataDir, "data-dir", "", "`DIR` data directory; without it, data is kept in memory only")
 	c.DiskReserve = node.DefaultDiskReserve
-	data.Var((*cli.SizeFlag)(&c.DiskReserve), "disk-reserve", "`SIZE` refuse new values below this free space")
-	data.Var((*cli.SizeFlag)(&c.RepairReserve), "repair-reserve", "`SIZE` free space above --disk-reserve that new replicas leave alone")
-	data.Var((*cli.SizeFlag)(&c.CacheSize), "cache-size", "`SIZE` block cache of the store (default: grows with the memory)")
-	data.Var(rateFlag{(*cli.SizeFlag)(&c.BackgroundRate)}, "background-rate", "`SIZE` cap on transfers, backups and restores, in bytes a second")
+	data.Var((*cli.SizeFlag)(&c.DiskReserve), "disk-reserve", "`SIZE` reject new values if less space is free")
+	data.Var((*cli.SizeFlag)(&c.RepairReserve), "repair-reserve", "`SIZE` free space above --disk-reserve that re-replication must not use")
+	data.Var((*cli.SizeFlag)(&c.CacheSize), "cache-size", "`SIZE` size of the block cache (default: depends on available memory)")
+	data.Var(rateFlag{(*cli.SizeFlag)(&c.BackgroundRate)}, "background-rate", "`SIZE` limit for transfers, backups and restores, in bytes per second")
 
 	cluster := cli.NewFlagGroup("Cluster")
-	cluster.Var(&f.join, "join", "`ADDRESS` nodes to join, as host:port; founders: --bootstrap-expect N")
+	cluster.Var(&f.join, "join", "`ADDRESS` nodes to join (host:port); in a new cluster, add --bootstrap-expect N")
 	cluster.StringVar(&f.bootstrapExpect, "bootstrap-expect", "", "`N` nodes that a new cluster waits for: a number, or their names")
 	cluster.Lookup("bootstrap-expect").Hidden = true // the help of --join mentions it
 
-	cluster.StringVar(&c.SecretFile, "secret-file", "", "`FILE` cluster secret, which all nodes share; or DHT_SECRET")
+	cluster.StringVar(&c.SecretFile, "secret-file", "", "`FILE` file with the secret that all nodes share; or set DHT_SECRET")
 	cluster.StringVar(&c.Secret, "secret", "", "`TEXT` the secret itself")
 	cluster.Lookup("secret").Hidden = true // a secret on the command line shows in ps
-	cluster.StringVar(&c.NodeCerts, "node-certs", "", "`DIR` mTLS between nodes instead: tls.crt, tls.key and ca.crt")
+	cluster.StringVar(&c.NodeCerts, "node-certs", "", "`DIR` tls.crt, tls.key and ca.crt for mTLS between nodes, replacing secrets")
 	cluster.StringVar(&c.Tokens, "tokens", "", "`FILE` clients' tokens and permissions; see 'dht token'")
-	cluster.StringVar(&c.TLSCert, "tls-cert", "", "`FILE` TLS certificate shown to clients; its key: --tls-key FILE")
+	cluster.StringVar(&c.TLSCert, "tls-cert", "", "`FILE` TLS certificate shown to clients; give its key with --tls-key FILE")
 	cluster.StringVar(&c.TLSKey, "tls-key", "", "`FILE` key of --tls-cert")
 	cluster.Lookup("tls-key").Hidden = true // the help of --tls-cert mentions it
 	cluster.StringVar(&c.TLSCA, "tls-ca", "", "`FILE` CA of client certificates (mTLS), which replace tokens")
 	cluster.BoolVar(&c.Plain, "plain", false, "also serve clients without TLS, while you roll out --tls-cert")
-	cluster.BoolVar(&c.PlainNodes, "plain-nodes", false, "admit nodes without the secret, while you roll out the first")
-	cluster.BoolVar(&c.Insecure, "insecure", false, "listen beyond this machine without secret or tokens")
+	cluster.BoolVar(&c.PlainNodes, "plain-nodes", false, "also accept nodes without the secret, while you introduce one")
+	cluster.BoolVar(&c.Insecure, "insecure", false, "allow a non-local --host without a secret or tokens")
 
 	cluster.DurationVar(&c.ReplaceAfter, "replace-after", node.DefaultReplaceAfter,
 		"`TIME` downtime after which a node's data is re-replicated")
-	cluster.BoolVar(&c.RetireOnLeave, "retire-on-leave", false, "refuse all keys after 'dht leave'; use it behind a load balancer")
+	cluster.BoolVar(&c.RetireOnLeave, "retire-on-leave", false, "stop serving keys after 'dht leave'; use it behind a load balancer")
 	cluster.StringVar(&c.Cluster, "cluster", "", "`NAME` name of the cluster")
-	cluster.StringVar(&c.ClusterLabel, "cluster-label", "", "`TEXT` keeps deployments apart; a fixed name: --cluster NAME")
+	cluster.StringVar(&c.ClusterLabel, "cluster-label", "", "`TEXT` reject nodes with another label; --cluster NAME sets a permanent name")
 	cluster.Lookup("cluster").Hidden = true // the help of --cluster-label mentions it
 	cluster.IntVar(&c.Replicas, "replicas", node.DefaultReplicas,
-		"`N` replicas of each partition; later: dht config")
+		"`N` replicas per partition; change it with 'dht config'")
 	cluster.IntVar(&c.Partitions, "partitions", node.DefaultPartitions,
-		"`N` number of partitions (shards); set at bootstrap")
+		"`N` number of partitions (shards); fixed at bootstrap")
 	cluster.IntVar(&c.Missing, "missing", http.StatusOK,
 		"`STATUS` HTTP status for a missing key: 200 or 404")
 	f.cluster = cluster
@@ -103,8 +103,8 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 	limits.Var((*cli.SizeFlag)(&c.Limits.ValueBytes), "max-value", "`SIZE` maximum size of a value, up to 32MiB")
 	limits.DurationVar(&f.shutdownTimeout, "shutdown-timeout", node.DefaultShutdownTimeout,
 		"`TIME` time to hand off to other nodes at shutdown")
-	limits.StringVar(&f.logLevel, "log-level", "info", "`LEVEL` debug, info, warn or error; as JSON: --log-format json")
-	limits.StringVar((*string)(&c.AccessLog), "access-log", string(kv.LogOff), "`WHAT` log each operation: off, writes or all")
+	limits.StringVar(&f.logLevel, "log-level", "info", "`LEVEL` debug, info, warn or error; see also --log-format json")
+	limits.StringVar((*string)(&c.AccessLog), "access-log", string(kv.LogOff), "`WHAT` operations to log: off, writes or all")
 	limits.StringVar(&f.logFormat, logFormatFlag, logText, "`FORMAT` text or json")
 	limits.Lookup(logFormatFlag).Hidden = true // the help of --log-level mentions it
 

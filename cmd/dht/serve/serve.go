@@ -23,7 +23,7 @@ func Command(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a node",
-		Long:  `Run a node until SIGTERM or Ctrl-C. Flags are also variables: set --data-dir as DHT_DATA_DIR.`,
+		Long:  `Run a node until SIGTERM or Ctrl-C. Each flag has a variable, such as DHT_DATA_DIR for --data-dir.`,
 		Example: `dht serve --data-dir data
 dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 		Args:        cli.Operands(0, 0),

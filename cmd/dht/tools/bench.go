@@ -24,13 +24,13 @@ import (
 	"pipelinedht/partition"
 )
 
-const benchHelp = `Generate load on a running cluster, and report throughput and latency. Each connection sends its next
-request after the response to the last one (closed loop). The connections are spread over the nodes of --addr.
+const benchHelp = `Generate load on a running cluster, and report throughput and latency. Each connection waits for a response before it
+sends its next request (closed loop). The connections are spread over the nodes in --addr.
 
-The keys have a random prefix, which is printed first. They are deleted at the end, also after Ctrl-C. A
-second Ctrl-C leaves them there. Then --remove deletes them later.
+The test keys have a random prefix, which is printed at the start. They are deleted at the end, even after Ctrl-C. A second
+Ctrl-C skips this cleanup, and you can delete the keys later with --remove.
 
-Latencies count requests that succeeded. All others are counted as errors, by status.`
+Latencies include only successful requests. Failed requests are counted by status.`
 
 const (
 	defaultBenchKeys      = 10_000
@@ -104,12 +104,12 @@ func (b *bench) group() cli.FlagGroup {
 	g.IntVarP(&b.connections, "connections", "c", 64, "`N` connections, each with one request at a time")
 	g.IntVar(&b.readPercent, "reads", 95, "`PERCENT` share of GETs; the other requests are PUTs")
 	g.Var(&b.valueSize, "value", "`SIZE` size of each value")
-	g.IntVar(&b.keys, "keys", 0, fmt.Sprintf("`N` number of keys (default %d, or as many as make 256MiB)", defaultBenchKeys))
+	g.IntVar(&b.keys, "keys", 0, fmt.Sprintf("`N` number of keys (default %d, or fewer to stay within 256MiB)", defaultBenchKeys))
 	g.Float64Var(&b.zipf, "zipf", 0,
-		fmt.Sprintf("`S` exponent of the keys' Zipf distribution, such as %v; 0: uniform", loadgen.YCSBSkew))
+		fmt.Sprintf("`S` exponent of the keys' Zipf distribution, such as %v; 0 is uniform", loadgen.YCSBSkew))
 	g.BoolVar(&b.allNodes, "all-nodes", false, "connect to all nodes, and send each request to its key's primary")
-	g.BoolVar(&b.progress, "progress", false, "print a line a second on standard error (default on a terminal)")
-	g.StringVar(&b.remove, "remove", "", "`PREFIX` only delete the keys that an earlier run has left; give its --keys, too")
+	g.BoolVar(&b.progress, "progress", false, "print progress every second on standard error (default on a terminal)")
+	g.StringVar(&b.remove, "remove", "", "`PREFIX` delete an earlier run's keys and exit; requires that run's --keys")
 	return g
 }
 

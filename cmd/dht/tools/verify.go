@@ -21,20 +21,19 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-const verifyHelp = `Check linearizability: every read returns the latest write, through any node, under any fault. Start this command, and
-then upgrade a node, restart it or pull its cable. Clients read, write and delete a few keys through all nodes. In
-the end, the command looks for one order of the requests that explains all responses. One more client lists
-the keys, and each listing counts as a read of every key.
+const verifyHelp = `Check that the cluster is linearizable: every read returns the latest write, through any node, even during faults. Start
+this command, and then upgrade, restart or disconnect a node.
 
-Once the cluster has transactions, more clients append to lists in several keys at once, and the order must explain
-their responses too (strict serializability).
+Test clients read, write, delete and list a few keys through all nodes. A listing counts as a read of every key. At the end,
+the command searches for a single order of the requests that explains all responses. If the cluster supports transactions,
+other clients append to lists in several keys at once, and the command also checks strict serializability.
 
-The keys have a random prefix. They are deleted at the end, or expire a few minutes later.
+The test keys have a random prefix. They are deleted at the end, or else expire a few minutes later.
 
-Exit status:
-  0  there is such an order
-  1  there is none, or no request got a response
-  5  too many requests got no response to decide`
+The exit status gives the result:
+  0  the responses are linearizable
+  1  they are not linearizable, or no request got a response
+  5  undecided, because too many requests got no response`
 
 const (
 	// verifyKeys is large enough that every node probably holds a key. Each key has verifyClients clients.
