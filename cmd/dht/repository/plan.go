@@ -73,7 +73,7 @@ func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, only
 
 	if next.newest != nil {
 		next.damage = cmp.Or(w.verifyResultOf(next.newest).damage, next.newest.checkSizes(next.latest))
-		// The nodes' change journals do not reach back this far, so an increment would contain all keys.
+		// The nodes' change journals may not reach back this far, so an increment could contain all keys.
 		isStale := w.now().Sub(next.newest.last().Time) >= maxChainAge
 		if !o.Full && !isStale && next.damage == nil {
 			next.since = next.latest.Position
