@@ -95,7 +95,7 @@ func TestHelpWarnsAboutStepsThatCanLoseWrites(t *testing.T) {
 		"join":         {"copy its data directory, even if you have backups"},
 		"leave":        {"Keep its data directory"},
 		"restore":      {"back up the cluster", "--dry-run first"},
-		"add":          {"new ID for each write", "$(uuidgen)"},
+		"add":          {"new ID for each write", "$(openssl rand"},
 	} {
 		help := dht.Run(t, "", nil, append(strings.Fields(line), "--help")...).Stdout
 		unwrapped := strings.Join(strings.Fields(help), " ")

@@ -169,7 +169,7 @@ func printRecovery(w io.Writer, r *status.Recovery) {
 			english.Count(r.AbortedWrites, "write whose commit is unknown here", "writes whose commit is unknown here"))
 	}
 
-	fmt.Fprintln(w, "Do not continue if dht status on another node shows a working quorum.")
+	fmt.Fprintln(w, "Do not continue if the other nodes still have a quorum: check with dht status on each of them.")
 	fmt.Fprintf(w, "This node leaves the cluster %s for good. What may be lost: dht raft recover --help\n", r.Cluster)
 }
 

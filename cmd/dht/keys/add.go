@@ -36,7 +36,7 @@ have the same --idempotency-key.`,
 		Example: `dht add hits
 dht add stock/shoe -2 --min 0
 dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute
-id=$(uuidgen)                            # a new ID for each write
+id=$(openssl rand -hex 16)               # a new ID for each write
 dht add orders --idempotency-key "$id"   # safe to rerun for 5 minutes`,
 		Args: cli.Operands(1, 2),
 	}, func(ctx context.Context, c *client.Client, key string, rest []string) error {

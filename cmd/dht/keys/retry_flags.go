@@ -46,7 +46,7 @@ type idempotencyKey string
 func (k *idempotencyKey) Set(text string) error {
 	const maxBytes = 255
 	if text == "" || len(text) > maxBytes || strings.TrimSpace(text) != text || strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c > '~' }) {
-		return fmt.Errorf("give 1 to %d printable ASCII characters without space at the ends, such as the output of uuidgen", maxBytes)
+		return fmt.Errorf("give 1 to %d printable ASCII characters without space at the ends, such as the output of 'openssl rand -hex 16'", maxBytes)
 	}
 	*k = idempotencyKey(text)
 	return nil
