@@ -179,6 +179,9 @@ class Cache(BaseCache):
 
     def set_many(self, data: Mapping[Any, object], timeout: Optional[float] = DEFAULT_TIMEOUT,
                  version: Optional[int] = None) -> list[object]:
+        if self._overrides("set"):
+            return list(super().set_many(data, timeout, version))
+
         ttl = self._ttl(timeout)
         # Keys such as 1 and "1" map to the same stored key, which a transaction may contain only once.
         values = {self._key(key, version): value for key, value in data.items()}
@@ -255,16 +258,25 @@ class Cache(BaseCache):
     # Django's default versions of the next three methods make one request per key.
 
     async def aget_many(self, keys: Iterable[object], version: Optional[int] = None) -> dict[object, Any]:
-        found: dict[object, Any] = await sync_to_async(self.get_many)(keys, version)
-        return found
+        if self._overrides("get", "aget"):
+            return dict(await super().aget_many(keys, version))
+        return dict(await sync_to_async(self.get_many)(keys, version))
 
     async def aset_many(self, data: Mapping[Any, object], timeout: Optional[float] = DEFAULT_TIMEOUT,
                         version: Optional[int] = None) -> list[object]:
-        failed: list[object] = await sync_to_async(self.set_many)(data, timeout, version)
-        return failed
+        if self._overrides("aset"):
+            return list(await super().aset_many(data, timeout, version))
+        return list(await sync_to_async(self.set_many)(data, timeout, version))
 
     async def adelete_many(self, keys: Iterable[object], version: Optional[int] = None) -> None:
-        await sync_to_async(self.delete_many)(keys, version)
+        if self._overrides("delete", "adelete"):
+            await super().adelete_many(keys, version)
+        else:
+            await sync_to_async(self.delete_many)(keys, version)
+
+    def _overrides(self, *methods: str) -> bool:
+        """Reports whether a subclass replaces one of these methods, which a bulk request would bypass."""
+        return any(getattr(type(self), name) is not getattr(Cache, name) for name in methods)
 
     def _key(self, key: object, version: Optional[int]) -> str:
         return self._prefix + _hash(self.make_and_validate_key(key, version))
