@@ -100,6 +100,15 @@ func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep, 
 	awaitLevel(t, to, nodes)
 	w.Verify()
 	checkTransactions()
+
+	// The harness fails the test if a comparison finds a divergence.
+	harness.Await(t, time.Minute, "the upgraded nodes compare their partition maps", func() error {
+		count, err := nodes[0].Metric("dht_map_comparisons_total")
+		if err == nil && count == 0 {
+			return fmt.Errorf("%s has made no comparison", nodes[0].Name)
+		}
+		return err
+	})
 }
 
 // rangeLevel is the feature level that has introduced before and reverse.

@@ -108,6 +108,7 @@ func plantValues(t *testing.T, dataDir string, keys ...string) {
 	must(t, err)
 	defer func() { must(t, store.Close()) }()
 
+	wrong := partition.Content{Bytes: []byte("wrong")}.Value()
 	batch := store.NewBatch()
 	const maxGeneration = 10
 	for generation := range storage.Generation(maxGeneration) {
@@ -116,7 +117,7 @@ func plantValues(t *testing.T, dataDir string, keys ...string) {
 		for _, r := range replicas {
 			for _, key := range keys {
 				if partition.Of([]byte(key), partitions) == r.Partition {
-					batch.Put(r.Slot, partition.KeyState{Key: []byte(key), Found: true, Record: partition.Record{Stamp: 1, Value: []byte("wrong")}})
+					batch.Put(r.Slot, partition.KeyState{Key: []byte(key), Found: true, Record: partition.Record{Stamp: 1, Value: wrong}})
 				}
 			}
 		}
