@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// readSymbols returns what the product's packages declare, such as host.Open and host.Host.Write.
+// readSymbols returns the qualified names that non-test code declares, such as host.Open and host.Host.Write.
 func readSymbols(t *testing.T) map[string]bool {
 	t.Helper()
 	declared := make(map[string]bool)
@@ -77,11 +77,10 @@ func receiver(f *ast.FuncDecl) string {
 	return typ.(*ast.Ident).Name + "."
 }
 
-// symbol matches the name of something in one of our packages, such as replica.Node or host.Host.Write.
+// symbol matches a qualified identifier from this module, such as replica.Node or host.Host.Write.
 var symbol = regexp.MustCompile(`\b(partition|rpc|kv|health|admin|legacy|merge|router|replica|host|storage|fsm|raftfix|transport|` +
 	`httpapi|node|member|joinrpc|merger|limits|clock|wire|client|record)(\.[A-Za-z]\w*)+`)
 
-// TestArchitectureNamesWhatExists checks that each function and type in ARCHITECTURE.md still exists.
 func TestArchitectureNamesWhatExists(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(path.Join(moduleRoot, "ARCHITECTURE.md"))
@@ -103,7 +102,6 @@ func TestArchitectureNamesWhatExists(t *testing.T) {
 // goFile matches the name of a Go file in a document, with or without its directory.
 var goFile = regexp.MustCompile("`([\\w/*]+\\.go)`")
 
-// TestGuidesNameFilesThatExist keeps a newcomer from looking for a file that was merged or renamed.
 func TestGuidesNameFilesThatExist(t *testing.T) {
 	t.Parallel()
 	root := os.DirFS(moduleRoot)

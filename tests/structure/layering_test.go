@@ -13,19 +13,19 @@ import (
 	"testing"
 )
 
-// These tests hold the import graph to the picture in ARCHITECTURE.md: imports point down only.
+// These tests check the import graph against the diagram in ARCHITECTURE.md: imports only point down.
 
 const (
 	module     = "pipelinedht"
-	moduleRoot = "../.." // seen from this directory
+	moduleRoot = "../.." // relative to this directory
 	simulation = "cmd/internal/simulation"
 )
 
-// layer is a package, together with those below its directory that have no row of their own.
+// layer is the import rule for a package, and for any subpackages that have no rule of their own.
 type layer struct {
 	path    string
-	may     []string // what it may import of this module, besides itself
-	instead string   // what to do instead of any other import
+	may     []string // the packages of other layers that this layer may import
+	instead string   // printed when the layer has a forbidden import
 }
 
 var layers = []layer{
@@ -169,10 +169,10 @@ var layers = []layer{
 		"tests see what a user sees: use the node over HTTP, or test the package beside its code"},
 }
 
-// forAll is what any layer may import.
+// forAll lists the packages that any layer may import.
 var forAll = []string{"partition/excerpt", "partition/failpoint", "partition/latency", "partition/logsample", "partition/notify"}
 
-// forTests is what the tests of any layer may import.
+// forTests lists the packages that the tests of any layer may import.
 var forTests = []string{
 	"partition/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
 	"tests/clients/crowd", "tests/soak", "httpapi/client", "httpapi/client/private",
@@ -180,7 +180,7 @@ var forTests = []string{
 
 // library is a dependency that only some packages may import.
 type library struct {
-	path    string // exactly this package
+	path    string // the import path; subpackages are not restricted
 	homes   []string
 	instead string
 }
@@ -195,8 +195,7 @@ var libraries = []library{
 	{"net/http", []string{"httpapi", "httpapi/client", "transport", "cmd", "tests"}, "let httpapi speak HTTP"},
 }
 
-// impure is what the pure packages may not touch: the caller brings time, disk
-// and network.
+// Pure packages get time, randomness and I/O from their callers, so they must not have these imports.
 var (
 	pure   = []string{"partition", "partition/health", "partition/legacy", "partition/replica"}
 	impure = []string{"os", "net", "net/http", "sync", "sync/atomic", "log", "log/slog", "syscall", "os/signal", "math/rand"}
@@ -244,7 +243,7 @@ func TestPurePackagesTouchNoClockDiskOrNetwork(t *testing.T) {
 	}
 }
 
-// Nothing of the simulation can get into the binary, and the product does not use the way in that it has into a node.
+// No simulation code may be linked into the binary, and only the simulation may use the node's white-box test hooks.
 func TestSimulationIsOnlyTestCode(t *testing.T) {
 	t.Parallel()
 	const page, wayIn = simulation + "/doc.go", "cmd/internal/node/whitebox.go"
@@ -269,8 +268,8 @@ func TestSimulationIsOnlyTestCode(t *testing.T) {
 	}
 }
 
-// allows reports whether a package of the layer may import other. Below a layer
-// without a row belongs to the layer.
+// allows reports whether a package in the layer may import the package other. Imports within a layer are always
+// allowed.
 func (l layer) allows(other string) bool {
 	if slices.Contains(l.may, other) || slices.Contains(forAll, other) {
 		return true
@@ -279,8 +278,7 @@ func (l layer) allows(other string) bool {
 	return ok && home.path == l.path
 }
 
-// layerOf returns the layer that a package is in, which is its own or the one of the
-// nearest package above it.
+// layerOf returns the package's own layer, or else the layer of its nearest ancestor that has one.
 func layerOf(name string) (layer, bool) {
 	for ; name != "." && name != ""; name = path.Dir(name) {
 		if i := slices.IndexFunc(layers, func(l layer) bool { return l.path == name }); i >= 0 {
@@ -290,18 +288,17 @@ func layerOf(name string) (layer, bool) {
 	return layer{}, false
 }
 
-// within reports whether a package is another one or below it.
+// within reports whether the path name is top or lies below top.
 func within(name, top string) bool { return name == top || strings.HasPrefix(name, top+"/") }
 
-// imports are what the files of one package import, whatever their build tags.
+// imports lists the imports of one package's files, regardless of build tags.
 type imports struct {
 	program []string
-	tests   []string // of its test files, of the external test package too
+	tests   []string // imports of test files, including the external test package
 }
 
-// readImports returns the imports of every package of the module, by its path in the module. It reads the
-// files itself: so no build tag hides one, and the go command runs this test again when one of them has
-// changed.
+// readImports returns the imports of every package, keyed by its path in the module. It parses the files directly, so
+// that build tags hide no import, and editing a file invalidates the cached test result.
 func readImports(t *testing.T) map[string]*imports {
 	t.Helper()
 	packages := make(map[string]*imports)

@@ -19,7 +19,7 @@ var (
 	manualLocation  = regexp.MustCompile(`\b(docs/[\w/-]+(\.[a-z]+)?|[A-Z]+\.md)(#[\w-]+)?`)
 )
 
-// anchors returns the anchors that GitHub makes of the page's headings.
+// anchors returns the anchors that GitHub generates for the page's headings.
 func anchors(p harness.MarkdownPage) []string {
 	var all []string
 	for _, title := range markdownHeading.FindAllStringSubmatch(p.Prose, -1) {
@@ -89,7 +89,7 @@ func TestLinksFromSourcesToManualResolve(t *testing.T) {
 	}
 }
 
-// The language decides whether TestManualExamplesRun runs a block.
+// TestManualExamplesRun selects code blocks by language, so it would silently skip a block without one.
 func TestCodeBlocksNameTheirLanguage(t *testing.T) {
 	t.Parallel()
 	for _, name := range harness.MarkdownFiles(t) {

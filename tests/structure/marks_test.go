@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// A rule that the product does not break, or that no test enables, would only look as if it were checked.
+// A failpoint proves nothing unless the product code contains its bug and a test enables it.
 func TestEveryFailpointIsPlantedAndTested(t *testing.T) {
 	t.Parallel()
 	sources := readSources(t)
@@ -38,7 +38,7 @@ func TestEveryFailpointIsPlantedAndTested(t *testing.T) {
 	}
 }
 
-// The Makefile takes the name of a race test from the line after its mark.
+// The Makefile reads the name of a race test from the line after the test:race directive.
 func TestRaceMarksStandAboveTests(t *testing.T) {
 	t.Parallel()
 	const mark = "\n//test:race\n"
@@ -49,8 +49,8 @@ func TestRaceMarksStandAboveTests(t *testing.T) {
 	}
 }
 
-// Plain go test does not say which tests it has skipped, so .ci/run could not report those of the gate. harness.Need may
-// be used there, since it fails in CI.
+// Plain go test does not list skipped tests, so a skip in make test would go unnoticed. harness.Need is allowed,
+// because it fails instead of skipping in CI.
 func TestGateSkipsNothing(t *testing.T) {
 	t.Parallel()
 	skips := regexp.MustCompile(`\b[tf]\.Skip(f|Now)?\(|harness\.NeedPermission\(`)
