@@ -81,7 +81,7 @@ func receiver(f *ast.FuncDecl) string {
 var symbol = regexp.MustCompile(`\b(partition|rpc|kv|health|admin|legacy|merge|router|replica|host|storage|fsm|raftfix|transport|` +
 	`httpapi|node|member|joinrpc|merger|limits|clock|wire|client|record)(\.[A-Za-z]\w*)+`)
 
-func TestArchitectureNamesWhatExists(t *testing.T) {
+func TestIdentifiersInContributorDocsExist(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(path.Join(moduleRoot, "ARCHITECTURE.md"))
 	if err != nil {
@@ -102,7 +102,7 @@ func TestArchitectureNamesWhatExists(t *testing.T) {
 // goFile matches the name of a Go file in a document, with or without its directory.
 var goFile = regexp.MustCompile("`([\\w/*]+\\.go)`")
 
-func TestGuidesNameFilesThatExist(t *testing.T) {
+func TestFilesInContributorDocsExist(t *testing.T) {
 	t.Parallel()
 	root := os.DirFS(moduleRoot)
 	for _, guide := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md", "docs/testing.md", "tests/chaos/README.md"} {

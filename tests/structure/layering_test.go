@@ -24,8 +24,8 @@ const (
 // layer is the import rule for a package, and for any subpackages that have no rule of their own.
 type layer struct {
 	path    string
-	may     []string // the packages of other layers that this layer may import
-	instead string   // printed when the layer has a forbidden import
+	allowed []string // the packages of other layers that this layer may import
+	advice  string   // printed when the layer has a forbidden import
 }
 
 var layers = []layer{
@@ -169,20 +169,20 @@ var layers = []layer{
 		"tests see what a user sees: use the node over HTTP, or test the package beside its code"},
 }
 
-// forAll lists the packages that any layer may import.
-var forAll = []string{"partition/excerpt", "partition/failpoint", "partition/latency", "partition/logsample", "partition/notify"}
+// allowedEverywhere lists the packages that any layer may import.
+var allowedEverywhere = []string{"partition/excerpt", "partition/failpoint", "partition/latency", "partition/logsample", "partition/notify"}
 
-// forTests lists the packages that the tests of any layer may import.
-var forTests = []string{
+// allowedInTests lists the packages that the tests of any layer may import.
+var allowedInTests = []string{
 	"partition/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
 	"tests/clients/crowd", "tests/soak", "httpapi/client", "httpapi/client/private",
 }
 
 // library is a dependency that only some packages may import.
 type library struct {
-	path    string // the import path; subpackages are not restricted
-	homes   []string
-	instead string
+	path   string // the import path; subpackages are not restricted
+	owners []string
+	advice string
 }
 
 var libraries = []library{
@@ -197,8 +197,8 @@ var libraries = []library{
 
 // Pure packages get time, randomness and I/O from their callers, so they must not have these imports.
 var (
-	pure   = []string{"partition", "partition/health", "partition/legacy", "partition/replica"}
-	impure = []string{"os", "net", "net/http", "sync", "sync/atomic", "log", "log/slog", "syscall", "os/signal", "math/rand"}
+	purePackages  = []string{"partition", "partition/health", "partition/legacy", "partition/replica"}
+	impureImports = []string{"os", "net", "net/http", "sync", "sync/atomic", "log", "log/slog", "syscall", "os/signal", "math/rand"}
 )
 
 func TestImportsPointDown(t *testing.T) {
@@ -210,11 +210,11 @@ func TestImportsPointDown(t *testing.T) {
 			continue
 		}
 		tests := slices.DeleteFunc(slices.Clone(imports.tests), func(i string) bool {
-			return slices.Contains(forTests, strings.TrimPrefix(i, module+"/"))
+			return slices.Contains(allowedInTests, strings.TrimPrefix(i, module+"/"))
 		})
 		for _, imported := range slices.Concat(imports.program, tests) {
 			if other, ours := strings.CutPrefix(imported, module+"/"); ours && other != name && !l.allows(other) {
-				t.Errorf("%s imports %s: %s", name, other, l.instead)
+				t.Errorf("%s imports %s: %s", name, other, l.advice)
 			}
 		}
 	}
@@ -224,9 +224,9 @@ func TestLibrariesAreImportedOnlyByTheirOwners(t *testing.T) {
 	t.Parallel()
 	for name, imports := range readImports(t) {
 		for _, lib := range libraries {
-			home := slices.ContainsFunc(lib.homes, func(h string) bool { return within(name, h) })
+			home := slices.ContainsFunc(lib.owners, func(h string) bool { return within(name, h) })
 			if !home && slices.Contains(imports.program, lib.path) {
-				t.Errorf("%s imports %s: %s", name, lib.path, lib.instead)
+				t.Errorf("%s imports %s: %s", name, lib.path, lib.advice)
 			}
 		}
 	}
@@ -235,8 +235,8 @@ func TestLibrariesAreImportedOnlyByTheirOwners(t *testing.T) {
 func TestPurePackagesTouchNoClockDiskOrNetwork(t *testing.T) {
 	t.Parallel()
 	for name, imports := range readImports(t) {
-		for _, bad := range impure {
-			if slices.Contains(pure, name) && slices.Contains(imports.program, bad) {
+		for _, bad := range impureImports {
+			if slices.Contains(purePackages, name) && slices.Contains(imports.program, bad) {
 				t.Errorf("%s imports %s: let the caller pass in what comes from there, and do the work outside", name, bad)
 			}
 		}
@@ -246,20 +246,20 @@ func TestPurePackagesTouchNoClockDiskOrNetwork(t *testing.T) {
 // No simulation code may be linked into the binary, and only the simulation may use the node's white-box test hooks.
 func TestSimulationIsOnlyTestCode(t *testing.T) {
 	t.Parallel()
-	const page, wayIn = simulation + "/doc.go", "cmd/internal/node/whitebox.go"
+	const page, hooksFile = simulation + "/doc.go", "cmd/internal/node/whitebox.go"
 	sources := readSources(t)
 	if !strings.HasSuffix(sources[page], "\npackage simulation\n") {
 		t.Errorf("%s must end with its package clause: put code into a _test.go file", page)
 	}
 
 	use := regexp.MustCompile(`\bWhiteBox\b`)
-	if !use.MatchString(sources[wayIn]) {
-		t.Fatalf("%s has nothing that matches %s", wayIn, use)
+	if !use.MatchString(sources[hooksFile]) {
+		t.Fatalf("%s has nothing that matches %s", hooksFile, use)
 	}
 	for name, text := range sources {
 		isTest := strings.HasSuffix(name, "_test.go")
 		switch {
-		case name == page, name == wayIn:
+		case name == page, name == hooksFile:
 		case within(name, simulation) && !isTest:
 			t.Errorf("%s could be linked into a program: make it a _test.go file", name)
 		case !within(name, simulation) && use.MatchString(text):
@@ -271,7 +271,7 @@ func TestSimulationIsOnlyTestCode(t *testing.T) {
 // allows reports whether a package in the layer may import the package other. Imports within a layer are always
 // allowed.
 func (l layer) allows(other string) bool {
-	if slices.Contains(l.may, other) || slices.Contains(forAll, other) {
+	if slices.Contains(l.allowed, other) || slices.Contains(allowedEverywhere, other) {
 		return true
 	}
 	home, ok := layerOf(other)
@@ -321,7 +321,7 @@ func readImports(t *testing.T) map[string]*imports {
 		if strings.HasSuffix(name, "_test.go") {
 			list = &p.tests
 		}
-		return readFile(name, list)
+		return appendImports(name, list)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -333,8 +333,8 @@ func readImports(t *testing.T) map[string]*imports {
 	return packages
 }
 
-// readFile adds the imports of one file to list.
-func readFile(name string, list *[]string) error {
+// appendImports adds the imports of one file to list.
+func appendImports(name string, list *[]string) error {
 	file, err := parser.ParseFile(token.NewFileSet(), path.Join(moduleRoot, name), nil, parser.ImportsOnly)
 	if err != nil {
 		return err

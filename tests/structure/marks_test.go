@@ -39,7 +39,7 @@ func TestEveryFailpointIsPlantedAndTested(t *testing.T) {
 }
 
 // The Makefile reads the name of a race test from the line after the test:race directive.
-func TestRaceMarksStandAboveTests(t *testing.T) {
+func TestRaceDirectivesDirectlyPrecedeTests(t *testing.T) {
 	t.Parallel()
 	const mark = "\n//test:race\n"
 	for name, text := range readSources(t) {
@@ -51,14 +51,14 @@ func TestRaceMarksStandAboveTests(t *testing.T) {
 
 // Plain go test does not list skipped tests, so a skip in make test would go unnoticed. harness.Need is allowed,
 // because it fails instead of skipping in CI.
-func TestGateSkipsNothing(t *testing.T) {
+func TestMakeTestSkipsNoTests(t *testing.T) {
 	t.Parallel()
 	skips := regexp.MustCompile(`\b[tf]\.Skip(f|Now)?\(|harness\.NeedPermission\(`)
 	hasOtherTarget := regexp.MustCompile(`^//go:build (e2e|soak|failpoints|rehearsal|bench)\b`)
 	for name, text := range readSources(t) {
-		isOfGate := strings.HasSuffix(name, "_test.go") && !hasOtherTarget.MatchString(text)
+		runsInMakeTest := strings.HasSuffix(name, "_test.go") && !hasOtherTarget.MatchString(text)
 		isFake := name == "tests/harness/need_test.go" || strings.Contains(text, "t *rapid.T") // rapid's Skip discards an input
-		if isOfGate && skips.MatchString(text) && !isFake {
+		if runsInMakeTest && skips.MatchString(text) && !isFake {
 			t.Errorf("%s can skip a test of the gate: let it run everywhere, or give the file the tag e2e", name)
 		}
 	}
