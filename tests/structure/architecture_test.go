@@ -79,45 +79,72 @@ func receiver(f *ast.FuncDecl) string {
 
 // symbol matches a qualified identifier from this module, such as replica.Node or host.Host.Write.
 var symbol = regexp.MustCompile(`\b(partition|rpc|kv|health|admin|legacy|merge|router|replica|host|storage|fsm|raftfix|transport|` +
-	`httpapi|node|member|joinrpc|merger|limits|clock|wire|client|record)(\.[A-Za-z]\w*)+`)
+	`httpapi|httpconn|admission|txn|node|member|joinrpc|merger|limits|clock|wire|client|record)(\.[A-Za-z]\w*)+`)
+
+// contributorDocs returns the text of each page that refers to the source code, keyed by its path in the module.
+func contributorDocs(t *testing.T) map[string]string {
+	t.Helper()
+	root := os.DirFS(moduleRoot)
+	internals, err := fs.Glob(root, "docs/internals/*.md")
+	harness.Must(t, err)
+	if len(internals) == 0 {
+		t.Fatal("found no pages in docs/internals")
+	}
+
+	pages := make(map[string]string)
+	for _, name := range append(internals, "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/testing.md", "tests/chaos/README.md") {
+		text, err := fs.ReadFile(root, name)
+		harness.Must(t, err)
+		pages[name] = string(text)
+	}
+	return pages
+}
 
 func TestIdentifiersInContributorDocsExist(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile(path.Join(moduleRoot, "ARCHITECTURE.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
 	declared := readSymbols(t)
-	named := symbol.FindAllString(string(text), -1)
-	if len(named) < 30 {
-		t.Fatalf("ARCHITECTURE.md names %d functions and types of this project: the path of a PUT alone has more", len(named))
-	}
-	for _, name := range named {
-		if file := strings.HasSuffix(name, ".go"); !file && !declared[name] {
-			t.Errorf("ARCHITECTURE.md names %s, which does not exist", name)
+	checked := 0
+	for page, text := range contributorDocs(t) {
+		for _, name := range symbol.FindAllString(text, -1) {
+			if ext := path.Ext(name); ext == ".go" || ext == ".md" {
+				continue
+			}
+			checked++
+			if !declared[name] {
+				t.Errorf("%s names %s, which does not exist", page, name)
+			}
 		}
+	}
+	if checked < 30 {
+		t.Errorf("found %d identifiers in the pages, want at least 30", checked)
 	}
 }
 
 // goFile matches the name of a Go file in a document, with or without its directory.
 var goFile = regexp.MustCompile("`([\\w/*]+\\.go)`")
 
+// baseDirectory matches the sentence in which a page says where its short file names are.
+var baseDirectory = regexp.MustCompile("without\\s+a\\s+directory\\s+are\\s+in\\s+\\[`([\\w/]+)`")
+
 func TestFilesInContributorDocsExist(t *testing.T) {
 	t.Parallel()
 	root := os.DirFS(moduleRoot)
-	for _, guide := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md", "docs/testing.md", "tests/chaos/README.md"} {
-		text, err := fs.ReadFile(root, guide)
-		harness.Must(t, err)
-		named := goFile.FindAllSubmatch(text, -1)
-		if len(named) == 0 {
-			t.Errorf("%s names no file", guide)
+	for page, text := range contributorDocs(t) {
+		prefixes := []string{"", "*/", "*/*/", "*/*/*/"}
+		if base := baseDirectory.FindStringSubmatch(text); base != nil {
+			prefixes = []string{"", base[1] + "/"}
+		}
+
+		named := goFile.FindAllStringSubmatch(text, -1)
+		if len(named) == 0 && page != "docs/internals/guarantees.md" {
+			t.Errorf("%s names no file", page)
 		}
 		for _, name := range named {
-			if !slices.ContainsFunc([]string{"", "*/", "*/*/", "*/*/*/"}, func(above string) bool {
-				found, _ := fs.Glob(root, above+string(name[1]))
+			if !slices.ContainsFunc(prefixes, func(prefix string) bool {
+				found, _ := fs.Glob(root, prefix+name[1])
 				return found != nil
 			}) {
-				t.Errorf("%s names %s, which does not exist", guide, name[1])
+				t.Errorf("%s names %s, which does not exist", page, name[1])
 			}
 		}
 	}

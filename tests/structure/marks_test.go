@@ -59,7 +59,7 @@ func TestMakeTestSkipsNoTests(t *testing.T) {
 		runsInMakeTest := strings.HasSuffix(name, "_test.go") && !hasOtherTarget.MatchString(text)
 		isFake := name == "tests/harness/need_test.go" || strings.Contains(text, "t *rapid.T") // rapid's Skip discards an input
 		if runsInMakeTest && skips.MatchString(text) && !isFake {
-			t.Errorf("%s can skip a test of the gate: let it run everywhere, or give the file the tag e2e", name)
+			t.Errorf("%s can skip a test in make test: let it run everywhere, or give the file the tag e2e", name)
 		}
 	}
 }
