@@ -81,6 +81,15 @@ func (ic *imageCluster) commit(via string, entries int) {
 	}
 }
 
+// writeNew writes the new values twice, so that each replica has stored that the first write is committed. Without that, a
+// replica that starts late cannot prove a rollback: see the limits in partition/replica/rescue.go.
+func (ic *imageCluster) writeNew(via string) {
+	for range 2 {
+		ic.c.putAll(via, ic.keys, "new")
+		time.Sleep(time.Second)
+	}
+}
+
 func (ic *imageCluster) except(names ...string) []string {
 	return slices.DeleteFunc(slices.Clone(ic.names), func(name string) bool { return slices.Contains(names, name) })
 }
@@ -97,8 +106,7 @@ func (ic *imageCluster) restoreAllExcept(entries int, newest ...string) {
 	restore := ic.takeImages(ic.except(newest...)...)
 	ic.c.awaitOneMap(ic.names)
 	ic.commit("n1", entries)
-	ic.c.putAll("n1", ic.keys, "new")
-	time.Sleep(time.Second)
+	ic.writeNew("n1")
 
 	ic.crash(ic.names, ic.hangUp)
 	restore()
@@ -116,8 +124,7 @@ func (ic *imageCluster) restoreBesideLaggingMinority(entries int) {
 	ic.crash(lagging, ic.hangUp)
 	time.Sleep(10 * time.Second)
 	ic.commit(restored, entries)
-	ic.c.putAll(restored, ic.keys, "new")
-	time.Sleep(time.Second)
+	ic.writeNew(restored)
 
 	ic.crash(ic.except(lagging...), ic.hangUp)
 	restore()
@@ -130,7 +137,7 @@ func (ic *imageCluster) restoreFirstNode(entries int) {
 	ic.newest = ic.except("n1")
 	ic.form()
 	ic.commit("n1", entries)
-	ic.c.putAll("n1", ic.keys, "new")
+	ic.writeNew("n1")
 
 	ic.crash([]string{"n1"}, ic.hangUp)
 	time.Sleep(5 * time.Second)
