@@ -16,7 +16,8 @@ type Feed struct {
 	FromNow bool
 }
 
-// Checkpoint marks a changefeed's progress: all of the cluster's changes up to the timestamp have been sent.
+// Checkpoint marks a changefeed's progress: all of the cluster's changes up to Stamp have been sent. Stamp is a closed
+// timestamp, so no partition will assign a timestamp at or below it.
 type Checkpoint struct {
 	Cluster ClusterID
 	Stamp   Stamp

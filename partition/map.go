@@ -60,14 +60,15 @@ func (r *Row) Settled() bool {
 
 // Map is the partition map, the state that Raft replicates. A published Map is immutable.
 type Map struct {
-	Cluster   ClusterID `json:"cluster"`
-	Settings  Settings  `json:"settings"`
-	Version   Version   `json:"version"`
-	Level     Level     `json:"level"`               // feature level in use, the lowest of any peer; never decreases
-	Stamp     Stamp     `json:"stamp"`               // closed timestamp: new timestamps are higher; never decreases
-	Departing uint64    `json:"departing,omitempty"` // ID of the last node's join to another cluster, or 0
-	Peers     []Peer    `json:"peers"`               // ascending by ID
-	Table     []Row     `json:"table"`               // one row per partition, indexed by ID
+	Cluster  ClusterID `json:"cluster"`
+	Settings Settings  `json:"settings"`
+	Version  Version   `json:"version"`
+	Level    Level     `json:"level"` // feature level in use, the lowest of any peer; never decreases
+	Stamp    Stamp     `json:"stamp"` // closed timestamp: new timestamps are higher; never decreases
+	// Departing is set while the cluster's only remaining node is joining another cluster. It is the ID of that join.
+	Departing uint64 `json:"departing,omitempty"`
+	Peers     []Peer `json:"peers"` // ascending by ID
+	Table     []Row  `json:"table"` // one row per partition, indexed by ID
 }
 
 // Peer returns the peer with that id.

@@ -191,7 +191,7 @@ func (p *planner) moveFromOverloaded(f *flow, inSync [][]int, quotas []int) {
 		}
 	}
 
-	// move takes replicas from nodes that exceed their share of their zone by more than above.
+	// move takes replicas from nodes whose load exceeds share+above, where share is the node's share within its zone.
 	move := func(above int, isDonor func(i, n int) bool, to [][]int) {
 		var donor int
 		hasDonor := func(i, z int) bool {

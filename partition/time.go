@@ -9,8 +9,8 @@ import (
 // every earlier timestamp of its partition, except for imported records.
 type Stamp uint64
 
-// Time is an instant on the TTL clock, in microseconds. All nodes share this clock, which is independent of their wall
-// clocks; see package replica. Zero means unset.
+// Time is an instant on the TTL clock, in microseconds. All nodes share this clock, which advances with their monotonic
+// clocks instead of tracking a wall clock; see replica/ttl_clock.go. Zero means unset.
 type Time uint64
 
 // After returns t+d, rounded up by at most a thousandth of d, and by at most 131 ms.

@@ -48,7 +48,9 @@ type JoinReport struct {
 type ForgetReport struct {
 	Peer partition.Peer // the peer's state before the call
 	Lost int            // partitions whose data is lost
-	Gone bool           // the peer is removed; if false, it is removed once its replicas are rebuilt
+	// Gone reports whether the peer has already left the map. If not, it leaves once its replicas are rebuilt
+	// elsewhere.
+	Gone bool
 	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
 	RolledBack int
 	// Shortfall estimates the bytes that the remaining nodes lack for the peer's replicas. Their repair waits

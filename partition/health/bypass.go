@@ -16,8 +16,9 @@ const (
 	Slow               // the node delays all others, so it should also leave the in-sync sets
 )
 
-// Fitness returns how suitable the peer is as a primary. A bad path measured by this node counts immediately, because a
-// peer that flaps or keeps crashing may not receive the report until it next returns.
+// Fitness returns how suitable the peer is as a primary. A bad path that this node measures counts immediately, without
+// waiting for the peer to report itself unfit. A peer that flaps or keeps crashing may not learn of the bad path until
+// it is back.
 func (p *Peer) Fitness() Fitness {
 	switch {
 	case p.IsSlow():

@@ -189,5 +189,5 @@ func (m *Monitor) SlowestDisk(now Instant) time.Duration {
 // DiskDelay returns the store's delay in its median round; zero if it is not known yet.
 func (m *Monitor) DiskDelay() time.Duration { return m.disk.delays.median() }
 
-// LongestBatch returns the longest time for a batch of any size.
+// LongestBatch returns the longest time that the store has taken for one batch, without any allowance for its size.
 func (m *Monitor) LongestBatch() time.Duration { return m.disk.longest }

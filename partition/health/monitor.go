@@ -46,7 +46,8 @@ type Monitor struct {
 	responding    int                // how many peers responded at the last Evaluate
 	ledAt         Instant            // when this node last was the primary of any partition
 	probedAt      Instant            // when the last round of probes was due
-	arrivedAt     Instant            // when a peer outside local last confirmed a large message
+	// arrivedAt is when a peer last acknowledged a large message, not counting the peers in Monitor.local.
+	arrivedAt Instant
 
 	evaluatedAt Instant
 	roundAt     Instant // when the current round began

@@ -167,8 +167,8 @@ func (p *Peer) isAtFault(since, now Instant) bool {
 }
 
 // ignoresHeartbeats reports whether the peer has long been sending heartbeats without responding to this node's. A
-// firewall can cause this, because each node sends on its own connections. The threshold exceeds any gap that
-// isReporting allows.
+// firewall can cause this, because each node sends on its own connections. The threshold of four probe intervals
+// exceeds the three for which a report stays current, so a single gap in the peer's heartbeats cannot trigger it.
 func (p *Peer) ignoresHeartbeats(now Instant) bool {
 	m := p.monitor
 	since := max(p.path.ignoredSince, m.ledAt) // a peer that is taking over from this node does not respond either

@@ -44,7 +44,7 @@ func (p *Peer) measureRoundTrip(sent, now Instant) {
 func (p *Peer) OnDropped(now Instant) {
 	round := p.monitor.thresholds.ProbeInterval
 	isRecorded := p.trips.outageAt != 0 && now.Sub(p.trips.outageAt) < 2*round
-	// The map may show a failure only after the peer has recovered.
+	// The map change can arrive after the peer has recovered, so an outage that has just ended counts too.
 	wasInOutage := p.trips.isInOutage || now.Sub(p.path.resumedAt) < round
 	if !isRecorded && !wasInOutage {
 		p.recordOutage(now)
@@ -110,7 +110,8 @@ func (p *Peer) judgeRoundTrips() bool {
 		for _, other := range m.peers {
 			usual := other.trips.delays.usual()
 			if other != p && usual != 0 {
-				// Allow for this node's own pauses, which may delay only one peer's response.
+				// A pause of this node can delay one peer's response and miss the others, so include such pauses in the
+				// baseline.
 				others = append(others, max(usual, m.ownPauses.usual()))
 			}
 		}

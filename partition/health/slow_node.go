@@ -56,7 +56,8 @@ func (m *Monitor) SlowFor(now Instant) time.Duration {
 	return now.Sub(m.verdict.slowSince)
 }
 
-// SlowEpisodes returns the number of consecutive episodes in which this node was slow, up to maxEpisodes.
+// SlowEpisodes returns the number of consecutive episodes in which this node was slow or had a bad link, up to
+// maxEpisodes.
 func (m *Monitor) SlowEpisodes() int { return int(m.verdict.episodes) }
 
 // Evaluate reassesses the paths to all peers and this node's own health, and reports whether Fitness has changed. Call

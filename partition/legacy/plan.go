@@ -460,8 +460,13 @@ type search struct {
 	tries int   // how many more rows may be examined to reuse a path
 }
 
-// hop is one move on a path: a node replaces from in row. If from is noNode, the path starts here, at a hole or, with
-// noRow, at an overloaded node. Otherwise noRow means that the node passes its share of floor+1 to from.
+// hop is the last move on the path to a node n:
+//
+//	row    from     meaning
+//	set    set      n replaces from in row
+//	set    noNode   the path starts here: n fills a hole in row
+//	noRow  noNode   the path starts here: n is overloaded
+//	noRow  set      from may hold floor+1 places instead of n
 type hop struct {
 	row  int
 	from node

@@ -74,8 +74,8 @@ var model = porcupine.Model{
 	DescribeState:     func(s any) string { return fmt.Sprintf("%+v", s.(searchState).register) },
 }
 
-// advance returns the search state after event e has changed the register to to. It returns false to prune an order
-// that is equivalent to another order in the search.
+// advance returns the search state after event e, given the resulting register. It returns false to prune an order that
+// is equivalent to another order in the search.
 func (p searchState) advance(e event, to register) (bool, searchState) {
 	after := p
 	after.register = to

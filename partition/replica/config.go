@@ -90,8 +90,9 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 	}
 }
 
-// newLogRecords returns the minimum number of log records that a transfer gives a new replica, if available. Older
-// records are not needed to catch up replicas that fall behind later. Nor are they needed to deduplicate a write in
-// flight when the new replica becomes primary: broadcastCommits keeps each sender's commit sequence current to within
-// half this number.
+// newLogRecords returns the minimum number of log records that a transfer gives a new replica, if available.
+//
+// Catching up a replica that falls behind later needs no older records. Neither does deduplicating an in-flight write
+// if the new replica becomes primary, because broadcastCommits keeps Op.MadeAfter within half this many entries of the
+// commit sequence.
 func (c *Config) newLogRecords() partition.Seq { return partition.Seq(c.LogRecords / 8) }

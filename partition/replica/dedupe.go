@@ -63,7 +63,7 @@ type origin struct {
 	incarnation partition.Incarnation
 }
 
-// highWater has the highest counter and the last entry among the operations of an origin.
+// highWater holds the highest operation counter and the last log sequence among one process's operations.
 type highWater struct {
 	counter uint64
 	seq     partition.Seq

@@ -65,8 +65,8 @@ func (r *localReplica) spares(set []partition.NodeID) []partition.NodeID {
 }
 
 // breaksTie is called when set spans too few failure domains. It marks the replica as blocked, and reports whether the
-// in-sync set may shrink to set anyway, which is allowed once two replicas without a spare learner have waited long
-// enough.
+// in-sync set may shrink to set anyway. That is allowed after Config.AckTimeout if at most two in-sync replicas are up,
+// no learner can step in, two zones are not required, and this node reaches the rest of the cluster.
 func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	n := r.node
 	if r.blockedSince == 0 {

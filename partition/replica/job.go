@@ -22,8 +22,8 @@ const (
 	JobKeys
 	// JobLog lists all log records, oldest first. Result: Records.
 	JobLog
-	// JobRescue writes records that a disk rollback lost back to the partition. It imports this replica's records after
-	// the entry After, or all records if Snapshot is set, and ends when they are written. No result.
+	// JobRescue restores records that the partition lost in a disk rollback. It imports this replica's records that
+	// changed since the entry Job.After, or all records if Snapshot is set, and ends when they are written. No result.
 	JobRescue
 	// JobIntents reads all intents, with their values. Result: Intents.
 	JobIntents

@@ -225,11 +225,12 @@ func (pr *progress) catchUp() {
 	switch {
 	case pr.isFullLearner(): // send nothing until the learner has disk space
 	case p.node.now < pr.retryAt:
-	// The learner may be about to join the in-sync set, and must then be dropped before it gets a snapshot.
+	// A pending proposal may add the learner to the in-sync set. If so, it must be dropped again before it gets a
+	// snapshot.
 	case pr.needsSnapshot && p.proposed.includes(pr.id):
 	case pr.needsSnapshot && p.durable < pr.resendUpTo:
-		// Acks sent before the corruption may still arrive. Wait until the snapshot would include the acknowledged
-		// entries, so that those Acks are true again.
+		// Acks sent before the corruption may still arrive and be counted. Delay the snapshot until it would contain
+		// every entry that such an Ack could cover.
 	case pr.needsSnapshot:
 		pr.startTransfer(transfer{snapshot: true})
 	case pr.common != pr.last && len(pr.keys) == 0:

@@ -195,9 +195,9 @@ func (pr *progress) isOverdue(since health.Instant, timeout, maxTimeout time.Dur
 	return waited >= timeout && (now.Sub(pr.ackedAt) >= timeout || waited >= maxTimeout)
 }
 
-// transitTime returns how long a slow network may take to deliver the data that the replica must acknowledge next. This
-// includes other partitions' data queued ahead of it, even data that has since arrived, because it has already caused a
-// delay.
+// transitTime returns how long a slow network may take to deliver the data that the replica must acknowledge next.
+// Other partitions' bytes that were queued ahead count too, even after they have arrived, because they delayed this
+// replica's entries.
 func (pr *progress) transitTime() time.Duration {
 	bytes := pr.inflightBytes
 	w := &pr.primary.logTail

@@ -25,7 +25,7 @@ import (
 //	14  A read returns the key's last value in W at some instant during the call.
 //	15  After the faults, every in-sync set reaches its target, replicas are equal, and no proposal stays open.
 //
-// T1 to T11 are those of package txn: see sim_txn_oracle_test.go.
+// T1 to T13 are the invariants of package txn; see sim_txn_oracle_test.go.
 
 // check verifies the invariants that must hold after every event.
 func (w *simulation) check() {

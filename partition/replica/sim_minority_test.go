@@ -16,8 +16,8 @@ import (
 type minority struct {
 	*simulation
 	inside, outside []*simNode
-	// wholeLinks makes each network fault affect all of the minority's links, including Raft's. Otherwise a partition
-	// with only two replicas cannot tell which of them is isolated.
+	// wholeLinks makes each network fault affect all of the minority's links, including Raft's. It is set in runs with
+	// two replicas per partition, which could not otherwise tell which of them is isolated.
 	wholeLinks bool
 	over       bool
 }

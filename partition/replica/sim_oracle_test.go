@@ -357,7 +357,7 @@ func (t *oracle) checkWrite(w *simulation, k *simCall, out partition.Outcome) {
 
 	switch k.op.Kind {
 	case partition.OpImport, partition.OpImportDelete, partition.OpRestore:
-		return // importing a record that is not newer succeeds without an entry
+		return // importing a record that is not newer appends no entry
 	case partition.OpSweep:
 		return // sweeping a live value succeeds without an entry
 	}

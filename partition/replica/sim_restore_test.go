@@ -13,8 +13,8 @@ import (
 )
 
 // restore simulates a disk rollback: all nodes are killed, and one restarts from an old image of its disk. The cluster
-// may then serve old values, so most invariants no longer hold. But every entry that another disk records as committed
-// must survive, and so must all writes after the rollback.
+// may then serve old values, so most invariants no longer hold. But every entry that another in-sync replica has stored
+// as committed must survive, and so must all puts after the rollback.
 type restore struct {
 	node     *simNode                      // nil if no disk is rolled back in this history
 	disk     map[partition.ID]*diskReplica // the image

@@ -19,7 +19,7 @@ type simRequest struct {
 	sends       []*simSend
 	response    *txn.Response // the first response; nil if there is none yet
 	then        func(*simRequest)
-	wasAnswered bool // the response arrived before the client timed out
+	wasAnswered bool // the response arrived before the client stopped retrying
 	reuses      bool // the request reuses another request's idempotency key
 
 	mayReorder  bool // all nodes were at partition.ReceiptLevel before the first send

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// A read-only request leaves no receipt, so the committed history does not show its commit point. The oracle instead
-// searches for a point at which all its results were true.
+// A read-only request without an idempotency key leaves no receipt, so the committed history does not show its commit
+// point. The oracle instead searches for a point at which all its results were true.
 
 // keyVersion is a write, with the value of txnOracle.commits at which it took effect. A transactional write takes
 // effect at the commit point.

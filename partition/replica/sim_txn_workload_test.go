@@ -82,7 +82,8 @@ func parseNumber(text string) int64 {
 	return n
 }
 
-// bank moves money between accounts, by adds or by conditional puts. Their sum is always 0, and none is overdrawn.
+// bank moves money between accounts, by adds or by conditional puts. The balances always sum to 0, and none falls below
+// -overdraft.
 type bank struct {
 	*simTxns
 	audits []*simRequest

@@ -8,7 +8,8 @@ import (
 
 // succession decides which follower leads a partition while the preferred primary cannot. Always choosing the second
 // node in the target could give one survivor all of a dead node's primaries, so each node's partitions are spread over
-// its followers. The choice depends only on the map, so all nodes agree on it during a failover.
+// its followers. The choice depends only on targets and weights, so all nodes agree on it even while a failover changes
+// the map.
 type succession struct {
 	version    partition.Version  // map version for which successors was last computed
 	successors []partition.NodeID // first choice for each partition; 0 if it has no follower

@@ -50,9 +50,9 @@ type transfer struct {
 	resentAt health.Instant
 }
 
-// isUrgent reports whether the transfer is exempt from throttling, because client writes are waiting for it or it is a
-// follow-up. A repeated snapshot is also urgent below partition.CapacityLevel: logs are not compacted at those levels,
-// so it must finish before the log tail overflows.
+// isUrgent reports whether the transfer is exempt from throttling: client writes are waiting for it, or it is a
+// follow-up, which carries only the writes made during the previous transfer. A repeated snapshot is also urgent below
+// partition.CapacityLevel: logs are not compacted at those levels, so it must finish before the log tail overflows.
 func (t *transfer) isUrgent() bool {
 	p := t.to.primary
 	mustOutrunLogTail := t.to.snapshots > 1 && p.node.m.Level < partition.CapacityLevel

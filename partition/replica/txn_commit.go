@@ -12,8 +12,8 @@ import (
 // This file commits and aborts transaction attempts at the primary of the anchor, a transaction's lowest key. See
 // package txn.
 
-// decide evaluates a transaction's last operation, and atomically appends its write and the receipt that records the
-// decision.
+// decide evaluates the operation on the anchor (the transaction's lowest key), and atomically appends its write and the
+// receipt that records the decision.
 func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
 	key := s.Line.Op.Key
 	receiptKey := s.Attempt.Receipt.ReceiptKey()
@@ -42,7 +42,8 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 		return p.enqueue(key, l, &queuedWrite{ticket: t, step: s, lookups: lookups})
 	}
 
-	// A read-only request needs no receipt. Nobody would look it up, and it would store the value for a minute or two.
+	// A read-only request without an idempotency key needs no receipt. Nobody would look it up, and it would store the
+	// value for a minute or two.
 	onlyReads := s.Receipt.Fingerprint == 0 && len(s.Receipt.Partitions) == 0 && !s.Line.Writes()
 	if !onlyReads {
 		if err := p.checkReceiptSpace(s, &lookups.Key); err != nil {
@@ -213,8 +214,8 @@ type receiptQuota struct {
 	used  int
 }
 
-// checkReceiptSpace returns an error if too few replicas are in sync or have the disk space for a Decide and its
-// receipt.
+// checkReceiptSpace returns an error unless enough replicas are in sync and have disk space for a Decide's write and
+// receipt. On a full disk, it admits single-key writes that need no space, up to maxReceiptsWhenFull.
 func (p *primary) checkReceiptSpace(s *txn.Step, lookup *Lookup) error {
 	noSpace := p.checkReplicas(&partition.Op{Kind: partition.OpPut}, lookup)
 	if noSpace == nil || len(s.Receipt.Partitions) > 0 || s.Line.Get {

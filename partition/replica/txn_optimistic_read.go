@@ -76,5 +76,6 @@ func (r *recentKeys) mayHave(key []byte, after, last partition.Seq) bool {
 	return false
 }
 
-// recentHash uses the upper bits of the hash, because the keys of one partition share the low bits.
+// recentHash uses the upper bits of the hash, because the keys of one partition share the low bits if the partition
+// count is a power of two.
 func recentHash(key []byte) uint32 { return uint32(xxhash.Sum64(key) >> 32) }

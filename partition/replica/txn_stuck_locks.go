@@ -30,9 +30,9 @@ func (p *primary) enqueue(key []byte, l *keyLock, q *queuedWrite) error {
 	return nil
 }
 
-// admitReaders lets reads ignore an aborted intent that cannot be removed yet. This is safe because an attempt never
-// commits after one of its releases has failed. The flag is not stored; the next primary rediscovers the abort through
-// txn.Finish.
+// admitReaders lets reads ignore an intent that should be discarded but cannot be removed yet. Its write never takes
+// effect, because a coordinator that fails to release a lock does not commit that attempt. isReleased is not stored;
+// the next primary rediscovers the abort through txn.Finish.
 func (p *primary) admitReaders(key []byte, l *keyLock) {
 	l.isReleased = true
 	earlier := p.lastResolve(key)

@@ -35,8 +35,8 @@ func (co *coordinator) decideStep(line Line) *Step {
 	return s
 }
 
-// participants returns the partitions with intents that depend on the attempt's decision. A read-only request has none,
-// because its intents are simply released in either case.
+// participants returns the partitions with intents that depend on the attempt's decision. A read-only request without
+// an idempotency key has none, because its intents are released whether it commits or not.
 func (co *coordinator) participants() []partition.ID {
 	if co.onlyReads() {
 		return nil
@@ -87,7 +87,7 @@ func (co *coordinator) sendDecide(s *Step) (Reply, error) {
 	return reply, err
 }
 
-// earlierReceiptOr returns the stored receipt if the request is a retry, and otherwise the error cause.
+// earlierReceiptOr returns the stored receipt if the request is a retry. Otherwise it fails with cause.
 func (co *coordinator) earlierReceiptOr(cause error) (Receipt, error) {
 	reply, err := co.abort(co.fingerprint, partition.ErrUnavailable)
 	if err != nil {

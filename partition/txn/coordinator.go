@@ -70,7 +70,8 @@ type coordinator struct {
 	req     *Request
 
 	// prepared holds the indexes of all operations except the anchor, in lock order, which is by descending key. The
-	// lowest key comes last so that a write of K guarded by K.lock needs no intent for its possibly large value.
+	// lowest key comes last and needs no intent. A transaction that writes "a" and checks "a.lock" therefore does not
+	// copy the possibly large value of "a" into an intent.
 	prepared []int
 	anchor   int          // index of the operation with the lowest key
 	home     partition.ID // the anchor's partition

@@ -115,8 +115,8 @@ func (co *coordinator) bytesRead() (bytes int) {
 // outcome.
 func (co *coordinator) releaseAll() { _ = co.release(0) }
 
-// release releases the intents at position from and later in lock order. It does not retry, because primaries
-// eventually resolve leftover intents themselves.
+// release releases the intents marked in co.held[from:]. It does not retry, because primaries eventually resolve
+// leftover intents themselves.
 func (co *coordinator) release(from int) (err error) {
 	var steps []*Step
 	for i := from; i < len(co.held); i++ {

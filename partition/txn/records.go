@@ -138,8 +138,8 @@ func ReceiptOf(value []byte) (r Receipt, err error) {
 	return r, c.End()
 }
 
-// Expiry returns how long to keep the receipt of a request with the given deadline. With an idempotency key it adds
-// RetryWindow, to cover the deadline of the last allowed retry.
+// Expiry returns the time until which the receipt of a request with the given deadline must be kept. With an
+// idempotency key it adds RetryWindow, to cover the deadline of the last allowed retry.
 func (r *Receipt) Expiry(deadline partition.Time) partition.Time {
 	if r.Fingerprint == 0 {
 		return deadline.After(clockMargin)
