@@ -2,7 +2,7 @@ package partition
 
 // Record is the state of one key: a value, or the tombstone of a deleted key.
 //
-// ARCHITECTURE.md says how to add a field. The roundtrip_test.go files fail for each codec that drops it.
+// CONTRIBUTING.md says how to add a field. The roundtrip_test.go files fail for each codec that drops it.
 type Record struct {
 	Stamp     Stamp
 	Tombstone bool

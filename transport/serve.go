@@ -20,7 +20,7 @@ const maxWaits = 1 << 16
 var urgentReserve = int64(partition.Bulk.MaxBody())
 
 // UrgentHandler is a Handler that identifies urgent requests, which unblock other requests. They may exceed
-// Config.RequestBytes, so that the blocked requests cannot keep them out (P14 in ARCHITECTURE.md).
+// Config.RequestBytes, so that the blocked requests cannot keep them out (P14 in docs/internals/guarantees.md).
 type UrgentHandler interface {
 	// IsUrgent is called only for a request that would be rejected otherwise. It must not block.
 	IsUrgent(lane partition.Lane, body []byte) bool

@@ -1,5 +1,5 @@
 // Package admission limits the resources that client requests hold on a node. It also keeps blocked requests from
-// starving the others, by one rule (P14 in ARCHITECTURE.md):
+// starving the others, by one rule (P14 in docs/internals/guarantees.md):
 //
 //	Requests that wait keep at most half of any budget that another request needs.
 //

@@ -214,7 +214,7 @@ func (r *pageReader) await(w *inflightOp) (replica.Completion, error) {
 	return w.completion, err
 }
 
-// withoutWorker lets other listings have the reader's worker during a wait (P14 in ARCHITECTURE.md).
+// withoutWorker lets other listings have the reader's worker during a wait (P14 in docs/internals/guarantees.md).
 func (r *pageReader) withoutWorker(wait func() error) error {
 	if !r.hasWorker {
 		return wait()

@@ -27,7 +27,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Three nodes run ten rounds of the same work without a restart. In each round, each size that ARCHITECTURE.md lists under
+// Three nodes run ten rounds of the same work without a restart. In each round, each size that docs/internals/storage.md lists under
 // "What ages" reaches its bound. The sizes rise and fall, so the test compares their peaks in the first two rounds with
 // those in the last two. One that only grew would be five times as large.
 //

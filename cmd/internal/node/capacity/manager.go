@@ -1,4 +1,4 @@
-// Package capacity keeps replicas from taking the space that clients need (P11 in ARCHITECTURE.md). It measures a node's
+// Package capacity keeps replicas from taking the space that clients need (P11 in docs/internals/guarantees.md). It measures a node's
 // replicas, stops new ones at the repair reserve, tells the cluster how many fit, and estimates what the node has
 // yet to send.
 package capacity
