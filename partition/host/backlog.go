@@ -38,10 +38,10 @@ type writeQueue struct {
 type writeClass struct {
 	// isLarge separates large values, which take seconds on a slow link while small writes overtake them.
 	isLarge bool
-	// step separates transaction steps, because rejecting any step restarts the whole transaction. In a shared queue,
-	// the Prepare steps would succeed only if all of their primaries had no backlog at the same time. The Decide step
-	// would then arrive after the Prepares had waited in the queue, just when the queue is old enough to count as a
-	// backlog.
+	// step separates the kinds of transaction steps, because rejecting any step restarts the whole transaction. If
+	// steps shared a queue with other writes, a transaction could prepare only while none of its primaries had a
+	// backlog. Its Decide step would then tend to be rejected too, because the queue becomes overdue while the Prepare
+	// steps wait in it.
 	step txn.StepKind
 }
 

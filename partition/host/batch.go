@@ -141,9 +141,9 @@ func (ex *executor) writeBatch(
 // proceed.
 //
 // A put with a TTL reads its record only to remove the old value's expiry index entry, which is wasted I/O when
-// importing new keys. So readRecords first reads a random sample of these puts, and skips the rest if no sampled record
-// has an expiry. If a fraction s of the puts are overwrites, a fraction s(1-s)^16, at most 2.3 %, leaves stale entries
-// for pruneIndex to remove.
+// importing new keys. On disk, readRecords therefore first reads a random sample of these puts, and skips the rest if
+// no sampled record has an expiry. If a fraction s of the puts are overwrites, a fraction s(1-s)^16, at most 2.3 %,
+// leaves stale entries for pruneIndex to remove.
 func (ex *executor) readRecords(routes *router.Routes, writes []*partition.Request, readers int) []replica.Lookup {
 	var needed, optional []int
 	for i, req := range writes {

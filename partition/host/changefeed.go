@@ -186,8 +186,9 @@ func (cf *changefeeds) markIdle(w *pollWaiter) {
 	cf.core.withWatchers(func() { w.idle = true })
 }
 
-// progress reports which of the given polls have seen no change, and up to which closed timestamp. That advances
-// their checkpoints while they keep waiting. All their partitions are watched, so they cannot have missed a change.
+// progress reports which of the given polls have seen no change, and up to which closed timestamp. This lets the router
+// advance the checkpoints of polls that are still waiting. A waiting poll watches all of its partitions, so it cannot
+// have missed a change.
 func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 	ctx, cancel := caller.WithTimeout(cf.timeout)
 	defer cancel()

@@ -22,8 +22,8 @@ type logState struct {
 	err           error
 }
 
-// logStates returns the state of each partition of a poll, and subscribes w, unless nil, to all later changes. Both
-// happen under one lock, so no change is missed.
+// logStates returns the log state of each partition in a poll. If w is not nil, logStates also subscribes the poll to
+// later changes. Both happen under one lock, so no change is missed.
 func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWaiter) ([]logState, error) {
 	cf.readers <- struct{}{}
 	defer func() { <-cf.readers }()

@@ -74,8 +74,9 @@ func (r *valueReader) changeOf(rec partition.LogRecord, res partition.Result) (r
 	return change, res.Close()
 }
 
-// finish waits for the slow reads and fills in their changes. A part is truncated at its first slow read that failed or
-// exceeds the byte limit. Slow reads have their own byte budget, so that later keys in the part cannot starve them.
+// finish waits for the slow reads and fills in their changes. A part is truncated at its first slow read that failed,
+// or that comes after the byte limit is reached. Slow reads have their own byte budget, so that later keys in the part
+// cannot starve them.
 func (r *valueReader) finish() {
 	r.wg.Wait()
 

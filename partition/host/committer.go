@@ -251,8 +251,8 @@ func (c *committer) add(w *replica.Write) error {
 	return nil
 }
 
-// batchedExpiry is the expiry of a value in the batch. It lowers nextExpiry only after the commit, so that the
-// expirer's scan finds the value.
+// batchedExpiry is the expiry of a value in the batch. The committer lowers the replica's nextExpiry only after the
+// commit, because an earlier scan by the expirer would miss the value.
 type batchedExpiry struct {
 	next   *nextExpiry // the bound to lower after the commit
 	expiry partition.Time

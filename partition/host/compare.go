@@ -131,7 +131,8 @@ func (c *comparer) advance(ctx context.Context, p partition.ID) (more bool) {
 	return !progress.running.began.IsZero()
 }
 
-// isDue reports whether the last comparison of a partition is old, or has missed a replica that is in sync now.
+// isDue reports whether a partition's last comparison began at least c.period ago, or omitted a replica that is now in
+// sync.
 func (c *comparer) isDue(last coverage, row *partition.Row) bool {
 	wasMissed := func(node partition.NodeID) bool { return !slices.Contains(last.nodes, node) }
 	return time.Since(last.began) >= c.period || slices.ContainsFunc(row.InSync, wasMissed)

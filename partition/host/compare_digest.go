@@ -151,8 +151,8 @@ func (v *replicaView) hashPage(q *rpc.Digest, f func(rpc.Hashed)) (size int, err
 		scan = v.Hidden
 	}
 
-	// The scan leaves out values that are stored in segments. Those are read afterwards, when their key range is known. To
-	// keep the key order, all records from the first such value on are deferred.
+	// The scan omits values that are stored in segments. Defer their records, so that the values can be prefetched
+	// together. The records that follow are deferred too, so that f sees the keys in order.
 	var deferred []partition.KeyState
 	var valueErr error
 	err = scan(v.slot, q.Range.From, q.Range.To, func(key []byte, rec partition.Record) bool {

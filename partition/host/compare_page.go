@@ -45,9 +45,10 @@ func (c *comparer) comparePage(
 }
 
 // fetchPage collects the hashes of one page from all nodes, and then sleeps to stay within the comparison's rate limit.
+// The page counts against that limit once per replica, to allow for the pages that this node hashes for other
+// primaries.
 //
-// Like the scrub, the comparison yields to other background work but is not charged to the pacer. A page is charged
-// once per replica, because this node also reads pages for the other primaries.
+// Like the scrub, the comparison yields to other background work but is not charged to the pacer.
 func (c *comparer) fetchPage(ctx context.Context, nodes []partition.NodeID, q rpc.Digest) (comparedPage, error) {
 	own, size, err := c.hashPrimary(&q)
 	page := comparedPage{within: q.Range, own: own, replies: make(map[partition.NodeID]*rpc.Digest)}

@@ -30,8 +30,8 @@ type Cluster interface {
 	// WaitFor returns the first map that satisfies wanted, starting with the current one. It fails when ctx is done
 	// or the Cluster is closed.
 	WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*partition.Map, error)
-	// ChangeCopies proposes changes of primaries and in-sync sets, and returns nil when their outcome is known. Map
-	// then includes those that were applied. The others never will be.
+	// ChangeCopies proposes changes of primaries and in-sync sets, and returns nil once their outcome is known. Map
+	// then includes every change that was applied, and the remaining changes will never be applied.
 	ChangeCopies(ctx context.Context, changes []partition.Change) error
 	// CloseStamp raises the map's closed timestamp (partition.Map.Stamp) to s. Map then shows it.
 	CloseStamp(ctx context.Context, s partition.Stamp) error
@@ -88,8 +88,8 @@ type Config struct {
 	// ReplyBytes limits the memory for large values that are being sent to other nodes or renewed. A single value is
 	// always admitted, however large. 0: 64 MiB.
 	ReplyBytes int64
-	// BackgroundRate caps the total bytes a second that this node reads for transfers, backups and its key index, and
-	// takes in for restores. Transfers that writes wait for are exempt. 0: no cap.
+	// BackgroundRate caps the total bytes a second that this node reads for transfers, backups and its key index, or
+	// receives for restores. Transfers that block client writes are exempt. 0 means no cap.
 	BackgroundRate int
 
 	// Fatal is called once, from one of the Host's goroutines, when the store has failed, or when the disk hangs while

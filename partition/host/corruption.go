@@ -78,9 +78,9 @@ func (h *Host) damage() storage.Damage {
 	return d
 }
 
-// exitIfWritesBlocked stops the node if corruption blocks its writes and the cluster can operate without it. Until the
-// cluster can, the node behaves as if its disk were full. Other corruption is only reported: nodes decide
-// independently, so they could all exit at once and fail to restart.
+// exitIfWritesBlocked stops the node if corruption blocks its writes and the cluster can operate without it. While the
+// cluster still needs the node, the node behaves as if its disk were full. Other corruption is only reported: nodes
+// decide independently, so they could all exit at once and fail to restart.
 func (h *Host) exitIfWritesBlocked(context.Context) {
 	damage := h.cfg.Store.Damage()
 	if h.isBlocked.Swap(damage.BlocksWrites) != damage.BlocksWrites {

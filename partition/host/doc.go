@@ -3,8 +3,8 @@
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
-// It knows no sockets, Raft or HTTP. Connections are behind Net, and the partition map is behind Cluster. Package
-// router finds the primary for a request. If that is this node, the router calls Host.Execute.
+// The package does not use sockets, Raft or HTTP directly. Connections are behind Net, and the partition map is behind
+// Cluster. Package router finds the primary for a request. If that is this node, the router calls Host.Execute.
 //
 // # Files
 //
@@ -82,6 +82,7 @@
 //	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.repair, replicas.maintainStore    on timers
 //	ttlClock.save, replicas.refreshSegmentFilter, comparer.run    on timers
 //
-// Close stops them and waits. Each request from another node has a goroutine to itself (Host.Serve). Only small
-// reads in memory and blind writes start in the goroutine that reads the connection (Host.ServeAtOnce).
+// Close stops them and waits. Each request from another node has a goroutine to itself (Host.Serve). Only small reads
+// in memory, blind writes and the validation rounds of optimistic reads start in the goroutine that reads the
+// connection (Host.ServeAtOnce).
 package host

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// maxAttempts limits how often an operation rereads the store because of concurrent writes to its key.
+// maxAttempts limits how often an operation rereads the store because of concurrent writes to its key or partition.
 const maxAttempts = 16
 
 var errBusyKey = fmt.Errorf("%w: the key is written without pause", partition.ErrUnavailable)
@@ -126,7 +126,7 @@ func (ex *executor) write(caller rpc.Caller, routes *router.Routes, op *partitio
 
 		w, out, err := ex.core.propose(caller, p, op, seen)
 		if errors.Is(err, replica.ErrNeedRecord) {
-			continue // the key was written meanwhile
+			continue // a commit in the partition may have made the read stale
 		}
 		if errors.Is(err, replica.ErrExpired) {
 			if err := ex.expirer.remove(caller.Context, op.Key); err != nil {
@@ -144,8 +144,9 @@ func (ex *executor) write(caller rpc.Caller, routes *router.Routes, op *partitio
 	return partition.Outcome{}, errBusyKey
 }
 
-// writeAtOnce is write for a blind write: one that does not depend on the current record. It does not block, and calls
-// onComplete under lockedCore.mu. If it returns false, nothing has happened, and the caller must use write.
+// writeAtOnce starts a blind write, which does not depend on the current record, without blocking. onComplete is later
+// called under lockedCore.mu. If writeAtOnce returns false, nothing has happened, and the caller must use
+// executor.write.
 func (ex *executor) writeAtOnce(caller rpc.Caller, routes *router.Routes, op *partition.Op, onComplete func(replica.Completion)) bool {
 	p := routes.PartitionOf(op.Key)
 	if op.NeedsRecord() || op.TTL != 0 || ex.checkServed(p) != nil {
@@ -162,8 +163,8 @@ func (ex *executor) checkServed(p partition.ID) error {
 	return nil
 }
 
-// readForWrite reads the current record, which the core needs to evaluate an operation. It keeps the value only for a
-// renewal, which writes it again, and for an add. A large value is left out.
+// readForWrite reads the current record, which the core needs to evaluate an operation. The value is kept only for an
+// add, and for a TTL renewal, which rewrites the value. A large value is left out.
 func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Lookup, error) {
 	seen := replica.Lookup{Read: true}
 	err := ex.core.query(func(core *replica.Node) error {

@@ -26,7 +26,8 @@ import (
 // The lock is deleted, and B is woken. B's write of the lock commits a moment later. So C is not woken until B's lock
 // is deleted, too.
 
-// turnTimeout is how long a woken writer has to write before the next one is woken. Its client may be gone.
+// turnTimeout is how long a woken writer has to write before the next writer is woken, in case the first writer's
+// client is gone.
 const turnTimeout = time.Second
 
 // expiryGrace is how long a waiter lets the expirer delete an expired value before deleting the value itself. It is
@@ -75,8 +76,9 @@ func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition
 	}
 }
 
-// partitionWaiters holds the waiters for all keys of one partition. The first waiter registers it as a watcher, and it
-// stays registered for the rest of the term, at the cost of one lookup for each write. lockedCore.mu guards it.
+// partitionWaiters holds the waiters for all keys of one partition. It is registered as a watcher when the first waiter
+// arrives, and stays registered for the rest of the term, which costs one map lookup per write. lockedCore.mu guards
+// it.
 type partitionWaiters struct {
 	core *lockedCore
 	keys map[string]*awaitedKey

@@ -20,8 +20,8 @@ type leaseClock struct {
 	stalls     atomic.Int64          // clock stalls detected
 }
 
-// clockStallThreshold is the forward jump of the raw wall clock that counts as a stall. It is well within the margin
-// of 0.4 s by which a lease expires before its takeover delay.
+// clockStallThreshold is the forward jump of the raw wall clock that counts as a stall. It is well below the 0.4 s
+// between a lease's expiry and the earliest takeover by a follower.
 const clockStallThreshold = 100 * time.Millisecond
 
 func newLeaseClock(cfg *Config) *leaseClock {

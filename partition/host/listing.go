@@ -204,7 +204,7 @@ func (r *pageReader) releaseWorker() {
 	}
 }
 
-// acquireWorker waits for one of listings.workers, unless the reader has one.
+// acquireWorker acquires a permit from listings.workers, unless the reader already holds one.
 func (r *pageReader) acquireWorker() error {
 	if r.hasWorker {
 		return nil
@@ -218,8 +218,8 @@ func (r *pageReader) acquireWorker() error {
 	return nil
 }
 
-// contended returns the partitions that need individual lease, pending write and intent checks. Where possible,
-// replica.Node.Contended clears all other partitions in one call.
+// contended returns the partitions that need individual checks of their leases, pending writes and intents. It omits
+// the partitions that replica.Node.Contended can check in a single call.
 func (r *pageReader) contended(now health.Instant) []partition.ID {
 	partitions := r.listing.Partitions
 	if r.hasAllPrimaries {

@@ -102,8 +102,8 @@ type partitionRead struct {
 	err       error
 }
 
-// confirm has the core check a range, rereads its keys that are locked, pending or expired, and puts the result into
-// the stream. The clock reading now must have been taken after the store was read.
+// confirm has the core check a range's term and leases, rereads the keys that are locked, pending or expired, and puts
+// the result into the stream. The caller must read the store first, and then the clock.
 func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Instant) error {
 	if read.exhausted {
 		s.Items = nil

@@ -39,7 +39,8 @@ type lockedCore struct {
 	watched    watched
 }
 
-// newLockedCore returns the core for the replicas found in the store. offset is the stored value of ttlOffsetKey.
+// newLockedCore returns the core for the replicas found in the store. offset is the TTL clock's stored offset from the
+// wall clock, in microseconds.
 func newLockedCore(cfg *Config, found []storage.Replica, offset int64, deliver func(replica.Ready)) *lockedCore {
 	positions := make(map[partition.ID]partition.Position, len(found))
 	for _, c := range found {
@@ -206,7 +207,7 @@ func (c *lockedCore) checkRead(routes *router.Routes, p partition.ID, key []byte
 }
 
 // pending is like checkRead for a key range, and returns the keys that have a pending write. If err is nil, the range's
-// other keys may be served, provided that they were read before the clock reading now.
+// other keys may be served. The caller must read the store first, and then the clock.
 func (c *lockedCore) pending(routes *router.Routes, p partition.ID, within keyRange, now health.Instant) (keys [][]byte, err error) {
 	err = c.query(func(core *replica.Node) error {
 		// Check only term and leases. No key is empty, so the empty key has no pending write.

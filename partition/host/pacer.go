@@ -52,8 +52,8 @@ const (
 	// maxAdaptiveDebt limits the wait after a large value, because the adaptive rate soon changes again.
 	maxAdaptiveDebt = time.Second
 	// maxSharedDebt is the debt against Config.BackgroundRate above which incremental backups lose their guaranteed
-	// share. pace never waits longer than this, so other work could not slow down to compensate, and the cap would be
-	// exceeded.
+	// share. pace waits for at most half of Config.Timeout, so other work cannot compensate for an unlimited debt, and
+	// the cap would be exceeded.
 	maxSharedDebt = DefaultTimeout / 2
 )
 
@@ -136,8 +136,8 @@ func (p *pacer) pace(caller rpc.Caller, timeout time.Duration, kind workKind) {
 	p.wait(ctx, kind)
 }
 
-// pacePage is like pace, for a page of a snapshot. A request for a large value does not wait, because it holds reserved
-// memory on both nodes, and the preceding request, which discovered the value's size, has just waited.
+// pacePage is like pace, for a page of a snapshot. A request for a single large value does not wait, because it holds
+// reserved memory on both nodes. The preceding request, which discovered the value's size, has already waited.
 func (p *pacer) pacePage(caller rpc.Caller, maxBytes int, timeout time.Duration, kind workKind) {
 	if maxBytes <= rpc.SnapshotPageBytes {
 		p.pace(caller, timeout, kind)
@@ -145,8 +145,8 @@ func (p *pacer) pacePage(caller rpc.Caller, maxBytes int, timeout time.Duration,
 }
 
 // stepsPerSecond returns how many steps of stepBytes fit in one second of Config.BackgroundRate, at least 1. Requests
-// use it to limit their work. pace waits only for a limited time, so the debt of a much larger request would delay
-// transfers instead.
+// limit their work to this amount. pace waits only for a limited time, so much larger requests would build up a debt
+// that delays transfers.
 func (p *pacer) stepsPerSecond(stepBytes int) int {
 	return int(min(max(p.fixed.rate/float64(stepBytes), 1), math.MaxInt32))
 }

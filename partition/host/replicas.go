@@ -44,7 +44,7 @@ type replicaState struct {
 	readAhead readAhead
 }
 
-// init creates the states, once the first map has revealed the number of partitions.
+// init allocates rs.states, once the first partition map has provided the number of partitions.
 func (rs *replicas) init(partitions int) {
 	rs.states = make([]replicaState, partitions)
 	for _, c := range rs.found {

@@ -18,8 +18,8 @@ import (
 const (
 	// viewIdleTimeout is how long a view stays open without a reader.
 	viewIdleTimeout = time.Minute
-	// A reader that is merely slow must not hold a view for days either. In total, it may leave the view idle for
-	// viewGracePeriod, plus one second for each minReadRate bytes that it has read.
+	// viewGracePeriod and minReadRate keep a slow reader from holding a view for days. In total, a view may be idle for
+	// viewGracePeriod, plus one second for every minReadRate bytes read.
 	viewGracePeriod = 10 * time.Minute
 	minReadRate     = 16 << 10
 	// maxViews limits the views that stay open between pages. At the limit, a new view evicts an arbitrary existing
@@ -195,7 +195,7 @@ func (ss *snapshots) fillPage(req *rpc.SnapshotPage, states []partition.KeyState
 		}
 
 		item := listedOf(s.Key, s.Record, res.TTL, -1)
-		item.Record.Value = s.Value // it is a copy already
+		item.Record.Value = s.Value // already copied from the store
 		req.Items = append(req.Items, item)
 	}
 	return bytes, nil

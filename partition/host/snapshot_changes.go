@@ -38,7 +38,7 @@ func (rs *replicas) cutView(p partition.ID) *cutView {
 	if slot == noSlot {
 		return new(cutView)
 	}
-	log, _ := rs.store.Position(slot) // if it fails, so does locate
+	log, _ := rs.store.Position(slot) // locate reports any error
 	return &cutView{replicaView{View: rs.store.View(slot), slot: slot}, log}
 }
 
@@ -122,7 +122,7 @@ func (c *changeCursor) next(fits func(size, value int) bool) (states []partition
 	return states, c.isLoaded, nil
 }
 
-// load finds the next keys.
+// load fills c.keys with the next changed keys, from the journal and the log.
 func (c *changeCursor) load() error {
 	if c.view.slot == noSlot {
 		return txn.ErrChangesLost

@@ -150,7 +150,8 @@ func (cs *cuts) reserve(routes *router.Routes, req *rpc.CutStep) error {
 	return nil
 }
 
-// checkDrained returns nil if this node serves the partitions in their terms, with leases, and they have no intents.
+// checkDrained returns nil if none of the cut's partitions has an intent, and this node still serves each partition in
+// the reserved term with valid leases.
 func (cs *cuts) checkDrained(s *startingCut) error {
 	now := cs.core.clock()
 	return cs.core.query(func(core *replica.Node) (result error) {

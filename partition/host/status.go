@@ -16,7 +16,7 @@ import (
 type Status struct {
 	Up           bool               // the map shows this incarnation of the node
 	Serving      int                // partitions that this node serves as primary
-	Stalled      int                // replica.Status.Stalled
+	Stalled      int                // partitions that this node leads but has not served for a while
 	Damaged      int                // replicas that are corrupt or incomplete, and not being replaced yet
 	Irreparable  int                // subset of Damaged that has no other in-sync replica
 	DamagedTotal uint64             // replicas found corrupt since Open
@@ -28,7 +28,7 @@ type Status struct {
 	WaitingBytes int64              // total size of the Waiting operations
 	Intents      int                // keys that transactions have locked at this node's primaries
 	StuckLocks   int                // subset of Intents that one transaction has held for a second or more
-	OldestLock   replica.StuckLock  // the oldest of StuckLocks; zero if there is none
+	OldestLock   replica.StuckLock  // oldest of StuckLocks, preferring locks that block reads; zero if none
 	ExpiryLag    time.Duration      // worst delay in deleting expired values, expiry index entries or receipts
 	LongestBatch time.Duration      // the slowest commit of a batch of writes
 	Index        storage.IndexState // state of the key index
@@ -37,10 +37,10 @@ type Status struct {
 	Totals       Totals             // since Open
 
 	Fsyncs     latency.Counts            // how long the store has taken to make writes durable
-	Acks       map[string]latency.Counts // replica.Status.Acks
-	LockQueues map[string]int            // replica.Status.LockQueues
-	DiskDelay  time.Duration             // replica.Status.DiskDelay
-	SlowFor    time.Duration             // replica.Status.SlowFor
+	Acks       map[string]latency.Counts // acknowledgement latencies, by follower name
+	LockQueues map[string]int            // number of waiting requests, by locked key
+	DiskDelay  time.Duration             // the store's median delay
+	SlowFor    time.Duration             // how long this node has been slow
 }
 
 // TransferStatus describes an outgoing transfer.

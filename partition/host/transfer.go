@@ -240,8 +240,8 @@ func (ts *transfers) status(m *partition.Map) []TransferStatus {
 	return list
 }
 
-// transferReader reads the chunks of one transfer, all from one view: the whole replica (a snapshot), or only what the
-// receiver lacks (a delta), which is log records and the current values of their keys.
+// transferReader reads the chunks of one transfer from a single view. A snapshot transfer contains the whole replica. A
+// delta contains only the log records that the receiver lacks, and the current values of their keys.
 type transferReader struct {
 	job   replica.Job // the job that started the transfer
 	view  replicaView

@@ -24,9 +24,10 @@ const (
 	// minCatchUpSpeed is how many seconds' worth of expiries the expirer must process per second while it is behind.
 	minCatchUpSpeed = 1.25
 	// maxWaitGrowth is the largest acceptable factor by which read latency grows when the readers double. At that point
-	// the expirer uses four fifths of the disk.
+	// the expirer uses four fifths of the disk's throughput.
 	maxWaitGrowth = 1.7
-	// Up to one in slowCachedReadDivisor reads may be slow only because its goroutine was preempted.
+	// medianDiskWait ignores slow reads if at most one read in slowCachedReadDivisor is slow, because goroutine
+	// preemption alone can explain that many.
 	slowCachedReadDivisor = 64
 )
 

@@ -11,8 +11,8 @@ import (
 
 const (
 	pruneInterval = time.Minute
-	// maxWriteDelay is longer than a write can take from the core to the store. So an index entry that expired this
-	// long ago, and has no value in the store, will never get one.
+	// maxWriteDelay is an upper bound on the time that a write takes from the core to the store. An expiry index entry
+	// that expired this long ago and has no matching value can be pruned, because that value cannot still be in flight.
 	maxWriteDelay = time.Minute
 	maxPruneBatch = 1024
 )

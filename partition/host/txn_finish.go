@@ -49,8 +49,8 @@ func (s *finisher) run(ctx context.Context) {
 	}
 }
 
-// AwaitNoIntents waits until no partition has an intent, or ctx is done. A standalone node that has stopped admitting
-// requests calls it before reading its records directly from the store.
+// AwaitNoIntents waits until no partition has an intent. It fails after Config.Timeout, or when ctx is done. A
+// standalone node that has stopped admitting requests calls it before reading its records directly from the store.
 func (h *Host) AwaitNoIntents(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 // optimisticRead executes one round of an optimistic read, in which a read-only transaction takes no locks. The read round also
 // reads the records. The validation round only queries the core.
 func (ex *executor) optimisticRead(routes *router.Routes, req *rpc.Looks) error {
-	now := ex.core.clock() // outside the lock, because it is a system call
+	now := ex.core.clock() // reading the clock is a system call, so do it outside the lock
 	err := ex.core.query(func(core *replica.Node) error {
 		for _, l := range req.Looks {
 			core.Look(l, now)

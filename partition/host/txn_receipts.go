@@ -21,10 +21,9 @@ const (
 	receiptSweepInterval = time.Minute
 	// receiptSweepTurns spreads the replicas over that interval, so that clients see an even load.
 	receiptSweepTurns = 20
-	// Commits are blocked while receipts are deleted, so a sweep step normally deletes few. However, each step also
-	// waits for running commits, which can add any number of new receipts. To keep up, a step deletes one receipt per
-	// waitPerReceipt of its first wait. With two waits per step, that is 100,000 receipts a second, more than a node
-	// can write.
+	// Deleting receipts blocks commits, so a sweep step normally deletes only minReceiptsPerStep. However, each step
+	// waits twice for running commits, which add new receipts. To keep up, the step's size grows with its first wait,
+	// by one receipt per waitPerReceipt. That allows 100,000 deletes a second, more receipts than a node can write.
 	minReceiptsPerStep, maxReceiptsPerStep = 512, 32 << 10
 	waitPerReceipt                         = 5 * time.Microsecond
 )

@@ -40,7 +40,7 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 		default:
 			s.Reply = *w.completion.Reply
 			budget -= len(s.Reply.Result.Value)
-			if budget < 0 { // values of uncommitted writes were not counted above
+			if budget < 0 { // startSteps did not count values that came from uncommitted writes
 				s.Reply = txn.Reply{Status: txn.TooLarge}
 			}
 		}

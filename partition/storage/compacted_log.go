@@ -140,7 +140,8 @@ func (b *Batch) deleteCompacted(s Slot, part partition.Compacted) {
 	}
 }
 
-// Compacted returns up to limit compacted keys above after that have changed after entry since, ascending.
+// Compacted returns, in ascending order, up to limit keys from the compacted part of a replica's log. It selects the
+// keys with key > after whose last change has a sequence > since.
 func (v *View) Compacted(s Slot, since partition.Seq, after []byte, limit int) (keys [][]byte, err error) {
 	err = v.scanKind(s, kindCompacted, KeyAfter(after), nil, func(key, value []byte) (bool, error) {
 		seq, n := binary.Uvarint(value)

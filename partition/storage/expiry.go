@@ -14,8 +14,8 @@ type Expiry struct {
 }
 
 // Expiries scans the expiry index. It calls f with the keys that expire in [from, to), earliest first, until f returns
-// false or an error. The index may be stale: some keys have since been deleted or overwritten. key is valid only during
-// the call of f.
+// false or an error. On disk the index may be stale: some keys have since been deleted or overwritten. key is valid
+// only during the call of f.
 func (r reader) Expiries(s Slot, from Expiry, to partition.Time, f func(at partition.Time, key []byte) (more bool, err error)) error {
 	return r.scan(appendExpiryKey(nil, s, from.At, from.Key), appendExpiryKey(nil, s, to, nil), func(k, _ []byte) (bool, error) {
 		if len(k) < prefixLen+8 {

@@ -14,9 +14,10 @@ import (
 	"pipelinedht/partition/legacy"
 )
 
-// The witness is a marker file of the legacy format. Its name records how many bytes of the newest WAL and manifest
-// were durable, which distinguishes corruption from a torn write.
-// errNoWitness is returned by Open for a legacy store that IsLegacy did not recognize.
+// errNoWitness is returned by Open for a legacy store that lacks its witness, so that IsLegacy did not recognize it.
+//
+// The witness is a marker file whose name records how many bytes of the newest WAL and manifest were durable, which
+// distinguishes corruption from a torn write.
 var errNoWitness = errors.New("the first release made this store, but one of its files is missing, marker.witness.*: " +
 	"copy the directory here again, with all files; if the very first start was cut short, there is no such file, and " +
 	"nothing was ever stored")

@@ -107,15 +107,15 @@ type bothClosers struct{ first, second io.Closer }
 
 func (c bothClosers) Close() error { return errors.Join(c.first.Close(), c.second.Close()) }
 
-// Keys calls f with the records, live and tombstones, whose key is at least from, ascending, until f returns false. It
-// sees a snapshot as of the call. Large values are left out. key and rec are valid only during the call of f. It stops
-// at a corrupt record with ErrCorrupt.
+// Keys calls f with the records, including tombstones, with key >= from, in ascending order, until f returns false. It
+// sees a snapshot as of the call. Values above 4 KiB on disk, or 64 KiB in memory, may be omitted (Record.LeftOut). key
+// and rec are valid only during the call of f. Keys stops at a corrupt record with ErrCorrupt.
 func (r reader) Keys(s Slot, from []byte, f func(key []byte, rec partition.Record) bool) error {
 	return r.KeysBetween(s, from, nil, f)
 }
 
-// KeysBetween is Keys for the range [from, to); a nil to means no bound. That is cheaper than stopping in f: to find
-// the first key beyond the range, Pebble would step over all deleted keys before it, and read its block.
+// KeysBetween is like Keys, for the range [from, to); a nil to means no bound. An upper bound is cheaper than stopping
+// in f, because Pebble need not step over deleted keys and read another block to find the first key beyond the range.
 func (r reader) KeysBetween(s Slot, from, to []byte, f func(key []byte, rec partition.Record) bool) error {
 	return r.KeysInOrder(s, from, to, Ascending, f)
 }
@@ -158,8 +158,8 @@ func (r reader) scanKindInOrder(s Slot, kind byte, from, to []byte, order Order,
 	})
 }
 
-// Log calls f with the log records above after, ascending, until f returns false. A record's key is valid
-// only during the call.
+// Log calls f with the log records that follow the given sequence, in order, until f returns false. A record's key is
+// valid only during the call.
 func (r reader) Log(s Slot, after partition.Seq, f func(partition.LogRecord) bool) error {
 	return r.scanLog(s, after, func(rec partition.LogRecord, _ partition.Seq) (bool, error) { return f(rec), nil })
 }

@@ -26,7 +26,8 @@ const (
 	// Less than minGarbageBytes is not worth any work.
 	minGarbageBytes     = 256 << 10
 	maxUnflushedGarbage = 64 << 20
-	// deleteWeight is the extra bytes that a deleted key counts as, because scans have to step over it.
+	// deleteWeight is the extra garbage, in bytes, counted for each deleted key, because scans have to step over
+	// deleted keys.
 	deleteWeight = 512
 	// The size of overwritten data is unknown, so 1/overwriteDivisor of the data above the last level counts as
 	// garbage. A range is therefore compacted when half of it may have been overwritten.

@@ -116,7 +116,8 @@ func (c *recordCache) update(key, val []byte, isSet bool) {
 	}
 }
 
-// isCacheable excludes empty values, such as empty metadata or a truncated record, which would read as deleted keys.
+// isCacheable reports whether a record is small enough to cache and has a nonempty value. The cache represents deleted
+// keys by empty values, so it cannot hold empty metadata or a record truncated to zero bytes.
 func isCacheable(key, val []byte) bool {
 	return len(val) > 0 && len(key)+len(val) <= maxCachedRecordBytes
 }

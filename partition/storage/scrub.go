@@ -17,7 +17,8 @@ import (
 // only increase, so a single number records the progress of a pass. Sstables written during a pass are verified in the
 // next pass.
 //
-// The scrub skips the WAL, which is read only after a crash, and whose writes the other replicas also have.
+// The scrub skips the WAL, which is needed only after a crash or a shutdown without a flush, and whose writes the other
+// replicas also have.
 
 const (
 	// scrubMeta is the name of the scrubState in the node's metadata. Earlier releases ignore it.
@@ -38,7 +39,7 @@ type scrubState struct {
 
 var errKnownCorrupt = errors.New("it was found damaged earlier")
 
-// ScrubbedAt returns when Scrub has last finished, also before a restart. It is zero if it never has.
+// ScrubbedAt returns when Scrub last finished, or zero if it never has. The time survives restarts.
 func (s *Store) ScrubbedAt() time.Time { return s.loadScrubState().Ended }
 
 // Scrub verifies the sstables and the manifest on disk, resuming the previous pass if it was interrupted. Corruption is

@@ -37,8 +37,9 @@ type segmentFilter struct {
 const (
 	keyGroupBits = 20
 
-	// A false positive reads one block, and adds a quarter of a block to the rebuild budget. The budget is kept small
-	// because a rebuild gains nothing if the marked values still exist.
+	// lookupWaste and blindDeleteWaste are the bytes that one false positive adds to the rebuild's read budget, for a
+	// large and a medium mark. A lookup reads one block but adds only a quarter of that, because a rebuild gains
+	// nothing if the marked values still exist.
 	lookupWaste      = dataBlockBytes / 4
 	blindDeleteWaste = lookupWaste / sizeSampling
 	// minRebuildWaste is the fixed cost of a rebuild, which seeks once per replica.

@@ -1,7 +1,7 @@
 package storage
 
-// IndexedTombstones calls f with the keys above after (all, if after is empty) in the tombstone index, ascending, until
-// f returns false. Some may have a value again. key is valid only during the call of f.
+// IndexedTombstones calls f with each key > after in the tombstone index, in ascending order, until f returns false.
+// The index may be stale: some keys have a value again. key is valid only during the call of f.
 func (r reader) IndexedTombstones(s Slot, after []byte, f func(key []byte) bool) error {
 	return r.scanKind(s, kindTombstones, KeyAfter(after), nil, func(key, _ []byte) (bool, error) { return f(key), nil })
 }

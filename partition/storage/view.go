@@ -67,9 +67,9 @@ func (v *View) StreamValue(s Slot, key []byte, f func(part []byte)) error {
 	return nil
 }
 
-// PrefetchValues loads the segments of the keys from first to last into the block cache, stopping after about maxBytes. Of
-// the last key, it loads only the first segment. Pebble reads ahead for this scan, whereas StreamValue alone makes one disk
-// read for each segment. Errors are left for the reads of the values to report.
+// PrefetchValues loads the value segments of the keys in [first, last] into the block cache. It stops after about
+// maxBytes, or after the last key's first segment. Pebble reads ahead for this scan, whereas StreamValue alone makes
+// one disk read per segment. Errors are ignored, because reading the values reports them.
 func (v *View) PrefetchValues(s Slot, first, last []byte, maxBytes int) {
 	lower := appendSegmentKey(nil, s, first, 0)
 	upper := KeyAfter(appendSegmentKey(nil, s, last, 0))

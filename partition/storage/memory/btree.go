@@ -10,7 +10,8 @@ import (
 const (
 	// maxFanout is the maximum number of records in a leaf, and of children in an inner node.
 	maxFanout = 64
-	// A node with fewer than minFanout entries is merged with a sibling, if both fit into one node.
+	// A node with fewer than minFanout entries is merged with a sibling, if the merged node would have space for
+	// minFanout more.
 	minFanout = maxFanout / 4
 )
 
