@@ -71,6 +71,10 @@ const (
 	ListLocked          Rule = "list locked"            // overlook intents
 )
 
+// MisjudgePageEnd makes nodes estimate the end of a listing's page wrongly. Unlike the other failpoints, it must not
+// change any result.
+const MisjudgePageEnd Rule = "misjudge page end"
+
 // The rules of changefeeds.
 const (
 	ShareWithGap   Rule = "share with gap"   // join a shared poll that starts after the watch's own cursors

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/merge"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
@@ -30,6 +31,35 @@ const (
 	// unthrottledWork is the number of keys that a page may scan before it must acquire one of listings.workers.
 	unthrottledWork = 256
 )
+
+// estimatePageEnd implements router.Config.EstimatePageEnd. It skips the page's keys in the index, and one more key
+// that shows whether another page follows, and returns the key after those. Long pages get no estimate: the scan would
+// need one of listings.workers, and their primaries read proportionally few surplus keys.
+func (ls *listings) estimatePageEnd(l *partition.Listing) (end []byte) {
+	if l.Limit >= unthrottledWork {
+		return nil
+	}
+	keys, ok := rangeAfter(l, merge.Cursor(l))
+	if !ok {
+		return nil
+	}
+
+	toSkip := l.Limit + 1
+	if failpoint.On(failpoint.MisjudgePageEnd) {
+		toSkip = (len(keys.from) + len(keys.to)) % (2 * toSkip) // too few or too many, depending on the request
+	}
+	err := ls.store.IndexedKeys(ls.core.cfg.Generation, keys.from, keys.to, orderOf(l), func(key []byte, _ storage.Slot, _ bool) bool {
+		if toSkip == 0 {
+			end = bytes.Clone(key)
+		}
+		toSkip--
+		return end == nil
+	})
+	if err != nil {
+		return nil
+	}
+	return end
+}
 
 // indexReader reads the keys of all partitions of a page as one stream.
 type indexReader struct {

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -403,5 +404,28 @@ func withUncommittedKey(t *testing.T, test func(w *world)) {
 		}
 		w.awaitIndexEntries(1, 3)
 		test(w)
+	})
+}
+
+func TestShortPageReadsOneSurplusRecordWhenNodeStoresEveryPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodesInMemory(t)
+		defer w.close()
+		w.setIndexed(true)
+		w.writeAll(300, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "%03d", i), Value: []byte("v")}
+		})
+		synctest.Wait()
+
+		var reads atomic.Int64
+		for _, n := range w.nodes {
+			n.replicas.afterRead = func() { reads.Add(1) }
+		}
+		for _, reverse := range []bool{false, true} {
+			page := w.page(partition.Listing{After: []byte("100"), Limit: 48, Values: true, Reverse: reverse, Bytes: 1 << 20})
+			if got := reads.Swap(0); len(page.Items) != 48 || got != 49 {
+				t.Errorf("reverse %t: read %d records for %d items, want 49 for 48", reverse, got, len(page.Items))
+			}
+		}
 	})
 }

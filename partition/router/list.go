@@ -20,8 +20,9 @@ import (
 func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
 	retry := r.newRetrier(ctx)
 	divide := len(l.Delimiter) == 0 // every primary may have the same common prefixes
+	request, isNarrowed := r.narrow(l)
 	for {
-		page, err := r.listFreshPage(&retry, &l, divide)
+		page, err := r.listFreshPage(&retry, &request, divide)
 		switch {
 		case err != nil:
 			return partition.Page{}, err
@@ -31,6 +32,8 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 			}
 		case page.isShort:
 			divide = false
+		case isNarrowed && page.Next == nil: // more keys may follow beyond the estimated end of the page
+			request, isNarrowed = l, false
 		default:
 			return page.Page, nil
 		}

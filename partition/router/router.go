@@ -44,6 +44,9 @@ type Config struct {
 	// CloseStamp advances the map's closed timestamp (partition.Map.Stamp) to s. It returns after Adopt has been
 	// called with that map.
 	CloseStamp func(ctx context.Context, s partition.Stamp) error
+	// EstimatePageEnd returns an exclusive bound, in the listing's direction, within which the listing probably has more
+	// than l.Limit keys. It returns nil if it has no estimate. A wrong bound only costs time.
+	EstimatePageEnd func(l partition.Listing) []byte
 	// UnservedErr returns an error if further retries in partition p are pointless (see host.Config).
 	UnservedErr      func(p partition.ID, tried time.Duration) error
 	Timeout          time.Duration // limits each operation; ctx may end earlier

@@ -25,6 +25,8 @@ type Routes struct {
 	next    chan struct{} // closed when these Routes are replaced
 	// led returns all partitions by their primary. It groups them on first use. Callers must not change the result.
 	led func() map[partition.NodeID][]partition.ID
+	// usesPageHints caches benefitsFromPageHints for this node.
+	usesPageHints func() bool
 }
 
 // Routes returns the latest Routes.
@@ -38,6 +40,7 @@ func (r *Router) Adopt(m *partition.Map, up bool) {
 	old := r.routes.Load()
 	routes := &Routes{Map: m, Up: up, commits: old.commits, next: make(chan struct{})}
 	routes.led = sync.OnceValue(func() map[partition.NodeID][]partition.ID { return routes.byPrimary(routes.all()) })
+	routes.usesPageHints = sync.OnceValue(func() bool { return routes.benefitsFromPageHints(r.cfg.Self) })
 	if routes.commits == nil {
 		routes.commits = make([]knownCommit, len(m.Table))
 	}
