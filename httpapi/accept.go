@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+
+	"pipelinedht/httpapi/internal/raw"
 )
 
 // wantsJSON reports whether a request prefers JSON to plain text. Clients that name neither, as curl and
@@ -30,6 +32,20 @@ func parseAccept(h http.Header) (text, lines, json float64) {
 		}
 	}
 	return text, lines, json
+}
+
+// wantsRaw reports whether a request accepts raw values in place of NDJSON. Wildcards do not count, because only the
+// Go client can parse that format.
+func wantsRaw(h http.Header) bool {
+	for _, line := range h["Accept"] {
+		for part := range strings.SplitSeq(line, ",") {
+			kind, params, _ := strings.Cut(part, ";")
+			if strings.EqualFold(strings.TrimSpace(kind), raw.MediaType) {
+				return quality(params) > 0
+			}
+		}
+	}
+	return false
 }
 
 // wantsEvents reports whether a request asks for server-sent events, as a browser's EventSource does.

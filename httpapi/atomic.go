@@ -1,14 +1,16 @@
 package httpapi
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
+	"pipelinedht/httpapi/frame"
+	"pipelinedht/httpapi/internal/httpconn"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
@@ -51,6 +53,16 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 	defer memory.Release()
 	start := time.Now()
 	resp, err := t.Commit(r.Context(), idempotency.Key, &memory)
+
+	results := atomicResults{format: resultFormatFor(r), body: heldBuffers.Get().(*bytes.Buffer)}
+	defer recycleHeld(results.body)
+	if err == nil {
+		err = results.encode(lines, &resp)
+	}
+	if httpconn.IsMultiplexed(w) && results.body.Len() > frame.MaxBody && isReadOnly(lines) {
+		return httpconn.Decline(w) // the transaction is counted when the client retries it
+	}
+
 	observeTransaction(r.Context(), lines, &resp, err, start)
 	s.keys.metrics.recordTransaction(&resp, err)
 	switch {
@@ -62,7 +74,11 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 		s.keys.metrics.markRepeated(w)
 	}
 
-	return respondAtomic(w, r, lines, &resp)
+	return results.send(w, r)
+}
+
+func isReadOnly(lines []batchLine) bool {
+	return !slices.ContainsFunc(lines, func(line batchLine) bool { return line.Op.Kind != 0 })
 }
 
 // parseTransaction parses body into a transaction and its operations. An error identifies the first invalid line.
@@ -107,13 +123,19 @@ func lineError(number int, err error, suffix string) *httpError {
 	return &httpError{status: p.Status, code: p.Code, line: number, err: fmt.Errorf("line %d: %w%s", number, err, suffix)}
 }
 
-// respondAtomic writes the results of a transaction. The first failed operation, if any, determines the HTTP status.
-func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, resp *txn.Response) error {
-	var body bytes.Buffer
-	body.Grow(responseSizeHint(lines, resp))
-	out := bufio.NewWriterSize(&body, 512)
+// atomicResults is the response to a transaction that committed, or in which an operation failed.
+type atomicResults struct {
+	format  resultFormat
+	body    *bytes.Buffer
+	failure *httpError // the first failed operation, which determines the HTTP status; nil if there is none
+}
 
-	var failure *httpError
+// encode writes one result per operation to the body.
+func (res *atomicResults) encode(lines []batchLine, resp *txn.Response) error {
+	res.body.Grow(responseSizeHint(lines, resp))
+	out := newResponseBuffer(res.body)
+	defer recycleResponseBuffer(out)
+
 	for i := range lines {
 		line := &lines[i]
 		result := &resp.Results[i]
@@ -125,22 +147,22 @@ func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, re
 
 		line.describe(&a, err)
 		if result.Failed {
-			failure = cmp.Or(failure, lineError(line.number, err, ""))
+			res.failure = cmp.Or(res.failure, lineError(line.number, err, ""))
 		}
 
-		a.Write(out)
-		out.WriteByte('\n')
+		res.format.write(out, &a)
 	}
-	if err := out.Flush(); err != nil {
-		return err
-	}
+	return out.Flush()
+}
 
-	w.Header().Set("Content-Type", ndjson)
-	if failure != nil {
-		failure.body = body.Bytes()
-		return failure
+// send writes the response, or returns it as an error if an operation failed.
+func (res *atomicResults) send(w http.ResponseWriter, r *http.Request) error {
+	w.Header().Set("Content-Type", string(res.format))
+	if res.failure != nil {
+		res.failure.body = bytes.Clone(res.body.Bytes()) // the error outlives the pooled buffer
+		return res.failure
 	}
-	writeValue(w, r, body.Bytes())
+	writeValue(w, r, res.body.Bytes())
 	return nil
 }
 

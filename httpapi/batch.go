@@ -37,6 +37,7 @@ type batch struct {
 	service *kv.Service
 	ops     *kv.Batch
 	ctx     context.Context
+	format  resultFormat
 	minimal bool // only gets and failures have a result line
 	strict  bool // a missing key is a failure
 
@@ -63,12 +64,12 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 		Reserved:   true, // batchReader reserves the memory for large values
 	}
 	b := &batch{
-		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(),
+		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(), format: resultFormatFor(r),
 		minimal: syntax.Preference(r.Header, "return") == "minimal", strict: s.keys.missingIsError(syntax.Preference(r.Header, "handling")),
 	}
 
 	_ = http.NewResponseController(w).EnableFullDuplex() // fails only for the ResponseWriters of tests
-	w.Header().Set("Content-Type", ndjson)
+	w.Header().Set("Content-Type", string(b.format))
 	if b.minimal {
 		w.Header().Set("Preference-Applied", "return=minimal")
 	}
@@ -218,8 +219,7 @@ func (b *batch) writeResult(line *batchLine, a *record.Answer, err error) {
 		return
 	}
 	line.describe(a, err)
-	a.Write(b.results.out)
-	b.results.out.WriteByte('\n')
+	b.format.write(b.results.out, a)
 }
 
 // abort ends a batch early with a final result line that reports err. If nothing has been executed yet, it returns err,
@@ -236,8 +236,7 @@ func (b *batch) abort(err error) error {
 	a.Code = p.Code
 	a.Detail = "the batch ends here, and neither this line nor any later one was tried: " + p.Detail
 
-	a.Write(b.results.out)
-	b.results.out.WriteByte('\n')
+	b.format.write(b.results.out, &a)
 	if b.results.out.Flush() == nil {
 		b.lines.discard()
 	}

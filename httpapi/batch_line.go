@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bufio"
 	"cmp"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/httpapi/internal/raw"
 	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
@@ -227,4 +229,24 @@ func (l *batchLine) describe(a *record.Answer, err error) {
 	if err != nil || l.Read {
 		a.Key = l.Key
 	}
+}
+
+// resultFormat is the media type of the results of a batch or transaction.
+type resultFormat string
+
+func resultFormatFor(r *http.Request) resultFormat {
+	if wantsRaw(r.Header) {
+		return raw.MediaType
+	}
+	return ndjson
+}
+
+// write writes one result and its newline. out.Flush reports any write error.
+func (f resultFormat) write(out *bufio.Writer, a *record.Answer) {
+	if f == raw.MediaType {
+		raw.WriteAnswer(out, a)
+	} else {
+		a.Write(out)
+	}
+	out.WriteByte('\n')
 }

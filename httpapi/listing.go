@@ -12,7 +12,7 @@ import (
 // byte order. The formats are:
 //
 //	text    a key per line (AppendLine)
-//	lines   a record per line, in JSON (package record)
+//	lines   a record per line, in JSON (package record), or with raw values for the Go client (package raw)
 //	array   the keys of this node, in JSON
 //	JSON    one object with keys, common prefixes and the cursor of the next page
 //
@@ -72,6 +72,7 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 	defer scan.Close()
 
 	out.loader = scan.Loader
+	out.isRaw = format == formatLines && l.Values && wantsRaw(r.Header)
 	out.client.holdBytes = kv.EncodedPageFactor * scan.PageBytes()
 	if paged {
 		return servePage(w, r, scan, &out, cursorParameter(&l))

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"unicode/utf8"
 
+	"pipelinedht/httpapi/internal/raw"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
@@ -18,6 +19,7 @@ type listingWriter struct {
 	ctx    context.Context
 	format listFormat
 	values bool
+	isRaw  bool   // formatLines sends values without JSON escaping
 	before string // text before the next key of formatArray, or the next line of formatLines
 	after  string // text after each line of formatLines
 	client streamWriter
@@ -25,6 +27,9 @@ type listingWriter struct {
 }
 
 func (o *listingWriter) contentType() string {
+	if o.isRaw {
+		return raw.MediaType
+	}
 	return [...]string{
 		formatText: "text/plain; charset=utf-8", formatLines: "application/x-ndjson",
 		formatArray: "application/json", formatJSON: "application/json",
@@ -137,7 +142,11 @@ func (o *listingWriter) writeRecord(before string, item *partition.Listed) (writ
 		return o.withRecord(&e, func(r *record.Record) {
 			written = true
 			o.buf.WriteString(before)
-			r.Write(o.buf)
+			if o.isRaw {
+				raw.WriteRecord(o.buf, r)
+			} else {
+				r.Write(o.buf)
+			}
 		})
 	})
 	return written, err

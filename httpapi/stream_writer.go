@@ -28,7 +28,8 @@ type streamWriter struct {
 	left           int // bytes remaining until the deadline is extended
 }
 
-// heldBuffers pools streamWriter's buffers, which are the largest allocations in a short listing with values.
+// heldBuffers pools the buffers that hold a whole response, which are the largest allocations in a short listing or a
+// read-only transaction.
 var heldBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // maxRecycledBytes is the capacity of the largest buffer that is pooled. Without a limit, short listings would keep

@@ -13,8 +13,9 @@ import (
 // records without it.
 type Level int
 
-// NewestLevel is the level of this release.
-const NewestLevel Level = 11
+// NewestLevel is the level of this release. Level 12 changes no stored format. It tells the Go client that every node
+// can serve read-only transactions on a multiplexed connection.
+const NewestLevel Level = 12
 
 // AddLevel introduces OpAdd, Op.KeepEnd, LogRecord.Sum, and the RPC that reports the progress of idle changefeeds.
 const AddLevel Level = 2

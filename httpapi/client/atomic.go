@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 
+	"pipelinedht/httpapi/internal/raw"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
 )
@@ -44,6 +45,8 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 
 	var answers []record.Answer
 	txn := c.session().atomicCall(operations)
+	txn.scratch = newScratchBuffer()
+	defer txn.scratch.release()
 	txn.parseOutcome = func(body []byte) (err error) {
 		if answers, err = parseAnswers(body, operations); err != nil {
 			return txn.fail(err, true)
@@ -87,26 +90,40 @@ func linesCall(operations []record.Operation) call {
 	for _, o := range operations {
 		writeLine(out, o)
 	}
+
+	header := http.Header{"Content-Type": {ndjson}}
+	if hasGet(operations) {
+		header.Set("Accept", acceptRaw)
+	}
 	return call{
-		method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body.Bytes(),
+		method: http.MethodPost, path: "/db", header: header, body: body.Bytes(),
 		readOnly: !slices.ContainsFunc(operations, func(o record.Operation) bool { return o.Op != "get" && o.Op != "check" }),
 	}
 }
 
-// parseAnswers parses a whole response, which must have a line for each operation.
-func parseAnswers(body []byte, operations []record.Operation) ([]record.Answer, error) {
-	texts := slices.Collect(bytes.Lines(body))
-	if len(texts) != len(operations) {
-		return nil, fmt.Errorf("read the response: it has %d lines for %d operations", len(texts), len(operations))
-	}
+func hasGet(operations []record.Operation) bool {
+	return slices.ContainsFunc(operations, func(o record.Operation) bool { return o.Op == "get" })
+}
 
-	answers := make([]record.Answer, len(texts))
-	for i, text := range texts {
+// parseAnswers parses a whole response, which must have one result for each operation.
+func parseAnswers(body []byte, operations []record.Operation) ([]record.Answer, error) {
+	answers := make([]record.Answer, len(operations))
+	for i := range answers {
+		if len(body) == 0 {
+			return nil, fmt.Errorf("read the response: it has %d lines for %d operations", i, len(operations))
+		}
+
+		var item []byte
 		var err error
-		if answers[i], err = record.ParseAnswer(text); err != nil {
+		item, body = raw.Cut(body)
+		if answers[i], err = raw.ParseAnswer(item); err != nil {
 			return nil, fmt.Errorf("read the response: %w", err)
 		}
 		answers[i].Key = operations[i].Key
+	}
+
+	if len(body) > 0 {
+		return nil, fmt.Errorf("read the response: it has too many lines for %d operations", len(operations))
 	}
 	return answers, nil
 }

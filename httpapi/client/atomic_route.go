@@ -12,6 +12,9 @@ import (
 const (
 	// muxTxnLevel is the lowest feature level at which all nodes accept transactions on a multiplexed connection.
 	muxTxnLevel partition.Level = 9
+	// muxReadLevel is the lowest feature level at which all nodes decline a read-only transaction whose response does not
+	// fit in one frame. Older nodes abort the connection, which would fail the other calls on it.
+	muxReadLevel partition.Level = 12
 	// maxMuxOperations limits a multiplexed transaction, so that its response fits in one frame even if every operation
 	// fails.
 	maxMuxOperations = 32
@@ -54,10 +57,15 @@ func (l *layout) bestCoordinator(keys []string) string {
 
 // hasShortResponse reports whether the response to a transaction surely fits into a frame.
 func hasShortResponse(operations []record.Operation) bool {
-	return len(operations) <= maxMuxOperations && !slices.ContainsFunc(operations, func(o record.Operation) bool { return o.Op == "get" })
+	return len(operations) <= maxMuxOperations && !hasGet(operations)
 }
 
 // canMuxTxn reports whether a transaction may use the multiplexed connection. Nodes below muxTxnLevel would decline it.
 func (c *call) canMuxTxn() bool {
-	return c.hasShortResponse && c.layout != nil && c.layout.level >= muxTxnLevel
+	return c.isMuxRead || (c.hasShortResponse && c.layout != nil && c.layout.level >= muxTxnLevel)
+}
+
+// canMuxRead reports whether the call is a read-only transaction that may be multiplexed at the given feature level.
+func (c *call) canMuxRead(level partition.Level) bool {
+	return c.isAtomic() && c.readOnly && len(c.txnKeys) <= maxMuxGets && level >= muxReadLevel
 }

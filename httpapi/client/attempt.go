@@ -65,9 +65,9 @@ func (a *attempt) sendAndRead() (body []byte, header http.Header, err error) {
 		in = idleReader{in, idleTimer{idle, a.abort}, a.timeout}
 	}
 	if a.call.statusOnly {
-		body, err = readBody(io.LimitReader(in, maxIgnoredBody), -1)
+		body, err = readBody(io.LimitReader(in, maxIgnoredBody), -1, nil)
 	} else {
-		body, err = readBody(in, resp.ContentLength)
+		body, err = readBody(in, resp.ContentLength, a.call.scratch)
 	}
 
 	// A 2xx status proves that a write took effect, so ignore a failure to read its body, which is usually empty. A
@@ -80,11 +80,11 @@ func (a *attempt) sendAndRead() (body []byte, header http.Header, err error) {
 
 // readBody reads a response body. length is -1 if unknown. Memory for a large body is allocated only as the bytes
 // arrive.
-func readBody(in io.Reader, length int64) ([]byte, error) {
+func readBody(in io.Reader, length int64, scratch *scratchBuffer) ([]byte, error) {
 	if length < 0 || length > largeBody {
 		return lines.ReadAll(in)
 	}
-	body := make([]byte, length)
+	body := scratch.take(int(length))
 	n, err := io.ReadFull(in, body)
 	return body[:n], err
 }

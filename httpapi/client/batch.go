@@ -10,17 +10,18 @@ import (
 	"io"
 	"iter"
 	"net/http"
+	"sync"
 	"time"
 
+	"pipelinedht/httpapi/internal/raw"
 	"pipelinedht/httpapi/record"
-	"pipelinedht/httpapi/record/lines"
 )
 
 // Batch sends a request as soon as it has reached one of these limits.
 const maxBatchBytes, maxBatchLines = 512 << 10, 10_000
 
-// maxMuxGets is the largest batch of gets that may use the multiplexed connection. For larger batches, HTTP overhead is
-// a small part of the cost.
+// maxMuxGets is the largest batch or transaction of gets that may use the multiplexed connection. For more keys, HTTP
+// overhead is a small part of the cost.
 const maxMuxGets = 64
 
 // Batch executes operations, many per request, and yields their results in order. An operation without Op is a put. A
@@ -41,7 +42,8 @@ func (s session) batch(ctx context.Context, operations iter.Seq[record.Operation
 		onlyGets := true
 		sent := 0
 		send := func() bool {
-			batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body.Bytes()}
+			header := http.Header{"Content-Type": {ndjson}, "Accept": {acceptRaw}}
+			batch := call{method: http.MethodPost, path: "/db", header: header, body: body.Bytes()}
 			batch.readOnly = onlyGets
 			batch.isFewGets = onlyGets && len(keys) <= maxMuxGets
 			ok := s.sendBatch(ctx, &batchRequest{call: batch, keys: keys, before: sent, yield: yield})
@@ -52,7 +54,7 @@ func (s session) batch(ctx context.Context, operations iter.Seq[record.Operation
 			return ok
 		}
 
-		out := bufio.NewWriter(&body)
+		out := bufio.NewWriterSize(&body, 512)
 		for o := range operations {
 			if err := checkBatchOperation(ctx, &o); err != nil {
 				yield(record.Answer{}, err)
@@ -127,15 +129,24 @@ func (s session) sendBatch(ctx context.Context, batch *batchRequest) bool {
 	return err == nil
 }
 
+// resultReaders pools the read buffers of yieldResults. A result that fits in the buffer is parsed in place.
+var resultReaders = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 32<<10) }}
+
 // yieldResults yields the results in a response, and drops their lines from the request.
 func (b *batchRequest) yieldResults(response io.Reader) error {
-	in := bufio.NewReader(response)
+	in := resultReaders.Get().(*bufio.Reader)
+	in.Reset(response)
+	defer func() {
+		in.Reset(nil)
+		resultReaders.Put(in)
+	}()
+
 	lineOffset := b.before
 	for _, key := range b.keys {
-		text, err := lines.Read(in)
+		text, err := raw.Read(in)
 		var a record.Answer
 		if err == nil {
-			a, err = record.ParseAnswer(text)
+			a, err = raw.ParseAnswer(text)
 		}
 		if err != nil {
 			return b.fail(fmt.Errorf("read the response: %w", err), true)

@@ -7,10 +7,14 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"pipelinedht/httpapi/internal/raw"
 )
 
 const (
-	ndjson    = "application/x-ndjson"
+	ndjson = "application/x-ndjson"
+	// acceptRaw is the Accept header of requests that read many values. Older nodes respond with NDJSON.
+	acceptRaw = ndjson + ", " + raw.MediaType
 	largeBody = 1 << 20
 	// maxIgnoredBody is how many bytes of an unneeded response body are drained, so that the connection can be reused.
 	maxIgnoredBody = 4 << 10
@@ -51,11 +55,14 @@ type call struct {
 	txnKeys          []string // the keys of a transaction
 	routeKey         string   // the key whose primary should coordinate the transaction, or ""
 	hasShortResponse bool     // the transaction's response is sure to fit in one frame
+	isMuxRead        bool     // the transaction only reads, and may be multiplexed whatever the size of its response
 
 	deleteKey string // the key, if the call is a single delete sent as a batch
 	// parseOutcome, if not nil, parses the body of a response that attempt.send has accepted. Its error becomes the
 	// attempt's error.
 	parseOutcome func(body []byte) error
+	// scratch, if not nil, may provide the memory for the response body.
+	scratch *scratchBuffer
 
 	isStream   bool // the caller reads the response body after the attempt returns
 	isWatch    bool // a watch, which moves away from a slow node (attempt.shouldMoveWatch)

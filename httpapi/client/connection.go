@@ -20,6 +20,7 @@ import (
 //	for one key, with a small body           yes       multiplexed if that is open, otherwise HTTP
 //	a batch of a few gets                    no        as for one key
 //	a transaction of few writes, no gets     yes       as for one key
+//	a transaction of few reads, no writes    yes       as for one key
 //	another small transaction                yes       HTTP
 //	a long poll, a large body, all others    no        HTTP
 //	a lock's renewal                         no        HTTP

@@ -89,6 +89,7 @@ func (s session) fetchInKnownCluster(ctx context.Context, write call) (body []by
 
 	if !l.hasTransactions() || !write.isWrite() {
 		write.needsUpgrade = write.isAtomic() && l.needsUpgrade()
+		write.isMuxRead = write.canMuxRead(l.level)
 		return s.fetch(ctx, write)
 	}
 

@@ -2,7 +2,6 @@ package client
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -15,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/httpapi/internal/raw"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/httpapi/record/lines"
 )
@@ -58,23 +58,12 @@ func (s session) list(ctx context.Context, l Listing) iter.Seq2[record.Record, e
 
 		left := cmp.Or(l.Limit, math.MaxInt)
 		for more := true; more && left > 0; {
-			page := l.call(min(left, listPageSize))
-			body, header, err := s.fetch(ctx, page)
-			if err != nil {
-				yield(record.Record{}, err)
-				return
-			}
-
-			for line := range bytes.Lines(body) {
-				r, err := record.Parse(line)
-				if err != nil {
-					yield(r, page.fail(fmt.Errorf("read the listing: %w", err), false))
-					return
-				}
+			header, ok := s.yieldPage(ctx, l.call(min(left, listPageSize)), func(r record.Record, err error) bool {
 				left--
-				if !yield(r, nil) {
-					return
-				}
+				return yield(r, err)
+			})
+			if !ok {
+				return
 			}
 
 			if l.Reverse {
@@ -85,6 +74,33 @@ func (s session) list(ctx context.Context, l Listing) iter.Seq2[record.Record, e
 		}
 		l = whole
 	}
+}
+
+// yieldPage fetches one page, yields its records, and returns the response header. It returns false if the sequence
+// must end.
+func (s session) yieldPage(ctx context.Context, page call, yield func(record.Record, error) bool) (http.Header, bool) {
+	page.scratch = newScratchBuffer()
+	defer page.scratch.release()
+
+	body, header, err := s.fetch(ctx, page)
+	if err != nil {
+		yield(record.Record{}, err)
+		return nil, false
+	}
+
+	for len(body) > 0 {
+		var item []byte
+		item, body = raw.Cut(body)
+		r, err := raw.ParseRecord(item)
+		if err != nil {
+			yield(r, page.fail(fmt.Errorf("read the listing: %w", err), false))
+			return nil, false
+		}
+		if !yield(r, nil) {
+			return nil, false
+		}
+	}
+	return header, true
 }
 
 // call returns the request for the next page.
@@ -98,10 +114,11 @@ func (l *Listing) call(pageSize int) call {
 	if l.Reverse {
 		query.Set("reverse", "true")
 	}
+	header := http.Header{"Accept": {ndjson}}
 	if l.Values {
 		query.Set("values", "true")
+		header.Set("Accept", acceptRaw)
 	}
-	header := http.Header{"Accept": {"application/x-ndjson"}}
 	return call{method: http.MethodGet, path: "/db", query: query.Encode(), header: header}
 }
 

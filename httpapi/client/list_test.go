@@ -50,7 +50,7 @@ func TestListPagination(t *testing.T) {
 	var cursors []string
 	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		cursors = append(cursors, r.URL.Query().Get("after"))
-		if q := r.URL.Query(); q.Get("prefix") != "a&" || q.Get("values") != "true" || r.Header.Get("Accept") != "application/x-ndjson" {
+		if q := r.URL.Query(); q.Get("prefix") != "a&" || q.Get("values") != "true" || r.Header.Get("Accept") != "application/x-ndjson, application/vnd.dht.raw" {
 			t.Errorf("unexpected request %s", r.URL)
 		}
 

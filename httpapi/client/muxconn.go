@@ -25,7 +25,7 @@ type muxConn struct {
 	retired atomic.Bool   // accept no more requests, and close after the last caller returns; set under mu
 	spare   sync.Pool     // reusable *muxRequest values
 
-	getsDeclined atomic.Pointer[time.Time] // when the node last declined a batch of gets
+	getsDeclined atomic.Pointer[time.Time] // when the node last declined a batch or transaction of gets
 
 	mu         sync.Mutex
 	queue      []*muxRequest          // requests not yet sent
@@ -70,8 +70,8 @@ func (s *muxConn) fitsFarLink() bool {
 	return s.callers == 0 || (s.callers+1)*s.frameBytes <= maxFarBytes
 }
 
-// getsPause is how long batches of gets use HTTP after the node has declined a multiplexed one. Otherwise a program
-// with large values, or with an older node, would send every batch twice.
+// getsPause is how long batches and transactions of gets use HTTP after the node has declined a multiplexed one.
+// Otherwise a program with large values, or with an older node, would send every request twice.
 const getsPause = 10 * time.Second
 
 func (s *muxConn) takesGets() bool {
@@ -81,7 +81,8 @@ func (s *muxConn) takesGets() bool {
 
 // roundTrip sends a request and waits for its response. mayArrive is true while the node may execute the request.
 func (s *muxConn) roundTrip(ctx context.Context, call *call, fields []field, mayArrive *atomic.Bool) (*http.Response, error) {
-	if call.isFewGets && !s.takesGets() {
+	mayOverflow := call.isFewGets || call.isMuxRead
+	if mayOverflow && !s.takesGets() {
 		return nil, errNotMuxed
 	}
 
@@ -102,7 +103,7 @@ func (s *muxConn) roundTrip(ctx context.Context, call *call, fields []field, may
 		<-r.done
 	}
 
-	if call.isFewGets && r.err == errNotMuxed {
+	if mayOverflow && r.err == errNotMuxed {
 		s.getsDeclined.Store(new(time.Now()))
 	}
 	if r.err != nil {
