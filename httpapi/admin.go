@@ -166,7 +166,7 @@ func (s *adminHandler) forget(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	const maxBody = 4 * MaxName // a name or an id, with spaces around it
+	const maxBody = 4 * MaxName // enough for a name or ID with surrounding white space
 	body, release, err := s.limiter.readBody(w, r, maxBody, "name")
 	defer release()
 	if err != nil {

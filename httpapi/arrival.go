@@ -13,7 +13,7 @@ import (
 
 // Pauses detects long pauses of the node, such as a suspended virtual machine.
 type Pauses interface {
-	// Epoch returns the generation, a number that changes with each long pause. It is called for every request.
+	// Epoch returns the pause generation, a number that changes with each long pause. It is called for every request.
 	Epoch() uint64
 	// IsCurrent reports whether a request that arrived in the given generation is certain not to have waited through a
 	// long pause.

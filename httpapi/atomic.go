@@ -28,7 +28,9 @@ var errOtherOpFailed = httpErrorf(http.StatusFailedDependency, "another line has
 
 // serveAtomic handles a transaction.
 func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parser lineParser) error {
-	idempotency, err := parseIdempotency(r.Header) // no release ignored the header here, so rejecting an invalid key is compatible
+	// Unlike single-key writes, transactions never ignored the idempotency key, so they can reject an invalid key
+	// without breaking clients.
+	idempotency, err := parseIdempotency(r.Header)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/metrics":      {kv.Metrics, kv.Metrics},
 	"/dht/join":     {kv.Membership, kv.Membership},
 	"/dht/leave":    {kv.Membership, kv.Membership}, // GET also starts a leave
-	"/dht/config":   {kv.AnyToken, kv.Membership},   // /dht/ring shows the settings, too
+	"/dht/config":   {kv.AnyToken, kv.Membership},   // GET needs only a token, because /dht/ring also shows the settings
 	"/dht/forget":   {kv.Membership, kv.Membership},
 	"/dht/recover":  {kv.Membership, kv.Membership},
 	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // must cover all keys; see kv.Service.Cuts
@@ -41,7 +41,7 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 }
 
 func permissionFor(route, method string) kv.Permission {
-	if route == lastBackupRoute && method == http.MethodDelete { // this permanently disables the backup alert
+	if route == lastBackupRoute && method == http.MethodDelete { // this disables the backup alert until a backup is recorded again
 		return kv.Membership
 	}
 	if method == http.MethodGet || method == http.MethodHead {

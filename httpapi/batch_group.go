@@ -22,8 +22,8 @@ const (
 	// maxGatherTime limits the time spent on refills, so that large groups do not delay the results of a client on a
 	// slow link.
 	maxGatherTime = 100 * time.Millisecond
-	// requestsPerLargeGroup is twice the number of Limits.Requests slots that a large group uses, so large groups
-	// together use at most half of the slots.
+	// requestsPerLargeGroup allows one large group per this many slots of Limits.Requests. A large group uses about 64
+	// slots, so large groups occupy at most half of the slots.
 	requestsPerLargeGroup = 128
 )
 

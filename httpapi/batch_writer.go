@@ -30,7 +30,7 @@ type batchWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 	out     *bufio.Writer  // buffers formatted results in front of Write
-	memory  kv.Reservation // memory reserved for pending
+	memory  kv.Reservation // memory reserved for the pending results
 	done    chan struct{}  // closed when sendLoop has returned; nil if it was not started
 	oneShot bool           // the next Write is the whole response
 

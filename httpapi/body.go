@@ -92,7 +92,7 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 			if err = memory.Grow(r.Context(), min(size, limit)-memory.Bytes()); err != nil {
 				break
 			}
-			body = append(make([]byte, 0, size+partition.MaxFields), body...) // otherwise Content.Value would copy it
+			body = append(make([]byte, 0, size+partition.MaxFields), body...) // spare capacity, so that Content.Value need not copy the body
 		}
 
 		var n int
@@ -100,7 +100,8 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 		body = body[:len(body)+n]
 	}
 
-	// From now on the client waits for the server. Deadlines fail only for the ResponseWriters of tests.
+	// The body has been read, so replace the read deadline with a write deadline. These calls fail only with the
+	// ResponseWriters used in tests.
 	_ = control.SetReadDeadline(time.Time{})
 	_ = control.SetWriteDeadline(time.Now().Add(httpconn.ResponseTimeout))
 

@@ -16,8 +16,8 @@ const anyCluster = "*" // the client does not know the cluster's ID, and wants i
 var clusterHeader = "DHT-Cluster"
 
 // expectCluster stores the cluster ID from the DHT-Cluster header in the request's context, and echoes it in the
-// response. A request without the header is returned unchanged. A retired node (one that has left its cluster) rejects
-// both kinds of request.
+// response. A request without the header is returned unchanged. If the node is retired (see kv.Service.Retired),
+// expectCluster rejects the request, with or without the header.
 func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) (*http.Request, error) {
 	if err := service.Retired(); err != nil {
 		return nil, err
@@ -49,9 +49,9 @@ func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) 
 	return r.WithContext(ctx), nil
 }
 
-// hidingRetiredCluster wraps h so that a node that has left its cluster rejects requests with a DHT-Cluster header.
-// Clients would otherwise adopt the node's new standalone cluster ID, and get 421 from every remaining member.
-// Operators' requests lack the header, so they still succeed.
+// hidingRetiredCluster wraps h to reject requests with a DHT-Cluster header while the node is retired, that is, has
+// left its cluster and stopped serving keys. Clients would otherwise adopt the node's new standalone cluster ID, and
+// get 421 from every remaining member. Operators' requests lack the header, so they still succeed.
 func (s *Server) hidingRetiredCluster(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if err := s.service.Retired(); err != nil && r.Header.Get(clusterHeader) != "" {

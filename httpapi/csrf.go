@@ -146,8 +146,8 @@ func fromBrowser(h http.Header) bool {
 	if agent := h["User-Agent"]; agent != nil && strings.HasPrefix(agent[0], "Mozilla/") && !strings.Contains(agent[0], "PowerShell/") {
 		return true
 	}
-	// Node.js sends Accept-Language too, but with Sec-Fetch-Mode and without Sec-Fetch-Site. Browsers send
-	// both or none.
+	// Accept-Language indicates a browser, except from Node.js and Deno. Node.js sends Sec-Fetch-Mode without
+	// Sec-Fetch-Site, whereas browsers send both or neither.
 	return h["Accept-Language"] != nil && h["Sec-Fetch-Mode"] == nil && !fromDeno(h)
 }
 

@@ -23,7 +23,7 @@ var (
 
 	// When a cross-origin page embeds a URL of this node, the browser attaches any token that the user entered earlier.
 	// These headers keep the page from displaying, running or framing the response. net/http slows down beyond eight
-	// headers, so other clients get only sameOriginOnly, and only if authentication is enabled.
+	// headers, so non-browser clients get only sameOriginOnly, and only if authentication is enabled.
 	sameOriginOnly  = []string{"same-origin"}
 	unframed        = []string{"frame-ancestors 'self'"}
 	unframedSandbox = []string{"sandbox; frame-ancestors 'self'"}

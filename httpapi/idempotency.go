@@ -68,7 +68,7 @@ func parseIdempotencyKey(keys []string) (string, error) {
 
 	key := keys[0]
 	isAmbiguous := slices.ContainsFunc(keys, func(other string) bool { return other != key }) // middleware may repeat the header
-	isEmpty := key == "" || key == `""`                                                       // an unset variable, quoted as in the IETF draft
+	isEmpty := key == "" || key == `""`                                                       // the IETF draft quotes keys, so a script with an unset variable sends ""
 	if isAmbiguous || isEmpty || len(key) > maxIdempotencyKey || strings.ContainsFunc(key, func(c rune) bool { return c < ' ' || c > '~' }) {
 		return "", httpErrorf(http.StatusBadRequest, "%s: send one key of 1 to %d printable ASCII characters, such as a UUID",
 			idempotencyKeyHeader, maxIdempotencyKey)

@@ -34,8 +34,8 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 
 	l.Own = query == "" || (len(given) == 1 && given.Has(syntax.CacheBuster))
 	delete(given, syntax.CacheBuster)
-	// Treat a mode switch that is set to false as absent. The "values" parameter is kept, because it can default to
-	// true.
+	// Treat a mode switch that is set to false as absent. Keep values=false, because a watch includes values by
+	// default.
 	maps.DeleteFunc(given, func(name string, texts []string) bool {
 		return slices.Contains(modeSwitches, name) && len(texts) == 1 && isOff(texts[0])
 	})

@@ -27,8 +27,8 @@ type metrics struct {
 	unlocked        prometheus.Counter
 	repeats         prometheus.Counter
 
-	// keySeries caches the series for successful single-key requests, by method. Looking them up by label would cost
-	// more than the rest of the request's metrics.
+	// keySeries caches the series for successful single-key requests, by method. Looking them up by label would be the
+	// most expensive part of recording a request.
 	keySeries map[string]func() (prometheus.Counter, prometheus.Observer)
 }
 

@@ -140,7 +140,7 @@ func methodNotAllowed(w http.ResponseWriter, r *http.Request, allowed string) er
 }
 
 func notFound(w http.ResponseWriter, r *http.Request) error {
-	if r.URL.EscapedPath() == "/ui/" { // the console's relative URLs work only without the slash
+	if r.URL.EscapedPath() == "/ui/" { // the console's relative URLs break with a trailing slash
 		w.Header().Set("Location", "../ui")
 		return errSeeConsole
 	}

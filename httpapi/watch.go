@@ -94,9 +94,10 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 // endsInStream reports whether a watch that failed to start should get status 200 with err as its only line, instead of
 // 503.
 //
-// A watch should survive a quorum loss, but this node cannot simply hold it open, because it may be the only isolated
-// node. Clients up to 0.15.0 fail after a minute of 503s, whereas the end of a stream makes them try the next node and
-// restart that timer. Those clients send DHT-Cluster, which distinguishes them from scripts that rely on the status.
+// A watch should survive a quorum loss. This node cannot simply hold the watch open, because the other nodes may still
+// have a quorum. Our clients up to 0.15.0 fail after a minute of 503s, whereas the end of a stream makes them try the
+// next node and restart that timer. Our clients send DHT-Cluster, which distinguishes them from scripts that rely on
+// the status.
 func endsInStream(r *http.Request, feed partition.Feed, err error) bool {
 	if wantsEvents(r.Header) {
 		return false // rejectEventSource handles this case

@@ -15,7 +15,7 @@ type longRequest struct {
 	cancel context.CancelCauseFunc
 }
 
-// authState captures everything that authorization depends on. It includes the time, because certificates expire
+// authState captures the inputs that EndLost checks for changes. It includes the time, because certificates expire
 // without any file changing.
 type authState struct {
 	acl    *acl

@@ -147,8 +147,8 @@ func (a *acl) isEmpty() bool {
 	return len(a.tokens)+len(a.certificates) == 0 && a.anonymous == nil && a.anyCertificate == nil
 }
 
-// add adds a line, whose second field is credential. If two lines for the same clients differ in their
-// permissions, neither is used, because one of them may be meant to revoke a permission.
+// add adds the entry t. credential is the second field of its line. If two lines give the same client different
+// permissions, neither takes effect, because one line may be meant to revoke a permission.
 func (a *acl) add(t *token, credential string) error {
 	if other := a.sameClients(t, credential); other != nil {
 		if !maps.EqualFunc(other.permissions, t.permissions, slices.Equal) {

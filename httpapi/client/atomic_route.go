@@ -41,9 +41,9 @@ func (s session) routeKey(keys []string) string {
 	return key
 }
 
-// bestCoordinator returns the key whose primary would need the fewest round trips as the coordinator. A coordinator
-// makes one round trip to the primary of the lowest key, and two to the primaries of the other keys, in parallel. It
-// saves those two only if it is the primary of all the other keys.
+// bestCoordinator returns the key whose primary would need the fewest round trips as the coordinator. A transaction
+// takes one round of messages to the lowest key's primary, and two rounds to all the other keys' primaries. The
+// coordinator saves those two rounds only if it is the primary of all the other keys.
 func (l *layout) bestCoordinator(keys []string) string {
 	lowest, highest := slices.Min(keys), slices.Max(keys)
 	primary := l.primaryOf(highest)

@@ -238,7 +238,8 @@ func (a *attempt) shouldFailOver() bool {
 		return false
 	}
 
-	// If no node responds, the fault may be in this machine's network, and the connection may well outlast it.
+	// Fail over only if another node responds. Otherwise the fault may be in this machine's network, and the connection
+	// may survive it.
 	hasAlternative := slices.ContainsFunc(nodes, func(other *node) bool { return other != a.node && other.isAlive() })
 	isSafe := a.call.isRetryable() || a.toleratesUnknown || !a.sent.Load()
 	return hasAlternative && isSafe && a.node.health() == nodeUnresponsive
@@ -255,8 +256,8 @@ func (a *attempt) shouldMoveWatch() bool {
 		return false
 	}
 
-	// Ignore whether the other nodes were bypassed earlier, because a cluster may at first bypass the healthy end of a
-	// bad link.
+	// Accept a node that was bypassed earlier but is not now, because a cluster may at first bypass the healthy end of
+	// a bad link.
 	return slices.ContainsFunc(a.cluster.nodes(), func(other *node) bool { return other.isAlive() && !other.isBypassed() })
 }
 

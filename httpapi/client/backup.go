@@ -47,8 +47,9 @@ type BackupOptions struct {
 	Rewind func(cause error) error
 	// SawTransactions, if not nil, is called at the end of a backup that is not Consistent, if transactions ran meanwhile.
 	SawTransactions func()
-	// Check, if not nil, is called before anything is written, with the ID of the cluster that is about to be backed up.
-	// left is as in OpenedBackup. If Check returns an error, the backup fails with it.
+	// Check, if not nil, is called before anything is written, with the ID of the cluster to be backed up. left is true
+	// if the node has left its cluster; see OpenedBackup.Left. If Check returns an error, the backup fails with that
+	// error.
 	Check func(cluster string, left bool) error
 }
 

@@ -88,7 +88,8 @@ func (c *cluster) planRebalance() {
 	}
 }
 
-// rebalance sorts the rotation by preference, and switches to the first node that is healthy, ready and in cluster id.
+// rebalance sorts the rotation by preference, and switches to the first node that is healthy, is ready and has the
+// given cluster ID.
 func (c *cluster) rebalance(ctx context.Context, id string) {
 	defer c.rebalanceAt.Store(nil)
 
@@ -109,7 +110,8 @@ func (c *cluster) rebalance(ctx context.Context, id string) {
 	c.turnTo(to)
 }
 
-// probeHealthy measures the round trip to each node, and returns the nodes that are healthy, ready and in cluster id.
+// probeHealthy measures the round trip to each node, and returns the nodes that are healthy, are ready and have the
+// given cluster ID.
 func probeHealthy(ctx context.Context, nodes []*node, id string) []*node {
 	healthy := make([]*node, len(nodes))
 	var probes sync.WaitGroup
@@ -169,8 +171,8 @@ func (s session) rebalanceWatch() (ended func(error)) {
 	}
 }
 
-// followParent switches a fork to its parent's current node if the parent is in cluster id, so that watches are
-// balanced like other calls.
+// followParent switches a fork (see session.fork) to its parent's current node, if the parent has the given cluster ID.
+// Watches are then balanced like other calls.
 func (c *cluster) followParent(id string) {
 	if c.parent == nil {
 		return

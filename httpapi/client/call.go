@@ -49,7 +49,7 @@ type call struct {
 
 	idempotencyKey string  // makes a write safe to retry; "" for none
 	hidesKey       bool    // send the idempotency key in a header unknown to proxies; needs partition.RenewalLevel
-	layout         *layout // shows that the cluster supports the idempotency key; nil if that was not checked
+	layout         *layout // partition map that showed support for idempotency keys; nil if support was not checked
 	needsUpgrade   bool    // the cluster's feature level is too low, so retrying a 503 is pointless
 
 	txnKeys          []string // the keys of a transaction

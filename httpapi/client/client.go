@@ -83,10 +83,12 @@ func (c *Client) TLS() *tls.Config {
 // At returns a Client with the same settings that talks only to the node at address, which should be an address that
 // the cluster has reported.
 //
-// At does not let the token travel in plaintext to an address that was not passed to New, unless both nodes are on this
-// machine. For such an address, it switches to TLS if DHT_CA is set, and otherwise returns nil.
+// At does not let the token travel in plaintext to an address that was not passed to New, unless both that address and
+// the first address passed to New are loopback addresses. Instead, it switches to TLS if DHT_CA is set, and otherwise
+// returns nil.
 //
-// The node rejects all requests if its cluster label differs from that of the node that reported the address.
+// If address was not passed to New, the node rejects all requests if its cluster label differs from that of the node
+// that reported the address.
 func (c *Client) At(address string) *Client { return c.forNode(c.session().nodeAt(address)) }
 
 // forNode returns a Client with the same settings for node n, or nil if n is nil.

@@ -112,9 +112,10 @@ func (s session) currentCluster(ctx context.Context) (string, error) {
 	return s.targetCluster(), nil
 }
 
-// findCluster asks the nodes for their cluster ID. Initially the Client adopts the ID of the first ready node, since a
-// node that has left its cluster is not ready. Afterwards it switches clusters only if all nodes report the same ID. If
-// no node is ready initially, the first node that has not left becomes current, so that reads can still try it.
+// findCluster asks the nodes for their cluster ID. If no ID is known yet, it adopts the ID of the first ready node,
+// since a node that has left its cluster is not ready. If no node is ready, it makes the first node that has not left
+// current, so that reads can still try that node. Once an ID is known, it changes only if all nodes report the same new
+// ID.
 func (s session) findCluster(ctx context.Context) (err error) {
 	c := s.cluster
 	known := c.id.Load()
@@ -162,8 +163,8 @@ type readiness struct {
 }
 
 // probeInOrder yields the readiness of each node. Like Happy Eyeballs (RFC 8305), it probes the next node as soon as
-// the previous probe has finished or is late. It keeps waiting for late probes at the end only if no node has
-// responded, since the whole network may then be slow.
+// the previous probe has finished or is late. Once all nodes have been asked, it cancels the late probes if any node
+// has responded. Otherwise it keeps waiting, since the whole network may be slow.
 func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 	return func(yield func(readiness) bool) {
 		ctx, cancel := context.WithCancelCause(ctx)

@@ -90,8 +90,8 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 	if keys == nil {
 		keys = []string{a.call.key()}
 	}
-	// Batches of gets bypass the limiter. They are all counted under the empty key, so batches that wait for a locked
-	// key would block the others.
+	// Batches of gets bypass the limiter. hotKeys counts them all under the empty key, so they would share one limiter,
+	// in which batches waiting for a locked key would block the others.
 	if a.call.isFewGets {
 		overlaps := n.hotKeys.add(keys, 1)
 		defer n.hotKeys.add(keys, -1)

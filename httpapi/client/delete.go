@@ -11,8 +11,8 @@ import (
 
 // Proxies such as nginx retry a PUT or DELETE if a node breaks the connection. The retry could undo another client's
 // write, or report a failed condition although the first attempt took effect. These proxies do not retry a POST, so the
-// Client sends a put as a POST, and a delete as a batch of one operation (supported since 0.2.0). A batch cannot have
-// an idempotency key, so a delete with a key is sent as a DELETE, which is then safe to retry.
+// Client sends a put as a POST, and a delete as a batch of one operation (supported since 0.2.0). Batches do not
+// support idempotency keys, so a delete with an idempotency key is sent as a DELETE, which is then safe to retry.
 
 // Delete removes a key if condition holds, and reports whether the key existed. A missing key is not an error. The
 // errors are ErrCondition, ErrNotDone and ErrUnknown.

@@ -96,8 +96,9 @@ func (c *call) fail(err error, unknown bool) error {
 	return &Error{Request: c.name(), Unknown: unknown && c.isWrite(), Err: err}
 }
 
-// responseError returns the Error for a response other than 2xx. After a 5xx the outcome of a write is unknown,
-// unless it is a node's own 503 for a write without an idempotency key.
+// responseError returns the Error for a response other than 2xx. After a 5xx the outcome of a write is unknown, unless
+// the response is a node's own 503. If a proxy may have resent the write (proxyMayRetry), even that 503 or a 421 leaves
+// the outcome unknown, except with the code no_space.
 func (c *call) responseError(resp *http.Response) error {
 	p := readProblem(resp)
 	detail := p.Detail
@@ -108,7 +109,9 @@ func (c *call) responseError(resp *http.Response) error {
 
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
 	isRejected := isRetryLater(resp) || resp.StatusCode == http.StatusMisdirectedRequest
-	isFull := p.Code == errcode.NoSpace // even a full primary would have returned the stored result of an earlier delivery
+	// no_space proves that no earlier delivery took effect, because even a full primary returns a duplicate's stored
+	// result.
+	isFull := p.Code == errcode.NoSpace
 	if c.proxyMayRetry() && isRejected && !isFull {
 		unknown = true
 		detail += "; a proxy may have delivered the request before"

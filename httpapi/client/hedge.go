@@ -20,8 +20,8 @@ import (
 const (
 	// maxParallelAttempts limits how many attempts of a call may be in flight. It is enough to get past a frozen zone.
 	maxParallelAttempts = 5
-	// maxFirstShares gives the first attempt a share of at least a third of the timeout, however many addresses there
-	// are.
+	// maxFirstShares caps the number of shares into which shareOf divides the timeout for the first attempt. That
+	// attempt's share is then at least a third, however many addresses there are.
 	maxFirstShares = 3
 	// maxHedgedCalls limits concurrent hedges while the delay may be due only to a busy node or a locked key. A hedge
 	// that wins frees its slot immediately. A hedge that loses keeps the slot for probeAfter, since the node may still
@@ -54,7 +54,9 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 	if !r.session.failsOver() && (a.call.key() != "" || a.call.isShort() || a.call.timeout != 0) {
 		delay = probeAfter // with one address, no probe will abort the attempt
 		if a.call.method == http.MethodPatch && !a.call.isLockRenewal {
-			delay += noQuorumDelay // a hedge would turn a no-quorum ErrNotDone into ErrUnknown
+			// Give a node without a quorum time to reject the renewal. A hedge would turn that ErrNotDone into
+			// ErrUnknown.
+			delay += noQuorumDelay
 		}
 	}
 
@@ -67,7 +69,7 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 	return max(min(delay, share), needed) + a.call.wait
 }
 
-// shareOf returns how much of timeLeft the next attempt gets before it is hedged. The first attempt gets at least a
+// shareOf returns the next attempt's share of timeLeft, for use by hedgeDelay. The first attempt's share is at least a
 // third. Later shares are smaller, so that after four frozen nodes, the fifth attempt still has a third of the timeout.
 func (r *retrier) shareOf(timeLeft time.Duration) time.Duration {
 	maxShares := maxFirstShares

@@ -61,7 +61,7 @@ func (s session) fetchIdempotently(ctx context.Context, write call) (body []byte
 	body, h, err = s.fetchInKnownCluster(ctx, write)
 	neverSent := hasCode(err, errcode.WrongCluster) && errors.Is(err, ErrNotDone)
 	if neverSent && s.clusterID == "" {
-		return s.fetchInKnownCluster(ctx, write) // if all nodes have moved, their new cluster is now the known one
+		return s.fetchInKnownCluster(ctx, write) // retry once, because findCluster may have adopted the nodes' new cluster
 	}
 	return body, h, err
 }
@@ -119,8 +119,8 @@ func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h
 		body, h, err = s.fetch(ctx, write)
 		isTooOld = statusOf(err) == http.StatusBadRequest || hasCode(err, errcode.Unsupported)
 		if write.lacksSpaceForReceipt(err) && errors.Is(err, ErrNotDone) {
-			// A full disk must not make sessions expire, so renew without the key. Do not retry that renewal, because
-			// the cluster could not detect a duplicate.
+			// A full disk must not make sessions expire, so renew without the idempotency key. Do not retry that
+			// renewal, because the cluster could not detect a duplicate.
 			write.idempotent = false
 		} else if !isTooOld {
 			return body, h, err
@@ -129,7 +129,7 @@ func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h
 
 	write.idempotencyKey = ""
 	body, h, err = s.fetch(ctx, write)
-	if isTooOld && (err == nil || errors.Is(err, ErrCondition)) { // the key was the only reason for the rejection
+	if isTooOld && (err == nil || errors.Is(err, ErrCondition)) { // the idempotency key was the only reason for the rejection
 		s.cluster.keyRejectedAt.Store(new(time.Now()))
 	}
 	return body, h, err
@@ -156,8 +156,9 @@ func (a *attempt) confirmCluster() error {
 	}
 
 	id, err := a.pinnedTo("").probeReady(a.ctx, time.Second)
-	// Send the write anyway if the node did not respond, which the write will detect itself, or has left the cluster.
-	// An error would make the write follow that node into its new cluster.
+	// Fail only if the node reports another cluster ID without having left this cluster. An unresponsive node is
+	// detected by the write itself. For a node that has left, an error here would make the write follow that node into
+	// its new cluster.
 	if id == l.cluster || id == anyCluster {
 		l.confirmedAt.Store(dials.Load())
 	} else if id != "" && !hasCode(err, errcode.LeftCluster) {

@@ -190,8 +190,8 @@ func putCall(key string, value []byte, options PutOptions) call {
 // fails with ErrCondition if condition does not hold or the key does not exist. The other errors are ErrNotDone and
 // ErrUnknown.
 //
-// A renewal with IfVersion is retried if its response is lost. At feature level 9 or higher it takes effect only once,
-// and Client.RetryAllWrites extends this to all renewals without Condition.Wait.
+// A renewal with IfVersion is retried if its response is lost. From feature level 9, a retried renewal takes effect
+// only once, and Client.RetryAllWrites enables retries for every renewal without Condition.Wait.
 func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condition Condition) (err error) {
 	s := c.session()
 	condition.IfPresent = true

@@ -51,8 +51,8 @@ func (s session) level(ctx context.Context) *layout {
 	return cmp.Or(l, new(layout))
 }
 
-// awaitCluster retries until the cluster's ID is known. A write that did not wait could not check the feature level,
-// and would be sent without an idempotency key.
+// awaitCluster retries until the cluster's ID is known. Without the ID, a write could not check the feature level, and
+// would be sent without an idempotency key.
 func (s session) awaitCluster(ctx context.Context) error {
 	if s.knowsCluster() {
 		return nil
@@ -60,8 +60,8 @@ func (s session) awaitCluster(ctx context.Context) error {
 	return s.newRetrier(&call{method: http.MethodPost, policy: anyNode}).run(ctx, func(context.Context, *attempt) error { return nil })
 }
 
-// requireLevel is like level, but returns an error unless the cluster supports idempotency keys. It uses the retry
-// policy of write, and its errors name write.
+// requireLevel is like level, but returns an error unless the cluster supports idempotency keys. It uses the given
+// write's retry policy, and reports errors as failures of that write.
 func (s session) requireLevel(ctx context.Context, write *call) (*layout, error) {
 	l := s.knownLevel()
 	if l != nil && l.hasTransactions() {

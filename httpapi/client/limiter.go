@@ -124,8 +124,8 @@ func (w *limiter) recordResponseLocked(t *ticket, took time.Duration, now time.T
 	}
 	w.lastResponse = now
 
-	// Aim for a queueing delay at the node of between a quarter and half of the call's spare time. The rest is a safety
-	// margin, because the limiter reacts one round trip late.
+	// Aim for a queueing delay at the node of a quarter to half of the slack (the timeout minus the baseline latency).
+	// The rest is a safety margin, because the limiter reacts one round trip late.
 	delay := took - w.baseline
 	slack := min(t.timeout-w.baseline, maxSlack)
 	w.wasLate = delay > slack/2

@@ -100,7 +100,7 @@ func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duratio
 	return l, nil
 }
 
-// acquire waits for the key to be absent, and writes owner to it. It stops retrying at the deadline until.
+// acquire waits for the key to be absent, and then writes owner to it. The until argument is the deadline for retries.
 func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.Time) error {
 	left := func() time.Duration { return max(time.Until(until), 0) }
 	pause := func() bool { return notify.Sleep(ctx, min(retryInterval, left())) }

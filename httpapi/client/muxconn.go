@@ -34,7 +34,7 @@ type muxConn struct {
 	lastID     uint64
 	callers    int       // number of callers waiting for a response
 	frameBytes int       // decaying maximum of the request and response sizes
-	quietSince time.Time // time of the first request since a frame last arrived; zero if none
+	quietSince time.Time // when the first request after the last received frame was queued; zero if there is none
 	closed     bool
 }
 
@@ -58,9 +58,9 @@ func newMuxConn(conn, socket net.Conn) *muxConn {
 	return s
 }
 
-// maxFarBytes limits the bytes in flight on the multiplexed connection to a distant node. It is about TCP's congestion
-// window at 1 % packet loss. A connection then moves no more per round trip, so further calls are faster on separate
-// connections.
+// maxFarBytes limits the bytes in flight on the multiplexed connection to a distant node. It approximates TCP's
+// congestion window at 1 % packet loss. One connection cannot send more than its window per round trip, so further
+// calls are faster on separate connections.
 const maxFarBytes = 16 << 10
 
 // fitsFarLink reports whether one more call is expected to keep the bytes in flight within maxFarBytes.

@@ -75,8 +75,8 @@ func (l *muxLink) learn(n *node, resp *http.Response) {
 	}
 	l.nextAsk = time.Now().Add(askInterval)
 
-	// The hosts differ if the address contains a password. Keep using net/http then, which turns the password into a
-	// header.
+	// If the address contains a password, target.Host differs from n.address. Do not multiplex then, because only
+	// net/http turns the password into a header.
 	target := resp.Request.URL
 	if resp.Header[frame.Announcement] == nil || resp.Close || target.Host != n.address {
 		return

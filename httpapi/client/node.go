@@ -55,7 +55,7 @@ type node struct {
 	overdue atomic.Int32  // calls routed to this primary that have been waiting for probeAfter or longer
 
 	mu            sync.Mutex
-	liveness      health        // never nodeSlow, which the health method derives
+	liveness      health        // never nodeSlow; node.health computes that state
 	avoidUntil    time.Time     // the node counts as slow until this time
 	reportsBypass bool          // the last response had the DHT-Sick header
 	lastReceived  time.Time     // when the node last sent any data
@@ -151,7 +151,8 @@ func (n *node) isBypassed() bool {
 	return n.reportsBypass
 }
 
-// suspect keeps new requests away from the node until it responds. For a healthy node, that is one round trip.
+// suspect keeps new requests away from the node until it responds, and starts a probe. A healthy node is avoided for
+// only one round trip.
 func (n *node) suspect() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

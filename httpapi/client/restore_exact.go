@@ -56,7 +56,7 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 		opts.Prefix = covered.Prefix
 	}
 	if strings.HasPrefix(opts.Key, opts.Prefix) {
-		opts.Prefix = opts.Key // makes the key the first one in the listing
+		opts.Prefix = opts.Key // narrow the listing, so that opts.Key comes first
 	}
 
 	b = b.only(opts.Key)

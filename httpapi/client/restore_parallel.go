@@ -165,7 +165,7 @@ func (r *restoreWorker) run(ctx context.Context, segments <-chan *spool) error {
 // restore restores a segment and closes it. Its last records may stay pending.
 func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 	defer segment.close()
-	r.versions = nil // other workers may have restored the keys since this worker's last segment
+	r.versions = nil // the cursor is stale, because other workers may have taken the segments in between
 
 	var snapshot marker
 	const bufferBytes = 64 << 10

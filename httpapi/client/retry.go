@@ -265,7 +265,8 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 		return true
 	case r.policy == oneRound:
 		return r.failures < len(r.session.cluster.nodes())
-	case r.call.hidesKey && isPauseRejection(err): // without an idempotency key, the node's pause would not have failed the write
+	// The paused node rejected the write only because it has an idempotency key, so retry even with a single address.
+	case r.call.hidesKey && isPauseRejection(err):
 		return time.Since(r.start) <= retryTimeout
 	case r.policy == ownNode && !r.isInDoubt() && !r.isAwaiting():
 		return false
@@ -284,8 +285,8 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 }
 
 // mayReachMember reports whether to retry on a new connection after the Client's only address led to a node that has
-// left its cluster. A load balancer may pick another node. The retries are few, because the address may also be the
-// node's own.
+// left its cluster. A load balancer may then pick another node. The retries are few, because there may be no load
+// balancer.
 func (r *retrier) mayReachMember(err error) bool {
 	const maxRetries = 3
 	hasOneAddress := r.session.node == nil && !r.session.failsOver()

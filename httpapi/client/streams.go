@@ -44,7 +44,7 @@ func (s session) planStreams(ctx context.Context) (*streamPlan, error) {
 	return plan, nil
 }
 
-// newStream returns the retrier for one goroutine. The retrier starts at the member first, unless first is nil or
+// newStream returns the retrier for one goroutine. The retrier starts at the given member, unless that member is nil or
 // unusable.
 func (plan *streamPlan) newStream(first *member) *retrier {
 	forked := plan.session.fork()

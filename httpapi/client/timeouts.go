@@ -24,7 +24,8 @@ const (
 	// idleTimeout is how long a node may send nothing in the middle of a response. It is needed because a hung
 	// node does not close its connections.
 	idleTimeout = 15 * time.Second
-	// maxWait is the longest long poll that a node allows. A node ignores a requested wait that is far longer.
+	// maxWait is the longest long poll that a node allows. The Client caps its requests too, because a node ignores a
+	// wait that overflows 32 bits of seconds.
 	maxWait = time.Hour
 )
 

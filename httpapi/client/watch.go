@@ -92,14 +92,15 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yie
 	}
 
 	if wt.hasResponse && wt.since == "" {
-		// This node starts over with all keys. It does not know that the caller has seen some, which may be gone.
+		// Without a checkpoint, the node resends all keys as for a new watch. Yield a reset, because keys that the
+		// caller has already seen may have been deleted.
 		if !yield(record.Event{Kind: record.EventReset, Partition: -1}, nil) {
 			return nil
 		}
 	}
 	wt.hasResponse = true
 
-	// A node without a quorum may accept a watch only to end it, which is no progress.
+	// A node without a quorum may accept a watch and end it immediately, which must not count as progress.
 	in := bufio.NewReader(resp.Body)
 	e, err := readEvent(in, &request)
 	if wt.failures > 0 && !hasCode(err, errcode.NodesMissing) {

@@ -32,8 +32,8 @@ const (
 )
 
 // GetsTarget is the request target for a batch of gets. A node declines the batch if the results do not fit into one
-// frame. Nodes before 0.20.0 abort the connection when a response overflows, but this target is safe because they
-// always decline it.
+// frame. Nodes before 0.20.0 would abort the connection instead, so batches of gets use this distinct target, which
+// those nodes always decline.
 const GetsTarget = "/db?op=get"
 
 const (

@@ -18,7 +18,7 @@ import (
 //	{"op":"add","key":"hits","by":1,"max":100}
 type Operation struct {
 	Record
-	Op string // "put", "add", "delete", "get" or "restore"; empty if the line has none
+	Op string // "put", "add", "delete", "get", "restore" or "check"; empty if the line has none
 	// For "add": the increment and the bounds of the sum; nil if the line has none.
 	By, Min, Max *int64
 	// IfMatch is "*" or versions, as in the HTTP header. A single version needs no quotes.
@@ -64,8 +64,8 @@ func (o *Operation) Write(w *bufio.Writer) {
 	w.WriteByte('}')
 }
 
-// ParseOperation parses a line of a batch request. Its errors are meant for the user who wrote the line. Modified
-// is ignored, and Version matters only if Op is "restore". For an event without a key, only Event is set.
+// ParseOperation parses a line of a batch request. Its errors are meant for the user who wrote the line. Modified is
+// ignored. Version is not a condition, and only "restore" stores it. For an event without a key, only Event is set.
 //
 // The value may alias text, and has the capacity for one more byte.
 func ParseOperation(text []byte) (Operation, error) {

@@ -174,7 +174,8 @@ func (b *Batch) prepare(op *BatchOp) *partition.Request {
 
 	if op.Op.Kind == partition.OpPut || isRestore {
 		op.Op.Value = op.Content.Value()
-		op.Content = partition.Content{} // Content.Value may have made a copy, and memory is reserved for only one
+		// Drop the original bytes: Content.Value may have copied them, and the reservation covers only one copy.
+		op.Content = partition.Content{}
 	}
 	if isRestore {
 		b.limitRestore(&op.Op)

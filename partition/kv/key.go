@@ -48,8 +48,8 @@ func (k *Key) check(need Permission, mayCreate bool) error {
 
 // Get reads the key. The caller must close the Value.
 //
-// If the value is large, Get calls wanted with its version, and omits the value if wanted returns false, as a
-// conditional read may. A nil wanted always reads the value.
+// For a large value, Get first calls wanted with the version, and omits the value if wanted returns false. A
+// conditional read uses this to skip a value that it will not send. If wanted is nil, Get always reads the value.
 func (k *Key) Get(ctx context.Context, wanted func(partition.Stamp) bool) (Value, error) {
 	if err := k.check(ReadKeys, false); err != nil {
 		return Value{}, err
@@ -93,7 +93,7 @@ type WriteOptions struct {
 
 // WriteResult is the result of a write. A failed condition is reported in Outcome.Failed, not as an error.
 type WriteResult struct {
-	partition.Outcome                 // TTL is the value's remaining time to live
+	partition.Outcome                 // TTL is the remainder of the TTL that the write set or kept
 	Info               partition.Info // may be partly filled in even after an error
 	Repeated           bool           // this is the result of an earlier write with the same idempotency key
 	IdempotencyIgnored bool           // the write was executed without its idempotency key

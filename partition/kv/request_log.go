@@ -120,7 +120,7 @@ func (s *Service) LogIfSlow(from Source, request Operation, trace *latency.Trace
 	s.log.sampled.LogAttrs(ctx, level, "slow request", attrs...)
 }
 
-// LastSlowRequest returns the latest slow request, or nil if there was none in the last five minutes.
+// LastSlowRequest returns the latest slow request with a known cause, or nil if there was none within slowShownFor.
 func (s *Service) LastSlowRequest() *SlowRequest {
 	last := s.log.lastSlow.Load()
 	if last == nil || time.Since(last.At) > slowShownFor {

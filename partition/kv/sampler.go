@@ -58,7 +58,7 @@ func (s *sampler[K]) add(subject K, mask uint32, now time.Time) {
 	s.count++
 
 	lap := now.Sub(s.lapStart)
-	if lap > 2*sampleWindow { // a burst has ended, and filling the ring at its sampling rate could take hours
+	if lap > 2*sampleWindow { // traffic has dropped, and at the current sampling rate the ring could take hours to fill
 		mask = 0
 		s.mask.Store(0)
 	}

@@ -2,7 +2,8 @@ package private
 
 import "context"
 
-// OtherExpiry is the Detail of a restore's result for a key that has the saved value but a different expiry.
+// OtherExpiry is the Detail of a restore's result for a key that has the saved version but a different expiry, because
+// the key was renewed.
 const OtherExpiry = "the key keeps its expiry, which is not that in the backup"
 
 // LateHarm is the harm that a restore's write could do if it arrived after the restore has ended. Higher values are

@@ -27,7 +27,7 @@ type clientConn struct {
 	// writingSince and readingSince hold the start of the current response write or body read, in Unix nanoseconds, or
 	// 0 if none is in progress. Eviction and admission control use them to find stalled clients.
 	writingSince, readingSince atomic.Int64
-	// transferred counts the response bytes written, plus the request body bytes read by net/http.
+	// bytesTransferred counts the response bytes written, plus the request body bytes read by net/http.
 	bytesTransferred atomic.Int64
 
 	identity kv.Identity
@@ -35,7 +35,9 @@ type clientConn struct {
 	connected        context.Context // done when the client disconnects, but not when a read deadline passes
 	markDisconnected context.CancelFunc
 
-	dismissalStatus int           // see commonDismissalStatus; 0 sends no response; written only in StateActive
+	// dismissalStatus is the HTTP status to send when closing the idle connection (see dismissal.go), or 0 to send
+	// nothing. It is written only in StateActive.
+	dismissalStatus int
 	hasHadRequest   bool          // a request has arrived, so dismissalStatus is valid
 	isMultiplexed   bool          // a muxConn serves this connection; written only in StateActive
 	dismissOnce     sync.Once     // starts sendDismissal

@@ -153,7 +153,7 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 		switch {
 		case len(f.in) == 0:
 			_ = f.conn.SetReadDeadline(time.Now().Add(timeout))
-		case timeout != partialRequestTimeout: // only once per request, or a client could take forever
+		case timeout != partialRequestTimeout: // set the deadline once per request, or a slow client could extend it forever
 			timeout = partialRequestTimeout
 			_ = f.conn.SetReadDeadline(time.Now().Add(timeout))
 		}
@@ -190,7 +190,8 @@ func (f *fastPath) read(size int) error {
 	if len(f.in) == 0 || size > cap(f.in) {
 		buffer := f.buffer
 		if size > len(buffer) {
-			buffer = make([]byte, max(size, maxFastHead)) // for a partial head, size grows by only one byte
+			// Allocate at least maxFastHead bytes. For a partial head, size is only len(f.in)+1.
+			buffer = make([]byte, max(size, maxFastHead))
 		}
 		f.in = buffer[:copy(buffer, f.in)]
 	}

@@ -48,7 +48,8 @@ func HasOverflowed(w http.ResponseWriter) bool {
 	return ok && multiplexed.err == http.ErrContentLength
 }
 
-// ErrDeclined is the result of Decline. A declined request should not be counted or logged, because its retry will be.
+// ErrDeclined is the result of Decline. Do not count or log a declined request, because the client resends it over
+// plain HTTP.
 var ErrDeclined = errors.New("the value is too large for a shared connection")
 
 // Decline discards the response, tells the client to retry over plain HTTP, and returns ErrDeclined. The request must

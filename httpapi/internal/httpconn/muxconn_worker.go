@@ -194,7 +194,8 @@ func (w *worker) WriteHeader(status int) { w.status = status }
 // Write implements http.ResponseWriter. It fails if the body exceeds frame.MaxBody. With our clients, only a batch of
 // gets can cause that.
 func (w *worker) Write(p []byte) (int, error) {
-	// Do not overwrite ErrDeclined if the error message overflows the body, because that would abort the connection.
+	// A declined request still writes an error message, which may overflow the body. Keep ErrDeclined then, because any
+	// other error aborts the connection.
 	if w.err == nil && w.body.Len()+len(p) > frame.MaxBody {
 		w.err = http.ErrContentLength
 	}

@@ -20,8 +20,8 @@ type Piece interface {
 // ErrNoPieces means that the cluster is below partition.PieceLevel.
 var ErrNoPieces = errors.New("the cluster cannot be backed up in pieces yet")
 
-// PiecesNotice starts the final file of a backup that was written in pieces. That file is named like a full backup, so
-// the notice is there to keep zstd and every release from reading it as one.
+// PiecesNotice starts the final file of a backup that was written in pieces. That file is only an increment, but is
+// named like a full backup. The notice makes zstd and every release of dht reject it as a standalone backup.
 const PiecesNotice = "This backup is in pieces: give the whole repository to dht restore.\n"
 
 var errInPieces = errors.New("the file is only the end of a backup in pieces: restore from the repository that it belongs to")

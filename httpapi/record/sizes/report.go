@@ -30,7 +30,7 @@ type Report struct {
 	Size
 	Largest []Entry `json:"largest,omitzero"` // by descending bytes, and then by name
 	Rest    Rest    `json:"rest,omitzero"`
-	Most    *Entry  `json:"most,omitzero"` // the deepest subfolder with over half of all bytes, if any
+	Most    *Entry  `json:"most,omitzero"` // the deepest folder below Largest[0] with over half of all bytes, if any
 	Done    bool    `json:"done,omitzero"`
 }
 
