@@ -75,7 +75,8 @@ func (a *trustStore) ownChains(at time.Time) ([][]*x509.Certificate, error) {
 	return a.nodeChains(certificates, at)
 }
 
-// caExpiry returns when every chain will contain an expired CA. A node needs only one valid chain.
+// caExpiry returns the time when the last valid chain becomes invalid because one of its CAs expires. A node needs only
+// one valid chain.
 func caExpiry(chains [][]*x509.Certificate) time.Time {
 	var latest time.Time
 	for _, chain := range chains {

@@ -298,7 +298,7 @@ func (c *conn) finishBatch(buf []byte, size int) {
 	c.queuedBytes -= size
 }
 
-// ioTimeout returns ticks keep-alive intervals, plus the time to transfer bytes at minBytesPerSecond.
+// ioTimeout returns the given number of keep-alive intervals, plus the time to transfer the bytes at minBytesPerSecond.
 func (t *Transport) ioTimeout(ticks, bytes int) time.Duration {
 	return time.Duration(ticks)*keepAliveInterval + time.Duration(bytes/minBytesPerSecond)*time.Second
 }

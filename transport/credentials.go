@@ -43,7 +43,7 @@ type nodeKeys struct {
 	// verify returns nil if the first certificate is a node's. Intermediates may follow it.
 	verify  func(certificates []*x509.Certificate) error
 	trust   *trustStore // nil if nodes have a secret
-	validAt time.Time   // when trust was loaded and found own to be valid
+	validAt time.Time   // when the files were loaded; the node's own certificate was valid then
 
 	comments    Comments
 	legacy      *nodeKeys          // the keys for legacy mode, where comments count as secrets; nil if they are the same

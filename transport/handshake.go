@@ -82,7 +82,8 @@ func (r *Refusal) Answer(w http.ResponseWriter) {
 var (
 	errBusy   = refuse(http.StatusServiceUnavailable, "this node has too many connections or is closing: try again later")
 	errSecret = refuse(http.StatusUnauthorized, "wrong cluster secret or certificate: start all nodes with the same one")
-	// errWithdrawn is not a 423, which would tell the caller that it is the copy.
+	// errWithdrawn is sent by a node that has withdrawn as a copy (see incumbent.go). It avoids status 423, which would
+	// tell the caller that the caller is the copy.
 	errWithdrawn = refuse(http.StatusMisdirectedRequest, "this is only a copy of a node that runs elsewhere")
 	// errNoNode means that the other end is some other server. Its response is not passed on, because it is not meant
 	// for the user who caused the dial.

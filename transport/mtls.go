@@ -22,7 +22,7 @@ var (
 )
 
 // dial connects to a node, with mutual TLS (mTLS) if there are credentials. With Plain, it dials again without TLS if
-// the other side does not speak it. If strict is true, no comment counts as a secret.
+// the other side does not support TLS. If strict is true, comment lines in the secret file never count as secrets.
 func (c *Credentials) dial(ctx context.Context, address string, strict bool,
 	dial func(context.Context, string) (net.Conn, error)) (net.Conn, error) {
 	nc, err := dial(ctx, address)
@@ -99,8 +99,8 @@ func (c *Credentials) acceptConfig(hello *tls.ClientHelloInfo) *tls.Config {
 
 // verifyPeer fails unless keys accept the other side of a handshake.
 func (c *Credentials) verifyPeer(keys *nodeKeys, s tls.ConnectionState) error {
-	// Check for a comment first, because verify is slow to reject a key, and a node that starts without data waits only
-	// a second to be contacted by its cluster.
+	// First check whether the peer's key comes from a comment in the secret file. verify is slow to reject a key, and a
+	// node that starts without data waits only a second to be contacted by its cluster.
 	if findKey(keys.ignored, s.PeerCertificates) != nil {
 		c.legacy.lastRefusal.Store(new(time.Now()))
 		return ErrComment

@@ -105,8 +105,8 @@ func (t *Transport) Heard(peer partition.NodeID) (address string, inc partition.
 	return p.identity.Address, p.identity.Incarnation, true
 }
 
-// HasLane reports whether any lane connection with a peer is open. A connection closes after a few seconds without
-// data.
+// HasLane reports whether any lane connection with a peer is open. A connection closes if nothing arrives for a few
+// seconds, not even a keep-alive.
 func (t *Transport) HasLane(peer partition.NodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -84,10 +84,9 @@ type legacyState struct {
 	unverifiedAt atomic.Pointer[time.Time] // when a legacy node last dialled in; reset when one presents a valid secret
 }
 
-// awaitProof assumes that a dialling legacy node uses a comment as its secret, until its handshake succeeds. Waiting
-// for its key would not work: if it has a different secret below the comment, it rejects this node before presenting a
-// key. That rejection may also take longer than the second for which a node without data waits to be contacted by its
-// cluster.
+// awaitProof assumes that a dialling legacy peer uses a comment as its secret, until the handshake succeeds. This node
+// cannot wait to see the peer's key: a peer with a different secret below the comment aborts before presenting one. The
+// abort may also come too late, because a node without data waits only a second for its cluster to contact it.
 func (l *legacyState) awaitProof(config *tls.Config) {
 	l.unverifiedAt.Store(new(time.Now()))
 	verify := config.VerifyConnection
@@ -119,7 +118,8 @@ func (c *Credentials) AcceptComments(accept bool) {
 // AcceptsComments returns what AcceptComments has set.
 func (c *Credentials) AcceptsComments() bool { return c != nil && c.legacy.accepted.Load() }
 
-// HasRefusedComment reports whether a peer was refused with ErrComment within that time, or probably would have been.
+// HasRefusedComment reports whether, within the given time, a peer was rejected with ErrComment, or a legacy peer
+// dialled in without proving a valid secret.
 func (c *Credentials) HasRefusedComment(within time.Duration) bool {
 	if c == nil {
 		return false

@@ -58,7 +58,8 @@ func (c *conn) handle(f frame) {
 	})
 }
 
-// fitsReserve reports whether a request is urgent, and total bytes in flight are within urgentReserve.
+// fitsReserve reports whether a request is urgent, and the total bytes in flight exceed Config.RequestBytes by at most
+// urgentReserve.
 func (c *conn) fitsReserve(f frame, total int64) bool {
 	handler, ok := c.t.cfg.Handler.(UrgentHandler)
 	return ok && c.kind != kindVisit && total <= c.t.cfg.RequestBytes+urgentReserve && handler.IsUrgent(c.lane, f.body)
@@ -112,7 +113,7 @@ func (c *conn) handleWait(f frame) {
 
 	c.t.wg.Go(func() {
 		defer cancel()
-		body, _ := c.t.cfg.Handler.Call(ctx, c.peer, c.lane, f.body) // these replies are small
+		body, _ := c.t.cfg.Handler.Call(ctx, c.peer, c.lane, f.body) // long polls have small replies, so the sent callback is ignored
 		if c.cancelWait(f.callID) {
 			c.queueReply(f.callID, nil, body...)
 			c.flush()

@@ -97,9 +97,9 @@ type Handler interface {
 	// CallAtOnce is the fast path for requests that take microseconds. It runs on the connection's reader, so it must
 	// not block. ctx and body are as in Call.
 	//
-	// To accept the request, it returns taken = true, either with the reply, or with nil if it will pass the reply to
-	// the callback later. Any goroutine may call later, which does not block. If later is nil, the reply must be
-	// immediate. If taken is false, CallAtOnce must have had no effect, and the request goes to Call.
+	// To accept the request, it returns taken = true, and either returns the reply or returns nil and eventually calls
+	// later(reply). That callback does not block, and any goroutine may call it. If the callback is nil, the reply must
+	// be immediate. If taken is false, CallAtOnce must have had no effect, and the request goes to Call.
 	CallAtOnce(ctx context.Context, lane partition.Lane, body []byte, later func(reply [][]byte)) (reply []byte, taken bool)
 	// Call executes a request, in a goroutine of its own, and may block. ctx is cancelled when the connection closes,
 	// since no reply can be sent then; for a Wait, also when the caller's ctx is. The handler may keep the body. The

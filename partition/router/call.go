@@ -62,7 +62,9 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 		caller.Context, c.cancel = caller.WithTimeout(r.cfg.Timeout)
 		c.ctx = caller.Context
 		if r.isSuspect(c.to) {
-			c.beginWait() // before sending, so that a call shed immediately has no effect
+			// Begin the wait before sending: if admission control sheds the call right away, the call has had no
+			// effect.
+			c.beginWait()
 		}
 		r.inflight.add(c)
 		defer r.inflight.finish(c)

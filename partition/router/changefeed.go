@@ -95,7 +95,7 @@ type changefeed struct {
 	unsentBytes    int             // size of the queued events and of those being sent
 	parked         []*subscription // subscriptions to poll again once the queue has been sent
 	startErr       error           // some partition cannot be read, and a retry would not help
-	lastDirectRead time.Time       // when the client last finished a listing or a read that an event required
+	lastDirectRead time.Time       // when the client last reread keys itself, after a reset or an omitted value
 	// closed is the timestamp up to which the client has all changes, or 0 before its first checkpoint. Only the
 	// changefeed's goroutine writes it. Invariant: it never falls.
 	closed partition.Stamp

@@ -200,7 +200,7 @@ func (q *poll) isFull() bool {
 	return len(q.events) > 0 && slices.ContainsFunc(q.req.Parts, func(p rpc.Part) bool { return p.State == rpc.Partial })
 }
 
-// continues reports whether the response for part i continues from position at without a gap. The primary has verified
+// continues reports whether the response for part i follows the given position without a gap. The primary has verified
 // only that the poll's own cursor is in its log. A later cursor is also in that log if the response ends at or after
 // the cursor, in the same term.
 func (q *poll) continues(at *position, i int) bool {
@@ -231,8 +231,8 @@ func (q *poll) appendEventsFor(list []*fetchedEvent, s *subscription) []*fetched
 	return list
 }
 
-// advance returns the position that a subscription reaches from at by consuming this response. Subscriptions that reach
-// the end of all logs share the pointer q.end.
+// advance returns a subscription's new position after this response, given its current position. Subscriptions that
+// reach the end of all logs share the pointer q.end.
 func (q *poll) advance(at *position) *position {
 	next := q.advanced[at]
 	if next != nil {

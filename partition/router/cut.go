@@ -22,8 +22,8 @@ const (
 	// notifyTimeout limits a request to renew or release a cut. A node that misses the request expires the cut by
 	// itself.
 	notifyTimeout = 2 * time.Second
-	// maxCutJitter is the longest random delay before a retry. Without it, backups that start together could each keep
-	// reserving some of the nodes.
+	// maxCutJitter is the longest random delay before a retry. Without it, backups that start together could block each
+	// other on every attempt, by each reserving some of the nodes.
 	maxCutJitter = 100 * time.Millisecond
 )
 

@@ -19,7 +19,7 @@ import (
 // responded, so a page never silently omits one. All errors wrap partition.ErrUnavailable.
 func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
 	retry := r.newRetrier(ctx)
-	divide := len(l.Delimiter) == 0 // every primary may have the same common prefixes
+	divide := len(l.Delimiter) == 0 // a delimiter's common prefixes may repeat on every primary
 	request, isNarrowed := r.narrow(l)
 	for {
 		page, err := r.listFreshPage(&retry, &request, divide)

@@ -32,7 +32,7 @@ type Net interface {
 	Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error)
 }
 
-// Config configures a Router. All fields are required.
+// Config configures a Router. All fields except FeedBytes are required.
 type Config struct {
 	Self        partition.NodeID
 	Incarnation partition.Incarnation

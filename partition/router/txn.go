@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// runningTimeout limits a primary's request to ask a coordinator whether an attempt is still running.
+// runningTimeout is how long a primary waits for a coordinator to report whether an attempt is still running.
 const runningTimeout = time.Second
 
 // releaseLag is the least time between a Prepare and the release that cancels it. A primary executes requests
@@ -295,8 +295,8 @@ func (r *Router) askRunning(ctx context.Context, routes *Routes, id partition.Op
 	return req.Running && err == nil, err
 }
 
-// OldestIntents returns the earliest intent deadline of each partition. An entry is 0 if the partition's primary did
-// not report one.
+// OldestIntents returns the earliest intent deadline of each partition, or replica.NoIntent for a partition without
+// intents. An entry is 0 if the partition's primary could not be queried.
 func (r *Router) OldestIntents(ctx context.Context) []partition.Time {
 	routes := r.Routes()
 	oldest := make([]partition.Time, len(routes.Table))

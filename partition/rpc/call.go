@@ -36,9 +36,8 @@ type Caller struct {
 // NewCaller returns the Caller of a request that starts now.
 func NewCaller(ctx context.Context) Caller { return Caller{Context: ctx, Start: time.Now()} }
 
-// WithTimeout returns a context that expires timeout after the client's request arrived. It is made only where a
-// request has to wait: most reads on the primary never do, and a context with a timer would be a tenth of
-// their cost.
+// WithTimeout returns a context whose deadline is c.Start plus timeout. Call it only where a request has to wait: most
+// reads on the primary never wait, and a context with a timer would be a tenth of their cost.
 func (c Caller) WithTimeout(timeout time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(c.Context, c.Start.Add(timeout))
 }

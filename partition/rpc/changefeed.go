@@ -11,13 +11,13 @@ import (
 // PollTimeout is the longest time that a primary holds a Poll whose ID is 0.
 const PollTimeout = 15 * time.Second
 
-// Poll fetches, for changefeeds, the changes in some partitions since a cursor in each log. If Wait is set and
-// nothing has changed, the primary holds the response until the next change, or until it is worth sending for
-// its cursors or its closed timestamp.
+// Poll fetches the changes in some partitions for changefeeds, starting at a cursor in each log. If Wait is set and
+// nothing has changed, the primary holds the response until the next change, or until the cursors or the closed
+// timestamp have advanced enough to report.
 //
-// Logs hold no values, so the response has the current value of each key that the log names. The primary reads
-// it as it would for a client, so a changefeed never sends a value that could still be lost. A key that was
-// written ten times since the cursor appears once.
+// Logs hold no values, so the response has the current value of each key that the log names. The primary reads that
+// value as it would for a client, so a changefeed never sends a value that could still be lost. A key that was written
+// ten times since the cursor appears once.
 type Poll struct {
 	Version partition.Version // the primary waits until it has at least this ring version
 	Wait    bool

@@ -111,7 +111,8 @@ func (p *Program) safeCandidates(candidates []string) (safe []string) {
 		case !term.IsSafe(word): // the shell would print its control characters to the terminal
 		case p.quotesCandidates:
 			safe = append(safe, url.PathEscape(word)) // escaped because cobra trims spaces; suggest decodes it
-		case shell.IsPlain(word): // cobra's scripts (PowerShell, or saved from older releases) quote unsafely
+		// Cobra's own scripts quote unsafely. PowerShell uses one, and users may have saved others from older releases.
+		case shell.IsPlain(word):
 			safe = append(safe, word)
 		}
 	}

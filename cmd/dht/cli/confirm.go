@@ -52,7 +52,8 @@ func (p *Program) isCIJob() bool {
 	return err == nil && isSet
 }
 
-// Require is like Ask, but fails if there is no terminal and --yes is absent.
+// Require is like Ask, but never continues unconfirmed: without --yes, it fails if there is no terminal, and prompts
+// even in a CI job.
 func (c *Confirmation) Require(question string) error {
 	return c.RequireWord(question+" Type yes to continue: ", "yes")
 }

@@ -107,7 +107,7 @@ func (d decimalFlag) Set(text string) error {
 // EncodedFlag is the flag --encoded: keys and prefixes on the command line are percent-encoded.
 type EncodedFlag bool
 
-// AddTo adds --encoded to the group. The parameter what names the affected operands in the help, such as "KEY".
+// AddTo adds --encoded to the group. The second argument names the affected operands in the help, such as "KEY".
 func (e *EncodedFlag) AddTo(g FlagGroup, what string) {
 	g.BoolVar((*bool)(e), "encoded", false, what+" is percent-encoded, as 'dht keys' prints keys")
 }

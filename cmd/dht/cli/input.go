@@ -7,8 +7,8 @@ import (
 	"pipelinedht/cmd/dht/term"
 )
 
-// OpenInput opens a file, or standard input if name is "-". If standard input is a terminal, it prints a prompt, in
-// which the parameter what describes the expected input.
+// OpenInput opens a file, or standard input if name is "-". If standard input is a terminal, it prompts the user. The
+// second argument describes the expected input, such as "the value".
 func (p *Program) OpenInput(name, what string) (io.ReadCloser, error) {
 	if name != "-" {
 		return os.Open(name)

@@ -18,7 +18,7 @@ import (
 type KeyCounter struct {
 	Progress *term.Progress
 	Keys     int
-	Failed   int            // number of keys that failed
+	Failed   int            // number of failures; callers normally count them in Keys too
 	unknown  bool           // some failed write has an unknown outcome
 	Total    int            // expected number of keys; 0 if unknown
 	Fraction func() float64 // returns the progress from 0 to 1; used if Total is 0; may be nil

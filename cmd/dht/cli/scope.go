@@ -65,9 +65,9 @@ func probe(ctx context.Context, c *client.Client) *client.Error {
 	return notReady
 }
 
-// warnIfLeft warns if the node has left its cluster. Such a node still serves requests, but its writes and locks are
-// invisible to the cluster. Only /readyz reveals this, so the check costs one round trip. The command reuses the
-// connection.
+// warnIfLeft warns if the node has left its cluster. Such a node may still serve requests, but its writes and locks are
+// invisible to the cluster. Only /readyz reveals this, so the check costs one round trip on a connection that the
+// command then reuses.
 func (p *Program) warnIfLeft(ctx context.Context, c *client.Client, address string) {
 	if hasLeft(probe(ctx, c)) {
 		p.warnLeft(c.Address(), address)

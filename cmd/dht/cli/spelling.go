@@ -22,8 +22,8 @@ func closestName(typed string, names []string) string {
 	return ""
 }
 
-// isWithinEdits reports whether the Damerau-Levenshtein distance between a and b is at most edits. An edit inserts,
-// deletes or replaces a letter, or swaps two adjacent letters.
+// isWithinEdits reports whether at most the given number of edits turn a into b. As in the Damerau-Levenshtein
+// distance, an edit inserts, deletes or replaces a letter, or swaps two adjacent letters.
 func isWithinEdits(a, b string, edits int) bool {
 	switch {
 	case a == "" || b == "":

@@ -113,7 +113,7 @@ func (p *Program) suggest(ctx context.Context, line shell.Line) (kind string, ca
 		}
 	}
 
-	number, _ := strconv.Atoi(strings.TrimPrefix(lines[len(lines)-1], ":")) // 0 on error, the default directive
+	number, _ := strconv.Atoi(strings.TrimPrefix(lines[len(lines)-1], ":")) // an error yields 0, the default directive
 	switch directive := cobra.ShellCompDirective(number); {
 	case directive&cobra.ShellCompDirectiveNoSpace != 0:
 		return wordPrefixes, candidates

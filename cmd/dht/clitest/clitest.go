@@ -38,7 +38,7 @@ func (c CLI) Run(t *testing.T, stdin string, environment []string, args ...strin
 	return Result{status, stdout.String(), stderr.String()}
 }
 
-// FakeEnv returns a Program.LookupEnv for "NAME=value" entries. The first entry for a name counts.
+// FakeEnv returns a Program.LookupEnv for "NAME=value" entries. If a name is repeated, the first entry wins.
 func FakeEnv(environment []string) func(string) (string, bool) {
 	return func(name string) (string, bool) {
 		for _, entry := range environment {

@@ -72,9 +72,9 @@ the node to acknowledge a write. Below the table are the busiest keys and client
 	})
 }
 
-// baselineReports returns the earlier node reports from which the rates in s are computed. These are normally the
-// reports in last, the previous status. In a large cluster a node's report may not have been refreshed since then. Such
-// a node keeps its baseline from before, so its rates stay the same.
+// baselineReports returns the earlier node reports from which the rates in s are computed. These normally come from the
+// previous status (last). In a large cluster a node's report may not have been refreshed since then. Such a node keeps
+// its previous baseline (before), so its rates stay the same.
 func baselineReports(s, last, before *status.Status) *status.Status {
 	earlier := new(status.Status)
 	for _, n := range s.Nodes {

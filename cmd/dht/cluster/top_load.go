@@ -23,8 +23,8 @@ type workload struct {
 // histogram holds one count per latency bucket. The bucket bounds are in status.Status.Latencies.
 type histogram []uint64
 
-// baselineOf returns n's earlier report in before. It returns nil if no rates can be computed, because the node has
-// restarted or has sent no new report.
+// baselineOf returns n's report from an earlier status. It returns nil if no rates can be computed, because the node
+// has restarted, or a report is missing or unchanged.
 func baselineOf(before *status.Status, n *status.NodeStatus) *status.NodeReport {
 	prev := findReport(before, n.ID)
 	if n.NodeReport == nil || prev == nil || !prev.Started.Equal(n.Started) || !n.At.After(prev.At) {

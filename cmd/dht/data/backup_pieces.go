@@ -13,7 +13,7 @@ import (
 
 const (
 	// minPieceTime is the lower bound of pieceTime. Each piece needs a new cut (a consistent view of the partitions),
-	// and nodes reject another cut for one second after the last.
+	// so this must stay well above the one second for which nodes reject another cut.
 	minPieceTime = 2 * time.Second
 	// maxPieceTime limits the work that an interruption loses, and how long nodes must retain overwritten values.
 	maxPieceTime = 30 * time.Second

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// checkReplacement returns an error if the new backup must not overwrite the file name. A node that has left its
+// checkReplacement returns an error if the new backup must not overwrite the named file. A node that has left its
 // cluster holds only some of the keys, so its backup must not replace a backup with a different cluster ID. For other
 // nodes a different ID only causes a warning, because it is expected after a recovery.
 func checkReplacement(p *cli.Program, name, cluster string, left bool) error {
@@ -39,7 +39,7 @@ func clusterOfBackup(name string) (string, error) {
 	return client.BackupCluster(file)
 }
 
-// confirmReplacement prompts before the file name is overwritten, unless the new backup supersedes it.
+// confirmReplacement prompts before the named file is overwritten, unless the new backup supersedes it.
 func confirmReplacement(confirm *cli.Confirmation, name, cluster, prefix string) error {
 	if !confirm.WouldAsk() {
 		return nil
@@ -56,7 +56,7 @@ func confirmReplacement(confirm *cli.Confirmation, name, cluster, prefix string)
 	return nil
 }
 
-// describeLoss explains why overwriting the file name could lose data. It returns "" if the file is missing or empty,
+// describeLoss explains why overwriting the named file could lose data. It returns "" if the file is missing or empty,
 // or is a backup of the same cluster that the new prefix covers.
 func describeLoss(name, cluster, prefix string) string {
 	if info, err := os.Stat(name); err != nil || info.Size() == 0 {

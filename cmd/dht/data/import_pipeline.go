@@ -124,7 +124,7 @@ func (p *pipeline) flush() error {
 	return p.finishAllBut(0)
 }
 
-// send starts the next batch, after waiting until the number of batches in flight is at most others.
+// send starts the next batch. It first waits until len(p.inFlight) <= others.
 func (p *pipeline) send(others int) error {
 	if err := p.finishAllBut(others); err != nil {
 		return err

@@ -47,8 +47,8 @@ type restore struct {
 	confirm *cli.Confirmation
 
 	point string // time of the selected restore point; "" for a file
-	// If the selected point follows a data loss, beforeLoss is the time of the last point before the most recent such
-	// loss.
+	// beforeLoss is the time of the last restore point before a data loss. It refers to the latest loss that precedes
+	// the selected point, and is "" if there is no such loss.
 	beforeLoss string
 	previewed  map[string]int // number of keys that a dry run has printed, per entry of previewVerbs
 }

@@ -119,8 +119,8 @@ func (e *exactRestore) pass(ctx context.Context, dryRun bool) (*exactCounts, err
 	return count, nil
 }
 
-// checkCluster warns if the backup is from another cluster, which may mean a wrong --addr. It fails if a different
-// cluster responds than in the first pass, which the user confirmed.
+// checkCluster warns if the backup is from another cluster, which may mean a wrong --addr. It fails if the cluster ID
+// has changed since the dry run that the user confirmed.
 func (e *exactRestore) checkCluster(cluster string) error {
 	if e.cluster != "" && e.cluster != cluster {
 		return fmt.Errorf("the keys were counted in cluster %s, but now cluster %s responds", e.cluster, cluster)

@@ -34,8 +34,11 @@ func decompress(file io.Reader, r *report) (unpacked, error) {
 	u := unpacked{compressed: true, close: func() {}}
 	switch magic := string(magic); {
 	case strings.HasPrefix(magic, "\x1f\x8b"):
-		u.Reader, err = gzip.NewReader(in) // klauspost's gzip misses a truncation inside a later member's name
-	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"), strings.HasPrefix(magic, "\x50\x2a\x4d\x18"): // pzstd writes the second
+		// Use the standard library: klauspost's gzip reports a clean EOF if the file is truncated inside the name of a
+		// later gzip member.
+		u.Reader, err = gzip.NewReader(in)
+	// The second magic number starts a skippable frame, which pzstd writes first.
+	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"), strings.HasPrefix(magic, "\x50\x2a\x4d\x18"):
 		return openZstd(in, memlimit.Obtainable)
 	case strings.HasPrefix(magic, "BZh") && strings.HasSuffix(magic, "1AY&SY"):
 		u.Reader = bzip2.NewReader(in)

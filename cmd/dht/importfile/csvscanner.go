@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// csvScanner splits CSV or TSV into rows, following RFC 4180. A quote inside an unquoted cell is literal, as in 5"
-// disk.
+// csvScanner splits CSV or TSV into rows, following RFC 4180. It treats a quote inside an unquoted cell, such as an
+// inch mark, as literal text.
 //
 // encoding/csv accepts such quotes only with LazyQuotes, which lets an unclosed quote silently swallow the following
 // rows. It also has no row size limit, and does not accept a lone CR as a line ending.

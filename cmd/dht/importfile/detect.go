@@ -59,7 +59,7 @@ func detectText(h head, o *Options) (Format, reader, error) {
 	switch {
 	case isEnv && (recordAt < 0 || isInEnvValue(h, o, recordAt)):
 		return Env, readEnv, rejectBinary(h.text)
-	case recordAt >= 0, statement == nil && !h.whole: // records may start beyond the head
+	case recordAt >= 0, statement == nil && !h.whole: // records may start after the first headBytes
 		return Records, readRecords, nil
 	case statement == nil && o.Key == "":
 		if commentsMayBeTable(h, o) {
@@ -69,7 +69,7 @@ func detectText(h head, o *Options) (Format, reader, error) {
 	}
 
 	format, read, err := detectTable(h, o)
-	if errors.Is(err, errUnknownFormat) && !h.whole { // records may start beyond the head
+	if errors.Is(err, errUnknownFormat) && !h.whole { // records may start after the first headBytes
 		return Records, readRecords, nil
 	}
 	return format, read, err

@@ -94,7 +94,7 @@ func withMapAdvice(read reader) reader {
 	}
 }
 
-// outline summarizes a file's first JSON object, or the part of it that lies within the head.
+// outline summarizes a file's first JSON object, or the part of it that lies within the head (the first headBytes).
 type outline struct {
 	names      []string
 	lists      []string // the members that are arrays of objects

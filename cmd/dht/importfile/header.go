@@ -104,7 +104,7 @@ func firstThatFits(rows []*header) *header {
 	return rows[0]
 }
 
-// isTitleOf reports whether h looks like a title line, and below like the real header.
+// isTitleOf reports whether h looks like a title line, and the given later row looks like the real header.
 func (h *header) isTitleOf(below *header) bool {
 	switch {
 	case below.line <= h.line, !below.fitsData, len(below.names) == 1:
@@ -115,15 +115,15 @@ func (h *header) isTitleOf(below *header) bool {
 	return below.line == h.nextLine && !h.fitsNext
 }
 
-// isDataOf reports whether h is a data row under the header found, in which a cell happens to match the key column's
+// isDataOf reports whether h is a data row under the given header, with a cell that happens to match the key column's
 // name in a different case.
 func (h *header) isDataOf(found *header, key string) bool {
 	return h.isBelow(found) && found.fitsData && found.fits(h.cells) && h.onlyResembles(key, found)
 }
 
-// isRaggedDataOf reports whether h is a data row under the header above, even if their widths differ. Since above could
-// then be a title, this needs more evidence than isDataOf: h has a number in the key column, or follows a row of its
-// own width.
+// isRaggedDataOf reports whether h is a data row under the given header, even if their widths differ. That header could
+// then be a title, so this needs more evidence than isDataOf: either h has a number in the key column, or h follows a
+// row of its own width and spells the key column's name in a different case.
 func (h *header) isRaggedDataOf(above *header, key string) bool {
 	if !h.isBelow(above) || len(above.names) == 1 {
 		return false
@@ -146,7 +146,7 @@ func (h *header) onlyResembles(key string, above *header) bool {
 	return cell != key && !slices.Contains(above.names, cell)
 }
 
-// isAlternativeTo reports whether h, which also names the key column, could be the header instead of found.
+// isAlternativeTo reports whether h, which also names the key column, is a plausible alternative to the chosen header.
 func (h *header) isAlternativeTo(found *header) bool {
 	switch {
 	case h.line < found.line:
@@ -155,7 +155,7 @@ func (h *header) isAlternativeTo(found *header) bool {
 		return false
 	case h.separator == '\t' && h.fitsData: // tabs in most rows are unlikely to be cell content
 		return true
-	case h.line == found.nextLine && h.fitsData: // found may be a title that happens to have the right width
+	case h.line == found.nextLine && h.fitsData: // the chosen header may be a title of the same width
 		return true
 	}
 

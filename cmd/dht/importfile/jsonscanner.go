@@ -198,7 +198,7 @@ func (s *jsonScanner) consumeValue() ([]byte, error) {
 		lineBreaks += bytes.Count(chunk, []byte("\n"))
 
 		if isLast {
-			if !end.inString { // report an unterminated string on its own line
+			if !end.inString { // an unterminated string must not advance the line number
 				s.line += lineBreaks
 			}
 			return buffer.finish(chunk)

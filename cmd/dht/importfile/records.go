@@ -144,7 +144,7 @@ func reportIgnored(text []byte, op *record.Operation, o *Options) {
 			isIgnored = op.Event == ""
 		case "id", "found", "line", "code", "detail", "outcome", "ended":
 			isIgnored = true
-		default: // a duplicate member is ignored
+		default: // of two members with the same name, only one takes effect
 			isIgnored = slices.ContainsFunc(others, func(other []byte) bool { return bytes.EqualFold(other, name) })
 			if !isIgnored {
 				others = append(others, name)

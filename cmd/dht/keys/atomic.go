@@ -73,7 +73,7 @@ echo '{"op":"add","key":"anna","by":-30,"min":0}
 // transaction is the input of dht atomic.
 type transaction struct {
 	operations []record.Operation
-	lines      []int // each operation's line number in the input, for error messages
+	lines      []int // each operation's line in the input; a node's numbering ignores empty lines
 }
 
 func readTransaction(p *cli.Program, file string) (*transaction, error) {

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// retryFlags holds --retry and --idempotency-key, which make a write safe to retry. By default, the client retries only
-// adds, transactions and conditional writes, and gives each a random idempotency key.
+// retryFlags holds --retry and --idempotency-key, which make a write safe to retry. Without them, only adds,
+// transactions and conditional writes get a random idempotency key and are retried after an unknown outcome.
 type retryFlags struct {
 	plainWrites bool
 	key         idempotencyKey

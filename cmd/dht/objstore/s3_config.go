@@ -137,7 +137,8 @@ func readProfile(getenv func(string) string) (map[string]string, error) {
 	return profile, nil
 }
 
-// readAWSFile parses the file that the environment variable names, or else ~/.aws/base. A missing file counts as empty.
+// readAWSFile parses the file that the environment variable names, or else the file in ~/.aws with the given base name.
+// A missing file counts as empty.
 func readAWSFile(getenv func(string) string, variable, base string) (*ini.File, error) {
 	name := getenv(variable)
 	home := cmp.Or(getenv("HOME"), getenv("USERPROFILE"))

@@ -118,8 +118,8 @@ func (b *bucket) awaitUnlocked(ctx context.Context) error {
 	return b.removeLocks(ctx, locks, "")
 }
 
-// checkUnchanged returns ErrLocked if a lock object was written since locks was listed. Otherwise it removes the
-// objects that no longer exist from the map.
+// checkUnchanged lists the lock objects again, and returns ErrLocked if any is new or has been rewritten. Otherwise it
+// replaces the contents of locks with the new listing.
 func (b *bucket) checkUnchanged(ctx context.Context, locks map[string]string) error {
 	current, err := b.listLocks(ctx)
 	if err != nil {

@@ -33,7 +33,8 @@ const (
 	// uploadPrefix is the folder for notes: small objects that each record one of our multipart uploads in progress.
 	// S3's own list of uploads would include those of other programs, and of repositories in subfolders.
 	uploadPrefix = ".uploads/"
-	// uploadMetadata is the object metadata key that identifies the upload that created the object, by its note's name.
+	// uploadMetadata is an object metadata key that identifies the multipart upload that created the object. Its value
+	// is the name of that upload's note below uploadPrefix.
 	uploadMetadata = "Dht-Upload"
 )
 

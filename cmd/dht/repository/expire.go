@@ -17,8 +17,9 @@ const maxCountedGap = time.Hour
 // later.
 var ErrUnverified = errors.New("no chain that stays has been read back yet")
 
-// Expire deletes each chain whose points are all more than keep older than the latest point, and returns the number of
-// points deleted. It keeps the chains of other clusters, and deletes nothing unless an intact chain remains.
+// Expire deletes each chain whose points are all older than the retention period (keep), measured from the latest
+// point. It returns the number of points deleted. It keeps pinned chains and the chains of other clusters, and deletes
+// nothing unless an intact chain remains.
 //
 // Expire may have to verify that chain by reading it back. If timeout fires first, it returns ErrUnverified. A nil
 // timeout waits indefinitely.

@@ -98,7 +98,7 @@ func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error 
 	case next.lastPiece != nil:
 		since = next.lastPiece.Position
 	case next.latest != nil && !next.Full:
-		since = next.latest.Position // only so that the cut reports WhyFull
+		since = next.latest.Position // only to learn cut.WhyFull: why an increment is impossible
 	}
 
 	cut, data, err := w.openCut(ctx, open, next, since)

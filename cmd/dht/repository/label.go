@@ -27,8 +27,8 @@ func (p *plan) checkLabel(cut *client.Cut) error {
 		ErrMismatch, excerpt.Of(cut.Label), excerpt.Of(former))
 }
 
-// labelBefore returns the most recently added label of the earlier points if label is new to the repository, and
-// otherwise "".
+// labelBefore detects a change of the cluster label. If label is new to the repository, it returns the last label that
+// the repository recorded. Otherwise it returns "".
 func (p *plan) labelBefore(label string) string {
 	if p.latest == nil || label == "" {
 		return ""

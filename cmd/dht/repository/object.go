@@ -80,7 +80,8 @@ func (r dataReader) read(m *manifest, parse func(io.Reader) error) error {
 	defer object.Close()
 	in := &meteredReader{dataReader: r, object: object}
 	if m.followsPieces() {
-		_, _ = io.CopyN(io.Discard, in, int64(len(backupfile.PiecesNotice))) // skip the notice; in still checksums it and records any error
+		// Skip the notice. The meteredReader still checksums it, and records any error.
+		_, _ = io.CopyN(io.Discard, in, int64(len(backupfile.PiecesNotice)))
 	}
 
 	err = parse(in)

@@ -48,7 +48,8 @@ func (w *Writer) planNext(ctx context.Context, o AddOptions, onlyIncrement bool)
 		if err != nil {
 			return nil, err
 		}
-		later, err := readCatalog(ctx, w.store, chainName(activeChain+1)+"/") // a previous lock holder may have added it
+		// A writer that has lost the lock may have added a later chain.
+		later, err := readCatalog(ctx, w.store, chainName(activeChain+1)+"/")
 		if err != nil {
 			return nil, err
 		}

@@ -49,7 +49,7 @@ type Reader struct {
 type base struct {
 	*manifest
 	contents *backupfile.Contents
-	isCopied bool // all its records with the prefix are in Reader.runs
+	isCopied bool // the base's records with Reader.prefix are all in Reader.runs
 }
 
 // Open verifies every object that a point needs. The Reader works until ctx ends. The caller closes it.

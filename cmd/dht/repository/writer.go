@@ -29,7 +29,9 @@ type Writer struct {
 	lock  objstore.Writer
 	now   func() time.Time
 
-	activeChain      int                  // the only chain that the next point needs to list; 0 means list all
+	// activeChain is the last point's chain if no other chain can contain garbage. The next point then need not list
+	// older chains. 0 means list all.
+	activeChain      int
 	lastOwnChain     int                  // the last chain whose full point this Writer has added, or 0
 	verifyResults    map[int]verifyResult // verification results, by chain number
 	reading          *readBack            // the running verification, or nil
@@ -92,7 +94,9 @@ func (o AddOptions) reportRetry(cause error) {
 // Added describes a new point.
 type Added struct {
 	Point
-	Keys     int       // keys saved, including an increment's deletes; approximate after pieces
+	// Keys is the number of keys saved, including an increment's deletes. It is approximate for a full backup that was
+	// written in pieces.
+	Keys     int
 	WhyFull  string    // the problem that forced a full point, worded to follow "because"; or ""
 	Previous time.Time // time of the previous point; zero if there is none
 	// FormerLabel is the previous cluster label if this point introduces a new label, and otherwise "".

@@ -42,7 +42,7 @@ const (
 	maxVerifyThinkTime = 200 * time.Millisecond
 	// verifyTimeout bounds each request. A failover takes two seconds.
 	verifyTimeout = 5 * time.Second
-	// verifyTTLMargin is added to the run's duration for the keys' TTL, in case they are not deleted at the end.
+	// verifyTTLMargin is how long the keys' TTL outlasts the run. The TTL removes the keys if the final cleanup fails.
 	verifyTTLMargin = 5 * time.Minute
 	// verifyRefreshInterval is how often the nodes' addresses are fetched. A restarted node may have a new one.
 	verifyRefreshInterval = 5 * time.Second
