@@ -157,7 +157,7 @@ func measureCloud(b *bench) {
 // measureDocuments lists a folder of 50 documents of 1 kB, among the other keys.
 func measureDocuments(b *bench) {
 	load := app.Load{Op: app.List, Callers: 8, Prefix: "folder/", Keys: 50, ValueBytes: 1000}
-	b.compareClients(plainLink, []app.Load{load}, etcdStore)
+	b.compareClients(plainLink, []app.Load{load}, etcdStore, releaseStore)
 }
 
 // measureWatchers counts the events that many watchers of one prefix receive. Its callers are the writers.
@@ -174,7 +174,8 @@ func measureWatchers(b *bench) {
 
 // measureRelease compares the current Go client and nodes with the last release.
 func measureRelease(b *bench) {
-	loads := slices.Concat(b.singleKeyLoads(app.Get), b.appLoads(64, app.GetBatch), b.singleKeyLoads(app.Put))
+	loads := slices.Concat(b.singleKeyLoads(app.Get), b.appLoads(64, app.GetBatch, app.GetAtomic), b.appLoads(8, app.Scan),
+		b.singleKeyLoads(app.Put), b.appLoads(64, app.Transfer))
 	b.compareClients(plainLink, loads, releaseStore)
 }
 
