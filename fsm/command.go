@@ -13,7 +13,7 @@ import (
 type header struct {
 	Proposer    partition.NodeID      `json:"Proposer"`
 	Incarnation partition.Incarnation `json:"Incarnation"`
-	Number      uint64                `json:"Number"` // from 1; 0 for the bootstrap
+	Number      uint64                `json:"Number"` // starts at 1; 0 for the bootstrap command
 }
 
 func (h header) after(p lastCommand) bool {
@@ -79,7 +79,7 @@ type entry struct {
 	header
 	Kind    string          `json:"Kind"`
 	Command json.RawMessage `json:"Command"`
-	Client  string          `json:"By,omitempty"` // the client that requested it, for the history
+	Client  string          `json:"By,omitempty"` // the client that requested the command, for State.History
 }
 
 func encodeCommand(h header, c command) []byte {

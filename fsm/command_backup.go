@@ -8,13 +8,14 @@ import (
 	"pipelinedht/partition"
 )
 
-// LastBackup describes the last restore point outside any BackupSchedule. It is not in the map, because each new ring
-// version makes all nodes and clients fetch that. The zero value means that there is none.
+// LastBackup describes the latest restore point that belongs to no BackupSchedule. The zero value means that there is
+// none. It is kept outside the partition map, because every change of the map makes all nodes and clients fetch the map
+// again.
 //
-// As a command, it replaces State.LastBackup. The zero value also drops the backup marks and schedules.
+// As a command, it replaces State.LastBackup. Proposing the zero value also drops the backup marks and schedules.
 type LastBackup struct {
 	UnixMilli int64         `json:"UnixMilli"`
-	Every     time.Duration `json:"Every"` // the interval between points; 0 if it is not known
+	Every     time.Duration `json:"Every"` // the interval between restore points; 0 if unknown
 }
 
 func (c *LastBackup) apply(e *edit) Refusal {
@@ -33,12 +34,12 @@ func (r *Raft) LastBackup() LastBackup {
 	return r.machine.state.LastBackup
 }
 
-// maxBackupMarks bounds the marks in the state. A repository whose mark was pushed out gets a full backup next. That
-// takes about 100 backups into other repositories.
+// maxBackupMarks limits State.BackupMarks. If a repository's mark is evicted, which takes about 100 backups into other
+// repositories, its next backup is a full backup.
 const maxBackupMarks = 128
 
-// BackupMark tells the nodes that incremental backups are being taken. Its random ID shows whether a backup's position
-// belongs to this history of the Raft log.
+// BackupMark tells the nodes that incremental backups are being taken. Its random ID lets a node check that the
+// position recorded by an earlier backup comes from the same Raft history.
 //
 // As a command, it is appended to State.BackupMarks.
 type BackupMark struct {

@@ -6,13 +6,13 @@ import (
 	"pipelinedht/partition"
 )
 
-// AwaitedFounders are the nodes that a new cluster was bootstrapped with, and that have not finished a join yet. Only
-// the status depends on them. The zero value awaits nobody.
+// AwaitedFounders lists the founders (the nodes that a new cluster was bootstrapped with) that have not finished
+// joining. The list affects only the cluster's status. The zero value means that no founder is missing.
 //
 // As a command, it replaces State.Founders.
 type AwaitedFounders struct {
 	Names []string `json:"Names"` // never edited in place, because snapshots share it
-	// Enough is a number of peers that ends the wait, whatever their names; 0 if only the names count.
+	// Enough ends the wait once the cluster has this many peers, whatever their names. If it is 0, only Names counts.
 	Enough int `json:"Enough,omitempty"`
 }
 
@@ -35,13 +35,14 @@ func (c *AwaitedFounders) without(peers []partition.Peer) AwaitedFounders {
 	return AwaitedFounders{Names: names, Enough: c.Enough}
 }
 
-// countFounders stops waiting for those that have joined. A peer that is still importing may yet be removed again.
+// countFounders stops waiting for the founders that have finished joining. A peer that is still importing its keys does
+// not count, because it may yet be removed.
 func (e *edit) countFounders() {
 	isUnsure := func(p partition.Peer) bool { return p.Importing || p.State == partition.Leaving }
 	e.Founders = e.Founders.without(slices.DeleteFunc(slices.Clone(e.Map.Peers), isUnsure))
 }
 
-// ForgetFounder stops waiting for a founder. It also succeeds if that one is not awaited.
+// ForgetFounder stops waiting for a founder. It does nothing if the founder is not awaited.
 type ForgetFounder struct {
 	Name string `json:"Name"`
 }
@@ -55,7 +56,7 @@ func (c *ForgetFounder) apply(e *edit) Refusal {
 	return 0
 }
 
-// MissingFounders returns the names of the awaited founders that are not even joining.
+// MissingFounders returns the names of the awaited founders that have not started to join.
 func (r *Raft) MissingFounders() []string {
 	r.machine.mu.Lock()
 	defer r.machine.mu.Unlock()

@@ -13,19 +13,20 @@ func validNameAndAddress(name, address string) bool {
 	return name != "" && address != "" && len(name) <= maxStringLen && len(address) <= maxStringLen
 }
 
-// AddPeer adds a node as an importing peer, and replans. It counts as the node's first peerUp. It is idempotent for
-// one join ID.
+// AddPeer adds a node as an importing peer, and replans the placement. It counts as the node's first peerUp, and is
+// idempotent for one join ID.
 //
-// A name is taken only if an active peer at another address has it. Only one process can listen at an address, so an
-// active peer at the joiner's address is an earlier run of the joiner. A peer whose name is taken over is marked
-// leaving and down. Partitions whose only replica it has stay assigned to it until an operator gives them up.
+// The command fails with ErrNameTaken only if an active peer at another address has the name. An active peer at the
+// joiner's own address must be an earlier run of the joiner, because only one process can listen there. A peer whose
+// name is taken over is marked leaving and down. If that peer has the only replica of a partition, the partition stays
+// assigned to it until an operator gives the data up.
 //
-// Once every peer has a zone, a joiner needs one too. Otherwise a single node would turn off zone-aware placement.
+// Once every peer has a zone, a joiner needs a zone too. Otherwise a single node would turn off zone-aware placement.
 type AddPeer struct {
 	ID     partition.NodeID `json:"ID"`
 	JoinID uint64           `json:"JoinID"` // random and not zero; identifies this join across retries
-	// Stamp is the timestamp that the join closes. The records that the joiner imports are at or below it, and all
-	// later writes above.
+	// Stamp is the minimum for the map's closed timestamp after the join. The records that the joiner imports have
+	// timestamps up to Stamp, and all later writes get higher ones.
 	Stamp   partition.Stamp `json:"Stamp"`
 	Level   partition.Level `json:"Level"` // the feature level of the joiner's release
 	Name    string          `json:"Name"`
@@ -59,7 +60,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 		return ErrNoZone
 	}
 
-	// At most one peer that is not leaving has the name.
+	// Names are unique among the peers that are not leaving.
 	if old, ok := e.Map.PeerNamed(c.Name); ok && old.State != partition.Leaving {
 		if old.State == partition.Active && old.Address != c.Address {
 			return ErrNameTaken
@@ -85,8 +86,8 @@ func (s *State) hasJoined(joinID uint64) bool {
 	return slices.ContainsFunc(s.Map.Peers, func(p partition.Peer) bool { return p.JoinID == joinID })
 }
 
-// AbortJoin bars a join ID forever. It is refused while the joiner is a peer, because other nodes may rely on it by
-// then. Only RemovePeer can remove it.
+// AbortJoin permanently bars a join ID from AddPeer. It fails if the joiner is already a peer, because other nodes may
+// rely on the joiner by then. Use RemovePeer in that case.
 type AbortJoin struct {
 	JoinID uint64 `json:"JoinID"`
 }

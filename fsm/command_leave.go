@@ -6,9 +6,10 @@ import (
 	"pipelinedht/partition"
 )
 
-// RemovePeer marks a peer as leaving, and replans without it. The peer is dropped from the map with its last replica.
+// RemovePeer marks a peer as leaving, and replans the placement without it. The peer is dropped from the map once it
+// has no replicas left.
 //
-// Another active peer must remain, to take the replicas. A peer that is down may leave only if every partition has an
+// Another active peer must remain to receive the replicas. A peer that is down may leave only if every partition has an
 // in-sync replica elsewhere.
 type RemovePeer struct {
 	ID partition.NodeID `json:"ID"`
@@ -34,8 +35,8 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 	return 0
 }
 
-// CancelLeave makes a leaving peer an ordinary one again, and replans. It is refused once the peer has been dropped,
-// and does nothing to a peer that is not leaving.
+// CancelLeave reverts RemovePeer, and replans the placement. It fails once the peer has been dropped from the map, and
+// does nothing if the peer is not leaving.
 type CancelLeave struct {
 	ID partition.NodeID `json:"ID"`
 }
@@ -74,17 +75,17 @@ func (e *edit) markForgotten(id partition.NodeID) {
 	}
 }
 
-// ForgetPeer is an operator's statement that a peer is gone for good. The peer must be down, and may already be
-// leaving. The other peers rebuild its replicas, and it is dropped with the last one. If it has the only replica of a
-// partition, the command is refused without GiveUp.
+// ForgetPeer is an operator's statement that a peer is permanently gone. The peer must be down, and may already be
+// leaving. The other peers rebuild its replicas, and it is then dropped from the map. If it has the only in-sync
+// replica of a partition, the command requires GiveUp.
 //
-// A partition that is given up continues from a former replica, or empty: see unclean_election.go.
+// A partition that is given up restarts from a former replica, or empty if there is none. See unclean_election.go.
 //
 // The forgotten peer must really have stopped. A primary that is alone in its in-sync set needs no lease, so a peer
-// that is only cut off keeps serving until it learns of this command.
+// that is merely cut off keeps serving until it learns of this command.
 type ForgetPeer struct {
 	ID     partition.NodeID `json:"ID"`
-	GiveUp bool             `json:"GiveUp"` // give up the partitions whose only replica it has
+	GiveUp bool             `json:"GiveUp"` // accept data loss where the peer has the only in-sync replica
 }
 
 func (c *ForgetPeer) apply(e *edit) Refusal {
@@ -111,15 +112,15 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 	return 0
 }
 
-// anotherStays reports whether there is another active peer that has come up.
+// anotherStays reports whether any peer other than except is active and has taken part in the cluster (see hasComeUp).
 func (e *edit) anotherStays(except partition.NodeID) bool {
 	return slices.ContainsFunc(e.Map.Peers, func(p partition.Peer) bool {
 		return p.ID != except && p.State == partition.Active && e.hasComeUp(p)
 	})
 }
 
-// hasComeUp reports whether a peer has done anything in the cluster since it was added. AddPeer counts as its first
-// start, but the peer may never have learnt of it.
+// hasComeUp reports whether a peer has done anything in the cluster since it was added. Being in the map does not prove
+// that, because the peer may never have learned that AddPeer succeeded.
 func (e *edit) hasComeUp(p partition.Peer) bool {
 	return !p.Importing || p.Incarnation > 1 || e.Last[p.ID].Number > 0 || p.ID == e.header.Proposer ||
 		holdsInSync(e.Map, p.ID)
@@ -129,7 +130,8 @@ func holdsInSync(m *partition.Map, id partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(r partition.Row) bool { return slices.Contains(r.InSync, id) })
 }
 
-// markLeaving marks a peer as leaving. If it is down, Peer.Silent keeps that fact, so that nobody waits for it.
+// markLeaving marks a peer as leaving. This overwrites the state Down, so Peer.Silent records whether the peer is down,
+// and other nodes do not wait for it.
 func (e *edit) markLeaving(id partition.NodeID) {
 	p := e.peer(id)
 	p.Silent = p.State == partition.Down || p.State == partition.Replaced

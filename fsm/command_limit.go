@@ -10,8 +10,8 @@ import (
 // partitions means no limit.
 type LimitReplicas struct {
 	Limit int `json:"Limit"`
-	// Discard gives up stale replicas above the limit. A full node gets no transfers, so all its replicas would stay
-	// stale forever. With fewer, it has the space to bring the rest back in sync.
+	// Discard drops stale replicas in excess of the limit. A full node receives no transfers, so its replicas would
+	// stay stale forever. Dropping some frees the space to bring the others back in sync.
 	Discard bool `json:"Discard,omitempty"`
 }
 
@@ -36,7 +36,8 @@ func (c *LimitReplicas) apply(e *edit) Refusal {
 	return 0
 }
 
-// discard removes a node from Row.Former where it is expendable, until it has at most limit replicas.
+// discard drops a node's expendable replicas, by removing the node from Row.Former, until it has at most limit
+// replicas.
 func (e *edit) discard(node partition.NodeID, limit int) {
 	excess := -limit
 	for i := range e.Map.Table {

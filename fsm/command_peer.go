@@ -2,9 +2,9 @@ package fsm
 
 import "pipelinedht/partition"
 
-// peerUp announces that its proposer has started, with the incarnation in the header. The partitions that it is primary
-// of begin a new term, which fences off its earlier incarnations. Within one incarnation, a further peerUp can change
-// only the address, the zone and the weight.
+// peerUp announces that its proposer has started, with the incarnation in the header. Each partition whose primary is
+// the proposer begins a new term, so that messages from its earlier incarnations are ignored. A further peerUp in the
+// same incarnation can change only the address, the zone and the weight.
 type peerUp struct {
 	Address string          `json:"Address"`
 	Level   partition.Level `json:"Level"`
@@ -38,7 +38,7 @@ func (c *peerUp) apply(e *edit) Refusal {
 		return 0
 	}
 
-	// The node has restarted, so each partition that it leads begins a new term.
+	// The node has restarted, so each partition for which it is the primary begins a new term.
 	p.Incarnation = e.header.Incarnation
 	p.Level = c.Level
 	p.UpAt = e.version
@@ -70,7 +70,8 @@ const (
 )
 
 // peerState is the leader's report on the health of one incarnation of a peer. Status, placement and operators'
-// commands depend on it, but safety never does. A leaving peer is never replaced, because no target has it anyway.
+// commands depend on these reports, but safety never does. A leaving peer is never marked as replaced, because
+// placement already excludes it.
 type peerState struct {
 	ID          partition.NodeID      `json:"ID"`
 	Incarnation partition.Incarnation `json:"Incarnation"`
@@ -124,8 +125,8 @@ func effectiveZone(level partition.Level, reported, current string) string {
 	return reported
 }
 
-// effectiveWeight is like effectiveZone, for Peer.Weight and CapacityLevel. A peer that reports 0 keeps its current
-// weight. The default of 1 is stored as 0.
+// effectiveWeight returns the weight of a peer after it has reported one. Reports are ignored below CapacityLevel, for
+// the reason given at effectiveZone. A peer that reports 0 keeps its current weight. The default of 1 is stored as 0.
 func effectiveWeight(level partition.Level, reported, current int) int {
 	switch {
 	case level < partition.CapacityLevel || reported < 1 || reported > partition.MaxWeight:

@@ -9,8 +9,8 @@ import (
 // maxChanges limits the changes in one command, so that it always fits a frame of 1 MiB.
 const maxChanges = 2048
 
-// changeReplicas changes primaries and in-sync sets. The changes are validated one by one, each against the result of
-// those before it. One that is not allowed is skipped.
+// changeReplicas changes primaries and in-sync sets. The changes are validated and applied in order, and invalid
+// changes are skipped.
 type changeReplicas struct {
 	Changes []partition.Change `json:"Changes"`
 }
@@ -67,8 +67,8 @@ func isChangeAllowed(m *partition.Map, proposer partition.NodeID, ch *partition.
 	return true
 }
 
-// applyChange executes an allowed change. MinInSync rises only with a change that completes the in-sync set. Otherwise
-// a mere join could put a row below its minimum.
+// applyChange executes a validated change. Row.MinInSync rises only when the in-sync set reaches the wanted size. If it
+// rose with the number of peers, a join could leave a partition below its minimum.
 func (e *edit) applyChange(ch *partition.Change, wanted int) {
 	prev := e.Map.Table[ch.Partition]
 	newTerm := prev.Primary != ch.Primary || ch.NewTerm
@@ -93,7 +93,8 @@ func (e *edit) applyChange(ch *partition.Change, wanted int) {
 	if len(row.InSync) >= wanted {
 		e.markComplete(row)
 	} else {
-		// A replica that has only moved away is no former replica: it is deleted, to free its space.
+		// A replica that has merely moved to another node is left out of Row.Former, so that it is deleted and its
+		// space freed.
 		moved := func(id partition.NodeID) bool { return !slices.Contains(row.Target, id) && !e.Map.IsSilent(id) }
 		e.setFormer(row, slices.Concat(slices.DeleteFunc(slices.Clone(prev.InSync), moved), prev.Former))
 	}

@@ -2,19 +2,21 @@ package fsm
 
 import "slices"
 
-// MaxBackupSchedules bounds State.BackupSchedules. A new one never evicts another, because that would end its alert.
+// MaxBackupSchedules limits State.BackupSchedules. At the limit a new schedule is rejected, because evicting a schedule
+// would silence its overdue alert.
 const MaxBackupSchedules = 16
 
-// UnnamedRepository stands for the schedule in State.LastBackup: that of the backups which do not name their repository,
-// such as those of older releases.
+// UnnamedRepository is the name shown for the schedule in State.LastBackup. That schedule covers backups that do not
+// name their repository, such as those of older releases.
 const UnnamedRepository = "unnamed"
 
-// BackupSchedule is the last restore point of a repository that gets points at an interval.
+// BackupSchedule records the latest restore point of a repository that receives periodic backups.
 //
-// As a command, it adds or updates that record.
+// As a command, it adds or updates the repository's record.
 type BackupSchedule struct {
 	Repository string `json:"Repository"`
-	// Owner names the client that has added the record. No other may lengthen the interval, and so put off the alert.
+	// Owner is the client that created the record. Only the owner may lengthen the interval, because that delays the
+	// overdue alert.
 	Owner string `json:"Owner,omitempty"`
 	LastBackup
 }
@@ -35,13 +37,14 @@ func (c *BackupSchedule) apply(e *edit) Refusal {
 
 	e.BackupSchedules = append(slices.Clip(e.BackupSchedules), *c)
 	if e.LastBackup.Every == c.Every {
-		// Most likely this is the same service, after an upgrade. If not, the other one's next point brings its record back.
+		// The unnamed schedule has the same interval, so it probably belongs to the same backup service before an
+		// upgrade. If not, its next backup recreates the record.
 		e.LastBackup = LastBackup{}
 	}
 	return 0
 }
 
-// DropBackupSchedule is the command to expect no more points in one repository.
+// DropBackupSchedule is the command to stop expecting backups into a repository.
 type DropBackupSchedule struct {
 	Repository string `json:"Repository"`
 }
@@ -50,7 +53,7 @@ func (c *DropBackupSchedule) apply(e *edit) Refusal {
 	if i := scheduleIndex(e.BackupSchedules, c.Repository); i >= 0 {
 		e.BackupSchedules = slices.Delete(slices.Clone(e.BackupSchedules), i, i+1)
 	}
-	isOneOff := e.LastBackup.Every == 0 // it would be overdue once no schedule is left
+	isOneOff := e.LastBackup.Every == 0 // a one-off backup would be reported as overdue once no schedule is left
 	if c.Repository == UnnamedRepository || isOneOff {
 		e.LastBackup = LastBackup{}
 	}
@@ -61,7 +64,8 @@ func scheduleIndex(schedules []BackupSchedule, repository string) int {
 	return slices.IndexFunc(schedules, func(s BackupSchedule) bool { return s.Repository == repository })
 }
 
-// BackupSchedules returns the schedules that this node knows of, with the unnamed one. Do not modify the result.
+// BackupSchedules returns the schedules that this node knows of, including that of UnnamedRepository. Do not modify the
+// result.
 func (r *Raft) BackupSchedules() []BackupSchedule {
 	r.machine.mu.Lock()
 	defer r.machine.mu.Unlock()
@@ -72,7 +76,7 @@ func (r *Raft) BackupSchedules() []BackupSchedule {
 	return append(slices.Clip(s.BackupSchedules), BackupSchedule{Repository: UnnamedRepository, LastBackup: s.LastBackup})
 }
 
-// BackupSchedule returns one of BackupSchedules.
+// BackupSchedule returns the schedule of a repository, if it has one.
 func (r *Raft) BackupSchedule(repository string) (s BackupSchedule, ok bool) {
 	schedules := r.BackupSchedules()
 	if i := scheduleIndex(schedules, repository); i >= 0 {

@@ -7,11 +7,11 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// ChangeSettings changes the replication factor, the response for a missing key (Strict), or ReplaceAfter. The
-// first two remember their former values.
+// ChangeSettings changes the replication factor, the response for a missing key (Strict), or ReplaceAfter. The map also
+// records the former replication factors, and whether Strict has ever changed.
 //
 // When the factor rises, a partition keeps its MinInSync until it has all replicas, so no write waits for a transfer.
-// When it falls, MinInSync falls at once. A primary drops replicas only when the new target is in sync.
+// When the factor falls, MinInSync falls immediately. A primary drops replicas only when the new target is in sync.
 type ChangeSettings struct {
 	Replicas int   `json:"Replicas,omitempty"` // 0: unchanged
 	Strict   *bool `json:"Strict,omitempty"`   // nil: unchanged
@@ -53,7 +53,8 @@ func (c *ChangeSettings) apply(e *edit) Refusal {
 	s.FormerReplicas = prev.FormerReplicas.With(prev.Replicas)
 	e.replan = true
 
-	// A row that is already complete by the new factor may never see another change, so update it here.
+	// A partition that already has enough replicas for the new factor may never reach applyChange, so mark it complete
+	// here.
 	wanted := e.Map.WantedCopies()
 	for i := range e.Map.Table {
 		if row := &e.Map.Table[i]; len(spread.Up(e.Map, row.InSync, 0)) >= wanted && !row.Unclean {

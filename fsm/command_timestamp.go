@@ -2,9 +2,9 @@ package fsm
 
 import "pipelinedht/partition"
 
-// closeTimestamp raises the map's closed timestamp. Every primary that has this map assigns higher timestamps. So does
-// every later primary, because its term begins with a newer map. So a changefeed is complete up to the closed
-// timestamp, whatever the next primary's clock says.
+// closeTimestamp raises the map's closed timestamp. Every primary that has the resulting map assigns higher timestamps,
+// including all future primaries, whose terms begin with a newer map. A changefeed is therefore complete up to the
+// closed timestamp, even if the next primary's clock is behind.
 type closeTimestamp struct {
 	Stamp partition.Stamp `json:"Stamp"`
 }

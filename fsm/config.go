@@ -12,18 +12,19 @@ import (
 
 // Raft's timeouts and limits.
 const (
-	// heartbeatTimeout is how long a follower waits for the leader before it stands for election. A random delay of up
-	// to as long again spreads the candidates. The takeover delay (1.6 s) is usually longer, so an election does not
-	// delay a failover.
+	// heartbeatTimeout is how long a follower waits for the leader before it starts an election. Raft adds random
+	// jitter of up to the same duration. A partition's takeover delay (1.6 s) is usually longer, so an election does
+	// not delay a failover.
 	heartbeatTimeout = 800 * time.Millisecond
 	electionTimeout  = 800 * time.Millisecond
 	// leaderLeaseTimeout is how long a leader continues without a quorum before it steps down.
 	leaderLeaseTimeout = 600 * time.Millisecond
-	// An idle leader sends its commit index, and checks for lagging followers, every one to two commitTimeouts. It can
-	// be long because announceCommits does not wait for it.
+	// An idle leader sends its commit index, and checks for lagging followers, every one to two commitTimeouts. The
+	// interval can be long, because announceCommits sends each new commit index immediately.
 	commitTimeout = 500 * time.Millisecond
-	// A node takes a snapshot when the commands since the last one add up to between half and all of snapshotThreshold
-	// bytes (see resetSnapshotBudget). Each counts entryOverhead bytes extra, so 256 small ones are enough.
+	// A node takes a snapshot after applying between snapshotThreshold/2 and snapshotThreshold bytes of commands (see
+	// resetSnapshotBudget). Each command is charged an extra entryOverhead bytes, so 256 small commands also trigger a
+	// snapshot.
 	snapshotThreshold = 4 << 20
 	entryOverhead     = 16 << 10
 	// trailingLogs is how many entries are kept after a snapshot. Fewer would do for lagging followers, because a
@@ -32,13 +33,13 @@ const (
 	trailingLogs = 128
 )
 
-// Config configures a Raft node. A Raft serves one membership of a node in one cluster. Its ID and its directory are
-// never reused for another. All fields are required unless their comment says otherwise.
+// Config configures a Raft node, which serves one membership of a node in one cluster. Self and Dir are never reused
+// for another membership. All fields are required unless their comment says otherwise.
 type Config struct {
 	Cluster partition.ClusterID
 	// Self is this node's ID in the cluster, and its Raft server ID.
 	Self partition.NodeID
-	// Incarnation identifies this start of the node. It must be above that of every earlier start under Self.
+	// Incarnation identifies this start of the node. It must be higher than in every earlier start with the same ID.
 	Incarnation partition.Incarnation
 	// Name and Address are published in the map, by the bootstrap or by Up. So are Level, Zone and Weight.
 	Name, Address string
@@ -54,7 +55,8 @@ type Config struct {
 	// Bootstrap, if not nil, makes this node bootstrap a new cluster with these settings. It is ignored if Dir already
 	// has a Raft state.
 	Bootstrap *partition.Settings
-	// Stamp is the closed timestamp of the first map, with Bootstrap. The new cluster's writes get higher ones.
+	// Stamp is the closed timestamp of the first map, so all writes in the new cluster get higher timestamps. It is
+	// used only with Bootstrap.
 	Stamp partition.Stamp
 
 	// Streams carries Raft's own traffic. A server's address is its ID, formatted by NodeID.String. Close closes
@@ -63,17 +65,17 @@ type Config struct {
 	// Caller sends RPCs to HandleCall on other nodes.
 	Caller Caller
 
-	// ReplaceAfter is how long a peer is down before targets are planned without it, unless the map's settings
-	// have another time.
+	// ReplaceAfter is how long a peer may be down before its replicas are placed on other nodes. The map's
+	// Settings.ReplaceAfter overrides it.
 	ReplaceAfter time.Duration
 	// Fatal is called when the log cannot be written or read. It should exit the process. If it returns, the node
 	// applies no more entries.
 	Fatal  func(error)
 	Logger *slog.Logger
 
-	// WrapCommit is optional, and for simulations: see raftfix.Store.
+	// WrapCommit is optional. Simulations use it to delay or fail writes. See raftfix.Store.
 	WrapCommit func(commit func() error) error
-	// ShortLog is for simulations too. The node takes a snapshot after each command, and keeps only a few entries.
+	// ShortLog is for simulations. It makes the node take a snapshot after each command, and keep only a few entries.
 	ShortLog bool
 }
 

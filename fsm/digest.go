@@ -24,7 +24,7 @@ type digest struct {
 	Checksums []mapChecksum `json:"Checksums,omitempty"`
 	// Voters are those of the latest applied, and therefore committed, Raft configuration.
 	Voters []partition.NodeID `json:"Voters,omitempty"`
-	// Incarnations maps peers to their latest start that the partition map records.
+	// Incarnations contains each peer's latest incarnation (start number), according to the partition map.
 	Incarnations map[partition.NodeID]partition.Incarnation `json:"Incarnations,omitempty"`
 
 	Term uint64 `json:"Term,omitempty"` // the current Raft term
@@ -38,8 +38,8 @@ type mapChecksum struct {
 	Sum   uint32 `json:"Sum"`
 }
 
-// checksumOf covers only fields that every release computes identically from the same log. Never change it: during a
-// rolling upgrade, healthy nodes would be fenced.
+// checksumOf returns a checksum of the map fields that every release computes identically from the same log. Never
+// change this function, or healthy nodes would be fenced during a rolling upgrade.
 func checksumOf(m *partition.Map) uint32 {
 	b := make([]byte, 0, 64*len(m.Table))
 	add := func(numbers ...uint64) {
@@ -92,8 +92,9 @@ func (m *machine) findOwnJoin(index uint64, stored *partition.Map) {
 	}
 }
 
-// digest returns the fields of this node's digest that depend on committed entries. Any of the given nodes that was never
-// a peer gets incarnation 0, so that a forgotten join is a conflict.
+// digest returns the fields of this node's digest that depend on committed entries. Each of the given nodes that was
+// never a peer gets incarnation 0, so that compareDigests finds a conflict if this node's log has lost that node's
+// join.
 func (m *machine) digest(nodes ...partition.NodeID) *digest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,8 +181,9 @@ func (d *digest) compareWithResponse(response *digest) verdict {
 	return compareDigests(d, response)
 }
 
-// hasMajorityAgainst reports whether most of d's voters agree with d, and not with the opponent. A lagging voter that
-// agrees with both counts for neither. A sole voter is no majority, because an image of a cluster's first node is one.
+// hasMajorityAgainst reports whether a majority of d's voters agree with d, and not with the opponent. A lagging voter
+// that agrees with both counts for neither. A sole voter does not count as a majority, because an early disk image of a
+// cluster's first node lists only that node as a voter.
 func (d *digest) hasMajorityAgainst(opponent *digest, all map[partition.NodeID]*digest) bool {
 	supporters := 0
 	for _, id := range d.Voters {

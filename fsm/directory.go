@@ -11,14 +11,15 @@ import (
 	"pipelinedht/partition"
 )
 
-// dbName is the only file in a Raft directory. It holds Raft's log, vote and snapshot, and their owner. It is created
-// under a temporary name and renamed when it is initialized, so a directory is either new or complete.
+// dbName is the only file in a Raft directory. It holds Raft's log, vote and snapshot, the owner's identity, and the
+// marker of a fenced node. The file is initialized under a temporary name and then renamed, so it is either absent or
+// complete.
 const dbName = "raft.db"
 
 var (
 	// ErrLocked means that another process has the directory open. Stop it first.
 	ErrLocked = raftfix.ErrLocked
-	// ErrDamaged is raftfix.ErrDamaged.
+	// ErrDamaged means that Raft's stored data is corrupt or incomplete. See raftfix.ErrDamaged.
 	ErrDamaged = raftfix.ErrDamaged
 	// ErrForeign means that the directory belongs to another node, or to another membership of this one. A node with a
 	// new ID needs a new directory.
@@ -36,7 +37,8 @@ func Exists(dir string) (bool, error) {
 	return err == nil, err
 }
 
-// owner identifies whose Raft state a store holds. The log does not, and one node must never use another's votes.
+// owner returns the string that records which node a store belongs to. The log does not identify its node, and a node
+// must never use another node's votes.
 func owner(cluster partition.ClusterID, node partition.NodeID) string {
 	return fmt.Sprintf("node %v of cluster %v", node, cluster)
 }

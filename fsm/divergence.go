@@ -46,8 +46,8 @@ type Divergence struct {
 	// Outvoted is true if a majority of the voters contradicted this node in the latest comparison. The node must not
 	// delete or overwrite a replica meanwhile.
 	Outvoted bool
-	// Fenced is true once a second comparison has confirmed that, and stays true after a restart. Raft is then stopped, and
-	// calls that would wait for it return ErrClosed.
+	// Fenced is true once this node has been outvoted in two consecutive comparisons, and stays true after a restart.
+	// Raft is then stopped, and calls that would wait for Raft return ErrClosed.
 	Fenced bool
 	// Peers contains the nodes that are fenced, or whose maps conflict with this node's. Do not modify it.
 	Peers map[partition.NodeID]DivergedPeer
@@ -91,7 +91,7 @@ func (g *guardedMachine) CheckSnapshot(leader raft.ServerID, index uint64, conte
 	}
 
 	s, err := readState(bytes.NewReader(content))
-	if err == nil && s.Map != nil { // otherwise Restore reports the error
+	if err == nil && s.Map != nil { // Restore reports an unreadable snapshot
 		offered := digestOf(s.Map, []mapChecksum{{index, checksumOf(s.Map)}})
 		if compareDigests(g.digest(), offered) == conflict {
 			g.contacts.Store(id, true)

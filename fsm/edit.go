@@ -21,14 +21,14 @@ type edit struct {
 	givenUp     []partition.ID // partitions whose in-sync replicas were given up: see restartGivenUp
 }
 
-// touch returns the map for editing.
+// touch marks the map as changed, sets its new version, and returns it for editing.
 func (e *edit) touch() *partition.Map {
 	e.changed = true
 	e.Map.Version = e.version
 	return e.Map
 }
 
-// peer returns a peer of the map for editing. The map must have it.
+// peer returns a peer for editing. The peer must be in the map.
 func (e *edit) peer(id partition.NodeID) *partition.Peer {
 	i, _ := peerIndex(e.Map.Peers, id)
 	return &e.touch().Peers[i]
@@ -41,7 +41,8 @@ func (e *edit) beginTerm(row *partition.Row) {
 	row.Epoch, row.Term = partition.Epoch(e.version), partition.Term(e.version)
 }
 
-// finish makes the changes that follow from those of the command.
+// finish updates the derived parts of the map, such as the targets and the feature level, after a command has changed
+// it.
 func (e *edit) finish() {
 	if e.lostReplica {
 		e.replaceUrgently()
@@ -103,11 +104,11 @@ func (e *edit) replaceUrgently() {
 	}
 }
 
-// MinInSync returns Row.MinInSync for a partition that has had all its replicas: half of them, rounded up. Before
-// partition.HalfInSyncLevel it is all but one.
+// MinInSync returns Row.MinInSync for a partition that has been fully replicated. It is half the wanted replicas,
+// rounded up, or all but one below partition.HalfInSyncLevel.
 //
-// The minimum decides only how many replicas have an acknowledged write. Consistency needs no majority, because a write
-// waits for the whole in-sync set, and only a member of that set can become primary.
+// The minimum determines only how many replicas store an acknowledged write. Consistency needs no majority, because a
+// write waits for the whole in-sync set, and only a member of that set can become primary.
 func MinInSync(m *partition.Map) int {
 	wanted := m.WantedCopies()
 	if m.Level < partition.HalfInSyncLevel {
@@ -116,8 +117,8 @@ func MinInSync(m *partition.Map) int {
 	return max(1, (wanted+1)/2)
 }
 
-// lowerMinInSync lowers Row.MinInSync at once when fewer replicas are wanted, or the feature level has risen. For how
-// it rises, see applyChange.
+// lowerMinInSync lowers Row.MinInSync when fewer replicas are wanted, or the feature level has risen. markComplete
+// raises it.
 func (e *edit) lowerMinInSync() {
 	limit := MinInSync(e.Map)
 	for i := range e.Map.Table {

@@ -13,24 +13,26 @@ import (
 // maxPromotionLag is how many entries a non-voter may lag behind and still be promoted.
 const maxPromotionLag = 16
 
-// failureDetector is the leader's view of its peers: it feeds Raft's replies to a health.RaftFollower for each. It is
-// recreated with each leadership and after a pause of this process, because silence from before then proves nothing.
+// failureDetector is the leader's view of its peers' health. It passes each peer's Raft replies to a
+// health.RaftFollower. The detector is recreated whenever this node becomes leader or resumes from a process pause,
+// because missing replies before then do not show that a peer has failed.
 type failureDetector struct {
 	grace     time.Duration // how long a peer that has not replied yet may still be starting
 	peers     map[partition.NodeID]watchedPeer
 	lastReply func(partition.NodeID) (at time.Time, lastLog uint64)
-	lastLog   func() uint64 // of this node
+	lastLog   func() uint64 // returns this node's last log index
 }
 
-// watchedPeer is reset when partition.Peer.Silent changes, so that earlier replies do not undo that mark. They can be
-// very recent if the node has just restarted with an empty directory, and taken over its own name.
+// watchedPeer is the failure detector's state for one peer. It is reset in two cases:
 //
-// It is also reset by a restart. A node can announce that before Raft has reached it again, and the silence of its last
-// incarnation would then mark the new one down.
+//   - When partition.Peer.Silent changes, so that earlier replies do not undo the down mark. Those replies can be very
+//     recent if the node has just restarted with an empty directory, and rejoined under its old name.
+//   - When the peer restarts. The peer can announce its restart before Raft reaches it again, and the downtime of its
+//     previous incarnation would then get the new incarnation marked down.
 type watchedPeer struct {
 	*health.RaftFollower
 	silent      bool
-	incarnation partition.Incarnation // 0 until the peer is first looked at
+	incarnation partition.Incarnation // 0 until the peer is first checked
 }
 
 // newFailureDetector returns the detector for a leadership that starts now. previous is the last leader other than this
@@ -40,8 +42,8 @@ func (r *Raft) newFailureDetector(previous partition.NodeID, started, now time.T
 	if silence := now.Sub(r.raft.LastContact()); previous == 0 {
 		d.grace = health.StartGrace - now.Sub(started)
 	} else if silence < health.DownTimeout {
-		// The previous leader's silence caused the election. Count it, because a failover may be waiting for the down
-		// mark.
+		// The election happened because the previous leader stopped responding. Count that time towards marking it
+		// down, because a failover may be waiting for the mark.
 		d.peers[previous] = watchedPeer{RaftFollower: health.NewRaftFollower(min(silence, heartbeatTimeout), 0, now)}
 	}
 	return d
@@ -66,8 +68,9 @@ func (d *failureDetector) live(p partition.Peer, now time.Time) bool {
 	return d.contact(p, now).Silence < health.DownTimeout
 }
 
-// ready reports whether the peer may be promoted: it has just replied, and its log is within maxPromotionLag entries of
-// last. The log must not be empty, because a joiner without an entry may still go back to its old cluster for good.
+// ready reports whether the peer may be promoted to voter: it has just replied, and its log is within maxPromotionLag
+// entries of last. The log must not be empty, because a joiner that has received no entry may still abandon the join
+// and return to its old cluster.
 func (d *failureDetector) ready(p partition.Peer, last uint64, now time.Time) bool {
 	c := d.contact(p, now)
 	_, lastLog := d.lastReply(p.ID)
@@ -110,9 +113,9 @@ func (r *Raft) reportHealth(m *partition.Map, d *failureDetector) bool {
 	return false
 }
 
-// hearsQuorum reports whether a quorum has just replied to the leader. If not, the leader itself was paused or cut off,
-// and is about to step down. It must not propose that all others are down, because its successor would commit that.
-// contacts is parallel to m.Peers.
+// hearsQuorum reports whether a quorum has replied to the leader within its lease. If not, the leader itself was paused
+// or cut off, and is about to step down. It must not propose that all other peers are down, because its successor would
+// commit those proposals. contacts[i] belongs to m.Peers[i].
 func hearsQuorum(m *partition.Map, servers []server, contacts []health.Contact) bool {
 	balance := 0
 	for _, s := range servers {
@@ -127,9 +130,11 @@ func hearsQuorum(m *partition.Map, servers []server, contacts []health.Contact) 
 	return balance > 0
 }
 
-// diagnose returns the command that corrects the peer's state in the map, or nil if it is correct. silent is as in
-// health.Contact.IsDown. replaceAfter is Config.ReplaceAfter. The map's setting overrides it, except for a joiner that
-// never came up: that one gives up by its own configuration, and has no replica to wait for.
+// diagnose returns the command that corrects the peer's state in the map, or nil if the state is correct. silent lists
+// the unresponsive peers, for health.Contact.IsDown.
+//
+// replaceAfter is Config.ReplaceAfter. The map's setting overrides it, except for a joiner that never came up. Such a
+// joiner times out according to its own configuration, and has no replicas worth waiting for.
 func diagnose(m *partition.Map, p partition.Peer, c health.Contact, silent []partition.NodeID, replaceAfter time.Duration) command {
 	mark := func(change peerChange) command { return &peerState{p.ID, p.Incarnation, change} }
 	switch p.State {

@@ -15,7 +15,7 @@ import (
 // ErrNoSuccessor means that no other live voter could lead.
 var ErrNoSuccessor = errors.New("no other voter to hand the leadership to")
 
-// handOver transfers the leadership, trying one voter after the other. It returns nil once this node does not lead.
+// handOver transfers the leadership, trying each voter in turn. It returns nil once this node is no longer the leader.
 func (r *Raft) handOver(ctx context.Context) error {
 	for last := time.Now(); ; {
 		for _, id := range r.successors() {
@@ -25,7 +25,7 @@ func (r *Raft) handOver(ctx context.Context) error {
 			}
 
 			if !r.raft.HandOver(serverID(id)) {
-				continue // it has not replied since the last attempt to hand over to it
+				continue // the voter has not replied since the last handover attempt
 			}
 			if err := r.awaitLeaderChange(ctx, leaderChanged, handOverTimeout); err != nil {
 				return err
@@ -46,8 +46,9 @@ func (r *Raft) handOver(ctx context.Context) error {
 	}
 }
 
-// StepAside makes one attempt to pass the leadership from this sick node to a voter that is well, if it leads and there
-// is one. Every failover waits for the leader, and a node that it cannot reach gets no map. sick includes this node.
+// StepAside makes one attempt to transfer the leadership from this slow node to a healthy voter. It does nothing if
+// this node is not the leader. A slow leader delays every failover, and nodes that it cannot reach receive no map
+// updates. slow contains the slow nodes, including this one.
 func (r *Raft) StepAside(sick map[partition.NodeID]health.Reason) {
 	if !r.isLeader() {
 		return
@@ -56,7 +57,7 @@ func (r *Raft) StepAside(sick map[partition.NodeID]health.Reason) {
 	successors := r.successors()
 	voters, _, _ := r.countVoters()
 	if sick[r.cfg.Self] == health.SlowDisk && len(successors) <= voters/2 {
-		return // any leader would wait for this disk
+		return // the quorum needs this node, so any leader would wait for its disk
 	}
 
 	for _, id := range successors {
@@ -120,7 +121,7 @@ func (s *stopping) has(p partition.Peer) bool {
 // node Withdraw does nothing. ErrNoSuccessor means that no other voter is alive.
 func (r *Raft) Withdraw(ctx context.Context) error {
 	r.stopping.add(r.cfg.Self, r.cfg.Incarnation)
-	leaderKnows := false // and has known for long enough that an earlier promotion would be visible
+	leaderKnows := false // the leader has known of the stop long enough for any earlier promotion to be visible
 	for {
 		voters, isVoter, hasOthers := r.countVoters()
 		if !hasOthers || (!isVoter && leaderKnows) {

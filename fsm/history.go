@@ -9,23 +9,23 @@ import (
 
 // Event is something that has happened to a peer. Events are for operators; no decision depends on them.
 type Event struct {
-	Version partition.Version `json:"version"` // the ring version that it produced
+	Version partition.Version `json:"version"` // the ring version after the event
 	At      time.Time         `json:"at"`      // in whole seconds, by the Raft leader's clock
 	ID      partition.NodeID  `json:"id"`
 	Name    string            `json:"name"`
 	Address string            `json:"address"`
 	What    string            `json:"what"`         // follows the name in a sentence: "has joined"
-	By      string            `json:"by,omitempty"` // the client that requested it
+	By      string            `json:"by,omitempty"` // the client that requested the change
 }
 
 // maxEvents is how many events the state keeps.
 const maxEvents = 50
 
-// recordEvents appends an event for each peer that differs from before. Events derive from the log, so all nodes have
-// the same ones, even after a restart.
+// recordEvents appends an event for each peer that has changed, given the peers before the command. Events are derived
+// from the log, so all nodes have the same history, even after a restart.
 func (s *State) recordEvents(before []partition.Peer, at time.Time, client string) {
 	if before == nil || s.Map == nil {
-		return // the bootstrap is no event
+		return // the bootstrap is not recorded
 	}
 
 	prev := partition.Map{Peers: before}
@@ -33,8 +33,8 @@ func (s *State) recordEvents(before []partition.Peer, at time.Time, client strin
 		s.History = append(s.History, Event{s.Map.Version, at.UTC().Truncate(time.Second), p.ID, p.Name, p.Address, what, client})
 	}
 
-	// If a new node has taken over the name, only that node gets an event. The name is up, so it must not seem to
-	// leave.
+	// If a new node has taken over a peer's name, record an event only for the new node. An event for the old peer
+	// would suggest that the running node is leaving.
 	isReplaced := func(p partition.Peer) bool {
 		now, ok := s.Map.PeerNamed(p.Name)
 		return ok && now.ID != p.ID && now.State != partition.Leaving

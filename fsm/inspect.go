@@ -13,9 +13,9 @@ import (
 // Record is the state of the cluster according to a Raft directory. It may be stale, and may include entries that were
 // never committed.
 type Record struct {
-	Map   *partition.Map // after the last entry; nil if there was none yet
-	Index uint64         // of the last entry
-	Term  uint64         // Raft's, of the last entry
+	Map   *partition.Map // the map after the last entry; nil if there is no map yet
+	Index uint64         // the index of the last entry
+	Term  uint64         // the Raft term of the last entry
 
 	FormerPeers int // how many peers the cluster has dropped
 }
@@ -33,7 +33,7 @@ func (r *Raft) Inspect() (Record, error) {
 
 // InspectDirectory is Inspect for the directory of a node whose Raft is not open.
 func InspectDirectory(dir string, cluster partition.ClusterID, self partition.NodeID) (Record, error) {
-	s, err := openDirectory(dir, owner(cluster, self), func(error) {}) // no Raft runs that would have to stop
+	s, err := openDirectory(dir, owner(cluster, self), func(error) {}) // Raft is not running, so errors need not be fatal
 	if err != nil {
 		return Record{}, fmt.Errorf("read %s: %w", dir, err)
 	}

@@ -13,20 +13,20 @@ import (
 const (
 	// leaderTickInterval is how often runLeader runs its checks when no event wakes it.
 	leaderTickInterval = 250 * time.Millisecond
-	// recheckInterval is how long the leader waits for a step of its own to take effect.
+	// recheckInterval is how soon the leader checks again after changing the configuration or the map.
 	recheckInterval = 10 * time.Millisecond
-	// pauseThreshold is the time between two checks above which this process must have been paused.
+	// If two checks are more than pauseThreshold apart, this process must have been paused.
 	pauseThreshold = leaderTickInterval + time.Second
 	// stepTimeout limits a proposal of the leader, or a configuration change that waits for an earlier one.
 	stepTimeout = 2 * time.Second
-	// handOverTimeout limits the search for a successor, and the time that each has to take the leadership.
+	// handOverTimeout limits both the search for a successor, and the wait for each successor to become leader.
 	handOverTimeout = 2 * electionTimeout
 	// handOverPollInterval is how often a node that hands over or withdraws checks its progress.
 	handOverPollInterval = 50 * time.Millisecond
 )
 
-// runLeader is the leader's control loop. It makes Raft's configuration follow the map, and the map follow the health
-// of the peers. It idles while this node does not lead, and runs until Close.
+// runLeader is the leader's control loop. It keeps Raft's configuration consistent with the map, and records the peers'
+// health in the map. It idles while this node is not the leader, and runs until Close or fencing.
 func (r *Raft) runLeader() {
 	started := time.Now()
 	monotonic := func(t time.Time) health.Instant { return health.Instant(t.Sub(started)) }
@@ -74,9 +74,9 @@ func (r *Raft) lastReply(id partition.NodeID) (at time.Time, lastLog uint64) {
 	return r.raft.LastReply(serverID(id))
 }
 
-// reconcileVoters takes one step towards the Raft configuration that the map calls for, and reports whether a step was
-// needed. The next call sees in the configuration whether it succeeded. It does not wait for Raft's futures, because
-// Raft never completes some of them when it shuts down.
+// reconcileVoters takes one step towards the Raft configuration that the map requires, and reports whether a step was
+// needed. It does not wait for Raft's futures, because some never complete when Raft shuts down. Instead, the next call
+// sees the result in the configuration.
 func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool {
 	now := time.Now()
 	peer := func(id partition.NodeID) partition.Peer {
@@ -90,14 +90,15 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		servers: r.servers(),
 		peers:   m.Peers,
 		live:    func(id partition.NodeID) bool { return detector.live(peer(id), now) },
-		// This limit is shorter than health.DownTimeout. If voters that have just died counted, a live one could be
-		// demoted, and the quorum would be lost for good.
+		// Use a shorter limit than health.DownTimeout. If voters that have just died counted as live, a live voter
+		// could be demoted, and the quorum would be lost permanently.
 		heard:    func(id partition.NodeID) bool { return detector.contact(peer(id), now).HeardWithin(leaderLeaseTimeout) },
 		ready:    func(id partition.NodeID) bool { return detector.ready(peer(id), r.raft.LastIndex(), now) },
 		stopping: func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
 	}
 
-	// Voters whose disks hang keep up the leader's lease. It must not take their votes, as it could not if they were dead.
+	// Voters with hung disks still respond to heartbeats, so the leader can keep its lease without a working quorum. It
+	// must not demote them then, just as it could not if they were dead.
 	if !g.keepsQuorum(step{}) {
 		return false
 	}
@@ -125,7 +126,7 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 	return true
 }
 
-// announceCommits makes the followers learn the commit index at once, until Close.
+// announceCommits sends each new commit index to the followers immediately. It runs until Close or fencing.
 func (r *Raft) announceCommits() {
 	for {
 		applied := r.machine.applied.Next()

@@ -22,9 +22,9 @@ type legacyCommand struct{ command }
 
 const legacyKindPrefix = "first release: "
 
-// ConvertFirst creates a Raft directory at to from one in the legacy format, which it does not modify. Every entry, the
-// vote and the snapshot become what this release would have written in their place. So nodes that convert at different
-// times have the same log, and continue as the same cluster. m is the map after the last entry; nil if there is none.
+// ConvertFirst converts the legacy (release 0.1.0) Raft directory from into a new directory to, without modifying the
+// original. The entries, the vote and the snapshot are converted one for one, so nodes that convert at different times
+// have the same log, and continue as the same cluster. m is the map after the last entry, or nil if there is none.
 func ConvertFirst(from, to string, fatal func(error)) (m *partition.Map, err error) {
 	// Opening Raft's files modifies them, so work on a copy.
 	copied := filepath.Join(to, "old")
@@ -83,7 +83,7 @@ func convertStableStore(src, dst *raftfix.Store) error {
 
 // convertSnapshot converts the newest readable snapshot, if any. The log must continue from it without a gap.
 func convertSnapshot(dir string, log, dst *raftfix.Store) error {
-	snapshots, err := raft.NewFileSnapshotStore(dir, math.MaxInt, io.Discard) // list all of them
+	snapshots, err := raft.NewFileSnapshotStore(dir, math.MaxInt, io.Discard) // the retention count also limits List
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 		return sink.Close()
 	}
 
-	// No snapshot can be read, so the log alone must do.
+	// No snapshot is readable, so the log must be complete.
 	newest := uint64(0)
 	if len(list) > 0 {
 		newest = list[0].Index
@@ -124,8 +124,9 @@ func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 	return nil
 }
 
-// checkGap returns ErrDamaged unless the log continues from a snapshot that ends at index upto, and together they reach
-// index newest, at which the newest snapshot ended.
+// checkGap returns ErrDamaged if entries are missing. upto is the last index of the snapshot in use, and newest is that
+// of the newest snapshot, which may be unreadable. The log must continue from upto without a gap, and together they
+// must reach newest.
 func checkGap(log *raftfix.Store, upto, newest uint64) error {
 	first, err := log.FirstIndex()
 	if err != nil {

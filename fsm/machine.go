@@ -30,11 +30,11 @@ type machine struct {
 
 	mu    sync.Mutex // guards state, ownLast, checksums and voters
 	state *State
-	// ownLast is this node's last applied command in this incarnation; its number is 0 if there is none. State.Last
-	// lacks it once the node is no longer a peer, or has been started elsewhere.
+	// ownLast is this node's last applied command in this incarnation, with number 0 if there is none. It is needed
+	// because State.Last loses the command when the node is removed, or a newer incarnation starts elsewhere.
 	ownLast   lastCommand
-	checksums []mapChecksum      // digest.Checksums
-	voters    []partition.NodeID // digest.Voters; replaced, never modified
+	checksums []mapChecksum      // map checksums after the latest entries, oldest first
+	voters    []partition.NodeID // the committed voters; replaced, never modified
 
 	mapChanged notify.Signal // fires at each change of the map
 	applied    notify.Signal // fires after each batch and restore
@@ -52,7 +52,8 @@ func newMachine(self partition.NodeID, inc partition.Incarnation, fatal func(err
 // Apply implements raft.FSM. The response is unused: see "Outcomes" in the package comment.
 func (m *machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
-// ApplyBatch implements raft.BatchingFSM. It publishes only the map after the batch, so the table is copied once.
+// ApplyBatch implements raft.BatchingFSM. It publishes the map only at the end of the batch, so the rows are copied
+// once.
 func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 	m.mu.Lock()
 	for _, entry := range entries {
@@ -108,7 +109,8 @@ func (m *machine) publishLocked() {
 	m.mapChanged.Fire()
 }
 
-// outcome returns the result of this node's command with that number, once it or a later one is applied.
+// outcome returns the result of this node's command with the given number. It returns false until that command or a
+// later one has been applied.
 func (m *machine) outcome(number uint64) (Refusal, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

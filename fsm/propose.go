@@ -13,22 +13,22 @@ import (
 const (
 	// enqueueTimeout limits how long the leader's Raft may take to accept an entry.
 	enqueueTimeout = time.Second
-	// resendInterval is how often a command that a leader has accepted is resent, in case that leader has dropped it
-	// and still leads.
+	// resendInterval is how often an accepted command is resent, in case the leader has dropped it without losing the
+	// leadership.
 	resendInterval = time.Second
 	// leaderRetryInterval is the backoff after no leader has accepted a command.
 	leaderRetryInterval = 50 * time.Millisecond
 )
 
-// ErrClosed means that Close was called.
+// ErrClosed means that Close was called, or that the node is fenced (see Divergence).
 var ErrClosed = errors.New("raft node closed")
 
-// Propose sends the command to the leader, and retries until this node has applied it. If the command was refused, it
-// returns the Refusal, and nothing has changed. See "Outcomes" in the package comment.
+// Propose sends the command to the leader, and retries until this node has applied it. If the state machine rejects the
+// command, Propose returns the Refusal, and nothing has changed. See "Outcomes" in the package comment.
 //
-// Only one command is in flight at a time, so that numbers are applied in order. Other calls wait. If ctx ends first,
-// the error is partition.ErrUnavailable if the command was certainly not proposed, and otherwise partition.ErrUnknown.
-// Such a command has been executed or is void by the time that the outcome of a later one is known.
+// Concurrent calls are serialized, so that command numbers are applied in order. If ctx ends first, the error is
+// partition.ErrUnavailable if the command was certainly not proposed, and otherwise partition.ErrUnknown. Once the
+// outcome of a later command is known, the earlier command has either been executed or never will be.
 func (r *Raft) Propose(ctx context.Context, c command) error {
 	select {
 	case r.proposeLock <- struct{}{}:
@@ -71,9 +71,11 @@ func (r *Raft) Propose(ctx context.Context, c command) error {
 	}
 }
 
-// checkProposer refuses locally what State.apply would refuse without recording its number. A node may propose only as
-// a peer, and only peerUp until that is applied. Otherwise a late duplicate of a refused command could be executed
-// after its proposer has reported the refusal.
+// checkProposer returns an error if this node may not propose c. The node must be a peer, its peerUp must be applied
+// before any other command, and the cluster must have the command's feature level.
+//
+// State.apply rejects a command from an unknown peer or incarnation without recording its number. Without this local
+// check, a delayed duplicate could be executed after the proposer has reported the rejection.
 func (r *Raft) checkProposer(c command) error {
 	m := r.Map()
 	if m == nil {
@@ -120,8 +122,8 @@ func (r *Raft) awaitOutcome(ctx context.Context, number uint64, leaderChanged <-
 	}
 }
 
-// sendToLeader passes the entry to the leader, local or remote, and reports whether the leader has accepted it. It sets
-// sent if a leader may have it. It follows one redirect, and gives up when the leader changes.
+// sendToLeader passes the entry to the local or remote leader, and reports whether the leader accepted it. It sets
+// *sent if a leader may have received the entry. It follows one redirect, and aborts when the leader changes.
 func (r *Raft) sendToLeader(ctx context.Context, leaderChanged <-chan struct{}, entry []byte, sent *bool) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -155,8 +157,8 @@ func (r *Raft) sendToLeader(ctx context.Context, leaderChanged <-chan struct{}, 
 	return false
 }
 
-// enqueue passes an entry to the local Raft if this node leads. It ignores Raft's future, which reveals no more than
-// the State does, and never completes if Raft shuts down.
+// enqueue passes an entry to the local Raft, or returns false if this node is not the leader. It ignores Raft's future,
+// because the State records the outcome, and the future never completes if Raft shuts down.
 func (r *Raft) enqueue(entry []byte) bool {
 	if !r.isLeader() {
 		return false
@@ -167,8 +169,9 @@ func (r *Raft) enqueue(entry []byte) bool {
 	return true
 }
 
-// shouldAppend reports whether an entry is new among the uncommitted ones, and there is room for it. While a disk is
-// slow, each resend would cost it another commit. While it hangs, the log would outgrow trailingLogs.
+// shouldAppend returns false if the entry duplicates an uncommitted entry, or too many entries are uncommitted.
+// Otherwise each resend would cost a slow disk another commit, and with a hung disk the uncommitted entries would
+// exceed trailingLogs.
 func (r *Raft) shouldAppend(entry []byte) bool {
 	committed := max(r.raft.CommitIndex(), r.raft.AppliedIndex())
 	last := r.raft.LastIndex()
@@ -184,11 +187,12 @@ func (r *Raft) shouldAppend(entry []byte) bool {
 	return true
 }
 
-// Up returns once this node's map has it as a peer with its current incarnation, address, zone and weight. It proposes
-// peerUp as needed. Do not act on the map before that, because it may be older than the one that this node acted on
-// before its restart.
+// Up waits until the local map lists this node with its current incarnation, address, zone and weight, and proposes
+// peerUp as needed. Do not act on the map before Up returns, because the map may be older than the one that this node
+// used before its restart.
 //
-// ErrStale means that another process runs under this ID with a higher incarnation. Up may also return ErrOldRelease.
+// ErrStale means that another process runs under this ID with a higher incarnation. Up may also return ErrOldRelease,
+// or ErrClosed if the node is closed or fenced.
 func (r *Raft) Up(ctx context.Context) error {
 	for {
 		m, err := r.WaitFor(ctx, func(m *partition.Map) bool { return m.HasPeer(r.cfg.Self) })
@@ -212,9 +216,9 @@ func (r *Raft) Up(ctx context.Context) error {
 	}
 }
 
-// ChangeCopies proposes changes of primaries and in-sync sets ("copies" are replicas). Each change is validated on its
-// own, and an invalid one leaves its row unchanged. Nil means that this node's map shows the outcome. An error means
-// that ctx ended first. The outcome then becomes known with that of the next proposal.
+// ChangeCopies proposes changes of primaries and in-sync sets ("copies" are replicas). Each change is validated
+// separately, and an invalid change leaves its row unchanged. After a nil error, this node's map shows the outcome. An
+// error means that ctx ended or Raft stopped first. The outcome is then known only when the next proposal completes.
 func (r *Raft) ChangeCopies(ctx context.Context, changes []partition.Change) error {
 	for batch := range slices.Chunk(changes, maxChanges) {
 		var refusal Refusal
@@ -225,8 +229,8 @@ func (r *Raft) ChangeCopies(ctx context.Context, changes []partition.Change) err
 	return nil
 }
 
-// CloseStamp raises the closed timestamp to s, and returns once this node's map has it. An error means that ctx ended
-// first, or that this node is not a peer.
+// CloseStamp raises the closed timestamp to s, and waits until this node's map shows it. An error means that ctx ended
+// or Raft stopped first, or that this node is not a peer.
 func (r *Raft) CloseStamp(ctx context.Context, s partition.Stamp) error {
 	return r.Propose(ctx, &closeTimestamp{s})
 }

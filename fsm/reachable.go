@@ -11,8 +11,8 @@ import (
 const unreachableTimeout = 3 * time.Second
 
 // checkReachable hands the leadership over if this node's RPCs reach no quorum, although Raft's own streams work.
-// Proposals travel by RPC, so no other node could change the map, or take over this one's partitions. It runs until
-// Close.
+// Proposals travel by RPC, so with such a leader no other node could change the map or take over the leader's
+// partitions. It runs until Close or fencing.
 func (r *Raft) checkReachable() {
 	for reached := time.Now(); r.awaitLeaderChange(r.ctx, nil, callTimeout) == nil; {
 		unreachable := r.unreachableVoters()
@@ -24,7 +24,8 @@ func (r *Raft) checkReachable() {
 		}
 
 		reached = time.Now()
-		for _, id := range r.successors() { // a voter that does respond is cut off along with this node
+		// Choose an unreachable voter, because a reachable voter is cut off together with this node.
+		for _, id := range r.successors() {
 			if slices.Contains(unreachable, id) && r.raft.HandOver(serverID(id)) {
 				r.log.Warn("only Raft's own connections reach most voters: handing the leadership over", "to", id)
 				break
@@ -33,7 +34,8 @@ func (r *Raft) checkReachable() {
 	}
 }
 
-// unreachableVoters returns the voters that do not respond to an RPC, if this node leads and the rest are no quorum.
+// unreachableVoters returns the voters that do not respond to an RPC. It returns nil if a quorum responds, or if this
+// node is not the leader.
 func (r *Raft) unreachableVoters() (unreachable []partition.NodeID) {
 	if !r.isLeader() {
 		return nil

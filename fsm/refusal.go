@@ -2,24 +2,24 @@ package fsm
 
 import "fmt"
 
-// Refusal is the reason why a command was refused. A refused command has changed nothing. Snapshots store the numbers,
-// so add new ones only at the end. Use errors.Is with the constants.
+// Refusal is the reason why the state machine rejected a command. A rejected command has changed nothing. Snapshots
+// store the numeric values, so add constants only at the end. Compare with errors.Is.
 type Refusal uint8
 
 const (
 	ErrVoid        Refusal = iota + 1
-	ErrInvalid             // such as a zero ID: the proposer has a bug
+	ErrInvalid             // a malformed command, such as one with a zero ID; the proposer has a bug
 	ErrUnknownPeer         // the proposer, or the peer that the command names, is not yet or no longer a peer
-	ErrStale               // one of them has another incarnation now
-	ErrNameTaken           // at another address; choose another name
-	ErrIDTaken             // by a peer of another join; join with a new ID
-	ErrDeparting           // wait, or join the other cluster
-	ErrBarred              // also if the join ID is another joiner's, or the node ID a former peer's; use new IDs
+	ErrStale               // the proposer, or the peer that the command names, has a different incarnation
+	ErrNameTaken           // an active peer at another address has the name; choose another
+	ErrIDTaken             // a peer with a different join ID has the node ID; join with a new ID
+	ErrDeparting           // the cluster's only node is joining another cluster; wait, or join that cluster
+	ErrBarred              // the join ID is aborted or in use, or the node ID is a former peer's; use new IDs
 	ErrJoined              // too late to abort the join; complete it, or leave
 	ErrNotAlone            // only the last node of a cluster may depart; leave first
 	ErrLastPeer            // no other peer has come up; wait for one
 	ErrLastCopy            // restart the peer so that it can hand the replica over, or give the replica up
-	ErrNotDown             // so it can be neither replaced nor forgotten; let it leave
+	ErrNotDown             // only a peer that is down can be replaced or forgotten; let it leave instead
 	ErrOldRelease
 	ErrNoZone
 	ErrNotUpgraded // the command needs a higher feature level than the cluster has

@@ -21,13 +21,13 @@ type Caller interface {
 type request struct {
 	Propose []byte                `json:"Propose"` // append this entry to the log
 	Stop    partition.Incarnation `json:"Stop"`    // the caller, in this incarnation, is about to stop
-	About   partition.NodeID      `json:"About"`   // return the Membership of this node
+	About   partition.NodeID      `json:"About"`   // return the Membership of the node with this ID
 
 	Digest bool `json:"Digest,omitempty"` // return the callee's digest
 }
 
 type response struct {
-	Accepted   bool             `json:"Taken"`  // the callee leads, and has accepted Propose or Stop
+	Accepted   bool             `json:"Taken"`  // the callee is the leader, and has accepted Propose or Stop
 	Leader     partition.NodeID `json:"Leader"` // a redirect, if the callee knows another leader
 	Membership Membership       `json:"Membership"`
 	Digest     *digest          `json:"Digest,omitempty"`
@@ -35,9 +35,9 @@ type response struct {
 
 // Membership is what one node knows about another.
 type Membership struct {
-	Peer   bool `json:"Peer"`   // it is in the map
-	Gone   bool `json:"Gone"`   // it was a peer and has been dropped for good
-	Server bool `json:"Server"` // it is in Raft's configuration
+	Peer   bool `json:"Peer"`   // the node is in the map
+	Gone   bool `json:"Gone"`   // the node was a peer, and has been dropped permanently
+	Server bool `json:"Server"` // the node is in Raft's configuration
 }
 
 func (r *Raft) call(ctx context.Context, to partition.NodeID, req request) (resp response, err error) {
@@ -54,8 +54,8 @@ func (r *Raft) call(ctx context.Context, to partition.NodeID, req request) (resp
 	return resp, nil
 }
 
-// HandleCall serves an RPC that another node has sent with its Caller. It returns nil for an invalid request. It may
-// block for up to a second while this node's Raft is busy.
+// HandleCall serves an RPC that another node has sent with its Caller. It returns nil for an invalid request, and on a
+// fenced node for all but digest requests. It may block for up to a second while this node's Raft is busy.
 func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte) []byte {
 	var req request
 	if err := unseal(body, &req); err != nil {
@@ -99,8 +99,8 @@ func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte)
 	return seal(resp)
 }
 
-// checkOverflow refuses a command that would exhaust a counter. After it, its proposer could send no further command,
-// or no write could get a higher timestamp.
+// checkOverflow rejects a command whose incarnation, number or timestamp is close to overflowing. After such a command,
+// the proposer could send no further command, or no write could get a higher timestamp.
 func checkOverflow(h header, c command) error {
 	highest := max(uint64(h.Incarnation), h.Number)
 	switch c := c.(type) {
@@ -126,7 +126,7 @@ func (r *Raft) membership(about partition.NodeID) Membership {
 	return m
 }
 
-// Ask returns what node knows of the membership of about.
+// Ask queries node for its view of the membership of another node, about.
 func (r *Raft) Ask(ctx context.Context, node, about partition.NodeID) (Membership, error) {
 	if node == r.cfg.Self {
 		return r.membership(about), nil
@@ -135,8 +135,9 @@ func (r *Raft) Ask(ctx context.Context, node, about partition.NodeID) (Membershi
 	return resp.Membership, err
 }
 
-// Dropped reports whether this node was a peer and no longer is. Raft stops replicating to a dropped node, so its own
-// state may never show that. Then it queries the given peers one by one, each for up to a second.
+// Dropped reports whether this node has been removed from the cluster. Raft stops replicating to a removed node, so the
+// local state may never show the removal. Dropped therefore also queries the given peers in turn, each for up to a
+// second.
 func (r *Raft) Dropped(ctx context.Context, peers []partition.Peer) bool {
 	if r.machine.isGone(r.cfg.Self) {
 		return true

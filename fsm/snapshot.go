@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// compact takes a snapshot whenever the commands since the last one are too large or too many, until Close.
+// compact takes a snapshot whenever the applied commands have used up the snapshot budget. It runs until Close or
+// fencing.
 func (r *Raft) compact() {
 	for {
 		applied := r.machine.applied.Next()

@@ -17,8 +17,8 @@ type State struct {
 	Last map[partition.NodeID]lastCommand `json:"Last"`
 	// Barred holds the aborted join IDs, ascending. It never shrinks, but each takes only 8 bytes.
 	Barred []uint64 `json:"Barred"`
-	// Gone likewise holds the IDs of dropped peers. So a late AddPeer cannot bring a peer back, and a dropped peer can
-	// always find out that it was dropped.
+	// Gone holds the IDs of dropped peers, ascending, and never shrinks. It keeps a delayed AddPeer from bringing a
+	// peer back, and lets a dropped peer find out that it was dropped.
 	Gone []partition.NodeID `json:"Gone"`
 	// History has the latest events. Snapshots of older releases have none.
 	History []Event `json:"History,omitempty"`
@@ -38,8 +38,8 @@ type lastCommand struct {
 	Result      Refusal               `json:"Result"` // 0: executed
 }
 
-// apply executes a command, or returns why it was refused, and records the result in Last. Nothing is recorded if the
-// command is void, or its proposer is not a peer in that incarnation.
+// apply executes a command, or returns why it was rejected, and records the result in Last. Nothing is recorded if the
+// command's number was already used or passed (ErrVoid), or its proposer is not a peer in that incarnation.
 func (s *State) apply(h header, c command) Refusal {
 	old, isLegacy := c.(legacyCommand)
 	if isLegacy {

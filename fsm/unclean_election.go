@@ -7,11 +7,12 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// restartGivenUp restarts each given-up partition under a new term, by an unclean election of its latest former
-// replica. If that node is down, the partition waits until it returns or is forgotten too.
+// restartGivenUp restarts each partition whose in-sync replicas were given up, in a new term. The most recent former
+// replica becomes primary, although it may lack writes (an unclean election). If that node is down, the partition waits
+// until the node returns or is forgotten too.
 //
-// Only a partition without former replicas restarts empty, on an active peer, preferably of its target. Row.ResetAt
-// then invalidates all its old replicas.
+// A partition without former replicas restarts empty on an active peer, preferably one in its target. Row.ResetAt then
+// invalidates all its old replicas.
 func (e *edit) restartGivenUp() {
 	if len(e.givenUp) == 0 {
 		return
@@ -23,7 +24,8 @@ func (e *edit) restartGivenUp() {
 			active = append(active, p.ID)
 		}
 	}
-	if len(active) == 0 { // ForgetPeer ensures one, but a later decline may come from a node that is marked down
+	// ForgetPeer requires an active peer, but a node that later declines its election may be marked down.
+	if len(active) == 0 {
 		active = append(active, e.header.Proposer)
 	}
 
@@ -50,8 +52,8 @@ func (e *edit) restartGivenUp() {
 	}
 }
 
-// giveUp gives up a node's replicas of these partitions. Live learners become candidates after the former replicas,
-// because they may have caught up without having joined the in-sync set yet.
+// giveUp abandons a node's replicas of the given partitions, which leads to unclean elections. Live learners become
+// candidates after the former replicas, because a learner may have caught up without having joined the in-sync set yet.
 func (e *edit) giveUp(node partition.NodeID, partitions []partition.ID) {
 	e.givenUp = partitions
 	for _, p := range partitions {
@@ -63,7 +65,7 @@ func (e *edit) giveUp(node partition.NodeID, partitions []partition.ID) {
 	}
 }
 
-// setFormer sets Row.Former to the given nodes, without duplicates and those that are leaving, gone or in sync.
+// setFormer sets Row.Former to the given nodes. It omits duplicates, and nodes that are leaving, removed or in sync.
 func (e *edit) setFormer(row *partition.Row, nodes []partition.NodeID) {
 	if e.Map.Level < partition.SpreadLevel {
 		return
@@ -77,11 +79,12 @@ func (e *edit) setFormer(row *partition.Row, nodes []partition.NodeID) {
 	}
 }
 
-// initFormer fills Row.Former when the cluster reaches the feature level that records it.
+// initFormer initializes Row.Former when the cluster reaches the feature level that introduces it.
 //
-// The last node of a rolling upgrade has left its in-sync sets just before. Its replicas must not count as new ones,
-// which are given up when space is short. So in an incomplete row, every target that is not in sync counts as a former
-// replica, except on joining nodes. One that turns out to be incomplete declines an unclean election.
+// At that point, the last node of a rolling upgrade has just dropped out of its in-sync sets. Its replicas must not
+// count as new replicas, which are discarded when space is short. So in an under-replicated partition, every target
+// node that is neither in sync nor joining counts as a former replica. If such a replica is incomplete, it declines an
+// unclean election.
 func (e *edit) initFormer() {
 	wanted := e.Map.WantedCopies()
 	for i := range e.Map.Table {

@@ -22,7 +22,7 @@ type group struct {
 	servers  []server
 	peers    []partition.Peer
 	live     func(partition.NodeID) bool // has replied recently, or this leader is too new to know
-	heard    func(partition.NodeID) bool // has replied just now
+	heard    func(partition.NodeID) bool // has replied within the leader's lease
 	ready    func(partition.NodeID) bool // has caught up, and may be promoted
 	stopping func(partition.NodeID) bool // has announced its stop
 }
@@ -32,11 +32,11 @@ type stepKind uint8
 
 const (
 	stepNone     stepKind = iota
-	stepAdd               // as non-voter
+	stepAdd               // add a non-voter
 	stepPromote           // non-voter to voter
 	stepDemote            // voter to non-voter
-	stepRemove            // a non-voter
-	stepHandOver          // the leadership
+	stepRemove            // remove a non-voter
+	stepHandOver          // transfer the leadership
 )
 
 type step struct {
@@ -44,14 +44,14 @@ type step struct {
 	id   partition.NodeID
 }
 
-// nextStep returns the next single change that brings Raft's configuration closer to what the map calls for.
+// nextStep returns the next single change that brings Raft's configuration closer to the map, by these rules:
 //
 //   - The servers are exactly the peers. A voter is demoted before it is removed, and a leader hands over first.
-//   - Up to maxVoters peers vote. Their number is odd, except that of two peers both vote. See desiredVoters.
-//   - No step leaves the live voters without a quorum. A new voter counts at once.
-//   - A voter's successor is promoted before the voter is demoted, so there may briefly be one voter more. In the other
-//     order, three voters would first become two. If one of those had just died unnoticed, the quorum would be lost,
-//     and the demoted server could not restore it.
+//   - Up to maxVoters peers vote. The number of voters is odd, except in a two-node cluster. See desiredVoters.
+//   - No step leaves the live voters without a quorum. A new voter counts immediately.
+//   - A voter's successor is promoted before the voter is demoted, so there may briefly be an extra voter. In the
+//     opposite order, three voters would first become two. If one of the two had just died unnoticed, the quorum would
+//     be lost, and the demoted server could not restore it.
 func (g *group) nextStep() step {
 	for _, p := range g.peers {
 		if !slices.ContainsFunc(g.servers, func(s server) bool { return s.id == p.ID }) {
@@ -99,7 +99,7 @@ func (g *group) desiredVoters() []partition.NodeID {
 	for {
 		n := min(len(order), maxVoters)
 		if n > 2 && n%2 == 0 {
-			n-- // an even number tolerates no more failures than one voter less
+			n-- // for even n, n voters tolerate no more failures than n-1
 		}
 		if n > 3 && g.hasZones() && g.dependsOnOneZone(order[:n]) && !g.dependsOnOneZone(order[:n-2]) {
 			n -= 2
@@ -117,7 +117,8 @@ func (g *group) desiredVoters() []partition.NodeID {
 		if n < 2 || 2*unavailable < n {
 			return order[:n]
 		}
-		order = slices.Delete(order, last, last+1) // otherwise the quorum is lost once the leaving voters have left
+		// Drop an unavailable candidate, or the quorum would be lost once the leaving voters are gone.
+		order = slices.Delete(order, last, last+1)
 	}
 }
 

@@ -2,10 +2,10 @@ package raftfix
 
 import "github.com/hashicorp/raft"
 
-// AnnounceCommit sends the commit index to the followers, if this node leads. It does not wait for them.
+// AnnounceCommit sends the commit index to the followers, if this node is the leader. It does not wait for responses.
 //
-// Raft sends that index only with the next entry, or after CommitTimeout. Appending an empty entry would do too, but
-// would double the fsyncs of each command, and a follower would apply the command only after those.
+// Raft sends the commit index only with the next entry, or after CommitTimeout. Appending an empty entry would also
+// work, but would double the fsyncs per command, and followers would apply the command only after the extra fsyncs.
 func (r *Raft) AnnounceCommit() {
 	t := r.transport
 	t.mu.Lock()
@@ -15,7 +15,8 @@ func (r *Raft) AnnounceCommit() {
 	}
 }
 
-// recordMatch records an append that a follower has accepted. Others may have committed its entries meanwhile.
+// recordMatch records an append that a follower has accepted. It also announces the commit index, because other
+// followers may have committed the entries in the meantime.
 func (t *transport) recordMatch(id raft.ServerID, accepted raft.AppendEntriesRequest) {
 	if n := len(accepted.Entries); n > 0 {
 		accepted.PrevLogEntry = accepted.Entries[n-1].Index
@@ -31,8 +32,8 @@ func (t *transport) recordMatch(id raft.ServerID, accepted raft.AppendEntriesReq
 	}
 }
 
-// announceLocked sends the append without entries that Raft would send after CommitTimeout, if it has news. Raft's own
-// makes up for one that fails.
+// announceLocked sends the follower an empty append, if its commit index can advance. Failures are ignored, because
+// Raft sends the same append after CommitTimeout.
 func (t *transport) announceLocked(id raft.ServerID, f *follower) {
 	r := t.raft.Load()
 	if r == nil || r.State() != raft.Leader {
@@ -42,7 +43,8 @@ func (t *transport) announceLocked(id raft.ServerID, f *follower) {
 	request := f.announcement
 	request.LeaderCommitIndex = r.CommitIndex()
 	limitCommit(&request)
-	// The term is read after the index: that of a later term may cover other entries than the follower has.
+	// Check the term after reading the commit index. A later term's commit index may refer to entries that differ from
+	// the follower's.
 	if request.Term != t.store.term.Load() || request.LeaderCommitIndex <= f.announcement.LeaderCommitIndex {
 		return
 	}

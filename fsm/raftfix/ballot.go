@@ -15,12 +15,12 @@ var (
 	keyVotedFor = []byte("LastVoteCand")
 )
 
-// ballot is the raft.StableStore that Raft gets. It makes a new term and the vote in it durable by one commit.
+// ballot is the raft.StableStore that Raft uses. It makes a new term and the vote in that term durable with one commit.
 //
-// Raft stores the term first, and only then decides on its vote. But what must survive a crash is that the vote is
-// spent, not who got it. So the commit of a term also records a vote for nobody in that term, and the real vote stays in
-// memory. After a restart the node refuses all candidates of that term, which at worst costs them one round. Every
-// release reads the file that way.
+// Raft stores the term first, and only then decides on its vote. After a crash, however, the node only needs to know
+// that it has voted, not for whom. So storing a term also records a vote for nobody in that term, and the real vote
+// stays in memory. After a restart the node rejects all candidates of that term, which at worst costs one election
+// round. Older releases interpret the stored vote in the same way.
 //
 // Only Raft's main loop uses a ballot.
 type ballot struct {
@@ -44,7 +44,7 @@ func loadBallot(s *Store) (*ballot, error) {
 
 	s.term.Store(term)
 	b := &ballot{Store: s, voteTerm: voteTerm, votedFor: votedFor}
-	if votedFor != nil { // to Raft, a term without a candidate is no vote, while one with an empty candidate is
+	if votedFor != nil { // Raft treats a nil candidate as no vote, but an empty candidate as a vote
 		b.spentTerm = voteTerm
 	}
 	return b, nil
@@ -87,7 +87,7 @@ func (b *ballot) GetUint64(key []byte) (uint64, error) {
 	return b.term.Load(), nil
 }
 
-// Set takes the candidate, which is the only value of Raft's that is no number.
+// Set records the chosen candidate in memory. It ignores the key, because Raft stores no other value with Set.
 func (b *ballot) Set(_, candidate []byte) error {
 	b.votedFor = candidate
 	return nil

@@ -12,8 +12,9 @@ var valuesBucket, entriesBucket = []byte("conf"), []byte("logs")
 
 type pair struct{ key, value []byte }
 
-// databaseOf returns the database of a store. raft-boltdb does not expose it, and a file cannot be opened twice, so this
-// takes the private field. If an upgrade changes that, any write of a value panics, and so every test with a file fails.
+// databaseOf returns a store's bbolt database. raft-boltdb does not expose it, and the file cannot be opened twice, so
+// this reads the private field by reflection. If an upgrade changes the field, every write of a value panics, which the
+// tests catch.
 func databaseOf(store *raftboltdb.BoltStore) *bbolt.DB {
 	field := reflect.ValueOf(store).Elem().FieldByName("conn")
 	return reflect.NewAt(field.Type().Elem(), field.UnsafePointer()).Interface().(*bbolt.DB)

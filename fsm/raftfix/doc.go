@@ -2,7 +2,7 @@
 // guarantees. It works around them from outside, in what it passes to Raft: a Store, and a transport that alters RPCs
 // on their way out (transport.go) and in (raft.go).
 //
-// This package is implementation: it is not offered to other programs, and any release may change it.
+// This package is not a public API, and any release may change it.
 //
 // This is the table of the bugs. When upstream fixes one, delete its row, the function that it names and the test. A
 // number is an issue or pull request of hashicorp/raft. We know of none for the other bugs.
@@ -13,7 +13,7 @@
 //
 //	bug      A leader handles heartbeats of another term outside its main loop (695).
 //	effect   After its term it can append an entry in its successor's term, and the maps diverge for ever.
-//	fix      SetHeartbeatHandler: heartbeats queue with all other RPCs; onHeartbeat: their responses do not.
+//	fix      SetHeartbeatHandler: heartbeats queue with all other RPCs; onHeartbeat still responds immediately.
 //
 //	bug      A leader also reads the entries that it sends outside that loop.
 //	effect   It can send a mixture of its own and its successor's entries, as if all had one term.
@@ -37,9 +37,9 @@
 //
 //	bug      A vote is stored in two writes (661), after a third for its term.
 //	effect   After a crash between them, an earlier candidate gets the vote without a check of its log.
-//	fix      ballot: one commit has all three.
+//	fix      ballot: one commit stores the term and the vote.
 //
-//	bug      An election has a fixed time, which includes the commits of the candidate and of its voters.
+//	bug      An election has a fixed timeout, which must cover the commits of the candidate and of its voters.
 //	effect   With a slow disk in the quorum, no leader is ever elected.
 //	fix      backOffElections; isBeingSpent, against split votes; voteAttempts.
 //
@@ -117,5 +117,5 @@
 // Bug 697 is not fixed. It affects a node whose own entries reach to the end of a leader's snapshot, or beyond. Such a
 // node lacks the entries after the snapshot, and its process exits when it must apply them. After a restart the node
 // works again. The bug needs a leader that was cut off with more entries than are kept after a snapshot
-// (TrailingLogs). Ours takes no proposals while half as many are uncommitted.
+// (TrailingLogs). Package fsm avoids that by appending no proposals while TrailingLogs/2 entries are uncommitted.
 package raftfix

@@ -5,12 +5,14 @@ import "time"
 // maxElectionTimeout is enough for a commit at the candidate and one at a voter that each take rpcTimeout.
 const maxElectionTimeout = 2 * rpcTimeout
 
-// voteAttempts is how often a voter is asked whose commit outlasts rpcTimeout. It gives the same response each time.
+// voteAttempts is how many times a vote request is sent if it times out, because the voter's commit may take longer
+// than rpcTimeout. A voter gives the same response to each attempt.
 const voteAttempts = 3
 
-// backOffElections adapts the timeout of the next election to slow disks, until Close. It allows for this node's recent
-// commits, and as long for a voter's. And it doubles each time that this node asks for votes, since a voter may be
-// slower. A pre-vote that fails does not count, so a node that waits for its peers keeps asking at the usual rate.
+// backOffElections adapts the election timeout to slow disks, until Close. The timeout allows for two commits as slow
+// as this node's recent ones: one local, and one at a voter. It also doubles each time this node requests votes,
+// because a voter may be slower. Failed pre-votes do not count, so a node that is waiting for its peers keeps retrying
+// at the normal rate.
 func (r *Raft) backOffElections() {
 	usual := r.ReloadableConfig().ElectionTimeout
 	var lastTerm uint64
@@ -39,12 +41,12 @@ func (r *Raft) backOffElections() {
 			conf.ElectionTimeout = wanted
 			over = time.After(2 * maxElectionTimeout) // Raft waits for up to twice its timeout
 		}
-		_ = r.ReloadConfig(conf) // fails only for a timeout below that of heartbeats
+		_ = r.ReloadConfig(conf) // fails only if ElectionTimeout is below HeartbeatTimeout
 	}
 }
 
-// isBeingSpent reports whether this node is just storing its vote in a term. A pre-vote for that term would wait for
-// the commit, and then be granted just in time to split the vote.
+// isBeingSpent reports whether this node is currently storing its vote for the term. A pre-vote for that term must be
+// rejected, or it would be granted after the commit, just in time to split the vote.
 func (r *Raft) isBeingSpent(term uint64) bool {
 	store := r.transport.store
 	return term > store.term.Load() && term <= store.nextTerm.Load()

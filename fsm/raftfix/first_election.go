@@ -37,7 +37,7 @@ type preVoteRound struct {
 
 	pending  int  // calls that have not returned
 	rejected bool // a voter has rejected the request
-	vetoed   bool // a granted pre-vote was discarded because of that
+	vetoed   bool // a granted pre-vote was discarded because of a rejection
 }
 
 // roundOf returns the round that a request belongs to, or nil if vetoes no longer apply.

@@ -6,9 +6,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// onHeartbeat runs in the goroutine of the leader's stream. It responds at once to a heartbeat of the current term,
-// because Raft's main loop may be waiting for a disk that is slower than the leader's lease. The response changes nothing
-// here, and at the leader only that lease, on which no safety depends. The main loop still gets the heartbeat.
+// onHeartbeat responds immediately to a heartbeat of the current term, because Raft's main loop may be blocked on the
+// disk for longer than the leader's lease. This is safe: the response only extends that lease, on which no safety
+// property depends. The main loop still receives the heartbeat. onHeartbeat runs in the goroutine of the leader's
+// stream.
 func (r *Raft) onHeartbeat(rpc raft.RPC) {
 	t := r.transport
 	term := rpc.Command.(*raft.AppendEntriesRequest).Term
@@ -23,13 +24,13 @@ func (r *Raft) onHeartbeat(rpc raft.RPC) {
 	r.heartbeatAt.Store(new(time.Now()))
 	select {
 	case r.heartbeats <- raft.RPC{Command: rpc.Command, RespChan: make(chan raft.RPCResponse, 1)}:
-	default: // an earlier one still waits
+	default: // an earlier heartbeat is still queued
 	}
 	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: t.header(), Term: term, LastLog: r.LastIndex(), Success: true}, nil)
 }
 
-// SetStuck sets whether the cluster should go on without this node, whose disk hangs. While it should, heartbeats wait
-// for Raft's main loop, so that the leader notices.
+// SetStuck sets whether this node's disk is hung, and the cluster should continue without the node. While set,
+// heartbeat responses wait for Raft's main loop, so that the leader notices the stall.
 func (r *Raft) SetStuck(isStuck bool) { r.isStuck.Store(isStuck) }
 
 // LastContact returns when this node last heard from a leader or gave its vote; zero if it never did.

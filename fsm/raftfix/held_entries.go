@@ -2,11 +2,12 @@ package raftfix
 
 import "sync/atomic"
 
-// heldEntries is a range of entries that the log must have. bbolt's keys have no checksums, so a damaged page can make an
-// entry look deleted, and Raft would panic without a word of advice. It changes only under Store.writeLock, or in Start.
+// heldEntries is a range of indexes that the log must contain. bbolt's keys have no checksums, so a corrupt page can
+// make an entry look deleted. The range lets Store report that as ErrDamaged, where Raft would panic. It changes only
+// under Store.writeLock, or in Start.
 type heldEntries struct{ atomic.Pointer[indexSpan] }
 
-// indexSpan is immutable, and includes both ends. A nil one is empty.
+// indexSpan is an immutable, inclusive range of log indexes. A nil *indexSpan is empty.
 type indexSpan struct{ first, last uint64 }
 
 func (s *indexSpan) contains(index uint64) bool {
@@ -35,7 +36,7 @@ func (h *heldEntries) remove(from, to uint64) {
 	}
 }
 
-// loadHeld starts with the entries after the snapshot, which Raft cannot do without.
+// loadHeld initializes Store.held to the entries after the snapshot, all of which Raft needs.
 func (s *Store) loadHeld() error {
 	meta, _, err := s.snapshot()
 	if err != nil {

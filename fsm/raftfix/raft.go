@@ -20,7 +20,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft is a raft.Raft without the bugs in the package comment.
+// Raft wraps raft.Raft, and works around the bugs listed in the package comment.
 type Raft struct {
 	*raft.Raft
 	transport *transport
@@ -29,11 +29,11 @@ type Raft struct {
 	// snapshotLock holds a token while Raft takes a snapshot, or installs one from the leader.
 	snapshotLock  chan struct{}
 	background    sync.WaitGroup
-	abdicatedTerm atomic.Uint64 // see Abdicate
+	abdicatedTerm atomic.Uint64 // the last term in which Abdicate succeeded
 
-	heartbeats  chan raft.RPC             // from onHeartbeat to receive
+	heartbeats  chan raft.RPC             // onHeartbeat sends, and Raft.receive reads
 	heartbeatAt atomic.Pointer[time.Time] // when onHeartbeat last responded
-	isStuck     atomic.Bool               // see SetStuck
+	isStuck     atomic.Bool               // the disk is hung; see SetStuck
 }
 
 // Guard is an optional interface of the state machine, by which it rejects updates from a leader. Raft does not see a
@@ -76,13 +76,13 @@ func OpenStopped(conf *raft.Config, machine raft.FSM, store *Store, streams raft
 
 // load restores a Raft node from the store. The node receives no RPCs yet.
 func load(conf *raft.Config, machine raft.FSM, store *Store, streams raft.StreamLayer) (*Raft, error) {
-	store.started.Store(false) // a failed read is an error here, and fatal later
+	store.started.Store(false) // a failed read returns an error during startup, and is fatal afterwards
 	store.startErr = nil
 
 	started := *conf
-	started.HeartbeatTimeout += time.Millisecond // see electSoleVoter
+	started.HeartbeatTimeout += time.Millisecond // so that electSoleVoter can shorten it
 	started.ElectionTimeout += time.Millisecond
-	started.SnapshotThreshold = math.MaxUint64 // see Snapshot
+	started.SnapshotThreshold = math.MaxUint64 // disables automatic snapshots; see Raft.Snapshot
 
 	r := &Raft{
 		transport: newTransport(conf, store, streams), lease: conf.LeaderLeaseTimeout,
@@ -114,9 +114,10 @@ func load(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Stream
 	return r, nil
 }
 
-// electSoleVoter makes the only voter of a group stand for election at once, instead of after a timeout. Raft checks
-// its timeout again when that is shortened, so Start begins with one that is a millisecond too long. (A really short
-// timeout would not work: the leader's lease cannot be longer than it, and cannot be changed later.)
+// electSoleVoter makes the only voter of a group start an election immediately. Raft rechecks its timer when the
+// heartbeat timeout is shortened, so load sets a timeout that is a millisecond too long, and this function corrects it.
+// Starting with a very short timeout would not work, because the leader's lease cannot exceed the timeout, and cannot
+// be changed later.
 func (r *Raft) electSoleVoter(conf *raft.Config) error {
 	if !slices.Equal(voters(r.Raft), []raft.ServerID{conf.LocalID}) {
 		return nil
@@ -148,26 +149,27 @@ func (r *Raft) LastReply(id raft.ServerID) (at time.Time, lastLog uint64) {
 	return at, lastLog
 }
 
-// Snapshot takes a snapshot and compacts the log. Raft never does this by itself.
+// Snapshot takes a snapshot and compacts the log. Raft's automatic snapshots are disabled.
 //
-// Meanwhile no snapshot from the leader is installed. If a newer one came in between, Raft would afterwards take the
-// older one's index for its own.
+// Snapshot blocks the installation of snapshots from the leader. If a newer snapshot were installed concurrently, Raft
+// would end up with the older snapshot's index.
 func (r *Raft) Snapshot() error {
 	r.snapshotLock <- struct{}{}
 	defer func() { <-r.snapshotLock }()
 
-	// After a failed write to the store, Raft never completes the future. It sets this field only in some others.
+	// After a failed write to the store, Raft never completes the future. Set its ShutdownCh, as Raft does for some
+	// other futures, so that Close ends the wait.
 	future := r.Raft.Snapshot()
 	reflect.ValueOf(future).Elem().FieldByName("ShutdownCh").Set(reflect.ValueOf(r.transport.closing))
 	return future.Error()
 }
 
 // HandOver starts a leadership transfer to the server, and does not wait for the result. It does nothing and returns
-// false if the server has not responded to an append since it was last chosen.
+// false if the server has not responded to an append since the previous transfer to it.
 //
-// For a transfer, Raft first brings the server's log up to date. If a second transfer starts while that replication
-// still waits for a response, Raft accepts no proposals until the response comes. If it was deposed meanwhile, it never
-// accepts any again, in whatever term it leads.
+// For a transfer, Raft first brings the server's log up to date. If a second transfer starts while that replication is
+// waiting for a response, Raft accepts no proposals until the response arrives. If the leader is deposed in the
+// meantime, it never accepts proposals again, even when it is re-elected.
 func (r *Raft) HandOver(id raft.ServerID) bool {
 	r.transport.mu.Lock()
 	f := r.transport.followerLocked(id)
@@ -182,10 +184,11 @@ func (r *Raft) HandOver(id raft.ServerID) bool {
 	return ok
 }
 
-// Abdicate tells the server to stand for election at once. Unlike HandOver it does not need Raft's main loop, which may
-// hang in a write. If the server's log is too short to win, its higher term still deposes this node.
+// Abdicate tells the server to start an election immediately. Unlike HandOver it does not need Raft's main loop, which
+// may be hung in a write. If the server's log is too short to win, its higher term still deposes this node.
 //
-// A node that hangs never learns of its successor. So it abdicates only once in a term, or it would depose that one too.
+// A hung node never learns of its successor. Abdicate therefore acts only once per term, so that it does not depose the
+// successor too.
 func (r *Raft) Abdicate(id raft.ServerID) error {
 	t := r.transport
 	term := t.store.term.Load()
@@ -297,8 +300,9 @@ func (r *Raft) deliver(rpc raft.RPC) {
 	}
 }
 
-// install passes a snapshot to Raft once it has arrived completely, and only if it is new. A stale one comes from a
-// stream that stalled, while the leader resent the snapshot, and entries after it, on another stream.
+// install passes a snapshot to Raft once it has arrived completely, unless it is stale or the Guard rejects it. A stale
+// snapshot can arrive on a stalled stream, after the leader has resent the snapshot and later entries on another
+// stream.
 func (r *Raft) install(rpc raft.RPC, c *raft.InstallSnapshotRequest) {
 	if c.Size > maxSnapshotSize {
 		rpc.Respond(nil, fmt.Errorf("%w: %d bytes", errBadSnapshotSize, c.Size))
@@ -346,7 +350,8 @@ func trimApplied(c *raft.AppendEntriesRequest, applied uint64) {
 	}
 }
 
-// prepareVote alters a vote request: see anyVoter and leaderLeaseExpired.
+// prepareVote alters a vote request so that Raft does not reject it because of a stale configuration (see anyVoter), or
+// a leader whose lease has expired (see leaderLeaseExpired).
 func (r *Raft) prepareVote(c *raft.RequestVoteRequest) {
 	c.ID = nil
 	if r.leaderLeaseExpired() {
@@ -354,7 +359,7 @@ func (r *Raft) prepareVote(c *raft.RequestVoteRequest) {
 	}
 }
 
-// preparePreVote does the same for a pre-vote request.
+// preparePreVote is prepareVote for a pre-vote request.
 func (r *Raft) preparePreVote(c *raft.RequestPreVoteRequest) {
 	c.ID = r.anyVoter()
 	if leader, _ := r.LeaderWithID(); leader != "" && r.leaderLeaseExpired() {
@@ -362,12 +367,13 @@ func (r *Raft) preparePreVote(c *raft.RequestPreVoteRequest) {
 	}
 }
 
-// anyVoter returns the ID of some voter. It replaces the candidate's ID in a pre-vote request, which must have one.
+// anyVoter returns the ID of an arbitrary voter, to replace the candidate's ID in a pre-vote request, where an ID is
+// required.
 //
-// Raft uses the ID to reject a candidate that is no voter in this node's configuration, even if that configuration is
-// stale. After configuration changes that some nodes have missed, it might be impossible to elect a leader. A vote is
-// safe without that check (Ongaro, 2014, section 4.2.2). A removed node does not disrupt the others: it gets no
-// pre-vote while there is a leader, and after that it lacks the entry that removed it.
+// Raft rejects a candidate that is not a voter in this node's configuration, even if that configuration is stale. If
+// some nodes have missed configuration changes, no leader may ever be elected. Voting is safe without the check
+// (Ongaro, 2014, section 4.2.2). A removed node cannot disrupt the others: it gets no pre-vote while there is a leader,
+// and otherwise loses because its log lacks the entry that removed it.
 func (r *Raft) anyVoter() []byte {
 	if ids := voters(r.Raft); len(ids) > 0 {
 		return []byte(ids[0])
@@ -387,16 +393,16 @@ func (r *Raft) leaderLeaseExpired() bool {
 	return r.State() != raft.Leader && time.Since(r.LastContact()) >= r.lease
 }
 
-// logRepeatInterval is how often one message of Raft's is logged at its own level. In between it is logged at Debug. A
-// peer that is down causes two messages a second.
+// logRepeatInterval rate-limits each of Raft's log messages. Repeats within the interval are logged at Debug. A peer
+// that is down causes two messages a second.
 const logRepeatInterval = 30 * time.Second
 
-// logger is an hclog.Logger that writes to slog. Operators see only Raft's errors, and see them as warnings, since the
-// errors that this node cannot survive go to the Store's fatal. An unreachable peer is no error of this node.
+// logger is an hclog.Logger that writes to slog. Raft's errors become warnings, because fatal errors go through
+// Store.fatal instead. Raft's warnings and information, and errors about unreachable peers, are logged at Debug.
 type logger struct {
 	hclog.Logger // a null logger, so methods that are not overridden do nothing
 	out          *slog.Logger
-	repeats      *logsample.Limiter[string] // by message
+	repeats      *logsample.Limiter[string] // keyed by message text
 }
 
 // NewLogger returns a logger for raft.Config that writes to slog.

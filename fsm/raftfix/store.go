@@ -37,12 +37,12 @@ const lockTimeout = time.Second
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Store keeps Raft's log, its vote and its newest snapshot, in a file or in memory. It implements raft.LogStore,
+// Store keeps Raft's log, vote and newest snapshot, in a file or in memory. It implements raft.LogStore,
 // raft.StableStore and raft.SnapshotStore, and also keeps small values for the node.
 //
-// Neither raft-boltdb nor bbolt has checksums, so Store adds them: an entry has its checksum in Extensions, and a value
-// at its end. After a failed write or an unreadable entry, Raft would panic or carry on. So after Start a failure goes
-// to fatal, and its goroutine exits without returning to Raft.
+// Neither raft-boltdb nor bbolt checksums its data, so Store adds a checksum to each entry's Extensions and to the end
+// of each value. After a failed write or an unreadable entry, Raft would panic or continue regardless. Once Start has
+// returned, Store therefore calls fatal on a failure, and exits the calling goroutine without returning to Raft.
 type Store struct {
 	inner    backend
 	close    func() error
@@ -51,16 +51,16 @@ type Store struct {
 	startErr error // the last failure during Start, because Raft's own errors do not wrap it
 	// term is Raft's current term. It changes here before Raft itself uses it.
 	term     atomic.Uint64
-	nextTerm atomic.Uint64 // the same, but it changes before the commit
+	nextTerm atomic.Uint64 // like term, but set before the new term is durable
 
 	held       heldEntries
 	hasFailed  atomic.Bool
-	writeTimes chan time.Duration           // of finished writes, as far as Raft.backOffElections keeps up
+	writeTimes chan time.Duration           // durations of writes, for Raft.backOffElections; dropped if full
 	writeLock  chan struct{}                // holds a token during a write; bbolt runs one at a time anyway
 	stall      atomic.Pointer[atomic.Int64] // the whole seconds that the running write has taken; nil if there is none
 
-	// WrapCommit, if set before Start, runs each transaction that writes. Simulations make it take time or fail, because
-	// bbolt cannot be given another file system.
+	// WrapCommit, if set before Start, wraps each write transaction. Simulations use it to inject delays and failures,
+	// because bbolt's file system cannot be replaced.
 	WrapCommit func(commit func() error) error
 }
 
@@ -142,8 +142,9 @@ func (s *Store) write(op string, do func() error) error {
 	return nil
 }
 
-// timeWrite counts seconds for WriteStall until stop is called. A clock would also run while the process is stopped
-// (SIGSTOP, a suspended machine), and show a stall that is not the disk's. A ticker delivers only one of the missed ticks.
+// timeWrite counts seconds for WriteStall until stop is called. It counts ticks instead of reading a clock, so that a
+// process pause (SIGSTOP, a suspended machine) does not look like a disk stall: a ticker delivers only one of the
+// missed ticks.
 func (s *Store) timeWrite() (stop func()) {
 	start := time.Now()
 	seconds := new(atomic.Int64)
@@ -250,7 +251,7 @@ func (s *Store) FirstIndex() (uint64, error) { return s.readIndex(s.inner.FirstI
 
 func (s *Store) LastIndex() (uint64, error) { return s.readIndex(s.inner.LastIndex) }
 
-// readIndex fails the store only for damage, because Raft may still ask after Close.
+// readIndex reads the first or last index. Only corruption is fatal, because Raft may still call it after Close.
 func (s *Store) readIndex(read func() (uint64, error)) (index uint64, err error) {
 	err = catchPanic(func() (err error) {
 		index, err = read()
@@ -262,8 +263,9 @@ func (s *Store) readIndex(read func() (uint64, error)) (index uint64, err error)
 	return index, err
 }
 
-// DeleteRange deletes those entries of the range that exist. Raft may name others, because it compacts its log
-// concurrently with its main loop, which may just have emptied it. Raft's in-memory store would miscount then.
+// DeleteRange deletes the existing entries in the range. The range may include missing entries, because Raft compacts
+// the log concurrently with its main loop, which may have just emptied the log. Raft's in-memory store would miscount
+// in that case.
 func (s *Store) DeleteRange(from, to uint64) error {
 	return s.write("truncate", func() error {
 		s.held.remove(from, to)
@@ -287,9 +289,10 @@ func (s *Store) indexRange() (first, last uint64, err error) {
 // it. Otherwise Raft would keep the tail.
 func (s *Store) IsMonotonic() bool { return true }
 
-// dropCovered completes the deletion that IsMonotonic causes, if a crash came between the snapshot and the deletion.
-// That is the case if the log lacks the snapshot's last entry, or has another one in its place. The entries up to there
-// may differ from what the cluster committed. In the second case, the entries after it cannot be kept either.
+// dropCovered deletes obsolete entries after a crash between installing a leader's snapshot and deleting the log (see
+// IsMonotonic). After such a crash, the log either lacks the snapshot's last entry or has a conflicting entry at that
+// index. Entries up to that index may differ from the committed ones, and are deleted. After a conflict, the later
+// entries are deleted too.
 func (s *Store) dropCovered() error {
 	meta, _, err := s.snapshot()
 	if meta == nil {
@@ -317,7 +320,7 @@ func valueChecksum(key, value []byte) uint32 {
 
 func (s *Store) Set(key, value []byte) error { return s.setAll(pair{key, value}) }
 
-// setAll stores several values. After a crash the store has all of them, or none.
+// setAll stores several values atomically.
 func (s *Store) setAll(pairs ...pair) error {
 	for i, p := range pairs {
 		pairs[i].value = binary.BigEndian.AppendUint32(bytes.Clone(p.value), valueChecksum(p.key, p.value))

@@ -17,11 +17,11 @@ const (
 	rpcTimeout = 3 * time.Second
 	// pooledStreams is how many idle streams to one node are kept.
 	pooledStreams = 2
-	// rpcsInFlight is 1 because with more, Raft pipelines its appends.
+	// rpcsInFlight is 1 to disable Raft's append pipelining, which can deadlock.
 	rpcsInFlight = 1
-	// replyTimeout is how long replication to an unreachable node waits for any reply from it, before it reports a
-	// failure to Raft. After a dozen failures Raft backs off for up to 10 s, and does not notice when the node returns.
-	// With one failure every 30 s, it takes minutes to get there.
+	// replyTimeout is how long a failed append waits for any reply from the node before it reports the failure to Raft.
+	// After a dozen failures, Raft backs off for up to 10 s, and is slow to notice the node's return. Reporting only
+	// one failure every 30 s postpones that backoff by minutes.
 	replyTimeout = 30 * time.Second
 )
 
@@ -35,9 +35,9 @@ type transport struct {
 
 	self             raft.ServerAddress
 	store            *Store
-	nonvoterInterval time.Duration             // see throttleHeartbeat
-	raft             atomic.Pointer[raft.Raft] // nil until it has started
-	incoming         chan raft.RPC             // Raft's Consumer
+	nonvoterInterval time.Duration             // the heartbeat interval for non-voters
+	raft             atomic.Pointer[raft.Raft] // nil until Raft has started
+	incoming         chan raft.RPC             // inbound RPCs, which Raft reads through Consumer
 	campaigns        chan uint64               // the terms in which this node asks for votes: see Raft.backOffElections
 	closing          chan struct{}             // closed by Close
 	announcing       sync.WaitGroup
@@ -47,14 +47,14 @@ type transport struct {
 	followers map[raft.ServerID]*follower
 }
 
-// follower is what this node, as leader, knows of another server, and its client for that server. Raft also knows the
-// first two fields, but does not expose them.
+// follower holds the leader's replication state and RPC client for another server. Raft also tracks repliedAt and
+// lastLog, but does not expose them.
 type follower struct {
 	repliedAt  time.Time
-	lastLog    uint64        // its last index, from that reply
+	lastLog    uint64        // the server's last log index at repliedAt
 	replied    chan struct{} // closed at the next reply
-	appendedAt time.Time     // its last reply to an append that was no heartbeat
-	chosenAt   time.Time     // see Raft.HandOver
+	appendedAt time.Time     // when the server last replied to an append other than a heartbeat
+	chosenAt   time.Time     // when Raft.HandOver last chose the server
 	// announcement has the last entry that the server has accepted, and the last commit index that it was sent.
 	announcement raft.AppendEntriesRequest
 	// client is for RPCs to this server alone. A NetworkTransport keeps idle streams to every server that it has
@@ -113,8 +113,8 @@ func (t *transport) Close() error {
 	return t.NetworkTransport.Close()
 }
 
-// pruneFollowers forgets all servers except these, and closes the streams to the others, which fails their RPCs in
-// flight. Raft may go on calling a removed server for a moment, so this has to be repeated.
+// pruneFollowers forgets every follower that is not in servers and closes its streams, which fails its RPCs in flight.
+// It must be called periodically, because Raft may briefly keep calling a removed server.
 func (t *transport) pruneFollowers(servers []raft.Server) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -122,7 +122,7 @@ func (t *transport) pruneFollowers(servers []raft.Server) {
 		if !slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id }) {
 			delete(t.followers, id)
 			close(f.replied)
-			f.client.Close() // first, so that it does not pool a stream that an RPC returns
+			f.client.Close() // close first, so that a finishing RPC cannot return its stream to the pool
 			f.client.CloseStreams()
 		}
 	}
@@ -139,9 +139,11 @@ func (t *transport) header() raft.RPCHeader {
 // SetHeartbeatHandler does nothing, so heartbeats reach Raft through Consumer, like all other RPCs.
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// AppendEntries does not send the entries of a deposed leader, because its successor's may be among them. The term
-// rises before Raft replaces an entry. So if the term is unchanged after the entries were read, all are the leader's
-// own. A failed heartbeat returns at once. Any other append is retried when the server next replies.
+// AppendEntries implements raft.Transport. A failed heartbeat returns immediately, and any other failed append is
+// retried when the server next replies.
+//
+// A deposed leader sends nothing, because the request may include entries that its successor wrote. Checking the term
+// here is enough: Raft raises its term before it replaces an entry, and has already read the request's entries.
 func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := isHeartbeat(args)
@@ -176,8 +178,8 @@ func voters(r *raft.Raft) (ids []raft.ServerID) {
 	return ids
 }
 
-// canThrottle reports whether the leader keeps its lease without the server. A sole voter throttles nothing, because it
-// needs the next voter from the first moment on.
+// canThrottle reports whether heartbeats to the server may be delayed, because the leader's lease does not depend on
+// it. A sole voter never throttles, because its lease depends on a second voter as soon as one is promoted.
 func (t *transport) canThrottle(id raft.ServerID) bool {
 	r := t.raft.Load()
 	if r == nil {
@@ -321,8 +323,8 @@ func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress,
 	return t.client(id).TimeoutNow(id, target, args, resp)
 }
 
-// retryOnDeadStreams retries a vote request until it is past all pooled streams. Each may have died while idle, and
-// each failure discards one. It stops after a slow failure, which means that the node is unreachable.
+// retryOnDeadStreams retries a failed RPC once for each pooled stream. Pooled streams may have died while idle, and
+// each failure discards one of them. A slow failure is not retried, because it means that the node is unreachable.
 func retryOnDeadStreams(call func() error) error {
 	start := time.Now()
 	err := call()

@@ -13,8 +13,8 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// Verify reads all values and entries of a file, which Raft itself may not do until the next start. It returns ErrDamaged
-// or nil. Unlike Raft's reads it is never fatal, so any goroutine may call it, also after Close.
+// Verify checks all pages, values and entries of the store's file, which Raft might not read until the next start. It
+// returns ErrDamaged or nil. Unlike Raft's reads it is never fatal, so any goroutine may call it, even after Close.
 func (s *Store) Verify() error {
 	file, ok := s.inner.(*raftboltdb.BoltStore)
 	if !ok {
@@ -24,7 +24,7 @@ func (s *Store) Verify() error {
 	db := databaseOf(file)
 	err := catchPanic(func() error {
 		if err := db.View(verifyPages); err != nil {
-			return err // bbolt must not follow such pages
+			return err // it is unsafe to let bbolt traverse corrupt pages
 		}
 		return cmp.Or(db.View(verifyValues), s.verifyEntries())
 	})
@@ -34,8 +34,8 @@ func (s *Store) Verify() error {
 	return err
 }
 
-// verifyClosedFile is verifyPages for a file that may not exist yet. It only reads, because raft-boltdb commits as it opens
-// a file.
+// verifyClosedFile checks the pages of a file that is not open yet, if it exists. It opens the file read-only with
+// bbolt, because raft-boltdb commits a transaction when it opens a file.
 func verifyClosedFile(path string) error {
 	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
 		return nil
@@ -45,7 +45,7 @@ func verifyClosedFile(path string) error {
 	if _, isSystemError := errors.AsType[syscall.Errno](err); isSystemError || errors.Is(err, bolterrors.ErrTimeout) {
 		return err
 	}
-	if err != nil { // any other error of a reader is about what the file contains
+	if err != nil { // any other error from a read-only open means corrupt content
 		return fmt.Errorf("%w (%w)", ErrDamaged, err)
 	}
 	defer db.Close()
@@ -60,7 +60,7 @@ func verifyValues(tx *bbolt.Tx) error {
 	})
 }
 
-// verifyEntries ends early at an entry that Raft has just deleted.
+// verifyEntries checks the log entries, newest first. It stops early at an entry that Raft has just deleted.
 func (s *Store) verifyEntries() error {
 	first, last, err := s.indexRange()
 	for index := last; err == nil && index >= max(first, 1); index-- {

@@ -65,11 +65,13 @@ func checkPages(tx *bbolt.Tx, check func(c *pageCheck, transaction uint64) error
 	return check(&pageCheck{file: file, pageBytes: uint64(tx.DB().Info().PageSize)}, uint64(tx.ID()))
 }
 
-// verifyPages returns ErrDamaged unless a transaction's pages form trees. Commits may go on, because they spare those pages.
+// verifyPages returns ErrDamaged unless the pages visible to tx form valid trees. Concurrent commits are safe, because
+// they do not overwrite those pages.
 func verifyPages(tx *bbolt.Tx) error { return checkPages(tx, (*pageCheck).verifyTrees) }
 
-// verifyIsNewest returns ErrDamaged if bbolt may have gone back by a transaction, as it does if the newer meta page is
-// bad. No crash can tear a meta, which lies within one sector. Nothing may commit meanwhile.
+// verifyIsNewest returns ErrDamaged if bbolt may have silently fallen back to the previous transaction, as it does when
+// the newer meta page is corrupt. A crash cannot cause that, because a meta record lies within one sector. There must
+// be no concurrent commits.
 func verifyIsNewest(tx *bbolt.Tx) error { return checkPages(tx, (*pageCheck).verifyOtherMeta) }
 
 func (c *pageCheck) verifyTrees(transaction uint64) error {
@@ -78,7 +80,7 @@ func (c *pageCheck) verifyTrees(transaction uint64) error {
 		return err
 	}
 	if transactionOf(meta) != transaction || !hasChecksumFor(meta, transaction) {
-		return nil // a later commit has taken its place
+		return nil // a later commit has overwritten the meta page
 	}
 
 	c.isClaimed = make([]bool, native.Uint64(meta[40:]))
@@ -95,7 +97,8 @@ func (c *pageCheck) verifyOtherMeta(transaction uint64) error {
 		return err
 	}
 
-	// The damage may be in the number itself. A crash while the file is created can leave only one meta.
+	// The transaction ID itself may be corrupt, so try the checksum with each possible ID. A crash during the file's
+	// creation can leave only one meta page.
 	claimed := transactionOf(other)
 	isOlder := hasChecksumFor(other, previous) || (claimed == previous && !hasChecksumFor(other, next))
 	if hasChecksumFor(other, claimed) || isOlder || transaction < metaPages {
@@ -115,7 +118,7 @@ func (c *pageCheck) readMeta(transaction uint64) ([]byte, error) {
 
 func transactionOf(meta []byte) uint64 { return native.Uint64(meta[48:]) }
 
-// hasChecksumFor reports whether a meta's checksum is right, if this is its transaction.
+// hasChecksumFor reports whether a meta record's checksum would be correct with the given transaction ID.
 func hasChecksumFor(meta []byte, transaction uint64) bool {
 	sum := fnv.New64a()
 	sum.Write(meta[:48])
@@ -141,7 +144,7 @@ func (c *pageCheck) claim(id uint64) error {
 	return nil
 }
 
-// claimAndRead returns a page together with those that it continues on.
+// claimAndRead marks a page and its overflow pages as used, and returns their content.
 func (c *pageCheck) claimAndRead(id uint64) ([]byte, error) {
 	if err := c.claim(id); err != nil {
 		return nil, err
@@ -185,7 +188,8 @@ func (c *pageCheck) verifyFreelist(id uint64) error {
 	return nil
 }
 
-// verifyRootElement knows the buckets by name, because raft-boltdb would replace a missing one with an empty one.
+// verifyRootElement checks that e is one of raft-boltdb's two buckets, and verifies the bucket. The name matters,
+// because raft-boltdb would replace a missing bucket with an empty one.
 func (c *pageCheck) verifyRootElement(e element) error {
 	isKnown := bytes.Equal(e.key, valuesBucket) || bytes.Equal(e.key, entriesBucket)
 	if !isKnown || !e.isBucket || len(e.value) < bucketBytes {
@@ -208,7 +212,8 @@ func (c *pageCheck) verifyBucket(bucket []byte, visit func(element) error) error
 	return c.verifyNode(bucket[bucketBytes:], nil, nil, visit)
 }
 
-// verifyTree expects keys that begin with first, and end before upper. Both are nil for a root.
+// verifyTree checks the subtree at page id. Its lowest key must equal first, and all keys must be below upper. Both
+// bounds are nil for a root.
 func (c *pageCheck) verifyTree(id uint64, first, upper []byte, visit func(element) error) error {
 	page, err := c.claimAndRead(id)
 	if err != nil {
@@ -245,14 +250,15 @@ func (c *pageCheck) verifyNode(page, first, upper []byte, visit func(element) er
 	return nil
 }
 
-// parseNode relies on bbolt leaving no gaps in a page. So a wrong count or length contradicts an offset.
+// parseNode parses a branch or leaf page. bbolt leaves no gaps within a page, so a corrupt count or length shows up as
+// a mismatched offset.
 func parseNode(page []byte) (elements []element, isBranch, ok bool) {
 	if len(page) < pageHeaderBytes {
 		return nil, false, false
 	}
 	kind, count := native.Uint16(page[8:]), uint64(native.Uint16(page[10:]))
 	isBranch = kind == branchPage
-	end := pageHeaderBytes + count*elementBytes // of what has been parsed
+	end := pageHeaderBytes + count*elementBytes // the offset at which the next key must start
 	if (!isBranch && kind != leafPage) || end > uint64(len(page)) {
 		return nil, false, false
 	}

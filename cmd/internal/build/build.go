@@ -23,7 +23,7 @@ type Info struct {
 	Commit  string // 12 hex digits, or "unknown"
 }
 
-// withoutGit describes a build of which Go knows neither tag nor commit.
+// withoutGit describes a build without version control information.
 var withoutGit = Info{Version: "v" + Release, Commit: "unknown"}
 
 // Current returns the release in this program.
@@ -34,8 +34,8 @@ var Current = sync.OnceValue(func() Info {
 	return withoutGit
 })
 
-// parse finds this module in info. In a program that embeds a node it is a dependency, and the main module's version
-// and commit are that program's.
+// parse finds this module's version in info. It checks the dependencies first, because in a program that embeds a node,
+// the main module is that program.
 func parse(info *debug.BuildInfo) Info {
 	for _, dep := range info.Deps {
 		if dep.Path == modulePath {
@@ -54,11 +54,11 @@ func parse(info *debug.BuildInfo) Info {
 
 const hashLength = 12
 
-// pseudoVersion matches what Go calls a commit without a tag: v0.0.0-20261224094922-a3f2710f1de5, or
+// pseudoVersion matches Go's version for an untagged commit: v0.0.0-20261224094922-a3f2710f1de5, or
 // v1.2.4-0.20261224094922-a3f2710f1de5 if an ancestor has the tag v1.2.3.
 var pseudoVersion = regexp.MustCompile(`^v(\d+\.\d+\.\d+)-(?:.*\.)?\d{14}-([0-9a-f]{12})(\+dirty)?$`)
 
-// ofModule reads a module's version. One that was installed from a git address has it in Replace.
+// ofModule reads a module's version, which is in Replace if the module was installed from a git address.
 func ofModule(m *debug.Module) Info {
 	version := cmp.Or(m.Replace, m).Version
 	if version == "" || version == "(devel)" {
@@ -72,7 +72,7 @@ func ofModule(m *debug.Module) Info {
 
 	number, commit, dirty := parts[1], parts[2], parts[3]
 	if isHigher(number, Release) {
-		// Release would be a downgrade for those who have installed the ancestor's tag.
+		// Keep the pseudo-version, because Release would sort below the ancestor's tag, and look like a downgrade.
 		return Info{Version: version, Commit: commit}
 	}
 	return Info{Version: "v" + Release + dirty, Commit: commit}

@@ -21,7 +21,7 @@ func CPUQuota() float64 { return cpuQuota(os.DirFS("/")) }
 func memoryLimit(root fs.FS) int64 {
 	limit := int64(math.MaxInt64)
 	for _, dir := range groupDirs(root, "memory") {
-		// Above memory.high the kernel throttles the process. The last file is that of v1.
+		// The kernel throttles the process above memory.high. memory.limit_in_bytes is for cgroups v1.
 		for _, file := range []string{"memory.max", "memory.high", "memory.limit_in_bytes"} {
 			if bytes, ok := parseLimit(read(root, dir, file)); ok {
 				limit = min(limit, bytes)
@@ -49,8 +49,9 @@ func cpuQuota(root fs.FS) float64 {
 	return cpus
 }
 
-// groupDirs returns the directories of the process's group for a controller, and those of its ancestors, whose limits
-// apply too. A container may be told its path on the host. Then only the topmost directory exists, and is its own group.
+// groupDirs returns the directories of the process's cgroup for a controller, and of its ancestors, whose limits also
+// apply. In a container, /proc may show the cgroup's path on the host. Then only the mount's root exists, and is the
+// container's own cgroup.
 func groupDirs(root fs.FS, controller string) (dirs []string) {
 	// A line is like "0::/system.slice/dht.service", or "3:cpu,cpuacct:/docker/1f" in v1.
 	for line := range strings.SplitSeq(read(root, "proc/self", "cgroup"), "\n") {
@@ -81,7 +82,8 @@ func read(root fs.FS, dir, file string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// parseLimit returns false for no limit. That is "max", or in v1 either -1 or the highest number of whole pages.
+// parseLimit parses a limit, and returns false if it is unlimited. That is written as "max", or in v1 as -1 or a value
+// near math.MaxInt64.
 func parseLimit(text string) (int64, bool) {
 	limit, err := strconv.ParseInt(text, 10, 64)
 	return limit, err == nil && limit > 0 && limit < math.MaxInt64>>1

@@ -13,22 +13,22 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// Clock is the trusted wall clock: the raw wall clock, as long as that is plausible. A machine without a battery boots
-// in 1970, or at the time when it stopped, and one with a bad battery boots at any time. NTP corrects that seconds or
-// minutes later. If the node trusted such a clock at once, locks would live for years after a restart of all nodes, or
-// expire early. And versions would not tell which of two writes is the later one.
+// Clock is the trusted wall clock, which follows the raw (system) wall clock as long as that is plausible. A machine
+// without a clock battery boots in 1970 or at its shutdown time, and a bad battery can give any time. NTP corrects this
+// seconds or minutes later. Trusting such a clock would make locks live for years or expire early after a restart of
+// all nodes, and versions would not order writes correctly.
 //
-// The store has the time when the node last ran, to within saveInterval. The monotonic clock tells how much has passed
-// since the start. Their sum is the floor, because it cannot be earlier now. Each trusted reading becomes the new
-// floor. The raw wall clock is
+// Clock keeps a floor, a lower bound on the real time. The floor starts at the time when the node last ran, which is
+// stored every saveInterval, and advances with the monotonic clock. Each trusted reading becomes the new floor. The raw
+// wall clock is
 //
 //	below the floor                 not trusted: Now returns the floor
 //	up to maxDowntime above it      trusted
 //	further ahead                   not trusted: Now returns the floor
 //
-// But the floor may be the one that is wrong. So a raw clock that has run without a step for probation is trusted
-// wherever it stands, unless it is before Earliest or outvoted (see Compare). And one that is far ahead is trusted when
-// AwaitCorrection returns: the node was off for long.
+// The floor itself may be wrong, so there are two exceptions. A raw clock that has not jumped for the probation period
+// is trusted, unless it is before Earliest or far ahead of all peers (see Compare). A raw clock that is still far ahead
+// when AwaitCorrection returns is trusted too, assuming a long downtime.
 type Clock struct {
 	rawWall   func() time.Time
 	monotonic func() time.Duration
@@ -37,16 +37,16 @@ type Clock struct {
 
 	mu        sync.Mutex
 	known     bool          // see IsKnown; if false, the floor derives from Earliest
-	floor     time.Time     // as of floorAt
+	floor     time.Time     // the lower bound on the real time, as of floorAt
 	floorAt   time.Duration // this and the other fields named ...At are on the monotonic clock
 	lastRaw   time.Time     // the raw wall clock at lastRawAt
 	lastRawAt time.Duration
 	steppedAt time.Duration // when the raw wall clock last jumped, or the node started
-	// steppedBack is true if that jump was backwards. Then the real time is not later than the node assumes.
+	// steppedBack is true if the last jump was backwards, so that the real time is not later than the node assumes.
 	steppedBack bool
 	// outvoted is true if the raw wall clock is far ahead of all other nodes. It is not trusted until it is corrected.
 	outvoted bool
-	// waiting is true until AwaitCorrection returns. Until then the node may know only when it last ran.
+	// waiting is true until AwaitCorrection returns. Until then, Now may be behind by the node's downtime.
 	waiting bool
 }
 
@@ -61,7 +61,7 @@ const (
 	maxDowntime = 30 * 24 * time.Hour
 	// probation is how long an implausible raw wall clock must run without a step to be trusted.
 	probation = 10 * time.Minute
-	// bootWindow is how long after the machine's boot AwaitCorrection waits at most. It is also the timeout of Compare.
+	// bootWindow is the machine uptime after which AwaitCorrection stops waiting. It is also the timeout of Compare.
 	bootWindow = 2 * time.Minute
 	// pollInterval is the mean time between the checks of AwaitCorrection.
 	pollInterval = 200 * time.Millisecond
@@ -71,17 +71,17 @@ const (
 	maxVersionLead = 48 * time.Hour
 )
 
-// Earliest is before any node ever ran, so a clock that says less is wrong. Tests in simulated time change it.
+// Earliest predates the first release, so any earlier clock reading is wrong. Tests in simulated time change it.
 var Earliest = time.Date(2020, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// New returns a Clock that has no floor yet but Earliest. monotonic returns the time since the machine booted.
+// New returns a Clock whose floor is Earliest. monotonic returns the time since the machine booted.
 func New(rawWall func() time.Time, monotonic func() time.Duration) *Clock {
 	now := monotonic()
 	return &Clock{rawWall: rawWall, monotonic: monotonic, floor: Earliest, floorAt: now, lastRaw: rawWall(), lastRawAt: now, steppedAt: now, waiting: true}
 }
 
-// Open reads the floor from the store. Release 0.2.0 did not save the time. Then the highest version among the
-// replicas of generation stands in for it, since versions are timestamps, but only if the raw wall clock is far behind.
+// Open reads the floor from the store. Release 0.2.0 did not save the time. In that case the floor is the highest
+// timestamp in the generation's replicas, but only if the raw wall clock is more than maxVersionLead behind it.
 func (c *Clock) Open(store *storage.Store, generation storage.Generation) error {
 	text, found, err := store.Meta(metaKey)
 	if err != nil {
@@ -168,9 +168,10 @@ func (c *Clock) IsKnown() bool {
 	return c.known
 }
 
-// AwaitCorrection waits for an implausible raw wall clock to be set, by NTP for example, if the machine has just booted.
-// Values written before that would expire early once it is set. A step backwards also ends the wait: after one,
-// nothing expires early, whether the clock is trusted or not. onWait gets the reason before the wait.
+// AwaitCorrection waits for an implausible raw wall clock to be corrected, for example by NTP, if the machine has just
+// booted. Values written before the correction would expire early. A backward jump also ends the wait, even if the
+// clock is still not trusted, because nothing expires early after that. onWait is called with the reason before
+// waiting.
 func (c *Clock) AwaitCorrection(ctx context.Context, log *slog.Logger, onWait func(reason string)) {
 	t, trusted := c.evaluate()
 	if !trusted && c.monotonic() < bootWindow {
@@ -184,7 +185,7 @@ func (c *Clock) AwaitCorrection(ctx context.Context, log *slog.Logger, onWait fu
 		_, trusted = c.evaluate()
 	}
 
-	c.raiseFloor(c.rawWall()) // if it is still far ahead, the node was off for long
+	c.raiseFloor(c.rawWall()) // if the raw clock is still far ahead, assume a long downtime
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.waiting = false
@@ -203,12 +204,12 @@ func (c *Clock) IsWaiting() bool {
 	return c.waiting
 }
 
-// Compare checks the raw wall clock against the other nodes. Without it, one node whose clock is years ahead would lift
-// the versions of all keys by years. queryPeers returns the latest time of any other node, or 0, and whether every
-// running node has reported its time.
+// Compare distrusts the raw wall clock if it is far ahead of all other nodes. Otherwise one node whose clock is years
+// ahead would raise the versions of all keys by years. queryPeers returns the latest time of any other node, or 0, and
+// whether every running node has reported its time.
 //
-// Compare decides only when all have. If all nodes start after a power loss, the first to respond may be the only one
-// whose clock is wrong.
+// Compare waits for all running nodes, because after a cluster-wide power loss, the first node to respond may be the
+// only one with a wrong clock.
 func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(context.Context) (latest partition.Stamp, complete bool)) {
 	latest, complete := queryPeers(ctx)
 	for start := c.monotonic(); !complete; latest, complete = queryPeers(ctx) {

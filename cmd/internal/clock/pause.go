@@ -9,37 +9,38 @@ import (
 )
 
 const (
-	// longPause is the shortest pause that ends a generation. A receipt outlives the last retry that it must recognize by
-	// 30 s, so shorter pauses are harmless.
+	// longPause is the shortest pause that starts a new PauseWatch generation. Shorter pauses are harmless, because the
+	// stored result of an idempotent request outlives its last permitted retry by 30 s.
 	longPause = 20 * time.Second
 	// pauseTick is how often a PauseWatch reads its clocks. A gap of more than two ticks is a pause.
 	pauseTick = 500 * time.Millisecond
-	// backlogTicks is for how many ticks in a row the process must run to have accepted all connections that waited in the
-	// listen backlog. Pauses that follow each other more closely add up.
+	// backlogTicks is how many consecutive ticks the process must run before its listen backlog is assumed to be
+	// drained. Pauses that are closer together are added up.
 	backlogTicks = 4
 )
 
-// PauseWatch divides a node's life into generations, between which it was paused for long. What reached the node in an
-// earlier generation may have waited for any length of time. The time just after a pause is a generation of its own, which is
-// never current, because the node cannot tell what arrives then from what has waited.
+// PauseWatch detects long process pauses, and numbers the periods between them as generations. A request that arrived
+// in an earlier generation may be arbitrarily old. The time just after a pause is a separate generation that is never
+// current, because new requests cannot be told from those that waited in the listen backlog.
 //
-// It watches several clocks, because none shows every pause. The monotonic clock shows a stopped process and a
-// suspend. A paused virtual machine shows in the raw wall clock if that is set afterwards, and otherwise only in the TTL
-// clock, when a peer reports it. A clock that is set ahead looks like a pause, which costs some clients a retry.
+// It watches several clocks, because no single clock shows every pause. The monotonic clock shows a stopped process and
+// a suspend. A virtual machine pause shows in the raw wall clock if that is corrected afterwards, and otherwise only in
+// the TTL clock, once a peer reports the time. Setting a clock ahead looks like a pause, which costs some clients a
+// retry.
 type PauseWatch struct {
 	log        *slog.Logger
 	generation atomic.Uint64
 
 	mu         sync.Mutex
 	clocks     []func() time.Duration
-	readings   []time.Duration // the last of each clock
+	readings   []time.Duration // the last reading of each clock
 	paused     time.Duration   // the sum of the pauses since the process last ran for backlogTicks
-	calmTicks  int             // since the last pause
+	calmTicks  int             // ticks since the last pause
 	hasBacklog bool
 }
 
-// NewPauseWatch returns a watch of these clocks, whose origins do not matter. It never reads them concurrently. The
-// caller must call Run.
+// NewPauseWatch returns a PauseWatch for the given clocks, which may have any origin and are never read concurrently.
+// The caller must call Run.
 func NewPauseWatch(log *slog.Logger, clocks ...func() time.Duration) *PauseWatch {
 	w := &PauseWatch{log: log, clocks: clocks}
 	for _, read := range clocks {
@@ -48,12 +49,12 @@ func NewPauseWatch(log *slog.Logger, clocks ...func() time.Duration) *PauseWatch
 	return w
 }
 
-// Epoch returns the generation of what arrives now. It is cheap, because it reads no clock: after a pause that is still
-// unnoticed it returns the old generation, which errs on the safe side. Its name is that of httpapi.Pauses, and has
-// nothing to do with the epoch of a partition.
+// Epoch returns the generation for a request that arrives now. It implements httpapi.Pauses, and is unrelated to
+// partition epochs. It reads no clock, so after a pause that has not been detected yet it returns the old generation,
+// which is safe.
 func (w *PauseWatch) Epoch() uint64 { return w.generation.Load() }
 
-// IsCurrent reports whether no long pause has come since the start of a generation, or just before it.
+// IsCurrent returns false if there has been a long pause since the generation began, or immediately before it.
 func (w *PauseWatch) IsCurrent(generation uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

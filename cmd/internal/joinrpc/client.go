@@ -21,7 +21,7 @@ type Client struct {
 	Log  *slog.Logger
 
 	mu      sync.Mutex
-	reports *reportRound // the latest; nil before the first
+	reports *reportRound // the latest round of Reports; nil before the first
 }
 
 // Call sends a request to the node at address, and waits up to Timeout for the response.
@@ -95,8 +95,8 @@ func (c *Client) InfoAll(ctx context.Context, addresses []string, req Request) m
 	return results
 }
 
-// CheckReachable returns why this node cannot reach another one at an address; "" if it can. Without this check, a joiner that
-// advertises a wrong address would become a peer that no node can reach.
+// CheckReachable returns why node other cannot be reached at address, or "" if it can. Without this check, a joiner
+// that advertises a wrong address would become a peer that no node can reach.
 func (c *Client) CheckReachable(ctx context.Context, other partition.NodeID, address string) string {
 	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)
 	defer cancel()
@@ -111,7 +111,8 @@ func (c *Client) CheckReachable(ctx context.Context, other partition.NodeID, add
 	return ""
 }
 
-// ProvesSecret reports whether a peer and this node can authenticate each other without a comment of their secret files.
+// ProvesSecret reports whether this node and a peer can authenticate each other with a real secret, without relying on
+// a comment in the secret file.
 func (c *Client) ProvesSecret(ctx context.Context, p partition.Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)
 	defer cancel()

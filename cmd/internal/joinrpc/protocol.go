@@ -40,10 +40,10 @@ type Request struct {
 	// CallbackAddress is the caller's advertised address. With GetInfo, the callee checks that it can reach it.
 	CallbackAddress string          `json:"back,omitempty"`
 	JoinID          uint64          `json:"join_id,omitempty"` // identifies one join across retries
-	Peer            *partition.Peer `json:"peer,omitempty"`    // Add
-	Contact         string          `json:"contact,omitempty"` // Follow
-	Stamp           partition.Stamp `json:"stamp,omitempty"`   // Add: the joiner merges with this version at most
-	Client          string          `json:"by,omitempty"`      // see partition.ClientOf
+	Peer            *partition.Peer `json:"peer,omitempty"`    // for Add: the node to add
+	Contact         string          `json:"contact,omitempty"` // for Follow: an address in the cluster to join
+	Stamp           partition.Stamp `json:"stamp,omitempty"`   // for Add: the highest timestamp of the joiner's merged records
+	Client          string          `json:"by,omitempty"`      // the client that caused the request; see partition.ClientOf
 }
 
 // Kind is the opcode of a Request.
@@ -60,7 +60,7 @@ const (
 type Response struct {
 	Result Result `json:"result"`
 	Text   string `json:"text,omitempty"` // for the user, if Result is not Done
-	Info   *Info  `json:"info,omitempty"` // GetInfo
+	Info   *Info  `json:"info,omitempty"` // set for GetInfo
 }
 
 // Result is the outcome of a Request.
@@ -68,8 +68,8 @@ type Result string
 
 const (
 	Done      Result = "done"
-	Added     Result = "added"     // Abort: too late, the peer is in
-	Aborted   Result = "aborted"   // Add: too late, the join was aborted
+	Added     Result = "added"     // Abort came too late, because the peer was already added
+	Aborted   Result = "aborted"   // Add came too late, because the join was already aborted
 	Refused   Result = "refused"   // retrying is useless until an operator changes something
 	Departing Result = "departing" // the cluster is about to join another one; retry later
 	Moved     Result = "moved"     // this node is not, or no longer, in that cluster
@@ -82,22 +82,24 @@ type Info struct {
 	Name     string              `json:"name"`
 	Cluster  partition.ClusterID `json:"cluster"`
 	Settings partition.Settings  `json:"settings"`
-	Version  partition.Version   `json:"version"` // the ring version that its replicas use
+	Version  partition.Version   `json:"version"` // the version of the map that the node's replicas use
 	Settled  bool                `json:"settled"` // that map is settled, except for peers that are down
 	// Departing is true if the cluster's last node is about to join another one, and admits no other nodes.
 	Departing bool `json:"departing,omitempty"`
-	// Joining is the address of the node that this one is about to join, or queries first, if any.
+	// Joining is the address of the node that this node is about to join, or of the seed that it waits for in
+	// discovery. It may be empty.
 	Joining string `json:"joining,omitempty"`
 	// Discovering is true if the node is in discovery: it stands alone, serves no clients and looks for a cluster.
 	Discovering bool `json:"waiting,omitempty"`
 	// Bootstraps is true if this node bootstraps a cluster when discovery finds none.
 	Bootstraps bool `json:"begins,omitempty"`
-	// KnowsCluster is true if the node is in discovery, and has found a cluster that it cannot join yet, or has
-	// one of its own that it is about to serve again.
+	// KnowsCluster is true if the node is in discovery, and has either found a cluster that it cannot join yet, or is
+	// about to resume serving its own cluster.
 	KnowsCluster bool `json:"knows_cluster,omitempty"`
 	// Left is true if the node left its cluster on request, and has stood alone since.
 	Left bool `json:"left,omitempty"`
-	// Follows is true if only --join has put the node into its cluster, so that it may be sent to another one.
+	// Follows is true if the node is in its cluster through discovery, not an operator's command, so that it may be
+	// redirected to another cluster.
 	Follows   bool `json:"follows,omitempty"`
 	HasLeader bool `json:"led"` // the cluster has a Raft leader, so it can admit nodes
 	// QuorumLoss names the missing nodes without which there is no quorum; "" if there is a leader, or soon will be.
@@ -105,7 +107,8 @@ type Info struct {
 	Peers      []partition.Peer `json:"peers"`
 	// AcceptsComment is true if a comment in its secret file counts as a secret.
 	AcceptsComment bool `json:"accepts_comment,omitempty"`
-	// CallbackError says why this node cannot reach Request.CallbackAddress; "" if it can, or need not.
+	// CallbackError says why this node cannot reach Request.CallbackAddress. It is empty if the check succeeded or was
+	// not requested.
 	CallbackError string `json:"unreached,omitempty"`
 	// Recovered lists the clusters that were abandoned by a recovery with this node's data.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`

@@ -21,7 +21,8 @@ func IsBusy(err error) bool { return refusalStatus(err) == http.StatusServiceUna
 // IsUnauthorized reports whether one of the two nodes does not accept the other's credentials.
 func IsUnauthorized(err error) bool { return refusalStatus(err) == http.StatusUnauthorized }
 
-// IsSuperseded reports whether a node of this node's cluster works with another incarnation of this node.
+// IsSuperseded reports whether a peer rejected the handshake because the cluster uses another process with this node's
+// ID.
 func IsSuperseded(err error) bool {
 	status := refusalStatus(err)
 	return status == http.StatusConflict || status == http.StatusLocked

@@ -10,19 +10,19 @@ import (
 	"pipelinedht/partition"
 )
 
-// reportsTTL returns how long the reports of so many peers are cached. It grows with their number, so that up to 40
-// peers an open console causes about 8 reports a second at most. Beyond that it stays at 5 s, because the status must
-// be true within seconds.
+// reportsTTL returns how long to cache the status reports of the given number of peers. The TTL grows with the cluster,
+// so that an open console causes at most about 8 reports a second. From 40 peers on it stays at 5 s, to keep the status
+// fresh.
 func reportsTTL(peers int) time.Duration {
 	return min(max(time.Duration(peers)*time.Second/8, time.Second), 5*time.Second)
 }
 
-// reportRound is one query of the peers of one map for their status.
+// reportRound is one round of status requests to the peers, at one ring version.
 type reportRound struct {
 	version   partition.Version
 	startedAt time.Time
 	done      chan struct{} // closed when the other fields are set
-	infos     []*Info       // of the peers that responded
+	infos     []*Info       // the responses received
 	allReady  bool          // all responded, and are ready
 }
 
@@ -48,7 +48,7 @@ func (c *Client) Reports(ctx context.Context, m *partition.Map, peers []partitio
 	c.mu.Unlock()
 	defer close(r.done)
 
-	// Other callers share this round, so this one must not cancel it.
+	// Other callers share this round, so this caller's context must not cancel it.
 	r.infos = c.queryPeers(context.WithoutCancel(ctx), peers, Request{Cluster: m.Cluster, Report: true})
 	r.allReady = len(r.infos) == len(peers) && !slices.ContainsFunc(r.infos, func(i *Info) bool { return !i.Ready })
 	return r.infos

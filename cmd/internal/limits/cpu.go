@@ -9,16 +9,18 @@ import (
 	"pipelinedht/cmd/internal/cgroup"
 )
 
-// cpuRefreshInterval is how soon a new quota is noticed, as when a pod is resized. Finding it takes several files.
+// cpuRefreshInterval is how long the CPU quota is cached. The quota can change, as when a pod is resized, but reading
+// it opens several files.
 const cpuRefreshInterval = 2 * time.Second
 
 var processCPU = cpuMeter{readUsed: usedCPU, readCPUs: availableCPUs}
 
-// CPUTime returns the CPU time that the process has used, divided by the CPUs that it had at the time; 0 if it is
-// unknown. It never decreases, and keeps pace with the clock while the process uses all that it may.
+// CPUTime returns the process's CPU time divided by the number of available CPUs, or 0 if it is unknown. It never
+// decreases, and advances as fast as real time while the process uses its whole quota.
 func CPUTime() time.Duration { return processCPU.read(time.Now()) }
 
-// cpuMeter divides each increase of the CPU time by itself. A quotient of the total would jump when the quota changes.
+// cpuMeter divides each increment of CPU time by the current number of CPUs. Dividing the total instead would make the
+// result jump when the quota changes.
 type cpuMeter struct {
 	readUsed func() time.Duration
 	readCPUs func() float64

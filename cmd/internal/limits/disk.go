@@ -27,19 +27,18 @@ const (
 	maxReclaimBackoff = time.Minute
 )
 
-// Disk compares the free disk space with the reserve. If less is free, the node is full. It then takes no new
-// values, so that space remains for Raft, for deletes, and for handovers to other nodes. It stays full until 1.25
-// times the reserve is free. Without this hysteresis it would flap with every file that the store writes or deletes.
+// Disk monitors the free disk space. When less than the reserve is free, the node is full and rejects new values, so
+// that space remains for Raft, deletes and handovers. The node stays full until 1.25 times the reserve is free. Without
+// this hysteresis, it would flap with every file that the store writes or deletes.
 //
-// An in-memory node whose process has a memory limit is monitored in the same way, with the memory for records as
-// its disk.
+// An in-memory node with a memory limit is monitored in the same way, with its memory for records in place of the disk.
 type Disk struct {
 	store          *storage.Store
-	reserve        int64  // in bytes, before the cap; 0 or less means none
-	location       string // the data directory, or words for the memory; for messages
+	reserve        int64  // in bytes, before applying maxReserveDivisor; 0 or less means none
+	location       string // where the data is stored, for messages
 	memory         Memory
 	log            *slog.Logger
-	space          atomic.Pointer[status.Disk] // nil if there is no disk, and no limit
+	space          atomic.Pointer[status.Disk] // nil for an in-memory node without a limit
 	fullOfOutdated atomic.Bool                 // the node is full of data that others have deleted; see Reclaim
 }
 
@@ -48,7 +47,7 @@ type Disk struct {
 func OpenDisk(store *storage.Store, dir string, reserve int, memory Memory, log *slog.Logger) (*Disk, error) {
 	d := &Disk{store: store, reserve: int64(reserve), location: dir, memory: memory, log: log}
 	if store.InMemory() {
-		d.reserve = math.MaxInt64 // always the cap: --disk-reserve is for disks only
+		d.reserve = math.MaxInt64 // use the largest reserve, because --disk-reserve applies only to disks
 		d.location = "the memory for records"
 	}
 
@@ -94,7 +93,7 @@ func (d *Disk) update() (changed bool, err error) {
 	return s.ReadOnly != wasFull, nil
 }
 
-// resumeAt is how much must be free for a full node to take new values again.
+// resumeAt returns the free bytes at which a full node accepts new values again.
 func resumeAt(s *status.Disk) uint64 { return s.Reserve + s.Reserve/4 }
 
 func (d *Disk) isFull() bool {
@@ -102,9 +101,9 @@ func (d *Disk) isFull() bool {
 	return s != nil && s.ReadOnly
 }
 
-// acceptsReplicas reports whether other nodes may send replicas. A node that is full of outdated replicas must take
-// their replacements, for which the old ones are deleted first. A disk needs some space for that, and half of the
-// reserve is enough. Memory is freed at once, so an in-memory node needs none.
+// acceptsReplicas reports whether other nodes may send replica data. A full node still accepts it if its own replicas
+// are outdated, because a transfer deletes the old data first. On disk this requires half the reserve to be free. An
+// in-memory node needs no free space, because deleting frees memory immediately.
 func (d *Disk) acceptsReplicas() bool {
 	s := d.space.Load()
 	if s == nil || !s.ReadOnly {
@@ -113,9 +112,9 @@ func (d *Disk) acceptsReplicas() bool {
 	return d.fullOfOutdated.Load() && (d.store.InMemory() || s.Free > s.Reserve/2)
 }
 
-// Monitor polls the free space until ctx is done, and calls setFull with whether the replicas must refuse new data.
-// For an in-memory node it also lowers the garbage collector's limit by what the records take outside Go's heap.
-// A store on disk fails here if another disk has taken its path.
+// Monitor polls the free space until ctx is done, and tells setFull whether the replicas must reject new data. For an
+// in-memory node, it also lowers the garbage collector's limit by the records' off-heap memory. For a store on disk, it
+// fails the store if its path now leads to another disk.
 func (d *Disk) Monitor(ctx context.Context, setFull func(bool)) {
 	failing := false
 	for s := d.Space(); s != nil; s = d.Space() {
@@ -187,7 +186,7 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 	}
 }
 
-// Err returns why the node takes no new values and what to do about it, or nil if it is not full.
+// Err returns an error with advice if the node is full, and otherwise nil.
 func (d *Disk) Err() error {
 	s := d.Space()
 	if s == nil || !s.ReadOnly {

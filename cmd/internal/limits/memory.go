@@ -28,13 +28,13 @@ import (
 // The rest is for the buffers through which a large value goes into the store, for small values, connections and
 // garbage. Each part admits at least one value, however large it is.
 type Memory struct {
-	limit                 int64 // of the process; math.MaxInt64: there is none
+	limit                 int64 // the process's limit; math.MaxInt64 if there is none
 	Store, Clients, Peers int64 // 0: no limit
 	ownsProcess           bool
 }
 
-// NewMemory divides what this process may take. inMemory says that the node has no data directory. Unless
-// it owns the process, it leaves Go's memory limit to the program that embeds it.
+// NewMemory divides the process's memory limit into budgets. inMemory means that the node has no data directory. Unless
+// ownsProcess is set, Go's memory limit is left to the embedding program.
 func NewMemory(inMemory, ownsProcess bool) Memory {
 	m := divide(memlimit.Process(), memlimit.Machine(), inMemory)
 	m.ownsProcess = ownsProcess
@@ -42,14 +42,14 @@ func NewMemory(inMemory, ownsProcess bool) Memory {
 }
 
 const (
-	// maxLargeValueBytes caps each of the three parts for large values.
+	// maxLargeValueBytes caps each of the three budgets for large values: clients, from peers, and to peers.
 	maxLargeValueBytes = 256 << 20
 	// Without a limit, a store on disk gets 1/machineDivisor of the machine's memory, and at least minStoreBytes.
 	machineDivisor = 16
 	minStoreBytes  = 96 << 20
 )
 
-// Each of these gets the memory limit divided by its divisor.
+// Each budget is the memory limit divided by one of these divisors.
 const (
 	clientsDivisor     = 4 // Memory.Clients, at most
 	peersDivisor       = 8 // Memory.Peers, at most
@@ -59,10 +59,11 @@ const (
 	waitingDivisor     = 8 // all long polls
 )
 
-// divide is NewMemory. machine is 0 if it is not known.
+// divide computes the budgets from the process's limit and the machine's memory, which is 0 if unknown.
 //
-// The caches are in Go's heap, so the garbage collector takes as much memory again. That is why a store on disk
-// gets no more than a quarter of what large values leave. The rest serves the kernel's page cache.
+// The store's caches are on Go's heap, where garbage collection doubles their cost. A store on disk therefore gets only
+// a quarter of the memory not budgeted for large values, but at least an eighth of the limit. The rest is left to the
+// kernel's page cache.
 func divide(limit, machine int64, inMemory bool) Memory {
 	m := Memory{
 		limit:   limit,
@@ -86,14 +87,14 @@ func divide(limit, machine int64, inMemory bool) Memory {
 	return m
 }
 
-// A process can stay within a limit that holds valuesInLimit values of the largest size, because one value takes six
-// times its size on its way into the store. minMemory is what the process needs for small values.
+// The memory limit should be at least valuesInLimit times the largest value, because storing a value temporarily needs
+// six times its size. minMemory is the minimum even with small values.
 const (
 	valuesInLimit = 16
 	minMemory     = 64 << 20
 )
 
-// Check warns of a limit that the process cannot stay within. largest is the size of the largest value.
+// Check warns if the process may exceed its memory limit. largest is the maximum value size, in bytes.
 func (m Memory) Check(log *slog.Logger, largest int) {
 	if required := int64(max(valuesInLimit*largest, minMemory)); m.limit < required {
 		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise it, or give a "+
@@ -107,8 +108,8 @@ func (m Memory) Check(log *slog.Logger, largest int) {
 	}
 }
 
-// ForStore returns o with the memory and the open files that the store may take. cache is the size of the block
-// cache that the user wants; 0: what the memory allows.
+// ForStore returns o with the store's budgets for memory and open files. cache is the configured block cache size in
+// bytes, or 0 to derive it from the memory budget.
 func (m Memory) ForStore(o storage.Options, cache int) storage.Options {
 	o.Memory = m.Store
 	o.CacheBytes = int64(cache)
@@ -129,7 +130,7 @@ func (m Memory) LimitGo(outside uint64) {
 	}
 
 	headroom := m.limit / 10
-	floor := m.limit / 4 // with less it would do nothing but collect
+	floor := m.limit / 4 // with a lower limit, the garbage collector would run constantly
 	wanted := max(m.limit-headroom-int64(outside), floor)
 
 	tolerance := m.limit / 32
@@ -139,7 +140,7 @@ func (m Memory) LimitGo(outside uint64) {
 	}
 }
 
-// Use returns the current use.
+// Use returns the process's resident memory and its limit.
 func (m Memory) Use() (u status.Memory) {
 	if m.limit != math.MaxInt64 {
 		u.Limit = m.limit
@@ -158,7 +159,7 @@ const (
 	waitingBytes    = 24 << 10
 )
 
-// minRequests is enough slots for a few batches.
+// minRequests is the least to which ForClients lowers the limit on concurrent requests. It is enough for a few batches.
 const minRequests = 64
 
 // ForClients lowers limits to what the memory and the open files of the process allow.
@@ -172,7 +173,8 @@ func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	all := connectionsWithin(openFileLimit(), limits.Connections+limits.Waiting)
 	limits.Waiting = min(limits.Waiting, max(all-limits.Connections, all/4, 1))
 	limits.Connections = min(limits.Connections, max(all-limits.Waiting, 1))
-	// Otherwise requests that wait could hold all connections, and none would queue for a slot and have them shed.
+	// Allow fewer requests than connections. Waiting requests are shed only when another request queues for a slot,
+	// which cannot happen if they hold all connections.
 	limits.Requests = min(limits.Requests, max(limits.Connections/2, minRequests))
 
 	if limits.Connections < wanted {

@@ -2,13 +2,14 @@ package limits
 
 import "syscall"
 
-// reservedFiles is how many open files a node needs besides its clients' connections: for the store's sstables and
-// WAL, for Raft's file, and for connections to other nodes. Without them the store fails and the node exits, whereas
-// one client too many only costs an idle client its connection.
+// reservedFiles is how many file descriptors are kept for the store's sstables and WAL, Raft's file, and connections to
+// other nodes. If the store runs out of descriptors the node exits, whereas reaching the client limit only closes an
+// idle connection.
 const reservedFiles = 1024
 
-// minTables of the reservedFiles are for sstables. 100 GB are some 2,500 of them, and a read of one that is not open
-// costs several times as much. So the store also gets a quarter of the files beyond plentyOfFiles.
+// reservedFiles includes minTables descriptors for sstables. But 100 GB of data is about 2,500 sstables, and reading a
+// closed sstable costs several times as much. So the store also gets a quarter of the descriptors beyond plentyOfFiles,
+// up to maxTables.
 const (
 	minTables     = 512
 	maxTables     = 16384
@@ -30,8 +31,8 @@ func openFileLimit() uint64 {
 	return uint64(limit.Cur)
 }
 
-// connectionsWithin returns how many of the wanted connections fit into a limit of open files, after reservedFiles
-// and the store's further sstables. If there are very few files, clients get one in eight.
+// connectionsWithin returns how many of the wanted connections fit within the open file limit, after subtracting
+// reservedFiles and the store's additional sstables. Clients always get at least an eighth of the limit.
 func connectionsWithin(files uint64, wanted int) int {
 	if files == 0 {
 		return wanted

@@ -8,10 +8,10 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// WithRemedy adds to a file system error what to do about it. The errno alone misleads: "no space left" may also
-// mean that the inodes are used up. None of these errors means corruption, so no user should empty the directory.
+// WithRemedy adds advice to a file system error. The errno alone can mislead: "no space left" may also mean that the
+// inodes are used up. The advice also says that the data is intact, so that users do not empty the directory.
 func WithRemedy(err error) error {
-	if errors.Is(err, storage.ErrLocked) { // a lock is refused with EACCES, too
+	if errors.Is(err, storage.ErrLocked) { // a lock conflict can also be reported as EACCES
 		return err
 	}
 

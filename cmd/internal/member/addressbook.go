@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// AddressBook has the latest known addresses of a cluster's peers. The map has them too. But a restarted node has no
-// map until it hears from a leader, and needs addresses to find one. So the book is seeded from the node's Raft log.
+// AddressBook holds the latest known addresses of a cluster's peers. A restarted node has no partition map until it
+// finds a leader, but needs addresses to find one. The book is therefore seeded from the node's stored Raft log.
 type AddressBook struct {
 	self      partition.Peer
 	agreedMap func() *partition.Map // nil while there is no map
@@ -32,8 +32,8 @@ func (b *AddressBook) add(peers []partition.Peer) {
 	}
 }
 
-// syncWithMap replaces the entries by the peers of a current map. Even a higher incarnation goes, since it may be
-// that of a copy which the cluster has never admitted.
+// syncWithMap replaces all entries with the peers of a current map. It drops even entries with a higher incarnation,
+// which may come from a cloned node that the cluster never admitted.
 func (b *AddressBook) syncWithMap(m *partition.Map) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -2,8 +2,9 @@ package member
 
 import "context"
 
-// WhileMember returns a context that is also cancelled when the membership ends or is closed, with the cause
-// ErrRemoved, ErrRecovered or ErrClosed. With ctx alone, a caller could wait forever for a cluster that it is not in.
+// WhileMember returns a child of ctx that is also cancelled when the membership ends or is closed, with the cause
+// ErrRemoved, ErrRecovered, ErrFenced or ErrClosed. With ctx alone, a caller could wait forever for a cluster that the
+// node is no longer in.
 func (mb *Member) WhileMember(ctx context.Context) (context.Context, context.CancelFunc) {
 	return MergeContexts(ctx, mb.ended, mb.ctx)
 }

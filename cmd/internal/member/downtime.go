@@ -7,14 +7,14 @@ import (
 	"pipelinedht/partition"
 )
 
-// downtime records since when peers have been down, which the map does not say.
+// downtime records when each peer went down, which the map does not store.
 type downtime struct {
 	mu        sync.Mutex
-	peers     []partition.Peer               // of the last map; nil before the first
+	peers     []partition.Peer               // the peers of the previous map; nil before the first map
 	downSince map[partition.NodeID]time.Time // lacks peers that were already down in the first map
 }
 
-// observe compares a new map with the last one.
+// observe updates downSince from a new map.
 func (d *downtime) observe(m *partition.Map) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -11,7 +11,8 @@ var ErrFenced = fmt.Errorf("%w: this node is fenced, because its partition map d
 	"a disk image is restored; it may have the only copy of acknowledged writes, so keep its data directory; "+
 	`follow "Partition maps diverged" in the manual`, partition.ErrUnavailable)
 
-// IsFenced reports whether ErrFenced applies to this node.
+// IsFenced reports whether this node is permanently barred from serving, because its partition map diverged from the
+// majority's.
 func (mb *Member) IsFenced() bool { return mb.Raft.Divergence().Fenced }
 
 // stopWhenFenced ends the membership and stops the replicas once the node is fenced. The transport stays open, so that

@@ -19,7 +19,7 @@ const (
 	startEmptyAdvice = "to start it empty instead, move its data directory aside and keep it, because it may have writes that no other node has"
 )
 
-// The reasons why a membership ends.
+// The reasons why a membership ends, besides ErrFenced.
 var (
 	ErrRemoved   = fmt.Errorf("%w: %s", partition.ErrUnavailable, removedText)
 	ErrRecovered = fmt.Errorf("%w: %s", partition.ErrUnavailable, recoveredText)
@@ -30,7 +30,7 @@ var (
 // watchRemoval waits until the cluster has removed this node or was recovered without it, and ends the membership.
 func (mb *Member) watchRemoval() {
 	err := mb.waitForRemoval()
-	if mb.ctx.Err() != nil || mb.HasEnded() || errors.Is(err, fsm.ErrClosed) { // the node knows already
+	if mb.ctx.Err() != nil || mb.HasEnded() || errors.Is(err, fsm.ErrClosed) { // closed, abandoned or fenced, which is handled elsewhere
 		return
 	}
 
@@ -54,22 +54,22 @@ func (mb *Member) watchRemoval() {
 // removalCheckInterval is how often a node without a leader checks with other peers that it is still a peer.
 const removalCheckInterval = 2 * time.Second
 
-// waitForRemoval returns ErrRemoved when the node is no longer a peer. It learns that from its own map or, while it
-// has no leader, from another peer. It returns ErrRecovered when a roll call finds that the cluster was recovered
-// without this node. Any other error means that the membership was closed.
+// waitForRemoval returns ErrRemoved when the node is no longer a peer, according to its own map or, while it has no
+// leader, to another peer. It returns ErrRecovered when a peer reports that the cluster was recovered without this
+// node. Any other error means that the membership was closed or fenced.
 //
-// Quorum.watch runs in a goroutine of its own, because WasRemoved queries the peers one by one. With several dead
-// peers that takes seconds, which would delay the detection of quorum loss.
+// Quorum.watch runs in its own goroutine, because WasRemoved queries the peers one by one. With several dead peers that
+// takes seconds, which would delay the detection of quorum loss.
 func (mb *Member) waitForRemoval() error {
 	ctx, cancel := context.WithCancelCause(mb.ctx)
 	defer cancel(nil)
 	mb.wg.Go(func() { mb.Quorum.watch(ctx, func() { cancel(ErrRecovered) }) })
 
-	memberCtx, stop := MergeContexts(ctx, mb.ended) // Abandon ends it
+	memberCtx, stop := MergeContexts(ctx, mb.ended) // Abandon and fencing cancel mb.ended
 	defer stop()
 	mb.wg.Go(func() { pingMissing(memberCtx, mb) })
 
-	var last partition.Version // of the newest map that was checked
+	var last partition.Version // the version of the newest map checked so far
 	inDoubt := func() bool {
 		m := mb.Raft.Map()
 		if !mb.Quorum.hasLeader() || !m.HasPeer(mb.Record.Node) {
@@ -114,5 +114,6 @@ func (mb *Member) HasEnded() bool { return mb.ended.Err() != nil }
 // IsRecovered reports whether the cluster is known to have been recovered without this node.
 func (mb *Member) IsRecovered() bool { return errors.Is(context.Cause(mb.ended), ErrRecovered) }
 
-// Abandon ends the membership of a node that is being recovered, and cancels all that waits for its cluster.
+// Abandon ends the membership of a node that is being recovered, and cancels all operations that are waiting for its
+// cluster.
 func (mb *Member) Abandon() { mb.end(ErrRecovered) }

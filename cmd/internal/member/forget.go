@@ -20,7 +20,7 @@ const (
 	// downTimeout is how long Forget waits for an unreachable peer to be marked down. A new Raft leader that has never
 	// heard from the peer takes 10 s.
 	downTimeout = 15 * time.Second
-	// dropTimeout is how long Forget then waits for the map to drop the peer.
+	// dropTimeout is how long Forget waits for the map to drop the forgotten peer.
 	dropTimeout = 10 * time.Second
 )
 
@@ -45,7 +45,7 @@ func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin
 
 	waitCtx, cancel := context.WithTimeout(memberCtx, dropTimeout)
 	defer cancel()
-	// A timeout is no error: the report shows how far the removal has got.
+	// Ignore a timeout, because the report shows how far the removal has progressed.
 	_, _ = mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
 		awaitsElection := func(row *partition.Row) bool { return row.Unclean && !m.IsSilent(row.Primary) }
 		return !m.HasPeer(p.ID) && CountRows(m, awaitsElection) == 0
@@ -104,8 +104,8 @@ func (mb *Member) isPeerRunning(ctx context.Context, p partition.Peer) bool {
 	return err == nil && info.Node == p.ID
 }
 
-// findPeerToForget returns the peer that the operator means. Several may have the name, because a new node can take it
-// over. Then it prefers the one that is down, and next one that is leaving.
+// findPeerToForget returns the peer with the given name or ID. Several peers can share a name after a new node has
+// taken it over. In that case a down peer is preferred, and then a leaving peer.
 func findPeerToForget(m *partition.Map, name string) (partition.Peer, error) {
 	var down, leaving, present []partition.Peer
 	var names []string

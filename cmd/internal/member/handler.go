@@ -14,7 +14,9 @@ func (h handler) Message(from partition.NodeID, inc partition.Incarnation, lane 
 	switch replicas := h.Host(); {
 	case replicas == nil:
 	case h.Raft.Divergence().Outvoted:
-		replicas.Lost(from) // drop the message, which could delete or overwrite a replica of a node that is about to be fenced
+		// This node's map conflicts with the majority's, so it is about to be fenced. Drop the message, which could
+		// delete or overwrite a replica.
+		replicas.Lost(from)
 	default:
 		replicas.Message(from, inc, lane, body)
 	}
@@ -29,9 +31,9 @@ func (h handler) CallAtOnce(ctx context.Context, lane partition.Lane, body []byt
 	return replicas.ServeAtOnce(ctx, body, replyLater)
 }
 
-// Call serves all other RPCs: join RPCs, Raft's on the control lane, and the rest for the replicas, which may not be
-// open yet. The caller retries after an empty response. ctx ends with the connection, so Close need not wait for
-// these RPCs.
+// Call serves the RPCs that may block. It dispatches join RPCs to Visit, RPCs on the control lane to Raft, and all
+// others to the replicas, once those are open. The caller retries after an empty response. ctx ends with the
+// connection, so Close need not wait for these RPCs.
 func (h handler) Call(ctx context.Context, from partition.NodeID, lane partition.Lane, body []byte) (reply [][]byte, sent func()) {
 	if len(body) > 0 && body[0] == '{' { // a joinrpc.Request; Raft's RPCs start with a format version, replicas' with an opcode
 		return [][]byte{h.Visit(ctx, transport.Identity{Cluster: h.Record.Cluster, Node: from}, body)}, nil

@@ -9,8 +9,9 @@ import (
 // takes less.
 const raftStopTimeout = 3 * time.Second
 
-// HandOver drains the node before it stops, so that the others continue without a pause. It hands over its primaries,
-// leaves the in-sync sets, and then hands over the Raft leadership. One of only two voters also gives up its vote.
+// HandOver drains the node before it stops, so that the other nodes continue without a pause. It hands over its
+// primaries, leaves the in-sync sets, and then hands over the Raft leadership. If there are only two voters, the node
+// also gives up its vote.
 func (mb *Member) HandOver(ctx context.Context) {
 	if h := mb.Host(); h != nil {
 		start := time.Now()

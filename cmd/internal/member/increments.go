@@ -12,21 +12,24 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Incremental backups leave marks in Raft's state, a few a day. A mark has two jobs:
+// Incremental backups add a few marks a day to Raft's state (fsm.BackupMark). The marks have two purposes:
 //
-//   - While the newest is recent, all nodes keep change journals, also those that start or join later.
-//   - It proves that a position is from this history of the cluster: see txn.CutPosition.
+//   - While the newest mark is recent, all nodes keep change journals, including nodes that start or join later.
+//   - A mark proves that an earlier backup's position belongs to the cluster's current history. See txn.CutPosition.
 
 const (
-	// journalLifetime is how long after the newest mark nodes keep journals. It allows for weekly backups.
+	// journalLifetime is how long nodes keep change journals after the newest backup mark. It allows for weekly
+	// backups.
 	journalLifetime = 8 * 24 * time.Hour
-	// markInterval is the age at which a backup adds a new mark.
+	// A backup adds a new mark if the newest mark is at least markInterval old.
 	markInterval = 12 * time.Hour
-	// markTimeout is how long a backup waits for Raft. Without a quorum it goes on, because then it is needed most.
+	// markTimeout is how long a backup waits for Raft to record a mark. The backup then continues without the mark,
+	// because backups matter most when the quorum is lost.
 	markTimeout = 10 * time.Second
 )
 
-// OpenIncrement opens a consistent cut, and compares it with the position of an earlier one, unless since is empty.
+// OpenIncrement opens a cut (a consistent view of all partitions) for a backup. since is the position of the previous
+// backup, or empty for a full backup. If that position is unusable, the result's WhyFull says why.
 func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Increment, error) {
 	increment, err := mb.Host().OpenLocatedCut(ctx)
 	if err != nil {
@@ -53,8 +56,8 @@ func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Incremen
 	return increment, nil
 }
 
-// explainMissingMark says why the cluster lacks the mark of an earlier position. Marks are dropped oldest first, so one
-// that is older than the missing one proves a rollback.
+// explainMissingMark says why the cluster lacks an earlier backup's mark. Marks are evicted oldest first, so if an
+// older mark still exists, the cluster must have been rolled back.
 func (mb *Member) explainMissingMark(earlier txn.CutPosition) string {
 	marks := mb.Raft.BackupMarks()
 	if len(marks) > 0 && marks[0].Version < earlier.BegunAt() {
@@ -63,7 +66,8 @@ func (mb *Member) explainMissingMark(earlier txn.CutPosition) string {
 	return "the cluster has forgotten the earlier backup, or was rolled back to before it"
 }
 
-// markFor returns txn.CutPosition.Mark for that BegunAt. It adds a mark if the newest will not do.
+// markFor returns the ID of a backup mark applied at ring version begunAt or later, or 0 if there is none. It first
+// proposes a new mark if the newest one is too old.
 func (mb *Member) markFor(ctx context.Context, begunAt partition.Version) uint64 {
 	mark, age := mb.newestMark()
 	if mark.Version < begunAt || age.Abs() >= markInterval {
@@ -82,7 +86,7 @@ func (mb *Member) markFor(ctx context.Context, begunAt partition.Version) uint64
 	return mark.ID
 }
 
-// newestMark returns the newest mark, or a zero one that has expired.
+// newestMark returns the newest backup mark and its age. Without marks, it returns a zero mark that counts as expired.
 func (mb *Member) newestMark() (mark fsm.BackupMark, age time.Duration) {
 	marks := mb.Raft.BackupMarks()
 	if len(marks) == 0 {
@@ -96,7 +100,7 @@ func (mb *Member) hasMark(id uint64) bool {
 	return slices.ContainsFunc(mb.Raft.BackupMarks(), func(m fsm.BackupMark) bool { return m.ID == id })
 }
 
-// isBackedUp is host.Config.IsBackedUp.
+// isBackedUp reports whether a recent backup requires change journals. It implements host.Config.IsBackedUp.
 func (mb *Member) isBackedUp() bool {
 	_, age := mb.newestMark()
 	return age < journalLifetime

@@ -53,7 +53,7 @@ func (mb *Member) proposeRemoval(ctx context.Context) error {
 	err := mb.Raft.Propose(memberCtx, &fsm.RemovePeer{ID: mb.Record.Node})
 	switch {
 	case mb.IsFenced():
-		return nil // WaitUntilRemoved reports it
+		return nil // WaitUntilRemoved returns ErrFenced
 	case mb.IsRecovered():
 		return fmt.Errorf("%w: %s", admin.ErrConflict, recoveredText)
 	case mb.HasEnded(), errors.Is(err, fsm.ErrUnknownPeer):
@@ -95,7 +95,7 @@ func (mb *Member) WaitUntilRemoved(ctx context.Context) error {
 	}
 }
 
-// ErrCancelled is the result of a leave that was cancelled, ErrTooLate that of a cancellation after the removal.
+// A cancelled leave fails with ErrCancelled. A cancellation that comes after the removal fails with ErrTooLate.
 var (
 	ErrCancelled = fmt.Errorf("%w: the leave was cancelled", admin.ErrConflict)
 	ErrTooLate   = fmt.Errorf("%w: too late to cancel", admin.ErrConflict)
@@ -165,11 +165,12 @@ func (mb *Member) isForgotten(ctx context.Context) bool {
 	return responses > 0
 }
 
-// KeepsReplica is host.Config.KeepReplica: it reports whether a detached replica stays in the store.
+// KeepsReplica reports whether a replica stays in the store after the map has stopped listing it. It implements
+// host.Config.KeepReplica.
 //
-// A node that is forcibly removed keeps everything. It may be the only one with the data, and its operator is told
-// that the data is kept. A leaving node keeps what was passed to KeepOnly and, for the same reason, any stale replica
-// while all in-sync replicas are down.
+// A forcibly removed node keeps all replicas, because it may have the only copy of the data, and its operator is told
+// that the data is kept. A leaving node keeps the replicas passed to KeepOnly, and any replica whose partition has no
+// live in-sync replica.
 func (mb *Member) KeepsReplica(p partition.ID) bool {
 	m := mb.Raft.Map()
 	if keep := mb.keep.Load(); keep != nil {

@@ -20,7 +20,7 @@ func (n nameHandler) Handle(ctx context.Context, r slog.Record) error {
 		return n.Handler.Handle(ctx, r)
 	}
 
-	var names []string // id, name, ...
+	var names []string // pairs of ID and name
 	for _, p := range m.Peers {
 		names = append(names, p.ID.String(), p.Name)
 	}

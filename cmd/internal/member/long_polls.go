@@ -31,7 +31,8 @@ func (mb *Member) Await(ctx context.Context, w *partition.Wait) error {
 	return err
 }
 
-// endUnservedLongPolls runs after each roll call during a loss. The other waiters keep their places in their queues.
+// endUnservedLongPolls fails the long polls whose partitions are unavailable because of a quorum loss. The other long
+// polls keep their places in their queues. It runs after each roll call during the loss.
 func (q *Quorum) endUnservedLongPolls(l *quorumLoss) {
 	m := q.raft.Map()
 	if m == nil {

@@ -18,9 +18,9 @@ import (
 
 type Config struct {
 	Record Record
-	Raft   fsm.Config       // Open fills in what depends on the membership
-	Host   host.Config      // likewise; ReplyBytes also limits the memory for large values from other nodes
-	Net    transport.Config // likewise
+	Raft   fsm.Config  // the Member fills in the membership-specific fields of Raft, Host and Net
+	Host   host.Config // ReplyBytes also limits the memory for large values from other nodes
+	Net    transport.Config
 
 	Logger *slog.Logger
 
@@ -40,12 +40,12 @@ type Config struct {
 // Member is a running membership. It goes through these states:
 //
 //	open       the transport and Raft run, the replicas do not      Open
-//	serving    the replicas run, and the gate may be open           Start
-//	ended      the node is no longer part of the cluster            watchRemoval
+//	serving    the replicas run, and the request gate may be open   Start
+//	ended      the node is no longer part of the cluster            watchRemoval, stopWhenFenced, Abandon
 //	closed                                                          Close
 //
-// A membership also ends if an operator forgets the node, or recovers the cluster without it. The node then keeps its
-// data and refuses requests until dht leave.
+// Besides a leave, a membership ends if an operator forgets the node or recovers the cluster without it, or if the node
+// is fenced. The node then keeps its data, and rejects requests until an operator acts.
 type Member struct {
 	Record  Record
 	Raft    *fsm.Raft
@@ -58,13 +58,13 @@ type Member struct {
 
 	cfg        Config
 	net        *transport.Transport
-	started    atomic.Bool                           // Raft is set; the transport and the logger may need the map before that
+	started    atomic.Bool                           // true once Raft is set; the transport and the logger may ask for the map earlier
 	host       atomic.Pointer[host.Host]             // the replicas; nil before Start
 	hostOpened chan struct{}                         // closed when host is set
 	keep       atomic.Pointer[map[partition.ID]bool] // see KeepOnly; nil unless the node is leaving
 	downtime
-	caughtUp atomic.Bool // see IsCaughtUp
-	hasMoved atomic.Bool // see transport.Config.HasMoved
+	caughtUp atomic.Bool // stays true once the node has caught up; see IsCaughtUp
+	hasMoved atomic.Bool // the node's address differs from that in its stored map
 	hasLeft  atomic.Bool // WaitUntilRemoved has seen the removal, which the node's own map may never show
 
 	ended context.Context         // cancelled once the node is no longer part of the cluster
@@ -171,7 +171,7 @@ func (mb *Member) Start(ctx context.Context) error {
 	}
 
 	if errors.Is(err, fsm.ErrUnknownPeer) || errors.Is(err, fsm.ErrClosed) {
-		<-memberCtx.Done() // watchRemoval finds out why
+		<-memberCtx.Done() // watchRemoval or stopWhenFenced supplies the cause
 	}
 	if memberCtx.Err() != nil {
 		return context.Cause(memberCtx)
@@ -179,7 +179,8 @@ func (mb *Member) Start(ctx context.Context) error {
 	return err
 }
 
-// openHost waits for any map and opens the replicas. They in turn wait for a map with this incarnation.
+// openHost waits for the first map, and opens the replicas. The replicas themselves wait for a map that lists this
+// incarnation.
 func (mb *Member) openHost(ctx context.Context) error {
 	if _, err := mb.Raft.WaitFor(ctx, func(*partition.Map) bool { return true }); err != nil {
 		return fmt.Errorf("wait for the partition map: %w", err)
@@ -199,7 +200,7 @@ func (mb *Member) openHost(ctx context.Context) error {
 	c.UnservedErr = mb.unservedErr
 	c.IsBackedUp = mb.isBackedUp
 	if r.Bootstrap != nil && r.Bootstrap.Left {
-		c.KeepTombstonesUpTo = 1 // while the node is standalone
+		c.KeepTombstonesUpTo = 1 // keep tombstones while the node is standalone
 	}
 
 	h, err := host.Open(c)

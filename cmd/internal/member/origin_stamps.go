@@ -9,17 +9,18 @@ import (
 
 // Origin timestamps
 //
-// A replica that a node has kept from a former cluster has an origin timestamp: its records up to that version came
-// from there. When the node rejoins that cluster, the merge skips them as known.
+// A replica that a node has kept from a former cluster has an origin timestamp. Its records up to that timestamp came
+// from the former cluster, so the merge skips them if the node rejoins.
 //
-// Merges of joining nodes and restores of backups write records with old versions. These would be skipped too, and
-// lost. So the origin timestamps are cleared first. The price is that the former cluster then gets everything that this
-// node has, including keys that were deleted there meanwhile.
+// A joining node's merge and a backup restore both write records with old timestamps, which a rejoin would wrongly skip
+// and lose. The origin timestamps are therefore cleared before such writes. The cost is that a rejoin then merges all
+// of this node's records, including keys that the former cluster has since deleted.
 
 // PrepareRestores clears the origin timestamps if the requests restore values.
 //
-// A client without permission for all keys must not resurrect the deleted keys of others in this way. Its operations
-// have Condition.IfAbsent. On a node that has left a cluster, they become puts, which are new wherever the node joins.
+// Clearing them can resurrect any deleted key at a rejoin, so a client without permission for all keys must not trigger
+// it. Such a client's restores have Condition.IfAbsent. On a node that has left a cluster, they become ordinary puts
+// with new timestamps.
 func (mb *Member) PrepareRestores(requests []*partition.Request) error {
 	hasLeft := mb.Record.Bootstrap != nil && mb.Record.Bootstrap.Left
 	hasOldVersions := false
@@ -41,14 +42,17 @@ func (mb *Member) PrepareRestores(requests []*partition.Request) error {
 }
 
 // PrepareRejoin is called before this node rejoins its former cluster, whose map is m. It clears the origin timestamps
-// of the partitions whose data that cluster may have lost:
+// of partitions whose data the cluster may have lost, so that the merge sends all their records. The cases are:
 //
-//   - The cluster was rolled back to an earlier ring version. That affects all partitions.
-//   - The partition has restarted empty since this node left, or has given up this very node's writes (dht forget
-//     --lose-data). The node may have learnt of the latter before it left, so its last ring version proves nothing.
-//   - The partition is unserved and waits for this node's former ID, because this node was recovered while it was cut
-//     off. It can merge the data once the partition is served again, or given up. If a partition waits only for other
-//     nodes, they may have later deletes, so the merge waits for the outcome: see merger.Fate.
+//   - The cluster was rolled back to an earlier ring version. This affects all partitions.
+//   - The partition has restarted empty since this node left.
+//   - The partition has given up this node's writes (dht forget --lose-data). This may predate the node's last ring
+//     version, so the check uses the node's former ID.
+//   - The partition is unserved and waits for this node's former ID, because this node was recovered while cut off. The
+//     merge proceeds once the partition is served again or given up.
+//
+// If a partition waits only for other nodes, those may have later deletes, so the merge waits for the outcome (see
+// merger.Fate).
 func (mb *Member) PrepareRejoin(m *partition.Map) error {
 	b := mb.Record.Bootstrap
 	if b == nil || !b.Left {

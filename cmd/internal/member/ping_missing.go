@@ -15,11 +15,12 @@ import (
 // for a ping, and then bootstraps a cluster of its own.
 const pingInterval = 250 * time.Millisecond
 
-// pingMissing pings the peers that may have restarted empty, until ctx ends. The response is ignored. The request
-// shows the new process at that address which cluster expects it.
+// pingMissing pings the peers that may have restarted empty, until ctx ends. A ping tells the new process at that
+// address which cluster expects it. The response is ignored.
 //
 // Heartbeats are not enough. Only the Raft leader and primaries that share a partition with the peer send them, and
-// they queue behind a dial that hangs for seconds if the peer's machine was off. So pings do not wait for each other.
+// they queue behind a dial that hangs for seconds if the peer's machine was off. Pings run concurrently to avoid that
+// delay.
 func pingMissing(ctx context.Context, mb *Member) {
 	var pings sync.WaitGroup
 	defer pings.Wait()

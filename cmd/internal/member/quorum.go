@@ -24,9 +24,9 @@ import (
 // leader. A leader needs a quorum: more than half of the voters. A node goes through these states (Quorum.watch,
 // with the timeouts of health.QuorumDetector):
 //
-//	state      since                                            what waits for a decision
-//	led        a leader is known                                gets one
-//	electing   none is known                                    waits: an election takes a second or two
+//	state      condition                                        a request that needs Raft
+//	led        a leader is known                                proceeds
+//	electing   no leader is known                               waits: an election takes a second or two
 //	lost       that has lasted for ElectionTimeout, and too     fails at once, and names the nodes that are missing
 //	           few voters respond
 //	cut off    the same, but the voters run and refuse          fails at once, and says where to look
@@ -36,15 +36,15 @@ import (
 // The cluster continues without a node that is cut off. There are two causes:
 //
 //   - The leader cannot reach the node, while others can: a connection is broken, or --advertise is wrong.
-//   - Another process runs on a copy of the node's data directory. The cluster works with the one that it had first.
+//   - Another process runs on a copy of the node's data directory. The cluster keeps using the first process.
 //
 // A node without a quorum keeps serving the partitions whose in-sync replicas all respond, because their primaries
 // need no decision. But it reports that it is not ready.
 
-// rollCallInterval is how often a node without a leader runs a roll call.
+// rollCallInterval is how often a node without a leader runs a roll call, which checks which peers respond.
 const rollCallInterval = time.Second
 
-// quorumLoss describes the states "lost" and "cut off".
+// quorumLoss describes why the node has no leader: either too few voters respond, or this node is cut off.
 type quorumLoss struct {
 	rollCall
 	cutOff bool
@@ -52,13 +52,13 @@ type quorumLoss struct {
 	err    error // for users: a partition.ErrNodesMissing
 }
 
-// cutOffError is a partition.ErrNodesMissing whose text does not claim that nodes are missing, since they run.
+// cutOffError matches partition.ErrNodesMissing, but has its own text, because the other nodes are running.
 type cutOffError string
 
 func (e cutOffError) Error() string        { return string(e) }
 func (e cutOffError) Is(target error) bool { return target == partition.ErrNodesMissing }
 
-// raftNode is what Quorum needs of a *fsm.Raft.
+// raftNode is the part of *fsm.Raft that Quorum uses.
 type raftNode interface {
 	Map() *partition.Map
 	Leader() (partition.NodeID, bool)
@@ -75,15 +75,15 @@ type Quorum struct {
 	log         *slog.Logger
 
 	mu   sync.Mutex                 // serializes set
-	lost atomic.Pointer[quorumLoss] // nil in the states "led" and "electing"
+	lost atomic.Pointer[quorumLoss] // nil while there is a leader, or an election may still succeed
 
-	longPolls sync.Map // its keys are the *longPoll of each Member.Await in flight
+	longPolls sync.Map // the set of *longPoll for the Member.Await calls in flight
 }
 
 // watch keeps q.lost up to date until ctx ends. If a former peer reports that the cluster was recovered without this
 // node, it calls recovered and returns.
 func (q *Quorum) watch(ctx context.Context, recovered func()) {
-	defer func() { // not by set, which would log that a leader is back
+	defer func() { // avoid q.set, which would log that a leader is back
 		q.lost.Store(nil)
 		q.report(nil)
 	}()
@@ -141,9 +141,10 @@ func (q *Quorum) awaitLeaderLoss(ctx context.Context) error {
 }
 
 // countVoters returns nil if a quorum has responded to the roll call and accepts this node. Otherwise it returns the
-// loss, with advice for operators. If a peer refuses this node, the cluster may be healthy and only this node
-// misconfigured. Then the advice omits recovery, which would take this node out of its cluster for good. So it does if
-// enough voters are merely late.
+// loss, with advice for operators.
+//
+// A recovery takes this node out of its cluster permanently. The advice therefore omits it if enough voters are merely
+// slow, or if a peer rejects this node, which may mean that only this node is misconfigured.
 func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 	l := &quorumLoss{rollCall: call, cutOff: call.superseded, since: time.Now().Add(-health.ElectionTimeout)}
 	voters := q.raft.Status().Voters
@@ -179,7 +180,7 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 	return l
 }
 
-// cutOffLoss returns the loss of a node that has no leader, although a quorum responds.
+// cutOffLoss returns the quorumLoss for a node that has no leader, although a quorum responds.
 func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
 	l := &quorumLoss{rollCall: call, cutOff: true, since: time.Now().Add(-health.CutOffTimeout)}
 	detail := ""
@@ -218,7 +219,7 @@ func (q *Quorum) set(l *quorumLoss) {
 	q.report(q.Err())
 }
 
-// loss returns the current loss, or nil. A known leader counts at once, before watch has noticed it.
+// loss returns the current quorum loss. It returns nil as soon as a leader is known, even before watch has noticed.
 func (q *Quorum) loss() *quorumLoss {
 	if l := q.lost.Load(); l != nil && !q.hasLeader() {
 		return l
@@ -247,8 +248,8 @@ func (q *Quorum) IsLost() bool {
 	return l != nil && !l.cutOff
 }
 
-// View returns the agreed map with the peers that are unreachable while the quorum is lost. No leader can mark them
-// down then.
+// View returns Raft's current map. During a quorum loss it also lists the unreachable peers, because no leader can mark
+// them down in the map.
 func (q *Quorum) View() health.View {
 	v := health.View{Map: q.raft.Map()}
 	if l := q.loss(); l != nil {
@@ -264,7 +265,7 @@ func (q *Quorum) View() health.View {
 func formatPeers(peers []partition.Peer) string {
 	peers = slices.SortedFunc(slices.Values(peers), func(a, b partition.Peer) int { return cmp.Compare(a.Name, b.Name) })
 	return english.List(peers, func(p partition.Peer) string {
-		if p.Name == "" { // it comes from the address book
+		if p.Name == "" { // an address book entry may have no name
 			return p.Address
 		}
 		return fmt.Sprintf("%s (%s)", p.Name, p.Address)

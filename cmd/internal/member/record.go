@@ -9,14 +9,14 @@ import (
 
 // Record is the durable state of a membership.
 type Record struct {
-	Generation  storage.Generation    `json:"generation"` // of the replicas in the store; also numbers the Raft directory
+	Generation  storage.Generation    `json:"generation"` // identifies the membership's replicas and Raft directory
 	Node        partition.NodeID      `json:"node"`
 	Cluster     partition.ClusterID   `json:"cluster"`
-	Incarnation partition.Incarnation `json:"incarnation"` // of the last start; raised before anything is sent
+	Incarnation partition.Incarnation `json:"incarnation"` // identifies the latest start; raised before anything is sent
 	// HasRaft is true once the Raft directory has been used. If the directory is gone after that, the node has lost its
 	// votes and must not continue under this ID.
 	HasRaft  bool               `json:"has_raft,omitempty"`
-	Settings partition.Settings `json:"settings"` // of the cluster, when the membership began
+	Settings partition.Settings `json:"settings"` // the cluster's settings when the membership began
 	// Ordered is true if an operator has explicitly made the node join this cluster, or stay standalone. It overrides
 	// --join.
 	Ordered bool `json:"ordered,omitempty"`
@@ -24,9 +24,9 @@ type Record struct {
 	Bootstrap *Bootstrap `json:"bootstrap,omitempty"`
 }
 
-// RaiseIncarnation picks the incarnation for a new start. It follows the raw wall clock, because the data directory may
-// have been rolled back, and the node may have used higher incarnations since. If it reused one, its new operations
-// would be taken for retries of old ones, and would not be executed.
+// RaiseIncarnation picks the incarnation for a new start. It uses the wall clock, because a rolled-back data directory
+// does not record the latest incarnations. If the node reused an incarnation, its new operations would be mistaken for
+// retries, and not executed.
 func (r *Record) RaiseIncarnation() {
 	r.Incarnation = max(r.Incarnation+1, partition.Incarnation(time.Now().UnixMilli()))
 }
@@ -37,9 +37,11 @@ type Bootstrap struct {
 	// Left is true if the node has left another cluster, and may have kept replicas. Deletes then write tombstones, so
 	// that they take effect if the node rejoins that cluster.
 	Left bool `json:"left,omitempty"`
-	// Version is the last ring version of that cluster that the node knows, and Node its ID there. See PrepareRejoin.
+	// Version is the former cluster's last known ring version, and Node is this node's ID in that cluster. See
+	// PrepareRejoin.
 	Version partition.Version `json:"version,omitempty"`
 	Node    partition.NodeID  `json:"node,omitempty"`
-	// HalfMerged is the cluster that the node left during its merge. Any of its keys may be there.
+	// HalfMerged is set if the node left a cluster before it had finished merging its keys. That cluster may have any
+	// of the keys.
 	HalfMerged partition.ClusterID `json:"half_imported,omitempty"`
 }

@@ -11,8 +11,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// FetchReports gets the reports of all other peers that are not down. down has the downtime of the rest: the longest
-// that any node has observed.
+// FetchReports requests the status reports of all other peers that are up. For peers that are down, it returns the
+// longest downtime that any node has observed.
 func (mb *Member) FetchReports(ctx context.Context, v health.View) (
 	reports map[partition.NodeID]*status.NodeReport, down map[partition.NodeID]time.Duration) {
 	others := slices.DeleteFunc(mb.Peers.Locate(v.Map.Peers), func(p partition.Peer) bool {

@@ -11,11 +11,11 @@ import (
 	"pipelinedht/transport"
 )
 
-// runRollCall sends an info request to every peer. It returns which ones are missing, and adds the addresses that the
-// others know to the address book.
+// runRollCall sends an info request to every peer, and returns which peers are missing. It also adds the addresses in
+// the responses to the address book.
 //
-// Example: two of three voters have restarted at new addresses. They cannot find each other, but the third has heard
-// from both. If all peers have moved, none knows the new addresses, so Config.Contacts are queried too.
+// For example, if two of three voters restart at new addresses, they find each other through the third, which both have
+// contacted. If all peers have moved, none knows the new addresses, so Config.Contacts are queried too.
 func (mb *Member) runRollCall(ctx context.Context) rollCall {
 	var addresses []string
 	peers := mb.Peers.Others()
@@ -60,19 +60,19 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 	return call
 }
 
-// rollCall is the result of a roll call: which of the other peers are missing.
+// rollCall is the result of querying all other peers, and lists those that are missing.
 type rollCall struct {
 	unreachable []partition.Peer
-	late        []partition.Peer // those of them whose processes exist
-	refusing    []partition.Peer // run, but reject this node
-	refusal     string           // the reason of one of them; "" if none refuses
-	// superseded is true if the others work with another incarnation of this node, in another process.
+	late        []partition.Peer // unreachable peers that accept connections, but do not respond in time
+	refusing    []partition.Peer // peers that are running, but reject this node
+	refusal     string           // the reason for one of the rejections; "" if there is none
+	// superseded is true if the cluster uses another process with this node's ID.
 	superseded bool
 	// recovered is true if the cluster was recovered without this node. The other fields are then unset.
 	recovered bool
 }
 
-// recordRefusal records why the node at address rejects this one, if err is such a refusal.
+// recordRefusal records the reason if err means that the node at address rejects this node.
 func (r *rollCall) recordRefusal(address string, err error) {
 	reason := joinrpc.ExplainRefusal(err)
 	switch {
@@ -87,7 +87,7 @@ func (r *rollCall) recordRefusal(address string, err error) {
 // recordFailure classifies a peer that has not identified itself. err is the error of its info request, if any.
 func (r *rollCall) recordFailure(p partition.Peer, err error) {
 	switch {
-	case errors.Is(err, joinrpc.ErrNoInfo), joinrpc.IsBusy(err): // it is starting, or has too many connections
+	case errors.Is(err, joinrpc.ErrNoInfo), joinrpc.IsBusy(err): // the peer is starting, or has too many connections
 	case joinrpc.ExplainRefusal(err) != "":
 		r.refusing = append(r.refusing, p)
 	default:

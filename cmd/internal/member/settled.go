@@ -15,10 +15,10 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// SettledFor reports whether every partition with a replica on the node has reached its target.
+// SettledFor reports whether every partition with a replica on the node has reached its target placement.
 //
-// Unavailable peers and a lack of space must not block this. In the rows that they affect, only the node's own role
-// counts. A row without a live in-sync replica does not count at all.
+// If a partition involves an unavailable peer or lacks space, only this node's own role must be settled. Partitions
+// without a live in-sync replica are ignored.
 func SettledFor(v health.View, id partition.NodeID) bool {
 	for i := range v.Map.Table {
 		row := &v.Map.Table[i]
@@ -54,8 +54,9 @@ func involvesUnavailable(v health.View, row *partition.Row) bool {
 	return slices.ContainsFunc(row.InSync, v.IsUnavailable) || slices.ContainsFunc(row.Target, v.IsUnavailable)
 }
 
-// ownRoleSettled reports whether the node has the role that the row's target gives it. It may also be primary in place
-// of an unavailable peer, or follow outside the target: such a replica is kept until all of the target is in sync.
+// ownRoleSettled reports whether the node has the role that the row's target assigns to it. Two other roles also count:
+// primary in place of an unavailable preferred primary, and follower outside the target. Such a follower is kept until
+// the whole target is in sync.
 func ownRoleSettled(v health.View, row *partition.Row, id partition.NodeID) bool {
 	if !slices.Contains(row.Target, id) {
 		return row.Primary != id
@@ -72,8 +73,8 @@ func ownRoleSettled(v health.View, row *partition.Row, id partition.NodeID) bool
 	return isPrimary && len(row.Target) > 0 && v.IsUnavailable(row.Target[0])
 }
 
-// SettlingView returns m with the degraded peers as unavailable. Their replicas stay out of sync while they are
-// degraded, and no join, leave or start should wait for that.
+// SettlingView returns a view of m in which slow peers count as unavailable. Their replicas stay out of sync while they
+// are slow, and a join, leave or start should not wait for them.
 func (mb *Member) SettlingView(m *partition.Map) health.View {
 	if m == nil {
 		return health.View{Map: m}
@@ -86,8 +87,8 @@ func (mb *Member) SettlingView(m *partition.Map) health.View {
 	return health.View{Map: m, Unhealthy: slow}
 }
 
-// isSettled reports whether this node has its share of the replicas. A sick one does not get its roles for as long as
-// it is sick. It only needs the data, so that it can take another node's place.
+// isSettled reports whether this node has its share of the replicas. A slow node is not given its roles, so it counts
+// as settled once it has the data to take over from another node.
 func (mb *Member) isSettled(m *partition.Map) bool {
 	view := mb.SettlingView(m)
 	delete(view.Unhealthy, mb.Record.Node)
@@ -97,7 +98,7 @@ func (mb *Member) isSettled(m *partition.Map) bool {
 // WaitUntilSettled returns the first map in which this node has its share of the replicas.
 func (mb *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) {
 	for {
-		// The map does not change when a node becomes degraded.
+		// A node can become slow without a change of the map, so watch for that too.
 		var viewChanged <-chan struct{} = mb.hostOpened
 		if h := mb.Host(); h != nil {
 			viewChanged = h.SicknessChanged()
@@ -127,9 +128,8 @@ func (mb *Member) IsCaughtUp() bool {
 // othersSettleTimeout is how long a join or leave whose own part is done waits for the other nodes.
 const othersSettleTimeout = 10 * time.Second
 
-// WaitForOthers waits, for up to othersSettleTimeout, until the given peers of a cluster use a settled map of at least
-// that ring version. If this node is in that cluster, it counts too. After that, every node shows users the whole
-// change.
+// WaitForOthers waits up to othersSettleTimeout until the given peers use a settled map of at least that ring version,
+// so that a join or leave appears complete on every node. It also waits for this node, if it is in the given cluster.
 func (mb *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) {
 	ctx, cancel := context.WithTimeout(ctx, othersSettleTimeout)
 	defer cancel()

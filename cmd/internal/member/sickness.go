@@ -8,10 +8,11 @@ import (
 	"pipelinedht/partition/host"
 )
 
-// stepAsideInterval is how often a sick node tries to give up the Raft leadership. It may be elected again.
+// stepAsideInterval is how often a slow node tries to give up the Raft leadership. It keeps trying because it may be
+// re-elected.
 const stepAsideInterval = 2 * time.Second
 
-// Sickness returns what the node knows of gray failures; nothing before Start.
+// Sickness returns which nodes, including this one, this node considers slow. It returns the zero value before Start.
 func (mb *Member) Sickness() host.Sickness {
 	if h := mb.Host(); h != nil {
 		return h.Sickness()
@@ -19,7 +20,7 @@ func (mb *Member) Sickness() host.Sickness {
 	return host.Sickness{}
 }
 
-// DiskStall returns how long the node's oldest write or read has been running, of the store or of Raft.
+// DiskStall returns how long the oldest unfinished disk operation of the store or of Raft has been running.
 func (mb *Member) DiskStall() time.Duration {
 	if h := mb.Host(); h != nil {
 		return max(h.DiskStall(), mb.Raft.WriteStall())
@@ -27,7 +28,7 @@ func (mb *Member) DiskStall() time.Duration {
 	return mb.Raft.WriteStall()
 }
 
-// stepAsideWhileSick keeps this node from leading Raft while it is sick, until Close.
+// stepAsideWhileSick gives up the Raft leadership whenever this node is slow. It runs until Close.
 func (mb *Member) stepAsideWhileSick() {
 	for {
 		changed := mb.Host().SicknessChanged()

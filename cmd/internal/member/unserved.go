@@ -12,15 +12,15 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// shutdownRequestTimeout limits requests on a stopping node, which has handed over and waits only for them. A failover
-// takes less.
+// shutdownRequestTimeout limits requests on a stopping node, so that they cannot hold up its exit. It is longer than a
+// failover.
 const shutdownRequestTimeout = 5 * time.Second
 
 // errStopping is the error of a request that has exceeded shutdownRequestTimeout.
 var errStopping = errors.New("this node is stopping, and other nodes that the request needs do not answer")
 
-// unservedErr is host.Config.UnservedErr. When all nodes stop together, Raft commits nothing more, as without a quorum.
-// A write would then wait forever for a replica whose node has exited.
+// unservedErr implements host.Config.UnservedErr, and also fails long-running requests on a stopping node. When all
+// nodes stop together, Raft commits nothing more, so a write would wait forever for a replica whose node has exited.
 func (mb *Member) unservedErr(p partition.ID, elapsed time.Duration) error {
 	if elapsed > shutdownRequestTimeout && mb.cfg.Stopping.Err() != nil {
 		return errStopping
@@ -47,8 +47,8 @@ func (q *Quorum) unservedErr(p partition.ID, elapsed time.Duration) error {
 	return fmt.Errorf("%w: %s", partition.ErrNodesMissing, describeSoleHolders(m, m.Table[p].InSync, "what was written there"))
 }
 
-// isUnserved reports whether node self knows that no node can serve a partition. With a quorum, one in-sync replica
-// is enough, because it takes over. Without a quorum, the primary needs all of them.
+// isUnserved reports whether node self knows that no node can serve a partition. With a Raft quorum, one live in-sync
+// replica is enough, because it can take over. Without a quorum (l is not nil), all in-sync replicas must be reachable.
 func isUnserved(m *partition.Map, l *quorumLoss, row *partition.Row, self partition.NodeID) bool {
 	if l != nil {
 		return slices.ContainsFunc(row.InSync, l.isMissing)

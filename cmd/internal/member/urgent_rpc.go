@@ -8,7 +8,7 @@ import (
 
 var _ transport.UrgentHandler = handler{}
 
-// IsUrgent admits Raft's RPCs, which a failover waits for, and whatever frees a lock.
+// IsUrgent gives priority to Raft's RPCs, which failovers depend on, and to RPCs that release locks.
 func (handler) IsUrgent(lane partition.Lane, body []byte) bool {
 	return lane == partition.Control || rpc.EndsWait(body)
 }

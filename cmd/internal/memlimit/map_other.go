@@ -2,5 +2,5 @@
 
 package memlimit
 
-// canMap knows of no limit on this system.
+// canMap always returns true, because this system has no check for allocation limits.
 func canMap(int64) bool { return true }

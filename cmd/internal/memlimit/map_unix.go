@@ -7,7 +7,8 @@ import (
 	"syscall"
 )
 
-// canMap reports whether ulimit and the kernel's rules of overcommit allow so many more bytes. It touches none of them.
+// canMap reports whether ulimit and the kernel's overcommit policy allow mapping size more bytes. It does not touch the
+// pages.
 func canMap(size int64) bool {
 	if size > math.MaxInt {
 		return false

@@ -42,13 +42,14 @@ import (
 //
 // So a node with --join bootstraps only after bootstrapDelay without any sign of a cluster.
 
-// bootstrap lets the node serve its own cluster. Discovery keeps looking for an older one.
+// bootstrap lets the node serve its own cluster. Discovery keeps looking for an older cluster to merge into.
 func (d *discovery) bootstrap(ctx context.Context) {
 	if d.status().state == stateBootstrapped && d.notReadyReason() == "" {
 		return
 	}
 
-	if !d.hasJoinFlag() { // clients must not wait for the change lock, which a join may hold for long
+	// Skip the change lock, which a join may hold for a long time while clients wait.
+	if !d.hasJoinFlag() {
 		d.update(func(st *discoveryStatus) {
 			if st.state != stateDone {
 				st.state, st.reason = stateBootstrapped, ""
@@ -68,8 +69,8 @@ func (d *discovery) bootstrap(ctx context.Context) {
 	}
 }
 
-// recordBootstrap stores that the node's cluster of one is in use. A retired node stays so: it may only be cut off from
-// the cluster whose clients still reach it.
+// recordBootstrap durably records that the node now serves its own single-node cluster. A retired node stays retired,
+// because it may merely be cut off from its former cluster, whose clients can still reach it.
 func (n *Node) recordBootstrap() error {
 	s := n.state.Get()
 	if n.isRetiredIn(s.Membership.Cluster) {
@@ -84,8 +85,9 @@ func (n *Node) recordBootstrap() error {
 	return n.departed.clear()
 }
 
-// bootstrapBlocker returns why the node must leave the bootstrap to its seed, or "" if it need not. It also records
-// the seed. A contact that has left its cluster never bootstraps, so it is no seed.
+// bootstrapBlocker returns why this node must wait for its seed (its first --join contact) to bootstrap, or "" if it
+// may bootstrap itself. It also records the seed. Contacts that have left their cluster never bootstrap, and are
+// skipped.
 func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, contacts [][]string, results map[string]joinrpc.InfoResult) string {
 	hasLeft := func(address string) bool { return results[address].Err == nil && results[address].Info.Left }
 	at := slices.IndexFunc(contacts, func(list []string) bool { return !slices.ContainsFunc(list, hasLeft) })
@@ -112,12 +114,12 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	return fmt.Sprintf("this node waits for %s at %s, which has no cluster yet", info.Name, seeds[i])
 }
 
-// bootstrapStamp returns the first timestamp of a cluster that starts with data from another one. highest is the
-// highest known timestamp of the other one.
+// bootstrapStamp returns the first timestamp of a new cluster that starts with data from a former cluster. highest is
+// the former cluster's highest known timestamp.
 //
-// If clocks are behind highest, both clusters count up from it, by one for each write. Two values of a key could
-// then get the same version, and a join would treat them as one. So the new cluster skips ahead by a random time of
-// up to a second. Correct clocks keep the versions apart without that.
+// If the clocks are behind highest, both clusters count up from it, by one for each write. Two different values of a
+// key could then get the same version, and a later join would treat them as identical. In that case the new cluster
+// skips ahead by a random time of up to a second.
 func bootstrapStamp(highest partition.Stamp, now time.Time) partition.Stamp {
 	if current := partition.Stamp(now.UnixMicro()); current > highest {
 		return current
@@ -125,8 +127,9 @@ func bootstrapStamp(highest partition.Stamp, now time.Time) partition.Stamp {
 	return highest + 1 + partition.Stamp(randomID()%uint64(time.Second/time.Microsecond))
 }
 
-// standaloneState returns the node's state in a new cluster of one, after a leave or a recovery. settings, highest and
-// version are the last known ones of the former cluster. An unfinished merge continues into the new cluster.
+// standaloneState returns the node's state in a new single-node cluster, after a leave or a recovery. The arguments are
+// the former cluster's last known settings, highest timestamp and ring version. An unfinished merge continues into the
+// new cluster.
 func standaloneState(s datadir.State, c *clock.Clock, settings partition.Settings, highest partition.Stamp, version partition.Version) datadir.State {
 	b := member.Bootstrap{Stamp: bootstrapStamp(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
 	s.Leave, s.Join = nil, nil
@@ -155,8 +158,8 @@ func newCluster(c *clock.Clock, g storage.Generation, s partition.Settings, b me
 	}
 }
 
-// newClusterID returns an ID with the creation time in its high bits. When two clusters merge, the one with the
-// lower ID survives. That should be the older one, which has more to lose.
+// newClusterID returns an ID with the creation time in its high bits. When two clusters merge, the lower ID survives,
+// so this favours the older cluster, which has more to lose.
 func newClusterID(c *clock.Clock) partition.ClusterID {
 	createdAt := uint64(c.Now().Unix())
 	if !c.IsKnown() { // with an untrusted clock, the cluster must not look like the oldest

@@ -14,9 +14,9 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// Founders are the nodes that a new cluster starts with. None of them bootstraps until all respond and have no
-// cluster, so a node that starts empty and cut off does not take itself for a new cluster. The zero value expects
-// nobody.
+// Founders are the nodes that a new cluster starts with (--bootstrap-expect). No founder bootstraps until all of them
+// respond and have no cluster, so a node that starts empty while cut off cannot create a second cluster. The zero value
+// disables the check.
 type Founders struct {
 	Count int
 	Names []string // nil if any Count nodes will do
@@ -50,9 +50,9 @@ func ParseFounders(text string) (Founders, error) {
 	return Founders{Count: len(names), Names: names}, nil
 }
 
-// blocker returns why the node named self must not bootstrap, or "" if it may. contacts has the addresses behind each
-// entry of --join. Only these count, and all must respond: a silent one may be a member of the cluster, even if it is
-// no founder.
+// blocker returns why the node named self must not bootstrap, or "" if it may. contacts has the resolved addresses of
+// each --join entry. Only nodes at those addresses count as founders. Every address must respond, founder or not,
+// because an unresponsive node may belong to an existing cluster.
 func (f Founders) blocker(self string, contacts [][]string, results map[string]joinrpc.InfoResult) string {
 	if f.Count == 0 {
 		return ""
@@ -86,8 +86,8 @@ func (f Founders) blocker(self string, contacts [][]string, results map[string]j
 	return ""
 }
 
-// awaited returns whom a cluster must wait for that is bootstrapped now. If the founders are only a number, their names
-// are those of the contacts that look for a cluster.
+// awaited returns the founders that a cluster bootstrapped now must wait for, or nil if there are none. If f is only a
+// count, it uses the names of the contacts that are looking for a cluster.
 func (f Founders) awaited(contacts [][]string, results map[string]joinrpc.InfoResult) *fsm.AwaitedFounders {
 	switch {
 	case f.Count < 2:
@@ -106,8 +106,8 @@ func (f Founders) awaited(contacts [][]string, results map[string]joinrpc.InfoRe
 	return &fsm.AwaitedFounders{Names: slices.Compact(names), Enough: f.Count}
 }
 
-// bootstrapWith records the founders, if there are any, and then bootstraps. This node has reached them, but they may
-// not reach it.
+// bootstrapWith records the founders in Raft, if there are any, and then bootstraps. The record lets the status report
+// founders that never join: this node has reached them, but they may be unable to reach this node.
 func (d *discovery) bootstrapWith(ctx context.Context, mbr *member.Member, founders *fsm.AwaitedFounders) {
 	if founders != nil && mbr.Raft.Map().Level >= partition.FoundersLevel {
 		if err := mbr.Raft.Propose(ctx, founders); err != nil {
@@ -118,12 +118,12 @@ func (d *discovery) bootstrapWith(ctx context.Context, mbr *member.Member, found
 	d.bootstrap(ctx)
 }
 
-// silentAddresses returns the addresses that have not responded. If a name has responded in one IP family only, the
-// nodes do not listen on the other, which is left out.
+// silentAddresses returns the addresses that have not responded. If a host name has responded in only one IP family,
+// the nodes are assumed not to listen on the other family, whose addresses are ignored.
 func silentAddresses(contacts [][]string, results map[string]joinrpc.InfoResult) (silent []string) {
 	isIPv6 := func(address string) bool { return strings.HasPrefix(address, "[") }
 	for _, addresses := range contacts {
-		responding := make(map[bool]bool) // by isIPv6
+		responding := make(map[bool]bool) // keyed by whether the address is IPv6
 		for _, address := range addresses {
 			if results[address].Err == nil {
 				responding[isIPv6(address)] = true
@@ -139,8 +139,9 @@ func silentAddresses(contacts [][]string, results map[string]joinrpc.InfoResult)
 	return silent
 }
 
-// isExempt reports whether the node has founders, but need not wait for them, because its cluster of one is no
-// accident: it has bootstrapped it with them, or an operator has made it, by a recovery or by dht leave --alone.
+// isExempt reports whether the node has --bootstrap-expect but need not wait for the founders, because its single-node
+// cluster is intentional. Either the node has already bootstrapped it with the founders, or an operator created it by a
+// recovery or dht leave --alone.
 func (d *discovery) isExempt(mbr *member.Member) bool {
 	r := mbr.Record
 	if d.node.cfg.Founders.Count == 0 || r.Bootstrap == nil || d.node.hasDeparted(r.Cluster) {

@@ -67,7 +67,7 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 	case <-client.Done():
 	}
 
-	// The client has given up. Wait a moment longer, in case f stops too.
+	// The client's context is done. Wait briefly, in case f rolls back and returns a definite result.
 	select {
 	case err := <-done:
 		return err

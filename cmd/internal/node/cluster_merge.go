@@ -12,16 +12,16 @@ import (
 
 // How two clusters merge.
 //
-// A node that is cut off for longer than bootstrapDelay may bootstrap a second cluster. When it discovers the first
-// one, it stops being ready. It redirects the nodes that have joined it meanwhile, and then follows with its data.
+// A node that is cut off for longer than bootstrapDelay may bootstrap a second cluster. When the node discovers the
+// older cluster, it stops being ready, redirects its peers there, and finally joins with its own data.
 //
-// So that the two find each other, every node keeps calling those contacts of its --join that are not in its
-// cluster. Such a call is an invitation: it says that both nodes belong in one cluster, the older one.
+// To let two such clusters find each other, every node keeps calling its --join contacts that are outside its cluster.
+// Such a call is an invitation: it means that both nodes belong in the older of their two clusters.
 
-// redirect tells a peer of the second cluster to join the first one.
+// redirect tells a peer of the newer of two merging clusters to join the older cluster.
 type redirect struct {
-	from    partition.ClusterID // the second cluster; a node that is no longer in it ignores the redirect
-	address string              // of a node of the first cluster
+	from    partition.ClusterID // the newer cluster; a node that has already left it ignores the redirect
+	address string              // the address of a node in the older cluster
 }
 
 // inviteContacts calls the contacts that are not in this node's cluster.
@@ -29,10 +29,11 @@ func (d *discovery) inviteContacts(ctx context.Context) {
 	mbr := d.node.membership()
 	m := mbr.Raft.Map()
 	if m == nil || d.node.changes.isHeld() {
-		return // during a change, mbr may be the cluster that an operator has chosen, while the contacts are the old ones
+		// An operator may be moving the node to another cluster, to which the old contacts must not be invited.
+		return
 	}
 
-	missing := make(map[string][]string) // the addresses behind each contact
+	missing := make(map[string][]string) // each contact's resolved addresses
 	var all []string
 	for _, c := range d.status().contacts {
 		isPeer := slices.ContainsFunc(m.Peers, func(p partition.Peer) bool { return p.Address == c.Address })
@@ -49,7 +50,7 @@ func (d *discovery) inviteContacts(ctx context.Context) {
 	}
 	for contact, addresses := range missing {
 		if !slices.ContainsFunc(addresses, isElsewhere) {
-			d.memberContacts[contact] = m.Version // it is a peer, under another address
+			d.memberContacts[contact] = m.Version // the contact is another address of a peer
 		}
 	}
 }
@@ -57,7 +58,7 @@ func (d *discovery) inviteContacts(ctx context.Context) {
 // redirectPeers tells the other peers to join the cluster at address. It reports whether any live peer remains.
 func redirectPeers(ctx context.Context, mbr *member.Member, address string) bool {
 	if mbr.HasEnded() {
-		return false // the peers no longer listen to this node
+		return false // the peers would reject this node's redirect
 	}
 
 	remaining := false

@@ -46,35 +46,37 @@ const requestTimeout = 30 * time.Second
 
 // Config configures a Node. A zero field means the default, where there is one.
 type Config struct {
-	Name string // see admin.CheckName and MachineName; "": that of the data directory, or else nameOfAddress
-	Host string // to listen on; DefaultHost
-	Port int    // 0: any free one
+	Name string // see admin.CheckName and MachineName; default: the stored name, or else nameOfAddress
+	Host string // the address to listen on; default: DefaultHost
+	Port int    // 0 picks a free port
 	// Advertise is the host:port at which others reach this node, if it differs from the listen address. It is needed
 	// behind a forwarded port, and if Host is a wildcard address.
 	Advertise string
-	// NewAddress says that no cluster can have a peer at this address, as on a port that was picked at random. An empty
-	// node then serves at once, instead of listening for its former cluster first: see rejoin.go.
+	// NewAddress means that no existing cluster can have a peer at this address, for example because the port was
+	// picked at random. An empty node then serves immediately, without waiting for a former cluster to contact it
+	// (rejoin.go).
 	NewAddress bool
-	// Zone is the node's failure domain, such as a data centre or a rack. "": the one that the cluster has for this
-	// node, if any.
+	// Zone is the node's failure domain, such as a data centre or a rack. If it is empty, the node keeps any zone that
+	// the cluster has recorded for it.
 	Zone string
-	// Weight is this node's share of the replicas, relative to the other nodes: 1 to partition.MaxWeight. 0: 1.
+	// Weight is this node's share of the replicas, relative to the other nodes, from 1 (the default) to
+	// partition.MaxWeight.
 	Weight int
 	// BrowserHosts are the host names that browsers may use for this node, besides the names of peers.
 	BrowserHosts []string
-	AllowOrigins []string // CORS origins that may use keys
+	AllowOrigins []string // CORS origins that may access keys
 
-	DataDir string // "": everything is in memory, and lost on Close
+	DataDir string // if empty, all data is kept in memory, and lost on Close
 
-	// Settings of the cluster. A cluster that this node bootstraps gets these. In any other, each must be a current or
-	// former value of that cluster, or the node does not start or cannot join.
-	Cluster    string // name of the cluster; "": it has none
-	Replicas   int    // 1 to 7; 0: what the cluster has, and DefaultReplicas in a new one
-	Partitions int    // 1 to 65,536; 0: what the cluster has, and DefaultPartitions in a new one
-	Missing    int    // HTTP status for a missing key, 200 or 404; 0: what the cluster has, and 200 in a new one
+	// Cluster settings, used if this node bootstraps a cluster. In an existing cluster, each given setting must match a
+	// current or former value, or the node cannot start or join.
+	Cluster    string // the cluster's name; may be empty
+	Replicas   int    // 1 to 7; 0 uses the cluster's value, or DefaultReplicas in a new cluster
+	Partitions int    // 1 to 65,536; 0 uses the cluster's value, or DefaultPartitions in a new cluster
+	Missing    int    // HTTP status for a missing key, 200 or 404; 0 uses the cluster's value, or 200 in a new cluster
 
 	Join []admin.Contact // contacts for discovery
-	// Founders must all be among the contacts, and have no cluster, before this node bootstraps one.
+	// Founders delays bootstrapping until all these nodes are found among the contacts, and none has a cluster.
 	Founders Founders
 	// ClusterLabel names the deployment, and is never stored. See transport.Config.Label.
 	ClusterLabel string
@@ -84,65 +86,66 @@ type Config struct {
 	SecretFile string // file with one or more secrets
 	NodeCerts  string // directory with the node's certificate
 
-	// Files for TLS and authentication of clients; "": none. See httpapi.OpenCertificate and httpapi.Access.
+	// Optional files for TLS and client authentication. See httpapi.OpenCertificate and httpapi.Access.
 	TLSCert, TLSKey string // the node's certificate
 	TLSCA           string // the CA of client certificates
 	Tokens          string // tokens and their permissions
 
-	Plain      bool // clients may connect without TLS, too; without TLSCert it also has the effect of PlainNodes
-	PlainNodes bool // nodes may connect without the secret or a certificate, too
+	Plain      bool // also accept clients without TLS; implies PlainNodes unless TLSCert is set
+	PlainNodes bool // also accept nodes without the secret or a certificate
 	Insecure   bool // listen beyond loopback even without authentication
 
-	ReplaceAfter time.Duration // downtime after which a peer's replicas are rebuilt elsewhere; DefaultReplaceAfter
+	ReplaceAfter time.Duration // downtime after which a peer's replicas are rebuilt elsewhere; default: DefaultReplaceAfter
 	// RetireOnLeave makes the node refuse requests for keys after Leave, instead of serving alone. See leave_retire.go.
 	RetireOnLeave bool
 
-	// DiskReserve is how much disk space must stay free, in bytes. With less, the node takes no new values.
-	// The reserve is an eighth of the disk at most. 0: DefaultDiskReserve; below 0: none.
+	// DiskReserve is the free disk space, in bytes, below which the node rejects new values. It is capped at an eighth
+	// of the disk. Zero means DefaultDiskReserve, and a negative value disables the reserve.
 	DiskReserve int
-	// RepairReserve is the free space above DiskReserve, in bytes, below which the node takes no new replicas.
-	// 0: the default.
+	// RepairReserve is the free space that the node needs on top of DiskReserve to accept new replicas, in bytes. Zero
+	// selects the default.
 	RepairReserve int
-	// CacheSize is the size of the store's block cache, in bytes. 0: it grows with the memory.
+	// CacheSize is the size of the store's block cache, in bytes. Zero derives it from the available memory.
 	CacheSize int
-	// BackgroundRate caps what the node sends for transfers and backups and takes in for restores, in bytes a
-	// second. 0: no cap.
+	// BackgroundRate limits outgoing transfers and backups, and incoming restores, in bytes per second. Zero means no
+	// limit.
 	BackgroundRate int
 
-	// MaxDiskStall is how long the node waits for a disk that hangs, if no other node can take over. 0: for ever.
+	// MaxDiskStall is how long the node waits for a hung disk when no other node can take over. Zero means forever.
 	MaxDiskStall time.Duration
 	// OwnsProcess says that the process runs nothing but this node, which may then set Go's memory limit.
 	OwnsProcess bool
-	// Profiles serves /debug/pprof/. nil: there are none.
+	// Profiles, if not nil, serves /debug/pprof/.
 	Profiles http.Handler
 
-	Limits kv.Limits    // on clients
-	Logger *slog.Logger // slog.Default()
+	Limits kv.Limits    // limits on client requests
+	Logger *slog.Logger // default: slog.Default()
 
 	AccessLog kv.AccessLog
-	// QueueLog is for a Logger that may block. The node then calls it in the background, and drops what does not fit.
+	// QueueLog makes the node call Logger from a background queue, and drop lines when the queue is full. Set it if
+	// Logger may block.
 	QueueLog bool
 	// DroppedLogLines counts the lost lines of a Logger that has a queue of its own. It may be nil.
 	DroppedLogLines func() int64
 
 	// For tests.
-	Listener       net.Listener                                                 // instead of one on Host and Port
-	FS             vfs.FS                                                       // of the store, with DataDir; vfs.Default
+	Listener       net.Listener                                                 // replaces listening on Host and Port
+	FS             vfs.FS                                                       // the store's file system; default: vfs.Default
 	AwaitSync      func() error                                                 // see storage.Options
-	StoreMemory    int64                                                        // storage.Options.Memory; it follows the memory limit
+	StoreMemory    int64                                                        // overrides storage.Options.Memory
 	ManifestBytes  int64                                                        // see storage.Options
 	WrapRaftCommit func(commit func() error) error                              // see fsm.Config.WrapCommit
 	Dial           func(ctx context.Context, address string) (net.Conn, error)  // nil: TCP
 	MonotonicClock func() time.Duration                                         // see host.Config
-	CPUTime        func() time.Duration                                         // likewise; that of the process, unless MonotonicClock is set
-	RawWallClock   func() time.Time                                             // time.Now
+	CPUTime        func() time.Duration                                         // see host.Config; used only with MonotonicClock
+	RawWallClock   func() time.Time                                             // default: time.Now
 	Lookup         func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
-	Level          partition.Level                                              // to simulate another release; partition.NewestLevel
-	IndexStepDelay time.Duration                                                // as in host.Config; none
-	CompareEvery   time.Duration                                                // as in host.Config; daily
-	ChunkBytes     int                                                          // as in host.Config
-	FeedBytes      int                                                          // likewise
-	AfterRead      func()                                                       // likewise
+	Level          partition.Level                                              // simulates another release; default: partition.NewestLevel
+	IndexStepDelay time.Duration                                                // see host.Config
+	CompareEvery   time.Duration                                                // see host.Config; default: daily
+	ChunkBytes     int                                                          // see host.Config
+	FeedBytes      int                                                          // see host.Config
+	AfterRead      func()                                                       // see host.Config
 	ShortLogs      bool                                                         // as in host.Config and fsm.Config
 }
 
@@ -197,7 +200,8 @@ func (c *Config) resolvePaths() error {
 			continue
 		}
 
-		// filepath.Abs trusts $PWD, in which a symbolic link would give ".." another meaning.
+		// Avoid filepath.Abs, which trusts $PWD. If $PWD contains a symbolic link, ".." would resolve to the wrong
+		// directory.
 		dir, err := syscall.Getwd()
 		if err != nil {
 			return fmt.Errorf("%w: resolve %s: %w", ErrConfig, *path, err)
@@ -227,20 +231,22 @@ func (c Config) settings() partition.Settings {
 	}
 }
 
-// advertised returns the address at which others reach a node that listens at own.
+// advertised returns the address at which others reach the node, given its listen address.
 func (c Config) advertised(own string) string {
 	if host, port, err := net.SplitHostPort(c.Advertise); err == nil {
-		return net.JoinHostPort(host, port) // without the brackets that deploy/kubernetes.yaml puts around every address
+		// Drop needless brackets, which deploy/kubernetes.yaml puts around every host.
+		return net.JoinHostPort(host, port)
 	}
 	return own
 }
 
-// MachineName as Config.Name stands for the host name up to the first dot, like %l in a systemd unit. Before
-// version 246 (Red Hat 8, Ubuntu 20.04) systemd passes %l on unexpanded, so all nodes would have the same name.
+// MachineName is a placeholder in Config.Name for the host name up to the first dot, like %l in a systemd unit. The
+// node expands it itself, because systemd before version 246 (Red Hat 8, Ubuntu 20.04) does not, and all nodes would
+// have the same name.
 const MachineName = "%l"
 
-// resolveName returns the node's name, with MachineName expanded. stored is the name in the data directory, or "" if
-// that is new. It wins over the host name, which may have changed.
+// resolveName returns the node's name, with MachineName expanded. stored is the name in the data directory, or "" for a
+// new directory. The stored name takes precedence over the host name, which may have changed.
 func (c Config) resolveName(stored string) (string, error) {
 	if c.Name != MachineName {
 		return c.Name, nil

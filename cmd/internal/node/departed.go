@@ -30,7 +30,7 @@ type departed struct {
 	cluster atomic.Uint64 // the mark; 0 if there is none
 }
 
-// departedKey is the metadata key of the mark, in hexadecimal.
+// departedKey is the metadata key of the departed mark, a cluster ID in hexadecimal.
 const departedKey = "departed"
 
 // open loads the mark. s is the state before this start has raised the incarnation.
@@ -59,8 +59,8 @@ func (d *departed) open(store *storage.Store, s datadir.State) error {
 	return nil
 }
 
-// standaloneMeta returns the metadata to store when the node becomes standalone with state s. It sets the mark if
-// leaving is true, and clears it otherwise.
+// standaloneMeta returns the metadata to store when the node becomes standalone with state s. It sets the departed mark
+// if leaving is true, and clears the mark otherwise.
 func standaloneMeta(s datadir.State, leaving bool) map[string][]byte {
 	meta := s.Meta()
 	meta[departedKey] = []byte("0")
@@ -73,7 +73,7 @@ func standaloneMeta(s datadir.State, leaving bool) map[string][]byte {
 // set updates the mark in memory, after standaloneMeta was stored.
 func (d *departed) set(s datadir.State) { d.cluster.Store(uint64(s.Membership.Cluster)) }
 
-// appliesTo reports whether c is the cluster of one that a leave has created.
+// appliesTo reports whether c is the single-node cluster that was created when this node left its former cluster.
 func (d *departed) appliesTo(c partition.ClusterID) bool { return d.cluster.Load() == uint64(c) }
 
 // clear durably removes the mark.

@@ -35,24 +35,25 @@ import (
 type discovery struct {
 	node discoveryNode
 
-	// seenInCluster has the addresses of contacts that were in the cluster that this node has bootstrapped. They are
-	// not polled again, so the node does not follow one that an operator moves elsewhere. Only run uses it.
+	// seenInCluster contains the addresses of contacts that were seen in the cluster that this node bootstrapped. They
+	// are not polled again, so that this node does not follow a contact that an operator moves to another cluster. Only
+	// run uses it.
 	seenInCluster map[string]bool
-	// original is the address of the contact whose data this node has a copy of, if any. It is kept, so that the copy
-	// does not bootstrap while the original restarts. Only run uses it.
+	// original is the address of the contact from which this node's data directory was copied, if any. Remembering it
+	// keeps this node from bootstrapping while the original node restarts. Only run uses it.
 	original string
 	// tried is the cluster that the node has last tried to join. Only run uses it.
 	tried partition.ClusterID
 
 	mu      sync.Mutex // guards current and callers
 	current discoveryStatus
-	callers map[string]caller // by address
+	callers map[string]caller // keyed by address
 
 	// memberContacts has the contacts that turned out to be peers, with the ring version at that time. They need no
 	// invitation until the map changes. Only run uses it.
 	memberContacts map[string]partition.Version
 
-	redirects chan redirect // from the node that has bootstrapped this node's cluster
+	redirects chan redirect // requests to move to an older cluster; see cluster_merge.go
 	newCaller chan struct{} // wakes run in stateBootstrapped
 
 	target atomic.Pointer[joinTarget] // nil unless a join is running
@@ -62,23 +63,23 @@ type discovery struct {
 type discoveryStatus struct {
 	state          discoveryState
 	reason         string          // why discovery keeps the node from being ready; "" if it does not
-	contacts       []admin.Contact // of --join; nil once they no longer apply
-	latestContacts []admin.Contact // of --join, or of the last join request; peers may have moved there
+	contacts       []admin.Contact // the --join contacts; nil once they no longer apply
+	latestContacts []admin.Contact // from --join or the last join request; used to find peers that have moved
 	seed           string          // address of the node that this one defers to; "" if not known yet
 	bootstraps     bool            // this node will bootstrap if it finds no cluster
-	knowsCluster   bool            // the last poll has found a cluster, or the node's own one counts (see isExempt)
+	knowsCluster   bool            // the last poll found a cluster, or this node's own cluster is intentional (see isExempt)
 }
 
-// discoveryNode is what discovery needs of its node.
+// discoveryNode contains the parts of a Node that discovery uses.
 type discoveryNode struct {
 	cfg         *Config
-	address     string // advertised
+	address     string // the advertised host:port
 	log         *slog.Logger
 	changes     *changeLock
 	gate        *gate
 	credentials *transport.Credentials
 
-	membership  func() *member.Member // the current one
+	membership  func() *member.Member // returns the current membership
 	state       func() datadir.State
 	onBootstrap func() error // called under the change lock
 	hasDeparted func(partition.ClusterID) bool
@@ -138,8 +139,9 @@ func (d *discovery) contactAddresses(ctx context.Context) (all []string) {
 	return all
 }
 
-// destination returns the address of the node that this one is joining, or else of its seed while it waits, and
-// whether it would bootstrap. Other nodes follow these addresses to detect a cycle.
+// destination returns the address of the node that this node is joining or, while it is waiting, of its seed. Other
+// nodes follow these addresses to detect a cycle. bootstraps is true if this node will bootstrap unless it finds a
+// cluster.
 func (d *discovery) destination() (address string, bootstraps bool) {
 	if st := d.status(); st.state == stateWaiting {
 		address, bootstraps = st.seed, st.bootstraps
@@ -150,8 +152,8 @@ func (d *discovery) destination() (address string, bootstraps bool) {
 	return address, bootstraps
 }
 
-// setReason sets why the node is not ready, and logs it if it has changed. If an operator must act, say on a wrong
-// secret, the line is a warning and the hold is released, since waiting will not help clients.
+// setReason sets why the node is not ready, and logs the reason if it has changed. If an operator must act, for example
+// on a wrong secret, it logs a warning and stops holding client requests, because waiting will not help them.
 func (d *discovery) setReason(reason string, needsOperator bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -182,8 +184,9 @@ func (d *discovery) stop() {
 	})
 }
 
-// enterCluster ends discovery for a node that is in a cluster with others. It stays there, whatever --join says.
-// But if it has bootstrapped that cluster, before a restart, it keeps listening for an older one that claims it.
+// enterCluster ends discovery for a node that is in a cluster with other nodes. The node stays there regardless of
+// --join. If it bootstrapped that cluster before a restart, it keeps listening for an older cluster that lists it as a
+// peer.
 func (d *discovery) enterCluster(r member.Record) {
 	d.update(func(st *discoveryStatus) {
 		if r.Ordered {
@@ -208,7 +211,7 @@ func (d *discovery) run(ctx context.Context) {
 	case <-d.node.gate.rejoinHold.Done():
 	}
 
-	lastHeard := time.Now() // of a cluster, or of another reason not to bootstrap
+	lastHeard := time.Now() // when a poll last found a cluster, or another reason not to bootstrap
 	for d.status().state != stateDone {
 		mbr := d.node.membership()
 		found := d.poll(ctx, mbr)
@@ -260,7 +263,7 @@ func (d *discovery) run(ctx context.Context) {
 	}
 }
 
-// sleep waits for the next poll. It waits less while clients are held, and a new caller cuts it short.
+// sleep waits until the next poll is due, or a new node calls. The interval is shorter while client requests are held.
 func (d *discovery) sleep(ctx context.Context) error {
 	interval := discoveryInterval
 	if d.node.gate.isHoldingForRejoin() {
@@ -274,7 +277,8 @@ func (d *discovery) sleep(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// joinDiscovered joins the cluster that a poll has found. This node's peers go first, so that none is left behind.
+// joinDiscovered joins the cluster that a poll has found. If this node has live peers, it redirects them first, so that
+// none is left behind.
 func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, found pollResult) {
 	switch {
 	case d.status().state == stateBootstrapped && d.notReadyReason() == "":
@@ -282,7 +286,7 @@ func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, foun
 			found.cluster.Name, found.address), true)
 	case d.node.gate.isHoldingForRejoin():
 		d.setReason("this node has restarted empty, and rejoins its cluster at "+found.address, false)
-	case d.tried != found.cluster.Cluster: // otherwise the reason is why the last attempt has failed
+	case d.tried != found.cluster.Cluster: // on a retry, keep the previous attempt's error as the reason
 		d.setReason("this node waits until the cluster at "+found.address+" admits it, which takes a quorum there", false)
 	}
 

@@ -19,13 +19,13 @@ import (
 // pollResult is the outcome of one round of discovery.
 type pollResult struct {
 	cluster       *joinrpc.Info // the oldest cluster that this node should join; nil if there is none
-	address       string        // of the node that has described it
+	address       string        // the address of the node that reported cluster
 	blocker       string        // why this node must not bootstrap; "" if nothing prevents it
 	needsOperator bool          // blocker will not clear by itself, as with a wrong secret
 	claimed       bool          // another cluster has this node as a peer, so it must not serve alone
-	seesCluster   bool          // there is a cluster to join, if only one without a leader
+	seesCluster   bool          // there is a cluster to join, possibly without a leader
 
-	founders *fsm.AwaitedFounders // of a new cluster that this node would bootstrap; nil if it has none
+	founders *fsm.AwaitedFounders // the founders to wait for if this node bootstraps; may be nil
 }
 
 // poll calls each contact and each recent caller once. It finds the cluster that this node should join, or else a
@@ -39,7 +39,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	}
 
 	callers := d.recentCallers()
-	if !d.hasJoinFlag() && !isProvisional(mbr.Record) { // it has left its cluster for a join that failed
+	if !d.hasJoinFlag() && !isProvisional(mbr.Record) { // the node left its cluster for a join that failed
 		callers = nil
 	}
 
@@ -55,7 +55,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	isExempt := d.isExempt(mbr)
 	switch {
 	case !waiting:
-	case isExempt: // its seed may be an empty node, which waits for this one
+	case isExempt: // do not wait for the seed, which may be an empty node waiting for this node
 		d.update(func(st *discoveryStatus) { st.seed, st.bootstraps = d.node.address, true })
 	case founders.Names == nil: // named founders need no seed: the first of them bootstraps
 		found.blocker = d.bootstrapBlocker(ctx, mbr, contacts, results)
@@ -64,8 +64,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	for _, address := range slices.Concat(contacts...) {
 		switch res := results[address]; {
 		case joinrpc.ExplainRefusal(res.Err) != "":
-			// A node is there, but rejects this one, say for its secret. A bootstrap would hide the mistake behind a
-			// second cluster.
+			// A node is running there, but rejects this node, for example because of a wrong secret. Bootstrapping a
+			// second cluster would hide the mistake.
 			found.blocker = fmt.Sprintf("%s rejects this node: %s", address, joinrpc.ExplainRefusal(res.Err))
 			found.needsOperator = true
 		case waiting && isRestartedMember(res) && !d.isAbandoned(res.Info):
@@ -75,12 +75,13 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 			found.blocker = res.Err.Error()
 			found.needsOperator = false
 		case res.Err != nil, d.isAbandoned(res.Info):
-			// An unreachable contact blocks only if it is the seed, which bootstrapBlocker has checked. And a cluster
-			// that a recovery has abandoned must not get this node back.
+			// An unreachable contact blocks the bootstrap only if it is the seed, which bootstrapBlocker has checked. A
+			// cluster that this node abandoned in a recovery must not be rejoined.
 		case waiting && d.isOriginal(mbr, res.Info):
 			d.original = address
 		case res.Info.Cluster == mbr.Record.Cluster:
-			// The contact is this node itself, or a peer. A waiting node must keep polling it: it may be its own seed.
+			// The contact is this node itself, or a peer. A waiting node keeps polling it, because a node can be its
+			// own seed.
 			d.seenInCluster[address] = !waiting
 		case res.Info.Left && !(waiting && targetsDepartedNodes(mbr, slices.Concat(contacts...), results)):
 			// The contact has left its cluster on request. Joining it would revive its stale values.
@@ -91,7 +92,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 				found.blocker = fmt.Sprintf("this node waits for %s at %s, which is about to bootstrap the cluster", res.Info.Name, address)
 			}
 		case waiting || res.Info.Cluster < mbr.Record.Cluster:
-			// A waiting node joins any cluster. One that has bootstrapped yields only to an older cluster, so that two
+			// A waiting node joins any cluster. A node that has bootstrapped joins only an older cluster, so that two
 			// clusters never merge into each other.
 			found.addCandidate(address, res.Info)
 		}
@@ -106,8 +107,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	}
 
 	if waiting && found.blocker != "" {
-		// --join may be meant to take this node away from its former peers. So only those callers count whose cluster
-		// has one of its contacts.
+		// The operator may have set --join to move this node away from its former cluster. So consider a caller only if
+		// its cluster includes one of the --join contacts.
 		all := slices.Concat(contacts...)
 		isContact := func(p partition.Peer) bool { return p.Address != d.node.address && slices.Contains(all, p.Address) }
 		maps.DeleteFunc(callers, func(address string, _ caller) bool {
@@ -128,18 +129,19 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	return found
 }
 
-// isRestartedMember reports whether res is from a member that has had no map since its start. It gets none until its
-// cluster has a quorum, which may be never.
+// isRestartedMember reports whether res comes from a restarted cluster member that has no partition map yet. Such a
+// node gets no map until its cluster has a quorum, which may never happen.
 func isRestartedMember(res joinrpc.InfoResult) bool {
 	return errors.Is(res.Err, joinrpc.ErrNoInfo) && res.Info != nil && len(res.Info.Peers) > 1
 }
 
-// isOriginal reports whether info is from another process that serves under this node's ID. A cluster of one has no
-// peer that would refuse its copy.
+// isOriginal reports whether info comes from another process that serves under this node's ID, which means that this
+// node runs on a copy of its data directory. A single-node cluster has no peers that would reject the copy.
 func (d *discovery) isOriginal(mbr *member.Member, info *joinrpc.Info) bool {
 	m := partition.Map{Peers: info.Peers}
 	p, found := m.Peer(info.Node)
-	isSelf := p.Incarnation == mbr.Record.Incarnation && p.Address == d.node.address // two that start at once may share an incarnation
+	// Compare the address too, because two copies that start together may choose the same incarnation.
+	isSelf := p.Incarnation == mbr.Record.Incarnation && p.Address == d.node.address
 	return found && !info.Discovering && p.ID == mbr.Record.Node && !isSelf
 }
 
@@ -153,7 +155,8 @@ func targetsDepartedNodes(mbr *member.Member, list []string, results map[string]
 	})
 }
 
-// addCandidate records a cluster that this node should join. The oldest one wins. One without a leader blocks.
+// addCandidate records a cluster that this node should join, and keeps the oldest candidate. A cluster without a leader
+// cannot be joined, but still blocks the bootstrap.
 func (r *pollResult) addCandidate(address string, info *joinrpc.Info) {
 	r.seesCluster = true
 	switch {

@@ -8,18 +8,20 @@ import (
 	"pipelinedht/partition/host"
 )
 
-// A disk that hangs while the others work ends its node: see health/stuck.go. But if the others hang too, as when
-// shared storage takes a snapshot or fails over, or if there are no others, an exit helps nobody. Then the node says why
-// it waits, serves the reads that need no disk, and goes on when the disk does.
+// A node exits if its disk hangs while the other nodes' disks work (see health/stuck.go). Exiting does not help if
+// there are no other nodes, or if their disks hang too, as when shared storage takes a snapshot or fails over. The node
+// then reports the stall, serves the reads that need no disk, and resumes when the disk recovers.
 
-// DefaultMaxDiskStall is Config.MaxDiskStall for dht serve. After that, a restart on another machine may do better.
+// DefaultMaxDiskStall is dht serve's default for Config.MaxDiskStall. After such a long stall, a restart on another
+// machine may help.
 const DefaultMaxDiskStall = 5 * time.Minute
 
-// reportStallAfter is longer than a commit of Raft's takes on a disk that is merely slow.
+// reportStallAfter is the duration from which a disk stall is reported. It exceeds a Raft commit on a disk that is
+// merely slow.
 const reportStallAfter = 3 * time.Second
 
-// watchDiskStalls logs each stall, and fails the node if it has waited long enough. It runs until the node is done,
-// because Close waits for the disk, too.
+// watchDiskStalls logs disk stalls, and fails the node if a stall reaches its time limit. It keeps running during
+// Close, which can also block on the disk.
 func (n *Node) watchDiskStalls() {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

@@ -22,9 +22,9 @@
 //	secret_comments                           when comments in the secret file stop counting as secrets
 //	reserved_keys                             the warning about old keys that are reserved now
 //	faulty_clocks                             wrong clocks for tests, only with the build tag failpoints
-//	whitebox                                  the way in for cmd/internal/simulation, which tests whole clusters
+//	whitebox                                  access to internals for cmd/internal/simulation, which tests whole clusters
 //
-// What does not need a Node is in the sibling packages member, joinrpc, limits and clock, and in these:
+// Code that does not need a Node is in the sibling packages member, joinrpc, limits and clock, and in these:
 //
 //	capacity    how many replicas fit on this node; the progress of rebalancing
 //	datadir     what is stored, and where; the upgrade of the legacy format

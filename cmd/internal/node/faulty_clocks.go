@@ -44,13 +44,13 @@ func wrongClock(text string, start time.Time) (func() time.Time, error) {
 	}, nil
 }
 
-// DHT_TEST_COMPARE is a duration, such as 2s, that takes the place of the day between two comparisons of replicas.
+// DHT_TEST_COMPARE overrides the one-day interval between replica comparisons with a duration, such as 2s.
 func init() {
 	compareEvery, _ = time.ParseDuration(os.Getenv("DHT_TEST_COMPARE"))
 }
 
-// DHT_TEST_PAUSE names a file with a duration, such as 10m. The node adds it to a clock in which it looks for pauses,
-// so a test can make a short freeze look long. Leases and TTLs do not see it.
+// DHT_TEST_PAUSE names a file that contains a duration, such as 10m. The duration is added to a clock that is used only
+// for pause detection, so a test can make a short freeze look long without affecting leases or TTLs.
 func init() {
 	pauseClocks = func(n *Node) []func() time.Duration {
 		file := os.Getenv("DHT_TEST_PAUSE")

@@ -8,14 +8,14 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Forget removes a peer that is gone for good. It is never refused for lack of space: the replicas are lost either
-// way, and their repair waits for space.
+// Forget removes a peer that is permanently gone. Lack of free space does not prevent it, because the peer's replicas
+// are lost either way. They are rebuilt once there is space.
 func (n *Node) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
 	mbr, err := n.table.enter(ctx, nil)
 	if err != nil {
 		return admin.ForgetReport{}, err
 	}
-	n.gate.leave() // this node may join or leave meanwhile
+	n.gate.leave() // do not block a join or leave of this node
 
 	quorumCtx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()

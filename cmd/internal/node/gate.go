@@ -12,27 +12,28 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// gate stands between requests for keys and the node's current membership. Apart from retirement
-// (leave_retire.go), nothing else in the node holds or refuses a request because of where the node belongs.
+// gate is the request gate, which passes key requests to the node's current membership. Apart from retirement
+// (leave_retire.go), it is the only place that holds or rejects requests because of the node's membership.
 //
 //	state      requests                                        set by
 //	open       pass                                            open
 //	holding    wait, and have had no effect yet                newGate, hold
 //	refusing   fail at once, since waiting would not help      refuse
+//	fenced     fail at once; this state is final               fence
 //
-// During quorum loss a holding gate also fails requests at once (see stall).
+// During quorum loss a holding gate also fails requests immediately (see stall).
 //
-// A join or leave calls hold, switches the membership once the last request has left, and opens the gate again.
+// A join or leave calls hold, switches the membership once the last request has finished, and opens the gate again.
 // Clients see a pause of some milliseconds, and no error.
 //
-// Discovery guards the node's own cluster of one, whose empty store would tell clients that their keys do not exist.
-// While it looks for another cluster, the gate refuses requests for that one (see setDiscovering). For the first
-// moments of a node that has started empty, all requests wait instead (see beginRejoinHold).
+// While discovery looks for a cluster, the gate rejects requests to the node's own single-node cluster, whose empty
+// store would tell clients that their keys do not exist (see setDiscovering). Just after a node has started empty,
+// requests wait instead (see beginRejoinHold).
 type gate struct {
 	mu         sync.Mutex
 	current    *member.Member  // where requests go; nil unless the gate is open
-	last       *member.Member  // where they went last; nil before the first open
-	openCtx    context.Context // done once the gate is no longer open to current; nil before the first open
+	last       *member.Member  // the latest non-nil value of current; nil before the first open
+	openCtx    context.Context // cancelled when the gate closes or reopens; nil before the first open
 	cancelOpen context.CancelFunc
 	inflight   int           // requests that have entered and not left
 	reason     string        // why the gate is not open, for users
@@ -40,7 +41,7 @@ type gate struct {
 	stalled    error         // if set, a holding gate fails requests with it
 	changed    notify.Signal // fires when the state changes, or the last request leaves a holding gate
 
-	fenced      bool   // the gate refuses requests for good
+	fenced      bool   // the partition map has diverged, so the gate never opens again
 	discovering string // why the node must not serve a cluster of one; "" if it may
 
 	// Requests wait until rejoinHold is done. Both fields are fixed before the node serves, so they need no lock.
@@ -77,7 +78,7 @@ func (g *gate) enter(ctx context.Context) (*member.Member, error) {
 	return mbr, err
 }
 
-// tryEnter is enter without waiting. At a holding gate it returns the channel to wait on.
+// tryEnter is a non-blocking enter. If the request must wait, it returns a channel that signals when to retry.
 func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -141,8 +142,8 @@ func (g *gate) hold(ctx context.Context, reason string) {
 	}
 }
 
-// holdRequests is hold for a change of membership. It waits for a third of requestTimeout at most, so that one hung
-// request does not make the held ones time out.
+// holdRequests is hold for a membership change. It waits at most a third of requestTimeout, so that one hung request
+// does not make the held requests time out.
 func (g *gate) holdRequests(ctx context.Context, reason string) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout/3)
 	defer cancel()
@@ -156,7 +157,8 @@ func (g *gate) whileOpen() context.Context {
 	return g.openCtx
 }
 
-// stall sets why a holding gate will not open until an operator acts. nil clears it.
+// stall makes a holding gate fail requests with err, because it will not open until an operator acts. A nil err clears
+// the stall.
 func (g *gate) stall(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -201,7 +203,8 @@ func (g *gate) closedReason() string {
 	return g.reason
 }
 
-// setDiscovering sets why the node must not serve a cluster of one. "" lets it, and ends the hold for a rejoin.
+// setDiscovering sets why the node must not serve as a single-node cluster. An empty reason lifts the restriction, and
+// releases the requests that beginRejoinHold has held.
 func (g *gate) setDiscovering(reason string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -211,7 +214,8 @@ func (g *gate) setDiscovering(reason string) {
 	}
 }
 
-// isDiscovering reports whether mbr is a cluster of one that the node does not serve, because it looks for another.
+// isDiscovering reports whether mbr is a single-node cluster that is not served, because the node is still looking for
+// its real cluster.
 func (g *gate) isDiscovering(mbr *member.Member) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -222,8 +226,9 @@ func (g *gate) isDiscoveringLocked(mbr *member.Member) bool {
 	return g.discovering != "" && mbr != nil && mbr.IsStandalone()
 }
 
-// refusesForDiscoveryLocked stays true while the node joins the cluster that it has found. That cluster may just have
-// lost its quorum, and clients that were refused so far should not wait until the join gives up.
+// refusesForDiscoveryLocked reports whether discovery makes the gate reject requests. It stays true while the node
+// joins the discovered cluster. That cluster may have just lost its quorum, and clients should keep failing fast
+// instead of waiting for the join to time out.
 func (g *gate) refusesForDiscoveryLocked() bool { return !g.refusing && g.isDiscoveringLocked(g.last) }
 
 // beginRejoinHold makes requests wait while the node listens for its former cluster (rejoin.go): until endRejoinHold,
@@ -234,14 +239,15 @@ func (g *gate) beginRejoinHold(ctx context.Context) {
 
 func (g *gate) isHoldingForRejoin() bool { return g.rejoinHold.Err() == nil }
 
-// isOpenButForRejoin reports whether only the hold for a rejoin keeps requests waiting.
+// isOpenButForRejoin reports whether requests are waiting only because of beginRejoinHold.
 func (g *gate) isOpenButForRejoin() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.current != nil && g.isHoldingForRejoin()
 }
 
-// awaitRejoinHold waits until that hold is over. The error is partition.ErrUnavailable if ctx is done first.
+// awaitRejoinHold waits until the hold started by beginRejoinHold ends. It returns partition.ErrUnavailable if ctx is
+// done first.
 func (g *gate) awaitRejoinHold(ctx context.Context) error {
 	if !g.isHoldingForRejoin() { // cheaper than the select, and this is on the request path
 		return nil

@@ -13,8 +13,7 @@ import (
 	"pipelinedht/transport"
 )
 
-// newHTTPServer puts the service layer on top of the node's table, and HTTP on top of that. A second protocol would
-// share the service.
+// newHTTPServer creates the protocol-independent kv.Service, and the HTTP server on top of it.
 func (n *Node) newHTTPServer() *httpapi.Server {
 	n.service = kv.New(kv.Config{
 		Table:   n.table,
@@ -43,14 +42,15 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 	})
 }
 
-// The server finds the optional operations by type assertion, so a missing one would go unnoticed.
+// The server detects these optional interfaces by type assertion, so check them at compile time.
 var _ interface {
 	httpapi.Configurer
 	httpapi.BackupRecorder
 	httpapi.LeaveCanceler
 } = heldCluster{}
 
-// servePeer passes a connection from another node to the membership that it names. Join RPCs go to the current one.
+// servePeer passes a connection from another node to the membership that it names. Join RPCs go to the current
+// membership.
 func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 	target, from := n.security.Credentials.Target(r)
 	mbr := n.memberships.byID(target)
@@ -70,11 +70,11 @@ func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 	mbr.ServeHTTP(w, r)
 }
 
-// heldCluster is the node as httpapi.Cluster. During the hold (see rejoin.go) its methods wait, like requests for
-// keys. Otherwise they would describe the node's own empty cluster, which may never serve.
+// heldCluster implements httpapi.Cluster. While a node that started empty waits for its former cluster (rejoin.go), the
+// methods block, as key requests do. Otherwise they would describe the node's own empty cluster, which may never serve.
 type heldCluster struct{ *Node }
 
-// Serving returns nil during the hold, because requests are accepted.
+// Serving returns nil while requests are held for a rejoin, because they are delayed, not rejected.
 func (c heldCluster) Serving() error {
 	if c.gate.isOpenButForRejoin() {
 		return nil
@@ -106,8 +106,8 @@ func (c heldCluster) Status(ctx context.Context, mayRead func(key string) bool) 
 	return c.Node.Status(ctx, mayRead)
 }
 
-// browserHosts returns the names by which browsers may call the node, besides those in servedRing. Its own is among
-// them, so that its console opens while there is no ring.
+// browserHosts returns the host names that browsers may use for this node, besides the peers' names in servedRing. It
+// includes the node's own host, so that the console works while there is no partition map.
 func (n *Node) browserHosts() []string {
 	host, _, _ := net.SplitHostPort(n.port.address)
 	return append(slices.Clone(n.cfg.BrowserHosts), host)

@@ -51,7 +51,7 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 	}
 	if differsFrom(s.Membership.Settings) {
 		had, isUnused := datadir.UnusedSettings(n.cfg.DataDir, n.store, s)
-		if isUnused && differsFrom(had) { // dht config may have changed them since
+		if isUnused && differsFrom(had) { // compare again, because dht config may have changed the stored settings
 			return n.startAnew(s, had)
 		}
 	}
@@ -78,8 +78,8 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 	})
 }
 
-// startAnew replaces a cluster of one that was never used, such as the package starts at its installation. Settings
-// that the command line leaves out stay as they were.
+// startAnew replaces a single-node cluster that was never used, such as the one started by installing the system
+// package. Settings that the command line omits keep their previous values.
 func (n *Node) startAnew(s datadir.State, had partition.Settings) error {
 	given := n.cfg
 	given.Cluster = cmp.Or(given.Cluster, had.Name)
@@ -101,8 +101,8 @@ func (n *Node) startAnew(s datadir.State, had partition.Settings) error {
 	return nil
 }
 
-// checkState refuses a command line that wants another name or number of partitions than the node's cluster
-// has. The other settings may have changed since the state was stored: see confirmSettings.
+// checkState rejects flags whose cluster name or partition count differs from the stored state. The other settings may
+// have changed since the state was stored, so confirmSettings checks them.
 func (c Config) checkState(s datadir.State, log *slog.Logger) error {
 	if s.Legacy {
 		given := Config{Replicas: c.Replicas, Partitions: c.Partitions}

@@ -34,24 +34,24 @@ import (
 //	10 wait until this node has its share of replicas     nothing               nothing: the join is done
 //
 // If the other cluster refuses in step 6, rollBack undoes steps 3 to 5. But a response may be lost, and the cluster
-// may then count on the new ID and its vote without this node knowing. So a refusal is final in only two cases: the
+// may then depend on the new ID and its vote without this node knowing. So a refusal is final in only two cases: the
 // cluster has aborted the join for good, or the new Raft log is still empty, so that no node has ever heard from the
 // new ID. That ID is never used again.
 //
-// If the other cluster becomes unreachable at this very moment, this node gives up after Config.ReplaceAfter. If
+// If the other cluster becomes unreachable at this very moment, this node times out after Config.ReplaceAfter. If
 // the cluster comes back, it removes the new ID after the same time.
 //
 // If both sides have a key, the last write wins. Versions are timestamps, so the clocks of both sides matter. The
 // join has a timestamp S from the other cluster's clock. Merged records get at most S, and every write after step
 // 6 gets more than S. Example: S is 1000, and this node's clock is ahead. Its record of version 1700 is merged as
 // 1000, and loses to a write after the join, which gets 1001 or more. S is chosen once requests are held. A write
-// that this node took after S would be merged as S, and lose to an earlier write in the other cluster.
+// that this node accepted after S would be merged as S, and lose to an earlier write in the other cluster.
 
 const (
 	// retryInterval is the approximate time between two attempts of a join.
 	retryInterval = 200 * time.Millisecond
-	// followTimeout is how long a joiner stays with nodes that have joined it meanwhile. Its target may join them too
-	// in that time. Afterwards the joiner leaves them. See joinTarget.
+	// followTimeout applies when other nodes join a node that is itself trying to join a target. The node waits this
+	// long for its target to join the same cluster too, and then leaves to continue its own join. See joinTarget.
 	followTimeout = 5 * time.Second
 	// bootstrapWaitTimeout is how long a join waits for a target that is still in discovery.
 	bootstrapWaitTimeout = 2 * bootstrapDelay
@@ -67,8 +67,8 @@ var (
 type joinRequest struct {
 	node            *Node
 	contacts        []admin.Contact
-	byOperator      bool      // not by discovery
-	wasStandalone   bool      // when the request arrived
+	byOperator      bool      // false if discovery started the join
+	wasStandalone   bool      // the node was standalone when the request arrived
 	hasLeft         bool      // the node has left its former cluster for this join
 	since           time.Time // when the request arrived, or the node last won a cycle (see joinTarget)
 	cancelledLeaves uint64    // Node.cancelledLeaves when the request arrived
@@ -98,7 +98,7 @@ func (n *Node) Join(client context.Context, contacts []admin.Contact) (report ad
 		done, err = j.run(ctx, client)
 		return err
 	})
-	if err == nil { // otherwise the join may still be running, and write done
+	if err == nil { // after an error the join may still be running, so reading done would race
 		report = done
 	}
 	return report, err
@@ -121,7 +121,8 @@ func (j *joinRequest) run(ctx, client context.Context) (admin.JoinReport, error)
 	return j.node.finishJoin(ctx)
 }
 
-// changeCluster runs steps 1 to 8. It starts over while either cluster is joining another one.
+// changeCluster runs steps 1 to 8 of a join, up to serving in the new cluster. It retries while either cluster is
+// itself joining another cluster.
 func (j *joinRequest) changeCluster(ctx, client context.Context) error {
 	j.node.discovery.target.Store(&joinTarget{since: time.Now()})
 	defer j.node.discovery.target.Store(nil)
@@ -142,12 +143,13 @@ func (j *joinRequest) changeCluster(ctx, client context.Context) error {
 	}
 }
 
-// prepare runs steps 1 and 2. It returns a cluster once this node is standalone and can join it.
+// prepare finds the cluster to join, and leaves the current cluster (steps 1 and 2). It returns a cluster only once
+// this node is standalone and can join.
 func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, error) {
 	mbr := j.node.membership()
 	if j.node.state.Get().Merge != nil && mbr.IsStandalone() {
-		// Finish the merge of an earlier join first. This join takes its timestamp S afterwards, so that no write
-		// made here meanwhile is above S.
+		// Finish the merge of an earlier join first. This join chooses its timestamp afterwards, so that it covers the
+		// writes made in the meantime.
 		if _, err := j.node.finishJoin(ctx); err != nil {
 			return nil, err
 		}
@@ -165,7 +167,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 
 	switch standalone := mbr.IsStandalone(); {
 	case !standalone && j.wasStandalone && time.Since(j.since) < followTimeout:
-		return nil, errClusterChanged // others have joined this node, and the target may follow them
+		return nil, errClusterChanged // other nodes have just joined this node, and the target may join too
 	case !standalone:
 		err := j.node.leave(ctx, waitCtx, datadir.LeaveIntent{}, j.cancelledLeaves)
 		if errors.Is(err, fsm.ErrLastPeer) && expectsPeer(mbr) {
@@ -185,7 +187,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 	return c, nil
 }
 
-// attempt runs steps 3 to 8. After an error, all is as it was before step 3.
+// attempt moves this standalone node into cluster c (steps 3 to 8). A rejected attempt is rolled back.
 func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	old := j.node.membership()
 	intent := datadir.JoinIntent{
@@ -225,7 +227,7 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	return m.run(ctx)
 }
 
-// finishJoin runs steps 9 and 10.
+// finishJoin merges the node's old records into the new cluster, and waits for the node's replicas (steps 9 and 10).
 func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 	mbr := n.membership()
 	mg := n.merger.Load()

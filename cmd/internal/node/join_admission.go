@@ -24,16 +24,17 @@ var (
 		partition.ErrUnavailable)
 )
 
-// admission is the joiner's state machine for step 6 of a join. It picks each request from the responses so far.
+// admission is the joiner's state machine for getting added to the other cluster (step 6 in join.go). It chooses each
+// request from the responses so far.
 type admission struct {
 	intent datadir.JoinIntent
-	level  partition.Level // of this node's release
+	level  partition.Level // the feature level of this node's release
 	zone   string
 	weight int
 	start  time.Time
 	// pending is true if an earlier Add may still take effect.
 	pending bool
-	// refusal is why the node must no longer be added. Once it is set, the requests are Abort.
+	// refusal is why the join must be abandoned. Once it is set, nextRequest returns only Abort requests.
 	refusal error
 	moved   map[string]bool // contacts that have left the cluster
 }
@@ -103,7 +104,8 @@ func (a *admission) handleResponse(address string, resp joinrpc.Response, err er
 	return false, nil
 }
 
-// refuse records a refusal. It is final at once if no Add is pending, and otherwise once the join is aborted.
+// refuse records a rejection. If an earlier Add may still take effect, the rejection is final only once the join has
+// been aborted.
 func (a *admission) refuse(cause error) (decided bool, _ error) {
 	if a.refusal == nil {
 		a.refusal = cause
@@ -111,8 +113,8 @@ func (a *admission) refuse(cause error) (decided bool, _ error) {
 	return !a.pending, a.refusal
 }
 
-// run calls the contacts in turn, and returns nil once the node was added. Any error but that of ctx means that it
-// never will be, or that no contact is left.
+// run calls the contacts in turn, and returns nil once the node has been added. Any error other than ctx's means that
+// the node will never be added, or that all contacts have left the cluster.
 func (a *admission) run(ctx context.Context, client *joinrpc.Client) error {
 	for i := 0; ; i++ {
 		address := a.intent.Contacts[i%len(a.intent.Contacts)]

@@ -22,12 +22,13 @@ import (
 // remoteCluster is a cluster that this node can join, as one of its peers has described it.
 type remoteCluster struct {
 	joinrpc.Info
-	addresses []string  // of its peers; the first one has responded
+	addresses []string  // the peers' addresses, starting with the contact that responded
 	askedAt   time.Time // when the request for Info was sent
 }
 
-// joinStamp returns the timestamp S for a join that stops taking writes now. own is the joiner's next timestamp. S covers
-// it as far as the cluster's clock can have run since Info, so a joiner's wrong clock does not spread.
+// joinStamp returns the join's timestamp (S in join.go), once the joiner has stopped accepting writes. It is the
+// joiner's next timestamp, own, clamped to the range that the cluster's clock can have reached since Info. The clamp
+// keeps a joiner's wrong clock from spreading to the cluster.
 func (c *remoteCluster) joinStamp(own partition.Stamp) partition.Stamp {
 	latest := c.Stamp + partition.Stamp(time.Since(c.askedAt).Microseconds())
 	return min(max(own, c.Stamp), latest)
@@ -48,7 +49,8 @@ var (
 	errSelfJoin = fmt.Errorf("%w: a node cannot join itself; name another one", admin.ErrJoin)
 )
 
-// findTimeout is how long contacts are retried whose connection breaks, as it does while they join others.
+// findTimeout is how long to retry contacts after a broken connection, which happens while a contact changes its own
+// cluster.
 const findTimeout = 2 * time.Second
 
 // unreachableReason returns why this node and the contact cannot be peers, or "" if they can. Each must reach the
@@ -92,8 +94,8 @@ func clusterFlag(name string) string {
 	return fmt.Sprintf("--cluster %q", name)
 }
 
-// findCluster runs step 1: it calls the contacts in order until one is in a cluster that this node can join. The
-// node gives up nothing before it knows that.
+// findCluster calls the contacts in order until one is in a cluster that this node can join (step 1 in join.go). It
+// changes nothing on this node.
 func (j *joinRequest) findCluster(ctx context.Context, mbr *member.Member) (*remoteCluster, error) {
 	for start := time.Now(); ; {
 		c, retry, err := j.tryContacts(ctx, mbr)
@@ -201,7 +203,8 @@ func (c Config) zoneIn(address string, info *joinrpc.Info) string {
 	return c.Zone
 }
 
-// resolveContact returns the addresses behind a contact, the lowest first.
+// resolveContact resolves a contact's host name, and returns the addresses in ascending order. If the name resolves to
+// one machine or not at all, it returns the contact's address unchanged.
 func (c Config) resolveContact(ctx context.Context, contact admin.Contact) []string {
 	host, port, err := net.SplitHostPort(contact.Address)
 	if err != nil {

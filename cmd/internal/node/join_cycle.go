@@ -20,7 +20,7 @@ import (
 // Then b joins c, which is in a's cluster by now. Finally a finds b in its own cluster, so its join is done.
 type joinTarget struct {
 	address   string    // "" until a contact has responded
-	since     time.Time // without an address: when the join started; joiners are refused for joinrpc.InfoTimeout
+	since     time.Time // when the join started; while address is "", joiners are rejected for joinrpc.InfoTimeout from then
 	winsCycle bool      // this node stays, and admits joiners
 }
 
@@ -39,8 +39,8 @@ func (d *discovery) refusesJoiners(mbr *member.Member) bool {
 	return t != nil && (t.address != "" || time.Since(t.since) < joinrpc.InfoTimeout)
 }
 
-// winsCycle follows the chain of targets from info. It reports whether that leads back to this node's cluster
-// without passing a lower cluster ID.
+// winsCycle reports whether this node is in a cycle of nodes that are joining each other, and has the lowest cluster ID
+// in it. It follows the chain of join targets, starting at info.
 func winsCycle(ctx context.Context, mbr *member.Member, info *joinrpc.Info) bool {
 	for range maxCycleLength {
 		if info.Joining == "" || info.Cluster < mbr.Record.Cluster {
@@ -58,7 +58,7 @@ func winsCycle(ctx context.Context, mbr *member.Member, info *joinrpc.Info) bool
 		case mbr.Record.Cluster:
 			return true
 		case info.Cluster:
-			return false // it is its own target
+			return false // that node's target is its own cluster
 		}
 		info = next
 	}

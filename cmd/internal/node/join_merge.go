@@ -30,8 +30,9 @@ func (n *Node) loadMerge(s datadir.State) error {
 	return err
 }
 
-// writeMerge writes a merged record to the current cluster, bypassing the gate. Only a primary whose map has
-// this node may accept it (Op.Since), because others may still assign timestamps below the join's (see join.go).
+// writeMerge writes a merged record to the current cluster, bypassing the request gate. Op.Since ensures that the
+// primary's map includes this node, because a primary with an older map may still assign timestamps below the join's
+// (see join.go).
 func (n *Node) writeMerge(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
 	mbr := n.membership()
 	h := mbr.Host()
@@ -46,7 +47,7 @@ func (n *Node) writeMerge(ctx context.Context, op partition.Op) (partition.Outco
 	return h.Write(ctx, op)
 }
 
-// fateOf tells a merge whether the current cluster still has what a partition held at a ring version.
+// fateOf reports whether the current cluster still has the data that partition p held at ring version since.
 func (n *Node) fateOf(p partition.ID, since partition.Version) merger.Fate {
 	agreed := n.membership().Raft.Map()
 	switch {
@@ -85,7 +86,7 @@ func (n *Node) mergeAll(ctx context.Context, mbr *member.Member, mg *merger.Merg
 	return nil
 }
 
-// recordConflicts records the conflicts of a join by discovery, if it had any.
+// recordConflicts logs any conflicting keys of an automatic join, and keeps their counts for the status.
 func (n *Node) recordConflicts(counts status.MergeCounts) {
 	if counts.Replaced+counts.Lost == 0 {
 		return

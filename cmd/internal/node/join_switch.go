@@ -18,7 +18,8 @@ const (
 	// admissionTimeout is how long a joiner waits for a definite response, and then again for a map that includes it.
 	// Requests are held all that time.
 	admissionTimeout = 15 * time.Second
-	// removalPollInterval is how often a joiner that has heard from the new cluster checks whether it was removed.
+	// removalPollInterval is how often a joiner checks whether it was removed again, once it has received Raft entries
+	// from the new cluster.
 	removalPollInterval = 2 * time.Second
 )
 
@@ -32,13 +33,14 @@ type joinSwitch struct {
 // drainForJoin holds new requests, and waits for the last writes of the old membership.
 func (n *Node) drainForJoin(ctx context.Context, old *member.Member) {
 	n.gate.holdRequests(ctx, "the node is joining another cluster")
-	// The merge reads records, so it would miss the writes that a crash has left in intents.
+	// The merge reads only records, so it would miss transactional writes that a crash has left in unresolved intents.
 	if err := old.Host().AwaitNoIntents(ctx); err != nil && ctx.Err() == nil {
 		n.log.Warn("the join goes on although a transaction is not finished: it may take effect in part")
 	}
 }
 
-// run runs steps 5 to 8, after drainForJoin. Requests stay held until it is known which membership they are for.
+// run switches to the new membership, or rolls back. Call drainForJoin first. Requests stay held until it is known
+// which membership will serve them.
 func (sw *joinSwitch) run(ctx context.Context) error {
 	var err error
 	if sw.next, err = sw.node.openMembership(sw.intent.Membership); err != nil {
@@ -53,7 +55,8 @@ func (sw *joinSwitch) run(ctx context.Context) error {
 	return sw.switchOver(ctx)
 }
 
-// rollBack undoes steps 3 to 5, and returns cause.
+// rollBack deletes the new membership, resumes serving the old one, and returns cause. This undoes steps 3 to 5 in
+// join.go.
 func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
 	if sw.next != nil {
 		if err := sw.node.memberships.close(sw.next); err != nil {
@@ -73,7 +76,7 @@ func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
 	return cause
 }
 
-// admitJoiners undoes step 3, if that is necessary.
+// admitJoiners reverts any fsm.Departing, so that other nodes can join this node again.
 func admitJoiners(ctx context.Context, mbr *member.Member) error {
 	joinID := mbr.Raft.Map().Departing
 	if joinID == 0 {
@@ -85,7 +88,7 @@ func admitJoiners(ctx context.Context, mbr *member.Member) error {
 	return nil
 }
 
-// switchOver runs steps 7 and 8.
+// switchOver durably makes the new membership the current one, and starts serving it (steps 7 and 8 in join.go).
 func (sw *joinSwitch) switchOver(ctx context.Context) error {
 	joined := sw.next.Raft.Map()
 	if err := sw.old.PrepareRejoin(joined); err != nil {
@@ -109,8 +112,8 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 		s.Membership.HasRaft = true
 		s.Join = nil
 		s.Merge = &merge
-		// If this node was recovered from the cluster that it joins, it was only cut off. With the entry in place, it
-		// would tell the other nodes to abandon their cluster.
+		// If this node was recovered from the cluster that it now joins, that cluster has survived. Remove it from
+		// Recovered, or this node would tell the other members to abandon their cluster.
 		s.Recovered = slices.DeleteFunc(slices.Clone(s.Recovered), func(c partition.ClusterID) bool { return c == merge.Cluster })
 	})
 	if err != nil {
@@ -130,8 +133,9 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 	return sw.node.startServing(ctx, sw.next)
 }
 
-// becomePeer runs step 6. It returns nil once the next membership's map includes this node. After any error but that
-// of ctx, no node counts on the new ID, or those that do will remove it.
+// becomePeer asks the other cluster to add this node (step 6 in join.go). It returns nil once the new membership's map
+// includes this node. After any error other than ctx's, the cluster either does not depend on the new node ID, or will
+// remove it.
 func (sw *joinSwitch) becomePeer(ctx context.Context) error {
 	start := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
@@ -169,7 +173,7 @@ func (sw *joinSwitch) becomePeer(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case sw.next.Raft.Status().LastIndex == 0:
-			return cause // a leader sends its log only to nodes that were added, so the new ID has never voted or acknowledged
+			return cause // the Raft log is empty, so the new ID has never voted or acknowledged an entry
 		case sw.next.WasRemoved(ctx):
 			return errRemovedByTarget
 		case time.Since(start) > sw.node.cfg.ReplaceAfter:

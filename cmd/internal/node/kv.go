@@ -13,15 +13,16 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// table implements kv.Table. It passes requests through the gate to the current membership. While the node is
-// merging, a request first merges the keys that it touches, so that clients see what the node has brought.
+// table implements kv.Table. It passes requests through the request gate to the current membership. While the node is
+// merging its old keys into a new cluster, each request first merges the keys that it touches, so that clients see
+// those keys immediately.
 type table struct {
 	gate        *gate
 	merger      func() *merger.Merger // returns nil if nothing is left to merge
 	isRetiredIn func(partition.ClusterID) bool
 }
 
-// The service layer finds the optional operations by type assertion, so a missing one would go unnoticed.
+// The service layer detects the optional interfaces by type assertion, so check them at compile time.
 var _ interface {
 	kv.Table
 	kv.KeyCounter
@@ -76,7 +77,7 @@ func (t *table) Transact(ctx context.Context, req *txn.Request) (txn.Response, e
 	return mbr.Host().Transact(ctx, req)
 }
 
-// mergeKeys merges those of n keys that are still pending, concurrently.
+// mergeKeys concurrently merges key(0) to key(n-1), unless they have been merged already.
 func (t *table) mergeKeys(ctx context.Context, n int, key func(i int) []byte) error {
 	mg := t.merger()
 	if mg == nil {
@@ -90,8 +91,8 @@ func (t *table) mergeKeys(ctx context.Context, n int, key func(i int) []byte) er
 	return group.Wait()
 }
 
-// Await does not stay inside the gate, so that a join or leave need not wait for a long poll. After such a change
-// it continues in the new cluster.
+// Await leaves the request gate before it waits, so that a long poll does not block a join or leave. After such a
+// change, the wait continues in the new cluster.
 func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 	for {
 		mbr, err := t.enter(ctx, w.Key)
@@ -114,7 +115,7 @@ func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 	}
 }
 
-// List waits for the merge to finish. Otherwise a client would take a page that lacks keys for a complete one.
+// List waits for a joiner's merge to finish, because a page would otherwise silently omit unmerged keys.
 func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
 	mbr, err := t.enter(ctx, nil)
 	if err != nil {
@@ -141,7 +142,8 @@ func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys in
 	return mbr.Host().Count(ctx, l, add)
 }
 
-// enterMerged is enter for a long read. It leaves the gate at once, and waits for the merge to finish.
+// enterMerged returns the current membership for a long read, after waiting for any merge to finish. Unlike enter, it
+// has already left the request gate when it returns.
 func (t *table) enterMerged(ctx context.Context) (*member.Member, error) {
 	mbr, err := t.enter(ctx, nil)
 	if err != nil {
@@ -182,8 +184,8 @@ func (t *table) Feed(ctx context.Context, feed partition.Feed, f func([]partitio
 	return mbr.Host().Feed(ctx, feed, f)
 }
 
-// enter enters the gate, and merges key if that is still pending. key is nil if the request has no single key.
-// Unless there is an error, the caller must leave the gate.
+// enter enters the request gate, and merges key if the node has not merged it yet. key is nil if the request has no
+// single key. On success, the caller must leave the gate.
 func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 	mbr, err := t.gate.enter(ctx)
 	if err != nil {

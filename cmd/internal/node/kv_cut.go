@@ -8,9 +8,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// These methods serve consistent backups. A backup can take hours, and must not hold up a join or leave of this node,
-// so each method leaves the gate before it calls the host. If the node then changes its cluster, the backup loses its
-// views, and has to begin anew.
+// These methods serve backups from a cut, a consistent view of all partitions. A backup can take hours and must not
+// block a join or leave, so each method leaves the request gate before it calls the host. If the node then changes its
+// cluster, the backup loses its views and must restart.
 
 var _ interface {
 	kv.Cutter

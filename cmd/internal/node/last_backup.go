@@ -21,9 +21,10 @@ func (n *Node) RecordBackup(ctx context.Context, at time.Time, every time.Durati
 	return n.RecordBackupOf(ctx, fsm.UnnamedRepository, "", at, every)
 }
 
-// RecordBackupOf is RecordBackup for a point that a client has added to a repository.
+// RecordBackupOf records a restore point that a client has added to a named repository.
 func (n *Node) RecordBackupOf(ctx context.Context, repository, client string, at time.Time, every time.Duration) error {
-	// Any reader may call this. In Raft's queue, many calls would delay the failovers that this node proposes.
+	// Allow one call at a time. Any client with read access may call this, and many queued proposals would delay this
+	// node's failovers.
 	select {
 	case n.backupLock <- struct{}{}:
 		defer func() { <-n.backupLock }()
@@ -55,10 +56,11 @@ func (n *Node) RecordBackupOf(ctx context.Context, repository, client string, at
 	})
 }
 
-// advanceBackup returns a record after a new point, and whether the difference is worth an entry in the Raft log.
+// advanceBackup returns the record updated for a new restore point, and whether the change justifies a Raft entry.
 func advanceBackup(last fsm.LastBackup, at time.Time, every time.Duration) (next fsm.LastBackup, isNews bool) {
 	now := time.Now().UnixMilli()
-	// A time in the future would silence the alert. So would a backup by hand, if it erased the schedule.
+	// Cap the time at the present, and keep the interval if a manual backup gives none. Otherwise either could silence
+	// the overdue alert.
 	next = fsm.LastBackup{UnixMilli: min(at.UnixMilli(), now), Every: cmp.Or(every, last.Every)}
 	isNewer := next.UnixMilli >= last.UnixMilli+backupResolution.Milliseconds()
 	wasClockWrong := last.UnixMilli > now+backupResolution.Milliseconds()
@@ -77,7 +79,8 @@ func (n *Node) ForgetBackup(ctx context.Context) error {
 	return n.proposeBackup(ctx, mbr, func(ctx context.Context) error { return mbr.Raft.Propose(ctx, &fsm.LastBackup{}) })
 }
 
-// ForgetBackupOf is ForgetBackup for one repository. The change journals stay, since others may need them.
+// ForgetBackupOf is ForgetBackup for one repository. It keeps the change journals, because other repositories may need
+// them.
 func (n *Node) ForgetBackupOf(ctx context.Context, repository string) error {
 	mbr, err := n.backupMember(ctx)
 	if err != nil {
@@ -100,11 +103,12 @@ func (n *Node) backupMember(ctx context.Context) (*member.Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.gate.leave() // this node may join or leave meanwhile
+	n.gate.leave() // do not block a join or leave of this node
 	return mbr, mbr.Raft.Map().CheckLevel(partition.IncrementLevel)
 }
 
-// proposeBackup runs a proposal for as long as it can succeed, and translates a refusal.
+// proposeBackup calls propose, cancels it if the quorum or the membership is lost, and converts an fsm.Refusal into an
+// error for clients.
 func (n *Node) proposeBackup(ctx context.Context, mbr *member.Member, propose func(context.Context) error) error {
 	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()

@@ -17,13 +17,13 @@ import (
 // than a second.
 //
 //	step                                                   what it stores      a restart resumes at
-//	1 chooseReplicas: keep those that it is primary for    State.Leave         step 2
+//	1 chooseReplicas: keep this node's primaries           State.Leave         step 2
 //	2 RequestRemoval: the map has this node as leaving     the Raft log        step 2, which finds that it is done
 //	3 WaitUntilRemoved: others copy what they lack, then   the Raft log        the same
 //	  the map drops this node
 //	4 WaitUntilForgotten: Raft does not need its vote      nothing             the same
 //	5 close the membership                                 nothing             the same
-//	6 keepReplicas: the kept ones go to a new cluster      State.Membership    step 7
+//	6 keepReplicas: move them to a new cluster             State.Membership    step 7
 //	7 start the replicas, open the gate                    nothing             step 7
 //	8 wait until the other nodes have settled              nothing             nothing: the leave is done
 //
@@ -32,8 +32,10 @@ import (
 // step 1 (leave_capacity.go). Steps 1 to 3 can be cancelled (leave_cancel.go). A node that is going to retire sheds
 // its clients at the start of step 2 (leave_retire.go).
 
-// Leave leaves the current cluster. It returns when the others have settled and this node is standalone. The node
-// is then ready only if alone is set, or if it was still in discovery, has no founders and is not retired. See departed.
+// Leave leaves the current cluster. It returns when the other nodes have settled and this node is standalone.
+//
+// Afterwards the node reports ready only if alone is set (see departed). alone is implied for a node that is still in
+// discovery, has no founders and is not retired.
 func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
 	return n.changes.run(client, func(ctx, client context.Context) error {
@@ -45,7 +47,9 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 
 		alone = alone || (isDiscovering && n.retiredErr() == nil)
 		intent := datadir.LeaveIntent{Alone: alone, Retire: n.cfg.RetireOnLeave && !alone && !isRemoved(n.membership())}
-		if intent.Retire { // the leave has visibly begun long before step 2, so it must outlast its client from the start
+		// A retiring node starts by shedding its clients, so from the start the leave must continue if its caller
+		// disconnects.
+		if intent.Retire {
 			var cancel context.CancelFunc
 			client, cancel = n.changes.whileQuorum(ctx)
 			defer cancel()
@@ -58,23 +62,26 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 			return err
 		}
 
-		if isProvisional(n.state.Get().Membership) { // so that no cluster can claim it after a restart either
+		// Store the operator's decision, so that the node does not rejoin automatically after a restart.
+		if isProvisional(n.state.Get().Membership) {
 			if err := n.state.Update(func(s *datadir.State) { s.Membership.Ordered = true }); err != nil {
 				return err
 			}
 		}
 
 		n.discovery.stop()
-		if alone { // an earlier leave may have set the mark
+		if alone { // an earlier leave may have set the departed mark
 			return n.departed.clear()
 		}
 		return nil
 	})
 }
 
-// leave runs all steps. If client is done before the cluster has agreed, nothing changes. intent says what becomes of
-// the node afterwards. cancelled is Node.cancelledLeaves when the request arrived: a cancel also applies
-// to requests that are queued for the change lock, such as a client's retry.
+// leave runs all steps of a leave. If client is done before the cluster has agreed, nothing changes. intent determines
+// the node's state afterwards.
+//
+// cancelled is the value of Node.cancelledLeaves when the request arrived. It lets a cancellation also stop requests
+// that were waiting for the change lock, such as a client's retry.
 func (n *Node) leave(ctx, client context.Context, intent datadir.LeaveIntent, cancelled uint64) error {
 	mbr := n.membership()
 	switch {
@@ -108,7 +115,8 @@ func isRemoved(mbr *member.Member) bool {
 	return mbr.HasEnded() || (m != nil && !member.IsStaying(m, mbr.Record.Node))
 }
 
-// chooseReplicas runs step 1. A node that others have removed keeps all its replicas.
+// chooseReplicas returns the partitions whose replicas the node keeps after leaving (step 1). These are its primaries,
+// or all its replicas if the node was forcibly removed.
 func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, error) {
 	var keep []partition.ID
 	if isRemoved(mbr) {
@@ -134,7 +142,7 @@ func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, e
 	return keep, nil
 }
 
-// finishLeave runs steps 2 to 8.
+// finishLeave completes a leave whose intent is already stored (steps 2 to 8).
 func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) error {
 	if err := n.requestRemoval(ctx, client, mbr); err != nil {
 		if ctx.Err() != nil {
@@ -167,7 +175,7 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 	return nil
 }
 
-// requestRemoval runs step 2.
+// requestRemoval asks the cluster to mark this node as leaving (step 2). A retiring node sheds its clients first.
 func (n *Node) requestRemoval(ctx, client context.Context, mbr *member.Member) error {
 	if n.state.Get().Leave.Retire && !isRemoved(mbr) {
 		if err := n.shedClients(ctx); err != nil {
@@ -177,7 +185,7 @@ func (n *Node) requestRemoval(ctx, client context.Context, mbr *member.Member) e
 	return mbr.RequestRemoval(ctx, client)
 }
 
-// waitUntilRemoved runs step 3.
+// waitUntilRemoved waits until the map has dropped this node (step 3), and meanwhile reports if the leave is stalled.
 func (n *Node) waitUntilRemoved(ctx context.Context, mbr *member.Member) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -201,7 +209,8 @@ func (n *Node) abortLeave(mbr *member.Member, cause error) error {
 	return cause
 }
 
-// becomeStandalone runs steps 5 to 7. keep is step 6.
+// becomeStandalone closes the old membership, and starts serving a new single-node cluster (steps 5 to 7). In between,
+// it calls keep to move the kept replicas and store the new state.
 func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep func() (datadir.State, error)) error {
 	if err := n.memberships.close(old); err != nil {
 		n.log.Warn("leave", "error", err)
@@ -235,12 +244,13 @@ func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep fu
 	return err
 }
 
-// keepReplicas runs step 6, in one batch. Each replica is marked with its origin: the cluster, and the highest
-// timestamp seen there. If the node joins that cluster again, it merges only records above that timestamp.
+// keepReplicas atomically moves the kept replicas to a new single-node cluster (step 6). Each replica is marked with
+// its origin: the old cluster, and the highest timestamp seen there. If the node rejoins that cluster, it merges only
+// records above that timestamp.
 //
-// During a merge, the node keeps none of the cluster's replicas. They may have merged records that the cluster
-// never committed, and a later join would skip those. The generation being merged still has all that the node
-// brought.
+// If the merge from an earlier join is unfinished, the node keeps none of the cluster's replicas. They may contain
+// merged records that the cluster never committed, which a later join would skip. The generation being merged still has
+// all the node's original data.
 func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 	old := mbr.Record
 	var stamp partition.Stamp

@@ -35,7 +35,7 @@ func (n *Node) CancelLeave(ctx context.Context) error {
 	return err
 }
 
-// otherLeavers returns a hint at other nodes whose leave can be cancelled. m may be nil.
+// otherLeavers returns an error suffix that names the other nodes whose leave can be cancelled. m may be nil.
 func otherLeavers(m *partition.Map, self partition.NodeID) (text string) {
 	if m == nil {
 		return ""
@@ -69,7 +69,7 @@ func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
 		}
 
 		select {
-		case n.cancelShedding <- struct{}{}: // the cluster has not heard of the leave yet
+		case n.cancelShedding <- struct{}{}: // the leave has not been proposed yet
 			outcome = partition.ErrUnknown
 		default:
 		}

@@ -14,7 +14,8 @@ import (
 // noSpaceRemedy is what an operator can do about replicas that do not fit.
 const noSpaceRemedy = "add a node, free space or delete keys first"
 
-// leaveShortfall returns how many bytes the other nodes lack to take over this node's replicas; 0 if they fit.
+// leaveShortfall returns how many more free bytes the other nodes need to take over this node's replicas, or 0 if the
+// replicas fit.
 func (n *Node) leaveShortfall(ctx context.Context, mbr *member.Member) int64 {
 	m := mbr.Raft.Map()
 	if m == nil || mbr.HasEnded() || !m.HasPeer(mbr.Record.Node) {
@@ -23,8 +24,8 @@ func (n *Node) leaveShortfall(ctx context.Context, mbr *member.Member) int64 {
 	return partition.Shortfall(m, n.fetchSpaces(ctx, mbr, health.View{Map: m}), mbr.Record.Node)
 }
 
-// checkLeaveFits refuses a leave that would take the space that clients need. A node that others are removing
-// already has no choice.
+// checkLeaveFits rejects a leave if the other nodes lack space for this node's replicas. The check is skipped if the
+// cluster is already removing this node.
 func (n *Node) checkLeaveFits(ctx context.Context, mbr *member.Member) error {
 	if m := mbr.Raft.Map(); m == nil || !member.IsStaying(m, mbr.Record.Node) {
 		return nil
@@ -36,8 +37,9 @@ func (n *Node) checkLeaveFits(ctx context.Context, mbr *member.Member) error {
 	return nil
 }
 
-// describeLeaveShortfall says what the other nodes lack to finish this node's leave, or "". It also checks the map:
-// partitions differ in size, so placement may find no space where the estimate does.
+// describeLeaveShortfall describes the space that the other nodes need to finish this node's leave, or returns "" if
+// they have enough. It also checks the map, because partitions differ in size, and placement can fail even if the
+// estimated total fits.
 func (n *Node) describeLeaveShortfall(ctx context.Context, mbr *member.Member) string {
 	if bytes := n.leaveShortfall(ctx, mbr); bytes > 0 {
 		return "about " + english.MiB(bytes)

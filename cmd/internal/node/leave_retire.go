@@ -10,17 +10,17 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// By default, a node that has left serves on as a cluster of one. Behind a load balancer that loses writes: a failed
-// readiness probe closes no connection, so clients go on writing where the cluster never reads. With
+// By default, a node that has left keeps serving as a single-node cluster. Behind a load balancer this loses writes: a
+// failed readiness probe closes no connections, so clients keep writing to a node outside the cluster. With
 // Config.RetireOnLeave, the node retires instead:
 //
-//   - Before it asks for its removal, it sheds its clients. Later would be too late, because a small node is removed
-//     within a second, and then cannot serve them any more.
-//   - Once it has left, it refuses all requests for keys. It also hides the ID of its cluster of one from clients, since
-//     one with a single address would follow it there.
+//   - It sheds its clients before requesting its removal. A node with little data is removed within a second, and could
+//     not serve them afterwards.
+//   - Once it has left, it rejects all key requests. It also hides its new cluster ID, because a client with a single
+//     address would adopt that cluster.
 //
-// Retirement is stored in the batch that ends the membership, so no crash leaves a node that serves by mistake. It ends
-// with the mark of a departed node.
+// Retirement is stored in the batch that ends the membership, so the node cannot serve by mistake after a crash.
+// Retirement ends when the departed mark is cleared (see departed).
 
 // shedDuration is how long a retiring node is unready before its replicas begin to move. The Helm chart's readiness
 // probe takes up to 4 s to notice.
@@ -28,8 +28,8 @@ const shedDuration = 5 * time.Second
 
 var errRetired = fmt.Errorf("%w; until then %w", ErrLeft, admin.ErrRetired)
 
-// shedClients moves clients to other nodes while it still serves them. The stored leave has made the node unready. The
-// error is member.ErrCancelled or ctx's.
+// shedClients moves clients to other nodes while this node can still serve them. The node is already unready, because
+// the leave intent is stored. The error is member.ErrCancelled or ctx's.
 func (n *Node) shedClients(ctx context.Context) error {
 	finish := n.server.Shed()
 	defer finish()

@@ -14,8 +14,8 @@ import (
 // stallPollInterval is how often a leaving node checks that its leave can still finish.
 const stallPollInterval = 5 * time.Second
 
-// watchLeave reports when a running leave cannot finish, until ctx is done. That can happen because clients keep
-// writing, other nodes may fail, and a transfer may be the first to read a damaged block.
+// watchLeave reports when a running leave cannot finish, until ctx is done. A leave can stall if new writes fill the
+// other nodes, if those nodes fail, or if a transfer finds a corrupt block.
 func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
 	defer n.stalledLeave.Store(nil)
 	for clock.SleepWithJitter(ctx, stallPollInterval) == nil {

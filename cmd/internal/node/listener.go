@@ -20,7 +20,8 @@ type port struct {
 	address  string // the advertised host:port
 }
 
-// listen opens the port. If nodes or clients use TLS, it wraps the listener in one that tells them apart.
+// listen opens the port. If nodes or clients use TLS, it adds a listener that distinguishes node connections from
+// client connections.
 func (p *port) listen(ctx context.Context, cfg *Config, sec *security.Guard, log *slog.Logger) error {
 	if err := p.open(ctx, cfg, log); err != nil {
 		return err
@@ -29,7 +30,7 @@ func (p *port) listen(ctx context.Context, cfg *Config, sec *security.Guard, log
 		return nil
 	}
 
-	handshakeLog := httpapi.Sparse(log) // anyone who reaches the port can cause these lines
+	handshakeLog := httpapi.Sparse(log) // rate-limited, because anyone who reaches the port can cause these lines
 	secured := &transport.Listener{Listener: p.listener, Credentials: sec.Credentials, Logger: handshakeLog}
 	if sec.Certificate != nil {
 		secured.Clients = sec.Certificate.For
@@ -87,8 +88,8 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 	return nil
 }
 
-// listenAtLocalhost adds listeners on localhost to the one at the given address. "dht status" on this machine
-// connects there, and needs no TLS.
+// listenAtLocalhost makes the node listen on localhost as well as at the given address, so that "dht status" on this
+// machine can connect without TLS.
 //
 // localhost usually has two addresses, and some clients try only one, so the node listens on both. If it was given
 // another loopback address, such as 127.0.0.2, it listens only there.
@@ -107,7 +108,7 @@ func (p *port) listenAtLocalhost(ctx context.Context, cfg *Config, log *slog.Log
 		switch {
 		case err == nil:
 			p.listener = transport.Both(p.listener, local)
-		case errors.Is(err, syscall.EADDRINUSE): // otherwise the machine does not have this address
+		case errors.Is(err, syscall.EADDRINUSE): // other errors mean that the machine lacks this address
 			log.Info("localhost does not always lead to this node", "error", err)
 		}
 	}

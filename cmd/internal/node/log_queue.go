@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/logsample"
 )
 
-// queuedLog is a slog.Handler that calls another in the background: see Config.QueueLog.
+// queuedLog is a slog.Handler that passes records to the wrapped handler in the background. See Config.QueueLog.
 type queuedLog struct {
 	slog.Handler
 	queue *logsample.Queue[queuedRecord]
@@ -23,7 +23,7 @@ type queuedRecord struct {
 const recordBytes = 1 << 10
 
 func (l queuedLog) Handle(_ context.Context, r slog.Record) error {
-	// The caller may change a slice or a struct afterwards, so those become text now.
+	// Format slices and structs now, because the caller may modify them after Handle returns.
 	frozen := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
 	for attr := range r.Attrs {
 		attr.Value = attr.Value.Resolve()

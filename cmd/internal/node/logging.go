@@ -45,8 +45,9 @@ func (s logSwitch) with(derive func(slog.Handler) slog.Handler) logSwitch {
 	return logSwitch{s.target, append(slices.Clip(s.derived), derive)}
 }
 
-// provisionalLog returns a handler for the parts that open before the store, which has the last word on the node's
-// name. Until then its lines have the name that the node would take with a new data directory, if that is known.
+// provisionalLog returns a log handler for the components that open before the store, which holds the node's definitive
+// name. Until the handler is switched, it logs the name that the node would have with a new data directory, if that is
+// known.
 func (c Config) provisionalLog() logSwitch {
 	log := c.Logger
 	if name, err := c.resolveName(""); err == nil && name != "" {

@@ -54,7 +54,8 @@ func (n *Node) onQuorumChange(lost error) {
 	n.changes.quorumChanged.Fire()
 }
 
-// onMembershipOver refuses requests once the node is out of its cluster, unless it is leaving anyway.
+// onMembershipOver makes the request gate reject requests once the node is fenced or removed, or its cluster was
+// recovered without it. A removal that completes the node's own leave does not close the gate.
 func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
 	if errors.Is(cause, member.ErrFenced) {
 		n.gate.fence(reasonOf(cause))
@@ -74,19 +75,20 @@ func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
 	n.gate.refuse(reasonOf(cause))
 }
 
-// removedKey is the metadata key of the node ID under which this node was last removed. Its Raft log may lack the
-// removal, because Raft replicates only to peers.
+// removedKey is the metadata key for the ID that this node had when it was last removed from a cluster. The node's Raft
+// log may lack the removal, because Raft replicates only to peers.
 const removedKey = "removed"
 
-// startServing starts the replicas of a newly opened membership, and opens the gate to it. The error is
-// member.ErrRemoved if the node was removed.
+// startServing starts the replicas of a newly opened membership, and opens the request gate. It returns
+// member.ErrRemoved if the node was removed, and member.ErrFenced if it is fenced.
 func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
 	if err := n.startReplicas(ctx, mbr); err != nil {
 		return err
 	}
 
 	n.endMergeIfDone(mbr)
-	if !mbr.IsStandalone() || mbr.Record.Bootstrap == nil { // the last node of a cluster has all its data
+	// A node that joined a cluster and is now its last member has all the cluster's data, so it also ends discovery.
+	if !mbr.IsStandalone() || mbr.Record.Bootstrap == nil {
 		n.discovery.enterCluster(mbr.Record)
 	}
 

@@ -156,7 +156,8 @@ func (c collector) collectDivergence(s metricSink) {
 	s.counter("dht_map_comparisons_total", "Comparisons of this node's partition map with another node's.", found.Comparisons)
 }
 
-// collectShortfalls calls all nodes, so only the Raft leader runs it.
+// collectShortfalls reports the space that would be lacking after the loss of a node or zone. It calls all nodes, so
+// only the Raft leader runs it.
 func (c collector) collectShortfalls(s metricSink, mbr *member.Member, view health.View) {
 	worst := map[string]int64{"node": 0, "zone": 0}
 	for _, short := range diagnosis.Shortfalls(view, c.n.fetchSpaces(c.n.ctx, mbr, view)) {

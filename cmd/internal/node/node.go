@@ -32,7 +32,7 @@ type Node struct {
 	cfg      Config
 	memory   limits.Memory
 	log      *slog.Logger
-	allLogs  logSwitch // of cfg.Logger; closeParts turns it off
+	allLogs  logSwitch // the handler behind cfg.Logger; closeParts turns it off
 	started  time.Time
 	flushLog func()
 
@@ -56,17 +56,17 @@ type Node struct {
 	merger      atomic.Pointer[merger.Merger] // nil if nothing is left to merge
 	backupLock  chan struct{}                 // held by RecordBackupOf
 
-	cancelledLeaves  atomic.Uint64                         // count since the start
+	cancelledLeaves  atomic.Uint64                         // the number of leaves cancelled since Open
 	cancelShedding   chan struct{}                         // unbuffered; shedClients receives from it
 	stalledLeave     atomic.Pointer[error]                 // why the running leave cannot finish; nil if it can
 	mergeConflicts   atomic.Pointer[status.MergeConflicts] // nil if no join by discovery has had conflicts
 	warnOutdatedOnce sync.Once                             // for the warning about outdated flags
 
-	ctx    context.Context // of all background work
+	ctx    context.Context // the context of all background work
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	watchdog sync.WaitGroup // outlasts wg: see watchDiskStalls
+	watchdog sync.WaitGroup // tracks watchDiskStalls, which must outlast wg
 	stopping atomic.Bool    // Close was called
 	doneOnce sync.Once
 	done     chan struct{} // closed when the node has failed or is closed
@@ -105,8 +105,8 @@ func (n *Node) Started() error {
 // startingReason is why requests wait before the node serves.
 const startingReason = "the node is starting"
 
-// Open starts a node. It returns once the port is open and the data is loaded. The node may need a moment more to
-// serve (see Ready). On an error, or if ctx is done first, nothing is left running.
+// Open starts a node. It returns once the port is open and the data is loaded, which may be shortly before the node
+// serves (see Ready). On an error, or if ctx is done first, nothing is left running.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -154,7 +154,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		}
 	})
 
-	n.changes.lock() // for finishStart
+	n.changes.lock() // finishStart unlocks it
 	n.wg.Go(func() { n.finishStart(n.ctx) })
 	n.wg.Go(func() { n.disk.Monitor(n.ctx, n.memberships.setFull) })
 	n.wg.Go(func() {
@@ -277,8 +277,8 @@ func (n *Node) withRemedy(err error) error {
 	return limits.WithRemedy(err)
 }
 
-// finishStart makes the node serve after Open, and releases the change lock that Open has taken. Then it runs
-// discovery.
+// finishStart starts serving after Open, and releases the change lock that Open acquired. It then runs discovery,
+// unless the node is fenced.
 func (n *Node) finishStart(ctx context.Context) {
 	err := n.resumeChange(ctx)
 	n.changes.unlock()
@@ -303,8 +303,8 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// minDrainDuration is how long, at least, a stopping node with peers fails /readyz while it still serves. That gives
-// load balancers and clients time to turn to other nodes.
+// minDrainDuration is the minimum time for which a stopping node with peers fails /readyz but still serves. It lets
+// load balancers and clients switch to other nodes.
 const minDrainDuration = 500 * time.Millisecond
 
 // Close shuts the node down gracefully, and waits for all its goroutines. First it drains: it hands its roles over
@@ -337,7 +337,8 @@ func (n *Node) Close(ctx context.Context) error {
 
 // closeParts closes what open has opened, in reverse.
 func (n *Node) closeParts() error {
-	// A rate-limited logger writes its count seconds later. By then the destination may be gone, such as a test.
+	// A rate-limited logger reports suppressed lines seconds later, when the destination, such as a test's log, may be
+	// gone.
 	defer n.allLogs.set(slog.DiscardHandler)
 	defer n.flushLog()
 	if mg := n.merger.Load(); mg != nil {
@@ -349,7 +350,7 @@ func (n *Node) closeParts() error {
 		errs = append(errs, n.store.Close())
 	}
 	if n.port.listener != nil {
-		// The HTTP server has closed it if it ran.
+		// If the HTTP server ran, it has already closed the listener.
 		if err := n.port.listener.Close(); !errors.Is(err, net.ErrClosed) {
 			errs = append(errs, err)
 		}

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/host"
 )
 
-// pauseClocks returns the clocks in which a node looks for pauses. Only faulty_clocks.go replaces it.
+// pauseClocks returns the clocks that the node uses to detect process pauses. Only faulty_clocks.go replaces it.
 var pauseClocks = (*Node).allClocks
 
 func (n *Node) allClocks() []func() time.Duration {
@@ -29,11 +29,11 @@ func (n *Node) watchPauses() *clock.PauseWatch {
 	return watch
 }
 
-// ttlStopwatch measures time by the TTL clock. Each cluster has its own, so the step from one to another at a join or
-// leave does not count.
+// ttlStopwatch measures elapsed time on the TTL clock. Each cluster has its own TTL clock, so the jump at a join or
+// leave is ignored.
 type ttlStopwatch struct {
 	node    *Node
-	host    *host.Host // of the last reading
+	host    *host.Host // the host that gave the last reading
 	last    time.Duration
 	elapsed time.Duration
 }

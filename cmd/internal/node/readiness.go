@@ -30,9 +30,10 @@ var (
 		partition.ErrUnavailable, admin.ErrLeft)
 )
 
-// Ready is the check behind /readyz. It returns nil if this node serves, has its quorum and disk space, has caught up
-// since its start, and is neither stopping nor leaving. Otherwise it returns the reason. A node that has left its
-// cluster is not ready either: see departed. A full node is ready if no other is better off: see package capacity.
+// Ready implements /readyz. It returns nil if this node serves, has a quorum and disk space, has caught up since its
+// start, and is neither stopping nor leaving. Otherwise it returns the reason. A node that is fenced or has left its
+// cluster (see departed) is not ready. A full node stays ready if no other node would serve clients better (see
+// capacity.Manager.ShouldYield).
 func (n *Node) Ready() error {
 	if err := n.Serving(); err != nil {
 		return err

@@ -22,18 +22,18 @@ import (
 // ErrNothingLost is returned for a node that needs no recovery, or cannot have one. The text says why.
 var ErrNothingLost = errors.New("nothing to recover")
 
-// recoveryPlan is the plan for recovering a node from permanent quorum loss. The node becomes standalone, with all its
-// complete replicas. The survivors then join each other, and the merge merges their data.
+// recoveryPlan describes how to recover a node from permanent quorum loss. The node becomes standalone, with all its
+// complete replicas. The survivors then join each other, which merges their data.
 //
-// An out-of-sync replica is kept too, because it may be the last one. In a join the last write of each key wins, so
-// it overwrites nothing newer. But it resurrects keys that were deleted while it was out of sync.
+// An out-of-sync replica is kept too, because it may be its partition's last replica. It overwrites nothing newer,
+// because the last write of each key wins in a join. It does resurrect keys that were deleted while it was out of sync.
 //
-// The node's newest map says which replicas were in sync. It includes Raft's last entries, which may never have been
-// committed. The node cannot know whether the others have dropped it since.
+// The node's newest map determines which replicas count as in sync. That map may include uncommitted Raft entries, and
+// may lack later changes that dropped this node.
 type recoveryPlan struct {
 	status.Recovery
 
-	settings partition.Settings // the latest that are known
+	settings partition.Settings // the cluster's latest known settings
 	kept     map[partition.ID]partition.Origin
 	stamp    partition.Stamp // the highest known timestamp
 	inDoubt  inDoubt
@@ -43,7 +43,8 @@ type recoveryPlan struct {
 // Recovery returns what Recover would keep.
 func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membership()) }
 
-// planRecovery fails if the cluster has its quorum, or if there is nothing to recover.
+// planRecovery returns the node's recovery plan. It fails if the node is fenced, the cluster has a quorum, or there is
+// nothing to recover.
 func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, error) {
 	if err := checkNotFenced(mbr); err != nil {
 		return nil, err
@@ -119,9 +120,9 @@ func highestStamp(closed partition.Stamp, replicas []storage.Replica) partition.
 	return closed
 }
 
-// keptOrigins returns the origins of the complete replicas that keeps selects. An origin says that the cluster has
-// all of the replica's records up to stamp. It has none if the partition was reset there, which is not known if m
-// is nil.
+// keptOrigins returns the origins of the complete replicas that keeps selects. An origin states that the cluster has
+// all of the replica's records up to stamp. If m shows that the partition has since been reset to empty, the origin's
+// timestamp is 0. m may be nil.
 func keptOrigins(cluster partition.ClusterID, m *partition.Map, stamp partition.Stamp, replicas []storage.Replica,
 	keeps func(*storage.Replica) bool) map[partition.ID]partition.Origin {
 	kept := make(map[partition.ID]partition.Origin)
@@ -163,7 +164,7 @@ func (n *Node) Recover(client context.Context) error {
 		if err := n.becomeStandalone(ctx, old, func() (datadir.State, error) { return n.recoverReplicas(old) }); err != nil {
 			return err
 		}
-		n.discovery.stop() // --join would lead back to where the node was
+		n.discovery.stop() // --join would lead back to the abandoned cluster
 		return nil
 	})
 }
@@ -190,8 +191,9 @@ func (n *Node) recoverReplicas(old *member.Member) (datadir.State, error) {
 
 // moveToNewCluster moves the kept replicas of generation old to the new cluster in s, and deletes the others.
 //
-// An unfinished merge continues into the new cluster. The old one may be lost, with all that it had. Or it may be
-// alive, and lack merged records that the replicas here have. So no record then counts as known there.
+// An unfinished merge continues into the new cluster. All origin timestamps are then cleared, so that no record is
+// assumed to exist in the old cluster. That cluster may be lost, or may lack merged records that the local replicas
+// contain.
 func moveToNewCluster(store *storage.Store, old storage.Generation, s datadir.State, kept map[partition.ID]partition.Origin) error {
 	if s.Merge != nil {
 		if err := store.ClearOriginStamps(s.Merge.From, func(partition.ID) bool { return true }); err != nil {
@@ -212,7 +214,7 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	if err := datadir.UpgradeLegacy(dir, o); err != nil {
 		return 0, err
 	}
-	// After the upgrade, because the store is elsewhere while one is half done.
+	// Check only after the upgrade, because an interrupted upgrade leaves the store at another path.
 	if _, err := os.Stat(datadir.StoreDir(dir)); err != nil { // storage.Open would create a new store
 		return 0, err
 	}

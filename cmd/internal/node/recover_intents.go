@@ -12,14 +12,14 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// inDoubt are the writes of transactions whose decision a recovered node does not have.
+// inDoubt lists the transactional writes whose outcome a recovered node cannot determine.
 //
-// The node resolves its intents alone, and aborts each one for which it has no receipt. But another survivor may have the
-// receipt, and keep its own part of the transaction. That can happen even if this node has an in-sync replica of the
-// deciding partition, because the receipt may not have reached all replicas.
+// The node aborts each intent (pending write) for which it has no receipt (stored decision). But another survivor may
+// have the receipt, and commit its own part of the transaction. That can happen even if this node has an in-sync
+// replica of the deciding partition, because the receipt may not have reached all replicas.
 type inDoubt struct {
 	keys []string // ascending
-	err  error    // why there may be more; a damaged replica must not prevent the recovery
+	err  error    // why keys may be incomplete; a corrupt replica must not prevent the recovery
 }
 
 // findInDoubt reads the intents of the complete replicas, which are those that a recovery keeps.
@@ -53,15 +53,15 @@ func findInDoubt(store *storage.Store, replicas []storage.Replica) (d inDoubt) {
 	return d
 }
 
-// isOutcomeKnown reports whether the replicas in slots tell what becomes of a locked key: its intent writes nothing, or
-// they have the receipt of its request.
+// isOutcomeKnown reports whether the replicas in slots determine the final value of a locked key. They do if its intent
+// writes nothing, or if they contain the transaction's receipt.
 func isOutcomeKnown(store *storage.Store, slots map[partition.ID]storage.Slot, slot storage.Slot, key []byte) (bool, error) {
 	rec, found, closer, err := store.Get(slot, txn.IntentKey(key), math.MaxInt)
 	defer closer.Close()
 	if err != nil {
 		return false, err
 	}
-	if !found { // the node still runs while it shows its plan
+	if !found { // the node is still running, and has resolved the intent in the meantime
 		return true, nil
 	}
 

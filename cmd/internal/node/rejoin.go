@@ -33,8 +33,8 @@ import (
 // requests instead of holding them, because it may wait for its contacts indefinitely.
 
 const (
-	// holdDuration is how long an empty node listens for its former cluster. Members call it about four times in
-	// that time. In older releases only Raft's leader does, after a backoff of 560 ms at most.
+	// holdDuration is how long an empty node waits for a call from its former cluster. Members call about four times in
+	// that period. In older releases only the Raft leader calls, with a backoff of up to 560 ms.
 	holdDuration = time.Second
 	// holdTimeout is how long requests wait for a rejoin, which may need an election. Then they are refused.
 	holdTimeout = 10 * time.Second
@@ -47,13 +47,13 @@ type caller struct {
 	lastCall time.Time
 	// invites is true if the caller has this node in its --join. Otherwise it is looking for a former peer.
 	invites bool
-	// claim is the caller's cluster, once that is known to have this node as a peer. Such a caller is remembered
-	// until it withdraws the claim, or its process is gone.
+	// claim is the caller's cluster if that cluster lists this node as a peer, and otherwise 0. A caller with a claim
+	// is remembered until its cluster drops this node, or its process is gone.
 	claim partition.ClusterID
 }
 
-// holdIfEmpty sets the initial state of a node without --join, and starts the hold if its store is empty. It runs
-// before the node serves.
+// holdIfEmpty sets the initial discovery state of a node without --join. If the store is empty, it holds client
+// requests while the node waits for a former cluster to call. It runs before the node serves.
 func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error {
 	r := d.node.state().Membership
 	if d.hasJoinFlag() || !isProvisional(r) {
@@ -128,7 +128,7 @@ func (d *discovery) setClaim(address string, claim partition.ClusterID) {
 	}
 }
 
-// addCallers adds to found what the callers have responded when they were called back.
+// addCallers updates found with the results of calling back the nodes that have called this node.
 func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers map[string]caller, results map[string]joinrpc.InfoResult) {
 	waiting := d.status().state == stateWaiting
 	claimants := make(map[partition.ClusterID]string) // an address in each cluster
@@ -148,7 +148,8 @@ func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers ma
 			claimants[res.Info.Cluster] = address
 			found.addCandidate(address, res.Info)
 		case slices.Contains(res.Info.Recovered, c.claim) && !res.Info.Discovering:
-			// Joining unprompted could split the data: the survivor may yet be told to join another one.
+			// Joining automatically could split the data, because an operator may still join this survivor to another
+			// survivor.
 			claim = c.claim
 			found.blocker = fmt.Sprintf("this node's cluster was recovered at %s: when all survivors have joined each other, "+
 				"run dht join for this node too", address)
@@ -171,8 +172,8 @@ func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers ma
 	}
 }
 
-// isClaimedBy reports whether a cluster has this node as a peer. A leaving peer was told to leave, or was forgotten,
-// so only --join brings it back.
+// isClaimedBy reports whether a cluster lists this node as a peer. A leaving peer counts only with --join, because an
+// operator has removed it deliberately.
 func (d *discovery) isClaimedBy(mbr *member.Member, info *joinrpc.Info) bool {
 	p, found := d.node.cfg.formerSelf(d.node.address, info)
 	name := mbr.Record.Settings.Name
@@ -186,8 +187,8 @@ func (c Config) formerSelf(address string, info *joinrpc.Info) (partition.Peer, 
 	return p, found && p.Address == address
 }
 
-// hasOperatorJoinedPeer reports whether an operator has joined another node to this one. Their cluster then exists
-// on purpose, and a rejoin would take that node along.
+// hasOperatorJoinedPeer reports whether an operator has joined another node to this node's cluster. The cluster is then
+// intentional, and an automatic rejoin would wrongly move that other node too.
 func hasOperatorJoinedPeer(ctx context.Context, mbr *member.Member) bool {
 	var addresses []string
 	for _, p := range mbr.Peers.Active() {

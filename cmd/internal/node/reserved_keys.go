@@ -9,9 +9,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// warnOfReservedKeys warns of users' keys that start with txn.HiddenPrefix, which releases before partition.TxnLevel
-// have accepted. They lie among the ordinary keys, and the records of transactions do not. So this takes one seek for
-// each replica.
+// warnOfReservedKeys warns about user keys that start with txn.HiddenPrefix, which releases before partition.TxnLevel
+// accepted. The check costs one seek per replica, because real transaction records are stored apart from user keys.
 func (n *Node) warnOfReservedKeys(ctx context.Context) {
 	if n.store.InMemory() {
 		return
@@ -33,7 +32,7 @@ func (n *Node) warnOfReservedKeys(ctx context.Context) {
 		}
 		err = cmp.Or(n.store.KeysBetween(r.Slot, reserved.Prefix, reserved.End(), count), err)
 	}
-	if err != nil { // the store reports its own damage
+	if err != nil { // the store reports corruption itself
 		n.log.Debug("look for keys with the reserved prefix", "error", err)
 	}
 

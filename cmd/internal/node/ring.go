@@ -23,13 +23,13 @@ func (n *Node) Peers() []string {
 		}
 	}
 	slices.Sort(names[1:])
-	return slices.Compact(names) // a peer that is gone may have the name of its successor
+	return slices.Compact(names) // a leaving peer may share its name with its replacement
 }
 
 // Ring returns the partition map as shown to clients, or nil before there is one.
 func (n *Node) Ring() *partition.Map { return diagnosis.RenderMap(n.membership().Quorum.View()) }
 
-// AwaitRing returns Ring as soon as there is one. It waits as long as requests for keys do.
+// AwaitRing is like Ring, but waits up to requestTimeout for the first partition map.
 func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
 	if m := n.Ring(); m != nil {
 		return m, nil
@@ -50,11 +50,11 @@ func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
 // Raft returns what /dht/raft shows.
 func (n *Node) Raft() any { return n.membership().Raft.Status() }
 
-// servedRing is Ring for clients. It is nil while the node looks for its cluster or is retired, because a client that
-// learned the ID of the node's own cluster of one would expect that from then on.
+// servedRing is Ring for clients. It returns nil while the node is looking for its cluster or is retired. Otherwise a
+// client would learn the ID of the node's own single-node cluster, and expect that ID from then on.
 func (n *Node) servedRing() *partition.Map {
 	m := n.Ring()
-	isAlone := m != nil && len(m.Peers) == 1 // cheaper than the reason, and this is on the request path
+	isAlone := m != nil && len(m.Peers) == 1 // a cheap first check, because this is on the request path
 	if isAlone && (n.isRetiredIn(m.Cluster) || n.gate.isDiscovering(n.membership())) {
 		return nil
 	}

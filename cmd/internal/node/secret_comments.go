@@ -14,20 +14,24 @@ import (
 	"pipelinedht/transport"
 )
 
-// When the comments in the secret file stop counting as secrets (see transport/secret_comments.go).
+// Older releases treated comment lines in the secret file as secrets (see transport/secret_comments.go). This file
+// decides when a node stops accepting them.
 //
-// A node that starts empty ignores them. One with the data of an older release accepts them, since its peers may share
-// nothing else with it. It stops once no peer can be rolled back, and each has proved a real secret to it. Every node
-// decides that for itself, and stores it in State.IgnoresComments.
+// A node that starts empty ignores comments. A node with data from an older release accepts them, because a comment may
+// be the only secret that it shares with a peer. It stops once no peer can be rolled back to such a release, and every
+// peer has authenticated with a real secret. Each node decides for itself, and stores the decision in
+// State.IgnoresComments.
 
-// proofInterval is the approximate time between two attempts to have all peers prove a secret.
+// proofInterval is the approximate interval between checks that all peers can authenticate with a real secret.
 const proofInterval = 5 * time.Second
 
-// loadCommentRule applies the stored decision. It runs before the node has any connection.
+// loadCommentRule applies the stored decision on whether comments count as secrets. It runs before the node has any
+// connection.
 func (n *Node) loadCommentRule() error {
 	credentials := n.security.Credentials
 	if credentials.Comments().Only {
-		// The peers get a real secret one after another, so the comment must outlast the arrival of this node's.
+		// The file contains only comments. Nodes receive a real secret one at a time, so this node must keep accepting
+		// comments after it has received its own.
 		return n.storeCommentRule(false)
 	}
 	credentials.AcceptComments(!n.state.Get().IgnoresComments)
@@ -42,7 +46,7 @@ func (n *Node) storeCommentRule(ignore bool) error {
 	return nil
 }
 
-// retireComments makes the node ignore comments as soon as that cuts off no peer.
+// retireComments stops accepting comments as secrets once no peer depends on them.
 func (n *Node) retireComments(ctx context.Context, mbr *member.Member) {
 	_, err := mbr.Raft.WaitFor(ctx, func(m *partition.Map) bool { return m.Level >= partition.CommentLevel })
 	for err == nil && !n.state.Get().IgnoresComments {
@@ -52,7 +56,7 @@ func (n *Node) retireComments(ctx context.Context, mbr *member.Member) {
 		}
 
 		err = n.changes.runWithoutQuorum(ctx, func(context.Context, context.Context) error {
-			if mbr != n.membership() { // the node has other peers by now
+			if mbr != n.membership() { // the node has changed clusters since the check
 				return member.ErrClosed
 			}
 			return n.storeCommentRule(true)
@@ -60,7 +64,7 @@ func (n *Node) retireComments(ctx context.Context, mbr *member.Member) {
 	}
 }
 
-// needsComments reports whether the node or one of its peers may have no other way to authenticate.
+// needsComments reports whether this node or a peer may depend on a comment in the secret file to authenticate.
 func (n *Node) needsComments(ctx context.Context, mbr *member.Member) bool {
 	comments := n.security.Credentials.Comments()
 	switch {
@@ -78,8 +82,8 @@ func (n *Node) needsComments(ctx context.Context, mbr *member.Member) bool {
 	return false
 }
 
-// checkSharedSecret refuses a cluster that only a comment holds together, if this node ignores comments. It would reach
-// some of the members, and be cut off from the others. Members that are down do not count, so they can be replaced.
+// checkSharedSecret rejects a cluster whose only common secret is a comment line, if this node ignores comments. The
+// node would reach only some of the members. Members that are down are skipped, so that they can be replaced.
 func (n *Node) checkSharedSecret(ctx context.Context, mbr *member.Member, c *remoteCluster) error {
 	// An older release does not say whether it accepts a comment, but its file is probably like this node's.
 	if !c.AcceptsComment && n.security.Credentials.Comments().Line == 0 {

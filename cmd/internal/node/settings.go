@@ -28,7 +28,7 @@ func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admi
 	if err != nil {
 		return admin.SettingsReport{}, err
 	}
-	n.gate.leave() // this node may join or leave meanwhile
+	n.gate.leave() // do not block a join or leave of this node
 
 	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
@@ -68,7 +68,8 @@ func settingsCommand(change admin.SettingsChange) *fsm.ChangeSettings {
 	return command
 }
 
-// replaceAfterNotes says what a change of replace-after means, and for which nodes it comes too late.
+// replaceAfterNotes explains a change of replace-after to the operator, and names the nodes that have already been
+// replaced.
 func (c Config) replaceAfterNotes(m *partition.Map) []string {
 	if m.Settings.ReplaceAfter == 0 {
 		return []string{fmt.Sprintf("the nodes' --replace-after counts: %s has %s", c.Name, admin.FormatReplaceAfter(c.ReplaceAfter))}
@@ -83,7 +84,7 @@ func (c Config) replaceAfterNotes(m *partition.Map) []string {
 	return notes
 }
 
-// checkReplicasFit refuses a replication factor whose new replicas would take the space that clients need.
+// checkReplicasFit rejects a higher replication factor if the nodes lack space for the new replicas.
 func (n *Node) checkReplicasFit(ctx context.Context, mbr *member.Member, m *partition.Map, replicas int) error {
 	raised := *m
 	raised.Settings.Replicas = replicas
@@ -118,9 +119,9 @@ func replicaNotes(before, after *partition.Map) (notes []string) {
 	return notes
 }
 
-// checkSettings reports every setting that c gives and that the cluster never had. Without this check, such a
-// flag would have no effect, and the user would not notice. An earlier value is accepted, so that a change
-// needs no edit of each node's command line.
+// checkSettings returns an error for each setting in c whose value the cluster has never had. Such a flag would
+// otherwise be silently ignored. Former values are accepted, so that changing a setting does not require editing each
+// node's command line.
 func (c Config) checkSettings(s partition.Settings) error {
 	var errs []error
 	if c.Cluster != "" && c.Cluster != s.Name {
@@ -141,7 +142,8 @@ func (c Config) checkSettings(s partition.Settings) error {
 	return errors.Join(errs...)
 }
 
-// outdatedFlags returns the flags that have a former value of the cluster, and the values in effect instead.
+// outdatedFlags returns the flags whose values dht config has since changed, and the same flags with the current
+// values.
 func (c Config) outdatedFlags(s partition.Settings) (given, effective string) {
 	if c.Replicas != 0 && c.Replicas != s.Replicas && s.HadReplicas(c.Replicas) {
 		given = fmt.Sprintf("--replicas %d ", c.Replicas)
@@ -154,8 +156,7 @@ func (c Config) outdatedFlags(s partition.Settings) (given, effective string) {
 	return strings.TrimSpace(given), strings.TrimSpace(effective)
 }
 
-// confirmSettings checks a starting node's flags against the latest settings of its cluster. These may have changed
-// while the node was down, so it calls its peers before it refuses.
+// confirmSettings checks a starting node's flags against the latest settings of its cluster.
 func (n *Node) confirmSettings(ctx context.Context, mbr *member.Member) error {
 	known, err := latestSettings(n.store, mbr.Record, mbr.Raft.Recorded())
 	if err != nil {
@@ -183,14 +184,14 @@ func (n *Node) confirmSettings(ctx context.Context, mbr *member.Member) error {
 	return fmt.Errorf("%w: %w", ErrOtherSettings, err)
 }
 
-// settingsKey is the metadata key of the storedSettings, as JSON. It exists only once the settings have changed.
-// They are not part of the state, which only the holder of the change lock may write.
+// settingsKey is the metadata key of storedSettings, as JSON. It exists only once the settings have changed. It is
+// separate from datadir.State, which only the holder of the change lock may write.
 const settingsKey = "settings"
 
 // storedSettings are the settings of a cluster after a change. They outlast the loss of the Raft directory.
 type storedSettings struct {
-	Generation storage.Generation `json:"generation"` // of the membership
-	Version    partition.Version  `json:"version"`    // of a map that has them
+	Generation storage.Generation `json:"generation"` // the membership that the settings belong to
+	Version    partition.Version  `json:"version"`    // a ring version with these settings
 	Settings   partition.Settings `json:"settings"`
 }
 

@@ -9,20 +9,20 @@ import (
 // DefaultShutdownTimeout is how long a stopping node may take to hand over and to finish its requests.
 const DefaultShutdownTimeout = 30 * time.Second
 
-// failedCloseTimeout bounds the close of a failed node. Its peers take its open connections as a sign of life, so
-// they must end soon.
+// failedCloseTimeout limits how long a failed node may take to close. It is short because peers treat the node's open
+// connections as a sign that it is alive.
 const failedCloseTimeout = 3 * time.Second
 
-// runningNode is what WaitAndClose needs of a Node.
+// runningNode is the part of Node that WaitAndClose uses.
 type runningNode interface {
 	Done() <-chan struct{}
 	Wait() error
 	Close(ctx context.Context) error
 }
 
-// WaitAndClose waits until ctx is done or the node fails, and then closes the node. In the first case it calls
-// stopping before. It returns when the node is closed, or failedCloseTimeout after a failure, with the cause of
-// the failure.
+// WaitAndClose waits until ctx is done or the node fails, and then closes the node. If ctx is done, it calls stopping
+// first. If the node fails, WaitAndClose waits at most failedCloseTimeout for the close, and returns the cause of the
+// failure.
 func WaitAndClose(ctx context.Context, n runningNode, shutdownTimeout time.Duration, stopping func()) error {
 	select {
 	case <-ctx.Done():

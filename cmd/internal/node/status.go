@@ -48,7 +48,7 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	return s
 }
 
-// report returns what this node says of itself in any node's status.
+// report returns this node's own part of the cluster status.
 func (n *Node) report() *status.NodeReport {
 	r := &status.NodeReport{
 		At: time.Now(), Started: n.started, Version: build.Current().Version, Serving: true,
@@ -103,7 +103,7 @@ func (n *Node) report() *status.NodeReport {
 	return r
 }
 
-// reportDamage adds what a node knows of the state of its files to its report.
+// reportDamage adds the node's corruption and scrub status to r.
 func reportDamage(r *status.NodeReport, replicas *host.Status) {
 	r.Damaged = replicas.Damaged
 	r.Irreparable = replicas.Irreparable
@@ -115,7 +115,7 @@ func reportDamage(r *status.NodeReport, replicas *host.Status) {
 	}
 }
 
-// reportComparison adds what a node has found by comparing replicas to its report.
+// reportComparison adds the results of the node's replica comparisons to r.
 func reportComparison(r *status.NodeReport, c *host.Comparison) {
 	r.ComparedAt = c.Oldest
 	for _, d := range c.Differences {
@@ -123,7 +123,7 @@ func reportComparison(r *status.NodeReport, c *host.Comparison) {
 	}
 }
 
-// reportWaits adds what writes wait for at a node to its report.
+// reportWaits adds the sources of write latency to r: follower acknowledgements, fsyncs and lock queues.
 func reportWaits(r *status.NodeReport, replicas *host.Status) {
 	r.Acks = replicas.Acks
 	if r.Storage == status.OnDisk {
@@ -140,12 +140,12 @@ func reportWaits(r *status.NodeReport, replicas *host.Status) {
 	r.Usage.Add(&queues)
 }
 
-// reportSickness adds a node's verdict on itself to its report.
+// reportSickness records in r whether the node considers itself slow, and why.
 func reportSickness(r *status.NodeReport, h *host.Host) {
 	sickness := h.Sickness()
 	r.Slow = sickness.Own.SlowComponent()
 	r.BadLinks = sickness.BadLinks
-	if sickness.Own == health.Pauses && h.Map().Level < partition.LinkLevel { // older releases have no advice for it
+	if sickness.Own == health.Pauses && h.Map().Level < partition.LinkLevel { // older releases have no advice for pauses
 		r.Slow = health.SlowNetwork.SlowComponent()
 	}
 }
@@ -158,7 +158,8 @@ func (n *Node) fetchSpaces(ctx context.Context, mbr *member.Member, v health.Vie
 	return capacity.Spaces(reports)
 }
 
-// reportLocksAfter is the age from which the status reports a lock. One that waits for a failover is gone by then.
+// reportLocksAfter is the age at which the status reports a transaction lock as stuck. A lock that only waits for a
+// failover is released sooner.
 const reportLocksAfter = 5 * time.Second
 
 // stuckLocksOf returns the stuck locks at a node's primaries; nil if there are none.

@@ -13,8 +13,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// WhiteBox is a node with its parts in view. It is the one way in for cmd/internal/simulation, and nothing else may use
-// it. Before you add to it, see whether a route or the status shows the same, or whether the test can be in this package.
+// WhiteBox exposes a node's internals to cmd/internal/simulation. No other package may use it. Before adding a method,
+// check whether a route or the status has the same information, or whether the test can live in this package.
 type WhiteBox struct{ *Node }
 
 func (w WhiteBox) Membership() *member.Member { return w.membership() }
@@ -32,7 +32,8 @@ func (w WhiteBox) RecentCallers() int         { return len(w.discovery.recentCal
 func (w WhiteBox) GateReason() string         { return w.gate.closedReason() }
 func (w WhiteBox) Fail(err error)             { w.fail(err) }
 
-// EnterGate acts as a request in flight until leave is called. closing is closed once the gate no longer lets others in.
+// EnterGate simulates a request that stays in flight until leave is called. closing is closed when the request gate
+// stops admitting requests.
 func (w WhiteBox) EnterGate(ctx context.Context) (leave func(), closing <-chan struct{}, err error) {
 	if _, err := w.gate.enter(ctx); err != nil {
 		return nil, nil, err
@@ -47,7 +48,7 @@ func (w WhiteBox) HoldGate(ctx context.Context) (open func()) {
 	return func() { w.gate.open(w.membership()) }
 }
 
-// The durations by which the simulation times its steps.
+// Timeouts and intervals that the simulation depends on.
 const (
 	AdmissionTimeout  = admissionTimeout
 	BootstrapDelay    = bootstrapDelay

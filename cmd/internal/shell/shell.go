@@ -1,5 +1,5 @@
-// Package shell quotes text for a shell, and splits a command line that is being typed. Keys and node names
-// are chosen by other people, so a shell must never take any part of them for syntax.
+// Package shell quotes text for a shell, and splits a partly typed command line. Keys and node names are untrusted, so
+// a shell must never interpret any part of them as syntax.
 //
 // The package never expands or runs anything.
 package shell
@@ -21,7 +21,7 @@ func Quote(text string) string {
 	if IsPlain(text) {
 		return text
 	}
-	// A backslash goes outside the quotes, because fish takes it for an escape inside them.
+	// Put backslashes outside the quotes, because fish treats a backslash as an escape even inside single quotes.
 	return "'" + strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`).Replace(text) + "'"
 }
 
@@ -107,7 +107,8 @@ func (l Line) Continue(text string) string {
 	quoted := strings.NewReplacer(escapes...).Replace(text)
 	quote := string(l.quote)
 
-	// Readline takes a leading quote for the one that is open, and a trailing one for the closing quote.
+	// Readline merges a leading quote with the open quote, and treats a trailing quote as the closing quote, so double
+	// them.
 	if strings.HasSuffix(quoted, quote) {
 		quoted += quote
 	}

@@ -11,46 +11,46 @@ import (
 
 // NodeReport is what a node reports about itself for the cluster status. Nodes of different releases exchange it.
 type NodeReport struct {
-	At          time.Time           `json:"at"` // by its own clock
+	At          time.Time           `json:"at"` // the report's time, by the node's clock
 	Started     time.Time           `json:"started"`
-	Version     string              `json:"version,omitempty"`     // of its release; absent in older ones
-	Serving     bool                `json:"serving"`               // it serves at least some keys
+	Version     string              `json:"version,omitempty"`     // the node's release; absent in older releases
+	Serving     bool                `json:"serving"`               // the node serves at least some keys
 	NotReady    string              `json:"not_ready,omitempty"`   // why /readyz returns 503
-	CatchingUp  bool                `json:"catching_up,omitempty"` // it is not ready only because its replicas are catching up
-	Merge       *MergeCounts        `json:"import,omitempty"`      // of what it brought to the cluster
-	Conflicts   *MergeConflicts     `json:"merge,omitempty"`       // the conflicts of its last join by discovery
-	Rollback    *Rollback           `json:"rollback,omitempty"`    // absent unless it has found one
-	Damaged     int                 `json:"damaged"`               // replicas that are damaged or incomplete, and not being rebuilt yet
-	Irreparable int                 `json:"irreparable,omitempty"` // those of them that no other node has in sync
-	Slow        string              `json:"slow,omitempty"`        // the cause of a gray failure: disk, network, pauses, link or clock
-	BadLinks    []partition.NodeID  `json:"bad_links,omitempty"`   // the peers at their other ends
+	CatchingUp  bool                `json:"catching_up,omitempty"` // unready only because replicas are catching up
+	Merge       *MergeCounts        `json:"import,omitempty"`      // progress of merging the node's keys after a join
+	Conflicts   *MergeConflicts     `json:"merge,omitempty"`       // conflicts in the node's last automatic join
+	Rollback    *Rollback           `json:"rollback,omitempty"`    // absent unless the node has detected a disk rollback
+	Damaged     int                 `json:"damaged"`               // corrupt or incomplete replicas that are not being rebuilt yet
+	Irreparable int                 `json:"irreparable,omitempty"` // Damaged replicas that no other node has in sync
+	Slow        string              `json:"slow,omitempty"`        // why the node is slow: disk, network, pauses, link or clock
+	BadLinks    []partition.NodeID  `json:"bad_links,omitempty"`   // peers to which the link is broken or slow
 	Index       string              `json:"index,omitempty"`       // a storage.IndexState; absent in older releases
 	Storage     string              `json:"storage,omitempty"`     // OnDisk or InMemory; absent in older releases
-	Stored      uint64              `json:"stored"`                // bytes that the data take there
-	Disk        *Disk               `json:"disk,omitempty"`        // in memory: the space for records, if the process has a limit
+	Stored      uint64              `json:"stored"`                // size of the stored data, in bytes
+	Disk        *Disk               `json:"disk,omitempty"`        // for an in-memory node, its memory for records, if limited
 	Replicas    *ReplicaReport      `json:"replicas,omitempty"`    // absent in older releases
 	Memory      Memory              `json:"memory"`
-	Unusable    []InvalidFile       `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
+	Unusable    []InvalidFile       `json:"unusable,omitempty"` // invalid secret, token or certificate files
 	Requests    map[string]*kv.Load `json:"requests"`           // by kind: read, write, list and batch; a kind that has not occurred is absent
-	Connections int                 `json:"connections"`        // of clients
-	Usage       *kv.Usage           `json:"usage,omitempty"`    // only between nodes; clients get the sum
+	Connections int                 `json:"connections"`        // open client connections
+	Usage       *kv.Usage           `json:"usage,omitempty"`    // sent only between nodes; clients get the sum in Status.Usage
 	Transfers   []Transfer          `json:"transfers"`          // running transfers to other nodes
 
-	// These are absent in older releases.
-	Operations  map[string]*kv.Load       `json:"operations,omitempty"`    // by kind: read, write and list; each line of a request counts
-	Fsyncs      latency.Counts            `json:"fsyncs,omitzero"`         // absent in memory
-	Acks        map[string]latency.Counts `json:"acks,omitempty"`          // how long it has waited for each follower, by name
-	SlowRequest *kv.SlowRequest           `json:"slow_request,omitempty"`  // the latest of the last five minutes
-	DiskDelay   time.Duration             `json:"disk_delay_ns,omitempty"` // by which its disk has typically delayed requests in the last 30 s
-	DiskStall   time.Duration             `json:"disk_stall_ns,omitempty"` // for how long its disk has hung, if it does
-	SlowFor     time.Duration             `json:"slow_for_ns,omitempty"`   // for how long it has been slow without a break, if it is
-	ExpiryLag   time.Duration             `json:"expiry_lag_ns,omitempty"` // how late it deletes expired keys, if by a second or more
-	ScrubbedAt  *time.Time                `json:"scrubbed_at,omitempty"`   // when it last finished reading all its files; absent: never
-	FileDamage  string                    `json:"file_damage,omitempty"`   // damage that it cannot heal
-	Stalled     int                       `json:"stalled,omitempty"`       // partitions that it is the primary of, and has not served for seconds
+	// The following fields are absent in older releases.
+	Operations  map[string]*kv.Load       `json:"operations,omitempty"`    // by kind: read, write and list; a batch counts per operation
+	Fsyncs      latency.Counts            `json:"fsyncs,omitzero"`         // absent for an in-memory node
+	Acks        map[string]latency.Counts `json:"acks,omitempty"`          // acknowledgement latency, by follower name
+	SlowRequest *kv.SlowRequest           `json:"slow_request,omitempty"`  // the latest slow request within five minutes
+	DiskDelay   time.Duration             `json:"disk_delay_ns,omitempty"` // typical disk delay of requests in the last 30 s
+	DiskStall   time.Duration             `json:"disk_stall_ns,omitempty"` // how long the disk has been hung; 0 if it is not
+	SlowFor     time.Duration             `json:"slow_for_ns,omitempty"`   // how long the node has been slow; 0 if it is not
+	ExpiryLag   time.Duration             `json:"expiry_lag_ns,omitempty"` // delay in deleting expired keys, in whole seconds
+	ScrubbedAt  *time.Time                `json:"scrubbed_at,omitempty"`   // when the node last verified all its files; absent if never
+	FileDamage  string                    `json:"file_damage,omitempty"`   // the kind of file corruption that the node cannot repair
+	Stalled     int                       `json:"stalled,omitempty"`       // partitions that this primary has failed to serve for seconds
 
-	// These are about the partitions of which it is the primary. ComparedAt is the time of the oldest comparison of their
-	// replicas, and absent until each has had one.
+	// Results of comparing replicas, for the partitions for which the node is primary. ComparedAt is the time of the
+	// least recent comparison, and is absent until every such partition has been compared.
 	ComparedAt  *time.Time   `json:"compared_at,omitempty"`
 	Differences []Difference `json:"differences,omitempty"`
 
@@ -79,11 +79,12 @@ const (
 	DamageBlocksWrites = "blocks_writes"
 )
 
-// ReplicaReport is what a node estimates of its replicas.
+// ReplicaReport contains a node's size estimates for its replicas.
 type ReplicaReport struct {
-	Keys int64 `json:"keys"` // in the partitions of which it is primary
+	Keys int64 `json:"keys"` // keys in the partitions for which the node is primary
 	Used int64 `json:"used"` // bytes of its in-sync replicas
-	// Capacity is how many bytes its replicas may take before they reach the repair reserve; absent: no limit.
+	// Capacity is how many bytes the replicas may use before they reach the repair reserve. It is absent if there is no
+	// limit.
 	Capacity      *int64   `json:"capacity,omitempty"`
 	RepairReserve int64    `json:"repair_reserve"`
 	Backlog       *Backlog `json:"backlog,omitempty"` // absent if it has nothing to send
@@ -92,10 +93,10 @@ type ReplicaReport struct {
 // Backlog is what a node has yet to send, as the primary, to replicas that are not in sync.
 type Backlog struct {
 	Replicas int `json:"replicas"`
-	// Bytes is an estimate. A replica that only catches up counts with its whole partition.
+	// Bytes is an estimate. A replica that only needs to catch up is counted at its partition's full size.
 	Bytes int64 `json:"bytes"`
-	// Rate is by how many bytes a second the backlog shrinks; absent: not known yet. It is not the rate of sending,
-	// because a transfer that starts again, or that writes outrun, gains nothing.
+	// Rate is how fast the backlog shrinks, in bytes per second, and is absent until known. It is lower than the
+	// sending rate if a transfer restarts or new writes add to the backlog.
 	Rate    float64 `json:"rate,omitempty"`
 	Stalled bool    `json:"stalled,omitempty"`
 }
@@ -111,12 +112,12 @@ type Disk struct {
 // Memory is the resident memory of the process and its limit, in bytes.
 type Memory struct {
 	Used  uint64 `json:"used,omitempty"`  // absent where the system does not report it
-	Limit int64  `json:"limit,omitempty"` // absent: there is none
+	Limit int64  `json:"limit,omitempty"` // absent if there is no limit
 }
 
 // MergeCounts is the progress of a joiner's merge, in keys. It restarts from zero after a crash.
 type MergeCounts struct {
-	Merged   int `json:"imported"` // in the cluster now
+	Merged   int `json:"imported"` // keys written to the cluster
 	Replaced int `json:"replaced"` // values in the cluster that this node's later write or delete has replaced
 	Lost     int `json:"lost"`     // superseded by a later write in the cluster
 
@@ -124,12 +125,12 @@ type MergeCounts struct {
 	Damaged int `json:"damaged,omitempty"`
 }
 
-// MergeConflicts describes a join by discovery in which both sides had values for some keys. No operator has seen its
-// result, so the status shows it for as long as the node runs.
+// MergeConflicts describes an automatic join in which both the node and the cluster had values for some keys. No
+// operator saw the join's report, so the status shows the conflicts until the node restarts.
 type MergeConflicts struct {
 	At       time.Time `json:"at"`
-	Replaced int       `json:"replaced"` // values of the cluster that this node's have replaced
-	Dropped  int       `json:"dropped"`  // values of this node that had a later write in the cluster
+	Replaced int       `json:"replaced"` // cluster values that were replaced by this node's newer values
+	Dropped  int       `json:"dropped"`  // this node's values that lost to newer writes in the cluster
 }
 
 // Rollback says that a node had writes which the cluster had lost, because another node started from an old image of
@@ -143,10 +144,10 @@ type Rollback struct {
 type InvalidFile struct {
 	Kind string `json:"kind"` // tokens, secret or certificate
 	Path string `json:"path"`
-	Line int    `json:"line,omitempty"` // absent: the whole file
+	Line int    `json:"line,omitempty"` // absent if the whole file is invalid
 }
 
-// String says only where the error is. Only the node's log may show parts of the file.
+// String returns only the location of the error, because the file's content may appear only in the node's log.
 func (f InvalidFile) String() string {
 	if f.Line == 0 {
 		return f.Path
@@ -157,11 +158,11 @@ func (f InvalidFile) String() string {
 // StuckLocks describes the keys that transactions have locked and cannot release.
 type StuckLocks struct {
 	Keys       int       `json:"keys"`
-	BlockReads bool      `json:"block_reads"` // at least one of them
+	BlockReads bool      `json:"block_reads"` // at least one of the locks also blocks reads
 	Example    StuckLock `json:"example"`
 }
 
-// StuckLock is one such key.
+// StuckLock describes one key that a transaction cannot release.
 type StuckLock struct {
 	Key       []byte        `json:"key"`
 	Partition partition.ID  `json:"partition"`

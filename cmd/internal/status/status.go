@@ -1,5 +1,5 @@
-// Package status has the types of /dht/status and /dht/recover, which nodes write and the command line reads. It must
-// build without the node, because the command line also runs where a node does not.
+// Package status defines the response types of /dht/status and /dht/recover. It must not import the node, because the
+// command-line client also builds for platforms that the node does not support.
 package status
 
 import (
@@ -12,16 +12,16 @@ import (
 // Status is the body of /dht/status. The responding node builds it from the map and from the reports of all nodes.
 type Status struct {
 	Cluster     partition.ClusterID `json:"cluster"`
-	Name        string              `json:"name,omitempty"` // of the cluster
+	Name        string              `json:"name,omitempty"` // the cluster's name
 	AnsweredBy  string              `json:"answered_by"`    // the node whose view this is
 	Version     partition.Version   `json:"version"`
 	Level       partition.Level     `json:"level"`
 	Health      Health              `json:"health"`
-	Summary     string              `json:"summary"`         // what that means for users of keys
-	Reasons     []string            `json:"reasons"`         // why it is not healthy, and what to do; the worst comes first
+	Summary     string              `json:"summary"`         // which keys can be read and written
+	Reasons     []string            `json:"reasons"`         // why the cluster is not healthy, with advice; worst first
 	Notes       []string            `json:"notes,omitempty"` // risks that are not failures
 	Sick        []Sickness          `json:"sick,omitempty"`
-	Differences []Difference        `json:"differences,omitempty"` // between in-sync replicas; they have no part in Health
+	Differences []Difference        `json:"differences,omitempty"` // in-sync replicas whose data differs; does not affect Health
 	Diverged    []DivergedNode      `json:"diverged,omitempty"`
 	Settled     bool                `json:"settled"` // all replicas are in sync, and on their targets
 	Partitions  int                 `json:"partitions"`
@@ -29,17 +29,18 @@ type Status struct {
 	Unserved    int                 `json:"unserved"`                // partitions that wait for nodes which are down
 	Lacking     map[int]int         `json:"lacking"`                 // number of partitions by number of missing replicas
 	NoRoom      int                 `json:"no_room,omitempty"`       // partitions for which a replica waits for space
-	NoRoomBytes int64               `json:"no_room_bytes,omitempty"` // that the nodes lack for all replicas, estimated
-	Shortfalls  []Shortfall         `json:"shortfalls,omitempty"`    // nodes and zones whose loss would not fit
-	Keys        *int64              `json:"keys,omitempty"`          // of the cluster, estimated
+	NoRoomBytes int64               `json:"no_room_bytes,omitempty"` // estimated additional bytes needed for all replicas
+	Shortfalls  []Shortfall         `json:"shortfalls,omitempty"`    // nodes and zones whose replicas would not fit elsewhere
+	Keys        *int64              `json:"keys,omitempty"`          // estimated number of keys in the cluster
 	Replicating *Replicating        `json:"copying,omitempty"`
 	Backup      *Backup             `json:"backup,omitempty"` // absent if the cluster expects none
-	Usage       kv.Usage            `json:"usage"`            // of all nodes
-	Events      []Event             `json:"events,omitempty"` // of membership, the newest last
-	Nodes       []NodeStatus        `json:"nodes"`            // by name
+	Usage       kv.Usage            `json:"usage"`            // summed over all nodes
+	Events      []Event             `json:"events,omitempty"` // membership events, oldest first
+	Nodes       []NodeStatus        `json:"nodes"`            // sorted by name
 	Latencies   []float64           `json:"latencies"`        // the bounds of kv.Load.Buckets, in seconds
 
-	// ReplaceAfter is the cluster's setting, or else the flag of the node that responds.
+	// ReplaceAfter is the downtime, in seconds, after which a node's replicas are rebuilt. It is the cluster's setting,
+	// or else the responding node's flag.
 	ReplaceAfter float64 `json:"replace_after_seconds,omitempty"`
 }
 
@@ -49,22 +50,23 @@ type Health string
 const (
 	Healthy  Health = "healthy"
 	Degraded Health = "degraded" // all keys are served, but something is missing
-	Failing  Health = "failing"  // some requests cannot be served
+	Failing  Health = "failing"  // some requests cannot be served, or the partition maps conflict
 )
 
-// Sickness names a node that stalls, limps or flaps, or a bad link between two nodes.
+// Sickness describes a slow node, or a bad link between two nodes.
 type Sickness struct {
 	Node     string `json:"node"`
 	Peer     string `json:"peer,omitempty"` // the other end of a link
-	Cause    string `json:"cause"`          // as NodeReport.Slow
-	Bypassed bool   `json:"bypassed"`       // writes go on without replicas of the node
+	Cause    string `json:"cause"`          // one of the values of NodeReport.Slow
+	Bypassed bool   `json:"bypassed"`       // writes do not wait for the node's replicas
 }
 
-// Difference names a node whose replicas are outvoted, or have no majority either. A host.Difference converts to it.
+// Difference names a node whose replicas differ from other in-sync replicas, and are not in the majority. A
+// host.Difference converts to it.
 type Difference struct {
 	Node string   `json:"node"`
-	From []string `json:"from"` // the nodes that have other records
-	Keys int      `json:"keys"` // found so far
+	From []string `json:"from"` // the nodes whose records differ from Node's
+	Keys int      `json:"keys"` // differing keys found so far
 }
 
 // DivergedNode names a node that is fenced, or whose partition map conflicts with another node's.
@@ -77,25 +79,25 @@ type DivergedNode struct {
 type Shortfall struct {
 	Node  string `json:"node,omitempty"`
 	Zone  string `json:"zone,omitempty"`
-	Bytes int64  `json:"bytes"` // that the others lack
+	Bytes int64  `json:"bytes"` // additional space that the other nodes would need
 }
 
 // Replicating is the work that remains until all replicas are on their targets.
 type Replicating struct {
-	Replicas    int     `json:"copies"`                 // still to be made
+	Replicas    int     `json:"copies"`                 // replicas still to be built
 	BytesLeft   int64   `json:"bytes_left,omitempty"`   // estimated; see Backlog.Bytes
 	SecondsLeft float64 `json:"seconds_left,omitempty"` // estimated; absent if that is not possible
-	Stalled     bool    `json:"stalled,omitempty"`      // some of it has made no progress for a while
+	Stalled     bool    `json:"stalled,omitempty"`      // some primary's transfers have made no recent progress
 }
 
-// Backup describes the last restore point. It has no part in Health, so that a stopped backup holds up no rollout.
+// Backup describes the last restore point. It does not affect Health, so that a stopped backup cannot block a rollout.
 type Backup struct {
 	At         time.Time `json:"at"`
 	AgeSeconds float64   `json:"age_seconds"`
 	Overdue    bool      `json:"overdue"`
-	Summary    string    `json:"summary"` // the same for people, with advice
+	Summary    string    `json:"summary"` // a readable description, with advice if overdue
 
-	Repositories []Repository `json:"repositories,omitempty"` // those with a schedule; if one is overdue, so is the whole
+	Repositories []Repository `json:"repositories,omitempty"` // scheduled repositories; Overdue is set if any is overdue
 }
 
 // Repository is the last restore point of one scheduled backup.
@@ -124,18 +126,18 @@ type NodeStatus struct {
 	Address      string           `json:"address"`
 	Zone         string           `json:"zone,omitempty"`
 	State        NodeState        `json:"state"`
-	Since        *time.Time       `json:"since,omitempty"` // when it went down, if a node was there to see it
+	Since        *time.Time       `json:"since,omitempty"` // when the node went down, if any running node observed it
 	Answers      bool             `json:"answers"`
-	Leader       bool             `json:"leader"` // of Raft
+	Leader       bool             `json:"leader"` // the node is the Raft leader
 	Voter        bool             `json:"voter"`
-	Level        partition.Level  `json:"level"` // of its release
+	Level        partition.Level  `json:"level"` // the feature level of the node's release
 	Primaries    int              `json:"primaries"`
-	ReplicaCount int              `json:"copies"` // in sync, primaries included
-	Target       int              `json:"target"` // replicas that it should have
+	ReplicaCount int              `json:"copies"` // in-sync replicas, including primaries
+	Target       int              `json:"target"` // the number of replicas that the node should have
 	Weight       int              `json:"weight"`
-	Limit        *int             `json:"limit,omitempty"` // its replica limit; absent: it has not reached its repair reserve
-	// Only is for a node that is down. It counts the partitions whose data no other node has. They wait for
-	// this node, or for dht forget.
+	Limit        *int             `json:"limit,omitempty"` // the replica limit; absent until the node reaches its repair reserve
+	// Only counts the partitions whose only in-sync replica is on this node, if the node is down. They are unavailable
+	// until it returns, or until dht forget.
 	Only        int `json:"only,omitempty"`
 	*NodeReport     // nil if the node does not respond
 }
@@ -148,5 +150,5 @@ const (
 	NodeJoining NodeState = "joining"
 	NodeLeaving NodeState = "leaving"
 	NodeDown    NodeState = "down"
-	NodeAlone   NodeState = "alone" // in no cluster: starting, in discovery, or removed
+	NodeAlone   NodeState = "alone" // in no cluster: starting, in discovery, removed or fenced
 )

@@ -12,23 +12,24 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// A full node still serves reads and deletes. Nodes of one size fill together, and if all of them turned unready, no
-// client could even delete keys. So a full node turns unready only in favour of a node that is ready and better off.
-// Free space alone does not count, because a node that was just added is unready until it has its replicas.
+// A full node still serves reads and deletes. Nodes of equal size fill up together, and if all became unready, clients
+// could not even delete keys. A full node therefore becomes unready only if another node is ready and can serve clients
+// better. Free space alone is not enough, because a new node is unready until it has its replicas.
 
 // readyPeersInterval is how often a full node asks the others whether they are ready.
 const readyPeersInterval = time.Second
 
 // readyPeers is what a full node knows of the other nodes that are ready.
 type readyPeers struct {
-	haveSpace bool // one of them is not full
-	areAhead  bool // one of them has all its replicas in sync, and this node has not
+	haveSpace bool // some ready node is not full
+	areAhead  bool // some ready node has all its replicas in sync, and this node does not
 }
 
-// areBetterOff reports whether a full node should leave its clients to the others. p is nil until it has asked them.
+// areBetterOff reports whether a full node should become unready, so that clients use other nodes. p is nil until the
+// other nodes have been queried.
 //
-// A node that has not caught up since its start also yields to full nodes that are ahead. A rolling restart then waits
-// for it, instead of stopping the next node, which may have the last in-sync replicas.
+// A node that has not caught up since its start also yields to full nodes that are in sync. A rolling restart then
+// waits, instead of stopping the next node, which may have the last in-sync replicas.
 func (p *readyPeers) areBetterOff(caughtUp bool) bool {
 	if p == nil {
 		return !caughtUp
@@ -63,7 +64,7 @@ func readyPeersOf(m *partition.Map, self partition.NodeID, reports map[partition
 	return p
 }
 
-// isBehind reports whether a node should have a replica that is not in sync.
+// isBehind reports whether any of a node's target replicas is not in sync.
 func isBehind(m *partition.Map, node partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(row partition.Row) bool {
 		return slices.Contains(row.Target, node) && !slices.Contains(row.InSync, node)

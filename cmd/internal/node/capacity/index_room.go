@@ -5,14 +5,17 @@ import (
 	"time"
 )
 
-// The key index only makes listings faster, so it must never take the space of a value or a replica. The host drops it a
-// margin before the repair reserve is reached, which leaves time for its space to come back. What the node tells the
-// cluster about its capacity counts that space as free. The margin is half the default repair reserve.
+// The key index only speeds up listings, so it must never displace values or replicas. The host drops the index when
+// free space comes within a margin of the repair reserve, which leaves time to reclaim the index's space. The margin is
+// half the default repair reserve. When the node reports its capacity to the cluster, it counts the index's space as
+// free.
 
-// indexYieldTime is how long the index has no room after a chunk was refused. A chunk can be larger than the margin.
+// indexYieldTime is how long IndexRoom stays negative after a transfer chunk was rejected for lack of space. The margin
+// alone is not enough, because a chunk can be larger.
 const indexYieldTime = 5 * time.Second
 
-// IndexRoom is host.Config.IndexRoom.
+// IndexRoom returns how many more bytes the key index may use. A negative result asks the host to drop the index. It
+// implements host.Config.IndexRoom.
 func (mgr *Manager) IndexRoom() int64 {
 	room, bounded := mgr.headroom()
 	if !bounded {

@@ -22,15 +22,15 @@ type Manager struct {
 	store             *storage.Store
 	disk              *limits.Disk
 	log               *slog.Logger
-	configuredReserve int64 // 0: the default
+	configuredReserve int64 // in bytes; 0 selects the default
 
 	sizes         sizeCache
 	backlog       atomic.Pointer[status.Backlog] // nil if there is none
-	repairReserve atomic.Int64                   // as of the last updateRepairReserve
-	indexMargin   atomic.Int64                   // likewise; see index_room.go
-	refusedAt     atomic.Pointer[time.Time]      // when a chunk last did not fit; nil if never
-	refused       atomic.Bool                    // a chunk of a new replica did not fit, and the limit has yet to follow
-	refusedUrgent atomic.Bool                    // the same for an urgent replica
+	repairReserve atomic.Int64                   // in bytes; set by updateRepairReserve
+	indexMargin   atomic.Int64                   // in bytes; set by updateRepairReserve for IndexRoom
+	refusedAt     atomic.Pointer[time.Time]      // when a transfer chunk was last rejected; nil if never
+	refused       atomic.Bool                    // a new replica's chunk was rejected since the last adjustLimit
+	refusedUrgent atomic.Bool                    // the same, for a replica that writes are waiting for
 
 	readyPeers atomic.Pointer[readyPeers] // nil unless the node is full, and has asked the others
 }
@@ -49,7 +49,7 @@ func (mgr *Manager) RepairReserve() int64 { return mgr.repairReserve.Load() }
 // Watch keeps the repair reserve up to date until ctx is done. While mbr is the current membership, it does the same
 // for the replica limit, the backlog and the ready peers.
 func (mgr *Manager) Watch(ctx context.Context, mbr *member.Member, current func() *member.Member) {
-	var polling sync.WaitGroup // apart from the loop below, because a peer that hangs delays each poll
+	var polling sync.WaitGroup // poll in a separate goroutine, because a hung peer delays each poll
 	defer polling.Wait()
 	polling.Go(func() { mgr.watchReadyPeers(ctx, mbr, current) })
 

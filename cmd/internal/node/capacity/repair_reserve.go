@@ -8,23 +8,24 @@ import (
 	"pipelinedht/partition"
 )
 
-// A node's space has two thresholds:
+// A node's space, on disk or in memory, has two reserves:
 //
 //	|<--------------- replicas --------------->|<-- repair reserve -->|<-- disk reserve -->|
 //
-// Clients are refused when only the disk reserve is free (limits.Disk). New replicas stop earlier, at the
-// repair reserve, so a repair never takes the space that clients need. A node in memory has both, too. Only
-// a replica that writes wait for may use the repair reserve (urgent_repair.go). Backups borrow it.
+// Client writes are rejected when only the disk reserve is free (limits.Disk). New replicas are rejected earlier, at
+// the repair reserve, so that a repair does not use up the space that clients need. The exception is a replica that
+// writes are waiting for (urgent_repair.go). Backups may also use the repair reserve temporarily.
 //
-// The node enforces this itself, chunk by chunk (Admits). It also tells the cluster how many replicas fit
-// (replica_limit.go), so that placement puts the others elsewhere, or lets them wait.
+// The node enforces the reserve for each transfer chunk (Admits). It also tells the cluster how many replicas fit
+// (replica_limit.go), so that further replicas are placed elsewhere, or wait.
 
 const (
-	// The default repair reserve is a fraction of the space that the node can use. What other programs keep on the
-	// same disk does not count, so an empty cluster works on any disk.
+	// The default repair reserve is 1/repairReserveShare of the space available to the node. Other programs' files on
+	// the same disk are excluded, so that an empty cluster works on any disk.
 	repairReserveShare      = 8
 	maxDefaultRepairReserve = 8 << 30
-	// Backups leave the last part of the repair reserve free, for what clients write until pinned space has come back.
+	// Backups leave 1/backupMarginShare of the repair reserve free, so that clients can keep writing while the space
+	// that a backup has pinned is reclaimed.
 	backupMarginShare = 8
 	maxBackupMargin   = 256 << 20
 	// maxAmplification caps the estimated space amplification. A small store is mostly log files or unused memory,
@@ -32,7 +33,8 @@ const (
 	maxAmplification = 2
 )
 
-// MaxRepairReserve is half of the disk, or of the memory for records.
+// MaxRepairReserve returns the largest allowed repair reserve: half of the disk, or of an in-memory node's memory for
+// records.
 func MaxRepairReserve(s *status.Disk) int64 { return int64(s.Total / 2) }
 
 // warnIfReserveCapped logs a warning if the configured repair reserve is capped. s is nil without a limit.
@@ -71,8 +73,9 @@ func (mgr *Manager) headroom() (bytes int64, bounded bool) {
 	return int64(min(free, math.MaxInt64/2)) - int64(s.Reserve) - mgr.repairReserve.Load(), true
 }
 
-// HasRoomForBackups is host.Config.HasSpareSpace. Repairs fill a node right up to its repair reserve, so backups must go
-// on inside it. They give way shortly before clients would be refused, and to a replica that writes wait for.
+// HasRoomForBackups implements host.Config.HasSpareSpace. Backups may use the repair reserve, because repairs can fill
+// a node right up to it. It returns false shortly before client writes would be rejected, or if a replica that writes
+// are waiting for needs the space.
 func (mgr *Manager) HasRoomForBackups() bool {
 	room, bounded := mgr.headroom()
 	if !bounded || room > 0 {
@@ -84,8 +87,8 @@ func (mgr *Manager) HasRoomForBackups() bool {
 	return room+reserve > margin && !mgr.refusedUrgent.Load()
 }
 
-// Admits returns host.Config.AdmitChunk for the membership with this id. A replica that has been in sync always
-// catches up.
+// Admits returns the host.Config.AdmitChunk function for node self, which rejects chunks of new replicas that do not
+// fit. A replica that has been in sync before is always allowed to catch up.
 func (mgr *Manager) Admits(self partition.NodeID) func(*partition.Map, partition.ID, int) bool {
 	return func(m *partition.Map, p partition.ID, bytes int) bool {
 		if m == nil || m.Level < partition.CapacityLevel || int(p) >= len(m.Table) || m.Table[p].HasData(self) {

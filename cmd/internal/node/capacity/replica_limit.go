@@ -16,38 +16,39 @@ const (
 	spaceInterval = 500 * time.Millisecond
 	// limitTimeout bounds the proposal of a limit.
 	limitTimeout = 5 * time.Second
-	// limitDelay is how long headroom must last before the limit rises. It is also the time for deleting replicas
-	// that have moved, before the node sheds more.
+	// limitDelay is how long spare capacity must persist before the limit rises. After moving replicas away, the node
+	// also waits this long for their deletion before it lowers the limit again.
 	limitDelay = 10 * time.Second
-	// reclaimTimeout is how long the node expects the space of shed replicas to come back. A compaction or an open
-	// view may delay that for minutes.
+	// reclaimTimeout is how long the space of replicas that moved away counts as free, although the store has not
+	// reclaimed it yet. A compaction or an open view can delay reclaiming for minutes.
 	reclaimTimeout = 10 * time.Minute
-	// discardDelay is how long a node is full before it discards stale replicas. If space comes back earlier,
-	// they only have to catch up.
+	// discardDelay is how long a node must be full before it discards stale replicas. If space is freed sooner, the
+	// replicas only need to catch up.
 	discardDelay = 30 * time.Second
 	// maxRetryDelay bounds the backoff of a node that has raised its limit for replicas that did not fit.
 	maxRetryDelay = 10 * time.Minute
 )
 
-// replicaLimiter decides how many replicas fit on a node (partition.Peer.Limit). A node with enough space has no
-// limit, and proposes nothing.
+// replicaLimiter decides how many replicas fit on a node (partition.Peer.Limit). A node with enough space has no limit,
+// and proposes nothing.
 //
-//   - If a new replica reaches the repair reserve, the limit falls to the replicas that the node has.
-//   - If clients have used half of the repair reserve, the limit falls far enough to free all of it. The node sheds
-//     the excess replicas if another node has space.
-//   - If more than the limit would fit, it rises.
+//   - If a new replica reaches the repair reserve, the limit falls to the node's current number of replicas.
+//   - If clients have used half of the repair reserve, the limit falls far enough to free the whole reserve. The excess
+//     replicas move away (are shed) if another node has space.
+//   - If more replicas would fit, the limit rises.
 //
-// Half of the repair reserve lies between the last two. This hysteresis keeps compactions from moving the limit.
+// The last two thresholds are half a repair reserve apart, so that compactions do not make the limit flap.
 //
-// Replicas that writes wait for come before these rules: see urgent_repair.go. A node that stays full, because no other
-// has space, discards stale replicas: see fsm.LimitReplicas.
+// Replicas that writes are waiting for override these rules (urgent_repair.go). A node that stays full, because no
+// other node has space, discards stale replicas (fsm.LimitReplicas).
 type replicaLimiter struct {
-	headroomSince time.Time // since when more than the limit would fit; zero: it would not
-	fullSince     time.Time // zero: it is not full
+	headroomSince time.Time // when capacity first exceeded the limit; zero if it does not
+	fullSince     time.Time // when the wait for discardDelay began; zero unless the node is full and has stale replicas
 	shedAt        time.Time // when the node last had more replicas than its limit
-	beforeShed    occupancy // when it began to shed
+	beforeShed    occupancy // the occupancy when the node began to shed replicas
 
-	// Partitions differ in size, so a raise can prove wrong. The same raise is then retried with a backoff.
+	// Partitions differ in size, so a raised limit can turn out too high. Raising it that far again then requires a
+	// backoff.
 	raisedTo   int
 	raisedAt   time.Time
 	retryDelay time.Duration
@@ -58,14 +59,14 @@ type replicaLimiter struct {
 // longerDelay returns the next step of a backoff that starts from 0.
 func longerDelay(d time.Duration) time.Duration { return min(max(2*d, limitDelay), maxRetryDelay) }
 
-// occupancy is the input of a replicaLimiter.
+// occupancy describes a node's current use of space, as input for a replicaLimiter.
 type occupancy struct {
 	replicaUsage
 	headroom      int64 // free bytes above the repair reserve
 	repairReserve int64
-	full          bool // it refuses new values
+	full          bool // the node rejects new values
 	refused       bool // a chunk of a new replica did not fit
-	refusedUrgent bool // even one of an urgent replica
+	refusedUrgent bool // a chunk of a replica that writes are waiting for did not fit
 	urgent        urgentDemand
 }
 
@@ -121,8 +122,8 @@ func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 	return capacity
 }
 
-// afterReclaim returns o as it will be when the store has given back the space of replicas that were shed lately.
-// Without that the node would shed for the same bytes again and again.
+// afterReclaim returns o as it will be once the store has reclaimed the space of recently shed replicas. Without this
+// correction, the node would keep shedding replicas to free the same bytes.
 func (l *replicaLimiter) afterReclaim(o occupancy, now time.Time) occupancy {
 	if was := &l.beforeShed; was.footprint > 0 && now.Sub(l.shedAt) < reclaimTimeout {
 		o.headroom = max(o.headroom, was.headroom+int64(float64(was.footprint-o.footprint)*was.amplification))
@@ -138,16 +139,17 @@ func (l *replicaLimiter) shouldDiscard(o occupancy, now time.Time) bool {
 	case l.fullSince.IsZero():
 		l.fullSince = now
 	case now.Sub(l.fullSince) >= discardDelay && o.capacity() < o.placed:
-		l.fullSince = now // the store needs time to give their space back
+		l.fullSince = now // restart the delay, to let the store reclaim the space
 		return true
 	}
 	return false
 }
 
-// adjustLimit proposes another replica limit if the limiter wants one.
+// adjustLimit proposes a new replica limit if the limiter's result differs from the map, or stale replicas must be
+// discarded.
 func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host.Host, l *replicaLimiter) {
 	m := h.Map()
-	refusedUrgent := mgr.refusedUrgent.Swap(false) // also on a leaving node, since backups wait for it
+	refusedUrgent := mgr.refusedUrgent.Swap(false) // clear it even on a leaving node, because it blocks backups
 	self, isPeer := m.Peer(mbr.Record.Node)
 	if !isPeer || self.State == partition.Leaving || m.Level < partition.CapacityLevel {
 		return
@@ -161,7 +163,7 @@ func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host
 	}
 
 	was := m.LimitOf(self)
-	next := fsm.LimitReplicas{Limit: len(m.Table)} // it may have had a bound before its restart
+	next := fsm.LimitReplicas{Limit: len(m.Table)} // by default, lift any limit left from before a restart
 	if bounded {
 		o.replicaUsage = mgr.measureReplicas(h, m, self.ID)
 		o.urgent = urgentDemandOn(m, self.ID)

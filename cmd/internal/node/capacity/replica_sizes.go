@@ -12,28 +12,30 @@ import (
 )
 
 const (
-	// sizesTTL is how long the sizes of the replicas are reused.
+	// sizesTTL is how long replica sizes are cached.
 	sizesTTL = time.Second
-	// sizesTimeout bounds one reading of them, because a status request waits for it. The next reading
-	// continues where this one has stopped.
+	// sizesTimeout limits one refresh of the sizes, because a status request waits for it. The next refresh continues
+	// where the previous one stopped.
 	sizesTimeout = 100 * time.Millisecond
-	// keyOverhead is about what a key takes in the store beyond its own bytes and its value.
+	// keyOverhead is the store's approximate overhead per key, in bytes.
 	keyOverhead = 32
 )
 
 // replicaSize is the estimated size of one replica before compression.
 type replicaSize struct{ keys, bytes int64 }
 
-// footprint returns about what the replica takes in a store without compression or garbage.
+// footprint estimates the replica's bytes in the store, ignoring compression and garbage.
 func (s replicaSize) footprint() int64 { return s.bytes + s.keys*keyOverhead }
 
-// sizeCache has the sizes of a node's replicas. It reads them on demand, so a node pays nothing while nobody asks.
+// sizeCache caches the sizes of a node's replicas, and refreshes them only on demand.
 type sizeCache struct {
-	turn   chan struct{} // of capacity 1; a lock that is held across reads of the disk, so that simulated time passes
+	// turn is a lock that is held across disk reads. It is a channel, because waiting on a mutex would stop simulated
+	// time.
+	turn   chan struct{}
 	host   *host.Host
 	sizes  []replicaSize // by partition; never edited in place
-	next   int           // the partition to read first
-	readAt time.Time     // when all had been read
+	next   int           // the partition at which the next refresh starts
+	readAt time.Time     // when a refresh last reached the final partition
 }
 
 // get returns the sizes by partition. h must have a map.
@@ -67,8 +69,8 @@ func (c *sizeCache) get(h *host.Host, self partition.NodeID) []replicaSize {
 	return c.sizes
 }
 
-// extrapolate gives the node's replicas from unread on the mean size of those before. Keys are spread by hash, so that
-// is close.
+// extrapolate estimates the node's replicas in sizes[unread:] as the mean of those in sizes[:unread]. The estimate is
+// close, because keys are spread by hash.
 func extrapolate(sizes []replicaSize, unread int, table []partition.Row, self partition.NodeID) {
 	var sum replicaSize
 	var count int64
@@ -90,16 +92,16 @@ func extrapolate(sizes []replicaSize, unread int, table []partition.Row, self pa
 // replicaUsage counts a node's replicas, and the bytes that they take in its store.
 type replicaUsage struct {
 	placed  int // replicas that are in sync, or have been
-	pending int // new replicas of the targets
-	stale   int // placed replicas that it may discard
+	pending int // new replicas that the node has yet to receive
+	stale   int // placed replicas that are out of sync and may be discarded
 
-	footprint     int64   // of all replicas
+	footprint     int64   // the sum of replicaSize.footprint over all replicas
 	amplification float64 // bytes in the store for each byte of footprint
 
 	inSyncBytes int64
-	allBytes    int64 // also of replicas that are incomplete
-	typical     int64 // the mean size of a placed replica; without any, of the largest incomplete one
-	primaryKeys int64 // in the partitions of which the node is primary
+	allBytes    int64 // includes incomplete replicas
+	typical     int64 // mean bytes of a placed replica, or of the largest incomplete replica if none is placed
+	primaryKeys int64 // keys in the partitions for which the node is primary
 }
 
 // measureReplicas measures the replicas of a host, which must have a map.
@@ -144,7 +146,7 @@ func (mgr *Manager) measureReplicas(h *host.Host, m *partition.Map, self partiti
 	return usage
 }
 
-// Report returns nil while mbr has no map.
+// Report returns the node's replica statistics for the status, or nil while mbr has no map.
 func (mgr *Manager) Report(mbr *member.Member) *status.ReplicaReport {
 	h := mbr.Host()
 	if h == nil || h.Map() == nil {

@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// workPerReplica is the bytes that each replica counts beyond its data, so that an empty cluster shows progress
-	// too. It is small because empty replicas finish first, and their speed says nothing about the others.
+	// workPerReplica is a fixed cost in bytes added to each replica, so that an empty cluster shows progress too. It is
+	// small because empty replicas finish first, and should not distort the rate.
 	workPerReplica = 64
 	// minRateSpan is how long progress is observed before it gives a rate.
 	minRateSpan = 2 * time.Second
-	// rateWindow is how far back the rate of progress looks: between one and two of these.
+	// The rate of progress is measured over the last one to two rateWindows.
 	rateWindow = time.Minute
-	// stallTimeout is how long a backlog may fail to reach a new low before it counts as stalled.
+	// stallTimeout is how long a backlog may go without net progress before it counts as stalled.
 	stallTimeout = 30 * time.Second
 )
 
@@ -38,11 +38,11 @@ type unsentBytes map[replicaKey]int64
 
 // backlogMeter observes how fast a backlog shrinks.
 type backlogMeter struct {
-	last    unsentBytes // at the previous observation
+	last    unsentBytes // the backlog at the previous observation
 	stalled bool
-	done    int64         // work so far; it falls if a transfer starts again, or writes outrun it
-	from    backlogSample // the rate is measured since then
-	halfway backlogSample // replaces from once it is a rateWindow old
+	done    int64         // bytes of progress; decreases if a transfer restarts, or writes outpace it
+	from    backlogSample // the start of the rate measurement
+	halfway backlogSample // becomes the new start once it is one rateWindow old
 	best    backlogSample // when done was highest
 }
 
@@ -51,8 +51,8 @@ type backlogSample struct {
 	done int64
 }
 
-// observe returns the current backlog with its rate, or nil if it is empty. Replicas also enter and leave the backlog
-// through a handover or a new placement. That is neither progress nor a setback.
+// observe returns the current backlog with its rate, or nil if it is empty. Replicas that enter or leave the backlog
+// because of a handover or a new placement do not affect the rate.
 func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time) *status.Backlog {
 	last := bm.last
 	bm.last = left
@@ -71,11 +71,12 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 	now := backlogSample{at, bm.done}
 	switch {
 	case len(last) == 0, bm.stalled && now.done > bm.best.done:
-		bm.from, bm.halfway, bm.best = now, now, now // the time before says nothing about the time to come
+		bm.from, bm.halfway, bm.best = now, now, now // a new backlog, or the end of a stall: restart the measurement
 	case now.done > bm.best.done:
 		bm.best = now
 	case now.done < bm.from.done:
-		// Measured across such a setback, the rate would be next to zero just when the loss is made up.
+		// Progress was lost, so restart the measurement. Otherwise the rate would be almost zero once the loss is
+		// recovered.
 		bm.from, bm.halfway = now, now
 	}
 	if at.Sub(bm.halfway.at) >= rateWindow {
@@ -147,11 +148,12 @@ func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport)
 		}
 	}
 
-	if 0 < counted && counted < c.Replicas { // replicas that no primary has reported yet count as the mean
+	if 0 < counted && counted < c.Replicas { // assume the mean size for replicas that no primary has reported yet
 		c.BytesLeft = c.BytesLeft / int64(counted) * int64(c.Replicas)
 	}
 	if fastest > 0 && !c.Stalled {
-		// No primary can send for another, so the last one to finish decides. One without a rate has just started.
+		// Primaries cannot share their work, so the slowest determines the time left. A primary without a rate has just
+		// started, and is assumed to match the fastest.
 		for _, b := range backlogs {
 			c.SecondsLeft = max(c.SecondsLeft, math.Ceil(float64(workOf(b))/cmp.Or(b.Rate, fastest)))
 		}

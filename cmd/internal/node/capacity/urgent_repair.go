@@ -10,29 +10,31 @@ import (
 
 // Urgent repair
 //
-// A partition below its minimum in sync refuses writes. That is an outage already, so the replicas that end it may use
-// the repair reserve. Placement knows only limits, and gives room to the partitions with the fewest replicas first. So
-// a node raises its limit by as many replicas as it can take, and admits only the chunks of the urgent ones.
+// A partition with fewer than MinInSync in-sync replicas rejects writes. The new replicas that would end this outage
+// are urgent, and may use the repair reserve. Placement considers only replica limits, and serves the partitions with
+// the fewest replicas first. So a node raises its limit by the number of urgent replicas that fit, and admits only
+// their chunks into the reserve.
 
-// urgentReserve returns the part of a repair reserve that urgent replicas may take. The rest stays free. A node that
-// was filled right up to its disk reserve would be full after the next write, and fail all its partitions.
+// urgentReserve returns the part of the repair reserve that urgent replicas may use. The rest stays free, because a
+// node filled right up to its disk reserve would be full after the next write, and reject writes to all its partitions.
 func urgentReserve(repairReserve int64) int64 { return repairReserve - repairReserve/4 }
 
-// awaitsReplica reports whether a partition refuses writes, and has a primary that can send it to another node.
+// awaitsReplica reports whether a partition has too few in-sync replicas for writes, and a live primary from which to
+// build another.
 func awaitsReplica(m *partition.Map, row *partition.Row) bool {
 	return row.IsShort() && !m.IsSilent(row.Primary)
 }
 
-// isUrgent reports whether a partition's writes wait for its new replica on the node. If the target has more new
-// replicas than the minimum needs, only the first ones are urgent. A stale replica counts as existing, even on a full
-// node. A partition that waits for such a replica refuses writes until that node has room.
+// isUrgent reports whether a partition's writes are waiting for its new replica on the node. If the target has more new
+// replicas than MinInSync requires, only the first ones are urgent. A stale replica counts towards the minimum even on
+// a full node, so its partition may reject writes until that node has space.
 func isUrgent(m *partition.Map, row *partition.Row, node partition.NodeID) bool {
 	ahead, isNew := replicasAhead(row, node)
 	return isNew && ahead < row.MinInSync && awaitsReplica(m, row)
 }
 
-// replicasAhead counts the replicas of a target that come before the node's new one: all that exist, and the new ones
-// earlier in the target. isNew is false if the target gives the node no new replica.
+// replicasAhead counts the target's replicas that rank before the node's new replica: all existing replicas, and new
+// replicas earlier in the target. isNew is false if the target gives the node no new replica.
 func replicasAhead(row *partition.Row, node partition.NodeID) (ahead int, isNew bool) {
 	at := slices.Index(row.Target, node)
 	if at < 0 || row.HasData(node) {
@@ -46,13 +48,13 @@ func replicasAhead(row *partition.Row, node partition.NodeID) (ahead int, isNew 
 	return ahead, true
 }
 
-// urgentDemand is what the partitions that refuse writes need from one node.
+// urgentDemand counts the replicas that unwritable partitions need from one node.
 type urgentDemand struct {
 	short    int // partitions that await a replica, from any node
-	unplaced int // of these, those whose targets are too short as well, and could have this node
+	unplaced int // short partitions whose target is also too small, and could include this node
 	incoming int // urgent replicas that the targets give this node
-	// preferred counts the node's new replicas that placement may serve before an urgent one, the incoming included.
-	// For example, it cannot tell an urgent replica from one that only replaces that of a leaving node.
+	// preferred counts the node's new replicas that placement may rank as high as an urgent replica, including those in
+	// incoming. For example, placement cannot tell an urgent replica from the replacement for a leaving node's replica.
 	preferred int
 }
 
@@ -78,15 +80,15 @@ func urgentDemandOn(m *partition.Map, self partition.NodeID) (d urgentDemand) {
 	return d
 }
 
-// urgentLimiter is the part of a replicaLimiter that makes room for urgent replicas. If one does not fit, the node
-// backs off, so that the others can try.
+// urgentLimiter raises the replica limit for urgent replicas. If such a replica does not fit, the node backs off, so
+// that other nodes can try.
 type urgentLimiter struct {
 	retryAt    time.Time
-	retryDelay time.Duration // 0 if all have fitted so far
+	retryDelay time.Duration // 0 until an urgent replica fails to fit
 }
 
-// limit returns the lowest replica limit that has room for the urgent replicas that the node can take. ok is false if
-// there are none.
+// limit returns the lowest replica limit that covers the urgent replicas that the node can accept. ok is false if it
+// can accept none.
 func (l *urgentLimiter) limit(o occupancy, now time.Time) (limit int, ok bool) {
 	switch {
 	case o.urgent.short == 0:
@@ -103,8 +105,9 @@ func (l *urgentLimiter) limit(o occupancy, now time.Time) (limit int, ok bool) {
 	return o.placed + o.urgent.preferred + more, o.urgent.incoming+more > 0
 }
 
-// fitting returns how many urgent replicas the node should receive at once. Sizes differ, so any room is worth a try.
-// After a failure it is one, because several can fill the room before any is complete.
+// fitting returns how many urgent replicas the node should receive concurrently. With any free space it allows at least
+// one, because replicas differ in size. After a failure it allows only one, because several could fill the space before
+// any is complete.
 func (l *urgentLimiter) fitting(o occupancy) int {
 	o.headroom += urgentReserve(o.repairReserve)
 	switch {

@@ -1,5 +1,5 @@
-// Package datadir has the layout of a node's data directory, the state by which a node resumes after a crash, and the
-// conversion of a directory in the legacy format. The path "" stands for a node in memory.
+// Package datadir defines the layout of a node's data directory and the state that a node resumes from after a crash.
+// It also converts directories in the legacy format. An empty path means an in-memory node.
 package datadir
 
 import (
@@ -84,7 +84,8 @@ func makeDir(dir string) error {
 	return fsm.SyncDir(parent)
 }
 
-// CheckNeverStarted is for an empty store. It fails if a Raft directory shows that the node has run before.
+// CheckNeverStarted is called when the store is empty. It returns ErrNoStore if a Raft directory shows that the node
+// has run before.
 func CheckNeverStarted(dataDir string) error {
 	left, err := RaftGenerations(dataDir)
 	if err == nil && len(left) > 0 {

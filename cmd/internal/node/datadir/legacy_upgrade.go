@@ -37,10 +37,11 @@ const (
 	lockName       = "converting.lock"
 )
 
-// errOldFilesExist means that a conversion would overwrite the files that an earlier one has kept for a rollback.
+// errOldFilesExist means that a conversion would overwrite the old files that an earlier conversion kept for a
+// rollback.
 var errOldFilesExist = errors.New("it has the files that an earlier conversion has kept: move it away; nothing was changed")
 
-// errOnlyReplica means that a damaged replica cannot be rebuilt from another node.
+// errOnlyReplica means that a corrupt replica cannot be rebuilt from another node.
 var errOnlyReplica = errors.New("a part of the data is damaged, and no other node has it; nothing was changed: restore a " +
 	"backup of the data directory, or start the old program with it, which can still read the other keys, and copy " +
 	"them to a new node")
@@ -71,7 +72,8 @@ func UpgradeLegacy(dir string, o storage.Options) error {
 	}()
 
 	if isLegacy && exists(dir, convertedName) && !hasMoved(dir) {
-		// The last start ended before it moved anything, so the old release may have run and written since.
+		// An earlier conversion stopped before moving any files. Its output may be stale, because the old release may
+		// have run since.
 		if err := dropConverted(dir); err != nil {
 			return err
 		}
@@ -104,7 +106,7 @@ func hasMoved(dir string) bool {
 	return len(moved) > 0 || (err != nil && !errors.Is(err, fs.ErrNotExist))
 }
 
-// dropConverted deletes the new files. None of the old ones may have been moved.
+// dropConverted deletes the converted files. It must not be called once any old file has been moved.
 func dropConverted(dir string) error {
 	if err := os.Remove(filepath.Join(dir, oldFilesName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -187,8 +189,8 @@ func renameSynced(from, to string) error {
 	return fsm.SyncDir(filepath.Dir(to))
 }
 
-// convertMeta converts the node's state, and sets s to it. It drops all other metadata, because Raft's log
-// has it, too.
+// convertMeta converts the metadata entry that holds the node's state, and also decodes it into s. It drops all other
+// entries, because they duplicate Raft's log.
 func (s *State) convertMeta(name string, value []byte) ([]byte, error) {
 	if name != stateKey {
 		return nil, nil

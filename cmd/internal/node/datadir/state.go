@@ -22,34 +22,34 @@ const stateFormat = 3
 type State struct {
 	Format int    `json:"format"`
 	Name   string `json:"name"`
-	// LastGeneration is the highest one in use so far; none is ever used twice.
+	// LastGeneration is the highest membership number used so far. Generations are never reused.
 	LastGeneration storage.Generation `json:"last_generation"`
-	Membership     member.Record      `json:"membership"` // the current one
+	Membership     member.Record      `json:"membership"` // the current membership
 	Join           *JoinIntent        `json:"join,omitempty"`
 	Merge          *merger.Intent     `json:"import,omitempty"`
 	Leave          *LeaveIntent       `json:"leave,omitempty"`
-	// Recovered are the clusters that a recovery with this node's data has abandoned. If their nodes return later,
-	// they are told so.
+	// Recovered lists the clusters that this node has abandoned in a recovery. If their other nodes return, this node
+	// tells them about the recovery.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
 	// Founded is the cluster that this node has bootstrapped under --bootstrap-expect, if any.
 	Founded partition.ClusterID `json:"founded,omitempty"`
-	// Retired is the cluster of one that the last leave with LeaveIntent.Retire has created. An older release drops both
-	// fields at its start, and serves. So the node is then like any that has left under that release.
+	// Retired is the single-node cluster created by the last leave with LeaveIntent.Retire. An older release drops both
+	// fields at startup, and serves as after an ordinary leave.
 	Retired partition.ClusterID `json:"retired,omitempty"`
 	// Legacy is true if the directory was upgraded from the legacy format. See node.Config.enforced.
 	Legacy bool `json:"first_release,omitempty"`
-	// IgnoresComments is true once comments in the secret file count as no secrets. An older release drops the field at
-	// its start, which is right, because it takes them for secrets again.
+	// IgnoresComments is true once comments in the secret file no longer count as secrets. An older release drops the
+	// field at startup, which is correct, because that release accepts comments again.
 	IgnoresComments bool `json:"ignores_comments,omitempty"`
 }
 
 // JoinIntent is an unfinished join. The other cluster may already have added the new node ID as a peer.
 type JoinIntent struct {
-	ID         uint64        `json:"id"` // the other cluster adds it once, or never again after an abort
+	ID         uint64        `json:"id"` // the join ID, which makes fsm.AddPeer idempotent
 	Membership member.Record `json:"membership"`
 	Name       string        `json:"name"`
 	Address    string        `json:"address"`
-	Zone       string        `json:"zone,omitempty"` // see node.Config.zoneIn
+	Zone       string        `json:"zone,omitempty"` // --zone, or else the node's former zone in that cluster
 	// Stamp is the join's timestamp S, from the other cluster's clock. From AddPeer on, that cluster assigns
 	// timestamps above S, and merged records get at most S. So each write after the join wins over the merge.
 	Stamp    partition.Stamp `json:"stamp"`
@@ -63,7 +63,7 @@ type LeaveIntent struct {
 	Retire bool           `json:"retire,omitempty"` // the node will refuse requests for keys
 }
 
-// Meta returns the state as metadata of the store, for a batch that changes replicas together with it.
+// Meta encodes the state as store metadata, so that it can be written in one batch with changes to replicas.
 func (s State) Meta() map[string][]byte {
 	s.Format = stateFormat
 	b, err := json.Marshal(s)
@@ -80,9 +80,9 @@ func (s State) IsRecovered() bool {
 	return b != nil && b.Left && s.Recovered != nil
 }
 
-// HasJustLeft infers the mark of a departed node for release 0.2.0, which did not store it. It reports
-// whether the node has left its cluster and has not restarted since. In that release a restart made the node ready,
-// so it may be in use by now. A recovery differs from a leave only by State.Recovered.
+// HasJustLeft reports whether the node has left its cluster and has not restarted since. It is used to infer the
+// departed mark, which release 0.2.0 did not store. A restarted node does not count, because a restart made it ready in
+// that release, so it may be in use. State.Recovered distinguishes a recovery from a leave.
 func (s State) HasJustLeft() bool {
 	b := s.Membership.Bootstrap
 	return b != nil && b.Left && b.Version != 0 && s.Membership.Incarnation == 1 && s.Recovered == nil
@@ -107,7 +107,7 @@ func ReadState(store *storage.Store) (s State, found bool, err error) {
 type StateStore struct {
 	store   *storage.Store
 	fatal   func(error)
-	current atomic.Pointer[State] // nil before there is one
+	current atomic.Pointer[State] // nil until the first Set or Update
 }
 
 // NewStateStore returns a StateStore that has no state yet. fatal is called if the store fails.

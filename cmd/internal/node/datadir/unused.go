@@ -6,8 +6,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// UnusedSettings returns the settings of a node's cluster, if its data directory proves that the node never had a key
-// or a peer. What cannot be read proves nothing. Raft must not be open.
+// UnusedSettings reports whether the data directory proves that the node has never had a key or a peer, and if so
+// returns its cluster's settings. After a read error, isUnused is false. Raft must not be open.
 func UnusedSettings(dataDir string, store *storage.Store, s State) (_ partition.Settings, isUnused bool) {
 	r := s.Membership
 	isFirstCluster := r.Bootstrap != nil && !r.Bootstrap.Left && !s.Legacy
@@ -27,7 +27,7 @@ func UnusedSettings(dataDir string, store *storage.Store, s State) (_ partition.
 	return raft.Map.Settings, len(raft.Map.Peers) == 1 && raft.FormerPeers == 0
 }
 
-// mayHaveEntries reports whether a replica was ever written to, or is too damaged to tell.
+// mayHaveEntries reports whether any replica was ever written to, or is too corrupt to tell.
 func mayHaveEntries(store *storage.Store, g storage.Generation) bool {
 	replicas, err := store.Replicas(g)
 	for _, r := range replicas {

@@ -11,14 +11,15 @@ import (
 )
 
 const (
-	// backupGrace is added to two intervals, so that neither one failed point nor a restart makes backups overdue.
+	// A scheduled backup is overdue after two intervals plus backupGrace, which allows for one failed backup or a
+	// restart.
 	backupGrace = 15 * time.Minute
-	// unscheduledMaxAge is for backups that name no interval. It suits a nightly job.
+	// unscheduledMaxAge is the age at which a backup without an interval is overdue. It suits a nightly job.
 	unscheduledMaxAge = 36 * time.Hour
 )
 
-// Backup returns the state of the backups, or nil if the cluster expects none. Each schedule is judged by itself. Beside
-// them, a backup without a schedule counts as a one-off, which is never overdue.
+// Backup returns the backup status, or nil if the cluster expects no backups. Each schedule is checked separately. If
+// any schedule exists, an unscheduled backup counts as a one-off, and is never overdue.
 func Backup(last fsm.LastBackup, schedules []fsm.BackupSchedule) *status.Backup {
 	b := new(status.Backup)
 	newest := last.UnixMilli

@@ -6,14 +6,15 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// A key is contended by conditions if both so many a second fail, and such a share of all its operations.
+// A key counts as contended if at least minConflictRate conditions fail on it per second, and those failures are at
+// least minConflictShare of its operations.
 const (
 	minConflictRate  = 5
 	minConflictShare = 0.1
 )
 
-// noteContention names the first hot key that clients compete for. It comes after takeUsage, which leaves only keys
-// that the client may read.
+// noteContention adds a note about the first contended hot key. It must run after takeUsage, which removes the keys
+// that the client may not read.
 func (s *evaluation) noteContention() {
 	for _, k := range s.Usage.HotKeys {
 		symptom := contentionOf(k)

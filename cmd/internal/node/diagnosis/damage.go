@@ -5,7 +5,7 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-// countIrreparable counts the partitions whose only in-sync replica is damaged.
+// countIrreparable counts the partitions whose only in-sync replica is corrupt.
 func (s *evaluation) countIrreparable() (partitions int) {
 	for _, n := range s.Nodes {
 		if n.NodeReport != nil {
@@ -15,7 +15,7 @@ func (s *evaluation) countIrreparable() (partitions int) {
 	return partitions
 }
 
-// damageSummary says what those partitions mean for clients.
+// damageSummary describes the effect of irreparable partitions on clients.
 func (s *evaluation) damageSummary() string {
 	return s.partitionsPhrase(s.countIrreparable(), "is", "are") + " damaged, so some keys may be unreadable"
 }
@@ -24,7 +24,7 @@ func isBlockedByDamage(n status.NodeStatus) bool {
 	return n.NodeReport != nil && n.FileDamage == status.DamageBlocksWrites
 }
 
-// reportIrreparable names damage that needs an operator. It does so also if the node is not ready for another reason.
+// reportIrreparable reports corruption that needs an operator, even if the node is already unready for another reason.
 func (s *evaluation) reportIrreparable(node *status.NodeStatus) {
 	if node.Irreparable > 0 {
 		s.addReason("%s has %s that no other node can repair: its log names the file; "+

@@ -1,5 +1,5 @@
-// Package diagnosis turns what a node has observed of its cluster into the status: the figures, the health, and the
-// sentences that tell an operator what is wrong and what to do. It calls no other node, and no node acts on its verdict.
+// Package diagnosis builds the cluster status from one node's observations: the figures, the health, and the messages
+// that tell an operator what is wrong and what to do. It makes no RPCs, and its results are only for display.
 package diagnosis
 
 import (
@@ -20,28 +20,28 @@ import (
 type Observation struct {
 	Cluster   partition.ClusterID
 	By        string      // the member's name
-	View      health.View // with a map
+	View      health.View // its Map must not be nil
 	Raft      fsm.Status
 	Events    []fsm.Event
 	Backup    fsm.LastBackup
 	Schedules []fsm.BackupSchedule
 
-	Reports  map[partition.NodeID]*status.NodeReport // of all nodes that respond, including the member
+	Reports  map[partition.NodeID]*status.NodeReport // from all responding nodes, including this member
 	DownFor  map[partition.NodeID]time.Duration
-	Degraded map[partition.NodeID]health.Reason // the gray failures that the member itself sees
+	Degraded map[partition.NodeID]health.Reason // the nodes that this member considers slow
 
-	Unserved     int    // member.Quorum.CountUnserved
-	Problem      string // member.Quorum.Problem
+	Unserved     int    // the number of partitions that no node can serve
+	Problem      string // describes a quorum loss or unserved partitions; may be empty
 	NoLeader     bool   // the member has lost its quorum
 	ReplaceAfter time.Duration
 
-	MissingFounders []string // fsm.Raft.MissingFounders
+	MissingFounders []string // the nodes of --bootstrap-expect that have never joined
 }
 
-// evaluation is a status in the making, with the findings that appear there only as sentences.
+// evaluation is a Status under construction, together with findings that the Status reports only as text.
 type evaluation struct {
 	*status.Status
-	locks status.StuckLocks // of all nodes
+	locks status.StuckLocks // summed over all nodes
 }
 
 func newEvaluation(cluster partition.ClusterID, by string) *evaluation {
@@ -52,7 +52,8 @@ func newEvaluation(cluster partition.ClusterID, by string) *evaluation {
 	}
 }
 
-// OfCluster returns the status of a cluster, which takes over the reports. It names only keys that mayRead allows.
+// OfCluster returns the status of a cluster. It retains and modifies o.Reports. The status names only keys that mayRead
+// allows.
 func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s := newEvaluation(o.Cluster, o.By)
 	m := o.View.Map
@@ -100,7 +101,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	return s.Status
 }
 
-// OfLoneNode is OfCluster for a node that has no map, or is not in it.
+// OfLoneNode is OfCluster for a node that has no map, is not in its map, or is fenced.
 func OfLoneNode(cluster partition.ClusterID, node status.NodeStatus, mayRead func(key string) bool) *status.Status {
 	s := newEvaluation(cluster, node.Name)
 	node.State = status.NodeAlone
@@ -109,7 +110,7 @@ func OfLoneNode(cluster partition.ClusterID, node status.NodeStatus, mayRead fun
 	s.Summary = noKeysSummary + " through " + node.Name
 	s.Reasons = []string{node.Name + ": " + node.NotReady}
 	s.findDivergence()
-	if !s.isFenced(node.Name) { // otherwise NotReady has said it
+	if !s.isFenced(node.Name) { // a fenced node's NotReady already explains the divergence
 		s.reportDivergence()
 	}
 

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-// noteDifferences adds up what the primaries have found by comparing their replicas. It leaves Health alone, because the
-// runbooks that mend a difference wait for that.
+// noteDifferences summarizes the differences that primaries have found between replicas. It does not change Health,
+// because the runbooks that fix a difference wait for a healthy cluster.
 func (s *evaluation) noteDifferences() {
 	for _, odd := range s.Nodes {
 		sum, finders := s.differenceOf(odd.Name)
@@ -26,7 +26,7 @@ func (s *evaluation) noteDifferences() {
 	}
 }
 
-// differenceOf returns all that was found against one node, and the nodes that have found it.
+// differenceOf sums the differences reported for the named node, and returns the nodes that reported them.
 func (s *evaluation) differenceOf(name string) (sum status.Difference, finders []status.NodeStatus) {
 	sum.Node = name
 	for _, node := range s.Nodes {

@@ -24,7 +24,7 @@ func (s *evaluation) countStalled(m *partition.Map) int {
 	})
 }
 
-// reportStalls names the nodes that wait for their disks. One that is sick has a reason of its own.
+// reportStalls reports the nodes whose disks hang, except those that reportSickness reports for a slow disk.
 func (s *evaluation) reportStalls() {
 	stalled := slices.DeleteFunc(s.stalledNodes(), func(n status.NodeStatus) bool { return n.Slow == "disk" })
 	if len(stalled) == 0 {
@@ -39,13 +39,13 @@ func (s *evaluation) reportStalls() {
 		"and at the system's log", formatNames(stalled), english.Duration(longest))
 }
 
-// A disk gets a note if it takes slowDiskFactor times as long as most others, plus slowDiskFloor.
+// A disk gets a note if its delay exceeds slowDiskFloor plus slowDiskFactor times the median delay.
 const (
 	slowDiskFactor = 4
 	slowDiskFloor  = 10 * time.Millisecond
 )
 
-// noteSlowDisks notes the disks that hold writes up, but not by enough to be worth a replica.
+// noteSlowDisks notes disks that delay writes, but not enough for the cluster to bypass their nodes.
 func (s *evaluation) noteSlowDisks() {
 	measured := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return !n.Answers || n.DiskDelay == 0 })
 	if len(measured) == 0 {

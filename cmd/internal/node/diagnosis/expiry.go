@@ -7,7 +7,8 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-// noteExpiryLagAbove is longer than the backlog that a failover or a restart leaves.
+// noteExpiryLagAbove is the expiry lag above which the status adds a note. It exceeds the lag caused by a failover or a
+// restart.
 const noteExpiryLagAbove = time.Minute
 
 // noteExpiryLag notes the nodes that are behind with deleting expired keys or receipts.

@@ -5,8 +5,8 @@ import (
 	"pipelinedht/cmd/internal/shell"
 )
 
-// reportMissingFounders names the founders that have never joined. The map does not know them, so by the map alone a
-// single node would be a healthy cluster.
+// reportMissingFounders reports the nodes of --bootstrap-expect that have never joined. They are not in the map, so the
+// cluster would otherwise look healthy even with a single node.
 func (s *evaluation) reportMissingFounders(names []string) {
 	if len(names) == 0 {
 		return

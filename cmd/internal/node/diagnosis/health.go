@@ -93,8 +93,9 @@ func (s *evaluation) reportManyDown(down []status.NodeStatus, problem string) {
 	s.addReason("%s", who)
 }
 
-// stalledPrimaries returns the nodes that cannot serve partitions of their own, and how many those are. A node whose map
-// is old may report partitions that others have taken over.
+// stalledPrimaries returns the nodes that cannot serve some of the partitions for which they are primary, and the
+// number of those partitions. Each node's count is capped, because a node with a stale map may report partitions that
+// have failed over.
 func (s *evaluation) stalledPrimaries() (nodes []status.NodeStatus, partitions int) {
 	for _, n := range s.Nodes {
 		if n.NodeReport != nil && n.Stalled > 0 && n.Primaries > 0 {
@@ -124,7 +125,7 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 	primaries, notServed := s.stalledPrimaries()
 	underReplicated := 0
 	for missing, count := range s.Lacking {
-		if missing < m.WantedCopies() { // the others are unserved
+		if missing < m.WantedCopies() { // a partition that lacks all its replicas counts as unserved instead
 			underReplicated += count
 		}
 	}
@@ -167,12 +168,12 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 		return
 	}
 
-	if noLeader { // other nodes may know better
+	if noLeader { // this node may be cut off, while other nodes still serve
 		s.Summary += " through " + s.AnsweredBy
 	}
 }
 
-// countFull counts the partitions that take no new values: their primary is full, or too few replicas or zones
+// countFull counts the partitions that reject new values, because the primary is full, or too few replicas or zones
 // have space.
 func (s *evaluation) countFull(m *partition.Map) int {
 	var full []partition.NodeID
@@ -245,7 +246,7 @@ func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, pro
 			s.addReason("%s does not answer %s", node.Name, s.AnsweredBy)
 		}
 		return
-	case p.Importing && !node.Serving: // it is in the map already, and serves in a moment
+	case p.Importing && !node.Serving: // a joiner appears in the map shortly before it serves
 	case node.NotReady != "" && !node.CatchingUp && problem == "":
 		s.addReason("%s is not ready: %s", node.Name, node.NotReady)
 	case node.Damaged > 0 && node.Irreparable == 0:
@@ -258,7 +259,7 @@ func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, pro
 	}
 }
 
-// fullButReady returns the full nodes that stay ready. The others give their own advice, in NotReady.
+// fullButReady returns the full nodes that stay ready. Full nodes that are unready give their own advice in NotReady.
 func (s *evaluation) fullButReady() []status.NodeStatus {
 	var full []status.NodeStatus
 	for _, node := range s.Nodes {
@@ -269,7 +270,8 @@ func (s *evaluation) fullButReady() []status.NodeStatus {
 	return full
 }
 
-// reportFull gives one reason for all of these nodes, since replicas fill their disks together.
+// reportFull adds a single reason for all the full nodes, because replication tends to fill their disks at the same
+// time.
 func (s *evaluation) reportFull(full []status.NodeStatus) {
 	if len(full) == 0 {
 		return
@@ -302,8 +304,8 @@ func downPhrase(node *status.NodeStatus) string {
 	return fmt.Sprintf("%s has been down for %s", node.Name, english.Duration(time.Since(*node.Since)))
 }
 
-// downRemedy says what will happen to a down node, or what to do. It is "" if problem covers that for all nodes.
-// shortfall is from shortfallPhrase.
+// downRemedy says what will happen to a down node, or what the operator should do. It returns "" if problem, which has
+// its own advice, is not empty. shortfall is the result of shortfallPhrase.
 func downRemedy(node *status.NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration, shortfall string) string {
 	up := 0
 	for _, p := range m.Peers {

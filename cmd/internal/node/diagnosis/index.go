@@ -5,10 +5,10 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// noteBuildFrom is the number of keys from which the build of an index lasts long enough to be worth a note.
+// noteBuildFrom is the minimum number of keys for a note about a running index build. Smaller builds finish quickly.
 const noteBuildFrom = 10000
 
-// noteIndexes notes the nodes that list keys without their index.
+// noteIndexes notes the nodes whose listings are slow because their key index is not ready.
 func (s *evaluation) noteIndexes() {
 	byState := make(map[storage.IndexState][]status.NodeStatus)
 	for _, node := range s.Nodes {
@@ -25,7 +25,7 @@ func (s *evaluation) noteIndexes() {
 	}
 	if len(withoutRoom) > 0 {
 		note := "listings are slow, because there is no room for the key index on " + formatNames(withoutRoom)
-		if len(s.fullButReady()) == 0 { // Otherwise a reason has the same advice.
+		if len(s.fullButReady()) == 0 { // otherwise reportFull has given the same advice
 			note += "; " + fullRemedy(withoutRoom)
 		}
 		s.Notes = append(s.Notes, note)

@@ -49,7 +49,8 @@ func (s *evaluation) reportStuckLocks() {
 		english.Count(s.locks.Keys, "key is", "keys are"), example)
 }
 
-// quoteKey returns a key for a reason or note. There "; " would begin a line of advice, and ": dht " a command.
+// quoteKey quotes a key for a reason or note. It escapes "; " and ": ", which displays treat as the start of a new line
+// or of a command.
 func quoteKey(key string) string {
 	return strings.NewReplacer("; ", `;\x20`, ": ", `:\x20`).Replace(fmt.Sprintf("%.100q", key))
 }

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Nodes lists all peers by name, as the map and Raft have them.
+// Nodes returns the status of all peers according to the map and Raft, sorted by name.
 func Nodes(v health.View, raft fsm.Status) []status.NodeStatus {
 	m := v.Map
 	nodes := make(map[partition.NodeID]*status.NodeStatus)
@@ -52,8 +52,8 @@ func Nodes(v health.View, raft fsm.Status) []status.NodeStatus {
 	return list
 }
 
-// estimateKeys adds up the keys of the primaries. Partitions whose primaries do not report count as the mean of
-// the others. It returns nil if none does.
+// estimateKeys sums the key counts of the primaries, and extrapolates for primaries that have not reported. It returns
+// nil if no primary has reported.
 func estimateKeys(nodes []status.NodeStatus, partitions int) *int64 {
 	keys := int64(0)
 	counted := 0
@@ -71,8 +71,8 @@ func estimateKeys(nodes []status.NodeStatus, partitions int) *int64 {
 	return &keys
 }
 
-// RenderMap returns the map with the view's unhealthy peers shown as down. The cluster has not agreed on that, so the
-// result is only for display: nothing may be decided by it.
+// RenderMap returns the map with the view's unhealthy peers shown as down. Raft has not committed those states, so the
+// result must be used only for display.
 func RenderMap(v health.View) *partition.Map {
 	if v.Map == nil || len(v.Unhealthy) == 0 {
 		return v.Map

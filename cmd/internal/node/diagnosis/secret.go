@@ -8,8 +8,8 @@ import (
 	"pipelinedht/transport"
 )
 
-// noteAcceptedComments names the nodes at which a comment counts as a secret. It is only a note, because a rolling
-// upgrade that waits for a healthy cluster is what usually ends it.
+// noteAcceptedComments notes the nodes that accept a comment in the secret file as a secret. This does not affect
+// Health, because the usual fix is a rolling upgrade, which waits for a healthy cluster.
 func (s *evaluation) noteAcceptedComments() {
 	var nodes []status.NodeStatus
 	for _, node := range s.Nodes {

@@ -13,10 +13,10 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Shortfalls returns the nodes and zones whose loss would not fit, the worst first. A zone of one node is left
-// to that node.
+// Shortfalls returns the nodes and zones whose replicas would not fit on the remaining nodes, largest shortfall first.
+// A zone with a single node is reported only as that node.
 func Shortfalls(v health.View, spaces map[partition.NodeID]partition.Space) (all []status.Shortfall) {
-	m := RenderMap(v) // the figures go with the states that the status shows
+	m := RenderMap(v) // use the same node states that the status shows
 	add := func(s status.Shortfall, lost ...partition.NodeID) {
 		s.Bytes = partition.Shortfall(m, spaces, lost...)
 		if s.Bytes > 0 {
@@ -44,8 +44,9 @@ func Shortfalls(v health.View, spaces map[partition.NodeID]partition.Space) (all
 	return all
 }
 
-// missingBytes estimates the space that the nodes lack for the missing replicas. Partitions differ in size, so
-// replicas may wait although partition.Shortfall finds space. They then count with the mean size.
+// missingBytes estimates the additional space needed for the missing replicas. Partitions differ in size, so replicas
+// may be waiting for space even if partition.Shortfall finds enough. Those replicas are then counted at the mean
+// replica size.
 func (s *evaluation) missingBytes(v health.View, spaces map[partition.NodeID]partition.Space) int64 {
 	if s.NoRoom == 0 && len(s.Lacking) == 0 {
 		return 0
@@ -73,7 +74,8 @@ func (s *evaluation) spaceRemedy() string {
 	return remedy
 }
 
-// shortfallPhrase qualifies the statement that a node's or zone's replicas will be rebuilt. It is "" if they fit.
+// shortfallPhrase returns a warning to append if a node's or zone's replicas will not fit on the other nodes, or "" if
+// they will.
 func (s *evaluation) shortfallPhrase(node, zone string) string {
 	i := slices.IndexFunc(s.Shortfalls, func(short status.Shortfall) bool { return short.Node == node && short.Zone == zone })
 	if i < 0 {
@@ -82,8 +84,8 @@ func (s *evaluation) shortfallPhrase(node, zone string) string {
 	return fmt.Sprintf(", but lack about %s for that; %s", english.MiB(s.Shortfalls[i].Bytes), s.spaceRemedy())
 }
 
-// evaluateSpace reports replicas that wait for space, or soon will. If there are none, it notes the nodes and zones
-// whose loss would not fit. That is only a risk, so the cluster stays healthy.
+// evaluateSpace reports replicas that are waiting for space, or soon will be. If there are none, it notes the nodes and
+// zones whose replicas could not be rebuilt for lack of space. That is only a risk, so the cluster stays healthy.
 func (s *evaluation) evaluateSpace() {
 	remedy := s.spaceRemedy()
 	switch {
@@ -102,7 +104,7 @@ func (s *evaluation) evaluateSpace() {
 		return
 	}
 
-	// Nothing is lacking now. Note what would be, after the loss of a node or a zone.
+	// There is enough space now. Add notes if there would not be after the loss of a node or a zone.
 	var nodes []status.NodeStatus
 	var zones []string
 	var ofNode, ofZone int64

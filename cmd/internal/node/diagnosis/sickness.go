@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// sicknesses says for each NodeReport.Slow what it means, and what to look at.
+// slowCauses maps each value of NodeReport.Slow to a description and advice for the operator.
 var sicknesses = map[string]struct{ symptom, advice string }{
 	"disk": {
 		"has a slow disk: it stalls, or takes much longer than the others",
@@ -35,11 +35,12 @@ var sicknesses = map[string]struct{ symptom, advice string }{
 	},
 }
 
-// findSickness sets Sick from the nodes' reports or, failing those, from what the observer has seen itself.
+// findSickness fills Status.Sick with slow nodes and bad links. A node's own report takes precedence over seen, the
+// responding node's observations.
 func (s *evaluation) findSickness(seen map[partition.NodeID]health.Reason) {
 	for _, node := range s.Nodes {
 		cause := seen[node.ID].SlowComponent()
-		if seen[node.ID] == health.BadLink { // the observer's own report has it
+		if seen[node.ID] == health.BadLink { // the responding node's own report lists the link
 			cause = ""
 		}
 		if node.Answers && node.Slow != "" {
@@ -57,7 +58,7 @@ func (s *evaluation) findSickness(seen map[partition.NodeID]health.Reason) {
 	}
 }
 
-// addBadLinks adds the links of a node, unless their other ends have reported them already.
+// addBadLinks adds a node's bad links, except those already reported from the other end.
 func (s *evaluation) addBadLinks(node status.NodeStatus) {
 	for _, other := range s.Nodes {
 		link := status.Sickness{Node: min(node.Name, other.Name), Peer: max(node.Name, other.Name), Cause: node.Slow}
@@ -67,7 +68,7 @@ func (s *evaluation) addBadLinks(node status.NodeStatus) {
 	}
 }
 
-// reportSickness adds a reason for each entry of Sick.
+// reportSickness adds a reason for each slow node or bad link in Status.Sick.
 func (s *evaluation) reportSickness(m *partition.Map, replaceAfter time.Duration) {
 	for _, sick := range s.Sick {
 		text, isKnown := sicknesses[sick.Cause]
@@ -89,8 +90,8 @@ func (s *evaluation) reportSickness(m *partition.Map, replaceAfter time.Duration
 	}
 }
 
-// shouldBeReplaced reports whether a node has been slow for as long as a dead one is waited for, and the others could
-// do without it: all are up, enough are well, and they have room for its replicas.
+// shouldBeReplaced reports whether a node has been slow for longer than replaceAfter, and can safely be stopped. That
+// requires that all nodes respond, enough are healthy, and they have space for its replicas.
 func (s *evaluation) shouldBeReplaced(name string, m *partition.Map, replaceAfter time.Duration) bool {
 	well := 0
 	isOverdue := false
@@ -109,8 +110,8 @@ func (s *evaluation) shouldBeReplaced(name string, m *partition.Map, replaceAfte
 	return isOverdue && well >= m.WantedCopies() && !lacksRoom
 }
 
-// buildsReplicas reports whether a node that responds lacks a replica for another reason than a bypass. A bypassed
-// node has its replicas, and still gets every write.
+// buildsReplicas reports whether any responding node still has to receive a replica. A slow node that is merely
+// bypassed does not count: it is out of sync, but has its replicas and still receives every write.
 func (s *evaluation) buildsReplicas(m *partition.Map) bool {
 	return slices.ContainsFunc(s.Nodes, func(node status.NodeStatus) bool {
 		isSick := slices.ContainsFunc(s.Sick, func(sick status.Sickness) bool { return sick.Bypassed && sick.Node == node.Name })

@@ -14,8 +14,8 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// evaluateZones notes what a healthy cluster would lose with a whole zone. That does not degrade it, because often
-// the operator cannot do better: of two zones, one always has at least half of the voters.
+// evaluateZones notes what a healthy cluster would lose if a whole zone failed. This does not affect Health, because
+// the risk is often unavoidable: with two zones, one always has at least half of the voters.
 func (s *evaluation) evaluateZones(m *partition.Map) {
 	addNote := func(format string, args ...any) { s.Notes = append(s.Notes, fmt.Sprintf(format, args...)) }
 
@@ -46,7 +46,7 @@ func (s *evaluation) evaluateZones(m *partition.Map) {
 		return
 	}
 
-	// A zone is critical if the voters outside it are no majority.
+	// A zone is critical if Raft would lose its quorum without it.
 	critical := slices.DeleteFunc(slices.Clone(zones), func(zone string) bool { return 2*(totalVoters-voters[zone]) > totalVoters })
 	if len(critical) > 0 {
 		where := "another zone"
@@ -57,7 +57,7 @@ func (s *evaluation) evaluateZones(m *partition.Map) {
 			strings.Join(critical, " or "), where)
 	}
 
-	remedy := "start more nodes in zone " + zones[0] // the smallest one
+	remedy := "start more nodes in zone " + zones[0] // the smallest zone
 	if !s.Settled {
 		remedy = "the nodes are rebalancing"
 	}
@@ -81,8 +81,8 @@ func (s *evaluation) evaluateZones(m *partition.Map) {
 	s.noteZonesThatStopWrites(m, critical, remedy)
 }
 
-// noteZonesThatStopWrites notes the zones whose loss would leave partitions below their minimum in sync. It leaves out
-// the critical ones, whose loss is known to be worse.
+// noteZonesThatStopWrites notes the zones whose loss would leave partitions with too few in-sync replicas for writes.
+// It skips the critical zones, which already have a note about losing the quorum.
 func (s *evaluation) noteZonesThatStopWrites(m *partition.Map, critical []string, remedy string) {
 	unwritable := unwritableWithout(m)
 	for _, zone := range critical {
@@ -101,7 +101,7 @@ func (s *evaluation) noteZonesThatStopWrites(m *partition.Map, critical []string
 		zones, s.partitionsPhrase(worst, "takes", "take"), remedy))
 }
 
-// unwritableWithout returns, by zone, how many partitions would be served but take no writes if that zone failed.
+// unwritableWithout returns, for each zone, how many partitions would be readable but not writable if the zone failed.
 // Zones without such partitions have no entry.
 func unwritableWithout(m *partition.Map) map[string]int {
 	unwritable := make(map[string]int)
@@ -147,7 +147,7 @@ func (s *evaluation) isWholeZone(down []status.NodeStatus) bool {
 	})
 }
 
-// reportZoneDown says that a whole zone is down, and what becomes of it.
+// reportZoneDown reports that a whole zone is down, with advice.
 func (s *evaluation) reportZoneDown(down []status.NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration) {
 	zone := down[0] // stands in for the zone, to reuse the phrases for a node
 	zone.Name = "zone " + zone.Zone

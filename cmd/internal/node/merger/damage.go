@@ -14,26 +14,28 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// A merge is how the only replica of a partition gets off a damaged disk, and it ends by deleting that replica. So it
-// must not fail at a damaged block, which would stop the node there after each restart, nor give up the keys behind it.
-// The store cannot say where the damage ends, because those keys are what it cannot read. The merger searches for it.
+// A merge is the only way to salvage a partition's sole replica from a corrupt disk, and it deletes that replica at the
+// end. It must therefore skip a corrupt block, and still read the keys after it. Failing at the block would stop the
+// node again after every restart. The store cannot tell at which key the corruption ends, so the merger searches for
+// that key.
 
 // keyLimit is longer than any key that a scan returns.
 const keyLimit = kv.MaxKey + 1
 
-// skipDamage moves the cursor past the damage at which a scan of a replica has failed.
+// skipDamage moves the cursor past the corruption that made a replica's scan fail.
 func (mg *Merger) skipDamage(ctx context.Context, replica storage.Replica, cause error) error {
 	var start []byte
 	if mg.cursor.Partition == replica.Partition {
 		start = mg.cursor.Key
 	}
 
-	// If the next key can be read, only its value is damaged.
+	// If the next key can be read, only its value is corrupt.
 	end, err := mg.keyAfter(replica.Slot, start)
 	if errors.Is(err, storage.ErrCorrupt) {
 		end = endOfDamage(start, func(key []byte) bool { return ctx.Err() != nil || mg.canScanAfter(replica.Slot, key) })
 	} else if end == nil || !mg.hasDamagedValue(replica.Slot, end) {
-		return fmt.Errorf("read the data to import: %w", cause) // it is not clear what to skip, so a restart tries again
+		// The corruption cannot be located, so fail, and retry after a restart.
+		return fmt.Errorf("read the data to import: %w", cause)
 	}
 	if err := ctx.Err(); err != nil {
 		return err
@@ -62,7 +64,8 @@ func (mg *Merger) keyAfter(slot storage.Slot, key []byte) (next []byte, err erro
 	return next, err
 }
 
-// canScanAfter is false only for damage, because no other error may cost keys.
+// canScanAfter returns false if a scan after key immediately hits corruption. Other errors count as success, because
+// they must not cause keys to be skipped.
 func (mg *Merger) canScanAfter(slot storage.Slot, key []byte) bool {
 	_, err := mg.keyAfter(slot, key)
 	return !errors.Is(err, storage.ErrCorrupt)
@@ -74,13 +77,13 @@ func (mg *Merger) hasDamagedValue(slot storage.Slot, key []byte) bool {
 	return errors.Is(err, storage.ErrCorrupt)
 }
 
-// endOfDamage returns the lowest key above start after which a scan works, or nil if there is none. It takes about nine
-// scans for each byte of that key. If one of them hits other damage, the result can be the end of that one.
+// endOfDamage returns the lowest key above start after which a scan works, or nil if there is none. It needs about nine
+// scans per byte of that key. If a scan hits a second corrupt range, the result may be the end of that range.
 func endOfDamage(start []byte, canScanAfter func(key []byte) bool) []byte {
 	const byteValues = 256
 	isPast := func(key []byte) bool { return bytes.Compare(key, start) > 0 && canScanAfter(key) }
 
-	// Find the longest prefix that the end shares with start. That keeps the search close to this damage.
+	// Find the longest prefix that the end shares with start, to keep the search close to this corrupt range.
 	end := start
 	for !isPast(lastWithPrefix(end)) {
 		if len(end) == 0 {
@@ -93,7 +96,7 @@ func endOfDamage(start []byte, canScanAfter func(key []byte) bool) []byte {
 	extendedBy := func(b int) []byte { return append(slices.Clip(end), byte(b)) }
 	for !isPast(end) {
 		b := sort.Search(byteValues, func(b int) bool { return isPast(lastWithPrefix(extendedBy(b))) })
-		if b == byteValues || len(end) >= keyLimit { // the disk has failed where it worked before
+		if b == byteValues || len(end) >= keyLimit { // a read that succeeded earlier has now failed
 			return lastWithPrefix(end)
 		}
 		end = extendedBy(b)
@@ -101,7 +104,7 @@ func endOfDamage(start []byte, canScanAfter func(key []byte) bool) []byte {
 	return end
 }
 
-// lastWithPrefix returns a key that has a prefix, and is above all stored keys that have it.
+// lastWithPrefix returns a key with the given prefix that sorts after all stored keys with that prefix.
 func lastWithPrefix(prefix []byte) []byte {
 	return slices.Concat(prefix, bytes.Repeat([]byte{0xff}, keyLimit))
 }

@@ -9,25 +9,25 @@ import (
 // The node stores it, so that the merge resumes after a restart.
 type Intent struct {
 	From       storage.Generation  `json:"from"`
-	Partitions int                 `json:"partitions"` // of the old generation
-	Stamp      partition.Stamp     `json:"stamp"`      // S: later writes of the cluster get higher versions
-	Cluster    partition.ClusterID `json:"cluster"`    // that was joined; see Fate for the records that came from it
+	Partitions int                 `json:"partitions"` // the old generation's partition count
+	Stamp      partition.Stamp     `json:"stamp"`      // the join's timestamp; later writes get higher ones
+	Cluster    partition.ClusterID `json:"cluster"`    // the cluster that was joined
 	// TimeAhead is how many microseconds the old cluster's TTL clock was ahead of this node's trusted wall clock. The
 	// old values expire by that TTL clock.
 	TimeAhead int64 `json:"time_ahead,omitempty"`
-	// Announced is true while the partition map lists this node as merging. Deletes then leave tombstones until the
-	// merge is done. It is false once the node has left that cluster, and finishes the merge into its own.
+	// Announced is true while the partition map lists this node as importing, which makes deletes leave tombstones. It
+	// becomes false if the node leaves that cluster, and must finish the merge into its own single-node cluster.
 	Announced bool `json:"announced"`
-	// Deletes is true if an earlier merge into that cluster was not finished. Keys that this node has deleted since
-	// may be there, so its tombstones are merged too.
+	// Deletes means that tombstones are merged too. It is set if an earlier merge into Cluster was left unfinished, so
+	// that the cluster may have keys that this node has since deleted.
 	Deletes bool `json:"deletes,omitempty"`
 	// Version is the cluster's ring version at the join; 0 if an earlier release started the merge.
 	Version partition.Version `json:"version,omitempty"`
 }
 
-// Fate is what has become of a partition's data in the cluster since the join. It decides about the records that once
-// came from that cluster. Merging them would resurrect deleted keys, so they are skipped. But if the cluster loses
-// the partition, they are all that is left of it.
+// Fate says whether the cluster still has the data that a partition held at the join. It matters for records that a
+// rejoining node originally got from that cluster. They are normally skipped, because merging them would resurrect
+// deleted keys. But if the cluster has lost the partition, they are its only remaining data.
 type Fate uint8
 
 const (

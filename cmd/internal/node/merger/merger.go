@@ -25,8 +25,8 @@ const (
 	// maxBatchKeys and maxBatchBytes limit what is read ahead.
 	maxBatchKeys  = 1024
 	maxBatchBytes = 16 << 20
-	// maxEarlyBytes limits the memory for remembering the keys that were merged on demand. A key over the limit is
-	// merged again in its turn, which can only make the counts wrong.
+	// maxEarlyBytes limits the memory for remembering keys that were merged ahead of the scan. Beyond the limit, the
+	// scan merges such keys again, which affects only the counts.
 	maxEarlyBytes = 64 << 20
 	// retryInterval is the mean wait after a failed write, and between checks of an undecided Fate.
 	retryInterval = 500 * time.Millisecond
@@ -47,16 +47,16 @@ const (
 //   - The old generation is deleted only when the cluster has every record.
 type Merger struct {
 	Config
-	replicas map[partition.ID]storage.Replica // of the old generation
+	replicas map[partition.ID]storage.Replica // the replicas of the old generation
 
-	ctx context.Context // for the merges on demand
-	wg  sync.WaitGroup  // their goroutines
+	ctx context.Context // cancels the writes that MergeKey starts
+	wg  sync.WaitGroup  // tracks MergeKey's goroutines
 
 	mu         sync.Mutex
 	cursor     storage.Cursor           // the cluster has every record up to here
 	finished   chan struct{}            // closed once the cluster has every record
-	early      map[string]bool          // keys beyond cursor that the cluster has
-	earlyBytes int                      // total length of those keys
+	early      map[string]bool          // keys beyond cursor that are already merged
+	earlyBytes int                      // total length of the keys in early
 	inflight   map[string]chan struct{} // keys being written; each channel is closed when its write returns
 	counts     status.MergeCounts
 }
@@ -67,11 +67,11 @@ type record struct {
 	value  partition.Record
 }
 
-// Config configures an Merger, which knows the node only by the three functions here.
+// Config configures a Merger.
 type Config struct {
 	Store  *storage.Store
 	Intent Intent
-	Write  func(context.Context, partition.Op) (partition.Outcome, partition.Info, error) // into the cluster
+	Write  func(context.Context, partition.Op) (partition.Outcome, partition.Info, error) // writes to the cluster
 	Now    func() time.Time                                                               // the trusted wall clock
 	Fate   func(p partition.ID, since partition.Version) Fate
 	// Timeout is how long a request may wait for the merge of its key, or of all keys.
@@ -79,7 +79,7 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// New returns a merger, which Run starts. ctx cancels the merges on demand.
+// New returns a merger. Call Run to start it. ctx cancels the writes that MergeKey starts.
 func New(ctx context.Context, cfg Config) (*Merger, error) {
 	replicas, err := cfg.Store.Replicas(cfg.Intent.From)
 	if err != nil {
@@ -141,8 +141,8 @@ func (mg *Merger) awaitFates(ctx context.Context, records []record) error {
 	return nil
 }
 
-// applyFate makes a record that came from this cluster count as new if the cluster has lost its partition. It returns
-// false while the Fate is undecided.
+// applyFate clears a record's origin timestamp if the record came from this cluster and the cluster has since lost its
+// partition, so that the record is merged. It returns false while the partition's Fate is undecided.
 func (mg *Merger) applyFate(r *record) bool {
 	fromThisCluster := r.origin.Cluster == mg.Intent.Cluster && r.value.Stamp <= r.origin.Stamp
 	if !fromThisCluster || !mg.Intent.Announced || mg.Intent.Version == 0 {
@@ -155,7 +155,7 @@ func (mg *Merger) applyFate(r *record) bool {
 	return fate != Undecided
 }
 
-// readBatch returns the next records, or none at the end. It skips those that are damaged.
+// readBatch returns the next records, or none at the end. It skips corrupt records.
 func (mg *Merger) readBatch(ctx context.Context) ([]record, error) {
 	for {
 		records, at, err := mg.scan()
@@ -266,7 +266,7 @@ func (mg *Merger) writeKey(c storage.Replica, key []byte) error {
 		return err
 	}
 	r := record{pos: storage.Cursor{Partition: c.Partition, Key: key}, origin: c.Origin, value: value}
-	mg.applyFate(&r) // if it is undecided, the request fails anyway, and names the nodes that are down
+	mg.applyFate(&r) // if the Fate is undecided, the request fails anyway, and names the down nodes
 	return mg.writeIfPending(mg.ctx, r)
 }
 
@@ -276,7 +276,7 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 		return nil
 	}
 	key := string(r.pos.Key)
-	if txn.IsHidden(key) { // no primary would ever take it
+	if txn.IsHidden(key) { // every primary would reject this key
 		mg.Log.Error("a key of an older release has a prefix that is now reserved: it cannot be written to the cluster, and is lost", "key", key)
 		return nil
 	}
@@ -341,8 +341,8 @@ func (mg *Merger) isMergedLocked(at storage.Cursor) bool {
 	return mg.cursor.Key != nil && bytes.Compare(at.Key, mg.cursor.Key) <= 0
 }
 
-// op returns the operation that merges r. It returns false if r is to be skipped: either the cluster had r before,
-// or r is a tombstone or expired, and the cluster cannot have its key.
+// op returns the operation that merges r, or false if r should be skipped. A record is skipped if it originally came
+// from this cluster, or if it is a tombstone or expired and this node never brought its key to the cluster.
 func (mg *Merger) op(r record) (partition.Op, bool) {
 	now := partition.Time(mg.Now().UnixMicro() + mg.Intent.TimeAhead)
 	op := partition.ImportOf(r.pos.Key, &r.value, now)
@@ -374,7 +374,7 @@ func (mg *Merger) writeWithRetry(ctx context.Context, r record) (partition.Op, p
 	}
 }
 
-// Finish records that the cluster has everything. From then on requests merge nothing.
+// Finish records that all records have been merged. MergeKey does nothing afterwards.
 func (mg *Merger) Finish() {
 	mg.mu.Lock()
 	defer mg.mu.Unlock()
@@ -411,5 +411,5 @@ func (mg *Merger) Progress() status.MergeCounts {
 	return mg.counts
 }
 
-// Wait waits until no merge on demand is in flight.
+// Wait waits for the writes that MergeKey has started.
 func (mg *Merger) Wait() { mg.wg.Wait() }

@@ -5,7 +5,8 @@ import (
 	"pipelinedht/transport"
 )
 
-// AcceptedComment returns where a comment counts as a secret, as in "line 1 of FILE", or "" if none does.
+// AcceptedComment returns the location of a comment in the secret file that is accepted as a secret, such as "line 1 of
+// FILE", or "" if there is none.
 func (g *Guard) AcceptedComment() string {
 	if !g.Credentials.AcceptsComments() {
 		return ""
@@ -21,10 +22,11 @@ func describeLine(path string, line int) string {
 	return status.InvalidFile{Path: path, Line: line}.String()
 }
 
-// commentLog has the lines that were last logged, so that each is logged once.
+// commentLog holds the locations that logComments last reported, so that each is logged only once.
 type commentLog struct{ accepted, ambiguous string }
 
-// logComments logs which comments, or lines that look like one, count as secrets. It never quotes a line.
+// logComments warns about comments, and lines that resemble comments, that are accepted as secrets. It never logs a
+// line's content.
 func (g *Guard) logComments() {
 	comments := g.Credentials.Comments()
 	now := commentLog{accepted: g.AcceptedComment(), ambiguous: describeLine(comments.Path, comments.Ambiguous)}

@@ -27,9 +27,8 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-// allowsPlainNodes reports whether nodes may connect without the secret. --plain allows that only if clients have no
-// TLS, because otherwise it refers to theirs. If it meant both, migrating clients to TLS would let any program act
-// as a node.
+// allowsPlainNodes reports whether nodes may connect without the secret. If clients use TLS, --plain applies only to
+// clients. Otherwise, migrating clients to TLS would let any program act as a node.
 func (c *Config) allowsPlainNodes() bool { return c.PlainNodes || (c.Plain && c.TLSCert == "") }
 
 // warnIfUnprotected warns of settings that may be intended, but protect less than they seem to.
@@ -47,7 +46,8 @@ func isLoopback(host string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// CheckExposed is for a listener beyond loopback. It fails if authentication is missing, unless Insecure is set.
+// CheckExposed validates the configuration of a node that listens beyond loopback. It fails if authentication is
+// missing, unless Insecure is set.
 func (c *Config) CheckExposed() error {
 	missing := c.missingAuth()
 	if c.Insecure || missing == nil {

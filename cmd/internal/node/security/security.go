@@ -20,15 +20,15 @@ import (
 	"pipelinedht/transport/reload"
 )
 
-// Guard has a node's TLS and authentication. Nodes and clients are authenticated separately, each by its own
-// flags. Only --insecure concerns both: it allows either to go without.
+// Guard holds a node's TLS and authentication state. Nodes and clients are authenticated separately, with separate
+// flags. Only --insecure applies to both, and makes authentication optional.
 type Guard struct {
-	Credentials *transport.Credentials // authenticate nodes; nil if any program may act as one
+	Credentials *transport.Credentials // authenticates nodes; nil if any program may act as a node
 	Certificate *httpapi.Certificate   // for clients; nil without TLS
 	Access      *httpapi.Access        // the permissions of clients
 
 	log           *slog.Logger
-	worldReadable map[string]bool // by path of each secret file: whether it was at the last check
+	worldReadable map[string]bool // for each secret file's path, the result of the last check
 	comments      commentLog
 }
 
@@ -75,7 +75,7 @@ func Open(c *Config, log *slog.Logger) (g Guard, err error) {
 	return g, nil
 }
 
-// IsEnabled reports whether anything is configured that Watch would have to look after.
+// IsEnabled reports whether any secret, certificate or token is configured, so that Watch must run.
 func (g *Guard) IsEnabled() bool {
 	return g.Credentials != nil || g.Access != nil || g.Certificate != nil
 }
@@ -112,7 +112,7 @@ func (g *Guard) InvalidFiles() (all []status.InvalidFile) {
 	return all
 }
 
-// Expiries returns when the node's certificates and their CAs expire, by the label of their metric.
+// Expiries returns when the node's certificates and their CAs expire, keyed by metric label.
 func (g *Guard) Expiries() map[string]time.Time {
 	all := map[string]time.Time{"nodes": g.Credentials.Expires(), "node_ca": g.Credentials.CAExpires()}
 	if g.Certificate != nil {
