@@ -72,7 +72,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 	}
 }
 
-// modelCluster is a cluster without nodes. Its log gets the entries that nodes would propose.
+// modelCluster models a cluster without running any nodes, by appending the entries that they would propose.
 type modelCluster struct {
 	*testLog
 	entries []*raft.Log

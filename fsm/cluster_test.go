@@ -51,7 +51,7 @@ func newCluster(t *testing.T) *cluster {
 
 func address(id partition.NodeID) raft.ServerAddress { return raft.ServerAddress(id.String()) }
 
-// config returns a node's configuration: the one it had, or a new one.
+// config returns a node's previous configuration, or a default for a new node.
 func (c *cluster) config(id partition.NodeID) Config {
 	if cfg, ok := c.cfgs[id]; ok {
 		return cfg
@@ -162,7 +162,7 @@ func (c *cluster) ctx(d time.Duration) context.Context {
 	return ctx
 }
 
-// join adds node id, through the member.
+// join starts node id, and has member propose adding it.
 func (c *cluster) join(member *Raft, id partition.NodeID) *Raft {
 	c.t.Helper()
 	r := c.start(id, nil)
@@ -229,7 +229,7 @@ func (c *cluster) settle() {
 		leader := c.leader()
 		for id, r := range c.up {
 			if leader.membership(id).Gone {
-				continue // Raft need not replicate the last change to it
+				continue // a removed node may never receive the last change
 			}
 			if slices.ContainsFunc(r.Map().Table, func(row partition.Row) bool { return !row.Settled() }) {
 				return false
@@ -262,7 +262,7 @@ func nextChanges(m *partition.Map, primary partition.NodeID) (changes []partitio
 	return changes
 }
 
-// leader returns a node that leads, or thinks that it does.
+// leader waits for a node that considers itself the leader, and returns the one with the highest term.
 func (c *cluster) leader() (leader *Raft) {
 	c.t.Helper()
 	c.eventually(20*time.Second, "a leader", func() bool {

@@ -141,7 +141,7 @@ func TestPeerWithStuckLogIsDown(t *testing.T) {
 	expect(2*time.Minute, true)
 }
 
-// An unreachable peer's log falls behind when the leader marks it down. Its silence must still count from its last
+// An unreachable peer's log falls behind when the leader marks it down. Its downtime must still count from its last
 // reply, or it would be replaced late.
 func TestSilenceCountsFromLastReply(t *testing.T) {
 	start, last := time.Unix(1000, 0), uint64(7)
@@ -160,7 +160,7 @@ func TestSilenceCountsFromLastReply(t *testing.T) {
 	}
 }
 
-// With a single replica, a wrong mark would move all partitions of the node away, and back.
+// With a replication factor of 1, wrongly marking the node down would move all its partitions away and back.
 func TestRestartedPeerIsNotDownForItsEarlierSilence(t *testing.T) {
 	start := time.Unix(1000, 0)
 	replied := start.Add(time.Second)
@@ -185,7 +185,8 @@ func TestRestartedPeerIsNotDownForItsEarlierSilence(t *testing.T) {
 	expect(restarted.Add(health.DownTimeout), true)
 }
 
-// Three nodes in three zones. One is marked down after a second only if a partition is blocked until then.
+// With three nodes in three zones, the short UrgentDownTimeout applies only if a partition is blocked until the node is
+// marked down.
 func TestPeerIsDownSoonerIfPartitionWaitsForIt(t *testing.T) {
 	for _, c := range []struct {
 		inSync, silent []partition.NodeID
@@ -254,7 +255,7 @@ func TestIsolatedPeerIsMarkedDownReplacedAndBack(t *testing.T) {
 	}
 }
 
-// A leader that was paused wakes up to find all others silent, and may mark the new leader down before it steps down.
+// After a pause, an old leader sees no recent replies, and may mark the new leader down before it steps down.
 func TestLeaderMarkedDownMarksItselfBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -263,7 +264,7 @@ func TestLeaderMarkedDownMarksItselfBack(t *testing.T) {
 		if err := other.Propose(c.ctx(time.Second), &peerState{leader, 1, peerDown}); err != nil {
 			t.Fatal(err)
 		}
-		var refusal Refusal // the leader was faster
+		var refusal Refusal // the leader may already have marked itself back
 		if err := other.Propose(c.ctx(time.Second), &peerState{leader, 1, peerReplaced}); err != nil && !errors.As(err, &refusal) {
 			t.Fatal(err)
 		}

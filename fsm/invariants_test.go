@@ -17,9 +17,9 @@ import (
 // history draws random commands, mostly valid ones, and checks the invariants after each.
 type history struct {
 	*rapid.T
-	a, b   *State // two replicas
+	a, b   *State // two replicas of the state machine
 	number map[partition.NodeID]uint64
-	inc    map[partition.NodeID]partition.Incarnation // each node's latest
+	inc    map[partition.NodeID]partition.Incarnation // each node's latest incarnation
 }
 
 const historyNodes = 7
@@ -130,7 +130,7 @@ func (h *history) drawChanges(by *partition.NodeID) command {
 			*by = rapid.SampledFrom(row.InSync).Draw(h.T, "follower")
 			ch.Primary = *by
 			ch.InSync = slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return id == row.Primary })
-		case 7: // anything
+		case 7: // an arbitrary change, probably invalid
 			ch.Epoch = partition.Epoch(rapid.Uint64Range(0, uint64(row.Epoch)).Draw(h.T, "epoch"))
 			ch.Primary = h.node("primary")
 			ch.InSync = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) partition.NodeID {
@@ -147,7 +147,8 @@ func (h *history) drawChanges(by *partition.NodeID) command {
 	return c
 }
 
-// apply applies the command to both replicas, to one of them after a round trip through the log's encoding.
+// apply applies the command to both states, and checks the invariants. State b gets the command after encoding and
+// decoding.
 func (h *history) apply(by header, c command) {
 	entry := encodeCommand(by, c)
 	by2, c2, err := decodeCommand(entry)

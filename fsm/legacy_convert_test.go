@@ -35,7 +35,7 @@ func TestLegacyConversionRefusesLogGap(t *testing.T) {
 	t.Parallel()
 	for what, c := range map[string]struct {
 		snapshots, deleted uint64 // how many snapshots, ending at entries 1 and 2; how many entries are cut from the log
-		damaged            bool   // the last snapshot
+		damaged            bool   // the last snapshot is corrupt
 		want               error
 	}{
 		"that is complete":                   {2, 0, false, nil},

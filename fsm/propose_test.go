@@ -194,7 +194,8 @@ func TestProposeReturnsRefusal(t *testing.T) {
 	})
 }
 
-// slowFollower restarts the follower of a cluster of two, whose commits then take as long as the result says.
+// slowFollower restarts the follower of a two-node cluster with a slow disk. Set commitTime to the duration of each
+// commit, in nanoseconds.
 func (c *cluster) slowFollower() (leader, follower *Raft, commitTime *atomic.Int64) {
 	commitTime = new(atomic.Int64)
 	id := 3 - c.leader().cfg.Self

@@ -64,10 +64,10 @@ func joiner(id partition.NodeID) *AddPeer {
 	return &AddPeer{ID: id, JoinID: 100 + uint64(id), Stamp: 5, Name: "n" + n, Address: "h" + n + ":1"}
 }
 
-// syncTargets has every primary make its target the in-sync set, in which it also stays itself.
+// syncTargets has each primary set its in-sync sets to the target plus itself.
 func (l *testLog) syncTargets() {
 	l.t.Helper()
-	for _, p := range slices.Clone(l.Map.Peers) { // a leaving one may be dropped
+	for _, p := range slices.Clone(l.Map.Peers) { // clone, because a leaving peer may be dropped
 		var changes []partition.Change
 		for i, row := range l.Map.Table {
 			if row.Primary != p.ID || slices.Equal(row.InSync, sorted(row.Target)) {
@@ -108,7 +108,8 @@ type shape struct {
 	nodes      partition.NodeID
 }
 
-// newSettledLog returns the log of a cluster at CapacityLevel with nodes from 1 on, in which all replicas are in place.
+// newSettledLog returns the log of a cluster at CapacityLevel whose replicas have all reached their targets. Node IDs
+// start at 1.
 func newSettledLog(t testing.TB, s shape) *testLog {
 	l := newTestLog(t, s.partitions)
 	l.Map.Level, l.Map.Peers[0].Level = partition.CapacityLevel, partition.CapacityLevel

@@ -45,7 +45,7 @@ func TestUncleanElectionTriesLatestFormerReplicaFirst(t *testing.T) {
 	if row.Unclean || row.Primary != 2 || row.ResetAt != 0 {
 		t.Fatalf("got %+v, want node 2 as primary with its data", *row)
 	}
-	l.respondToElection(true) // only an operator gives data up
+	l.respondToElection(true) // declining after accepting must not discard data
 	if row.Unclean || row.Primary != 2 || row.ResetAt != 0 {
 		t.Errorf("after a late refusal: got %+v, want node 2 as primary with its data", *row)
 	}

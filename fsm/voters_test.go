@@ -12,11 +12,11 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// parseGroup parses a configuration in which node 1 leads. Each word is a node: its number; V for a voter, N for a
-// non-voter, or neither if it is no server; any of these traits; and optionally @zone.
+// parseGroup parses a configuration in which node 1 is the leader. Each word describes a node: its number, V (voter), N
+// (non-voter) or neither (not in Raft's configuration), any of the traits below, and optionally @zone.
 //
-//   - dead        ?  has not replied yet    s  stopping
-//     b  lagging     l  leaving                g  gone from the map
+//	b  lagging    l  leaving                g  gone from the map
+//	s  stopping   ?  has not replied yet    -  dead
 func parseGroup(text string) *group {
 	g := &group{self: 1}
 	traits := make(map[partition.NodeID]string)
@@ -79,24 +79,24 @@ func TestVoterSelection(t *testing.T) {
 		{"1V 2 3 4", "[1 2 3]"},
 		{"1V 2 3 4 5", "[1 2 3 4 5]"},
 		{"1V 2 3 4 5 6 7", "[1 2 3 4 5]"},
-		{"1V 2Nb 3N", "[1 3]"},              // lagging: not yet
-		{"1V 2N- 3N", "[1 3]"},              // dead: not at all
-		{"1V 2V 3V-", "[1 2 3]"},            // keeps its vote: nobody better
-		{"1V 2V 3V- 4N", "[1 2 4]"},         // gives way
-		{"1V 2V 3V 4V- 5V-", "[1 2 3 4 5]"}, // any three can go on
+		{"1V 2Nb 3N", "[1 3]"},              // a lagging node is not promoted
+		{"1V 2N- 3N", "[1 3]"},              // a dead node is not promoted
+		{"1V 2V 3V-", "[1 2 3]"},            // no node can replace the dead voter
+		{"1V 2V 3V- 4N", "[1 2 4]"},         // 4 replaces the dead voter
+		{"1V 2V 3V 4V- 5V-", "[1 2 3 4 5]"}, // three live voters are a quorum
 		{"1V 2V 3V 4V 5V-", "[1 2 3 4 5]"},
-		{"1V 2V 3V 4V 5V- 6N 7N", "[1 2 3 4 6]"}, // gives way to the first
-		{"1V 2V 3V- 4N 5N", "[1 2 3 4 5]"},       // it may come back
+		{"1V 2V 3V 4V 5V- 6N 7N", "[1 2 3 4 6]"}, // the first non-voter replaces the dead voter
+		{"1V 2V 3V- 4N 5N", "[1 2 3 4 5]"},       // 3 keeps its vote, because it may come back
 		{"1V 2V? 3Vl", "[1 2 3]"},                // 2 may be dead: 3 is needed
-		{"1V 2V- 3Vl", "[1]"},                    // 1 and 2 could not go on
+		{"1V 2V- 3Vl", "[1]"},                    // voters 1 and 2 would have no quorum
 		{"1V 2V 3V- 4V- 5Vl", "[1 2 3]"},
-		{"1V 2V 3V- 4V- 5Vl 6N", "[1 2 3 4 6]"}, // via six voters: of four, two live ones would be no quorum
+		{"1V 2V 3V- 4V- 5Vl 6N", "[1 2 3 4 6]"}, // promote 6 first, because two live voters of four are no quorum
 		{"1V 2Vl 3Vl 4V- 5V-", "[1]"},
 		{"1V 2Vl 3V- 4N", "[1 3 4]"},
 		{"1V 2V- 3V- 4Vl 5Vl 6N", "[1 2 6]"},
 		{"1V 2V 3V 4V", "[1 2 3]"}, // an even number
-		{"1V 2V-", "[1]"},          // if it still leads by then
-		{"1V 2Vs", "[1]"},          // the other of two stops
+		{"1V 2V-", "[1]"},          // if 1 is still the leader by then
+		{"1V 2Vs", "[1]"},          // one of two voters stops
 		{"1Vs 2V", "[1 2] yield"},
 		{"1Vs 2N", "[1 2] yield"},
 		{"1V 2Vs 3V", "[1 2 3]"},
@@ -114,15 +114,15 @@ func TestVoterSelection(t *testing.T) {
 		{"1V 2Ng 3Ng-", "[1]"},
 		{"1V@a 2@a 3@b 4@c", "[1 3 4]"},
 		{"1V@a 2V@a 3V@b 4N@c", "[1 3 4]"},
-		{"1V@a 2V@a 3V@b 4N@c 5N", "[1 2 3 4 5]"},             // one has no zone yet
-		{"1V@a 2V@a 3V@a 4N@b 5N@b 6N@c 7N@c", "[1 2 4 5 6]"}, // 2 2 1
-		{"1V@a 2V@b 3V@b 4V@c 5V@c 6N@a 7N@a", "[1 2 3 4 5]"}, // 1 2 2 is as good
+		{"1V@a 2V@a 3V@b 4N@c 5N", "[1 2 3 4 5]"},             // 5 has no zone yet
+		{"1V@a 2V@a 3V@a 4N@b 5N@b 6N@c 7N@c", "[1 2 4 5 6]"}, // 2, 2 and 1 voters per zone
+		{"1V@a 2V@b 3V@b 4V@c 5V@c 6N@a 7N@a", "[1 2 3 4 5]"}, // 1, 2 and 2 voters per zone is equally good
 		{"1V@a 2V@a 3V@b 4N-@c", "[1 2 3]"},
 		{"1V@a 2V@a 3V@a 4V@b 5V@c", "[1 4 5]"},      // any zone may be lost
 		{"1V@a 2V@a 3N@a 4V@b 5V-@c", "[1 2 3 4 5]"}, // until zone c is back
-		{"1V@a 2V@b 3V-@c 4N@a", "[1 2 4]"},          // until one of zone c is back
+		{"1V@a 2V@b 3V-@c 4N@a", "[1 2 4]"},          // until a node of zone c is back
 		{"1V@a 2V@b 3N@c 4V@a", "[1 2 3]"},
-		{"1Vs@a 2V@a 3V@b 4N@c", "[1 2 3 4] yield"}, // the next leader takes the vote of 1
+		{"1Vs@a 2V@a 3V@b 4N@c", "[1 2 3 4] yield"}, // the next leader demotes 1
 	}
 
 	for _, c := range cases {
@@ -172,7 +172,7 @@ func TestVoterSuccessorIsPromotedBeforeDemotion(t *testing.T) {
 	}
 }
 
-// isSpread reports whether no ready server could vote instead of a live one of a zone with more voters.
+// isSpread reports whether the live voters are spread over the zones as evenly as the promotable non-voters allow.
 func (g *group) isSpread() bool {
 	zone, votes := make(map[partition.NodeID]string), make(map[string]int)
 	for _, p := range g.peers {

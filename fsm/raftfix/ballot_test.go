@@ -20,7 +20,8 @@ func requestVote(t *testing.T, rpcs chan<- raft.RPC, candidate raft.ServerID, te
 	return (<-responses).Response.(*raft.RequestVoteResponse).Granted
 }
 
-// withVoter runs a node on a file. Its votes are those of this package, or else plain Raft's, as in 0.18.0.
+// withVoter runs a node on the store at path during f, and returns its number of commits. With isPlain, the node stores
+// votes as unmodified Raft does, like release 0.18.0.
 func withVoter(t *testing.T, path string, isPlain bool, f func(rpcs chan<- raft.RPC)) (commits int) {
 	t.Helper()
 	s, err := OpenStore(path, noFatal(t))
@@ -77,7 +78,8 @@ func TestVoteTakesOneCommitAndSurvivesRestart(t *testing.T) {
 
 			for _, isPlain := range []bool{false, true} {
 				withVoter(t, path, isPlain, func(rpcs chan<- raft.RPC) {
-					// a had the vote of term 9, and would get this one too if the commit had left the candidate.
+					// Candidate "a" got the vote in term 9. It would also get the vote in term 10 if the stored
+					// candidate had not been cleared.
 					if requestVote(t, rpcs, "a", 9) || requestVote(t, rpcs, "a", 10) || requestVote(t, rpcs, "c", 10) {
 						t.Errorf("a second vote after a restart; plain Raft: %v", isPlain)
 					}

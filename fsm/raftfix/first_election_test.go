@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// stopWithOneLongerLog stops all nodes, and returns the only one that has the last entry, and the others.
+// stopWithOneLongerLog stops all nodes, such that only the node returned as longest has the last entry.
 func (c *cluster) stopWithOneLongerLog() (longest raft.ServerID, others []raft.ServerID) {
 	leader := c.leader()
 	c.write(leader, "shared")

@@ -85,7 +85,7 @@ func TestCommitIndexIsLimitedToLastNewEntry(t *testing.T) {
 	for _, c := range []struct {
 		prev    uint64
 		entries []*raft.Log
-		commit  uint64 // the leader's
+		commit  uint64 // the leader's commit index
 		want    uint64
 	}{
 		{prev: 5, entries: entries, commit: 9, want: 7},
@@ -315,7 +315,7 @@ type fullStore struct{ *raft.InmemStore }
 
 func (fullStore) Set(_, _ []byte) error { return errors.New("no space") }
 
-// After a failed write, Raft never completes the snapshot's future. The bubble fails if a goroutine stays behind.
+// After a failed write, Raft never completes the snapshot's future. synctest fails the test if a goroutine leaks.
 func TestSnapshotReturnsOnCloseAfterStoreFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1)
@@ -501,7 +501,7 @@ func TestVoteRequestRetriesOnDeadStreams(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		fails int
-		takes time.Duration // each failure
+		takes time.Duration // the duration of each failed call
 		tries int
 		ok    bool
 	}{
@@ -603,7 +603,7 @@ func TestLoggerDropsShutdownErrors(t *testing.T) {
 	}
 }
 
-// Each join after the first snapshot makes Raft report this, and then send the snapshot.
+// Raft logs this error whenever a node joins after the log was compacted, and then sends a snapshot.
 func TestLoggerDoesNotWarnOfACompactedEntry(t *testing.T) {
 	var text strings.Builder
 	NewLogger(slog.New(slog.NewTextHandler(&text, nil))).Error("failed to get log", "index", 1, "error", raft.ErrLogNotFound)

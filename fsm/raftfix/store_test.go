@@ -80,7 +80,7 @@ func TestStoreDetectsBitFlips(t *testing.T) {
 			}
 			at += i + len(text)
 			content[at-1] ^= 1
-			if text == "CurrentTerm" { // its value, not the key
+			if text == "CurrentTerm" { // corrupt the value instead of the key
 				content[at-1] ^= 1
 				content[at+7] ^= 1
 			}

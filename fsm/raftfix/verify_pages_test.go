@@ -28,7 +28,7 @@ func openUnsynced(t *testing.T, path string) (*Store, error) {
 	return s, err
 }
 
-// The first bytes of a page have its header and its first elements. Most of these bits are in no checksum.
+// The first bytes of a page hold its header and first elements, most of which no checksum covers.
 func TestBadBitInAPageIsNoticedOrHarmless(t *testing.T) {
 	const checkedBytes = 72
 	path := populatedStore(t)
@@ -50,7 +50,8 @@ func TestBadBitInAPageIsNoticedOrHarmless(t *testing.T) {
 	}
 }
 
-// usePopulated returns nil if the file of populatedStore is found damaged before it is used, or works as if it were not.
+// usePopulated exercises a corrupted file from populatedStore. It returns nil if the corruption is detected before use,
+// or has no effect.
 func usePopulated(t *testing.T, path string) error {
 	s, err := openUnsynced(t, path)
 	if errors.Is(err, ErrDamaged) {
@@ -82,7 +83,7 @@ func TestVerifyFindsAHiddenEndOfTheLog(t *testing.T) {
 	harness.Must(t, err)
 	for page := range slices.Chunk(content, os.Getpagesize()) {
 		if bytes.Contains(page, []byte("command 100")) {
-			page[10]-- // the count
+			page[10]-- // the page's element count
 		}
 	}
 	harness.Must(t, os.WriteFile(path, content, 0o600))
@@ -147,7 +148,7 @@ func changeAtRandom(s *Store, rng *rand.Rand) error {
 	return s.StoreLogs(entries)
 }
 
-// bbolt would take the other meta page without a word, and so forget a vote or entries that Raft has promised to keep.
+// bbolt would silently fall back to the older meta page, and lose a vote or acknowledged entries.
 func TestBadMetaPageUndoesNoCommit(t *testing.T) {
 	path := populatedStore(t)
 	whole, err := os.ReadFile(path)

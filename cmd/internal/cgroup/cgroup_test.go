@@ -25,7 +25,7 @@ func TestMemoryLimitIsTheLowestInHierarchy(t *testing.T) {
 		"small.slice/dht.service/memory.max":     "536870912",
 		"slowed.slice/dht.service/memory.max":    "536870912",
 		"slowed.slice/dht.service/memory.high":   "402653184", // MemoryHigh= of systemd
-		"memory/memory.limit_in_bytes":           "268435456", // as a container sees its own
+		"memory/memory.limit_in_bytes":           "268435456", // a container sees its own cgroup at the root
 		"memory/unlimited/memory.limit_in_bytes": "9223372036854771712",
 	}
 	for groups, want := range map[string]int64{

@@ -8,7 +8,8 @@ import (
 
 var _ transport.UrgentHandler = handler{}
 
-// IsUrgent gives priority to Raft's RPCs, which failovers depend on, and to RPCs that release locks.
+// IsUrgent reports whether an RPC may use the transport's reserve when too many requests are in flight. That applies to
+// Raft's RPCs, which failovers depend on, and to RPCs that release locks.
 func (handler) IsUrgent(lane partition.Lane, body []byte) bool {
 	return lane == partition.Control || rpc.EndsWait(body)
 }

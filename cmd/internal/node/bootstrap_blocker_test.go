@@ -20,7 +20,7 @@ func TestFoundersBlocker(t *testing.T) {
 	for _, c := range []struct {
 		name, expect string
 		contacts     [][]string
-		want         string // a part of the blocker; "": there is none
+		want         string // a substring of the blocker; "" if none is expected
 	}{
 		{"all are there", "2", [][]string{{"a:1", "b:1"}}, ""},
 		{"one knows a cluster", "2", [][]string{{"a:1", "knows:1"}}, "that knows has or knows"},

@@ -82,7 +82,7 @@ func TestGateHoldWaitsForInflightUntilTimeout(t *testing.T) {
 		<-held
 
 		g.open(new(member.Member))
-		g.enter(t.Context()) // and hangs
+		g.enter(t.Context()) // this request never leaves
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		g.hold(ctx, "changing")

@@ -30,7 +30,7 @@ func TestReplicaLimitIgnoresCompactions(t *testing.T) {
 
 // The replicas move for ten minutes. Then an open view keeps their files for four more.
 func TestReplicaLimitShedsOnceWhileSpaceIsReclaimed(t *testing.T) {
-	for growth, want := range map[int64][]int{0: {44}, 600: {44, 38}} { // clients write meanwhile
+	for growth, want := range map[int64][]int{0: {44}, 600: {44, 38}} { // growth is the bytes that clients write in the meantime
 		limits := runLimiter(100, 900, func(second, _ int) occupancy {
 			o := occupancy{replicaUsage: replicaUsage{placed: 50, footprint: 5000, amplification: 1}, headroom: -600}
 			if second >= 600 {

@@ -47,7 +47,7 @@ func TestBacklogIgnoresHandover(t *testing.T) {
 	var meter backlogMeter
 	m := &partition.Map{Table: []partition.Row{{InSync: []partition.NodeID{1, 2}}, {}, {}, {}}}
 	meter.observe(unsentBytes{{0, 2}: 100 - workPerReplica, {1, 2}: 1000, {2, 2}: 5000}, m, time.Unix(0, 0))
-	// Partition 0 is in sync now, 2 has another primary, and 3 has come from one.
+	// Partition 0 is now in sync, 2 was handed to another primary, and 3 was handed to this node.
 	got := meter.observe(unsentBytes{{1, 2}: 900, {3, 2}: 300}, m, time.Unix(10, 0))
 	if want := (status.Backlog{Replicas: 2, Bytes: 1200, Rate: 20}); *got != want {
 		t.Errorf("got %+v, want %+v", *got, want)

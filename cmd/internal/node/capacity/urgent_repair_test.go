@@ -34,7 +34,7 @@ func TestUrgentDemand(t *testing.T) {
 	}
 }
 
-// Three of five replicas take writes, so placement has no reason to prefer the fourth.
+// From HalfInSyncLevel on, three of five replicas are enough for writes, so placement does not prefer the fourth.
 func TestUrgentDemandFollowsFeatureLevel(t *testing.T) {
 	type ids = []partition.NodeID
 	for level, want := range map[partition.Level]int{partition.HalfInSyncLevel - 1: 1, partition.HalfInSyncLevel: 0} {

@@ -181,7 +181,7 @@ type nopPebbleLogger struct{ *testing.T }
 func (nopPebbleLogger) Infof(string, ...any)  {}
 func (nopPebbleLogger) Errorf(string, ...any) {}
 
-// makeTable compacts a legacy store into tables, and returns the path and content of the largest.
+// makeTable compacts a legacy store into sstables, and returns the path and content of the largest.
 func makeTable(t *testing.T, dir string) (path string, largest []byte) {
 	t.Helper()
 	db, err := pebble.Open(StoreDir(dir), &pebble.Options{Logger: nopPebbleLogger{t}})
@@ -199,7 +199,7 @@ func makeTable(t *testing.T, dir string) (path string, largest []byte) {
 	return path, largest
 }
 
-// damageTable flips a bit in such a table.
+// damageTable flips a bit in the store's largest sstable.
 func damageTable(t *testing.T, dir string) vfs.FS {
 	t.Helper()
 	path, table := makeTable(t, dir)
@@ -208,7 +208,7 @@ func damageTable(t *testing.T, dir string) vfs.FS {
 	return vfs.Default
 }
 
-// withBadSector returns a disk that cannot read one byte of such a table.
+// withBadSector returns a disk that cannot read one byte of the store's largest sstable.
 func withBadSector(t *testing.T, dir string) vfs.FS {
 	t.Helper()
 	path, table := makeTable(t, dir)
@@ -265,7 +265,7 @@ func TestLegacyUpgradeRefusesDamagedOnlyReplica(t *testing.T) {
 	}
 }
 
-// Pebble takes damage in its newest WAL for a torn tail, and drops the writes behind it.
+// Pebble mistakes corruption in its newest WAL for a torn write, and drops all later writes.
 func TestLegacyUpgradeDetectsDamagedWAL(t *testing.T) {
 	t.Parallel()
 	flip := func(at int) func([]byte) []byte {
@@ -342,7 +342,7 @@ func TestLegacyUpgradeKeepsRaftDirIfStoreCannotMove(t *testing.T) {
 	}
 }
 
-// After a crash before the first move the old program may run again, and write what the new files lack.
+// After a crash before the first move, the old release may run again, and make the converted files stale.
 func TestLegacyUpgradeRestartsIfNothingMoved(t *testing.T) {
 	t.Parallel()
 	dir := unpackLegacy(t)

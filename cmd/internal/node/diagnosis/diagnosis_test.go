@@ -11,7 +11,8 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// thirdOutOfSync returns the status of three nodes, for a client that may read a/. The third has this report.
+// thirdOutOfSync returns the status of a three-node cluster whose third node is out of sync and sends report. The
+// client may read only keys with the prefix "a/".
 func thirdOutOfSync(report status.NodeReport) *status.Status {
 	m := &partition.Map{
 		Settings: partition.Settings{Partitions: 1, Replicas: 3},

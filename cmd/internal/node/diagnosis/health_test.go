@@ -44,7 +44,7 @@ func takeDown(nodes int, since time.Duration) func(m *partition.Map, s *status.S
 	}
 }
 
-// takeOver gives the partitions of down nodes to the first one.
+// takeOver moves the primaries of down nodes to the first node.
 func takeOver(m *partition.Map, s *status.Status) {
 	for i := range m.Table {
 		if row := &m.Table[i]; m.IsSilent(row.Primary) {
@@ -105,10 +105,10 @@ func TestHealthSummaryAndReasons(t *testing.T) {
 	}
 }
 
-// When all nodes are starved, each may answer in time now and then, and the map shows nobody down.
+// When all nodes are starved of CPU, each may still respond often enough not to be marked down.
 func TestStalledPrimariesAreNotHealthy(t *testing.T) {
 	s := healthOf([]string{"a", "b", "c"}, "", func(_ *partition.Map, s *status.Status) {
-		s.Nodes[1].Stalled = 500 // it has not yet heard that it has lost 100 of them
+		s.Nodes[1].Stalled = 500 // the node does not know yet that 100 have failed over
 		s.Nodes[2].Stalled, s.Nodes[2].Primaries = 300, 0
 	})
 
@@ -156,7 +156,7 @@ func TestHealthGroupsManyDownNodes(t *testing.T) {
 	}
 }
 
-// The map has a node that joins a moment before the node serves in its new cluster.
+// A joiner appears in the map shortly before it serves in its new cluster.
 func TestHealthIgnoresJoiningNode(t *testing.T) {
 	m := &partition.Map{Peers: []partition.Peer{{ID: 1, Name: "a"}, {ID: 2, Name: "b", Importing: true}}}
 	joining := &status.NodeReport{NotReady: "the node is joining another cluster"}
@@ -175,7 +175,7 @@ func TestHealthIgnoresJoiningNode(t *testing.T) {
 
 // The risk of losing a zone is a note, and does not degrade the cluster.
 func TestHealthNotesRiskOfZoneLoss(t *testing.T) {
-	// inZones puts each node into the zone of that letter. The first votes nodes are voters.
+	// inZones puts node i into zone zones[i]. votes is the number of voters, counted from the first node.
 	inZones := func(zones string, votes int) func(m *partition.Map, s *status.Status) {
 		return func(m *partition.Map, s *status.Status) {
 			s.Settled = true

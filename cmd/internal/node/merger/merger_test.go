@@ -65,7 +65,7 @@ func oldStore(t *testing.T, origin partition.Origin, entries ...partition.Entry)
 	return s
 }
 
-// entry is a put, or with no value a tombstone.
+// entry returns a put, or a tombstone if value is empty.
 func entry(key string, stamp partition.Stamp, value string) partition.Entry {
 	e := partition.Entry{LogRecord: partition.LogRecord{Kind: partition.EntryPut, Key: []byte(key), Stamp: stamp}, Value: []byte(value)}
 	if value == "" {
@@ -79,7 +79,7 @@ type sink struct {
 	mu       sync.Mutex
 	ops      []string
 	hasNewer bool          // the cluster has a later record of everything
-	hold     chan struct{} // if set, writes block until it is closed, except those to the key free
+	hold     chan struct{} // if set, writes block until it is closed, unless their key equals free
 	free     string
 }
 
@@ -182,7 +182,7 @@ func TestMergeOnDemandWritesKeyEarlyAndOnce(t *testing.T) {
 			t.Errorf("import a key that is not to be imported: %v", err)
 		}
 
-		// If the request gives up, the merge of its key continues.
+		// If the request times out, the merge of its key continues.
 		ctx, cancel := context.WithTimeout(t.Context(), 1)
 		defer cancel()
 		if err := mg.MergeKey(ctx, []byte("key50")); !errors.Is(err, partition.ErrUnavailable) {

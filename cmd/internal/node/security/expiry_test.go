@@ -20,7 +20,8 @@ import (
 
 const day = 24 * time.Hour
 
-// certificate describes one that expires in some days. Each name has its own key, and all but "leaf" are CAs.
+// certificate describes a test certificate that expires after the given days. Each subject has its own key, and all but
+// "leaf" are CAs.
 type certificate struct {
 	subject, issuer string
 	days            int
@@ -53,7 +54,7 @@ func (all certificates) write(t *testing.T, dir, name string) string {
 	return path
 }
 
-// writeLeaf writes tls.crt, which has a certificate for a year and the CAs after it, and tls.key.
+// writeLeaf writes tls.key and tls.crt, which contains a one-year leaf certificate followed by the appended CAs.
 func writeLeaf(t *testing.T, dir, issuer string, appended certificates) (certFile, keyFile string) {
 	t.Helper()
 	der, err := x509.MarshalPKCS8PrivateKey(keyOf("leaf"))
@@ -116,7 +117,7 @@ func TestHTTPSCAExpiresWithItsLongestLivedChain(t *testing.T) {
 	team := certificate{"team", "root", 500}
 	for name, c := range map[string]struct {
 		appended certificates
-		want     int // 0: there is no such series
+		want     int // days left; 0 if the metric should be absent
 	}{
 		"only the leaf":                  {nil, 0},
 		"an intermediate":                {certificates{{"team", "root", 10}}, 10},
@@ -139,7 +140,7 @@ func TestHTTPSCAExpiresWithItsLongestLivedChain(t *testing.T) {
 	}
 }
 
-// An alert must not end at the moment at which the cluster stops, but when the files are renewed.
+// The expiry alert must keep firing after a CA has expired, until the files are renewed.
 func TestExpiredCAsAreReportedUntilTheyAreRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -23,7 +23,7 @@ func TestWorldReadableSecretIsLogged(t *testing.T) {
 		harness.Must(t, err)
 		expect := func(what string, warnings int) {
 			t.Helper()
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // of the simulated clock
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // simulated time
 			defer cancel()
 			d.Watch(ctx)
 			if got := strings.Count(log.String(), "chmod o-r"); got != warnings {
