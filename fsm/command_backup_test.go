@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestBackupRecordsAreBoundedAndInSnapshots(t *testing.T) {
+func TestBackupRecordsAreBoundedAndIncludedInSnapshots(t *testing.T) {
 	l := newTestLog(t, 1)
 	l.Map.Level = partition.ScheduleLevel
 	version, last := l.Map.Version, LastBackup{5, time.Minute}

@@ -18,7 +18,7 @@ type AwaitedFounders struct {
 
 func (c *AwaitedFounders) apply(e *edit) Refusal {
 	e.Founders = *c
-	e.countFounders()
+	e.dropJoinedFounders()
 	return 0
 }
 
@@ -35,11 +35,11 @@ func (c *AwaitedFounders) without(peers []partition.Peer) AwaitedFounders {
 	return AwaitedFounders{Names: names, Enough: c.Enough}
 }
 
-// countFounders stops waiting for the founders that have finished joining. A peer that is still importing its keys does
+// dropJoinedFounders stops waiting for the founders that have finished joining. A peer that is still importing its keys does
 // not count, because it may yet be removed.
-func (e *edit) countFounders() {
-	isUnsure := func(p partition.Peer) bool { return p.Importing || p.State == partition.Leaving }
-	e.Founders = e.Founders.without(slices.DeleteFunc(slices.Clone(e.Map.Peers), isUnsure))
+func (e *edit) dropJoinedFounders() {
+	mayBeRemoved := func(p partition.Peer) bool { return p.Importing || p.State == partition.Leaving }
+	e.Founders = e.Founders.without(slices.DeleteFunc(slices.Clone(e.Map.Peers), mayBeRemoved))
 }
 
 // ForgetFounder stops waiting for a founder. It does nothing if the founder is not awaited.
@@ -51,7 +51,7 @@ func (c *ForgetFounder) apply(e *edit) Refusal {
 	if i := slices.Index(e.Founders.Names, c.Name); i >= 0 {
 		e.Founders.Names = slices.Delete(slices.Clone(e.Founders.Names), i, i+1)
 		e.Founders.Enough = max(e.Founders.Enough-1, 0)
-		e.countFounders()
+		e.dropJoinedFounders()
 	}
 	return 0
 }

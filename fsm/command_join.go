@@ -70,7 +70,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 		e.markForgotten(old.ID)
 	}
 
-	m := e.touch()
+	m := e.editMap()
 	i, _ := peerIndex(m.Peers, c.ID)
 	m.Peers = slices.Insert(m.Peers, i, partition.Peer{
 		ID: c.ID, Name: c.Name, Address: c.Address, Incarnation: 1, Level: c.Level,
@@ -109,7 +109,7 @@ type ImportDone struct{}
 func (*ImportDone) apply(e *edit) Refusal {
 	if p, _ := e.Map.Peer(e.header.Proposer); p.Importing {
 		e.peer(p.ID).Importing = false
-		e.countFounders()
+		e.dropJoinedFounders()
 	}
 	return 0
 }
@@ -131,7 +131,7 @@ func (c *Departing) apply(e *edit) Refusal {
 		return ErrNotAlone
 	}
 
-	e.touch().Departing = c.JoinID
+	e.editMap().Departing = c.JoinID
 	return 0
 }
 
@@ -145,7 +145,7 @@ func (c *Stay) apply(e *edit) Refusal {
 	case 0:
 		return 0
 	case c.JoinID:
-		e.touch().Departing = 0
+		e.editMap().Departing = 0
 		return 0
 	}
 	return ErrDeparting

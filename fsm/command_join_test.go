@@ -30,7 +30,7 @@ func TestAddPeerReplans(t *testing.T) {
 	}
 }
 
-func TestAddPeerIsRefused(t *testing.T) {
+func TestAddPeerRejectsInvalidOrConflictingJoiner(t *testing.T) {
 	at := func(id partition.NodeID, change func(*AddPeer)) *AddPeer {
 		c := joiner(id)
 		change(c)
@@ -166,7 +166,7 @@ func TestImportDoneClearsImportingOfProposer(t *testing.T) {
 	}
 }
 
-func TestDepartingBarsJoinersUntilStay(t *testing.T) {
+func TestDepartingClusterRejectsJoinersUntilCancelled(t *testing.T) {
 	l := newTestLog(t, 8)
 	if got := l.propose(1, &Departing{0}); got != ErrInvalid {
 		t.Fatalf("no join id: %v", got)

@@ -22,7 +22,7 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 		return ErrUnknownPeer
 	case leaver.State == partition.Leaving:
 		return 0
-	case !e.anotherStays(c.ID):
+	case !e.hasOtherActivePeer(c.ID):
 		return ErrLastPeer
 	case leaver.State != partition.Active && len(e.Map.OnlyCopyOn(c.ID)) > 0:
 		return ErrLastCopy
@@ -98,7 +98,7 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 	switch {
 	case !e.Map.IsSilent(c.ID):
 		return ErrNotDown
-	case !e.anotherStays(c.ID):
+	case !e.hasOtherActivePeer(c.ID):
 		return ErrLastPeer
 	case len(only) > 0 && !c.GiveUp:
 		return ErrLastCopy
@@ -112,8 +112,8 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 	return 0
 }
 
-// anotherStays reports whether any peer other than except is active and has taken part in the cluster (see hasComeUp).
-func (e *edit) anotherStays(except partition.NodeID) bool {
+// hasOtherActivePeer reports whether any peer other than except is active and has taken part in the cluster (see hasComeUp).
+func (e *edit) hasOtherActivePeer(except partition.NodeID) bool {
 	return slices.ContainsFunc(e.Map.Peers, func(p partition.Peer) bool {
 		return p.ID != except && p.State == partition.Active && e.hasComeUp(p)
 	})

@@ -45,7 +45,7 @@ func TestLimitDiscardsStaleReplicasOnlyOnFullNode(t *testing.T) {
 }
 
 // The last node of a rolling upgrade leaves its in-sync sets before the map records former replicas.
-func TestLimitKeepsReplicasThatWereStaleWhenLevelRose(t *testing.T) {
+func TestReplicaLimitKeepsStaleReplicasAfterRollingUpgrade(t *testing.T) {
 	l := newSettledLog(t, shape{partitions: 12, nodes: 3})
 	l.Map.Level, l.Map.Peers[2].Level = partition.ZoneLevel, partition.ZoneLevel
 	l.dropNode3()
@@ -61,7 +61,7 @@ func TestLimitKeepsReplicasThatWereStaleWhenLevelRose(t *testing.T) {
 	}
 }
 
-func TestLimitKeepsOnlyReplicaInSecondZone(t *testing.T) {
+func TestReplicaLimitKeepsLastReplicaInSecondZone(t *testing.T) {
 	l := newSettledLog(t, shape{partitions: 12, nodes: 3})
 	for i, zone := range []string{"a", "a", "b"} {
 		l.Map.Peers[i].Zone = zone

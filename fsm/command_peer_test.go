@@ -48,7 +48,7 @@ func TestPeerUpInSameIncarnationChangesOnlyAddress(t *testing.T) {
 	}
 }
 
-func TestPeerStates(t *testing.T) {
+func TestPeerStateTransitions(t *testing.T) {
 	cases := []struct {
 		name    string
 		changes []peerChange

@@ -37,10 +37,10 @@ func (c *ChangeSettings) apply(e *edit) Refusal {
 
 	prev := e.Map.Settings
 	if c.ReplaceAfter != nil && *c.ReplaceAfter != prev.ReplaceAfter {
-		e.touch().Settings.ReplaceAfter = *c.ReplaceAfter
+		e.editMap().Settings.ReplaceAfter = *c.ReplaceAfter
 	}
 	if c.Strict != nil && *c.Strict != prev.Strict {
-		s := &e.touch().Settings
+		s := &e.editMap().Settings
 		s.Strict = *c.Strict
 		s.StrictChanged = true
 	}
@@ -48,7 +48,7 @@ func (c *ChangeSettings) apply(e *edit) Refusal {
 	if c.Replicas == 0 || c.Replicas == prev.Replicas {
 		return 0
 	}
-	s := &e.touch().Settings
+	s := &e.editMap().Settings
 	s.Replicas = c.Replicas
 	s.FormerReplicas = prev.FormerReplicas.With(prev.Replicas)
 	e.replan = true

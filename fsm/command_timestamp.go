@@ -11,7 +11,7 @@ type closeTimestamp struct {
 
 func (c *closeTimestamp) apply(e *edit) Refusal {
 	if c.Stamp > e.Map.Stamp {
-		e.touch().Stamp = c.Stamp
+		e.editMap().Stamp = c.Stamp
 	}
 	return 0
 }

@@ -47,7 +47,7 @@ func TestCompareWithResponse(t *testing.T) {
 	}
 }
 
-func TestNodeIsOutvotedOnlyByTheOnlyMajority(t *testing.T) {
+func TestNodeIsOutvotedOnlyByUncontestedMajority(t *testing.T) {
 	type nodes = map[partition.NodeID]*digest
 	with := func(sum uint32, voters ...partition.NodeID) *digest {
 		return &digest{Checksums: []mapChecksum{{49, 0}, {50, sum}}, Voters: voters}

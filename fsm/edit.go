@@ -21,8 +21,8 @@ type edit struct {
 	givenUp     []partition.ID // partitions whose in-sync replicas were given up: see restartGivenUp
 }
 
-// touch marks the map as changed, sets its new version, and returns it for editing.
-func (e *edit) touch() *partition.Map {
+// editMap marks the map as changed, sets its new version, and returns it for editing.
+func (e *edit) editMap() *partition.Map {
 	e.changed = true
 	e.Map.Version = e.version
 	return e.Map
@@ -31,11 +31,11 @@ func (e *edit) touch() *partition.Map {
 // peer returns a peer for editing. The peer must be in the map.
 func (e *edit) peer(id partition.NodeID) *partition.Peer {
 	i, _ := peerIndex(e.Map.Peers, id)
-	return &e.touch().Peers[i]
+	return &e.editMap().Peers[i]
 }
 
 // row returns a row of the map for editing. Do not edit its slices in place.
-func (e *edit) row(p partition.ID) *partition.Row { return &e.touch().Table[p] }
+func (e *edit) row(p partition.ID) *partition.Row { return &e.editMap().Table[p] }
 
 func (e *edit) beginTerm(row *partition.Row) {
 	row.Epoch, row.Term = partition.Epoch(e.version), partition.Term(e.version)

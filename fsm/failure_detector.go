@@ -91,7 +91,7 @@ func (r *Raft) reportHealth(m *partition.Map, d *failureDetector) bool {
 			silent = append(silent, p.ID)
 		}
 	}
-	if !hearsQuorum(m, r.servers(), contacts) {
+	if !hasQuorumContact(m, r.servers(), contacts) {
 		return false
 	}
 
@@ -113,10 +113,10 @@ func (r *Raft) reportHealth(m *partition.Map, d *failureDetector) bool {
 	return false
 }
 
-// hearsQuorum reports whether a quorum has replied to the leader within its lease. If not, the leader itself was paused
+// hasQuorumContact reports whether a quorum has replied to the leader within its lease. If not, the leader itself was paused
 // or cut off, and is about to step down. It must not propose that all other peers are down, because its successor would
 // commit those proposals. contacts[i] belongs to m.Peers[i].
-func hearsQuorum(m *partition.Map, servers []server, contacts []health.Contact) bool {
+func hasQuorumContact(m *partition.Map, servers []server, contacts []health.Contact) bool {
 	balance := 0
 	for _, s := range servers {
 		switch i, isPeer := peerIndex(m.Peers, s.id); {

@@ -143,7 +143,7 @@ func TestPeerWithStuckLogIsDown(t *testing.T) {
 
 // An unreachable peer's log falls behind when the leader marks it down. Its downtime must still count from its last
 // reply, or it would be replaced late.
-func TestSilenceCountsFromLastReply(t *testing.T) {
+func TestDowntimeCountsFromLastReply(t *testing.T) {
 	start, last := time.Unix(1000, 0), uint64(7)
 	replied := start.Add(time.Second)
 	d := &failureDetector{
@@ -161,7 +161,7 @@ func TestSilenceCountsFromLastReply(t *testing.T) {
 }
 
 // With a replication factor of 1, wrongly marking the node down would move all its partitions away and back.
-func TestRestartedPeerIsNotDownForItsEarlierSilence(t *testing.T) {
+func TestPeerRestartResetsFailureDetector(t *testing.T) {
 	start := time.Unix(1000, 0)
 	replied := start.Add(time.Second)
 	d := &failureDetector{
@@ -211,10 +211,10 @@ func TestLeaderWithoutQuorumMarksNobodyDown(t *testing.T) {
 	m := &partition.Map{Peers: []partition.Peer{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}}}
 	servers := []server{{1, true}, {2, true}, {3, true}, {4, false}}
 	now, old := health.Contact{Heard: true}, health.Contact{Heard: true, Silence: health.UrgentDownTimeout}
-	if hearsQuorum(m, servers, []health.Contact{now, old, old, now}) {
+	if hasQuorumContact(m, servers, []health.Contact{now, old, old, now}) {
 		t.Error("one voter of three and a non-voter count as a quorum")
 	}
-	if !hearsQuorum(m, servers, []health.Contact{now, old, now, old}) {
+	if !hasQuorumContact(m, servers, []health.Contact{now, old, now, old}) {
 		t.Error("two voters of three do not count as a quorum")
 	}
 }
@@ -256,7 +256,7 @@ func TestIsolatedPeerIsMarkedDownReplacedAndBack(t *testing.T) {
 }
 
 // After a pause, an old leader sees no recent replies, and may mark the new leader down before it steps down.
-func TestLeaderMarkedDownMarksItselfBack(t *testing.T) {
+func TestLeaderClearsItsOwnDownMark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		leader := c.leader().cfg.Self
@@ -276,7 +276,7 @@ func TestLeaderMarkedDownMarksItselfBack(t *testing.T) {
 }
 
 // A down mark by an earlier leader must not stick.
-func TestPeerIsBackAfterLeaderChange(t *testing.T) {
+func TestNewLeaderClearsDownMarkOfLivePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		id := partition.NodeID(3)

@@ -49,21 +49,21 @@ func (r *Raft) handOver(ctx context.Context) error {
 // StepAside makes one attempt to transfer the leadership from this slow node to a healthy voter. It does nothing if
 // this node is not the leader. A slow leader delays every failover, and nodes that it cannot reach receive no map
 // updates. slow contains the slow nodes, including this one.
-func (r *Raft) StepAside(sick map[partition.NodeID]health.Reason) {
+func (r *Raft) StepAside(slow map[partition.NodeID]health.Reason) {
 	if !r.isLeader() {
 		return
 	}
 
 	successors := r.successors()
 	voters, _, _ := r.countVoters()
-	if sick[r.cfg.Self] == health.SlowDisk && len(successors) <= voters/2 {
+	if slow[r.cfg.Self] == health.SlowDisk && len(successors) <= voters/2 {
 		return // the quorum needs this node, so any leader would wait for its disk
 	}
 
 	for _, id := range successors {
 		switch {
-		case sick[id] != health.OK:
-		case sick[r.cfg.Self] == health.DiskStuck, sick[r.cfg.Self] == health.SlowDisk: // a handover would wait for the disk
+		case slow[id] != health.OK:
+		case slow[r.cfg.Self] == health.DiskStuck, slow[r.cfg.Self] == health.SlowDisk: // a handover would wait for the disk
 			if r.raft.Abdicate(serverID(id)) == nil {
 				return
 			}

@@ -92,9 +92,9 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		live:    func(id partition.NodeID) bool { return detector.live(peer(id), now) },
 		// Use a shorter limit than health.DownTimeout. If voters that have just died counted as live, a live voter
 		// could be demoted, and the quorum would be lost permanently.
-		heard:    func(id partition.NodeID) bool { return detector.contact(peer(id), now).HeardWithin(leaderLeaseTimeout) },
-		ready:    func(id partition.NodeID) bool { return detector.ready(peer(id), r.raft.LastIndex(), now) },
-		stopping: func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
+		repliedRecently: func(id partition.NodeID) bool { return detector.contact(peer(id), now).HeardWithin(leaderLeaseTimeout) },
+		ready:           func(id partition.NodeID) bool { return detector.ready(peer(id), r.raft.LastIndex(), now) },
+		stopping:        func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
 	}
 
 	// Voters with hung disks still respond to heartbeats, so the leader can keep its lease without a working quorum. It

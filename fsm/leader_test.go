@@ -16,7 +16,7 @@ import (
 	"pipelinedht/tests/pipenet"
 )
 
-func TestSevenNodesHaveFiveVotersAndOneMap(t *testing.T) {
+func TestSevenNodesConvergeWithFiveVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 7)
 		c.settle()

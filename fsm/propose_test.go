@@ -86,7 +86,7 @@ func watchAddresses(t *testing.T, id partition.NodeID, r *Raft, stop <-chan stru
 	}
 }
 
-func TestProposalOfFollowerWaitsForNoTimer(t *testing.T) {
+func TestFollowerProposalCompletesWithoutDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		start := time.Now()
@@ -212,7 +212,7 @@ func (c *cluster) slowFollower() (leader, follower *Raft, commitTime *atomic.Int
 	return c.leader(), follower, commitTime
 }
 
-func TestCommandTakesOneEntryHoweverOftenItIsResent(t *testing.T) {
+func TestResentCommandIsAppendedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 2)
 		leader, follower, commitTime := c.slowFollower()
@@ -227,7 +227,7 @@ func TestCommandTakesOneEntryHoweverOftenItIsResent(t *testing.T) {
 	})
 }
 
-func TestLeaderWaitsWithShortLogWhileQuorumHangs(t *testing.T) {
+func TestLeaderLimitsUncommittedEntriesWhileFollowerDiskHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 2)
 		leader, _, commitTime := c.slowFollower()

@@ -2,7 +2,7 @@ package fsm
 
 import "testing"
 
-func TestCommandsAreNumberedByTheirProposer(t *testing.T) {
+func TestApplyRejectsStaleCommandNumberOrIncarnation(t *testing.T) {
 	cases := []struct {
 		name string
 		h    header

@@ -18,13 +18,13 @@ type server struct {
 
 // group is the input of voter selection: Raft's configuration, the map's peers, and the leader's view of them.
 type group struct {
-	self     partition.NodeID
-	servers  []server
-	peers    []partition.Peer
-	live     func(partition.NodeID) bool // has replied recently, or this leader is too new to know
-	heard    func(partition.NodeID) bool // has replied within the leader's lease
-	ready    func(partition.NodeID) bool // has caught up, and may be promoted
-	stopping func(partition.NodeID) bool // has announced its stop
+	self            partition.NodeID
+	servers         []server
+	peers           []partition.Peer
+	live            func(partition.NodeID) bool // has replied recently, or this leader is too new to know
+	repliedRecently func(partition.NodeID) bool // has replied within the leader's lease
+	ready           func(partition.NodeID) bool // has caught up, and may be promoted
+	stopping        func(partition.NodeID) bool // has announced its stop
 }
 
 // stepKind is a kind of change to Raft's configuration.
@@ -222,7 +222,7 @@ func (g *group) keepsQuorum(after step) bool {
 		}
 
 		voters++
-		if s.id == g.self || g.heard(s.id) {
+		if s.id == g.self || g.repliedRecently(s.id) {
 			live++
 		}
 	}

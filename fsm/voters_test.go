@@ -37,7 +37,7 @@ func parseGroup(text string) *group {
 	}
 	has := func(id partition.NodeID, trait string) bool { return strings.Contains(traits[id], trait) }
 	g.live = func(id partition.NodeID) bool { return !has(id, "-") }
-	g.heard = func(id partition.NodeID) bool { return !has(id, "-") && !has(id, "?") }
+	g.repliedRecently = func(id partition.NodeID) bool { return !has(id, "-") && !has(id, "?") }
 	g.ready = func(id partition.NodeID) bool { return !has(id, "-") && !has(id, "b") }
 	g.stopping = func(id partition.NodeID) bool { return has(id, "s") }
 	return g
@@ -197,7 +197,7 @@ func (g *group) checkOtherLeaders(t *rapid.T, text string) {
 	for _, s := range g.servers {
 		other := *g
 		other.self = s.id
-		if !s.voter || !g.heard(s.id) || g.stopping(s.id) {
+		if !s.voter || !g.repliedRecently(s.id) || g.stopping(s.id) {
 			continue
 		}
 		if next := other.nextStep(); next.kind != stepNone {

@@ -25,7 +25,7 @@ var (
 // Only Raft's main loop uses a ballot.
 type ballot struct {
 	*Store
-	spentTerm uint64 // the term of the vote in the store
+	storedVoteTerm uint64 // the term of the vote in the store
 
 	// The vote as Raft has set it, or as it was stored at the start.
 	voteTerm uint64
@@ -45,13 +45,13 @@ func loadBallot(s *Store) (*ballot, error) {
 	s.term.Store(term)
 	b := &ballot{Store: s, voteTerm: voteTerm, votedFor: votedFor}
 	if votedFor != nil { // Raft treats a nil candidate as no vote, but an empty candidate as a vote
-		b.spentTerm = voteTerm
+		b.storedVoteTerm = voteTerm
 	}
 	return b, nil
 }
 
-// spend stores a term, with a vote for nobody in it.
-func (b *ballot) spend(term uint64) error {
+// storeTerm stores a term, with a vote for nobody in it.
+func (b *ballot) storeTerm(term uint64) error {
 	b.nextTerm.Store(term)
 	number := binary.BigEndian.AppendUint64(nil, term)
 	pairs := []pair{{keyTerm, number}, {keyVoteTerm, number}, {keyVotedFor, nil}}
@@ -62,7 +62,7 @@ func (b *ballot) spend(term uint64) error {
 		return err
 	}
 
-	b.spentTerm = term
+	b.storedVoteTerm = term
 	b.term.Store(term)
 	return nil
 }
@@ -71,13 +71,13 @@ func (b *ballot) SetUint64(key []byte, term uint64) error {
 	stored := b.term.Load() // Raft stores its term again whenever a candidate becomes a follower
 	if bytes.Equal(key, keyVoteTerm) {
 		b.voteTerm = term
-		stored = b.spentTerm // an older release may have stored the term alone
+		stored = b.storedVoteTerm // an older release may have stored the term alone
 	}
 
 	if term == stored {
 		return nil
 	}
-	return b.spend(term)
+	return b.storeTerm(term)
 }
 
 func (b *ballot) GetUint64(key []byte) (uint64, error) {

@@ -89,7 +89,7 @@ func TestVoteTakesOneCommitAndSurvivesRestart(t *testing.T) {
 	}
 }
 
-func TestVoteOfOlderReleaseStands(t *testing.T) {
+func TestVoteStoredByOlderReleaseIsRespected(t *testing.T) {
 	withVoter(t, populatedStore(t), false, func(rpcs chan<- raft.RPC) {
 		if other, same := requestVote(t, rpcs, "b", 9), requestVote(t, rpcs, "a", 9); other || !same {
 			t.Errorf("another candidate gets the vote: %v; the same one: %v", other, same)

@@ -41,7 +41,7 @@
 //
 //	bug      An election has a fixed timeout, which must cover the commits of the candidate and of its voters.
 //	effect   With a slow disk in the quorum, no leader is ever elected.
-//	fix      backOffElections; isBeingSpent, against split votes; voteAttempts.
+//	fix      backOffElections; isStoringVote, against split votes; voteAttempts.
 //
 //	bug      A log keeps its tail when a leader's snapshot replaces it (545).
 //	effect   It has a gap, or wrong entries. The node sends them to others, or cannot restart.

@@ -14,24 +14,24 @@ const voteAttempts = 3
 // because a voter may be slower. Failed pre-votes do not count, so a node that is waiting for its peers keeps retrying
 // at the normal rate.
 func (r *Raft) backOffElections() {
-	usual := r.ReloadableConfig().ElectionTimeout
+	baseTimeout := r.ReloadableConfig().ElectionTimeout
 	var lastTerm uint64
-	var over <-chan time.Time // a nil channel never fires
+	var resetTimeout <-chan time.Time // a nil channel never fires
 
 	for {
 		conf := r.ReloadableConfig()
 		var wanted time.Duration
 		select {
 		case took := <-r.transport.store.writeTimes:
-			wanted = usual/2 + 2*took
+			wanted = baseTimeout/2 + 2*took
 		case term := <-r.transport.campaigns:
 			if term != lastTerm {
 				wanted = 2 * conf.ElectionTimeout
 			}
 			lastTerm = term
-		case <-over:
-			over = nil
-			conf.ElectionTimeout = usual
+		case <-resetTimeout:
+			resetTimeout = nil
+			conf.ElectionTimeout = baseTimeout
 		case <-r.transport.closing:
 			return
 		}
@@ -39,15 +39,15 @@ func (r *Raft) backOffElections() {
 		wanted = min(wanted, maxElectionTimeout)
 		if wanted >= conf.ElectionTimeout {
 			conf.ElectionTimeout = wanted
-			over = time.After(2 * maxElectionTimeout) // Raft waits for up to twice its timeout
+			resetTimeout = time.After(2 * maxElectionTimeout) // Raft waits for up to twice its timeout
 		}
 		_ = r.ReloadConfig(conf) // fails only if ElectionTimeout is below HeartbeatTimeout
 	}
 }
 
-// isBeingSpent reports whether this node is currently storing its vote for the term. A pre-vote for that term must be
+// isStoringVote reports whether this node is currently storing its vote for the term. A pre-vote for that term must be
 // rejected, or it would be granted after the commit, just in time to split the vote.
-func (r *Raft) isBeingSpent(term uint64) bool {
+func (r *Raft) isStoringVote(term uint64) bool {
 	store := r.transport.store
 	return term > store.term.Load() && term <= store.nextTerm.Load()
 }

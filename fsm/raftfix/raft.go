@@ -252,7 +252,7 @@ func (r *Raft) handle(rpc raft.RPC) {
 	case *raft.RequestVoteRequest:
 		r.prepareVote(c)
 	case *raft.RequestPreVoteRequest:
-		if r.isBeingSpent(c.Term) {
+		if r.isStoringVote(c.Term) {
 			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: r.transport.header(), Term: c.Term}, nil)
 			return
 		}

@@ -12,7 +12,7 @@ import (
 // slowCommit is two fsyncs of 700 ms.
 const slowCommit = 1400 * time.Millisecond
 
-func TestSlowDisksElectALeader(t *testing.T) {
+func TestElectionSucceedsWithSlowDisks(t *testing.T) {
 	for _, commits := range [][2]time.Duration{{slowCommit, slowCommit}, {0, slowCommit}, {0, 4 * time.Second}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, 3)
@@ -37,7 +37,7 @@ func TestSlowDisksElectALeader(t *testing.T) {
 	}
 }
 
-func TestDisksThatAreKnownToBeSlowNeedOneElection(t *testing.T) {
+func TestElectionTimeoutAdaptsToMeasuredDiskLatency(t *testing.T) {
 	const rounds = 20
 	var terms uint64
 	for range rounds {
@@ -60,7 +60,7 @@ func TestDisksThatAreKnownToBeSlowNeedOneElection(t *testing.T) {
 	}
 }
 
-func TestSlowFollowerUpholdsLeaseUnlessItIsStuck(t *testing.T) {
+func TestSlowFollowerRenewsLeaderLeaseUnlessDiskIsStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 2)
 		leader := c.leader()
@@ -97,7 +97,7 @@ func TestFollowersLearnOfCommitAsSoonAsTheyHaveTheEntry(t *testing.T) {
 }
 
 // A follower commits up to the end of its own log, which may be another leader's.
-func TestAnnouncementCoversOnlyWhatTheFollowerHasAccepted(t *testing.T) {
+func TestAnnouncedCommitIndexIsCappedAtFollowersLastEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		leader := c.leader()

@@ -29,7 +29,7 @@ func openUnsynced(t *testing.T, path string) (*Store, error) {
 }
 
 // The first bytes of a page hold its header and first elements, most of which no checksum covers.
-func TestBadBitInAPageIsNoticedOrHarmless(t *testing.T) {
+func TestBitFlipInPageIsDetectedOrHarmless(t *testing.T) {
 	const checkedBytes = 72
 	path := populatedStore(t)
 	whole, err := os.ReadFile(path)
@@ -73,7 +73,7 @@ func usePopulated(t *testing.T, path string) error {
 	return err
 }
 
-func TestVerifyFindsAHiddenEndOfTheLog(t *testing.T) {
+func TestVerifyDetectsCorruptElementCountInLastLogPage(t *testing.T) {
 	path := populatedStore(t)
 	s, err := OpenStore(path, noFatal(t))
 	harness.Must(t, err)
@@ -93,7 +93,7 @@ func TestVerifyFindsAHiddenEndOfTheLog(t *testing.T) {
 	}
 }
 
-func TestPagesRaiseNoAlarmBesideCommits(t *testing.T) {
+func TestVerifySucceedsDuringConcurrentCommits(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s, err := openUnsynced(t, path)
 	harness.Must(t, err)
@@ -149,7 +149,7 @@ func changeAtRandom(s *Store, rng *rand.Rand) error {
 }
 
 // bbolt would silently fall back to the older meta page, and lose a vote or acknowledged entries.
-func TestBadMetaPageUndoesNoCommit(t *testing.T) {
+func TestVerifyRejectsCorruptNewestMetaPage(t *testing.T) {
 	path := populatedStore(t)
 	whole, err := os.ReadFile(path)
 	harness.Must(t, err)
@@ -184,7 +184,7 @@ func TestBadMetaPageUndoesNoCommit(t *testing.T) {
 	}
 }
 
-func TestCrashThatLeavesOneMetaPageOfANewFileIsNoDamage(t *testing.T) {
+func TestVerifyAcceptsNewFileWithOneMetaPage(t *testing.T) {
 	for page := range metaPages {
 		path := filepath.Join(t.TempDir(), "raft.db")
 		db, err := bbolt.Open(path, 0o600, nil)

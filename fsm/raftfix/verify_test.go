@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestVerifyFindsDamageInAnOpenFile(t *testing.T) {
+func TestVerifyDetectsCorruptionInOpenFile(t *testing.T) {
 	for _, content := range []string{"a value", "an entry"} {
 		path := filepath.Join(t.TempDir(), "raft.db")
 		s, err := OpenStore(path, func(err error) { t.Error(err) })
@@ -37,7 +37,7 @@ func TestVerifyFindsDamageInAnOpenFile(t *testing.T) {
 	}
 }
 
-func TestOnlyAnEntryThatNobodyHasDeletedIsDamage(t *testing.T) {
+func TestMissingEntryIsCorruptionUnlessDeleted(t *testing.T) {
 	s := NewMemoryStore(nil)
 	err := errors.Join(
 		s.StoreLogs([]*raft.Log{{Index: 1}, {Index: 2}}), s.StoreLogs([]*raft.Log{{Index: 3}, {Index: 4}}),

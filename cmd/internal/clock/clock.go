@@ -44,8 +44,8 @@ type Clock struct {
 	steppedAt time.Duration // when the raw wall clock last jumped, or the node started
 	// steppedBack is true if the last jump was backwards, so that the real time is not later than the node assumes.
 	steppedBack bool
-	// outvoted is true if the raw wall clock is far ahead of all other nodes. It is not trusted until it is corrected.
-	outvoted bool
+	// isAheadOfPeers is true if the raw wall clock is far ahead of all other nodes. It is not trusted until it is corrected.
+	isAheadOfPeers bool
 	// waiting is true until AwaitCorrection returns. Until then, Now may be behind by the node's downtime.
 	waiting bool
 }
@@ -148,7 +148,7 @@ func (c *Clock) evaluate() (t time.Time, trusted bool) {
 
 	floor := c.floor.Add(now - c.floorAt)
 	plausible := !raw.Before(floor.Add(-time.Second-elapsed/8)) && (!c.known || raw.Before(floor.Add(maxDowntime)))
-	mustBePlausible := c.outvoted || now-c.steppedAt < probation
+	mustBePlausible := c.isAheadOfPeers || now-c.steppedAt < probation
 	if raw.Before(Earliest) || (mustBePlausible && !plausible) {
 		return floor, false
 	}
@@ -156,7 +156,7 @@ func (c *Clock) evaluate() (t time.Time, trusted bool) {
 	c.known = true
 	c.floor = raw
 	c.floorAt = now
-	c.outvoted = false
+	c.isAheadOfPeers = false
 	c.lastTrusted.Store(raw.UnixNano())
 	return raw, true
 }
@@ -225,7 +225,7 @@ func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(c
 		c.known = true
 		c.floor = t
 		c.floorAt = c.monotonic()
-		c.outvoted = true
+		c.isAheadOfPeers = true
 		c.lastTrusted.Store(0)
 	}
 }

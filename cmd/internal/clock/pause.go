@@ -31,12 +31,12 @@ type PauseWatch struct {
 	log        *slog.Logger
 	generation atomic.Uint64
 
-	mu         sync.Mutex
-	clocks     []func() time.Duration
-	readings   []time.Duration // the last reading of each clock
-	paused     time.Duration   // the sum of the pauses since the process last ran for backlogTicks
-	calmTicks  int             // ticks since the last pause
-	hasBacklog bool
+	mu              sync.Mutex
+	clocks          []func() time.Duration
+	readings        []time.Duration // the last reading of each clock
+	paused          time.Duration   // the sum of the pauses since the process last ran for backlogTicks
+	ticksSincePause int             // ticks since the last pause
+	hasBacklog      bool
 }
 
 // NewPauseWatch returns a PauseWatch for the given clocks, which may have any origin and are never read concurrently.
@@ -78,9 +78,9 @@ func (w *PauseWatch) tick() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	w.calmTicks++
+	w.ticksSincePause++
 	w.observeLocked()
-	if w.calmTicks < backlogTicks {
+	if w.ticksSincePause < backlogTicks {
 		return
 	}
 
@@ -102,7 +102,7 @@ func (w *PauseWatch) observeLocked() {
 		return
 	}
 
-	w.calmTicks = 0
+	w.ticksSincePause = 0
 	w.paused += min(gap, longPause) // a clock may jump by centuries, and the sum must not overflow
 	if w.paused >= longPause && !w.hasBacklog {
 		w.hasBacklog = true

@@ -27,7 +27,7 @@ func (w *steppedWatch) run(ticks int) {
 	}
 }
 
-func TestPauseInAnyClockEndsTheGeneration(t *testing.T) {
+func TestPauseWatchDetectsPauseInAnyClock(t *testing.T) {
 	for clock := range 2 {
 		w := newSteppedWatch()
 		before := w.Epoch()
@@ -47,7 +47,7 @@ func TestPauseInAnyClockEndsTheGeneration(t *testing.T) {
 	}
 }
 
-func TestShortPausesAddUpOnlyIfTheNodeHardlyRunsBetween(t *testing.T) {
+func TestShortPausesAccumulateOnlyWhenCloseTogether(t *testing.T) {
 	for ticksBetween, wantCurrent := range map[int]bool{1: false, backlogTicks + 1: true} {
 		w := newSteppedWatch()
 		before := w.Epoch()
@@ -61,7 +61,7 @@ func TestShortPausesAddUpOnlyIfTheNodeHardlyRunsBetween(t *testing.T) {
 	}
 }
 
-func TestIdleTimeAndClockSetBackAreNoPause(t *testing.T) {
+func TestPauseWatchIgnoresIdleTimeAndBackwardClockStep(t *testing.T) {
 	w := newSteppedWatch()
 	before := w.Epoch()
 	w.run(1000)

@@ -85,7 +85,7 @@ func (d *Disk) update() (changed bool, err error) {
 	wasFull := d.isFull()
 	minFree := s.Reserve
 	if wasFull {
-		minFree = resumeAt(&s)
+		minFree = resumeThreshold(&s)
 	}
 	s.ReadOnly = free < minFree
 
@@ -93,8 +93,8 @@ func (d *Disk) update() (changed bool, err error) {
 	return s.ReadOnly != wasFull, nil
 }
 
-// resumeAt returns the free bytes at which a full node accepts new values again.
-func resumeAt(s *status.Disk) uint64 { return s.Reserve + s.Reserve/4 }
+// resumeThreshold returns the free bytes at which a full node accepts new values again.
+func resumeThreshold(s *status.Disk) uint64 { return s.Reserve + s.Reserve/4 }
 
 func (d *Disk) isFull() bool {
 	s := d.space.Load()
@@ -197,5 +197,5 @@ func (d *Disk) Err() error {
 		remedy = "delete keys, or start it with a higher memory limit, of which half is for records (GOMEMLIMIT, or the limit of its container)"
 	}
 	return fmt.Errorf("%w: this node takes no new values until %d MiB are free in %s, and now there are %d; %s",
-		partition.ErrUnavailable, (resumeAt(s)+1<<20-1)>>20, d.location, s.Free>>20, remedy)
+		partition.ErrUnavailable, (resumeThreshold(s)+1<<20-1)>>20, d.location, s.Free>>20, remedy)
 }

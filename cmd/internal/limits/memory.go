@@ -113,7 +113,7 @@ func (m Memory) Check(log *slog.Logger, largest int) {
 func (m Memory) ForStore(o storage.Options, cache int) storage.Options {
 	o.Memory = m.Store
 	o.CacheBytes = int64(cache)
-	o.OpenFiles = tableFiles(openFileLimit())
+	o.OpenFiles = openSSTableLimit(openFileLimit())
 
 	if o.CacheBytes > m.limit/3 {
 		o.Logger.Warn("the block cache takes more than a third of the memory limit, so the process may exceed it, or spend "+

@@ -7,18 +7,18 @@ import "syscall"
 // idle connection.
 const reservedFiles = 1024
 
-// reservedFiles includes minTables descriptors for sstables. But 100 GB of data is about 2,500 sstables, and reading a
+// reservedFiles includes minOpenSSTables descriptors for sstables. But 100 GB of data is about 2,500 sstables, and reading a
 // closed sstable costs several times as much. So the store also gets a quarter of the descriptors beyond plentyOfFiles,
-// up to maxTables.
+// up to maxOpenSSTables.
 const (
-	minTables     = 512
-	maxTables     = 16384
-	plentyOfFiles = 8192
+	minOpenSSTables = 512
+	maxOpenSSTables = 16384
+	plentyOfFiles   = 8192
 )
 
-// tableFiles returns how many sstables the store may keep open.
-func tableFiles(files uint64) int {
-	return int(min(minTables+(max(files, plentyOfFiles)-plentyOfFiles)/4, maxTables))
+// openSSTableLimit returns how many sstables the store may keep open.
+func openSSTableLimit(files uint64) int {
+	return int(min(minOpenSSTables+(max(files, plentyOfFiles)-plentyOfFiles)/4, maxOpenSSTables))
 }
 
 // openFileLimit returns how many files this process may have open, or 0 if that is not known. The Go runtime has
@@ -39,7 +39,7 @@ func connectionsWithin(files uint64, wanted int) int {
 	}
 	available := max(files/8, 1)
 	if files > reservedFiles {
-		available = max(available, files-reservedFiles-uint64(tableFiles(files)-minTables))
+		available = max(available, files-reservedFiles-uint64(openSSTableLimit(files)-minOpenSSTables))
 	}
 	return int(min(available, uint64(wanted)))
 }

@@ -27,9 +27,9 @@ func TestConnectionLimitLeavesReservedFiles(t *testing.T) {
 	}
 }
 
-func TestTableFilesGrowWithOpenFileLimit(t *testing.T) {
+func TestSSTableLimitGrowsWithOpenFileLimit(t *testing.T) {
 	for files, want := range map[uint64]int{0: 512, 1024: 512, 8192: 512, 20_192: 3512, 524_288: 16_384, math.MaxUint64: 16_384} {
-		if got := tableFiles(files); got != want {
+		if got := openSSTableLimit(files); got != want {
 			t.Errorf("with %d files: %d tables, want %d", files, got, want)
 		}
 	}

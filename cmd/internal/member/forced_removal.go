@@ -70,7 +70,7 @@ func (mb *Member) waitForRemoval() error {
 	mb.wg.Go(func() { pingMissing(memberCtx, mb) })
 
 	var last partition.Version // the version of the newest map checked so far
-	inDoubt := func() bool {
+	mayBeRemoved := func() bool {
 		m := mb.Raft.Map()
 		if !mb.Quorum.hasLeader() || !m.HasPeer(mb.Record.Node) {
 			return true
@@ -80,10 +80,10 @@ func (mb *Member) waitForRemoval() error {
 	}
 
 	for {
-		if inDoubt() && mb.WasRemoved(ctx) {
+		if mayBeRemoved() && mb.WasRemoved(ctx) {
 			return ErrRemoved
 		}
-		if err := mb.Raft.WaitUntil(memberCtx, inDoubt); err != nil {
+		if err := mb.Raft.WaitUntil(memberCtx, mayBeRemoved); err != nil {
 			return cmp.Or(context.Cause(memberCtx), err)
 		}
 

@@ -167,7 +167,7 @@ func (mb *Member) Start(ctx context.Context) error {
 	}
 	if err == nil {
 		mb.wg.Go(mb.reportAfterUpgrade)
-		mb.wg.Go(mb.stepAsideWhileSick)
+		mb.wg.Go(mb.stepAsideWhileSlow)
 	}
 
 	if errors.Is(err, fsm.ErrUnknownPeer) || errors.Is(err, fsm.ErrClosed) {

@@ -28,15 +28,15 @@ func (mb *Member) DiskStall() time.Duration {
 	return mb.Raft.WriteStall()
 }
 
-// stepAsideWhileSick gives up the Raft leadership whenever this node is slow. It runs until Close.
-func (mb *Member) stepAsideWhileSick() {
+// stepAsideWhileSlow gives up the Raft leadership whenever this node is slow. It runs until Close.
+func (mb *Member) stepAsideWhileSlow() {
 	for {
 		changed := mb.Host().SicknessChanged()
 		var again <-chan time.Time // a nil channel never fires
-		sickness := mb.Sickness()
-		mb.Raft.SetStuck(sickness.Own == health.DiskStuck)
-		if sickness.Own != health.OK {
-			mb.Raft.StepAside(sickness.Nodes)
+		slowness := mb.Sickness()
+		mb.Raft.SetStuck(slowness.Own == health.DiskStuck)
+		if slowness.Own != health.OK {
+			mb.Raft.StepAside(slowness.Nodes)
 			again = time.After(stepAsideInterval)
 		}
 

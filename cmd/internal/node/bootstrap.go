@@ -114,13 +114,13 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	return fmt.Sprintf("this node waits for %s at %s, which has no cluster yet", info.Name, seeds[i])
 }
 
-// bootstrapStamp returns the first timestamp of a new cluster that starts with data from a former cluster. highest is
+// bootstrapTimestamp returns the first timestamp of a new cluster that starts with data from a former cluster. highest is
 // the former cluster's highest known timestamp.
 //
 // If the clocks are behind highest, both clusters count up from it, by one for each write. Two different values of a
 // key could then get the same version, and a later join would treat them as identical. In that case the new cluster
 // skips ahead by a random time of up to a second.
-func bootstrapStamp(highest partition.Stamp, now time.Time) partition.Stamp {
+func bootstrapTimestamp(highest partition.Stamp, now time.Time) partition.Stamp {
 	if current := partition.Stamp(now.UnixMicro()); current > highest {
 		return current
 	}
@@ -131,7 +131,7 @@ func bootstrapStamp(highest partition.Stamp, now time.Time) partition.Stamp {
 // the former cluster's last known settings, highest timestamp and ring version. An unfinished merge continues into the
 // new cluster.
 func standaloneState(s datadir.State, c *clock.Clock, settings partition.Settings, highest partition.Stamp, version partition.Version) datadir.State {
-	b := member.Bootstrap{Stamp: bootstrapStamp(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
+	b := member.Bootstrap{Stamp: bootstrapTimestamp(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
 	s.Leave, s.Join = nil, nil
 	s.LastGeneration++
 

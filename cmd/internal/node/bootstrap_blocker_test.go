@@ -8,7 +8,7 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 )
 
-func TestFoundersBlocker(t *testing.T) {
+func TestBootstrapWaitsForAllFoundersAndContacts(t *testing.T) {
 	results := map[string]joinrpc.InfoResult{
 		"a:1":     {Info: &joinrpc.Info{Name: "a", Discovering: true}},
 		"b:1":     {Info: &joinrpc.Info{Name: "b", Discovering: true}},

@@ -8,7 +8,7 @@ import (
 )
 
 // When two clusters merge, the one with the lower ID survives. That must be the older one.
-func TestBootstrapWithWrongClockDoesNotLookOlder(t *testing.T) {
+func TestClusterIDIsNotBackdatedByWrongClock(t *testing.T) {
 	ran := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC)
 	began := func(readings ...time.Time) time.Time {
 		now := readings[0]

@@ -71,7 +71,7 @@ func (f Founders) blocker(self string, contacts [][]string, results map[string]j
 	}
 
 	missing := slices.DeleteFunc(slices.Clone(f.Names), func(name string) bool { return present[name] })
-	silent := silentAddresses(contacts, results)
+	unresponsive := unresponsiveAddresses(contacts, results)
 	const waits = "this node waits for its cluster, or "
 	switch {
 	case len(missing) > 0:
@@ -80,8 +80,8 @@ func (f Founders) blocker(self string, contacts [][]string, results map[string]j
 		return fmt.Sprintf(waits+"for the %d founders of a new one (--bootstrap-expect): it has found %d", f.Count, len(present))
 	case f.Names != nil && f.Names[0] != self:
 		return fmt.Sprintf(waits+"for %s to bootstrap one (--bootstrap-expect)", f.Names[0])
-	case len(silent) > 0:
-		return waits + "for these addresses of --join to say that there is none (--bootstrap-expect): " + strings.Join(silent, ", ")
+	case len(unresponsive) > 0:
+		return waits + "for these addresses of --join to say that there is none (--bootstrap-expect): " + strings.Join(unresponsive, ", ")
 	}
 	return ""
 }
@@ -118,9 +118,9 @@ func (d *discovery) bootstrapWith(ctx context.Context, mbr *member.Member, found
 	d.bootstrap(ctx)
 }
 
-// silentAddresses returns the addresses that have not responded. If a host name has responded in only one IP family,
+// unresponsiveAddresses returns the addresses that have not responded. If a host name has responded in only one IP family,
 // the nodes are assumed not to listen on the other family, whose addresses are ignored.
-func silentAddresses(contacts [][]string, results map[string]joinrpc.InfoResult) (silent []string) {
+func unresponsiveAddresses(contacts [][]string, results map[string]joinrpc.InfoResult) (unresponsive []string) {
 	isIPv6 := func(address string) bool { return strings.HasPrefix(address, "[") }
 	for _, addresses := range contacts {
 		responding := make(map[bool]bool) // keyed by whether the address is IPv6
@@ -132,17 +132,17 @@ func silentAddresses(contacts [][]string, results map[string]joinrpc.InfoResult)
 
 		for _, address := range addresses {
 			if results[address].Err != nil && (len(responding) == 0 || responding[isIPv6(address)]) {
-				silent = append(silent, address)
+				unresponsive = append(unresponsive, address)
 			}
 		}
 	}
-	return silent
+	return unresponsive
 }
 
-// isExempt reports whether the node has --bootstrap-expect but need not wait for the founders, because its single-node
+// skipsFounderWait reports whether the node has --bootstrap-expect but need not wait for the founders, because its single-node
 // cluster is intentional. Either the node has already bootstrapped it with the founders, or an operator created it by a
 // recovery or dht leave --alone.
-func (d *discovery) isExempt(mbr *member.Member) bool {
+func (d *discovery) skipsFounderWait(mbr *member.Member) bool {
 	r := mbr.Record
 	if d.node.cfg.Founders.Count == 0 || r.Bootstrap == nil || d.node.hasDeparted(r.Cluster) {
 		return false

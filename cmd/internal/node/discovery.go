@@ -42,8 +42,8 @@ type discovery struct {
 	// original is the address of the contact from which this node's data directory was copied, if any. Remembering it
 	// keeps this node from bootstrapping while the original node restarts. Only run uses it.
 	original string
-	// tried is the cluster that the node has last tried to join. Only run uses it.
-	tried partition.ClusterID
+	// lastTriedCluster is the cluster that the node has last tried to join. Only run uses it.
+	lastTriedCluster partition.ClusterID
 
 	mu      sync.Mutex // guards current and callers
 	current discoveryStatus
@@ -67,7 +67,7 @@ type discoveryStatus struct {
 	latestContacts []admin.Contact // from --join or the last join request; used to find peers that have moved
 	seed           string          // address of the node that this one defers to; "" if not known yet
 	bootstraps     bool            // this node will bootstrap if it finds no cluster
-	knowsCluster   bool            // the last poll found a cluster, or this node's own cluster is intentional (see isExempt)
+	knowsCluster   bool            // the last poll found a cluster, or this node's own cluster is intentional (see skipsFounderWait)
 }
 
 // discoveryNode contains the parts of a Node that discovery uses.
@@ -211,11 +211,13 @@ func (d *discovery) run(ctx context.Context) {
 	case <-d.node.gate.rejoinHold.Done():
 	}
 
-	lastHeard := time.Now() // when a poll last found a cluster, or another reason not to bootstrap
+	lastBlockedAt := time.Now() // when a poll last found a cluster, or another reason not to bootstrap
 	for d.status().state != stateDone {
 		mbr := d.node.membership()
 		found := d.poll(ctx, mbr)
-		d.update(func(st *discoveryStatus) { st.knowsCluster = found.seesCluster || found.claimed || d.isExempt(mbr) })
+		d.update(func(st *discoveryStatus) {
+			st.knowsCluster = found.seesCluster || found.claimed || d.skipsFounderWait(mbr)
+		})
 
 		switch {
 		case ctx.Err() != nil:
@@ -226,19 +228,19 @@ func (d *discovery) run(ctx context.Context) {
 				"to merge the two, run dht join for each node here; to keep them apart, run dht forget for this node there")
 			d.stop()
 		case found.cluster != nil:
-			lastHeard = time.Now()
+			lastBlockedAt = time.Now()
 			d.joinDiscovered(ctx, mbr, found)
 		case found.claimed && mbr.IsStandalone():
-			lastHeard = time.Now()
+			lastBlockedAt = time.Now()
 			d.setReason(found.blocker, found.needsOperator)
 		case d.status().state == stateBootstrapped, !mbr.IsStandalone():
 			d.bootstrap(ctx)
 		case found.blocker != "":
-			lastHeard = time.Now()
+			lastBlockedAt = time.Now()
 			d.setReason(found.blocker, found.needsOperator)
 		case !d.hasJoinFlag():
 			d.bootstrap(ctx)
-		case time.Since(lastHeard) > bootstrapDelay:
+		case time.Since(lastBlockedAt) > bootstrapDelay:
 			d.node.log.Info("discovery found no cluster: this node bootstraps one")
 			d.bootstrapWith(ctx, mbr, found.founders)
 		default:
@@ -286,11 +288,11 @@ func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, foun
 			found.cluster.Name, found.address), true)
 	case d.node.gate.isHoldingForRejoin():
 		d.setReason("this node has restarted empty, and rejoins its cluster at "+found.address, false)
-	case d.tried != found.cluster.Cluster: // on a retry, keep the previous attempt's error as the reason
+	case d.lastTriedCluster != found.cluster.Cluster: // on a retry, keep the previous attempt's error as the reason
 		d.setReason("this node waits until the cluster at "+found.address+" admits it, which takes a quorum there", false)
 	}
 
-	d.tried = found.cluster.Cluster
+	d.lastTriedCluster = found.cluster.Cluster
 	if !redirectPeers(ctx, mbr, found.address) {
 		d.join(ctx, found.address)
 	}

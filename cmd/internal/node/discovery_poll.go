@@ -52,10 +52,10 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 
 	var found pollResult
 	founders := d.node.cfg.Founders
-	isExempt := d.isExempt(mbr)
+	skipsFounderWait := d.skipsFounderWait(mbr)
 	switch {
 	case !waiting:
-	case isExempt: // do not wait for the seed, which may be an empty node waiting for this node
+	case skipsFounderWait: // do not wait for the seed, which may be an empty node waiting for this node
 		d.update(func(st *discoveryStatus) { st.seed, st.bootstraps = d.node.address, true })
 	case founders.Names == nil: // named founders need no seed: the first of them bootstraps
 		found.blocker = d.bootstrapBlocker(ctx, mbr, contacts, results)
@@ -87,7 +87,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 			// The contact has left its cluster on request. Joining it would revive its stale values.
 		case res.Info.Discovering:
 			// The contact has no cluster yet. If both nodes would bootstrap, the lower cluster ID goes first.
-			isRival := res.Info.Bootstraps && (!isExempt || res.Info.KnowsCluster)
+			isRival := res.Info.Bootstraps && (!skipsFounderWait || res.Info.KnowsCluster)
 			if found.blocker == "" && isRival && res.Info.Cluster < mbr.Record.Cluster {
 				found.blocker = fmt.Sprintf("this node waits for %s at %s, which is about to bootstrap the cluster", res.Info.Name, address)
 			}
@@ -122,7 +122,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		found.blocker = "a node may be looking for this one as its former peer, but " + transport.ErrComment.Reason
 		found.needsOperator = true
 	}
-	if waiting && found.blocker == "" && !isExempt && !failpoint.On(failpoint.BootstrapAlone) {
+	if waiting && found.blocker == "" && !skipsFounderWait && !failpoint.On(failpoint.BootstrapAlone) {
 		found.blocker = founders.blocker(d.node.cfg.Name, contacts, results)
 		found.founders = founders.awaited(contacts, results)
 	}

@@ -42,7 +42,7 @@ func TestGateTimesOutWithReason(t *testing.T) {
 	})
 }
 
-func TestGateRefusesAtOnce(t *testing.T) {
+func TestRefusingGateFailsHeldAndNewRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate("starting")
 		waiting := make(chan error, 1)

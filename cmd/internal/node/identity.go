@@ -52,7 +52,7 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 	if differsFrom(s.Membership.Settings) {
 		had, isUnused := datadir.UnusedSettings(n.cfg.DataDir, n.store, s)
 		if isUnused && differsFrom(had) { // compare again, because dht config may have changed the stored settings
-			return n.startAnew(s, had)
+			return n.replaceUnusedCluster(s, had)
 		}
 	}
 
@@ -78,9 +78,9 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 	})
 }
 
-// startAnew replaces a single-node cluster that was never used, such as the one started by installing the system
+// replaceUnusedCluster replaces a single-node cluster that was never used, such as the one started by installing the system
 // package. Settings that the command line omits keep their previous values.
-func (n *Node) startAnew(s datadir.State, had partition.Settings) error {
+func (n *Node) replaceUnusedCluster(s datadir.State, had partition.Settings) error {
 	given := n.cfg
 	given.Cluster = cmp.Or(given.Cluster, had.Name)
 	given.Partitions = cmp.Or(given.Partitions, had.Partitions)

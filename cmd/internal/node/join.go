@@ -214,7 +214,7 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	}
 
 	j.node.drainForJoin(ctx, old)
-	intent.Stamp = c.joinStamp(j.node.nextStamp(old))
+	intent.Stamp = c.joinTimestamp(j.node.nextTimestamp(old))
 	err := j.node.state.Update(func(s *datadir.State) {
 		s.Join = &intent
 		s.LastGeneration = intent.Membership.Generation

@@ -26,10 +26,10 @@ type remoteCluster struct {
 	askedAt   time.Time // when the request for Info was sent
 }
 
-// joinStamp returns the join's timestamp (S in join.go), once the joiner has stopped accepting writes. It is the
+// joinTimestamp returns the join's timestamp (S in join.go), once the joiner has stopped accepting writes. It is the
 // joiner's next timestamp, own, clamped to the range that the cluster's clock can have reached since Info. The clamp
 // keeps a joiner's wrong clock from spreading to the cluster.
-func (c *remoteCluster) joinStamp(own partition.Stamp) partition.Stamp {
+func (c *remoteCluster) joinTimestamp(own partition.Stamp) partition.Stamp {
 	latest := c.Stamp + partition.Stamp(time.Since(c.askedAt).Microseconds())
 	return min(max(own, c.Stamp), latest)
 }

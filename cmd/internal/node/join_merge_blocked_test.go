@@ -16,7 +16,7 @@ import (
 
 // A write to a node whose join waits for an earlier merge wins over the cluster's earlier writes, however long that
 // merge takes.
-func TestMergeFinishesBeforeNextJoinTimestamp(t *testing.T) {
+func TestJoinKeepsWritesMadeWhileEarlierMergeFinishes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		a, b := startNode(t, network, "a"), startNode(t, network, "b")

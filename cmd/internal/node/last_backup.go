@@ -43,8 +43,8 @@ func (n *Node) RecordBackupOf(ctx context.Context, repository, client string, at
 	if hasOwnRecord {
 		last = schedule.LastBackup
 	}
-	next, isNews := advanceBackup(last, at, every)
-	if !isNews {
+	next, shouldRecord := advanceBackup(last, at, every)
+	if !shouldRecord {
 		return nil
 	}
 
@@ -57,7 +57,7 @@ func (n *Node) RecordBackupOf(ctx context.Context, repository, client string, at
 }
 
 // advanceBackup returns the record updated for a new restore point, and whether the change justifies a Raft entry.
-func advanceBackup(last fsm.LastBackup, at time.Time, every time.Duration) (next fsm.LastBackup, isNews bool) {
+func advanceBackup(last fsm.LastBackup, at time.Time, every time.Duration) (next fsm.LastBackup, shouldRecord bool) {
 	now := time.Now().UnixMilli()
 	// Cap the time at the present, and keep the interval if a manual backup gives none. Otherwise either could silence
 	// the overdue alert.

@@ -271,7 +271,7 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 
 	s := n.state.Get()
 	alone, retire := s.Leave.Alone, s.Leave.Retire
-	stamp = highestStamp(stamp, replicas)
+	stamp = highestTimestamp(stamp, replicas)
 	kept := keptOrigins(old.Cluster, m, stamp, replicas, func(c *storage.Replica) bool { return s.Merge == nil && mbr.KeepsReplica(c.Partition) })
 	s = standaloneState(s, n.clock, settings, stamp, version)
 	if retire {

@@ -70,7 +70,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	c.collectCluster(s)
 	c.collectDivergence(s)
 	c.collectHost(s)
-	c.collectSickness(s)
+	c.collectSlowness(s)
 	c.collectReplicas(s)
 	c.collectBackup(s)
 
@@ -196,13 +196,13 @@ func (c collector) collectBackup(s metricSink) {
 	}
 }
 
-func (c collector) collectSickness(s metricSink) {
+func (c collector) collectSlowness(s metricSink) {
 	mbr := c.n.membership()
-	sickness := mbr.Sickness()
+	slowness := mbr.Sickness()
 	for _, reason := range []health.Reason{health.SlowDisk, health.SlowNetwork, health.Pauses, health.BadLink, health.ClockStall} {
 		why := reason.SlowComponent()
 		s.flag("dht_slow", "1 if this node is sick because of its disk, its network, pauses, a bad link or a jumping clock.",
-			sickness.Own.SlowComponent() == why, prometheus.Labels{"why": why})
+			slowness.Own.SlowComponent() == why, prometheus.Labels{"why": why})
 	}
 }
 

@@ -91,7 +91,7 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, erro
 
 // classify keeps all complete replicas, and uses m to find the stale and missing partitions.
 func (r *recoveryPlan) classify(m *partition.Map, self partition.NodeID, replicas []storage.Replica) {
-	r.stamp = highestStamp(m.Stamp, replicas)
+	r.stamp = highestTimestamp(m.Stamp, replicas)
 	r.kept = keptOrigins(r.Cluster, m, r.stamp, replicas, func(*storage.Replica) bool { return true })
 
 	stored := make([]partition.Position, len(m.Table)) // zero where nothing was ever written
@@ -112,8 +112,8 @@ func (r *recoveryPlan) classify(m *partition.Map, self partition.NodeID, replica
 	}
 }
 
-// highestStamp returns a cluster's highest known timestamp: its closed timestamp, or a higher one in a replica.
-func highestStamp(closed partition.Stamp, replicas []storage.Replica) partition.Stamp {
+// highestTimestamp returns a cluster's highest known timestamp: its closed timestamp, or a higher one in a replica.
+func highestTimestamp(closed partition.Stamp, replicas []storage.Replica) partition.Stamp {
 	for _, c := range replicas {
 		closed = max(closed, c.Position.Stamp)
 	}
@@ -250,7 +250,7 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	}
 
 	findInDoubt(store, replicas).log(log)
-	stamp := highestStamp(0, replicas)
+	stamp := highestTimestamp(0, replicas)
 	moves := keptOrigins(old.Cluster, nil, stamp, replicas, func(*storage.Replica) bool { return true })
 	s = standaloneState(s, c, settings, stamp, 0)
 	return len(moves), moveToNewCluster(store, old.Generation, s, moves)

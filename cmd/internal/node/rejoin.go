@@ -98,8 +98,8 @@ func (d *discovery) recordCaller(address string, invites bool) {
 
 	c, known := d.callers[address]
 	isIgnored := invites && !d.hasJoinFlag()
-	hasNoRoom := !known && len(d.callers) == maxCallers
-	if d.current.state == stateDone || address == "" || isIgnored || hasNoRoom {
+	isAtLimit := !known && len(d.callers) == maxCallers
+	if d.current.state == stateDone || address == "" || isIgnored || isAtLimit {
 		return
 	}
 

@@ -67,7 +67,7 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 		HasLeader:     hasLeader,
 		Peers:         mbr.Peers.Locate(m.Peers),
 		Recovered:     n.state.Get().Recovered,
-		Stamp:         n.nextStamp(mbr),
+		Stamp:         n.nextTimestamp(mbr),
 		AwaitingClock: n.clock.IsWaiting(),
 	}
 
@@ -79,8 +79,8 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 	return joinrpc.Response{Result: joinrpc.Done, Info: info}
 }
 
-// nextStamp is router.Router.NextStamp, or an estimate of it until the replicas are open. mbr must have a map.
-func (n *Node) nextStamp(mbr *member.Member) partition.Stamp {
+// nextTimestamp is router.Router.NextStamp, or an estimate of it until the replicas are open. mbr must have a map.
+func (n *Node) nextTimestamp(mbr *member.Member) partition.Stamp {
 	next := max(mbr.Raft.Map().Stamp+1, partition.Stamp(n.clock.Now().UnixMicro()))
 	if h := mbr.Host(); h != nil && h.Map() != nil {
 		next = max(next, h.NextStamp())

@@ -31,7 +31,7 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 		Unserved: mbr.Quorum.CountUnserved(view.Map), ReplaceAfter: n.cfg.ReplaceAfter, Backup: mbr.Raft.LastBackup(),
 		Schedules: mbr.Raft.BackupSchedules(),
 	}
-	o.Degraded = mbr.Sickness().Nodes
+	o.SlowNodes = mbr.Sickness().Nodes
 	o.MissingFounders = mbr.Raft.MissingFounders()
 	o.Reports, o.DownFor = mbr.FetchReports(ctx, view)
 	o.Reports[mbr.Record.Node] = own
@@ -91,9 +91,9 @@ func (n *Node) report() *status.NodeReport {
 			r.Transfers[i] = status.Transfer(transfer)
 		}
 
-		reportDamage(r, &replicas)
+		reportCorruption(r, &replicas)
 		reportComparison(r, &replicas.Comparison)
-		reportSickness(r, h)
+		reportSlowness(r, h)
 		reportWaits(r, &replicas)
 		r.StuckLocks = stuckLocksOf(replicas)
 		if replicas.RollbackAt != nil {
@@ -103,8 +103,8 @@ func (n *Node) report() *status.NodeReport {
 	return r
 }
 
-// reportDamage adds the node's corruption and scrub status to r.
-func reportDamage(r *status.NodeReport, replicas *host.Status) {
+// reportCorruption adds the node's corruption and scrub status to r.
+func reportCorruption(r *status.NodeReport, replicas *host.Status) {
 	r.Damaged = replicas.Damaged
 	r.Irreparable = replicas.Irreparable
 	r.ScrubbedAt = replicas.ScrubbedAt
@@ -140,12 +140,12 @@ func reportWaits(r *status.NodeReport, replicas *host.Status) {
 	r.Usage.Add(&queues)
 }
 
-// reportSickness records in r whether the node considers itself slow, and why.
-func reportSickness(r *status.NodeReport, h *host.Host) {
-	sickness := h.Sickness()
-	r.Slow = sickness.Own.SlowComponent()
-	r.BadLinks = sickness.BadLinks
-	if sickness.Own == health.Pauses && h.Map().Level < partition.LinkLevel { // older releases have no advice for pauses
+// reportSlowness records in r whether the node considers itself slow, and why.
+func reportSlowness(r *status.NodeReport, h *host.Host) {
+	slowness := h.Sickness()
+	r.Slow = slowness.Own.SlowComponent()
+	r.BadLinks = slowness.BadLinks
+	if slowness.Own == health.Pauses && h.Map().Level < partition.LinkLevel { // older releases have no advice for pauses
 		r.Slow = health.SlowNetwork.SlowComponent()
 	}
 }

@@ -22,8 +22,8 @@ func (mgr *Manager) IndexRoom() int64 {
 		return math.MaxInt64
 	}
 	room -= mgr.indexMargin.Load()
-	refusedAt := mgr.refusedAt.Load()
-	if refusedAt != nil && time.Since(*refusedAt) < indexYieldTime {
+	chunkRejectedAt := mgr.chunkRejectedAt.Load()
+	if chunkRejectedAt != nil && time.Since(*chunkRejectedAt) < indexYieldTime {
 		return min(room, -1)
 	}
 	return room

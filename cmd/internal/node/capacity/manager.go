@@ -24,13 +24,13 @@ type Manager struct {
 	log               *slog.Logger
 	configuredReserve int64 // in bytes; 0 selects the default
 
-	sizes         sizeCache
-	backlog       atomic.Pointer[status.Backlog] // nil if there is none
-	repairReserve atomic.Int64                   // in bytes; set by updateRepairReserve
-	indexMargin   atomic.Int64                   // in bytes; set by updateRepairReserve for IndexRoom
-	refusedAt     atomic.Pointer[time.Time]      // when a transfer chunk was last rejected; nil if never
-	refused       atomic.Bool                    // a new replica's chunk was rejected since the last adjustLimit
-	refusedUrgent atomic.Bool                    // the same, for a replica that writes are waiting for
+	sizes               sizeCache
+	backlog             atomic.Pointer[status.Backlog] // nil if there is none
+	repairReserve       atomic.Int64                   // in bytes; set by updateRepairReserve
+	indexMargin         atomic.Int64                   // in bytes; set by updateRepairReserve for IndexRoom
+	chunkRejectedAt     atomic.Pointer[time.Time]      // when a transfer chunk was last rejected; nil if never
+	chunkRejected       atomic.Bool                    // a new replica's chunk was rejected since the last adjustLimit
+	urgentChunkRejected atomic.Bool                    // the same, for a replica that writes are waiting for
 
 	readyPeers atomic.Pointer[readyPeers] // nil unless the node is full, and has asked the others
 }
@@ -38,7 +38,7 @@ type Manager struct {
 // New returns a Manager, which Watch keeps up to date. repairReserve is in bytes; 0 stands for the default.
 func New(store *storage.Store, disk *limits.Disk, repairReserve int64, log *slog.Logger) *Manager {
 	mgr := &Manager{store: store, disk: disk, log: log, configuredReserve: repairReserve}
-	mgr.sizes.turn = make(chan struct{}, 1)
+	mgr.sizes.lock = make(chan struct{}, 1)
 	mgr.warnIfReserveCapped(disk.Space())
 	return mgr
 }

@@ -84,7 +84,7 @@ func (mgr *Manager) HasRoomForBackups() bool {
 
 	reserve := mgr.repairReserve.Load()
 	margin := min(reserve/backupMarginShare, maxBackupMargin)
-	return room+reserve > margin && !mgr.refusedUrgent.Load()
+	return room+reserve > margin && !mgr.urgentChunkRejected.Load()
 }
 
 // Admits returns the host.Config.AdmitChunk function for node self, which rejects chunks of new replicas that do not
@@ -96,16 +96,16 @@ func (mgr *Manager) Admits(self partition.NodeID) func(*partition.Map, partition
 		}
 
 		room, bounded := mgr.headroom()
-		refused := &mgr.refused
+		chunkRejected := &mgr.chunkRejected
 		if isUrgent(m, &m.Table[p], self) {
 			room += urgentReserve(mgr.repairReserve.Load())
-			refused = &mgr.refusedUrgent
+			chunkRejected = &mgr.urgentChunkRejected
 		}
 
 		if bounded && room < int64(bytes) {
 			now := time.Now()
-			mgr.refusedAt.Store(&now)
-			refused.Store(true)
+			mgr.chunkRejectedAt.Store(&now)
+			chunkRejected.Store(true)
 			return false
 		}
 		return true

@@ -62,18 +62,18 @@ func longerDelay(d time.Duration) time.Duration { return min(max(2*d, limitDelay
 // occupancy describes a node's current use of space, as input for a replicaLimiter.
 type occupancy struct {
 	replicaUsage
-	headroom      int64 // free bytes above the repair reserve
-	repairReserve int64
-	full          bool // the node rejects new values
-	refused       bool // a chunk of a new replica did not fit
-	refusedUrgent bool // a chunk of a replica that writes are waiting for did not fit
-	urgent        urgentDemand
+	headroom            int64 // free bytes above the repair reserve
+	repairReserve       int64
+	full                bool // the node rejects new values
+	chunkRejected       bool // a chunk of a new replica did not fit
+	urgentChunkRejected bool // a chunk of a replica that writes are waiting for did not fit
+	urgent              urgentDemand
 }
 
 // capacity returns how many replicas of the typical size fit on the node.
 func (o *occupancy) capacity() int {
-	more := math.Floor(float64(o.headroom) / float64(max(o.typical, 1)))
-	if o.typical == 0 && o.headroom >= 0 {
+	more := math.Floor(float64(o.headroom) / float64(max(o.typicalBytes, 1)))
+	if o.typicalBytes == 0 && o.headroom >= 0 {
 		more = math.Inf(1)
 	}
 	return int(max(0, min(float64(o.placed)+more, math.MaxInt32)))
@@ -87,13 +87,13 @@ func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 
 	capacity := o.capacity()
 	expected := l.afterReclaim(o, now)
-	if capacity <= limit || o.refused {
+	if capacity <= limit || o.chunkRejected {
 		l.headroomSince = time.Time{}
 	} else if l.headroomSince.IsZero() {
 		l.headroomSince = now
 	}
 
-	if needed, ok := l.urgent.limit(o, now); ok && (needed > limit || o.refused || o.headroom < 0) {
+	if needed, ok := l.urgent.limit(o, now); ok && (needed > limit || o.chunkRejected || o.headroom < 0) {
 		return needed
 	}
 
@@ -103,7 +103,7 @@ func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 			l.beforeShed = o
 		}
 		return min(limit, expected.capacity())
-	case o.pending > 0 && (o.refused || o.headroom < 0):
+	case o.pending > 0 && (o.chunkRejected || o.headroom < 0):
 		if o.placed < limit {
 			l.retryDelay = longerDelay(l.retryDelay)
 		}
@@ -149,16 +149,16 @@ func (l *replicaLimiter) shouldDiscard(o occupancy, now time.Time) bool {
 // discarded.
 func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host.Host, l *replicaLimiter) {
 	m := h.Map()
-	refusedUrgent := mgr.refusedUrgent.Swap(false) // clear it even on a leaving node, because it blocks backups
+	urgentChunkRejected := mgr.urgentChunkRejected.Swap(false) // clear it even on a leaving node, because it blocks backups
 	self, isPeer := m.Peer(mbr.Record.Node)
 	if !isPeer || self.State == partition.Leaving || m.Level < partition.CapacityLevel {
 		return
 	}
 
 	headroom, bounded := mgr.headroomWithoutIndex()
-	o := occupancy{headroom: headroom, repairReserve: mgr.repairReserve.Load(), refusedUrgent: refusedUrgent}
-	o.refused = mgr.refused.Swap(false) || o.refusedUrgent
-	if !self.Limited && headroom >= 0 && !o.refused {
+	o := occupancy{headroom: headroom, repairReserve: mgr.repairReserve.Load(), urgentChunkRejected: urgentChunkRejected}
+	o.chunkRejected = mgr.chunkRejected.Swap(false) || o.urgentChunkRejected
+	if !self.Limited && headroom >= 0 && !o.chunkRejected {
 		return
 	}
 

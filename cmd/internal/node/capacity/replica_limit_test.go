@@ -11,7 +11,7 @@ func runLimiter(limit, seconds int, at func(second, limit int) occupancy) (limit
 	var l replicaLimiter
 	for second := range seconds {
 		o := at(second, limit)
-		o.repairReserve, o.typical = 1000, 100
+		o.repairReserve, o.typicalBytes = 1000, 100
 		if next := l.next(limit, o, time.Unix(int64(second), 0)); next != limit {
 			limit, limits = next, append(limits, next)
 		}
@@ -53,7 +53,7 @@ func TestReplicaLimitShedsOnceWhileSpaceIsReclaimed(t *testing.T) {
 // The next replica is far larger than the typical one.
 func TestReplicaLimitBacksOffAfterFailedRaise(t *testing.T) {
 	limits := runLimiter(50, 3600, func(_, limit int) occupancy {
-		return occupancy{replicaUsage: replicaUsage{placed: 50, pending: limit - 50}, headroom: 150, refused: limit > 50}
+		return occupancy{replicaUsage: replicaUsage{placed: 50, pending: limit - 50}, headroom: 150, chunkRejected: limit > 50}
 	})
 	if tries := len(limits) / 2; tries < 6 || tries > 12 {
 		t.Errorf("%d tries in an hour: %v", tries, limits)

@@ -29,9 +29,9 @@ func (s replicaSize) footprint() int64 { return s.bytes + s.keys*keyOverhead }
 
 // sizeCache caches the sizes of a node's replicas, and refreshes them only on demand.
 type sizeCache struct {
-	// turn is a lock that is held across disk reads. It is a channel, because waiting on a mutex would stop simulated
+	// lock is held across disk reads. It is a channel, because waiting on a mutex would stop simulated
 	// time.
-	turn   chan struct{}
+	lock   chan struct{}
 	host   *host.Host
 	sizes  []replicaSize // by partition; never edited in place
 	next   int           // the partition at which the next refresh starts
@@ -40,8 +40,8 @@ type sizeCache struct {
 
 // get returns the sizes by partition. h must have a map.
 func (c *sizeCache) get(h *host.Host, self partition.NodeID) []replicaSize {
-	c.turn <- struct{}{}
-	defer func() { <-c.turn }()
+	c.lock <- struct{}{}
+	defer func() { <-c.lock }()
 
 	if c.host != h {
 		c.host = h
@@ -98,10 +98,10 @@ type replicaUsage struct {
 	footprint     int64   // the sum of replicaSize.footprint over all replicas
 	amplification float64 // bytes in the store for each byte of footprint
 
-	inSyncBytes int64
-	allBytes    int64 // includes incomplete replicas
-	typical     int64 // mean bytes of a placed replica, or of the largest incomplete replica if none is placed
-	primaryKeys int64 // keys in the partitions for which the node is primary
+	inSyncBytes  int64
+	allBytes     int64 // includes incomplete replicas
+	typicalBytes int64 // mean bytes of a placed replica, or of the largest incomplete replica if none is placed
+	primaryKeys  int64 // keys in the partitions for which the node is primary
 }
 
 // measureReplicas measures the replicas of a host, which must have a map.
@@ -139,9 +139,9 @@ func (mgr *Manager) measureReplicas(h *host.Host, m *partition.Map, self partiti
 	stored := func(bytes int64) int64 { return int64(math.Ceil(float64(bytes) * usage.amplification)) }
 	usage.inSyncBytes = stored(inSync)
 	usage.allBytes = stored(all)
-	usage.typical = stored(largest)
+	usage.typicalBytes = stored(largest)
 	if usage.placed > 0 {
-		usage.typical = stored(placed) / int64(usage.placed)
+		usage.typicalBytes = stored(placed) / int64(usage.placed)
 	}
 	return usage
 }

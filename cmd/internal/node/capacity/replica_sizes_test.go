@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestUnreadReplicasDoNotCountAsEmpty(t *testing.T) {
+func TestUnmeasuredReplicaSizesAreExtrapolated(t *testing.T) {
 	own, other := partition.Row{InSync: []partition.NodeID{1}}, partition.Row{InSync: []partition.NodeID{2}}
 	sizes := []replicaSize{{10, 100}, {}, {30, 300}, {}, {}}
 

@@ -93,7 +93,7 @@ func (l *urgentLimiter) limit(o occupancy, now time.Time) (limit int, ok bool) {
 	switch {
 	case o.urgent.short == 0:
 		*l = urgentLimiter{}
-	case o.refusedUrgent && !now.Before(l.retryAt):
+	case o.urgentChunkRejected && !now.Before(l.retryAt):
 		l.retryDelay = longerDelay(l.retryDelay)
 		l.retryAt = now.Add(l.retryDelay)
 	}
@@ -101,14 +101,14 @@ func (l *urgentLimiter) limit(o occupancy, now time.Time) (limit int, ok bool) {
 	if o.full || now.Before(l.retryAt) {
 		return 0, false
 	}
-	more := max(0, min(o.urgent.unplaced, l.fitting(o)-o.urgent.incoming))
+	more := max(0, min(o.urgent.unplaced, l.maxConcurrent(o)-o.urgent.incoming))
 	return o.placed + o.urgent.preferred + more, o.urgent.incoming+more > 0
 }
 
-// fitting returns how many urgent replicas the node should receive concurrently. With any free space it allows at least
+// maxConcurrent returns how many urgent replicas the node should receive concurrently. With any free space it allows at least
 // one, because replicas differ in size. After a failure it allows only one, because several could fill the space before
 // any is complete.
-func (l *urgentLimiter) fitting(o occupancy) int {
+func (l *urgentLimiter) maxConcurrent(o occupancy) int {
 	o.headroom += urgentReserve(o.repairReserve)
 	switch {
 	case o.headroom <= 0:

@@ -251,7 +251,7 @@ func convertDamaged(t *testing.T, damage func(*testing.T, string) vfs.FS) {
 	}
 }
 
-func TestLegacyUpgradeRefusesDamagedOnlyReplica(t *testing.T) {
+func TestLegacyUpgradeFailsIfSoleReplicaIsCorrupt(t *testing.T) {
 	t.Parallel()
 	dir := unpackLegacy(t)
 	damageTable(t, dir)

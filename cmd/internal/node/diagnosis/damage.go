@@ -15,12 +15,12 @@ func (s *evaluation) countIrreparable() (partitions int) {
 	return partitions
 }
 
-// damageSummary describes the effect of irreparable partitions on clients.
-func (s *evaluation) damageSummary() string {
+// corruptionSummary describes the effect of irreparable partitions on clients.
+func (s *evaluation) corruptionSummary() string {
 	return s.partitionsPhrase(s.countIrreparable(), "is", "are") + " damaged, so some keys may be unreadable"
 }
 
-func isBlockedByDamage(n status.NodeStatus) bool {
+func isBlockedByCorruption(n status.NodeStatus) bool {
 	return n.NodeReport != nil && n.FileDamage == status.DamageBlocksWrites
 }
 

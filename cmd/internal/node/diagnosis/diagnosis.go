@@ -26,9 +26,9 @@ type Observation struct {
 	Backup    fsm.LastBackup
 	Schedules []fsm.BackupSchedule
 
-	Reports  map[partition.NodeID]*status.NodeReport // from all responding nodes, including this member
-	DownFor  map[partition.NodeID]time.Duration
-	Degraded map[partition.NodeID]health.Reason // the nodes that this member considers slow
+	Reports   map[partition.NodeID]*status.NodeReport // from all responding nodes, including this member
+	DownFor   map[partition.NodeID]time.Duration
+	SlowNodes map[partition.NodeID]health.Reason // the nodes that this member considers slow
 
 	Unserved     int    // the number of partitions that no node can serve
 	Problem      string // describes a quorum loss or unserved partitions; may be empty
@@ -76,7 +76,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 
 	s.addNodes(&o)
 	s.findDivergence()
-	s.findSickness(o.Degraded)
+	s.findSlowNodes(o.SlowNodes)
 	s.Keys = estimateKeys(s.Nodes, s.Partitions)
 	if s.buildsReplicas(m) {
 		s.Replicating = capacity.SumBacklogs(o.View, o.Reports)

@@ -23,7 +23,7 @@ func thirdOutOfSync(report status.NodeReport) *status.Status {
 	return OfCluster(Observation{View: health.View{Map: m}, Reports: reports}, func(key string) bool { return strings.HasPrefix(key, "a/") })
 }
 
-func TestBypassBuildsNoReplicas(t *testing.T) {
+func TestBypassedSlowNodeIsNotReportedAsRebuilding(t *testing.T) {
 	for slow, builds := range map[string]bool{"": true, "disk": false} {
 		got := thirdOutOfSync(status.NodeReport{Slow: slow}).Replicating
 		if (got != nil) != builds {
@@ -32,7 +32,7 @@ func TestBypassBuildsNoReplicas(t *testing.T) {
 	}
 }
 
-func TestSickNodeIsNamedWithWhatToLookAt(t *testing.T) {
+func TestSlowNodeIsReportedWithAdvice(t *testing.T) {
 	for cause, advice := range map[health.Reason]string{
 		health.SlowDisk:    "iostat",
 		health.SlowNetwork: "packet loss",
@@ -48,7 +48,7 @@ func TestSickNodeIsNamedWithWhatToLookAt(t *testing.T) {
 	}
 }
 
-func TestContendedKeyIsNamedOnlyToItsReaders(t *testing.T) {
+func TestContendedKeyIsShownOnlyWithReadPermission(t *testing.T) {
 	for _, c := range []struct {
 		key  kv.HotKey
 		want string

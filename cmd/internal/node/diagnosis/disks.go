@@ -24,7 +24,7 @@ func (s *evaluation) countStalled(m *partition.Map) int {
 	})
 }
 
-// reportStalls reports the nodes whose disks hang, except those that reportSickness reports for a slow disk.
+// reportStalls reports the nodes whose disks hang, except those that reportSlowNodes reports for a slow disk.
 func (s *evaluation) reportStalls() {
 	stalled := slices.DeleteFunc(s.stalledNodes(), func(n status.NodeStatus) bool { return n.Slow == "disk" })
 	if len(stalled) == 0 {
@@ -57,12 +57,12 @@ func (s *evaluation) noteSlowDisks() {
 		delays = append(delays, n.DiskDelay)
 	}
 	slices.Sort(delays)
-	usual := delays[(len(delays)-1)/2]
+	medianDelay := delays[(len(delays)-1)/2]
 
 	for _, n := range measured {
-		if n.Slow == "" && n.DiskDelay > slowDiskFloor+slowDiskFactor*usual {
+		if n.Slow == "" && n.DiskDelay > slowDiskFloor+slowDiskFactor*medianDelay {
 			s.Notes = append(s.Notes, fmt.Sprintf("writes wait for the disk of %s, which takes %d ms where others take %d ms; %s",
-				n.Name, n.DiskDelay.Milliseconds(), max(usual.Milliseconds(), 1), sicknesses["disk"].advice))
+				n.Name, n.DiskDelay.Milliseconds(), max(medianDelay.Milliseconds(), 1), slowCauses["disk"].advice))
 		}
 	}
 }

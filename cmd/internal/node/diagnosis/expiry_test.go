@@ -8,7 +8,7 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-func TestNoteNamesNodesWhoseExpiryIsBehind(t *testing.T) {
+func TestStatusReportsNodesWithExpiryLag(t *testing.T) {
 	s := newEvaluation(1, "a")
 	s.Nodes = []status.NodeStatus{{Name: "silent"}}
 	for name, lag := range map[string]time.Duration{"a": 0, "b": time.Minute, "c": 90 * time.Second} {

@@ -54,7 +54,7 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 	}
 
 	s.reportFull(s.fullButReady())
-	s.reportSickness(m, replaceAfter)
+	s.reportSlowNodes(m, replaceAfter)
 	s.reportStuckLocks()
 	s.evaluateSpace()
 	if s.Health == status.Degraded && len(s.Reasons) == 0 {
@@ -148,10 +148,10 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 		s.Summary = s.readsPhrase() + s.partitionsPhrase(unwritable, "takes", "take") + " no writes until another replica is in sync"
 	case full > 0:
 		s.Summary = s.readsPhrase() + s.partitionsPhrase(full, "takes", "take") + " no new values, because there is no space"
-	case slices.ContainsFunc(s.Nodes, isBlockedByDamage):
+	case slices.ContainsFunc(s.Nodes, isBlockedByCorruption):
 		s.Summary = s.readsPhrase() + "some may take no new values, because a node's store is damaged"
 	case s.countIrreparable() > 0:
-		s.Summary = s.damageSummary()
+		s.Summary = s.corruptionSummary()
 	case s.locks.Keys > 0:
 		s.Summary = s.locksSummary()
 	case notServed > 0: // with none of the causes above
@@ -198,7 +198,7 @@ func (s *evaluation) countFull(m *partition.Map) int {
 // readsPhrase says which keys can be read while all partitions are served. It is the first half of a summary.
 func (s *evaluation) readsPhrase() string {
 	if s.countIrreparable() > 0 {
-		return s.damageSummary() + ", and "
+		return s.corruptionSummary() + ", and "
 	}
 	if s.locks.BlockReads {
 		return "some locked keys cannot be read, and "

@@ -270,7 +270,7 @@ func TestHealthNamesAZoneThatIsDown(t *testing.T) {
 	}
 }
 
-func TestLastingBypassGetsAdviceToStopOnlyIfOthersCanRebuild(t *testing.T) {
+func TestStatusAdvisesStoppingSlowNodeOnlyIfReplaceable(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	for _, tt := range []struct {
 		what   string

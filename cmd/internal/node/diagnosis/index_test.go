@@ -7,7 +7,7 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-func TestNotesNameNodesWithoutIndex(t *testing.T) {
+func TestStatusReportsNodesWithoutKeyIndex(t *testing.T) {
 	s := newEvaluation(1, "a")
 	s.Keys, s.Nodes = new(int64(noteBuildFrom)), []status.NodeStatus{{Name: "silent"}}
 	for name, state := range map[string]string{"a": "ready", "b": "building", "c": "no_room", "d": "waiting", "older": ""} {

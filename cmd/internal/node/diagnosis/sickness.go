@@ -12,7 +12,7 @@ import (
 )
 
 // slowCauses maps each value of NodeReport.Slow to a description and advice for the operator.
-var sicknesses = map[string]struct{ symptom, advice string }{
+var slowCauses = map[string]struct{ symptom, advice string }{
 	"disk": {
 		"has a slow disk: it stalls, or takes much longer than the others",
 		"look at the disk with iostat -x 1, or add a new node and remove this one with dht leave",
@@ -35,9 +35,9 @@ var sicknesses = map[string]struct{ symptom, advice string }{
 	},
 }
 
-// findSickness fills Status.Sick with slow nodes and bad links. A node's own report takes precedence over seen, the
+// findSlowNodes fills Status.Sick with slow nodes and bad links. A node's own report takes precedence over seen, the
 // responding node's observations.
-func (s *evaluation) findSickness(seen map[partition.NodeID]health.Reason) {
+func (s *evaluation) findSlowNodes(seen map[partition.NodeID]health.Reason) {
 	for _, node := range s.Nodes {
 		cause := seen[node.ID].SlowComponent()
 		if seen[node.ID] == health.BadLink { // the responding node's own report lists the link
@@ -68,10 +68,10 @@ func (s *evaluation) addBadLinks(node status.NodeStatus) {
 	}
 }
 
-// reportSickness adds a reason for each slow node or bad link in Status.Sick.
-func (s *evaluation) reportSickness(m *partition.Map, replaceAfter time.Duration) {
+// reportSlowNodes adds a reason for each slow node or bad link in Status.Sick.
+func (s *evaluation) reportSlowNodes(m *partition.Map, replaceAfter time.Duration) {
 	for _, sick := range s.Sick {
-		text, isKnown := sicknesses[sick.Cause]
+		text, isKnown := slowCauses[sick.Cause]
 		switch {
 		case sick.Peer != "":
 			s.addReason("the link between %s and %s is broken or slow, so other nodes lead their partitions where they can; %s",
@@ -93,7 +93,7 @@ func (s *evaluation) reportSickness(m *partition.Map, replaceAfter time.Duration
 // shouldBeReplaced reports whether a node has been slow for longer than replaceAfter, and can safely be stopped. That
 // requires that all nodes respond, enough are healthy, and they have space for its replicas.
 func (s *evaluation) shouldBeReplaced(name string, m *partition.Map, replaceAfter time.Duration) bool {
-	well := 0
+	healthyNodes := 0
 	isOverdue := false
 	for _, node := range s.Nodes {
 		switch {
@@ -102,20 +102,20 @@ func (s *evaluation) shouldBeReplaced(name string, m *partition.Map, replaceAfte
 		case node.Name == name:
 			isOverdue = node.SlowFor > replaceAfter
 		case node.State == status.NodeUp && node.Slow == "":
-			well++
+			healthyNodes++
 		}
 	}
 
 	lacksRoom := slices.ContainsFunc(s.Shortfalls, func(short status.Shortfall) bool { return short.Node == name })
-	return isOverdue && well >= m.WantedCopies() && !lacksRoom
+	return isOverdue && healthyNodes >= m.WantedCopies() && !lacksRoom
 }
 
 // buildsReplicas reports whether any responding node still has to receive a replica. A slow node that is merely
 // bypassed does not count: it is out of sync, but has its replicas and still receives every write.
 func (s *evaluation) buildsReplicas(m *partition.Map) bool {
 	return slices.ContainsFunc(s.Nodes, func(node status.NodeStatus) bool {
-		isSick := slices.ContainsFunc(s.Sick, func(sick status.Sickness) bool { return sick.Bypassed && sick.Node == node.Name })
-		if !node.Answers || (isSick && !node.CatchingUp) {
+		isBypassed := slices.ContainsFunc(s.Sick, func(sick status.Sickness) bool { return sick.Bypassed && sick.Node == node.Name })
+		if !node.Answers || (isBypassed && !node.CatchingUp) {
 			return false
 		}
 		return slices.ContainsFunc(m.Table, func(row partition.Row) bool {

@@ -22,8 +22,8 @@ import (
 // keyLimit is longer than any key that a scan returns.
 const keyLimit = kv.MaxKey + 1
 
-// skipDamage moves the cursor past the corruption that made a replica's scan fail.
-func (mg *Merger) skipDamage(ctx context.Context, replica storage.Replica, cause error) error {
+// skipCorruption moves the cursor past the corruption that made a replica's scan fail.
+func (mg *Merger) skipCorruption(ctx context.Context, replica storage.Replica, cause error) error {
 	var start []byte
 	if mg.cursor.Partition == replica.Partition {
 		start = mg.cursor.Key
@@ -32,8 +32,8 @@ func (mg *Merger) skipDamage(ctx context.Context, replica storage.Replica, cause
 	// If the next key can be read, only its value is corrupt.
 	end, err := mg.keyAfter(replica.Slot, start)
 	if errors.Is(err, storage.ErrCorrupt) {
-		end = endOfDamage(start, func(key []byte) bool { return ctx.Err() != nil || mg.canScanAfter(replica.Slot, key) })
-	} else if end == nil || !mg.hasDamagedValue(replica.Slot, end) {
+		end = endOfCorruption(start, func(key []byte) bool { return ctx.Err() != nil || mg.canScanAfter(replica.Slot, key) })
+	} else if end == nil || !mg.hasCorruptValue(replica.Slot, end) {
 		// The corruption cannot be located, so fail, and retry after a restart.
 		return fmt.Errorf("read the data to import: %w", cause)
 	}
@@ -71,15 +71,15 @@ func (mg *Merger) canScanAfter(slot storage.Slot, key []byte) bool {
 	return !errors.Is(err, storage.ErrCorrupt)
 }
 
-func (mg *Merger) hasDamagedValue(slot storage.Slot, key []byte) bool {
+func (mg *Merger) hasCorruptValue(slot storage.Slot, key []byte) bool {
 	_, _, closer, err := mg.Store.Get(slot, key, math.MaxInt)
 	defer closer.Close()
 	return errors.Is(err, storage.ErrCorrupt)
 }
 
-// endOfDamage returns the lowest key above start after which a scan works, or nil if there is none. It needs about nine
+// endOfCorruption returns the lowest key above start after which a scan works, or nil if there is none. It needs about nine
 // scans per byte of that key. If a scan hits a second corrupt range, the result may be the end of that range.
-func endOfDamage(start []byte, canScanAfter func(key []byte) bool) []byte {
+func endOfCorruption(start []byte, canScanAfter func(key []byte) bool) []byte {
 	const byteValues = 256
 	isPast := func(key []byte) bool { return bytes.Compare(key, start) > 0 && canScanAfter(key) }
 

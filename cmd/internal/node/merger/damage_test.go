@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-func TestEndOfDamageIsExact(t *testing.T) {
+func TestCorruptionSearchFindsExactEnd(t *testing.T) {
 	longest := strings.Repeat("k", kv.MaxKey-1)
 	for _, tt := range []struct{ name, start, end string }{
 		{"at the first key", "", "users/17"},
@@ -22,7 +22,7 @@ func TestEndOfDamageIsExact(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			start := []byte(tt.start)
 
-			got := endOfDamage(start, func(key []byte) bool { return string(key) < tt.start || string(key) >= tt.end })
+			got := endOfCorruption(start, func(key []byte) bool { return string(key) < tt.start || string(key) >= tt.end })
 
 			if string(got) != tt.end || string(start) != tt.start {
 				t.Errorf("got %.40q after %.40q, want %.40q after %.40q", got, start, tt.end, tt.start)
@@ -31,8 +31,8 @@ func TestEndOfDamageIsExact(t *testing.T) {
 	}
 }
 
-func TestEndOfDamageComesBeforeDistantDamage(t *testing.T) {
-	got := endOfDamage([]byte("orders/17"), func(key []byte) bool { return string(key) >= "orders/23" && string(key) < "users/" })
+func TestCorruptionSearchStopsBeforeLaterCorruptRange(t *testing.T) {
+	got := endOfCorruption([]byte("orders/17"), func(key []byte) bool { return string(key) >= "orders/23" && string(key) < "users/" })
 
 	if string(got) != "orders/23" {
 		t.Errorf("got %.40q", got)
@@ -40,12 +40,12 @@ func TestEndOfDamageComesBeforeDistantDamage(t *testing.T) {
 }
 
 // A failing disk may read a sector at one try, and not at the next.
-func TestEndOfDamageNeverGoesBack(t *testing.T) {
+func TestCorruptionSearchAdvancesDespiteFlakyReads(t *testing.T) {
 	for _, start := range []string{"", "users/17", strings.Repeat("k", kv.MaxKey)} {
 		for good := range 40 {
 			scans := 0
 
-			got := endOfDamage([]byte(start), func([]byte) bool {
+			got := endOfCorruption([]byte(start), func([]byte) bool {
 				scans++
 				return scans <= good
 			})

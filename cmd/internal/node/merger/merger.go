@@ -52,13 +52,13 @@ type Merger struct {
 	ctx context.Context // cancels the writes that MergeKey starts
 	wg  sync.WaitGroup  // tracks MergeKey's goroutines
 
-	mu         sync.Mutex
-	cursor     storage.Cursor           // the cluster has every record up to here
-	finished   chan struct{}            // closed once the cluster has every record
-	early      map[string]bool          // keys beyond cursor that are already merged
-	earlyBytes int                      // total length of the keys in early
-	inflight   map[string]chan struct{} // keys being written; each channel is closed when its write returns
-	counts     status.MergeCounts
+	mu          sync.Mutex
+	cursor      storage.Cursor           // the cluster has every record up to here
+	finished    chan struct{}            // closed once the cluster has every record
+	mergedEarly map[string]bool          // keys beyond cursor that are already merged
+	earlyBytes  int                      // total length of the keys in mergedEarly
+	inflight    map[string]chan struct{} // keys being written; each channel is closed when its write returns
+	counts      status.MergeCounts
 }
 
 type record struct {
@@ -87,12 +87,12 @@ func New(ctx context.Context, cfg Config) (*Merger, error) {
 	}
 
 	mg := &Merger{
-		Config:   cfg,
-		replicas: make(map[partition.ID]storage.Replica, len(replicas)),
-		ctx:      ctx,
-		finished: make(chan struct{}),
-		early:    make(map[string]bool),
-		inflight: make(map[string]chan struct{}),
+		Config:      cfg,
+		replicas:    make(map[partition.ID]storage.Replica, len(replicas)),
+		ctx:         ctx,
+		finished:    make(chan struct{}),
+		mergedEarly: make(map[string]bool),
+		inflight:    make(map[string]chan struct{}),
 	}
 	for _, c := range replicas {
 		mg.replicas[c.Partition] = c
@@ -160,14 +160,14 @@ func (mg *Merger) readBatch(ctx context.Context) ([]record, error) {
 	for {
 		records, at, err := mg.scan()
 		replica, isReplica := mg.replicas[at]
-		switch isDamaged := errors.Is(err, storage.ErrCorrupt) && isReplica; {
-		case err == nil, isDamaged && len(records) > 0:
+		switch isCorrupt := errors.Is(err, storage.ErrCorrupt) && isReplica; {
+		case err == nil, isCorrupt && len(records) > 0:
 			return records, nil
-		case !isDamaged:
+		case !isCorrupt:
 			return nil, fmt.Errorf("read the data to import: %w", err)
 		}
 
-		if err := mg.skipDamage(ctx, replica, err); err != nil {
+		if err := mg.skipCorruption(ctx, replica, err); err != nil {
 			return nil, err
 		}
 	}
@@ -207,8 +207,8 @@ func (mg *Merger) advance(records []record) {
 	defer mg.mu.Unlock()
 	mg.cursor = records[len(records)-1].pos
 	for _, r := range records {
-		if mg.early[string(r.pos.Key)] {
-			delete(mg.early, string(r.pos.Key))
+		if mg.mergedEarly[string(r.pos.Key)] {
+			delete(mg.mergedEarly, string(r.pos.Key))
 			mg.earlyBytes -= len(r.pos.Key)
 		}
 	}
@@ -324,7 +324,7 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 	}
 
 	if mg.earlyBytes < maxEarlyBytes {
-		mg.early[key] = true
+		mg.mergedEarly[key] = true
 		mg.earlyBytes += len(key)
 	}
 	return nil
@@ -333,7 +333,7 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 // isMergedLocked reports whether the cluster has the record at that position.
 func (mg *Merger) isMergedLocked(at storage.Cursor) bool {
 	switch {
-	case mg.IsFinished() || mg.early[string(at.Key)]:
+	case mg.IsFinished() || mg.mergedEarly[string(at.Key)]:
 		return true
 	case at.Partition != mg.cursor.Partition:
 		return at.Partition < mg.cursor.Partition
