@@ -53,7 +53,7 @@ type Member struct {
 	Quorum  *Quorum
 	JoinRPC *joinrpc.Client
 	Log     *slog.Logger
-	// clearOriginStamps must be called before the replicas get records with old versions: see origin_stamps.go.
+	// clearOriginStamps must be called before the replicas get records with old versions: see origin_timestamps.go.
 	clearOriginStamps func() error
 
 	cfg        Config
