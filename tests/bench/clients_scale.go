@@ -48,8 +48,8 @@ func measureScale(b *bench) {
 
 func scaleTitle(op app.Op, nodes int) string { return fmt.Sprintf("%s, %d nodes", op, nodes) }
 
-// compareFleets prints a table with a line for each operation. The "gain" column estimates our cluster's throughput as
-// a multiple of one cluster's in the other fleet, if each node had its own machine.
+// compareFleets prints a table with a line for each operation. The "gain" column estimates our cluster's throughput
+// divided by that of a single cluster in the other fleet, assuming one machine per node.
 func (b *bench) compareFleets(nodes int, other string, ops []app.Op) {
 	ours := b.startFleet(ourStore, nodes)
 	theirs := b.startFleet(other, nodes)

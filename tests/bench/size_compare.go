@@ -10,8 +10,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// maxComparedData is several times the cache size of a 256 MiB node, so large that one replica comparison pass takes
-// over a minute. The small-value dataset is a third of this size, and takes as long.
+// maxComparedData is several times the cache size of a 256 MiB node, and makes one replica comparison pass last over a
+// minute. The small-value dataset is a third of this size, and its pass takes just as long.
 const maxComparedData = 300 * megabyte
 
 // comparisonBench has two clusters with the same data. The reference runs the other build.

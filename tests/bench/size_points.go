@@ -30,7 +30,7 @@ func measurePoints(s *sizeBench) {
 
 	backup, stored := s.addPoint(repo)
 	s.printf("\nfull backup of %v: %.1f s, %v stored\n", repo.data.size(), backup.took.Seconds(), stored)
-	if s.isSelected("clients") { // at once, because the machine's speed drifts
+	if s.isSelected("clients") { // right after the baseline, because the machine's speed drifts
 		s.warmPageCache(repo.nodes...)
 		s.reportClientsWithPoint(repo, clients, withoutPoints)
 	}

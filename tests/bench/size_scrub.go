@@ -9,8 +9,9 @@ import (
 )
 
 // The machine's speed drifts by more than the scrub costs, and a scrub cannot be switched on and off. Short rounds
-// therefore alternate between the scrubbing node and a reference node, and each result is divided by the reference's
-// next result. The node that is not being measured is frozen, so that the scrub cannot slow the reference.
+// therefore alternate between the scrubbing node and a reference node that is not scrubbing, and each result is divided
+// by the reference's next result. The node that is not being measured is frozen, so that the scrub cannot slow the
+// reference.
 
 const (
 	// scrubDelay is the time from a node's start to its first scrub.

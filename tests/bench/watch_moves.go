@@ -118,7 +118,7 @@ func (b *bench) startWaiters(ctx context.Context, n *harness.Node, count int) {
 	}
 }
 
-// watcherGroup is the watchers of one node. Each has its own prefix, and resumes at the same node.
+// watcherGroup holds the watchers of one node. Each watcher has its own prefix, and reconnects to the same node.
 type watcherGroup struct {
 	address  string
 	prefixes []string

@@ -22,9 +22,9 @@ import (
 // two per node there is about a 90% chance that at least one uses the victim.
 const instancesPerNode = 2
 
-// startLibraries starts calls and watches through the three client libraries. Call startTicks first. Each client gets
-// the addresses of all proxies, starting with the member first if it is not nil, and reads the CA and token from the
-// environment.
+// startLibraries starts calls and watches through the three client libraries. Call startTicks beforehand. Each client
+// gets the addresses of all proxies, and reads the CA and token from the environment. If first is not nil, its address
+// leads the list.
 func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 	l.t.Helper()
 	members := c.healthy(first)
@@ -32,7 +32,8 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 		members = append([]*member{first}, members...)
 	}
 
-	// Download the libraries from a node, so that an earlier release is measured with its own clients.
+	// Download the Python and JavaScript clients from a node, so that they match the node's release. The Go client
+	// always comes from the working tree.
 	for served, name := range map[string]string{"dht.py": "dht.py", "dht.js": "dht.mjs"} {
 		resp, err := c.members[0].Do("GET", "/client/"+served, nil)
 		harness.Must(l.t, err)

@@ -29,7 +29,7 @@ const (
 	trafficKeys      = 64
 	trafficValueSize = 125_000
 
-	// httpRateFactor gives plain HTTP more calls than a library, because the gap between PUTs is measured there.
+	// httpRateFactor is the call rate of plain HTTP relative to a client library. longestPutGap needs frequent PUTs.
 	httpRateFactor = 3
 
 	tickPrefix     = "tick/" // prefix of the keys that the watches follow
@@ -79,7 +79,8 @@ var noise = sync.OnceValue(func() []byte {
 // A caller makes one call and waits until it completes or times out.
 type caller func(call) error
 
-// httpCaller sends each call once, to the next of the members. Like a load balancer, it skips one that is restarting.
+// httpCaller returns a caller that sends calls round robin to the members, without retries. Like a load balancer, it
+// skips a member that is restarting.
 func (c *cluster) httpCaller(members []*member, deadline time.Duration) caller {
 	send := sendToNode
 	if c.isEtcd {

@@ -20,7 +20,7 @@ type recording struct {
 	victim         string   // name of the faulty node, if any
 	note           string
 
-	calls    map[string][]callResult  // keyed by kind of client
+	calls    map[string][]callResult  // keyed by kind of client; in a trial, by "client/kind of call"
 	ticks    keyTimes                 // when the write of each watched key was acknowledged
 	watches  map[string][]keyTimes    // when each watch first saw each key, by kind of client
 	statuses map[string][]timedStatus // polled statuses by healthy node, oldest first
@@ -66,7 +66,8 @@ func (r *recording) late() interval { return interval{r.during.from.Add(reaction
 // steady returns the period of the fault after steadyTime, when PUT latency should be back to normal.
 func (r *recording) steady() interval { return interval{r.during.from.Add(steadyTime), r.during.to} }
 
-// count returns how many of client via's calls were scheduled in the interval, and how many of them match.
+// count returns how many calls in r.calls[via] were scheduled in the interval and satisfy matches, and how many were
+// scheduled there in total.
 func (r *recording) count(via string, in interval, matches func(callResult) bool) (matching, all int) {
 	for _, c := range r.calls[via] {
 		if !in.contains(c.due) {
@@ -106,8 +107,8 @@ func (r *recording) trafficRate() float64 {
 	return float64(all-failed) * trafficValueSize / 1e6 / r.during.length().Seconds()
 }
 
-// patientSuccesses returns how long after an incident's event the first patient PUT was acknowledged, and how long the
-// slowest successful one took.
+// patientSuccesses summarizes the successful PUTs with the long patientDeadline. It returns the time from an incident's
+// event to the first acknowledgement, and the highest latency.
 func (r *recording) patientSuccesses() (first, slowest time.Duration, ok bool) {
 	var ends []time.Duration
 	for _, c := range r.calls[viaPatient] {
@@ -148,7 +149,7 @@ func (r *recording) longestPutGap() (longest time.Duration) {
 	return longest
 }
 
-// failingUntil returns the scheduled time of client via's last failed call, relative to the start of the fault.
+// failingUntil returns the scheduled time of the given client's last failed call, relative to the start of the fault.
 func (r *recording) failingUntil(via string) (last time.Duration) {
 	for _, c := range r.calls[via] {
 		if c.hasFailed() && r.during.contains(c.due) {
@@ -158,8 +159,8 @@ func (r *recording) failingUntil(via string) (last time.Duration) {
 	return last
 }
 
-// longestWatchLag returns the longest delay during the fault between a key's acknowledgement and its arrival at one of
-// client via's watches. Measuring gaps between events instead would overlook a watch that misses only the victim's
+// longestWatchLag returns the longest delay during the fault between a write's acknowledgement and its arrival at one
+// of the given client's watches. Measuring gaps between events would overlook a watch that misses only the victim's
 // partitions.
 func (r *recording) longestWatchLag(via string) (longest time.Duration) {
 	for key, written := range r.ticks {

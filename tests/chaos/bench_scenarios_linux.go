@@ -33,9 +33,9 @@ var (
 	kindsOfNewKeys = []string{"delete", "add", "batch", "atomic", "update", "lock"}
 )
 
-// denseRateOf returns the calls per second that fill a client's queue within the 2 s that it takes to detect an
-// unresponsive node. The limit for a key is 192 calls in JavaScript and 48 in Python. Higher rates would saturate two
-// cores and make the results meaningless.
+// denseRateOf returns the calls per second that fill a client's queue within the 2 s that the client needs to detect an
+// unresponsive node. The JavaScript client has 192 slots for calls on a key, and the Python client 48. Higher rates
+// would saturate two cores and make the results meaningless.
 func denseRateOf(via string) int {
 	switch via {
 	case viaJavaScript:
@@ -57,7 +57,8 @@ type scenario struct {
 	watches   int
 	denseKind string // the kind of call that gets dense load, if any
 	denseKey  string // the key for all dense calls; "" for random keys
-	// denseOnly omits deadlines and all other kinds of call. Both free slots in a full queue, the latter by failing over.
+	// denseOnly runs only the dense calls, without deadlines, so that the client's queue stays full. Deadlines would
+	// free slots, and so would other kinds of call when they fail over.
 	denseOnly bool
 	// roundTrips holds the round-trip times from the clients to the second and third nodes. The first node, the victim,
 	// has no delay, so all clients prefer it.

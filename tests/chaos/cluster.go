@@ -16,7 +16,7 @@ import (
 // replicas is the replication factor, which is the server's default.
 const replicas = 3
 
-// A run fails if one of these is exceeded. They are generous, because the machine may be busy.
+// Timeouts that fail a run. They are generous, because the machine may be busy.
 const (
 	changeTimeout = 120 * time.Second // a join or leave
 	readyTimeout  = 60 * time.Second
@@ -330,9 +330,9 @@ func (c *cluster) leader() (*member, error) {
 // maxVoters is the maximum number of Raft voters.
 const maxVoters = 5
 
-// awaitSettled waits until all members agree on a settled partition map that lists exactly them, all active and none
-// bypassed, and Raft has the right number of voters. Where the loss of a zone must be survivable, it checks the zone
-// spread too.
+// awaitSettled waits until all members agree on a settled partition map that lists exactly those members, all active
+// and none bypassed, and until Raft has the expected number of voters. If the cluster must survive the loss of a zone,
+// awaitSettled also checks the zone spread.
 func (c *cluster) awaitSettled() error {
 	if err := harness.PollEvery(200*time.Millisecond, settleTimeout, c.checkSettled); err != nil {
 		return fmt.Errorf("the cluster does not settle: %w", err)

@@ -32,7 +32,8 @@ func (r *run) checkComparison() {
 		count, _ := n.Metric("dht_map_comparisons_total")
 		mapComparisons += count
 	}
-	if mapComparisons == 0 { // the harness fails the test if a comparison has found a divergence
+	// Check only that partition maps were compared. The harness already fails the test if a node logs a divergence.
+	if mapComparisons == 0 {
 		r.violation("no partition maps were compared")
 	}
 	if r.Pages == 0 {

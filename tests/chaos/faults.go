@@ -24,7 +24,8 @@ func possibleFaults(c *cluster, nameFilter string) []fault {
 	if !c.brief {
 		all = slices.Concat(all, singleMachineFaults(), diskFaults, corruptionFaults)
 	}
-	if isFull(c) { // many other faults need a leave, which may not fit in a full cluster
+	// Many other faults need a leave to succeed, but the remaining nodes may lack space for the leaver's replicas.
+	if isFull(c) {
 		all = slices.Concat(processFaults, sizeFaults)
 	}
 	return slices.DeleteFunc(all, func(f fault) bool { return !f.matches(nameFilter) || !f.isPossible(c) })

@@ -25,7 +25,7 @@ func isScrubbedSoon(c *cluster) bool { return c.durable && c.size == "" }
 func corruptSSTable(s *faultState) {
 	victim := s.randomMember()
 	s.must(harness.PollEvery(retryInterval, settleTimeout, victim.checkScrubbed)) // a resumed scrub could skip the sstable
-	s.must(s.awaitSettled())                                                      // repair (P17) needs the other replicas
+	s.must(s.awaitSettled())                                                      // repair needs the other replicas
 	s.must(s.stop(victim))
 	table := s.flipBitInLargestSSTable(victim)
 

@@ -14,8 +14,8 @@ var diskFaults = []fault{
 	{"disks: one is at 300 ms, and the leader dies", hasFaultyDisks, killLeaderWhileDiskIsSlow},
 }
 
-// stallAllDisks hangs writes on every disk, and checks that no node exits. A node exits after 10 s if only its own disk
-// hangs, but here no other node could take over.
+// stallAllDisks hangs writes on every disk for well over 10 s, the time after which a node exits if only its own disk
+// hangs. No node may exit here, because no other node could take over.
 func stallAllDisks(s *faultState) {
 	defer markFaulty(s.members...)()
 	s.setDisks(hungWrites)

@@ -27,9 +27,9 @@ const (
 
 // deliverLate holds the requests that clients send to one node, and delivers them after the clients have failed over.
 //
-// This affects the crowd workload, but the crowd overwrites its keys too quickly to expose most delayed renewals. So
-// the fault also renews keys of its own and then removes their TTLs. A delayed duplicate of a renewal must not bring a
-// TTL back.
+// The hold also affects runCrowd's callers, but they overwrite their keys too quickly to expose most delayed renewals.
+// The fault therefore renews its own keys and then removes their TTLs. A delayed duplicate of a renewal must not bring
+// a TTL back.
 func deliverLate(s *faultState) {
 	victim := s.randomMember()
 	var others []string

@@ -95,9 +95,9 @@ func leaderHoldsNoReplica(leader *member, replicas []*member) bool {
 	return !slices.Contains(replicas, leader)
 }
 
-// restartSuccessorWithoutRaft freezes a primary until a successor takes over. It then restarts the successor, which
-// cannot send proposals to the Raft leader, and resumes the former primary. Until the successor's partition map shows
-// its own restart, it may not know that it took over, so it must not grant the former primary a lease.
+// restartSuccessorWithoutRaft freezes a primary until a successor takes over. It then restarts the successor with its
+// Raft proposals blocked, and resumes the former primary. The restarted successor may not know that it took over, so it
+// must not grant the former primary a lease until the partition map records the restart.
 func (s *faultState) restartSuccessorWithoutRaft() {
 	t := s.pickTarget(func(*member, []*member) bool { return true })
 	if t == nil {

@@ -28,8 +28,8 @@ var sizeFaults = []fault{
 const missedAdds = 1000
 
 // restartHotKeyReplica stops a replica of the hot counter for a while, and checks that it catches up under continuous
-// writes. The bytes transferred must be close to the missed writes, or, for a node that lost its data, to one snapshot
-// of each partition.
+// writes. The transfer may be at most three times the size of the missed writes, plus a fixed allowance. An in-memory
+// node may also receive each partition once.
 func (s *faultState) restartHotKeyReplica() {
 	s.must(s.awaitSettled())
 	place, err := s.randomMember().Placement(hotCounter)

@@ -93,7 +93,7 @@ func (m *member) beginFault() {
 // endFault marks the node as healthy.
 func (m *member) endFault() { m.healthy.Store(true) }
 
-// trackHealth returns a function that reports whether the node has been healthy ever since this call.
+// trackHealth returns a function that reports whether the node has stayed healthy since trackHealth was called.
 func (m *member) trackHealth() (stayedHealthy func() bool) {
 	before, healthy := m.faultCount.Load(), m.healthy.Load()
 	return func() bool { return healthy && m.healthy.Load() && m.faultCount.Load() == before }

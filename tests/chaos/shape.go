@@ -26,7 +26,7 @@ type shape struct {
 	faultyDisks      bool         // each node runs on a disk that can inject faults
 	brief            bool         // short run: skip faults that may leave a node bypassed for minutes
 	env              []string     // extra environment variables for every node
-	failpointProgram string       // a failpoints build for clock faults; "" disables those faults
+	failpointProgram string       // a failpoints build for clock and pause faults; "" disables them
 	// faultyEnv plants bugs in the environment: the load balancer ignores /readyz, the clients' proxy hides
 	// truncation, and zones fail although the nodes were not configured with them.
 	faultyEnv bool

@@ -24,7 +24,8 @@ const (
 	// An in-memory node can store half of its memory limit.
 	fullMemoryLimit = "GOMEMLIMIT=256MiB"
 	fullSpace       = 128 << 20
-	// targetUsage is the fraction of fullSpace to fill on each node. The repair reserve begins at 0.77.
+	// targetUsage is the fraction of fullSpace to fill on each node. At 0.77, a node reaches its repair reserve and
+	// accepts no new replicas.
 	targetUsage    = 0.7
 	usageTolerance = 0.05
 	// maxFillRounds bounds fillEvenly. Five nodes need less than half as many rounds.

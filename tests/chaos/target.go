@@ -100,9 +100,9 @@ func (t *target) drop(m *member) {
 
 // reconnect restores m's routes, apart from those in except, and waits until m is back in the in-sync set.
 //
-// It returns false if the partition has moved, in which case the fault cannot continue. A move is not a violation. A
-// down node is replaced at once if any partition requires it, and gets different partitions when it returns. A primary
-// on a slow link also hands over its role.
+// It returns false if the partition has moved, so that the fault cannot continue. A partition can legitimately move for
+// two reasons: m may have been replaced while it was down and been given different partitions on its return, or a
+// primary on a slow link may have handed over its role.
 func (t *target) reconnect(m *member, except ...faultinject.Route) bool {
 	routes := slices.DeleteFunc(t.routesAround(m), func(rt faultinject.Route) bool { return slices.Contains(except, rt) })
 	t.net.Set(faultinject.Rule{}, routes...)

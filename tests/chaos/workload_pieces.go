@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// After one restore point in fillEvery, the workload starts a full backup that is split into about piecesPerBackup
-	// pieces.
+	// After each restore point, the workload starts a full backup with probability 1/fillEvery. The backup is split
+	// into about piecesPerBackup pieces.
 	fillEvery       = 4
 	piecesPerBackup = 4
-	// maxFillRequests bounds the random number of object store writes and deletes that succeed before such a backup is
-	// interrupted. Each piece needs four.
+	// maxFillRequests bounds the random number of object store writes and deletes that succeed before a piecewise
+	// backup is interrupted. Each piece needs four such requests.
 	maxFillRequests = 16
 )
 

@@ -55,7 +55,7 @@ type retryClient struct {
 	retries       int          // total for all requests
 }
 
-// withRetryingProxies calls during while retry clients run in the background.
+// withRetryingProxies runs retry clients in the background until the callback returns.
 func (s *faultState) withRetryingProxies(during func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	errs := make([]error, retryClients)

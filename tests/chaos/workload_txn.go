@@ -123,7 +123,8 @@ func (r *run) checkTransactions(listed map[string]string) {
 	r.checkUnlockedReads()
 }
 
-// checkUnlockedReads checks that the run exercised read-only transactions that take no locks.
+// checkUnlockedReads checks that at least one read-only transaction ran without locks. The final reads in
+// checkTransactions count too.
 func (r *run) checkUnlockedReads() {
 	total := 0.0
 	for _, m := range r.cluster.members {
@@ -186,7 +187,7 @@ func (w *workload) dumpTransactions(to io.Writer) (err error) {
 	return err
 }
 
-// findings collects the first violations of a workload. Its owner's mutex guards it.
+// findings collects the first five violations of a workload. It is not safe for concurrent use.
 type findings []string
 
 func (f *findings) addf(format string, args ...any) {

@@ -1,18 +1,20 @@
-// Package clients has workloads that use the store as applications do, each with its checker.
+// Package clients provides workloads that use the store as applications do, each with its checker.
 //
-// These run under faults against both real processes (tests/chaos) and simulated nodes (cmd/internal/simulation).
-// Every operation also goes into a lincheck.History, which the caller checks for linearizability.
+// Two workloads run under faults against both real processes (tests/chaos) and simulated nodes
+// (cmd/internal/simulation). They record every operation in a lincheck.History, which the caller checks for
+// linearizability.
 //
 //	locks.go  clients contend for a lock and update a resource that is guarded by its fencing token
 //	waits.go  clients long-poll for keys that others change
 //
-// These run in the background of a test with real processes:
+// The other workloads run in the background of a test with real processes:
 //
-//	registers.go  clients follow the members of a cluster, and no request may fail
-//	mixed.go      the same with listings, batches, watches and a lock
-//	pinned.go     clients stay with their node while it is killed
+//	registers.go  clients read and write through the current members, and no request may fail
+//	mixed.go      adds listings, batches, watches and a lock to the register workload
+//	pinned.go     clients keep using their node while it is down
 //	bank.go       transactions move money, and every snapshot must have the same total
-//	writers.go    clients count up, and no acknowledged number may be lost
+//	writers.go    clients write increasing numbers, and no acknowledged number may be lost
+//	folders.go    clients replace keys in folders, and every listing must be exact
 package clients
 
 import (

@@ -19,7 +19,7 @@ type Cloud struct {
 // NewCloud returns a Cloud that adds the given delays until the test ends. The fsync delay applies to files below dir.
 func NewCloud(t harness.T, dir string, roundTrip, fsync time.Duration) *Cloud {
 	t.Helper()
-	// Intercept only syncs. Intercepting pread and pwrite too would unfairly slow down the programs that use them.
+	// Intercept only syncs. Intercepting pread and pwrite would penalize only the programs that use those calls.
 	c := &Cloud{t: t, roundTrip: roundTrip, net: NewNetwork(), disk: newDiskFor(t, dir, DiskSync)}
 	c.net.Opaque = true
 	t.Cleanup(c.net.Close)

@@ -54,10 +54,10 @@ func (r Rule) appliesTo(kind string) bool {
 	return r.Filter == AllConns || (r.Filter == OnlyRaft) == (kind == "raft")
 }
 
-// Network injects faults between the nodes. It puts a TCP proxy in front of each, whose address the node advertises.
+// Network injects faults between nodes. Each node runs behind a TCP proxy, and advertises the proxy's address.
 //
-// A connection between nodes starts with an HTTP request, whose Dht-Hello header names the caller and the kind of
-// connection in JSON. That is all that a proxy needs of the protocol to apply rules by pair, direction and kind.
+// A connection between nodes starts with an HTTP request whose Dht-Hello header names the caller and the kind of
+// connection in JSON. The proxies need only that header to apply rules by node pair, direction and kind.
 type Network struct {
 	// Opaque must be set before use if the proxies cannot read the Dht-Hello header, as with TLS. They then identify
 	// the caller by asking the kernel which process owns the socket, and cannot tell Raft connections from others.
@@ -91,7 +91,7 @@ func (n *Network) Set(r Rule, routes ...Route) {
 	n.applyLocked()
 }
 
-// SetUntil applies a rule to these routes, and lifts it when ctx is done.
+// SetUntil applies r to the routes, blocks until ctx is done, and then clears their rules.
 func (n *Network) SetUntil(ctx context.Context, r Rule, routes []Route) {
 	n.Set(r, routes...)
 	<-ctx.Done()

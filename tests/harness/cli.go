@@ -14,7 +14,7 @@ const (
 	ExitNotFound        = 3 // the key has no value
 	ExitConditionFailed = 4 // a conditional write failed, or another client holds the lock
 
-	ExitLockUnknown = 125 // dht lock could not find out who holds the lock
+	ExitLockUnknown = 125 // dht lock got no response from any node within --timeout
 )
 
 // RunCLI runs a subcommand against a node and fails the test unless it exits with that status.

@@ -7,8 +7,8 @@ import (
 )
 
 // CheckReplicasAgree waits until the nodes have compared the replicas of all their partitions again, and returns an
-// error if they have ever found a difference. Start the nodes with DHT_TEST_COMPARE, because a comparison otherwise
-// takes a day.
+// error if they have ever found a difference. The nodes need a failpoints build and DHT_TEST_COMPARE, because they
+// otherwise compare only once a day.
 func CheckReplicasAgree(timeout time.Duration, nodes ...*Node) error {
 	start := time.Now()
 	for _, n := range nodes {

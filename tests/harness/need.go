@@ -28,9 +28,9 @@ func Need(t Skipper, programs ...string) {
 	}
 }
 
-// NeedPermission runs the probe command, which attempts a privileged action, and skips the test if it fails, even in
-// CI. The argument to completes the message "not permitted to …". Call Need first for any program that the probe
-// starts, or a missing program will be mistaken for a missing permission.
+// NeedPermission runs the probe command, which attempts a privileged action. If the probe fails, the test is skipped,
+// even in CI, with the message "not permitted to <to>". Call Need first for any program that the probe starts, or a
+// missing program will be mistaken for a missing permission.
 func NeedPermission(t Skipper, to string, probe ...string) {
 	t.Helper()
 	Need(t, probe[0])

@@ -325,7 +325,8 @@ func (n *Node) Dump(dir string) error {
 	return nil
 }
 
-// DivergedMessage is what a node logs when its partition map conflicts with another node's, and so before it is fenced.
+// DivergedMessage is the message that a node logs when its partition map conflicts with another node's. A node logs it
+// before being fenced.
 const DivergedMessage = "partition maps diverged"
 
 // cleanup kills the process, and checks its log for crashes and diverged maps. If the test has failed, it prints

@@ -39,7 +39,7 @@ func PollEvery(interval, timeout time.Duration, try func() error) error {
 	}
 }
 
-// Await is like Poll, but fails the test on error. The argument what completes the message "wait until …".
+// Await is like Poll, but fails the test on error, with the message "wait until <what>".
 func Await(t T, timeout time.Duration, what string, try func() error) {
 	t.Helper()
 	if err := Poll(timeout, try); err != nil {

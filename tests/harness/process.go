@@ -72,7 +72,7 @@ func (p *Process) Wait() int {
 
 // Terminate sends SIGTERM and waits for the process to exit. It sends SIGKILL after exitTimeout.
 func (p *Process) Terminate() {
-	_ = p.signal(syscall.SIGTERM) // an error means that it has exited already
+	_ = p.signal(syscall.SIGTERM) // Kill below covers a failed signal
 	if !p.waitFor(exitTimeout) {
 		p.Kill()
 	}
@@ -80,7 +80,7 @@ func (p *Process) Terminate() {
 
 // Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() {
-	_ = p.signal(syscall.SIGKILL) // an error means that it has exited already
+	_ = p.signal(syscall.SIGKILL)
 	<-p.exited
 }
 

@@ -42,7 +42,7 @@ func Seed(t T) uint64 {
 	return seed
 }
 
-// activeSeeds maps the name of each running test that has drawn a random seed to that uint64.
+// activeSeeds holds the random seeds of the running tests, as uint64 values keyed by test name.
 var activeSeeds sync.Map
 
 // randomSeed returns the seed that t or one of its parents has drawn, or else draws one. The seed is forgotten when t ends,

@@ -105,10 +105,12 @@ type Report struct {
 
 // App is the RPC service. Calls must not overlap, and the first must be Connect. All loads must use the same documents.
 type App struct {
-	connect  func(Cluster) (Client, error)
-	cluster  Cluster
-	client   Client
-	keys     []string // cached from the first Load, so that applications start later rounds together
+	connect func(Cluster) (Client, error)
+	cluster Cluster
+	client  Client
+	// keys and values are cached from the first Load. Recomputing them would stagger the start of each round across
+	// applications.
+	keys     []string
 	values   [][]byte
 	choose   func() int // the index of a random key
 	watchers *watchers  // started by the first Load that needs them

@@ -18,8 +18,8 @@ type MultiClient interface {
 
 // ScanClient is a Client that also reads ranges.
 type ScanClient interface {
-	// Scan returns the values of the first limit keys that sort after the key after. The argument before is an upper
-	// bound on those keys, as a hint for stores that would otherwise scan further.
+	// Scan returns the values of the first limit keys in the open range (after, before). The range holds at least limit
+	// keys, so the upper bound is only a hint for stores that would otherwise scan further.
 	Scan(ctx context.Context, after, before string, limit int) ([][]byte, error)
 }
 

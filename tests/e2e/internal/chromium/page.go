@@ -37,7 +37,7 @@ func OpenBrowser(t *testing.T) *Page {
 	return &Page{t, browser}
 }
 
-// Navigate loads the URL address.
+// Navigate loads the given URL.
 func (p *Page) Navigate(address string) { p.t.Helper(); p.Do(chromedp.Navigate(address)) }
 
 // OpenPage opens an address in a new browser. The test fails if the page throws an exception or violates its

@@ -29,8 +29,8 @@ func StartDefaultNginx(t *testing.T, upstream *httptest.Server) string {
 // StartLossyProxy starts nginx with its default settings and two upstreams. Both forward to the node, but drop the
 // connection after the node has executed a write. It returns nginx's address and a counter of those writes.
 //
-// The upstreams hide the node's feature level. Clients therefore send no idempotency keys, which would make retries
-// harmless.
+// Idempotency keys would make nginx's retries harmless, so the upstreams hide the node's feature level to keep clients
+// from sending them.
 func StartLossyProxy(t *testing.T, n *harness.Node) (address string, writes *atomic.Int32) {
 	t.Helper()
 	harness.Need(t, "nginx")
