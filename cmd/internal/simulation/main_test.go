@@ -16,7 +16,7 @@ func TestMain(m *testing.M) {
 	// spinning than it gains. The flag -cpu overrides this.
 	runtime.GOMAXPROCS(1)
 	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(400) // the tests keep little, and allocate much
+		debug.SetGCPercent(400) // the tests allocate heavily but have a small live heap
 	}
 	m.Run()
 }

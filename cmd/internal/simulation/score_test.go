@@ -22,7 +22,8 @@ var bugsFlag = flag.String("bugs", "", "the failpoints to score, or groups such 
 
 const maxScoredWorlds = 30
 
-// TestScore measures the worth of the random worlds. It prints how many of them it takes to catch each failpoint.
+// TestScore measures how well the random simulations find bugs. For each failpoint (a planted bug), it prints how many
+// simulations were needed to catch it.
 func TestScore(t *testing.T) {
 	bugs, err := failpointsNamed(*bugsFlag)
 	harness.Must(t, err)
@@ -41,7 +42,8 @@ func TestScore(t *testing.T) {
 	fmt.Printf("caught %d of %d, from seed %d\n", caught, len(bugs), s.firstSeed)
 }
 
-// failpointsNamed reads the names from the source, so that the score cannot overlook a new failpoint.
+// failpointsNamed resolves a comma-separated list of failpoints and groups. An empty list selects all failpoints. The
+// names come from the source code, so new failpoints are scored automatically.
 func failpointsNamed(list string) ([]failpoint.Rule, error) {
 	const path = "partition/failpoint/rules.go"
 	source, err := os.ReadFile("../../../" + path)
@@ -79,7 +81,7 @@ type scorer struct {
 	isSound   map[uint64]bool // the seeds that have passed without a failpoint
 }
 
-// search runs worlds until one catches the bug.
+// search runs up to maxScoredWorlds simulations, and stops when one catches the bug.
 func (s *scorer) search(bug failpoint.Rule) (worlds uint64, violation string) {
 	for i := range uint64(maxScoredWorlds) {
 		seed := s.firstSeed + i
@@ -90,7 +92,7 @@ func (s *scorer) search(bug failpoint.Rule) (worlds uint64, violation string) {
 	return maxScoredWorlds, ""
 }
 
-// passesWithoutBug keeps a world that fails anyway from raising the score.
+// passesWithoutBug reports whether a seed passes with no failpoint. A seed that fails anyway must not raise the score.
 func (s *scorer) passesWithoutBug(seed uint64) bool {
 	if s.isSound[seed] {
 		return true
@@ -104,10 +106,11 @@ func (s *scorer) passesWithoutBug(seed uint64) bool {
 	return true
 }
 
-// violationLine matches an error of a world, or a crash. What a world only notes has no position: see note.
+// violationLine matches a test error or a crash. Lines logged by note have no file:line prefix, so they do not match.
 var violationLine = regexp.MustCompile(`(?m)^ {8}\w+\.go:\d+: .*|^(panic|fatal error): .*`)
 
-// run returns the first violation of a world, or "". Each gets a process of its own, because a bug may end in a panic.
+// run runs one simulation and returns its first violation, or "". It uses a subprocess, because the bug may cause a
+// panic.
 func (s *scorer) run(seed uint64, bug failpoint.Rule) (violation string) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestWorldsAtRandom$", "-worlds=1", fmt.Sprint("-seed=", seed))
 	cmd.Env = append(os.Environ(), "DHT_FAILPOINT="+string(bug))
@@ -116,7 +119,7 @@ func (s *scorer) run(seed uint64, bug failpoint.Rule) (violation string) {
 		return ""
 	}
 
-	// A world that hangs has checked nothing, so it is no catch.
+	// A simulation that hangs never reaches its checks, so it does not count as catching the bug.
 	line := string(violationLine.Find(output))
 	if _, hasRun := errors.AsType[*exec.ExitError](err); !hasRun || line == "" || strings.Contains(line, hangMessage) {
 		s.t.Fatalf("seed %d with %q: %v\n%s", seed, bug, err, output)

@@ -12,7 +12,8 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// followUpdates counts up two keys by Update, while another program follows them. Follow is built on Watch.
+// followUpdates increments two keys with Client.Update, while another client tracks them with Client.Follow, which also
+// exercises Watch.
 func (a *apps) followUpdates() {
 	keys := []string{"followed/a", "followed/b"}
 	var sure, unknown atomic.Int64
@@ -30,7 +31,7 @@ func (a *apps) followUpdates() {
 	follower := a.newClient(oneOf(a.world.random("follower"), a.addresses(0, a.world.nodes), []string{balancer})...)
 	followed := make([]atomic.Int64, len(keys))
 	a.load.c.tasks.Go(func() {
-		for ; ctx.Err() == nil; time.Sleep(time.Second) { // Follow gives up after a minute of outage
+		for ; ctx.Err() == nil; time.Sleep(time.Second) { // Follow fails after a one-minute outage
 			for records, err := range follower.Follow(ctx, "followed/") {
 				if err != nil {
 					break

@@ -10,7 +10,8 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// purchase returns a transaction whose hot key sorts last, and so is locked by an intent.
+// purchase returns a transaction that writes the hot key "stock". That key sorts last, so the transaction locks it with
+// an intent (a provisional write).
 func purchase(buyer int) []record.Operation {
 	return []record.Operation{
 		{Record: record.Record{Key: fmt.Sprint("buyer/", buyer), Value: []byte("v")}},
@@ -18,14 +19,14 @@ func purchase(buyer int) []record.Operation {
 	}
 }
 
-// heatKey lets many callers queue for one key, each for seconds.
+// heatKey starts enough concurrent transactions on one key that each waits in its queue for seconds.
 func (a *apps) heatKey(c *client.Client) {
 	const callers, length = 100, 15 * time.Second
 	end := time.Now().Add(length)
 	for i := range callers {
 		writes := purchase(i)
 		a.load.spawn(func() {
-			time.Sleep(time.Duration(i) * length / callers / 4) // the client first sees what is usual
+			time.Sleep(time.Duration(i) * length / callers / 4) // ramp up, so the client sees normal latency first
 			for time.Now().Before(end) && a.load.sleep(workInterval) {
 				if _, err := c.Atomic(a.load.c.ctx, writes); err != nil {
 					a.expectExcuse(err, delaysWrites)
@@ -35,8 +36,8 @@ func (a *apps) heatKey(c *client.Client) {
 	}
 }
 
-// buyImpatiently keeps one key busy with thirty programs, each of which has its own client and a deadline. They begin
-// during the faults. Once those are over, the key's queue must drain, and not stay full of calls that were given up.
+// buyImpatiently sends transactions with short deadlines to one key from thirty clients, starting during the faults.
+// After the faults, the key's queue must drain instead of staying full of timed-out calls.
 func (a *apps) buyImpatiently() {
 	const programs, interval, deadline, aftermath = 30, 333 * time.Millisecond, time.Second, 20 * time.Second
 	if !a.world.buyers {
@@ -44,7 +45,7 @@ func (a *apps) buyImpatiently() {
 	}
 
 	var all sync.WaitGroup
-	var succeeded atomic.Int32 // in a row, since the workload has halted
+	var succeeded atomic.Int32 // consecutive successes since the workload halted
 	var isOver atomic.Bool
 	for i := range programs {
 		c := a.newClient(a.addresses(i, a.world.nodes)...)

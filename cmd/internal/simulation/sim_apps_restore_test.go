@@ -14,7 +14,8 @@ import (
 	"pipelinedht/httpapi/client/private"
 )
 
-// restoreKeys restores a key, and then writes it. That write must stay, unless the restore has warned.
+// restoreKeys repeatedly restores a key and then overwrites it. The new value must survive, unless the restore warned
+// that a delayed request may overwrite it.
 func (a *apps) restoreKeys() {
 	if !a.world.restores {
 		return
@@ -63,8 +64,8 @@ func (a *apps) restoreAndWrite(c *client.Client, key string, r *rand.Rand) error
 	return put("newer")
 }
 
-// withHeldRequest returns a context whose nth request, if there is one, finds the way to its node held for some seconds.
-// A small restore is over in milliseconds, so a fault at a random time would hardly ever strike between its steps.
+// withHeldRequest returns a context whose nth request, if any, is delayed in the network for several seconds. A small
+// restore takes milliseconds, so a randomly timed fault would rarely fall between its steps.
 func (a *apps) withHeldRequest(ctx context.Context, nth int32) context.Context {
 	var requests atomic.Int32
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GetConn: func(address string) {

@@ -20,14 +20,15 @@ const (
 	unreadSessions = "unread/"
 )
 
-// expireSessions checks P18. Thousands of keys fall due at once, while others are extended at the last moment.
+// expireSessions checks key expiry (P18). Thousands of keys expire at once, while others are renewed at the last
+// moment.
 func (a *apps) expireSessions() {
 	if !a.world.sessions {
 		return
 	}
 
-	// A small partition's journal ends at 32 KiB, and the other workloads need some of that. A session's key may get there
-	// twice in each round, by its write and by its expiry.
+	// A small partition's journal of changed keys is limited to 32 KiB, which is shared with the other workloads. Each
+	// round may add a session's key twice: when it is written and when it expires.
 	const journalBytes, bytesPerSession = 24 << 10, 2 * 14
 	keys := numbered(unreadSessions, soak.Size(2000, 4000))
 
@@ -71,8 +72,8 @@ func (a *apps) putSessions(c *client.Client, keys []string) error {
 	return nil
 }
 
-// checkNoSessionsStored looks into the stores, because a request would itself delete what has expired. So no node may
-// stop meanwhile.
+// checkNoSessionsStored returns an error if any node still stores a session. It reads the stores directly, because a
+// client request would itself delete expired keys. No node may stop during the call.
 func (a *apps) checkNoSessionsStored() error {
 	c := a.load.c
 	for _, name := range c.members(a.load.main) {
@@ -93,8 +94,8 @@ func (a *apps) checkNoSessionsStored() error {
 	return nil
 }
 
-// extendAtLastMoment races the expirer with a renewal or a transaction. The key must stay if that wins, and must not come
-// back if it loses.
+// extendAtLastMoment removes a key's TTL just as the key expires. If the removal succeeds, the key must survive. If the
+// key is seen to have expired, it must not reappear.
 func (a *apps) extendAtLastMoment(ctx context.Context, c *client.Client, key string) {
 	const ttl = 2 * time.Second
 	r := a.world.random(key)

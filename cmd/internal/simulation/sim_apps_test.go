@@ -14,14 +14,14 @@ import (
 	"pipelinedht/tests/clients/crowd"
 )
 
-// apps are programs that use the Go client. Each notes what it may rely on, and check compares that with the cluster
-// when the faults are over and all held bytes have arrived.
+// apps runs simulated applications that use the Go client. Each application registers assertions about the final state.
+// The check method runs them after the faults have ended and all delayed traffic has arrived.
 type apps struct {
 	world    *world
 	load     *workload
 	timeline *timeline
 	endpoint *endpoint
-	turn     atomic.Uint32 // of the balancer
+	turn     atomic.Uint32 // round-robin counter of the load balancer
 
 	mu       sync.Mutex
 	clients  []*client.Client
@@ -35,7 +35,7 @@ var everyApp = []func(*apps){
 
 const (
 	appAddress = clientPrefix + "all"
-	// balancer hands each connection to the next node that accepts it.
+	// balancer is the address of a round-robin load balancer, which skips nodes that reject the connection.
 	balancer = "balancer:1"
 )
 
@@ -49,7 +49,7 @@ func (a *apps) start(programs ...func(*apps)) {
 	}
 }
 
-// check returns the broken promises. The workload must have halted.
+// check runs the registered assertions and returns their failures. The workload must have halted.
 func (a *apps) check() error {
 	if len(a.clients) > 0 {
 		time.Sleep(2 * lateClose)
@@ -71,7 +71,7 @@ func (a *apps) promise(check func() error) {
 	a.promises = append(a.promises, check)
 }
 
-// promiseKey notes that a key will have a value without a TTL in the end, or for "" none.
+// promiseKey asserts that key ends up with the value want and no TTL. An empty want means that the key must be absent.
 func (a *apps) promiseKey(key, want, why string) {
 	at := a.timeline.now()
 	a.promise(func() error {
@@ -83,7 +83,7 @@ func (a *apps) promiseKey(key, want, why string) {
 	})
 }
 
-// expectExcuse notes a failure that only a recent incident excuses.
+// expectExcuse records a failure, which fails the test unless a recent incident matches excuses.
 func (a *apps) expectExcuse(failure error, excuses func(*incident) bool) {
 	at := a.timeline.now()
 	a.promise(func() error {
@@ -94,7 +94,7 @@ func (a *apps) expectExcuse(failure error, excuses func(*incident) bool) {
 	})
 }
 
-// delaysSomeReads reports whether an incident may strike one read, and spare another at the same moment.
+// delaysSomeReads reports whether an incident may delay one of two concurrent reads but not the other.
 func delaysSomeReads(i *incident) bool {
 	return i.isDisruption() || i.effect == holdsApps || i.effect == moves
 }
@@ -113,11 +113,11 @@ func (a *apps) dial(ctx context.Context, _, address string) (conn net.Conn, err 
 	return conn, err
 }
 
-// addresses returns so many addresses of the nodes in turn.
+// addresses returns count node addresses in round-robin order, starting at index first.
 func (a *apps) addresses(first, count int) (addresses []string) {
 	names := a.world.names()
 	if a.world.churn {
-		names = names[:a.world.onDisk] // only these retire when they leave
+		names = names[:a.world.onDisk] // only nodes with disks have Config.RetireOnLeave
 	}
 	for i := range count {
 		addresses = append(addresses, names[(first+i)%len(names)]+":1")
@@ -132,7 +132,8 @@ func (a *apps) newClient(addresses ...string) *client.Client {
 	return c
 }
 
-// repeat runs a step again and again, with a new key each time, in two clients with all addresses and one of the balancer.
+// repeat calls step in a loop, with a new key each time. It runs three loops: two with clients that connect directly to
+// the nodes, and one through the load balancer.
 func (a *apps) repeat(name string, pause time.Duration, step func(ctx context.Context, c *client.Client, key string)) {
 	for i, addresses := range [][]string{a.addresses(0, a.world.nodes), a.addresses(1, a.world.nodes), {balancer}} {
 		c := a.newClient(addresses...)
@@ -147,7 +148,8 @@ func (a *apps) repeat(name string, pause time.Duration, step func(ctx context.Co
 	}
 }
 
-// useRegisters adds to the workload's history, which has no call that the client says has had no effect.
+// useRegisters adds Go client calls to the linearizability history. Calls that the client reports as having no effect
+// are left out, so the check also verifies those reports.
 func (a *apps) useRegisters() {
 	a.repeat("register", time.Second, func(ctx context.Context, c *client.Client, key string) {
 		callers := crowd.Crowd{History: a.load.history, Callers: 8, Prefix: key + "-", Think: 4 * time.Second}
@@ -162,7 +164,7 @@ func (a *apps) makeKeysPermanent() {
 			return
 		}
 
-		time.Sleep(2 * time.Second) // so that a renewal is the first call to meet a fault
+		time.Sleep(2 * time.Second) // so that Renew can be the first call to hit a fault
 		unchanged := client.Condition{IfVersion: version}
 		if !errors.Is(c.Renew(ctx, key, time.Hour, unchanged), client.ErrUnknown) && c.Renew(ctx, key, 0, unchanged) == nil {
 			a.promiseKey(key, "v", "made permanent")
@@ -182,7 +184,7 @@ func (a *apps) releaseLocks() {
 	})
 }
 
-// holdLock keeps a lock through the balancer, whose connections to one node may fall silent.
+// holdLock holds a lock through the load balancer. The lock must survive when connections to one node stop responding.
 func (a *apps) holdLock() {
 	c := a.newClient(balancer)
 	a.load.spawn(func() {
@@ -201,8 +203,8 @@ func (a *apps) holdLock() {
 	})
 }
 
-// compareSettings makes each read with several clients at once. More addresses, or merging, must not fail one for which a
-// plain client needs only half of its time.
+// compareSettings sends the same read through differently configured clients at once. If a plain client succeeds within
+// half the deadline, clients with more addresses or with multiplexing must succeed too.
 func (a *apps) compareSettings() {
 	deadline := 250*time.Millisecond + 2*a.world.appRoundTrip
 	plain := a.newClient("n1:1")
@@ -224,7 +226,7 @@ func (a *apps) compareSettings() {
 				reference := make(chan error, 1)
 				go func() { reference <- read(plain, deadline/2) }()
 				err := read(c, deadline)
-				if <-reference == nil && err != nil && a.world.retransmissions == 0 { // which strike one read, and spare the other
+				if <-reference == nil && err != nil && a.world.retransmissions == 0 { // packet loss may delay only one of the reads
 					a.expectExcuse(fmt.Errorf("a read fails only with %s: %w", name, err), delaysSomeReads)
 				}
 			}

@@ -13,12 +13,12 @@ import (
 	"pipelinedht/partition"
 )
 
-// note logs a line without its position in the source, which sets it apart from the errors.
+// note logs a line without a file:line prefix, so that TestScore can tell it from an error.
 func note(t *testing.T, format string, args ...any) {
 	fmt.Fprintf(t.Output(), format+"\n", args...)
 }
 
-// expectAddresses checks where a node shows the peers, by name.
+// expectAddresses checks the peer addresses in a node's partition map. want is keyed by peer name.
 func (c *cluster) expectAddresses(name string, want map[string]string) {
 	c.t.Helper()
 	got := make(map[string]string)
@@ -65,7 +65,7 @@ func (c *cluster) expectAll(keys []string, want string, names ...string) {
 	}
 }
 
-// expectPeers checks that each of these nodes has exactly these peers.
+// expectPeers checks that every named node lists exactly the named nodes as its peers.
 func (c *cluster) expectPeers(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
@@ -100,7 +100,7 @@ func (c *cluster) awaitOneMap(names []string) {
 	})
 }
 
-// unsettledError prints its map only when it is read. To do so at each poll would cost more than the cluster does.
+// unsettledError formats its partition map lazily. Formatting it on every poll would cost more CPU than the cluster.
 type unsettledError struct {
 	node  string
 	m     *partition.Map
@@ -124,8 +124,8 @@ func (c *cluster) awaitDone(names []string) {
 	}
 }
 
-// awaitVoters waits until there are three voters or more, and all nodes know them. From then on Raft works
-// without any one of them.
+// awaitVoters waits until Raft has a leader and all nodes agree on at least three voters, so that Raft can survive the
+// loss of one voter.
 func (c *cluster) awaitVoters(names []string) {
 	c.t.Helper()
 	voters := func(name string) []partition.NodeID { return c.node(name).Membership().Raft.Status().Voters }

@@ -15,9 +15,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// counters is the workload of the bursts: single calls and transactions on a few counters, each of which only ever gets
-// 1 added. So every response tells the call's place in the history of its keys, and strict serializability (P12) can
-// be checked without a search.
+// counters is the workload of loadBursts: single calls and transactions on a few counters. Every write adds 1, so each
+// response reveals the call's position in the history of its keys. That allows checking strict serializability (P12)
+// without a search.
 type counters struct {
 	bursts *loadBursts
 	stored *invariants
@@ -25,13 +25,13 @@ type counters struct {
 
 	mu            sync.Mutex
 	calls         []counterCall
-	sure, unknown map[string]int // how many adds each key has had
+	sure, unknown map[string]int // adds per key that were acknowledged, or had an unknown outcome
 }
 
 // counterCall is a call that has succeeded.
 type counterCall struct {
 	span
-	sums   map[string]int // of its keys, afterwards
+	sums   map[string]int // value of each key after the call
 	writes bool
 }
 
@@ -59,14 +59,15 @@ func (c *counters) several(r *rand.Rand) []string {
 	return slices.Sorted(slices.Values(shuffled(r, c.keys)[:2+r.IntN(3)]))
 }
 
-// add sends a single add once.
+// add increments a random counter, without retries.
 func (c *counters) add(r *rand.Rand) {
 	if via := c.bursts.client(r); via != nil {
 		c.addAt(via, oneOf(r, c.keys...))
 	}
 }
 
-// addAtNewPrimaries makes a term's first write as early as can be, while the former primary may not know of it.
+// addAtNewPrimaries immediately increments each counter whose primary has changed, while the former primary may still
+// be unaware of the change.
 func (c *counters) addAtNewPrimaries(before, after *partition.Map) {
 	load := c.bursts.load
 	for _, key := range c.keys {
@@ -88,7 +89,7 @@ func (c *counters) addAt(via *directClient, key string) {
 	}
 }
 
-// addToSeveral sends a transaction, through one node after the other, until it has a response.
+// addToSeveral increments several counters in a transaction. It retries through random nodes for up to bankRetryLimit.
 func (c *counters) addToSeveral(r *rand.Rand) {
 	s := c.bursts
 	keys, id, start := c.several(r), fmt.Sprint(r.Uint64()), s.timeline.now()
@@ -124,17 +125,18 @@ func (c *counters) addToSeveral(r *rand.Rand) {
 	c.doubt(keys...)
 }
 
-// attachment travels in a message of its own.
+// attachment is a value large enough to be sent in a separate message.
 var attachment = []byte(contentOf(string(make([]byte, 130<<10))))
 
-// createLarge returns a line that fails if an earlier attempt has left its write behind. The TTL keeps backups small.
+// createLarge returns a conditional put of a large value, which fails if an earlier attempt left its write behind. The
+// TTL keeps backups small.
 func createLarge(key string) txn.Line {
 	return txn.Line{Op: partition.Op{
 		Kind: partition.OpPut, Key: []byte(key), Value: attachment, TTL: 10 * time.Second, Condition: partition.Condition{IfAbsent: true},
 	}}
 }
 
-// readSeveral reads in one transaction.
+// readSeveral reads several counters in one transaction.
 func (c *counters) readSeveral(r *rand.Rand) {
 	keys, via, start := c.several(r), c.bursts.client(r), c.bursts.timeline.now()
 	if via == nil {
@@ -157,7 +159,8 @@ func (c *counters) readSeveral(r *rand.Rand) {
 	c.record(start, sums, false)
 }
 
-// readInTurn reads the keys in the order in which a transaction writes them: its lowest key comes first.
+// readInTurn reads the counters one by one in ascending key order, which is the order in which a transaction writes
+// them.
 func (c *counters) readInTurn(r *rand.Rand) {
 	via := c.bursts.client(r)
 	for _, key := range c.keys {
@@ -178,12 +181,13 @@ func (c *counters) read(via *directClient, key string) error {
 	return nil
 }
 
-// readAtEachPrimary reads a key at every node that takes itself for its primary. After a failover those can be two.
+// readAtEachPrimary reads a key on every node that believes it is the key's primary. Just after a failover, two nodes
+// may believe so.
 func (c *counters) readAtEachPrimary(key string) {
 	load := c.bursts.load
 	for _, n := range load.runningMembers() {
 		if m := n.Ring(); m != nil && rowOf(m, key).Primary == n.Membership().Record.Node {
-			load.spawn(func() { _ = c.read(&directClient{n}, key) }) // a deposed primary may refuse
+			load.spawn(func() { _ = c.read(&directClient{n}, key) }) // a deposed primary may reject the read
 		}
 	}
 }
@@ -203,7 +207,7 @@ func (c *counters) record(start time.Duration, sums map[string]int, writes bool)
 
 	c.stored.acknowledge(sums)
 	c.bursts.load.spawn(func() {
-		time.Sleep(time.Microsecond) // so that these reads begin after the write's end
+		time.Sleep(time.Microsecond) // so that the reads start strictly after the write
 		for key := range sums {
 			c.readAtEachPrimary(key)
 		}
@@ -237,8 +241,8 @@ func (c *counters) check(via string) {
 	}
 }
 
-// serialize returns an error unless the calls have an order that agrees with their sums, and with real time. It takes
-// out one call after the other that no remaining one must precede.
+// serialize returns an error unless the calls have a serial order consistent with their results and with real time. It
+// sorts them topologically, and reports any cycle.
 func serialize(calls []counterCall) error {
 	left := slices.SortedFunc(slices.Values(calls), func(a, b counterCall) int { return cmp.Compare(a.to, b.to) })
 	for len(left) > 0 {

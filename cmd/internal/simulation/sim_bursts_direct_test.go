@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// directClient calls a node's table without the HTTP server. So it has that server's duty at a stop: to cancel the calls
-// in flight, and keep the store open until they have returned.
+// directClient calls a node's kv.Table directly, without HTTP. Like the HTTP server, it must cancel calls in flight
+// when the node stops, and keep the store open until they return.
 type directClient struct{ node *Node }
 
 func (d *directClient) serve(ctx context.Context, call func(context.Context, kv.Table) error) error {
@@ -42,7 +42,8 @@ func (d *directClient) Transact(ctx context.Context, req *txn.Request) (resp txn
 	return resp, err
 }
 
-// withSession lets f coordinate a transaction itself, if the node is in the cluster of the bursts.
+// withSession calls f with a session for coordinating a transaction. It fails if the node is outside the workload's
+// cluster.
 func (d *directClient) withSession(bursts *loadBursts, f func(txn.Cluster) error) error {
 	return d.serve(bursts.ctx, func(ctx context.Context, _ kv.Table) error {
 		membership := d.node.Membership()

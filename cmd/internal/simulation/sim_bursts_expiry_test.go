@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// raceExpiry lets keys fall due during the fault that follows. Some are renewed at about that moment. Nobody touches
-// the others again, so only an expirer can delete them.
+// raceExpiry creates keys that expire during the upcoming fault. Some are renewed just as they expire. The others are
+// never accessed again, so only the background expirer can delete them.
 func (s *loadBursts) raceExpiry(r *rand.Rand) {
 	for range 3 {
 		r := fork(r)
@@ -22,22 +22,23 @@ func (s *loadBursts) raceExpiry(r *rand.Rand) {
 	}
 }
 
-// leaveToExpire creates a key that the check of expiry looks for. At times a second add keeps its TTL.
+// leaveToExpire creates a key that checkNoSessionsStored later expects to be gone. Half of the time it sends a second
+// add, which must preserve the TTL.
 func (s *loadBursts) leaveToExpire(r *rand.Rand, via *directClient) {
 	key, ttl := fmt.Sprint(unreadSessions, r.Uint64()), between(r, time.Millisecond, 2*time.Second)
 	for range oneOf(r, 1, 2) {
-		_, _, _ = s.createWithTTL(via, key, ttl) // whatever the outcome, the key must go
+		_, _, _ = s.createWithTTL(via, key, ttl) // the key must end up absent either way
 	}
 }
 
-// createWithTTL uses an add, whose outcome tells the TTL that the key has really got.
+// createWithTTL creates a key with an add, because the result of an add includes the key's actual TTL.
 func (s *loadBursts) createWithTTL(via *directClient, key string, ttl time.Duration) (partition.Outcome, partition.Info, error) {
 	op := addOne(key)
 	op.TTL = ttl
 	return via.Write(s.ctx, op)
 }
 
-// renewAtExpiry checks that a key stays if its renewal succeeds, and that a late renewal does not.
+// renewAtExpiry checks that a successfully renewed key survives, and that a renewal after expiry fails.
 func (s *loadBursts) renewAtExpiry(r *rand.Rand, via *directClient) {
 	t := s.load.c.t
 	key, ttl := fmt.Sprint("renewed/", r.Uint64()), oneOf(r, 100*time.Millisecond, time.Second)

@@ -9,7 +9,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// These calls check T11 while transactions are at work: clients can neither name nor see intents and receipts.
+// This file checks that clients can neither see nor modify the internal records of running transactions, which are
+// intents and receipts (T11).
 
 func (s *loadBursts) tryHiddenKeys(r *rand.Rand) {
 	via := s.client(r)
@@ -17,7 +18,7 @@ func (s *loadBursts) tryHiddenKeys(r *rand.Rand) {
 		return
 	}
 
-	_ = via.serve(s.ctx, func(ctx context.Context, t kv.Table) error { // a fault may fail it
+	_ = via.serve(s.ctx, func(ctx context.Context, t kv.Table) error { // may fail during a fault
 		page, err := t.List(ctx, partition.Listing{Prefix: []byte(txn.HiddenPrefix[:1]), Values: r.IntN(2) == 0, Bytes: 1 << 20})
 		for _, item := range page.Items {
 			s.load.c.t.Errorf("check of hidden keys: a listing has %q", item.Key)
@@ -44,7 +45,7 @@ func (s *loadBursts) watchHiddenKeys(r *rand.Rand) {
 	s.load.spawn(func() {
 		for s.load.sleep(attemptInterval) {
 			if via := s.client(r); via != nil {
-				_ = via.serve(s.load.ctx, func(ctx context.Context, t kv.Table) error { // it ends with its node
+				_ = via.serve(s.load.ctx, func(ctx context.Context, t kv.Table) error { // fails when the node stops
 					return t.Feed(ctx, partition.Feed{Prefix: []byte(txn.HiddenPrefix[:1])}, check)
 				})
 			}

@@ -10,26 +10,27 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// loadBursts put the load where the bugs are.
+// loadBursts concentrates the load around faults.
 //
-// Most rules of the protocol matter for a few milliseconds around a fault, and a load that is always dense enough for
-// that would take minutes of CPU for each world. So just before each fault, some clients make a few calls each without
-// a pause, and the fault strikes as one of them is acknowledged. The calls that it holds up are also the first to reach
-// the next primary. To save more CPU, these clients call a node's table, and not its HTTP server.
+// Most protocol rules matter only for a few milliseconds around a fault, and a constant load dense enough to test them
+// would cost minutes of CPU per simulation. Instead, several clients send back-to-back calls just before each fault,
+// and the fault is injected as one call is acknowledged. The calls that the fault delays are also the first to reach
+// the next primary. To save more CPU, these clients use directClient instead of HTTP.
 type loadBursts struct {
 	world    *world
 	load     *workload
 	timeline *timeline
-	ctx      context.Context // makes a node refuse calls while it is in another cluster
+	ctx      context.Context // makes a node reject calls while it is in another cluster
 	counters *counters
-	running  atomic.Int32 // clients
+	running  atomic.Int32 // number of active burst clients
 }
 
 const (
-	callsInBurst = 5 // of each client
-	// maxBursts is how many may run at once, as they would pile up during an outage.
+	callsInBurst = 5 // per client
+	// maxBursts limits concurrent bursts, which would otherwise pile up during an outage.
 	maxBursts = 3
-	// backgroundInterval is the time between two calls of the background load. Those meet the replicas that catch up.
+	// backgroundInterval is the time between calls of the background load, which exercises replicas that are catching
+	// up.
 	backgroundInterval = 100 * time.Millisecond
 )
 
@@ -42,7 +43,7 @@ func newLoadBursts(w *world, load *workload, tl *timeline, stored *invariants) *
 	return s
 }
 
-// start runs a first burst, which no fault disturbs, and then the background load.
+// start runs one burst without a fault, and then starts the background load.
 func (s *loadBursts) start() {
 	if s.world.burstClients == 0 {
 		return
@@ -58,7 +59,7 @@ func (s *loadBursts) start() {
 	s.counters.stored.onChange(s.counters.addAtNewPrimaries)
 }
 
-// checkQueues checks that transactions on the same keys take their turns. Only a timeout would end a deadlock.
+// checkQueues checks that conflicting transactions finish promptly. A deadlock would last until a timeout.
 func (s *loadBursts) checkQueues(r *rand.Rand) {
 	const clients, stepsOfTurn = 8, 30
 	limit := clients * stepsOfTurn * (s.world.usualFsync() + s.world.roundTrip())
@@ -77,7 +78,7 @@ func (s *loadBursts) checkQueues(r *rand.Rand) {
 	all.Wait()
 }
 
-// launch starts a burst, and returns in its midst, at the instant of an acknowledgement.
+// launch starts a burst. It returns partway through the burst, just as a call completes, or after one second at most.
 func (s *loadBursts) launch(r *rand.Rand) {
 	clients := s.world.burstClients
 	if int(s.running.Load()) >= maxBursts*clients {
@@ -123,7 +124,7 @@ func (s *loadBursts) call(r *rand.Rand) {
 	}
 }
 
-// client returns one for a random node; nil if none runs.
+// client returns a client for a random running node, or nil if it finds none.
 func (s *loadBursts) client(r *rand.Rand) *directClient {
 	for range s.world.nodes {
 		if n, _ := s.load.pick(r); n != nil {

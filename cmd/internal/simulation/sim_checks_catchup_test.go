@@ -13,8 +13,11 @@ type replicaOf struct {
 	partition partition.ID
 }
 
-// noteReplicas returns a check for the end of a world: a node that has only been away must have caught up by deltas. At
-// 100 GB a snapshot for each restart would take hours, but in a world it is as quick as a delta. It shows as a new slot.
+// noteReplicas records the current replicas, and returns a check for the end of the simulation: a node that was only
+// down or unreachable must have caught up by deltas, without a snapshot.
+//
+// With 100 GB of data, a snapshot after each restart would take hours. Here it is as fast as a delta, so the check
+// detects it by the replica's new storage slot.
 func (v *invariants) noteReplicas(members []string) (check func()) {
 	c := v.load.c
 	before := c.slotsWithEntries(members)
@@ -36,14 +39,16 @@ func (v *invariants) noteReplicas(members []string) (check func()) {
 	}
 }
 
-// justifiesSnapshot reports whether a replica may need one after this change of its partition. If a node leaves the target,
-// it deletes its replica. If two replicas are away, the first to return lacks the compacted log, and may then be primary.
+// justifiesSnapshot reports whether a replica may need a snapshot after this change to its partition. A node that
+// leaves the target set deletes its replica. If two replicas are out of sync, the first to return lacks the compacted
+// log, and may then become primary.
 func justifiesSnapshot(before, after partition.Row) bool {
 	hasLeft := func(id partition.NodeID) bool { return !slices.Contains(after.Target, id) }
 	return slices.ContainsFunc(before.Target, hasLeft) || len(after.Target)-len(after.InSync) > 1
 }
 
-// slotsWithEntries omits the replicas with an empty log, which no delta can follow.
+// slotsWithEntries returns the storage slot of each replica. It omits replicas with an empty log, which cannot catch up
+// by a delta.
 func (c *cluster) slotsWithEntries(members []string) map[replicaOf]storage.Slot {
 	slots := make(map[replicaOf]storage.Slot)
 	for _, name := range members {
@@ -56,7 +61,8 @@ func (c *cluster) slotsWithEntries(members []string) map[replicaOf]storage.Slot 
 	return slots
 }
 
-// mayNeedSnapshots reports whether replicas have moved or lost data. Thousands of sessions may also overflow a compacted log.
+// mayNeedSnapshots reports whether snapshots are legitimate in this simulation, because replicas may have moved or lost
+// data, or thousands of sessions may have overflowed a compacted log.
 func (v *invariants) mayNeedSnapshots() bool {
 	return v.world.churn || v.world.sessions || slices.ContainsFunc(v.timeline.incidents, func(i *incident) bool { return i.spoils })
 }

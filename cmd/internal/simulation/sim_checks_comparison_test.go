@@ -11,8 +11,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// In a world, the nodes compare their replicas all the time. None may ever find a difference. compareReplicas checks them
-// independently, at the end.
+// In a random simulation, the nodes continuously compare their replicas, and must never find a difference. At the end,
+// compareReplicas verifies the replicas independently.
 
 // logAlarm is a log handler that fails the test if a node logs a forbidden error. Unlike polling, it misses no brief state.
 type logAlarm struct {
@@ -58,8 +58,8 @@ func (c *cluster) expectMapsCompared(members ...string) {
 	}
 }
 
-// awaitComparison waits until all partitions have been compared anew, and returns the pages that the nodes have compared
-// since their starts. Below partition.CompareLevel there must be none.
+// awaitComparison waits until the nodes have compared the replicas of every partition again. It returns the number of
+// pages compared since the nodes last started, which must be 0 below partition.CompareLevel.
 func (c *cluster) awaitComparison(members []string) (pages int64) {
 	c.t.Helper()
 	start := time.Now()

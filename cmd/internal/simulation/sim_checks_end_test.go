@@ -15,8 +15,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// awaitQuiescence checks the end of a run, when faults and clients are gone: the cluster is healthy, nothing is retried, and
-// the replicas are equal. It takes some minutes at most, because keys still expire and verdicts cool down.
+// awaitQuiescence waits until the cluster is healthy and idle, and its replicas are equal. Faults and clients must have
+// stopped. This can take minutes, because keys are still expiring and slow nodes must wait out their cooldown.
 func (c *cluster) awaitQuiescence(members []string) {
 	c.t.Helper()
 	c.eventually(6*time.Minute, "quiescent", func() error {

@@ -15,8 +15,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// invariants looks into the nodes. Replication hides most bugs from clients until a second fault comes at the right
-// moment, but the stores and the map show them at once.
+// invariants checks the internal state of the nodes. Replication hides most bugs from clients until a second,
+// well-timed fault, but the stores and the partition map show them immediately.
 type invariants struct {
 	world    *world
 	load     *workload
@@ -24,26 +24,26 @@ type invariants struct {
 	timeline *timeline
 
 	mu           sync.Mutex
-	acknowledged map[string]int // the highest sum of each counter
+	acknowledged map[string]int // highest acknowledged value of each counter
 	latest       *partition.Map
 	lone         []loneReplica
-	mayBeCopied  map[partition.ID]bool              // see justifiesSnapshot
-	changed      func(before, after *partition.Map) // may be nil
+	mayBeCopied  map[partition.ID]bool              // partitions that may legitimately need a snapshot
+	changed      func(before, after *partition.Map) // set by onChange; may be nil
 }
 
-// loneReplica is a change of the map that has left one replica in sync.
+// loneReplica records a map change that left a partition with only one in-sync replica.
 type loneReplica struct {
 	at       time.Duration
 	stays    string
 	dropped  []string
-	learners []string // were out of sync already
+	learners []string // nodes that were already out of sync
 }
 
 func rowOf(m *partition.Map, key string) partition.Row {
 	return m.Table[partition.Of([]byte(key), len(m.Table))]
 }
 
-// startInvariants follows the map at each node, until the workload halts.
+// startInvariants watches every node's partition map until the workload halts.
 func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invariants {
 	v := &invariants{
 		world: w, load: load, machines: m, timeline: tl,
@@ -54,7 +54,7 @@ func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invar
 		load.spawn(func() {
 			for load.sleep(workInterval) {
 				if n := load.c.node(name); n != nil {
-					_, _ = n.Membership().Raft.WaitFor(load.ctx, v.seeMap) // it ends with the membership
+					_, _ = n.Membership().Raft.WaitFor(load.ctx, v.seeMap) // fails when the node's membership ends
 				}
 			}
 		})
@@ -62,7 +62,7 @@ func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invar
 	return v
 }
 
-// onChange sets a function that gets each change of the map, as soon as any node has applied it. It must not block.
+// onChange registers f to be called as soon as any node applies a change to the partition map. f must not block.
 func (v *invariants) onChange(f func(before, after *partition.Map)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -109,7 +109,7 @@ func (v *invariants) noteLoneLocked(before, after partition.Row) {
 	v.lone = append(v.lone, lone)
 }
 
-// isMember reports whether a node is in the latest map, and in its own.
+// isMember reports whether a node appears in both the latest partition map and its own map.
 func (v *invariants) isMember(n *Node) bool {
 	id := n.Membership().Record.Node
 	own := n.Ring()
@@ -119,7 +119,7 @@ func (v *invariants) isMember(n *Node) bool {
 	return v.latest.HasPeer(id) && own != nil && own.HasPeer(id)
 }
 
-// acknowledge takes in the sums that a write has just returned.
+// acknowledge records the counter values that a write returned, and checks that the in-sync replicas store them.
 func (v *invariants) acknowledge(sums map[string]int) {
 	for _, n := range v.load.runningMembers() {
 		if m := n.Membership().Raft.Map(); m != nil {
@@ -135,14 +135,14 @@ func (v *invariants) acknowledge(sums map[string]int) {
 	v.checkStoredLocked(sums)
 }
 
-// checkStoredLocked checks that each in-sync replica has what was acknowledged.
+// checkStoredLocked checks that every in-sync replica stores at least the given counter values.
 func (v *invariants) checkStoredLocked(sums map[string]int) {
 	t := v.load.c.t
 	if len(sums) == 0 || !v.world.hasPlainReads() || t.Failed() {
 		return
 	}
 
-	v.machines.mu.Lock() // so that no fault takes a node, and closes its store
+	v.machines.mu.Lock() // keeps faults from closing a store during the check
 	defer v.machines.mu.Unlock()
 	for _, n := range v.load.runningMembers() {
 		if n.Context().Err() != nil || v.machines.down[n.Name()] {
@@ -184,9 +184,9 @@ func checkStore(n *Node, m *partition.Map, sums map[string]int) error {
 	return nil
 }
 
-// checkMinority checks that no node has made itself the only in-sync replica by dropping others that were well.
-// One well node is no majority, though. If the third replica has an outage, and the last two cannot reach each other, either
-// may break their tie: see failure_domains.go in package replica.
+// checkMinority checks that no node became the only in-sync replica by dropping healthy replicas. There is one
+// exception: if the third replica is down and the remaining two cannot reach each other, either may drop the other. See
+// failure_domains.go in package replica.
 func (v *invariants) checkMinority() error {
 	for _, lone := range v.lone {
 		recently := span{lone.at - bypassedWithin, lone.at}
@@ -206,8 +206,8 @@ func (v *invariants) checkMinority() error {
 	return nil
 }
 
-// noteVote returns a check for the time after a node's crash. A leader has voted for itself, and must not
-// vote again in that term.
+// noteVote returns a check to run after the node crashes. If the node is the Raft leader, its vote for itself must be
+// on disk, so that it cannot vote again in the same term.
 func (m *machines) noteVote(name string) (check func() error) {
 	n := m.c.node(name)
 	if n == nil || m.isTaken(name) || !m.c.isLeader(name) {
@@ -217,7 +217,7 @@ func (m *machines) noteVote(name string) (check func() error) {
 	dir := datadir.RaftDir(n.DataDir(), n.Membership().Record.Generation)
 
 	return func() error {
-		if exists, _ := fsm.Exists(dir); !exists { // it has just changed its cluster
+		if exists, _ := fsm.Exists(dir); !exists { // the node has just changed clusters
 			return nil
 		}
 		store, err := raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db"))

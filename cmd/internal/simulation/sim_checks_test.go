@@ -9,14 +9,14 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-// worldRun is what happened in a world, and what was seen of it.
+// worldRun holds the configuration of a finished simulation and the observations made during it.
 type worldRun struct {
 	world *world
 	*observer
 }
 
-// everyCheck has the checks of progress and truth. Each returns its first violation. Those of safety belong to the
-// clients, and those of the end are in sim_checks_end_test.go.
+// everyCheck lists the checks of liveness and status reporting. Each returns its first violation. The workloads check
+// safety, and sim_checks_end_test.go checks the final state.
 var everyCheck = []struct {
 	name  string
 	check func(worldRun) error
@@ -32,16 +32,17 @@ var everyCheck = []struct {
 }
 
 const (
-	// bypassedWithin is how long a sick node may go on delaying requests, and go unnamed.
+	// bypassedWithin is how long a slow node may delay requests before the cluster bypasses and reports it.
 	bypassedWithin = 15 * time.Second
-	// stepsToRecover is how many fsyncs or round trips a recovery may take in a row. An election and each of half a dozen
-	// changes of the map take two fsyncs at the leader and two at a follower, and may queue behind another change.
+	// stepsToRecover is the number of sequential fsyncs or round trips allowed for recovery. Recovery takes an election
+	// and about six map changes. Each needs two fsyncs on the leader and two on a follower, and may queue behind
+	// another change.
 	stepsToRecover = 50
-	// suspicionsLast is how long a fault may weigh on the verdicts about other nodes.
+	// suspicionsLast is how long after a fault the health assessment of other nodes may still be affected.
 	suspicionsLast = 35 * time.Second
 )
 
-// recoveryTimeout returns how long the cluster may take to get over a fault, at the delays during s.
+// recoveryTimeout returns how long recovery from a fault may take, given the disk and network delays during s.
 func (r worldRun) recoveryTimeout(s span) time.Duration {
 	slowest := r.world.usualFsync()
 	for _, i := range r.timeline.during(s, (*incident).isFault) {
@@ -50,10 +51,11 @@ func (r worldRun) recoveryTimeout(s span) time.Duration {
 	return bypassedWithin + stepsToRecover*(slowest+r.world.roundTrip())
 }
 
-// isTolerable reports whether the other nodes must go on beside an outage. It must hit one node, and the cluster must have
-// got over those of other nodes.
+// isTolerable reports whether the other nodes must keep serving during an outage. They must if the outage affects only
+// one node, and the cluster has had time to recover from outages of other nodes.
 func (r worldRun) isTolerable(outage *incident) bool {
-	// By design, two replicas in two zones are both needed while their nodes are up: see failure_domains.go in package replica.
+	// By design, a partition with two replicas in two zones needs both replicas while their nodes are up. See
+	// failure_domains.go in package replica.
 	if outage.staysUp && r.world.replicas == 2 && r.world.zones {
 		return false
 	}
@@ -64,7 +66,8 @@ func (r worldRun) isTolerable(outage *incident) bool {
 	})
 }
 
-// checkWaits checks that no node that works keeps a client waiting, while enough others work.
+// checkWaits checks that no client waited longer than recoveryTimeout. Each new outage restarts the clock. Outages of
+// the client's own node, and outages that the cluster cannot tolerate, do not count as waiting time.
 func (r worldRun) checkWaits(waits []wait) error {
 	for _, w := range waits {
 		var longest time.Duration
@@ -86,7 +89,7 @@ func (r worldRun) checkWaits(waits []wait) error {
 	return nil
 }
 
-// checkSpeed checks that writes soon stop waiting for a disk that is far slower than all else.
+// checkSpeed checks that writes soon bypass a disk that is much slower than the other disks and the network.
 func (r worldRun) checkSpeed() error {
 	const window, minCalls = 20 * time.Second, 20
 
@@ -105,7 +108,7 @@ func (r worldRun) checkSpeed() error {
 	return nil
 }
 
-// standsOut reports whether an incident is a slow disk that is well worth a replica.
+// standsOut reports whether an incident slows a disk so much that the cluster should bypass its replicas.
 func (r worldRun) standsOut(slow *incident) bool {
 	next := max(r.world.usualFsync(), r.world.roundTrip())
 	for _, other := range r.timeline.during(slow.span, func(i *incident) bool { return i.effect == slowsDisk && i != slow }) {
@@ -114,7 +117,7 @@ func (r worldRun) standsOut(slow *incident) bool {
 	return slow.effect == slowsDisk && r.world.replicas != 2 && slow.delay >= max(100*time.Millisecond, 6*next)
 }
 
-// checkExits checks that a hung disk ends its node if the disks of its peers work, and only then.
+// checkExits checks that a node with a hung disk exits if its peers' disks work, and stays up if most disks hang.
 func (r worldRun) checkExits() error {
 	for _, stall := range r.timeline.incidents {
 		if stall.effect != stallsDisk {
@@ -135,7 +138,7 @@ func (r worldRun) checkExits() error {
 	return nil
 }
 
-// stallsMost reports whether most members share a stall.
+// stallsMost reports whether the disks of most members stalled at about the same time as stall.
 func (r worldRun) stallsMost(stall *incident, members map[string]bool) bool {
 	together := r.timeline.during(stall.span, func(i *incident) bool {
 		spread := max((i.from - stall.from).Abs(), (i.to - stall.to).Abs())
@@ -144,7 +147,7 @@ func (r worldRun) stallsMost(stall *incident, members map[string]bool) bool {
 	return 2*len(together) > len(members)
 }
 
-// checkHealth checks that no node calls the cluster healthy while calls through it keep failing.
+// checkHealth checks that no node reports a healthy cluster while requests to that node keep failing.
 func (r worldRun) checkHealth() error {
 	for _, s := range r.statuses {
 		if s.Health != status.Healthy {
@@ -153,7 +156,7 @@ func (r worldRun) checkHealth() error {
 
 		around := span{s.at - r.recoveryTimeout(span{s.at, s.at})/2, s.at + 3*time.Second}
 		isNew := func(i *incident) bool { return i.isOutage() && i.from > s.at-time.Second }
-		if len(r.timeline.during(around, isNew)) > 0 { // a call that was about to succeed may meet a fault of which no node knows yet
+		if len(r.timeline.during(around, isNew)) > 0 { // the call may have hit a new fault that no node has detected yet
 			continue
 		}
 
@@ -166,7 +169,8 @@ func (r worldRun) checkHealth() error {
 	return nil
 }
 
-// checkNaming checks that the other nodes name one that has long had the only fault, if only in a note.
+// checkNaming checks that when a single node has been faulty for a long time, the other nodes mention it in the reasons
+// or notes of their status.
 func (r worldRun) checkNaming() error {
 	for _, s := range r.statuses {
 		faults := r.timeline.during(span{s.at - 2*suspicionsLast, s.at + statusInterval}, (*incident).isFault)
@@ -185,7 +189,7 @@ func (r worldRun) checkNaming() error {
 	return nil
 }
 
-// checkBlame checks that a node is called sick only after a fault of its own, or one that has disturbed the cluster.
+// checkBlame checks that a node is reported as slow only after a fault on that node, or a disruption of the cluster.
 func (r worldRun) checkBlame() error {
 	for _, s := range r.statuses {
 		for _, sick := range s.Sick {
@@ -198,7 +202,7 @@ func (r worldRun) checkBlame() error {
 	return nil
 }
 
-// checkStability checks that the cluster is healthy, and no partition changes hands, before the first fault.
+// checkStability checks that until the first fault, the cluster is healthy and no primary or in-sync set changes.
 func (r worldRun) checkStability() error {
 	for _, s := range r.statuses {
 		isCalm := len(r.timeline.during(span{0, s.at + statusInterval}, (*incident).isFault)) == 0

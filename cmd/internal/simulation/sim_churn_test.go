@@ -21,7 +21,7 @@ type churn struct {
 	w     *workload
 	f     *faults
 	names []string
-	r     *rand.Rand // of the current turn
+	r     *rand.Rand // random source of the current turn
 
 	mu                      sync.Mutex
 	joins, leaves, kills    int
@@ -29,8 +29,8 @@ type churn struct {
 	pauses                  int
 	refused                 []error
 	refusalsInARow          int
-	own                     map[string]string // what standalone nodes wrote and brought to the cluster
-	expiring                []string          // the keys that they brought with joinerTTL
+	own                     map[string]string // keys and values written to standalone nodes before they joined
+	expiring                []string          // keys written with joinerTTL before a join
 }
 
 func (h *churn) String() string {
@@ -41,12 +41,12 @@ func (h *churn) String() string {
 }
 
 const (
-	minMembers  = 3  // stay in the cluster
-	maxRefusals = 20 // in a row, before the cluster counts as stuck
+	minMembers  = 3  // nodes that must remain in the cluster
+	maxRefusals = 20 // consecutive rejected joins and leaves before the test fails
 	joinerTTL   = 24 * time.Hour
 )
 
-// run takes turns for about that long.
+// run calls turn at random intervals for about the given duration.
 func (h *churn) run(length time.Duration) {
 	start := time.Now()
 	turns := h.f.world.random("turns")
@@ -57,7 +57,7 @@ func (h *churn) run(length time.Duration) {
 		h.f.bursts.launch(fork(turns))
 		h.turn()
 
-		// The pause comes about once an hour, if it fits, because it keeps joins and leaves from their turns.
+		// Pausing a member blocks joins and leaves, so do it only about once an hour, and only if enough time remains.
 		elapsed := time.Since(start)
 		if elapsed >= nextPause && elapsed+pauseLength <= length && h.pauseMember() {
 			nextPause = elapsed + time.Hour
@@ -70,8 +70,8 @@ func (h *churn) run(length time.Duration) {
 	note(h.c.t, "%v", h)
 }
 
-// turn makes some standalone nodes join and some members leave, all at once. Sometimes it then kills a node that has
-// no disk, or starts a copy of one that has.
+// turn runs up to three concurrent joins and leaves. Sometimes it then kills an in-memory node, or starts a clone of a
+// node with a disk.
 func (h *churn) turn() {
 	members := h.c.members(h.w.main)
 	using := slices.Clone(members)
@@ -96,8 +96,8 @@ func (h *churn) turn() {
 	}
 
 	for _, name := range joining {
-		// The targets are only nodes that stay. Through a leaver, the joiner would later merge that node's stale
-		// replicas, and resurrect deleted keys.
+		// Join only through nodes that are staying. If the target left, the joiner would later merge the target's stale
+		// replicas and resurrect deleted keys.
 		using = append(using, name)
 		n, targets, keys := h.c.node(name), shuffled(h.r, staying), []string{h.w.key(h.r), h.w.key(h.r)}
 		wg.Go(func() { h.record(n, h.join(n, targets, keys)) })
@@ -105,7 +105,8 @@ func (h *churn) turn() {
 
 	h.w.use(using)
 	wg.Wait()
-	// A node whose join was refused is no longer used. Each write there stays open, and hundreds overwhelm the checker.
+	// Stop using nodes whose join was rejected. Writes to them have an unknown outcome in the history, and hundreds of
+	// such writes overwhelm the linearizability checker.
 	h.w.use(h.c.members(h.w.main))
 
 	switch h.r.IntN(6) {
@@ -137,8 +138,8 @@ func (h *churn) record(n *Node, err error) {
 	}
 }
 
-// join writes two keys to n, and changes two keys of the workload there, which may take effect with the join.
-// Then n joins the first member that responds.
+// join makes n join through the first member that responds. First it writes two new keys to n, and modifies two
+// workload registers on n, so that the join has data to merge.
 func (h *churn) join(n *Node, members, registers []string) error {
 	defer h.f.timeline.begin(incident{what: "joins", nodes: []string{n.Name()}, effect: moves})()
 	h.mu.Lock()
@@ -165,7 +166,7 @@ func (h *churn) join(n *Node, members, registers []string) error {
 	return nil
 }
 
-// check expects what the joiners have brought along.
+// check verifies that the keys written before each join are in the cluster, with their TTLs.
 func (h *churn) check(members []string) {
 	for key, value := range h.own {
 		h.c.expect(key, value, members...)
@@ -193,15 +194,15 @@ func (h *churn) leave(n *Node) error {
 	return err
 }
 
-// lose kills a member that has no disk, so its data is gone. A new node takes its name some time later. It first
-// waits until all partitions are fully replicated, so that no last replica is lost.
+// lose kills an in-memory member, which loses its data, and later joins a new node with the same name. It first waits
+// for full replication, so that no partition loses its last replica.
 //
-// Every other time the node is only restarted, and has to rejoin by itself. No other fault is injected then,
-// because a node that no peer reaches may bootstrap a cluster.
+// Every second time, the node is only restarted and must rejoin by itself. Other faults are suspended meanwhile,
+// because a node that no peer reaches may bootstrap its own cluster.
 func (h *churn) lose() {
 	over := sync.OnceFunc(h.f.pause())
-	defer over()           // also when the test fails, or the faults would wait for ever
-	h.c.awaitDone(h.names) // with what a crash interrupted
+	defer over()           // resume the faults even if the test fails
+	h.c.awaitDone(h.names) // a crash may have interrupted a join or leave
 	members := h.c.members(h.w.main)
 	i := slices.IndexFunc(members, func(name string) bool { return !slices.Contains(h.f.machines.names, name) })
 	if i < 0 || len(members) <= minMembers {
@@ -209,7 +210,7 @@ func (h *churn) lose() {
 	}
 	victim := members[i]
 	if len(h.c.node(victim).Ring().Peers) > len(members) {
-		return // an earlier one is not replaced yet
+		return // a lost node is not replaced yet
 	}
 	h.c.awaitOneMap(members)
 	h.c.awaitVoters(members)
@@ -240,8 +241,8 @@ func (h *churn) restartEmpty(name string) {
 	}
 }
 
-// copyMember runs a copy of a member that has a disk. No other fault is injected then, because the copy of a node
-// that does not respond may take its place.
+// copyMember starts a clone from a copy of a member's disk. Other faults are suspended meanwhile, because a clone may
+// legitimately replace an unresponsive original.
 func (h *churn) copyMember() {
 	defer h.f.pause()()
 	h.c.awaitDone(h.names)
@@ -264,8 +265,8 @@ func (h *churn) copyMember() {
 	}
 }
 
-// pauseMember pauses a member for pauseLength, and reports whether it did. That is longer than clients wait for a
-// notification, so the cluster must be able to do without the member: other faults stop until it has failed over.
+// pauseMember pauses a member for pauseLength, and reports whether it did. The pause exceeds notifyTimeout, so other
+// faults are suspended until the member's partitions have failed over.
 func (h *churn) pauseMember() bool {
 	over := sync.OnceFunc(h.f.pause())
 	defer over()
@@ -286,7 +287,7 @@ func (h *churn) pauseMember() bool {
 	return true
 }
 
-// bringBack lets the nodes join that still have to replace lost ones.
+// bringBack joins the replacements of lost nodes that are still outside the cluster.
 func (h *churn) bringBack() {
 	h.c.awaitDone(h.names)
 	members := h.c.members(h.w.main)

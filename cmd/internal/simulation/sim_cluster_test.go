@@ -27,39 +27,39 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// The simulation sees each node as a white box.
+// Nodes are accessed through node.WhiteBox, which exposes their internals.
 type (
 	Node   = node.WhiteBox
 	Config = node.Config
 )
 
-// cluster is all nodes of one test, in a bubble of simulated time (testing/synctest), on a network in memory.
+// cluster holds all nodes of one test. They run in a synctest bubble, on an in-memory network.
 type cluster struct {
 	t         *testing.T
 	net       *network
 	startedAt time.Time
 	log       *slog.Logger
-	mu        sync.Mutex // guards nodes, where goroutines of the test use it
+	mu        sync.Mutex // guards nodes during concurrent access
 	nodes     map[string]*Node
 	// partitions is Config.Partitions of new nodes.
 	partitions int
-	// replicas and shortLogs are those of their Config too.
+	// replicas and shortLogs set the corresponding Config fields of new nodes.
 	replicas  int
 	shortLogs bool
-	// indexStepDelay and compareEvery are too.
+	// indexStepDelay and compareEvery set the corresponding Config fields of new nodes.
 	indexStepDelay, compareEvery time.Duration
-	// hasFixedMembers says that no node joins under the workload, and so none brings older versions of its keys.
+	// hasFixedMembers means that no node joins during the workload, so no join can merge older versions of its keys.
 	hasFixedMembers bool
 	// options change the Config of every node.
 	options []func(*Config)
-	// zones has the names of the nodes in each zone. Other nodes have none.
+	// zones lists the node names in each zone. Unlisted nodes have no zone.
 	zones [][]string
-	// hosts are the names with several addresses.
+	// hosts is the simulated DNS, for host names with several addresses.
 	hosts map[string][]netip.Addr
-	// ctx ends with the test, even if it failed, so that its tasks end, too.
+	// ctx is canceled when the test ends, even on failure, to stop the goroutines in tasks.
 	ctx     context.Context
 	tasks   sync.WaitGroup
-	clients map[string]*harness.Client // by the name of the node that they use; guarded by mu
+	clients map[string]*harness.Client // keyed by node name; guarded by mu
 	// justBooted makes the machine of a starting node look as if it had booted seconds ago.
 	justBooted bool
 	// drift is how much faster or slower a node's clock may run: 0.05 is 5 %.
@@ -68,10 +68,10 @@ type cluster struct {
 	// maxClockOffset is how far the wall clocks of two machines may differ.
 	maxClockOffset time.Duration
 	clockOffsets   map[string]time.Duration // the error of each machine's wall clock; guarded by mu
-	clockRandom    *rand.Rand               // draws the errors of all clocks; guarded by mu
+	clockRandom    *rand.Rand               // generates clock offsets and drift; guarded by mu
 	// mayDiverge is set once a test has restored a disk image. Until then, any report of diverged maps fails the test.
 	mayDiverge atomic.Bool
-	// histories of workloads that have ended.
+	// histories holds the histories of finished workloads, for the linearizability check.
 	histories []*lincheck.History
 }
 
@@ -143,14 +143,14 @@ func (c *cluster) client(of string) *harness.Client {
 	return c.clients[of]
 }
 
-// lifetime returns the bounds of a TTL as clients see it under clock drift. A node gets the others' time at least
-// once a minute.
+// lifetime returns how long a key with this TTL may appear to live under clock drift. The bounds rely on each node
+// learning its peers' time at least once a minute.
 func (c *cluster) lifetime(ttl time.Duration) (shortest, longest time.Duration) {
 	wrong := time.Duration(c.drift * float64(ttl))
 	return ttl - 2*wrong - time.Duration(c.drift*float64(time.Minute)), ttl + 2*wrong + 20*time.Second
 }
 
-// config of the node with that name; its address is NAME:1.
+// config returns the configuration of the named node, whose address is NAME:1.
 func (c *cluster) config(name string) Config {
 	endpoint := c.net.listen(name + ":1")
 	zone := ""
@@ -189,7 +189,7 @@ func (c *cluster) config(name string) Config {
 func (c *cluster) wallClock(name string) func() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, known := c.clockOffsets[name]; !known && c.maxClockOffset > 0 { // else a test has set it
+	if _, known := c.clockOffsets[name]; !known && c.maxClockOffset > 0 { // keep an existing offset
 		c.clockOffsets[name] = time.Duration(c.clockRandom.Int64N(int64(c.maxClockOffset)))
 	}
 	return func() time.Time {
@@ -247,7 +247,7 @@ func (c *cluster) tryOpen(name string, options ...func(*Config)) (*Node, error) 
 	return n, nil
 }
 
-// at has a node listen at another address than NAME:1.
+// at returns an option that makes a node listen on address instead of NAME:1.
 func (c *cluster) at(address string) func(*Config) {
 	return func(cfg *Config) {
 		cfg.Listener.Close()
@@ -262,14 +262,14 @@ func (c *cluster) startAll(names ...string) {
 	}
 }
 
-// startCluster starts nodes, and has all others join the first.
+// startCluster starts the nodes and joins them to the first node.
 func (c *cluster) startCluster(names ...string) {
 	c.t.Helper()
 	c.startAll(names...)
 	c.joinFirst(names)
 }
 
-// joinFirst has all others join the first, one after another.
+// joinFirst joins the remaining nodes to names[0], one at a time.
 func (c *cluster) joinFirst(names []string) {
 	c.t.Helper()
 	for _, name := range names[1:] {
@@ -277,14 +277,14 @@ func (c *cluster) joinFirst(names []string) {
 	}
 }
 
-// node returns the node with that name, nil if it does not run.
+// node returns the named node, or nil if it is not running.
 func (c *cluster) node(name string) *Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nodes[name]
 }
 
-// take removes a node from the list, and returns it.
+// take removes a node from c.nodes and returns it.
 func (c *cluster) take(name string) *Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -293,7 +293,7 @@ func (c *cluster) take(name string) *Node {
 	return n
 }
 
-// stop closes a node, with one second to hand over.
+// stop closes a node, allowing one second for handing over its roles.
 func (c *cluster) stop(name string) {
 	c.t.Helper()
 	n := c.take(name)
@@ -312,7 +312,7 @@ func (c *cluster) crash(name string) {
 	n.Close(ctx) // errors are expected
 }
 
-// join has a node join the first of others that responds.
+// join joins the named node through the first node in others that responds.
 func (c *cluster) join(name string, others ...string) admin.JoinReport {
 	c.t.Helper()
 	report, err := c.tryJoin(name, others...)
@@ -401,7 +401,7 @@ type request struct {
 
 // outcome is what a request has returned.
 type outcome struct {
-	value string // get
+	value string // set only for a get
 	err   error
 }
 
@@ -464,7 +464,7 @@ func (c *cluster) members(id partition.ClusterID) []string {
 	return names
 }
 
-// isLeader reports whether the node runs and believes to be Raft's leader.
+// isLeader reports whether the node is running and believes it is the Raft leader.
 func (c *cluster) isLeader(name string) bool {
 	n := c.node(name)
 	if n == nil {
@@ -494,7 +494,8 @@ func (c *cluster) cutOff(name string, others ...string) (heal func()) {
 	}
 }
 
-// startUnreplicated starts a cluster of a, b and c with one replica. It returns its keys, whose value is v.
+// startUnreplicated starts nodes a, b and c with one replica per partition. It writes "v" to 60 keys and returns the
+// keys.
 func (c *cluster) startUnreplicated() []string {
 	c.t.Helper()
 	c.start("a", func(cfg *Config) { cfg.Replicas = 1 })
@@ -506,7 +507,7 @@ func (c *cluster) startUnreplicated() []string {
 	return all
 }
 
-// startThree starts a cluster of a, b and c with three replicas. It returns its keys, whose value is v.
+// startThree starts nodes a, b and c with three replicas per partition. It writes "v" to 30 keys and returns the keys.
 func (c *cluster) startThree() []string {
 	c.t.Helper()
 	c.startCluster("a", "b", "c")
@@ -523,7 +524,7 @@ func (c *cluster) kill(names ...string) {
 	}
 }
 
-// withJoin is the option of a node that was started with --join.
+// withJoin returns an option equivalent to --join.
 func withJoin(addresses ...string) func(*Config) {
 	return func(cfg *Config) {
 		for _, a := range addresses {
@@ -532,7 +533,7 @@ func withJoin(addresses ...string) func(*Config) {
 	}
 }
 
-// status returns what a node says of its cluster.
+// status returns the cluster status as reported by the named node.
 func (c *cluster) status(name string) *status.Status {
 	c.t.Helper()
 	s, ok := c.node(name).Status(context.Background(), func(string) bool { return true }).(*status.Status)
@@ -542,7 +543,7 @@ func (c *cluster) status(name string) *status.Status {
 	return s
 }
 
-// recoveryPlan returns what a recovery of the node would keep, as its route shows it.
+// recoveryPlan returns the node's preview of the data that a recovery would keep, as the HTTP API reports it.
 func (c *cluster) recoveryPlan(name string) (plan status.Recovery) {
 	c.t.Helper()
 	found, err := c.node(name).Recovery()
@@ -564,7 +565,7 @@ func (c *cluster) scrubbedAt(name string) *time.Time {
 	return nil
 }
 
-// remove has a node propose the removal of a peer until its map has it no more.
+// remove makes a node propose a peer's removal, and retries until the peer is gone from that node's map.
 func (c *cluster) remove(by string, peer partition.NodeID) {
 	c.t.Helper()
 	c.eventually(time.Minute, "rid of the peer", func() error {
@@ -591,7 +592,7 @@ func (c *cluster) keyOfEach() []string {
 	return keys
 }
 
-// asOneOf is the option of a node that is deployed as one of these founders.
+// asOneOf returns an option that configures the named nodes as the cluster's founders and as join targets.
 func asOneOf(names ...string) func(*Config) {
 	return func(cfg *Config) {
 		cfg.Founders = node.Founders{Count: len(names), Names: names}

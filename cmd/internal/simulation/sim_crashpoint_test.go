@@ -19,19 +19,19 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// crashPoint kills some machines, like kill -9, at the n-th step of any of them. Their disks keep what was synced,
-// and what they have sent arrives.
+// crashPoint kills a set of nodes, like kill -9, once they have together taken a given number of steps. A step is a
+// durable disk operation or a network write. Synced data survives, and data already sent is delivered.
 type crashPoint struct {
 	machines *machines
 
 	mu      sync.Mutex
 	victims []string
-	at      int            // the step to end at; 0: none
-	steps   map[string]int // of each node, since watch
+	at      int            // step at which to kill the victims; 0 means never
+	steps   map[string]int // steps per node since watch was called
 	crashed chan struct{}  // closed when the victims are dead
 }
 
-// newCrashPoint returns one for machines that have not been opened yet.
+// newCrashPoint must be called before the nodes of m are opened.
 func newCrashPoint(m *machines) *crashPoint {
 	p := &crashPoint{machines: m, steps: make(map[string]int), crashed: make(chan struct{})}
 	m.beforeSync = p.step
@@ -42,7 +42,7 @@ func newCrashPoint(m *machines) *crashPoint {
 	return p
 }
 
-// watch starts to count steps, and kills the victims at their step at. With 0 it only counts.
+// watch resets the step counts, and schedules the kill for the given step. If at is 0, steps are only counted.
 func (p *crashPoint) watch(victims []string, at int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,36 +98,36 @@ var everyStepFlag = flag.Bool("every-step", false, "crash at every step of joins
 // someSteps is the number of steps at which each role is killed, without -every-step.
 const someSteps = 2
 
-// scenario is a change to a cluster of nodes with disks, each named by one letter. It runs many times, and each time
-// some nodes are killed at another step. A step is anything that a node stores or sends.
+// scenario describes a change, such as a join, to a cluster of nodes with disks and one-letter names. It runs
+// repeatedly, killing some nodes at a different step (see crashPoint) each time.
 type scenario struct {
 	nodes string
 	actor string        // the node that runs change
-	down  time.Duration // how long killed nodes stay down; downTime
-	// replaceAfter is Config.ReplaceAfter of all nodes. A join is given up after this time.
+	down  time.Duration // how long killed nodes stay down; 0 means downTime
+	// replaceAfter is Config.ReplaceAfter of all nodes. An unfinished join is abandoned after this time.
 	replaceAfter  time.Duration
 	retireOnLeave bool
 	before        func(*machines)
 	change        func(*machines)
-	// after checks the result, when the dead nodes have started again and have nothing left to do.
+	// after checks the result, once the killed nodes have restarted and all joins and leaves have finished.
 	after func(*machines)
 }
 
 // downTime is the default of scenario.down.
 const downTime = 3 * time.Second
 
-// role says which nodes crash, by the state of the cluster before the change.
+// role selects the nodes to crash, based on the cluster's state before the change.
 type role struct {
 	name  string
 	nodes func(*cluster) []string
 }
 
-// is is the role of certain nodes.
+// fixedRole returns a role that always selects the given nodes.
 func is(name string, nodes ...string) role {
 	return role{name, func(*cluster) []string { return nodes }}
 }
 
-// theLeader is the role of Raft's leader.
+// theLeader returns a role that selects the Raft leader.
 func theLeader(members ...string) role {
 	return role{"the leader", func(c *cluster) []string {
 		for _, name := range members {
@@ -139,10 +139,11 @@ func theLeader(members ...string) role {
 	}}
 }
 
-// run makes each role crash at some steps, or at every step. In the gate one role crashes, once.
+// run crashes one random role at one random step. With the soak tag it crashes every role at someSteps steps, and with
+// -every-step at every step.
 func (s scenario) run(t *testing.T, roles ...role) {
 	t.Parallel()
-	random := rand.New(rand.NewPCG(soak.Seed(t), xxhash.Sum64String(t.Name()))) // or all scenarios would pick alike
+	random := rand.New(rand.NewPCG(soak.Seed(t), xxhash.Sum64String(t.Name()))) // the name varies the choices between scenarios
 	steps := s.once(t, 0, roles...)
 	if !soak.Enabled && !*everyStepFlag {
 		i := random.IntN(len(roles))
@@ -235,7 +236,7 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 // restart restarts the killed nodes. If the actor is among them, it first waits for its change to return.
 func (m *machines) restart(dead []string, actor string, done <-chan struct{}) {
 	for _, name := range dead {
-		if m.c.node(name) != nil { // else the change closes it
+		if m.c.node(name) != nil { // otherwise scenario.change is closing the node
 			m.c.crash(name)
 		}
 	}
@@ -243,7 +244,8 @@ func (m *machines) restart(dead []string, actor string, done <-chan struct{}) {
 		<-done
 	}
 	for _, name := range dead {
-		// Only now, because a sync that began before the kill may end after it, and its caller sees a success.
+		// Copy the files only after the node has closed. A sync that began before the kill may still complete and
+		// report success.
 		m.setDisk(name, m.disk(name).survivingFiles())
 		m.open(name)
 	}

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// fileKind is a pattern for the names of one kind of a node's files.
+// fileKind is a glob pattern that matches one kind of file in a data directory.
 type fileKind string
 
 const (
@@ -42,14 +42,15 @@ var (
 
 const sectorBytes = 512
 
-// flaw is damage at one place of a file. In the store it is applied to each read, so it can come at any moment.
+// corruption describes corrupt data at one offset of a file. For store files it is applied on each read, so it can be
+// injected at any time.
 type flaw struct {
 	kind damageKind
 	path string
 	at   int64
 }
 
-// unreadableDisk is the flaw that fails every read of the store.
+// unreadableDisk is a sentinel that makes every read of the store fail.
 var unreadableDisk = new(flaw)
 
 // failReads makes a device unreadable until heal is called.
@@ -58,7 +59,7 @@ func (d *device) failReads() (heal func()) {
 	return func() { d.flaw.Store(former) }
 }
 
-// apply damages p, which was read at an offset, and returns the result of that read.
+// apply corrupts p, which was read at offset off, and returns the result that the read should report.
 func (f *flaw) apply(p []byte, off int64, err error) (int, error) {
 	index := func(at int64) int { return int(min(max(at-off, 0), int64(len(p)))) }
 	sector := f.at - f.at%sectorBytes
@@ -77,7 +78,7 @@ func (f *flaw) apply(p []byte, off int64, err error) (int, error) {
 	return len(p), err
 }
 
-// flawedFS shows the flaw of a device.
+// flawedFS applies a device's corruption to the files read through it.
 type flawedFS struct {
 	vfs.FS
 	device *device
@@ -110,7 +111,7 @@ type flawedFile struct {
 	vfs.File
 	device *device
 	path   string
-	next   int64 // the offset of Read
+	next   int64 // offset of the next Read
 }
 
 func (f *flawedFile) ReadAt(p []byte, off int64) (int, error) {
@@ -132,7 +133,7 @@ func (f *flawedFile) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// damage damages one of a node's files at a random place. It returns nil if there is no such file with content.
+// damage corrupts one of a node's files at a random offset. It returns nil if it finds no non-empty file of that kind.
 func (m *machines) damage(r *rand.Rand, name string, files fileKind, kind damageKind) *flaw {
 	if files == raftFiles {
 		return m.damageRaft(r, name, kind)
@@ -152,12 +153,12 @@ func (m *machines) damage(r *rand.Rand, name string, files fileKind, kind damage
 
 	slices.Sort(names)
 	if files != tableFiles {
-		names = names[len(names)-1:] // the older ones are obsolete
+		names = names[len(names)-1:] // only the newest file is in use
 	}
 	path := filepath.Join(dir, oneOf(r, names...))
 	file, err := d.files.Open(path)
 	if err != nil {
-		return nil // it has just become obsolete
+		return nil // Pebble has just deleted the file
 	}
 	defer file.Close()
 
@@ -168,8 +169,8 @@ func (m *machines) damage(r *rand.Rand, name string, files fileKind, kind damage
 	return f
 }
 
-// damageRaft changes Raft's file itself, which bbolt maps into memory. There a read error is the same fault as a read
-// beyond the end.
+// damageRaft modifies raft.db on disk, because bbolt memory-maps it. A read error is simulated by truncation, since
+// both cause the same memory fault.
 func (m *machines) damageRaft(r *rand.Rand, name string, kind damageKind) *flaw {
 	dir := filepath.Join(m.dir, name)
 	generations, err := datadir.RaftGenerations(dir)
@@ -195,7 +196,8 @@ func (m *machines) damageRaft(r *rand.Rand, name string, kind damageKind) *flaw 
 	return f
 }
 
-// drawFlaw picks a byte that is not zero. It favours the end, where a log has its last record and a table its metadata.
+// drawFlaw picks a non-zero byte to corrupt. It favors the end of the file, which holds a log's last record or an
+// sstable's metadata.
 func drawFlaw(r *rand.Rand, kind damageKind, path string, content []byte) *flaw {
 	length := len(bytes.TrimRight(content, "\x00"))
 	if length == 0 {

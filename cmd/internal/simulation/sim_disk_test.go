@@ -15,18 +15,18 @@ import (
 	"pipelinedht/partition/storage/storagetest"
 )
 
-// roomyDisk is free space on a disk of 100 GiB that is enough for clients and for new replicas.
+// roomyDisk is enough free space, in bytes on a 100 GiB disk, for client writes and new replicas.
 const roomyDisk = 50 << 30
 
 // device is the speed and the state of a machine's disk. It outlives the node's restarts.
 type device struct {
-	// The time that each fsync of data, and each read of a table, takes.
+	// The latency of each data fsync and each sstable read, in nanoseconds.
 	syncTime, readTime atomic.Int64
-	burstTime          atomic.Int64 // the least that an fsync takes during a burst; else 0
+	burstTime          atomic.Int64 // minimum fsync latency during a latency spike; otherwise 0
 	stalled            atomic.Pointer[diskStall]
-	flaw               atomic.Pointer[flaw] // nil if all files are whole
-	freeBytes          atomic.Uint64        // 0: the file system does not tell
-	survivors          vfs.CrashCloneCfg    // what a crash leaves of the unsynced bytes
+	flaw               atomic.Pointer[flaw] // nil if no file is corrupt
+	freeBytes          atomic.Uint64        // 0 means that free space is not reported
+	survivors          vfs.CrashCloneCfg    // how much unsynced data survives a crash
 }
 
 type diskStall struct {
@@ -52,14 +52,14 @@ func (d *device) stall(scope stallScope) (resume func()) {
 	}
 }
 
-// disk is a node's files on a device, up to the next kill. What was synced survives that.
+// disk holds a node's files on a device. A kill replaces it with a new disk that has the surviving data.
 type disk struct {
 	*device
 	files      *vfs.MemFS
-	wals       sync.Map // its keys are the open *walFile
+	wals       sync.Map // set of open *walFile
 	powered    context.Context
-	cutPower   func() // fails all writes, those that are waiting too
-	beforeSync func() // machines.beforeSync
+	cutPower   func() // fails all pending and future writes
+	beforeSync func() // calls machines.beforeSync; may be nil
 }
 
 var errKilled = errors.New("killed")
@@ -69,7 +69,7 @@ func newDisk(files *vfs.MemFS) *disk {
 	return &disk{device: new(device), files: files, powered: powered, cutPower: func() { cancel(errKilled) }}
 }
 
-// fsync takes the time of one fsync.
+// fsync blocks for the duration of one fsync, including any stall.
 func (d *disk) fsync(isRaft bool) error {
 	if s := d.stalled.Load(); s != nil && (s.scope == wholeDisk || isRaft) {
 		select {
@@ -87,7 +87,7 @@ func (d *disk) fsync(isRaft bool) error {
 	return context.Cause(d.powered)
 }
 
-// commitRaft is Config.WrapRaftCommit. bbolt syncs a transaction's pages, and then the page that makes them count.
+// commitRaft implements Config.WrapRaftCommit. bbolt syncs twice per commit: the data pages, then the meta page.
 func (d *disk) commitRaft(commit func() error) error {
 	if err := d.fsync(true); err != nil {
 		return err
@@ -98,7 +98,7 @@ func (d *disk) commitRaft(commit func() error) error {
 	return d.fsync(true)
 }
 
-// syncWALs is Config.AwaitSync.
+// syncWALs implements Config.AwaitSync.
 func (d *disk) syncWALs() error {
 	if err := d.fsync(false); err != nil {
 		return err
@@ -134,7 +134,7 @@ func (d *disk) fs() vfs.FS {
 	}))
 }
 
-// slowFS makes files take the device's time. Package errorfs would miss a WAL that Pebble has recycled.
+// slowFS adds the device's latency to file operations. Package errorfs cannot do this, because it misses recycled WALs.
 type slowFS struct {
 	vfs.FS
 	disk *disk
@@ -192,17 +192,17 @@ func (f slowFile) ReadAt(p []byte, off int64) (int, error) {
 	return f.File.ReadAt(p, off)
 }
 
-// walFile is a WAL that is being written. Its fsyncs return at once, and take effect in disk.syncWALs.
+// walFile is a WAL open for writing. Its fsyncs return immediately, and take effect in disk.syncWALs.
 //
-// A file in memory is copied whole at each sync, which under load would take all the CPU. So File gets only what is
-// durable, and is itself synced only when it is closed, or the node killed. Neither can fail in memory.
+// MemFS copies the whole file on each sync, which would use all the CPU under load. So only durable bytes are written
+// to File, and File is synced only on Close or when the node is killed. In memory, neither writes nor syncs can fail.
 type walFile struct {
 	vfs.File
 	disk *disk
 
 	mu      sync.Mutex
-	pending bytes.Buffer // not durable yet
-	syncing int          // how many of those bytes an fsync has asked for
+	pending bytes.Buffer // bytes that are not yet durable
+	syncing int          // number of pending bytes covered by a requested fsync
 	settled bool
 }
 
@@ -230,7 +230,7 @@ func (f *walFile) finishSync() {
 	}
 }
 
-// tear lets the first of the bytes that are not durable reach the disk all the same.
+// tear simulates a torn write by persisting the given percentage of the pending bytes.
 func (f *walFile) tear(percent int) {
 	f.mu.Lock()
 	f.syncing = f.pending.Len() * percent / 100
@@ -238,7 +238,7 @@ func (f *walFile) tear(percent int) {
 	f.finishSync()
 }
 
-// settle fixes the file's content for good.
+// settle syncs the underlying file. Later writes never reach it.
 func (f *walFile) settle() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// bootingTime is how long after its machine's start a node waits for its clock.
+// bootingTime is how long after boot a node waits for the machine's clock to be set.
 const bootingTime = 2 * time.Minute
 
 // driftingClock is a machine's monotonic clock, which runs faster or slower than simulated time.
 type driftingClock struct {
 	mu      sync.Mutex
 	since   time.Time     // when the speed was last set
-	reading time.Duration // at that time
+	reading time.Duration // the clock's value when the speed was last set
 	speed   float64
 }
 
@@ -46,8 +46,9 @@ func (c *cluster) startMonotonicClock(name string) *driftingClock {
 	return d
 }
 
-// holdClockBack keeps a node's monotonic clock from gaining on any other, as that of a paused machine cannot. Otherwise
-// the simulation's large drift would put its TTL clock up to a minute ahead in ten, and the others would adopt that time.
+// holdClockBack runs a paused node's monotonic clock at the slowest allowed speed. Otherwise the exaggerated drift
+// could put its TTL clock a minute ahead during a ten-minute pause, and the other nodes would adopt that time. The
+// clock of a real paused machine cannot get ahead.
 func (c *cluster) holdClockBack(name string) (release func()) {
 	found, _ := c.monotonicClocks.Load(name)
 	d := found.(*driftingClock)

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// nodeState is what a node is when its file gets damaged.
+// nodeState is the state of a node when one of its files is corrupted.
 type nodeState string
 
 const (
@@ -27,11 +27,11 @@ const (
 var everyNodeState = []nodeState{whileRunning, whileStopped, whileKilled}
 
 const (
-	// damageAdvice is in the last words of each node that gives up on its files.
+	// damageAdvice must appear in the error of every node that cannot repair its files.
 	damageAdvice = "start the node under its name"
-	// scrubbedWithin is when a node has read a store as small as most here, after its start.
+	// scrubbedWithin is how soon after startup a node has scrubbed a small store, as most simulated stores are.
 	scrubbedWithin = 20 * time.Second
-	// healedWithin leaves time for the scrub of a store under heavy load, and for faults of the network.
+	// healedWithin is the timeout for a repair. It allows for a scrub under heavy load, and for network faults.
 	healedWithin = 5 * time.Minute
 )
 
@@ -53,8 +53,8 @@ func (f *faults) failReads(r *rand.Rand) {
 	nodes.Wait()
 }
 
-// failReadsDuringScrub checks that a node takes no such error for damage. It starts a scrub, because the node's own is
-// over within milliseconds here.
+// failReadsDuringScrub checks that a node does not mistake transient read errors for corruption. It starts an extra
+// scrub, because the node's own scrub finishes within milliseconds here.
 func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
 	defer f.timeline.begin(incident{what: "reads failed", nodes: []string{name}, effect: disturbs, spoils: true})()
 	store := f.c.node(name).Store()
@@ -64,7 +64,7 @@ func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
 	ctx, cancel := timeout(length + time.Second)
 	defer cancel()
 	time.AfterFunc(length, f.machines.disk(name).failReads())
-	_ = store.Scrub(func(int) error { return ctx.Err() }) // it need not finish
+	_ = store.Scrub(func(int) error { return ctx.Err() }) // the scrub need not finish
 	<-ctx.Done()
 
 	if store.Damage().Files > before {
@@ -72,8 +72,8 @@ func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
 	}
 }
 
-// damageSomeFile damages one file of one node. P17 holds while the other replicas are whole, so no other fault may end a
-// node meanwhile.
+// damageSomeFile corrupts one file of one node. The guarantee about corruption (P17) requires the other replicas to be
+// intact, so no other fault may stop a node meanwhile.
 func (f *faults) damageSomeFile(r *rand.Rand) {
 	isWhole, release := f.takeWholeCluster()
 	defer release()
@@ -81,17 +81,18 @@ func (f *faults) damageSomeFile(r *rand.Rand) {
 		return
 	}
 
-	files := oneOf(r, tableFiles, oneOf(r, everyFileKind...)) // tables are nearly all of a real disk
+	files := oneOf(r, tableFiles, oneOf(r, everyFileKind...)) // favor sstables, which hold nearly all real data
 	f.damageFile(r, oneOf(r, f.world.names()...), files, oneOf(r, everyDamageKind...), oneOf(r, everyNodeState...))
 }
 
-// damageFile damages a file, and returns when the node has healed, or has given advice and been replaced.
+// damageFile corrupts a file. It returns once the node has repaired itself, or has asked for a new disk and received
+// one.
 func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind damageKind, state nodeState) {
 	what := fmt.Sprintf("%s in %s while %s", kind, files, state)
 	defer f.timeline.begin(incident{what: what, nodes: []string{name}, effect: disturbs, spoils: true})()
 
-	// A restart flushes, so that there are tables, and writes on top of them. After a kill that flush is the manifest's last
-	// record, and its WAL is gone.
+	// Restart first, to flush the memtable into sstables before more writes arrive. After a kill, that flush is the
+	// manifest's last record, and the flushed WAL is gone.
 	f.restartOrReplace(name, oneOf(r, whileStopped, whileKilled), func() {})
 	f.supervise(name, between(r, time.Second, 5*time.Second))
 	f.awaitRedundancy(name)
@@ -119,7 +120,8 @@ func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind dama
 	f.awaitRedundancy(name)
 }
 
-// awaitRedundancy waits until each partition can spare the node again, and the node is ready.
+// awaitRedundancy waits until the node is ready, all nodes are voters, and every partition has at least two in-sync
+// replicas.
 func (f *faults) awaitRedundancy(name string) {
 	f.superviseUntil(name, "back in its cluster", func() bool {
 		n := f.c.node(name)
@@ -135,7 +137,8 @@ func (f *faults) awaitRedundancy(name string) {
 	})
 }
 
-// restartOrReplace ends a node, calls meanwhile, and starts the node again.
+// restartOrReplace stops or kills a node, runs the callback, and restarts the node. If the restart fails, it replaces
+// the disk.
 func (f *faults) restartOrReplace(name string, state nodeState, meanwhile func()) {
 	defer f.timeline.outage(string(state), name)()
 	if state == whileKilled {
@@ -150,7 +153,7 @@ func (f *faults) restartOrReplace(name string, state nodeState, meanwhile func()
 	}
 }
 
-// supervise waits, and replaces the node's disk if the node exits meanwhile, or its status asks for that.
+// supervise waits for up to d. It replaces the node's disk if the node exits or reports irreparable corruption.
 func (f *faults) supervise(name string, d time.Duration) {
 	n := f.c.node(name)
 	select {
@@ -165,16 +168,16 @@ func (f *faults) supervise(name string, d time.Duration) {
 	}
 }
 
-// irreparableDamage returns the damage with which a node serves on, or nil.
+// irreparableDamage returns an error if the node keeps serving with corruption that it cannot repair.
 func irreparableDamage(n *Node) error {
 	h := n.Membership().Host()
-	if h == nil || h.Status().Damage.BlocksWrites { // that one must exit by itself
+	if h == nil || h.Status().Damage.BlocksWrites { // a node that cannot write must exit by itself
 		return nil
 	}
 	return h.Status().Damage.Err
 }
 
-// superviseScrub waits for the scrub that follows a start. Of a large store it waits only for the part with Raft's file.
+// superviseScrub waits for the startup scrub. For a large store, it waits only long enough for raft.db to be checked.
 func (f *faults) superviseScrub(name string) {
 	start := time.Now()
 	f.superviseUntil(name, "scrubbed", func() bool {
@@ -192,7 +195,7 @@ func (f *faults) superviseUntil(name, what string, isDone func() bool) {
 	}
 }
 
-// replaceDisk follows the advice of a node that cannot heal.
+// replaceDisk restarts a node on an empty disk, as the node's error message must advise.
 func (f *faults) replaceDisk(name string, cause error) {
 	defer f.timeline.outage("started empty", name)()
 	note(f.c.t, "%s has given up: %v", name, cause)

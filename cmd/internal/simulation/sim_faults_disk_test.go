@@ -23,7 +23,7 @@ func (f *faults) slowDisksForGood(r *rand.Rand) {
 
 func (f *faults) slowDisksForAWhile(r *rand.Rand) { f.slowSomeDisks(r, func() { f.last(r) }) }
 
-// slowSomeDisks makes disks slow, each in its own measure, until meanwhile returns.
+// slowSomeDisks gives some disks a random fsync latency each, until the callback returns.
 func (f *faults) slowSomeDisks(r *rand.Rand, meanwhile func()) {
 	for _, name := range f.someOrAll(r) {
 		defer f.slowDisk(name, oneOf[time.Duration](r, 50, 70, 70, 120, 120, 300, 500, 700)*time.Millisecond)()
@@ -31,7 +31,7 @@ func (f *faults) slowSomeDisks(r *rand.Rand, meanwhile func()) {
 	meanwhile()
 }
 
-// slowDisk sets the time of a node's fsyncs until heal is called, unless they are slow already.
+// slowDisk sets a node's fsync latency until heal is called. It does nothing if the disk is already slow.
 func (f *faults) slowDisk(name string, fsync time.Duration) (heal func()) {
 	device := f.machines.disk(name).device
 	if !device.syncTime.CompareAndSwap(int64(cloudFsync), int64(fsync)) {
@@ -50,7 +50,7 @@ func (f *faults) fillSomeDisk(r *rand.Rand) {
 	f.last(r)
 }
 
-// fillDisk lets another program take nearly all free space of a disk until heal is called, unless it is full already.
+// fillDisk leaves a disk with almost no free space until heal is called. It does nothing if the disk is already full.
 func (f *faults) fillDisk(name string) (heal func()) {
 	const nearlyNone = 1 << 20
 	free := &f.machines.disk(name).freeBytes
@@ -66,10 +66,11 @@ func (f *faults) fillDisk(name string) (heal func()) {
 	}
 }
 
-// maxStallSpread is there because shared storage does not leave all machines at once, nor return to them.
+// maxStallSpread bounds the random offsets between the stalls of different disks. An outage of shared storage does not
+// start or end on all machines at once.
 const maxStallSpread = 2 * time.Second
 
-// stallSomeDisks lets disks hang for up to a minute, or at times only Raft's file on them.
+// stallSomeDisks makes fsyncs hang on some disks for up to about a minute. Sometimes only raft.db is affected.
 func (f *faults) stallSomeDisks(r *rand.Rand) {
 	length := between(r, time.Second, min(4*f.world.longestFault, time.Minute))
 	scope := oneOf(r, wholeDisk, wholeDisk, wholeDisk, raftFile)
@@ -87,7 +88,7 @@ func (f *faults) stallSomeDisks(r *rand.Rand) {
 	stalls.Wait()
 }
 
-// stallDisk lets a node's fsyncs hang. If the node exits over that, it is started again afterwards.
+// stallDisk makes a node's fsyncs hang. If the node exits as a result, it is restarted after the stall.
 func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) {
 	stall := incident{what: string(scope) + " stalled", nodes: []string{name}, effect: stallsDisk}
 	if scope == raftFile {
@@ -102,7 +103,7 @@ func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) 
 	end := time.Now().Add(length)
 	time.AfterFunc(length, f.machines.disk(name).stall(scope))
 
-	for time.Now().Before(end) || n.Membership().DiskStall() >= node.ReportStallAfter { // a slow disk ends its write still later
+	for time.Now().Before(end) || n.Membership().DiskStall() >= node.ReportStallAfter { // on a slow disk, the write outlasts the stall
 		select {
 		case <-time.After(50 * time.Millisecond):
 		case <-n.Done():
@@ -122,7 +123,7 @@ func (f *faults) noteOutsider(n *Node) {
 	}
 }
 
-// knownMembers returns the names in a node's own map, which stands still with its disk.
+// knownMembers returns the node names in n's own partition map, which cannot advance while n's disk is stalled.
 func knownMembers(n *Node) map[string]bool {
 	members := map[string]bool{n.Name(): true}
 	if m := n.Membership().Raft.Map(); m != nil {

@@ -10,11 +10,11 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-// The faults against P13. Each needs a settled cluster without other faults, and returns the violation that it has
-// seen, if any.
+// The faults in this file test node and cluster identity (P13). Each needs a settled cluster with no other faults, and
+// returns any violation that it observes.
 
-// startEmptyAndCutOff restarts a member that has no disk, as the first of its cluster's founders. It reaches nobody for
-// much longer than a bootstrap takes, while clients keep using it.
+// startEmptyAndCutOff restarts an in-memory member, configured as the cluster's first founder. The node stays isolated
+// for much longer than a bootstrap takes, while clients keep using it. It must not start its own cluster.
 func (w *workload) startEmptyAndCutOff(name string) (violation error) {
 	c := w.c
 	others := slices.DeleteFunc(c.members(w.main), func(other string) bool { return other == name })
@@ -48,7 +48,7 @@ func (w *workload) runCopy(m *machines, name string) (violation error) {
 
 	cfg := c.config("copy-of-" + name)
 	onCopy(&cfg)
-	clone, err := node.Open(c.ctx, cfg) // not by c.open, which would count it as a member
+	clone, err := node.Open(c.ctx, cfg) // c.open would count the clone as a member
 	if err != nil {
 		c.t.Fatalf("start a copy of %s: %v", name, err)
 	}

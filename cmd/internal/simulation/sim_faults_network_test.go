@@ -12,8 +12,8 @@ func (f *faults) cut(r *rand.Rand) {
 	f.c.net.cut(func(string, string) bool { return r.IntN(5) == 0 })
 }
 
-// separate cuts the network between two addresses, or, with b "", between a and all others. It picks one of
-// these: connections break; what is sent arrives later; or that in one direction only.
+// separate partitions a from b, or from all nodes if b is "". At random, it resets the connections, or holds their
+// traffic in one or both directions.
 func (f *faults) separate(r *rand.Rand, a, b string) (how string, heal func()) {
 	switch r.IntN(4) {
 	case 0:
@@ -26,7 +26,7 @@ func (f *faults) separate(r *rand.Rand, a, b string) (how string, heal func()) {
 	return "silently", f.c.net.stall(a, b)
 }
 
-// split keeps two members apart.
+// split partitions two members from each other.
 func (f *faults) split(r *rand.Rand) {
 	members := f.members(r)
 	a, b := members[0], members[1]
@@ -40,7 +40,7 @@ func (f *faults) split(r *rand.Rand) {
 // cutOff cuts a member off from all others.
 func (f *faults) cutOff(r *rand.Rand) { f.isolate(r, f.member(r)) }
 
-// isolateLeader does the same to Raft's leader.
+// isolateLeader cuts the Raft leader off from all other nodes.
 func (f *faults) isolateLeader(r *rand.Rand) {
 	if leader := f.leader(); leader != "" {
 		f.isolate(r, leader)
@@ -62,8 +62,8 @@ func (f *faults) firewall(r *rand.Rand) {
 	f.last(r)
 }
 
-// holdConnections holds what one member sends another on some or all of their open connections, while new ones work. At
-// times the sender restarts meanwhile.
+// holdConnections holds traffic from one member to another on some or all open connections, while new connections work.
+// Sometimes the sender restarts meanwhile.
 func (f *faults) holdConnections(r *rand.Rand) {
 	members := f.members(r)
 	a, b := members[0], members[1]
@@ -71,7 +71,7 @@ func (f *faults) holdConnections(r *rand.Rand) {
 
 	heal := f.c.net.holdOpen(a+":1", b+":1", func() bool { return picks.IntN(oneIn) == 0 })
 	if heal == nil {
-		return // An outage would excuse waits.
+		return // nothing is held, and a recorded outage would weaken checkWaits
 	}
 
 	defer heal()
@@ -84,7 +84,7 @@ func (f *faults) holdConnections(r *rand.Rand) {
 	}
 }
 
-// slowLink delays what one member sends another one.
+// slowLink delays traffic from one member to another.
 func (f *faults) slowLink(r *rand.Rand) {
 	members := f.members(r)
 	a, b := members[0], members[1]
@@ -95,7 +95,7 @@ func (f *faults) slowLink(r *rand.Rand) {
 	f.last(r)
 }
 
-// starve makes every message late by up to seconds. That is what nodes see of each other when all lack CPU.
+// starve delays every message by up to two seconds, to simulate CPU starvation on all nodes.
 func (f *faults) starve(r *rand.Rand) {
 	defer f.timeline.outage("starved", f.world.names()...)()
 	f.c.net.slow(between(r, 300*time.Millisecond, 2*time.Second))
@@ -103,8 +103,8 @@ func (f *faults) starve(r *rand.Rand) {
 	f.c.net.slow(0)
 }
 
-// holdApps holds what the applications send to a node, or its responses, or both. All of it arrives in the end, also
-// on connections that were closed meanwhile.
+// holdApps holds the applications' requests to one node, the responses, or both. The traffic is eventually delivered,
+// even on connections that were closed meanwhile.
 func (f *faults) holdApps(r *rand.Rand) {
 	name := f.member(r)
 	there, back := route{appAddress, name + ":1"}, route{name + ":1", appAddress}

@@ -13,13 +13,13 @@ import (
 	"pipelinedht/partition"
 )
 
-// The simulation cannot stop a node's goroutines. So a paused node is one that is cut off, and whose clocks stand still.
-// What waits for it meanwhile is delivered when the pause ends.
+// The simulation cannot suspend a node's goroutines, so it pauses a node by isolating it and stopping its clocks.
+// Requests queued for the node are delivered when the pause ends.
 
-// pauseLength outlasts every receipt.
+// pauseLength exceeds the lifetime of a receipt, the record that deduplicates retries.
 const pauseLength = 10 * time.Minute
 
-// pauseKind says which of a machine's clocks make up for a pause when it ends.
+// pauseKind says which of a machine's clocks jump forward to the correct time after a pause.
 type pauseKind struct{ monotonic, wall bool }
 
 var pauseKinds = map[string]pauseKind{
@@ -31,7 +31,7 @@ var pauseKinds = map[string]pauseKind{
 // pausableClocks are the clocks of one machine.
 type pausableClocks struct {
 	mu                    sync.Mutex
-	pausedAt              time.Time // zero while they run
+	pausedAt              time.Time // zero unless paused
 	monotonicLag, wallLag time.Duration
 }
 
@@ -68,14 +68,15 @@ func (p *pausableClocks) resume(kind pauseKind) {
 	p.pausedAt = time.Time{}
 }
 
-// keyedAdd adds 1 to a counter, whose key is its idempotency key too. It can be sent in parts.
+// keyedAdd is an HTTP request that increments a counter and can be sent in parts. The counter's key is also the
+// idempotency key.
 type keyedAdd struct {
 	counter string
 	unsent  string
 	conn    net.Conn
 }
 
-// newKeyedAdd returns an add with further header lines.
+// newKeyedAdd returns a keyedAdd with the given extra header lines.
 func newKeyedAdd(counter, headers string) *keyedAdd {
 	body := addLine(counter, 1)
 	text := fmt.Sprintf("POST /db?atomic HTTP/1.1\r\nHost: node\r\nContent-Type: application/x-ndjson\r\nIdempotency-Key: %s\r\n"+
@@ -88,14 +89,14 @@ func (a *keyedAdd) connect(c *cluster, name string) (err error) {
 	return err
 }
 
-// sendAllBut sends the request up to its last bytes. An error shows in the status.
+// sendAllBut sends the request except for the given number of trailing bytes. Errors surface in the status method.
 func (a *keyedAdd) sendAllBut(last int) {
 	end := max(len(a.unsent)-last, 0)
 	io.WriteString(a.conn, a.unsent[:end])
 	a.unsent = a.unsent[end:]
 }
 
-// status returns that of the response, or 0 if there is none, and closes the connection.
+// status returns the response's status code, or 0 if there is no response, and closes the connection.
 func (a *keyedAdd) status() int {
 	defer a.conn.Close()
 	resp, err := http.ReadResponse(bufio.NewReader(a.conn), nil)
@@ -115,8 +116,9 @@ func (a keyedAdd) sendTo(c *cluster, name string) int {
 	return a.status()
 }
 
-// pauseWithAddInBacklog pauses a member like a virtual machine whose clock is set afterwards. An add to a counter waits
-// in its listen backlog, and is retried at another member. failedOver is called when the others do without the victim.
+// pauseWithAddInBacklog pauses victim like a virtual machine whose clock is corrected on resume. An add waits in the
+// victim's listen backlog while it is retried on another member, and must not be applied twice. failedOver is called
+// once the victim's partitions have failed over.
 func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOver func()) {
 	c.t.Helper()
 	add, id := newKeyedAdd(counter, ""), c.node(victim).Membership().Record.Node
@@ -137,14 +139,14 @@ func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOve
 	if err := add.connect(c, victim); err != nil {
 		c.t.Fatal(err)
 	}
-	time.Sleep(5 * time.Second) // without its peers the node would refuse the add anyway
+	time.Sleep(5 * time.Second) // let the node reconnect, or it would reject the add anyway
 	add.sendAllBut(0)
-	if add.status() == http.StatusOK { // the receipt is gone, so this is a second effect
+	if add.status() == http.StatusOK { // the receipt has expired, so success means a duplicate add
 		c.t.Errorf("%s has applied the add to %s again after its pause", victim, counter)
 	}
 }
 
-// stopWallClock keeps a machine's wall clock still for some time, and then sets it.
+// stopWallClock freezes a machine's wall clock for the given duration, and then corrects it.
 func (c *cluster) stopWallClock(name string, length time.Duration) {
 	c.mu.Lock()
 	offset := c.clockOffsets[name]

@@ -19,8 +19,7 @@ func (f *faults) killLeader(r *rand.Rand) {
 	}
 }
 
-// stopZone ends all nodes of a zone at once. Those without a disk would lose their data, so they are cut off
-// from all others instead, until the zone is back.
+// stopZone kills all nodes of a zone at once. In-memory nodes would lose their data, so they are isolated instead.
 func (f *faults) stopZone(r *rand.Rand) {
 	var victims []string
 	for _, name := range oneOf(r, f.c.zones...) {
@@ -60,7 +59,7 @@ func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name strin
 	}
 }
 
-// restartInTurn restarts one node after the other, as an operator does.
+// restartInTurn performs a rolling restart.
 func (f *faults) restartInTurn(r *rand.Rand) {
 	for _, name := range shuffled(r, f.machines.names) {
 		victims, over := f.beginOutage("restarted in turn", name)
@@ -76,26 +75,26 @@ func (f *faults) restartInTurn(r *rand.Rand) {
 	}
 }
 
-// upgrade restarts the nodes beside the other faults, so that the feature level rises.
+// upgrade performs a rolling restart concurrently with the other faults, which raises the feature level.
 func (f *faults) upgrade(r *rand.Rand) {
 	if f.sleep(r, f.world.calm, f.world.calm+f.world.length/4) {
 		f.restartInTurn(r)
 	}
 }
 
-// restart ends nodes that have disks, and starts them again in any order.
+// restart takes down nodes with disks by calling end, and restarts them in random order.
 func (f *faults) restart(r *rand.Rand, what string, names []string, end func(names []string) (start func(name string))) {
 	victims, over := f.beginOutage(what, names...)
 	defer over()
 
 	start := end(victims)
-	for _, name := range shuffled(r, names) { // spared ones too, so that a seed keeps its pauses
+	for _, name := range shuffled(r, names) { // include skipped nodes, so a seed always has the same delays
 		f.sleep(r, 10*time.Millisecond, 2*f.world.longestFault/time.Duration(1+len(names)))
 		start(name)
 	}
 }
 
-// beginOutage records an outage until over is called. It spares the nodes that another fault has taken.
+// beginOutage records an outage that lasts until over is called. It skips nodes that another fault has reserved.
 func (f *faults) beginOutage(what string, names ...string) (victims []string, over func()) {
 	victims = slices.DeleteFunc(slices.Clone(names), f.machines.isTaken)
 	if len(victims) == 0 {
@@ -104,8 +103,8 @@ func (f *faults) beginOutage(what string, names ...string) (victims []string, ov
 	return victims, f.timeline.outage(what, victims...)
 }
 
-// loseMemory kills a node of a cluster in memory, and restarts it empty. It spares a cluster that has not yet made up
-// for the last loss, because that might lose a partition or its quorum for good.
+// loseMemory kills a node of an in-memory cluster, and restarts it empty. It does nothing until the cluster has
+// recovered from the previous loss, because a partition or the quorum could be lost permanently.
 func (f *faults) loseMemory(r *rand.Rand) {
 	isWhole, release := f.takeWholeCluster()
 	defer release()
@@ -122,8 +121,8 @@ func (f *faults) loseMemory(r *rand.Rand) {
 	f.c.open(victim, asOneOf(names...))
 }
 
-// takeWholeCluster keeps other faults from ending nodes until release is called. It reports whether all nodes run, and have
-// all their replicas.
+// takeWholeCluster keeps other faults from stopping nodes until release is called. It reports whether all nodes are
+// running and fully replicated.
 func (f *faults) takeWholeCluster() (isWhole bool, release func()) {
 	names := f.world.names()
 	taken := f.machines.take(names)

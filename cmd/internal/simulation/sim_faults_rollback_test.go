@@ -13,14 +13,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// canRollBack reports whether the newer replicas are within reach when a node starts from an old image. Otherwise the manual
-// promises nothing.
+// canRollBack reports whether up-to-date replicas will be reachable when a node starts from an old disk image. Without
+// them, the product makes no guarantees.
 func canRollBack(w *world) bool {
 	return canSpareAnyDisk(w) && w.concurrentFaults == 1 && !w.upgrades
 }
 
-// rollBackDisk starts a node from an image of its disk that lacks some seconds of acknowledged writes. Either it has crashed
-// beside its peers, or all have stopped. It does not wait until the others have a Raft leader.
+// rollBackDisk restarts a node from a disk image that lacks a few seconds of acknowledged writes. Either that node
+// crashes alone, or the whole cluster stops. The restart does not wait for the other nodes to elect a Raft leader.
 func (f *faults) rollBackDisk(r *rand.Rand) {
 	isWhole, release := f.takeWholeCluster()
 	defer release()
@@ -62,7 +62,8 @@ func (f *faults) restartInOrder(names []string, beforeLastStart func()) {
 	f.machines.open(names[last])
 }
 
-// awaitAllReplicas waits until no node has lacked redundancy for a while. Just after a start, a node's map may be an old one.
+// awaitAllReplicas waits until all nodes have reported full replication for two seconds. A single reading is not
+// enough, because a node's map may be stale just after startup.
 func (f *faults) awaitAllReplicas(restarted string) {
 	const calm = 2 * time.Second
 
@@ -75,7 +76,8 @@ func (f *faults) awaitAllReplicas(restarted string) {
 	})
 }
 
-// takeImage copies the disk of a stopped node. restore puts the copy in its place, while the node is down again.
+// takeImage copies the disk of a stopped node. restore rolls the disk back to that image, and also requires the node to
+// be down.
 func (m *machines) takeImage(name string) (restore func()) {
 	dir := filepath.Join(m.dir, name)
 	image := dir + ".image"

@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// faults injects the faults of a world at random until end is called, up to maxConcurrentFaults at a time.
+// faults injects random faults until end is called, up to maxConcurrentFaults at a time.
 type faults struct {
 	c        *cluster
 	world    *world
 	workload *workload
 	bursts   *loadBursts
 	machines *machines // the nodes with disks
-	timeline *timeline // each fault records there what it does
+	timeline *timeline // records each injected fault
 	stop     chan struct{}
 	wg       sync.WaitGroup
-	// active has a token for each present fault. It is not a mutex, because simulated time stands still
-	// while a goroutine waits for one.
+	// active is a semaphore with one token per fault in progress. It is a channel because simulated time does not
+	// advance while a goroutine waits for a mutex.
 	active chan struct{}
 }
 
@@ -28,13 +28,14 @@ const maxConcurrentFaults = 2
 // fault is a kind of fault. inject returns when the fault is over.
 type fault struct {
 	name                    string
-	calmChance, stormChance float64           // that such a world has this kind
-	share                   int               // among the faults of a world, or permanent
-	needs                   func(*world) bool // nil: any world will do
+	calmChance, stormChance float64           // probability of being enabled, without and with world.storm
+	share                   int               // relative frequency among the enabled faults, or permanent
+	needs                   func(*world) bool // precondition; may be nil
 	inject                  func(*faults, *rand.Rand)
 }
 
-// permanent is the share of a fault that comes once, stays until the end, and keeps no other fault away.
+// permanent is the fault.share of a fault that is injected once and lasts until the end. It does not block other
+// faults.
 const permanent = 0
 
 var everyFault = []fault{
@@ -96,8 +97,8 @@ func (f *faults) spawn(task func()) {
 	})
 }
 
-// run injects one fault after the other. Each draws from numbers of its own, so whatever the cluster does, a seed has
-// the same faults in the same order, with the same pauses between them.
+// run injects faults in sequence. Each fault gets its own random source, so a seed produces the same faults and
+// intervals however the cluster behaves.
 func (f *faults) run(weighted []fault, r *rand.Rand) {
 	f.wait(f.world.calm)
 	for len(weighted) > 0 && f.sleep(r, 100*time.Millisecond, f.world.longestPause) {
@@ -112,10 +113,10 @@ func (f *faults) inject(kind fault, r *rand.Rand) {
 	kind.inject(f, r)
 }
 
-// member returns the name of a node, but not of one that runs outside the cluster.
+// member returns the name of a random node, excluding nodes that run outside the cluster.
 func (f *faults) member(r *rand.Rand) string { return f.members(r)[0] }
 
-// members returns all those names, in a random order.
+// members returns the node names in random order, excluding nodes that run outside the cluster.
 func (f *faults) members(r *rand.Rand) []string {
 	return slices.DeleteFunc(shuffled(r, f.world.names()), f.workload.isOutside)
 }
@@ -147,18 +148,18 @@ func (f *faults) pause() (over func()) {
 	}
 }
 
-// last waits for as long as a fault lasts in this world. Most outlast a failover.
+// last sleeps for the random duration of one fault, which is usually longer than a failover.
 func (f *faults) last(r *rand.Rand) {
 	shortest := oneOf(r, 100*time.Millisecond, 1500*time.Millisecond)
 	f.sleep(r, shortest, f.world.longestFault)
 }
 
-// sleep waits between from and to, and reports whether to go on.
+// sleep waits for a random duration in [from, to). It returns false if fault injection stops first.
 func (f *faults) sleep(r *rand.Rand, from, to time.Duration) bool {
 	return f.wait(between(r, from, to))
 }
 
-// wait waits for d or until the faults end, and reports whether to go on.
+// wait waits for d. It returns false if fault injection stops first.
 func (f *faults) wait(d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -170,7 +171,7 @@ func (f *faults) wait(d time.Duration) bool {
 	}
 }
 
-// end ends the faults. When it returns, the network is whole and every node runs.
+// end stops fault injection, and waits until the network is restored and every node is running.
 func (f *faults) end() {
 	close(f.stop)
 	f.wg.Wait()

@@ -11,7 +11,7 @@ import (
 
 // interruptTransfer kills the sender or the receiver of a transfer between two of its chunks.
 func (f *faults) interruptTransfer(r *rand.Rand) {
-	if !f.world.churn { // there, joins and leaves cause transfers
+	if !f.world.churn { // with churn, joins and leaves already cause transfers
 		f.leaveBehind(fork(r))
 	}
 
@@ -21,7 +21,7 @@ func (f *faults) interruptTransfer(r *rand.Rand) {
 	}
 }
 
-// leaveBehind restarts a node that has missed some writes in each partition.
+// leaveBehind kills a node, writes keys across the partitions, and restarts the node, which then has to catch up.
 func (f *faults) leaveBehind(r *rand.Rand) {
 	const keys, untilDropped = 100, 3 * time.Second
 
@@ -36,7 +36,7 @@ func (f *faults) leaveBehind(r *rand.Rand) {
 	})
 }
 
-// writeOnce adds a key to those that must be there in the end.
+// writeOnce writes a new key. If the write is acknowledged, the key must exist at the end.
 func (f *faults) writeOnce(r *rand.Rand) {
 	key := fmt.Sprintf("missed/%x", r.Uint32())
 	via := f.bursts.client(r)
@@ -50,8 +50,8 @@ func (f *faults) writeOnce(r *rand.Rand) {
 	}
 }
 
-// awaitTransfer returns the sender or the receiver of a transfer that has begun and has more chunks to send. It returns ""
-// if it sees none whose node has a disk.
+// awaitTransfer returns the sender or receiver of a transfer that is between two chunks. It considers only nodes with
+// disks, and returns "" on timeout.
 func (f *faults) awaitTransfer(wantsSender bool) (name string) {
 	const within = 5 * time.Second
 

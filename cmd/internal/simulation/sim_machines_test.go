@@ -20,21 +20,21 @@ import (
 type machines struct {
 	c     *cluster
 	names []string
-	dir   string // of Raft's directories, which are on this machine's disk
+	dir   string // holds the Raft directories, on the real file system
 
-	replaceAfter  time.Duration // of all nodes; 0: the default
-	retireOnLeave bool          // of all nodes
-	coldReads     bool          // as in world
+	replaceAfter  time.Duration // Config.ReplaceAfter of all nodes; 0 means the default
+	retireOnLeave bool          // Config.RetireOnLeave of all nodes
+	coldReads     bool          // use small caches and the read latency of a cloud disk
 
 	mu    sync.Mutex
 	disks map[string]*disk
-	down  map[string]bool // nodes that a task has ended, and is about to start again
+	down  map[string]bool // nodes reserved by take, usually for a restart
 	// beforeSync, if set, is called before a node makes something durable.
 	beforeSync func(name string)
 }
 
-// memoryDir returns a new directory in memory, if this machine has such a file system: Raft syncs its file
-// with every entry, which takes ten times as long as all the rest of these tests.
+// memoryDir returns a temporary directory, in /dev/shm if possible. Raft syncs its file for every entry, which on a
+// real disk takes ten times as long as the rest of the test.
 func memoryDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "dht-test-")
@@ -96,7 +96,7 @@ func (m *machines) open(name string, options ...func(*Config)) {
 func (m *machines) tryOpen(name string, options ...func(*Config)) error {
 	d := m.disk(name)
 	cold := &storagetest.ColdFS{FS: d.fs()}
-	defer cold.IsCold.Store(true) // only afterwards, because Pebble reads under a mutex while it opens
+	defer cold.IsCold.Store(true) // no delays during Open, where Pebble reads under a mutex
 
 	disk := func(cfg *Config) {
 		cfg.DataDir, cfg.FS, cfg.ReplaceAfter = filepath.Join(m.dir, name), d.fs(), m.replaceAfter
@@ -110,8 +110,8 @@ func (m *machines) tryOpen(name string, options ...func(*Config)) error {
 	return err
 }
 
-// copyDisk copies a node's data directory, for which it restarts the node with the given options. The option that it
-// returns starts a process on the copy.
+// copyDisk stops a node, copies its data directory, and restarts it with the given options. The returned option starts
+// another node on the copy.
 func (m *machines) copyDisk(name string, options ...func(*Config)) (option func(*Config)) {
 	stopped := m.take([]string{name})
 	for _, name := range stopped {
@@ -134,11 +134,11 @@ func (m *machines) copyDisk(name string, options ...func(*Config)) (option func(
 	return func(cfg *Config) { cfg.Name, cfg.DataDir, cfg.FS = name, to, files }
 }
 
-// stopTimeout is how long a node that is stopped may take to hand its roles over.
+// stopTimeout is how long a stopping node may take to hand over its roles.
 const stopTimeout = 30 * time.Second
 
-// stop ends the nodes that run, at once, as SIGTERM does. start starts one of them again; it does nothing
-// for a node that did not run.
+// stop shuts the nodes down concurrently, as SIGTERM does, skipping nodes that are already reserved. The returned
+// function restarts one node, unless that node was skipped.
 func (m *machines) stop(names []string) (start func(name string)) {
 	names = m.take(names)
 	var wg sync.WaitGroup
@@ -171,7 +171,7 @@ func (m *machines) killOrPowerOff(random *rand.Rand) func(names []string) (start
 	return m.kill
 }
 
-// kill ends nodes at once, as kill -9 would. What they have sent arrives.
+// kill terminates nodes as kill -9 would. Data that they already sent is delivered.
 func (m *machines) kill(names []string) (start func(name string)) {
 	return m.end(names, m.hangUp)
 }
@@ -197,12 +197,13 @@ func (m *machines) end(names []string, silence func(address string) (back func()
 	}
 }
 
-// crash ends nodes that the caller has taken. It returns what silence has returned for each.
+// crash kills nodes that the caller has reserved with take. It returns a function per node that reconnects the node to
+// the network.
 func (m *machines) crash(names []string, silence func(address string) (back func())) map[string]func() {
 	for _, name := range names {
 		m.disk(name).cutPower()
 	}
-	time.Sleep(time.Millisecond) // what the disk had let through is done
+	time.Sleep(time.Millisecond) // let disk operations in progress finish
 	back := make(map[string]func())
 	for _, name := range names {
 		back[name] = silence(name + ":1")
@@ -214,7 +215,8 @@ func (m *machines) crash(names []string, silence func(address string) (back func
 	return back
 }
 
-// take returns the nodes that no other task is about to start again.
+// take reserves nodes so that no other goroutine stops or starts them. It returns the nodes that were not already
+// reserved.
 func (m *machines) take(names []string) []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -259,7 +261,7 @@ func (m *machines) fill(name string, data map[string]string, keys ...string) {
 	}
 }
 
-// gather has all nodes join the first.
+// gather joins the remaining nodes to names[0], and waits until Raft has at least three voters.
 func (m *machines) gather(names ...string) {
 	m.c.t.Helper()
 	for _, name := range names[1:] {

@@ -16,20 +16,20 @@ import (
 	"time"
 )
 
-// network connects the nodes of one test in memory, as TCP does. What a node writes arrives in order and some
-// time later, or never if the connection breaks before. Each connection has a buffer of limited size.
+// network is an in-memory, TCP-like network. Bytes arrive in order after a delay, unless the connection breaks first.
+// Each connection has a bounded buffer.
 type network struct {
 	mu        sync.Mutex
-	endpoints map[string]*endpoint    // of the processes that run, keyed by address
-	links     map[*link]bool          // with an end that is open
-	held      map[route]int           // how many faults hold what goes that way
-	moved     chan struct{}           // closed, and replaced, when something in held is healed
-	delays    map[route]time.Duration // the longest that bytes are on their way
-	latency   time.Duration           // for routes without a delay
+	endpoints map[string]*endpoint    // running processes, keyed by address
+	links     map[*link]bool          // connections with at least one open end
+	held      map[route]int           // number of faults holding each route's traffic
+	moved     chan struct{}           // closed and replaced when a hold or firewall is lifted
+	delays    map[route]time.Duration // maximum random delay per route
+	latency   time.Duration           // maximum random delay of routes not in delays
 	random    *rand.Rand              // draws the delays
-	window    int                     // how many bytes may be on their way in one direction of a connection
-	sent      atomic.Int64            // bytes, by all
-	// transit, if set, returns how long the way itself takes, on top of the delays.
+	window    int                     // maximum bytes in flight per connection and direction
+	sent      atomic.Int64            // total bytes sent
+	// transit, if set, returns a route's base latency, which is added to the random delay.
 	transit func(route, *rand.Rand) time.Duration
 	// firewalled counts the faults that keep an address from opening connections. Others can still connect to it.
 	firewalled map[string]int
@@ -37,13 +37,13 @@ type network struct {
 	sending func(from string)
 }
 
-// route is one direction between two addresses; "" stands for every other one.
+// route is one direction between two addresses. An empty address is a wildcard.
 type route struct{ from, to string }
 
 // link is one connection, from the node at one address to that at another.
 type link struct {
 	from, to string
-	there    *flow // from the dialler
+	there    *flow // from the dialer to the listener
 	back     *flow
 }
 
@@ -66,12 +66,12 @@ type endpoint struct {
 	address string
 	arrived chan net.Conn
 	once    sync.Once
-	closed  chan struct{} // when it does not listen any more
+	closed  chan struct{} // closed when the endpoint stops listening
 	dead    bool          // guarded by nw.mu
-	window  int           // for what it receives on the connections that it dials; 0: the network's
+	window  int           // receive window of dialed connections, in bytes; 0 means network.window
 }
 
-// listen opens address for a process that starts.
+// listen registers a new process at address.
 func (nw *network) listen(address string) *endpoint {
 	nw.mu.Lock()
 	defer nw.mu.Unlock()
@@ -94,7 +94,7 @@ func (nw *network) slow(latency time.Duration) {
 	nw.latency = latency
 }
 
-// delay delays what one node sends another by up to latency, until heal is called.
+// delay delays traffic from one node to another by up to latency, until heal is called.
 func (nw *network) delay(from, to string, latency time.Duration) (heal func()) {
 	nw.mu.Lock()
 	defer nw.mu.Unlock()
@@ -106,7 +106,7 @@ func (nw *network) delay(from, to string, latency time.Duration) (heal func()) {
 	}
 }
 
-// dueLocked returns when something sent now arrives.
+// dueLocked returns the arrival time of data sent now on r.
 func (nw *network) dueLocked(r route) time.Time {
 	latency := nw.latency
 	if d, ok := nw.delays[r]; ok {
@@ -138,8 +138,8 @@ func (nw *network) firewall(address string) (heal func()) {
 	}
 }
 
-// hold stops what one node sends another, without an error, until heal is called. Then it arrives, if the
-// connection still exists. "" stands for all other nodes.
+// hold suspends traffic from one node to another, without errors, until heal is called. The traffic is then delivered
+// if its connection still exists. An empty address matches all other nodes.
 func (nw *network) hold(from, to string) (heal func()) {
 	nw.mu.Lock()
 	defer nw.mu.Unlock()
@@ -156,8 +156,9 @@ func (nw *network) hold(from, to string) (heal func()) {
 	}
 }
 
-// holdOpen is hold for the open connections that which picks. Others pass, so what was held arrives after later messages,
-// and perhaps after its sender has closed the connection or restarted. If it picks none, heal is nil.
+// holdOpen is like hold, but affects only the open connections selected by the callback. Held data can therefore arrive
+// after later messages, even after its sender has disconnected or restarted. holdOpen returns nil if no connection is
+// selected.
 func (nw *network) holdOpen(from, to string, which func() bool) (heal func()) {
 	nw.mu.Lock()
 	defer nw.mu.Unlock()
@@ -184,7 +185,7 @@ func (nw *network) holdOpen(from, to string, which func() bool) (heal func()) {
 	}
 }
 
-// announceHealLocked wakes all that wait for a way to be free.
+// announceHealLocked wakes all dials, reads and writes that may be blocked by a fault.
 func (nw *network) announceHealLocked() {
 	close(nw.moved)
 	nw.moved = make(chan struct{})
@@ -194,12 +195,12 @@ func (nw *network) announceHealLocked() {
 	}
 }
 
-// clientPrefix begins the addresses of clients. Those reach every node that runs, also one that is cut off from
-// all others. Only a hold that names a client stops its bytes.
+// clientPrefix is the prefix of client addresses. Clients can reach every running node, even an isolated one. Their
+// traffic is held only by a hold that names the client explicitly.
 const clientPrefix = "user of "
 
-// lateClose is how long the end of a client's connection follows its last bytes, if those were held. A proxy passes it on
-// when it gets to it, so a node may execute a request whose sender has long gone.
+// lateClose is the delay between delivering held data on a client's connection and delivering the close. It models a
+// proxy that forwards the close late, so a node may execute a request whose sender disconnected long ago.
 const lateClose = time.Second
 
 func (r route) isClient() bool {
@@ -215,7 +216,7 @@ func (nw *network) heldLocked(r route) bool {
 
 func (nw *network) isHeldLocked(f *flow) bool { return f.holds > 0 || nw.heldLocked(f.route) }
 
-// stall is hold in both directions.
+// stall holds traffic between a and b in both directions.
 func (nw *network) stall(a, b string) (heal func()) {
 	there, back := nw.hold(a, b), nw.hold(b, a)
 	return func() {
@@ -224,7 +225,7 @@ func (nw *network) stall(a, b string) (heal func()) {
 	}
 }
 
-// partition is stall, and breaks the connections, so both nodes get an error.
+// partition is like stall, but also resets the connections, so both nodes get an error.
 func (nw *network) partition(a, b string) (heal func()) {
 	heal = nw.stall(a, b)
 	nw.cut(func(from, to string) bool {
@@ -238,7 +239,7 @@ func (r route) between(a, b string) bool {
 	return is(r.from, a) && is(r.to, b) || is(r.from, b) && is(r.to, a)
 }
 
-// cut breaks the open connections that which picks; what is on its way is lost. It returns their number.
+// cut resets the node-to-node connections selected by the callback, and returns their number. Data in flight is lost.
 func (nw *network) cut(which func(from, to string) bool) int {
 	nw.mu.Lock()
 	defer nw.mu.Unlock()
@@ -258,8 +259,7 @@ func (nw *network) resetLocked(k *link) {
 	k.back.resetLocked()
 }
 
-// kill ends the process at an address, if one runs. What it has sent arrives; then the others see that the
-// connection is closed.
+// kill disconnects the process at address, if any. Its peers receive the data already sent, followed by EOF.
 func (nw *network) kill(address string) {
 	nw.mu.Lock()
 	s := nw.endpoints[address]
@@ -280,8 +280,8 @@ func (nw *network) kill(address string) {
 	s.Close()
 }
 
-// powerOff ends the process at an address together with its machine. Nothing more arrives from it, and the others
-// get no error before it is back.
+// powerOff simulates a power failure at address. Peers receive neither data nor errors until the returned function is
+// called.
 func (nw *network) powerOff(address string) (back func()) {
 	heal := nw.stall(address, "")
 	nw.kill(address)
@@ -291,7 +291,7 @@ func (nw *network) powerOff(address string) (back func()) {
 	}
 }
 
-// dial is how the process reaches others.
+// dial opens a connection to another endpoint.
 func (s *endpoint) dial(ctx context.Context, to string) (net.Conn, error) {
 	if err := s.passes(ctx, to); err != nil {
 		return nil, err
@@ -317,7 +317,7 @@ func (s *endpoint) dial(ctx context.Context, to string) (net.Conn, error) {
 
 var errRefused = &net.OpError{Op: "dial", Net: "mem", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 
-// passes waits until the way to another node and back is free.
+// passes waits until no fault blocks a new connection to the given address.
 func (s *endpoint) passes(ctx context.Context, to string) error {
 	for {
 		s.nw.mu.Lock()
@@ -358,7 +358,7 @@ func (s *endpoint) Accept() (net.Conn, error) {
 	}
 }
 
-// Close ends the listening. A second call returns an error.
+// Close stops listening. A second call returns an error.
 func (s *endpoint) Close() error {
 	err := error(net.ErrClosed)
 	s.once.Do(func() {
@@ -385,14 +385,14 @@ type flow struct {
 	route        route
 	packets      []packet
 	buffer       bytes.Buffer // the bytes of the packets
-	end          error        // what the reader gets after the packets; nil while there may be more
-	endAt        time.Time    // and not before this
-	readerClosed bool         // the other end reads no more
-	holds        int          // by holdOpen
-	window       int          // of its reader, if that is not the network's
+	end          error        // returned to the reader after the last packet; nil while open
+	endAt        time.Time    // earliest time at which the reader sees end
+	readerClosed bool         // the receiver has closed the connection
+	holds        int          // number of active holdOpen calls
+	window       int          // receive window in bytes; 0 means network.window
 	changed      *sync.Cond
-	// alarm wakes the waiters at alarmAt, which is zero unless it is set. Nodes move their deadlines with every frame,
-	// and a timer for each wait would cost more than the frame.
+	// alarm wakes blocked readers and writers at alarmAt, which is zero when no alarm is pending. The timer is shared
+	// because nodes move their deadlines on every frame, and a timer per wait would cost more than the frame.
 	alarm   *time.Timer
 	alarmAt time.Time
 }
@@ -438,7 +438,7 @@ func (f *flow) resetLocked() {
 	f.wakeLocked()
 }
 
-// hangUpLocked closes one end. What it has sent still arrives.
+// hangUpLocked closes one end of the connection. Data already sent is still delivered.
 func (k *link) hangUpLocked(out, in *flow) {
 	if out.end == nil {
 		out.end = io.EOF
@@ -479,8 +479,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// takeLocked moves what has arrived into b. If nothing has, due is when something will; zero if that is not
-// known.
+// takeLocked moves delivered bytes into b. If there are none, due is the time of the next delivery, or zero if unknown.
 func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 	f := c.in
 	switch {
@@ -539,7 +538,7 @@ func (c *conn) Write(b []byte) (n int, err error) {
 	}
 }
 
-// putLocked sends as much of b as the buffer takes.
+// putLocked sends as much of b as fits in the window.
 func (c *conn) putLocked(b []byte) (int, error) {
 	f := c.out
 	switch {

@@ -11,31 +11,31 @@ import (
 	"pipelinedht/partition"
 )
 
-// observer watches a cluster from the seats of an application, a load balancer and an operator. It only records. The
-// checks in sim_checks_test.go compare that with the timeline.
+// observer records the cluster's behavior as seen by an application (calls), a load balancer (readiness) and an
+// operator (status). The checks in sim_checks_test.go compare these records with the fault timeline.
 type observer struct {
 	w        *workload
 	timeline *timeline
 
 	mu       sync.Mutex
-	calls    []wait // each until it has succeeded
+	calls    []wait // one entry per call, including its retries
 	unready  []wait
 	statuses []statusSample
 }
 
-// wait is a time for which a client has waited for a node.
+// wait is a period during which a client waited for a node.
 type wait struct {
 	span
 	what string // GET, PUT or /readyz
 	via  string
-	err  error // the last one; nil if the first attempt succeeded
+	err  error // last error; nil if the first attempt succeeded
 }
 
-// statusSample is what one node has said of the cluster.
+// statusSample is the cluster status reported by one node at one time.
 type statusSample struct {
 	*status.Status
 	at     time.Duration
-	epochs partition.Epoch // the sum over all partitions, which rises when any changes its primary or in-sync set
+	epochs partition.Epoch // sum of all partition epochs; rises when a primary or in-sync set changes
 }
 
 const (
@@ -43,7 +43,7 @@ const (
 	idleCallInterval = 20 * time.Second
 	attemptInterval  = 250 * time.Millisecond
 	statusInterval   = 2 * time.Second
-	// maxOpenCalls limits an open loop, as an application's connection pool does.
+	// maxOpenCalls limits the concurrent calls of openLoop, like an application's connection pool.
 	maxOpenCalls = 64
 )
 
@@ -111,7 +111,7 @@ func (o *observer) pollReady(name string) {
 	}
 }
 
-// checkReady excuses a node that is changing its cluster.
+// checkReady queries /readyz. A node that is joining, merging or leaving counts as ready.
 func (o *observer) checkReady(name string) error {
 	if n := o.w.c.node(name); n != nil {
 		if s := n.State().Get(); s.Join != nil || s.Merge != nil || s.Leave != nil {
@@ -133,7 +133,7 @@ func (o *observer) pollStatus(r *rand.Rand) {
 			sample.epochs += row.Epoch
 		}
 		resp, _ := o.w.c.client(n.Name()).DoContext(o.w.ctx, "GET", "/dht/status", nil, "Accept", "application/json")
-		if json.Unmarshal([]byte(resp.Body), &sample.Status) != nil || sample.Health == "" || o.w.isOutside(n.Name()) { // it has just ended, or left
+		if json.Unmarshal([]byte(resp.Body), &sample.Status) != nil || sample.Health == "" || o.w.isOutside(n.Name()) { // the node just stopped or left
 			continue
 		}
 
@@ -143,7 +143,7 @@ func (o *observer) pollStatus(r *rand.Rand) {
 	}
 }
 
-// putTime returns a quantile of the times of the PUTs that began during s, and how many those are.
+// putTime returns a latency quantile and the count of the PUTs that began during s.
 func (o *observer) putTime(s span, quantile float64) (took time.Duration, count int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

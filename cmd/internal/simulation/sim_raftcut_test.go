@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 )
 
-// raftCut breaks Raft's streams from and to one node, and nothing else.
+// raftCut breaks one node's Raft connections, and leaves its other traffic alone.
 type raftCut struct {
 	mu   sync.Mutex
-	cut  string // address of the node; "" if there is none
+	cut  string // address of the isolated node, or ""
 	open map[*raftCutConn]bool
 }
 
@@ -40,7 +40,8 @@ func (r *raftCut) option(cfg *Config) {
 	}
 }
 
-// isolate breaks the streams of the node at address, and heals those of the previous one. "" heals all.
+// isolate breaks the Raft connections of the node at address, and ends any previous isolation. An empty address
+// isolates no node.
 func (r *raftCut) isolate(address string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// runWorld runs a world, and checks it. If there is a script, the faults last until that returns.
+// runWorld runs the simulation described by w, with all checks. If script is not nil, faults continue until it returns.
 func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 	dir := memoryDir(t)
 	result := worldRun{world: w}
@@ -37,7 +37,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 		c.log = slog.New(slog.NewMultiHandler(c.log.Handler(), c.differenceAlarm()))
 		m, members := w.build(c, dir)
 		load, checkClients := startClients(c, w, members)
-		snapshots.Store(0) // those of the first joins prove little
+		snapshots.Store(0) // ignore the snapshots of the initial joins
 		tl := &timeline{start: time.Now()}
 		inside := startInvariants(w, load, m, tl)
 		bursts := newLoadBursts(w, load, tl, inside)
@@ -67,7 +67,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 		if w.churn {
 			h.bringBack()
 			members = c.members(load.main)
-			load.use(members) // at the last turn all of them may have been down
+			load.use(members) // all members may have been down during the last churn turn
 		}
 		for _, name := range members {
 			c.awaitReady(c.node(name))
@@ -112,10 +112,10 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 	return result
 }
 
-// longRunning is how long a leader waits for a peer that it has never heard from, before it marks it down.
+// longRunning is how long a leader waits before marking down a peer that has never contacted it.
 const longRunning = 11 * time.Second
 
-// runScript runs a world that has only the faults of a script, under all of the simulation's checks.
+// runScript runs a simulation with the given traits and all checks, in which script injects the faults.
 func runScript(t *testing.T, traits []string, script func(f *faults, leader string, followers []string)) worldRun {
 	w := worldWith(soak.Seed(t), traits...)
 	return runWorld(t, w, func(f *faults) {
@@ -127,7 +127,8 @@ func runScript(t *testing.T, traits []string, script func(f *faults, leader stri
 
 var idleWorld = []string{"idle"}
 
-// startClients starts the workloads of a world. check stops them, and compares the keys with what they were told.
+// startClients starts the workloads. check stops them, and compares the stored data with the responses that they
+// received.
 func startClients(c *cluster, w *world, members []string) (load *workload, check func(members []string)) {
 	const pause = time.Second
 	if w.idle {
@@ -153,7 +154,7 @@ func startClients(c *cluster, w *world, members []string) (load *workload, check
 	}
 }
 
-// installedSnapshots is a log handler that counts them.
+// installedSnapshots is a log handler that counts the Raft snapshots that nodes install.
 type installedSnapshots struct{ atomic.Int32 }
 
 func (s *installedSnapshots) Enabled(context.Context, slog.Level) bool { return true }
@@ -169,8 +170,8 @@ func (s *installedSnapshots) Handle(_ context.Context, r slog.Record) error {
 
 const hangMessage = "hangs; if a goroutine waits for a mutex, simulated time stands still"
 
-// reportHang ends the process with all stacks if a world hangs, unless stop is called first. A long search has no
-// other timeout.
+// reportHang panics with all goroutine stacks after ten minutes of real time, unless stop is called first. Long runs
+// use -timeout 0, so nothing else would detect a hang.
 func reportHang(test string, w *world) (stop func() bool) {
 	return time.AfterFunc(10*time.Minute, func() {
 		debug.SetTraceback("all")

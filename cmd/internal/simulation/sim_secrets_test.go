@@ -7,15 +7,15 @@ import (
 	"pipelinedht/transport"
 )
 
-// A key is slow to derive on purpose, so all tests use these secrets.
+// Key derivation is deliberately slow, so all tests share these secrets.
 const (
 	fileComment  = "# Ansible managed"
 	sharedSecret = "0123456789abcdef0123456789abcdef"
 	otherSecret  = "fedcba9876543210fedcba9876543210"
 )
 
-// keepSecretsInUse has their keys derived only once, because a process shares a key for as long as anything uses it. A
-// node that meets a wrong key also tries each secret with a byte-order mark.
+// keepSecretsInUse keeps the derived keys of the test secrets cached, by holding a reference to them. It includes
+// variants with a byte-order mark, which a node tries when a peer's key does not match.
 var keepSecretsInUse = sync.OnceValues(func() (*transport.Credentials, error) {
 	var lines []string
 	for _, secret := range []string{sharedSecret, otherSecret, fileComment} {

@@ -10,9 +10,10 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-// These tests are of the simulator itself.
+// This file tests the simulator itself.
 
-// A fault may draw more or fewer numbers as the cluster behaves, such as one for each open connection.
+// The fault schedule must not depend on how many random numbers a fault consumes. That count varies between runs, for
+// example with the number of open connections.
 func TestSeedRepeatsItsFaults(t *testing.T) {
 	schedule := func(draws int) (drawn []string) {
 		w := worldWith(1, "a storm")

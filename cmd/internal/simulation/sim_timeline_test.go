@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// timeline records what the faults have done, and so what can be asked of the cluster at any moment. Its times count
-// from start. Ask it only when the faults are over.
+// timeline records the injected faults, so that checks know what to expect of the cluster at any moment. Times are
+// relative to start. Query it only after fault injection has stopped.
 type timeline struct {
 	start     time.Time
 	mu        sync.Mutex  // guards incidents
 	incidents []*incident // in the order in which they began
 }
 
-// span is a stretch of a timeline.
+// span is a time interval on a timeline.
 type span struct{ from, to time.Duration }
 
 func (s span) overlaps(other span) bool { return s.from <= other.to && other.from <= s.to }
@@ -24,35 +24,35 @@ func (s span) covers(other span) bool   { return s.from <= other.from && other.t
 func (s span) length() time.Duration    { return s.to - s.from }
 func (s span) String() string           { return fmt.Sprintf("%.1f to %.1f s", s.from.Seconds(), s.to.Seconds()) }
 
-// incident is one fault.
+// incident is one fault or related event on the timeline.
 type incident struct {
 	span
 	what   string
 	nodes  []string
 	effect effect
-	delay  time.Duration // of what is slow
+	delay  time.Duration // latency of the slow disk or link
 
 	isolates bool // the node cannot reach the others
-	staysUp  bool // Raft's leader goes on hearing the node
-	spoils   bool // it may cost a replica, or the log from which one catches up
+	staysUp  bool // the node stays in contact with the Raft leader
+	spoils   bool // may destroy a replica, or the log needed for catch-up
 
-	members map[string]bool // of the cluster of a node that exits
+	members map[string]bool // for exits: the cluster members known to the node
 }
 
 // effect is what an incident does to its nodes.
 type effect int
 
 const (
-	harmless   effect = iota // no client or status may notice
-	holdsApps                // only the applications may
-	moves                    // they join or leave, so partitions change hands
-	slowsDisk                // they work, at the disk's speed
-	disturbs                 // they work, but may lose roles
-	stallsDisk               // they do not work
-	stallsRaft               // likewise, from the next change of the map on
-	stops                    // likewise
-	exits                    // this is no fault, but what a node has made of one
-	lacksPeers               // nor is this: the node is outside the cluster during a fault
+	harmless   effect = iota // must be invisible to clients and in the status
+	holdsApps                // only the applications' traffic is affected
+	moves                    // the nodes join or leave, so partitions move
+	slowsDisk                // the nodes work, but their disks are slow
+	disturbs                 // the nodes work, but may lose their roles
+	stallsDisk               // outage: the nodes' disks hang
+	stallsRaft               // outage from the next map change on: raft.db hangs
+	stops                    // outage for any other reason
+	exits                    // not injected: the node exited in response to a fault
+	lacksPeers               // not injected: the node was outside the cluster during a fault
 )
 
 func (i *incident) isOutage() bool {

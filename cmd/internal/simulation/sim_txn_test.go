@@ -16,14 +16,15 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A transaction of three keys has five steps: two prepares, the decision, and two resolves. These are the numbers of
-// steps after which it is prepared, and decided.
+// A three-key transaction has five steps: two prepares, the decision and two resolves. It is prepared after step 2, and
+// decided after step 3.
 const prepared, decided = 2, 3
 
 // The balances of three accounts before and after transferOf.
 const beforeTransfer, afterTransfer = "100 100 100", "98 101 101"
 
-// transferOf takes 2 from the first account, which is the anchor, and gives 1 to each of the two others.
+// transferOf returns a transaction that moves 1 from the first account to each of the other two. The first account is
+// the anchor, whose write commits the transaction.
 func transferOf(accounts []string) *txn.Request {
 	req := &txn.Request{IdempotencyKey: "transfer"}
 	for i, by := range []int64{-2, 1, 1} {
@@ -32,7 +33,7 @@ func transferOf(accounts []string) *txn.Request {
 	return req
 }
 
-// keyAt returns a key with a prefix whose primary is the named node.
+// keyAt returns a key that starts with prefix and has the named node as its primary.
 func (c *cluster) keyAt(name, prefix string) string {
 	c.t.Helper()
 	m, self := c.node(name).Ring(), c.node(name).Membership().Record.Node
@@ -45,7 +46,7 @@ func (c *cluster) keyAt(name, prefix string) string {
 	return ""
 }
 
-// openAccounts creates an account of 100 at each of these primaries. Their keys ascend.
+// openAccounts creates one account with a balance of 100 on each primary, and returns the keys in ascending order.
 func (c *cluster) openAccounts(prefix string, primaries ...string) (accounts []string) {
 	c.t.Helper()
 	for i, name := range primaries {
@@ -94,7 +95,7 @@ func (c *cluster) expectBalances(accounts []string, want string, names ...string
 	}
 }
 
-// finalAfter returns the balances once a transfer is finished whose coordinator has stopped after that many steps.
+// finalAfter returns the expected final balances if the transfer's coordinator stops after the given number of steps.
 func finalAfter(steps int) string {
 	if steps < decided {
 		return beforeTransfer
@@ -102,8 +103,8 @@ func finalAfter(steps int) string {
 	return afterTransfer
 }
 
-// pausedTxn is a transaction whose coordinator stands still between two steps. It still says that it is at work, so the
-// intents stay.
+// pausedTxn is a transaction whose coordinator is paused between two steps. The coordinator still reports the
+// transaction as active, so its intents (provisional writes) stay in place.
 type pausedTxn struct {
 	txn.Cluster
 	c         *cluster
@@ -115,7 +116,7 @@ type pausedTxn struct {
 	err       error
 }
 
-// pauseAfter has a node coordinate a transaction, and returns when it has sent that many steps.
+// pauseAfter starts a transaction on the coordinator node, and pauses it after the given number of steps.
 func (c *cluster) pauseAfter(steps int, coordinator string, req *txn.Request) *pausedTxn {
 	c.t.Helper()
 	session, err := c.node(coordinator).Membership().Host().NewSession(context.Background())
@@ -157,20 +158,20 @@ func (p *pausedTxn) Send(steps ...*txn.Step) {
 	}
 }
 
-// proceed lets the coordinator send more steps, and returns when it stands still again.
+// proceed runs the given number of further steps, and pauses again.
 func (p *pausedTxn) proceed(steps int) {
 	p.stepsLeft, p.paused = steps, make(chan struct{})
 	p.goOn <- true
 	<-p.paused
 }
 
-// abandon ends the coordinator where it stands.
+// abandon terminates the coordinator without sending further steps.
 func (p *pausedTxn) abandon() {
 	p.goOn <- false
 	<-p.ended
 }
 
-// finish lets the coordinator go on, and expects it to commit.
+// finish resumes the coordinator, and expects the transaction to commit.
 func (p *pausedTxn) finish() {
 	p.c.t.Helper()
 	p.goOn <- true
@@ -207,7 +208,7 @@ func (c *cluster) expectHidden(kind string, want int, names ...string) {
 	}
 }
 
-// awaitNoIntents waits until no replica of these nodes has an intent, and no primary a lock.
+// awaitNoIntents waits until the nodes hold no transaction intents or locks.
 func (c *cluster) awaitNoIntents(names ...string) {
 	c.t.Helper()
 	c.eventually(time.Minute, "free of intents", func() error {
@@ -268,7 +269,7 @@ func background[T any](c *cluster, f func() T) chan T {
 	return result
 }
 
-// describe returns a response's status and body, or the error if there is none.
+// describe formats a response's status and body, or err if there was no response.
 func describe(resp harness.Response, err error) string {
 	if resp.Status == 0 {
 		return err.Error()

@@ -18,8 +18,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// chain is the oracle of incremental backups. It applies each increment to its copy of the data, which must then equal the
-// full snapshot of the same cut.
+// chain verifies a series of incremental backups. It applies each increment to its own copy of the data, which must
+// then equal a full snapshot of the same cut (a consistent, cluster-wide point in time).
 type chain struct {
 	c        *cluster
 	prefix   string
@@ -31,18 +31,19 @@ type savedKeys map[string]savedRecord
 
 type savedRecord struct {
 	record.Record
-	expires time.Time // zero: never
-	// transit is how long its request has taken. A TTL does not run while it travels, so expires may be that much too late.
+	expires time.Time // zero if the key has no TTL
+	// transit is the duration of the request that fetched the record. TTLs do not count down in transit, so expires may
+	// be late by this much.
 	transit time.Duration
 }
 
-// point says what a restore point has cost.
+// point describes how much data a restore point needed.
 type point struct {
 	whyFull        string
-	whole, changed int // partitions
-	lines          int // of the changed partitions
+	whole, changed int // numbers of partitions read in full, and with changes
+	lines          int // records read from the changed partitions
 
-	hasGivenUp, isBehind bool // beside the point before
+	hasGivenUp, isBehind bool // results of comparing the txn.CutPosition with the previous point's
 }
 
 var errWrongPoint = errors.New("the restore point is wrong")
@@ -51,7 +52,7 @@ func (c *cluster) newChain(prefix string) *chain {
 	return &chain{c: c, prefix: prefix, saved: make([]savedKeys, c.partitions)}
 }
 
-// add adds a point through a node. After an error the chain is as it was.
+// add takes a restore point through the named node. On error, the chain is unchanged.
 func (ch *chain) add(name string, headers ...string) (cost point, err error) {
 	client := ch.c.client(name)
 	resp, err := client.Do("POST", "/dht/backup?incremental=true", []byte(ch.position), headers...)
@@ -153,7 +154,8 @@ func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines i
 	return lines, nil
 }
 
-// compare allows only for clocks: TTLs are in whole seconds, and a snapshot omits what has expired by the time it is read.
+// compare checks that got equals want, except for timing differences: TTLs are rounded to seconds, and a snapshot omits
+// keys that expire before it is read.
 func (ch *chain) compare(got, want savedKeys) error {
 	c := ch.c
 	slack := 3*time.Second + 2*c.maxClockOffset + time.Duration(2*c.drift*float64(time.Since(c.startedAt)))
@@ -185,16 +187,17 @@ func (ch *chain) numbers(keys []string) (all []int) {
 	return all
 }
 
-// backups adds two chains of restore points to a workload with a bank. For the rare one, the logs are too short.
+// backups takes two chains of restore points during the bank workload. The points of the rare chain are too far apart
+// for the replication logs to cover.
 type backups struct {
 	bank           *bank
 	frequent, rare *chain
 
 	points, failed, full int
-	changed              int // partitions
+	changed              int // total number of changed partitions
 }
 
-// rareEvery says which of the points go to the rare chain.
+// One in rareEvery restore points goes to the rare chain.
 const rareEvery = 20
 
 func startBackups(b *bank, seed uint64, longestPause time.Duration) *backups {
@@ -209,7 +212,7 @@ func startBackups(b *bank, seed uint64, longestPause time.Duration) *backups {
 				ch = bs.rare
 			}
 
-			// The cut should meet a transaction, at any of its steps.
+			// Start transfers, so that the backup overlaps a random step of a transaction.
 			b.shuffleMoney(r)
 			time.Sleep(between(r, 0, 10*cloudFsync))
 			n, _ := w.pick(r)
@@ -221,7 +224,7 @@ func startBackups(b *bank, seed uint64, longestPause time.Duration) *backups {
 	return bs
 }
 
-// add tries to add a point, which must be right, and an increment.
+// add tries to take a restore point. The test fails if the point is wrong, or is a full backup without a valid reason.
 func (bs *backups) add(ch *chain, name string) error {
 	t := ch.c.t
 	cost, err := ch.add(name, "DHT-Cluster", bs.bank.w.main.String())
@@ -255,7 +258,7 @@ func (bs *backups) check(members []string) {
 	}
 }
 
-// contentOf returns a value as the HTTP API stores it. A snapshot cannot read the bare ones that cluster.put writes.
+// contentOf encodes a value as the HTTP API stores it. Snapshots cannot decode the raw values that cluster.put writes.
 func contentOf(text string) string {
 	content := partition.Content{Bytes: []byte(text)}
 	return string(content.Value())

@@ -17,25 +17,26 @@ import (
 
 // bank adds transactions and idempotency keys to a workload.
 //
-// Tellers move money between accounts, and an auditor checks that the sum stays 0. Each request of a teller also adds 1
-// to the teller's own counter, and is sent again, to any node, until it has a response. So the counter must be the
-// number of requests. The last teller only counts, by single writes. A clients.Bank could not check that, since it
-// sends each transfer once and allows for an unknown outcome.
+// Tellers move money between accounts, and an auditor checks that the sum stays 0. Each request also increments its
+// teller's counter, and is retried on random nodes until it succeeds, so the counter must equal the number of requests.
+// The last teller only increments its counter, without a transaction. clients.Bank cannot check this, because it never
+// retries a transfer.
 type bank struct {
 	w        *workload
 	accounts []string
-	counts   [3]int  // of each teller
+	counts   [3]int  // requests per teller
 	gaveUp   [3]bool // the teller has stopped, and its last request may or may not have taken effect
 
 	mu              sync.Mutex
 	audits, repeats int
-	failed          []error // sends without a response from a node of the cluster
+	failed          []error // attempts that got no response, 503 or 504 from a member
 }
 
 const (
 	// bankInterval is the longest pause between two requests of a client.
 	bankInterval = time.Second
-	// bankRetryLimit leaves room in the retry window for a slow send, and for clock drift.
+	// bankRetryLimit is how long a request is retried. It leaves a margin in the retry window for slow requests and
+	// clock drift.
 	bankRetryLimit = txn.RetryWindow - time.Minute
 )
 
@@ -55,11 +56,11 @@ func startBank(w *workload, seed uint64) *bank {
 	return b
 }
 
-// counter returns the key of a teller's counter. It is the anchor of the first teller's transactions, and an intent of
-// the second one's.
+// counter returns the key of a teller's counter. The first teller's key sorts before the accounts, so it is the
+// transaction's anchor. The second teller's key sorts after them, so it is written as an intent.
 func (b *bank) counter(teller int) string { return "bank/" + []string{"a", "y", "z"}[teller] }
 
-// transfer sends a teller's next request. Sometimes it sends it once more after the response.
+// transfer sends a teller's next request. Sometimes it sends a duplicate after the request has succeeded.
 func (b *bank) transfer(r *rand.Rand, teller int) {
 	b.counts[teller]++
 	headers := []string{"Idempotency-Key", fmt.Sprint(teller, "-", b.counts[teller]), "DHT-Idempotency", "required"}
@@ -84,7 +85,7 @@ func (b *bank) transfer(r *rand.Rand, teller int) {
 	}
 }
 
-// shuffleMoney starts a few transfers that follow each other without a pause. No teller counts them.
+// shuffleMoney starts a few back-to-back transfers that do not touch the tellers' counters.
 func (b *bank) shuffleMoney(r *rand.Rand) {
 	const clients, transfers = 2, 3
 	for range clients {
@@ -117,7 +118,8 @@ func (b *bank) auditLines() (lines []string) {
 	return lines
 }
 
-// checkUnlockedAudits checks that audits do read without locks. A restart resets the count, so it may need one more.
+// checkUnlockedAudits checks that at least one audit ran without locks. Restarts reset the metric, so it runs more
+// audits if necessary.
 func (b *bank) checkUnlockedAudits(members []string) {
 	c := b.w.c
 	c.eventually(time.Minute, "audited without locks", func() error {
@@ -149,7 +151,7 @@ func (b *bank) checkSum(source string, balances []int) {
 	}
 }
 
-// send sends a request to a random node, which refuses it unless it is in the workload's cluster.
+// send sends a request to a random node. Nodes outside the workload's cluster reject it.
 func (b *bank) send(r *rand.Rand, path string, lines []string, headers ...string) (_ harness.Response, ok bool) {
 	n, _ := b.w.pick(r)
 	if n == nil {
@@ -171,7 +173,7 @@ func (b *bank) send(r *rand.Rand, path string, lines []string, headers ...string
 	return resp, err == nil
 }
 
-// numbers returns the values in a response, which is one number or has a result on each line. A missing value is 0.
+// numbers parses the values in a response, which is either a single number or NDJSON results. A missing value is 0.
 func (b *bank) numbers(body string) (all []int) {
 	for line := range strings.Lines(body) {
 		n, err := strconv.Atoi(line)

@@ -11,12 +11,13 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// lateDecides is a workload of transactions that create two keys, and whose Decide is delayed. The coordinator sees a broken
-// connection, and sends an Abort at once, which mostly arrives first. When the Decide follows, the intent may be gone, the
-// anchor may have another primary, and the deadline may have passed. The faults of the network hardly ever get that far.
+// lateDecides is a workload of transactions that create two keys, and whose Decide (commit) message is delayed. The
+// coordinator sees a broken connection and sends an Abort, which usually arrives first. By the time the Decide arrives,
+// the intent may be gone, the anchor key may have a new primary, and the deadline may have passed. Random network
+// faults rarely produce this case.
 type lateDecides struct {
 	bursts   *loadBursts
-	hurry    chan struct{} // closed when all that is in flight must arrive
+	hurry    chan struct{} // closed to deliver all delayed messages immediately
 	inFlight sync.WaitGroup
 
 	mu   sync.Mutex
@@ -25,10 +26,10 @@ type lateDecides struct {
 
 type lateTxn struct {
 	anchor, other string
-	err           error // what its client was told
+	err           error // result returned to the client
 }
 
-// startLateDecides starts the workload, if the world has it.
+// startLateDecides starts the workload if world.lateDecides is set.
 func startLateDecides(bursts *loadBursts) *lateDecides {
 	l := &lateDecides{bursts: bursts, hurry: make(chan struct{})}
 	if !bursts.world.lateDecides {
@@ -64,7 +65,7 @@ func (l *lateDecides) transact(r *rand.Rand) {
 	l.sent = append(l.sent, one)
 }
 
-// deliverAfter sends a Decide later, once, to whichever node is the anchor's primary then.
+// deliverAfter waits for delay, and then sends the Decide once to the anchor key's current primary.
 func (l *lateDecides) deliverAfter(delay time.Duration, decide txn.Step, r *rand.Rand) {
 	c := l.bursts.load.c
 	l.inFlight.Add(1)
@@ -86,8 +87,8 @@ func (l *lateDecides) deliverAfter(delay time.Duration, decide txn.Step, r *rand
 	})
 }
 
-// check delivers what is still in flight. Each transaction must then have created both of its keys or neither, as its client
-// was told. The workload must have halted.
+// check delivers the remaining Decide messages. Each transaction must then have created both keys or neither,
+// consistent with its result. The workload must have halted.
 func (l *lateDecides) check(via string) {
 	c := l.bursts.load.c
 	close(l.hurry)
@@ -112,7 +113,7 @@ func (l *lateDecides) check(via string) {
 	}
 }
 
-// lossySession is a txn.Cluster whose connection breaks under the Decide, and whose client does not wait for a retry.
+// lossySession is a txn.Cluster that reports a broken connection for each Decide, and never retries.
 type lossySession struct {
 	txn.Cluster
 	hold func(decide txn.Step)

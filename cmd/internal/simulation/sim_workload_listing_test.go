@@ -15,11 +15,11 @@ import (
 	"time"
 )
 
-// tree is a workload that creates and deletes keys in nested folders. It compares every page and count of them with a
-// model. Each key is created once and deleted once, so its state only advances.
+// tree is a workload that creates and deletes keys in nested folders, and compares listings and counts with a model.
+// Each key is created once and deleted once, so its keyState only advances.
 type tree struct {
 	w    *workload
-	size int             // keys at a time
+	size int             // target number of live keys
 	used map[string]bool // all keys so far; only the writer uses it
 
 	mu      sync.Mutex
@@ -28,8 +28,8 @@ type tree struct {
 	wrong   []string
 }
 
-// keyState is what clients know of a key. After a write with an unknown outcome it stays creating or deleting, until a
-// listing tells.
+// keyState is a key's state as known to clients. After a write with an unknown outcome, the state remains creating or
+// deleting until a listing reveals the result.
 type keyState uint8
 
 const (
@@ -103,7 +103,7 @@ func (t *tree) create(r *rand.Rand, count int) {
 	}
 
 	path := "/db"
-	if count == 2 { // so that listings meet locked keys
+	if count == 2 { // use a transaction, so that listings encounter locked keys
 		path += "?atomic"
 	}
 	t.advance(absent, creating, keys...)
@@ -113,7 +113,7 @@ func (t *tree) create(r *rand.Rand, count int) {
 	}
 }
 
-// change creates keys, deletes one or lets it expire. It also repeats deletes whose outcome is unknown.
+// change creates keys, deletes a key, or gives a key a short TTL. It also retries deletes whose outcome is unknown.
 func (t *tree) change(r *rand.Rand) {
 	states := t.snapshot()
 	maps.DeleteFunc(states, func(_ string, s keyState) bool { return s != present && s != deleting })
@@ -137,11 +137,11 @@ func (t *tree) snapshot() map[string]keyState {
 	return maps.Clone(t.keys)
 }
 
-// treeQuery is a page or a count.
+// treeQuery is a request for a listing page or a count.
 type treeQuery struct {
 	prefix, after, before, delimiter string
 	reverse                          bool
-	limit                            int // 0: a count
+	limit                            int // page size; 0 requests a count
 }
 
 func (q treeQuery) path() string {
@@ -162,7 +162,8 @@ func (q treeQuery) compare(a, b string) int {
 	return strings.Compare(a, b)
 }
 
-// itemOf returns the key or folder as which a key is listed, or "" if the query does not select it.
+// itemOf returns the listing entry for key, which is the key itself or its folder. It returns "" if the query excludes
+// the key.
 func (q treeQuery) itemOf(key string) string {
 	rest, ok := strings.CutPrefix(key, q.prefix)
 	if !ok || key <= q.after || (q.before != "" && key >= q.before) {
@@ -259,7 +260,8 @@ func (names *listedNames) UnmarshalJSON(array []byte) error {
 	return nil
 }
 
-// checkPageLocked checks a page, and records what it shows of open writes, which no later listing may take back.
+// checkPageLocked checks a page against the model. If the page reveals the outcome of an uncertain write, the model is
+// updated, so later listings must agree.
 func (t *tree) checkPageLocked(q treeQuery, body string, allowed map[string]bool, before map[string]keyState) error {
 	var page struct {
 		Keys, Prefixes listedNames

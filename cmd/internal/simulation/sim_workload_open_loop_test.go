@@ -25,7 +25,7 @@ func (w *workload) openLoop(interval time.Duration, next func() (call func())) {
 	})
 }
 
-// startLoad overwrites a few keys at that many bytes a second. The values are large, because each request costs CPU.
+// startLoad overwrites a few keys at rate bytes per second. It uses large values, because each request costs CPU.
 func (w *workload) startLoad(r *rand.Rand, rate int) {
 	value := make([]byte, 100_000)
 	keys := numbered("load/", 32)
@@ -35,7 +35,7 @@ func (w *workload) startLoad(r *rand.Rand, rate int) {
 		path := "/db/" + oneOf(r, keys...)
 		return func() {
 			if n != nil {
-				w.c.client(n.Name()).DoContext(w.ctx, "PUT", path, value) // the observer's calls are the ones that must succeed
+				w.c.client(n.Name()).DoContext(w.ctx, "PUT", path, value) // only the observer's calls must succeed
 			}
 		}
 	})

@@ -26,20 +26,22 @@ import (
 type workload struct {
 	c     *cluster
 	main  partition.ClusterID
-	pause time.Duration   // the longest between two operations of a client
-	ctx   context.Context // of the clients
+	pause time.Duration   // maximum pause between a client's operations
+	ctx   context.Context // canceled to stop the clients
 	stop  context.CancelFunc
 	wg    sync.WaitGroup
 	start time.Time
-	// history is checked outside the bubble, because the checker has a timeout in real time.
+	// history is checked outside the synctest bubble, because the checker's timeout needs real time.
 	history *lincheck.History
 	lock    clients.Lock
 	waits   clients.Waits
-	mirrors []*harness.Mirror // two of the registers, which share a feed when they meet, and one of the keys that are written once
+	// mirrors are caches maintained by watches. Two mirror the registers, and share a changefeed when they use the same
+	// node. The third mirrors the write-once keys.
+	mirrors []*harness.Mirror
 	// rejoining has the names of nodes that have restarted empty. They must never serve another cluster.
 	rejoining sync.Map
-	// mayLackJournals says that a disk has been full, or that more keys have changed than a journal keeps. Increments need
-	// the journals, so a restore point may then have whole partitions.
+	// mayLackJournals is set when journals of changed keys may have been lost to a full disk, a rollback or an
+	// overflow. An incremental backup may then contain whole partitions.
 	mayLackJournals atomic.Bool
 
 	mu     sync.Mutex
@@ -51,25 +53,26 @@ type workload struct {
 // usedNode is a node that clients use.
 type usedNode struct {
 	name   string
-	stay   context.Context // ends when they are to use it no more
+	stay   context.Context // canceled when clients must stop using the node
 	hangUp func()
 }
 
 const (
 	workClients = 6
 	workKeys    = 6
-	// workWindow is how long a key is in use. The limit is there because operations whose outcome is unknown
-	// stay open in its history for ever.
+	// workWindow is how long a key is used. Keys are rotated because operations with an unknown outcome accumulate in a
+	// key's history.
 	workWindow = 2 * time.Minute
-	// workInterval is a pause for tests of a few minutes.
+	// workInterval is a pause between operations that suits tests lasting a few minutes.
 	workInterval = 100 * time.Millisecond
 	// onceInterval is the longest pause between keys that are written only once.
 	onceInterval = 2 * time.Second
-	// slowdown multiplies the TTLs and waits that clients of real processes use, because requests are rarer here.
+	// slowdown scales up the TTLs and waits used in tests with real processes, because simulated clients send fewer
+	// requests.
 	slowdown = 10
 	// notifyTimeout is how soon after a change a long poll must return.
 	notifyTimeout = 5 * time.Minute
-	// maxWatchDuration is how long a client watches before it hangs up.
+	// maxWatchDuration is the longest that a client watches before it disconnects.
 	maxWatchDuration = time.Minute
 )
 
@@ -86,8 +89,8 @@ func newWorkload(c *cluster, pause time.Duration, nodes ...string) *workload {
 		mirrors: []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("w"), harness.NewMirror("once-")},
 	}
 	w.history.Lifetime = c.lifetime
-	// Lock.MinTTL is not set, because no holder is sure of any time. A joiner may merge a lock that was taken
-	// while it was standalone, and that replaces an older one. The key's history models this.
+	// Lock.MinTTL is not set, because a holder can lose the lock at any time: a joining node may merge a newer lock
+	// that was acquired while it was standalone. The key's history models this.
 	w.ctx, w.stop = context.WithCancel(c.ctx)
 	w.use(nodes)
 	return w
@@ -136,8 +139,8 @@ func (w *workload) use(names []string) {
 	}
 }
 
-// pick returns one of the nodes in use; nil if that one does not run, or none is. stay ends when it must not
-// be used any more.
+// pick returns a random node in use, or nil if that node is down or no node is in use. The context is canceled when
+// clients must stop using the node.
 func (w *workload) pick(r *rand.Rand) (n *Node, stay context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -158,13 +161,13 @@ func (w *workload) runningMembers() (nodes []*Node) {
 	return nodes
 }
 
-// isOutside reports whether a node runs outside the workload's cluster, and may do so.
+// isOutside reports whether a node is running outside the workload's cluster. Rejoining nodes always count as members.
 func (w *workload) isOutside(name string) bool {
 	n := w.c.node(name)
 	return n != nil && w.record(n).away()
 }
 
-// next waits for up to longest, and reports whether to go on.
+// next sleeps for a random duration up to longest. It returns false if the workload stops first.
 func (w *workload) next(r *rand.Rand, longest time.Duration) bool {
 	return w.sleep(between(r, 0, longest))
 }
@@ -178,7 +181,7 @@ func (w *workload) spawn(client func()) {
 	})
 }
 
-// sleep waits for d, and reports whether to go on.
+// sleep waits for d. It returns false if the workload stops first.
 func (w *workload) sleep(d time.Duration) bool {
 	select {
 	case <-w.ctx.Done():
@@ -222,11 +225,12 @@ func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Inpu
 	return reply.Output, result
 }
 
-// recorded is a request to a node, which may join or leave meanwhile. It implements harness.Recorder.
+// requestRecorder records a request to a node that may join or leave during the request. It implements
+// harness.Recorder.
 type recorded struct {
 	w          *workload
 	n          *Node
-	membership *member.Member // nil if the node must serve the workload's cluster, whichever it is in
+	membership *member.Member // at the start of the request; nil for a rejoining node, which always counts as a member
 }
 
 func (w *workload) record(n *Node) *recorded {
@@ -236,7 +240,7 @@ func (w *workload) record(n *Node) *recorded {
 	return &recorded{w: w, n: n, membership: n.Membership()}
 }
 
-// away reports whether the node was not in the workload's cluster all the while.
+// away reports whether the node was outside the workload's cluster at any time during the request.
 func (v *recorded) away() bool {
 	return v.membership != nil && (v.n.Membership() != v.membership || v.membership.Record.Cluster != v.w.main)
 }
@@ -254,9 +258,9 @@ func (v *recorded) Record(client int, in lincheck.Input, out lincheck.Output, ca
 	}
 }
 
-// fromElsewhere returns the history's entry for a request to a node outside the workload's cluster. The request used
-// other registers, but a later join may merge its write. So that write stays open: it takes effect at any later
-// time, without its condition, or never. ok is false if the response says nothing about the registers.
+// fromElsewhere returns the history entry for a request to a node outside the workload's cluster. A later join may
+// merge a write made on that node, so the write is recorded as unconditional, with an unknown outcome. ok is false for
+// reads and rejected writes, which are not recorded.
 func fromElsewhere(in lincheck.Input, out lincheck.Output) (_ lincheck.Input, _ lincheck.Output, ok bool) {
 	if in.Kind == lincheck.Read || out.Refused {
 		return in, out, false
@@ -266,7 +270,7 @@ func fromElsewhere(in lincheck.Input, out lincheck.Output) (_ lincheck.Input, _ 
 
 // useRegisters reads and writes registers.
 func (w *workload) useRegisters(_ context.Context, c *clients.Client) {
-	tags := make(map[string]string) // of each key, the last one seen
+	tags := make(map[string]string) // last ETag seen for each key
 	name := c.Rand.Uint64()
 	for i := 0; w.next(c.Rand, w.pause); i++ {
 		key := w.key(c.Rand)
@@ -283,11 +287,11 @@ func (w *workload) key(r *rand.Rand) string {
 	return w.prefix() + strconv.Itoa(r.IntN(workKeys))
 }
 
-// prefix is what these keys begin with.
+// prefix returns the prefix of the keys currently in use.
 func (w *workload) prefix() string { return fmt.Sprintf("w%d-", time.Since(w.start)/workWindow) }
 
-// list lists the keys that are in use, one page after the other, each through another node. A page is a read
-// of every key in its range, listed or not.
+// list pages through the keys in use, fetching each page from a random node. A page is recorded as a read of every key
+// in its range, including absent keys.
 func (w *workload) list(_ context.Context, c *clients.Client) {
 	prefix, after := "", ""
 	for w.next(c.Rand, w.pause) {
@@ -303,7 +307,7 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 		v, called := w.record(n), w.history.Now()
 		a, err := w.c.client(n.Name()).Do("GET", "/db?"+query.Encode(), nil, "Accept", "application/json")
 		if err != nil || v.away() {
-			continue // another node goes on from the same key
+			continue // retry the same page
 		}
 
 		var page struct {
@@ -327,7 +331,7 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 	}
 }
 
-// writeOnce writes one key after the other.
+// writeOnce keeps writing new keys, each exactly once.
 func (w *workload) writeOnce(_ context.Context, c *clients.Client) {
 	for i := 0; w.next(c.Rand, onceInterval); i++ {
 		n, _ := w.pick(c.Rand)
@@ -349,13 +353,13 @@ func (w *workload) noteOnce(key string) {
 	w.once = append(w.once, key)
 }
 
-// watch keeps a mirror up to date by one watch after another, each at a random node, with a gap between them.
+// watch keeps a mirror up to date through a series of watches on random nodes, with pauses between them.
 func (w *workload) watch(ctx context.Context, c *clients.Client, mirror *harness.Mirror) {
 	for ctx.Err() == nil {
 		if n, stay := w.pick(c.Rand); n != nil {
 			following, hangUp := context.WithTimeout(ctx, time.Duration(c.Rand.Int64N(int64(maxWatchDuration))))
 			stop := context.AfterFunc(stay, hangUp)
-			_ = mirror.Follow(following, w.c.client(n.Name())) // it breaks when something happens to the node
+			_ = mirror.Follow(following, w.c.client(n.Name())) // faults may break the watch
 			stop()
 			hangUp()
 		}
@@ -369,7 +373,7 @@ func (w *workload) halt() {
 	w.wg.Wait()
 }
 
-// end stops the clients. The history is checked after the bubble.
+// end stops the clients and reports their violations. The history is checked later, by runSeed.
 func (w *workload) end() {
 	w.c.t.Helper()
 	for _, text := range w.finish() {
@@ -411,7 +415,7 @@ func (w *workload) awaitMirror(mirror *harness.Mirror) error {
 	return harness.PollEvery(100*time.Millisecond, time.Minute, func() error { return mirror.Compare(w.c.client(w.nodes[0].name)) })
 }
 
-// expectOnce checks that all that was written once is there.
+// expectOnce checks that every acknowledged write-once key has its value.
 func (w *workload) expectOnce(names ...string) {
 	w.c.t.Helper()
 	for i, key := range w.once {
@@ -428,7 +432,7 @@ func TestHistoryModelsMergedWrites(t *testing.T) {
 		away bool
 	}
 
-	const tag = "7" // of the value "1"
+	const tag = "7" // ETag of the value "1"
 	unknown, refused := lincheck.Output{Unknown: true}, lincheck.Output{Refused: true, Tag: tag}
 	first := one{in: lincheck.Input{Kind: lincheck.Write, Value: "1"}, out: lincheck.Output{Tag: tag}}
 	reads := func(value string) one {
@@ -477,8 +481,8 @@ func TestHistoryModelsMergedWrites(t *testing.T) {
 	}
 }
 
-// restartEmpty kills or powers off a node in memory, and restarts it while clients keep using it. All its responses
-// count for the history. restartEmpty returns when the node has rejoined.
+// restartEmpty kills or powers off an in-memory node, restarts it, and waits until it has rejoined. Clients keep using
+// the node, and all its responses are recorded in the history.
 func (w *workload) restartEmpty(r *rand.Rand, name string) {
 	w.c.t.Helper()
 	back := func() {}

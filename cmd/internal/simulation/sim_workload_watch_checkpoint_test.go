@@ -9,9 +9,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// straddleCheckpoint lets the map close a timestamp while writes with lower ones are on their way: a transaction between its
-// intent and its Decide, and puts if a fault holds their followers up. A watcher that resumes from that checkpoint must get
-// them all. Left alone, the map closes a timestamp only every 15 seconds.
+// straddleCheckpoint forces a watch checkpoint while writes with lower timestamps are in flight: an undecided
+// transaction, and puts if a fault delays their replication. A watcher that resumes from that checkpoint must receive
+// all of them. Normally the partition map closes a timestamp for checkpoints only every 15 seconds.
 func (ws *watchers) straddleCheckpoint(r *rand.Rand) {
 	const puts = 4
 	world, load := ws.bursts.world, ws.bursts.load
@@ -28,11 +28,11 @@ func (ws *watchers) straddleCheckpoint(r *rand.Rand) {
 	}
 	time.Sleep(world.roundTrip())
 
-	// A node closes a timestamp at once for a watch whose checkpoint is ahead of its map.
+	// A watch whose checkpoint is ahead of the partition map makes the node close a timestamp immediately.
 	ws.watchBriefly(ws.bursts.client(r), endOfTime, 8*step)
 }
 
-// putInSlowTxn creates a key by an intent, whose coordinator pauses before the Decide.
+// putInSlowTxn creates a key in a transaction that pauses between writing the key's intent and committing.
 func (ws *watchers) putInSlowTxn(key string, pause time.Duration, r *rand.Rand) {
 	via := ws.bursts.client(r)
 	if via == nil {

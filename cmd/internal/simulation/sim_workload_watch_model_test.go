@@ -17,17 +17,18 @@ import (
 // endOfTime is a checkpoint that covers all writes.
 const endOfTime = partition.Stamp(math.MaxUint64)
 
-// watchedKey is what the one writer of a key was told. The key is never used again after its delete, or after a write without
-// a definite outcome. So its versions give the order of its states.
+// watchedKey records the responses received by a key's only writer. The key is not reused after a delete or a write
+// with an unknown outcome, so its versions order its states.
 type watchedKey struct {
-	values     map[partition.Stamp]string // of the acknowledged puts
-	inDoubt    string                     // the value of the last put, until that is acknowledged
-	deleteSent time.Duration              // 0: not yet
-	deletedBy  partition.Stamp            // the acknowledged delete has this timestamp or a lower one; 0: there is none
-	resolvedBy partition.Stamp            // a transaction's put has its intent's version, but is due only at checkpoints from here on
+	values     map[partition.Stamp]string // acknowledged values, by version
+	inDoubt    string                     // value of the last put while it is unacknowledged
+	deleteSent time.Duration              // when the delete was sent; 0 if it was not
+	deletedBy  partition.Stamp            // upper bound on the acknowledged delete's timestamp; 0 if there is none
+	resolvedBy partition.Stamp            // for a put in a transaction: first checkpoint that must include it, although its version is lower
 }
 
-// replay applies a watcher's events to a cache. It compares that with the model at each checkpoint, and in the end.
+// replay applies a watcher's events to a cache, and compares the cache with the model at each checkpoint and at the
+// end.
 func replay(log *watchLog, model map[string]*watchedKey, partitions int, end time.Duration) (checkpoints int, _ error) {
 	cache := &watchCache{
 		model: model, prefix: log.prefix, partitions: partitions,
@@ -42,7 +43,7 @@ func replay(log *watchLog, model map[string]*watchedKey, partitions int, end tim
 		}
 	}
 
-	// A checkpoint that stood still would pass every comparison.
+	// A checkpoint that never advanced would pass every comparison.
 	if first := cache.firstVersion(); cache.checkpoint < first {
 		return 0, fmt.Errorf("the last of %d checkpoints is %d, want one that covers the first write at %d", checkpoints, cache.checkpoint, first)
 	}
@@ -52,15 +53,15 @@ func replay(log *watchLog, model map[string]*watchedKey, partitions int, end tim
 	return checkpoints, nil
 }
 
-// watchCache is what an application makes of its events.
+// watchCache is the cache that an application would build from watch events.
 type watchCache struct {
 	model      map[string]*watchedKey
 	prefix     string
 	partitions int
 
-	versions   map[string]partition.Stamp // removed: endOfTime, since nothing may follow that
-	isStale    map[string]bool            // after a reset, until the key comes again
-	checkpoint partition.Stamp            // the latest
+	versions   map[string]partition.Stamp // endOfTime for a deleted key, because no put may follow
+	isStale    map[string]bool            // keys not yet resent after a reset
+	checkpoint partition.Stamp            // latest checkpoint received
 }
 
 func (c *watchCache) apply(e watchEvent) error {

@@ -15,9 +15,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// watchers checks the guarantees of a watch from the seat of the Go client. Some of them stall, some hang up and resume, and
-// one connects only now and then. They only record their events. In the end those are replayed against the model, which by
-// then has all writes.
+// watchers checks the watch guarantees through the Go client. Some watchers stall, some disconnect and resume, and one
+// connects only occasionally. Their events are recorded, and replayed at the end against a model of all writes.
 type watchers struct {
 	bursts *loadBursts
 	stop   func() // returns when the watches have ended
@@ -40,7 +39,7 @@ type watchEvent struct {
 
 const watchedPrefix = "seen/"
 
-// startWatchers starts the writers and the watchers, if the world has any.
+// startWatchers starts the writers and watchers if world.watchers is set.
 func startWatchers(bursts *loadBursts) *watchers {
 	world, load := bursts.world, bursts.load
 	ws := &watchers{bursts: bursts, stop: func() {}, model: make(map[string]*watchedKey)}
@@ -53,7 +52,7 @@ func startWatchers(bursts *loadBursts) *watchers {
 	}
 	load.spawn(func() { ws.raceNewcomers(world.random("newcomers among the watchers")) })
 
-	// A small window lets the node feel a stall at once.
+	// With a small receive window, a stalled watcher applies backpressure to the node immediately.
 	programs := &apps{world: world, load: load, endpoint: load.c.net.listen(clientPrefix + "watchers")}
 	programs.endpoint.window = 1 << 10
 
@@ -64,7 +63,7 @@ func startWatchers(bursts *loadBursts) *watchers {
 		watching.Wait()
 	}
 
-	// Most begin at the same node, where they share its polls.
+	// Most watchers start on the same node, so they share its changefeed polls.
 	for i, suffix := range []string{"", "", "", "0/", "", "1/", ""} {
 		log := &watchLog{name: fmt.Sprint("watcher ", i), prefix: watchedPrefix + suffix}
 		ws.logs = append(ws.logs, log)
@@ -80,7 +79,8 @@ func startWatchers(bursts *loadBursts) *watchers {
 	return ws
 }
 
-// write changes keys in short runs. One key gets half of the writes, and so shows events out of order. The others show lost ones.
+// write changes keys in short bursts. One key gets half of the writes, to expose reordered events. The other keys
+// expose lost events.
 func (ws *watchers) write(writer int, r *rand.Rand) {
 	keys := make([]string, 8)
 	for created := 0; ws.bursts.load.next(r, 3*time.Second); {
@@ -96,7 +96,7 @@ func (ws *watchers) write(writer int, r *rand.Rand) {
 			if !isNew && r.IntN(8) == 0 {
 				ws.delete(*key, r)
 			} else {
-				mayGoOn = ws.put(*key, oneOf(r, 0, 0, 0, 300, 2000, 5000), r) // a small poll leaves the largest value out
+				mayGoOn = ws.put(*key, oneOf(r, 0, 0, 0, 300, 2000, 5000), r) // the largest value exceeds a small world.feedBytes
 			}
 			if !mayGoOn {
 				*key = ""
@@ -105,8 +105,8 @@ func (ws *watchers) write(writer int, r *rand.Rand) {
 	}
 }
 
-// raceNewcomers lets brief watches join a node's polls while commits follow each other within a round trip. Each key is
-// written only once, so that no later write makes up for an event that the lasting watchers lose then.
+// raceNewcomers starts short watches, which join a node's changefeed polls, while writes commit less than a round trip
+// apart. Each key is written only once, so no later write can mask an event that a long-running watcher loses.
 func (ws *watchers) raceNewcomers(r *rand.Rand) {
 	const keys, keysPerNewcomer, stagger = 24, 3, cloudRoundTrip / 2
 
@@ -151,7 +151,6 @@ func (ws *watchers) put(key string, padding int, r *rand.Rand) bool {
 	return ok
 }
 
-// delete deletes a key.
 func (ws *watchers) delete(key string, r *rand.Rand) {
 	ws.edit(key, func(k *watchedKey) { k.deleteSent = ws.bursts.timeline.now() })
 	if _, ok := ws.send(r, partition.Op{Kind: partition.OpDelete, Key: []byte(key)}); !ok {
@@ -162,7 +161,8 @@ func (ws *watchers) delete(key string, r *rand.Rand) {
 	ws.edit(key, func(k *watchedKey) { k.deletedBy = stamp })
 }
 
-// stampAfter returns a timestamp that covers all that has happened to a key: that of a later write to its partition.
+// stampAfter returns a timestamp later than all changes to key so far, by writing another key in the same partition. It
+// returns endOfTime if that write fails.
 func (ws *watchers) stampAfter(key string, r *rand.Rand) partition.Stamp {
 	partitions := ws.bursts.load.c.partitions
 	neighbor := "unseen/"
@@ -186,7 +186,7 @@ func (ws *watchers) send(r *rand.Rand, op partition.Op) (_ partition.Stamp, isAc
 	return out.Stamp, err == nil
 }
 
-// edit changes a key of the model, which it adds if need be.
+// edit modifies a key's entry in the model, creating the entry if necessary.
 func (ws *watchers) edit(key string, change func(*watchedKey)) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -196,10 +196,10 @@ func (ws *watchers) edit(key string, change func(*watchedKey)) {
 	change(ws.model[key])
 }
 
-// watchHabits apply while the workload runs.
+// watchHabits configures how a watcher behaves until the workload halts.
 type watchHabits struct {
 	stalls, hangsUp bool
-	visits          bool // it hangs up at its first checkpoint, which straddleCheckpoint puts amid writes
+	visits          bool // call straddleCheckpoint before connecting, and disconnect at the first checkpoint
 }
 
 // watch records events until ctx is done. It resumes as docs/guides/watch.md tells an application to.

@@ -16,57 +16,58 @@ import (
 	"pipelinedht/partition"
 )
 
-// world is what a seed draws: machines, their network, the load, and the kinds of fault. It is an ordinary cloud with a
-// few traits switched on, so that rare pairs of them meet (swarm testing; Groce et al., 2012).
+// world is the configuration of one random simulation: its machines, network, load and kinds of fault. A seed enables a
+// random subset of traits on top of a typical cloud deployment, so that rare combinations get tested (swarm testing;
+// Groce et al., 2012).
 type world struct {
 	seed   uint64
 	traits []string
-	length time.Duration // of the time with faults
+	length time.Duration // duration of fault injection
 
 	nodes, onDisk    int // the first onDisk nodes have disks
 	zones            bool
-	fsyncBursts      bool // each disk is at burstFsync for fsyncBurstLength, about every fsyncBurstInterval
-	coldReads        bool // the caches are small, and reads take the time of a cloud disk
+	fsyncBursts      bool // fsync latency rises to burstFsync for fsyncBurstLength, about every fsyncBurstInterval
+	coldReads        bool // caches are small, and reads have the latency of a cloud disk
 	slowReads        bool // some reads of a key take longer than a commit, even from memory
 	wrongClocks      bool
-	survivingPercent int // of the unsynced bytes, at a crash
+	survivingPercent int // percentage of unsynced bytes that survive a crash
 
-	replicas, partitions int  // 0: the defaults of the simulation
-	shortLogs            bool // Raft takes snapshots, and replicas trim their logs, all the time
+	replicas, partitions int  // 0 means the simulator's default
+	shortLogs            bool // Raft snapshots and log truncation happen very often
 	upgrades             bool // the nodes begin at the previous feature level, and each restart upgrades one
 
-	// These shrink the limits of the same names in Config.
+	// If not zero, these override the Config limits of the same names.
 	chunkBytes, feedBytes int
 	manifestBytes         int64
 
-	jitter          time.Duration // on each way
-	farZone         time.Duration // the round trip to the zone of n3
-	retransmissions float64       // the share of the packets of that zone that are lost once
+	jitter          time.Duration // maximum extra one-way latency
+	farZone         time.Duration // extra round-trip time to the zone of n3
+	retransmissions float64       // fraction of packets to and from n3's zone that are lost once
 
 	idle     bool // there are no clients, apart from the observer's rare calls
-	loadRate int  // of further PUTs, in bytes a second
+	loadRate int  // extra PUT load, in bytes per second
 	churn    bool // nodes join and leave
-	watchers bool // see watchers
+	watchers bool // run the watchers workload
 
-	burstClients int  // see loadBursts
-	largeValues  bool // in their transactions
-	lateDecides  bool // see lateDecides
+	burstClients int  // clients per load burst; 0 disables loadBursts
+	largeValues  bool // transactions in bursts also write large values
+	lateDecides  bool // run transactions whose commit message is delayed
 
-	apps         bool          // programs use the Go client
-	appRoundTrip time.Duration // between them and each node
-	sessions     bool          // one of them lets thousands of keys expire at once
-	restores     bool          // one of them restores keys, over connections that deliver late
-	hotKey       bool          // one of them queues transactions at one key, for a while
-	buyers       bool          // dozens of them do so with deadlines
+	apps         bool          // run applications that use the Go client
+	appRoundTrip time.Duration // extra round-trip time between applications and nodes
+	sessions     bool          // an application writes thousands of keys that expire at once
+	restores     bool          // an application restores keys over delayed connections
+	hotKey       bool          // an application briefly overloads one key with transactions
+	buyers       bool          // dozens of applications contend for one key, with deadlines
 
 	faults                     []fault
 	storm                      bool // many short faults of many kinds
 	concurrentFaults           int
 	longestFault, longestPause time.Duration
-	calm                       time.Duration // before the first fault that passes, so that one which stays is seen alone
+	calm                       time.Duration // delay before the first transient fault, to observe permanent faults alone
 }
 
-// An ordinary cloud.
+// Parameters of a typical cloud deployment.
 const (
 	cloudFsync     = 2 * time.Millisecond
 	cloudRoundTrip = time.Millisecond
@@ -76,14 +77,14 @@ const (
 	fsyncBurstLength   = 6 * time.Second
 	fsyncBurstInterval = 2 * time.Minute
 
-	retransmissionTimeout = 200 * time.Millisecond // Linux's least
+	retransmissionTimeout = 200 * time.Millisecond // the minimum on Linux
 )
 
-// trait is one way in which a world differs from three nodes in an ordinary cloud.
+// trait is one way in which a simulation differs from the default of three nodes in a typical cloud.
 type trait struct {
 	name   string
 	chance float64
-	needs  func(*world) bool // of the traits before it; nil: nothing
+	needs  func(*world) bool // precondition on the earlier traits; may be nil
 	apply  func(*world)
 }
 
@@ -139,8 +140,8 @@ func hasApps(w *world) bool       { return w.apps }
 func hasChurn(w *world) bool      { return w.churn }
 func hasPlainLoad(w *world) bool  { return !w.churn && !w.idle }
 
-// isCalm reports whether faults are rare. Only then do the checks of progress have much to say, because outages that
-// follow each other closely excuse a wait.
+// isCalm reports whether faults are rare. The liveness checks are effective only then, because they allow long waits
+// when outages follow each other closely.
 func isCalm(w *world) bool { return !w.storm && !w.churn }
 
 func canAffordLoadBursts(w *world) bool { return hasClients(w) && w.length < pauseLength }
@@ -152,23 +153,25 @@ func hasNearApps(w *world) bool {
 
 func hasRoomForFiveReplicas(w *world) bool { return w.nodes >= 5 && !w.churn && w.replicas == 0 }
 
-// canSpareAnyDisk reports whether each key, and each vote in Raft, has enough copies for a fault that destroys one.
+// canSpareAnyDisk reports whether the data and the Raft state are replicated enough to survive the loss of any disk.
 func canSpareAnyDisk(w *world) bool { return hasFixedDisks(w) && w.replicas != 2 && w.nodes <= 5 }
 
-// canBeWatched excludes the worlds whose leavers go on alone at an address that a watcher uses.
+// canBeWatched reports whether the watchers workload can run. It cannot if a node that leaves keeps serving standalone
+// at an address that watchers use.
 func canBeWatched(w *world) bool { return hasLoadBursts(w) && (!w.churn || w.apps) }
 
 func hasLongTransfers(w *world) bool { return hasDisks(w) && hasLoadBursts(w) && w.chunkBytes > 0 }
 
-// hasPlainReads reports whether a check can read a store at once, and expect it to be whole.
+// hasPlainReads reports whether checks can read the stores directly, without simulated latency or corruption.
 func (w *world) hasPlainReads() bool {
 	return !w.coldReads && !slices.ContainsFunc(w.faults, func(f fault) bool { return f.name == "files damaged" })
 }
 
-// hasSessionsAloneOnDisks excludes a heavy load, for which the memtables of a small cache are too small.
+// hasSessionsAloneOnDisks is the precondition for cold reads. It excludes heavy load, because cold reads shrink the
+// memtables too much for that load.
 func hasSessionsAloneOnDisks(w *world) bool { return w.sessions && hasDisks(w) && w.loadRate == 0 }
 
-// addChurn lets seven nodes join and leave, some of them in memory, under every fault that passes.
+// addChurn makes seven nodes, three of them in memory, join and leave under all applicable transient faults.
 func (w *world) addChurn() {
 	w.churn = true
 	w.nodes, w.onDisk = 7, 4
@@ -176,8 +179,8 @@ func (w *world) addChurn() {
 	w.length = time.Minute
 }
 
-// shrinkChunks makes most transfers take several chunks. Their size follows that of the data, since a transfer of thousands
-// would take minutes on a slow disk.
+// shrinkChunks makes most transfers take several chunks. The chunk size grows with the data size, because thousands of
+// chunks would take minutes on a slow disk.
 func (w *world) shrinkChunks() {
 	switch {
 	case w.loadRate > 0:
@@ -189,14 +192,14 @@ func (w *world) shrinkChunks() {
 	}
 }
 
-// addStorm packs faults closely, because a calm second costs as much CPU as a troubled one.
+// addStorm makes faults short and frequent, because simulated time costs as much CPU without faults as with them.
 func (w *world) addStorm() {
 	w.storm = true
 	w.length = 25 * time.Second
 	w.longestFault, w.longestPause = 4*time.Second, 1500*time.Millisecond
 }
 
-// drawWorld returns the world of a seed.
+// drawWorld generates the simulation configuration for a seed.
 func drawWorld(seed uint64) *world {
 	dice := &world{seed: seed}
 	return newWorld(seed, func(name string, chance float64) bool { return dice.random(name).Float64() < chance })
@@ -233,7 +236,7 @@ func newWorld(seed uint64, has func(name string, chance float64) bool) *world {
 
 		isOn := has(f.name, chance)
 		if w.churn {
-			isOn = f.share != permanent // its turns wait for a cluster that has all its replicas
+			isOn = f.share != permanent // churn waits for full replication, which a permanent fault can prevent
 		}
 		if isOn && (f.needs == nil || f.needs(w)) {
 			w.faults = append(w.faults, f)
@@ -242,12 +245,14 @@ func newWorld(seed uint64, has func(name string, chance float64) bool) *world {
 	return w
 }
 
-// random returns the seed's numbers for one purpose. So a new trait or fault leaves the other draws of a seed alone.
+// random returns a random source derived from the seed and purpose. With a source per purpose, adding a trait or fault
+// does not change a seed's other choices.
 func (w *world) random(purpose string) *rand.Rand {
 	return rand.New(rand.NewPCG(w.seed, xxhash.Sum64String(purpose)))
 }
 
-// fork returns numbers for another goroutine, or for a step that draws more or fewer of them as the cluster behaves.
+// fork derives an independent random source, for another goroutine or for code that consumes a varying amount of
+// randomness.
 func fork(r *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(r.Uint64(), r.Uint64())) }
 
 func shuffled(r *rand.Rand, names []string) []string {
@@ -284,7 +289,7 @@ func (w *world) usualFsync() time.Duration {
 // roundTrip returns the longest round trip without a fault or a retransmission.
 func (w *world) roundTrip() time.Duration { return cloudRoundTrip + 2*w.jitter + w.farZone }
 
-// build starts the world's machines, and makes a cluster of them. With churn, two stay outside.
+// build starts the nodes and joins them into a cluster. With churn, two nodes start outside the cluster.
 func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	names := w.names()
 	c.indexStepDelay = 300 * time.Millisecond
@@ -296,7 +301,7 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	c.net.transit = w.transit
 	if w.wrongClocks {
 		c.drift, c.maxClockOffset = 0.05, 5*time.Minute
-		c.setClock("n6", 2*c.maxClockOffset) // with churn it joins under load, and by its clock all values have expired
+		c.setClock("n6", 2*c.maxClockOffset) // with churn, n6 joins under load with a clock that is past every key's expiry
 	}
 	if w.zones {
 		c.zones = make([][]string, 3)
@@ -309,7 +314,7 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	m.coldReads = w.coldReads
 	m.retireOnLeave = w.churn && w.apps
 	for _, name := range m.names {
-		m.disk(name).freeBytes.Store(roomyDisk) // a node does not watch a disk that had no size at its start
+		m.disk(name).freeBytes.Store(roomyDisk) // a node monitors free space only if it is reported at startup
 	}
 	m.openAll(func(cfg *Config) {
 		if w.upgrades {
@@ -335,7 +340,7 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	return m, members
 }
 
-// configure gives a node the world's limits, and the delay of its reads.
+// configure applies the simulation's size limits and read delays to a node's Config.
 func (w *world) configure(cfg *Config) {
 	cfg.ChunkBytes, cfg.FeedBytes, cfg.ManifestBytes = w.chunkBytes, w.feedBytes, w.manifestBytes
 	if !w.slowReads {
@@ -351,7 +356,7 @@ func (w *world) configure(cfg *Config) {
 	}
 }
 
-// transit is network.transit. Each client but the applications is beside its node.
+// transit implements network.transit. All clients except the applications are close to the node that they use.
 func (w *world) transit(r route, random *rand.Rand) time.Duration {
 	took := cloudRoundTrip/2 + between(random, 0, w.jitter+cloudRoundTrip/10)
 	if r.between(appAddress, "") {
