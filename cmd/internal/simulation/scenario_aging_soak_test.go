@@ -27,9 +27,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Three nodes run ten rounds of the same work without a restart. In each round, each size that docs/internals/storage.md lists under
-// "What ages" reaches its bound. The sizes rise and fall, so the test compares their peaks in the first two rounds with
-// those in the last two. One that only grew would be five times as large.
+// Three nodes run ten rounds of the same work without a restart. Each round drives every size that docs/internals/storage.md
+// lists under "What ages" to its bound. The sizes fluctuate, so the test compares the peaks of the first two rounds
+// with the peaks of the last two. A size that leaked would be five times as large.
 //
 // The test is not parallel, because it measures the heap.
 func TestOldClusterHoldsNoMoreThanYoungOne(t *testing.T) {

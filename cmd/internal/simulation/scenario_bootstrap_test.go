@@ -101,7 +101,7 @@ func TestBootstrapWithoutHairpinNAT(t *testing.T) {
 	})
 }
 
-// b alone cannot admit a. But b has data, so a must not serve an empty cluster.
+// Without a quorum, node b cannot admit node a. But b has data, so a must not serve an empty cluster.
 func TestBootstrapWaitsWhileFormerClusterLacksQuorum(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		for _, name := range []string{"a", "b", "c"} {
@@ -124,8 +124,8 @@ func TestBootstrapWaitsWhileFormerClusterLacksQuorum(t *testing.T) {
 	})
 }
 
-// The seed is no longer a peer, so no node looks for it. It restarts with the command line with which it has
-// bootstrapped. The others know of it only from their own --join.
+// The seed node has been removed, so the cluster no longer contacts it as a peer, and knows it only from --join. The
+// seed restarts with the command line that originally bootstrapped the cluster.
 func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
 	t.Run("at once, and the others start again", func(t *testing.T) {
 		dirs := map[string]string{"b": memoryDir(t), "c": memoryDir(t)}

@@ -153,7 +153,7 @@ func TestRepairStopsAtRepairReserve(t *testing.T) {
 	})
 }
 
-// The leave has passed its check, and clients have filled the others since.
+// Clients fill the other nodes' disks after the leave has passed its free-space check.
 func TestLeaverKeepsReplicasThatDoNotFitElsewhere(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startNearlyFull(64)
@@ -192,7 +192,7 @@ func TestReplicasMoveFromSmallNodesToLargeOnes(t *testing.T) {
 	}
 }
 
-// No other node can take its replicas, so without a discard it would keep all of them out of sync.
+// No other node can take over the full node's replicas. Unless it discards some, all of them stay out of sync.
 func TestFullNodeDiscardsStaleReplicas(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startSized("a", 4*testDisk)

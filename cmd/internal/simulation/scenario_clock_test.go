@@ -21,8 +21,8 @@ func (c *cluster) putWithTTL(name, key string, ttl time.Duration) {
 	}
 }
 
-// All nodes lose power for two hours. Their machines boot with a wrong clock, which NTP corrects a while later.
-// Values that have expired meanwhile are gone, the others stay, and so it is after the next restart.
+// All nodes lose power for two hours, and boot with a wrong clock that NTP later corrects. Exactly the keys that
+// expired during the outage must be gone, also after another restart.
 func TestClockWrongAtBootIsNotTrusted(t *testing.T) {
 	for i, w := range []struct {
 		name       string
@@ -103,7 +103,8 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	c.expect("a day", "-", names...)
 }
 
-// A node joins while the others still wait for the last one to tell them the time. It is cut off when they give up.
+// After a full outage, a node with a fast clock joins while the members are still waiting for the last member's time.
+// The joiner is cut off when that wait times out.
 func TestJoinJustAfterFullOutageExpiresNoKey(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -170,8 +171,7 @@ func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
 	})
 }
 
-// Nodes that were off for long start again, and the clock of one is far behind. The others must not follow
-// it.
+// The nodes restart after a long outage, and one node's clock is far behind. The others must not adopt its time.
 func TestClockBehindDoesNotOutvoteOthers(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, booted := range []string{"", "a", "b", "c"} { // the machine that has just booted
@@ -199,8 +199,8 @@ func TestClockBehindDoesNotOutvoteOthers(t *testing.T) {
 	}
 }
 
-// A node waits for its clock, and then for its cluster. Then it must not name the clock as the reason any
-// more.
+// A node waits first for its clock, and then for its cluster. During the second wait, it must no longer report the
+// clock as the reason.
 func TestClockIsNotBlamedOnceCorrected(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -222,7 +222,7 @@ func TestClockIsNotBlamedOnceCorrected(t *testing.T) {
 	})
 }
 
-// An older release did not store when its node last ran. The timestamps of its records show it.
+// Older releases did not store when the node last ran, so the node infers that from its records' timestamps.
 func TestClockBehindStoredTimestampsIsNotTrusted(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

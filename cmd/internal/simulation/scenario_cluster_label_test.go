@@ -33,7 +33,7 @@ func TestClusterLabelAdmitsNodesWithoutOne(t *testing.T) {
 	})
 }
 
-// A copy of a peer calls the address of a node that has since started empty, in another deployment.
+// A clone of a peer connects to an address that now belongs to an empty node of another deployment.
 func TestCallerWithAnotherLabelDoesNotHoldUpBootstrap(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("a", withLabel("drill"))

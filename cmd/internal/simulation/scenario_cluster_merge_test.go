@@ -129,8 +129,8 @@ func TestSecondClusterMergesOnceReachable(t *testing.T) {
 	})
 }
 
-// a has left, and restarts while it is cut off. No map has it any more. So it bootstraps a second cluster, until the
-// others' invitation reaches it.
+// Node a has left, so it is in no partition map. It restarts while cut off and bootstraps a second cluster, which merges
+// when the other nodes' invitation arrives.
 //
 //test:race
 func TestSecondClusterMergesByInvitation(t *testing.T) {
@@ -173,7 +173,7 @@ func TestSecondClusterMergesByInvitation(t *testing.T) {
 	})
 }
 
-// An operator has moved n to another cluster. n still has m in its --join, but must not invite it.
+// An operator has moved node n to another cluster. Node m is still in n's --join list, but n must not invite m.
 func TestClusterDoesNotMergeAfterOperatorMovesNode(t *testing.T) {
 	dirs := map[string]string{"m": memoryDir(t), "n": memoryDir(t)}
 	runSim(t, func(c *cluster) {

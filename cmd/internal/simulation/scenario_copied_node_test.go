@@ -79,7 +79,7 @@ func TestCopyThatAdvertisesTheOriginalsAddressIsRefused(t *testing.T) {
 	})
 }
 
-// The copy cannot be told from a moved volume if it starts while the original is down.
+// A clone that starts while the original is down is indistinguishable from a moved volume.
 func TestCopyOfStoppedNodeServesUntilItStops(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)

@@ -7,8 +7,9 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// P17, for each kind of damage in each kind of file, on one node of three. The clients check every key and every backup,
-// and that calls go on. A seed takes each cell in one state of the node, and the gate only one cell for each kind of file.
+// This tests P17 for each combination of corruption and file kind, on one of three nodes. The workloads check all keys,
+// backups and liveness. The seed picks one node state per combination. Without the soak tag, only one combination runs
+// per file kind.
 func TestDamageToOneNodeCostsNoKey(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)

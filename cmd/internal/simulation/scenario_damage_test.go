@@ -83,7 +83,7 @@ func largestTable(t *testing.T, fs *vfs.MemFS, dir string) []byte {
 	return largest
 }
 
-// A block has many small values, or a large one that is stored apart from its key.
+// The corrupt block holds either many small values, or one large value that is stored separately from its key.
 func TestMergeResumesAfterDamage(t *testing.T) {
 	for _, valueBytes := range []int{500, 4000, 9000} {
 		t.Run(fmt.Sprint(valueBytes, " bytes"), func(t *testing.T) {
@@ -241,7 +241,7 @@ func (c *cluster) expectDamageMetrics(name string, want int) {
 	}
 }
 
-// The steps are those of recovery.md.
+// The test follows the procedure in docs/operations/recovery.md.
 func TestSalvageOfThreeDamagedReplicasFindsEveryKey(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

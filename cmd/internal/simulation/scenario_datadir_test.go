@@ -90,7 +90,7 @@ func TestLegacyDirWithoutRaftCanBeRecovered(t *testing.T) {
 	}
 }
 
-// To the node, a disk that is mounted over its directory looks like this.
+// Replacing the directory simulates mounting a disk over it.
 func TestDataDirThatIsReplacedStopsNode(t *testing.T) {
 	for _, hasStore := range []bool{false, true} {
 		dir, disk := filepath.Join(memoryDir(t), "a"), memoryDir(t)
@@ -121,7 +121,7 @@ func TestDataDirThatIsReplacedStopsNode(t *testing.T) {
 	}
 }
 
-// The package starts a node with the defaults, before anybody can give it settings.
+// Installing the OS package starts a node with default settings, before the operator can configure it.
 func TestDataDirThatWasNeverUsedTakesNewSettings(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

@@ -57,7 +57,7 @@ func (c *cluster) standAlone(name string) {
 	}
 }
 
-// A leave that finishes after a crash, and one by release 0.2.0, set the mark like any other.
+// A node must also be marked as departed if its leave finished after a crash, or was performed by release 0.2.0.
 func TestDepartedAfterKillOrLeaveByOlderRelease(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -106,7 +106,7 @@ func (c *cluster) leaveAndCrash(m *machines, name string, alone bool) {
 	start(name)
 }
 
-// An operator takes a node out to use it alone, and the node crashes before it has left.
+// An operator runs a leave with --alone, and the node crashes before the leave completes.
 func TestLeaveAloneIsReadyAfterKill(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -125,8 +125,8 @@ func TestLeaveAloneIsReadyAfterKill(t *testing.T) {
 	})
 }
 
-// Three things clear the mark: another node joins, the node starts with --join, or it is recovered, which looks like
-// a leave in the store.
+// A node stops counting as departed when another node joins it, when it starts with --join, or when it is recovered. In
+// the store, a recovery looks like a leave.
 func TestDepartedNodeBecomesReadyAgain(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -202,8 +202,8 @@ func TestDiscoveryJoinsDepartedNodeIfOnlyContact(t *testing.T) {
 	})
 }
 
-// A node was recovered, because all others are lost. It has the same --join as before, and serves again after a
-// restart. If another one is recovered later, the two merge.
+// A node is recovered after all other nodes are lost. It must serve after a restart, although its --join list still
+// names the lost nodes. If another node is recovered later, the two merge.
 func TestRecoverySurvivesRestartWithLostContacts(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// This release is the older one here, which tests with the binaries of real releases cannot show.
+// Here the current code plays the older release, which tests with released binaries cannot cover.
 func TestDowngradedNodeHoldsFeatureLevelBack(t *testing.T) {
 	t.Parallel()
 	const this, next = partition.NewestLevel, partition.NewestLevel + 1

@@ -286,8 +286,8 @@ func (c *cluster) requestUntil(names []string, stop <-chan struct{}) (requests i
 	return int(total.Load())
 }
 
-// Raft's streams, and nothing else, are cut at one leader after another. Time is simulated, so a request takes only
-// the network's latency, unless it waits for Raft.
+// Only the Raft connections of each successive leader are cut. In simulated time, a request that takes longer than the
+// network latency must have waited for Raft.
 func TestRaftLeaderLossDelaysNoRequest(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {

@@ -11,8 +11,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// TestPlantedFaultsAreCaught breaks one rule at a time that expiry, watches or long polls rely on. Clients must
-// notice. Package replica has such a test for all rules of the replication protocol.
+// TestPlantedFaultsAreCaught plants one bug at a time in expiry, watches or long polls, and expects the workloads to
+// detect it. Package replica has a similar test for the replication protocol.
 func TestPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint affects the whole process
 	const maxRuns = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
 	rules := []failpoint.Rule{failpoint.WakeNobody}

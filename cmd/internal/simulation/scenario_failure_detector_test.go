@@ -25,8 +25,8 @@ func expectNoFailover(t *testing.T, disturb func(c *cluster, names []string)) {
 	})
 }
 
-// Nodes send four heartbeats a second, and suspect a peer after one second without any. So a node that is silent for
-// less than 750 ms, such as in a pause, only delays requests.
+// Nodes send four heartbeats per second, and suspect a peer after one second without a heartbeat. A node that is
+// unresponsive for less than 750 ms therefore only delays requests.
 func TestSilenceBelowFailureTimeoutKeepsPartitionMap(t *testing.T) {
 	t.Parallel()
 	expectNoFailover(t, func(c *cluster, names []string) {
@@ -42,7 +42,7 @@ func TestSilenceBelowFailureTimeoutKeepsPartitionMap(t *testing.T) {
 	})
 }
 
-// The values queue for seconds on the links. Heartbeats must pass them.
+// Values queue on the links for seconds. Heartbeats must not wait behind them.
 func TestSaturatedLinksKeepPartitionMap(t *testing.T) {
 	t.Parallel()
 	expectNoFailover(t, func(c *cluster, names []string) {

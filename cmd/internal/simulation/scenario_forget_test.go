@@ -90,7 +90,7 @@ func TestForgetOfLastReplicaNeedsLoseData(t *testing.T) {
 	})
 }
 
-// A node that joins again has a new ID. So the forgotten peer knows the others only by their addresses.
+// The other nodes have rejoined with new IDs, so the forgotten peer can recognize them only by address.
 func TestForgottenPeerLearnsOfRemovalFromNewIDs(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		others := []string{"a", "b", "d"}
@@ -129,7 +129,7 @@ func TestForgottenPeerKeepsItsData(t *testing.T) {
 	})
 }
 
-// A peer that returns after it was forgotten, but before it was dropped, hands over what it has.
+// A peer that returns after it was forgotten, but before it was dropped from the map, hands over its replicas.
 func TestRemovedLivePeerHandsOverAndKeepsItsData(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		all := c.startUnreplicated()

@@ -184,7 +184,8 @@ func TestPointIsFullAfterRollbackOfWholeCluster(t *testing.T) {
 	}
 }
 
-// The primary starts from an old image of its disk while its follower is away. That returns, and rescues the lost writes.
+// The primary starts from an old disk image while its follower is down. The follower then returns and restores the lost
+// writes.
 func TestPointsFollowRollbackOfOneDiskAndRescue(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
@@ -222,7 +223,8 @@ func TestPointsFollowRollbackOfOneDiskAndRescue(t *testing.T) {
 	})
 }
 
-// a restarts empty while it is cut off, and bootstraps a second cluster. Each of the two is backed up.
+// Node a restarts empty while it is cut off, and bootstraps a second cluster. Both clusters are backed up before they
+// merge.
 func TestPointsAfterMergeOfClusters(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// Each node joins the one with the same index in targets; with "-" it joins none.
+// Node i joins targets[i]. A target of "-" means that the node does not join.
 func TestJoinCycleEndsInOneCluster(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ name, nodes, targets string }{
@@ -105,8 +105,8 @@ func TestConcurrentJoinsLoseNothing(t *testing.T) {
 	}
 }
 
-// Two nodes join each other. One has added the other, which is slow to come up. The first must wait: if it left, the
-// other would be alone.
+// Two nodes join each other. The first has already added the second, which is slow to come up. The first must wait,
+// because leaving would strand the second.
 func TestJoinCycleWaitsForAddedPeer(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		cut := &raftCut{open: make(map[*raftCutConn]bool)}

@@ -68,7 +68,7 @@ func TestJoinOfTwoSurvivesKillAtAnyStep(t *testing.T) {
 	}.run(t, is("the joiner", "a"), is("the other", "b"), is("both", "a", "b"))
 }
 
-// A quorum is killed during a join, and stays down until the joiner gives up.
+// A quorum is killed during a join, and stays down until the join times out.
 func TestJoinSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 	members, all := []string{"a", "b", "c"}, []string{"a", "b", "c", "d"}
 	own, theirs := make(map[string]string), make(map[string]string)

@@ -17,8 +17,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// A node that joins has its own keys in every listing, before the join, while it still merges them, and
-// after.
+// Listings on a joining node must include its own keys before, during and after the merge.
 func TestListingIncludesKeysBeingMerged(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -51,8 +50,8 @@ func TestListingIncludesKeysBeingMerged(t *testing.T) {
 	})
 }
 
-// Values expire on a node that has left. That must not count as a later write: what the cluster has done with these
-// keys since stays when the node joins again.
+// Keys expire on a node that has left. When the node rejoins, those expiries must not count as newer writes that
+// override the cluster's changes to the keys.
 func TestMergeOfExpiredValuesDeletesNothing(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -94,7 +93,8 @@ func TestMergeOfExpiredValuesDeletesNothing(t *testing.T) {
 	})
 }
 
-// A joiner still takes writes after it has read the other cluster's clock. These, too, win over earlier ones there.
+// A joiner still accepts writes after it has read the target cluster's clock. Those writes must also win over earlier
+// writes in the target cluster.
 func TestLaterWriteWinsAtEachMomentOfAJoin(t *testing.T) {
 	t.Parallel()
 	for earlier, later := range map[string]string{"target": "joiner", "joiner": "target"} {
@@ -164,8 +164,8 @@ func (c *cluster) stamp(name, key string) partition.Stamp {
 	return r.Record.Stamp
 }
 
-// A node that has left and its former cluster must assign different versions, though both continue from the same
-// one. Their clocks are behind that of a former peer.
+// A node that has left and its former cluster must assign different versions, although both continue from the same
+// timestamp because their clocks are behind a former peer's clock.
 func TestVersionsDifferBetweenLeaverAndFormerCluster(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -233,7 +233,7 @@ func TestMergeInterruptedByRemovalLosesNothing(t *testing.T) {
 	})
 }
 
-// When the node joins again, the writes on either side since its removal win over those of the first merge.
+// When the node rejoins, writes made on either side since its removal win over the values from the first merge.
 func TestMergeInterruptedByRemovalKeepsLaterWrites(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		few := func(cfg *Config) { cfg.Replicas = 2 } // so that c has no replica of most partitions
@@ -312,7 +312,7 @@ func (c *cluster) cutOffInMerge(brought int, others ...string) (joined <-chan er
 	return end, <-cut
 }
 
-// The log of the only replica is damaged, so the replica may be incomplete. A join still merges what it has.
+// The only replica has a corrupt log, so it may be incomplete. A join still merges the keys that it contains.
 func TestMergeOfOnlyReplicaWithDamagedLog(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		files := vfs.NewMem()

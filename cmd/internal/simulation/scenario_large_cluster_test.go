@@ -12,9 +12,9 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// TestLargeCluster grows a cluster, and logs what it costs at each size. Time is simulated, so a slow or busy
-// machine can run more nodes than in real time. The network is in memory. The CPU time of the kernel for
-// connections, about as much again, is not in the figures. For more nodes:
+// TestLargeCluster grows a cluster, and logs its resource usage at each size. Simulated time lets a slow machine run
+// more nodes than real time would. The network is in memory, so the figures exclude the kernel's networking, which
+// would roughly double the CPU time. For more nodes:
 //
 //	NODES=40 go test -v -run LargeCluster ./cmd/internal/simulation
 func TestLargeCluster(t *testing.T) {

@@ -70,7 +70,8 @@ func TestLastBackupShowsUntilItIsCleared(t *testing.T) {
 	})
 }
 
-// A node proposes one command at a time, so whatever readers can queue there delays its failovers.
+// A node proposes one Raft command at a time. If clients with read access could queue commands, they would delay its
+// failovers.
 func TestRecordsOfBackupsDoNotQueueUpInRaft(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")

@@ -93,7 +93,8 @@ func TestRenewalAndWaitHonourOnlyRequiredKeysAtTheirLevel(t *testing.T) {
 	}
 }
 
-// A request that is woken, but finds the key taken again, must leave no receipt of that refusal.
+// A waiting write wakes up, but another client has already recreated the key. The failed attempt must not be stored as
+// the result for its idempotency key.
 func TestWriteThatIsOvertakenWaitsAgain(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {

@@ -34,7 +34,7 @@ func awaitLeaveStep(n *Node, version partition.Version, left <-chan error) {
 	}
 }
 
-// Each round cancels one ring version later than the last, until the leave wins.
+// Each round cancels the leave one partition map version later, until the cancellation comes too late.
 func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.partitions = 8

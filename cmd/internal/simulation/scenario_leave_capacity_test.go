@@ -70,7 +70,7 @@ func TestLeaveAndConfigThatDoNotFitAreRefused(t *testing.T) {
 	})
 }
 
-// The others have all data already, however full they are.
+// The other nodes already hold all the data, so their free space does not matter.
 func TestLeaveThatMovesNothingAlwaysFits(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		_, keys, setFree := c.startWithDisks("a", "b", "c")

@@ -23,7 +23,7 @@ func (c *cluster) balancedClient(pick func() string) *client.Client {
 	return app
 }
 
-// A load balancer may need longer to notice than the node sheds its clients.
+// A slow load balancer may still send new clients to the node after it has finished draining.
 func TestNewClientDoesNotAdoptClusterOfRetiredNode(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, _ *machines) {
 		c.leave("c")

@@ -167,7 +167,8 @@ func TestLeaverResurrectsNothingWhileReplicaIsDown(t *testing.T) {
 	})
 }
 
-// A node that has left keeps tombstones for its return. Once others have joined it, they would pile up forever.
+// A node that has left keeps tombstones in case it rejoins. Once other nodes join it instead, it must drop the
+// tombstones, or they would accumulate forever.
 func TestLeaverDropsTombstonesOnceJoined(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")

@@ -10,7 +10,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// Package replica plants bugs in the checks of leases, uncommitted writes and intents that listings use.
+// Listings also depend on checks of leases, uncommitted writes and intents. Package replica tests the bugs planted
+// there.
 func TestPlantedFaultsInKeyIndexAreCaught(t *testing.T) {
 	for bug, run := range map[failpoint.Rule]func(c *cluster, dir string, seed uint64) *tree{
 		failpoint.TrustPartialIndex:   crashThroughBuild,

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// A primary that is cut off learns of no change, and not even that it was deposed. Its waiters must turn to another
-// node, as its readers do.
+// An isolated primary sees no new writes, and does not learn that it was deposed. It must end its long polls and watches,
+// so that the clients switch to another node.
 //
 //test:race
 func TestCutOffNodeEndsItsLongPollsAndWatches(t *testing.T) {
@@ -47,7 +47,8 @@ func TestCutOffNodeEndsItsLongPollsAndWatches(t *testing.T) {
 	}
 }
 
-// Clients keep a watch for as long as they hear that nodes are missing. So the node must say it before they time out.
+// Clients keep retrying a watch while the error says that nodes are missing, so the node must return that error before
+// they time out.
 func TestWatchThatResumesWithoutQuorumLearnsWhySoon(t *testing.T) {
 	for how, cutOff := range map[string]func(*network, string, string) func(){
 		"connections hang": (*network).stall, "connections break": (*network).partition,

@@ -122,7 +122,7 @@ func TestPausedNodeExecutesNoKeyedRequestThatHasWaited(t *testing.T) {
 	}
 }
 
-// The TTL clocks of two clusters differ as their machines' wall clocks do.
+// Joining a cluster with a different wall clock makes the joiner's TTL clock jump, which resembles a process pause.
 func TestJoinIsNoPause(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {

@@ -196,7 +196,8 @@ func TestQuorumReturns(t *testing.T) {
 	})
 }
 
-// With a quorum, errors just as quickly name the node that has the only replica of a partition.
+// If the cluster has a quorum but a partition's only replica is down, requests also fail fast, and the error names that
+// node.
 func TestUnservedPartitionNamesItsNodes(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()

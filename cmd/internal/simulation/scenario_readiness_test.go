@@ -56,8 +56,8 @@ func TestFullNodesStayReadyUntilAnotherIsBetterOff(t *testing.T) {
 	})
 }
 
-// A node has caught up while nobody checked its readiness. Then its peer runs out of space, and drops out of sync.
-// The first one is still ready.
+// A node catches up while its readiness is not being polled. It must still be ready after its peer runs out of space
+// and drops out of sync.
 func TestReadinessRemembersCatchUp(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// The transfer is committed at a. That node has the receipt, and finishes its own part. Node b has only an intent.
+// The transfer commits on node a, which has the receipt (the commit record) and completes its own writes. Node b has
+// only an unresolved intent, which recovery aborts.
 func TestRecoveryNamesWritesThatItGivesUp(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {

@@ -78,7 +78,7 @@ func beginJoin(t *testing.T, n *Node) {
 	}
 }
 
-// The votes under the new ID are lost. So the node gives that ID up, and keeps its data.
+// The Raft votes of the joiner's new ID are lost, so the node abandons that ID and keeps its data.
 func TestJoinRollsBackIfRaftDirIsDamaged(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -166,7 +166,8 @@ func TestInMemoryNodeIsRecoveredOnline(t *testing.T) {
 	})
 }
 
-// Old nodes that return, here a quorum, learn that the cluster was recovered. They are recovered and join too.
+// A quorum of the old nodes returns, and learns that the cluster was recovered without them. They are then recovered
+// too, and join.
 func TestReturningNodesAreRecoveredToo(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -322,8 +323,8 @@ func TestRecoveredByMistakeJoinsAgain(t *testing.T) {
 	})
 }
 
-// The same, but the others have no replica of that node's data. They forget its old ID, and merge the data from its
-// new one.
+// An operator recovers a node that was only cut off, and that has the only replica of some partitions. The other nodes
+// forget its old ID, and merge the data when it joins with its new ID.
 func TestRecoveredByMistakeMergesOnlyReplicas(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		all := c.startUnreplicated()

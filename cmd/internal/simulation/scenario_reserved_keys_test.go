@@ -67,7 +67,7 @@ func TestOldKeysWithReservedPrefixAreReported(t *testing.T) {
 	})
 }
 
-// No primary takes such a key, so a join that insisted on it would never end.
+// Primaries reject keys with the reserved prefix, so a join that retried them would never finish.
 func TestJoinSkipsOldKeysWithReservedPrefix(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		log := c.startWithReservedKeys(map[string]string{"a": "small"})

@@ -66,7 +66,7 @@ func quorums(names []string) (all [][]string) {
 	return all
 }
 
-// All nodes have stopped, in any way. Whichever quorum comes back, it serves.
+// However the nodes were stopped, restarting any quorum of them restores service.
 func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 	for _, count := range []int{2, 3, 5} {
 		for mode, how := range shutdownModes {
@@ -119,7 +119,8 @@ func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 	}
 }
 
-// All nodes restart at new addresses, as containers do. Unless one has another's old address, they need contacts.
+// All nodes restart at new addresses, as containers do. They need --join contacts to find each other, unless one node
+// gets another's old address.
 func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 	const three, five = "10.0.0.1:1 10.0.0.2:1 10.0.0.3:1", "10.0.0.1:1 10.0.0.2:1 10.0.0.3:1 10.0.0.4:1 10.0.0.5:1"
 	tests := []struct {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A 421 would send the client into the node's own empty cluster.
+// A 421 response would make the client switch to the node's own empty cluster.
 func TestNodeInDiscoveryNamesNoClusterToClients(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.open("a", asOneOf("a", "b"))

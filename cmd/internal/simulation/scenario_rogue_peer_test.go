@@ -65,7 +65,8 @@ func (rogue *roguePeer) call(req joinrpc.Request) joinrpc.Response {
 	return resp
 }
 
-// A name is free only once its peer is down. A joiner that claims a live peer's address must be there.
+// A name can be reused only when its peer is down. A joiner that claims a live peer's address must actually be
+// listening at that address.
 func TestRoguePeerCannotTakeLivePeersName(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		var log logBuffer
@@ -119,7 +120,8 @@ func TestRoguePeerCannotRedirectNode(t *testing.T) {
 	})
 }
 
-// An impossibly high incarnation of a peer counts only while its sender is connected.
+// A rogue peer claims an impossibly high incarnation (restart count) for a member. The claim must count only while the
+// rogue peer is connected.
 func TestRoguePeerCannotLockOutByHigherIncarnation(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -154,7 +156,7 @@ func TestRoguePeerCannotLockOutByHigherIncarnation(t *testing.T) {
 	})
 }
 
-// Otherwise a client could use joins to scan the node's network, and read the banners of its services.
+// If join errors described the target, a client could use joins to scan the node's network and read service banners.
 func TestJoinErrorLeaksNothingAboutOtherServices(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("a")

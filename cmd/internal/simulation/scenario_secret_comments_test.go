@@ -169,7 +169,8 @@ func TestCommentIsRetiredByReplacementOfDeadNode(t *testing.T) {
 	})
 }
 
-// If it were ready, a rolling upgrade of nodes without data directories would go on, and lose all keys.
+// The cluster still uses a comment line of the secret file as its secret. If the empty node became ready, a rolling
+// upgrade of in-memory nodes would continue and lose all keys.
 func TestEmptyNodeDoesNotServeBesideClusterOnComment(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
@@ -189,7 +190,8 @@ func TestEmptyNodeDoesNotServeBesideClusterOnComment(t *testing.T) {
 	})
 }
 
-// A file without another line leaves no choice. The first step of a rotation must not split that cluster.
+// If the secret file contains only a comment, the comment is the secret. Adding a real secret must not split such a
+// cluster.
 func TestCommentAloneIsRotatedAway(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
@@ -221,7 +223,7 @@ func TestCommentInUseIsLogged(t *testing.T) {
 	})
 }
 
-// A secret that was commented out cannot be told from a generated one.
+// A commented-out secret is indistinguishable from a generated secret that starts with "#".
 func TestCommentThatMayBeSecretIsLogged(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		var log logBuffer

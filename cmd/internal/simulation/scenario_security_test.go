@@ -14,7 +14,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// It is logged even if the certificate is the only reloaded file, and the node is idle.
+// The error is logged even if the node is idle and the certificate is the only file that it reloads.
 func TestInvalidCertificateIsLogged(t *testing.T) {
 	var log strings.Builder
 	runSim(t, func(c *cluster) {

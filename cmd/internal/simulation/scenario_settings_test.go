@@ -127,7 +127,7 @@ func TestReplicationFactorAboveNodeCountWaitsForJoins(t *testing.T) {
 	})
 }
 
-// The one replica that is to stay may be on the node that is down, and out of date.
+// The only replica that will remain may be an outdated one on the node that is down.
 func TestReplicationFactorLoweredWhileNodeIsDown(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")

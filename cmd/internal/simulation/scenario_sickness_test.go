@@ -222,7 +222,7 @@ func TestPartialPartitionIsRoutedAroundAndNamed(t *testing.T) {
 	})
 }
 
-// Only a complains: at each of the other nodes, the two links differ too little.
+// Only node a reports b as slow. On the other nodes, the latencies of the two links differ too little.
 func TestOneComplaintIsOnlyANote(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names := []string{"a", "b", "c"}
@@ -245,7 +245,7 @@ func TestOneComplaintIsOnlyANote(t *testing.T) {
 	})
 }
 
-// Under systemd an operator waits for the node that has restarted. The rollout in Kubernetes waits for all nodes.
+// With systemd, an operator waits only for the restarted node to be ready. A Kubernetes rollout waits for all nodes.
 func TestRollingRestartGoesOnBesideSickNode(t *testing.T) {
 	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		c.flap(w.sick, 600*time.Millisecond, 2*time.Second)
@@ -266,7 +266,7 @@ func TestRollingRestartGoesOnBesideSickNode(t *testing.T) {
 	})
 }
 
-// The replicas that the joins have moved also stay where they were, until the sick node is in sync again.
+// Replicas moved by the joins are also kept on their old nodes until the slow node is back in sync.
 func TestMembershipChangesGoOnBesideSickNode(t *testing.T) {
 	runWithSickNode(t, func(c *cluster, w sickCluster) {
 		c.flap(w.sick, 600*time.Millisecond, 2*time.Second)

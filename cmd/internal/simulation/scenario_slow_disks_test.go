@@ -98,7 +98,8 @@ func TestClusterSitsOutStallOfAllDisks(t *testing.T) {
 	}
 }
 
-// The leader steps down, and the others grant it nothing while their takeovers hang.
+// The leader's disk stalls first, so it steps down. The other nodes then stall in the middle of taking over, and grant
+// it no leases.
 func TestStallThatReachesTheLeaderFirstEndsNoNode(t *testing.T) {
 	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
 		var all sync.WaitGroup
@@ -113,7 +114,7 @@ func TestStallThatReachesTheLeaderFirstEndsNoNode(t *testing.T) {
 	})
 }
 
-// Primaries must not take a slow Raft for one that does not reach them, and step down again and again.
+// Primaries must not mistake slow Raft commits for lost contact with Raft, and step down repeatedly.
 func TestLeaderHangsBesideSlowDisks(t *testing.T) {
 	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
 		for _, name := range f.world.names() {

@@ -99,7 +99,8 @@ func keysOnlyAt(m *partition.Map, name string, keys []string) []string {
 	})
 }
 
-// With two replicas, d is away while a goes on alone with their partitions. Then a dies, and d is told to leave.
+// With two replicas, node d is down while node a serves their shared partitions alone. Then a dies, and d is told to
+// leave.
 func TestLeaveKeepsStaleReplicasOfUnservedPartitions(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -183,7 +184,8 @@ func TestJoinKeepsOldDataUntilPartitionIsServedOrReset(t *testing.T) {
 	}
 }
 
-// c is started without its data directory by mistake, and takes the place of the c that has the only replicas.
+// Node c holds the only replica of some partitions. It is mistakenly started without its data directory, and the empty
+// node takes over the name.
 func TestNameReuseResetsNoPartition(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

@@ -12,7 +12,8 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// Many consoles cost the nodes as much as one. But a report from before a change is not reused.
+// Status requests share cached node reports, so many consoles cost no more than one. Reports from before a change are
+// not reused.
 func TestStatusRequestsShareReports(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startThree()
@@ -50,7 +51,7 @@ func TestStatusRequestsShareReports(t *testing.T) {
 	})
 }
 
-// A joiner has yet to get its replicas, but no key has fewer of them than before.
+// The joiner has not received its replicas yet, but no key has fewer replicas than before.
 func TestStatusStaysHealthyDuringJoin(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "c", "d")
@@ -76,8 +77,8 @@ func TestStatusStaysHealthyDuringJoin(t *testing.T) {
 	})
 }
 
-// Operators read logs when something is wrong. A cluster that copes with what they do has nothing to warn of,
-// and says once what happened.
+// Operators read logs when something is wrong, so routine operations must log no warnings, and must log each event only
+// once.
 func TestHealthyClusterLogsNoWarnings(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

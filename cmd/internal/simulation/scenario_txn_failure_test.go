@@ -138,7 +138,7 @@ func TestIntentsSurviveRecoveryFromQuorumLoss(t *testing.T) {
 	})
 }
 
-// The nodes that lead the keys in the end have got their replicas by snapshots.
+// The keys' final primaries receive their replicas as snapshots.
 func TestIntentsAndReceiptsMoveWithTheirPartitions(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, _ string, steps int) {
 		c.startCluster("a", "b", "c")
@@ -159,7 +159,8 @@ func TestIntentsAndReceiptsMoveWithTheirPartitions(t *testing.T) {
 	})
 }
 
-// A replica that was away has an intent that is gone, and lacks a newer one. It catches up by the keys in the log.
+// A returning replica has an intent that was since resolved, and lacks a newer intent. It catches up by copying the
+// keys named in the log.
 func TestReturningReplicaCatchesUpOnIntents(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, dir string, steps int) {
 		m := startMachines(c, dir, "a", "b", "c")
@@ -194,7 +195,8 @@ func TestReturningReplicaCatchesUpOnIntents(t *testing.T) {
 	})
 }
 
-// What the leaver makes of its intents must not come back into the cluster with it.
+// A node that leaves resolves its pending intents locally. Those outcomes must not be merged into the cluster when it
+// rejoins.
 func TestLeaverSettlesIntentsOfKeptReplicas(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, _ string, steps int) {
 		c.startCluster("a", "b", "c", "d")

@@ -24,7 +24,7 @@ func putOf(key, value string) txn.Line {
 	return txn.Line{Op: partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: partition.Content{Bytes: []byte(value)}.Value()}}
 }
 
-// The anchor shows the transaction already, so no reader may miss its other write.
+// The transaction's write to its anchor key is already visible, so no reader may miss its other write.
 func TestEveryReaderWaitsForIntent(t *testing.T) {
 	t.Parallel()
 	for _, store := range []string{"memory", "disk"} {
@@ -116,7 +116,7 @@ func TestStuckLockDoesNotSpread(t *testing.T) {
 	})
 }
 
-// The time between a Prepare and the Decide must not count, whoever resolves the intent.
+// The time between Prepare and Decide must not count against the TTL, no matter which node resolves the intent.
 func TestTTLsRunFromTheCommit(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -225,7 +225,8 @@ func TestWatchGetsEachWriteOfTransactionOnce(t *testing.T) {
 	})
 }
 
-// A check of a lock fences the lock's next owner, even if the lock expires meanwhile. Nothing else waits for it.
+// A transaction that has checked a lock key blocks the lock's next owner, even if the key expires meanwhile. Expiry and
+// listings of other keys must not wait.
 func TestLockedValueExpiresAfterItsIntent(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -313,7 +314,7 @@ func TestReceiptsAreKeptForRetriesAndThenDeletedOnAllReplicas(t *testing.T) {
 	})
 }
 
-// All clients go on until the slowest has had its share. A transaction that starves meanwhile takes seconds of
+// All clients continue until the slowest has completed its quota, so a starved transaction would take seconds of
 // simulated time.
 func TestHotAccountsStarveNoClient(t *testing.T) {
 	const share = 4
@@ -385,9 +386,9 @@ func TestIdempotentWriteOfLargestValue(t *testing.T) {
 	})
 }
 
-// A holder's write is delayed after its lock was checked. Meanwhile somebody breaks the lock and takes it. The state
-// that the new holder reads must not change under it. After a short delay the write comes first. During a long one it
-// lets go of the lock's key, and is then refused.
+// A lock holder's write is delayed after its lock check, and another client breaks and acquires the lock. The write
+// must not change the state that the new holder reads. After a short delay, the write commits first. After a long
+// delay, it releases the lock key and is rejected.
 func TestWriteWithLockIDIsOneStepWithItsCheck(t *testing.T) {
 	t.Parallel()
 	writeAsFormerHolder(t, 600*time.Millisecond, "200 ")

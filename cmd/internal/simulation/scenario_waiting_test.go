@@ -205,7 +205,8 @@ func TestAbandonedTransactionsEnd(t *testing.T) {
 	})
 }
 
-// The queue of a hot key moves, so its transactions are not shed. They must leave slots and memory all the same.
+// The hot key's queue makes progress, so its transactions are not shed. They must still leave request slots and memory
+// for other requests.
 func TestTransactionsOnHotKeyHarmNobody(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		w := c.startSmall()
@@ -227,7 +228,7 @@ func TestTransactionsOnHotKeyHarmNobody(t *testing.T) {
 	})
 }
 
-// The lock is young, so its primary still queues the writes, and they use up its budget for RPCs.
+// The lock is recent, so the primary still queues writes behind it, and those writes exhaust its RPC budget.
 func TestCommitPassesTheWritesThatWaitForIt(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		w := c.startSmall()

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The watches of ann and bob share a feed, which must outlive the token of the one who came first.
+// The watches of ann and bob share a changefeed, which must outlive the first watcher's token.
 func TestWatchersOfSharedFeedSeeOnlyWhatTheirTokensMayRead(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "tokens")

@@ -33,7 +33,7 @@ func TestWorldsAtRandom(t *testing.T) {
 	}
 }
 
-// Few seeds draw this world, and every run of the tests should have it.
+// Few seeds generate this combination of traits, so it has a dedicated test.
 func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	t.Parallel()
 	w := worldWith(soak.Seed(t), "churn", "wrong clocks", "overlapping faults", "short logs", soak.Size("bursty load", "long churn"))
@@ -57,7 +57,7 @@ func TestFullDiskOfAWorldIsNoticed(t *testing.T) {
 	})
 }
 
-// An outage excuses waits, so none may be recorded that has not happened.
+// checkWaits tolerates long waits during an outage, so recording an outage that did not happen would weaken the check.
 func TestSparedNodesHaveNoOutage(t *testing.T) {
 	seen := runScript(t, idleWorld, func(f *faults, _ string, _ []string) {
 		for _, name := range f.machines.take(f.machines.names) {

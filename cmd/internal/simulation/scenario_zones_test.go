@@ -97,7 +97,7 @@ func TestZonedClusterRefusesNodeWithoutZone(t *testing.T) {
 	})
 }
 
-// With --join the node waits, and says what it waits for.
+// With --join, a node without a zone keeps waiting, and reports the reason.
 func TestZoneMissingIsReportedInReadiness(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
