@@ -32,7 +32,7 @@ import (
 // with the peaks of the last two. A size that leaked would be five times as large.
 //
 // The test is not parallel, because it measures the heap.
-func TestOldClusterHoldsNoMoreThanYoungOne(t *testing.T) {
+func TestResourceUsageStaysBoundedAsClusterAges(t *testing.T) {
 	const rounds = 10
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -115,7 +115,7 @@ var agingSizes = []agingSize{
 type aging struct {
 	c        *cluster
 	machines *machines
-	backups  *chain
+	backups  *backupChain
 	random   *rand.Rand
 	values   map[string]string // of the keys without a TTL
 
@@ -129,10 +129,10 @@ func startAging(c *cluster, dir string) *aging {
 	c.partitions, c.shortLogs = 2, true
 	m := newMachines(c, dir, "a", "b", "c")
 	m.openAll(func(cfg *Config) { cfg.StoreMemory, cfg.ManifestBytes = 1536<<10, 512 })
-	m.gather(m.names...)
+	m.formCluster(m.names...)
 
 	a := &aging{
-		c: c, machines: m, backups: c.newChain(""), random: rand.New(rand.NewPCG(1, 0)),
+		c: c, machines: m, backups: c.newBackupChain(""), random: rand.New(rand.NewPCG(1, 0)),
 		values: make(map[string]string), oldest: make(map[string]uint64),
 	}
 	a.fillRaftState()

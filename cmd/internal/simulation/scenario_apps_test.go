@@ -44,7 +44,7 @@ func runAppScript(t *testing.T, rule failpoint.Rule) (broken error) {
 	return broken
 }
 
-func TestApplicationsCanRelyOnTheirClient(t *testing.T) {
+func TestGoClientGuaranteesHoldUnderScriptedFaults(t *testing.T) {
 	for rule := range appScripts {
 		if err := runAppScript(t, rule); err != nil {
 			t.Error(err)

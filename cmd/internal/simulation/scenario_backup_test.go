@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
+func TestLowDiskSpaceCancelsConsistentBackupBeforeRejectingWrites(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		disk := c.startSized("a", testDisk)
 		request := func(method, path string, status int, text string) (body string) {

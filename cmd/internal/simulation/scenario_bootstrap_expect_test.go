@@ -49,7 +49,7 @@ func TestLeaveDoesNotMakeWaitingFounderServeAlone(t *testing.T) {
 }
 
 // c restarts as a cluster of one, and the other founders come back empty.
-func TestDeliberateClusterOfOneIsExemptFromFounders(t *testing.T) {
+func TestIntentionallyStandaloneNodeDoesNotWaitForFounders(t *testing.T) {
 	deployed := asOneOf("a", "b", "c")
 	leaveAlone := func(c *cluster) {
 		if err := c.node("c").Leave(context.Background(), true); err != nil {
@@ -139,7 +139,7 @@ func TestDepartedNodeOfRecoveredClusterWaitsForFounders(t *testing.T) {
 // Two of three founders have lost their data. The third has a map only if it has kept running.
 //
 //test:race
-func TestEmptyFoundersBesideMemberWithoutQuorumSayWhatToDo(t *testing.T) {
+func TestErrorsAdviseRecoveryWhenMostFoundersRestartEmpty(t *testing.T) {
 	deployed := asOneOf(abc...)
 	for _, restarts := range []bool{false, true} {
 		dir := memoryDir(t)

@@ -36,7 +36,7 @@ func (c *cluster) awaitNoReasons(name string) {
 	})
 }
 
-func TestFoundersThatNeverJoinedAreNamed(t *testing.T) {
+func TestFoundersThatNeverJoinedAreReported(t *testing.T) {
 	for _, expect := range []string{"p1,p2,p3", "3"} {
 		t.Run(expect, func(t *testing.T) {
 			founders, err := node.ParseFounders(expect)

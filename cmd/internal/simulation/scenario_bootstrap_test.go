@@ -182,7 +182,7 @@ func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
 	}
 }
 
-func TestBootstrapStandaloneServesAfterHold(t *testing.T) {
+func TestStandaloneNodeServesKeysAfterStartupDelay(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		start := time.Now()
 		c.open("a")

@@ -93,7 +93,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 }
 
 //test:race
-func TestChurnOfTenJoinsAndLeavesAtOnce(t *testing.T) {
+func TestConcurrentJoinsAndLeavesFailNoRequest(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
 	runSim(t, func(c *cluster) {

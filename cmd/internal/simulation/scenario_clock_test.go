@@ -109,7 +109,7 @@ func TestJoinJustAfterFullOutageExpiresNoKey(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
-		m.gather(m.names...)
+		m.formCluster(m.names...)
 		c.putWithTTL("a", "lock", 5*time.Minute)
 		c.setClock("ahead", 10*time.Minute)
 		joiner := c.start("ahead")
@@ -201,7 +201,7 @@ func TestClockBehindDoesNotOutvoteOthers(t *testing.T) {
 
 // A node waits first for its clock, and then for its cluster. During the second wait, it must no longer report the
 // clock as the reason.
-func TestClockIsNotBlamedOnceCorrected(t *testing.T) {
+func TestClockIsNotReportedAsWrongOnceCorrected(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")

@@ -21,7 +21,7 @@ func (c *cluster) loseKey(name, key string) {
 	}
 }
 
-func TestStatusNamesTheNodeThatDiffers(t *testing.T) {
+func TestStatusReportsNodeWhoseReplicaDiffers(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names := []string{"a", "b", "c"}
 		expectMetric := func(want string) {

@@ -11,7 +11,7 @@ import (
 // startProduction starts a cluster of a, b and c. It returns for each the option that starts a copy of its disk.
 func startProduction(c *cluster, dir string) (m *machines, copies map[string]func(*Config)) {
 	m = startMachines(c, dir, "a", "b", "c")
-	m.gather(m.names...)
+	m.formCluster(m.names...)
 	c.put("a", "k", "v")
 	copies = make(map[string]func(*Config))
 	for _, name := range m.names {
@@ -37,7 +37,7 @@ func (c *cluster) expectUndisturbed(names ...string) {
 	}
 }
 
-func TestCopiesDoNotDisplaceLiveNodes(t *testing.T) {
+func TestClonedNodesDoNotDisplaceLiveNodes(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -68,7 +68,7 @@ func TestCopiesDoNotDisplaceLiveNodes(t *testing.T) {
 	})
 }
 
-func TestCopyThatAdvertisesTheOriginalsAddressIsRefused(t *testing.T) {
+func TestCloneAdvertisingOriginalAddressIsRejected(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -80,7 +80,7 @@ func TestCopyThatAdvertisesTheOriginalsAddressIsRefused(t *testing.T) {
 }
 
 // A clone that starts while the original is down is indistinguishable from a moved volume.
-func TestCopyOfStoppedNodeServesUntilItStops(t *testing.T) {
+func TestCloneOfStoppedNodeServesUntilCloneStops(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -98,7 +98,7 @@ func TestCopyOfStoppedNodeServesUntilItStops(t *testing.T) {
 	})
 }
 
-func TestCopiesWithAnotherLabelFormTheirOwnCluster(t *testing.T) {
+func TestClonesWithAnotherLabelFormTheirOwnCluster(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -119,7 +119,7 @@ func TestCopiesWithAnotherLabelFormTheirOwnCluster(t *testing.T) {
 	})
 }
 
-func TestCopyOfStandaloneNodeThatJoinsItDoesNotBootstrap(t *testing.T) {
+func TestCloneJoiningItsStandaloneOriginalDoesNotBootstrap(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestDataDirOfOtherNodeOrSettingsIsRefused(t *testing.T) {
+func TestDataDirOfOtherNodeOrSettingsIsRejected(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.DataDir = dir })
@@ -44,7 +44,7 @@ func TestDataDirOfOtherNodeOrSettingsIsRefused(t *testing.T) {
 }
 
 // A data directory that has lost a part must not be mistaken for a new one.
-func TestDataDirWithMissingPartsIsRefused(t *testing.T) {
+func TestDataDirWithMissingPartsIsRejected(t *testing.T) {
 	for what, want := range map[string]error{"store": datadir.ErrNoStore, "raft-1": datadir.ErrNoRaft} {
 		dir := t.TempDir()
 		runSim(t, func(c *cluster) {

@@ -58,7 +58,7 @@ func (c *cluster) standAlone(name string) {
 }
 
 // A node must also be marked as departed if its leave finished after a crash, or was performed by release 0.2.0.
-func TestDepartedAfterKillOrLeaveByOlderRelease(t *testing.T) {
+func TestNodeIsMarkedDepartedAfterInterruptedOrLegacyLeave(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
@@ -107,7 +107,7 @@ func (c *cluster) leaveAndCrash(m *machines, name string, alone bool) {
 }
 
 // An operator runs a leave with --alone, and the node crashes before the leave completes.
-func TestLeaveAloneIsReadyAfterKill(t *testing.T) {
+func TestNodeKilledDuringLeaveAloneBecomesReady(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")

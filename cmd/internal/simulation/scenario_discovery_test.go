@@ -17,7 +17,7 @@ import (
 var manyPolls = soak.Size(4*node.BootstrapDelay, time.Minute)
 
 // The first node of a cluster has no peer that could check its --advertise.
-func TestDiscoveryRefusesWrongAdvertisedAddress(t *testing.T) {
+func TestDiscoveryRejectsWrongAdvertisedAddress(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.Advertise = "localhost:1" })
 		b := c.open("b", withJoin("a:1"))

@@ -28,7 +28,7 @@ func (c *cluster) diskOf(fs *vfs.MemFS) func(*Config) {
 }
 
 //test:race
-func TestDiskFullDropsOutOfSyncAndReturns(t *testing.T) {
+func TestNodeWithFullDiskDropsOutOfSyncAndReturns(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
 		disk := c.diskOf(full)
@@ -86,7 +86,7 @@ func TestDiskFullDropsOutOfSyncAndReturns(t *testing.T) {
 }
 
 //test:race
-func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
+func TestStandaloneNodeWithFullDiskRejectsWritesImmediately(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
 		c.start("a", c.diskOf(full))
@@ -182,16 +182,16 @@ func TestDiskHangStopsNodeWhileOthersServe(t *testing.T) {
 }
 
 func TestDiskHangIsDetectedWhenIdle(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
-		defer w.disk(w.sick).stall(wholeDisk)()
-		c.expectFailure(w.sick, 16*time.Second, "a write to the store", "the disk hangs")
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
+		defer w.disk(w.slowNode).stall(wholeDisk)()
+		c.expectFailure(w.slowNode, 16*time.Second, "a write to the store", "the disk hangs")
 	})
 }
 
 // systemd before version 246 gives a node the name "%l".
 //
 //test:race
-func TestDiskFullLogHasResolvedName(t *testing.T) {
+func TestDiskFullWarningUsesResolvedNodeName(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		var log logBuffer
 		full := vfs.NewMem()

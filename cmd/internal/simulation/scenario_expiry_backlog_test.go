@@ -46,7 +46,7 @@ func failOverUnderBacklog(t *testing.T, seed uint64) (broken error) {
 		c.awaitReady(c.node("n1"))
 
 		load.halt()
-		a.promise(a.checkNoSessionsStored)
+		a.assertAtEnd(a.checkNoSessionsStored)
 		broken = a.check()
 	})
 	return broken
@@ -58,7 +58,7 @@ func (a *apps) extendTooLate(keys []string) {
 	for i, key := range keys {
 		a.load.spawn(func() {
 			if extend(a.load.ctx, c, key, i%2 == 0) == nil {
-				a.promise(func() error { return fmt.Errorf("%s has come back", key) })
+				a.assertAtEnd(func() error { return fmt.Errorf("%s has come back", key) })
 			}
 		})
 	}

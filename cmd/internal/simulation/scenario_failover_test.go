@@ -426,7 +426,7 @@ func TestDownPeersAreReplacedAtOnceBelowMinInSync(t *testing.T) {
 }
 
 // With two replicas, a failover waits until the Raft leader marks the primary down, which may need an election.
-func TestFailoverToLastFollowerIsAsFast(t *testing.T) {
+func TestFailoverIsFastWithTwoReplicas(t *testing.T) {
 	t.Parallel()
 	for leads, limit := range map[bool]time.Duration{false: 2 * time.Second, true: 4 * time.Second} {
 		runSim(t, func(c *cluster) {
@@ -449,7 +449,7 @@ func TestFailoverSurvivesKillAtAnyStep(t *testing.T) {
 	scenario{
 		nodes: "abcde",
 		before: func(m *machines) {
-			m.gather(all...)
+			m.formCluster(all...)
 			m.fill("b", data, numbered("k", 16)...)
 		},
 		change: func(m *machines) {
@@ -458,7 +458,7 @@ func TestFailoverSurvivesKillAtAnyStep(t *testing.T) {
 			start("e")
 		},
 		after: func(m *machines) { m.expectCluster(data, all...) },
-	}.run(t, is("a follower", "a"), is("another follower", "b"), theLeader(all[:4]...), is("two", "a", "b"))
+	}.run(t, fixedRole("a follower", "a"), fixedRole("another follower", "b"), leaderRole(all[:4]...), fixedRole("two", "a", "b"))
 }
 
 // serveAll waits until every key can be written through a node that runs.

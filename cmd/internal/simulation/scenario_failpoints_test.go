@@ -44,7 +44,7 @@ func TestPlantedFaultsInIdentityAreCaught(t *testing.T) {
 			runSimUnchecked(t, func(c *cluster) {
 				m := startMachines(c, dir, "a", "b")
 				c.start("c")
-				m.gather("a", "b", "c")
+				m.formCluster("a", "b", "c")
 				w := startWorkload(c, seed, workInterval, "a", "b", "c")
 				violation := inject(w, m)
 				w.finish()
@@ -65,7 +65,7 @@ func TestPlantedFaultsInDurabilityAreCaught(t *testing.T) {
 			time.Sleep(longRunning) // a probe of the disk syncs the node's own state
 			c.put("a", "k", "v")
 
-			checkVote := m.noteVote("a")
+			checkVote := m.prepareVoteCheck("a")
 			start := m.kill([]string{"a"})
 			if err := checkVote(); (err != nil) != (rule == failpoint.ForgetVote) {
 				t.Errorf("with %q, the check of the vote returns %v", rule, err)

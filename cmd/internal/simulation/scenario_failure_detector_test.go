@@ -27,7 +27,7 @@ func expectNoFailover(t *testing.T, disturb func(c *cluster, names []string)) {
 
 // Nodes send four heartbeats per second, and suspect a peer after one second without a heartbeat. A node that is
 // unresponsive for less than 750 ms therefore only delays requests.
-func TestSilenceBelowFailureTimeoutKeepsPartitionMap(t *testing.T) {
+func TestOutageBelowFailureTimeoutDoesNotChangePartitionMap(t *testing.T) {
 	t.Parallel()
 	expectNoFailover(t, func(c *cluster, names []string) {
 		for _, name := range slices.Repeat(names, 4) {
@@ -43,7 +43,7 @@ func TestSilenceBelowFailureTimeoutKeepsPartitionMap(t *testing.T) {
 }
 
 // Values queue on the links for seconds. Heartbeats must not wait behind them.
-func TestSaturatedLinksKeepPartitionMap(t *testing.T) {
+func TestSaturatedLinksDoNotChangePartitionMap(t *testing.T) {
 	t.Parallel()
 	expectNoFailover(t, func(c *cluster, names []string) {
 		c.net.slow(100 * time.Millisecond) // a connection's buffer is limited, so this limits its bandwidth too

@@ -10,7 +10,7 @@ import (
 )
 
 func TestPlantedFaultsInIncrementsAreCaught(t *testing.T) {
-	for rule, run := range map[failpoint.Rule]func(*testing.T) (point, error){
+	for rule, run := range map[failpoint.Rule]func(*testing.T) (restorePointStats, error){
 		failpoint.SkipJournal:    pointAfterOldDelete,
 		failpoint.OmitDeletes:    pointAfterOldDelete,
 		failpoint.TrustPositions: pointAfterRollback,
@@ -24,12 +24,12 @@ func TestPlantedFaultsInIncrementsAreCaught(t *testing.T) {
 	}
 }
 
-func pointAfterOldDelete(t *testing.T) (cost point, err error) {
+func pointAfterOldDelete(t *testing.T) (cost restorePointStats, err error) {
 	runSim(t, func(c *cluster) {
 		c.partitions = 1
 		c.start("a")
 		c.put("a", "k", contentOf("v"))
-		ch := c.newChain("")
+		ch := c.newBackupChain("")
 		ch.mustAdd("a")
 		c.del("a", "k")
 		c.outrunLogs("a")

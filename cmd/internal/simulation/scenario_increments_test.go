@@ -16,7 +16,7 @@ import (
 )
 
 // mustAdd adds a point that must be right.
-func (ch *chain) mustAdd(name string) point {
+func (ch *backupChain) mustAdd(name string) restorePointStats {
 	ch.c.t.Helper()
 	cost, err := ch.add(name)
 	harness.Must(ch.c.t, err)
@@ -24,7 +24,7 @@ func (ch *chain) mustAdd(name string) point {
 }
 
 // expectIncrement adds a point that must consist of so many lines.
-func (ch *chain) expectIncrement(name, after string, lines int) {
+func (ch *backupChain) expectIncrement(name, after string, lines int) {
 	ch.c.t.Helper()
 	cost := ch.mustAdd(name)
 	if cost.whole > 0 || cost.lines != lines || cost.hasGivenUp || cost.isBehind {
@@ -32,7 +32,7 @@ func (ch *chain) expectIncrement(name, after string, lines int) {
 	}
 }
 
-func (ch *chain) expectFull(name, why string) {
+func (ch *backupChain) expectFull(name, why string) {
 	ch.c.t.Helper()
 	cost := ch.mustAdd(name)
 	if cost.whole != ch.c.partitions || !strings.Contains(cost.whyFull, why) {
@@ -61,7 +61,7 @@ func (c *cluster) outrunLogs(name string) {
 }
 
 //test:race
-func TestIncrementHasEachKindOfChange(t *testing.T) {
+func TestIncrementalBackupIncludesEachKindOfChange(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.partitions = 2
@@ -69,7 +69,7 @@ func TestIncrementHasEachKindOfChange(t *testing.T) {
 		c.putAll("a", numbered("k", 10), contentOf("1"))
 		c.send("a", "PUT", "/db/expires?ttl=10", "v")
 		c.send("a", "PUT", "/db/renewed?ttl=1h", "v")
-		all, some := c.newChain(""), c.newChain("k")
+		all, some := c.newBackupChain(""), c.newBackupChain("k")
 		all.mustAdd("a")
 		some.mustAdd("b")
 
@@ -89,23 +89,23 @@ func TestIncrementHasEachKindOfChange(t *testing.T) {
 
 		before := all.position
 		idle := all.mustAdd("a")
-		if idle != (point{}) || all.position != before {
+		if idle != (restorePointStats{}) || all.position != before {
 			t.Errorf("an idle point has %+v, and has moved from %s to %s", idle, before, all.position)
 		}
 	})
 }
 
-func TestIncrementCostsWhatHasChangedWhoeverIsPrimary(t *testing.T) {
+func TestBackupStaysIncrementalWhenPrimaryChanges(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		c.partitions = 1
 		names := []string{"a", "b", "c"}
 		m := startMachines(c, dir, names...)
-		m.gather(names...)
+		m.formCluster(names...)
 		keys := numbered("k", 20)
 		c.putAll("a", keys, contentOf("old"))
-		frequent, rare := c.newChain(""), c.newChain("")
+		frequent, rare := c.newBackupChain(""), c.newBackupChain("")
 		frequent.mustAdd("a")
 		rare.mustAdd("a")
 		changed := 0
@@ -157,12 +157,12 @@ func TestIncrementCostsWhatHasChangedWhoeverIsPrimary(t *testing.T) {
 }
 
 // pointAfterRollback starts a node twice from the same data, so that it assigns the same entry IDs to other writes.
-func pointAfterRollback(t *testing.T) (cost point, err error) {
+func pointAfterRollback(t *testing.T) (cost restorePointStats, err error) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		c.partitions = 1
 		m := startMachines(c, dir, "a")
-		ch := c.newChain("")
+		ch := c.newBackupChain("")
 		ch.mustAdd("a")
 		fromCopy := m.copyDisk("a")
 		c.awaitReady(c.node("a"))
@@ -176,7 +176,7 @@ func pointAfterRollback(t *testing.T) (cost point, err error) {
 	return cost, err
 }
 
-func TestPointIsFullAfterRollbackOfWholeCluster(t *testing.T) {
+func TestBackupIsFullAfterRollbackOfWholeCluster(t *testing.T) {
 	t.Parallel()
 	cost, err := pointAfterRollback(t)
 	if err != nil || cost.whyFull != txn.WhyRolledBack {
@@ -186,16 +186,16 @@ func TestPointIsFullAfterRollbackOfWholeCluster(t *testing.T) {
 
 // The primary starts from an old disk image while its follower is down. The follower then returns and restores the lost
 // writes.
-func TestPointsFollowRollbackOfOneDiskAndRescue(t *testing.T) {
+func TestBackupsStayCorrectAcrossDiskRollbackAndRescue(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		c.partitions = 1
 		m := startMachines(c, dir, abc...)
 		c.configure("a", admin.SettingsChange{Replicas: 2})
-		m.gather(abc...)
+		m.formCluster(abc...)
 		c.putAll("a", numbered("k", 5), contentOf("old"))
-		early := c.newChain("")
+		early := c.newBackupChain("")
 		early.mustAdd("a")
 		fromImage := m.copyDisk("a")
 		c.awaitOneMap(abc)
@@ -225,7 +225,7 @@ func TestPointsFollowRollbackOfOneDiskAndRescue(t *testing.T) {
 
 // Node a restarts empty while it is cut off, and bootstraps a second cluster. Both clusters are backed up before they
 // merge.
-func TestPointsAfterMergeOfClusters(t *testing.T) {
+func TestBackupStaysIncrementalOnlyForSurvivingClusterAfterMerge(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.partitions = 2
@@ -237,7 +237,7 @@ func TestPointsAfterMergeOfClusters(t *testing.T) {
 		heal := c.cutOff("a", "b", "c")
 		c.start("a", withJoin("a:1"))
 		c.putAll("a", numbered("second", 7), contentOf("v"))
-		first, second := c.newChain(""), c.newChain("")
+		first, second := c.newBackupChain(""), c.newBackupChain("")
 		first.mustAdd("b") // it is newer than the versions that the merge will bring
 		second.mustAdd("a")
 
@@ -254,14 +254,14 @@ func TestPointsAfterMergeOfClusters(t *testing.T) {
 	})
 }
 
-func TestVoidPositionsGiveWholePartitions(t *testing.T) {
+func TestBackupCopiesWholePartitionsWhenPositionIsInvalid(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.partitions = 6
 		keys := c.startUnreplicated()
 		c.putAll("a", keys, contentOf("v"))
 		c.awaitVoters([]string{"a", "b", "c"})
-		ch := c.newChain("")
+		ch := c.newBackupChain("")
 		ch.mustAdd("a")
 
 		c.kill("c")
@@ -297,7 +297,7 @@ func (c *cluster) journalBytes(name string) (bytes int) {
 	return bytes
 }
 
-func TestJournalOfDeadBackupIsBounded(t *testing.T) {
+func TestJournalStaysBoundedWhenBackupsStop(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.partitions = 1
@@ -313,7 +313,7 @@ func TestJournalOfDeadBackupIsBounded(t *testing.T) {
 		c.outrunLogs("a")
 		expectJournal("without a backup", 0, 0)
 
-		ch := c.newChain("")
+		ch := c.newBackupChain("")
 		ch.mustAdd("a")
 		c.putAll("a", numbered(strings.Repeat("k", 1000), 100), contentOf("v"))
 		c.outrunLogs("a")
@@ -328,12 +328,12 @@ func TestJournalOfDeadBackupIsBounded(t *testing.T) {
 	})
 }
 
-func TestIncrementsGoOnInsideRepairReserve(t *testing.T) {
+func TestIncrementalBackupsContinueInsideRepairReserve(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.partitions = 1
 		disk := c.startSized("a", testDisk)
-		ch := c.newChain("k")
+		ch := c.newBackupChain("k")
 		ch.mustAdd("a")
 
 		disk.leaveFree(testReserve + testReserve/2)

@@ -14,7 +14,7 @@ func TestJoinSurvivesKillAtAnyStep(t *testing.T) {
 		nodes: "abcd",
 		actor: "d",
 		before: func(m *machines) {
-			m.gather(members...)
+			m.formCluster(members...)
 			m.fill("d", own, "both")
 			time.Sleep(time.Second)
 			m.fill("a", theirs, append(numbered("a", 8), "both")...)
@@ -41,8 +41,8 @@ func TestJoinSurvivesKillAtAnyStep(t *testing.T) {
 				c.expect(key, own[key], all...)
 			}
 		},
-	}.run(t, is("the joiner", "d"), is("its contact", "b"), theLeader(members...), is("a quorum", "b", "c"),
-		is("all members", members...), is("everybody", all...))
+	}.run(t, fixedRole("the joiner", "d"), fixedRole("its contact", "b"), leaderRole(members...), fixedRole("a quorum", "b", "c"),
+		fixedRole("all members", members...), fixedRole("everybody", all...))
 }
 
 func TestJoinOfTwoSurvivesKillAtAnyStep(t *testing.T) {
@@ -65,7 +65,7 @@ func TestJoinOfTwoSurvivesKillAtAnyStep(t *testing.T) {
 			m.expectCluster(own, "a", "b")
 			m.expectCluster(theirs, "a", "b")
 		},
-	}.run(t, is("the joiner", "a"), is("the other", "b"), is("both", "a", "b"))
+	}.run(t, fixedRole("the joiner", "a"), fixedRole("the other", "b"), fixedRole("both", "a", "b"))
 }
 
 // A quorum is killed during a join, and stays down until the join times out.
@@ -80,7 +80,7 @@ func TestJoinSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 		down:         time.Minute,
 		replaceAfter: 30 * time.Second,
 		before: func(m *machines) {
-			m.gather(members...)
+			m.formCluster(members...)
 			m.fill("a", theirs, numbered("a", 8)...)
 			m.fill("d", own, numbered("d", 8)...)
 		},
@@ -99,5 +99,5 @@ func TestJoinSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 			m.expectCluster(theirs, all...)
 			m.expectCluster(own, all...)
 		},
-	}.run(t, is("a quorum", "a", "b"), is("all members", members...))
+	}.run(t, fixedRole("a quorum", "a", "b"), fixedRole("all members", members...))
 }

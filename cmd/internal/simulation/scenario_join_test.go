@@ -34,7 +34,7 @@ func TestJoinLeavesCurrentClusterFirst(t *testing.T) {
 }
 
 // A flag that differs from the cluster's settings must not be silently ignored.
-func TestJoinWithOtherSettingsIsRefused(t *testing.T) {
+func TestJoinWithOtherSettingsIsRejected(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.Cluster, cfg.Replicas = "production", 2 })
 		production := func(cfg *Config) { cfg.Cluster = "production" }
@@ -66,7 +66,7 @@ func TestJoinWithOtherSettingsIsRefused(t *testing.T) {
 }
 
 // A joiner with a wrong advertised address would become a peer that no node can reach.
-func TestJoinOfUnreachableNodeIsRefused(t *testing.T) {
+func TestJoinOfUnreachableNodeIsRejected(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "c")
 		before := c.node("a").Ring().Version

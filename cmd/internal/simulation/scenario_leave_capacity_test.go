@@ -26,17 +26,17 @@ func (c *cluster) startWithDisks(names ...string) (m *machines, keys []string, s
 		}
 		time.Sleep(5 * time.Second) // until the nodes have measured it
 	}
-	setFree(roomyDisk)
+	setFree(ampleFreeBytes)
 	for _, name := range names {
 		m.open(name, withRepairReserve)
 	}
-	m.gather(names...)
+	m.formCluster(names...)
 	keys = numbered("k", 60)
 	c.putAll(names[0], keys, "v")
 	return m, keys, setFree
 }
 
-func TestLeaveAndConfigThatDoNotFitAreRefused(t *testing.T) {
+func TestLeaveAndConfigThatDoNotFitAreRejected(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		_, keys, setFree := c.startWithDisks("a", "b", "c", "d")
 		c.start("x")
@@ -61,7 +61,7 @@ func TestLeaveAndConfigThatDoNotFitAreRefused(t *testing.T) {
 		c.putAll("d", keys, "new")
 
 		c.configure("a", admin.SettingsChange{Replicas: 2}) // which needs no space
-		setFree(roomyDisk)
+		setFree(ampleFreeBytes)
 		time.Sleep(20 * time.Second) // until the nodes take replicas again
 		c.leave("d")
 		setFree(tightDisk)
@@ -119,7 +119,7 @@ func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 		c.putAll("a", keys, "new")
 		c.connect("d").expectServed(false)
 
-		setFree(roomyDisk) // the estimate sees the space at once, placement only after the nodes raise their limits
+		setFree(ampleFreeBytes) // the estimate sees the space at once, placement only after the nodes raise their limits
 		c.awaitNotReady("d", "lack room for")
 		setFree(tightDisk)
 

@@ -17,12 +17,12 @@ func TestLeaveSurvivesKillAtAnyStep(t *testing.T) {
 		nodes: "abcd",
 		actor: "d",
 		before: func(m *machines) {
-			m.gather(all...)
+			m.formCluster(all...)
 			m.fill("b", data, numbered("k", 16)...)
 		},
 		change: func(m *machines) { m.leave("d") },
 		after:  func(m *machines) { m.expectLeftOrStayed("d", data, all...) },
-	}.run(t, is("the leaver", "d"), theLeader(all[:3]...), is("another", "b"), is("a quorum", "b", "c", "d"), is("everybody", all...))
+	}.run(t, fixedRole("the leaver", "d"), leaderRole(all[:3]...), fixedRole("another", "b"), fixedRole("a quorum", "b", "c", "d"), fixedRole("everybody", all...))
 }
 
 func TestLeaveOfTwoSurvivesKillAtAnyStep(t *testing.T) {
@@ -36,7 +36,7 @@ func TestLeaveOfTwoSurvivesKillAtAnyStep(t *testing.T) {
 		},
 		change: func(m *machines) { m.leave("a") },
 		after:  func(m *machines) { m.expectLeftOrStayed("a", data, "a", "b") },
-	}.run(t, is("the leaver", "a"), is("the other", "b"), is("both", "a", "b"))
+	}.run(t, fixedRole("the leaver", "a"), fixedRole("the other", "b"), fixedRole("both", "a", "b"))
 }
 
 func TestRetirementSurvivesKillAtAnyStep(t *testing.T) {
@@ -47,7 +47,7 @@ func TestRetirementSurvivesKillAtAnyStep(t *testing.T) {
 		actor:         "c",
 		retireOnLeave: true,
 		before: func(m *machines) {
-			m.gather(m.names...)
+			m.formCluster(m.names...)
 			m.fill("b", data, numbered("k", 12)...)
 			left = m.c.beginLeave("c")
 			time.Sleep(node.ShedDuration - time.Millisecond) // otherwise most steps would be heartbeats
@@ -57,7 +57,7 @@ func TestRetirementSurvivesKillAtAnyStep(t *testing.T) {
 			m.c.expectPeers("a", "b")
 			m.expectLeftOrStayed("c", data, m.names...)
 		},
-	}.run(t, is("the leaver", "c"), is("everybody", "a", "b", "c"))
+	}.run(t, fixedRole("the leaver", "c"), fixedRole("everybody", "a", "b", "c"))
 }
 
 // leave has a node leave, or try to.
@@ -106,12 +106,12 @@ func TestLeaveSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 		actor: "d",
 		down:  2 * time.Minute,
 		before: func(m *machines) {
-			m.gather(all...)
+			m.formCluster(all...)
 			m.fill("b", data, numbered("k", 16)...)
 		},
 		change: func(m *machines) { m.leave("d") },
 		after:  func(m *machines) { m.expectLeftOrStayed("d", data, all...) },
-	}.run(t, is("two", "b", "c"), is("all others", "a", "b", "c"))
+	}.run(t, fixedRole("two", "b", "c"), fixedRole("all others", "a", "b", "c"))
 }
 
 // The leaver is the Raft leader, and the other node is killed before it can take over.
@@ -133,7 +133,7 @@ func TestLeaveOfTwoSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 		},
 		change: func(m *machines) { m.leave("b") },
 		after:  func(m *machines) { m.expectLeftOrStayed("b", data, "a", "b") },
-	}.run(t, is("the other", "a"))
+	}.run(t, fixedRole("the other", "a"))
 }
 
 func TestCancelLeaveSurvivesKillAtAnyStep(t *testing.T) {
@@ -145,7 +145,7 @@ func TestCancelLeaveSurvivesKillAtAnyStep(t *testing.T) {
 		nodes: "abcd",
 		actor: "d",
 		before: func(m *machines) {
-			m.gather(all...)
+			m.formCluster(all...)
 			m.fill("b", data, numbered("k", 16)...)
 			m.c.net.slow(2 * time.Millisecond)
 		},
@@ -163,5 +163,5 @@ func TestCancelLeaveSurvivesKillAtAnyStep(t *testing.T) {
 			}
 			m.expectLeftOrStayed("d", data, all...)
 		},
-	}.run(t, is("the leaver", "d"), theLeader(all[:3]...), is("everybody", all...))
+	}.run(t, fixedRole("the leaver", "d"), leaderRole(all[:3]...), fixedRole("everybody", all...))
 }

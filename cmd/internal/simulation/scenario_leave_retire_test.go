@@ -99,7 +99,7 @@ func (c *cluster) expectRetired(name string) {
 	c.connect(name).send("PUT /db/k").expectRefusal("a write at " + name)
 }
 
-func TestRetiredNodeRefusesEveryWayToKeys(t *testing.T) {
+func TestRetiredNodeRejectsAllKeyAccess(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, _ *machines) {
 		former := c.node("c").Ring().Cluster.String()
 		c.leave("c")
@@ -121,7 +121,7 @@ func TestRetiredNodeRefusesEveryWayToKeys(t *testing.T) {
 	})
 }
 
-func TestRetiringNodeRefusesRequestsThatWaitDuringTheSwitch(t *testing.T) {
+func TestRetiringNodeRejectsRequestsThatWaitDuringTheSwitch(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, _ *machines) {
 		n := c.node("c")
 		pin := "DHT-Cluster: " + n.Ring().Cluster.String()
@@ -238,7 +238,7 @@ func TestRepeatedLeaveKeepsNodeRetiredDuringDiscovery(t *testing.T) {
 	})
 }
 
-func TestRetirementLastsUntilAloneOrJoin(t *testing.T) {
+func TestNodeStaysRetiredUntilMadeStandaloneOrJoined(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, m *machines) {
 		keys := numbered("k", 30)
 		c.putAll("a", keys, "v")
@@ -271,7 +271,7 @@ func TestRetirementLastsUntilAloneOrJoin(t *testing.T) {
 	})
 }
 
-func TestOnlyOwnLeaveUnderTheSettingRetires(t *testing.T) {
+func TestNodeRetiresOnlyAfterPlainLeaveWithRetireOnLeave(t *testing.T) {
 	for name, depart := range map[string]func(*cluster, *machines){
 		"alone": func(c *cluster, _ *machines) { c.standAlone("c") },
 		"joiner": func(c *cluster, _ *machines) {

@@ -217,7 +217,7 @@ func TestLeaveOfBothNodesAtOnceLosesNothing(t *testing.T) {
 	})
 }
 
-func TestLeaveOfLastLivePeerIsRefused(t *testing.T) {
+func TestLeaveOfLastLivePeerIsRejected(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names := []string{"a", "b", "c"}
 		c.startAll(names...)

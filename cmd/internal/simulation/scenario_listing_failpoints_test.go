@@ -13,7 +13,7 @@ import (
 // Listings also depend on checks of leases, uncommitted writes and intents. Package replica tests the bugs planted
 // there.
 func TestPlantedFaultsInKeyIndexAreCaught(t *testing.T) {
-	for bug, run := range map[failpoint.Rule]func(c *cluster, dir string, seed uint64) *tree{
+	for bug, run := range map[failpoint.Rule]func(c *cluster, dir string, seed uint64) *listingWorkload{
 		failpoint.TrustPartialIndex:   crashThroughBuild,
 		failpoint.SkipIndexOnTransfer: listAfterTransfers,
 	} {
@@ -33,13 +33,13 @@ func TestPlantedFaultsInKeyIndexAreCaught(t *testing.T) {
 }
 
 // listAfterTransfers moves all keys to a node whose index is built already.
-func listAfterTransfers(c *cluster, _ string, seed uint64) *tree {
+func listAfterTransfers(c *cluster, _ string, seed uint64) *listingWorkload {
 	c.startAll("a", "b", "c", "d")
 	for _, name := range []string{"b", "c", "d"} {
 		c.join(name, "a")
 	}
 	w := newWorkload(c, workInterval, "b")
-	keys := startTree(w, seed, 100)
+	keys := startListingWorkload(w, seed, 100)
 	time.Sleep(time.Second)
 	for _, name := range []string{"a", "c", "d"} {
 		c.leave(name)

@@ -43,12 +43,12 @@ func (c *cluster) awaitIndex(name string) {
 
 // crashThroughBuild lists a node that is killed after each step of its index's build, because it makes one step in each
 // of its lives. Only a later write makes a step durable, so every other kill comes at once, and loses the step.
-func crashThroughBuild(c *cluster, dir string, seed uint64) *tree {
+func crashThroughBuild(c *cluster, dir string, seed uint64) *listingWorkload {
 	c.partitions = 4
 	m := startMachines(c, dir, "a")
 	c.indexStepDelay = time.Hour
 	w := newWorkload(c, workInterval, "a")
-	keys := startTree(w, seed, soak.Size(30, 200))
+	keys := startListingWorkload(w, seed, soak.Size(30, 200))
 	time.Sleep(time.Second)
 	harness.Must(c.t, c.node("a").Store().DropIndex(c.ctx))
 	c.put("a", "after the drop", "v")

@@ -49,7 +49,7 @@ func TestCutOffNodeEndsItsLongPollsAndWatches(t *testing.T) {
 
 // Clients keep retrying a watch while the error says that nodes are missing, so the node must return that error before
 // they time out.
-func TestWatchThatResumesWithoutQuorumLearnsWhySoon(t *testing.T) {
+func TestResumedWatchReportsQuorumLossPromptly(t *testing.T) {
 	for how, cutOff := range map[string]func(*network, string, string) func(){
 		"connections hang": (*network).stall, "connections break": (*network).partition,
 	} {

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/cmd/internal/build"
 )
 
-func TestMetricsNameRelease(t *testing.T) {
+func TestMetricsIncludeReleaseVersion(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a")
 		want := fmt.Sprintf("\ndht_build_info{commit=%q,version=%q} 1\n", build.Current().Commit, build.Current().Version)
@@ -22,7 +22,7 @@ func TestMetricsNameRelease(t *testing.T) {
 	})
 }
 
-func TestMetricSaysWhenTheScrubHasEnded(t *testing.T) {
+func TestMetricReportsScrubCompletionTime(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		expectEnd := func(unixTime int64) {
 			want := fmt.Sprintf("\ndht_scrub_last_success_timestamp_seconds %g\n", float64(unixTime))

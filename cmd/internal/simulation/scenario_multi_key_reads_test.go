@@ -14,7 +14,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestFailedCheckRefusesAReadBesideAnUnreachableKey(t *testing.T) {
+func TestFailedCheckReturns412EvenIfAnotherKeyIsUnreachable(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.Replicas = 1 })
@@ -31,7 +31,7 @@ func TestFailedCheckRefusesAReadBesideAnUnreachableKey(t *testing.T) {
 	})
 }
 
-func TestBatchesThatWaitForALockHoldUpNoOthers(t *testing.T) {
+func TestBatchesWaitingForLockDoNotBlockOtherBatches(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.start("a")

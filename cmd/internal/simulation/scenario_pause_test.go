@@ -108,7 +108,7 @@ func sweepReceipts(t *testing.T, n *Node) {
 	}
 }
 
-func TestPausedNodeExecutesNoKeyedRequestThatHasWaited(t *testing.T) {
+func TestNodeDoesNotExecuteIdempotentRequestsQueuedDuringPause(t *testing.T) {
 	t.Parallel()
 	for name, kind := range pauseKinds {
 		if !soak.Enabled && kind != (pauseKind{}) {
@@ -123,7 +123,7 @@ func TestPausedNodeExecutesNoKeyedRequestThatHasWaited(t *testing.T) {
 }
 
 // Joining a cluster with a different wall clock makes the joiner's TTL clock jump, which resembles a process pause.
-func TestJoinIsNoPause(t *testing.T) {
+func TestClockJumpOnJoinIsNotMistakenForPause(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.setClock("a", time.Hour)

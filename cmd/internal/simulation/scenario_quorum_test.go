@@ -169,7 +169,7 @@ func TestQuorumLossStillServesIntactPartitions(t *testing.T) {
 	})
 }
 
-func TestQuorumReturns(t *testing.T) {
+func TestClusterServesAgainWhenQuorumReturns(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
@@ -198,7 +198,7 @@ func TestQuorumReturns(t *testing.T) {
 
 // If the cluster has a quorum but a partition's only replica is down, requests also fail fast, and the error names that
 // node.
-func TestUnservedPartitionNamesItsNodes(t *testing.T) {
+func TestErrorForUnavailablePartitionListsItsNodes(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()
 		lost := c.keys("c")
@@ -296,7 +296,7 @@ func TestQuorumLossFailsFastIfPrimaryCannotStart(t *testing.T) {
 	})
 }
 
-func TestLateVotersAreNoReasonToRecover(t *testing.T) {
+func TestRecoveryIsNotAdvisedWhenVotersAreOnlySlow(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startThree()
 		c.net.slow(20 * time.Second)

@@ -81,7 +81,7 @@ func TestRandomAdminLosesNothing(t *testing.T) {
 				}
 			}
 
-			w.gather()
+			w.formCluster()
 			for key, may := range w.allowed {
 				if got := c.get("a", key); !slices.Contains(may, got) {
 					t.Errorf("%s: got %q, want one of %q", key, got, may)
@@ -180,7 +180,7 @@ func (w *randomAdmin) join(ctx context.Context, n *Node, other string) error {
 }
 
 // gather brings all nodes into the cluster of the first one, as their errors tell an operator to.
-func (w *randomAdmin) gather() {
+func (w *randomAdmin) formCluster() {
 	for _, heal := range w.cut {
 		heal()
 	}

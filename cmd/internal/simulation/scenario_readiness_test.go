@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func TestFullNodesStayReadyUntilAnotherIsBetterOff(t *testing.T) {
+func TestFullNodesStayReadyUntilAnotherNodeHasSpace(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names, disks := []string{"a", "b", "c"}, make(map[string]*vfs.MemFS)
 		for _, name := range names {
@@ -58,7 +58,7 @@ func TestFullNodesStayReadyUntilAnotherIsBetterOff(t *testing.T) {
 
 // A node catches up while its readiness is not being polled. It must still be ready after its peer runs out of space
 // and drops out of sync.
-func TestReadinessRemembersCatchUp(t *testing.T) {
+func TestCaughtUpNodeStaysReadyWhenPeerDropsOutOfSync(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
 		c.start("a", c.diskOf(full))

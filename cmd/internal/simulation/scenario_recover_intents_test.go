@@ -8,7 +8,7 @@ import (
 
 // The transfer commits on node a, which has the receipt (the commit record) and completes its own writes. Node b has
 // only an unresolved intent, which recovery aborts.
-func TestRecoveryNamesWritesThatItGivesUp(t *testing.T) {
+func TestRecoveryReportsAbortedTransactionWrites(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		names, logs := []string{"a", "b", "c", "d"}, make(map[string]*logBuffer)

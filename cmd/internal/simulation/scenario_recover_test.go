@@ -79,7 +79,7 @@ func beginJoin(t *testing.T, n *Node) {
 }
 
 // The Raft votes of the joiner's new ID are lost, so the node abandons that ID and keeps its data.
-func TestJoinRollsBackIfRaftDirIsDamaged(t *testing.T) {
+func TestJoinRollsBackIfRaftDirIsCorrupt(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = dir }
@@ -248,7 +248,7 @@ func TestRecoveryOfRemovedNode(t *testing.T) {
 // A node is cut off during its merge. The cluster may be lost then, or continue without it.
 //
 //test:race
-func TestRecoveredDuringMergeLosesNothing(t *testing.T) {
+func TestNodeRecoveredDuringMergeLosesNothing(t *testing.T) {
 	dir := memoryDir(t)
 	disk := func(cfg *Config) { cfg.DataDir = dir }
 	for _, replicas := range []int{3, 1, 0} { // 0: one, and the node has lost its Raft directory
@@ -301,7 +301,7 @@ func TestRecoveredDuringMergeLosesNothing(t *testing.T) {
 
 // An operator has recovered a node that was only cut off, and joins it to the others again. When they later have no
 // leader for a moment, they must not think that their cluster was abandoned.
-func TestRecoveredByMistakeJoinsAgain(t *testing.T) {
+func TestNodeRecoveredByMistakeCanRejoin(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
@@ -325,7 +325,7 @@ func TestRecoveredByMistakeJoinsAgain(t *testing.T) {
 
 // An operator recovers a node that was only cut off, and that has the only replica of some partitions. The other nodes
 // forget its old ID, and merge the data when it joins with its new ID.
-func TestRecoveredByMistakeMergesOnlyReplicas(t *testing.T) {
+func TestNodeRecoveredByMistakeMergesUnreplicatedData(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		all := c.startUnreplicated()
 		was := c.node("c").Membership().Record.Node
@@ -349,7 +349,7 @@ func TestRecoveredByMistakeMergesOnlyReplicas(t *testing.T) {
 }
 
 // A node that starts without a quorum waits for it, but can be recovered.
-func TestRecoveredAfterStartWithoutQuorum(t *testing.T) {
+func TestNodeStartedWithoutQuorumCanBeRecovered(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")

@@ -168,7 +168,7 @@ func TestRejoinWithWipedDirSurvivesKill(t *testing.T) {
 	})
 }
 
-func TestRejoinLateMergesWrites(t *testing.T) {
+func TestDelayedRejoinMergesWrites(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
 		c.kill("c")
@@ -195,7 +195,7 @@ func TestRejoinLateMergesWrites(t *testing.T) {
 	})
 }
 
-func TestRejoinLateLogsConflicts(t *testing.T) {
+func TestDelayedRejoinLogsConflicts(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
 		c.kill("c")
@@ -212,7 +212,7 @@ func TestRejoinLateLogsConflicts(t *testing.T) {
 	})
 }
 
-func TestJoinDuringHoldReleasesIt(t *testing.T) {
+func TestJoinEndsStartupDelayEarly(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
 		for _, after := range []time.Duration{0, node.HoldDuration, node.HoldDuration + 10*time.Millisecond} { // the last two race with the rejoin
@@ -370,7 +370,7 @@ func TestRejoinWaitsDuringQuorumLoss(t *testing.T) {
 	}
 }
 
-func TestRejoinOneOfTwoAfterGracefulStop(t *testing.T) {
+func TestNodeRejoinsTwoNodeClusterAfterGracefulStop(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		c.putKeys("a")
@@ -382,7 +382,7 @@ func TestRejoinOneOfTwoAfterGracefulStop(t *testing.T) {
 }
 
 // Nodes in memory are restarted one after another until nothing is left of their cluster.
-func TestRejoinClaimEndsWithLastNode(t *testing.T) {
+func TestRejoinIsAbandonedWhenNoFormerMemberRemains(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		time.Sleep(5 * time.Second)

@@ -8,7 +8,7 @@ import (
 )
 
 // A 421 response would make the client switch to the node's own empty cluster.
-func TestNodeInDiscoveryNamesNoClusterToClients(t *testing.T) {
+func TestNodeInDiscoveryHidesItsClusterIDFromClients(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.open("a", asOneOf("a", "b"))
 		time.Sleep(time.Second)

@@ -27,7 +27,7 @@ func startCommented(c *cluster, dir string, secrets ...string) commentedCluster 
 		m.writeSecret(name, secrets[i])
 		m.openAt(name, partition.CommentLevel-1)
 	}
-	m.gather(m.names...)
+	m.formCluster(m.names...)
 	return m
 }
 
@@ -79,7 +79,7 @@ func withSecrets(lines ...string) func(*Config) {
 	return func(cfg *Config) { cfg.Secret = strings.Join(lines, "\n") }
 }
 
-func TestCommentIsNoSecretOfNewCluster(t *testing.T) {
+func TestNewClusterIgnoresCommentInSecretFile(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("a", withSecrets(fileComment, sharedSecret))
 		c.start("b", withSecrets(fileComment, otherSecret))
@@ -91,7 +91,7 @@ func TestCommentIsNoSecretOfNewCluster(t *testing.T) {
 	})
 }
 
-func TestCommentIsRetiredByUpgrade(t *testing.T) {
+func TestUpgradeStopsAcceptingCommentAsSecret(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -124,7 +124,7 @@ func TestCommentIsRetiredByUpgrade(t *testing.T) {
 	})
 }
 
-func TestCommentCountsUntilSecretsAgree(t *testing.T) {
+func TestCommentIsAcceptedAsSecretUntilRealSecretsMatch(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	seed := soak.Seed(t)
@@ -152,7 +152,7 @@ func TestCommentCountsUntilSecretsAgree(t *testing.T) {
 	})
 }
 
-func TestCommentIsRetiredByReplacementOfDeadNode(t *testing.T) {
+func TestCommentStopsBeingSecretOnceMismatchedNodeIsReplaced(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -171,7 +171,7 @@ func TestCommentIsRetiredByReplacementOfDeadNode(t *testing.T) {
 
 // The cluster still uses a comment line of the secret file as its secret. If the empty node became ready, a rolling
 // upgrade of in-memory nodes would continue and lose all keys.
-func TestEmptyNodeDoesNotServeBesideClusterOnComment(t *testing.T) {
+func TestEmptyNodeIsNotReadyIfItSharesOnlyCommentAsSecret(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -192,7 +192,7 @@ func TestEmptyNodeDoesNotServeBesideClusterOnComment(t *testing.T) {
 
 // If the secret file contains only a comment, the comment is the secret. Adding a real secret must not split such a
 // cluster.
-func TestCommentAloneIsRotatedAway(t *testing.T) {
+func TestCommentOnlySecretFileCanBeRotated(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -213,7 +213,7 @@ func TestCommentAloneIsRotatedAway(t *testing.T) {
 	})
 }
 
-func TestCommentInUseIsLogged(t *testing.T) {
+func TestCommentUsedAsSecretIsLogged(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		var log logBuffer
 		c.start("a", withSecrets(fileComment), func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) })

@@ -33,7 +33,7 @@ func TestInvalidCertificateIsLogged(t *testing.T) {
 	})
 }
 
-func TestJoinWithWrongSecretIsRefused(t *testing.T) {
+func TestJoinWithWrongSecretIsRejected(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.Secret = sharedSecret })
 		c.start("b", func(cfg *Config) { cfg.Secret = otherSecret })

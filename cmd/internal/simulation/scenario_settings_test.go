@@ -147,7 +147,7 @@ func TestReplicationFactorLoweredWhileNodeIsDown(t *testing.T) {
 	})
 }
 
-func TestMissingStatusAppliesEverywhereOnceAcknowledged(t *testing.T) {
+func TestMissingKeyStatusSettingAppliesOnAllNodesOnceAcknowledged(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		defer c.net.delay("a:1", "c:1", 100*time.Millisecond)()
@@ -169,7 +169,7 @@ func TestOutdatedFlagsAreAccepted(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
-		m.gather("a", "b", "c")
+		m.formCluster("a", "b", "c")
 		c.stop("c")
 		c.configure("a", admin.SettingsChange{Replicas: 2, Missing: 404})
 
@@ -250,7 +250,7 @@ func TestWeightsAndSettingsNeedFeatureLevel(t *testing.T) {
 		for _, name := range m.names {
 			m.open(name, older)
 		}
-		m.gather(m.names...)
+		m.formCluster(m.names...)
 		restart := func(name string, weight int) {
 			c.stop(name)
 			m.open(name, func(cfg *Config) { cfg.Weight = weight })

@@ -107,7 +107,7 @@ func TestShutdownSurvivesKillAtAnyStep(t *testing.T) {
 		nodes: "abcd",
 		actor: "d",
 		before: func(m *machines) {
-			m.gather(all...)
+			m.formCluster(all...)
 			m.fill("b", data, numbered("k", 16)...)
 		},
 		change: func(m *machines) {
@@ -116,5 +116,5 @@ func TestShutdownSurvivesKillAtAnyStep(t *testing.T) {
 			m.c.take("d").Close(ctx) // it may be killed meanwhile, so any error is fine
 		},
 		after: func(m *machines) { m.expectCluster(data, all...) },
-	}.run(t, is("the node", "d"), theLeader(all[:3]...), is("a follower", "a"), is("everybody", all...))
+	}.run(t, fixedRole("the node", "d"), leaderRole(all[:3]...), fixedRole("a follower", "a"), fixedRole("everybody", all...))
 }

@@ -34,7 +34,7 @@ func (c *cluster) expectWritable(within time.Duration, via ...string) {
 	c.t.Logf("written after %v", time.Since(start))
 }
 
-func TestLeaderDiesBesideSlowDisk(t *testing.T) {
+func TestWritesResumeWhenLeaderDiesAndFollowerDiskIsSlow(t *testing.T) {
 	for fsync, within := range map[time.Duration]time.Duration{300 * time.Millisecond: 10 * time.Second, 700 * time.Millisecond: 29 * time.Second} {
 		t.Run(fsync.String(), func(t *testing.T) {
 			runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
@@ -50,7 +50,7 @@ func TestLeaderDiesBesideSlowDisk(t *testing.T) {
 	}
 }
 
-func TestNodesStayReadyWhenOneStopsBesideSlowDisk(t *testing.T) {
+func TestNodesStayReadyWhenOneStopsAndAnotherHasSlowDisk(t *testing.T) {
 	var stopped string
 	seen := runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
 		defer f.slowDisk(followers[0], 500*time.Millisecond)()
@@ -74,7 +74,7 @@ func TestNodesStayReadyWhenOneStopsBesideSlowDisk(t *testing.T) {
 	}
 }
 
-func TestClusterSitsOutStallOfAllDisks(t *testing.T) {
+func TestClusterSurvivesStallOfAllDisks(t *testing.T) {
 	for name, traits := range map[string][]string{"idle": idleWorld, "busy": nil} {
 		t.Run(name, func(t *testing.T) {
 			runScript(t, traits, func(f *faults, leader string, followers []string) {
@@ -100,7 +100,7 @@ func TestClusterSitsOutStallOfAllDisks(t *testing.T) {
 
 // The leader's disk stalls first, so it steps down. The other nodes then stall in the middle of taking over, and grant
 // it no leases.
-func TestStallThatReachesTheLeaderFirstEndsNoNode(t *testing.T) {
+func TestNoNodeExitsWhenSharedDiskStallStartsOnLeader(t *testing.T) {
 	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
 		var all sync.WaitGroup
 		all.Go(func() { f.stallDisk(leader, wholeDisk, 20*time.Second) })
@@ -115,7 +115,7 @@ func TestStallThatReachesTheLeaderFirstEndsNoNode(t *testing.T) {
 }
 
 // Primaries must not mistake slow Raft commits for lost contact with Raft, and step down repeatedly.
-func TestLeaderHangsBesideSlowDisks(t *testing.T) {
+func TestWritesResumeWhenLeaderHangsAndAllDisksAreSlow(t *testing.T) {
 	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
 		for _, name := range f.world.names() {
 			defer f.slowDisk(name, 700*time.Millisecond)()
@@ -131,35 +131,35 @@ func TestLeaderHangsBesideSlowDisks(t *testing.T) {
 	})
 }
 
-func TestHungDiskIsAwaitedBesideDeadNode(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
+func TestNodeWithHungDiskStaysUpWhenPeerIsDead(t *testing.T) {
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
 		w.kill(w.healthy[:1])
 		time.Sleep(longRunning)
 
-		resume := w.disk(w.sick).stall(wholeDisk)
+		resume := w.disk(w.slowNode).stall(wholeDisk)
 		time.Sleep(30 * time.Second)
 		resume()
 
-		c.expectWritable(5*time.Second, w.sick)
+		c.expectWritable(5*time.Second, w.slowNode)
 	})
 }
 
-func TestDiskThatStaysHungAfterSharedStallEndsItsNode(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
-		defer w.disk(w.sick).stall(wholeDisk)()
+func TestNodeExitsWhenDiskStaysHungAfterSharedStall(t *testing.T) {
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
+		defer w.disk(w.slowNode).stall(wholeDisk)()
 		for _, name := range w.healthy {
 			time.AfterFunc(15*time.Second, w.disk(name).stall(wholeDisk))
 		}
 
 		c.tasks.Go(func() { c.expectWritable(25*time.Second, w.healthy...) })
 
-		c.expectFailure(w.sick, 22*time.Second, "the disk hangs")
-		w.kill([]string{w.sick})
+		c.expectFailure(w.slowNode, 22*time.Second, "the disk hangs")
+		w.kill([]string{w.slowNode})
 	})
 }
 
 // Two nodes get no leases from each other, and Raft cannot move their partitions.
-func TestStatusKnowsOfStalledPrimariesOnOtherNodes(t *testing.T) {
+func TestStatusReportsStalledPrimariesOnOtherNodes(t *testing.T) {
 	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
 		defer f.timeline.outage("split, without Raft", f.world.names()...)()
 		for _, name := range f.world.names() {
@@ -176,14 +176,14 @@ func TestStatusKnowsOfStalledPrimariesOnOtherNodes(t *testing.T) {
 	})
 }
 
-func TestHungRaftFileEndsItsNode(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
-		defer w.disk(w.sick).stall(raftFile)()
+func TestNodeExitsWhenRaftFileHangs(t *testing.T) {
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
+		defer w.disk(w.slowNode).stall(raftFile)()
 		raft := c.node(w.healthy[0]).Membership().Raft
 
 		c.tasks.Go(func() { raft.CloseStamp(c.ctx, raft.Map().Stamp+1) })
 
-		c.expectFailure(w.sick, 11*time.Second, "Raft's file", "the disk hangs")
+		c.expectFailure(w.slowNode, 11*time.Second, "Raft's file", "the disk hangs")
 	})
 }
 
@@ -252,7 +252,7 @@ func TestWorstDiskIsBypassedAndLaterReportedForReplacement(t *testing.T) {
 	})
 }
 
-func TestMildlySlowDiskIsOnlyANote(t *testing.T) {
+func TestMildlySlowDiskOnlyAddsStatusNote(t *testing.T) {
 	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
 		defer f.slowDisk(followers[0], 50*time.Millisecond)()
 		f.c.slowestRequest(20*time.Second, leader)

@@ -65,7 +65,7 @@ func TestRecoverDirectoryKeepsStaleReplicas(t *testing.T) {
 	})
 }
 
-func TestStaleSurvivorLosesToNewerData(t *testing.T) {
+func TestNewerDataWinsWhenRecoveredNodesMerge(t *testing.T) {
 	for _, order := range [][2]string{{"b", "c"}, {"c", "b"}} {
 		t.Run(order[0]+" joins "+order[1], func(t *testing.T) {
 			dir := memoryDir(t)

@@ -32,7 +32,7 @@ func (c *cluster) stopWritesDuringTransfer(steps int) []string {
 	return accounts
 }
 
-func TestStatusNamesLockThatStopsReads(t *testing.T) {
+func TestStatusReportsLockThatBlocksReads(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		accounts := c.stopWritesDuringTransfer(decided)
@@ -54,7 +54,7 @@ func TestStatusNamesLockThatStopsReads(t *testing.T) {
 	})
 }
 
-func TestStatusKnowsThatReadersPassAbortedLock(t *testing.T) {
+func TestStatusReportsKeysOfAbortedTransactionAsReadable(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		accounts := c.stopWritesDuringTransfer(prepared)

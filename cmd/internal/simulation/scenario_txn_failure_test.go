@@ -44,7 +44,7 @@ func TestTransactionSurvivesCoordinatorCrashAfterEachStep(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
-		m.gather(m.names...)
+		m.formCluster(m.names...)
 		var keys []string
 		// The coordinator a is the primary of no key, of the anchor, or of an intent.
 		for _, primaries := range [][]string{{"b", "c", "b"}, {"a", "b", "c"}, {"b", "c", "a"}} {
@@ -80,7 +80,7 @@ func balancesAfterAbsence(t *testing.T) (balances string) {
 			m.open(name, func(cfg *Config) { cfg.Replicas = 1 })
 			c.awaitReady(c.node(name))
 		}
-		m.gather(m.names...)
+		m.formCluster(m.names...)
 		accounts := c.openAccounts("account", "a", "b", "c")
 		p := c.pauseAfter(decided, "a", transferOf(accounts))
 		start := m.kill([]string{"c"})
@@ -108,7 +108,7 @@ func TestExpiredReceiptWaitsForAbsentParticipant(t *testing.T) {
 func TestIntentsSurviveRestartOfAllNodes(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, dir string, steps int) {
 		m := startMachines(c, dir, "a", "b", "c")
-		m.gather(m.names...)
+		m.formCluster(m.names...)
 		accounts := c.openAccounts("account", "a", "b", "c")
 		p := c.pauseAfter(steps, "a", transferOf(accounts))
 		start := m.powerOff(m.names)
@@ -125,7 +125,7 @@ func TestIntentsSurviveRestartOfAllNodes(t *testing.T) {
 func TestIntentsSurviveRecoveryFromQuorumLoss(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, dir string, steps int) {
 		m := startMachines(c, dir, "a", "b", "c")
-		m.gather(m.names...)
+		m.formCluster(m.names...)
 		accounts := c.openAccounts("account", "a", "b", "c")
 		p := c.pauseAfter(steps, "a", transferOf(accounts))
 		m.kill([]string{"a", "b"})
@@ -164,7 +164,7 @@ func TestIntentsAndReceiptsMoveWithTheirPartitions(t *testing.T) {
 func TestReturningReplicaCatchesUpOnIntents(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, dir string, steps int) {
 		m := startMachines(c, dir, "a", "b", "c")
-		m.gather(m.names...)
+		m.formCluster(m.names...)
 		earlier, accounts := c.openAccounts("earlier", "a", "a", "b"), c.openAccounts("account", "a", "b", "c")
 
 		p := c.pauseAfter(steps, "a", transferOf(earlier))
@@ -185,7 +185,7 @@ func TestReturningReplicaCatchesUpOnIntents(t *testing.T) {
 		c.awaitReady(c.node("c"))
 		c.awaitOneMap(m.names)
 		c.expectHidden(txn.IntentPrefix, 2, m.names...)
-		c.expectHidden(txn.ReceiptPrefix, c.hidden("a", txn.ReceiptPrefix), "c")
+		c.expectHidden(txn.ReceiptPrefix, c.countHidden("a", txn.ReceiptPrefix), "c")
 
 		m.kill([]string{"a"})
 		p.abandon()
@@ -249,7 +249,7 @@ func TestResumedJoinSettlesItsIntentsBeforeTheMerge(t *testing.T) {
 	})
 }
 
-func TestTransactionThatAJoinWaitsForWinsOverEarlierWrite(t *testing.T) {
+func TestTransactionCommittedDuringJoinWinsOverEarlierWrite(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "c")

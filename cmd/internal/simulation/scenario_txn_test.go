@@ -227,7 +227,7 @@ func TestWatchGetsEachWriteOfTransactionOnce(t *testing.T) {
 
 // A transaction that has checked a lock key blocks the lock's next owner, even if the key expires meanwhile. Expiry and
 // listings of other keys must not wait.
-func TestLockedValueExpiresAfterItsIntent(t *testing.T) {
+func TestLockedKeyExpiresOnlyAfterTransactionEnds(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.start("a")
@@ -276,7 +276,7 @@ func TestReceiptsAreKeptForRetriesAndThenDeletedOnAllReplicas(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b")
 		c.start("c") // in memory
-		m.gather("a", "b", "c")
+		m.formCluster("a", "b", "c")
 		c.send("a", "PUT", "/db/large", strings.Repeat("v", 300<<10))
 		keys := []string{"large", "counter"}
 
@@ -389,7 +389,7 @@ func TestIdempotentWriteOfLargestValue(t *testing.T) {
 // A lock holder's write is delayed after its lock check, and another client breaks and acquires the lock. The write
 // must not change the state that the new holder reads. After a short delay, the write commits first. After a long
 // delay, it releases the lock key and is rejected.
-func TestWriteWithLockIDIsOneStepWithItsCheck(t *testing.T) {
+func TestWriteWithLockIDIsAtomicWithLockCheck(t *testing.T) {
 	t.Parallel()
 	writeAsFormerHolder(t, 600*time.Millisecond, "200 ")
 	writeAsFormerHolder(t, 4*time.Second, "409 ")
@@ -425,7 +425,7 @@ func TestTransactionsNeedFeatureLevel(t *testing.T) {
 		c.awaitReady(c.node("old"))
 		c.startAll("a", "b")
 		c.send("a", "PUT", "/db/brought", "v", "Idempotency-Key", "while standalone")
-		m.gather(names...)
+		m.formCluster(names...)
 		transfer := []string{addLine("x", -1), addLine("y", 1)}
 		add := func(headers ...string) (harness.Response, error) {
 			return c.client("a").Do("POST", "/db/counter?add=1", nil, append(headers, "Idempotency-Key", "k")...)

@@ -72,8 +72,8 @@ func (w *waiterCrowd) request(method, path string, body []byte, headers ...strin
 	}
 }
 
-// expectNoHarm sends requests for other keys, which must all succeed while some of the crowd still wait.
-func (w *waiterCrowd) expectNoHarm(primaries ...string) {
+// expectOthersServed sends requests for other keys, which must all succeed while some of the crowd still wait.
+func (w *waiterCrowd) expectOthersServed(primaries ...string) {
 	w.t.Helper()
 	for _, primary := range primaries {
 		key := w.keyAt(primary, "other")
@@ -123,7 +123,7 @@ func (w *waiterCrowd) lock(primary string) (key string, holder *pausedTxn) {
 	return key, w.pauseAfter(1, "a", &txn.Request{Lines: []txn.Line{put(w.keyAt("a", "anchor")), put(key)}})
 }
 
-func TestWaitersForLockHarmNobody(t *testing.T) {
+func TestRequestsWaitingForLockDoNotBlockOthers(t *testing.T) {
 	const many = smallNodeRequests + 100
 	ndjson := []string{"Content-Type", "application/x-ndjson"}
 
@@ -172,14 +172,14 @@ func TestWaitersForLockHarmNobody(t *testing.T) {
 				w := c.startSmall()
 				key, holder := w.lock("c")
 				wait(w, key)
-				w.expectNoHarm("b", "c")
+				w.expectOthersServed("b", "c")
 				w.expectEnd(holder.finish, http.StatusServiceUnavailable)
 			})
 		})
 	}
 }
 
-func TestAbandonedTransactionsEnd(t *testing.T) {
+func TestTransactionsStopRetryingWhenClientDisconnects(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		w := c.startSmall()
 		key, holder := w.lock("c")
@@ -207,7 +207,7 @@ func TestAbandonedTransactionsEnd(t *testing.T) {
 
 // The hot key's queue makes progress, so its transactions are not shed. They must still leave request slots and memory
 // for other requests.
-func TestTransactionsOnHotKeyHarmNobody(t *testing.T) {
+func TestTransactionsOnHotKeyDoNotBlockOtherRequests(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		w := c.startSmall()
 		key := c.keyAt("c", "hot")
@@ -220,7 +220,7 @@ func TestTransactionsOnHotKeyHarmNobody(t *testing.T) {
 			resp, _ := w.atomic("b", lines)
 			return resp.Status
 		})
-		w.expectNoHarm("b")
+		w.expectOthersServed("b")
 		w.running.Wait()
 		if w.statuses[http.StatusOK] != 120 {
 			t.Errorf("got the statuses %v, want only 200", w.statuses)
@@ -229,7 +229,7 @@ func TestTransactionsOnHotKeyHarmNobody(t *testing.T) {
 }
 
 // The lock is recent, so the primary still queues writes behind it, and those writes exhaust its RPC budget.
-func TestCommitPassesTheWritesThatWaitForIt(t *testing.T) {
+func TestCommitIsNotDelayedByWritesWaitingForItsLock(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		w := c.startSmall()
 		key, holder := w.lock("c")
@@ -245,7 +245,7 @@ func TestCommitPassesTheWritesThatWaitForIt(t *testing.T) {
 	})
 }
 
-func TestWaitersForSilentPrimaryHarmNobody(t *testing.T) {
+func TestRequestsToUnresponsivePrimaryDoNotBlockOthers(t *testing.T) {
 	for name, wait := range map[string]func(w *waiterCrowd, key string){
 		"reads":        func(w *waiterCrowd, key string) { w.add(smallNodeRequests, w.request("GET", "/db/"+key, nil)) },
 		"writes":       func(w *waiterCrowd, key string) { w.add(smallNodeRequests, w.request("PUT", "/db/"+key, []byte("2"))) },
@@ -259,7 +259,7 @@ func TestWaitersForSilentPrimaryHarmNobody(t *testing.T) {
 				c.send("b", "PUT", "/db/"+key, "1")                // or the readers would fetch gigabytes in the end
 				heal := c.net.stall("b:1", "c:1")
 				wait(w, key)
-				w.expectNoHarm("a", "b")
+				w.expectOthersServed("a", "b")
 				heal()
 				w.running.Wait()
 				if w.statuses[http.StatusOK] == 0 {
@@ -270,19 +270,19 @@ func TestWaitersForSilentPrimaryHarmNobody(t *testing.T) {
 	}
 }
 
-func TestManyLongPollsHarmNobody(t *testing.T) {
+func TestManyLongPollsDoNotBlockOtherRequests(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		w := c.startSmall()
 		key := c.keyAt("c", "k")
 		for range 3 { // in waves, because a connection counts until its request waits
 			w.add(smallNodeLongPolls/3+10, w.request("GET", "/db/"+key, nil, "Prefer", "wait=60"))
 		}
-		w.expectNoHarm("b", "c")
+		w.expectOthersServed("b", "c")
 		w.expectEnd(func() { c.send("a", "PUT", "/db/"+key, "v") }, http.StatusServiceUnavailable)
 	})
 }
 
-func TestPacedBatchesHarmNobody(t *testing.T) {
+func TestRateLimitedBatchesDoNotBlockOtherRequests(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		w := c.startSmall(func(cfg *Config) { cfg.BackgroundRate = 1 << 10 })
 		restore := func(i int) int {
@@ -294,12 +294,12 @@ func TestPacedBatchesHarmNobody(t *testing.T) {
 		}
 		restore(100) // this puts the pacer into debt
 		w.add(32, restore)
-		w.expectNoHarm("b", "c")
+		w.expectOthersServed("b", "c")
 		w.running.Wait()
 	})
 }
 
-func TestSlowClientsHarmNobody(t *testing.T) {
+func TestSlowClientsDoNotBlockOtherRequests(t *testing.T) {
 	for name, c := range map[string]struct {
 		head string
 		body []byte
@@ -333,7 +333,7 @@ func TestSlowClientsHarmNobody(t *testing.T) {
 					return http.StatusOK
 				})
 
-				w.expectNoHarm("b", "c")
+				w.expectOthersServed("b", "c")
 				speedUp()
 				w.running.Wait()
 				if got, want := w.statuses[http.StatusOK], smallNodeLargeBytes/len(largeValue)/2; got != want {

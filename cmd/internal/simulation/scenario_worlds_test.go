@@ -47,7 +47,7 @@ func TestSessionsExpireOnColdDisks(t *testing.T) {
 	runWorld(t, w, nil)
 }
 
-func TestFullDiskOfAWorldIsNoticed(t *testing.T) {
+func TestInjectedFullDiskIsReportedInStatus(t *testing.T) {
 	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
 		defer f.fillDisk(leader)()
 		time.Sleep(5 * time.Second)
@@ -58,15 +58,15 @@ func TestFullDiskOfAWorldIsNoticed(t *testing.T) {
 }
 
 // checkWaits tolerates long waits during an outage, so recording an outage that did not happen would weaken the check.
-func TestSparedNodesHaveNoOutage(t *testing.T) {
+func TestNoOutageIsRecordedForSkippedNodes(t *testing.T) {
 	seen := runScript(t, idleWorld, func(f *faults, _ string, _ []string) {
-		for _, name := range f.machines.take(f.machines.names) {
+		for _, name := range f.machines.reserve(f.machines.names) {
 			defer f.machines.release(name)
 		}
 
 		r := f.world.random("restarts")
 		f.killAll(r)
-		f.restartInTurn(r)
+		f.rollingRestart(r)
 	})
 
 	if slices.ContainsFunc(seen.timeline.incidents, (*incident).isOutage) {

@@ -35,7 +35,7 @@ func (c *cluster) expectZones(want string) {
 }
 
 // The feature level may rise long after a node's start. The node must publish its zone then.
-func TestZonesArePublishedAtZoneLevel(t *testing.T) {
+func TestZonesArePublishedWhenFeatureLevelRises(t *testing.T) {
 	t.Parallel()
 	dirs := map[string]string{"a": t.TempDir(), "b": t.TempDir()}
 	runSim(t, func(c *cluster) {
@@ -73,7 +73,7 @@ func TestZoneChangesOnRestartOnlyIfGiven(t *testing.T) {
 }
 
 // A single node without a zone would stop all replicas from being spread over zones.
-func TestZonedClusterRefusesNodeWithoutZone(t *testing.T) {
+func TestZonedClusterRejectsNodeWithoutZone(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.start("a", inZone("z1"))
@@ -217,7 +217,7 @@ func (c *cluster) expectUnwritable(name string, partitions int) {
 	})
 }
 
-func TestFiveReplicasTakeWritesWithoutAZone(t *testing.T) {
+func TestFiveReplicasAcceptWritesAfterZoneLoss(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.startFiveReplicas(partition.HalfInSyncLevel)
@@ -232,7 +232,7 @@ func TestFiveReplicasTakeWritesWithoutAZone(t *testing.T) {
 	})
 }
 
-func TestStatusForetellsThatZoneLossStopsWrites(t *testing.T) {
+func TestStatusWarnsThatZoneLossWouldStopWrites(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.startFiveReplicas(partition.HalfInSyncLevel - 1)

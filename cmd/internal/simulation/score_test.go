@@ -27,7 +27,7 @@ const maxScoredWorlds = 30
 func TestScore(t *testing.T) {
 	bugs, err := failpointsNamed(*bugsFlag)
 	harness.Must(t, err)
-	s := &scorer{t: t, firstSeed: soak.Seed(t), isSound: make(map[uint64]bool)}
+	s := &scorer{t: t, firstSeed: soak.Seed(t), passingSeeds: make(map[uint64]bool)}
 
 	caught := 0
 	for _, bug := range bugs {
@@ -76,9 +76,9 @@ func failpointsNamed(list string) ([]failpoint.Rule, error) {
 }
 
 type scorer struct {
-	t         *testing.T
-	firstSeed uint64
-	isSound   map[uint64]bool // the seeds that have passed without a failpoint
+	t            *testing.T
+	firstSeed    uint64
+	passingSeeds map[uint64]bool // the seeds that have passed without a failpoint
 }
 
 // search runs up to maxScoredWorlds simulations, and stops when one catches the bug.
@@ -94,7 +94,7 @@ func (s *scorer) search(bug failpoint.Rule) (worlds uint64, violation string) {
 
 // passesWithoutBug reports whether a seed passes with no failpoint. A seed that fails anyway must not raise the score.
 func (s *scorer) passesWithoutBug(seed uint64) bool {
-	if s.isSound[seed] {
+	if s.passingSeeds[seed] {
 		return true
 	}
 	if violation := s.run(seed, failpoint.None); violation != "" {
@@ -102,7 +102,7 @@ func (s *scorer) passesWithoutBug(seed uint64) bool {
 		return false
 	}
 
-	s.isSound[seed] = true
+	s.passingSeeds[seed] = true
 	return true
 }
 

@@ -16,12 +16,12 @@ import (
 // exercises Watch.
 func (a *apps) followUpdates() {
 	keys := []string{"followed/a", "followed/b"}
-	var sure, unknown atomic.Int64
+	var acked, unknown atomic.Int64
 	a.repeat("update", 4*time.Second, func(ctx context.Context, c *client.Client, _ string) {
 		err := c.Update(ctx, keys, countUp)
 		switch {
 		case err == nil:
-			sure.Add(1)
+			acked.Add(1)
 		case errors.Is(err, client.ErrUnknown):
 			unknown.Add(1)
 		}
@@ -45,17 +45,17 @@ func (a *apps) followUpdates() {
 		}
 	})
 
-	a.promise(func() error {
+	a.assertAtEnd(func() error {
 		defer stop()
 		if err := follower.Update(ctx, keys, countUp); err != nil {
 			return fmt.Errorf("update after the faults: %w", err)
 		}
-		sure.Add(1)
+		acked.Add(1)
 
 		for i, key := range keys {
 			count := countOf([]byte(a.load.c.send("n1", "GET", "/db/"+key, "").Body))
-			if count < sure.Load() || count > sure.Load()+unknown.Load() {
-				return fmt.Errorf("%s is %d after %d updates, and %d with an unknown outcome", key, count, sure.Load(), unknown.Load())
+			if count < acked.Load() || count > acked.Load()+unknown.Load() {
+				return fmt.Errorf("%s is %d after %d updates, and %d with an unknown outcome", key, count, acked.Load(), unknown.Load())
 			}
 			a.load.c.eventually(time.Minute, "followed", func() error {
 				if got := followed[i].Load(); got != count {

@@ -19,8 +19,8 @@ func purchase(buyer int) []record.Operation {
 	}
 }
 
-// heatKey starts enough concurrent transactions on one key that each waits in its queue for seconds.
-func (a *apps) heatKey(c *client.Client) {
+// overloadHotKey starts enough concurrent transactions on one key that each waits in its queue for seconds.
+func (a *apps) overloadHotKey(c *client.Client) {
 	const callers, length = 100, 15 * time.Second
 	end := time.Now().Add(length)
 	for i := range callers {
@@ -29,16 +29,16 @@ func (a *apps) heatKey(c *client.Client) {
 			time.Sleep(time.Duration(i) * length / callers / 4) // ramp up, so the client sees normal latency first
 			for time.Now().Before(end) && a.load.sleep(workInterval) {
 				if _, err := c.Atomic(a.load.c.ctx, writes); err != nil {
-					a.expectExcuse(err, delaysWrites)
+					a.failUnlessExplained(err, delaysWrites)
 				}
 			}
 		})
 	}
 }
 
-// buyImpatiently sends transactions with short deadlines to one key from thirty clients, starting during the faults.
+// contendWithDeadlines sends transactions with short deadlines to one key from thirty clients, starting during the faults.
 // After the faults, the key's queue must drain instead of staying full of timed-out calls.
-func (a *apps) buyImpatiently() {
+func (a *apps) contendWithDeadlines() {
 	const programs, interval, deadline, aftermath = 30, 333 * time.Millisecond, time.Second, 20 * time.Second
 	if !a.world.buyers {
 		return
@@ -67,7 +67,7 @@ func (a *apps) buyImpatiently() {
 		})
 	}
 
-	a.promise(func() error {
+	a.assertAtEnd(func() error {
 		giveUp := time.AfterFunc(aftermath, func() { isOver.Store(true) })
 		all.Wait()
 		if !giveUp.Stop() {

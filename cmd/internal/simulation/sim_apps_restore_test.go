@@ -29,7 +29,7 @@ func (a *apps) restoreKeys() {
 		for n := 0; a.load.next(r, 20*time.Second); n++ {
 			key := fmt.Sprintf("restored/%d.", n)
 			if a.restoreAndWrite(c, key, r) == nil {
-				a.promiseKey(key, "newer", "written after its restore")
+				a.assertFinalValue(key, "newer", "written after its restore")
 			}
 		}
 	})

@@ -38,15 +38,15 @@ func (a *apps) expireSessions() {
 			if round*len(keys)*bytesPerSession > a.load.c.partitions*journalBytes {
 				a.load.mayLackJournals.Store(true)
 			}
-			a.leaveSessions(c, keys)
+			a.writeAndExpireSessions(c, keys)
 			a.load.sleep(sessionTTL)
 		}
 	})
 	a.repeat("sliding", time.Second, a.extendAtLastMoment)
 }
 
-// leaveSessions writes sessions, and checks that they are gone soon after their expiry.
-func (a *apps) leaveSessions(c *client.Client, keys []string) {
+// writeAndExpireSessions writes sessions, and checks that they are gone soon after their expiry.
+func (a *apps) writeAndExpireSessions(c *client.Client, keys []string) {
 	const grace = 5 * time.Second // for the deletes, and for a clock that runs slow
 
 	if a.putSessions(c, keys) != nil || !a.load.sleep(sessionTTL+grace) {
@@ -54,7 +54,7 @@ func (a *apps) leaveSessions(c *client.Client, keys []string) {
 	}
 	if len(a.world.faults) == 0 && !a.world.upgrades {
 		err := a.checkNoSessionsStored()
-		a.promise(func() error { return err })
+		a.assertAtEnd(func() error { return err })
 	}
 }
 
@@ -106,9 +106,9 @@ func (a *apps) extendAtLastMoment(ctx context.Context, c *client.Client, key str
 	time.Sleep(between(r, ttl-100*time.Millisecond, ttl+20*time.Millisecond) - time.Since(start))
 
 	if extend(ctx, c, key, r.IntN(2) == 0) == nil {
-		a.promiseKey(key, "v", "extended in time")
+		a.assertFinalValue(key, "v", "extended in time")
 	} else if value, err := c.Get(ctx, key); err == nil && !value.Found {
-		a.promiseKey(key, "", "seen to have expired")
+		a.assertFinalValue(key, "", "seen to have expired")
 	}
 }
 

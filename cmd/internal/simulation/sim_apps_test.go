@@ -23,14 +23,14 @@ type apps struct {
 	endpoint *endpoint
 	turn     atomic.Uint32 // round-robin counter of the load balancer
 
-	mu       sync.Mutex
-	clients  []*client.Client
-	promises []func() error
+	mu         sync.Mutex
+	clients    []*client.Client
+	assertions []func() error
 }
 
 var everyApp = []func(*apps){
 	(*apps).useRegisters, (*apps).makeKeysPermanent, (*apps).releaseLocks, (*apps).holdLock, (*apps).compareSettings,
-	(*apps).expireSessions, (*apps).restoreKeys, (*apps).followUpdates, (*apps).buyImpatiently,
+	(*apps).expireSessions, (*apps).restoreKeys, (*apps).followUpdates, (*apps).contendWithDeadlines,
 }
 
 const (
@@ -56,8 +56,8 @@ func (a *apps) check() error {
 	}
 
 	var broken []error
-	for _, promise := range a.promises {
-		broken = append(broken, promise())
+	for _, assertAtEnd := range a.assertions {
+		broken = append(broken, assertAtEnd())
 	}
 	for _, c := range a.clients {
 		c.Close()
@@ -65,16 +65,16 @@ func (a *apps) check() error {
 	return errors.Join(broken...)
 }
 
-func (a *apps) promise(check func() error) {
+func (a *apps) assertAtEnd(check func() error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.promises = append(a.promises, check)
+	a.assertions = append(a.assertions, check)
 }
 
-// promiseKey asserts that key ends up with the value want and no TTL. An empty want means that the key must be absent.
-func (a *apps) promiseKey(key, want, why string) {
+// assertFinalValue asserts that key ends up with the value want and no TTL. An empty want means that the key must be absent.
+func (a *apps) assertFinalValue(key, want, why string) {
 	at := a.timeline.now()
-	a.promise(func() error {
+	a.assertAtEnd(func() error {
 		resp, err := a.load.c.client("n1").Do("GET", "/db/"+key, nil)
 		if ttl := resp.Header.Get("DHT-TTL"); err != nil || resp.Body != want || ttl != "" {
 			return fmt.Errorf("%s was %s at %v, but has the value %q and the TTL %q (error: %v)", key, why, at, resp.Body, ttl, err)
@@ -83,11 +83,11 @@ func (a *apps) promiseKey(key, want, why string) {
 	})
 }
 
-// expectExcuse records a failure, which fails the test unless a recent incident matches excuses.
-func (a *apps) expectExcuse(failure error, excuses func(*incident) bool) {
+// failUnlessExplained records a failure, which fails the test unless a recent incident matches excuses.
+func (a *apps) failUnlessExplained(failure error, excuses func(*incident) bool) {
 	at := a.timeline.now()
-	a.promise(func() error {
-		if len(a.timeline.during(span{at - suspicionsLast, at}, excuses)) > 0 {
+	a.assertAtEnd(func() error {
+		if len(a.timeline.during(span{at - suspicionDuration, at}, excuses)) > 0 {
 			return nil
 		}
 		return fmt.Errorf("at %v: %w", at, failure)
@@ -167,7 +167,7 @@ func (a *apps) makeKeysPermanent() {
 		time.Sleep(2 * time.Second) // so that Renew can be the first call to hit a fault
 		unchanged := client.Condition{IfVersion: version}
 		if !errors.Is(c.Renew(ctx, key, time.Hour, unchanged), client.ErrUnknown) && c.Renew(ctx, key, 0, unchanged) == nil {
-			a.promiseKey(key, "v", "made permanent")
+			a.assertFinalValue(key, "v", "made permanent")
 		}
 	})
 }
@@ -176,10 +176,10 @@ func (a *apps) releaseLocks() {
 	a.repeat("mutex", 4*time.Second, func(ctx context.Context, c *client.Client, key string) {
 		lock, err := c.Lock(ctx, key, time.Hour)
 		if errors.Is(err, client.ErrNotDone) {
-			a.promiseKey(key, "", "never locked")
+			a.assertFinalValue(key, "", "never locked")
 		}
 		if err == nil && lock.Unlock(ctx) == nil {
-			a.promiseKey(key, "", "released")
+			a.assertFinalValue(key, "", "released")
 		}
 	})
 }
@@ -197,7 +197,7 @@ func (a *apps) holdLock() {
 			<-lock.Context().Done()
 			cause := context.Cause(lock.Context())
 			if errors.Is(cause, client.ErrLockLost) && a.world.concurrentFaults == 1 {
-				a.expectExcuse(cause, (*incident).isFault)
+				a.failUnlessExplained(cause, (*incident).isFault)
 			}
 		}
 	})
@@ -211,7 +211,7 @@ func (a *apps) compareSettings() {
 	plain.DisableMerging = true
 	others := map[string]*client.Client{"ten addresses": a.newClient(a.addresses(0, 10)...), "merging": a.newClient("n1:1")}
 	if a.world.hotKey {
-		a.heatKey(others["merging"])
+		a.overloadHotKey(others["merging"])
 	}
 
 	read := func(c *client.Client, within time.Duration) error {
@@ -227,7 +227,7 @@ func (a *apps) compareSettings() {
 				go func() { reference <- read(plain, deadline/2) }()
 				err := read(c, deadline)
 				if <-reference == nil && err != nil && a.world.retransmissions == 0 { // packet loss may delay only one of the reads
-					a.expectExcuse(fmt.Errorf("a read fails only with %s: %w", name, err), delaysSomeReads)
+					a.failUnlessExplained(fmt.Errorf("a read fails only with %s: %w", name, err), delaysSomeReads)
 				}
 			}
 		})

@@ -23,9 +23,9 @@ type counters struct {
 	stored *invariants
 	keys   []string
 
-	mu            sync.Mutex
-	calls         []counterCall
-	sure, unknown map[string]int // adds per key that were acknowledged, or had an unknown outcome
+	mu             sync.Mutex
+	calls          []counterCall
+	acked, unknown map[string]int // adds per key that were acknowledged, or had an unknown outcome
 }
 
 // counterCall is a call that has succeeded.
@@ -40,7 +40,7 @@ func (c counterCall) String() string {
 }
 
 func newCounters(s *loadBursts, stored *invariants) *counters {
-	return &counters{bursts: s, stored: stored, keys: numbered("counter/", 9), sure: make(map[string]int), unknown: make(map[string]int)}
+	return &counters{bursts: s, stored: stored, keys: numbered("counter/", 9), acked: make(map[string]int), unknown: make(map[string]int)}
 }
 
 func addOne(key string) partition.Op {
@@ -54,8 +54,8 @@ func sumOf(value []byte) int {
 	return sum
 }
 
-// several returns two to four keys, in ascending order.
-func (c *counters) several(r *rand.Rand) []string {
+// randomKeys returns two to four keys, in ascending order.
+func (c *counters) randomKeys(r *rand.Rand) []string {
 	return slices.Sorted(slices.Values(shuffled(r, c.keys)[:2+r.IntN(3)]))
 }
 
@@ -85,14 +85,14 @@ func (c *counters) addAt(via *directClient, key string) {
 	case err == nil:
 		c.record(start, map[string]int{key: int(out.Sum)}, true)
 	case errors.Is(err, partition.ErrUnknown):
-		c.doubt(key)
+		c.recordUnknown(key)
 	}
 }
 
 // addToSeveral increments several counters in a transaction. It retries through random nodes for up to bankRetryLimit.
 func (c *counters) addToSeveral(r *rand.Rand) {
 	s := c.bursts
-	keys, id, start := c.several(r), fmt.Sprint(r.Uint64()), s.timeline.now()
+	keys, id, start := c.randomKeys(r), fmt.Sprint(r.Uint64()), s.timeline.now()
 	var lines []txn.Line
 	for _, key := range keys {
 		lines = append(lines, txn.Line{Op: addOne(key)})
@@ -122,7 +122,7 @@ func (c *counters) addToSeveral(r *rand.Rand) {
 		c.record(start, sums, true)
 		return
 	}
-	c.doubt(keys...)
+	c.recordUnknown(keys...)
 }
 
 // attachment is a value large enough to be sent in a separate message.
@@ -138,7 +138,7 @@ func createLarge(key string) txn.Line {
 
 // readSeveral reads several counters in one transaction.
 func (c *counters) readSeveral(r *rand.Rand) {
-	keys, via, start := c.several(r), c.bursts.client(r), c.bursts.timeline.now()
+	keys, via, start := c.randomKeys(r), c.bursts.client(r), c.bursts.timeline.now()
 	if via == nil {
 		return
 	}
@@ -159,9 +159,9 @@ func (c *counters) readSeveral(r *rand.Rand) {
 	c.record(start, sums, false)
 }
 
-// readInTurn reads the counters one by one in ascending key order, which is the order in which a transaction writes
+// readInKeyOrder reads the counters one by one in ascending key order, which is the order in which a transaction writes
 // them.
-func (c *counters) readInTurn(r *rand.Rand) {
+func (c *counters) readInKeyOrder(r *rand.Rand) {
 	via := c.bursts.client(r)
 	for _, key := range c.keys {
 		if via == nil || c.read(via, key) != nil {
@@ -197,7 +197,7 @@ func (c *counters) record(start time.Duration, sums map[string]int, writes bool)
 	c.calls = append(c.calls, counterCall{span{start, c.bursts.timeline.now()}, sums, writes})
 	for key := range sums {
 		if writes {
-			c.sure[key]++
+			c.acked[key]++
 		}
 	}
 	c.mu.Unlock()
@@ -214,7 +214,7 @@ func (c *counters) record(start time.Duration, sums map[string]int, writes bool)
 	})
 }
 
-func (c *counters) doubt(keys ...string) {
+func (c *counters) recordUnknown(keys ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, key := range keys {
@@ -231,8 +231,8 @@ func (c *counters) check(via string) {
 	for _, key := range c.keys {
 		sum := sumOf([]byte(cluster.get(via, key)))
 		c.calls = append(c.calls, counterCall{span: span{now + 1, now + 1}, sums: map[string]int{key: sum}})
-		if sum < c.sure[key] || sum > c.sure[key]+c.unknown[key] {
-			cluster.t.Errorf("check of sums: %s is %d after %d adds, and %d with an unknown outcome", key, sum, c.sure[key], c.unknown[key])
+		if sum < c.acked[key] || sum > c.acked[key]+c.unknown[key] {
+			cluster.t.Errorf("check of sums: %s is %d after %d adds, and %d with an unknown outcome", key, sum, c.acked[key], c.unknown[key])
 		}
 	}
 

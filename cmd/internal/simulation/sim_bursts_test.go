@@ -118,7 +118,7 @@ func (s *loadBursts) call(r *rand.Rand) {
 	case draw < 17:
 		s.counters.readSeveral(r)
 	case draw < 19:
-		s.counters.readInTurn(r)
+		s.counters.readInKeyOrder(r)
 	default:
 		s.tryHiddenKeys(r)
 	}

@@ -13,12 +13,12 @@ type replicaOf struct {
 	partition partition.ID
 }
 
-// noteReplicas records the current replicas, and returns a check for the end of the simulation: a node that was only
+// prepareCatchUpCheck records the current replicas, and returns a check for the end of the simulation: a node that was only
 // down or unreachable must have caught up by deltas, without a snapshot.
 //
 // With 100 GB of data, a snapshot after each restart would take hours. Here it is as fast as a delta, so the check
 // detects it by the replica's new storage slot.
-func (v *invariants) noteReplicas(members []string) (check func()) {
+func (v *invariants) prepareCatchUpCheck(members []string) (check func()) {
 	c := v.load.c
 	before := c.slotsWithEntries(members)
 	return func() {
@@ -31,7 +31,7 @@ func (v *invariants) noteReplicas(members []string) (check func()) {
 		defer v.mu.Unlock()
 
 		for replica, slot := range after {
-			if first, ok := before[replica]; ok && slot != first && !v.mayBeCopied[replica.partition] {
+			if first, ok := before[replica]; ok && slot != first && !v.mayNeedSnapshot[replica.partition] {
 				c.t.Errorf("check of catch-up: %s has got a snapshot of partition %d, want deltas only", replica.node, replica.partition)
 				return
 			}
@@ -64,5 +64,5 @@ func (c *cluster) slotsWithEntries(members []string) map[replicaOf]storage.Slot 
 // mayNeedSnapshots reports whether snapshots are legitimate in this simulation, because replicas may have moved or lost
 // data, or thousands of sessions may have overflowed a compacted log.
 func (v *invariants) mayNeedSnapshots() bool {
-	return v.world.churn || v.world.sessions || slices.ContainsFunc(v.timeline.incidents, func(i *incident) bool { return i.spoils })
+	return v.world.churn || v.world.sessions || slices.ContainsFunc(v.timeline.incidents, func(i *incident) bool { return i.mayLoseData })
 }

@@ -23,12 +23,12 @@ type invariants struct {
 	machines *machines
 	timeline *timeline
 
-	mu           sync.Mutex
-	acknowledged map[string]int // highest acknowledged value of each counter
-	latest       *partition.Map
-	lone         []loneReplica
-	mayBeCopied  map[partition.ID]bool              // partitions that may legitimately need a snapshot
-	changed      func(before, after *partition.Map) // set by onChange; may be nil
+	mu              sync.Mutex
+	acknowledged    map[string]int // highest acknowledged value of each counter
+	latest          *partition.Map
+	lone            []loneReplica
+	mayNeedSnapshot map[partition.ID]bool              // partitions that may legitimately need a snapshot
+	changed         func(before, after *partition.Map) // set by onChange; may be nil
 }
 
 // loneReplica records a map change that left a partition with only one in-sync replica.
@@ -47,7 +47,7 @@ func rowOf(m *partition.Map, key string) partition.Row {
 func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invariants {
 	v := &invariants{
 		world: w, load: load, machines: m, timeline: tl,
-		acknowledged: make(map[string]int), mayBeCopied: make(map[partition.ID]bool),
+		acknowledged: make(map[string]int), mayNeedSnapshot: make(map[partition.ID]bool),
 	}
 	v.latest = load.runningMembers()[0].Ring()
 	for _, name := range w.names() {
@@ -82,7 +82,7 @@ func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
 			v.noteLoneLocked(before, row)
 		}
 		if justifiesSnapshot(before, row) {
-			v.mayBeCopied[partition.ID(p)] = true
+			v.mayNeedSnapshot[partition.ID(p)] = true
 		}
 	}
 
@@ -206,11 +206,11 @@ func (v *invariants) checkMinority() error {
 	return nil
 }
 
-// noteVote returns a check to run after the node crashes. If the node is the Raft leader, its vote for itself must be
+// prepareVoteCheck returns a check to run after the node crashes. If the node is the Raft leader, its vote for itself must be
 // on disk, so that it cannot vote again in the same term.
-func (m *machines) noteVote(name string) (check func() error) {
+func (m *machines) prepareVoteCheck(name string) (check func() error) {
 	n := m.c.node(name)
-	if n == nil || m.isTaken(name) || !m.c.isLeader(name) {
+	if n == nil || m.isReserved(name) || !m.c.isLeader(name) {
 		return func() error { return nil }
 	}
 	term := n.Membership().Raft.Status().Term

@@ -26,8 +26,8 @@ var everyCheck = []struct {
 	{"speed", worldRun.checkSpeed},
 	{"exits", worldRun.checkExits},
 	{"health", worldRun.checkHealth},
-	{"naming", worldRun.checkNaming},
-	{"blame", worldRun.checkBlame},
+	{"naming", worldRun.checkFaultyNodeReported},
+	{"blame", worldRun.checkSlowNodeReports},
 	{"stability", worldRun.checkStability},
 }
 
@@ -38,8 +38,8 @@ const (
 	// and about six map changes. Each needs two fsyncs on the leader and two on a follower, and may queue behind
 	// another change.
 	stepsToRecover = 50
-	// suspicionsLast is how long after a fault the health assessment of other nodes may still be affected.
-	suspicionsLast = 35 * time.Second
+	// suspicionDuration is how long after a fault the health assessment of other nodes may still be affected.
+	suspicionDuration = 35 * time.Second
 )
 
 // recoveryTimeout returns how long recovery from a fault may take, given the disk and network delays during s.
@@ -94,12 +94,12 @@ func (r worldRun) checkSpeed() error {
 	const window, minCalls = 20 * time.Second, 20
 
 	for _, slow := range r.timeline.incidents {
-		if !r.standsOut(slow) {
+		if !r.shouldBeBypassed(slow) {
 			continue
 		}
 		for from := slow.from + 2*bypassedWithin; from+window <= slow.to; from += window {
 			took, count := r.putTime(span{from, from + window}, 0.75)
-			disruptions := r.timeline.during(span{from - suspicionsLast - r.recoveryTimeout(slow.span), from + window}, (*incident).isDisruption)
+			disruptions := r.timeline.during(span{from - suspicionDuration - r.recoveryTimeout(slow.span), from + window}, (*incident).isDisruption)
 			if count >= minCalls && len(disruptions) == 0 && took >= slow.delay {
 				return fmt.Errorf("from %v a quarter of the PUTs took %v or more, as if they waited for %s", span{from, from + window}, took, slow.nodes)
 			}
@@ -108,8 +108,8 @@ func (r worldRun) checkSpeed() error {
 	return nil
 }
 
-// standsOut reports whether an incident slows a disk so much that the cluster should bypass its replicas.
-func (r worldRun) standsOut(slow *incident) bool {
+// shouldBeBypassed reports whether an incident slows a disk so much that the cluster should bypass its replicas.
+func (r worldRun) shouldBeBypassed(slow *incident) bool {
 	next := max(r.world.usualFsync(), r.world.roundTrip())
 	for _, other := range r.timeline.during(slow.span, func(i *incident) bool { return i.effect == slowsDisk && i != slow }) {
 		next = max(next, other.delay)
@@ -129,7 +129,7 @@ func (r worldRun) checkExits() error {
 			return fmt.Errorf("%s has exited while most disks of its cluster stalled", stall.nodes)
 		}
 
-		isAlone := len(r.timeline.during(span{stall.from - suspicionsLast, stall.to}, (*incident).isDisruption)) == 1
+		isAlone := len(r.timeline.during(span{stall.from - suspicionDuration, stall.to}, (*incident).isDisruption)) == 1
 		hasPeers := len(r.timeline.during(stall.span, func(i *incident) bool { return i.effect == lacksPeers && i.hits(stall.nodes[0]) })) == 0
 		if len(exited) == 0 && isAlone && hasPeers && stall.length() > r.recoveryTimeout(stall.span) {
 			return fmt.Errorf("%s has outlived its hung disk, from %v", stall.nodes, stall.span)
@@ -169,11 +169,11 @@ func (r worldRun) checkHealth() error {
 	return nil
 }
 
-// checkNaming checks that when a single node has been faulty for a long time, the other nodes mention it in the reasons
+// checkFaultyNodeReported checks that when a single node has been faulty for a long time, the other nodes mention it in the reasons
 // or notes of their status.
-func (r worldRun) checkNaming() error {
+func (r worldRun) checkFaultyNodeReported() error {
 	for _, s := range r.statuses {
-		faults := r.timeline.during(span{s.at - 2*suspicionsLast, s.at + statusInterval}, (*incident).isFault)
+		faults := r.timeline.during(span{s.at - 2*suspicionDuration, s.at + statusInterval}, (*incident).isFault)
 		if len(faults) != 1 || len(faults[0].nodes) != 1 {
 			continue
 		}
@@ -189,13 +189,13 @@ func (r worldRun) checkNaming() error {
 	return nil
 }
 
-// checkBlame checks that a node is reported as slow only after a fault on that node, or a disruption of the cluster.
-func (r worldRun) checkBlame() error {
+// checkSlowNodeReports checks that a node is reported as slow only after a fault on that node, or a disruption of the cluster.
+func (r worldRun) checkSlowNodeReports() error {
 	for _, s := range r.statuses {
-		for _, sick := range s.Sick {
-			explains := func(i *incident) bool { return i.isDisruption() || (i.isFault() && i.hits(sick.Node)) }
+		for _, slowNode := range s.Sick {
+			explains := func(i *incident) bool { return i.isDisruption() || (i.isFault() && i.hits(slowNode.Node)) }
 			if len(r.timeline.during(span{0, s.at + statusInterval}, explains)) == 0 {
-				return fmt.Errorf("%s blames %+v at %v", s.AnsweredBy, sick, s.at)
+				return fmt.Errorf("%s blames %+v at %v", s.AnsweredBy, slowNode, s.at)
 			}
 		}
 	}

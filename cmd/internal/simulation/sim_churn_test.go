@@ -27,8 +27,8 @@ type churn struct {
 	joins, leaves, kills    int
 	rejoins, cutOff, copies int
 	pauses                  int
-	refused                 []error
-	refusalsInARow          int
+	rejected                []error
+	consecutiveRejections   int
 	own                     map[string]string // keys and values written to standalone nodes before they joined
 	expiring                []string          // keys written with joinerTTL before a join
 }
@@ -37,13 +37,13 @@ func (h *churn) String() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d restarted empty, %d of them cut off, %d copied, %d paused, %d refused",
-		h.joins, h.leaves, h.kills, h.rejoins, h.cutOff, h.copies, h.pauses, len(h.refused))
+		h.joins, h.leaves, h.kills, h.rejoins, h.cutOff, h.copies, h.pauses, len(h.rejected))
 }
 
 const (
-	minMembers  = 3  // nodes that must remain in the cluster
-	maxRefusals = 20 // consecutive rejected joins and leaves before the test fails
-	joinerTTL   = 24 * time.Hour
+	minMembers    = 3  // nodes that must remain in the cluster
+	maxRejections = 20 // consecutive rejected joins and leaves before the test fails
+	joinerTTL     = 24 * time.Hour
 )
 
 // run calls turn at random intervals for about the given duration.
@@ -63,8 +63,8 @@ func (h *churn) run(length time.Duration) {
 			nextPause = elapsed + time.Hour
 		}
 
-		if h.refusalsInARow > maxRefusals {
-			h.c.t.Fatalf("%d joins and leaves in a row refused, after %v; %v; %v", h.refusalsInARow, elapsed, h, h.refused[len(h.refused)-1])
+		if h.consecutiveRejections > maxRejections {
+			h.c.t.Fatalf("%d joins and leaves in a row refused, after %v; %v; %v", h.consecutiveRejections, elapsed, h, h.rejected[len(h.rejected)-1])
 		}
 	}
 	note(h.c.t, "%v", h)
@@ -111,7 +111,7 @@ func (h *churn) turn() {
 
 	switch h.r.IntN(6) {
 	case 0, 1:
-		h.lose()
+		h.loseMember()
 	case 2:
 		h.copyMember()
 	}
@@ -127,12 +127,12 @@ func (h *churn) record(n *Node, err error) {
 		return
 	default:
 	}
-	h.refusalsInARow++
+	h.consecutiveRejections++
 	switch {
 	case err == nil:
-		h.refusalsInARow = 0
+		h.consecutiveRejections = 0
 	case errors.Is(err, admin.ErrConflict), errors.Is(err, partition.ErrUnavailable), errors.Is(err, partition.ErrUnknown):
-		h.refused = append(h.refused, err)
+		h.rejected = append(h.rejected, err)
 	default:
 		h.c.t.Errorf("%s: %v", n.Name(), err)
 	}
@@ -194,12 +194,12 @@ func (h *churn) leave(n *Node) error {
 	return err
 }
 
-// lose kills an in-memory member, which loses its data, and later joins a new node with the same name. It first waits
+// loseMember kills an in-memory member, which loses its data, and later joins a new node with the same name. It first waits
 // for full replication, so that no partition loses its last replica.
 //
 // Every second time, the node is only restarted and must rejoin by itself. Other faults are suspended meanwhile,
 // because a node that no peer reaches may bootstrap its own cluster.
-func (h *churn) lose() {
+func (h *churn) loseMember() {
 	over := sync.OnceFunc(h.f.pause())
 	defer over()           // resume the faults even if the test fails
 	h.c.awaitDone(h.names) // a crash may have interrupted a join or leave
@@ -279,7 +279,7 @@ func (h *churn) pauseMember() bool {
 	}
 	h.c.awaitOneMap(members)
 	h.c.awaitVoters(members)
-	h.f.machines.take([]string{victim}) // a restart would end the pause
+	h.f.machines.reserve([]string{victim}) // a restart would end the pause
 	defer h.f.machines.release(victim)
 	h.pauses++
 	defer h.f.timeline.outage("paused", victim)()
@@ -287,8 +287,8 @@ func (h *churn) pauseMember() bool {
 	return true
 }
 
-// bringBack joins the replacements of lost nodes that are still outside the cluster.
-func (h *churn) bringBack() {
+// joinReplacements joins the replacements of lost nodes that are still outside the cluster.
+func (h *churn) joinReplacements() {
 	h.c.awaitDone(h.names)
 	members := h.c.members(h.w.main)
 	h.c.eventually(time.Minute, "there", func() error { return h.c.node(members[0]).Serving() })

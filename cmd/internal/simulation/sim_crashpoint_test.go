@@ -123,12 +123,12 @@ type role struct {
 }
 
 // fixedRole returns a role that always selects the given nodes.
-func is(name string, nodes ...string) role {
+func fixedRole(name string, nodes ...string) role {
 	return role{name, func(*cluster) []string { return nodes }}
 }
 
-// theLeader returns a role that selects the Raft leader.
-func theLeader(members ...string) role {
+// leaderRole returns a role that selects the Raft leader.
+func leaderRole(members ...string) role {
 	return role{"the leader", func(c *cluster) []string {
 		for _, name := range members {
 			if c.isLeader(name) {

@@ -15,8 +15,8 @@ import (
 	"pipelinedht/partition/storage/storagetest"
 )
 
-// roomyDisk is enough free space, in bytes on a 100 GiB disk, for client writes and new replicas.
-const roomyDisk = 50 << 30
+// ampleFreeBytes is enough free space, in bytes on a 100 GiB disk, for client writes and new replicas.
+const ampleFreeBytes = 50 << 30
 
 // device is the speed and the state of a machine's disk. It outlives the node's restarts.
 type device struct {
@@ -24,9 +24,9 @@ type device struct {
 	syncTime, readTime atomic.Int64
 	burstTime          atomic.Int64 // minimum fsync latency during a latency spike; otherwise 0
 	stalled            atomic.Pointer[diskStall]
-	flaw               atomic.Pointer[flaw] // nil if no file is corrupt
-	freeBytes          atomic.Uint64        // 0 means that free space is not reported
-	survivors          vfs.CrashCloneCfg    // how much unsynced data survives a crash
+	corruption         atomic.Pointer[corruption] // nil if no file is corrupt
+	freeBytes          atomic.Uint64              // 0 means that free space is not reported
+	survivors          vfs.CrashCloneCfg          // how much unsynced data survives a crash
 }
 
 type diskStall struct {
@@ -113,14 +113,14 @@ func (d *disk) syncWALs() error {
 func (d *disk) survivingFiles() *vfs.MemFS {
 	for wal := range d.wals.Range {
 		wal.(*walFile).tear(d.survivors.UnsyncedDataPercent)
-		wal.(*walFile).settle()
+		wal.(*walFile).finalize()
 	}
 	return d.files.CrashClone(d.survivors)
 }
 
 func (d *disk) fs() vfs.FS {
 	files := storagetest.ShortWALs(storagetest.Cloneable(d.files))
-	return errorfs.Wrap(slowFS{flawedFS{files, d.device}, d}, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	return errorfs.Wrap(slowFS{corruptFS{files, d.device}, d}, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch op.Kind {
 		case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo, errorfs.OpRename, errorfs.OpCreate, errorfs.OpRemove:
 			if d.beforeSync != nil {
@@ -238,8 +238,8 @@ func (f *walFile) tear(percent int) {
 	f.finishSync()
 }
 
-// settle syncs the underlying file. Later writes never reach it.
-func (f *walFile) settle() {
+// finalize syncs the underlying file. Later writes never reach it.
+func (f *walFile) finalize() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.settled {
@@ -251,6 +251,6 @@ func (f *walFile) settle() {
 
 func (f *walFile) Close() error {
 	f.finishSync()
-	f.settle()
+	f.finalize()
 	return f.File.Close()
 }

@@ -13,15 +13,17 @@ func (f *faults) someOrAll(r *rand.Rand) []string {
 	if r.IntN(4) == 0 {
 		return f.machines.names
 	}
-	return f.some(r)
+	return f.oneOrTwo(r)
 }
 
-func (f *faults) slowDisksForGood(r *rand.Rand) {
+func (f *faults) slowDisksPermanently(r *rand.Rand) {
 	f.sleep(r, time.Second, 10*time.Second)
 	f.slowSomeDisks(r, func() { f.wait(2 * f.world.length) })
 }
 
-func (f *faults) slowDisksForAWhile(r *rand.Rand) { f.slowSomeDisks(r, func() { f.last(r) }) }
+func (f *faults) slowDisksTemporarily(r *rand.Rand) {
+	f.slowSomeDisks(r, func() { f.sleepFaultDuration(r) })
+}
 
 // slowSomeDisks gives some disks a random fsync latency each, until the callback returns.
 func (f *faults) slowSomeDisks(r *rand.Rand, meanwhile func()) {
@@ -47,7 +49,7 @@ func (f *faults) slowDisk(name string, fsync time.Duration) (heal func()) {
 
 func (f *faults) fillSomeDisk(r *rand.Rand) {
 	defer f.fillDisk(oneOf(r, f.machines.names...))()
-	f.last(r)
+	f.sleepFaultDuration(r)
 }
 
 // fillDisk leaves a disk with almost no free space until heal is called. It does nothing if the disk is already full.
@@ -59,9 +61,9 @@ func (f *faults) fillDisk(name string) (heal func()) {
 	}
 
 	f.workload.mayLackJournals.Store(true)
-	over := f.timeline.begin(incident{what: "disk full", nodes: []string{name}, effect: stops, staysUp: true, spoils: true})
+	over := f.timeline.begin(incident{what: "disk full", nodes: []string{name}, effect: stops, staysUp: true, mayLoseData: true})
 	return func() {
-		free.Store(roomyDisk)
+		free.Store(ampleFreeBytes)
 		over()
 	}
 }
@@ -77,7 +79,7 @@ func (f *faults) stallSomeDisks(r *rand.Rand) {
 	spread := oneOf(r, time.Millisecond, maxStallSpread)
 
 	var stalls sync.WaitGroup
-	for _, name := range f.machines.take(f.someOrAll(r)) {
+	for _, name := range f.machines.reserve(f.someOrAll(r)) {
 		before, after := between(r, 0, spread), between(r, 0, spread)
 		stalls.Go(func() {
 			time.Sleep(before)

@@ -34,7 +34,7 @@ func (f *faults) split(r *rand.Rand) {
 	how, heal := f.separate(r, a+":1", b+":1")
 	defer heal()
 	defer f.timeline.outage("split "+how, a, b)()
-	f.last(r)
+	f.sleepFaultDuration(r)
 }
 
 // cutOff cuts a member off from all others.
@@ -51,7 +51,7 @@ func (f *faults) isolate(r *rand.Rand, name string) {
 	how, heal := f.separate(r, name+":1", "")
 	defer heal()
 	defer f.timeline.begin(incident{what: "cut off " + how, nodes: []string{name}, effect: stops, isolates: true})()
-	f.last(r)
+	f.sleepFaultDuration(r)
 }
 
 // firewall drops a member's outgoing connections, while incoming ones work.
@@ -59,7 +59,7 @@ func (f *faults) firewall(r *rand.Rand) {
 	name := f.member(r)
 	defer f.c.net.firewall(name + ":1")()
 	defer f.timeline.begin(incident{what: "firewalled", nodes: []string{name}, effect: stops, isolates: true, staysUp: true})()
-	f.last(r)
+	f.sleepFaultDuration(r)
 }
 
 // holdConnections holds traffic from one member to another on some or all open connections, while new connections work.
@@ -76,11 +76,11 @@ func (f *faults) holdConnections(r *rand.Rand) {
 
 	defer heal()
 	defer f.timeline.outage("held on their open connections", a, b)()
-	f.last(r)
+	f.sleepFaultDuration(r)
 
 	if r.IntN(3) == 0 && slices.Contains(f.machines.names, a) {
 		f.restart(r, "killed", []string{a}, f.machines.kill)
-		f.last(r)
+		f.sleepFaultDuration(r)
 	}
 }
 
@@ -92,14 +92,14 @@ func (f *faults) slowLink(r *rand.Rand) {
 	delay := between(r, time.Millisecond, 500*time.Millisecond)
 	defer f.c.net.delay(a+":1", b+":1", delay)()
 	defer f.timeline.begin(incident{what: "link slow", nodes: []string{a, b}, effect: disturbs, delay: delay})()
-	f.last(r)
+	f.sleepFaultDuration(r)
 }
 
 // starve delays every message by up to two seconds, to simulate CPU starvation on all nodes.
 func (f *faults) starve(r *rand.Rand) {
 	defer f.timeline.outage("starved", f.world.names()...)()
 	f.c.net.slow(between(r, 300*time.Millisecond, 2*time.Second))
-	f.last(r)
+	f.sleepFaultDuration(r)
 	f.c.net.slow(0)
 }
 
@@ -112,5 +112,5 @@ func (f *faults) holdApps(r *rand.Rand) {
 		defer f.c.net.hold(way.from, way.to)()
 	}
 	defer f.timeline.begin(incident{what: "held for the applications", nodes: []string{name}, effect: holdsApps})()
-	f.last(r)
+	f.sleepFaultDuration(r)
 }

@@ -7,10 +7,10 @@ import (
 )
 
 // stopOne stops one node or two as SIGTERM does.
-func (f *faults) stopOne(r *rand.Rand) { f.restart(r, "stopped", f.some(r), f.machines.stop) }
+func (f *faults) stopOne(r *rand.Rand) { f.restart(r, "stopped", f.oneOrTwo(r), f.machines.stop) }
 
 // killOne kills one node or two.
-func (f *faults) killOne(r *rand.Rand) { f.kill(r, f.some(r)...) }
+func (f *faults) killOne(r *rand.Rand) { f.kill(r, f.oneOrTwo(r)...) }
 
 // killLeader kills Raft's leader, if it has a disk.
 func (f *faults) killLeader(r *rand.Rand) {
@@ -46,7 +46,7 @@ func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name strin
 	return func(names []string) func(string) {
 		var checks []func() error
 		for _, name := range names {
-			checks = append(checks, f.machines.noteVote(name))
+			checks = append(checks, f.machines.prepareVoteCheck(name))
 		}
 
 		start := end(names)
@@ -59,8 +59,8 @@ func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name strin
 	}
 }
 
-// restartInTurn performs a rolling restart.
-func (f *faults) restartInTurn(r *rand.Rand) {
+// rollingRestart performs a rolling restart.
+func (f *faults) rollingRestart(r *rand.Rand) {
 	for _, name := range shuffled(r, f.machines.names) {
 		victims, over := f.beginOutage("restarted in turn", name)
 		f.machines.stop(victims)(name)
@@ -78,7 +78,7 @@ func (f *faults) restartInTurn(r *rand.Rand) {
 // upgrade performs a rolling restart concurrently with the other faults, which raises the feature level.
 func (f *faults) upgrade(r *rand.Rand) {
 	if f.sleep(r, f.world.calm, f.world.calm+f.world.length/4) {
-		f.restartInTurn(r)
+		f.rollingRestart(r)
 	}
 }
 
@@ -96,7 +96,7 @@ func (f *faults) restart(r *rand.Rand, what string, names []string, end func(nam
 
 // beginOutage records an outage that lasts until over is called. It skips nodes that another fault has reserved.
 func (f *faults) beginOutage(what string, names ...string) (victims []string, over func()) {
-	victims = slices.DeleteFunc(slices.Clone(names), f.machines.isTaken)
+	victims = slices.DeleteFunc(slices.Clone(names), f.machines.isReserved)
 	if len(victims) == 0 {
 		return nil, func() {}
 	}
@@ -106,7 +106,7 @@ func (f *faults) beginOutage(what string, names ...string) (victims []string, ov
 // loseMemory kills a node of an in-memory cluster, and restarts it empty. It does nothing until the cluster has
 // recovered from the previous loss, because a partition or the quorum could be lost permanently.
 func (f *faults) loseMemory(r *rand.Rand) {
-	isWhole, release := f.takeWholeCluster()
+	isWhole, release := f.reserveAllNodes()
 	defer release()
 	if !isWhole {
 		return
@@ -114,18 +114,18 @@ func (f *faults) loseMemory(r *rand.Rand) {
 
 	names := f.world.names()
 	victim := oneOf(r, names...)
-	defer f.timeline.begin(incident{what: "killed in memory", nodes: []string{victim}, effect: stops, spoils: true})()
+	defer f.timeline.begin(incident{what: "killed in memory", nodes: []string{victim}, effect: stops, mayLoseData: true})()
 	f.c.kill(victim)
-	f.last(r)
+	f.sleepFaultDuration(r)
 	f.workload.rejoining.Store(victim, true)
 	f.c.open(victim, asOneOf(names...))
 }
 
-// takeWholeCluster keeps other faults from stopping nodes until release is called. It reports whether all nodes are
+// reserveAllNodes keeps other faults from stopping nodes until release is called. It reports whether all nodes are
 // running and fully replicated.
-func (f *faults) takeWholeCluster() (isWhole bool, release func()) {
+func (f *faults) reserveAllNodes() (isWhole bool, release func()) {
 	names := f.world.names()
-	taken := f.machines.take(names)
+	taken := f.machines.reserve(names)
 	release = func() {
 		for _, name := range taken {
 			f.machines.release(name)
@@ -141,7 +141,7 @@ func (f *faults) lacksRedundancy(name string) bool {
 
 // dropIndex makes one node or two build their key indexes again.
 func (f *faults) dropIndex(r *rand.Rand) {
-	running := f.machines.take(f.some(r))
+	running := f.machines.reserve(f.oneOrTwo(r))
 	defer f.timeline.begin(incident{what: "index dropped", nodes: running, effect: harmless})()
 	for _, name := range running {
 		if err := f.c.node(name).Store().DropIndex(f.c.ctx); err != nil {

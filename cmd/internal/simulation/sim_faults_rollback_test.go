@@ -16,13 +16,13 @@ import (
 // canRollBack reports whether up-to-date replicas will be reachable when a node starts from an old disk image. Without
 // them, the product makes no guarantees.
 func canRollBack(w *world) bool {
-	return canSpareAnyDisk(w) && w.concurrentFaults == 1 && !w.upgrades
+	return toleratesDiskLoss(w) && w.concurrentFaults == 1 && !w.upgrades
 }
 
 // rollBackDisk restarts a node from a disk image that lacks a few seconds of acknowledged writes. Either that node
 // crashes alone, or the whole cluster stops. The restart does not wait for the other nodes to elect a Raft leader.
 func (f *faults) rollBackDisk(r *rand.Rand) {
-	isWhole, release := f.takeWholeCluster()
+	isWhole, release := f.reserveAllNodes()
 	defer release()
 	if !isWhole {
 		return
@@ -30,7 +30,7 @@ func (f *faults) rollBackDisk(r *rand.Rand) {
 
 	names := shuffled(r, f.world.names())
 	victim := names[len(names)-1]
-	defer f.timeline.begin(incident{what: "rolled back", nodes: []string{victim}, effect: disturbs, spoils: true})()
+	defer f.timeline.begin(incident{what: "rolled back", nodes: []string{victim}, effect: disturbs, mayLoseData: true})()
 	f.workload.mayLackJournals.Store(true)
 
 	var restore func()

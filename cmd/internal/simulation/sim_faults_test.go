@@ -49,7 +49,7 @@ var everyFault = []fault{
 	{"late delivery", 0.7, 0.6, 6, hasApps, (*faults).holdApps},
 	{"all starved", 0.1, 0.2, 1, nil, (*faults).starve},
 	{"nodes stopped", 0.2, 0.3, 2, hasDisks, (*faults).stopOne},
-	{"rolling restarts", 0.15, 0.2, 2, hasFixedDisks, (*faults).restartInTurn},
+	{"rolling restarts", 0.15, 0.2, 2, hasFixedDisks, (*faults).rollingRestart},
 	{"nodes killed", 0.4, 0.8, 6, hasDisks, (*faults).killOne},
 	{"transfers interrupted", 0.4, 0.45, 14, hasLongTransfers, (*faults).interruptTransfer},
 	{"leaders killed", 0.2, 0.5, 2, hasDisks, (*faults).killLeader},
@@ -57,13 +57,13 @@ var everyFault = []fault{
 	{"all killed", 0.2, 0.6, 2, hasDisks, (*faults).killAll},
 	{"memory lost", 0.7, 0.7, 3, isInMemory, (*faults).loseMemory},
 	{"indexes dropped", 0.1, 0.2, 2, hasDisks, (*faults).dropIndex},
-	{"files damaged", 0.5, 0, 18, canSpareAnyDisk, (*faults).damageSomeFile},
+	{"files damaged", 0.5, 0, 18, toleratesDiskLoss, (*faults).corruptRandomFile},
 	{"disks rolled back", 0.4, 0.4, 8, canRollBack, (*faults).rollBackDisk},
 	{"reads failing", 0.2, 0.08, 3, hasDisks, (*faults).failReads},
 	{"disks full", 0.15, 0.25, 2, hasDisks, (*faults).fillSomeDisk},
 	{"disks stalled", 0.25, 0.3, 2, hasDisks, (*faults).stallSomeDisks},
-	{"disks slow at times", 0.1, 0.5, 3, hasDisks, (*faults).slowDisksForAWhile},
-	{"disks slow for good", 0.5, 0.2, permanent, hasDisks, (*faults).slowDisksForGood},
+	{"disks slow at times", 0.1, 0.5, 3, hasDisks, (*faults).slowDisksTemporarily},
+	{"disks slow for good", 0.5, 0.2, permanent, hasDisks, (*faults).slowDisksPermanently},
 }
 
 func startFaults(w *world, s *loadBursts, m *machines) *faults {
@@ -131,8 +131,8 @@ func (f *faults) leader() string {
 	return ""
 }
 
-// some returns one or two of the nodes that have disks.
-func (f *faults) some(r *rand.Rand) []string {
+// oneOrTwo returns one or two of the nodes that have disks.
+func (f *faults) oneOrTwo(r *rand.Rand) []string {
 	return shuffled(r, f.machines.names)[:oneOf(r, 1, 1, 2)]
 }
 
@@ -148,8 +148,8 @@ func (f *faults) pause() (over func()) {
 	}
 }
 
-// last sleeps for the random duration of one fault, which is usually longer than a failover.
-func (f *faults) last(r *rand.Rand) {
+// sleepFaultDuration sleeps for the random duration of one fault, which is usually longer than a failover.
+func (f *faults) sleepFaultDuration(r *rand.Rand) {
 	shortest := oneOf(r, 100*time.Millisecond, 1500*time.Millisecond)
 	f.sleep(r, shortest, f.world.longestFault)
 }

@@ -58,7 +58,7 @@ func (f *faults) awaitTransfer(wantsSender bool) (name string) {
 	for start := time.Now(); time.Since(start) < within; time.Sleep(cloudFsync) {
 		for _, n := range f.workload.runningMembers() {
 			host := n.Membership().Host()
-			if host == nil || f.machines.isTaken(n.Name()) {
+			if host == nil || f.machines.isReserved(n.Name()) {
 				continue
 			}
 

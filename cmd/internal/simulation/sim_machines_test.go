@@ -28,7 +28,7 @@ type machines struct {
 
 	mu    sync.Mutex
 	disks map[string]*disk
-	down  map[string]bool // nodes reserved by take, usually for a restart
+	down  map[string]bool // nodes claimed by reserve, usually for a restart
 	// beforeSync, if set, is called before a node makes something durable.
 	beforeSync func(name string)
 }
@@ -113,7 +113,7 @@ func (m *machines) tryOpen(name string, options ...func(*Config)) error {
 // copyDisk stops a node, copies its data directory, and restarts it with the given options. The returned option starts
 // another node on the copy.
 func (m *machines) copyDisk(name string, options ...func(*Config)) (option func(*Config)) {
-	stopped := m.take([]string{name})
+	stopped := m.reserve([]string{name})
 	for _, name := range stopped {
 		m.shutDown(name)
 	}
@@ -140,7 +140,7 @@ const stopTimeout = 30 * time.Second
 // stop shuts the nodes down concurrently, as SIGTERM does, skipping nodes that are already reserved. The returned
 // function restarts one node, unless that node was skipped.
 func (m *machines) stop(names []string) (start func(name string)) {
-	names = m.take(names)
+	names = m.reserve(names)
 	var wg sync.WaitGroup
 	for _, name := range names {
 		wg.Go(func() { m.shutDown(name) })
@@ -186,8 +186,8 @@ func (m *machines) powerOff(names []string) (start func(name string)) {
 	return m.end(names, m.c.net.powerOff)
 }
 
-func (m *machines) end(names []string, silence func(address string) (back func())) (start func(name string)) {
-	back := m.crash(m.take(names), silence)
+func (m *machines) end(names []string, disconnect func(address string) (back func())) (start func(name string)) {
+	back := m.crash(m.reserve(names), disconnect)
 	return func(name string) {
 		if back[name] != nil {
 			back[name]()
@@ -197,16 +197,16 @@ func (m *machines) end(names []string, silence func(address string) (back func()
 	}
 }
 
-// crash kills nodes that the caller has reserved with take. It returns a function per node that reconnects the node to
+// crash kills nodes that the caller has reserved. It returns a function per node that reconnects the node to
 // the network.
-func (m *machines) crash(names []string, silence func(address string) (back func())) map[string]func() {
+func (m *machines) crash(names []string, disconnect func(address string) (back func())) map[string]func() {
 	for _, name := range names {
 		m.disk(name).cutPower()
 	}
 	time.Sleep(time.Millisecond) // let disk operations in progress finish
 	back := make(map[string]func())
 	for _, name := range names {
-		back[name] = silence(name + ":1")
+		back[name] = disconnect(name + ":1")
 		m.setDisk(name, m.disk(name).survivingFiles())
 	}
 	for _, name := range names {
@@ -215,9 +215,9 @@ func (m *machines) crash(names []string, silence func(address string) (back func
 	return back
 }
 
-// take reserves nodes so that no other goroutine stops or starts them. It returns the nodes that were not already
+// reserve claims nodes so that no other goroutine stops or starts them. It returns the nodes that were not already
 // reserved.
-func (m *machines) take(names []string) []string {
+func (m *machines) reserve(names []string) []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var taken []string
@@ -230,7 +230,7 @@ func (m *machines) take(names []string) []string {
 	return taken
 }
 
-func (m *machines) isTaken(name string) bool {
+func (m *machines) isReserved(name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.down[name]
@@ -261,8 +261,8 @@ func (m *machines) fill(name string, data map[string]string, keys ...string) {
 	}
 }
 
-// gather joins the remaining nodes to names[0], and waits until Raft has at least three voters.
-func (m *machines) gather(names ...string) {
+// formCluster joins the remaining nodes to names[0], and waits until Raft has at least three voters.
+func (m *machines) formCluster(names ...string) {
 	m.c.t.Helper()
 	for _, name := range names[1:] {
 		m.c.join(name, names[0])

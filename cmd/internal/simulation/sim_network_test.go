@@ -293,7 +293,7 @@ func (nw *network) powerOff(address string) (back func()) {
 
 // dial opens a connection to another endpoint.
 func (s *endpoint) dial(ctx context.Context, to string) (net.Conn, error) {
-	if err := s.passes(ctx, to); err != nil {
+	if err := s.awaitRoute(ctx, to); err != nil {
 		return nil, err
 	}
 	k, target := s.link(to)
@@ -317,8 +317,8 @@ func (s *endpoint) dial(ctx context.Context, to string) (net.Conn, error) {
 
 var errRefused = &net.OpError{Op: "dial", Net: "mem", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 
-// passes waits until no fault blocks a new connection to the given address.
-func (s *endpoint) passes(ctx context.Context, to string) error {
+// awaitRoute waits until no fault blocks a new connection to the given address.
+func (s *endpoint) awaitRoute(ctx context.Context, to string) error {
 	for {
 		s.nw.mu.Lock()
 		held := s.nw.heldLocked(route{s.address, to}) || s.nw.heldLocked(route{to, s.address}) || s.nw.firewalled[s.address] > 0

@@ -47,14 +47,14 @@ func (r *raftCut) isolate(address string) {
 	defer r.mu.Unlock()
 	r.cut = address
 	for c := range r.open {
-		if c.barredLocked() {
+		if c.isBlockedLocked() {
 			delete(r.open, c)
 			c.Conn.Close()
 		}
 	}
 }
 
-func (c *raftCutConn) barredLocked() bool {
+func (c *raftCutConn) isBlockedLocked() bool {
 	return c.raft.Load() && (c.ends[0] == c.cutter.cut || c.ends[1] == c.cutter.cut)
 }
 
@@ -63,9 +63,9 @@ func (c *raftCutConn) Write(b []byte) (int, error) {
 		c.raft.Store(bytes.Contains(b, []byte(`"kind":"raft"`)))
 	}
 	c.cutter.mu.Lock()
-	barred := c.barredLocked()
+	blocked := c.isBlockedLocked()
 	c.cutter.mu.Unlock()
-	if barred {
+	if blocked {
 		return 0, net.ErrClosed
 	}
 	return c.Conn.Write(b)

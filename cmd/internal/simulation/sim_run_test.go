@@ -48,7 +48,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 		}
 		watches := startWatchers(bursts)
 		late := startLateDecides(bursts)
-		checkCatchUp := inside.noteReplicas(members)
+		checkCatchUp := inside.prepareCatchUpCheck(members)
 		result.observer = &observer{w: load, timeline: tl}
 		result.start(w)
 
@@ -65,7 +65,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 
 		f.end()
 		if w.churn {
-			h.bringBack()
+			h.joinReplacements()
 			members = c.members(load.main)
 			load.use(members) // all members may have been down during the last churn turn
 		}
@@ -138,7 +138,7 @@ func startClients(c *cluster, w *world, members []string) (load *workload, check
 
 	load = startWorkload(c, w.seed, pause, members...)
 	accounts := startBank(load, w.seed)
-	keys := startTree(load, w.seed, 100)
+	keys := startListingWorkload(load, w.seed, 100)
 	backups := startBackups(accounts, w.seed, 30*time.Second)
 	if w.loadRate > 0 {
 		load.startLoad(w.random("load"), w.loadRate)

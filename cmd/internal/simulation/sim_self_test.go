@@ -14,7 +14,7 @@ import (
 
 // The fault schedule must not depend on how many random numbers a fault consumes. That count varies between runs, for
 // example with the number of open connections.
-func TestSeedRepeatsItsFaults(t *testing.T) {
+func TestSameSeedProducesSameFaultSchedule(t *testing.T) {
 	schedule := func(draws int) (drawn []string) {
 		w := worldWith(1, "a storm")
 		for _, name := range numbered("fault", 3) {
@@ -43,8 +43,8 @@ func TestEveryCheckCanFail(t *testing.T) {
 	on := func(node string, e effect) *incident {
 		return &incident{span: minutes, nodes: []string{node}, effect: e, delay: 120 * time.Millisecond}
 	}
-	says := func(health status.Health, sick ...status.Sickness) []statusSample {
-		return []statusSample{{at: 100 * s, Status: &status.Status{AnsweredBy: "n1", Health: health, Sick: sick}}}
+	says := func(health status.Health, slowNode ...status.Sickness) []statusSample {
+		return []statusSample{{at: 100 * s, Status: &status.Status{AnsweredBy: "n1", Health: health, Sick: slowNode}}}
 	}
 	waits := []wait{{span: span{80 * s, 120 * s}, via: "n1"}}
 	slowPuts := slices.Repeat([]wait{{span: span{50 * s, 51 * s}, what: "PUT"}}, 30)
@@ -71,7 +71,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 	}
 }
 
-func TestCheckOfExitsCountsOnlyMembers(t *testing.T) {
+func TestExitCheckCountsOnlyMembers(t *testing.T) {
 	on := func(node string, e effect, members ...string) *incident {
 		i := &incident{span: span{0, time.Minute}, nodes: []string{node}, effect: e, members: make(map[string]bool)}
 		for _, name := range members {
@@ -97,7 +97,7 @@ func TestCheckOfExitsCountsOnlyMembers(t *testing.T) {
 	}
 }
 
-func TestCheckOfMinoritiesProtectsAWellMajority(t *testing.T) {
+func TestMinorityCheckFailsWhenHealthyReplicasAreDropped(t *testing.T) {
 	lastTwo := loneReplica{stays: "n1", dropped: []string{"n2"}, learners: []string{"n3"}}
 	allThree := loneReplica{stays: "n1", dropped: []string{"n2", "n3"}}
 	for _, tt := range []struct {

@@ -32,9 +32,9 @@ type incident struct {
 	effect effect
 	delay  time.Duration // latency of the slow disk or link
 
-	isolates bool // the node cannot reach the others
-	staysUp  bool // the node stays in contact with the Raft leader
-	spoils   bool // may destroy a replica, or the log needed for catch-up
+	isolates    bool // the node cannot reach the others
+	staysUp     bool // the node stays in contact with the Raft leader
+	mayLoseData bool // may destroy a replica, or the log needed for catch-up
 
 	members map[string]bool // for exits: the cluster members known to the node
 }

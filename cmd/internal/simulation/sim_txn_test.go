@@ -180,8 +180,8 @@ func (p *pausedTxn) finish() {
 	}
 }
 
-// hidden counts the records of one kind, txn.IntentPrefix or txn.ReceiptPrefix, in all replicas of a node.
-func (c *cluster) hidden(name, kind string) (count int) {
+// countHidden counts the records of one kind, txn.IntentPrefix or txn.ReceiptPrefix, in all replicas of a node.
+func (c *cluster) countHidden(name, kind string) (count int) {
 	c.t.Helper()
 	n := c.node(name)
 	replicas, err := n.Store().Replicas(n.Membership().Record.Generation)
@@ -202,7 +202,7 @@ func (c *cluster) hidden(name, kind string) (count int) {
 func (c *cluster) expectHidden(kind string, want int, names ...string) {
 	c.t.Helper()
 	for _, name := range names {
-		if got := c.hidden(name, kind); got != want {
+		if got := c.countHidden(name, kind); got != want {
 			c.t.Errorf("%s has %d hidden records of kind %c, want %d", name, got, kind[len(kind)-1], want)
 		}
 	}
@@ -217,7 +217,7 @@ func (c *cluster) awaitNoIntents(names ...string) {
 			if h == nil {
 				return fmt.Errorf("%s has not started", name)
 			}
-			if stored, locks := c.hidden(name, txn.IntentPrefix), h.Status().Intents; stored+locks > 0 {
+			if stored, locks := c.countHidden(name, txn.IntentPrefix), h.Status().Intents; stored+locks > 0 {
 				return fmt.Errorf("%s has %d in its store, and %d locks", name, stored, locks)
 			}
 		}

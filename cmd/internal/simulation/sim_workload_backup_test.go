@@ -18,9 +18,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// chain verifies a series of incremental backups. It applies each increment to its own copy of the data, which must
+// backupChain verifies a series of incremental backups. It applies each increment to its own copy of the data, which must
 // then equal a full snapshot of the same cut (a consistent, cluster-wide point in time).
-type chain struct {
+type backupChain struct {
 	c        *cluster
 	prefix   string
 	position string
@@ -37,8 +37,8 @@ type savedRecord struct {
 	transit time.Duration
 }
 
-// point describes how much data a restore point needed.
-type point struct {
+// restorePointStats describes how much data a restore point needed.
+type restorePointStats struct {
 	whyFull        string
 	whole, changed int // numbers of partitions read in full, and with changes
 	lines          int // records read from the changed partitions
@@ -48,12 +48,12 @@ type point struct {
 
 var errWrongPoint = errors.New("the restore point is wrong")
 
-func (c *cluster) newChain(prefix string) *chain {
-	return &chain{c: c, prefix: prefix, saved: make([]savedKeys, c.partitions)}
+func (c *cluster) newBackupChain(prefix string) *backupChain {
+	return &backupChain{c: c, prefix: prefix, saved: make([]savedKeys, c.partitions)}
 }
 
 // add takes a restore point through the named node. On error, the chain is unchanged.
-func (ch *chain) add(name string, headers ...string) (cost point, err error) {
+func (ch *backupChain) add(name string, headers ...string) (cost restorePointStats, err error) {
 	client := ch.c.client(name)
 	resp, err := client.Do("POST", "/dht/backup?incremental=true", []byte(ch.position), headers...)
 	if err != nil {
@@ -113,7 +113,7 @@ func (ch *chain) add(name string, headers ...string) (cost point, err error) {
 var errChangesLost = errors.New(errcode.ChangesLost)
 
 // apply reads a view of a partition into keys.
-func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines int, err error) {
+func (ch *backupChain) apply(name string, p int, view string, keys savedKeys) (lines int, err error) {
 	path := fmt.Sprintf("/db?snapshot&partition=%d&view=%s&prefix=%s", p, view, ch.prefix)
 	sent := time.Now()
 	resp, err := ch.c.client(name).Do("GET", path, nil)
@@ -156,7 +156,7 @@ func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines i
 
 // compare checks that got equals want, except for timing differences: TTLs are rounded to seconds, and a snapshot omits
 // keys that expire before it is read.
-func (ch *chain) compare(got, want savedKeys) error {
+func (ch *backupChain) compare(got, want savedKeys) error {
 	c := ch.c
 	slack := 3*time.Second + 2*c.maxClockOffset + time.Duration(2*c.drift*float64(time.Since(c.startedAt)))
 	mayBeGone := func(r savedRecord) bool { return r.TTL != 0 && time.Until(r.expires) < slack+r.transit }
@@ -179,7 +179,7 @@ func (ch *chain) compare(got, want savedKeys) error {
 }
 
 // numbers returns the saved values of some keys. A missing one is 0.
-func (ch *chain) numbers(keys []string) (all []int) {
+func (ch *backupChain) numbers(keys []string) (all []int) {
 	for _, key := range keys {
 		n, _ := strconv.Atoi(string(ch.saved[partition.Of([]byte(key), len(ch.saved))][key].Value))
 		all = append(all, n)
@@ -191,7 +191,7 @@ func (ch *chain) numbers(keys []string) (all []int) {
 // for the replication logs to cover.
 type backups struct {
 	bank           *bank
-	frequent, rare *chain
+	frequent, rare *backupChain
 
 	points, failed, full int
 	changed              int // total number of changed partitions
@@ -202,7 +202,7 @@ const rareEvery = 20
 
 func startBackups(b *bank, seed uint64, longestPause time.Duration) *backups {
 	w := b.w
-	bs := &backups{bank: b, frequent: w.c.newChain(""), rare: w.c.newChain("")}
+	bs := &backups{bank: b, frequent: w.c.newBackupChain(""), rare: w.c.newBackupChain("")}
 	bs.rare.mustAdd(w.c.members(w.main)[0])
 	*bs.frequent = *bs.rare
 	w.spawn(func() {
@@ -225,7 +225,7 @@ func startBackups(b *bank, seed uint64, longestPause time.Duration) *backups {
 }
 
 // add tries to take a restore point. The test fails if the point is wrong, or is a full backup without a valid reason.
-func (bs *backups) add(ch *chain, name string) error {
+func (bs *backups) add(ch *backupChain, name string) error {
 	t := ch.c.t
 	cost, err := ch.add(name, "DHT-Cluster", bs.bank.w.main.String())
 	if errors.Is(err, errWrongPoint) {
@@ -249,7 +249,7 @@ func (bs *backups) add(ch *chain, name string) error {
 func (bs *backups) check(members []string) {
 	c := bs.bank.w.c
 	c.t.Helper()
-	for _, ch := range []*chain{bs.frequent, bs.rare} {
+	for _, ch := range []*backupChain{bs.frequent, bs.rare} {
 		c.eventually(5*time.Minute, "backed up", func() error { return bs.add(ch, members[0]) })
 	}
 	note(c.t, "%d restore points, %d of them full, and %d that failed; %d changed partitions", bs.points, bs.full, bs.failed, bs.changed)

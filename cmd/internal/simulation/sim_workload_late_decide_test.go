@@ -16,9 +16,9 @@ import (
 // the intent may be gone, the anchor key may have a new primary, and the deadline may have passed. Random network
 // faults rarely produce this case.
 type lateDecides struct {
-	bursts   *loadBursts
-	hurry    chan struct{} // closed to deliver all delayed messages immediately
-	inFlight sync.WaitGroup
+	bursts     *loadBursts
+	deliverNow chan struct{} // closed to deliver all delayed messages immediately
+	inFlight   sync.WaitGroup
 
 	mu   sync.Mutex
 	sent []lateTxn
@@ -31,7 +31,7 @@ type lateTxn struct {
 
 // startLateDecides starts the workload if world.lateDecides is set.
 func startLateDecides(bursts *loadBursts) *lateDecides {
-	l := &lateDecides{bursts: bursts, hurry: make(chan struct{})}
+	l := &lateDecides{bursts: bursts, deliverNow: make(chan struct{})}
 	if !bursts.world.lateDecides {
 		return l
 	}
@@ -73,7 +73,7 @@ func (l *lateDecides) deliverAfter(delay time.Duration, decide txn.Step, r *rand
 		defer l.inFlight.Done()
 		select {
 		case <-time.After(delay):
-		case <-l.hurry:
+		case <-l.deliverNow:
 		case <-c.ctx.Done():
 			return
 		}
@@ -91,7 +91,7 @@ func (l *lateDecides) deliverAfter(delay time.Duration, decide txn.Step, r *rand
 // consistent with its result. The workload must have halted.
 func (l *lateDecides) check(via string) {
 	c := l.bursts.load.c
-	close(l.hurry)
+	close(l.deliverNow)
 	l.inFlight.Wait()
 
 	committed := 0

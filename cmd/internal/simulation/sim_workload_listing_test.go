@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// tree is a workload that creates and deletes keys in nested folders, and compares listings and counts with a model.
+// listingWorkload is a workload that creates and deletes keys in nested folders, and compares listings and counts with a model.
 // Each key is created once and deleted once, so its keyState only advances.
-type tree struct {
+type listingWorkload struct {
 	w    *workload
 	size int             // target number of live keys
 	used map[string]bool // all keys so far; only the writer uses it
@@ -45,9 +45,9 @@ const (
 	treeInterval = 500 * time.Millisecond
 )
 
-// startTree fills a tree, and then changes and lists it until the workload ends.
-func startTree(w *workload, seed uint64, size int) *tree {
-	t := &tree{w: w, size: size, used: make(map[string]bool), keys: make(map[string]keyState)}
+// startListingWorkload fills a tree, and then changes and lists it until the workload ends.
+func startListingWorkload(w *workload, seed uint64, size int) *listingWorkload {
+	t := &listingWorkload{w: w, size: size, used: make(map[string]bool), keys: make(map[string]keyState)}
 	t.create(rand.New(rand.NewPCG(seed, 1100)), t.size)
 	for i, step := range []func(*rand.Rand){t.change, t.list} {
 		w.spawn(func() {
@@ -68,18 +68,18 @@ func randomPath(r *rand.Rand, length int) (path string) {
 }
 
 // send returns the body of the response, if a node of the cluster has responded with success.
-func (t *tree) send(r *rand.Rand, method, path string, body []byte, headers ...string) (response string, ok bool) {
+func (t *listingWorkload) send(r *rand.Rand, method, path string, body []byte, headers ...string) (response string, ok bool) {
 	n, _ := t.w.pick(r)
 	if n == nil {
 		return "", false
 	}
 	v := t.w.record(n)
 	a, err := t.w.c.client(n.Name()).Do(method, path, body, headers...)
-	return a.Body, err == nil && !v.away()
+	return a.Body, err == nil && !v.wasOutside()
 }
 
 // advance moves keys from one state to another, unless a listing has done so.
-func (t *tree) advance(from, to keyState, keys ...string) {
+func (t *listingWorkload) advance(from, to keyState, keys ...string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, key := range keys {
@@ -89,7 +89,7 @@ func (t *tree) advance(from, to keyState, keys ...string) {
 	}
 }
 
-func (t *tree) create(r *rand.Rand, count int) {
+func (t *listingWorkload) create(r *rand.Rand, count int) {
 	var keys []string
 	var batch []byte
 	for range count {
@@ -114,7 +114,7 @@ func (t *tree) create(r *rand.Rand, count int) {
 }
 
 // change creates keys, deletes a key, or gives a key a short TTL. It also retries deletes whose outcome is unknown.
-func (t *tree) change(r *rand.Rand) {
+func (t *listingWorkload) change(r *rand.Rand) {
 	states := t.snapshot()
 	maps.DeleteFunc(states, func(_ string, s keyState) bool { return s != present && s != deleting })
 	if len(states) < t.size {
@@ -131,7 +131,7 @@ func (t *tree) change(r *rand.Rand) {
 	}
 }
 
-func (t *tree) snapshot() map[string]keyState {
+func (t *listingWorkload) snapshot() map[string]keyState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.keys)
@@ -181,7 +181,7 @@ func (q treeQuery) itemOf(key string) string {
 }
 
 // list checks a random page or count.
-func (t *tree) list(r *rand.Rand) {
+func (t *listingWorkload) list(r *rand.Rand) {
 	q := treeQuery{prefix: treeRoot + randomPath(r, r.IntN(4)), limit: []int{0, 1, 2, 10, 1000, 1000}[r.IntN(6)]}
 	if r.IntN(2) == 0 {
 		q.after = q.prefix + randomPath(r, r.IntN(4))
@@ -262,7 +262,7 @@ func (names *listedNames) UnmarshalJSON(array []byte) error {
 
 // checkPageLocked checks a page against the model. If the page reveals the outcome of an uncertain write, the model is
 // updated, so later listings must agree.
-func (t *tree) checkPageLocked(q treeQuery, body string, allowed map[string]bool, before map[string]keyState) error {
+func (t *listingWorkload) checkPageLocked(q treeQuery, body string, allowed map[string]bool, before map[string]keyState) error {
 	var page struct {
 		Keys, Prefixes listedNames
 		Next64         []byte
@@ -304,7 +304,7 @@ func (t *tree) checkPageLocked(q treeQuery, body string, allowed map[string]bool
 }
 
 // check reports the wrong listings, after the workload has ended.
-func (t *tree) check() {
+func (t *listingWorkload) check() {
 	test := t.w.c.t
 	test.Helper()
 	note(test, "%d listings and counts compared with the model", t.checked)

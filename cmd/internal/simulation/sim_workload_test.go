@@ -53,7 +53,7 @@ type workload struct {
 // usedNode is a node that clients use.
 type usedNode struct {
 	name   string
-	stay   context.Context // canceled when clients must stop using the node
+	inUse  context.Context // canceled when clients must stop using the node
 	hangUp func()
 }
 
@@ -133,7 +133,7 @@ func (w *workload) use(names []string) {
 	for _, name := range names {
 		if !slices.ContainsFunc(w.nodes, func(n *usedNode) bool { return n.name == name }) {
 			n := &usedNode{name: name}
-			n.stay, n.hangUp = context.WithCancel(context.Background())
+			n.inUse, n.hangUp = context.WithCancel(context.Background())
 			w.nodes = append(w.nodes, n)
 		}
 	}
@@ -141,14 +141,14 @@ func (w *workload) use(names []string) {
 
 // pick returns a random node in use, or nil if that node is down or no node is in use. The context is canceled when
 // clients must stop using the node.
-func (w *workload) pick(r *rand.Rand) (n *Node, stay context.Context) {
+func (w *workload) pick(r *rand.Rand) (n *Node, inUse context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.nodes) == 0 {
 		return nil, nil
 	}
 	one := w.nodes[r.IntN(len(w.nodes))]
-	return w.c.node(one.name), one.stay
+	return w.c.node(one.name), one.inUse
 }
 
 // runningMembers returns the nodes that run, and are in the workload's cluster.
@@ -164,7 +164,7 @@ func (w *workload) runningMembers() (nodes []*Node) {
 // isOutside reports whether a node is running outside the workload's cluster. Rejoining nodes always count as members.
 func (w *workload) isOutside(name string) bool {
 	n := w.c.node(name)
-	return n != nil && w.record(n).away()
+	return n != nil && w.record(n).wasOutside()
 }
 
 // next sleeps for a random duration up to longest. It returns false if the workload stops first.
@@ -194,10 +194,10 @@ func (w *workload) sleep(d time.Duration) bool {
 // send implements clients.Client.
 func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Outcome) {
 	v = harness.Failed
-	if n, stay := w.pick(c.Rand); n != nil {
+	if n, inUse := w.pick(c.Rand); n != nil {
 		ctx, hangUp := context.WithCancel(ctx)
 		defer hangUp()
-		defer context.AfterFunc(stay, hangUp)()
+		defer context.AfterFunc(inUse, hangUp)()
 		out, v = w.do(ctx, n, c.Rand.IntN(workClients), in)
 	}
 	if v != harness.Done {
@@ -219,7 +219,7 @@ func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Inpu
 	if result == harness.Invalid {
 		w.c.t.Errorf("through %s: %v", n.Name(), err)
 	}
-	if v.away() {
+	if v.wasOutside() {
 		return lincheck.Output{}, harness.Unknown
 	}
 	return reply.Output, result
@@ -227,41 +227,41 @@ func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Inpu
 
 // requestRecorder records a request to a node that may join or leave during the request. It implements
 // harness.Recorder.
-type recorded struct {
+type requestRecorder struct {
 	w          *workload
 	n          *Node
 	membership *member.Member // at the start of the request; nil for a rejoining node, which always counts as a member
 }
 
-func (w *workload) record(n *Node) *recorded {
+func (w *workload) record(n *Node) *requestRecorder {
 	if _, ok := w.rejoining.Load(n.Name()); ok {
-		return &recorded{w: w, n: n}
+		return &requestRecorder{w: w, n: n}
 	}
-	return &recorded{w: w, n: n, membership: n.Membership()}
+	return &requestRecorder{w: w, n: n, membership: n.Membership()}
 }
 
-// away reports whether the node was outside the workload's cluster at any time during the request.
-func (v *recorded) away() bool {
+// wasOutside reports whether the node was outside the workload's cluster at any time during the request.
+func (v *requestRecorder) wasOutside() bool {
 	return v.membership != nil && (v.n.Membership() != v.membership || v.membership.Record.Cluster != v.w.main)
 }
 
-func (v *recorded) Now() time.Duration { return v.w.history.Now() }
+func (v *requestRecorder) Now() time.Duration { return v.w.history.Now() }
 
-func (v *recorded) Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration) {
+func (v *requestRecorder) Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration) {
 	in.Node = v.n.Name()
 	ok := true
-	if v.away() {
-		in, out, ok = fromElsewhere(in, out)
+	if v.wasOutside() {
+		in, out, ok = nonMemberEntry(in, out)
 	}
 	if ok {
 		v.w.history.Record(client, in, out, called)
 	}
 }
 
-// fromElsewhere returns the history entry for a request to a node outside the workload's cluster. A later join may
+// nonMemberEntry returns the history entry for a request to a node outside the workload's cluster. A later join may
 // merge a write made on that node, so the write is recorded as unconditional, with an unknown outcome. ok is false for
 // reads and rejected writes, which are not recorded.
-func fromElsewhere(in lincheck.Input, out lincheck.Output) (_ lincheck.Input, _ lincheck.Output, ok bool) {
+func nonMemberEntry(in lincheck.Input, out lincheck.Output) (_ lincheck.Input, _ lincheck.Output, ok bool) {
 	if in.Kind == lincheck.Read || out.Refused {
 		return in, out, false
 	}
@@ -306,7 +306,7 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 		query := url.Values{"prefix": {prefix}, "after": {after}, "values": {""}, "limit": {strconv.Itoa(1 + c.Rand.IntN(workKeys))}}
 		v, called := w.record(n), w.history.Now()
 		a, err := w.c.client(n.Name()).Do("GET", "/db?"+query.Encode(), nil, "Accept", "application/json")
-		if err != nil || v.away() {
+		if err != nil || v.wasOutside() {
 			continue // retry the same page
 		}
 
@@ -340,7 +340,7 @@ func (w *workload) writeOnce(_ context.Context, c *clients.Client) {
 		}
 		v := w.record(n)
 		key := fmt.Sprintf("once-%d", i)
-		if err := w.c.client(n.Name()).Put(key, key); err == nil && !v.away() {
+		if err := w.c.client(n.Name()).Put(key, key); err == nil && !v.wasOutside() {
 			w.noteOnce(key)
 		}
 	}
@@ -356,9 +356,9 @@ func (w *workload) noteOnce(key string) {
 // watch keeps a mirror up to date through a series of watches on random nodes, with pauses between them.
 func (w *workload) watch(ctx context.Context, c *clients.Client, mirror *harness.Mirror) {
 	for ctx.Err() == nil {
-		if n, stay := w.pick(c.Rand); n != nil {
+		if n, inUse := w.pick(c.Rand); n != nil {
 			following, hangUp := context.WithTimeout(ctx, time.Duration(c.Rand.Int64N(int64(maxWatchDuration))))
-			stop := context.AfterFunc(stay, hangUp)
+			stop := context.AfterFunc(inUse, hangUp)
 			_ = mirror.Follow(following, w.c.client(n.Name())) // faults may break the watch
 			stop()
 			hangUp()
@@ -427,9 +427,9 @@ func (w *workload) expectOnce(names ...string) {
 
 func TestHistoryModelsMergedWrites(t *testing.T) {
 	type one struct {
-		in   lincheck.Input
-		out  lincheck.Output
-		away bool
+		in         lincheck.Input
+		out        lincheck.Output
+		wasOutside bool
 	}
 
 	const tag = "7" // ETag of the value "1"
@@ -458,7 +458,7 @@ func TestHistoryModelsMergedWrites(t *testing.T) {
 		{"an unknown create that came along", []one{first, elsewhere(lincheck.Create, "", unknown), reads("2")}, true},
 		{"a create that was refused", []one{first, elsewhere(lincheck.Create, "", refused), reads("2")}, false},
 		{"a create that did not come along", []one{first, elsewhere(lincheck.Create, "", done), reads("1")}, true},
-		{"a read", []one{first, {in: lincheck.Input{Kind: lincheck.Read}, out: lincheck.Output{Found: true, Value: "2"}, away: true}}, true},
+		{"a read", []one{first, {in: lincheck.Input{Kind: lincheck.Read}, out: lincheck.Output{Found: true, Value: "2"}, wasOutside: true}}, true},
 		{"a delete that came along", []one{first, elsewhere(lincheck.Remove, "", lincheck.Output{Found: true}), reads("")}, true},
 		{"a write that came and went", []one{first, elsewhere(lincheck.Write, "", done), reads("2"), reads("1")}, false},
 		{"a replacement that came along", []one{first, elsewhere(lincheck.Replace, "6", done), reads("2")}, true},
@@ -466,8 +466,8 @@ func TestHistoryModelsMergedWrites(t *testing.T) {
 		h := lincheck.NewHistory()
 		for i, op := range test.ops {
 			in, out, ok := op.in, op.out, true
-			if op.away {
-				in, out, ok = fromElsewhere(in, out)
+			if op.wasOutside {
+				in, out, ok = nonMemberEntry(in, out)
 			}
 			if ok {
 				h.Record(i, in, out, h.Now())

@@ -55,7 +55,7 @@ func (ws *watchers) putInSlowTxn(key string, pause time.Duration, r *rand.Rand) 
 		return
 	}
 
-	resolvedBy := ws.stampAfter(key, r)
+	resolvedBy := ws.timestampAfter(key, r)
 	ws.edit(key, func(k *watchedKey) { k.values[resp.Results[0].Stamp], k.inDoubt, k.resolvedBy = value, "", resolvedBy })
 }
 

@@ -173,7 +173,7 @@ func describeVersion(version partition.Stamp) string {
 	return fmt.Sprint("version ", uint64(version))
 }
 
-func TestModelOfWatchersCanFail(t *testing.T) {
+func TestWatchModelDetectsViolations(t *testing.T) {
 	put := func(key string, version uint64, value string) record.Event {
 		e := record.Event{Kind: record.EventPut}
 		e.Key, e.Version, e.Value = key, version, []byte(value)
@@ -227,7 +227,7 @@ func TestModelOfWatchersCanFail(t *testing.T) {
 	}
 }
 
-func TestModelOfWatchersExpectsTransactionsOnceResolved(t *testing.T) {
+func TestWatchModelRequiresTransactionEventsOnceResolved(t *testing.T) {
 	model := map[string]*watchedKey{"k": {values: map[partition.Stamp]string{10: "v"}, resolvedBy: 30}}
 	cache := &watchCache{model: model}
 

@@ -50,7 +50,7 @@ func startWatchers(bursts *loadBursts) *watchers {
 	for writer := range 3 {
 		load.spawn(func() { ws.write(writer, world.random(fmt.Sprint("writer of watched keys ", writer))) })
 	}
-	load.spawn(func() { ws.raceNewcomers(world.random("newcomers among the watchers")) })
+	load.spawn(func() { ws.raceNewWatchers(world.random("newcomers among the watchers")) })
 
 	// With a small receive window, a stalled watcher applies backpressure to the node immediately.
 	programs := &apps{world: world, load: load, endpoint: load.c.net.listen(clientPrefix + "watchers")}
@@ -73,7 +73,7 @@ func startWatchers(bursts *loadBursts) *watchers {
 		load.c.tasks.Go(func() {
 			defer watching.Done()
 			defer c.Close()
-			ws.watch(ctx, c, log, watchHabits{stalls: i%2 == 1, hangsUp: i%3 == 2, visits: i == 6}, world.random(log.name))
+			ws.watch(ctx, c, log, watcherBehavior{stalls: i%2 == 1, hangsUp: i%3 == 2, connectsBriefly: i == 6}, world.random(log.name))
 		})
 	}
 	return ws
@@ -105,17 +105,17 @@ func (ws *watchers) write(writer int, r *rand.Rand) {
 	}
 }
 
-// raceNewcomers starts short watches, which join a node's changefeed polls, while writes commit less than a round trip
+// raceNewWatchers starts short watches, which join a node's changefeed polls, while writes commit less than a round trip
 // apart. Each key is written only once, so no later write can mask an event that a long-running watcher loses.
-func (ws *watchers) raceNewcomers(r *rand.Rand) {
-	const keys, keysPerNewcomer, stagger = 24, 3, cloudRoundTrip / 2
+func (ws *watchers) raceNewWatchers(r *rand.Rand) {
+	const keys, keysPerNewWatcher, stagger = 24, 3, cloudRoundTrip / 2
 
 	load := ws.bursts.load
 	for round := 0; load.next(r, 12*time.Second); round++ {
 		var all sync.WaitGroup
 		for i := range keys {
 			key, r := fmt.Sprintf("%sonce/%d/%d", watchedPrefix, round, i), fork(r)
-			if i%keysPerNewcomer == 0 {
+			if i%keysPerNewWatcher == 0 {
 				via := ws.bursts.client(r)
 				all.Go(func() { ws.watchBriefly(via, 0, 50*cloudRoundTrip) })
 			}
@@ -157,13 +157,13 @@ func (ws *watchers) delete(key string, r *rand.Rand) {
 		return
 	}
 
-	stamp := ws.stampAfter(key, r)
+	stamp := ws.timestampAfter(key, r)
 	ws.edit(key, func(k *watchedKey) { k.deletedBy = stamp })
 }
 
-// stampAfter returns a timestamp later than all changes to key so far, by writing another key in the same partition. It
+// timestampAfter returns a timestamp later than all changes to key so far, by writing another key in the same partition. It
 // returns endOfTime if that write fails.
-func (ws *watchers) stampAfter(key string, r *rand.Rand) partition.Stamp {
+func (ws *watchers) timestampAfter(key string, r *rand.Rand) partition.Stamp {
 	partitions := ws.bursts.load.c.partitions
 	neighbor := "unseen/"
 	for i := 0; partition.Of([]byte(neighbor), partitions) != partition.Of([]byte(key), partitions); i++ {
@@ -196,14 +196,14 @@ func (ws *watchers) edit(key string, change func(*watchedKey)) {
 	change(ws.model[key])
 }
 
-// watchHabits configures how a watcher behaves until the workload halts.
-type watchHabits struct {
+// watcherBehavior configures how a watcher behaves until the workload halts.
+type watcherBehavior struct {
 	stalls, hangsUp bool
-	visits          bool // call straddleCheckpoint before connecting, and disconnect at the first checkpoint
+	connectsBriefly bool // call straddleCheckpoint before connecting, and disconnect at the first checkpoint
 }
 
 // watch records events until ctx is done. It resumes as docs/guides/watch.md tells an application to.
-func (ws *watchers) watch(ctx context.Context, c *client.Client, log *watchLog, habits watchHabits, r *rand.Rand) {
+func (ws *watchers) watch(ctx context.Context, c *client.Client, log *watchLog, behavior watcherBehavior, r *rand.Rand) {
 	load := ws.bursts.load
 	since := ""
 	for ; ctx.Err() == nil; time.Sleep(between(r, 0, 2*time.Second)) {
@@ -211,7 +211,7 @@ func (ws *watchers) watch(ctx context.Context, c *client.Client, log *watchLog, 
 			ws.note(log, record.Event{Kind: record.EventReset, Partition: -1})
 		}
 
-		if habits.visits && load.next(r, 4*time.Second) {
+		if behavior.connectsBriefly && load.next(r, 4*time.Second) {
 			ws.straddleCheckpoint(fork(r))
 		}
 
@@ -228,10 +228,10 @@ func (ws *watchers) watch(ctx context.Context, c *client.Client, log *watchLog, 
 				since = e.ID
 			}
 
-			if habits.stalls && r.IntN(16) == 0 {
+			if behavior.stalls && r.IntN(16) == 0 {
 				load.sleep(oneOf(r, 50*time.Millisecond, time.Second, 5*time.Second))
 			}
-			wantsToGo := (habits.hangsUp && r.IntN(64) == 0) || (habits.visits && e.Kind == record.EventSynced)
+			wantsToGo := (behavior.hangsUp && r.IntN(64) == 0) || (behavior.connectsBriefly && e.Kind == record.EventSynced)
 			if wantsToGo && load.ctx.Err() == nil {
 				break
 			}

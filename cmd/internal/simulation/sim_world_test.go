@@ -96,7 +96,7 @@ var everyTrait = []trait{
 	{"long churn", 0.03, hasChurn, func(w *world) { w.length, w.longestPause = 2*pauseLength, 30*time.Second }},
 	{"twelve nodes", 0.02, hasFixedDisks, func(w *world) { w.nodes, w.onDisk = 12, 12 }},
 	{"two replicas", 0.12, hasFixedDisks, func(w *world) { w.replicas = 2 }},
-	{"five replicas", 0.25, hasRoomForFiveReplicas, func(w *world) { w.replicas = 5 }},
+	{"five replicas", 0.25, allowsFiveReplicas, func(w *world) { w.replicas = 5 }},
 	{"few partitions", 0.3, nil, func(w *world) { w.partitions = w.nodes + 1 }},
 	{"many partitions", 0.05, func(w *world) bool { return w.partitions == 0 }, func(w *world) { w.partitions = 64 }},
 	{"short logs", 0.5, nil, func(w *world) { w.shortLogs = true }},
@@ -119,7 +119,7 @@ var everyTrait = []trait{
 	{"a hot key", 0.15, hasApps, func(w *world) { w.hotKey, w.jitter = true, 15*time.Millisecond }},
 	{"impatient buyers", 0.4, hasNearApps, func(w *world) { w.buyers = true }},
 	{"sessions", 0.2, hasApps, func(w *world) { w.sessions = true }},
-	{"cold reads", 0.7, hasSessionsAloneOnDisks, func(w *world) { w.coldReads = true }},
+	{"cold reads", 0.7, allowsColdReads, func(w *world) { w.coldReads = true }},
 	{"slow reads", 0.3, hasLoadBursts, func(w *world) { w.slowReads = true }},
 	{"small chunks", 0.7, nil, (*world).shrinkChunks},
 	{"small feeds", 0.6, nil, func(w *world) { w.feedBytes = oneOf(w.random("feeds"), 256, 1<<10, 4<<10) }},
@@ -151,10 +151,10 @@ func hasNearApps(w *world) bool {
 	return w.apps && !w.churn && !w.fsyncBursts && w.retransmissions == 0 && w.appRoundTrip+w.roundTrip() == cloudRoundTrip
 }
 
-func hasRoomForFiveReplicas(w *world) bool { return w.nodes >= 5 && !w.churn && w.replicas == 0 }
+func allowsFiveReplicas(w *world) bool { return w.nodes >= 5 && !w.churn && w.replicas == 0 }
 
-// canSpareAnyDisk reports whether the data and the Raft state are replicated enough to survive the loss of any disk.
-func canSpareAnyDisk(w *world) bool { return hasFixedDisks(w) && w.replicas != 2 && w.nodes <= 5 }
+// toleratesDiskLoss reports whether the data and the Raft state are replicated enough to survive the loss of any disk.
+func toleratesDiskLoss(w *world) bool { return hasFixedDisks(w) && w.replicas != 2 && w.nodes <= 5 }
 
 // canBeWatched reports whether the watchers workload can run. It cannot if a node that leaves keeps serving standalone
 // at an address that watchers use.
@@ -167,9 +167,9 @@ func (w *world) hasPlainReads() bool {
 	return !w.coldReads && !slices.ContainsFunc(w.faults, func(f fault) bool { return f.name == "files damaged" })
 }
 
-// hasSessionsAloneOnDisks is the precondition for cold reads. It excludes heavy load, because cold reads shrink the
+// allowsColdReads is the precondition for cold reads. It excludes heavy load, because cold reads shrink the
 // memtables too much for that load.
-func hasSessionsAloneOnDisks(w *world) bool { return w.sessions && hasDisks(w) && w.loadRate == 0 }
+func allowsColdReads(w *world) bool { return w.sessions && hasDisks(w) && w.loadRate == 0 }
 
 // addChurn makes seven nodes, three of them in memory, join and leave under all applicable transient faults.
 func (w *world) addChurn() {
@@ -314,7 +314,7 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	m.coldReads = w.coldReads
 	m.retireOnLeave = w.churn && w.apps
 	for _, name := range m.names {
-		m.disk(name).freeBytes.Store(roomyDisk) // a node monitors free space only if it is reported at startup
+		m.disk(name).freeBytes.Store(ampleFreeBytes) // a node monitors free space only if it is reported at startup
 	}
 	m.openAll(func(cfg *Config) {
 		if w.upgrades {
@@ -335,7 +335,7 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	if w.churn {
 		members = names[:w.nodes-2]
 	}
-	m.gather(members...)
+	m.formCluster(members...)
 	c.awaitOneMap(members)
 	return m, members
 }

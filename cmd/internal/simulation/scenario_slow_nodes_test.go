@@ -15,20 +15,20 @@ import (
 // failoverTime is how long a request may wait for a failover.
 const failoverTime = 2500 * time.Millisecond
 
-// sickCluster is a cluster on disks, one of whose nodes is about to fall sick.
-type sickCluster struct {
+// slowNodeCluster is a cluster on disks, one of whose nodes is about to fall sick.
+type slowNodeCluster struct {
 	*machines
-	sick    string
-	healthy []string
+	slowNode string
+	healthy  []string
 }
 
-// runWithSickNode runs f twice: the sick node is the Raft leader, or it is not.
-func runWithSickNode(t *testing.T, f func(c *cluster, w sickCluster)) {
-	runWithSickNodeComparing(t, 0, f)
+// runWithSlowNode runs f twice: the sick node is the Raft leader, or it is not.
+func runWithSlowNode(t *testing.T, f func(c *cluster, w slowNodeCluster)) {
+	runWithSlowNodeComparing(t, 0, f)
 }
 
-// runWithSickNodeComparing is runWithSickNode with a Config.CompareEvery.
-func runWithSickNodeComparing(t *testing.T, every time.Duration, f func(c *cluster, w sickCluster)) {
+// runWithSlowNodeComparing is runWithSlowNode with a Config.CompareEvery.
+func runWithSlowNodeComparing(t *testing.T, every time.Duration, f func(c *cluster, w slowNodeCluster)) {
 	for _, leads := range []bool{true, false} {
 		t.Run(fmt.Sprint("leader=", leads), func(t *testing.T) {
 			dir := memoryDir(t)
@@ -36,11 +36,11 @@ func runWithSickNodeComparing(t *testing.T, every time.Duration, f func(c *clust
 				names := []string{"a", "b", "c"}
 				c.compareEvery = every
 				m := startMachines(c, dir, names...)
-				m.gather(names...)
+				m.formCluster(names...)
 				time.Sleep(longRunning)
 
 				i := slices.IndexFunc(names, func(name string) bool { return c.isLeader(name) == leads })
-				f(c, sickCluster{m, names[i], slices.Delete(slices.Clone(names), i, i+1)})
+				f(c, slowNodeCluster{m, names[i], slices.Delete(slices.Clone(names), i, i+1)})
 			})
 		})
 	}
@@ -76,7 +76,7 @@ func (c *cluster) expectNoSlowerThan(limit, d time.Duration, names ...string) {
 	}
 }
 
-func (c *cluster) expectSick(want status.Sickness, advice string, names ...string) {
+func (c *cluster) expectSlowNode(want status.Sickness, advice string, names ...string) {
 	c.t.Helper()
 	for _, name := range names {
 		s := c.status(name)
@@ -119,40 +119,40 @@ func (c *cluster) flap(name string, down, period time.Duration) {
 	})
 }
 
-func TestSickMachineIsBypassedAndNamed(t *testing.T) {
+func TestSlowNodeIsBypassedAndReported(t *testing.T) {
 	for _, tt := range []struct {
 		name, cause, advice string
-		afflict             func(w sickCluster)
+		afflict             func(w slowNodeCluster)
 	}{
-		{"slow fsyncs", "disk", "iostat", func(w sickCluster) { w.disk(w.sick).syncTime.Store(int64(90 * time.Millisecond)) }},
-		{"stalls", "network", "packet loss", func(w sickCluster) { w.c.flap(w.sick, 800*time.Millisecond, 3*time.Second) }},
-		{"flaps", "network", "flaps", func(w sickCluster) { w.c.flap(w.sick, 2*time.Second, 6*time.Second) }},
+		{"slow fsyncs", "disk", "iostat", func(w slowNodeCluster) { w.disk(w.slowNode).syncTime.Store(int64(90 * time.Millisecond)) }},
+		{"stalls", "network", "packet loss", func(w slowNodeCluster) { w.c.flap(w.slowNode, 800*time.Millisecond, 3*time.Second) }},
+		{"flaps", "network", "flaps", func(w slowNodeCluster) { w.c.flap(w.slowNode, 2*time.Second, 6*time.Second) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			runWithSickNode(t, func(c *cluster, w sickCluster) {
+			runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
 				tt.afflict(w)
 				c.slowestRequest(bypassedWithin, w.healthy...)
 
-				c.expectSick(status.Sickness{Node: w.sick, Cause: tt.cause, Bypassed: true}, tt.advice, w.healthy...)
+				c.expectSlowNode(status.Sickness{Node: w.slowNode, Cause: tt.cause, Bypassed: true}, tt.advice, w.healthy...)
 				c.expectNoSlowerThan(50*time.Millisecond, 20*time.Second, w.healthy...)
-				c.expectAnnounced(tt.cause, w.sick)
+				c.expectAnnounced(tt.cause, w.slowNode)
 				c.expectAnnounced("", w.healthy...)
-				if err := c.node(w.sick).Ready(); err != nil || c.isLeader(w.sick) {
-					c.t.Errorf("the sick node leads Raft: %v; is not ready: %v", c.isLeader(w.sick), err)
+				if err := c.node(w.slowNode).Ready(); err != nil || c.isLeader(w.slowNode) {
+					c.t.Errorf("the sick node leads Raft: %v; is not ready: %v", c.isLeader(w.slowNode), err)
 				}
 			})
 		})
 	}
 }
 
-func TestHungWritesCostOneFailover(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
-		w.disk(w.sick).syncTime.Store(int64(8 * time.Second))
-		defer w.disk(w.sick).syncTime.Store(0)
+func TestHungDiskWritesDelayRequestsOnlyUntilFailover(t *testing.T) {
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
+		w.disk(w.slowNode).syncTime.Store(int64(8 * time.Second))
+		defer w.disk(w.slowNode).syncTime.Store(0)
 
 		c.expectNoSlowerThan(failoverTime, 5*time.Second, w.healthy...)
 
-		c.expectSick(status.Sickness{Node: w.sick, Cause: "disk", Bypassed: true}, "iostat", w.healthy...)
+		c.expectSlowNode(status.Sickness{Node: w.slowNode, Cause: "disk", Bypassed: true}, "iostat", w.healthy...)
 		if !slices.ContainsFunc(w.healthy, c.isLeader) { // the sick node cannot store that it was deposed
 			c.t.Error("no other node leads Raft")
 		}
@@ -160,16 +160,16 @@ func TestHungWritesCostOneFailover(t *testing.T) {
 	})
 }
 
-func TestHungReadsCostOneFailoverAndEndTheNode(t *testing.T) {
+func TestHungDiskReadsCauseFailoverAndNodeExit(t *testing.T) {
 	const never = time.Hour // a comparison would bring all keys into the cache, and no read would reach the disk
-	runWithSickNodeComparing(t, never, func(c *cluster, w sickCluster) {
+	runWithSlowNodeComparing(t, never, func(c *cluster, w slowNodeCluster) {
 		large := strings.Repeat("v", 20<<10) // so that each lies in a block of its own
 		keys := numbered("k", 160)
-		c.putAll(w.sick, keys, large)
-		w.stop([]string{w.sick})(w.sick) // which flushes the store, and empties its caches
+		c.putAll(w.slowNode, keys, large)
+		w.stop([]string{w.slowNode})(w.slowNode) // which flushes the store, and empties its caches
 		c.awaitOneMap(w.names)
 		time.Sleep(longRunning)
-		w.disk(w.sick).readTime.Store(int64(20 * time.Second))
+		w.disk(w.slowNode).readTime.Store(int64(20 * time.Second))
 
 		begin := time.Now()
 		for _, key := range keys {
@@ -180,23 +180,23 @@ func TestHungReadsCostOneFailoverAndEndTheNode(t *testing.T) {
 		}
 
 		select {
-		case <-c.node(w.sick).Done():
-			expectWords(c.t, c.node(w.sick).Wait(), "a read", "the disk hangs")
+		case <-c.node(w.slowNode).Done():
+			expectWords(c.t, c.node(w.slowNode).Wait(), "a read", "the disk hangs")
 		case <-time.After(bypassedWithin):
 			c.t.Error("the node lives on")
 		}
-		w.disk(w.sick).readTime.Store(0)
+		w.disk(w.slowNode).readTime.Store(0)
 		time.Sleep(20 * time.Second)
-		c.crash(w.sick)
+		c.crash(w.slowNode)
 	})
 }
 
 func TestFailedNodeGivesUpRaftLeadershipAtOnce(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
 		c.net.slow(time.Millisecond)
-		c.node(w.sick).Fail(errKilled)
+		c.node(w.slowNode).Fail(errKilled)
 
-		c.tasks.Go(func() { c.stop(w.sick) })
+		c.tasks.Go(func() { c.stop(w.slowNode) })
 		time.Sleep(200 * time.Millisecond)
 
 		if !slices.ContainsFunc(w.healthy, c.isLeader) {
@@ -205,16 +205,16 @@ func TestFailedNodeGivesUpRaftLeadershipAtOnce(t *testing.T) {
 	})
 }
 
-func TestPartialPartitionIsRoutedAroundAndNamed(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
+func TestPartialNetworkPartitionIsRoutedAroundAndReported(t *testing.T) {
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
 		other := w.healthy[slices.IndexFunc(w.healthy, func(name string) bool { return !c.isLeader(name) })]
 
-		heal := c.cutOff(w.sick, other)
+		heal := c.cutOff(w.slowNode, other)
 		time.Sleep(bypassedWithin)
 
 		c.expectNoSlowerThan(50*time.Millisecond, 10*time.Second, w.names...)
-		c.expectSick(status.Sickness{Node: min(w.sick, other), Peer: max(w.sick, other), Cause: "link"}, "firewalls", w.names...)
-		c.expectAnnounced("link", w.sick, other)
+		c.expectSlowNode(status.Sickness{Node: min(w.slowNode, other), Peer: max(w.slowNode, other), Cause: "link"}, "firewalls", w.names...)
+		c.expectAnnounced("link", w.slowNode, other)
 
 		heal()
 		c.awaitOneMap(w.names)
@@ -223,7 +223,7 @@ func TestPartialPartitionIsRoutedAroundAndNamed(t *testing.T) {
 }
 
 // Only node a reports b as slow. On the other nodes, the latencies of the two links differ too little.
-func TestOneComplaintIsOnlyANote(t *testing.T) {
+func TestUnconfirmedSlownessReportOnlyAddsStatusNote(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names := []string{"a", "b", "c"}
 		c.startCluster(names...)
@@ -246,11 +246,11 @@ func TestOneComplaintIsOnlyANote(t *testing.T) {
 }
 
 // With systemd, an operator waits only for the restarted node to be ready. A Kubernetes rollout waits for all nodes.
-func TestRollingRestartGoesOnBesideSickNode(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
-		c.flap(w.sick, 600*time.Millisecond, 2*time.Second)
+func TestRollingRestartProceedsDespiteSlowNode(t *testing.T) {
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
+		c.flap(w.slowNode, 600*time.Millisecond, 2*time.Second)
 		c.slowestRequest(bypassedWithin, w.healthy...)
-		c.expectSick(status.Sickness{Node: w.sick, Cause: "network", Bypassed: true}, "packet loss", w.healthy...)
+		c.expectSlowNode(status.Sickness{Node: w.slowNode, Cause: "network", Bypassed: true}, "packet loss", w.healthy...)
 
 		for _, name := range w.names {
 			others := slices.DeleteFunc(slices.Clone(w.names), func(other string) bool { return other == name })
@@ -267,9 +267,9 @@ func TestRollingRestartGoesOnBesideSickNode(t *testing.T) {
 }
 
 // Replicas moved by the joins are also kept on their old nodes until the slow node is back in sync.
-func TestMembershipChangesGoOnBesideSickNode(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
-		c.flap(w.sick, 600*time.Millisecond, 2*time.Second)
+func TestMembershipChangesProceedDespiteSlowNode(t *testing.T) {
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
+		c.flap(w.slowNode, 600*time.Millisecond, 2*time.Second)
 		time.Sleep(bypassedWithin)
 
 		c.startAll("d", "e")
@@ -281,17 +281,17 @@ func TestMembershipChangesGoOnBesideSickNode(t *testing.T) {
 		}
 
 		c.leave("e")
-		c.leave(w.sick)
+		c.leave(w.slowNode)
 		c.awaitOneMap(append(w.healthy, "d"))
 	})
 }
 
-func TestNodeThatCannotDialIsNamed(t *testing.T) {
-	runWithSickNode(t, func(c *cluster, w sickCluster) {
-		defer c.net.firewall(w.sick + ":1")()
+func TestNodeThatCannotDialIsReported(t *testing.T) {
+	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
+		defer c.net.firewall(w.slowNode + ":1")()
 		time.Sleep(bypassedWithin)
 
-		c.expectSick(status.Sickness{Node: w.sick, Cause: "network", Bypassed: true}, "firewall", w.healthy...)
+		c.expectSlowNode(status.Sickness{Node: w.slowNode, Cause: "network", Bypassed: true}, "firewall", w.healthy...)
 	})
 }
 

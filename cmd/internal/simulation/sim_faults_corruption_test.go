@@ -27,12 +27,12 @@ const (
 var everyNodeState = []nodeState{whileRunning, whileStopped, whileKilled}
 
 const (
-	// damageAdvice must appear in the error of every node that cannot repair its files.
-	damageAdvice = "start the node under its name"
+	// replaceDiskAdvice must appear in the error of every node that cannot repair its files.
+	replaceDiskAdvice = "start the node under its name"
 	// scrubbedWithin is how soon after startup a node has scrubbed a small store, as most simulated stores are.
 	scrubbedWithin = 20 * time.Second
-	// healedWithin is the timeout for a repair. It allows for a scrub under heavy load, and for network faults.
-	healedWithin = 5 * time.Minute
+	// repairTimeout is the timeout for a repair. It allows for a scrub under heavy load, and for network faults.
+	repairTimeout = 5 * time.Minute
 )
 
 func hasFixedDisks(w *world) bool { return hasDisks(w) && !w.churn }
@@ -44,7 +44,7 @@ func (f *faults) failReads(r *rand.Rand) {
 	length := between(r, 300*time.Millisecond, 3*time.Second)
 
 	var nodes sync.WaitGroup
-	for _, name := range f.machines.take(names) {
+	for _, name := range f.machines.reserve(names) {
 		nodes.Go(func() {
 			defer f.machines.release(name)
 			f.failReadsDuringScrub(name, length)
@@ -56,7 +56,7 @@ func (f *faults) failReads(r *rand.Rand) {
 // failReadsDuringScrub checks that a node does not mistake transient read errors for corruption. It starts an extra
 // scrub, because the node's own scrub finishes within milliseconds here.
 func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
-	defer f.timeline.begin(incident{what: "reads failed", nodes: []string{name}, effect: disturbs, spoils: true})()
+	defer f.timeline.begin(incident{what: "reads failed", nodes: []string{name}, effect: disturbs, mayLoseData: true})()
 	store := f.c.node(name).Store()
 	before := store.Damage().Files
 
@@ -72,24 +72,24 @@ func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
 	}
 }
 
-// damageSomeFile corrupts one file of one node. The guarantee about corruption (P17) requires the other replicas to be
+// corruptRandomFile corrupts one file of one node. The guarantee about corruption (P17) requires the other replicas to be
 // intact, so no other fault may stop a node meanwhile.
-func (f *faults) damageSomeFile(r *rand.Rand) {
-	isWhole, release := f.takeWholeCluster()
+func (f *faults) corruptRandomFile(r *rand.Rand) {
+	isWhole, release := f.reserveAllNodes()
 	defer release()
 	if !isWhole {
 		return
 	}
 
-	files := oneOf(r, tableFiles, oneOf(r, everyFileKind...)) // favor sstables, which hold nearly all real data
-	f.damageFile(r, oneOf(r, f.world.names()...), files, oneOf(r, everyDamageKind...), oneOf(r, everyNodeState...))
+	files := oneOf(r, sstableFiles, oneOf(r, everyFileKind...)) // favor sstables, which hold nearly all real data
+	f.corruptFileAndRepair(r, oneOf(r, f.world.names()...), files, oneOf(r, everyCorruptionKind...), oneOf(r, everyNodeState...))
 }
 
-// damageFile corrupts a file. It returns once the node has repaired itself, or has asked for a new disk and received
+// corruptFileAndRepair corrupts a file. It returns once the node has repaired itself, or has asked for a new disk and received
 // one.
-func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind damageKind, state nodeState) {
+func (f *faults) corruptFileAndRepair(r *rand.Rand, name string, files fileKind, kind corruptionKind, state nodeState) {
 	what := fmt.Sprintf("%s in %s while %s", kind, files, state)
-	defer f.timeline.begin(incident{what: what, nodes: []string{name}, effect: disturbs, spoils: true})()
+	defer f.timeline.begin(incident{what: what, nodes: []string{name}, effect: disturbs, mayLoseData: true})()
 
 	// Restart first, to flush the memtable into sstables before more writes arrive. After a kill, that flush is the
 	// manifest's last record, and the flushed WAL is gone.
@@ -97,7 +97,7 @@ func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind dama
 	f.supervise(name, between(r, time.Second, 5*time.Second))
 	f.awaitRedundancy(name)
 
-	var damaged *flaw
+	var damaged *corruption
 	place := fork(r)
 	damage := func() { damaged = f.machines.damage(place, name, files, kind) }
 	if state == whileRunning {
@@ -110,11 +110,11 @@ func (f *faults) damageFile(r *rand.Rand, name string, files fileKind, kind dama
 	}
 
 	f.superviseScrub(name)
-	if files == tableFiles && damaged != nil {
+	if files == sstableFiles && damaged != nil {
 		f.superviseUntil(name, fmt.Sprintf("rid of its table with %+v", *damaged), func() bool {
 			d := f.machines.disk(name)
 			_, err := d.files.Stat(damaged.path)
-			return err != nil || d.flaw.Load() == nil
+			return err != nil || d.corruption.Load() == nil
 		})
 	}
 	f.awaitRedundancy(name)
@@ -158,7 +158,7 @@ func (f *faults) supervise(name string, d time.Duration) {
 	n := f.c.node(name)
 	select {
 	case <-time.After(d):
-		if cause := irreparableDamage(n); cause != nil {
+		if cause := irreparableCorruption(n); cause != nil {
 			f.machines.crash([]string{name}, f.machines.hangUp)
 			f.replaceDisk(name, cause)
 		}
@@ -168,8 +168,8 @@ func (f *faults) supervise(name string, d time.Duration) {
 	}
 }
 
-// irreparableDamage returns an error if the node keeps serving with corruption that it cannot repair.
-func irreparableDamage(n *Node) error {
+// irreparableCorruption returns an error if the node keeps serving with corruption that it cannot repair.
+func irreparableCorruption(n *Node) error {
 	h := n.Membership().Host()
 	if h == nil || h.Status().Damage.BlocksWrites { // a node that cannot write must exit by itself
 		return nil
@@ -188,8 +188,8 @@ func (f *faults) superviseScrub(name string) {
 
 func (f *faults) superviseUntil(name, what string, isDone func() bool) {
 	for start := time.Now(); !isDone(); f.supervise(name, time.Second) {
-		if time.Since(start) > healedWithin {
-			f.c.t.Errorf("%s is not %s after %v: %s", name, what, healedWithin, f.c.status(name).Reasons)
+		if time.Since(start) > repairTimeout {
+			f.c.t.Errorf("%s is not %s after %v: %s", name, what, repairTimeout, f.c.status(name).Reasons)
 			return
 		}
 	}
@@ -199,14 +199,14 @@ func (f *faults) superviseUntil(name, what string, isDone func() bool) {
 func (f *faults) replaceDisk(name string, cause error) {
 	defer f.timeline.outage("started empty", name)()
 	note(f.c.t, "%s has given up: %v", name, cause)
-	if !strings.Contains(cause.Error(), damageAdvice) {
+	if !strings.Contains(cause.Error(), replaceDiskAdvice) {
 		f.c.t.Errorf("%s does not say what to do", name)
 	}
 
 	m := f.machines
 	harness.Must(f.c.t, os.RemoveAll(filepath.Join(m.dir, name)))
 	m.setDisk(name, vfs.NewCrashableMem())
-	m.disk(name).flaw.Store(nil)
+	m.disk(name).corruption.Store(nil)
 
 	f.workload.rejoining.Store(name, true)
 	m.open(name, asOneOf(f.world.names()...))

@@ -16,7 +16,7 @@ func required(idempotencyKey string, headers ...string) []string {
 	return append(headers, "Idempotency-Key", idempotencyKey, "DHT-Idempotency", "required")
 }
 
-func TestLateRenewalChangesNothing(t *testing.T) {
+func TestDelayedDuplicateOfRenewalHasNoEffect(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -71,7 +71,7 @@ func TestWriteThatWaitsTakesEffectOnce(t *testing.T) {
 	})
 }
 
-func TestRenewalAndWaitHonourOnlyRequiredKeysAtTheirLevel(t *testing.T) {
+func TestIdempotentRenewalsAndWaitsNeedOptInAndFeatureLevel(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[partition.Level]int{partition.RenewalLevel - 1: 503, partition.RenewalLevel: 200} {
 		runSim(t, func(c *cluster) {
@@ -95,7 +95,7 @@ func TestRenewalAndWaitHonourOnlyRequiredKeysAtTheirLevel(t *testing.T) {
 
 // A waiting write wakes up, but another client has already recreated the key. The failed attempt must not be stored as
 // the result for its idempotency key.
-func TestWriteThatIsOvertakenWaitsAgain(t *testing.T) {
+func TestWaitingWriteKeepsWaitingAfterLosingRace(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")

@@ -84,7 +84,7 @@ func largestTable(t *testing.T, fs *vfs.MemFS, dir string) []byte {
 }
 
 // The corrupt block holds either many small values, or one large value that is stored separately from its key.
-func TestMergeResumesAfterDamage(t *testing.T) {
+func TestMergeSkipsCorruptRangesAndImportsTheRest(t *testing.T) {
 	for _, valueBytes := range []int{500, 4000, 9000} {
 		t.Run(fmt.Sprint(valueBytes, " bytes"), func(t *testing.T) {
 			runSim(t, func(c *cluster) {
@@ -104,7 +104,7 @@ func TestMergeResumesAfterDamage(t *testing.T) {
 	}
 }
 
-func TestDamageOfOnlyReplicaIsReported(t *testing.T) {
+func TestCorruptionOfOnlyReplicaIsReported(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		readable := c.startDamaged("a", 64, 4000, 0.5)
 
@@ -123,7 +123,7 @@ func TestDamageOfOnlyReplicaIsReported(t *testing.T) {
 	})
 }
 
-func TestLeaveSaysThatDamageHoldsItUp(t *testing.T) {
+func TestLeaveStalledByCorruptionReportsTheCause(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startDamaged("a", 64, 4000, 0.5)
 		c.start("b")
@@ -173,7 +173,7 @@ func TestForgottenNodeNamesReplicaThatItCannotKeep(t *testing.T) {
 // startWithTables starts a cluster of three whose keys are in tables and in no cache. Their scrubs begin together.
 func startWithTables(c *cluster, dir string) (m *machines, values map[string]string) {
 	m = startMachines(c, dir, "a", "b", "c")
-	m.gather(m.names...)
+	m.formCluster(m.names...)
 	values = c.putIncompressible("a", 40, 4000)
 
 	start := m.kill(m.names)
@@ -183,7 +183,7 @@ func startWithTables(c *cluster, dir string) (m *machines, values map[string]str
 	return m, values
 }
 
-func TestReadErrorsThatPassCostNoReplica(t *testing.T) {
+func TestTransientReadErrorsAreNotTreatedAsCorruption(t *testing.T) {
 	for _, names := range [][]string{{"a"}, {"a", "b", "c"}} {
 		dir := memoryDir(t)
 		runSim(t, func(c *cluster) {
@@ -213,7 +213,7 @@ func TestReadErrorsThatPassCostNoReplica(t *testing.T) {
 	}
 }
 
-func TestNodeThatCannotHealServesOnAndSaysSo(t *testing.T) {
+func TestNodeKeepsServingAndReportsIrreparableCorruption(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m, values := startWithTables(c, dir)
@@ -242,7 +242,7 @@ func (c *cluster) expectDamageMetrics(name string, want int) {
 }
 
 // The test follows the procedure in docs/operations/recovery.md.
-func TestSalvageOfThreeDamagedReplicasFindsEveryKey(t *testing.T) {
+func TestSalvageOfThreeCorruptReplicasFindsEveryKey(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		c.partitions = 1

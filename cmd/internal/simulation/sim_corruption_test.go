@@ -19,48 +19,48 @@ import (
 type fileKind string
 
 const (
-	tableFiles    fileKind = "*.sst"
+	sstableFiles  fileKind = "*.sst"
 	walFiles      fileKind = "*.log"
 	manifestFiles fileKind = "MANIFEST-*"
 	optionsFiles  fileKind = "OPTIONS-*"
 	raftFiles     fileKind = "raft.db"
 )
 
-type damageKind string
+type corruptionKind string
 
 const (
-	flippedBit  damageKind = "flipped bit"
-	zeroedBlock damageKind = "zeroed block"
-	readError   damageKind = "read error"
-	shortFile   damageKind = "short file"
+	flippedBit  corruptionKind = "flipped bit"
+	zeroedBlock corruptionKind = "zeroed block"
+	readError   corruptionKind = "read error"
+	shortFile   corruptionKind = "short file"
 )
 
 var (
-	everyFileKind   = []fileKind{tableFiles, walFiles, manifestFiles, optionsFiles, raftFiles}
-	everyDamageKind = []damageKind{flippedBit, zeroedBlock, readError, shortFile}
+	everyFileKind       = []fileKind{sstableFiles, walFiles, manifestFiles, optionsFiles, raftFiles}
+	everyCorruptionKind = []corruptionKind{flippedBit, zeroedBlock, readError, shortFile}
 )
 
 const sectorBytes = 512
 
 // corruption describes corrupt data at one offset of a file. For store files it is applied on each read, so it can be
 // injected at any time.
-type flaw struct {
-	kind damageKind
+type corruption struct {
+	kind corruptionKind
 	path string
 	at   int64
 }
 
 // unreadableDisk is a sentinel that makes every read of the store fail.
-var unreadableDisk = new(flaw)
+var unreadableDisk = new(corruption)
 
 // failReads makes a device unreadable until heal is called.
 func (d *device) failReads() (heal func()) {
-	former := d.flaw.Swap(unreadableDisk)
-	return func() { d.flaw.Store(former) }
+	former := d.corruption.Swap(unreadableDisk)
+	return func() { d.corruption.Store(former) }
 }
 
 // apply corrupts p, which was read at offset off, and returns the result that the read should report.
-func (f *flaw) apply(p []byte, off int64, err error) (int, error) {
+func (f *corruption) apply(p []byte, off int64, err error) (int, error) {
 	index := func(at int64) int { return int(min(max(at-off, 0), int64(len(p)))) }
 	sector := f.at - f.at%sectorBytes
 	from, to := index(sector), index(sector+sectorBytes)
@@ -78,23 +78,23 @@ func (f *flaw) apply(p []byte, off int64, err error) (int, error) {
 	return len(p), err
 }
 
-// flawedFS applies a device's corruption to the files read through it.
-type flawedFS struct {
+// corruptFS applies a device's corruption to the files read through it.
+type corruptFS struct {
 	vfs.FS
 	device *device
 }
 
-func (s flawedFS) Open(path string, o ...vfs.OpenOption) (vfs.File, error) {
+func (s corruptFS) Open(path string, o ...vfs.OpenOption) (vfs.File, error) {
 	file, err := s.FS.Open(path, o...)
 	if err != nil {
 		return nil, err
 	}
-	return &flawedFile{File: file, device: s.device, path: path}, nil
+	return &corruptFile{File: file, device: s.device, path: path}, nil
 }
 
-func (s flawedFS) Stat(path string) (vfs.FileInfo, error) {
+func (s corruptFS) Stat(path string) (vfs.FileInfo, error) {
 	info, err := s.FS.Stat(path)
-	if f := s.device.flaw.Load(); err == nil && f != nil && f.path == path && f.kind == shortFile {
+	if f := s.device.corruption.Load(); err == nil && f != nil && f.path == path && f.kind == shortFile {
 		info = shortInfo{info, f.at}
 	}
 	return info, err
@@ -107,36 +107,36 @@ type shortInfo struct {
 
 func (i shortInfo) Size() int64 { return i.size }
 
-type flawedFile struct {
+type corruptFile struct {
 	vfs.File
 	device *device
 	path   string
 	next   int64 // offset of the next Read
 }
 
-func (f *flawedFile) ReadAt(p []byte, off int64) (int, error) {
-	flaw := f.device.flaw.Load()
-	if flaw == unreadableDisk {
+func (f *corruptFile) ReadAt(p []byte, off int64) (int, error) {
+	corruption := f.device.corruption.Load()
+	if corruption == unreadableDisk {
 		return 0, syscall.EIO
 	}
 
 	n, err := f.File.ReadAt(p, off)
-	if flaw != nil && flaw.path == f.path {
-		return flaw.apply(p[:n], off, err)
+	if corruption != nil && corruption.path == f.path {
+		return corruption.apply(p[:n], off, err)
 	}
 	return n, err
 }
 
-func (f *flawedFile) Read(p []byte) (int, error) {
+func (f *corruptFile) Read(p []byte) (int, error) {
 	n, err := f.ReadAt(p, f.next)
 	f.next += int64(n)
 	return n, err
 }
 
 // damage corrupts one of a node's files at a random offset. It returns nil if it finds no non-empty file of that kind.
-func (m *machines) damage(r *rand.Rand, name string, files fileKind, kind damageKind) *flaw {
+func (m *machines) damage(r *rand.Rand, name string, files fileKind, kind corruptionKind) *corruption {
 	if files == raftFiles {
-		return m.damageRaft(r, name, kind)
+		return m.corruptRaftFile(r, name, kind)
 	}
 
 	d := m.disk(name)
@@ -152,7 +152,7 @@ func (m *machines) damage(r *rand.Rand, name string, files fileKind, kind damage
 	}
 
 	slices.Sort(names)
-	if files != tableFiles {
+	if files != sstableFiles {
 		names = names[len(names)-1:] // only the newest file is in use
 	}
 	path := filepath.Join(dir, oneOf(r, names...))
@@ -164,14 +164,14 @@ func (m *machines) damage(r *rand.Rand, name string, files fileKind, kind damage
 
 	content, err := io.ReadAll(file)
 	harness.Must(m.c.t, err)
-	f := drawFlaw(r, kind, path, content)
-	d.flaw.Store(f)
+	f := randomCorruption(r, kind, path, content)
+	d.corruption.Store(f)
 	return f
 }
 
-// damageRaft modifies raft.db on disk, because bbolt memory-maps it. A read error is simulated by truncation, since
+// corruptRaftFile modifies raft.db on disk, because bbolt memory-maps it. A read error is simulated by truncation, since
 // both cause the same memory fault.
-func (m *machines) damageRaft(r *rand.Rand, name string, kind damageKind) *flaw {
+func (m *machines) corruptRaftFile(r *rand.Rand, name string, kind corruptionKind) *corruption {
 	dir := filepath.Join(m.dir, name)
 	generations, err := datadir.RaftGenerations(dir)
 	harness.Must(m.c.t, err)
@@ -179,7 +179,7 @@ func (m *machines) damageRaft(r *rand.Rand, name string, kind damageKind) *flaw 
 	content, err := os.ReadFile(path)
 	harness.Must(m.c.t, err)
 
-	f := drawFlaw(r, kind, path, content)
+	f := randomCorruption(r, kind, path, content)
 	if kind == readError || kind == shortFile {
 		harness.Must(m.c.t, os.Truncate(path, f.at))
 		return f
@@ -196,9 +196,9 @@ func (m *machines) damageRaft(r *rand.Rand, name string, kind damageKind) *flaw 
 	return f
 }
 
-// drawFlaw picks a non-zero byte to corrupt. It favors the end of the file, which holds a log's last record or an
+// randomCorruption picks a non-zero byte to corrupt. It favors the end of the file, which holds a log's last record or an
 // sstable's metadata.
-func drawFlaw(r *rand.Rand, kind damageKind, path string, content []byte) *flaw {
+func randomCorruption(r *rand.Rand, kind corruptionKind, path string, content []byte) *corruption {
 	length := len(bytes.TrimRight(content, "\x00"))
 	if length == 0 {
 		return nil
@@ -208,5 +208,5 @@ func drawFlaw(r *rand.Rand, kind damageKind, path string, content []byte) *flaw 
 	for content[at] == 0 {
 		at++
 	}
-	return &flaw{kind, path, int64(at)}
+	return &corruption{kind, path, int64(at)}
 }
