@@ -8,28 +8,76 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
 
 var (
-	worldsFlag = flag.Int("worlds", soak.Size(2, 12), "how many worlds the whole-server simulation draws, from -seed on")
-	withFlag   = flag.String("with", "", "run only those of them whose traits and faults match this regular expression")
+	worldsFlag = flag.Int("worlds", soak.Size(2, 12), "number of random simulations, with consecutive seeds starting at -seed")
+	withFlag   = flag.String("with", "", "run only the simulations whose traits and faults match this regular expression")
 )
 
-func TestWorldsAtRandom(t *testing.T) {
-	wanted := regexp.MustCompile(*withFlag)
-	first := soak.Seed(t)
-	for i := range uint64(*worldsFlag) {
-		seed := first + i
-		w := drawWorld(seed)
-		if !wanted.MatchString(w.String()) {
-			continue
-		}
+// minRunsForCatchUpCheck is the number of unfiltered simulations within which the catch-up check must examine a replica.
+// The check does not apply to about two simulations in three, so a short run may examine none by chance.
+const minRunsForCatchUpCheck = 50
 
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			note(t, "to run it again: go test -tags=soak ./cmd/internal/simulation -run WorldsAtRandom -seed=%d -worlds=1 -count=5", seed)
-			runWorld(t, w, nil)
+func TestWorldsAtRandom(t *testing.T) {
+	worlds, err := selectWorlds(soak.Seed(t), *worldsFlag, *withFlag)
+	harness.Must(t, err)
+
+	runs, catchUpChecked := 0, 0
+	for _, w := range worlds {
+		t.Run(fmt.Sprint(w.seed), func(t *testing.T) {
+			note(t, "to run it again: go test -tags=soak ./cmd/internal/simulation -run WorldsAtRandom -seed=%d -worlds=1 -count=5", w.seed)
+			catchUpChecked += runWorld(t, w, nil).catchUpChecked
+			runs++
 		})
+	}
+
+	note(t, "the catch-up check examined %d replicas in %d simulations", catchUpChecked, runs)
+	if catchUpChecked == 0 && runs >= minRunsForCatchUpCheck && *withFlag == "" {
+		t.Error("the catch-up check skipped every replica, want at least one examined")
+	}
+}
+
+// selectWorlds generates the simulations of count consecutive seeds, and returns those whose description matches the
+// regular expression filter. A filter that matches nothing is an error, so that a typo cannot produce a passing run.
+func selectWorlds(firstSeed uint64, count int, filter string) ([]*world, error) {
+	wanted, err := regexp.Compile(filter)
+	if err != nil {
+		return nil, fmt.Errorf("-with: %w", err)
+	}
+
+	var worlds []*world
+	for i := range count {
+		if w := drawWorld(firstSeed + uint64(i)); wanted.MatchString(w.String()) {
+			worlds = append(worlds, w)
+		}
+	}
+
+	if len(worlds) == 0 && filter != "" {
+		return nil, fmt.Errorf("-with %q matches none of %d simulations: use a name from everyTrait or everyFault, or raise -worlds", filter, count)
+	}
+	return worlds, nil
+}
+
+func TestSimulationFilterFailsWhenNothingMatches(t *testing.T) {
+	for filter, wantErr := range map[string]bool{"": false, "stalled": false, "nosuchfault": true, "(": true} {
+		if worlds, err := selectWorlds(1, 50, filter); (err != nil) != wantErr {
+			t.Errorf("-with %q: got %d simulations and error %v, want an error: %t", filter, len(worlds), err, wantErr)
+		}
+	}
+}
+
+// Most random simulations skip the catch-up check. This scenario makes sure that it runs, whatever the seed.
+func TestRestartedNodeCatchesUpWithoutSnapshot(t *testing.T) {
+	t.Parallel()
+	run := runScript(t, []string{"short logs", "bursty load"}, func(f *faults, _ string, _ []string) {
+		f.leaveBehind(f.world.random("restarts"))
+	})
+
+	if run.catchUpChecked == 0 {
+		t.Error("the catch-up check skipped every replica, want at least one examined")
 	}
 }
 

@@ -18,24 +18,33 @@ type replicaOf struct {
 //
 // With 100 GB of data, a snapshot after each restart would take hours. Here it is as fast as a delta, so the check
 // detects it by the replica's new storage slot.
-func (v *invariants) prepareCatchUpCheck(members []string) (check func()) {
+//
+// The check skips replicas that may legitimately need a snapshot, and returns the number of replicas that it examined.
+func (v *invariants) prepareCatchUpCheck(members []string) (check func() int) {
 	c := v.load.c
 	before := c.slotsWithEntries(members)
-	return func() {
+
+	return func() (checked int) {
 		if v.mayNeedSnapshots() {
-			return
+			return 0
 		}
 
 		after := c.slotsWithEntries(members)
 		v.mu.Lock()
 		defer v.mu.Unlock()
-
 		for replica, slot := range after {
-			if first, ok := before[replica]; ok && slot != first && !v.mayNeedSnapshot[replica.partition] {
+			first, existed := before[replica]
+			if !existed || v.mayNeedSnapshot[replica.partition] {
+				continue
+			}
+
+			checked++
+			if slot != first {
 				c.t.Errorf("check of catch-up: %s has got a snapshot of partition %d, want deltas only", replica.node, replica.partition)
-				return
+				break
 			}
 		}
+		return checked
 	}
 }
 
@@ -47,8 +56,8 @@ func justifiesSnapshot(before, after partition.Row) bool {
 	return slices.ContainsFunc(before.Target, hasLeft) || len(after.Target)-len(after.InSync) > 1
 }
 
-// slotsWithEntries returns the storage slot of each replica. It omits replicas with an empty log, which cannot catch up
-// by a delta.
+// slotsWithEntries returns the storage slot of each replica. It omits replicas whose stored commit position is 0, because
+// a replica with an empty log cannot catch up by a delta.
 func (c *cluster) slotsWithEntries(members []string) map[replicaOf]storage.Slot {
 	slots := make(map[replicaOf]storage.Slot)
 	for _, name := range members {

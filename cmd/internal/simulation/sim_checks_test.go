@@ -13,6 +13,8 @@ import (
 type worldRun struct {
 	world *world
 	*observer
+
+	catchUpChecked int // number of replicas that the catch-up check examined
 }
 
 // everyCheck lists the checks of liveness and status reporting. Each returns its first violation. The workloads check

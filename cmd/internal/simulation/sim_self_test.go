@@ -65,7 +65,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 	for _, c := range everyCheck {
 		tt := cases[c.name]
 		tt.seen.timeline = &timeline{incidents: tt.incidents}
-		if c.check(worldRun{worldWith(1), tt.seen}) == nil {
+		if c.check(worldRun{world: worldWith(1), observer: tt.seen}) == nil {
 			t.Errorf("the check of %s has passed, want a violation", c.name)
 		}
 	}
@@ -91,7 +91,7 @@ func TestExitCheckCountsOnlyMembers(t *testing.T) {
 		"it exits while a peer hangs":      {[]*incident{on("n2", stallsDisk), on("n1", exits, "n1", "n2", "n3")}, true},
 	} {
 		seen := &observer{timeline: &timeline{incidents: append(tt.besideStall, on("n1", stallsDisk))}}
-		if err := (worldRun{worldWith(1), seen}).checkExits(); (err != nil) != tt.isWrong {
+		if err := (worldRun{world: worldWith(1), observer: seen}).checkExits(); (err != nil) != tt.isWrong {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
