@@ -52,6 +52,9 @@ type Config struct {
 
 	// Dir holds Raft's log, vote and snapshot. It is created if it is missing. "" keeps them in memory.
 	Dir string
+	// AppliedVersion is a ring version that this node is known to have applied before it restarted, or 0. If the cluster
+	// has lost that map, the node reports a divergence instead of adopting the leader's log.
+	AppliedVersion partition.Version
 	// Bootstrap, if not nil, makes this node bootstrap a new cluster with these settings. It is ignored if Dir already
 	// has a Raft state.
 	Bootstrap *partition.Settings

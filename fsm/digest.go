@@ -78,17 +78,7 @@ func (m *machine) recordChecksumLocked(index uint64) {
 	if m.state.Map != nil {
 		m.checksums = append(m.checksums, mapChecksum{index, checksumOf(m.state.Map)})
 		m.checksums = m.checksums[max(0, len(m.checksums)-maxChecksums):]
-	}
-}
-
-// findOwnJoin is called for each stored command at startup, and keeps the digest of the first map that lists this node.
-//
-// Raft does not store its commit index, so a restarted node without a snapshot applies nothing until it finds a leader,
-// which may never happen after a divergence. But the entry that added this node must be committed, because a leader
-// replicates only to nodes in its map.
-func (m *machine) findOwnJoin(index uint64, stored *partition.Map) {
-	if m.ownJoin == nil && stored.HasPeer(m.self) {
-		m.ownJoin = digestOf(stored, []mapChecksum{{index, checksumOf(stored)}})
+		m.checkKnownCommitLocked()
 	}
 }
 
@@ -98,12 +88,17 @@ func (m *machine) findOwnJoin(index uint64, stored *partition.Map) {
 func (m *machine) digest(nodes ...partition.NodeID) *digest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.state.Map == nil && m.ownJoin != nil {
-		return &digest{Checksums: m.ownJoin.Checksums, Incarnations: maps.Clone(m.ownJoin.Incarnations)}
+	if m.knownCommit != nil {
+		return &digest{Checksums: m.knownCommit.Checksums, Incarnations: maps.Clone(m.knownCommit.Incarnations)}
 	}
 
 	d := digestOf(m.state.Map, slices.Clone(m.checksums))
 	d.Voters = m.voters
+	if m.lostCommit {
+		for i := range d.Checksums {
+			d.Checksums[i].Sum = ^d.Checksums[i].Sum
+		}
+	}
 	for _, id := range nodes {
 		if !m.state.Map.HasPeer(id) && !m.state.isGone(id) {
 			d.Incarnations[id] = 0

@@ -43,7 +43,7 @@ func InspectDirectory(dir string, cluster partition.ClusterID, self partition.No
 
 func inspect(s *raftfix.Store) (Record, error) { return replay(s, func(uint64, *partition.Map) {}) }
 
-// replay applies the stored log to the stored snapshot. It calls visit after each command, with the entry's index.
+// replay applies the stored log to the stored snapshot. It calls visit with the snapshot's map, and after each command.
 func replay(s *raftfix.Store, visit func(index uint64, m *partition.Map)) (r Record, err error) {
 	state := &State{}
 	list, err := s.List()
@@ -59,6 +59,7 @@ func replay(s *raftfix.Store, visit func(index uint64, m *partition.Map)) (r Rec
 			return r, err
 		}
 		r.Index, r.Term = meta.Index, meta.Term
+		visit(meta.Index, state.Map)
 	}
 
 	// Replay the log after the snapshot.

@@ -22,19 +22,22 @@ type machine struct {
 	incarnation partition.Incarnation
 	fatal       func(error)
 	snapshots   raft.SnapshotStore // provides the index and configuration of a restored snapshot
-	ownJoin     *digest            // set by findOwnJoin before Raft starts; may be nil
 
 	published      atomic.Pointer[partition.Map] // immutable
 	backupMarks    atomic.Pointer[[]BackupMark]  // immutable
 	snapshotBudget atomic.Int64                  // bytes of commands until the next snapshot
 
-	mu    sync.Mutex // guards state, ownLast, checksums and voters
+	mu    sync.Mutex // guards the fields in this block
 	state *State
 	// ownLast is this node's last applied command in this incarnation, with number 0 if there is none. It is needed
 	// because State.Last loses the command when the node is removed, or a newer incarnation starts elsewhere.
 	ownLast   lastCommand
 	checksums []mapChecksum      // map checksums after the latest entries, oldest first
 	voters    []partition.NodeID // the committed voters; replaced, never modified
+	// knownCommit describes a map that was committed before this start, or is nil once the node has caught up with it.
+	// lostCommit is true if the log has led to a conflicting map instead. See known_commit.go.
+	knownCommit *digest
+	lostCommit  bool
 
 	mapChanged notify.Signal // fires at each change of the map
 	applied    notify.Signal // fires after each batch and restore
@@ -94,6 +97,10 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 
 // publishLocked publishes the backup marks, and a copy of the map if it has changed.
 func (m *machine) publishLocked() {
+	if m.lostCommit {
+		return
+	}
+
 	defer m.applied.Fire()
 	m.backupMarks.Store(new(m.state.BackupMarks))
 

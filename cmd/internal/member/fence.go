@@ -34,3 +34,13 @@ func (mb *Member) stopWhenFenced() {
 	case <-mb.ctx.Done():
 	}
 }
+
+// appliedVersion returns the newest ring version that the stored replicas depend on. A partition's term is the ring version
+// at which the term began, and a replica accepts entries of a term only after the node has applied that map.
+func (cfg *Config) appliedVersion() (version partition.Version) {
+	replicas, _ := cfg.Host.Store.Replicas(cfg.Record.Generation) // host.Open reports the same error
+	for _, r := range replicas {
+		version = max(version, partition.Version(r.Position.Last.Term))
+	}
+	return version
+}

@@ -141,6 +141,7 @@ func (cfg *Config) raftConfig(net *transport.Transport, log *slog.Logger) fsm.Co
 	c.Incarnation = r.Incarnation
 	c.Streams = net.StreamLayer()
 	c.Caller = net
+	c.AppliedVersion = cfg.appliedVersion()
 	c.Logger = log
 
 	if r.Bootstrap != nil {

@@ -302,6 +302,33 @@ func TestFencedNodeRejectsRequestsAndKeepsItsData(t *testing.T) {
 	})
 }
 
+// Without a snapshot, only the terms in the node's replicas show which Raft entries it had applied. Under the leader's
+// log those terms could repeat, and the node's writes would be discarded.
+func TestNodeIsFencedWhenLeaderReplacesItsAppliedEntries(t *testing.T) {
+	t.Parallel()
+	for _, leadersEntries := range []int{0, 40} {
+		runWithImages(t, 3, func(ic *imageCluster) {
+			ic.form()
+			ic.restoreAllExcept(3, "n3")
+			for range 3 { // each election raises the term, so that n3's log cannot win
+				ic.openEach("n1", "n2")
+				time.Sleep(4 * time.Second)
+				ic.crash([]string{"n1", "n2"}, ic.hangUp)
+			}
+			ic.openEach("n1", "n2")
+			time.Sleep(4 * time.Second)
+			ic.commit("n1", leadersEntries)
+
+			ic.open("n3")
+			before := ic.c.digestReplicas("n3")
+			ic.expectFenced("n3")
+			if after := ic.c.digestReplicas("n3"); !maps.Equal(before, after) {
+				ic.c.t.Errorf("replicas of the fenced node: got %v, want %v as before", after, before)
+			}
+		})
+	}
+}
+
 func TestTwoOfFiveNodesAreFenced(t *testing.T) {
 	t.Parallel()
 	runWithImages(t, 5, func(ic *imageCluster) {
