@@ -26,6 +26,10 @@ type digest struct {
 	Voters []partition.NodeID `json:"Voters,omitempty"`
 	// Incarnations contains each peer's latest incarnation (start number), according to the partition map.
 	Incarnations map[partition.NodeID]partition.Incarnation `json:"Incarnations,omitempty"`
+	// UpAt maps the same peers to the map version that recorded that start.
+	UpAt map[partition.NodeID]partition.Version `json:"UpAt,omitempty"`
+	// Version is the version of the partition map.
+	Version partition.Version `json:"Version,omitempty"`
 
 	Term uint64 `json:"Term,omitempty"` // the current Raft term
 	// LeaderLastIndex is the end of the node's log if the node is the leader of Term, and otherwise 0.
@@ -66,8 +70,11 @@ func checksumOf(m *partition.Map) uint32 {
 func digestOf(m *partition.Map, checksums []mapChecksum) *digest {
 	d := &digest{Checksums: checksums, Incarnations: make(map[partition.NodeID]partition.Incarnation)}
 	if m != nil {
+		d.Version = m.Version
+		d.UpAt = make(map[partition.NodeID]partition.Version)
 		for _, p := range m.Peers {
 			d.Incarnations[p.ID] = p.Incarnation
+			d.UpAt[p.ID] = p.UpAt
 		}
 	}
 	return d
@@ -89,7 +96,9 @@ func (m *machine) digest(nodes ...partition.NodeID) *digest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.knownCommit != nil {
-		return &digest{Checksums: m.knownCommit.Checksums, Incarnations: maps.Clone(m.knownCommit.Incarnations)}
+		d := *m.knownCommit
+		d.Incarnations, d.UpAt = maps.Clone(d.Incarnations), maps.Clone(d.UpAt)
+		return &d
 	}
 
 	d := digestOf(m.state.Map, slices.Clone(m.checksums))
@@ -158,6 +167,14 @@ func compareDigests(a, b *digest) verdict {
 	// node starts with a new incarnation, which the other log lacks.
 	for id, incarnation := range later.Incarnations {
 		if incarnation < earlier.Incarnations[id] {
+			return conflict
+		}
+	}
+
+	// If the restored nodes' log has become the longer one, the earlier map lacks a start that its version should include.
+	for id, upAt := range later.UpAt {
+		incarnation, listed := earlier.Incarnations[id]
+		if listed && upAt <= earlier.Version && incarnation != later.Incarnations[id] {
 			return conflict
 		}
 	}

@@ -126,9 +126,12 @@ func (r *Raft) serveDigest(caller partition.NodeID) *digest {
 	r.guard.contacts.LoadOrStore(caller, false)
 
 	d := r.digest(caller)
-	maps.DeleteFunc(d.Incarnations, func(id partition.NodeID, _ partition.Incarnation) bool {
-		return id != caller && id != r.cfg.Self && !slices.Contains(d.Voters, id)
-	})
+	for id := range d.Incarnations {
+		if id != caller && id != r.cfg.Self && !slices.Contains(d.Voters, id) {
+			delete(d.Incarnations, id)
+			delete(d.UpAt, id)
+		}
+	}
 	return d
 }
 

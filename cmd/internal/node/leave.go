@@ -166,6 +166,9 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 		version = m.Version
 	}
 	mbr.WaitUntilForgotten(ctx)
+	if mbr.IsFenced() {
+		return member.ErrFenced // the next steps would delete replicas and the fence marker
+	}
 
 	n.gate.holdRequests(ctx, "the node is leaving its cluster")
 	if err := n.becomeStandalone(ctx, mbr, func() (datadir.State, error) { return n.keepReplicas(mbr) }); err != nil {

@@ -66,3 +66,31 @@ func TestNewNodeJoinsAlthoughItsFirstContactIsFenced(t *testing.T) {
 		ic.c.expectAll(ic.keys, "new", "n4")
 	})
 }
+
+func TestFenceStopsLeaveAfterRemoval(t *testing.T) {
+	t.Parallel()
+	runWithImages(t, 3, func(ic *imageCluster) {
+		ic.expectFenceToStopLeave(func(m *partition.Map, id partition.NodeID) bool { return !m.HasPeer(id) })
+	})
+}
+
+// The leader's snapshot is older than the late node's in the first case, and newer in the second. In the third, the late
+// node has no snapshot.
+func TestLateNodeIsFencedWhenRestoredNodesHaveTheLongerLog(t *testing.T) {
+	t.Parallel()
+	for _, entries := range []struct{ lost, added int }{{entriesPerSnapshot, 290}, {entriesPerSnapshot, 700}, {3, 500}} {
+		runWithImages(t, 3, func(ic *imageCluster) {
+			ic.form()
+			ic.restoreAllExcept(entries.lost, "n3")
+			ic.openEach("n1", "n2")
+			time.Sleep(10 * time.Second)
+			ic.commit("n1", entries.added)
+
+			ic.open("n3")
+			ic.expectFenced("n3")
+			if got := ic.newKeysOf("n3"); len(got) != len(ic.keys) {
+				ic.c.t.Errorf("the fenced node has the newest values of %v, want %v", got, ic.keys)
+			}
+		})
+	}
+}
