@@ -223,7 +223,7 @@ func (v *statusView) addNodes(s, before *status.Status) {
 		colour := ""
 		if i > 0 && i <= len(nodes) {
 			switch n := &nodes[i-1]; {
-			case !n.Answers:
+			case !n.Responsive:
 				colour = red
 			case n.NotReady != "" || n.Slow != "":
 				colour = yellow
@@ -257,7 +257,7 @@ func compareNames(a, b string) int {
 
 func formatState(n *status.NodeStatus) string {
 	switch {
-	case n.State == status.NodeUp && !n.Answers:
+	case n.State == status.NodeUp && !n.Responsive:
 		return "no answer"
 	case n.State == status.NodeUp && n.CatchingUp:
 		return "catching up"

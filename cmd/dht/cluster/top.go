@@ -109,7 +109,7 @@ type statusSource struct {
 func (src *statusSource) fetch(ctx context.Context, last *status.Status) (s *status.Status, err error) {
 	clients := slices.Compact([]*client.Client{cmp.Or(src.current, src.given), src.given})
 	for _, n := range last.Nodes {
-		if other := src.given.At(n.Address); n.Answers && other != nil {
+		if other := src.given.At(n.Address); n.Responsive && other != nil {
 			clients = append(clients, other)
 		}
 	}

@@ -110,7 +110,7 @@ func TestTopDoesNotReturnToFailedNode(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, statusOneDown) }))
 	defer other.Close()
 	source := &statusSource{given: client.New(failed.URL)}
-	last := &status.Status{Nodes: []status.NodeStatus{{Address: other.Listener.Addr().String(), Answers: true}}}
+	last := &status.Status{Nodes: []status.NodeStatus{{Address: other.Listener.Addr().String(), Responsive: true}}}
 
 	for frame := range 3 {
 		if _, err := source.fetch(t.Context(), last); err != nil || attempts.Load() != 1 {
@@ -122,7 +122,7 @@ func TestTopDoesNotReturnToFailedNode(t *testing.T) {
 func TestTokenIsNotSentInCleartextByTop(t *testing.T) {
 	t.Setenv("DHT_TOKEN", "a token of the tests")
 	n := clitest.NewTwoNodes(t, func() {})
-	last := &status.Status{Nodes: []status.NodeStatus{{Address: n.Seed, Answers: true}, {Address: n.Discovered, Answers: true}}}
+	last := &status.Status{Nodes: []status.NodeStatus{{Address: n.Seed, Responsive: true}, {Address: n.Discovered, Responsive: true}}}
 	source := &statusSource{given: client.New(n.Seed)}
 	if _, err := source.fetch(t.Context(), last); err == nil || n.Leaked.Load() > 0 {
 		t.Errorf("%d requests leaked the token, error %v", n.Leaked.Load(), err)

@@ -47,7 +47,7 @@ func TestLargeCluster(t *testing.T) {
 			s := c.node(names[0]).Status(t.Context(), func(string) bool { return true }).(*status.Status)
 			t.Logf("%d nodes: a join takes %v, %v of CPU; an idle node %.1f %% of a core; a status %v", size,
 				took.Round(time.Millisecond), used.Round(time.Millisecond), 100*idle.Seconds()/5/float64(size), (harness.CPUTime() - cpu).Round(time.Millisecond))
-			if s.Health != status.Healthy || slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool { return !n.Answers }) {
+			if s.Health != status.Healthy || slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool { return !n.Responsive }) {
 				t.Errorf("%d nodes: %s, %s %q", size, s.Health, s.Summary, s.Reasons)
 			}
 		}

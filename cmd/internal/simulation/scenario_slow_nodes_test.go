@@ -76,12 +76,12 @@ func (c *cluster) expectNoSlowerThan(limit, d time.Duration, names ...string) {
 	}
 }
 
-func (c *cluster) expectSlowNode(want status.Sickness, advice string, names ...string) {
+func (c *cluster) expectSlowNode(want status.SlowNode, advice string, names ...string) {
 	c.t.Helper()
 	for _, name := range names {
 		s := c.status(name)
-		if s.Health != status.Degraded || !slices.Equal(s.Sick, []status.Sickness{want}) {
-			c.t.Errorf("%s says %s and %+v, want %+v", name, s.Health, s.Sick, want)
+		if s.Health != status.Degraded || !slices.Equal(s.SlowNodes, []status.SlowNode{want}) {
+			c.t.Errorf("%s says %s and %+v, want %+v", name, s.Health, s.SlowNodes, want)
 		}
 		expectWords(c.t, s.Reasons, advice)
 	}
@@ -133,7 +133,7 @@ func TestSlowNodeIsBypassedAndReported(t *testing.T) {
 				tt.afflict(w)
 				c.slowestRequest(bypassedWithin, w.healthy...)
 
-				c.expectSlowNode(status.Sickness{Node: w.slowNode, Cause: tt.cause, Bypassed: true}, tt.advice, w.healthy...)
+				c.expectSlowNode(status.SlowNode{Node: w.slowNode, Cause: tt.cause, Bypassed: true}, tt.advice, w.healthy...)
 				c.expectNoSlowerThan(50*time.Millisecond, 20*time.Second, w.healthy...)
 				c.expectAnnounced(tt.cause, w.slowNode)
 				c.expectAnnounced("", w.healthy...)
@@ -152,7 +152,7 @@ func TestHungDiskWritesDelayRequestsOnlyUntilFailover(t *testing.T) {
 
 		c.expectNoSlowerThan(failoverTime, 5*time.Second, w.healthy...)
 
-		c.expectSlowNode(status.Sickness{Node: w.slowNode, Cause: "disk", Bypassed: true}, "iostat", w.healthy...)
+		c.expectSlowNode(status.SlowNode{Node: w.slowNode, Cause: "disk", Bypassed: true}, "iostat", w.healthy...)
 		if !slices.ContainsFunc(w.healthy, c.isLeader) { // the sick node cannot store that it was deposed
 			c.t.Error("no other node leads Raft")
 		}
@@ -213,7 +213,7 @@ func TestPartialNetworkPartitionIsRoutedAroundAndReported(t *testing.T) {
 		time.Sleep(bypassedWithin)
 
 		c.expectNoSlowerThan(50*time.Millisecond, 10*time.Second, w.names...)
-		c.expectSlowNode(status.Sickness{Node: min(w.slowNode, other), Peer: max(w.slowNode, other), Cause: "link"}, "firewalls", w.names...)
+		c.expectSlowNode(status.SlowNode{Node: min(w.slowNode, other), Peer: max(w.slowNode, other), Cause: "link"}, "firewalls", w.names...)
 		c.expectAnnounced("link", w.slowNode, other)
 
 		heal()
@@ -236,8 +236,8 @@ func TestUnconfirmedSlownessReportOnlyAddsStatusNote(t *testing.T) {
 
 		for _, name := range names {
 			s := c.status(name)
-			if s.Health != status.Healthy || len(s.Sick) > 0 {
-				c.t.Errorf("%s says %s, %+v and %q", name, s.Health, s.Sick, s.Reasons)
+			if s.Health != status.Healthy || len(s.SlowNodes) > 0 {
+				c.t.Errorf("%s says %s, %+v and %q", name, s.Health, s.SlowNodes, s.Reasons)
 			}
 			expectWords(c.t, s.Notes, "b seems slow")
 		}
@@ -250,7 +250,7 @@ func TestRollingRestartProceedsDespiteSlowNode(t *testing.T) {
 	runWithSlowNode(t, func(c *cluster, w slowNodeCluster) {
 		c.flap(w.slowNode, 600*time.Millisecond, 2*time.Second)
 		c.slowestRequest(bypassedWithin, w.healthy...)
-		c.expectSlowNode(status.Sickness{Node: w.slowNode, Cause: "network", Bypassed: true}, "packet loss", w.healthy...)
+		c.expectSlowNode(status.SlowNode{Node: w.slowNode, Cause: "network", Bypassed: true}, "packet loss", w.healthy...)
 
 		for _, name := range w.names {
 			others := slices.DeleteFunc(slices.Clone(w.names), func(other string) bool { return other == name })
@@ -291,7 +291,7 @@ func TestNodeThatCannotDialIsReported(t *testing.T) {
 		defer c.net.firewall(w.slowNode + ":1")()
 		time.Sleep(bypassedWithin)
 
-		c.expectSlowNode(status.Sickness{Node: w.slowNode, Cause: "network", Bypassed: true}, "firewall", w.healthy...)
+		c.expectSlowNode(status.SlowNode{Node: w.slowNode, Cause: "network", Bypassed: true}, "firewall", w.healthy...)
 	})
 }
 

@@ -45,8 +45,8 @@ func TestStatusRequestsShareReports(t *testing.T) {
 
 		c.kill("c")
 		time.Sleep(time.Second)
-		if s := c.status("a"); s.Nodes[2].Answers || len(s.Lacking) == 0 || s.Replicating != nil {
-			t.Errorf("c is dead: it answers (%v), or replicas are on their way to it: %+v", s.Nodes[2].Answers, s.Replicating)
+		if s := c.status("a"); s.Nodes[2].Responsive || len(s.Lacking) == 0 || s.Replicating != nil {
+			t.Errorf("c is dead: it answers (%v), or replicas are on their way to it: %+v", s.Nodes[2].Responsive, s.Replicating)
 		}
 	})
 }
@@ -118,7 +118,7 @@ func TestStatusShowsDowntime(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startThree()
 		time.Sleep(5 * time.Second)
-		if s := c.status("b"); s.Health != status.Healthy || len(s.Nodes) != 3 || !s.Nodes[2].Answers || s.Nodes[2].Memory.Used == 0 {
+		if s := c.status("b"); s.Health != status.Healthy || len(s.Nodes) != 3 || !s.Nodes[2].Responsive || s.Nodes[2].Memory.Used == 0 {
 			t.Errorf("before: %+v", s)
 		}
 		died := time.Now()
@@ -131,7 +131,7 @@ func TestStatusShowsDowntime(t *testing.T) {
 				!strings.HasPrefix(s.Reasons[0], "c has been down for 5") {
 				t.Errorf("%s says %+v", name, s)
 			}
-			if gone.State != status.NodeDown || gone.Answers || gone.Since == nil || gone.Since.Sub(died) > 5*time.Second {
+			if gone.State != status.NodeDown || gone.Responsive || gone.Since == nil || gone.Since.Sub(died) > 5*time.Second {
 				t.Errorf("%s says of c, which died at %v: %+v", name, died, gone)
 			}
 		}

@@ -194,7 +194,7 @@ func (r worldRun) checkFaultyNodeReported() error {
 // checkSlowNodeReports checks that a node is reported as slow only after a fault on that node, or a disruption of the cluster.
 func (r worldRun) checkSlowNodeReports() error {
 	for _, s := range r.statuses {
-		for _, slowNode := range s.Sick {
+		for _, slowNode := range s.SlowNodes {
 			explains := func(i *incident) bool { return i.isDisruption() || (i.isFault() && i.hits(slowNode.Node)) }
 			if len(r.timeline.during(span{0, s.at + statusInterval}, explains)) == 0 {
 				return fmt.Errorf("%s blames %+v at %v", s.AnsweredBy, slowNode, s.at)

@@ -43,8 +43,8 @@ func TestEveryCheckCanFail(t *testing.T) {
 	on := func(node string, e effect) *incident {
 		return &incident{span: minutes, nodes: []string{node}, effect: e, delay: 120 * time.Millisecond}
 	}
-	says := func(health status.Health, slowNode ...status.Sickness) []statusSample {
-		return []statusSample{{at: 100 * s, Status: &status.Status{AnsweredBy: "n1", Health: health, Sick: slowNode}}}
+	says := func(health status.Health, slowNode ...status.SlowNode) []statusSample {
+		return []statusSample{{at: 100 * s, Status: &status.Status{AnsweredBy: "n1", Health: health, SlowNodes: slowNode}}}
 	}
 	waits := []wait{{span: span{80 * s, 120 * s}, via: "n1"}}
 	slowPuts := slices.Repeat([]wait{{span: span{50 * s, 51 * s}, what: "PUT"}}, 30)
@@ -59,7 +59,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 		"exits":     {&observer{}, []*incident{on("n1", stallsDisk)}},
 		"health":    {&observer{calls: waits, statuses: says(status.Healthy)}, nil},
 		"naming":    {&observer{statuses: says(status.Degraded)}, []*incident{on("n2", stops)}},
-		"blame":     {&observer{statuses: says(status.Degraded, status.Sickness{Node: "n3"})}, []*incident{on("n2", slowsDisk)}},
+		"blame":     {&observer{statuses: says(status.Degraded, status.SlowNode{Node: "n3"})}, []*incident{on("n2", slowsDisk)}},
 		"stability": {&observer{statuses: says(status.Degraded)}, nil},
 	}
 	for _, c := range everyCheck {

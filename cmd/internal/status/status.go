@@ -20,7 +20,7 @@ type Status struct {
 	Summary     string              `json:"summary"`         // which keys can be read and written
 	Reasons     []string            `json:"reasons"`         // why the cluster is not healthy, with advice; worst first
 	Notes       []string            `json:"notes,omitempty"` // risks that are not failures
-	Sick        []Sickness          `json:"sick,omitempty"`
+	SlowNodes   []SlowNode          `json:"sick,omitempty"`
 	Differences []Difference        `json:"differences,omitempty"` // in-sync replicas whose data differs; does not affect Health
 	Diverged    []DivergedNode      `json:"diverged,omitempty"`
 	Settled     bool                `json:"settled"` // all replicas are in sync, and on their targets
@@ -53,8 +53,8 @@ const (
 	Failing  Health = "failing"  // some requests cannot be served, or the partition maps conflict
 )
 
-// Sickness describes a slow node, or a bad link between two nodes.
-type Sickness struct {
+// SlowNode describes a slow node, or a bad link between two nodes.
+type SlowNode struct {
 	Node     string `json:"node"`
 	Peer     string `json:"peer,omitempty"` // the other end of a link
 	Cause    string `json:"cause"`          // one of the values of NodeReport.Slow
@@ -127,7 +127,7 @@ type NodeStatus struct {
 	Zone         string           `json:"zone,omitempty"`
 	State        NodeState        `json:"state"`
 	Since        *time.Time       `json:"since,omitempty"` // when the node went down, if any running node observed it
-	Answers      bool             `json:"answers"`
+	Responsive   bool             `json:"answers"`
 	Leader       bool             `json:"leader"` // the node is the Raft leader
 	Voter        bool             `json:"voter"`
 	Level        partition.Level  `json:"level"` // the feature level of the node's release

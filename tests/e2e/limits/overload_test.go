@@ -57,7 +57,7 @@ func writeWithoutPause(t *testing.T, n *harness.Node, id int, rng *rand.Rand) ha
 }
 
 // expectStall checks that the metrics show a cause for a change of roles: a process or a disk has stood still.
-// Queued requests alone must never delay a heartbeat; see also TestSaturatedLinksKeepPartitionMap.
+// Queued requests alone must never delay a heartbeat; see also TestSaturatedLinksDoNotChangePartitionMap.
 func expectStall(t *testing.T, nodes []*harness.Node) {
 	t.Helper()
 	stall, err := harness.MaxDurationMetric("dht_longest_stall_seconds", nodes)

@@ -105,7 +105,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 func OfLoneNode(cluster partition.ClusterID, node status.NodeStatus, mayRead func(key string) bool) *status.Status {
 	s := newEvaluation(cluster, node.Name)
 	node.State = status.NodeAlone
-	node.Answers = true
+	node.Responsive = true
 	s.Nodes = []status.NodeStatus{node}
 	s.Summary = noKeysSummary + " through " + node.Name
 	s.Reasons = []string{node.Name + ": " + node.NotReady}
@@ -125,7 +125,7 @@ func (s *evaluation) addNodes(o *Observation) {
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
 		node.NodeReport = o.Reports[node.ID]
-		node.Answers = node.NodeReport != nil
+		node.Responsive = node.NodeReport != nil
 		if downtime, ok := o.DownFor[node.ID]; ok && node.State == status.NodeDown {
 			node.Since = new(time.Now().Add(-downtime).Round(time.Second))
 		}
@@ -135,7 +135,7 @@ func (s *evaluation) addNodes(o *Observation) {
 // takeUsage moves the usage out of the nodes' reports, and adds it up.
 func (s *evaluation) takeUsage(mayRead func(key string) bool) {
 	for _, node := range s.Nodes {
-		if node.Answers && node.Usage != nil {
+		if node.Responsive && node.Usage != nil {
 			s.Usage.Add(node.Usage)
 			node.Usage = nil
 		}
@@ -146,7 +146,7 @@ func (s *evaluation) takeUsage(mayRead func(key string) bool) {
 // noteMergeConflicts notes the nodes whose automatic merge has had conflicts.
 func (s *evaluation) noteMergeConflicts() {
 	for _, node := range s.Nodes {
-		if !node.Answers || node.Conflicts == nil {
+		if !node.Responsive || node.Conflicts == nil {
 			continue
 		}
 		c := node.Conflicts

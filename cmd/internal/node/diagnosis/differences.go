@@ -30,7 +30,7 @@ func (s *evaluation) noteDifferences() {
 func (s *evaluation) differenceOf(name string) (sum status.Difference, finders []status.NodeStatus) {
 	sum.Node = name
 	for _, node := range s.Nodes {
-		if !node.Answers {
+		if !node.Responsive {
 			continue
 		}
 		for _, d := range node.Differences {

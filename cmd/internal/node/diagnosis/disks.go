@@ -13,7 +13,7 @@ import (
 
 // stalledNodes returns the nodes whose disks hang.
 func (s *evaluation) stalledNodes() []status.NodeStatus {
-	return slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return !n.Answers || n.DiskStall == 0 })
+	return slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return !n.Responsive || n.DiskStall == 0 })
 }
 
 // countStalled counts the partitions with an in-sync replica on a disk that hangs.
@@ -47,7 +47,7 @@ const (
 
 // noteSlowDisks notes disks that delay writes, but not enough for the cluster to bypass their nodes.
 func (s *evaluation) noteSlowDisks() {
-	measured := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return !n.Answers || n.DiskDelay == 0 })
+	measured := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return !n.Responsive || n.DiskDelay == 0 })
 	if len(measured) == 0 {
 		return
 	}

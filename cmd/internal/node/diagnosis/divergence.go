@@ -15,7 +15,7 @@ const divergenceAdvice = `before you follow any other advice, follow "Partition 
 func (s *evaluation) findDivergence() {
 	isFenced := make(map[string]bool)
 	for _, node := range s.Nodes {
-		if node.Answers {
+		if node.Responsive {
 			for _, d := range node.Diverged {
 				isFenced[d.Node] = isFenced[d.Node] || d.Fenced
 			}

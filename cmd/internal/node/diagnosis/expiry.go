@@ -16,7 +16,7 @@ func (s *evaluation) noteExpiryLag() {
 	var behind []status.NodeStatus
 	var longest time.Duration
 	for _, node := range s.Nodes {
-		if node.Answers && node.ExpiryLag > noteExpiryLagAbove {
+		if node.Responsive && node.ExpiryLag > noteExpiryLagAbove {
 			behind = append(behind, node)
 			longest = max(longest, node.ExpiryLag)
 		}

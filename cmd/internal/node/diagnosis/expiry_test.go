@@ -12,7 +12,7 @@ func TestStatusReportsNodesWithExpiryLag(t *testing.T) {
 	s := newEvaluation(1, "a")
 	s.Nodes = []status.NodeStatus{{Name: "silent"}}
 	for name, lag := range map[string]time.Duration{"a": 0, "b": time.Minute, "c": 90 * time.Second} {
-		s.Nodes = append(s.Nodes, status.NodeStatus{Name: name, Answers: true, NodeReport: &status.NodeReport{ExpiryLag: lag}})
+		s.Nodes = append(s.Nodes, status.NodeStatus{Name: name, Responsive: true, NodeReport: &status.NodeReport{ExpiryLag: lag}})
 	}
 
 	s.noteExpiryLag()

@@ -111,7 +111,7 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 	waiting := 0 // the partitions whose primary does not respond
 	failoverOverdue := false
 	for _, n := range s.Nodes {
-		if !n.Answers {
+		if !n.Responsive {
 			waiting += n.Primaries
 			if n.State == status.NodeDown && n.Primaries > 0 {
 				failoverOverdue = true // failover usually comes before a node is marked down
@@ -239,7 +239,7 @@ func (s *evaluation) storagePhrase() string {
 func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, problem string, noLeader bool) {
 	p, _ := m.Peer(node.ID)
 	switch {
-	case !node.Answers:
+	case !node.Responsive:
 		// A node that has just joined responds in a moment, or is soon marked down. Without a leader, problem names
 		// the unreachable nodes.
 		if !p.Importing && !noLeader {
@@ -263,7 +263,7 @@ func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, pro
 func (s *evaluation) fullButReady() []status.NodeStatus {
 	var full []status.NodeStatus
 	for _, node := range s.Nodes {
-		if node.State != status.NodeDown && node.Answers && node.IsFull() && node.NotReady == "" {
+		if node.State != status.NodeDown && node.Responsive && node.IsFull() && node.NotReady == "" {
 			full = append(full, node)
 		}
 	}

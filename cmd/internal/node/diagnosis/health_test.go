@@ -19,7 +19,7 @@ func healthOf(names []string, problem string, change func(m *partition.Map, s *s
 		id := partition.NodeID(i + 1)
 		m.Peers = append(m.Peers, partition.Peer{ID: id, Name: name})
 		report := &status.NodeReport{Serving: true, Storage: status.OnDisk}
-		s.Nodes = append(s.Nodes, status.NodeStatus{ID: id, Name: name, State: status.NodeUp, Answers: true, Primaries: 1200 / len(names), NodeReport: report})
+		s.Nodes = append(s.Nodes, status.NodeStatus{ID: id, Name: name, State: status.NodeUp, Responsive: true, Primaries: 1200 / len(names), NodeReport: report})
 	}
 	for i := range m.Table {
 		primary, follower := m.Peers[i%len(names)].ID, m.Peers[(i+1)%len(names)].ID
@@ -39,7 +39,7 @@ func takeDown(nodes int, since time.Duration) func(m *partition.Map, s *status.S
 			m.Peers[i].State = partition.Down
 			began := time.Now().Add(-since)
 			node := &s.Nodes[i]
-			node.State, node.Since, node.Answers, node.NodeReport = status.NodeDown, &began, false, nil
+			node.State, node.Since, node.Responsive, node.NodeReport = status.NodeDown, &began, false, nil
 		}
 	}
 }
@@ -77,7 +77,7 @@ func TestHealthSummaryAndReasons(t *testing.T) {
 		{"a node has just died", healthOf(three, "", takeDown(1, 0)), status.Failing,
 			"requests for 400 of 1,200 partitions may wait until another node takes over\n" +
 				"c has been down for 1 second; the others rebuild its replicas if it is not back in 5 minutes"},
-		{"a node hangs", healthOf(three, "", func(_ *partition.Map, s *status.Status) { s.Nodes[2].Answers, s.Nodes[2].NodeReport = false, nil }), status.Degraded,
+		{"a node hangs", healthOf(three, "", func(_ *partition.Map, s *status.Status) { s.Nodes[2].Responsive, s.Nodes[2].NodeReport = false, nil }), status.Degraded,
 			"requests for 400 of 1,200 partitions may wait until another node takes over\nc does not answer a"},
 		{"others have taken over", healthOf(three, "", func(m *partition.Map, s *status.Status) {
 			takeDown(1, 4*time.Minute)(m, s)
@@ -160,8 +160,8 @@ func TestHealthGroupsManyDownNodes(t *testing.T) {
 func TestHealthIgnoresJoiningNode(t *testing.T) {
 	m := &partition.Map{Peers: []partition.Peer{{ID: 1, Name: "a"}, {ID: 2, Name: "b", Importing: true}}}
 	joining := &status.NodeReport{NotReady: "the node is joining another cluster"}
-	s := &status.Status{Nodes: []status.NodeStatus{{ID: 1, Name: "a", Answers: true, NodeReport: &status.NodeReport{Serving: true}},
-		{ID: 2, Name: "b", Answers: true, NodeReport: joining}}}
+	s := &status.Status{Nodes: []status.NodeStatus{{ID: 1, Name: "a", Responsive: true, NodeReport: &status.NodeReport{Serving: true}},
+		{ID: 2, Name: "b", Responsive: true, NodeReport: joining}}}
 	(&evaluation{Status: s}).evaluate(m, "", false, time.Minute)
 	if s.Health != status.Healthy {
 		t.Errorf("while b joins: got %s, %q", s.Health, s.Reasons)
@@ -282,12 +282,12 @@ func TestStatusAdvisesStoppingSlowNodeOnlyIfReplaceable(t *testing.T) {
 		{"one well node", three[:2], func(*status.Status) {}, false},
 		{"a short bypass", three, func(s *status.Status) { s.Nodes[0].SlowFor = time.Minute }, false},
 		{"another sick node", three, func(s *status.Status) { s.Nodes[1].Slow = "disk" }, false},
-		{"a silent node", append(three, "d"), func(s *status.Status) { s.Nodes[3].Answers = false }, false},
+		{"a silent node", append(three, "d"), func(s *status.Status) { s.Nodes[3].Responsive = false }, false},
 		{"no room", three, func(s *status.Status) { s.Shortfalls = []status.Shortfall{{Node: "a", Bytes: 1}} }, false},
 	} {
 		s := healthOf(tt.names, "", func(_ *partition.Map, s *status.Status) {
 			s.Nodes[0].Slow, s.Nodes[0].SlowFor = "disk", 6*time.Minute
-			s.Sick = []status.Sickness{{Node: "a", Cause: "disk", Bypassed: true}}
+			s.SlowNodes = []status.SlowNode{{Node: "a", Cause: "disk", Bypassed: true}}
 			tt.change(s)
 		})
 

@@ -12,7 +12,7 @@ const noteBuildFrom = 10000
 func (s *evaluation) noteIndexes() {
 	byState := make(map[storage.IndexState][]status.NodeStatus)
 	for _, node := range s.Nodes {
-		if node.Answers {
+		if node.Responsive {
 			state := storage.IndexState(node.Index)
 			byState[state] = append(byState[state], node)
 		}

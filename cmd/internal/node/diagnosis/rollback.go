@@ -10,7 +10,7 @@ import (
 // noteRollbacks says what may be wrong after a node has started from an old image of its disk.
 func (s *evaluation) noteRollbacks() {
 	for _, node := range s.Nodes {
-		if !node.Answers || node.Rollback == nil {
+		if !node.Responsive || node.Rollback == nil {
 			continue
 		}
 

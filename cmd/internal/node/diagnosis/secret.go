@@ -13,7 +13,7 @@ import (
 func (s *evaluation) noteAcceptedComments() {
 	var nodes []status.NodeStatus
 	for _, node := range s.Nodes {
-		if node.Answers && node.SecretComment != "" {
+		if node.Responsive && node.SecretComment != "" {
 			nodes = append(nodes, node)
 		}
 	}

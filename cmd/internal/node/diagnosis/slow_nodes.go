@@ -35,7 +35,7 @@ var slowCauses = map[string]struct{ symptom, advice string }{
 	},
 }
 
-// findSlowNodes fills Status.Sick with slow nodes and bad links. A node's own report takes precedence over seen, the
+// findSlowNodes fills Status.SlowNodes with slow nodes and bad links. A node's own report takes precedence over seen, the
 // responding node's observations.
 func (s *evaluation) findSlowNodes(seen map[partition.NodeID]health.Reason) {
 	for _, node := range s.Nodes {
@@ -43,15 +43,15 @@ func (s *evaluation) findSlowNodes(seen map[partition.NodeID]health.Reason) {
 		if seen[node.ID] == health.BadLink { // the responding node's own report lists the link
 			cause = ""
 		}
-		if node.Answers && node.Slow != "" {
+		if node.Responsive && node.Slow != "" {
 			cause = node.Slow
 		}
 
 		switch {
-		case node.Answers && len(node.BadLinks) > 0:
+		case node.Responsive && len(node.BadLinks) > 0:
 			s.addBadLinks(node)
 		case cause != "":
-			s.Sick = append(s.Sick, status.Sickness{Node: node.Name, Cause: cause, Bypassed: node.ReplicaCount < node.Target})
+			s.SlowNodes = append(s.SlowNodes, status.SlowNode{Node: node.Name, Cause: cause, Bypassed: node.ReplicaCount < node.Target})
 		case seen[node.ID] == health.Accused && node.State != status.NodeDown:
 			s.Notes = append(s.Notes, node.Name+" seems slow to another node, perhaps because of its load or its CPU limit")
 		}
@@ -61,16 +61,16 @@ func (s *evaluation) findSlowNodes(seen map[partition.NodeID]health.Reason) {
 // addBadLinks adds a node's bad links, except those already reported from the other end.
 func (s *evaluation) addBadLinks(node status.NodeStatus) {
 	for _, other := range s.Nodes {
-		link := status.Sickness{Node: min(node.Name, other.Name), Peer: max(node.Name, other.Name), Cause: node.Slow}
-		if slices.Contains(node.BadLinks, other.ID) && !slices.Contains(s.Sick, link) {
-			s.Sick = append(s.Sick, link)
+		link := status.SlowNode{Node: min(node.Name, other.Name), Peer: max(node.Name, other.Name), Cause: node.Slow}
+		if slices.Contains(node.BadLinks, other.ID) && !slices.Contains(s.SlowNodes, link) {
+			s.SlowNodes = append(s.SlowNodes, link)
 		}
 	}
 }
 
-// reportSlowNodes adds a reason for each slow node or bad link in Status.Sick.
+// reportSlowNodes adds a reason for each slow node or bad link in Status.SlowNodes.
 func (s *evaluation) reportSlowNodes(m *partition.Map, replaceAfter time.Duration) {
-	for _, sick := range s.Sick {
+	for _, sick := range s.SlowNodes {
 		text, isKnown := slowCauses[sick.Cause]
 		switch {
 		case sick.Peer != "":
@@ -97,7 +97,7 @@ func (s *evaluation) shouldBeReplaced(name string, m *partition.Map, replaceAfte
 	isOverdue := false
 	for _, node := range s.Nodes {
 		switch {
-		case !node.Answers:
+		case !node.Responsive:
 			return false
 		case node.Name == name:
 			isOverdue = node.SlowFor > replaceAfter
@@ -114,8 +114,8 @@ func (s *evaluation) shouldBeReplaced(name string, m *partition.Map, replaceAfte
 // bypassed does not count: it is out of sync, but has its replicas and still receives every write.
 func (s *evaluation) buildsReplicas(m *partition.Map) bool {
 	return slices.ContainsFunc(s.Nodes, func(node status.NodeStatus) bool {
-		isBypassed := slices.ContainsFunc(s.Sick, func(sick status.Sickness) bool { return sick.Bypassed && sick.Node == node.Name })
-		if !node.Answers || (isBypassed && !node.CatchingUp) {
+		isBypassed := slices.ContainsFunc(s.SlowNodes, func(sick status.SlowNode) bool { return sick.Bypassed && sick.Node == node.Name })
+		if !node.Responsive || (isBypassed && !node.CatchingUp) {
 			return false
 		}
 		return slices.ContainsFunc(m.Table, func(row partition.Row) bool {
