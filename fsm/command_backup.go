@@ -45,7 +45,7 @@ const maxBackupMarks = 128
 type BackupMark struct {
 	ID      uint64            `json:"ID"`
 	At      partition.Stamp   `json:"At"`
-	Version partition.Version `json:"Version,omitempty"` // the ring version at which it was applied
+	Version partition.Version `json:"Version,omitempty"` // the ring version when the mark was applied
 }
 
 func (c *BackupMark) apply(e *edit) Refusal {

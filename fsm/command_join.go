@@ -16,10 +16,10 @@ func validNameAndAddress(name, address string) bool {
 // AddPeer adds a node as an importing peer, and replans the placement. It counts as the node's first peerUp, and is
 // idempotent for one join ID.
 //
-// The command fails with ErrNameTaken only if an active peer at another address has the name. An active peer at the
-// joiner's own address must be an earlier run of the joiner, because only one process can listen there. A peer whose
-// name is taken over is marked leaving and down. If that peer has the only replica of a partition, the partition stays
-// assigned to it until an operator gives the data up.
+// If an active peer at another address has the joiner's name, the command fails with ErrNameTaken. Otherwise the joiner
+// takes over the name: its holder is either down, or an earlier run of the joiner, because only one process can listen
+// at an address. The old peer is marked leaving and down. If it has the only replica of a partition, the partition
+// stays assigned to it until an operator gives the data up.
 //
 // Once every peer has a zone, a joiner needs a zone too. Otherwise a single node would turn off zone-aware placement.
 type AddPeer struct {
@@ -114,7 +114,8 @@ func (*ImportDone) apply(e *edit) Refusal {
 	return 0
 }
 
-// Departing bars AddPeer while the only node of this cluster joins another one.
+// Departing records that this cluster's only node is joining another cluster. AddPeer fails until Stay cancels the
+// departure.
 type Departing struct {
 	JoinID uint64 `json:"JoinID"`
 }

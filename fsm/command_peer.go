@@ -114,10 +114,11 @@ func (c *peerState) apply(e *edit) Refusal {
 	return 0
 }
 
-// effectiveZone returns the zone of a peer after it has reported one. A peer that reports "" keeps its current zone.
+// effectiveZone returns the zone to store for a peer, given its reported and current zones. A peer that reports ""
+// keeps its current zone.
 //
-// Older releases drop the zone when they decode a log entry. So all nodes ignore it until the cluster has ZoneLevel.
-// Then each node reports its zone again (Raft.Up).
+// Older releases drop the zone when they decode a log entry, so all nodes ignore reported zones until the cluster
+// reaches ZoneLevel. Each node then reports its zone again (Raft.Up).
 func effectiveZone(level partition.Level, reported, current string) string {
 	if level < partition.ZoneLevel || reported == "" || len(reported) > maxStringLen {
 		return current
@@ -125,8 +126,9 @@ func effectiveZone(level partition.Level, reported, current string) string {
 	return reported
 }
 
-// effectiveWeight returns the weight of a peer after it has reported one. Reports are ignored below CapacityLevel, for
-// the reason given at effectiveZone. A peer that reports 0 keeps its current weight. The default of 1 is stored as 0.
+// effectiveWeight returns the weight to store for a peer, given its reported and current weights. Reports are ignored
+// below CapacityLevel, because older releases drop the field. A peer that reports 0 keeps its current weight. The
+// default of 1 is stored as 0.
 func effectiveWeight(level partition.Level, reported, current int) int {
 	switch {
 	case level < partition.CapacityLevel || reported < 1 || reported > partition.MaxWeight:

@@ -16,7 +16,7 @@ type changeReplicas struct {
 }
 
 func (c *changeReplicas) apply(e *edit) Refusal {
-	if len(c.Changes) > maxChanges && !e.legacy { // legacy logs may have more
+	if len(c.Changes) > maxChanges && !e.legacy { // logs converted from 0.1.0 may exceed the limit
 		return ErrInvalid
 	}
 	wanted := e.Map.WantedCopies()

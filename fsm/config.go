@@ -27,9 +27,9 @@ const (
 	// snapshot.
 	snapshotThreshold = 4 << 20
 	entryOverhead     = 16 << 10
-	// trailingLogs is how many entries are kept after a snapshot. Fewer would do for lagging followers, because a
-	// snapshot is only as large as a dozen changeReplicas entries. But it must exceed what a leader can append while it
-	// is cut off: see bug 697 in package raftfix.
+	// trailingLogs is how many entries are kept after a snapshot. It must exceed the number of entries that a leader
+	// can append while cut off (see bug 697 in package raftfix). Lagging followers alone would not need so many,
+	// because a snapshot is only as large as a dozen changeReplicas entries.
 	trailingLogs = 128
 )
 

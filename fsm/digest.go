@@ -22,7 +22,7 @@ type digest struct {
 
 	// Checksums covers the latest applied entries, oldest first. It is empty until the node has a map.
 	Checksums []mapChecksum `json:"Checksums,omitempty"`
-	// Voters are those of the latest applied, and therefore committed, Raft configuration.
+	// Voters lists the voters in the latest applied Raft configuration.
 	Voters []partition.NodeID `json:"Voters,omitempty"`
 	// Incarnations contains each peer's latest incarnation (start number), according to the partition map.
 	Incarnations map[partition.NodeID]partition.Incarnation `json:"Incarnations,omitempty"`
@@ -66,7 +66,7 @@ func checksumOf(m *partition.Map) uint32 {
 	return crc32.Checksum(b, castagnoli)
 }
 
-// digestOf returns the digest of a map, which may be nil, with the given checksums.
+// digestOf returns a digest with the given checksums and the peer incarnations from m. m may be nil.
 func digestOf(m *partition.Map, checksums []mapChecksum) *digest {
 	d := &digest{Checksums: checksums, Incarnations: make(map[partition.NodeID]partition.Incarnation)}
 	if m != nil {
@@ -89,9 +89,9 @@ func (m *machine) recordChecksumLocked(index uint64) {
 	}
 }
 
-// digest returns the fields of this node's digest that depend on committed entries. Each of the given nodes that was
-// never a peer gets incarnation 0, so that compareDigests finds a conflict if this node's log has lost that node's
-// join.
+// digest returns the fields of this node's digest that depend on committed entries. If one of the given nodes was never
+// a peer according to the local log, it is listed with incarnation 0. That lets compareDigests detect a log that has
+// lost the node's join.
 func (m *machine) digest(nodes ...partition.NodeID) *digest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -163,8 +163,8 @@ func compareDigests(a, b *digest) verdict {
 		return agree
 	}
 
-	// The nodes are too far apart for checksums. But a peer's incarnation never decreases along one log, and a restored
-	// node starts with a new incarnation, which the other log lacks.
+	// The digests' checksums cover no common index, so compare incarnations, which never decrease along one log. A node
+	// restored from a disk image starts with a new incarnation, which the other log lacks.
 	for id, incarnation := range later.Incarnations {
 		if incarnation < earlier.Incarnations[id] {
 			return conflict
@@ -207,8 +207,8 @@ func (d *digest) hasMajorityAgainst(opponent *digest, all map[partition.NodeID]*
 	return supporters > 1 && 2*supporters > len(d.Voters)
 }
 
-// isOutvoted reports whether a majority contradicts the node self, while no majority supports it. all contains the node's
-// own digest, and the responses that it requested afterwards.
+// isOutvoted reports whether a majority of voters contradicts this node (self), and no majority supports it. The map
+// contains this node's digest, and the digests that it fetched afterwards.
 func isOutvoted(self partition.NodeID, all map[partition.NodeID]*digest) bool {
 	own := all[self]
 	for _, other := range all {

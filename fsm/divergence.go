@@ -43,8 +43,8 @@ var errDiverged = errors.New("the follower's partition map has diverged from the
 
 // Divergence is what a node has found by comparing its partition map with those of other nodes.
 type Divergence struct {
-	// Outvoted is true if a majority of the voters contradicted this node in the latest comparison. The node must not
-	// delete or overwrite a replica meanwhile.
+	// Outvoted is true if a majority of the voters contradicted this node in the latest comparison. While it is set,
+	// the node must not delete or overwrite a replica.
 	Outvoted bool
 	// Fenced is true once this node has been outvoted in two consecutive comparisons, and stays true after a restart.
 	// Raft is then stopped, and calls that would wait for Raft return ErrClosed.
@@ -198,8 +198,8 @@ func (r *Raft) compareMaps(previous Divergence) Divergence {
 	return found
 }
 
-// comparisonTargets returns the nodes to compare with, with values as in guardedMachine.contacts. A voter compares with all
-// peers, and a non-voter with the voters, so the cost grows only linearly with the cluster.
+// comparisonTargets returns the nodes to compare with. A node's value is true if it sent a conflicting snapshot. A
+// voter compares with all peers, and a non-voter with the voters, so the cost grows only linearly with the cluster.
 func (r *Raft) comparisonTargets(previous Divergence) map[partition.NodeID]bool {
 	status := r.Status()
 	ids := slices.Concat(status.Voters, slices.Collect(maps.Keys(previous.Peers)))
@@ -244,7 +244,7 @@ func (r *Raft) fetchDigests(ids []partition.NodeID) map[partition.NodeID]*digest
 	return digests
 }
 
-// fence stores the marker, and stops Raft. The store stays open until Close.
+// fence durably marks this node as fenced (keyFenced), and stops Raft. The store stays open until Close.
 func (r *Raft) fence(found Divergence) {
 	_ = r.store.Set(keyFenced, []byte{1}) // the store reports a failed write to Config.Fatal
 	found.Fenced = true

@@ -17,7 +17,7 @@ const maxPromotionLag = 16
 // health.RaftFollower. The detector is recreated whenever this node becomes leader or resumes from a process pause,
 // because missing replies before then do not show that a peer has failed.
 type failureDetector struct {
-	grace     time.Duration // how long a peer that has not replied yet may still be starting
+	grace     time.Duration // startup time allowed to a peer that has not replied yet
 	peers     map[partition.NodeID]watchedPeer
 	lastReply func(partition.NodeID) (at time.Time, lastLog uint64)
 	lastLog   func() uint64 // returns this node's last log index
@@ -69,8 +69,8 @@ func (d *failureDetector) live(p partition.Peer, now time.Time) bool {
 }
 
 // ready reports whether the peer may be promoted to voter: it has just replied, and its log is within maxPromotionLag
-// entries of last. The log must not be empty, because a joiner that has received no entry may still abandon the join
-// and return to its old cluster.
+// entries of the leader's last index. The log must not be empty, because a joiner that has received no entry may still
+// abandon the join and return to its old cluster.
 func (d *failureDetector) ready(p partition.Peer, last uint64, now time.Time) bool {
 	c := d.contact(p, now)
 	_, lastLog := d.lastReply(p.ID)

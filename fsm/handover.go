@@ -48,7 +48,7 @@ func (r *Raft) handOver(ctx context.Context) error {
 
 // StepAside makes one attempt to transfer the leadership from this slow node to a healthy voter. It does nothing if
 // this node is not the leader. A slow leader delays every failover, and nodes that it cannot reach receive no map
-// updates. slow contains the slow nodes, including this one.
+// updates. The argument lists all slow nodes, including this one.
 func (r *Raft) StepAside(slow map[partition.NodeID]health.Reason) {
 	if !r.isLeader() {
 		return
@@ -121,7 +121,9 @@ func (s *stopping) has(p partition.Peer) bool {
 // node Withdraw does nothing. ErrNoSuccessor means that no other voter is alive.
 func (r *Raft) Withdraw(ctx context.Context) error {
 	r.stopping.add(r.cfg.Self, r.cfg.Incarnation)
-	leaderKnows := false // the leader has known of the stop long enough for any earlier promotion to be visible
+	// Set once the leader has accepted the stop announcement. A non-voter then waits one more tick, so that a promotion
+	// already in progress becomes visible.
+	leaderKnows := false
 	for {
 		voters, isVoter, hasOthers := r.countVoters()
 		if !hasOthers || (!isVoter && leaderKnows) {

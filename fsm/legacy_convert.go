@@ -22,9 +22,10 @@ type legacyCommand struct{ command }
 
 const legacyKindPrefix = "first release: "
 
-// ConvertFirst converts the legacy (release 0.1.0) Raft directory from into a new directory to, without modifying the
-// original. The entries, the vote and the snapshot are converted one for one, so nodes that convert at different times
-// have the same log, and continue as the same cluster. m is the map after the last entry, or nil if there is none.
+// ConvertFirst converts a legacy (release 0.1.0) Raft directory, writing the result to a new directory and leaving the
+// original unchanged. The entries, the vote and the snapshot are converted one for one, so nodes that convert at
+// different times have the same log, and continue as the same cluster. m is the map after the last entry, or nil if
+// there is none.
 func ConvertFirst(from, to string, fatal func(error)) (m *partition.Map, err error) {
 	// Opening Raft's files modifies them, so work on a copy.
 	copied := filepath.Join(to, "old")
@@ -124,9 +125,9 @@ func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 	return nil
 }
 
-// checkGap returns ErrDamaged if entries are missing. upto is the last index of the snapshot in use, and newest is that
-// of the newest snapshot, which may be unreadable. The log must continue from upto without a gap, and together they
-// must reach newest.
+// checkGap returns ErrDamaged if entries are missing. upto is the last index of the snapshot in use, and newest is the
+// last index of the newest snapshot, which may be unreadable. The log must continue from upto without a gap, and either
+// the log or the snapshot in use must reach newest.
 func checkGap(log *raftfix.Store, upto, newest uint64) error {
 	first, err := log.FirstIndex()
 	if err != nil {

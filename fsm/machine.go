@@ -52,7 +52,8 @@ func newMachine(self partition.NodeID, inc partition.Incarnation, fatal func(err
 	return m
 }
 
-// Apply implements raft.FSM. The response is unused: see "Outcomes" in the package comment.
+// Apply implements raft.FSM. The response is unused, because proposers read their results from the State (see
+// machine.outcome).
 func (m *machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
 // ApplyBatch implements raft.BatchingFSM. It publishes the map only at the end of the batch, so the rows are copied

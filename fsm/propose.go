@@ -229,8 +229,8 @@ func (r *Raft) ChangeCopies(ctx context.Context, changes []partition.Change) err
 	return nil
 }
 
-// CloseStamp raises the closed timestamp to s, and waits until this node's map shows it. An error means that ctx ended
-// or Raft stopped first, or that this node is not a peer.
+// CloseStamp raises the closed timestamp to at least s, and waits until this node's map shows it. It returns the same
+// errors as Propose.
 func (r *Raft) CloseStamp(ctx context.Context, s partition.Stamp) error {
 	return r.Propose(ctx, &closeTimestamp{s})
 }

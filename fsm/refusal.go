@@ -17,7 +17,7 @@ const (
 	ErrBarred              // the join ID is aborted or in use, or the node ID is a former peer's; use new IDs
 	ErrJoined              // too late to abort the join; complete it, or leave
 	ErrNotAlone            // only the last node of a cluster may depart; leave first
-	ErrLastPeer            // no other peer has come up; wait for one
+	ErrLastPeer            // no other peer is active; wait until one is
 	ErrLastCopy            // restart the peer so that it can hand the replica over, or give the replica up
 	ErrNotDown             // only a peer that is down can be replaced or forgotten; let it leave instead
 	ErrOldRelease

@@ -54,8 +54,9 @@ func (r *Raft) call(ctx context.Context, to partition.NodeID, req request) (resp
 	return resp, nil
 }
 
-// HandleCall serves an RPC that another node has sent with its Caller. It returns nil for an invalid request, and on a
-// fenced node for all but digest requests. It may block for up to a second while this node's Raft is busy.
+// HandleCall serves an RPC that another node has sent with its Caller. It returns nil to reject a request. A fenced
+// node rejects everything except digest requests. HandleCall may block for up to a second while this node's Raft is
+// busy.
 func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte) []byte {
 	var req request
 	if err := unseal(body, &req); err != nil {
@@ -126,7 +127,7 @@ func (r *Raft) membership(about partition.NodeID) Membership {
 	return m
 }
 
-// Ask queries node for its view of the membership of another node, about.
+// Ask queries the first node for its view of the second node's membership.
 func (r *Raft) Ask(ctx context.Context, node, about partition.NodeID) (Membership, error) {
 	if node == r.cfg.Self {
 		return r.membership(about), nil

@@ -39,7 +39,8 @@ type lastCommand struct {
 }
 
 // apply executes a command, or returns why it was rejected, and records the result in Last. Nothing is recorded if the
-// command's number was already used or passed (ErrVoid), or its proposer is not a peer in that incarnation.
+// command's number is not above the proposer's last number (ErrVoid), or if the proposer is not a peer in that
+// incarnation.
 func (s *State) apply(h header, c command) Refusal {
 	old, isLegacy := c.(legacyCommand)
 	if isLegacy {

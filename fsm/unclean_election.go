@@ -24,7 +24,8 @@ func (e *edit) restartGivenUp() {
 			active = append(active, p.ID)
 		}
 	}
-	// ForgetPeer requires an active peer, but a node that later declines its election may be marked down.
+	// ForgetPeer guarantees an active peer, but a declined unclean election also leads here, and its proposer may be
+	// marked down.
 	if len(active) == 0 {
 		active = append(active, e.header.Proposer)
 	}

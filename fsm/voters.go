@@ -122,8 +122,8 @@ func (g *group) desiredVoters() []partition.NodeID {
 	}
 }
 
-// candidates returns the servers that may vote, best first: this node, other live voters, stopping voters, non-voters
-// that are ready, and last voters that are not live. With zones, spread reorders the live ones.
+// candidates returns the servers that may vote, best first: this node, other live voters, stopping voters, ready
+// non-voters, and finally unresponsive voters. With zones, group.spread reorders the live servers.
 func (g *group) candidates() []partition.NodeID {
 	const (
 		rankSelf = iota

@@ -27,7 +27,7 @@ type ballot struct {
 	*Store
 	storedVoteTerm uint64 // the term of the vote in the store
 
-	// The vote as Raft has set it, or as it was stored at the start.
+	// The current vote, initially loaded from the store. It may name a candidate where the stored vote names nobody.
 	voteTerm uint64
 	votedFor []byte
 }

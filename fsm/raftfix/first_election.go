@@ -29,7 +29,7 @@ type firstElection struct {
 	vetoedRounds int
 }
 
-// preVoteRound is one pre-vote request to all other voters.
+// preVoteRound tracks the responses to one pre-vote request, which Raft sends to all other voters.
 type preVoteRound struct {
 	request *raft.RequestPreVoteRequest // identifies the round, because Raft passes the same pointer for each voter
 	waiting context.Context             // done after vetoWait, or when all calls have returned
@@ -40,7 +40,8 @@ type preVoteRound struct {
 	vetoed   bool // a granted pre-vote was discarded because of a rejection
 }
 
-// roundOf returns the round that a request belongs to, or nil if vetoes no longer apply.
+// roundOf returns the round that a request belongs to. It returns nil if vetoes do not apply, because this node has
+// seen a commit or has reached maxVetoedRounds.
 func (e *firstElection) roundOf(r *raft.Raft, request *raft.RequestPreVoteRequest) *preVoteRound {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -29,8 +29,8 @@ func (r *Raft) onHeartbeat(rpc raft.RPC) {
 	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: t.header(), Term: term, LastLog: r.LastIndex(), Success: true}, nil)
 }
 
-// SetStuck sets whether this node's disk is hung, and the cluster should continue without the node. While set,
-// heartbeat responses wait for Raft's main loop, so that the leader notices the stall.
+// SetStuck marks this node's disk as hung, or clears the mark. While it is set, heartbeat responses wait for Raft's
+// main loop, so that the leader notices the stall and continues without this node.
 func (r *Raft) SetStuck(isStuck bool) { r.isStuck.Store(isStuck) }
 
 // LastContact returns when this node last heard from a leader or gave its vote; zero if it never did.

@@ -36,8 +36,8 @@ type Raft struct {
 	isStuck     atomic.Bool               // the disk is hung; see SetStuck
 }
 
-// Guard is an optional interface of the state machine, by which it rejects updates from a leader. Raft does not see a
-// rejected RPC, and the leader retries it.
+// Guard is an optional interface that lets the state machine reject updates from a leader. Raft does not see a rejected
+// RPC, and the leader retries it.
 type Guard interface {
 	// CheckEntries is called before an AppendEntries RPC that is not a heartbeat.
 	CheckEntries() error
@@ -45,9 +45,9 @@ type Guard interface {
 	CheckSnapshot(leader raft.ServerID, index uint64, content []byte) error
 }
 
-// Start starts a Raft node from the content of the store. The node's address in the configuration is its conf.LocalID.
-// Only streams knows where the node really listens, which may change. Closing streams must also close the open ones.
-// ErrDamaged means that the log and the snapshot do not fit together.
+// Start starts a Raft node from the content of the store. The node's address in the configuration is its conf.LocalID;
+// the stream layer resolves IDs to network addresses, which may change. Closing the stream layer must also close its
+// open streams. ErrDamaged means that the log and the snapshot are inconsistent.
 func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.StreamLayer) (*Raft, error) {
 	r, err := load(conf, machine, store, streams)
 	if err != nil {
@@ -138,8 +138,8 @@ func (r *Raft) Close() error {
 	return errors.Join(err, stopped.Error())
 }
 
-// LastReply returns when the server last replied to this node as leader, or zero if it never did, and the last index of
-// its log at that time.
+// LastReply returns when the server last replied to this leader, and the server's last log index at that time. Both are
+// zero if it has never replied.
 func (r *Raft) LastReply(id raft.ServerID) (at time.Time, lastLog uint64) {
 	r.transport.mu.Lock()
 	defer r.transport.mu.Unlock()

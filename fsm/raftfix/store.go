@@ -49,7 +49,7 @@ type Store struct {
 	fatal    func(error)
 	started  atomic.Bool
 	startErr error // the last failure during Start, because Raft's own errors do not wrap it
-	// term is Raft's current term. It changes here before Raft itself uses it.
+	// term is Raft's current term. It is updated before Raft starts using a new term.
 	term     atomic.Uint64
 	nextTerm atomic.Uint64 // like term, but set before the new term is durable
 
@@ -57,7 +57,7 @@ type Store struct {
 	hasFailed  atomic.Bool
 	writeTimes chan time.Duration           // durations of writes, for Raft.backOffElections; dropped if full
 	writeLock  chan struct{}                // holds a token during a write; bbolt runs one at a time anyway
-	stall      atomic.Pointer[atomic.Int64] // the whole seconds that the running write has taken; nil if there is none
+	stall      atomic.Pointer[atomic.Int64] // age of the write in progress, in whole seconds; nil if there is none
 
 	// WrapCommit, if set before Start, wraps each write transaction. Simulations use it to inject delays and failures,
 	// because bbolt's file system cannot be replaced.
@@ -251,7 +251,8 @@ func (s *Store) FirstIndex() (uint64, error) { return s.readIndex(s.inner.FirstI
 
 func (s *Store) LastIndex() (uint64, error) { return s.readIndex(s.inner.LastIndex) }
 
-// readIndex reads the first or last index. Only corruption is fatal, because Raft may still call it after Close.
+// readIndex reads the first or last index. Only corruption is fatal. Other errors are returned, because Raft may still
+// read an index after the store is closed.
 func (s *Store) readIndex(read func() (uint64, error)) (index uint64, err error) {
 	err = catchPanic(func() (err error) {
 		index, err = read()

@@ -55,7 +55,8 @@ type follower struct {
 	replied    chan struct{} // closed at the next reply
 	appendedAt time.Time     // when the server last replied to an append other than a heartbeat
 	chosenAt   time.Time     // when Raft.HandOver last chose the server
-	// announcement has the last entry that the server has accepted, and the last commit index that it was sent.
+	// announcement is the empty append that announces commits. It names the last entry that the server accepted, and
+	// the last commit index sent to the server.
 	announcement raft.AppendEntriesRequest
 	// client is for RPCs to this server alone. A NetworkTransport keeps idle streams to every server that it has
 	// called, and can only close all of them at once.

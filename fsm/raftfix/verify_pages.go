@@ -40,7 +40,7 @@ var native = binary.NativeEndian
 type pageCheck struct {
 	file      io.ReaderAt
 	pageBytes uint64
-	isClaimed []bool // for each page: it is in a tree, or free
+	isClaimed []bool // indexed by page; true once found in a tree or the freelist
 }
 
 // element is a key of a branch or a leaf.
@@ -97,8 +97,8 @@ func (c *pageCheck) verifyOtherMeta(transaction uint64) error {
 		return err
 	}
 
-	// The transaction ID itself may be corrupt, so try the checksum with each possible ID. A crash during the file's
-	// creation can leave only one meta page.
+	// The other meta page's transaction ID may itself be corrupt, so also try its checksum with the previous and next
+	// IDs. A crash during the file's creation can leave just one valid meta page, which is allowed.
 	claimed := transactionOf(other)
 	isOlder := hasChecksumFor(other, previous) || (claimed == previous && !hasChecksumFor(other, next))
 	if hasChecksumFor(other, claimed) || isOlder || transaction < metaPages {

@@ -19,7 +19,8 @@ const modulePath = "pipelinedht"
 
 // Info names a release.
 type Info struct {
-	Version string // "v" and Release, unless a git tag overrides it; "+dirty" follows if there were uncommitted changes
+	// Version is "v" + Release, unless a git tag overrides it. Uncommitted changes add the suffix "+dirty".
+	Version string
 	Commit  string // 12 hex digits, or "unknown"
 }
 

@@ -82,7 +82,7 @@ func read(root fs.FS, dir, file string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// parseLimit parses a limit, and returns false if it is unlimited. That is written as "max", or in v1 as -1 or a value
+// parseLimit parses a limit. It returns false for "unlimited", which is written as "max", or in v1 as -1 or a value
 // near math.MaxInt64.
 func parseLimit(text string) (int64, bool) {
 	limit, err := strconv.ParseInt(text, 10, 64)

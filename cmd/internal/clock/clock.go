@@ -36,13 +36,13 @@ type Clock struct {
 	lastTrusted atomic.Int64
 
 	mu        sync.Mutex
-	known     bool          // see IsKnown; if false, the floor derives from Earliest
+	known     bool          // false while the floor is based only on Earliest
 	floor     time.Time     // the lower bound on the real time, as of floorAt
 	floorAt   time.Duration // this and the other fields named ...At are on the monotonic clock
 	lastRaw   time.Time     // the raw wall clock at lastRawAt
 	lastRawAt time.Duration
 	steppedAt time.Duration // when the raw wall clock last jumped, or the node started
-	// steppedBack is true if the last jump was backwards, so that the real time is not later than the node assumes.
+	// steppedBack is true if the raw wall clock's last jump was backwards. That ends the wait in AwaitCorrection.
 	steppedBack bool
 	// isAheadOfPeers is true if the raw wall clock is far ahead of all other nodes. It is not trusted until it is corrected.
 	isAheadOfPeers bool
@@ -53,9 +53,10 @@ type Clock struct {
 const (
 	// metaKey is the key of the saved time in the store's metadata. The value is in Unix microseconds.
 	metaKey = "clock"
-	// saveInterval is how often the time is saved. If the clock is never set, locks may live longer by that much.
+	// saveInterval is how often the time is saved. If the raw wall clock is wrong after a restart and is never
+	// corrected, locks may outlive their TTL by this much.
 	saveInterval = time.Minute
-	// evaluateInterval is how long after a trusted reading the next ones are trusted without a check.
+	// evaluateInterval is how long Now skips the plausibility check after a trusted reading.
 	evaluateInterval = 10 * time.Millisecond
 	// maxDowntime is how far above the floor the raw wall clock is trusted at once.
 	maxDowntime = 30 * 24 * time.Hour
@@ -80,8 +81,9 @@ func New(rawWall func() time.Time, monotonic func() time.Duration) *Clock {
 	return &Clock{rawWall: rawWall, monotonic: monotonic, floor: Earliest, floorAt: now, lastRaw: rawWall(), lastRawAt: now, steppedAt: now, waiting: true}
 }
 
-// Open reads the floor from the store. Release 0.2.0 did not save the time. In that case the floor is the highest
-// timestamp in the generation's replicas, but only if the raw wall clock is more than maxVersionLead behind it.
+// Open loads the floor (a lower bound on the real time) from the store. Stores written by release 0.2.0 have no saved
+// time. For those, the highest timestamp in the generation's replicas becomes the floor if the raw wall clock is more
+// than maxVersionLead behind that timestamp.
 func (c *Clock) Open(store *storage.Store, generation storage.Generation) error {
 	text, found, err := store.Meta(metaKey)
 	if err != nil {
@@ -197,7 +199,7 @@ func (c *Clock) wasSteppedBack() bool {
 	return c.steppedBack
 }
 
-// IsWaiting reports whether AwaitCorrection has yet to return. Until then other nodes must not rely on this one's time.
+// IsWaiting returns true until AwaitCorrection has returned. Other nodes must not rely on this node's time until then.
 func (c *Clock) IsWaiting() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

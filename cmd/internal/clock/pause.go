@@ -54,7 +54,8 @@ func NewPauseWatch(log *slog.Logger, clocks ...func() time.Duration) *PauseWatch
 // which is safe.
 func (w *PauseWatch) Epoch() uint64 { return w.generation.Load() }
 
-// IsCurrent returns false if there has been a long pause since the generation began, or immediately before it.
+// IsCurrent returns false if a request that arrived in the given generation may have been delayed by a long pause. The
+// pause may have come after the generation began, or immediately before.
 func (w *PauseWatch) IsCurrent(generation uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

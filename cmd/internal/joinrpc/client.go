@@ -95,7 +95,7 @@ func (c *Client) InfoAll(ctx context.Context, addresses []string, req Request) m
 	return results
 }
 
-// CheckReachable returns why node other cannot be reached at address, or "" if it can. Without this check, a joiner
+// CheckReachable returns why the given node cannot be reached at address, or "" if it can. Without this check, a joiner
 // that advertises a wrong address would become a peer that no node can reach.
 func (c *Client) CheckReachable(ctx context.Context, other partition.NodeID, address string) string {
 	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)

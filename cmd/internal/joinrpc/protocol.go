@@ -42,7 +42,7 @@ type Request struct {
 	JoinID          uint64          `json:"join_id,omitempty"` // identifies one join across retries
 	Peer            *partition.Peer `json:"peer,omitempty"`    // for Add: the node to add
 	Contact         string          `json:"contact,omitempty"` // for Follow: an address in the cluster to join
-	Stamp           partition.Stamp `json:"stamp,omitempty"`   // for Add: the highest timestamp of the joiner's merged records
+	Stamp           partition.Stamp `json:"stamp,omitempty"`   // for Add: upper bound on the timestamps of the joiner's merged records
 	Client          string          `json:"by,omitempty"`      // the client that caused the request; see partition.ClientOf
 }
 
@@ -72,8 +72,8 @@ const (
 	Aborted   Result = "aborted"   // Add came too late, because the join was already aborted
 	Refused   Result = "refused"   // retrying is useless until an operator changes something
 	Departing Result = "departing" // the cluster is about to join another one; retry later
-	Moved     Result = "moved"     // this node is not, or no longer, in that cluster
-	Unknown   Result = "unknown"   // it may or may not take effect; retry
+	Moved     Result = "moved"     // the callee is not, or is no longer, in Request.Cluster
+	Unknown   Result = "unknown"   // the request may or may not take effect; retry
 )
 
 // Info is what a node reports about itself and its cluster. It may be staler than what other nodes know.
@@ -83,7 +83,7 @@ type Info struct {
 	Cluster  partition.ClusterID `json:"cluster"`
 	Settings partition.Settings  `json:"settings"`
 	Version  partition.Version   `json:"version"` // the version of the map that the node's replicas use
-	Settled  bool                `json:"settled"` // that map is settled, except for peers that are down
+	Settled  bool                `json:"settled"` // the map has no pending moves, ignoring unavailable peers
 	// Departing is true if the cluster's last node is about to join another one, and admits no other nodes.
 	Departing bool `json:"departing,omitempty"`
 	// Joining is the address of the node that this node is about to join, or of the seed that it waits for in
@@ -105,7 +105,7 @@ type Info struct {
 	// QuorumLoss names the missing nodes without which there is no quorum; "" if there is a leader, or soon will be.
 	QuorumLoss string           `json:"lost,omitempty"`
 	Peers      []partition.Peer `json:"peers"`
-	// AcceptsComment is true if a comment in its secret file counts as a secret.
+	// AcceptsComment is true if the node accepts a comment line in its secret file as a secret.
 	AcceptsComment bool `json:"accepts_comment,omitempty"`
 	// CallbackError says why this node cannot reach Request.CallbackAddress. It is empty if the check succeeded or was
 	// not requested.
@@ -120,6 +120,6 @@ type Info struct {
 
 	// If Request.Report is set, the response has only Node and these fields.
 	Report  json.RawMessage                    `json:"report,omitempty"` // the node's status
-	Ready   bool                               `json:"ready,omitempty"`  // it is ready and has no corrupt replica
+	Ready   bool                               `json:"ready,omitempty"`  // the node is ready and has no corrupt replica
 	DownFor map[partition.NodeID]time.Duration `json:"down_for,omitempty"`
 }

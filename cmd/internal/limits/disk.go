@@ -113,8 +113,8 @@ func (d *Disk) acceptsReplicas() bool {
 }
 
 // Monitor polls the free space until ctx is done, and tells setFull whether the replicas must reject new data. For an
-// in-memory node, it also lowers the garbage collector's limit by the records' off-heap memory. For a store on disk, it
-// fails the store if its path now leads to another disk.
+// in-memory node, it also lowers the garbage collector's limit by the records' off-heap memory. For a node on disk, it
+// fails the store if the data directory's path now leads to another disk.
 func (d *Disk) Monitor(ctx context.Context, setFull func(bool)) {
 	failing := false
 	for s := d.Space(); s != nil; s = d.Space() {

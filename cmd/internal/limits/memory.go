@@ -159,7 +159,7 @@ const (
 	waitingBytes    = 24 << 10
 )
 
-// minRequests is the least to which ForClients lowers the limit on concurrent requests. It is enough for a few batches.
+// ForClients never lowers the limit on concurrent requests below minRequests, which is enough for a few batches.
 const minRequests = 64
 
 // ForClients lowers limits to what the memory and the open files of the process allow.
@@ -173,8 +173,8 @@ func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	all := connectionsWithin(openFileLimit(), limits.Connections+limits.Waiting)
 	limits.Waiting = min(limits.Waiting, max(all-limits.Connections, all/4, 1))
 	limits.Connections = min(limits.Connections, max(all-limits.Waiting, 1))
-	// Allow fewer requests than connections. Waiting requests are shed only when another request queues for a slot,
-	// which cannot happen if they hold all connections.
+	// Allow fewer requests than connections. Blocked requests are shed only when a new request queues for a slot, and
+	// no new request can arrive if the blocked requests hold every connection.
 	limits.Requests = min(limits.Requests, max(limits.Connections/2, minRequests))
 
 	if limits.Connections < wanted {

@@ -8,9 +8,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// LatestTime returns the latest timestamp that the other peers report; 0 if there are none. all reports whether every
-// running peer has responded and trusts its clock. Peers that are down are queried too, because one that has just
-// started may still be marked down.
+// LatestTime returns the latest timestamp that the other peers report, or 0 if there are none. The second result is
+// true if every running peer has responded and trusts its clock. Peers marked down are queried too, because they may
+// have just restarted.
 func (mb *Member) LatestTime(ctx context.Context) (latest partition.Stamp, all bool) {
 	peers := mb.Peers.Others()
 	var addresses []string

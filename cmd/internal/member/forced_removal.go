@@ -19,7 +19,7 @@ const (
 	startEmptyAdvice = "to start it empty instead, move its data directory aside and keep it, because it may have writes that no other node has"
 )
 
-// The reasons why a membership ends, besides ErrFenced.
+// These errors, and ErrFenced, say why a membership has ended.
 var (
 	ErrRemoved   = fmt.Errorf("%w: %s", partition.ErrUnavailable, removedText)
 	ErrRecovered = fmt.Errorf("%w: %s", partition.ErrUnavailable, recoveredText)
@@ -108,7 +108,8 @@ func (mb *Member) WasRemoved(ctx context.Context) bool {
 	return mb.Raft.Dropped(ctx, mb.Peers.listEntries())
 }
 
-// HasEnded reports whether the node is known to have been removed or fenced, or its cluster to have been recovered.
+// HasEnded reports whether the membership has ended, because the node was removed or fenced, or its cluster was
+// recovered under a new ID.
 func (mb *Member) HasEnded() bool { return mb.ended.Err() != nil }
 
 // IsRecovered reports whether the cluster is known to have been recovered without this node.

@@ -14,8 +14,8 @@ func (h handler) Message(from partition.NodeID, inc partition.Incarnation, lane 
 	switch replicas := h.Host(); {
 	case replicas == nil:
 	case h.Raft.Divergence().Outvoted:
-		// This node's map conflicts with the majority's, so it is about to be fenced. Drop the message, which could
-		// delete or overwrite a replica.
+		// This node's map conflicts with the majority's, so the node may be about to be fenced. Drop the message, which
+		// could delete or overwrite a replica.
 		replicas.Lost(from)
 	default:
 		replicas.Message(from, inc, lane, body)

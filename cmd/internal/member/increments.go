@@ -67,7 +67,7 @@ func (mb *Member) explainMissingMark(earlier txn.CutPosition) string {
 }
 
 // markFor returns the ID of a backup mark applied at ring version begunAt or later, or 0 if there is none. It first
-// proposes a new mark if the newest one is too old.
+// proposes a new mark if the newest one predates begunAt, or is at least markInterval old.
 func (mb *Member) markFor(ctx context.Context, begunAt partition.Version) uint64 {
 	mark, age := mb.newestMark()
 	if mark.Version < begunAt || age.Abs() >= markInterval {

@@ -24,8 +24,8 @@ const (
 	forgottenTimeout = 30 * time.Second
 )
 
-// RequestRemoval proposes that this node leaves. Any error other than ctx's means that the proposal was not committed
-// and never will be. It is partition.ErrUnavailable or admin.ErrConflict.
+// RequestRemoval proposes that this node leaves. Unless ctx has ended, an error means that the proposal was not
+// committed and never will be. Such an error is partition.ErrUnavailable or admin.ErrConflict.
 func (mb *Member) RequestRemoval(ctx, clientCtx context.Context) error {
 	attemptCtx, cancel := MergeContexts(ctx, clientCtx)
 	err := mb.proposeRemoval(attemptCtx)
@@ -64,9 +64,9 @@ func (mb *Member) proposeRemoval(ctx context.Context) error {
 	return err
 }
 
-// WaitUntilRemoved waits, after a successful RequestRemoval, until the node's replicas have moved and its own map or
-// another peer's has dropped it. The node keeps serving meanwhile. The error is ctx's, ErrRecovered, ErrFenced or
-// ErrCancelled.
+// WaitUntilRemoved waits, after a successful RequestRemoval, until the node's replicas have moved and the node has been
+// dropped from the map, as seen locally or by another peer. The node keeps serving meanwhile. It returns ctx.Err(),
+// ErrRecovered, ErrFenced or ErrCancelled on failure.
 func (mb *Member) WaitUntilRemoved(ctx context.Context) error {
 	memberCtx, cancel := MergeContexts(ctx, mb.ended)
 	defer cancel()

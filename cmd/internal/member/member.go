@@ -273,7 +273,8 @@ func (mb *Member) followMap() {
 		last = m
 
 		mb.downtime.observe(m)
-		if mb.isSettled(m) { // latch it: a node may fail before IsCaughtUp is called
+		// Record the catch-up now, because a peer may fail and unsettle the map before IsCaughtUp is called.
+		if mb.isSettled(m) {
 			mb.caughtUp.Store(true)
 		}
 		mb.Peers.syncWithMap(m)

@@ -16,11 +16,12 @@ import (
 // and lose. The origin timestamps are therefore cleared before such writes. The cost is that a rejoin then merges all
 // of this node's records, including keys that the former cluster has since deleted.
 
-// PrepareRestores clears the origin timestamps if the requests restore values.
+// PrepareRestores clears the origin timestamps if the requests restore values, so that a later rejoin does not skip
+// those values.
 //
-// Clearing them can resurrect any deleted key at a rejoin, so a client without permission for all keys must not trigger
-// it. Such a client's restores have Condition.IfAbsent. On a node that has left a cluster, they become ordinary puts
-// with new timestamps.
+// Clearing can resurrect any deleted key at a rejoin, so a client without permission for all keys must not cause it.
+// That client's restores have Condition.IfAbsent. On a node that has left a cluster, they become ordinary puts with new
+// timestamps.
 func (mb *Member) PrepareRestores(requests []*partition.Request) error {
 	hasLeft := mb.Record.Bootstrap != nil && mb.Record.Bootstrap.Left
 	hasOldVersions := false

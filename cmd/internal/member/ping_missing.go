@@ -15,12 +15,12 @@ import (
 // for a ping, and then bootstraps a cluster of its own.
 const pingInterval = 250 * time.Millisecond
 
-// pingMissing pings the peers that may have restarted empty, until ctx ends. A ping tells the new process at that
+// pingMissing pings the peers that may have restarted empty, until ctx ends. A ping tells the new process at the peer's
 // address which cluster expects it. The response is ignored.
 //
-// Heartbeats are not enough. Only the Raft leader and primaries that share a partition with the peer send them, and
-// they queue behind a dial that hangs for seconds if the peer's machine was off. Pings run concurrently to avoid that
-// delay.
+// Heartbeats are not enough. A peer receives them only from the Raft leader and from the primaries of its partitions,
+// and they queue behind a dial that hangs for seconds if the peer's machine was off. Pings run concurrently to avoid
+// that delay.
 func pingMissing(ctx context.Context, mb *Member) {
 	var pings sync.WaitGroup
 	defer pings.Wait()

@@ -73,8 +73,8 @@ func ownRoleSettled(v health.View, row *partition.Row, id partition.NodeID) bool
 	return isPrimary && len(row.Target) > 0 && v.IsUnavailable(row.Target[0])
 }
 
-// SettlingView returns a view of m in which slow peers count as unavailable. Their replicas stay out of sync while they
-// are slow, and a join, leave or start should not wait for them.
+// SettlingView returns a view of m in which slow peers count as unavailable. A slow peer's replicas stay out of sync,
+// and a join, leave or start should not wait for those replicas.
 func (mb *Member) SettlingView(m *partition.Map) health.View {
 	if m == nil {
 		return health.View{Map: m}
@@ -87,8 +87,8 @@ func (mb *Member) SettlingView(m *partition.Map) health.View {
 	return health.View{Map: m, Unhealthy: slow}
 }
 
-// isSettled reports whether this node has its share of the replicas. A slow node is not given its roles, so it counts
-// as settled once it has the data to take over from another node.
+// isSettled reports whether this node has its share of the replicas. A slow node may not become primary or in sync
+// while it is slow, so it counts as settled once it has the data to take over from another node.
 func (mb *Member) isSettled(m *partition.Map) bool {
 	view := mb.SettlingView(m)
 	delete(view.Unhealthy, mb.Record.Node)

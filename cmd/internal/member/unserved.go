@@ -47,8 +47,9 @@ func (q *Quorum) unservedErr(p partition.ID, elapsed time.Duration) error {
 	return fmt.Errorf("%w: %s", partition.ErrNodesMissing, describeSoleHolders(m, m.Table[p].InSync, "what was written there"))
 }
 
-// isUnserved reports whether node self knows that no node can serve a partition. With a Raft quorum, one live in-sync
-// replica is enough, because it can take over. Without a quorum (l is not nil), all in-sync replicas must be reachable.
+// isUnserved reports whether a partition is known to be unavailable, from the viewpoint of node self. With a Raft
+// quorum, one live in-sync replica is enough, because it can take over. Without a quorum (l is not nil), all in-sync
+// replicas must be reachable.
 func isUnserved(m *partition.Map, l *quorumLoss, row *partition.Row, self partition.NodeID) bool {
 	if l != nil {
 		return slices.ContainsFunc(row.InSync, l.isMissing)

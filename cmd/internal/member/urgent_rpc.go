@@ -8,8 +8,8 @@ import (
 
 var _ transport.UrgentHandler = handler{}
 
-// IsUrgent reports whether an RPC may use the transport's reserve when too many requests are in flight. That applies to
-// Raft's RPCs, which failovers depend on, and to RPCs that release locks.
+// IsUrgent reports whether an RPC may exceed the transport's memory budget for requests. That applies to Raft's RPCs,
+// which failovers depend on, and to RPCs that unblock other requests, for example by releasing locks.
 func (handler) IsUrgent(lane partition.Lane, body []byte) bool {
 	return lane == partition.Control || rpc.EndsWait(body)
 }

@@ -114,12 +114,12 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	return fmt.Sprintf("this node waits for %s at %s, which has no cluster yet", info.Name, seeds[i])
 }
 
-// bootstrapTimestamp returns the first timestamp of a new cluster that starts with data from a former cluster. highest is
-// the former cluster's highest known timestamp.
+// bootstrapTimestamp returns the first timestamp of a new cluster that starts with data from a former cluster. highest
+// is the former cluster's highest known timestamp.
 //
-// If the clocks are behind highest, both clusters count up from it, by one for each write. Two different values of a
-// key could then get the same version, and a later join would treat them as identical. In that case the new cluster
-// skips ahead by a random time of up to a second.
+// If the clocks are behind highest, both clusters would count up from it, by one for each write. Two different values
+// of a key could then get the same version, and a later join would treat them as identical. To make that unlikely, the
+// new cluster skips ahead by a random time of up to a second.
 func bootstrapTimestamp(highest partition.Stamp, now time.Time) partition.Stamp {
 	if current := partition.Stamp(now.UnixMicro()); current > highest {
 		return current

@@ -67,7 +67,7 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 	case <-client.Done():
 	}
 
-	// The client's context is done. Wait briefly, in case f rolls back and returns a definite result.
+	// The client's context is done. Wait briefly, in case f stops too and returns a definite result.
 	select {
 	case err := <-done:
 		return err

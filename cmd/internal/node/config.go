@@ -68,8 +68,8 @@ type Config struct {
 
 	DataDir string // if empty, all data is kept in memory, and lost on Close
 
-	// Cluster settings, used if this node bootstraps a cluster. In an existing cluster, each given setting must match a
-	// current or former value, or the node cannot start or join.
+	// Cluster settings, used if this node bootstraps a cluster. In an existing cluster, each setting that is given must
+	// match the cluster's current or former value, or the node cannot start or join.
 	Cluster    string // the cluster's name; may be empty
 	Replicas   int    // 1 to 7; 0 uses the cluster's value, or DefaultReplicas in a new cluster
 	Partitions int    // 1 to 65,536; 0 uses the cluster's value, or DefaultPartitions in a new cluster

@@ -59,8 +59,8 @@ func (d *departed) open(store *storage.Store, s datadir.State) error {
 	return nil
 }
 
-// standaloneMeta returns the metadata to store when the node becomes standalone with state s. It sets the departed mark
-// if leaving is true, and clears the mark otherwise.
+// standaloneMeta returns the metadata to store when the node becomes standalone with state s. If leaving is true it
+// sets the departed mark, which keeps the node unready. Otherwise it clears the mark.
 func standaloneMeta(s datadir.State, leaving bool) map[string][]byte {
 	meta := s.Meta()
 	meta[departedKey] = []byte("0")

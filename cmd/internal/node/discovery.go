@@ -67,7 +67,9 @@ type discoveryStatus struct {
 	latestContacts []admin.Contact // from --join or the last join request; used to find peers that have moved
 	seed           string          // address of the node that this one defers to; "" if not known yet
 	bootstraps     bool            // this node will bootstrap if it finds no cluster
-	knowsCluster   bool            // the last poll found a cluster, or this node's own cluster is intentional (see skipsFounderWait)
+	// knowsCluster is true if the last poll found a cluster, or if this node will resume serving its own cluster (see
+	// skipsFounderWait).
+	knowsCluster bool
 }
 
 // discoveryNode contains the parts of a Node that discovery uses.
@@ -139,9 +141,9 @@ func (d *discovery) contactAddresses(ctx context.Context) (all []string) {
 	return all
 }
 
-// destination returns the address of the node that this node is joining or, while it is waiting, of its seed. Other
-// nodes follow these addresses to detect a cycle. bootstraps is true if this node will bootstrap unless it finds a
-// cluster.
+// destination returns the address of the node that this node is joining. If no join is running and discovery is
+// waiting, it returns the seed's address instead. Other nodes follow these addresses to detect a cycle. bootstraps is
+// true if this node will bootstrap unless it finds a cluster.
 func (d *discovery) destination() (address string, bootstraps bool) {
 	if st := d.status(); st.state == stateWaiting {
 		address, bootstraps = st.seed, st.bootstraps
@@ -184,9 +186,9 @@ func (d *discovery) stop() {
 	})
 }
 
-// enterCluster ends discovery for a node that is in a cluster with other nodes. The node stays there regardless of
-// --join. If it bootstrapped that cluster before a restart, it keeps listening for an older cluster that lists it as a
-// peer.
+// enterCluster ends discovery for a node that belongs to an established cluster. The node stays there regardless of
+// --join. If the node bootstrapped that cluster before a restart, it keeps listening for an older cluster that lists
+// this node as a peer.
 func (d *discovery) enterCluster(r member.Record) {
 	d.update(func(st *discoveryStatus) {
 		if r.Ordered {

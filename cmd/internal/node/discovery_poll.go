@@ -19,7 +19,7 @@ import (
 // pollResult is the outcome of one round of discovery.
 type pollResult struct {
 	cluster       *joinrpc.Info // the oldest cluster that this node should join; nil if there is none
-	address       string        // the address of the node that reported cluster
+	address       string        // the address of a node in the cluster to join
 	blocker       string        // why this node must not bootstrap; "" if nothing prevents it
 	needsOperator bool          // blocker will not clear by itself, as with a wrong secret
 	claimed       bool          // another cluster has this node as a peer, so it must not serve alone
@@ -75,8 +75,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 			found.blocker = res.Err.Error()
 			found.needsOperator = false
 		case res.Err != nil, d.isAbandoned(res.Info):
-			// An unreachable contact blocks the bootstrap only if it is the seed, which bootstrapBlocker has checked. A
-			// cluster that this node abandoned in a recovery must not be rejoined.
+			// Ignore the contact. If it is unreachable, bootstrapBlocker and Founders.blocker decide whether that
+			// blocks the bootstrap. A cluster that this node abandoned in a recovery must not be rejoined.
 		case waiting && d.isOriginal(mbr, res.Info):
 			d.original = address
 		case res.Info.Cluster == mbr.Record.Cluster:
@@ -145,9 +145,9 @@ func (d *discovery) isOriginal(mbr *member.Member, info *joinrpc.Info) bool {
 	return found && !info.Discovering && p.ID == mbr.Record.Node && !isSelf
 }
 
-// targetsDepartedNodes reports whether --join deliberately names nodes that have left their cluster: this is the
-// node's first start, and the list has no other nodes. Otherwise the list predates the leave, and must not bring
-// these nodes back with their stale values.
+// targetsDepartedNodes reports whether --join deliberately names nodes that have left their cluster. That is assumed if
+// this is the node's first start, and all its other contacts have left. Otherwise the list probably predates the leave,
+// and joining those nodes would bring back their stale values.
 func targetsDepartedNodes(mbr *member.Member, list []string, results map[string]joinrpc.InfoResult) bool {
 	return mbr.Record.Incarnation == 1 && !slices.ContainsFunc(list, func(address string) bool {
 		res := results[address]

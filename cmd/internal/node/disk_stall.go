@@ -9,15 +9,16 @@ import (
 )
 
 // A node exits if its disk hangs while the other nodes' disks work (see health/stuck.go). Exiting does not help if
-// there are no other nodes, or if their disks hang too, as when shared storage takes a snapshot or fails over. The node
-// then reports the stall, serves the reads that need no disk, and resumes when the disk recovers.
+// there are no other nodes, or if their disks hang too, as when shared storage takes a snapshot or fails over. In those
+// cases the node reports the stall, serves the reads that need no disk, and waits up to Config.MaxDiskStall for the
+// disk to recover.
 
 // DefaultMaxDiskStall is dht serve's default for Config.MaxDiskStall. After such a long stall, a restart on another
 // machine may help.
 const DefaultMaxDiskStall = 5 * time.Minute
 
-// reportStallAfter is the duration from which a disk stall is reported. It exceeds a Raft commit on a disk that is
-// merely slow.
+// reportStallAfter is how long a disk stall must last to be reported. It is longer than a Raft commit takes on a disk
+// that is merely slow.
 const reportStallAfter = 3 * time.Second
 
 // watchDiskStalls logs disk stalls, and fails the node if a stall reaches its time limit. It keeps running during

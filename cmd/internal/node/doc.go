@@ -62,6 +62,7 @@
 //	Guard.Watch                        Open                           Node.Close
 //	Clock.SavePeriodically             Open                           Node.Close
 //	watchDiskStalls                    Open                           Node.Close
+//	PauseWatch.Run                     Open                           Node.Close
 //	warnOfReservedKeys                 Open                           Node.Close
 //	a join, leave or recovery          changeLock.runWithoutQuorum    Node.Close
 //	a watcher for quorum loss          changeLock.whileQuorum         Node.Close

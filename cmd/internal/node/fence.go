@@ -10,8 +10,9 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// checkNotFenced rejects a leave, join or online recovery of a fenced node. A leave would delete replicas, and a rejoin
-// would skip the node's writes, assuming that the cluster has them. A recovery would later stop the healthy majority.
+// checkNotFenced rejects a leave, join or online recovery of a node that is fenced because its partition map diverged.
+// A leave would delete replicas. A rejoin would skip the node's writes, assuming that the cluster has them. After a
+// recovery, the node would tell the healthy majority that their cluster was abandoned, which could stop them.
 func checkNotFenced(mbr *member.Member) error {
 	if mbr.IsFenced() {
 		return fmt.Errorf("%w: %s", admin.ErrConflict, reasonOf(member.ErrFenced))
@@ -19,7 +20,8 @@ func checkNotFenced(mbr *member.Member) error {
 	return nil
 }
 
-// divergedNodes returns status.NodeReport.Diverged, sorted by name.
+// divergedNodes returns the nodes that are fenced, or whose partition maps conflict with this node's, sorted by name. A
+// fenced node lists only itself.
 func divergedNodes(mbr *member.Member) (nodes []status.DivergedNode) {
 	found := mbr.Raft.Divergence()
 	if found.Fenced {

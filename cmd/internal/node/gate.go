@@ -157,8 +157,8 @@ func (g *gate) whileOpen() context.Context {
 	return g.openCtx
 }
 
-// stall makes a holding gate fail requests with err, because it will not open until an operator acts. A nil err clears
-// the stall.
+// stall makes a holding gate fail requests with err instead of delaying them. It is used during quorum loss, when the
+// gate may not open until an operator acts. A nil err clears the stall.
 func (g *gate) stall(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -226,9 +226,9 @@ func (g *gate) isDiscoveringLocked(mbr *member.Member) bool {
 	return g.discovering != "" && mbr != nil && mbr.IsStandalone()
 }
 
-// refusesForDiscoveryLocked reports whether discovery makes the gate reject requests. It stays true while the node
-// joins the discovered cluster. That cluster may have just lost its quorum, and clients should keep failing fast
-// instead of waiting for the join to time out.
+// refusesForDiscoveryLocked reports whether the gate rejects requests because the node is still looking for its
+// cluster. That includes the time spent joining the discovered cluster, which may have just lost its quorum. Clients
+// should keep failing fast instead of waiting for the join to time out.
 func (g *gate) refusesForDiscoveryLocked() bool { return !g.refusing && g.isDiscoveringLocked(g.last) }
 
 // beginRejoinHold makes requests wait while the node listens for its former cluster (rejoin.go): until endRejoinHold,

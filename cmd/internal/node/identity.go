@@ -116,8 +116,8 @@ func (c Config) checkState(s datadir.State, log *slog.Logger) error {
 	return c.checkSettings(s.Membership.Settings)
 }
 
-// enforced returns c without the settings that need not match the cluster's. In release 0.1.0 these flags applied
-// only to clusters that the node bootstrapped. So for a directory of that release, a mismatch is only logged.
+// enforced returns c without the settings that need not match the cluster's. In release 0.1.0, Replicas and Partitions
+// applied only when the node bootstrapped a cluster, so a data directory from that release may disagree with them.
 func (c Config) enforced(s datadir.State) Config {
 	if s.Legacy {
 		c.Replicas, c.Partitions = 0, 0

@@ -50,8 +50,8 @@ import (
 const (
 	// retryInterval is the approximate time between two attempts of a join.
 	retryInterval = 200 * time.Millisecond
-	// followTimeout applies when other nodes join a node that is itself trying to join a target. The node waits this
-	// long for its target to join the same cluster too, and then leaves to continue its own join. See joinTarget.
+	// followTimeout applies if other nodes join this node while it is trying to join a target. The target may be about
+	// to join this cluster too, so the node waits this long before it leaves to continue its own join. See joinTarget.
 	followTimeout = 5 * time.Second
 	// bootstrapWaitTimeout is how long a join waits for a target that is still in discovery.
 	bootstrapWaitTimeout = 2 * bootstrapDelay
@@ -98,7 +98,8 @@ func (n *Node) Join(client context.Context, contacts []admin.Contact) (report ad
 		done, err = j.run(ctx, client)
 		return err
 	})
-	if err == nil { // after an error the join may still be running, so reading done would race
+	// After an error the join may still be running, so reading its report would be a data race.
+	if err == nil {
 		report = done
 	}
 	return report, err
@@ -148,8 +149,8 @@ func (j *joinRequest) changeCluster(ctx, client context.Context) error {
 func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, error) {
 	mbr := j.node.membership()
 	if j.node.state.Get().Merge != nil && mbr.IsStandalone() {
-		// Finish the merge of an earlier join first. This join chooses its timestamp afterwards, so that it covers the
-		// writes made in the meantime.
+		// Finish the merge of an earlier join first. The new join's timestamp is chosen afterwards, so that no write
+		// accepted in the meantime has a higher timestamp.
 		if _, err := j.node.finishJoin(ctx); err != nil {
 			return nil, err
 		}

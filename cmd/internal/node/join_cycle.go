@@ -19,9 +19,11 @@ import (
 // The node with the lowest cluster ID wins the cycle: it stays, and admits the next one. Example: a wins. c joins a.
 // Then b joins c, which is in a's cluster by now. Finally a finds b in its own cluster, so its join is done.
 type joinTarget struct {
-	address   string    // "" until a contact has responded
-	since     time.Time // when the join started; while address is "", joiners are rejected for joinrpc.InfoTimeout from then
-	winsCycle bool      // this node stays, and admits joiners
+	address string // "" until a contact has responded
+	// since is when the join started. If no contact has responded, joiners are rejected only until joinrpc.InfoTimeout
+	// has passed.
+	since     time.Time
+	winsCycle bool // this node stays, and admits joiners
 }
 
 // maxCycleLength bounds the search for a cycle. In a longer one, the joins wait until one of them times out.
@@ -58,7 +60,7 @@ func winsCycle(ctx context.Context, mbr *member.Member, info *joinrpc.Info) bool
 		case mbr.Record.Cluster:
 			return true
 		case info.Cluster:
-			return false // that node's target is its own cluster
+			return false // the chain ends at a node whose target is in the same cluster
 		}
 		info = next
 	}

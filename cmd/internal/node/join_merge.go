@@ -47,7 +47,7 @@ func (n *Node) writeMerge(ctx context.Context, op partition.Op) (partition.Outco
 	return h.Write(ctx, op)
 }
 
-// fateOf reports whether the current cluster still has the data that partition p held at ring version since.
+// fateOf reports whether the current cluster still has the data that partition p held at the given ring version.
 func (n *Node) fateOf(p partition.ID, since partition.Version) merger.Fate {
 	agreed := n.membership().Raft.Map()
 	switch {

@@ -59,8 +59,8 @@ func (n *Node) RecordBackupOf(ctx context.Context, repository, client string, at
 // advanceBackup returns the record updated for a new restore point, and whether the change justifies a Raft entry.
 func advanceBackup(last fsm.LastBackup, at time.Time, every time.Duration) (next fsm.LastBackup, shouldRecord bool) {
 	now := time.Now().UnixMilli()
-	// Cap the time at the present, and keep the interval if a manual backup gives none. Otherwise either could silence
-	// the overdue alert.
+	// Cap the time at the present, and keep the old interval if a manual backup gives none. A future time or an erased
+	// interval would silence the overdue alert.
 	next = fsm.LastBackup{UnixMilli: min(at.UnixMilli(), now), Every: cmp.Or(every, last.Every)}
 	isNewer := next.UnixMilli >= last.UnixMilli+backupResolution.Milliseconds()
 	wasClockWrong := last.UnixMilli > now+backupResolution.Milliseconds()

@@ -34,8 +34,8 @@ import (
 
 // Leave leaves the current cluster. It returns when the other nodes have settled and this node is standalone.
 //
-// Afterwards the node reports ready only if alone is set (see departed). alone is implied for a node that is still in
-// discovery, has no founders and is not retired.
+// Afterwards the node stays unready (see departed), unless alone is true, as with dht leave --alone. That option is
+// implied for a node that is still in discovery, has no --bootstrap-expect and is not retired.
 func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
 	return n.changes.run(client, func(ctx, client context.Context) error {
@@ -47,8 +47,8 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 
 		alone = alone || (isDiscovering && n.retiredErr() == nil)
 		intent := datadir.LeaveIntent{Alone: alone, Retire: n.cfg.RetireOnLeave && !alone && !isRemoved(n.membership())}
-		// A retiring node starts by shedding its clients, so from the start the leave must continue if its caller
-		// disconnects.
+		// A retiring node sheds its clients before it requests its removal. The leave is then visibly under way, so it
+		// must continue even if its caller disconnects.
 		if intent.Retire {
 			var cancel context.CancelFunc
 			client, cancel = n.changes.whileQuorum(ctx)
@@ -142,7 +142,7 @@ func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, e
 	return keep, nil
 }
 
-// finishLeave completes a leave whose intent is already stored (steps 2 to 8).
+// finishLeave completes a leave whose intent is already stored (steps 2 to 8 at the top of this file).
 func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) error {
 	if err := n.requestRemoval(ctx, client, mbr); err != nil {
 		if ctx.Err() != nil {

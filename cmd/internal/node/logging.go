@@ -45,9 +45,8 @@ func (s logSwitch) with(derive func(slog.Handler) slog.Handler) logSwitch {
 	return logSwitch{s.target, append(slices.Clip(s.derived), derive)}
 }
 
-// provisionalLog returns a log handler for the components that open before the store, which holds the node's definitive
-// name. Until the handler is switched, it logs the name that the node would have with a new data directory, if that is
-// known.
+// provisionalLog returns a log handler for use until the node's name has been read from the store. It tags lines with
+// the configured name, if there is one.
 func (c Config) provisionalLog() logSwitch {
 	log := c.Logger
 	if name, err := c.resolveName(""); err == nil && name != "" {

@@ -87,7 +87,8 @@ func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
 	}
 
 	n.endMergeIfDone(mbr)
-	// A node that joined a cluster and is now its last member has all the cluster's data, so it also ends discovery.
+	// End discovery if the node has peers, or is the last member of a cluster that it once joined. That member has all
+	// the cluster's data.
 	if !mbr.IsStandalone() || mbr.Record.Bootstrap == nil {
 		n.discovery.enterCluster(mbr.Record)
 	}

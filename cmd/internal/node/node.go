@@ -57,7 +57,7 @@ type Node struct {
 	backupLock  chan struct{}                 // held by RecordBackupOf
 
 	cancelledLeaves  atomic.Uint64                         // the number of leaves cancelled since Open
-	cancelShedding   chan struct{}                         // unbuffered; shedClients receives from it
+	cancelShedding   chan struct{}                         // unbuffered; CancelLeave sends on it to interrupt shedClients
 	stalledLeave     atomic.Pointer[error]                 // why the running leave cannot finish; nil if it can
 	mergeConflicts   atomic.Pointer[status.MergeConflicts] // nil if no join by discovery has had conflicts
 	warnOutdatedOnce sync.Once                             // for the warning about outdated flags
@@ -337,8 +337,8 @@ func (n *Node) Close(ctx context.Context) error {
 
 // closeParts closes what open has opened, in reverse.
 func (n *Node) closeParts() error {
-	// A rate-limited logger reports suppressed lines seconds later, when the destination, such as a test's log, may be
-	// gone.
+	// Discard all logs after closing. A rate-limited logger reports suppressed lines seconds later, when the
+	// destination, such as a test's log, may be gone.
 	defer n.allLogs.set(slog.DiscardHandler)
 	defer n.flushLog()
 	if mg := n.merger.Load(); mg != nil {

@@ -120,9 +120,9 @@ func highestTimestamp(closed partition.Stamp, replicas []storage.Replica) partit
 	return closed
 }
 
-// keptOrigins returns the origins of the complete replicas that keeps selects. An origin states that the cluster has
-// all of the replica's records up to stamp. If m shows that the partition has since been reset to empty, the origin's
-// timestamp is 0. m may be nil.
+// keptOrigins returns an origin for each complete replica that the callback selects. An origin states that the cluster
+// has all of the replica's records up to stamp. If m shows that the partition has since been reset to empty, the
+// origin's timestamp is 0. m may be nil.
 func keptOrigins(cluster partition.ClusterID, m *partition.Map, stamp partition.Stamp, replicas []storage.Replica,
 	keeps func(*storage.Replica) bool) map[partition.ID]partition.Origin {
 	kept := make(map[partition.ID]partition.Origin)
@@ -214,7 +214,7 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	if err := datadir.UpgradeLegacy(dir, o); err != nil {
 		return 0, err
 	}
-	// Check only after the upgrade, because an interrupted upgrade leaves the store at another path.
+	// Look for the store only after the upgrade, because an interrupted upgrade leaves it at another path.
 	if _, err := os.Stat(datadir.StoreDir(dir)); err != nil { // storage.Open would create a new store
 		return 0, err
 	}

@@ -19,7 +19,9 @@ import (
 // replica of the deciding partition, because the receipt may not have reached all replicas.
 type inDoubt struct {
 	keys []string // ascending
-	err  error    // why keys may be incomplete; a corrupt replica must not prevent the recovery
+	// err holds any read errors, which may have left the list incomplete. A corrupt replica must not prevent the
+	// recovery.
+	err error
 }
 
 // findInDoubt reads the intents of the complete replicas, which are those that a recovery keeps.

@@ -128,7 +128,8 @@ func (d *discovery) setClaim(address string, claim partition.ClusterID) {
 	}
 }
 
-// addCallers updates found with the results of calling back the nodes that have called this node.
+// addCallers updates the poll result with the responses of the nodes that recently called this node. Their clusters may
+// list this node as a peer, or invite it to join.
 func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers map[string]caller, results map[string]joinrpc.InfoResult) {
 	waiting := d.status().state == stateWaiting
 	claimants := make(map[partition.ClusterID]string) // an address in each cluster
@@ -148,8 +149,8 @@ func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers ma
 			claimants[res.Info.Cluster] = address
 			found.addCandidate(address, res.Info)
 		case slices.Contains(res.Info.Recovered, c.claim) && !res.Info.Discovering:
-			// Joining automatically could split the data, because an operator may still join this survivor to another
-			// survivor.
+			// The caller has survived this node's former cluster, and was recovered. Joining it automatically could
+			// split the data, because an operator may still join it to another survivor.
 			claim = c.claim
 			found.blocker = fmt.Sprintf("this node's cluster was recovered at %s: when all survivors have joined each other, "+
 				"run dht join for this node too", address)

@@ -17,21 +17,24 @@ import (
 // Older releases treated comment lines in the secret file as secrets (see transport/secret_comments.go). This file
 // decides when a node stops accepting them.
 //
-// A node that starts empty ignores comments. A node with data from an older release accepts them, because a comment may
-// be the only secret that it shares with a peer. It stops once no peer can be rolled back to such a release, and every
-// peer has authenticated with a real secret. Each node decides for itself, and stores the decision in
-// State.IgnoresComments.
+// A node that starts empty normally ignores comments. A node with data from an older release accepts them, because a
+// comment may be the only secret that it shares with a peer. Any node, even an empty one, also accepts comments if its
+// file contains nothing else at startup.
+//
+// A node stops accepting comments once no peer can be rolled back to an older release, its own file has a real secret,
+// and every peer has authenticated with a real secret. Each node decides for itself, and stores the decision in
+// datadir.State.IgnoresComments.
 
 // proofInterval is the approximate interval between checks that all peers can authenticate with a real secret.
 const proofInterval = 5 * time.Second
 
-// loadCommentRule applies the stored decision on whether comments count as secrets. It runs before the node has any
-// connection.
+// loadCommentRule applies the stored decision on whether comments count as secrets. If the file contains only comments,
+// it overrides that decision and accepts them. It runs before the node has any connection.
 func (n *Node) loadCommentRule() error {
 	credentials := n.security.Credentials
 	if credentials.Comments().Only {
-		// The file contains only comments. Nodes receive a real secret one at a time, so this node must keep accepting
-		// comments after it has received its own.
+		// The file contains only comments. Operators add a real secret to one node at a time, so this node must keep
+		// accepting comments even after its own file has a real secret.
 		return n.storeCommentRule(false)
 	}
 	credentials.AcceptComments(!n.state.Get().IgnoresComments)

@@ -21,13 +21,13 @@ type NodeReport struct {
 	Conflicts   *MergeConflicts     `json:"merge,omitempty"`       // conflicts in the node's last automatic join
 	Rollback    *Rollback           `json:"rollback,omitempty"`    // absent unless the node has detected a disk rollback
 	Damaged     int                 `json:"damaged"`               // corrupt or incomplete replicas that are not being rebuilt yet
-	Irreparable int                 `json:"irreparable,omitempty"` // Damaged replicas that no other node has in sync
+	Irreparable int                 `json:"irreparable,omitempty"` // the subset of Damaged that no other node has in sync
 	Slow        string              `json:"slow,omitempty"`        // why the node is slow: disk, network, pauses, link or clock
 	BadLinks    []partition.NodeID  `json:"bad_links,omitempty"`   // peers to which the link is broken or slow
 	Index       string              `json:"index,omitempty"`       // a storage.IndexState; absent in older releases
 	Storage     string              `json:"storage,omitempty"`     // OnDisk or InMemory; absent in older releases
 	Stored      uint64              `json:"stored"`                // size of the stored data, in bytes
-	Disk        *Disk               `json:"disk,omitempty"`        // for an in-memory node, its memory for records, if limited
+	Disk        *Disk               `json:"disk,omitempty"`        // disk space; for an in-memory node, the memory for records, if limited
 	Replicas    *ReplicaReport      `json:"replicas,omitempty"`    // absent in older releases
 	Memory      Memory              `json:"memory"`
 	Unusable    []InvalidFile       `json:"unusable,omitempty"` // invalid secret, token or certificate files
@@ -49,8 +49,8 @@ type NodeReport struct {
 	FileDamage  string                    `json:"file_damage,omitempty"`   // the kind of file corruption that the node cannot repair
 	Stalled     int                       `json:"stalled,omitempty"`       // partitions that this primary has failed to serve for seconds
 
-	// Results of comparing replicas, for the partitions for which the node is primary. ComparedAt is the time of the
-	// least recent comparison, and is absent until every such partition has been compared.
+	// Results of the replica comparisons that this node runs as primary. ComparedAt is when the least recently compared
+	// partition was compared. It is absent until each of the node's partitions has been compared.
 	ComparedAt  *time.Time   `json:"compared_at,omitempty"`
 	Differences []Difference `json:"differences,omitempty"`
 
@@ -119,7 +119,7 @@ type Memory struct {
 type MergeCounts struct {
 	Merged   int `json:"imported"` // keys written to the cluster
 	Replaced int `json:"replaced"` // values in the cluster that this node's later write or delete has replaced
-	Lost     int `json:"lost"`     // superseded by a later write in the cluster
+	Lost     int `json:"lost"`     // keys superseded by a later write in the cluster
 
 	// Damaged counts the ranges of keys that could not be read from the node's disk, and were left out.
 	Damaged int `json:"damaged,omitempty"`

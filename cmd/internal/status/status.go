@@ -136,8 +136,8 @@ type NodeStatus struct {
 	Target       int              `json:"target"` // the number of replicas that the node should have
 	Weight       int              `json:"weight"`
 	Limit        *int             `json:"limit,omitempty"` // the replica limit; absent until the node reaches its repair reserve
-	// Only counts the partitions whose only in-sync replica is on this node, if the node is down. They are unavailable
-	// until it returns, or until dht forget.
+	// Only is set for a node that is down. It counts the partitions whose sole in-sync replica is on that node. They
+	// are unavailable until the node returns, or until dht forget --lose-data.
 	Only        int `json:"only,omitempty"`
 	*NodeReport     // nil if the node does not respond
 }

@@ -10,8 +10,8 @@ import (
 // half the default repair reserve. When the node reports its capacity to the cluster, it counts the index's space as
 // free.
 
-// indexYieldTime is how long IndexRoom stays negative after a transfer chunk was rejected for lack of space. The margin
-// alone is not enough, because a chunk can be larger.
+// indexYieldTime is how long IndexRoom stays negative after a transfer chunk was rejected for lack of space. This makes
+// the host drop the index for a chunk that is larger than Manager.indexMargin.
 const indexYieldTime = 5 * time.Second
 
 // IndexRoom returns how many more bytes the key index may use. A negative result asks the host to drop the index. It

@@ -30,7 +30,7 @@ type Manager struct {
 	indexMargin         atomic.Int64                   // in bytes; set by updateRepairReserve for IndexRoom
 	chunkRejectedAt     atomic.Pointer[time.Time]      // when a transfer chunk was last rejected; nil if never
 	chunkRejected       atomic.Bool                    // a new replica's chunk was rejected since the last adjustLimit
-	urgentChunkRejected atomic.Bool                    // the same, for a replica that writes are waiting for
+	urgentChunkRejected atomic.Bool                    // like chunkRejected, for a replica that writes are waiting for
 
 	readyPeers atomic.Pointer[readyPeers] // nil unless the node is full, and has asked the others
 }

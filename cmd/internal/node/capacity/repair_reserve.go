@@ -74,8 +74,8 @@ func (mgr *Manager) headroom() (bytes int64, bounded bool) {
 }
 
 // HasRoomForBackups implements host.Config.HasSpareSpace. Backups may use the repair reserve, because repairs can fill
-// a node right up to it. It returns false shortly before client writes would be rejected, or if a replica that writes
-// are waiting for needs the space.
+// all other space. The result is false shortly before client writes would be rejected, or if the space is needed for a
+// replica that writes are waiting for.
 func (mgr *Manager) HasRoomForBackups() bool {
 	room, bounded := mgr.headroom()
 	if !bounded || room > 0 {

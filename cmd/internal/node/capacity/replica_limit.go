@@ -47,8 +47,8 @@ type replicaLimiter struct {
 	shedAt        time.Time // when the node last had more replicas than its limit
 	beforeShed    occupancy // the occupancy when the node began to shed replicas
 
-	// Partitions differ in size, so a raised limit can turn out too high. Raising it that far again then requires a
-	// backoff.
+	// The last raise of the limit. Partitions differ in size, so a raised limit can turn out too high. The limiter then
+	// waits for retryDelay before raising it again, unless the capacity has grown beyond raisedTo.
 	raisedTo   int
 	raisedAt   time.Time
 	retryDelay time.Duration
@@ -149,7 +149,8 @@ func (l *replicaLimiter) shouldDiscard(o occupancy, now time.Time) bool {
 // discarded.
 func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host.Host, l *replicaLimiter) {
 	m := h.Map()
-	urgentChunkRejected := mgr.urgentChunkRejected.Swap(false) // clear it even on a leaving node, because it blocks backups
+	// Clear the flag even on a leaving node, because it can block backups.
+	urgentChunkRejected := mgr.urgentChunkRejected.Swap(false)
 	self, isPeer := m.Peer(mbr.Record.Node)
 	if !isPeer || self.State == partition.Leaving || m.Level < partition.CapacityLevel {
 		return

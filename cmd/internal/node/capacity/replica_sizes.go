@@ -69,8 +69,8 @@ func (c *sizeCache) get(h *host.Host, self partition.NodeID) []replicaSize {
 	return c.sizes
 }
 
-// extrapolate estimates the node's replicas in sizes[unread:] as the mean of those in sizes[:unread]. The estimate is
-// close, because keys are spread by hash.
+// extrapolate fills in the sizes of the node's replicas in sizes[unread:], using the mean size of its replicas in
+// sizes[:unread]. The estimate is close, because keys are spread by hash.
 func extrapolate(sizes []replicaSize, unread int, table []partition.Row, self partition.NodeID) {
 	var sum replicaSize
 	var count int64
@@ -98,9 +98,11 @@ type replicaUsage struct {
 	footprint     int64   // the sum of replicaSize.footprint over all replicas
 	amplification float64 // bytes in the store for each byte of footprint
 
-	inSyncBytes  int64
-	allBytes     int64 // includes incomplete replicas
-	typicalBytes int64 // mean bytes of a placed replica, or of the largest incomplete replica if none is placed
+	inSyncBytes int64
+	allBytes    int64 // includes incomplete replicas
+	// typicalBytes is the mean size of the placed replicas. If there are none, it is the size of the largest incomplete
+	// replica.
+	typicalBytes int64
 	primaryKeys  int64 // keys in the partitions for which the node is primary
 }
 

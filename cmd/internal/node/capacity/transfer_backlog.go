@@ -43,7 +43,7 @@ type backlogMeter struct {
 	done    int64         // bytes of progress; decreases if a transfer restarts, or writes outpace it
 	from    backlogSample // the start of the rate measurement
 	halfway backlogSample // becomes the new start once it is one rateWindow old
-	best    backlogSample // when done was highest
+	best    backlogSample // the sample with the most progress so far
 }
 
 type backlogSample struct {

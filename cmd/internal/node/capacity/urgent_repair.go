@@ -50,11 +50,14 @@ func replicasAhead(row *partition.Row, node partition.NodeID) (ahead int, isNew 
 
 // urgentDemand counts the replicas that unwritable partitions need from one node.
 type urgentDemand struct {
-	short    int // partitions that await a replica, from any node
-	unplaced int // short partitions whose target is also too small, and could include this node
+	short int // partitions that await a replica, from any node
+	// unplaced counts the unwritable partitions whose target has fewer than MinInSync nodes, and could include this
+	// node.
+	unplaced int
 	incoming int // urgent replicas that the targets give this node
-	// preferred counts the node's new replicas that placement may rank as high as an urgent replica, including those in
-	// incoming. For example, placement cannot tell an urgent replica from the replacement for a leaving node's replica.
+	// preferred counts the node's new replicas that placement may rank as high as an urgent replica. It includes the
+	// urgent replicas themselves. For example, placement cannot tell an urgent replica from the replacement for a
+	// leaving node's replica.
 	preferred int
 }
 
@@ -87,8 +90,8 @@ type urgentLimiter struct {
 	retryDelay time.Duration // 0 until an urgent replica fails to fit
 }
 
-// limit returns the lowest replica limit that covers the urgent replicas that the node can accept. ok is false if it
-// can accept none.
+// limit returns the lowest replica limit that lets the node receive as many urgent replicas as fit. ok is false if none
+// is needed, none fits, or the node is backing off.
 func (l *urgentLimiter) limit(o occupancy, now time.Time) (limit int, ok bool) {
 	switch {
 	case o.urgent.short == 0:

@@ -33,8 +33,8 @@ type State struct {
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
 	// Founded is the cluster that this node has bootstrapped under --bootstrap-expect, if any.
 	Founded partition.ClusterID `json:"founded,omitempty"`
-	// Retired is the single-node cluster created by the last leave with LeaveIntent.Retire. An older release drops both
-	// fields at startup, and serves as after an ordinary leave.
+	// Retired is the single-node cluster created by the last leave with LeaveIntent.Retire. After a rollback, an older
+	// release discards Retired and LeaveIntent.Retire at startup, and serves as after an ordinary leave.
 	Retired partition.ClusterID `json:"retired,omitempty"`
 	// Legacy is true if the directory was upgraded from the legacy format. See node.Config.enforced.
 	Legacy bool `json:"first_release,omitempty"`
@@ -80,9 +80,9 @@ func (s State) IsRecovered() bool {
 	return b != nil && b.Left && s.Recovered != nil
 }
 
-// HasJustLeft reports whether the node has left its cluster and has not restarted since. It is used to infer the
-// departed mark, which release 0.2.0 did not store. A restarted node does not count, because a restart made it ready in
-// that release, so it may be in use. State.Recovered distinguishes a recovery from a leave.
+// HasJustLeft reports whether the node has left its cluster and has not restarted since. Release 0.2.0 did not store
+// the mark that keeps such a node unready (node.departed), so the mark is inferred from this. In that release a restart
+// made the node ready, so a restarted node may be in use. State.Recovered distinguishes a recovery from a leave.
 func (s State) HasJustLeft() bool {
 	b := s.Membership.Bootstrap
 	return b != nil && b.Left && b.Version != 0 && s.Membership.Incarnation == 1 && s.Recovered == nil

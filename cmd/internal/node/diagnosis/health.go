@@ -304,8 +304,8 @@ func downPhrase(node *status.NodeStatus) string {
 	return fmt.Sprintf("%s has been down for %s", node.Name, english.Duration(time.Since(*node.Since)))
 }
 
-// downRemedy says what will happen to a down node, or what the operator should do. It returns "" if problem, which has
-// its own advice, is not empty. shortfall is the result of shortfallPhrase.
+// downRemedy says what will happen to a down node, or what the operator should do. It returns "" if there is a
+// cluster-wide problem, whose description has its own advice. shortfall is the result of shortfallPhrase.
 func downRemedy(node *status.NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration, shortfall string) string {
 	up := 0
 	for _, p := range m.Peers {

@@ -40,7 +40,7 @@ var slowCauses = map[string]struct{ symptom, advice string }{
 func (s *evaluation) findSlowNodes(seen map[partition.NodeID]health.Reason) {
 	for _, node := range s.Nodes {
 		cause := seen[node.ID].SlowComponent()
-		if seen[node.ID] == health.BadLink { // the responding node's own report lists the link
+		if seen[node.ID] == health.BadLink { // the link is added from the observer's NodeReport.BadLinks
 			cause = ""
 		}
 		if node.Responsive && node.Slow != "" {
@@ -90,8 +90,9 @@ func (s *evaluation) reportSlowNodes(m *partition.Map, replaceAfter time.Duratio
 	}
 }
 
-// shouldBeReplaced reports whether a node has been slow for longer than replaceAfter, and can safely be stopped. That
-// requires that all nodes respond, enough are healthy, and they have space for its replicas.
+// shouldBeReplaced reports whether a node has been slow for longer than replaceAfter, and can safely be stopped.
+// Stopping it is safe if all nodes respond, enough other nodes are healthy, and the other nodes have space for its
+// replicas.
 func (s *evaluation) shouldBeReplaced(name string, m *partition.Map, replaceAfter time.Duration) bool {
 	healthyNodes := 0
 	isOverdue := false

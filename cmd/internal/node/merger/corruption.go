@@ -83,7 +83,7 @@ func endOfCorruption(start []byte, canScanAfter func(key []byte) bool) []byte {
 	const byteValues = 256
 	isPast := func(key []byte) bool { return bytes.Compare(key, start) > 0 && canScanAfter(key) }
 
-	// Find the longest prefix that the end shares with start, to keep the search close to this corrupt range.
+	// Find the longest prefix that the result shares with start, to keep the search close to this corrupt range.
 	end := start
 	for !isPast(lastWithPrefix(end)) {
 		if len(end) == 0 {

@@ -341,8 +341,9 @@ func (mg *Merger) isMergedLocked(at storage.Cursor) bool {
 	return mg.cursor.Key != nil && bytes.Compare(at.Key, mg.cursor.Key) <= 0
 }
 
-// op returns the operation that merges r, or false if r should be skipped. A record is skipped if it originally came
-// from this cluster, or if it is a tombstone or expired and this node never brought its key to the cluster.
+// op returns the operation that merges r, or false if r should be skipped. If r's replica came from this cluster, only
+// records written since the node left are merged. For other replicas, tombstones and expired records are skipped,
+// unless Intent.Deletes says that the cluster may have their keys.
 func (mg *Merger) op(r record) (partition.Op, bool) {
 	now := partition.Time(mg.Now().UnixMicro() + mg.Intent.TimeAhead)
 	op := partition.ImportOf(r.pos.Key, &r.value, now)

@@ -28,7 +28,7 @@ type Guard struct {
 	Access      *httpapi.Access        // the permissions of clients
 
 	log           *slog.Logger
-	worldReadable map[string]bool // for each secret file's path, the result of the last check
+	worldReadable map[string]bool // keyed by secret file; true if it was world-readable at the last check
 	comments      commentLog
 }
 
