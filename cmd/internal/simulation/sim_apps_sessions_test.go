@@ -20,8 +20,8 @@ const (
 	unreadSessions = "unread/"
 )
 
-// expireSessions checks key expiry (P18). Thousands of keys expire at once, while others are renewed at the last
-// moment.
+// expireSessions checks that key expiry keeps up (P18 in docs/internals/guarantees.md). Thousands of keys expire at
+// once, while others are renewed at the last moment.
 func (a *apps) expireSessions() {
 	if !a.world.sessions {
 		return
@@ -47,7 +47,7 @@ func (a *apps) expireSessions() {
 
 // writeAndExpireSessions writes sessions, and checks that they are gone soon after their expiry.
 func (a *apps) writeAndExpireSessions(c *client.Client, keys []string) {
-	const grace = 5 * time.Second // for the deletes, and for a clock that runs slow
+	const grace = 5 * time.Second // allows for the deletes, and for a slow clock
 
 	if a.putSessions(c, keys) != nil || !a.load.sleep(sessionTTL+grace) {
 		return

@@ -83,7 +83,8 @@ func (a *apps) assertFinalValue(key, want, why string) {
 	})
 }
 
-// failUnlessExplained records a failure, which fails the test unless a recent incident matches excuses.
+// failUnlessExplained fails the test at the end, unless the excuses callback accepts an incident from shortly before
+// the failure.
 func (a *apps) failUnlessExplained(failure error, excuses func(*incident) bool) {
 	at := a.timeline.now()
 	a.assertAtEnd(func() error {
@@ -117,7 +118,8 @@ func (a *apps) dial(ctx context.Context, _, address string) (conn net.Conn, err 
 func (a *apps) addresses(first, count int) (addresses []string) {
 	names := a.world.names()
 	if a.world.churn {
-		names = names[:a.world.onDisk] // only nodes with disks have Config.RetireOnLeave
+		// In-memory nodes lack Config.RetireOnLeave, so they would keep serving standalone after a leave.
+		names = names[:a.world.onDisk]
 	}
 	for i := range count {
 		addresses = append(addresses, names[(first+i)%len(names)]+":1")

@@ -84,7 +84,7 @@ func errIs(t *testing.T, err, want error) {
 	}
 }
 
-// awaitOneMap waits until the nodes use the same settled map, and are its only peers.
+// awaitOneMap waits until the named nodes have the same settled partition map, and are its only peers.
 func (c *cluster) awaitOneMap(names []string) {
 	c.t.Helper()
 	c.eventually(5*time.Minute, "settled", func() error {

@@ -16,8 +16,8 @@ import (
 )
 
 // counters is the workload of loadBursts: single calls and transactions on a few counters. Every write adds 1, so each
-// response reveals the call's position in the history of its keys. That allows checking strict serializability (P12)
-// without a search.
+// response reveals the call's position in the history of its keys. That allows checking strict serializability (P12 in
+// docs/internals/guarantees.md) without a search.
 type counters struct {
 	bursts *loadBursts
 	stored *invariants
@@ -159,8 +159,8 @@ func (c *counters) readSeveral(r *rand.Rand) {
 	c.record(start, sums, false)
 }
 
-// readInKeyOrder reads the counters one by one in ascending key order, which is the order in which a transaction writes
-// them.
+// readInKeyOrder reads the counters one by one in ascending key order. A transaction's lowest key takes its new value
+// first, so this order can expose a partially applied transaction.
 func (c *counters) readInKeyOrder(r *rand.Rand) {
 	via := c.bursts.client(r)
 	for _, key := range c.keys {

@@ -60,7 +60,7 @@ func (s *loadBursts) renewAtExpiry(r *rand.Rand, via *directClient) {
 		return
 	}
 
-	if isLate && renewal.Version == creation.Version { // another primary's clock may be behind
+	if isLate && renewal.Version == creation.Version { // skip if the map changed: a new primary's clock may be behind
 		t.Errorf("check of expiry: %s was renewed %v after it got a TTL of %v", key, time.Since(sent), ttl)
 	}
 	time.Sleep(time.Second)

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// This file checks that clients can neither see nor modify the internal records of running transactions, which are
-// intents and receipts (T11).
+// This file checks that clients can neither see nor modify the internal records of transactions: intents (provisional
+// writes) and receipts (stored outcomes). This is invariant T11 of package txn.
 
 func (s *loadBursts) tryHiddenKeys(r *rand.Rand) {
 	via := s.client(r)

@@ -49,7 +49,7 @@ func (s *loadBursts) start() {
 		return
 	}
 
-	r := s.world.random("rushes") // another name would change the calls of every seed
+	r := s.world.random("rushes") // changing this string changes the calls that each seed generates
 	s.checkQueues(r)
 	s.watchHiddenKeys(fork(r))
 	s.load.openLoop(backgroundInterval, func() func() {

@@ -48,9 +48,12 @@ func (v *invariants) prepareCatchUpCheck(members []string) (check func() int) {
 	}
 }
 
-// justifiesSnapshot reports whether a replica may need a snapshot after this change to its partition. A node that
-// leaves the target set deletes its replica. If two replicas are out of sync, the first to return lacks the compacted
-// log, and may then become primary.
+// justifiesSnapshot reports whether a replica may need a snapshot after this change to its partition. There are two
+// cases:
+//
+//   - A node leaves the target set, and so deletes its replica.
+//   - Two replicas are out of sync. The first to return may become primary, but lacks the compacted log that the second
+//     needs for a delta.
 func justifiesSnapshot(before, after partition.Row) bool {
 	hasLeft := func(id partition.NodeID) bool { return !slices.Contains(after.Target, id) }
 	return slices.ContainsFunc(before.Target, hasLeft) || len(after.Target)-len(after.InSync) > 1

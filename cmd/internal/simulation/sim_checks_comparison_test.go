@@ -44,7 +44,8 @@ func (c *cluster) divergenceAlarm() logAlarm {
 	}}
 }
 
-// expectMapsCompared checks that each node has compared its partition map since its start, and has found no divergence.
+// expectMapsCompared checks that each node has compared its partition map with a peer's since startup, and has found no
+// divergence.
 func (c *cluster) expectMapsCompared(members ...string) {
 	c.t.Helper()
 	for _, name := range members {

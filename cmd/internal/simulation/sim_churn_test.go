@@ -21,7 +21,7 @@ type churn struct {
 	w     *workload
 	f     *faults
 	names []string
-	r     *rand.Rand // random source of the current turn
+	r     *rand.Rand // random source for the current call of turn
 
 	mu                      sync.Mutex
 	joins, leaves, kills    int
@@ -118,7 +118,7 @@ func (h *churn) turn() {
 	h.w.use(h.c.members(h.w.main))
 }
 
-// record counts the result of a join or leave. At a node that was killed, any result is fine.
+// record counts the result of n's join or leave. The result is ignored if n has stopped.
 func (h *churn) record(n *Node, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -194,10 +194,10 @@ func (h *churn) leave(n *Node) error {
 	return err
 }
 
-// loseMember kills an in-memory member, which loses its data, and later joins a new node with the same name. It first waits
-// for full replication, so that no partition loses its last replica.
+// loseMember kills an in-memory member, which loses its data, and later joins a new node with the same name. It first
+// waits for full replication, so that no partition loses its last replica.
 //
-// Every second time, the node is only restarted and must rejoin by itself. Other faults are suspended meanwhile,
+// Every second time, the node is only restarted and must rejoin by itself. In that case other faults stay suspended,
 // because a node that no peer reaches may bootstrap its own cluster.
 func (h *churn) loseMember() {
 	over := sync.OnceFunc(h.f.pause())
@@ -265,8 +265,8 @@ func (h *churn) copyMember() {
 	}
 }
 
-// pauseMember pauses a member for pauseLength, and reports whether it did. The pause exceeds notifyTimeout, so other
-// faults are suspended until the member's partitions have failed over.
+// pauseMember pauses a member for pauseLength, and reports whether it did. Other faults are suspended until the
+// member's partitions have failed over. Otherwise long polls could block for the whole pause, and exceed notifyTimeout.
 func (h *churn) pauseMember() bool {
 	over := sync.OnceFunc(h.f.pause())
 	defer over()

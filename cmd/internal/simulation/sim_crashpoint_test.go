@@ -167,8 +167,8 @@ func (s scenario) run(t *testing.T, roles ...role) {
 	}
 }
 
-// once runs the scenario, and kills the first role at step at, if the change gets that far; 0 kills none. It returns
-// how many steps each role has taken during the change.
+// once runs the scenario one time. If the change reaches the given step, the nodes of roles[0] are killed there; step 0
+// means no kill. The result is the number of steps that each role took during the change.
 func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -233,7 +233,7 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 	return steps
 }
 
-// restart restarts the killed nodes. If the actor is among them, it first waits for its change to return.
+// restart restarts the killed nodes. If actor is among them, restart first waits for scenario.change to return.
 func (m *machines) restart(dead []string, actor string, done <-chan struct{}) {
 	for _, name := range dead {
 		if m.c.node(name) != nil { // otherwise scenario.change is closing the node

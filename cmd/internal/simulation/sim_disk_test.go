@@ -18,7 +18,7 @@ import (
 // ampleFreeBytes is enough free space, in bytes on a 100 GiB disk, for client writes and new replicas.
 const ampleFreeBytes = 50 << 30
 
-// device is the speed and the state of a machine's disk. It outlives the node's restarts.
+// device holds the latency and the fault state of a machine's disk. It persists across node restarts.
 type device struct {
 	// The latency of each data fsync and each sstable read, in nanoseconds.
 	syncTime, readTime atomic.Int64

@@ -60,7 +60,7 @@ func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
 	store := f.c.node(name).Store()
 	before := store.Damage().Files
 
-	// The extra second lets each waiting read succeed, before the next such fault can begin.
+	// The extra second lets retried reads succeed before another read fault can begin.
 	ctx, cancel := timeout(length + time.Second)
 	defer cancel()
 	time.AfterFunc(length, f.machines.disk(name).failReads())
@@ -72,8 +72,8 @@ func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
 	}
 }
 
-// corruptRandomFile corrupts one file of one node. The guarantee about corruption (P17) requires the other replicas to be
-// intact, so no other fault may stop a node meanwhile.
+// corruptRandomFile corrupts one file of one node. The cluster survives corruption only if the other replicas are
+// intact (P17 in docs/internals/guarantees.md), so no other fault may stop a node meanwhile.
 func (f *faults) corruptRandomFile(r *rand.Rand) {
 	isWhole, release := f.reserveAllNodes()
 	defer release()
@@ -91,8 +91,8 @@ func (f *faults) corruptFileAndRepair(r *rand.Rand, name string, files fileKind,
 	what := fmt.Sprintf("%s in %s while %s", kind, files, state)
 	defer f.timeline.begin(incident{what: what, nodes: []string{name}, effect: disturbs, mayLoseData: true})()
 
-	// Restart first, to flush the memtable into sstables before more writes arrive. After a kill, that flush is the
-	// manifest's last record, and the flushed WAL is gone.
+	// Restart first, which flushes the memtable, so that the store has both sstables and newer writes. After a kill,
+	// this also covers the case where the manifest's last record is a flush whose WAL is already deleted.
 	f.restartOrReplace(name, oneOf(r, whileStopped, whileKilled), func() {})
 	f.supervise(name, between(r, time.Second, 5*time.Second))
 	f.awaitRedundancy(name)
@@ -104,7 +104,8 @@ func (f *faults) corruptFileAndRepair(r *rand.Rand, name string, files fileKind,
 		damage()
 		f.supervise(name, between(r, time.Second, scrubbedWithin))
 		f.awaitRedundancy(name)
-		f.restartOrReplace(name, oneOf(r, whileStopped, whileKilled), func() {}) // the next scrub would be a day away
+		// Restart to trigger a scrub, which otherwise runs only once a day.
+		f.restartOrReplace(name, oneOf(r, whileStopped, whileKilled), func() {})
 	} else {
 		f.restartOrReplace(name, state, damage)
 	}
@@ -195,7 +196,7 @@ func (f *faults) superviseUntil(name, what string, isDone func() bool) {
 	}
 }
 
-// replaceDisk restarts a node on an empty disk, as the node's error message must advise.
+// replaceDisk checks that the node's error advises replacing the disk, and then restarts the node on an empty disk.
 func (f *faults) replaceDisk(name string, cause error) {
 	defer f.timeline.outage("started empty", name)()
 	note(f.c.t, "%s has given up: %v", name, cause)

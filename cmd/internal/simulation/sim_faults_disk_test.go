@@ -100,7 +100,7 @@ func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) 
 
 	n := f.c.node(name)
 	f.noteOutsider(n)
-	defer f.noteOutsider(n) // a leaver may be removed meanwhile
+	defer f.noteOutsider(n) // a leaving node may be removed during the stall
 
 	end := time.Now().Add(length)
 	time.AfterFunc(length, f.machines.disk(name).stall(scope))
@@ -118,7 +118,7 @@ func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) 
 	}
 }
 
-// noteOutsider records that a node has left the cluster, or has yet to join it.
+// noteOutsider records a lacksPeers incident if n has left the cluster or has not joined it yet.
 func (f *faults) noteOutsider(n *Node) {
 	if f.world.churn && !f.bursts.counters.stored.isMember(n) {
 		f.timeline.begin(incident{what: "is no member", nodes: []string{n.Name()}, effect: lacksPeers})()

@@ -10,8 +10,8 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-// The faults in this file test node and cluster identity (P13). Each needs a settled cluster with no other faults, and
-// returns any violation that it observes.
+// The faults in this file test node and cluster identity (P13 in docs/internals/guarantees.md). Each needs a settled
+// cluster with no other faults, and returns any violation that it observes.
 
 // startEmptyAndCutOff restarts an in-memory member, configured as the cluster's first founder. The node stays isolated
 // for much longer than a bootstrap takes, while clients keep using it. It must not start its own cluster.
@@ -37,7 +37,8 @@ func (w *workload) startEmptyAndCutOff(name string) (violation error) {
 	return violation
 }
 
-// runCopy runs a process on a copy of a member's disk, at another address. The original restarts meanwhile.
+// runCopy starts a clone from a copy of a member's disk, at another address. The clone must not displace the original,
+// even while the original restarts.
 func (w *workload) runCopy(m *machines, name string) (violation error) {
 	c := w.c
 	members := c.members(w.main)

@@ -116,9 +116,9 @@ func (a keyedAdd) sendTo(c *cluster, name string) int {
 	return a.status()
 }
 
-// pauseWithAddInBacklog pauses victim like a virtual machine whose clock is corrected on resume. An add waits in the
-// victim's listen backlog while it is retried on another member, and must not be applied twice. failedOver is called
-// once the victim's partitions have failed over.
+// pauseWithAddInBacklog pauses victim like a virtual machine whose clock is corrected on resume. It simulates an add
+// that waits in the victim's listen backlog while the client retries on another member. The add must not be applied
+// twice. failedOver is called once the victim's partitions have failed over.
 func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOver func()) {
 	c.t.Helper()
 	add, id := newKeyedAdd(counter, ""), c.node(victim).Membership().Record.Node

@@ -40,7 +40,8 @@ func (f *faults) kill(r *rand.Rand, victims ...string) {
 	f.restart(r, "killed", victims, f.crash(r))
 }
 
-// crash returns a function that kills nodes or cuts their power, and checks the votes that they have stored.
+// crash returns a function that kills or powers off nodes, and then checks that a crashed Raft leader had persisted its
+// vote.
 func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name string)) {
 	end := f.machines.killOrPowerOff(r)
 	return func(names []string) func(string) {
@@ -59,7 +60,8 @@ func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name strin
 	}
 }
 
-// rollingRestart performs a rolling restart.
+// rollingRestart restarts the nodes with disks in random order, waiting for each to become ready before stopping the
+// next.
 func (f *faults) rollingRestart(r *rand.Rand) {
 	for _, name := range shuffled(r, f.machines.names) {
 		victims, over := f.beginOutage("restarted in turn", name)
@@ -75,14 +77,15 @@ func (f *faults) rollingRestart(r *rand.Rand) {
 	}
 }
 
-// upgrade performs a rolling restart concurrently with the other faults, which raises the feature level.
+// upgrade raises the feature level by a rolling restart, which runs concurrently with the other faults.
 func (f *faults) upgrade(r *rand.Rand) {
 	if f.sleep(r, f.world.calm, f.world.calm+f.world.length/4) {
 		f.rollingRestart(r)
 	}
 }
 
-// restart takes down nodes with disks by calling end, and restarts them in random order.
+// restart takes down the named nodes with the end callback, and restarts them in random order. The nodes must have
+// disks.
 func (f *faults) restart(r *rand.Rand, what string, names []string, end func(names []string) (start func(name string))) {
 	victims, over := f.beginOutage(what, names...)
 	defer over()

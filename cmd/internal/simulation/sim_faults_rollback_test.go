@@ -20,7 +20,8 @@ func canRollBack(w *world) bool {
 }
 
 // rollBackDisk restarts a node from a disk image that lacks a few seconds of acknowledged writes. Either that node
-// crashes alone, or the whole cluster stops. The restart does not wait for the other nodes to elect a Raft leader.
+// crashes alone, or the whole cluster stops and that node starts last. The restart does not wait for the other nodes to
+// elect a Raft leader.
 func (f *faults) rollBackDisk(r *rand.Rand) {
 	isWhole, release := f.reserveAllNodes()
 	defer release()

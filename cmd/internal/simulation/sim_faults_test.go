@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// faults injects random faults until end is called, up to maxConcurrentFaults at a time.
+// faults injects random faults until end is called. Up to maxConcurrentFaults transient faults run at a time.
 type faults struct {
 	c        *cluster
 	world    *world
@@ -136,7 +136,7 @@ func (f *faults) oneOrTwo(r *rand.Rand) []string {
 	return shuffled(r, f.machines.names)[:oneOf(r, 1, 1, 2)]
 }
 
-// pause waits until there is no fault, and keeps new ones from happening until over is called.
+// pause waits for the transient faults in progress to end, and blocks new faults until over is called.
 func (f *faults) pause() (over func()) {
 	for range maxConcurrentFaults {
 		f.active <- struct{}{}

@@ -40,7 +40,7 @@ type network struct {
 // route is one direction between two addresses. An empty address is a wildcard.
 type route struct{ from, to string }
 
-// link is one connection, from the node at one address to that at another.
+// link is one connection between two addresses.
 type link struct {
 	from, to string
 	there    *flow // from the dialer to the listener
@@ -408,7 +408,7 @@ func (nw *network) newFlow(from, to string) *flow {
 
 func (f *flow) wakeLocked() { f.changed.Broadcast() }
 
-// wakeAtLocked wakes the waiters at that time or earlier. The zero time stands for never.
+// wakeAtLocked wakes blocked readers and writers no later than the given time. A zero time has no effect.
 func (f *flow) wakeAtLocked(at time.Time) {
 	if expired(at) {
 		f.wakeLocked()

@@ -15,7 +15,7 @@ type raftCut struct {
 	open map[*raftCutConn]bool
 }
 
-// raftCutConn is the dialling end of a connection. Its first write says what the connection is for.
+// raftCutConn is the dialing end of a connection. Its first write reveals whether the connection carries Raft traffic.
 type raftCutConn struct {
 	net.Conn
 	cutter  *raftCut

@@ -113,7 +113,8 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 	return result
 }
 
-// longRunning is how long a leader waits before marking down a peer that has never contacted it.
+// longRunning is just over health.StartGrace, the time that a leader waits before marking down a peer that has never
+// contacted it.
 const longRunning = 11 * time.Second
 
 // runScript runs a simulation with the given traits and all checks, in which script injects the faults.

@@ -136,7 +136,7 @@ func (c *cluster) pauseAfter(steps int, coordinator string, req *txn.Request) *p
 	return p
 }
 
-// Send implements txn.Cluster. Only steps that succeed count.
+// Send implements txn.Cluster. It pauses after stepsLeft successful steps.
 func (p *pausedTxn) Send(steps ...*txn.Step) {
 	for _, step := range steps {
 		if p.Cluster.Send(step); step.Err != nil {
@@ -225,7 +225,8 @@ func (c *cluster) awaitNoIntents(names ...string) {
 	})
 }
 
-// expectOnlyKeys checks that listings, counts and snapshots show these keys, and no hidden one.
+// expectOnlyKeys checks that listings, counts and snapshots show exactly the keys in want, and no internal transaction
+// records.
 func (c *cluster) expectOnlyKeys(name string, want []string) {
 	c.t.Helper()
 	want = slices.Sorted(slices.Values(want))

@@ -40,10 +40,12 @@ type savedRecord struct {
 // restorePointStats describes how much data a restore point needed.
 type restorePointStats struct {
 	whyFull        string
-	whole, changed int // numbers of partitions read in full, and with changes
+	whole, changed int // counts of partitions saved in full, and of partitions with changes
 	lines          int // records read from the changed partitions
 
-	hasGivenUp, isBehind bool // results of comparing the txn.CutPosition with the previous point's
+	// hasGivenUp and isBehind report data loss since the previous restore point. They are the results of
+	// txn.CutPosition's HasGivenUpSince and IsBehind.
+	hasGivenUp, isBehind bool
 }
 
 var errWrongPoint = errors.New("the restore point is wrong")
@@ -112,7 +114,8 @@ func (ch *backupChain) add(name string, headers ...string) (cost restorePointSta
 
 var errChangesLost = errors.New(errcode.ChangesLost)
 
-// apply reads a view of a partition into keys.
+// apply downloads a snapshot or the changes of partition p, and applies the records to keys. It returns the number of
+// records.
 func (ch *backupChain) apply(name string, p int, view string, keys savedKeys) (lines int, err error) {
 	path := fmt.Sprintf("/db?snapshot&partition=%d&view=%s&prefix=%s", p, view, ch.prefix)
 	sent := time.Now()
@@ -245,7 +248,7 @@ func (bs *backups) add(ch *backupChain, name string) error {
 	return nil
 }
 
-// check adds a last point to both chains. The workload must have ended.
+// check adds a final restore point to both chains. The workload must have ended.
 func (bs *backups) check(members []string) {
 	c := bs.bank.w.c
 	c.t.Helper()

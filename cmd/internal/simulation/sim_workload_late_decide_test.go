@@ -13,8 +13,8 @@ import (
 
 // lateDecides is a workload of transactions that create two keys, and whose Decide (commit) message is delayed. The
 // coordinator sees a broken connection and sends an Abort, which usually arrives first. By the time the Decide arrives,
-// the intent may be gone, the anchor key may have a new primary, and the deadline may have passed. Random network
-// faults rarely produce this case.
+// the intent (provisional write) may be gone, the anchor (the key whose write commits) may have a new primary, and the
+// deadline may have passed. Random network faults rarely produce this case.
 type lateDecides struct {
 	bursts     *loadBursts
 	deliverNow chan struct{} // closed to deliver all delayed messages immediately

@@ -20,7 +20,7 @@ import (
 type listingWorkload struct {
 	w    *workload
 	size int             // target number of live keys
-	used map[string]bool // all keys so far; only the writer uses it
+	used map[string]bool // every key created so far; accessed only by the writer goroutine
 
 	mu      sync.Mutex
 	keys    map[string]keyState
@@ -45,7 +45,7 @@ const (
 	treeInterval = 500 * time.Millisecond
 )
 
-// startListingWorkload fills a tree, and then changes and lists it until the workload ends.
+// startListingWorkload creates size keys, and then changes and lists keys until the workload ends.
 func startListingWorkload(w *workload, seed uint64, size int) *listingWorkload {
 	t := &listingWorkload{w: w, size: size, used: make(map[string]bool), keys: make(map[string]keyState)}
 	t.create(rand.New(rand.NewPCG(seed, 1100)), t.size)
@@ -203,7 +203,9 @@ func (t *listingWorkload) list(r *rand.Rand) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.checked++
-	allowed := make(map[string]bool) // true if the item has existed throughout, and so is required
+	// allowed holds the items that may be listed. A value is true if the item existed throughout the request, and so
+	// must be listed.
+	allowed := make(map[string]bool)
 	for key, state := range t.keys {
 		item := q.itemOf(key)
 		if before[key] == deleted {

@@ -67,8 +67,8 @@ const (
 	workInterval = 100 * time.Millisecond
 	// onceInterval is the longest pause between keys that are written only once.
 	onceInterval = 2 * time.Second
-	// slowdown scales up the TTLs and waits used in tests with real processes, because simulated clients send fewer
-	// requests.
+	// slowdown multiplies the TTLs and waits of the simulated clients, which send requests less often than clients in
+	// tests with real processes.
 	slowdown = 10
 	// notifyTimeout is how soon after a change a long poll must return.
 	notifyTimeout = 5 * time.Minute
@@ -191,7 +191,7 @@ func (w *workload) sleep(d time.Duration) bool {
 	}
 }
 
-// send implements clients.Client.
+// send implements clients.Client.Send.
 func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Outcome) {
 	v = harness.Failed
 	if n, inUse := w.pick(c.Rand); n != nil {

@@ -11,7 +11,7 @@ import (
 
 // straddleCheckpoint forces a watch checkpoint while writes with lower timestamps are in flight: an undecided
 // transaction, and puts if a fault delays their replication. A watcher that resumes from that checkpoint must receive
-// all of them. Normally the partition map closes a timestamp for checkpoints only every 15 seconds.
+// all of them. Normally checkpoints advance only every 15 seconds.
 func (ws *watchers) straddleCheckpoint(r *rand.Rand) {
 	const puts = 4
 	world, load := ws.bursts.world, ws.bursts.load
@@ -28,7 +28,8 @@ func (ws *watchers) straddleCheckpoint(r *rand.Rand) {
 	}
 	time.Sleep(world.roundTrip())
 
-	// A watch whose checkpoint is ahead of the partition map makes the node close a timestamp immediately.
+	// Checkpoints follow the partition map's closed timestamp. A watch from a future checkpoint makes the node advance
+	// that timestamp immediately.
 	ws.watchBriefly(ws.bursts.client(r), endOfTime, 8*step)
 }
 

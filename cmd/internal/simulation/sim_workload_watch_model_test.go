@@ -24,7 +24,9 @@ type watchedKey struct {
 	inDoubt    string                     // value of the last put while it is unacknowledged
 	deleteSent time.Duration              // when the delete was sent; 0 if it was not
 	deletedBy  partition.Stamp            // upper bound on the acknowledged delete's timestamp; 0 if there is none
-	resolvedBy partition.Stamp            // for a put in a transaction: first checkpoint that must include it, although its version is lower
+	// resolvedBy is set only for a put in a transaction. Such a put has the version of its intent (provisional write),
+	// but its event is required only at checkpoints from resolvedBy on.
+	resolvedBy partition.Stamp
 }
 
 // replay applies a watcher's events to a cache, and compares the cache with the model at each checkpoint and at the

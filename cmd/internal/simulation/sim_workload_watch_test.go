@@ -19,7 +19,7 @@ import (
 // connects only occasionally. Their events are recorded, and replayed at the end against a model of all writes.
 type watchers struct {
 	bursts *loadBursts
-	stop   func() // returns when the watches have ended
+	stop   func() // cancels the watches and waits for them to end
 
 	mu    sync.Mutex
 	model map[string]*watchedKey
@@ -134,7 +134,7 @@ func (ws *watchers) watchBriefly(via *directClient, since partition.Stamp, lengt
 	ctx, cancel := context.WithTimeout(ws.bursts.ctx, length)
 	defer cancel()
 	feed := partition.Feed{Prefix: []byte(watchedPrefix), FromNow: true, Since: partition.Checkpoint{Stamp: since}}
-	_ = via.serve(ctx, func(ctx context.Context, t kv.Table) error { // it ends at its timeout
+	_ = via.serve(ctx, func(ctx context.Context, t kv.Table) error { // a timeout error is expected
 		return t.Feed(ctx, feed, func([]partition.Event) error { return nil })
 	})
 }

@@ -146,7 +146,7 @@ func isCalm(w *world) bool { return !w.storm && !w.churn }
 
 func canAffordLoadBursts(w *world) bool { return hasClients(w) && w.length < pauseLength }
 
-// hasNearApps reports whether a transaction takes only milliseconds, unless there is a fault.
+// hasNearApps reports whether applications run, and their transactions take only milliseconds in the absence of faults.
 func hasNearApps(w *world) bool {
 	return w.apps && !w.churn && !w.fsyncBursts && w.retransmissions == 0 && w.appRoundTrip+w.roundTrip() == cloudRoundTrip
 }
@@ -156,8 +156,8 @@ func allowsFiveReplicas(w *world) bool { return w.nodes >= 5 && !w.churn && w.re
 // toleratesDiskLoss reports whether the data and the Raft state are replicated enough to survive the loss of any disk.
 func toleratesDiskLoss(w *world) bool { return hasFixedDisks(w) && w.replicas != 2 && w.nodes <= 5 }
 
-// canBeWatched reports whether the watchers workload can run. It cannot if a node that leaves keeps serving standalone
-// at an address that watchers use.
+// canBeWatched reports whether the watchers workload can run. With churn it needs w.apps, which enables
+// Config.RetireOnLeave. Otherwise a node that left would keep serving its watchers as a standalone node.
 func canBeWatched(w *world) bool { return hasLoadBursts(w) && (!w.churn || w.apps) }
 
 func hasLongTransfers(w *world) bool { return hasDisks(w) && hasLoadBursts(w) && w.chunkBytes > 0 }
@@ -301,7 +301,9 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	c.net.transit = w.transit
 	if w.wrongClocks {
 		c.drift, c.maxClockOffset = 0.05, 5*time.Minute
-		c.setClock("n6", 2*c.maxClockOffset) // with churn, n6 joins under load with a clock that is past every key's expiry
+		// With churn, n6 joins under load, and its clock is so far ahead that the workload's short TTLs appear to have
+		// expired.
+		c.setClock("n6", 2*c.maxClockOffset)
 	}
 	if w.zones {
 		c.zones = make([][]string, 3)
@@ -356,7 +358,8 @@ func (w *world) configure(cfg *Config) {
 	}
 }
 
-// transit implements network.transit. All clients except the applications are close to the node that they use.
+// transit implements network.transit. Client traffic has no cross-zone delay, and only the applications add
+// appRoundTrip.
 func (w *world) transit(r route, random *rand.Rand) time.Duration {
 	took := cloudRoundTrip/2 + between(random, 0, w.jitter+cloudRoundTrip/10)
 	if r.between(appAddress, "") {
