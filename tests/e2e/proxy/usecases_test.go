@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/tests/e2e/compat/multiread"
 	"pipelinedht/tests/harness"
 )
 
@@ -49,6 +50,9 @@ var useCases = []struct {
 	{"pages", (*proxyClient).followLinks},
 	{"batch", (*proxyClient).sendBatch},
 	{"streamed batch", (*proxyClient).streamBatch},
+	{"raw values", func(c *proxyClient) error {
+		return multiread.Check(context.Background(), c.node.Address(), "http://"+c.Address(), 16<<20)
+	}},
 	{"watch", (*proxyClient).watch},
 	{"long poll", (*proxyClient).longPoll},
 	{"lock", (*proxyClient).lock},
