@@ -139,11 +139,11 @@ func writeKey(w *bufio.Writer, key []byte) {
 // value is loaded, it writes nothing and returns false.
 func (o *listingWriter) writeRecord(before string, item *partition.Listed) (written bool, err error) {
 	err = o.loader.Load(o.ctx, item, func(e kv.Entry) error {
-		return o.withRecord(&e, func(r *record.Record) {
+		return o.withRecord(&e, func(r record.Record) {
 			written = true
 			o.buf.WriteString(before)
 			if o.isRaw {
-				raw.WriteRecord(o.buf, r)
+				raw.WriteRecord(o.buf, &r)
 			} else {
 				r.Write(o.buf)
 			}
@@ -153,7 +153,7 @@ func (o *listingWriter) writeRecord(before string, item *partition.Listed) (writ
 }
 
 // withRecord calls write with the record of an entry.
-func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) error {
+func (o *listingWriter) withRecord(e *kv.Entry, write func(record.Record)) error {
 	if e.Large {
 		o.client.setEnforceMinRate(true)
 		defer o.client.setEnforceMinRate(false)
@@ -174,7 +174,7 @@ func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) erro
 		}
 	}
 
-	write(&line)
+	write(line)
 	return nil
 }
 

@@ -108,8 +108,8 @@ func endsInStream(r *http.Request, feed partition.Feed, err error) bool {
 }
 
 func (o *watchWriter) Put(p partition.ID, e kv.Entry) error {
-	return o.withRecord(&e, func(r *record.Record) {
-		o.writeLine(&record.Event{Kind: record.EventPut, Partition: int(p), Record: *r})
+	return o.withRecord(&e, func(r record.Record) {
+		o.writeLine(&record.Event{Kind: record.EventPut, Partition: int(p), Record: r})
 	})
 }
 

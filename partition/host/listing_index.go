@@ -30,6 +30,8 @@ const (
 	maxLookups = 1024
 	// unthrottledWork is the number of keys that a page may scan before it must acquire one of listings.workers.
 	unthrottledWork = 256
+	// usualCandidates is the number of candidates for which an index read allocates memory at first.
+	usualCandidates = 32
 )
 
 // estimatePageEnd implements router.Config.EstimatePageEnd. It skips the page's keys in the index, and one more key
@@ -64,9 +66,10 @@ func (ls *listings) estimatePageEnd(l *partition.Listing) (end []byte) {
 // indexReader reads the keys of all partitions of a page as one stream.
 type indexReader struct {
 	*pageReader
-	stream       merge.Stream
-	items, bytes int // totals that the stream has yielded so far
-	misses       int // number of candidates in the last read whose value was absent or expired
+	stream               merge.Stream
+	items, bytes         int // totals that the stream has yielded so far
+	misses               int // number of candidates in the last read whose value was absent or expired
+	keyArena, valueArena arena
 }
 
 // candidates is the result of scanning a range of the key index.
@@ -170,7 +173,7 @@ func (ir *indexReader) scanIndex(rest keyRange, maxEntries int) (candidates, err
 	l := ir.listing
 	extra := 2 * ir.misses
 
-	found := candidates{rest: rest, keys: make([]candidate, 0, min(l.Limit, unthrottledWork)+1)}
+	found := candidates{rest: rest, keys: make([]candidate, 0, min(l.Limit+1, usualCandidates))}
 	var folder []byte // the common prefix of the last candidate
 	var entries, inFolder, spare int
 	size := ir.bytes
@@ -197,7 +200,7 @@ func (ir *indexReader) scanIndex(rest keyRange, maxEntries int) (candidates, err
 		if merge.IsFull(l, ir.items+len(found.keys), size) {
 			spare++
 		}
-		key = bytes.Clone(key)
+		key = ir.keyArena.clone(key, usualCandidates)
 		size += len(key) + merge.ItemBytes
 		folder = l.CommonPrefix(key)
 		inFolder++
@@ -270,13 +273,16 @@ func (ir *indexReader) lookUp(found candidates) (read rangeRead, failed partitio
 	size := ir.bytes
 
 	var prefetch prefetcher
+	var remaining []candidate
+	warm := func(ahead int) { ir.warm(remaining[ahead]) } // declared outside the loop, to allocate it only once
 	for i, c := range found.keys {
+		remaining = found.keys[i:]
 		if c.needsLookup {
-			prefetch.step(len(found.keys)-i, func(ahead int) { ir.warm(found.keys[i+ahead]) })
+			prefetch.step(len(remaining), warm)
 		}
 
 		isSpare := merge.IsFull(l, ir.items+len(read.items), size)
-		item, exists, err := ir.itemOf(c)
+		item, exists, err := ir.itemOf(c, len(remaining))
 		if errors.Is(err, replica.ErrExpired) {
 			read.expired = append(read.expired, c.key)
 		} else if err != nil {
@@ -303,8 +309,9 @@ func (ir *indexReader) warm(c candidate) {
 	}
 }
 
-// itemOf converts a candidate to a listing item. It returns replica.ErrExpired if the value has expired.
-func (ir *indexReader) itemOf(c candidate) (item partition.Listed, exists bool, err error) {
+// itemOf converts a candidate to a listing item. It returns replica.ErrExpired if the value has expired. remaining is
+// the number of candidates left to convert, including c.
+func (ir *indexReader) itemOf(c candidate, remaining int) (item partition.Listed, exists bool, err error) {
 	if !c.needsLookup {
 		return partition.Listed{Key: c.key}, true, nil
 	}
@@ -324,5 +331,10 @@ func (ir *indexReader) itemOf(c candidate) (item partition.Listed, exists bool, 
 	if err != nil || !res.Found {
 		return item, false, err
 	}
-	return itemFor(ir.listing, c.key, res.Record, res.TTL, maxValue), true, nil
+
+	if res.Record.LeftOut != 0 || len(res.Record.Value) > maxValue {
+		return itemFor(ir.listing, c.key, res.Record, res.TTL, maxValue), true, nil
+	}
+	rec := partition.Record{Stamp: res.Record.Stamp, Value: ir.valueArena.clone(res.Record.Value, remaining)}
+	return partition.Listed{Key: c.key, Record: rec, TTL: res.TTL}, true, nil
 }

@@ -429,3 +429,21 @@ func TestShortPageReadsOneSurplusRecordWhenNodeStoresEveryPartition(t *testing.T
 		}
 	})
 }
+
+func TestPageDoesNotAllocateForEachKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodesInMemory(t)
+		defer w.close()
+		w.setIndexed(true)
+		w.writeAll(300, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "%03d", i), Value: []byte("v")}
+		})
+
+		allocations := func(limit int) float64 {
+			return testing.AllocsPerRun(10, func() { w.page(partition.Listing{Limit: limit, Values: true, Bytes: 1 << 20}) })
+		}
+		if short, long := allocations(20), allocations(220); long-short >= 200 {
+			t.Errorf("got %v allocations for 20 keys and %v for 220, want less than one for each further key", short, long)
+		}
+	})
+}

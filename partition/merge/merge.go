@@ -117,8 +117,10 @@ func (m *merger) page() (page partition.Page) {
 
 	page.Items = slices.Grow(page.Items, m.expectedItems())
 	size := 0
+	var item partition.Listed // escapes through readValue, so declaring it in the loop would allocate for every key
 	for {
-		item, ok := m.next()
+		var ok bool
+		item, ok = m.next()
 		switch {
 		case ok && IsFull(m.listing, len(page.Items), size):
 			page.Next = page.Items[len(page.Items)-1].Key
