@@ -67,3 +67,24 @@ func TestTransactionIsMultiplexedOnlyIfSmallAndSupported(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyShortReadOnlyTransactionsAreMultiplexedReads(t *testing.T) {
+	c := New("http://node:1")
+	defer c.Close()
+
+	get := operationsOn("get", "a")
+	for name, tt := range map[string]struct {
+		operations []record.Operation
+		want       bool
+	}{
+		"few gets":     {slices.Repeat(get, maxMuxGets), true},
+		"many gets":    {slices.Repeat(get, maxMuxGets+1), false},
+		"with a check": {slices.Concat(get, operationsOn("check", "b")), true},
+		"with a put":   {slices.Concat(get, operationsOn("put", "b")), false},
+	} {
+		txn := c.session().atomicCall(tt.operations)
+		if got := txn.canMuxRead(muxReadLevel); got != tt.want {
+			t.Errorf("%s: got %t, want %t", name, got, tt.want)
+		}
+	}
+}

@@ -113,3 +113,15 @@ func TestMultiKeyReadsFailOnTruncatedRawValue(t *testing.T) {
 		})
 	}
 }
+
+func TestTransactionFailsOnWrongNumberOfResults(t *testing.T) {
+	whole := rawResponse('a')
+	first, rest := raw.Cut(whole)
+	for name, body := range map[string][]byte{"too few": rest, "too many": slices.Concat(whole, first)} {
+		simulated(t, func(t *testing.T) {
+			if answers, err := rawNodeClient(t, body).Atomic(t.Context(), rawGets); err == nil {
+				t.Errorf("%s: got %d results, want an error", name, len(answers))
+			}
+		})
+	}
+}
