@@ -185,8 +185,9 @@ func resultOf(status int) kv.Result {
 func observeBatch(ctx context.Context, lines []*kv.BatchOp, start time.Time) {
 	o := ctx.Value(observationKey{}).(*observation)
 	took := time.Since(start)
+	var outcome partition.Outcome // escapes, so declaring it in the loop would allocate for every operation
 	for _, line := range lines {
-		outcome := line.Outcome
+		outcome = line.Outcome
 		if line.Read {
 			outcome.Existed = line.Result.Found
 		}

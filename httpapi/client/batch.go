@@ -134,6 +134,17 @@ var resultReaders = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 
 
 // yieldResults yields the results in a response, and drops their lines from the request.
 func (b *batchRequest) yieldResults(response io.Reader) error {
+	if muxed, ok := response.(*muxResponse); ok { // the whole body is already in memory
+		rest := muxed.Bytes()
+		return b.yieldItems(func() (item []byte, err error) {
+			if len(rest) == 0 {
+				return nil, io.ErrUnexpectedEOF
+			}
+			item, rest = raw.Cut(rest)
+			return item, nil
+		})
+	}
+
 	in := resultReaders.Get().(*bufio.Reader)
 	in.Reset(response)
 	defer func() {
@@ -141,9 +152,18 @@ func (b *batchRequest) yieldResults(response io.Reader) error {
 		resultReaders.Put(in)
 	}()
 
+	err := b.yieldItems(func() ([]byte, error) { return raw.Read(in) })
+	if err == nil {
+		_, _ = in.Discard(1) // reach EOF, so that the connection can be reused
+	}
+	return err
+}
+
+// yieldItems implements yieldResults. It calls next for the encoded result of each operation.
+func (b *batchRequest) yieldItems(next func() ([]byte, error)) error {
 	lineOffset := b.before
 	for _, key := range b.keys {
-		text, err := raw.Read(in)
+		text, err := next()
 		var a record.Answer
 		if err == nil {
 			a, err = raw.ParseAnswer(text)
@@ -169,7 +189,5 @@ func (b *batchRequest) yieldResults(response io.Reader) error {
 		b.keys = b.keys[1:]
 		b.before++
 	}
-
-	_, _ = in.Discard(1) // reach EOF, so that the connection can be reused
 	return nil
 }

@@ -45,7 +45,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 			if primary == r.cfg.Self && local == nil {
 				local = batch
 			} else {
-				wg.Go(func() { r.attemptBatch(retry, routes, batch, budget) })
+				goCall(&wg, func() { r.attemptBatch(retry, routes, batch, budget) })
 			}
 		}
 	}

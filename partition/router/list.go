@@ -205,7 +205,7 @@ func (r *Router) listFromPrimaries(caller rpc.Caller, routes *Routes, l *partiti
 		if primary == r.cfg.Self {
 			local = req
 		} else {
-			wg.Go(func() { r.listFrom(caller, routes, req) })
+			goCall(&wg, func() { r.listFrom(caller, routes, req) })
 		}
 	}
 

@@ -141,7 +141,7 @@ func sendGroups[T any](byPrimary map[partition.NodeID][]T, self partition.NodeID
 	var remote sync.WaitGroup
 	for primary, group := range byPrimary {
 		if primary != self {
-			remote.Go(func() { send(group) })
+			goCall(&remote, func() { send(group) })
 		}
 	}
 
