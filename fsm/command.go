@@ -100,7 +100,7 @@ func decodeCommand(b []byte) (header, command, error) {
 	return h, c, err
 }
 
-// decodeEntry is like decodeCommand, and also returns entry.Client.
+// decodeEntry decodes a log entry into its header, its command, and the client that requested the command, if any.
 func decodeEntry(b []byte) (h header, c command, client string, err error) {
 	var e entry
 	if err := unseal(b, &e); err != nil {

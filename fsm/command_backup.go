@@ -27,7 +27,8 @@ func (c *LastBackup) apply(e *edit) Refusal {
 	return 0
 }
 
-// LastBackup returns State.LastBackup, as far as this node knows it.
+// LastBackup returns the latest restore point that belongs to no BackupSchedule, as far as this node knows. It is zero
+// if there is none.
 func (r *Raft) LastBackup() LastBackup {
 	r.machine.mu.Lock()
 	defer r.machine.mu.Unlock()
@@ -54,7 +55,7 @@ func (c *BackupMark) apply(e *edit) Refusal {
 	return 0
 }
 
-// AddBackupMark proposes a BackupMark.
+// AddBackupMark records in the Raft log that an incremental backup is being taken. See BackupMark.
 func (r *Raft) AddBackupMark(ctx context.Context, id uint64, at partition.Stamp) error {
 	return r.Propose(ctx, &BackupMark{ID: id, At: at})
 }

@@ -103,7 +103,7 @@ func (c *AbortJoin) apply(e *edit) Refusal {
 	return 0
 }
 
-// ImportDone clears Peer.Importing of its proposer.
+// ImportDone records that its proposer has finished merging its own keys into the cluster after a join.
 type ImportDone struct{}
 
 func (*ImportDone) apply(e *edit) Refusal {
@@ -136,7 +136,8 @@ func (c *Departing) apply(e *edit) Refusal {
 	return 0
 }
 
-// Stay cancels the Departing with the same join ID. It also succeeds if the cluster is not departing.
+// Stay cancels a node's departure to another cluster (see Departing), so that this cluster accepts joins again. JoinID
+// must match the departure's. Stay also succeeds if there is no departure.
 type Stay struct {
 	JoinID uint64 `json:"JoinID"`
 }

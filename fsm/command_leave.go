@@ -130,8 +130,8 @@ func holdsInSync(m *partition.Map, id partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(r partition.Row) bool { return slices.Contains(r.InSync, id) })
 }
 
-// markLeaving marks a peer as leaving. Leaving overwrites the state Down, so Peer.Silent records whether the peer is
-// down. Otherwise other nodes would wait for a dead peer.
+// markLeaving marks a peer as leaving. Peer.State cannot be both Leaving and Down, so Peer.Silent records whether the
+// peer is down. Otherwise other nodes would wait for a dead peer.
 func (e *edit) markLeaving(id partition.NodeID) {
 	p := e.peer(id)
 	p.Silent = p.State == partition.Down || p.State == partition.Replaced

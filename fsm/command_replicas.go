@@ -93,15 +93,16 @@ func (e *edit) applyChange(ch *partition.Change, wanted int) {
 	if len(row.InSync) >= wanted {
 		e.markComplete(row)
 	} else {
-		// A replica that has merely moved to another node is left out of Row.Former, so that it is deleted and its
-		// space freed.
+		// Row.Former lists the out-of-sync replicas whose data is kept. Leave out a replica that has merely moved to
+		// another node, so that it is deleted and its space freed.
 		moved := func(id partition.NodeID) bool { return !slices.Contains(row.Target, id) && !e.Map.IsSilent(id) }
 		e.setFormer(row, slices.Concat(slices.DeleteFunc(slices.Clone(prev.InSync), moved), prev.Former))
 	}
 	e.lostReplica = e.lostReplica || len(row.InSync) < len(prev.InSync)
 }
 
-// markComplete updates a row whose in-sync set has reached the wanted size.
+// markComplete is called when a partition's in-sync set has reached the wanted size. It raises the row's MinInSync to
+// the cluster's value, and clears the list of former replicas.
 func (e *edit) markComplete(row *partition.Row) {
 	row.MinInSync = max(row.MinInSync, MinInSync(e.Map))
 	row.Former = nil

@@ -7,8 +7,9 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// ChangeSettings changes the replication factor, the response for a missing key (Strict), or ReplaceAfter. The map also
-// records the former replication factors, and whether Strict has ever changed.
+// ChangeSettings changes the replication factor, the response for a missing key (Strict), or how long a peer may be
+// down before it is replaced (ReplaceAfter). The map also records the former replication factors, and whether Strict
+// has ever changed.
 //
 // When the factor rises, a partition keeps its MinInSync until it has all replicas, so no write waits for a transfer.
 // When the factor falls, MinInSync falls immediately. A primary drops replicas only when the new target is in sync.

@@ -26,10 +26,9 @@ type digest struct {
 	Voters []partition.NodeID `json:"Voters,omitempty"`
 	// Incarnations contains each peer's latest incarnation (start number), according to the partition map.
 	Incarnations map[partition.NodeID]partition.Incarnation `json:"Incarnations,omitempty"`
-	// UpAt maps the same peers to the map version that recorded that start.
-	UpAt map[partition.NodeID]partition.Version `json:"UpAt,omitempty"`
-	// Version is the version of the partition map.
-	Version partition.Version `json:"Version,omitempty"`
+	// UpAt contains, for each peer, the map version that recorded the peer's latest start.
+	UpAt    map[partition.NodeID]partition.Version `json:"UpAt,omitempty"`
+	Version partition.Version                      `json:"Version,omitempty"`
 
 	Term uint64 `json:"Term,omitempty"` // the current Raft term
 	// LeaderLastIndex is the end of the node's log if the node is the leader of Term, and otherwise 0.
@@ -80,7 +79,6 @@ func digestOf(m *partition.Map, checksums []mapChecksum) *digest {
 	return d
 }
 
-// recordChecksumLocked records the checksum of the map after the entry at index.
 func (m *machine) recordChecksumLocked(index uint64) {
 	if m.state.Map != nil {
 		m.checksums = append(m.checksums, mapChecksum{index, checksumOf(m.state.Map)})
@@ -142,7 +140,8 @@ const (
 	conflict // the two states cannot result from the same log
 )
 
-// compareDigests compares two digests, which may have been taken at any time.
+// compareDigests reports whether two nodes' states can result from the same Raft log. The digests may have been taken
+// at different times.
 func compareDigests(a, b *digest) verdict {
 	earlier, later := a, b
 	if a.appliedIndex() > b.appliedIndex() {
@@ -171,7 +170,8 @@ func compareDigests(a, b *digest) verdict {
 		}
 	}
 
-	// If the restored nodes' log has become the longer one, the earlier map lacks a start that its version should include.
+	// The restored nodes' log may instead be the longer one. Then the later digest records a peer's start at a map
+	// version that the earlier digest has also reached, but with a different incarnation.
 	for id, upAt := range later.UpAt {
 		incarnation, listed := earlier.Incarnations[id]
 		if listed && upAt <= earlier.Version && incarnation != later.Incarnations[id] {
@@ -181,10 +181,11 @@ func compareDigests(a, b *digest) verdict {
 	return inconclusive
 }
 
-// compareWithResponse is compareDigests for a response that was requested after d was taken.
+// compareWithResponse compares this node's digest d with another node's digest that was requested after d was taken.
 //
-// That order allows one more check. Every entry that this node had applied was committed in d.Term or earlier, so the
-// leader of that or a later term must have it (Raft's Leader Completeness). A deposed leader of an earlier term need not.
+// That order allows a check that compareDigests cannot make. Every entry that this node had applied was committed in
+// d.Term or earlier, so the leader of that or a later term must have it (Raft's Leader Completeness). A deposed leader
+// of an earlier term need not.
 func (d *digest) compareWithResponse(response *digest) verdict {
 	isCurrentLeader := response.LeaderLastIndex > 0 && response.Term >= d.Term
 	if isCurrentLeader && response.LeaderLastIndex < d.appliedIndex() {
@@ -207,8 +208,8 @@ func (d *digest) hasMajorityAgainst(opponent *digest, all map[partition.NodeID]*
 	return supporters > 1 && 2*supporters > len(d.Voters)
 }
 
-// isOutvoted reports whether a majority of voters contradicts this node (self), and no majority supports it. The map
-// contains this node's digest, and the digests that it fetched afterwards.
+// isOutvoted reports whether a majority of voters contradicts this node (self), and no majority supports it. The
+// digests must include this node's own, and the others must have been fetched after it was taken.
 func isOutvoted(self partition.NodeID, all map[partition.NodeID]*digest) bool {
 	own := all[self]
 	for _, other := range all {

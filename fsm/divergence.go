@@ -36,7 +36,8 @@ const (
 	maxCompareInterval = 4 * time.Second
 )
 
-// keyFenced is the marker of a fenced node in Raft's stable store. Offline recovery discards it with the Raft directory.
+// keyFenced is set in Raft's stable store once this node has stopped for good because its map diverged. Offline
+// recovery discards the key with the Raft directory.
 var keyFenced = []byte("fenced")
 
 var errDiverged = errors.New("the follower's partition map has diverged from the leader's")
@@ -55,7 +56,8 @@ type Divergence struct {
 	Comparisons int64
 }
 
-// DivergedPeer describes a node in Divergence.Peers. This node's map may not list that node.
+// DivergedPeer describes another node whose partition map conflicts with this node's, or that has fenced itself. It may
+// be absent from this node's map.
 type DivergedPeer struct {
 	Name   string
 	Fenced bool
@@ -163,8 +165,8 @@ func (r *Raft) watchDivergence() {
 	}
 }
 
-// compareMaps runs one comparison, and returns the updated findings. A diverged peer stays in the findings until it agrees
-// with this node, or is both unreachable and absent from the map.
+// compareMaps compares this node's partition map with those of other nodes, and returns the updated Divergence. A
+// diverged peer stays listed until it agrees with this node, or is both unreachable and absent from the map.
 func (r *Raft) compareMaps(previous Divergence) Divergence {
 	targets := r.comparisonTargets(previous)
 	ids := slices.Collect(maps.Keys(targets))

@@ -14,7 +14,7 @@ type edit struct {
 	header  header
 	version partition.Version // the ring version that the map gets if the command changes it
 	changed bool
-	legacy  bool // the command is a legacyCommand
+	legacy  bool // the command was converted from release 0.1.0, and follows that release's rules
 
 	replan      bool           // the targets must be planned again
 	lostReplica bool           // a row may have lost a live replica, and fallen below its minimum
@@ -104,8 +104,9 @@ func (e *edit) replaceUrgently() {
 	}
 }
 
-// MinInSync returns Row.MinInSync for a partition that has been fully replicated. It is half the wanted replicas,
-// rounded up, or all but one below partition.HalfInSyncLevel.
+// MinInSync returns the minimum size of the in-sync set for a partition that has been fully replicated, like Kafka's
+// min.insync.replicas. It is half the wanted replicas, rounded up. If the cluster has not reached
+// partition.HalfInSyncLevel, it is all replicas but one. It is always at least 1.
 //
 // The minimum determines only how many replicas store an acknowledged write. Consistency needs no majority, because a
 // write waits for the whole in-sync set, and only a member of that set can become primary.

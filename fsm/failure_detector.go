@@ -25,8 +25,9 @@ type failureDetector struct {
 
 // watchedPeer is the failure detector's state for one peer. It is reset in two cases:
 //
-//   - When partition.Peer.Silent changes, so that earlier replies do not undo the down mark. Those replies can be very
-//     recent if the node has just restarted with an empty directory, and rejoined under its old name.
+//   - When a leaving peer is marked down or back (partition.Peer.Silent), so that earlier replies do not undo the down
+//     mark. Those replies can be very recent if the node has just restarted with an empty directory, and rejoined under
+//     its old name.
 //   - When the peer restarts. The peer can announce its restart before Raft reaches it again, and the downtime of its
 //     previous incarnation would then get the new incarnation marked down.
 type watchedPeer struct {
@@ -133,8 +134,9 @@ func hasQuorumContact(m *partition.Map, servers []server, contacts []health.Cont
 // diagnose returns the command that corrects the peer's state in the map, or nil if the state is correct. silent lists
 // the unresponsive peers, for health.Contact.IsDown.
 //
-// replaceAfter is Config.ReplaceAfter. The map's setting overrides it, except for a joiner that never came up. Such a
-// joiner times out according to its own configuration, and has no replicas worth waiting for.
+// replaceAfter is this node's configured delay before a down peer is replaced. The map's setting overrides it, except
+// for a joiner that never came up. Such a joiner times out according to its own configuration, and has no replicas
+// worth waiting for.
 func diagnose(m *partition.Map, p partition.Peer, c health.Contact, silent []partition.NodeID, replaceAfter time.Duration) command {
 	mark := func(change peerChange) command { return &peerState{p.ID, p.Incarnation, change} }
 	switch p.State {

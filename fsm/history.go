@@ -18,7 +18,6 @@ type Event struct {
 	By      string            `json:"by,omitempty"` // the client that requested the change
 }
 
-// maxEvents is how many events the state keeps.
 const maxEvents = 50
 
 // recordEvents appends an event for each peer that has changed, given the peers before the command. Events are derived

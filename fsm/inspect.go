@@ -31,7 +31,8 @@ func (r *Raft) Inspect() (Record, error) {
 	return InspectDirectory(r.cfg.Dir, r.cfg.Cluster, r.cfg.Self)
 }
 
-// InspectDirectory is Inspect for the directory of a node whose Raft is not open.
+// InspectDirectory replays the Raft directory of a node that is not running, and returns the resulting state. Like
+// Inspect, it also applies uncommitted entries.
 func InspectDirectory(dir string, cluster partition.ClusterID, self partition.NodeID) (Record, error) {
 	s, err := openDirectory(dir, owner(cluster, self), func(error) {}) // Raft is not running, so errors need not be fatal
 	if err != nil {
@@ -62,7 +63,6 @@ func replay(s *raftfix.Store, visit func(index uint64, m *partition.Map)) (r Rec
 		visit(meta.Index, state.Map)
 	}
 
-	// Replay the log after the snapshot.
 	last, err := s.LastIndex()
 	if err != nil {
 		return r, err

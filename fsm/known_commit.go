@@ -30,10 +30,11 @@ func (k *knownCommit) visit(index uint64, m *partition.Map) {
 	}
 }
 
-// checkKnownCommitLocked compares the map that was just applied with the known commit, until the node has caught up with it.
+// checkKnownCommitLocked verifies that the log still leads to a map that this node knew to be committed before it
+// restarted (m.knownCommit). The check ends once the node has caught up with that map.
 //
-// After a conflict, the machine publishes no more maps, so the replicas never act on the replaced log. It also inverts its
-// checksums, so that all other nodes see the conflict, and this node is fenced like any other.
+// After a conflict, the machine publishes no more maps, so the replicas never act on the replaced log. It also inverts
+// the checksums that it reports, so that all other nodes contradict this node, which then fences itself.
 func (m *machine) checkKnownCommitLocked() {
 	if m.knownCommit == nil {
 		return

@@ -40,7 +40,7 @@ func (r *Raft) runLeader() {
 	for {
 		changed := r.machine.mapChanged.Next()
 		leaderChanged := r.leaderChanged.Next()
-		var due <-chan time.Time // a nil channel never fires
+		var due <-chan time.Time
 		if now := time.Now(); !r.isLeader() {
 			detector = nil
 			if leader, ok := r.Leader(); ok && leader != r.cfg.Self {
@@ -97,8 +97,9 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		stopping:        func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
 	}
 
-	// Voters with hung disks still respond to heartbeats, so the leader can keep its lease without a working quorum. It
-	// must not demote them then, just as it could not if they were dead.
+	// Change nothing unless a quorum has replied recently. The leader's lease does not prove that the quorum works,
+	// because voters with hung disks still respond to heartbeats. If those voters were dead, the leader could not
+	// demote them either.
 	if !g.keepsQuorum(step{}) {
 		return false
 	}

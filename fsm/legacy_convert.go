@@ -125,9 +125,9 @@ func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 	return nil
 }
 
-// checkGap returns ErrDamaged if entries are missing. upto is the last index of the snapshot in use, and newest is the
-// last index of the newest snapshot, which may be unreadable. The log must continue from upto without a gap, and either
-// the log or the snapshot in use must reach newest.
+// checkGap returns ErrDamaged if Raft entries are missing. The snapshot in use ends at index upto, and the log must
+// continue from there without a gap. Together they must reach index newest, the end of the newest snapshot, which may
+// itself be unreadable.
 func checkGap(log *raftfix.Store, upto, newest uint64) error {
 	first, err := log.FirstIndex()
 	if err != nil {

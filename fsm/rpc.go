@@ -23,7 +23,7 @@ type request struct {
 	Stop    partition.Incarnation `json:"Stop"`    // the caller, in this incarnation, is about to stop
 	About   partition.NodeID      `json:"About"`   // return the Membership of the node with this ID
 
-	Digest bool `json:"Digest,omitempty"` // return the callee's digest
+	Digest bool `json:"Digest,omitempty"` // return a summary of the callee's state, to detect diverged maps
 }
 
 type response struct {
@@ -127,7 +127,8 @@ func (r *Raft) membership(about partition.NodeID) Membership {
 	return m
 }
 
-// Ask queries the first node for its view of the second node's membership.
+// Ask queries a node about the membership of another node (about): whether it is a peer, has been dropped, or is in
+// Raft's configuration.
 func (r *Raft) Ask(ctx context.Context, node, about partition.NodeID) (Membership, error) {
 	if node == r.cfg.Self {
 		return r.membership(about), nil

@@ -22,7 +22,8 @@ type State struct {
 	Gone []partition.NodeID `json:"Gone"`
 	// History has the latest events. Snapshots of older releases have none.
 	History []Event `json:"History,omitempty"`
-	// Founders is zero before partition.FoundersLevel.
+	// Founders lists the cluster's initial nodes that have not finished joining. It is zero before
+	// partition.FoundersLevel.
 	Founders AwaitedFounders `json:"Founders,omitzero"`
 	// LastBackup and BackupMarks are zero before partition.IncrementLevel.
 	LastBackup  LastBackup   `json:"LastBackup,omitzero"`
@@ -31,7 +32,6 @@ type State struct {
 	BackupSchedules []BackupSchedule `json:"BackupSchedules,omitempty"`
 }
 
-// lastCommand is the last command of one proposer, and its result.
 type lastCommand struct {
 	Incarnation partition.Incarnation `json:"Incarnation"`
 	Number      uint64                `json:"Number"`

@@ -24,8 +24,8 @@ func (e *edit) restartGivenUp() {
 			active = append(active, p.ID)
 		}
 	}
-	// ForgetPeer guarantees an active peer, but a declined unclean election also leads here, and its proposer may be
-	// marked down.
+	// There may be no active peer if a replica has declined to become primary while its node is marked down. Use that
+	// node, the proposer. (ForgetPeer, the other path here, requires an active peer.)
 	if len(active) == 0 {
 		active = append(active, e.header.Proposer)
 	}
@@ -60,7 +60,7 @@ func (e *edit) giveUp(node partition.NodeID, partitions []partition.ID) {
 	for _, p := range partitions {
 		row := e.row(p)
 		e.setFormer(row, slices.Concat(row.Former, spread.Up(e.Map, row.Target, 0)))
-		if e.Map.Level >= partition.SpreadLevel && !row.Unclean { // an unclean primary has acknowledged nothing
+		if e.Map.Level >= partition.SpreadLevel && !row.Unclean { // a primary still marked Unclean has acknowledged no writes
 			row.GivenUp = node
 		}
 	}

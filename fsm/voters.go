@@ -31,12 +31,12 @@ type group struct {
 type stepKind uint8
 
 const (
-	stepNone     stepKind = iota
-	stepAdd               // add a non-voter
-	stepPromote           // non-voter to voter
-	stepDemote            // voter to non-voter
-	stepRemove            // remove a non-voter
-	stepHandOver          // transfer the leadership
+	stepNone stepKind = iota
+	stepAdd           // add a non-voter
+	stepPromote
+	stepDemote
+	stepRemove   // remove a non-voter
+	stepHandOver // transfer the leadership
 )
 
 type step struct {

@@ -62,7 +62,8 @@ type Cluster interface {
 	Ready() error
 }
 
-// LeaveCanceler is a Cluster that can cancel a leave.
+// LeaveCanceler is an optional extension of Cluster that cancels the node's decommissioning. Without it, DELETE
+// /dht/leave gets 501.
 type LeaveCanceler interface {
 	// CancelLeave makes a node that is leaving a full member again. Calls of Leave that wait for that leave
 	// return ErrConflict. Replicas move back afterwards, in the background.

@@ -20,7 +20,8 @@ type Pauses interface {
 	IsCurrent(generation uint64) bool
 }
 
-// arrival is the txn.Arrival of all requests of one connection.
+// arrival records the pause generation (Pauses.Epoch) in which a connection was accepted, to detect requests that may
+// have waited through a long pause of the node. It implements txn.Arrival.
 type arrival struct {
 	pauses     Pauses
 	generation uint64
@@ -28,7 +29,8 @@ type arrival struct {
 
 func (a *arrival) IsStale() bool { return !a.pauses.IsCurrent(a.generation) }
 
-// withArrival records the current pause generation in the context of a new connection.
+// withArrival records the current Pauses.Epoch in the context of a new connection, so that its requests can detect a
+// later pause of the node.
 func (s *Server) withArrival(ctx context.Context) context.Context {
 	if s.pauses == nil {
 		return ctx

@@ -31,7 +31,7 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/dht/config":   {kv.AnyToken, kv.Membership},   // GET needs only a token, because /dht/ring also shows the settings
 	"/dht/forget":   {kv.Membership, kv.Membership},
 	"/dht/recover":  {kv.Membership, kv.Membership},
-	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // must cover all keys; see kv.Service.Cuts
+	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // the permission must cover all keys; see kv.Service.Cuts
 	lastBackupRoute: {kv.ReadKeys, kv.ReadKeys}, // DELETE requires Membership; see permissionFor
 	PeerPath:        {kv.Public, kv.Public},     // nodes authenticate each other in the transport
 	otherRoute:      {kv.Public, kv.Public},     // always an error
@@ -82,7 +82,6 @@ func identityOf(ctx context.Context) *kv.Identity {
 	return httpconn.Identity(ctx)
 }
 
-// authorize returns nil if the client of a request has a permission; see kv.Service.Authorize.
 func (s *Server) authorize(r *http.Request, need kv.Permission, key string) error {
 	return s.service.Authorize(callerOf(s.service, r), need, key)
 }

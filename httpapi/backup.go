@@ -29,7 +29,8 @@ type openedBackup struct {
 	WhyFull  string   `json:"why_full,omitempty"`
 }
 
-// maxPositionBytes limits the size of a backup position. It is enough for partition.MaxPartitions partitions.
+// maxPositionBytes limits the size of a backup position, which names each partition's last backed-up log entry. It is
+// enough for partition.MaxPartitions partitions.
 const maxPositionBytes = 2 << 20
 
 func (s *Server) serveBackup(w http.ResponseWriter, r *http.Request) error {
@@ -127,7 +128,8 @@ func parseBackupID(r *http.Request) (txn.CutID, error) {
 	return txn.CutID(id), nil
 }
 
-// parseView parses an element of openedBackup.Views or openedBackup.Changes.
+// parseView parses the ?view= parameter of a snapshot request. The format is "CUT-NODE" (two hexadecimal IDs) for a
+// whole partition, or "CUT-NODE.TERM.SEQ" for only the changes after that log entry.
 func parseView(text string) (view txn.View, ok bool) {
 	text, sinceText, changes := strings.Cut(text, ".")
 	cutText, holderText, _ := strings.Cut(text, "-")

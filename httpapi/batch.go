@@ -32,7 +32,7 @@ type batchHandler struct {
 	largeGroups *semaphore.Weighted
 }
 
-// batch is one request with many operations.
+// batch is the state of one non-atomic POST /db request.
 type batch struct {
 	service *kv.Service
 	ops     *kv.Batch
@@ -195,7 +195,8 @@ func (b *batch) respond(line *batchLine) {
 	b.writeResult(line, &a, err)
 }
 
-// respondLarge reads a large value and writes it as the result.
+// respondLarge writes the result of a get whose value was too large to be returned with its group. It reads the value
+// separately, and sends it with backpressure.
 func (b *batch) respondLarge(line *batchLine) {
 	if b.results.out.Flush() != nil {
 		return // the value could not be sent

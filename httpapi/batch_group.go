@@ -22,8 +22,8 @@ const (
 	// maxGatherTime limits the time spent on refills, so that large groups do not delay the results of a client on a
 	// slow link.
 	maxGatherTime = 100 * time.Millisecond
-	// requestsPerLargeGroup allows one large group per this many slots of Limits.Requests. A large group uses about 64
-	// slots, so large groups occupy at most half of the slots.
+	// requestsPerLargeGroup divides Limits.Requests to give the number of large groups that a node allows at a time. A
+	// large group counts as about 64 requests, so large groups use at most half of that limit.
 	requestsPerLargeGroup = 128
 )
 

@@ -27,7 +27,6 @@ type batchLine struct {
 	ignored bool // the line is a marker, such as the first line of a snapshot
 }
 
-// The operations of a batch.
 const (
 	opPut     = "put"
 	opAdd     = "add"
@@ -37,7 +36,6 @@ const (
 	opCheck   = "check"   // transactions only
 )
 
-// lineParser parses the lines of one request.
 type lineParser struct {
 	service   *kv.Service
 	defaultOp string // used for lines without an "op"
@@ -145,7 +143,6 @@ func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 	return cmp.Or(p.service.CheckValueSize(len(o.Value)), kv.CheckTTL(o.TTL), kv.CheckMediaType(o.Type))
 }
 
-// fillAdd fills in the operation for a line with an add.
 func fillAdd(o *record.Operation, op *partition.Op) error {
 	switch {
 	case o.By == nil:
@@ -190,7 +187,8 @@ func fillGet(a *record.Answer, result *partition.Result) error {
 	return err
 }
 
-// fillWrite fills in the result of a write.
+// fillWrite fills in the result of a write. It returns an error if the write failed, and errNoValue for a delete of a
+// missing key.
 func fillWrite(a *record.Answer, op *partition.Op, out *partition.Outcome) error {
 	deleted := op.Kind == partition.OpDelete && !out.Failed
 	if !deleted {

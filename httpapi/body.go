@@ -194,7 +194,6 @@ func (l *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode fu
 	return nil
 }
 
-// writeJSON responds with v on one line.
 func (l *limiter) writeJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	return l.writeEncoded(w, r, func() ([]byte, error) {
 		body, err := json.Marshal(v)
@@ -206,7 +205,6 @@ func (l *limiter) writeJSON(w http.ResponseWriter, r *http.Request, v any) error
 	})
 }
 
-// bufferedResponse collects the body of a response in memory.
 type bufferedResponse struct {
 	http.ResponseWriter
 	body bytes.Buffer

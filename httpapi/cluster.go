@@ -16,8 +16,8 @@ const anyCluster = "*" // the client does not know the cluster's ID, and wants i
 var clusterHeader = "DHT-Cluster"
 
 // expectCluster stores the cluster ID from the DHT-Cluster header in the request's context, and echoes it in the
-// response. A request without the header is returned unchanged. If the node is retired (see kv.Service.Retired),
-// expectCluster rejects the request, with or without the header.
+// response. A request without the header is returned unchanged. If the node has left its cluster and stopped serving
+// keys (kv.Service.Retired), expectCluster rejects every request.
 func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) (*http.Request, error) {
 	if err := service.Retired(); err != nil {
 		return nil, err

@@ -96,7 +96,6 @@ func parseConditions(h http.Header) (match, noneMatch etags, err error) {
 	return match, noneMatch, nil
 }
 
-// parseWriteCondition returns the condition of a conditional write.
 func parseWriteCondition(h http.Header) (partition.Condition, error) {
 	if h["If-Unmodified-Since"] != nil && h["If-Match"] == nil { // If-Match takes precedence (RFC 9110, section 13.1.4)
 		return partition.Condition{}, httpErrorf(http.StatusBadRequest,

@@ -23,7 +23,6 @@ import (
 // origins are the allowed origins, in the form that browsers send. nil allows none.
 type origins []string
 
-// allOrigins allows the pages of all sites.
 const allOrigins = "*"
 
 func newOrigins(texts []string) (o origins) {

@@ -12,7 +12,8 @@ import (
 // Number and JSON parsers skip leading spaces.
 const countHeartbeat = 5 * time.Second
 
-// serveCount handles GET /db?count. A number on a line is valid in all listing formats.
+// serveCount handles GET /db?count. It responds with the number of keys and a newline, which is valid as text, JSON and
+// NDJSON alike.
 func (s *listHandler) serveCount(w http.ResponseWriter, r *http.Request, l partition.Listing, out *listingWriter) error {
 	w.Header().Set("Content-Type", out.contentType())
 	if r.Method == http.MethodHead {

@@ -121,7 +121,7 @@ func (s *Server) isOwnName(host string) bool {
 // and may use any host name.
 func isHealthPath(path string) bool { return path == "/" || path == "/healthz" || path == "/readyz" }
 
-// rejectBrowser handles a browser's request to PeerPath.
+// rejectBrowser responds with 403 to a browser's request for PeerPath, which is only for connections between nodes.
 func rejectBrowser(http.ResponseWriter, *http.Request) error {
 	return httpErrorf(http.StatusForbidden, "only nodes connect here")
 }

@@ -38,7 +38,7 @@ func cursorFor(key []byte) string {
 	return encodeCursor(key)
 }
 
-// parseCursor returns the key that a cursor stands for.
+// parseCursor decodes a pagination cursor into a key. Text that is not a valid encoded cursor is itself the key.
 func parseCursor(text string) []byte {
 	if encoded, found := strings.CutPrefix(text, cursorMark); found {
 		sum, err := base64.RawURLEncoding.DecodeString(encoded)

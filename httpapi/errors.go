@@ -38,7 +38,8 @@ func codedErrorf(status int, code, format string, args ...any) error {
 // errNotModified makes writeError respond 304, without a body.
 var errNotModified = httpErrorf(http.StatusNotModified, "not modified")
 
-// errSeeConsole makes writeError respond 303, without a body.
+// errSeeConsole redirects a browser to the web console: writeError responds 303, without a body. The handler sets
+// Location.
 var errSeeConsole = httpErrorf(http.StatusSeeOther, "see the console")
 
 // errNoValue reports a missing key to clients that expect 404.
@@ -51,7 +52,7 @@ func hasStatus(err error) bool {
 	return isHTTP || isServiceErr
 }
 
-// writeError responds with err, as one line of text or as a problem in JSON, and returns the status.
+// writeError responds with err, as one line of text or as JSON problem details (RFC 9457), and returns the status.
 func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 	p := problemOf(err)
 	status := p.Status

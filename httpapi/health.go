@@ -33,8 +33,8 @@ func (s *Server) health(check func() error) handler {
 	}
 }
 
-// setSlowNodeHeader sets DHT-Sick while the cluster bypasses this node for being slow, so that clients can prefer other
-// nodes.
+// setSlowNodeHeader sets DHT-Sick while this node is bypassed (dropped from in-sync sets for being slow), so that
+// clients can prefer other nodes.
 func (s *Server) setSlowNodeHeader(w http.ResponseWriter) {
 	if s.slowCause == nil {
 		return

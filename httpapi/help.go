@@ -19,7 +19,7 @@ var openAPI string
 
 const (
 	greeting = "This is a node of PipelineDHT, a sharded, replicated key-value store.\n"
-	// hints ends the response to GET /, after the greeting or the error message.
+	// hints is the usage text at the end of the response to GET /, after the greeting or the error message.
 	hints = "Write a key and read it, with this address as NODE: curl -d hello NODE/db/k; curl NODE/db/k\n" +
 		"The whole API: curl NODE/help\n"
 )
@@ -45,7 +45,6 @@ func (s *Server) home(w http.ResponseWriter, r *http.Request) error {
 	return staticPage("text/plain; charset=utf-8", greeting+hints)(w, r)
 }
 
-// staticPage returns a handler that always responds with the same text.
 func staticPage(mediaType, text string) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Content-Type", mediaType)

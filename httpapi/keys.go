@@ -33,7 +33,6 @@ func parseKey(u *url.URL) (key string, ok bool) {
 	return strings.CutPrefix(u.Path, syntax.KeyPrefix)
 }
 
-// serve handles a request for one key.
 func (k *keyHandler) serve(w http.ResponseWriter, r *http.Request, name string) error {
 	key, err := k.service.Key(callerOf(k.service, r), name, permissionFor(keyRoute, r.Method))
 	if err != nil {
@@ -91,7 +90,6 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 	return methodNotAllowed(w, r, keyMethods)
 }
 
-// keyMethods are the methods of requests for one key.
 const keyMethods = "GET, HEAD, PUT, POST, PATCH, DELETE, LOCK, UNLOCK"
 
 // servedBy is a variable because staticcheck flags non-canonical header names in constants.
@@ -169,7 +167,6 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	return sendRecord(w, r, &result.Record)
 }
 
-// sendRecord responds with the value of a record.
 func sendRecord(w http.ResponseWriter, r *http.Request, rec *partition.Record) error {
 	c, err := partition.ContentOf(rec.Value)
 	if err != nil {
@@ -273,7 +270,7 @@ func (k *keyHandler) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) 
 	return err
 }
 
-// renewValue renews a value, sets the response's headers, and returns the value's version.
+// renewValue changes a value's TTL, sets the response's headers, and returns the value's version.
 func (k *keyHandler) renewValue(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) (partition.Stamp, error) {
 	result, renewErr := key.Renew(r.Context(), opts)
 	err := k.respondWrite(w, key.Name(), &result, k.reportIdempotency(w, &opts, &result, renewErr))

@@ -22,7 +22,6 @@ func (s *Server) checkLabel(r *http.Request) error {
 		"this node belongs to another deployment, with the cluster label %q; nothing took effect", s.label)
 }
 
-// withLabel adds the node's label to the responses of h.
 func (s *Server) withLabel(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if s.label != "" {

@@ -27,7 +27,7 @@ type BackupRecorder interface {
 	// RecordBackup records a completed restore point. every is the expected interval between restore points; 0 leaves
 	// it unchanged.
 	RecordBackup(ctx context.Context, at time.Time, every time.Duration) error
-	// ForgetBackup clears the record, so that no further backups are expected.
+	// ForgetBackup clears the recorded backup time and interval, so that no further backups are expected.
 	ForgetBackup(ctx context.Context) error
 }
 

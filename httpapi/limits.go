@@ -11,7 +11,7 @@ import (
 const (
 	maxJoinListBytes = 64 << 10 // longer lists get 413
 
-	// maxContacts is how many entries a join list may have. The node dials each in turn, at any address.
+	// maxContacts limits the entries in a join list, because the node dials them in turn and they may name any address.
 	maxContacts = 32
 
 	// maxParameters limits the number of query parameters; requests with more get 400. Parsing them costs far more

@@ -130,7 +130,6 @@ func isOff(text string) bool {
 	return ok && !on
 }
 
-// isWatch reports whether a request asks for a watch.
 func isWatch(r *http.Request) bool {
 	if !strings.Contains(r.URL.RawQuery, watchQuery) { // most requests need not be parsed
 		return false
@@ -139,7 +138,8 @@ func isWatch(r *http.Request) bool {
 	return texts != nil && !isOff(texts[0])
 }
 
-// listParameters are the parameters of a page's Link header, of watches and of snapshots.
+// listParameters are the query parameters by which isListingAtRoot recognizes a request for a listing, watch or
+// snapshot.
 var listParameters = []string{
 	"prefix", "after", "before", "reverse", "delimiter", "values", "limit", "partition", "snapshot", watchQuery, "since",
 }
@@ -166,7 +166,7 @@ func isListingAtRoot(r *http.Request) bool {
 	return len(given) > 0
 }
 
-// listingHelp says which values a parameter may have.
+// listingHelp maps a parameter of GET /db to the advice that is returned when its value is invalid.
 var listingHelp = map[string]string{
 	"values":    "write &values to include values, or leave it out",
 	"reverse":   "write &reverse to list from the highest key down, or leave it out",

@@ -13,7 +13,6 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// listingWriter formats a listing.
 type listingWriter struct {
 	loader kv.Loader
 	ctx    context.Context
@@ -135,7 +134,7 @@ func writeKey(w *bufio.Writer, key []byte) {
 	w.WriteByte('}')
 }
 
-// writeRecord writes the separator before, followed by item's record. If the key has been deleted by the time its large
+// writeRecord writes a separator (before) and then item's record. If the key has been deleted by the time its large
 // value is loaded, it writes nothing and returns false.
 func (o *listingWriter) writeRecord(before string, item *partition.Listed) (written bool, err error) {
 	err = o.loader.Load(o.ctx, item, func(e kv.Entry) error {
@@ -152,7 +151,8 @@ func (o *listingWriter) writeRecord(before string, item *partition.Listed) (writ
 	return written, err
 }
 
-// withRecord calls write with the record of an entry.
+// withRecord converts e to a record.Record and passes it to write. While a large value is written, the client must keep
+// up the minimum transfer rate.
 func (o *listingWriter) withRecord(e *kv.Entry, write func(record.Record)) error {
 	if e.Large {
 		o.client.setEnforceMinRate(true)

@@ -52,7 +52,6 @@ func (k *keyHandler) lock(w http.ResponseWriter, r *http.Request, key *kv.Key) e
 	return k.respondWrite(w, result.Key, &result.WriteResult, err)
 }
 
-// unlock handles UNLOCK.
 func (k *keyHandler) unlock(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
 	owner, err := k.readOwner(w, r)
 	if err != nil {

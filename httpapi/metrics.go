@@ -17,9 +17,8 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// metrics are the Server's own collectors.
 type metrics struct {
-	requestRegistry *prometheus.Registry // contains only requests and seconds, for Server.Load
+	requestRegistry *prometheus.Registry // has only the next two collectors, which Server.Load reads
 	requests        *prometheus.CounterVec
 	seconds         *prometheus.HistogramVec
 	watches         prometheus.Gauge

@@ -42,7 +42,8 @@ func (s *Server) newObservation(ctx context.Context, r *http.Request) *observati
 	return o
 }
 
-// prepareRequest attaches a reusable observation to a request that the connection layer will reuse.
+// prepareRequest returns a copy of r with an observation (per-request metrics state) as its context. The connection
+// layer reuses the copy for many requests, so that they need not allocate their own.
 func (s *Server) prepareRequest(ctx context.Context, r *http.Request) *http.Request {
 	return s.newObservation(ctx, r).request
 }

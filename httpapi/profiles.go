@@ -12,7 +12,6 @@ const (
 	profileRoute      = profileIndexRoute + "{profile}"
 )
 
-// serveProfile passes a request to Config.Profiles.
 func (s *Server) serveProfile(w http.ResponseWriter, r *http.Request) error {
 	if s.profiles == nil {
 		return codedErrorf(http.StatusNotFound, errcode.NoRoute, "this node serves no profiles: start it with --pprof")

@@ -51,7 +51,7 @@ func ringFor(r *http.Request, m *partition.Map) *partition.Map {
 	return &without
 }
 
-// keyLocation says where one key is stored.
+// keyLocation is the response to GET /dht/ring?key=K.
 type keyLocation struct {
 	Version   partition.Version `json:"version"`
 	Partition partition.ID      `json:"partition"`

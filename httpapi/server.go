@@ -69,7 +69,6 @@ type Server struct {
 	limiter *limiter
 	audit   *auditor
 
-	// The handlers.
 	keys    *keyHandler
 	lists   *listHandler
 	watches *watchHandler

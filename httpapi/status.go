@@ -6,8 +6,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// loadKind returns the name that Load uses for the requests to a route. It returns "" if they are not about
-// keys.
+// loadKind returns the category under which Server.Load counts a request, or "" if the route does not serve keys.
 func loadKind(route, method string) string {
 	isRead := method == http.MethodGet || method == http.MethodHead
 	switch {

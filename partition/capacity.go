@@ -14,7 +14,8 @@ func (m *Map) LimitOf(p Peer) int {
 	return len(m.Table)
 }
 
-// LacksRoom reports whether a row's target has too few replicas because no node has space for more.
+// LacksRoom reports whether a partition's target (its planned replicas) is smaller than the replication factor because
+// no node has space for more.
 func (m *Map) LacksRoom(row *Row) bool {
 	return len(row.Target) < m.Settings.Replicas && slices.ContainsFunc(m.Peers, func(p Peer) bool {
 		return p.Limited && (p.State == Active || p.State == Down) && !slices.Contains(row.Target, p.ID)
@@ -95,7 +96,7 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 	return size * max(0, wanted-slots)
 }
 
-// targetsOf counts the targets that contain the node.
+// targetsOf counts the partitions whose planned replicas (Row.Target) include the node.
 func targetsOf(m *Map, id NodeID) (count int64) {
 	for i := range m.Table {
 		if slices.Contains(m.Table[i].Target, id) {

@@ -8,7 +8,7 @@ import (
 
 // Feed describes a changefeed, which users know as a watch.
 type Feed struct {
-	Partitions []ID // ascending; nil: all
+	Partitions []ID // in ascending order; nil means all partitions
 	Prefix     []byte
 	// Since is the checkpoint to resume from; zero for a new changefeed.
 	Since Checkpoint

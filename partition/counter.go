@@ -9,7 +9,8 @@ import (
 // MaxNumber is the maximum length of a counter's value in bytes, including white space.
 const MaxNumber = 64
 
-// ErrNoNumber is returned by Content.Number. Clients get it for Outcome.NoNumber.
+// ErrNoNumber means that a value cannot be used as a counter. Content.Number returns it, and clients get it when an add
+// fails with Outcome.NoNumber.
 var ErrNoNumber = errors.New("the key's value is not a whole number of 64 bits")
 
 // Number parses the content as a decimal integer, ignoring surrounding white space. Empty content is 0. The only

@@ -64,7 +64,8 @@ type LogRecord struct {
 	// Import means that the entry reuses an existing timestamp, from another cluster or an earlier write of the same
 	// value. It does not advance this partition's timestamps.
 	Import bool
-	// Existed is the write's Outcome.Existed. A retry's outcome is rebuilt from this field, Stamp and Kind.
+	// Existed means that the key had a value before the write, as reported in Outcome.Existed. The response to a retry
+	// is rebuilt from this field, Stamp and Kind.
 	Existed bool
 	Op      OpID  // the operation that made the entry
 	Sum     int64 // the counter's new value after an OpAdd; otherwise 0
@@ -72,7 +73,8 @@ type LogRecord struct {
 	Key     []byte
 }
 
-// EntryOverhead is what Size adds to the key and the value. The real overhead in a message is smaller.
+// EntryOverhead is the number of bytes that Entry.Size counts in addition to the key and the value. The real overhead
+// in a message is smaller.
 const EntryOverhead = 96
 
 // Size estimates how many bytes the entry takes in memory or in a message.

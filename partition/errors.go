@@ -19,8 +19,8 @@ var (
 	ErrNodesMissing = errors.New("nodes are missing")
 	// ErrNotPrimary: nothing took effect, because this node is not the partition's primary. Retry with a newer map.
 	ErrNotPrimary = errors.New("not the primary, nothing took effect")
-	// ErrOldID: this attempt did nothing, and the primary cannot tell whether an earlier one did. See
-	// Op.MadeAfter.
+	// ErrOldID: this attempt did nothing, and the operation ID is too old for the primary to tell whether an earlier
+	// attempt took effect. See Op.MadeAfter.
 	ErrOldID = errors.New("operation id too old")
 	// ErrUnknown: the operation may have taken effect, or may take effect later.
 	ErrUnknown = errors.New("outcome unknown")

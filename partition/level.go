@@ -20,7 +20,7 @@ const NewestLevel Level = 12
 // AddLevel introduces OpAdd, Op.KeepEnd, LogRecord.Sum, and the RPC that reports the progress of idle changefeeds.
 const AddLevel Level = 2
 
-// ZoneLevel introduces Peer.Zone.
+// ZoneLevel introduces zones, the failure domains over which replicas are spread (Peer.Zone).
 const ZoneLevel Level = 3
 
 // SpreadLevel introduces the rule that in-sync sets span two failure domains. It also introduces unclean elections: if
@@ -57,7 +57,8 @@ const LossLevel Level = 8
 // ScheduleLevel introduces a record of the last restore point for each scheduled repository.
 const ScheduleLevel Level = 8
 
-// RollbackLevel introduces the messages by which a replica tells a restarted primary whether it is ahead.
+// RollbackLevel introduces the messages by which a restarted primary learns whether another replica's log is ahead of
+// its own.
 const RollbackLevel Level = 8
 
 // PieceLevel introduces full backups that are stored in pieces. After a downgrade, an older release could not add to
@@ -70,7 +71,8 @@ const CommentLevel Level = 8
 // FoundersLevel adds to Raft's state the founders, the initial nodes that a new cluster waits for.
 const FoundersLevel Level = 8
 
-// ReplaceAfterLevel introduces Settings.ReplaceAfter.
+// ReplaceAfterLevel introduces the cluster-wide setting for how long a node may be down before its replicas are rebuilt
+// elsewhere (Settings.ReplaceAfter).
 const ReplaceAfterLevel Level = 8
 
 // WaitsLevel introduces responses that report what the request waited for at the primary.

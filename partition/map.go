@@ -11,7 +11,7 @@ type Row struct {
 	Term      Term     `json:"term"`
 	Primary   NodeID   `json:"primary"`
 	InSync    []NodeID `json:"in_sync"` // Invariant: contains Primary; ascending
-	Target    []NodeID `json:"target"`  // preferred primary first
+	Target    []NodeID `json:"target"`  // the nodes that should hold a replica, preferred primary first
 	MinInSync int      `json:"min_in_sync"`
 	// ResetAt is the ring version at which an operator gave up the partition's data and it restarted empty, or 0 if
 	// that never happened. Older replicas are deleted.
@@ -19,7 +19,8 @@ type Row struct {
 	// Former lists the stale replicas that have failed since the in-sync set was last complete, most recent first. If
 	// an operator gives up the in-sync replicas, an unclean election tries the former replicas in this order.
 	Former []NodeID `json:"former,omitempty"`
-	// RolledBackAt is the ring version at which the partition last continued from a former replica. 0: never.
+	// RolledBackAt is the ring version at which the partition last continued from a stale replica in Former, or 0 if it
+	// never has.
 	RolledBackAt Version `json:"rolled_back_at,omitempty"`
 	// GivenUp is the last node whose writes an operator gave up, or 0. The node may still store those writes.
 	GivenUp NodeID `json:"given_up,omitempty"`
@@ -45,7 +46,8 @@ func (r *Row) HasData(node NodeID) bool {
 // IsShort reports whether the in-sync set is below its minimum size, so that the partition rejects writes.
 func (r *Row) IsShort() bool { return len(r.InSync) < r.MinInSync }
 
-// Settled reports whether the in-sync set is the target, and the primary the preferred one.
+// Settled reports whether the partition has reached its planned placement: the in-sync set equals Target, and the
+// primary is the first node of Target.
 func (r *Row) Settled() bool {
 	if len(r.InSync) != len(r.Target) || len(r.Target) == 0 || r.Primary != r.Target[0] {
 		return false
@@ -125,7 +127,7 @@ func (m *Map) WantedCopies() int {
 	return min(m.Settings.Replicas, n)
 }
 
-// Settled reports whether every partition is settled and no peer is importing or leaving.
+// Settled reports whether every partition has reached its planned placement, and no peer is importing or leaving.
 func (m *Map) Settled() bool {
 	for _, p := range m.Peers {
 		if p.Importing || p.State == Leaving {
@@ -182,6 +184,7 @@ type Change struct {
 	Primary   NodeID   `json:"Primary"`
 	InSync    []NodeID `json:"InSync"`  // ascending
 	NewTerm   bool     `json:"NewTerm"` // begin a new term even if the primary stays
-	// Decline means that the primary of an unclean election is incomplete, so the next former replica is tried.
+	// Decline means that the primary chosen by an unclean election has incomplete data, so the next replica in
+	// Row.Former is tried.
 	Decline bool `json:"Decline,omitempty"`
 }

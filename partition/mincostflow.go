@@ -202,7 +202,7 @@ type arc struct{ p, from int }
 
 const (
 	source = -1 // value of arc.p: the path starts at this node, which has an excess
-	swap   = -2 // value of arc.p: no slot moves, but arc.from gets this node's share of floor+1
+	swap   = -2 // value of arc.p: no slot moves, but the right to have floor+1 slots passes to arc.from
 )
 
 func newPathSearch(f *flow) *pathSearch {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Op is a client's write, as the node that received it forwards it to the primary.
+// Op is a client's write, in the form in which the receiving node forwards it to the primary.
 type Op struct {
 	ID OpID
 	// Term is the partition's term in the sender's map. A primary in any other term rejects the operation, which fences

@@ -53,7 +53,8 @@ type Peer struct {
 	Silent bool `json:"silent,omitempty"`
 	// Zone is the peer's failure domain, such as a rack or a data centre; "" if it has reported none.
 	Zone string `json:"zone,omitempty"`
-	// Weight is the peer's share of replicas and primaries, relative to the others. 0 stands for 1: see Shares.
+	// Weight is the peer's share of replicas and primaries, relative to the other peers. Zero means the default weight
+	// of 1.
 	Weight int `json:"weight,omitempty"`
 	// Limit is the number of replicas that the peer has space for. It applies only if Limited is set; see Map.LimitOf.
 	Limit   int  `json:"limit,omitempty"`

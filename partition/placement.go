@@ -130,7 +130,6 @@ func newPlanner(m *Map) *planner {
 	return p
 }
 
-// inSyncAndUp returns the nodes of a row's target that are in sync and Active.
 func inSyncAndUp(m *Map, row *Row) []NodeID {
 	return slices.DeleteFunc(slices.Clone(row.Target), func(id NodeID) bool {
 		return !slices.Contains(row.InSync, id) || slices.ContainsFunc(m.Peers, func(p Peer) bool { return p.ID == id && p.State != Active })
@@ -171,7 +170,7 @@ func eligible(peers []Peer) []NodeID {
 	return slices.Compact(present)
 }
 
-// indices returns the indices of the IDs that are in nodes, each once.
+// indices converts node IDs to indices into p.nodes, skipping duplicates and nodes that cannot get replicas.
 func (p *planner) indices(ids []NodeID) []int {
 	nodes := make([]int, 0, len(ids))
 	for _, id := range ids {

@@ -16,7 +16,7 @@ import (
 // A target can thus be shorter than the replication factor (Map.LacksRoom). The next plan adds replicas when a limit
 // rises or a node joins.
 
-// rationing is the working state of planner.ration.
+// rationing is a placement in progress, for a cluster that lacks space for all replicas.
 type rationing struct {
 	*planner
 	rows     [][]int // by partition: the nodes that will have replicas
@@ -98,8 +98,8 @@ func (r *rationing) add(i int, nodes []int) bool {
 	return best != unassigned
 }
 
-// relocate moves one replica of partition i to a node in to, and reports whether it could. The replica is taken from a
-// node that is above its limit and satisfies isDonor.
+// relocate moves one replica of partition i off a node that is above its limit and satisfies isDonor. The slice to
+// lists the possible destinations. relocate reports whether a replica moved.
 func (r *rationing) relocate(i int, to []int, isDonor func(n int) bool) bool {
 	for at, n := range slices.Backward(r.rows[i]) { // replicas that are out of sync come last in the row
 		if r.headroom[n] >= 0 || !isDonor(n) {

@@ -46,7 +46,7 @@ func waterFill(total int, claims []claim) waterLevel {
 	return level
 }
 
-// share returns c's share multiplied by times, rounded down and up. Both results are capped at c.limit.
+// share returns a multiple of c's share (times * share), rounded down and up. Both results are capped at c.limit.
 func (l waterLevel) share(c claim, times int64) (floor, ceil int) {
 	exact := times * l.amount * int64(c.weight)
 	return int(min(int64(c.limit), exact/l.weight)), int(min(int64(c.limit), (exact+l.weight-1)/l.weight))
@@ -57,7 +57,7 @@ func (l waterLevel) share(c claim, times int64) (floor, ceil int) {
 func apportion(total int, claims []claim) []int {
 	level := waterFill(total, claims[1:])
 	shares := make([]int, len(claims))
-	var keeping, gaining []int // the nodes that may round up
+	var keeping, gaining []int // nodes whose share may be rounded up; those in keeping already have that count
 	for n := 1; n < len(claims); n++ {
 		floor, ceil := level.share(claims[n], 1)
 		shares[n] = floor

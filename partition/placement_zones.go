@@ -103,7 +103,7 @@ func (p *planner) planReplicas() [][]int {
 				nodes[c] = z.members[n]
 			}
 
-			// Followers take over in the order of the target. Every other partition has the zones in reverse order,
+			// Followers take over in the order of the target. Odd-numbered partitions list the zones in reverse order,
 			// so that the primaries of a lost zone are spread over all other zones.
 			if i := z.partitions[j]; i%2 == 0 {
 				replicas[i] = append(replicas[i], nodes...)
@@ -146,7 +146,7 @@ func (p *planner) planZones(quotas []int) [][]int {
 		return slices.Repeat([][]int{everywhere}, partitions)
 	}
 
-	// The remaining replicas are placed by the same flow as in step 3. Here each zone counts as one node.
+	// The remaining replicas are assigned to zones by a minimum-cost flow, in which each zone counts as one node.
 	others := placement{nodes: make([]NodeID, len(quotas)), share: make([]int, len(quotas))}
 	for z, quota := range quotas {
 		others.nodes[z] = NodeID(z)
@@ -221,8 +221,8 @@ func (p *planner) moveFromOverloaded(f *flow, inSync [][]int, quotas []int) {
 	}
 }
 
-// zoneClaims returns the claims by zone and member. Their limits are at most twice the share that the nodes
-// would have without zones.
+// zoneClaims returns each node's weight and replica limit, indexed by zone and by the node's index in that zone. Each
+// limit is capped at twice the share that the node would have without zones.
 func (p *planner) zoneClaims() [][]claim {
 	level := waterFill(len(p.table)*p.replicas[0], p.claims[1:])
 	claims := make([][]claim, len(p.zones))

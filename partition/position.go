@@ -67,7 +67,8 @@ func (p *Position) Extend(r *LogRecord) bool {
 	return true
 }
 
-// Compact adds the records up to upto, inclusive, to the compacted part. upto must be in the log.
+// Compact moves the log records with sequences <= upto into the compacted part, which keeps only their keys. upto must
+// be in the log.
 func (p *Position) Compact(upto Seq) {
 	p.Compacted.Entries += upto + 1 - p.LogStart
 	p.LogStart = upto + 1
@@ -82,8 +83,8 @@ func (p *Position) History() Position {
 	return h
 }
 
-// Trim drops a prefix of the log: the compacted part, and the records up to upto, inclusive. upto must be in the
-// log, or right before it.
+// Trim drops a prefix of the log: the compacted part, and the records with sequences <= upto. upto must be in the log,
+// or directly precede it.
 func (p *Position) Trim(upto Seq) {
 	p.LogStart = upto + 1
 	p.Compacted = Compacted{}

@@ -16,7 +16,7 @@ type Outcome struct {
 	// report false.
 	Existed bool
 	Stamp   Stamp // the key's timestamp after the operation, even if Failed; 0 if it has none
-	Commit  Seq   // a commit sequence of the partition, for MadeAfter of later operations
+	Commit  Seq   // a committed sequence of the partition; later writes send it as Op.MadeAfter
 	Sum     int64 // OpAdd only: the counter's value after the operation, even if Failed
 	// TTL is the remaining TTL after an OpAdd or a write with Op.KeepEnd. It is 0 if the value does not expire, if the
 	// primary deduplicated a retry, or below TxnLevel.
@@ -28,7 +28,7 @@ type Info struct {
 	Partition ID
 	ServedBy  string  // name of the primary that responded; empty if none did
 	Version   Version // ring version of the map that was used; 0 if not known
-	Commit    Seq     // a commit sequence of the partition; see Outcome.Commit
+	Commit    Seq     // a committed sequence of the partition; later writes send it as Op.MadeAfter
 }
 
 // Result is the result of reading one key. Record.Value may point into the store, so close the Result when done with
@@ -41,7 +41,7 @@ type Result struct {
 	Source io.Closer // keeps Record.Value valid until it is closed; nil if that is not necessary
 }
 
-// LeaveOut omits the value if it is longer than maxBytes: see Record.LeftOut.
+// LeaveOut releases the value if it is longer than maxBytes, and keeps only its length, in Record.LeftOut.
 func (r *Result) LeaveOut(maxBytes int) error {
 	if len(r.Record.Value) <= maxBytes {
 		return nil

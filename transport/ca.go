@@ -66,7 +66,8 @@ func (a *trustStore) nodeChains(certificates []*x509.Certificate, at time.Time) 
 	return chains, nil
 }
 
-// ownChains is nodeChains for this node's own certificate. An error means that nodes with the same CAs would reject it.
+// ownChains returns the chains from this node's own certificate to a node CA that are valid at the given time. An error
+// means that nodes with the same CAs would reject the certificate.
 func (a *trustStore) ownChains(at time.Time) ([][]*x509.Certificate, error) {
 	certificates, err := x509.ParseCertificates(slices.Concat(a.own.Certificate...))
 	if err != nil || certificates == nil {
@@ -188,7 +189,8 @@ func readTrustStore(files []reload.File, atStartup bool) (*trustStore, error) {
 	return a, fileErr
 }
 
-// IsNodes reports whether a CA is in the chain of this node's own certificate, and so is a CA of nodes.
+// IsNodes reports whether authority is one of the CAs in the chain of this node's own certificate. Such a CA issues
+// node certificates, so it must not be trusted for clients.
 func (c *Credentials) IsNodes(authority *x509.Certificate) bool {
 	if c == nil || c.cfg.CertDir == "" {
 		return false

@@ -13,7 +13,9 @@ import (
 
 // pendingCall is a request that waits for its reply.
 type pendingCall struct {
-	batch  uint64 // conn.batch when the request was queued; while they are equal, it has not been sent
+	// batch is the value of conn.batch when the request was queued. Until conn.batch advances, the request has
+	// certainly not been sent.
+	batch  uint64
 	result chan callResult
 }
 
@@ -56,8 +58,9 @@ func (t *Transport) roundTrip(ctx context.Context, kind frameKind, to partition.
 	return reply, nil
 }
 
-// Wait is Call for a long poll, on the Small lane. Thousands may be open, for minutes each. At the peer they do not
-// count towards Config.RequestBytes, and Handler.Call's context is cancelled as soon as ctx is.
+// Wait sends a long-poll request on the Small lane, and waits for the reply as Call does. Thousands of long polls may
+// be open, for minutes each. At the peer they do not count towards Config.RequestBytes, and Handler.Call's context is
+// cancelled as soon as ctx is.
 func (t *Transport) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
 	return t.roundTrip(ctx, frameWait, to, partition.Small, body)
 }
@@ -77,7 +80,7 @@ func (t *Transport) VisitStrictly(ctx context.Context, address string, body []by
 	return t.visit(ctx, c, address, body)
 }
 
-// ErrLate means that a visit has timed out although a process listens at its address.
+// ErrLate means that Visit established a TCP connection, but timed out before it got a response.
 var ErrLate = errors.New("connected, but got no response in time")
 
 func (t *Transport) visit(ctx context.Context, c *conn, address string, body []byte) (Identity, []byte, error) {

@@ -176,7 +176,8 @@ func (c *conn) run() {
 	}
 }
 
-// send is enqueue followed by flush. It does not wait for the write.
+// send queues a frame and wakes the writer, without waiting for the write. It returns false if the connection is closed
+// or the queue is full.
 func (c *conn) send(f frame, limit int) bool {
 	ok := c.enqueue(f, limit)
 	c.flush()
@@ -193,7 +194,7 @@ func (c *conn) flush() {
 	}
 	select {
 	case c.wake <- struct{}{}:
-	default: // a wake-up is already pending
+	default:
 	}
 }
 
@@ -272,7 +273,7 @@ func callAll(callbacks []func()) {
 
 // takeBatch empties the send queue. It returns the frames, their size (0 if there are none) and their callbacks.
 func (c *conn) takeBatch() (batch net.Buffers, size int, callbacks []func()) {
-	runtime.Gosched() // see "Write batching" on conn
+	runtime.Gosched() // let other senders add their frames to this batch
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed || c.queuedBytes == 0 {
@@ -288,7 +289,8 @@ func (c *conn) takeBatch() (batch net.Buffers, size int, callbacks []func()) {
 	return batch, c.queuedBytes, callbacks
 }
 
-// finishBatch accounts for a written batch, and keeps buf, the connection's own buffer in it, for reuse.
+// finishBatch subtracts a written batch from the queue's size. It keeps buf, the batch's first buffer, for reuse unless
+// it has grown too large.
 func (c *conn) finishBatch(buf []byte, size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -319,11 +321,12 @@ func (c *conn) readLoop() error {
 	}
 }
 
-// deadlineReader reads from the network under the read timeout, and under the deadline of a large frame.
+// deadlineReader sets the connection's read deadline before each read: the idle timeout, or the deadline of the large
+// frame being read if that is earlier.
 type deadlineReader struct {
 	*conn
 	reserved      int64     // frame memory held for the large frame being read; 0 if there is none
-	frameDeadline time.Time // when that frame must be complete
+	frameDeadline time.Time // when the large frame being read must be complete
 }
 
 func (r *deadlineReader) Read(p []byte) (int, error) {

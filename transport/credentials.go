@@ -48,7 +48,7 @@ type nodeKeys struct {
 	comments    Comments
 	legacy      *nodeKeys          // the keys for legacy mode, where comments count as secrets; nil if they are the same
 	uncommented []*tls.Certificate // in legacy mode, the certificates of the non-comment lines
-	ignored     []*tls.Certificate // in strict mode, the certificates of the comment lines
+	ignored     []*tls.Certificate // the certificates of the comment lines, which strict mode rejects with ErrComment
 }
 
 // CredentialsConfig says where the credentials of a node come from. Set one of the first three fields.

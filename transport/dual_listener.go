@@ -6,7 +6,6 @@ import (
 	"sync"
 )
 
-// dualListener merges two listeners into one.
 type dualListener struct {
 	net.Listener // the first listener, which provides Addr
 	second       net.Listener

@@ -34,7 +34,7 @@ type frameKind uint8
 
 const (
 	frameMessage frameKind = iota + 1 // one-way
-	frameRequest                      // gets one of the next four in response, with the same call ID
+	frameRequest                      // the response has the same call ID, and a kind from frameReply to frameLost
 	frameReply
 	frameBusy     // the request was rejected without being executed
 	frameTooLarge // the reply exceeds the lane's limit

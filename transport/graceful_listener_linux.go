@@ -68,7 +68,7 @@ func (l *gracefulListener) Close() error {
 	return l.TCPListener.Close()
 }
 
-// roundTripOf returns the kernel's estimate for a connection, or 0 if it has none.
+// roundTripOf returns the kernel's estimate of a connection's round-trip time, or 0 if it has none.
 func roundTripOf(nc *net.TCPConn) time.Duration {
 	var info *unix.TCPInfo
 	err := withSocket(nc, func(fd int) (err error) {
@@ -81,7 +81,6 @@ func roundTripOf(nc *net.TCPConn) time.Duration {
 	return time.Duration(info.Rtt) * time.Microsecond
 }
 
-// withSocket calls f with the descriptor of a socket.
 func withSocket(socket syscall.Conn, f func(fd int) error) error {
 	raw, err := socket.SyscallConn()
 	if err != nil {

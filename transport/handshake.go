@@ -82,8 +82,8 @@ func (r *Refusal) Answer(w http.ResponseWriter) {
 var (
 	errBusy   = refuse(http.StatusServiceUnavailable, "this node has too many connections or is closing: try again later")
 	errSecret = refuse(http.StatusUnauthorized, "wrong cluster secret or certificate: start all nodes with the same one")
-	// errWithdrawn is sent by a node that has withdrawn as a copy (see incumbent.go). It avoids status 423, which would
-	// tell the caller that the caller is the copy.
+	// errWithdrawn is sent by a process that has learned that it runs on a copy of a live node's data (see
+	// incumbent.go). It avoids status 423, which would tell the caller that the caller is the copy.
 	errWithdrawn = refuse(http.StatusMisdirectedRequest, "this is only a copy of a node that runs elsewhere")
 	// errNoNode means that the other end is some other server. Its response is not passed on, because it is not meant
 	// for the user who caused the dial.
@@ -330,9 +330,9 @@ func (t *Transport) serveInbound(nc net.Conn, h hello) error {
 	return nil
 }
 
-// admit registers an inbound connection, unless its node belongs to another cluster, is this node itself, is a
-// copy of a live node, or has a later connection or incarnation. It closes an earlier connection of the same peer and
-// lane and waits for it to stop, so that messages stay in order.
+// admit registers an inbound connection. It rejects the caller if it belongs to another cluster, is this node itself,
+// runs on a copy of a live node's data, or already has a newer connection or incarnation. admit closes an earlier
+// connection of the same peer and lane and waits for it to stop, so that messages stay in order.
 func (t *Transport) admit(ctx context.Context, c *conn, h hello) *Refusal {
 	switch self := t.cfg.Self; {
 	case h.Kind != kindVisit && h.From.Cluster != self.Cluster:

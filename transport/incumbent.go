@@ -29,7 +29,8 @@ import (
 // or accepts connections again. The exception is a process at the address recorded in its data, which may be the
 // original returning after a copy took its place. That process is admitted when the copy stops.
 
-// probeTimeout is short enough for the newcomer to receive the Refusal within its own timeout, which may be one second.
+// probeTimeout limits the check of whether a peer's previous process is still running. The connecting process waits for
+// that check, and its own timeout may be only one second.
 const probeTimeout = 500 * time.Millisecond
 
 // checkIncumbent returns a refusal if another process that has the newcomer's ID runs, or may still run.
@@ -120,8 +121,9 @@ func (t *Transport) logCopy(refused, incumbent Identity) {
 	}
 }
 
-// withdrawIfCopy permanently closes all connections if err rejects this node as a copy, and the node's address has
-// changed (Config.HasMoved).
+// withdrawIfCopy handles a peer's report that this process runs on a copy of a live node's data. If this node's address
+// also differs from the one in its data (Config.HasMoved), it closes all connections for good. Other errors are
+// ignored.
 func (t *Transport) withdrawIfCopy(err error) {
 	refusal, ok := errors.AsType[*Refusal](err)
 	if !ok || refusal.Status != http.StatusLocked || t.cfg.HasMoved == nil || !t.cfg.HasMoved() {

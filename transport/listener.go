@@ -207,7 +207,8 @@ func (a *Accepted) Close() error {
 	return a.Conn.Close()
 }
 
-// unwrapAccepted strips the Accepted from a hijacked connection, since only HTTP clients need it.
+// unwrapAccepted returns the TLS or plain connection inside an *Accepted. A hijacked connection between nodes no longer
+// needs that wrapper.
 func unwrapAccepted(nc net.Conn) net.Conn {
 	a, ok := nc.(*Accepted)
 	if !ok {

@@ -99,8 +99,9 @@ func (c *Credentials) acceptConfig(hello *tls.ClientHelloInfo) *tls.Config {
 
 // verifyPeer fails unless keys accept the other side of a handshake.
 func (c *Credentials) verifyPeer(keys *nodeKeys, s tls.ConnectionState) error {
-	// First check whether the peer's key comes from a comment in the secret file. verify is slow to reject a key, and a
-	// node that starts without data waits only a second to be contacted by its cluster.
+	// Check for a key derived from a comment in the secret file first, because keys.verify is slow to reject a key. The
+	// rejection must be recorded quickly: a node that starts without data waits only a second to be contacted by its
+	// cluster.
 	if findKey(keys.ignored, s.PeerCertificates) != nil {
 		c.legacy.lastRefusal.Store(new(time.Now()))
 		return ErrComment
@@ -130,7 +131,7 @@ func (c *Credentials) tlsConfig(keys *nodeKeys) *tls.Config {
 type tlsConn struct {
 	*tls.Conn
 	raw         *rawConn
-	credentials *Credentials // verify the other side; nil if that is a client
+	credentials *Credentials // used to reverify a node's certificate; nil for a client's connection
 
 	// Only the reader uses these fields.
 	verifiedBy *nodeKeys
@@ -162,11 +163,12 @@ func (s *tlsConn) Read(p []byte) (int, error) {
 // truncation is detected without it.
 func (s *tlsConn) Close() error { return s.raw.Close() }
 
-// rawConn is the connection below TLS, or below the frames. It replays bytes that were read ahead.
+// rawConn wraps a connection to replay bytes that were read ahead. During a TLS handshake, it also releases
+// Listener.handshakeMu while it waits for the network.
 type rawConn struct {
 	net.Conn
 	peeked      []byte
-	handshakeMu *sync.Mutex // Listener.handshakeMu during a TLS handshake, else nil; released around network I/O
+	handshakeMu *sync.Mutex // nil except during a TLS handshake
 }
 
 func (b *rawConn) Read(p []byte) (int, error) {

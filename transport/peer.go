@@ -26,7 +26,7 @@ var errNoAddress = errors.New("no address is known for the peer")
 // peer is another node of the cluster, with up to one connection for each lane and direction. Transport.mu guards it.
 type peer struct {
 	identity        Identity // from its latest handshake; zero before the first
-	lastCopy        Identity // the last rejected copy of this peer, so that each is logged once
+	lastCopy        Identity // the last process rejected for using a copy of this peer's data; logged once
 	outbound        [partition.Lanes]*conn
 	inbound         [partition.Lanes]*conn
 	nextDial        [partition.Lanes]time.Time
@@ -135,8 +135,9 @@ func (t *Transport) forgetIfGone(peer partition.NodeID, address string, dialErr 
 	}
 }
 
-// address returns where to dial a peer: at the address from its handshake, unless that incarnation is no longer
-// connected and the map has a later one.
+// address returns where to dial a peer. It prefers the address from the peer's latest handshake. It uses the partition
+// map's address if there was no handshake, or if the map has a later incarnation and the earlier one is no longer
+// connected.
 func (t *Transport) address(peer partition.NodeID) (string, bool) {
 	advertised, advertisedInc, ok := t.Heard(peer)
 	mapped, mappedInc, inMap := t.cfg.Resolve(peer)
@@ -256,8 +257,8 @@ func (t *Transport) outboundConn(to partition.NodeID, lane partition.Lane) (*con
 	return c, nil
 }
 
-// dialLane is dialPeer for the connection of a lane. A failed dial drops the messages queued for it. Handler.Lost
-// reports that after the next successful dial, when they can be resent.
+// dialLane dials a peer's connection for one lane. A failed dial drops the messages queued on the connection. dialLane
+// calls Handler.Lost only after the next successful dial, when the messages can be resent.
 func (t *Transport) dialLane(c *conn, delay time.Duration) error {
 	err := t.dialPeer(c, delay)
 	t.mu.Lock()

@@ -20,7 +20,7 @@ type streamLayer struct {
 	t        *Transport
 	accepted chan net.Conn
 	closed   chan struct{}
-	once     sync.Once // closes closed
+	once     sync.Once
 }
 
 // raftStream is a net.Conn for Raft. Closing it closes the connection that it belongs to.
@@ -66,7 +66,8 @@ func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return raftStream{c.nc, c}, nil
 }
 
-// run is conn.run for a stream. It hands an inbound one to Accept, and waits until Raft or Close closes it.
+// run passes an inbound Raft stream to Accept. For a stream in either direction, it then waits until the stream or the
+// layer is closed.
 func (l *streamLayer) run(c *conn) {
 	if !c.outbound {
 		select {

@@ -134,7 +134,8 @@ func parseSecretLines(file reload.File) (lines []secretLine, _ error) {
 	return lines, errors.Join(errs...)
 }
 
-// keysOf returns keys that present the first secret, and accept all.
+// keysOf returns credentials that authenticate this node with the first secret, and accept a peer with any of the
+// secrets.
 func keysOf(secrets []secretLine) *nodeKeys {
 	certificates := certificatesOf(secrets)
 	variants := sync.OnceValue(func() []*tls.Certificate { return bomVariants(secrets) }) // slow, and rarely needed
@@ -153,7 +154,7 @@ func certificatesOf(secrets []secretLine) (certificates []*tls.Certificate) {
 	return certificates
 }
 
-// findKey returns the certificate that has the key of a peer's chain, or nil.
+// findKey returns the certificate with the same public key as the first certificate in a peer's chain, or nil.
 func findKey(certificates []*tls.Certificate, chain []*x509.Certificate) *tls.Certificate {
 	for _, c := range certificates {
 		if c.Leaf.PublicKey.(ed25519.PublicKey).Equal(chain[0].PublicKey) {

@@ -25,7 +25,8 @@ import (
 //
 // A file that contains only comments is always read in legacy mode.
 
-// strictProtocol is offered by ALPN beside nodeProtocol. It is only a signal, and is never negotiated.
+// strictProtocol is an ALPN name with which a dialling node signals that it does not accept comment lines as secrets.
+// It is offered beside nodeProtocol, and is never negotiated.
 const strictProtocol = nodeProtocol + "-strict"
 
 // CommentRemedy tells an operator how to stop using a comment as the cluster's secret. The procedure works with every
@@ -84,9 +85,12 @@ type legacyState struct {
 	unverifiedAt atomic.Pointer[time.Time] // when a legacy node last dialled in; reset when one presents a valid secret
 }
 
-// awaitProof assumes that a dialling legacy peer uses a comment as its secret, until the handshake succeeds. This node
-// cannot wait to see the peer's key: a peer with a different secret below the comment aborts before presenting one. The
-// abort may also come too late, because a node without data waits only a second for its cluster to contact it.
+// awaitProof records that a peer in legacy mode has dialled in, and may be using a comment as its secret. It changes
+// config so that a successful handshake clears the record.
+//
+// Waiting for the peer's key would not work: a peer with a different secret below the comment aborts before presenting
+// a key. Waiting for that abort may take too long, because a node without data waits only a second for its cluster to
+// contact it.
 func (l *legacyState) awaitProof(config *tls.Config) {
 	l.unverifiedAt.Store(new(time.Now()))
 	verify := config.VerifyConnection
@@ -115,7 +119,7 @@ func (c *Credentials) AcceptComments(accept bool) {
 	}
 }
 
-// AcceptsComments returns what AcceptComments has set.
+// AcceptsComments reports whether comment lines in the secret file currently count as secrets.
 func (c *Credentials) AcceptsComments() bool { return c != nil && c.legacy.accepted.Load() }
 
 // HasRefusedComment reports whether, within the given time, a peer was rejected with ErrComment, or a legacy peer
@@ -128,7 +132,8 @@ func (c *Credentials) HasRefusedComment(within time.Duration) bool {
 	return isRecent(c.legacy.lastRefusal.Load()) || isRecent(c.legacy.unverifiedAt.Load())
 }
 
-// effectiveKeys returns the legacy or strict version of keys, according to AcceptsComments.
+// effectiveKeys returns the variant of keys that treats comment lines as secrets, if AcceptsComments is true and there
+// is such a variant. Otherwise it returns keys.
 func (c *Credentials) effectiveKeys(keys *nodeKeys) *nodeKeys {
 	if keys.legacy != nil && c.AcceptsComments() {
 		return keys.legacy

@@ -65,8 +65,9 @@ func (c *conn) fitsReserve(f frame, total int64) bool {
 	return ok && c.kind != kindVisit && total <= c.t.cfg.RequestBytes+urgentReserve && handler.IsUrgent(c.lane, f.body)
 }
 
-// handleAtOnce offers a request to Handler.CallAtOnce, which saves a goroutine, and reports whether it was taken. If
-// isFull, the handler may not defer its reply. cost is released with the reply.
+// handleAtOnce offers a request to Handler.CallAtOnce, which saves a goroutine, and reports whether the handler
+// accepted it. If the request memory limit is exceeded (isFull), the handler must reply immediately or decline. The
+// request's cost is subtracted from Transport.requestBytes when the reply is queued.
 func (c *conn) handleAtOnce(f frame, cost int64, isFull bool) bool {
 	var later func([][]byte)
 	if !isFull {
@@ -85,7 +86,6 @@ func (c *conn) handleAtOnce(f frame, cost int64, isFull bool) bool {
 	return taken
 }
 
-// callerKey is the context key for CallerAddress.
 type callerKey struct{}
 
 // CallerAddress returns the remote address of a visit's connection, given the context of Handler.Visit. The address
@@ -133,8 +133,9 @@ func (c *conn) cancelWait(id uint64) bool {
 	return ok
 }
 
-// queueReply queues the reply to a request, or a rejection if the reply does not fit. The caller flushes; the reader
-// does so before its next read. onWritten, if not nil, is called once the body's memory may be reused.
+// queueReply queues the reply to a request, or a rejection if the reply does not fit. The caller must call flush,
+// unless it runs on the connection's reader, which flushes before its next read. onWritten, if not nil, is called once
+// the body's memory may be reused.
 func (c *conn) queueReply(id uint64, onWritten func(), body ...[]byte) {
 	rejection := frameTooLarge
 	if wire.Length(body) <= c.lane.MaxBody() {

@@ -74,8 +74,9 @@ type Config struct {
 	// Resolve returns a peer's address in the partition map, and the incarnation that advertised it. It must not
 	// block.
 	Resolve func(partition.NodeID) (address string, inc partition.Incarnation, ok bool)
-	// HasMoved reports whether the address recorded in this node's data differs from Self.Address. Such a node stops
-	// connecting if a peer rejects it as a copy (see incumbent.go). HasMoved may be nil, and must not block.
+	// HasMoved reports whether the address recorded in this node's data differs from Self.Address. A node that has
+	// moved stops connecting if a peer reports that the original node is still running (see incumbent.go). HasMoved may
+	// be nil, and must not block.
 	HasMoved func() bool
 	Handler  Handler      // required
 	Logger   *slog.Logger // may be nil
@@ -130,7 +131,7 @@ type Transport struct {
 	requestBytes atomic.Int64            // limited by Config.RequestBytes
 	frameMemory  *semaphore.Weighted     // limited by Config.FrameBytes
 	probes       singleflight.Group      // deduplicates probes, by address
-	withdrawn    atomic.Pointer[Refusal] // why this node has withdrawn as a copy; nil if it has not
+	withdrawn    atomic.Pointer[Refusal] // set once this process stops connecting because it is a copy of a live node
 
 	mu      sync.Mutex // acquired before conn.mu
 	closed  bool
@@ -204,7 +205,6 @@ func (t *Transport) startLocked(c *conn, dial func() error) bool {
 	return true
 }
 
-// maxInbound limits the open inbound connections.
 const maxInbound = 8192
 
 // acquireInbound counts an inbound connection until releaseInbound. It returns false if there are too many, or if the

@@ -16,7 +16,7 @@ const voteAttempts = 3
 func (r *Raft) backOffElections() {
 	baseTimeout := r.ReloadableConfig().ElectionTimeout
 	var lastTerm uint64
-	var resetTimeout <-chan time.Time // a nil channel never fires
+	var resetTimeout <-chan time.Time
 
 	for {
 		conf := r.ReloadableConfig()
@@ -45,8 +45,9 @@ func (r *Raft) backOffElections() {
 	}
 }
 
-// isStoringVote reports whether this node is currently storing its vote for the term. A pre-vote for that term must be
-// rejected, or it would be granted after the commit, just in time to split the vote.
+// isStoringVote reports whether this node is currently writing its vote for the term to disk. Another candidate's
+// pre-vote for that term must be rejected meanwhile. Otherwise Raft would grant it after the write, and that candidate
+// would split the vote.
 func (r *Raft) isStoringVote(term uint64) bool {
 	store := r.transport.store
 	return term > store.term.Load() && term <= store.nextTerm.Load()

@@ -40,8 +40,8 @@ type preVoteRound struct {
 	vetoed   bool // a granted pre-vote was discarded because of a rejection
 }
 
-// roundOf returns the round that a request belongs to. It returns nil if vetoes do not apply, because this node has
-// seen a commit or has reached maxVetoedRounds.
+// roundOf returns the pre-vote round that a request belongs to. It returns nil if a single rejection can no longer veto
+// this node's candidacy, because the node has seen a commit or has reached maxVetoedRounds.
 func (e *firstElection) roundOf(r *raft.Raft, request *raft.RequestPreVoteRequest) *preVoteRound {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -14,7 +14,7 @@ func (s *indexSpan) contains(index uint64) bool {
 	return s != nil && s.first <= index && index <= s.last
 }
 
-// add is called after entries were stored.
+// add records that the log must contain the entries in [first, last]. Call it after storing them.
 func (h *heldEntries) add(first, last uint64) {
 	if old := h.Load(); old.contains(first - 1) {
 		first = old.first
@@ -22,7 +22,8 @@ func (h *heldEntries) add(first, last uint64) {
 	h.Store(&indexSpan{first, last})
 }
 
-// remove is called before entries are deleted.
+// remove stops requiring the entries in [from, to]. Call it before deleting them, so that a concurrent read does not
+// report them as lost.
 func (h *heldEntries) remove(from, to uint64) {
 	old := h.Load()
 	if old == nil {

@@ -31,7 +31,7 @@ type Raft struct {
 	background    sync.WaitGroup
 	abdicatedTerm atomic.Uint64 // the last term in which Abdicate succeeded
 
-	heartbeats  chan raft.RPC             // onHeartbeat sends, and Raft.receive reads
+	heartbeats  chan raft.RPC             // queues heartbeats for Raft's main loop; read by Raft.receive
 	heartbeatAt atomic.Pointer[time.Time] // when onHeartbeat last responded
 	isStuck     atomic.Bool               // the disk is hung; see SetStuck
 }
@@ -359,7 +359,8 @@ func (r *Raft) prepareVote(c *raft.RequestVoteRequest) {
 	}
 }
 
-// preparePreVote is prepareVote for a pre-vote request.
+// preparePreVote alters a pre-vote request so that Raft does not reject it because of a stale configuration (see
+// anyVoter), or a leader whose lease has expired (see leaderLeaseExpired).
 func (r *Raft) preparePreVote(c *raft.RequestPreVoteRequest) {
 	c.ID = r.anyVoter()
 	if leader, _ := r.LeaderWithID(); leader != "" && r.leaderLeaseExpired() {

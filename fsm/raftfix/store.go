@@ -51,7 +51,7 @@ type Store struct {
 	startErr error // the last failure during Start, because Raft's own errors do not wrap it
 	// term is Raft's current term. It is updated before Raft starts using a new term.
 	term     atomic.Uint64
-	nextTerm atomic.Uint64 // like term, but set before the new term is durable
+	nextTerm atomic.Uint64 // the latest term that is stored or being stored; it may not be durable yet
 
 	held       heldEntries
 	hasFailed  atomic.Bool
@@ -124,7 +124,7 @@ func (s *Store) read(op string, do func() error) error {
 	return s.fail(op, err)
 }
 
-// write runs a write to the store.
+// write serializes and times a write to the store. Any error or panic is a failure of the store.
 func (s *Store) write(op string, do func() error) error {
 	s.writeLock <- struct{}{}
 	defer func() { <-s.writeLock }()

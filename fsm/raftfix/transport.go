@@ -39,7 +39,7 @@ type transport struct {
 	raft             atomic.Pointer[raft.Raft] // nil until Raft has started
 	incoming         chan raft.RPC             // inbound RPCs, which Raft reads through Consumer
 	campaigns        chan uint64               // the terms in which this node asks for votes: see Raft.backOffElections
-	closing          chan struct{}             // closed by Close
+	closing          chan struct{}
 	announcing       sync.WaitGroup
 	firstElection    firstElection
 

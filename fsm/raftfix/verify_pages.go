@@ -54,7 +54,7 @@ func badPage(id uint64, flaw string) error {
 	return fmt.Errorf("%w (page %d %s)", ErrDamaged, id, flaw)
 }
 
-// checkPages runs a check on the file of a transaction.
+// checkPages opens the database file behind tx, so that check can read its raw pages.
 func checkPages(tx *bbolt.Tx, check func(c *pageCheck, transaction uint64) error) error {
 	file, err := os.Open(tx.DB().Path())
 	if err != nil {
@@ -107,7 +107,7 @@ func (c *pageCheck) verifyOtherMeta(transaction uint64) error {
 	return badPage(next%metaPages, "may have had the last commit")
 }
 
-// readMeta reads the meta page to which a transaction is written.
+// readMeta reads the meta page for a transaction ID. bbolt alternates between its two meta pages.
 func (c *pageCheck) readMeta(transaction uint64) ([]byte, error) {
 	page, err := c.read(transaction%metaPages, pageHeaderBytes+metaBytes)
 	if err != nil {
@@ -126,7 +126,6 @@ func hasChecksumFor(meta []byte, transaction uint64) bool {
 	return native.Uint64(meta[56:]) == sum.Sum64()
 }
 
-// read reads from the start of a page.
 func (c *pageCheck) read(id, length uint64) ([]byte, error) {
 	buf := make([]byte, length)
 	_, err := c.file.ReadAt(buf, int64(id*c.pageBytes))

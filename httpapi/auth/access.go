@@ -46,7 +46,7 @@ type Access struct {
 
 	mu          sync.Mutex
 	longRunning map[*longRequest]bool
-	lastChecked authState // the state in which EndLost last checked longRunning
+	lastChecked authState // the credentials against which EndLost last checked longRunning
 }
 
 // AccessConfig configures client authentication. The zero value allows every request.

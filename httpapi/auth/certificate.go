@@ -22,7 +22,6 @@ type Certificate struct {
 	isNodeCA func(ca *x509.Certificate) bool // may be nil
 }
 
-// clientTLS is the TLS configuration for connections from clients.
 type clientTLS struct {
 	*tls.Config
 	cas []*x509.Certificate // the CAs that sign client certificates
@@ -74,7 +73,7 @@ func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 	return cfg, loadErr
 }
 
-// For returns the current TLS configuration. It is a tls.Config.GetConfigForClient.
+// For returns the current TLS configuration, for use as tls.Config.GetConfigForClient.
 func (c *Certificate) For(*tls.ClientHelloInfo) (*tls.Config, error) {
 	return c.files.Current().Config, nil
 }

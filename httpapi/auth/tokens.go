@@ -251,7 +251,6 @@ func NewToken(name string, permissions []string) (text, line string, err error) 
 		line += " " + permissionNames[p] + escapePrefix(prefix)
 	}
 
-	// The line must read back as the same token.
 	parsed, err := parseACL([]reload.File{{Path: "this line", Text: []byte(line)}}, nil)
 	if got := parsed.tokens[[8]byte(hash[:])]; err != nil || !reflect.DeepEqual(got, want) {
 		return "", "", fmt.Errorf("the name %q would not be read as it is written: a name has no '#'", name)

@@ -17,7 +17,7 @@ type AddOptions struct {
 	TTL      time.Duration // applies only if Add creates the key; 0 means no expiry
 }
 
-// Counter is the state of a counter.
+// Counter is the result of Increment.
 type Counter struct {
 	Sum     int64
 	Version Version

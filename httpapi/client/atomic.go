@@ -61,7 +61,6 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 	return answers, err
 }
 
-// atomicCall returns the request for a transaction.
 func (s session) atomicCall(operations []record.Operation) call {
 	txn := linesCall(operations)
 	txn.query = atomicQuery
@@ -75,7 +74,6 @@ func (s session) atomicCall(operations []record.Operation) call {
 	return txn
 }
 
-// isAtomic reports whether the call is a transaction.
 func (c *call) isAtomic() bool { return c.query == atomicQuery }
 
 // isAborted reports whether resp says that the transaction was aborted because one of its operations failed.

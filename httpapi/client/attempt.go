@@ -39,7 +39,7 @@ type attempt struct {
 
 	mu           sync.Mutex
 	timer        *time.Timer // runs check; nil if the session cannot fail over, or the attempt has ended
-	isOverdue    bool        // the attempt is counted in node.overdue
+	isOverdue    bool        // the attempt has waited probeAfter for a primary, and is counted in node.overdue
 	waitingSince time.Time   // when a watch began to wait for data; zero while its caller is busy
 }
 
@@ -267,7 +267,7 @@ func (a *attempt) setWaitingSince(t time.Time) {
 	a.waitingSince = t
 }
 
-// Read reads the body of the response.
+// Read reads the response body, and records any received data as a sign that the node is alive.
 func (a *attempt) Read(p []byte) (int, error) {
 	if a.call.isWatch {
 		a.setWaitingSince(time.Now())
@@ -282,7 +282,6 @@ func (a *attempt) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close closes the body of the response.
 func (a *attempt) Close() error {
 	a.end()
 	return a.body.Close()

@@ -157,11 +157,11 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 type backup struct {
 	BackupOptions
 	plan  *streamPlan
-	views []string // the cut's view of each partition; nil to read each partition's current state
+	views []string // each partition's view in a consistent backup; nil to read the current state
 	left  bool     // the node had left its cluster; see OpenedBackup.Left
 
 	isIncrement bool
-	changes     []string         // openedCut.Changes, for an increment
+	changes     []string         // in an increment, the view of each partition's changes; "" if unchanged
 	piece       backupfile.Piece // nil unless the increment is one piece of a full backup
 
 	start           time.Time
@@ -172,8 +172,8 @@ type backup struct {
 
 func (b *backup) isUnchanged(p int) bool { return b.changes != nil && b.changes[p] == "" }
 
-// isNewInPiece reports whether no earlier piece of the backup has partition p. Such a partition is read in full if the
-// piece has space left, and is skipped otherwise.
+// isNewInPiece applies to a full backup that is written in several pieces. It reports whether no earlier piece has
+// partition p. Such a partition is read in full if this piece has space left, and is skipped otherwise.
 func (b *backup) isNewInPiece(p int) bool { return b.piece != nil && b.piece.Lacks(p) }
 
 // writeJob is a stream's request to write one partition to the file.
@@ -272,7 +272,8 @@ func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *attempt
 	})
 }
 
-// readDirectly is readSpooled without a spool. After an error, part of the partition may be in the file.
+// readDirectly makes one attempt to copy partition p from the node straight to the file, without buffering it. After an
+// error, part of the partition may be in the file.
 func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *attempt, p int) error {
 	return b.writeSerially(stream, p, func(w io.Writer) (int, error) {
 		start := time.Now()
@@ -284,7 +285,8 @@ func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *attemp
 		}
 		defer resp.close()
 		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(resp.head), resp))
-		// Count the stall too, or a partition that always stalls would be retried for an hour.
+		// Time lost to an idle timeout must count towards retryTimeout, or a partition that always stalls would be
+		// retried for an hour.
 		if errors.Is(err, errIdle) {
 			stream.start = stream.start.Add(-idleTimeout)
 		}
@@ -312,8 +314,8 @@ func (b *backup) open(ctx context.Context, node *attempt, p int) (*snapshotRespo
 	return resp, nil
 }
 
-// request requests partition p's changes if this is an increment and the node still knows them. Otherwise it requests
-// the whole partition.
+// request fetches only partition p's changes if the backup is incremental and the node still knows them. Otherwise it
+// fetches the whole partition.
 func (b *backup) request(ctx context.Context, node *attempt, p int) (*snapshotResponse, error) {
 	if b.views == nil {
 		return node.snapshot(ctx, p, b.Prefix, "")

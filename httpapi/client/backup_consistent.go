@@ -16,7 +16,8 @@ const maxBackupAttempts = 4
 
 var errLevelRose = fmt.Errorf("%w: the cluster was upgraded meanwhile, and now has transactions", ErrViewLost)
 
-// backUpConsistently is BackupWith with BackupOptions.Consistent.
+// backUpConsistently writes a backup that has no partial transactions. After ErrViewLost it starts over, if
+// options.Rewind is set.
 func (c *Client) backUpConsistently(ctx context.Context, w io.Writer, options BackupOptions) (keys int, err error) {
 	for attempt := 1; ; attempt++ {
 		keys, err = c.tryConsistently(ctx, w, options)

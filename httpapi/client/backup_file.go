@@ -15,7 +15,7 @@ type OpenedBackup struct {
 	Cluster string    // ID of the cluster that was backed up
 	Time    time.Time // when the backup started
 	Keys    int
-	Prefix  string // the BackupOptions.Prefix; empty for a full backup
+	Prefix  string // only keys with this prefix were backed up; empty for all keys
 	// Consistent is true if the backup was made with BackupOptions.Consistent, by a release after 0.6.0.
 	Consistent bool
 	// Left is true if the backup was taken from a node that had left its cluster, and so contains only the keys that

@@ -171,8 +171,8 @@ func (s session) rebalanceWatch() (ended func(error)) {
 	}
 }
 
-// followParent switches a fork (see session.fork) to its parent's current node, if the parent has the given cluster ID.
-// Watches are then balanced like other calls.
+// followParent switches a long-running operation's private failover state (see session.fork) to the Client's current
+// node, if the Client has the given cluster ID. Watches are then balanced like other calls.
 func (c *cluster) followParent(id string) {
 	if c.parent == nil {
 		return

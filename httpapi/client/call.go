@@ -135,7 +135,6 @@ func (c *call) isFromNode(h http.Header) bool {
 	return !strings.HasPrefix(h.Get("Content-Type"), "text/html")
 }
 
-// field is one line of a request's header.
 type field struct{ name, value string }
 
 // appendFields appends the request headers for sending call to the session's node.

@@ -115,7 +115,7 @@ func (c Client) String() string {
 	return "client.Client(" + strings.Join(urls, ", ") + ")"
 }
 
-// GoString is String, for the verb %#v.
+// GoString implements fmt.GoStringer, so that %#v does not show the token.
 func (c Client) GoString() string { return c.String() }
 
 // withoutPassword strips the user information from an address for display, because the password may be a token.

@@ -30,7 +30,7 @@ type cluster struct {
 	levelMu       chan struct{}             // a cancellable mutex, held by readLevel
 	keyRejectedAt atomic.Pointer[time.Time] // when fetchTryingKey last found idempotency keys unsupported
 
-	hedges         chan struct{}             // semaphore with maxHedgedCalls slots
+	hedges         chan struct{}             // semaphore that limits concurrent hedged calls
 	rebalanceAt    atomic.Pointer[time.Time] // when to rebalance; nil if no rebalancing is planned or running
 	hasRebalanced  atomic.Bool
 	leftSlowNodeAt atomic.Pointer[time.Time] // when a call last switched away from a slow node
@@ -155,7 +155,6 @@ func (s session) findCluster(ctx context.Context) (err error) {
 
 const readyPath = "/readyz"
 
-// readiness is the result of probeReady.
 type readiness struct {
 	node *node
 	id   string

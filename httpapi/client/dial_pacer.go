@@ -30,10 +30,10 @@ type dialPacer struct {
 	prefersMux bool // the call uses HTTP only because no multiplexed connection was open
 }
 
-// dialPacerKey is the context key of a request's *dialPacer.
 type dialPacerKey struct{}
 
-// dial waits for a turn, and then calls dial. A nil dialPacer dials immediately.
+// dial opens a connection. A paced call first waits for one of the node's maxDials handshake slots. A nil dialPacer
+// dials immediately.
 func (p *dialPacer) dial(ctx context.Context, dial dialFunc, network, address string) (net.Conn, error) {
 	if p != nil && p.attempt.via == openConnection {
 		return nil, errNeedsConnection

@@ -42,7 +42,8 @@ func (s session) longRetrier() *retrier {
 	return s.newRetrier(&call{idempotent: true, wait: s.extraRetry, policy: longRunning})
 }
 
-// discover forks the session, and adds the nodes in the partition map to the fork.
+// discover returns a session for a long-running operation, which can also fail over to the nodes listed in the
+// partition map.
 func (s session) discover(ctx context.Context) (session, error) {
 	forked := s.fork()
 	l, err := forked.readLayout(ctx, idleTimeout)
@@ -52,7 +53,8 @@ func (s session) discover(ctx context.Context) (session, error) {
 	return forked, err
 }
 
-// useMembers sets a forked session's rotation to the seeds and the members of l. The current node stays the same.
+// useMembers makes a forked session fail over between the addresses passed to New and the members of l. The current
+// node stays the same.
 func (s session) useMembers(l *layout) {
 	s.cluster.layout.Store(l)
 	if l.cluster != "" {

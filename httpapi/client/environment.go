@@ -51,7 +51,6 @@ func tlsConfig() (*tls.Config, error) {
 	return cfg, nil
 }
 
-// hasSameCertificates compares two results of tlsConfig.
 func hasSameCertificates(a, b *tls.Config) bool {
 	isSameChain := func(a, b tls.Certificate) bool { return slices.EqualFunc(a.Certificate, b.Certificate, bytes.Equal) }
 	return a.RootCAs.Equal(b.RootCAs) && slices.EqualFunc(a.Certificates, b.Certificates, isSameChain)

@@ -166,7 +166,6 @@ func operationError(request string, a *record.Answer) *Error {
 	return e
 }
 
-// hasCode reports whether err is a node's error with that code.
 func hasCode(err error, code string) bool {
 	reqErr, ok := errors.AsType[*Error](err)
 	return ok && reqErr.Code == code

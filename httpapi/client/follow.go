@@ -56,7 +56,8 @@ func (changes changeSet) applyTo(records map[string]record.Record) (hasChanged b
 	return hasChanged
 }
 
-// follower turns the events of a watch into sets of changes, each of which leads to a complete state.
+// follower groups the events of a watch into sets of changes. It holds changes back during the initial load and after a
+// reset, so that Follow never yields a partly loaded map.
 type follower struct {
 	unread chan changeSet // holds at most one set, into which later ones are merged
 	err    error          // why unread was closed

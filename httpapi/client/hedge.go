@@ -20,8 +20,8 @@ import (
 const (
 	// maxParallelAttempts limits how many attempts of a call may be in flight. It is enough to get past a frozen zone.
 	maxParallelAttempts = 5
-	// maxFirstShares caps the number of shares into which shareOf divides the timeout for the first attempt. That
-	// attempt's share is then at least a third, however many addresses there are.
+	// maxFirstShares keeps the first attempt from being hedged too early when there are many addresses. The timeout is
+	// normally divided evenly among the nodes, but the first attempt's share is at least a third.
 	maxFirstShares = 3
 	// maxHedgedCalls limits concurrent hedges while the delay may be due only to a busy node or a locked key. A hedge
 	// that wins frees its slot immediately. A hedge that loses keeps the slot for probeAfter, since the node may still
@@ -126,7 +126,7 @@ func (r *retrier) runHedge(ctx context.Context, a *attempt, delay time.Duration,
 		r.via = newConnection
 	}
 	if r.via == anyConnection && !a.node.hasServedWithin(delay) {
-		a.node.suspect() // no slot is needed, since the load only moves to another node
+		a.node.suspect() // exempt from maxHedgedCalls, since the load only moves to another node
 	} else if !isExempt && !r.hasHedgeSlot {
 		select {
 		case a.cluster.hedges <- struct{}{}:

@@ -135,8 +135,8 @@ func (s session) fetchTryingKey(ctx context.Context, write call) (body []byte, h
 	return body, h, err
 }
 
-// lacksSpaceForReceipt reports whether a full node rejected a renewal with an idempotency key. Without the key there is
-// no receipt to store, so the renewal may succeed.
+// lacksSpaceForReceipt reports whether a full node rejected a renewal with an idempotency key. Without the key, the
+// node need not store the response (the receipt), so the renewal may succeed.
 func (c *call) lacksSpaceForReceipt(err error) bool {
 	return c.method == http.MethodPatch && c.idempotencyKey != "" && hasCode(err, errcode.NoSpace)
 }

@@ -15,7 +15,6 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// keyPath is the path prefix of all keys.
 const keyPath = "/db/"
 
 // KeyPath returns the percent-encoded URL path of a key, such as /db/users/7.

@@ -18,11 +18,11 @@ type layout struct {
 	members   []*member
 	primaries []atomic.Pointer[member] // indexed by partition; entries are never nil
 	read      time.Time
-	// confirmedAt is the value of pool.dials when a node last reported this cluster's ID.
+	// confirmedAt is how many connections had been opened (pool.dials) when a node last reported this cluster's ID. A
+	// later connection may lead to a restarted node, so the ID must then be checked again.
 	confirmedAt atomic.Uint64
 }
 
-// member is a node in a layout.
 type member struct {
 	Peer
 	Level partition.Level `json:"level"` // the feature level of the node's release
@@ -110,7 +110,8 @@ func (l *layout) usableMember(name string) *member {
 	return nil
 }
 
-// probeMembers finds out which members are usable. A member gets the Client's token only if At allows it.
+// probeMembers finds out which members can receive requests directly. It skips members to which the token cannot be
+// sent securely (see Client.At).
 func (s session) probeMembers(ctx context.Context, l *layout) {
 	var probes sync.WaitGroup
 	for _, m := range l.members {

@@ -44,7 +44,7 @@ type limiter struct {
 	limit         int
 	inFlight      int
 	queue         list.List     // waiting *ticket values, oldest first; empty unless the limit is reached
-	baseline      time.Duration // decaying maximum of the latency of calls that had few others ahead
+	baseline      time.Duration // latency without queueing: decaying maximum over calls that had few others ahead
 	lastResponse  time.Time
 	wasLate       bool // the last response was late
 	decreasedAt   time.Time

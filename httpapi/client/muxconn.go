@@ -38,11 +38,10 @@ type muxConn struct {
 	closed     bool
 }
 
-// muxRequest is a request on a muxConn.
 type muxRequest struct {
 	ctx        context.Context
 	head, body []byte
-	mayArrive  *atomic.Bool  // points to attempt.sent
+	mayArrive  *atomic.Bool  // true while the node may execute the request; points to attempt.sent
 	id         uint64        // 0 while it is queued
 	done       chan struct{} // signalled when answer or err is set
 	answer     frame.Frame
@@ -313,7 +312,7 @@ func (s *muxConn) receive(f frame.Frame) error {
 	return nil
 }
 
-// endAfterLocked retires the connection, and fails all requests with an ID above last.
+// endAfterLocked stops accepting requests on the connection, and fails the outstanding requests with an ID above last.
 func (s *muxConn) endAfterLocked(last uint64, err error) {
 	s.retireLocked()
 	for id, r := range s.sent {

@@ -51,7 +51,7 @@ type node struct {
 	limiter limiter
 	hotKeys hotKeys
 	link    muxLink
-	dials   chan struct{} // dialPacer's semaphore, with maxDials slots
+	dials   chan struct{} // semaphore that limits concurrent dials; see dialPacer
 	overdue atomic.Int32  // calls routed to this primary that have been waiting for probeAfter or longer
 
 	mu            sync.Mutex
@@ -59,7 +59,7 @@ type node struct {
 	avoidUntil    time.Time     // the node counts as slow until this time
 	reportsBypass bool          // the last response had the DHT-Sick header
 	lastReceived  time.Time     // when the node last sent any data
-	lastServed    time.Time     // when it last responded to a call for keys, which unlike a probe needs the cluster
+	lastServed    time.Time     // time of the last response for keys, which unlike a probe needs a working cluster
 	lastProbed    time.Time     // when the last probe ended
 	probing       chan struct{} // closed when the probe in flight ends; nil if there is none
 }
@@ -162,7 +162,8 @@ func (n *node) suspect() {
 	}
 }
 
-// probeIfDue starts a probe, unless the node has recently sent data or been probed. It returns n.probing.
+// probeIfDue starts a probe, unless the node has recently sent data or been probed. It returns a channel that is closed
+// when the probe in flight ends, or nil if there is no probe.
 func (n *node) probeIfDue() <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -57,7 +57,6 @@ func newPool(seeds []string, tlsCfg *tls.Config, tlsErr error) *pool {
 	return p
 }
 
-// seedCluster returns a new cluster of the seeds.
 func (p *pool) seedCluster(scheme string) *cluster {
 	nodes := make([]*node, len(p.seeds))
 	for i, seed := range p.seeds {

@@ -36,7 +36,6 @@ type Restoring struct {
 // errStop aborts the reading of a backup when the caller stops iterating.
 var errStop = errors.New("stopped")
 
-// savedRecord is a record of a backup.
 type savedRecord struct {
 	record.Record
 	saved   time.Time // when the record was backed up; its TTL counts from then
@@ -58,7 +57,6 @@ func (s *savedRecord) operation(op string) (o record.Operation, isLive bool) {
 	return o, o.TTL > 0
 }
 
-// op returns the operation that writes a record.
 func (opts *Restoring) op() string {
 	if opts.Overwrite {
 		return "put"
@@ -259,7 +257,7 @@ func (opts *Restoring) appendExpired(results []record.Answer, s *savedRecord) []
 	return append(results, s.result(http.StatusGone))
 }
 
-// resultOfPresent returns the result for a record whose version the cluster has.
+// resultOfPresent returns the result for a record that needs no write, because the cluster already has its version.
 func (opts *Restoring) resultOfPresent(s *savedRecord) record.Answer {
 	a := s.result(http.StatusOK)
 	if opts.DryRun {
@@ -271,7 +269,8 @@ func (opts *Restoring) resultOfPresent(s *savedRecord) record.Answer {
 	return a
 }
 
-// interpret turns a node's result into the one that Restore yields.
+// interpret converts a node's result into the result that Restore yields. In a dry run, it predicts the write's status
+// from the version that was read.
 func (opts *Restoring) interpret(attempt *batchAttempt, o *record.Operation, a record.Answer) record.Answer {
 	switch {
 	case opts.DryRun && a.Status == http.StatusOK:

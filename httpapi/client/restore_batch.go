@@ -33,7 +33,6 @@ const reportsCorruptionLevel partition.Level = 9
 // corrupt key. Unconditional writes may succeed.
 var errConditionsStall = errors.New("an older node does not evaluate the conditions")
 
-// batchAttempt is one attempt of executeBatch.
 type batchAttempt struct {
 	ctx     context.Context
 	node    *attempt
@@ -153,7 +152,6 @@ func ageTTL(ttl time.Duration, start time.Time) time.Duration {
 	return max(ttl-time.Since(start), time.Second)
 }
 
-// keyOperation returns an operation that needs only a key.
 func keyOperation(op, key string) record.Operation {
 	return record.Operation{Op: op, Record: record.Record{Key: key}}
 }

@@ -25,7 +25,8 @@ const (
 	// minComparedBytes is how many bytes of a partition are looked up key by key before a listing starts. For less
 	// data, a listing would cost more.
 	minComparedBytes = 16 << 10
-	// maxListedPerMatch stops the listing of a partition in which most keys are not in the backup.
+	// maxListedPerMatch limits how many keys are listed per key that is also in the backup. It stops the listing of a
+	// partition in which most keys are not in the backup.
 	maxListedPerMatch = 4
 	// ttlTolerance is the largest difference at which two expiries count as equal. A backup, a write and a read each
 	// round a TTL by up to half a second, and a snapshot's time is truncated to whole seconds.
@@ -53,7 +54,7 @@ func (s *savedRecord) isPresent() bool {
 	return s.current != nil && s.current.version != 0 && s.current.version == s.Version
 }
 
-// hasSameExpiry compares the saved expiry with that of s.current.
+// hasSameExpiry reports whether the key expires at the same time in the backup and in the cluster, within ttlTolerance.
 func (s *savedRecord) hasSameExpiry() bool {
 	if s.TTL == 0 || s.current.ttl == 0 {
 		return s.TTL == s.current.ttl
@@ -80,7 +81,8 @@ func hasKeysToCompare(ctx context.Context, stream *retrier, prefix string) bool 
 	return len(body) > 0 || hasMore
 }
 
-// readStates fills in savedRecord.current where it is nil. The field stays nil if the cluster rejects the read.
+// readStates reads each record's version and TTL from the cluster into savedRecord.current, unless they are already
+// known. The field stays nil if the cluster rejects the read.
 func readStates(ctx context.Context, stream *retrier, records []savedRecord) error {
 	var unknown []*savedRecord
 	var reads []record.Operation

@@ -148,7 +148,7 @@ func (opts *ExactOptions) collectKeys(ctx context.Context, b *OpenedBackup, into
 	return into.finish()
 }
 
-// listCandidates is listKeys for the keys that the restore may touch.
+// listCandidates returns the next page of the cluster's keys that match opts.Prefix and, if set, opts.Key.
 func (opts *ExactOptions) listCandidates(ctx context.Context, stream *retrier, after string) ([]record.Record, error) {
 	page, err := listKeys(ctx, stream, opts.Prefix, after)
 	if opts.Key != "" {
@@ -185,7 +185,8 @@ func listKeys(ctx context.Context, stream *retrier, prefix, after string) (page 
 	return page, err
 }
 
-// writeDifferences is the restoreFunc of RestoreExactly.
+// writeDifferences reads the records' keys from the cluster, and rewrites those that differ from the backup. If such a
+// key's saved value has expired, it deletes the key instead.
 func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
 	reads := make([]record.Operation, len(records))
 	for i, s := range records {

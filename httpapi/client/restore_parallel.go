@@ -26,7 +26,7 @@ type restoreJob struct {
 	prefix        string
 	restoreBatch  restoreFunc
 	listsVersions bool      // workers fill in savedRecord.current from listings
-	replacer      *replacer // the replacer that restoreBatch uses, or nil
+	replacer      *replacer // executes the writes of Restoring.Overwrite; otherwise nil
 }
 
 // needsVersions reports whether workers should list current versions. Unconditional writes do not need them.
@@ -75,7 +75,8 @@ func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, 
 // ends at a partition boundary, so that the next segment goes to another primary.
 const minSegment, maxSegment = 1 << 20, 256 << 20
 
-// split cuts the backup into segments. Within a segment, records follow the marker of their snapshot.
+// split divides the backup into segments for the restore workers. In a segment, each run of records is preceded by the
+// marker line that gives its partition and snapshot time.
 func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error {
 	budget := newSpoolBudget("")
 	segment := &spool{budget: budget}
@@ -120,7 +121,6 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 // so this is enough to send full requests to three primaries.
 const maxPendingBytes = 2 * restoreBatchBytes
 
-// restoreWorker is one goroutine of a parallel Restore.
 type restoreWorker struct {
 	restoreJob
 	plan    *streamPlan
@@ -138,7 +138,6 @@ type restoreStream struct {
 	bytes   int // total size of the pending keys and values
 }
 
-// send restores the pending records.
 func (s *restoreStream) send(ctx context.Context, restore restoreFunc) ([]record.Answer, error) {
 	records := s.pending
 	s.pending = nil // the old array would retain the values
@@ -146,7 +145,6 @@ func (s *restoreStream) send(ctx context.Context, restore restoreFunc) ([]record
 	return restore(ctx, s.retrier, records)
 }
 
-// run restores segments until there are no more.
 func (r *restoreWorker) run(ctx context.Context, segments <-chan *spool) error {
 	for segment := range segments {
 		if err := r.restore(ctx, segment); err != nil {

@@ -34,10 +34,11 @@ func (r *replacement) guarded() record.Operation {
 	return o
 }
 
-// replacer executes replacements. It is safe for concurrent use.
+// replacer overwrites or deletes keys, using conditional writes where possible so that a delayed duplicate cannot
+// overwrite a later value. It is safe for concurrent use.
 type replacer struct {
-	// hasStalled is set after errConditionsStall. All later writes are unconditional, or each corrupt block would cost
-	// another timeout.
+	// hasStalled is set once an older node has stalled on conditional writes, possibly at a corrupt key. All later
+	// writes are unconditional, or each corrupt block would cost another timeout.
 	hasStalled atomic.Bool
 }
 

@@ -101,7 +101,7 @@ type firstResult struct {
 	err     error
 }
 
-// fetch is an attemptFunc.
+// fetch runs one attempt, and stores its response unless another attempt already has a final result.
 func (f *firstResult) fetch(_ context.Context, a *attempt) error {
 	body, header, err := a.sendAndRead()
 	if err != nil {

@@ -29,7 +29,7 @@ func (c privateClient) Sizes(ctx context.Context, query url.Values, progress fun
 	return report, err
 }
 
-// readSizes is one attempt. A response that ends before its last line is an error.
+// readSizes makes one attempt to read a size report. A response that ends before the final report is an error.
 func (s session) readSizes(ctx context.Context, get call, progress func(sizes.Size)) (sizes.Report, error) {
 	ctx, idle := withIdleTimeout(ctx, sizesTimeout)
 	defer idle.stop()

@@ -79,8 +79,8 @@ func (plan *streamPlan) hasLeft(ctx context.Context) (left bool, err error) {
 	return left, err
 }
 
-// throttle wraps a Client.Waits for use by several goroutines. They are mostly held up for the same reason, so it
-// passes on at most one call per idleTimeout.
+// throttle rate-limits a Client.Waits callback to one call per idleTimeout, and makes it safe for concurrent use. The
+// goroutines of a backup or restore are mostly blocked for the same reason.
 func throttle(waits func(error)) func(error) {
 	if waits == nil {
 		return nil

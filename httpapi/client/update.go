@@ -71,7 +71,7 @@ func (c *Client) tryUpdate(ctx context.Context, keys []string, f func(map[string
 // readSet is the values that an attempt of Update has read.
 type readSet map[string]Value
 
-// readAll reads keys by one batch.
+// readAll reads the keys in one non-atomic batch.
 func (c *Client) readAll(ctx context.Context, keys []string) (readSet, error) {
 	read := make(readSet)
 	if len(keys) == 0 {

@@ -52,7 +52,7 @@ const (
 	prefixBytes   = 17
 )
 
-// Kind says what a frame means.
+// Kind is the type of a frame, encoded in its first byte.
 type Kind uint8
 
 // Clients send Request and Cancel frames. Nodes send the other kinds.

@@ -40,7 +40,7 @@ func plainBytes(word uint64) int {
 	return bits.TrailingZeros64((controls|quotes|backslashes)&isASCII) / 8
 }
 
-// plainLength returns how many bytes at the start of text are plain.
+// plainLength returns how many bytes at the start of text need no JSON escape.
 func plainLength(text []byte) int {
 	for i := 0; ; i += wordBytes {
 		plain := plainBytes(loadWord(text, i))
@@ -57,7 +57,7 @@ var (
 	escapedBytes  = [256]byte{'"': '"', '\\': '\\', 'n': '\n', 'r': '\r', 't': '\t', 'b': '\b', 'f': '\f', '/': '/'}
 )
 
-// escapeRoom is the space that one step of escape may need.
+// escapeRoom is the most output, in bytes, that one iteration of escape's loop may write.
 const escapeRoom = wordBytes + escapeLength
 
 // escape escapes as much of src as fits into dst. dst needs at least escapeRoom bytes to make progress.

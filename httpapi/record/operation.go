@@ -23,7 +23,7 @@ type Operation struct {
 	By, Min, Max *int64
 	// IfMatch is "*" or versions, as in the HTTP header. A single version needs no quotes.
 	IfMatch     string
-	IfNoneMatch string // "*"
+	IfNoneMatch string // "*" requires that the key does not exist
 	KeepTTL     bool   // for "put": the new value expires when the current one would; TTL is ignored
 	Event       string // set if the line comes from a watch or a backup, for example to "put" or "delete"
 }

@@ -65,7 +65,7 @@ func scanEvent(text []byte) (Event, bool) {
 	return e, ok && (e.Kind == EventPut || e.Kind == EventDelete)
 }
 
-// scanner reads one line.
+// scanner parses one flat JSON object in a single pass, without encoding/json.
 type scanner struct {
 	mayAlias      bool   // the parsed value may alias the input
 	rest          []byte // unread input
@@ -80,7 +80,8 @@ type scanner struct {
 	partition int
 }
 
-// scan reports whether text is an ordinary line with all required members, and only allowed ones.
+// scan parses text, and reports whether it is a flat JSON object with all required members and only allowed ones. If
+// not, the caller falls back to encoding/json.
 func (s *scanner) scan(text []byte, required, allowed memberSet) bool {
 	s.rest = text
 	s.require(s.accept('{'))
@@ -263,7 +264,6 @@ func (s *scanner) version() uint64 {
 	return version
 }
 
-// integer reads an integer within the bounds.
 func (s *scanner) integer(lowest, highest int64) int64 {
 	s.skipSpace()
 	digits := bytes.TrimPrefix(s.rest, []byte("-"))

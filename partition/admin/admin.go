@@ -34,7 +34,6 @@ var (
 	ErrLeaveStalled = errors.New("the leave cannot finish")
 )
 
-// JoinReport is the result of a join.
 type JoinReport struct {
 	AlreadyMember bool // the node is already in a contact's cluster, so nothing changed
 	Imported      int  // keys that this node brought and that are in the cluster now
@@ -44,7 +43,7 @@ type JoinReport struct {
 	Damaged       int  // ranges of keys that this node could not read from its disk, and has left out
 }
 
-// ForgetReport is the result of Forget.
+// ForgetReport describes the effects of removing a peer by force.
 type ForgetReport struct {
 	Peer partition.Peer // the peer's state before the call
 	Lost int            // partitions whose data is lost
@@ -97,7 +96,7 @@ func FormatReplaceAfter(d time.Duration) string {
 	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(d.String())
 }
 
-// SettingsReport is the result of Configure.
+// SettingsReport is the result of changing the cluster's settings.
 type SettingsReport struct {
 	Settings partition.Settings // after the change
 	Notes    []string           // human-readable consequences of the change

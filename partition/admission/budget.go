@@ -41,7 +41,6 @@ type Budget struct {
 	isSampling     bool             // a timer will call sample
 }
 
-// queuedRequest is a request that is waiting for admission.
 type queuedRequest struct {
 	hold     *Hold
 	since    time.Time
@@ -55,10 +54,9 @@ type Hold struct {
 	conn           Conn // nil for a request without a connection, which is never shed
 	older, newer   *Hold
 	stalledSamples int   // consecutive samples spent blocked on the client without progress
-	movedBefore    int64 // Conn.BytesMoved when stalledSamples started counting
+	movedBefore    int64 // bytes transferred on the connection when the current stall began
 }
 
-// NewBudget returns a Budget with capacity units.
 func NewBudget(capacity int) *Budget { return &Budget{capacity: capacity} }
 
 // Admit acquires units for the request in ctx. It returns ErrBusy if Timeout passes or ctx is done first.

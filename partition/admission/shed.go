@@ -23,8 +23,9 @@ func (b *Budget) sample() {
 	b.scheduleSampleLocked()
 }
 
-// sampleClient updates h.stalledSamples. It checks the bytes transferred as well as whether the request is blocked,
-// because a healthy transfer also spends nearly all its time blocked in reads or writes.
+// sampleClient counts the consecutive samples in which the request's client has stalled. It checks the bytes
+// transferred as well as whether the request is blocked, because a healthy transfer also spends nearly all its time
+// blocked in reads or writes.
 func (h *Hold) sampleClient() {
 	if h.conn == nil || !h.conn.WaitsForClient() {
 		h.stalledSamples = 0
@@ -45,9 +46,10 @@ func (b *Budget) shed() {
 	b.shedLocked()
 }
 
-// shedLocked interrupts the newest waiters of a starved Budget, so that the remaining waiters hold at most half of the
-// capacity. Each interrupted request ends as if it had timed out, and releases its own units. The oldest waiter is
-// never shed, however much it holds.
+// shedLocked frees capacity once the head of the queue has waited for starvedAfter. It interrupts the newest waiters
+// (requests that hold units but are blocked), so that the remaining waiters hold at most half of the capacity. Each
+// interrupted request ends as if it had timed out, and releases its own units. The oldest waiter is never shed, however
+// much it holds.
 func (b *Budget) shedLocked() {
 	if len(b.queue) == 0 || time.Since(b.queue[0].since) < starvedAfter {
 		return

@@ -13,14 +13,14 @@ type Rule string
 // None breaks nothing.
 const None Rule = ""
 
-// The rules of replication.
+// Failpoints in replication. Each comment describes the injected bug.
 const (
 	ReadWithoutCheck Rule = "read without check" // serve a read without the checks of CheckRead
 	ReadWithoutLease Rule = "read without lease" // serve a read although a follower may have taken over
 	AckAcrossTerms   Rule = "ack across terms"   // count an acknowledgement of another term
 	ForgetUnknown    Rule = "forget unknown"     // forget a proposal whose outcome is unknown
 	GrowUnrequired   Rule = "grow uncounted"     // propose to add a learner before commits wait for it
-	GrantBeforeUp    Rule = "grant before up"    // grant a lease before this node's "peer up" is applied
+	GrantBeforeUp    Rule = "grant before up"    // grant a lease before the map records this node's start
 	TakeOverEarly    Rule = "take early"         // take over after half of the takeover delay
 	ForgetCommitted  Rule = "forget committed"   // discard committed entries that the primary lacks
 	OwnTime          Rule = "own time"           // after a start, use the wall clock without asking peers
@@ -32,7 +32,7 @@ const (
 	ForgetVote       Rule = "forget vote"        // store Raft's term without the vote in it
 )
 
-// The rules of transactions, with their invariants in package txn.
+// Failpoints in transactions. T1 to T13 name the broken invariants, which package txn documents.
 const (
 	IgnoreLocks    Rule = "ignore locks"     // T1: execute a single write although its key is locked
 	CheckUnlocked  Rule = "check unlocked"   // T1: take no lock for a check or a get
@@ -54,14 +54,14 @@ const (
 	SkipSecondLook Rule = "skip second look" // T13: skip the validation round of an optimistic read
 )
 
-// The rules of expiry.
+// Failpoints in key expiry.
 const (
 	ExpireRenewed Rule = "expire renewed" // expire a value that has since been renewed
 	ReviveExpired Rule = "revive expired" // let a write find an expired value that is not deleted yet
 	ForgetBacklog Rule = "forget backlog" // as a new primary, skip values that have already expired
 )
 
-// The rules of listings.
+// Failpoints in key listings.
 const (
 	SkipIndexOnTransfer Rule = "skip index on transfer" // leave a replica out of the key index once it gets a transfer
 	TrustPartialIndex   Rule = "trust partial index"    // list from the key index before its build has ended
@@ -75,7 +75,7 @@ const (
 // change any result. It is declared differently, so that the simulation's TestScore does not count it as a bug.
 const MisjudgePageEnd = Rule("misjudge page end")
 
-// The rules of changefeeds.
+// Failpoints in changefeeds.
 const (
 	ShareWithGap   Rule = "share with gap"   // join a shared poll that starts after the watch's own cursors
 	ShareStale     Rule = "share stale"      // keep polling while the client reads a value separately
@@ -83,14 +83,14 @@ const (
 	ResumeAtImport Rule = "resume at import" // assume from an import's old timestamp that the client has it
 )
 
-// The rules of incremental backups.
+// Failpoints in incremental backups.
 const (
 	SkipJournal    Rule = "skip journal"    // find changed keys only in the log, ignoring the journal
 	OmitDeletes    Rule = "omit deletes"    // leave deleted keys out of an increment
 	TrustPositions Rule = "trust positions" // accept a position from before a rollback of the whole cluster
 )
 
-// The rules of whole nodes.
+// Failpoints in node-level behavior.
 const (
 	WakeNobody     Rule = "wake nobody"     // wake no waiters when a key changes
 	BootstrapAlone Rule = "bootstrap alone" // do not wait for the other founders
@@ -98,7 +98,7 @@ const (
 	IgnorePauses   Rule = "ignore pauses"   // do not detect pauses of the process
 )
 
-// The rules of the Go client, by their numbers in its doc.go.
+// Failpoints in the Go client. The numbers refer to the rules in the client's doc.go.
 const (
 	RepeatWithoutKey Rule = "repeat without key" // 1: retry renewals and lock requests without an idempotency key
 	CutAttempts      Rule = "cut attempts"       // 2: cancel an attempt when it is time to try another node

@@ -33,10 +33,12 @@ func (p *Peer) Fitness() Fitness {
 // measurements.
 func (p *Peer) hasBadPathFromHere() bool { return p.HasBadPath() && !p.monitor.IsSlow() }
 
-// IsBypassed reports whether the peer is slow and should be dropped from the in-sync sets that can spare it.
+// IsBypassed reports whether the peer is slow, and should be dropped from each in-sync set that has enough replicas
+// without it.
 func (p *Peer) IsBypassed() bool { return p.IsSlow() && p.mayBeBypassed }
 
-// StaysOut reports whether the peer should be kept from rejoining the in-sync sets that can spare it.
+// StaysOut reports whether the peer, being slow or having a bad path, should not rejoin in-sync sets that have enough
+// replicas without it.
 func (p *Peer) StaysOut() bool { return (p.IsSlow() || p.hasBadPathFromHere()) && p.mayBeBypassed }
 
 // chooseBypassed selects the one node or zone that may be bypassed, since every bypass reduces redundancy. It picks the

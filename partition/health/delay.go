@@ -128,9 +128,10 @@ func (d *delays) recentMean() time.Duration {
 	return recent.total / recentRounds
 }
 
-// judge updates isOutlier. others returns the known usual delays of the other nodes; if there are none, an outlier
-// remains an outlier. A recent outlier needs one strike (slow round) fewer. This keeps the verdict from flapping, and
-// detects a fault sooner if it shows only while the node has roles.
+// judge decides whether the node is an outlier. The callback others returns the other nodes' known baseline delays; if
+// there are none, an outlier remains an outlier. A node that was recently an outlier is flagged again after one slow
+// round fewer. This keeps the verdict from flapping, and detects a fault sooner if it shows only while the node has
+// roles.
 func (d *delays) judge(floor time.Duration, others func() []time.Duration) {
 	if d.isOutlier {
 		d.probation = rememberedRounds
@@ -151,7 +152,8 @@ func (d *delays) judge(floor time.Duration, others func() []time.Duration) {
 
 	slices.Sort(usual)
 	limit := floor + delayFactor*usual[len(usual)/2]
-	// Require a new slow round. Old rounds must not become strikes just because the other nodes' baseline has dropped.
+	// Require a new slow round. Old rounds must not start to count as slow just because the other nodes' baseline has
+	// dropped.
 	hasNewStrike := max(d.rounds[0], d.rounds[1]) > limit
 	d.isOutlier = delay > limit && (d.isOutlier || (hasNewStrike && d.recentMean() > limit))
 }

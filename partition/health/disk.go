@@ -19,7 +19,7 @@ type disk struct {
 
 	round        diskRound
 	delays       delays
-	outlierSince Instant // zero unless delays.isOutlier
+	outlierSince Instant // when the store became much slower than its peers' stores; zero if it is not
 }
 
 // diskRound holds the store's latencies in the current measurement round.
@@ -95,7 +95,6 @@ func (m *Monitor) OnBackpressure(now Instant) {
 	m.disk.queuedSince = 0
 }
 
-// OnReads records the store's reads.
 func (m *Monitor) OnReads(r Reads) {
 	m.disk.round.reads.count += r.Count
 	m.disk.round.reads.total += r.Took
@@ -114,7 +113,8 @@ func (m *Monitor) diskStall(now Instant) time.Duration {
 	return d.oldestRead
 }
 
-// longestStall is diskStall, but includes the fsyncs that no request waits for.
+// longestStall returns how long any read, write or fsync has been stalled. Unlike diskStall, it includes fsyncs that no
+// request waits for.
 func (m *Monitor) longestStall(now Instant) time.Duration {
 	return max(m.diskStall(now), m.disk.hungSync)
 }
@@ -169,7 +169,8 @@ func (m *Monitor) hasSlowDisk(now Instant) bool {
 	return m.disk.outlierSince != 0 && now.Sub(m.disk.outlierSince) > m.thresholds.ProbeInterval
 }
 
-// DiskLatency returns the store's usual delay, or that of its only round so far.
+// DiskLatency returns the store's baseline delay: that of its second-worst measurement round, or of its only round so
+// far.
 func (m *Monitor) DiskLatency() LatencyBucket {
 	return bucketOf(cmp.Or(m.disk.delays.usual(), m.disk.delays.worst(1)))
 }
@@ -186,7 +187,7 @@ func (m *Monitor) SlowestDisk(now Instant) time.Duration {
 	return slowest.typical()
 }
 
-// DiskDelay returns the store's delay in its median round; zero if it is not known yet.
+// DiskDelay returns the store's median delay over the recent measurement rounds; zero if it is not known yet.
 func (m *Monitor) DiskDelay() time.Duration { return m.disk.delays.median() }
 
 // LongestBatch returns the longest time that the store has taken for one batch, without any allowance for its size.

@@ -42,9 +42,9 @@ func (p *Peer) CheckFollower(f Follower, now Instant) Reason {
 		// A peer may respond to every Query and still receive no entries.
 		return AckTimeout
 	case p.isStuckAlone(now) && !p.IsSlow():
-		// The peer reports a stuck disk itself, so do not wait for AckTimeout. Slow peers are exempt: a slow disk looks
-		// stuck whenever a batch needs several fsyncs, as for a new WAL, and a slow replica is only in sync if the
-		// partition needs it.
+		// The peer reports a stuck disk itself, so do not wait for AckTimeout. Slow peers are exempt for two reasons. A
+		// slow disk looks stuck whenever a batch needs several fsyncs, as for a new WAL. And a slow replica is still in
+		// the in-sync set only if the partition needs it.
 		return DiskStuck
 	case timedOut(f.WaitingSince):
 		// A query or a fetch has no response, which holds up a recovery.

@@ -46,11 +46,12 @@ type Monitor struct {
 	responding    int                // how many peers responded at the last Evaluate
 	ledAt         Instant            // when this node last was the primary of any partition
 	probedAt      Instant            // when the last round of probes was due
-	// arrivedAt is when a peer last acknowledged a large message, not counting the peers in Monitor.local.
+	// arrivedAt is when a peer last acknowledged a large message. With three or more zones up, peers in this node's
+	// zone do not count; see localPeers.
 	arrivedAt Instant
 
 	evaluatedAt Instant
-	roundAt     Instant // when the current round began
+	roundAt     Instant // when the current measurement round began
 	lateTicks   waits   // lateness of the ticks in the current round
 	ownPauses   delays  // delays caused by pauses of this process
 
@@ -59,7 +60,6 @@ type Monitor struct {
 	verdict verdict
 }
 
-// NewMonitor returns the Monitor of a node that starts now.
 func NewMonitor(self partition.NodeID, thresholds Thresholds, now Instant) *Monitor {
 	// A gap of several ticks counts as a pause. Startup is treated as the end of a pause.
 	pauses := PauseDetector{Threshold: thresholds.SuspectTimeout / 2, resumed: now}

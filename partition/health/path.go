@@ -28,7 +28,7 @@ type path struct {
 	ungrantedSince Instant       // when the first heartbeat since the last response was sent; zero if none was
 	probes         [4]Instant    // when the last probes were sent, the newest first
 	ignoredSince   Instant       // when the peer began sending heartbeats but no responses; zero after a response
-	retriedFor     Instant       // the value of lostSince for which a probe took the Small lane
+	retriedFor     Instant       // lostSince at the last retry on the Small lane; allows one retry per wait
 }
 
 // ProbesDue reports whether it is time to probe all peers, and if so begins the next interval.
@@ -93,7 +93,7 @@ func (p *Peer) resetPathAfterOutage(now Instant) {
 	}
 }
 
-// measurePath records the response to the heartbeat or probe that was sent at sent.
+// measurePath records the response to a heartbeat or probe, which is identified by its send time.
 func (p *Peer) measurePath(sent, now Instant) {
 	p.resetPathAfterOutage(now)
 	path := &p.path
@@ -158,17 +158,17 @@ func (p *Peer) losesProbes(now Instant) bool {
 // isBlackholed reports whether large messages do not reach the peer, and the peer is to blame.
 func (p *Peer) isBlackholed(now Instant) bool { return p.isAtFault(p.path.lostSince, now) }
 
-// isAtFault reports whether a message sent at since has gone unanswered for AckTimeout through the peer's fault. If no
-// other peer has received a large message since then either, the fault may be this node's. A zero since means that
-// nothing was sent.
+// isAtFault reports whether a message has gone unanswered for AckTimeout through the peer's fault. The argument since
+// is the message's send time, or zero if nothing was sent. If no other peer has received a large message in that period
+// either, the fault may be this node's.
 func (p *Peer) isAtFault(since, now Instant) bool {
 	m := p.monitor
 	return since != 0 && m.awakeSince(since, now) > m.thresholds.AckTimeout && (m.arrivedAt > since || m.responding == 1)
 }
 
 // ignoresHeartbeats reports whether the peer has long been sending heartbeats without responding to this node's. A
-// firewall can cause this, because each node sends on its own connections. The threshold of four probe intervals
-// exceeds the three for which a report stays current, so a single gap in the peer's heartbeats cannot trigger it.
+// firewall can cause this, because each node sends on its own connections. A peer's report stays current for three
+// probe intervals, so the threshold is four, which a single gap in the peer's heartbeats cannot reach.
 func (p *Peer) ignoresHeartbeats(now Instant) bool {
 	m := p.monitor
 	since := max(p.path.ignoredSince, m.ledAt) // a peer that is taking over from this node does not respond either
@@ -182,7 +182,7 @@ func (m *Monitor) reachesNone(now Instant) bool {
 	return unreached > 1 && unreached == m.countPeers(isRemote)
 }
 
-// judgePath updates HasBadPath.
+// judgePath decides whether the path to the peer is bad: responses are unusually late, or large messages are lost.
 func (p *Peer) judgePath(now Instant) {
 	p.detectOutage(now)
 	isOutlier := p.judgeRoundTrips()

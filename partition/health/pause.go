@@ -28,7 +28,7 @@ func (d *PauseDetector) Resumed() Instant { return d.resumed }
 // Longest returns the longest gap so far, pause or not.
 func (d *PauseDetector) Longest() time.Duration { return d.longest }
 
-// clockStallWindow is the time within which three clock stalls make a node slow.
+// A node counts as slow if its clock stalls three times within clockStallWindow.
 const clockStallWindow = 10 * time.Minute
 
 // ClockStalls remembers when the monotonic clock last stood still, as it does in a paused virtual machine. A

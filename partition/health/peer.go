@@ -13,7 +13,7 @@ type Peer struct {
 
 	refused          bool    // the peer has refused a connection since its last message
 	startedAt        Instant // when the first message of its current incarnation arrived
-	lastMessageAt    Instant // when its last message arrived
+	lastMessageAt    Instant
 	confirmedAliveAt Instant // when another node last confirmed that the peer is alive: see link.go
 	heartbeatAt      Instant // when this node last sent the peer a heartbeat
 	noResponseSince  Instant // when the first heartbeat since its last message was sent; zero if none was
@@ -21,8 +21,8 @@ type Peer struct {
 	downSince        Instant // when its first heartbeat arrived after it was marked down; zero if it is up
 	path             path
 	trips            roundTrips
-	hasBadPath       bool // updated by judgePath
-	mayBeBypassed    bool // updated by chooseBypassed
+	hasBadPath       bool // responses are unusually late, or large messages are lost
+	mayBeBypassed    bool // no other node or zone has been chosen to be bypassed for slowness
 
 	// State that the peer reports about itself.
 	stoppingSince Instant // when the peer announced a shutdown; zero if it has not
@@ -99,7 +99,8 @@ func (p *Peer) OnHeartbeatSent(now Instant) (overdue bool) {
 	return overdue
 }
 
-// OnResponse records the response to the heartbeat that was sent at sent, even if it is too old to be a lease.
+// OnResponse records the response to the heartbeat with the given send time, even if the response is too late to grant
+// a lease.
 func (p *Peer) OnResponse(sent Instant, diskStuck bool, now Instant) {
 	if p.stuck || diskStuck {
 		p.stuckAt = now
@@ -115,7 +116,7 @@ func (p *Peer) OnGrant(now Instant) { p.grantedAt = now }
 // LastHeartbeat returns when the peer was last sent a heartbeat.
 func (p *Peer) LastHeartbeat() Instant { return p.heartbeatAt }
 
-// LastGrant returns the time of the last OnGrant, or of AddPeer.
+// LastGrant returns when the peer's last valid lease grant arrived, or when monitoring began if none has.
 func (p *Peer) LastGrant() Instant { return p.grantedAt }
 
 // getsHeartbeats reports whether the peer is sent heartbeats regularly. If not, its silence means nothing.
@@ -137,7 +138,8 @@ func (p *Peer) Liveness(now Instant) Reason {
 	return OK
 }
 
-// IsSuspect reports whether Liveness is not OK.
+// IsSuspect reports whether the peer seems to have failed: it refuses connections, or has stopped responding to
+// heartbeats.
 func (p *Peer) IsSuspect(now Instant) bool { return p.Liveness(now) != OK }
 
 // IsSuspectFor is like IsSuspect, but with a longer timeout. A peer that refuses connections is suspect immediately.

@@ -28,7 +28,7 @@ const (
 // RaftFollower is the Raft leader's failure detector for one peer.
 type RaftFollower struct {
 	since     time.Time     // only responses after this count
-	grace     time.Duration // see Contact.Grace
+	grace     time.Duration // time allowed for startup, if the peer has never responded
 	lastIndex uint64        // last index of the peer's Raft log
 	movedAt   time.Time     // when the peer's log last advanced or was up to date
 }
@@ -38,7 +38,8 @@ func NewRaftFollower(silence, grace time.Duration, now time.Time) *RaftFollower 
 	return &RaftFollower{since: now.Add(-silence), grace: grace, movedAt: now}
 }
 
-// Observe takes the time of the peer's last response, and the last indexes of its log and of the leader's.
+// Observe returns how long the peer has been unresponsive, given the time of its last response and the last indexes of
+// its Raft log and the leader's. Responses do not count once the peer's log has been stuck for StuckLogTimeout.
 func (f *RaftFollower) Observe(respondedAt time.Time, lastIndex, leaderIndex uint64, now time.Time) Contact {
 	if lastIndex != f.lastIndex || lastIndex >= leaderIndex {
 		f.lastIndex = lastIndex
@@ -79,9 +80,9 @@ func (c Contact) IsDown(m *partition.Map, id partition.NodeID, silent []partitio
 	return c.SilentFor(UrgentDownTimeout) && (blocksRepair(m, id) || blocksDrop(m, id, silent))
 }
 
-// blocksRepair reports whether the peer is an out-of-sync target of a partition with too few in-sync replicas, which
-// means that the primary suspects it too. The partition's writes wait for a replacement replica, which is only placed
-// once the peer is marked down.
+// blocksRepair reports whether a partition with too few in-sync replicas is waiting for the peer, which is in its
+// target but out of sync. In that case the primary suspects the peer too. The partition's writes wait for a replacement
+// replica, which is only placed once the peer is marked down.
 func blocksRepair(m *partition.Map, id partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
 		return r.IsShort() && slices.Contains(r.Target, id) && !slices.Contains(r.InSync, id)

@@ -35,7 +35,7 @@ const (
 	Accused     // one peer reports a bad path to the node, without confirmation
 	ClockStall  // the node's monotonic clock often stands still
 
-	Stopping // the node is about to stop
+	Stopping
 	DiskFull // the node's disk is nearly full
 )
 

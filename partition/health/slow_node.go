@@ -45,7 +45,7 @@ const maxEpisodes = 4
 // IsSlow reports whether this node is slow, and should be bypassed.
 func (m *Monitor) IsSlow() bool { return m.Fitness() == Slow }
 
-// Fitness returns how fit this node is to lead.
+// Fitness returns how suitable this node is as a primary.
 func (m *Monitor) Fitness() Fitness { return m.verdict.reason.fitness() }
 
 // SlowFor returns for how long this node has been slow; zero if it is not.

@@ -38,10 +38,10 @@ type writeQueue struct {
 type writeClass struct {
 	// isLarge separates large values, which take seconds on a slow link while small writes overtake them.
 	isLarge bool
-	// step separates the kinds of transaction steps, because rejecting any step restarts the whole transaction. If
-	// steps shared a queue with other writes, a transaction could prepare only while none of its primaries had a
-	// backlog. Its Decide step would then tend to be rejected too, because the queue becomes overdue while the Prepare
-	// steps wait in it.
+	// step gives each kind of transaction step its own queue, because one rejected step restarts the whole transaction.
+	// In a queue shared with other writes, a transaction would rarely succeed under load: its Prepare steps would need
+	// all of its primaries to be free of a backlog at once, and a new backlog would tend to form before its Decide step
+	// arrived.
 	step txn.StepKind
 }
 

@@ -22,8 +22,8 @@ import (
 // pass through the core as a second group, so that they do not delay the others. A renewal may wait for memory, so it
 // runs singly.
 
-// expirySample is the number of puts with a TTL whose records readRecords reads, to guess whether a batch overwrites
-// expiring values.
+// expirySample is the sample size that readRecords uses to guess whether a batch's puts with a TTL overwrite values
+// that also have a TTL.
 const expirySample = 16
 
 // batch makes one attempt at operations for which this node is the primary.
@@ -71,7 +71,8 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 	running.Wait()
 }
 
-// readBatch is tryRead for many keys, with one lock and one clock reading. Reads that fail go to runSingly.
+// readBatch reads many keys from the store, and then has the core check all of the reads under one lock. Reads that
+// fail or must wait are passed to runSingly.
 func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request, budget *rpc.ValueBudget, runSingly func(*partition.Request)) {
 	if len(reads) == 0 {
 		return
@@ -83,7 +84,8 @@ func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request,
 		budget.Fit(&req.Result)
 	})
 
-	now := ex.core.clock() // outside the lock, which is safe because the values are already read
+	// The clock may be read outside the lock: a lease that is valid now also covers the values read before.
+	now := ex.core.clock()
 	closedErr := ex.core.query(func(core *replica.Node) error {
 		for _, req := range reads {
 			if req.Err == nil {

@@ -20,10 +20,10 @@ import (
 // end of the log.
 
 const (
-	// After refreshCommits commits, waiting polls return even without a matching change, to advance their cursors. Only
-	// an open poll can skip unrelated writes. A new poll, for example after a partition has moved, must read the log
-	// from the cursor, so the cursor must not fall behind the start of the log. With many polls, the interval grows to
-	// refreshCommitsPerPoll commits per poll, which bounds the cost per write.
+	// A waiting poll skips unrelated writes without reading the log, but a new poll (for example after a partition has
+	// moved) must read the log from its cursor. To keep cursors from falling behind the start of the log, waiting polls
+	// return an updated cursor after every refreshCommits commits, even without a matching change. With many polls, the
+	// interval grows to refreshCommitsPerPoll commits per poll, which bounds the cost per write.
 	refreshCommits        = 512
 	refreshCommitsPerPoll = 128
 	// maxLogReaders limits the number of polls that are reading a log or waiting for the core's lock. Older releases
@@ -62,7 +62,7 @@ type pollWaiter struct {
 	changed map[partition.ID]partition.Seq // the first matching entry since the last read
 	readAll bool                           // changed may be incomplete, so all logs must be read
 	idle    bool                           // the last read found nothing
-	woken   chan struct{}                  // capacity 1; see wake
+	woken   chan struct{}                  // signalled when the poll should read again
 }
 
 // poll fills in the response of req. If req.Wait is set, it waits for a change first.
@@ -112,7 +112,6 @@ func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.P
 	}
 }
 
-// hasResult reports whether the poll has something to return.
 func hasResult(req *rpc.Poll) bool {
 	if req.IsShared() && req.Closed > req.KnownClosed {
 		return true
@@ -181,7 +180,6 @@ func (cf *changefeeds) register(w *pollWaiter) {
 	})
 }
 
-// markIdle records that the poll's last read found nothing.
 func (cf *changefeeds) markIdle(w *pollWaiter) {
 	cf.core.withWatchers(func() { w.idle = true })
 }

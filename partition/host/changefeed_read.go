@@ -60,8 +60,8 @@ func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 	return all, err
 }
 
-// readChanges reads the changes after the cursor of each part, and advances the cursors. w is nil if the poll does
-// not wait.
+// readChanges reads the changes after the poll's cursor in each partition, and advances the cursors. w is nil if the
+// poll does not wait.
 func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req *rpc.Poll, w *pollWaiter) {
 	states, closedErr := cf.logStates(routes, req, w)
 
@@ -92,7 +92,8 @@ func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req
 	}
 }
 
-// readPart is readChanges for one partition. It returns the bytes read, which may exceed limit by one change.
+// readPart appends one partition's changes to part, and advances the part's cursor. It returns the bytes read, which
+// may exceed limit by one change.
 func (cf *changefeeds) readPart(
 	values *valueReader, routes *router.Routes, req *rpc.Poll, part *rpc.Part, s *logState, limit int,
 ) (size int) {

@@ -44,7 +44,7 @@ func (cf *changefeeds) resumePoint(
 		// A log that still has its first entry covers everything, unless an operator discarded earlier data.
 		return 0, log.LogStart == 1 && row.LostAt() == 0, nil
 	}
-	// After a rollback the client may have been sent later entries, which the log no longer has.
+	// If the partition lost data after this write, the client may have received entries that the log no longer has.
 	return write.id.Seq, write.id.Term >= partition.Term(row.LostAt()), nil
 }
 
@@ -77,8 +77,8 @@ type logSearch struct {
 	found      loggedWrite
 }
 
-// isValidFor reports whether findWrite would still return s.found for checkpoint. It relies on checkpoints being closed
-// timestamps: no later commit adds a write at or below a checkpoint.
+// isValidFor reports whether findWrite would still return s.found for checkpoint. The result can be reused because a
+// checkpoint is a closed timestamp: no later commit adds a write at or below it.
 func (s *logSearch) isValidFor(log *partition.Position, checkpoint partition.Stamp) bool {
 	seq := s.found.id.Seq
 	isTrimmed := seq != 0 && seq < log.LogStart

@@ -14,13 +14,14 @@ type valueReader struct {
 	executor *executor
 	caller   rpc.Caller
 	routes   *router.Routes
-	limit    int // rpc.Poll.Bytes
+	limit    int // approximate size limit of the response, in bytes
 
 	wg   sync.WaitGroup
 	slow []*slowRead
 }
 
-// slowRead is a read that runs in the background.
+// slowRead is the read of a changed key that could not be served immediately, typically because of a pending write. It
+// runs in its own goroutine.
 type slowRead struct {
 	part   *rpc.Part
 	before rpc.Part // state of the part before this change was appended

@@ -19,8 +19,9 @@ type chunkAdmission struct {
 	core       *lockedCore
 	admits     func(m *partition.Map, p partition.ID, bytes int) bool // Config.AdmitChunk
 	currentMap func() *partition.Map
-	debt       func() float64 // Store.CompactionDebt
-	queue      *queue[receivedChunk]
+	// debt returns how far the store's compactions are behind (storage.Store.CompactionDebt).
+	debt  func() float64
+	queue *queue[receivedChunk]
 
 	// mu is held from a chunk's free space check until the core has counted its bytes. The first chunks of transfers
 	// are admitted concurrently, and would otherwise all claim the same free space.

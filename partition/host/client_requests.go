@@ -30,12 +30,11 @@ func (h *Host) route(kind latencyKind) routed {
 	return routed{Router: h.router, pacer: h.pacer, kind: kind, start: time.Now()}
 }
 
-// done reports the request's latency to the pacer.
 func (r routed) done(valueBytes int, err error) {
 	r.pacer.observeRequest(r.kind, r.start, valueBytes, err)
 }
 
-// Get is router.Router.Get.
+// Get reads a key from its primary. The caller must close the result. See router.Router.Get.
 func (h *Host) Get(ctx context.Context, key []byte, maxBytes int) (partition.Result, error) {
 	r := h.route(readLatency)
 	res, err := r.Get(ctx, key, maxBytes)
@@ -43,7 +42,7 @@ func (h *Host) Get(ctx context.Context, key []byte, maxBytes int) (partition.Res
 	return res, err
 }
 
-// Write is router.Router.Write.
+// Write executes a write at the key's primary. See router.Router.Write for the errors.
 func (h *Host) Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
 	r := h.route(writeLatency)
 	out, info, err := r.Write(ctx, op)
@@ -51,7 +50,7 @@ func (h *Host) Write(ctx context.Context, op partition.Op) (partition.Outcome, p
 	return out, info, err
 }
 
-// Transact is router.Router.Transact.
+// Transact coordinates a transaction. See router.Router.Transact.
 func (h *Host) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
 	r := h.route(transactionLatency)
 	resp, err := r.Transact(ctx, req)
@@ -67,7 +66,8 @@ func (h *Host) Transact(ctx context.Context, req *txn.Request) (txn.Response, er
 	return resp, err
 }
 
-// Batch is router.Router.Batch. If the first request is a background request, it waits for the pacer first.
+// Batch executes operations on distinct keys concurrently; see router.Router.Batch. If the first request is marked as
+// background work, the whole batch is throttled.
 func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
 	if len(requests) == 0 {
 		return
@@ -93,7 +93,8 @@ func (h *Host) backgroundBatch(ctx context.Context, requests []*partition.Reques
 	h.route(untimed).Batch(ctx, requests)
 }
 
-// paceBatch waits for the pacer. The batch holds admission slots while it waits, so admission control may shed it.
+// paceBatch delays a background batch until the pacer's rate limits allow it. The batch holds admission slots while it
+// waits, so admission control may shed it.
 func (h *Host) paceBatch(caller rpc.Caller) error {
 	ctx, endWait := admission.Waiting(caller.Context)
 	defer endWait()
@@ -104,27 +105,28 @@ func (h *Host) paceBatch(caller rpc.Caller) error {
 	return nil
 }
 
-// Await is router.Router.Await.
+// Await blocks until a key reaches the state that w describes. See router.Router.Await.
 func (h *Host) Await(ctx context.Context, w *partition.Wait) error {
 	return h.route(untimed).Await(ctx, w)
 }
 
-// Feed is router.Router.Feed.
+// Feed passes the events of a changefeed to f. See router.Router.Feed.
 func (h *Host) Feed(ctx context.Context, spec partition.Feed, f func([]partition.Event) error) error {
 	return h.route(untimed).Feed(ctx, spec, f)
 }
 
-// List is router.Router.List.
+// List returns one page of a key listing. See router.Router.List.
 func (h *Host) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
 	return h.route(untimed).List(ctx, l)
 }
 
-// Count is router.Router.Count.
+// Count counts the keys that l selects, and passes the partial counts to add. See router.Router.Count.
 func (h *Host) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
 	return h.route(untimed).Count(ctx, l, add)
 }
 
-// SnapshotOf is router.Router.SnapshotOf. Each page is throttled by the node that reads it.
+// SnapshotOf passes a point-in-time snapshot of a partition to f, page by page; see router.Router.SnapshotOf. Each page
+// is throttled by the node that reads it.
 func (h *Host) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte,
 	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
@@ -132,17 +134,20 @@ func (h *Host) SnapshotOf(
 	return h.route(untimed).SnapshotOf(ctx, p, prefix, reserve, f)
 }
 
-// OpenCut is router.Router.OpenCut.
+// OpenCut opens a cut: a transactionally consistent view of all partitions. The caller must renew the cut while reading
+// it, and then release it.
 func (h *Host) OpenCut(ctx context.Context) (txn.Cut, error) {
 	return h.route(untimed).OpenCut(ctx)
 }
 
-// OpenLocatedCut is router.Router.OpenLocatedCut.
+// OpenLocatedCut opens a consistent view of all partitions, like OpenCut, and also returns the view's log positions for
+// an incremental backup.
 func (h *Host) OpenLocatedCut(ctx context.Context) (txn.Increment, error) {
 	return h.route(untimed).OpenLocatedCut(ctx)
 }
 
-// ReadCut is router.Router.ReadCut. Each page is throttled by the node that reads it.
+// ReadCut passes one partition of an open cut to f, page by page; see router.Router.ReadCut. Each page is throttled by
+// the node that reads it.
 func (h *Host) ReadCut(
 	ctx context.Context, view txn.View, p partition.ID, prefix []byte,
 	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
@@ -150,17 +155,17 @@ func (h *Host) ReadCut(
 	return h.route(untimed).ReadCut(ctx, view, p, prefix, reserve, f)
 }
 
-// RenewCut is router.Router.RenewCut.
+// RenewCut keeps the views that OpenCut opened from being closed as idle.
 func (h *Host) RenewCut(ctx context.Context, id txn.CutID) {
 	h.route(untimed).RenewCut(ctx, id)
 }
 
-// ReleaseCut is router.Router.ReleaseCut.
+// ReleaseCut closes the views that OpenCut opened, even if ctx is done.
 func (h *Host) ReleaseCut(ctx context.Context, id txn.CutID) {
 	h.route(untimed).ReleaseCut(ctx, id)
 }
 
-// NewSession is router.Router.NewSession. It is for tests that play a coordinator step by step.
+// NewSession returns a session with which a test can act as a transaction's coordinator, one step at a time.
 func (h *Host) NewSession(ctx context.Context) (*router.Session, error) {
 	return h.route(untimed).NewSession(ctx)
 }

@@ -122,7 +122,6 @@ func (c *committer) probe() error {
 	return err
 }
 
-// storeAll runs rounds until the queue is empty, or ctx is done.
 func (c *committer) storeAll(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if err := c.round(); err != nil {
@@ -210,7 +209,6 @@ func (c *committer) commit() error {
 	return nil
 }
 
-// add puts one of the core's writes into the batch.
 func (c *committer) add(w *replica.Write) error {
 	state := &c.replicas.states[w.Partition]
 	if w.Drop {
@@ -258,8 +256,8 @@ type batchedExpiry struct {
 	expiry partition.Time
 }
 
-// addExpiry records the expiry of a value in the batch; 0 means none. During a receipt sweep it also records hidden
-// keys as rewritten, so that the sweep does not delete them.
+// addExpiry records the expiry of a value in the batch; 0 means none. While expired receipts are being swept, it also
+// records each intent or receipt key as rewritten, so that the sweep does not delete the new record.
 func (c *committer) addExpiry(state *replicaState, key []byte, expiry partition.Time) {
 	if state.rewritten != nil && txn.IsHidden(key) {
 		state.rewritten[string(key)] = true
@@ -287,7 +285,8 @@ func (c *committer) drop(id partition.ID, state *replicaState) {
 	}
 }
 
-// dropUnkept deletes the replicas that Config.KeepReplica no longer retains, as after a cancelled leave.
+// dropUnkept deletes the replicas that Config.KeepReplica no longer retains, for example because the node is no longer
+// leaving the cluster.
 func (c *committer) dropUnkept() error {
 	before := len(c.kept)
 	for id, slot := range c.kept {

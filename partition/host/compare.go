@@ -47,7 +47,7 @@ type comparer struct {
 	timeout          time.Duration // Config.Timeout
 	interval, period time.Duration // compareInterval and comparePeriod, unless Config.CompareEvery replaces them
 
-	budget   leakyBucket  // only run uses it
+	budget   leakyBucket  // limits the comparison's read rate; only run uses it
 	pages    atomic.Int64 // pages compared since Open
 	findings findings
 
@@ -55,14 +55,13 @@ type comparer struct {
 	progress map[partition.ID]comparisonProgress
 }
 
-// comparisonProgress says how far the comparison of one partition has come in a term.
 type comparisonProgress struct {
 	term          partition.Term
 	last, running coverage     // the last finished and the current comparison; zero if none
 	next          rpc.KeyRange // remaining range of the current comparison: user keys, then hidden keys
 }
 
-// coverage describes one comparison of a whole partition.
+// coverage records when a comparison of a whole partition began, and which replicas it included.
 type coverage struct {
 	began time.Time
 	nodes []partition.NodeID // nodes that were in sync during every page
@@ -88,8 +87,8 @@ func (c *comparer) run(ctx context.Context) {
 	}
 
 	for _, p := range rand.Perm(len(routes.Table)) {
-		// Recheck findings between pages. A pass takes hours, and a finding should clear soon after its key is
-		// rewritten.
+		// Recheck the keys known to differ between pages. A pass takes hours, and a reported difference should clear
+		// soon after its key is rewritten.
 		for ctx.Err() == nil && c.advance(ctx, partition.ID(p)) {
 			c.recheckOldest(ctx)
 		}
@@ -163,7 +162,8 @@ func (pr *comparisonProgress) moveBeyond(page rpc.KeyRange, nodes []partition.No
 	}
 }
 
-// recheckOldest compares the key of the least recently checked finding again, unless it was checked within c.interval.
+// recheckOldest takes the least recently checked of the keys known to differ, and compares it again. It does nothing if
+// that key was checked within c.interval.
 func (c *comparer) recheckOldest(ctx context.Context) {
 	f, ok := c.findings.next(c.interval)
 	if !ok || ctx.Err() != nil {
@@ -177,7 +177,8 @@ func (c *comparer) recheckOldest(ctx context.Context) {
 	}
 	isAway := func(node partition.NodeID) bool { return row.HasCopy(node) && !slices.Contains(row.InSync, node) }
 	if slices.ContainsFunc(f.outvoted(), isAway) {
-		return // without the outvoted replica, the rest would agree and clear the finding
+		// A differing replica is out of sync. The remaining replicas would agree, and wrongly clear the finding.
+		return
 	}
 
 	key := []byte(f.key)
@@ -195,7 +196,7 @@ func (c *comparer) recheckOldest(ctx context.Context) {
 
 // Comparison is the state of the replica comparison for the partitions where this node is the primary.
 type Comparison struct {
-	Differences []Difference // one for each outvoted node
+	Differences []Difference // one for each node that has a record not shared by a majority
 	Keys        int          // number of keys on which replicas disagree
 	Pages       int64        // pages compared since Open
 	// Oldest is the earliest start time among the partitions' last finished comparisons. It is nil until every

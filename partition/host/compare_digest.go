@@ -34,8 +34,9 @@ var (
 	errClockAhead = errors.New("the follower may have deleted receipts that the primary takes for live")
 )
 
-// hashPrimary hashes one page from the start of q.Range, and returns the hashes and the page's size. It also prepares q
-// for the followers by setting At, Horizon and the end of the range.
+// hashPrimary hashes one page from the start of q.Range, and returns the hashes and the page's size. So that the
+// followers hash the same records, it also sets the log position (At), the cutoff for expiring receipts (Horizon) and
+// the end of the range in q.
 func (c *comparer) hashPrimary(q *rpc.Digest) (records []rpc.Hashed, size int, err error) {
 	view := c.replicas.view(q.Partition)
 	defer func() { c.closeView(q.Partition, &view, err) }()
@@ -54,7 +55,8 @@ func (c *comparer) hashPrimary(q *rpc.Digest) (records []rpc.Hashed, size int, e
 	return records, size, err
 }
 
-// serveDigest is the follower's side of a comparison.
+// serveDigest hashes a key range of this follower's replica, for comparison with the primary's hashes. It skips the
+// keys that have changed since log entry q.At, and returns them in q.Changed.
 func (c *comparer) serveDigest(caller rpc.Caller, routes *router.Routes, q *rpc.Digest) (err error) {
 	if err := routes.CheckPartitions(q.Partition); err != nil {
 		return err
@@ -112,7 +114,8 @@ func (c *comparer) closeView(p partition.ID, view *replicaView, err error) {
 	}
 }
 
-// lastEntry is like storage.View.LastEntry, but fails for an incomplete replica, whose data does not match its log.
+// lastEntry returns the ID of the view's last log entry at or before upTo. It fails for an incomplete replica, whose
+// data does not match its log.
 func (v *replicaView) lastEntry(upTo partition.Seq) (partition.EntryID, error) {
 	if v.slot == noSlot {
 		return partition.EntryID{}, nil
@@ -151,8 +154,8 @@ func (v *replicaView) hashPage(q *rpc.Digest, f func(rpc.Hashed)) (size int, err
 		scan = v.Hidden
 	}
 
-	// The scan omits values that are stored in segments. Defer their records, so that the values can be prefetched
-	// together. The records that follow are deferred too, so that f sees the keys in order.
+	// The scan omits large values, which are stored apart from their records. Defer those records, so that their values
+	// can be prefetched together. The records that follow are deferred too, so that f sees the keys in order.
 	var deferred []partition.KeyState
 	var valueErr error
 	err = scan(v.slot, q.Range.From, q.Range.To, func(key []byte, rec partition.Record) bool {

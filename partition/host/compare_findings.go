@@ -41,8 +41,8 @@ type Difference struct {
 	Keys int
 }
 
-// add records disputed keys, and logs each key that is new or whose outvoted nodes have changed. It returns false if
-// the keys did not all fit within maxFindings.
+// add records keys on which the replicas disagree. It logs a key if the key is new, or if the set of nodes outside the
+// majority has changed. It returns false if the keys did not all fit within maxFindings.
 func (fs *findings) add(m *partition.Map, p partition.ID, term partition.Term, disputed []disputedKey) bool {
 	for _, d := range disputed {
 		f := finding{disputedKey: d, partition: p, term: term, checkedAt: time.Now()}
@@ -109,7 +109,8 @@ func (fs *findings) len() int {
 	return len(fs.queue)
 }
 
-// summary groups the findings by outvoted node, and counts their keys. It ignores findings from earlier terms.
+// summary returns a Difference for each node that has a record not shared by a majority, and the total number of
+// differing keys. It ignores findings from earlier terms.
 func (fs *findings) summary(m *partition.Map) (differences []Difference, keys int) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

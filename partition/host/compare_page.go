@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// receiptHorizon is the minimum remaining lifetime of a receipt that is compared. It covers the time to compare a
-	// page, plus the minute by which the TTL clock can go back if all nodes restart with wrong wall clocks.
+	// Each replica deletes expired transaction receipts independently, so receipts that expire within receiptHorizon
+	// are not compared. The margin covers the time to compare a page, plus the minute by which the TTL clock can go
+	// back if all nodes restart with wrong wall clocks.
 	receiptHorizon = 2 * time.Minute
 	// minComparedPageBytes is the minimum size charged for a page. Even an empty page costs RPCs and a log read on each
 	// replica.
@@ -150,7 +151,6 @@ type recordID struct {
 	hash  uint64
 }
 
-// disagreeingNodes returns the nodes whose record differs from node's record.
 func (d *disputedKey) disagreeingNodes(node partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(d.nodes), func(other partition.NodeID) bool { return d.records[other] == d.records[node] })
 }

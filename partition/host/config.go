@@ -33,7 +33,8 @@ type Cluster interface {
 	// ChangeCopies proposes changes of primaries and in-sync sets, and returns nil once their outcome is known. Map
 	// then includes every change that was applied, and the remaining changes will never be applied.
 	ChangeCopies(ctx context.Context, changes []partition.Change) error
-	// CloseStamp raises the map's closed timestamp (partition.Map.Stamp) to s. Map then shows it.
+	// CloseStamp raises the map's closed timestamp to s, so that partitions assign only higher timestamps. After a
+	// successful call, Map reflects the change.
 	CloseStamp(ctx context.Context, s partition.Stamp) error
 }
 
@@ -54,9 +55,9 @@ type Config struct {
 	// chunk is dropped, as if the network had lost it. If nil, all chunks are admitted. It is called from any
 	// goroutine.
 	AdmitChunk func(m *partition.Map, p partition.ID, bytes int) bool
-	// HasSpareSpace reports whether the node has more free space than clients and urgent repairs need. Only then does
-	// the node keep views and journals for backups. If nil, there is always spare space. It is called from any
-	// goroutine.
+	// HasSpareSpace reports whether the node has more free space than clients and urgent repairs need. Without spare
+	// space, the node discards the open views and change journals that it keeps for backups. If nil, there is always
+	// spare space. It is called from any goroutine.
 	HasSpareSpace func() bool
 	// IndexRoom returns the number of bytes by which the key index may grow. If the result is negative, the index is
 	// dropped. If nil, there is no limit.
@@ -106,8 +107,8 @@ type Config struct {
 	// TrustedWallClock is the source of timestamps, and the initial value of the TTL clock. It may differ between
 	// machines by minutes. Nil: time.Now.
 	TrustedWallClock func() time.Time
-	// RawWallClock is the machine's wall clock, right or wrong. Its jumps reveal clock stalls. Each request reads it,
-	// so it must be cheap. Nil: time.Now.
+	// RawWallClock is the machine's wall clock, right or wrong. A forward jump reveals that the monotonic clock may
+	// have stopped, as in a paused virtual machine. Each request reads it, so it must be cheap. Nil: time.Now.
 	RawWallClock func() time.Time
 	Logger       *slog.Logger // nil: slog.Default()
 }

@@ -49,8 +49,8 @@ func (rs *replicas) failRead(p partition.ID, slot storage.Slot, err error) error
 	return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 }
 
-// repair reports the replicas that overlap corrupt parts of the store, so that they are replaced. A later call then
-// removes the corrupt parts.
+// repair marks the replicas that overlap corrupt parts of the store as corrupt, so that they are fetched again from
+// other nodes. A later call then removes the corrupt parts.
 func (rs *replicas) repair(ctx context.Context) {
 	damaged, err := rs.store.Repair(ctx)
 	for _, slots := range damaged {

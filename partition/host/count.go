@@ -47,7 +47,7 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 		return r.countPartitions(req)
 	case index.stream.Done:
 		req.Finished = len(req.Partitions)
-	case req.LedAt == 0: // without LedAt, the response cannot carry a key index cursor
+	case req.LedAt == 0: // the request names its partitions, so it can resume only partition by partition
 		return r.countPartitions(req)
 	default:
 		req.After = index.stream.After
@@ -56,7 +56,8 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 	return nil
 }
 
-// countPartitions counts one partition after the other.
+// countPartitions counts keys without the key index, by scanning one partition after another. It stops at the scan or
+// time limit, and records in req where to resume.
 func (r *pageReader) countPartitions(req *rpc.Count) error {
 	if err := r.acquireWorker(); err != nil {
 		return err

@@ -27,7 +27,7 @@ const fsyncsPerRaftWrite = 3
 // or the machine sleeps, so such a pause is not mistaken for a hang. Only Host.tick uses the non-atomic fields.
 type diskWatchdog struct {
 	store     *storage.Store
-	raftStall func() time.Duration // Config.RaftStall
+	raftStall func() time.Duration // duration of the running write to Raft's file
 	writes    atomic.Uint64        // incremented before and after each write of the committer, so it is odd during one
 	stall     atomic.Int64         // the time.Duration that Host.DiskStall returns
 
@@ -41,7 +41,7 @@ type diskWatchdog struct {
 	readTime  time.Duration
 }
 
-// watch calls f, which writes to the store.
+// watch calls f, which writes to the store, and marks the write as running so that tick can detect a hang.
 func (w *diskWatchdog) watch(f func() error) error {
 	w.writes.Add(1)
 	defer w.writes.Add(1)

@@ -40,8 +40,8 @@ func (ex *executor) read(caller rpc.Caller, routes *router.Routes, key []byte, m
 	return ex.readCommitted(caller, routes, p, key, maxBytes)
 }
 
-// readCommitted is like read, but does not wait for a transaction's intent (lock) on the key. It is for callers that
-// have already waited or need not wait.
+// readCommitted reads a key's committed value, waiting for a pending write but not for a transaction's intent (lock).
+// It is for callers that have already waited for the intent, or need not wait.
 func (ex *executor) readCommitted(
 	caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte, maxBytes int,
 ) (partition.Result, error) {
@@ -163,8 +163,8 @@ func (ex *executor) checkServed(p partition.ID) error {
 	return nil
 }
 
-// readForWrite reads the current record, which the core needs to evaluate an operation. The value is kept only for an
-// add, and for a TTL renewal, which rewrites the value. A large value is left out.
+// readForWrite reads the current record, which the core needs to evaluate an operation. It returns the value only for a
+// counter addition and for a TTL renewal, which rewrites the value. A large value is always left out.
 func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Lookup, error) {
 	seen := replica.Lookup{Read: true}
 	err := ex.core.query(func(core *replica.Node) error {

@@ -39,6 +39,6 @@ func forEachParallel[T any](ctx context.Context, limit int, items []T, f func(co
 func wake(woken chan struct{}) {
 	select {
 	case woken <- struct{}{}:
-	default: // a wake-up is already pending
+	default:
 	}
 }

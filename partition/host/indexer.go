@@ -23,8 +23,8 @@ type indexer struct {
 	generation storage.Generation
 	replicas   *replicas
 	routes     func() *router.Routes
-	spareBytes func() int64  // Config.IndexRoom
-	stepDelay  time.Duration // Config.IndexStepDelay
+	spareBytes func() int64  // bytes by which the index may grow; if negative, the index must be dropped
+	stepDelay  time.Duration // pause between steps; 0 outside simulations
 	pacer      *pacer
 	logger     *slog.Logger
 
@@ -68,7 +68,7 @@ func (ix *indexer) state() storage.IndexState {
 	return storage.IndexBuilding
 }
 
-// noteStored is called by the committer after each batch.
+// noteStored counts the bytes of a committed batch, and triggers a free space check after every indexCheckBytes.
 func (ix *indexer) noteStored(bytes int) {
 	ix.uncheckedBytes += bytes
 	if ix.uncheckedBytes >= indexCheckBytes {
@@ -77,7 +77,6 @@ func (ix *indexer) noteStored(bytes int) {
 	}
 }
 
-// supervise calls decide until ctx is done.
 func (ix *indexer) supervise(ctx context.Context) {
 	ticker := time.NewTicker(indexInterval)
 	defer ticker.Stop()
@@ -218,7 +217,7 @@ func (ix *indexer) step() (more bool, err error) {
 	ix.pacer.charge(read, bulkWork)
 	if errors.Is(err, storage.ErrCorrupt) {
 		for p := range ix.replicas.states {
-			ix.replicas.reportCorruption(partition.ID(p), at, err) // affects only the partition stored in slot at
+			ix.replicas.reportCorruption(partition.ID(p), at, err) // does nothing unless p's replica is in the corrupt slot
 		}
 	}
 	return more, err

@@ -38,7 +38,7 @@ type inflightOp struct {
 	admittedAt time.Duration // value of inflightOps.uptime at admission
 
 	finished   bool            // lockedCore.mu guards it
-	done       *sync.WaitGroup // released by finish; the operations of a batch share one
+	done       *sync.WaitGroup // Done is called when the operation finishes; shared within a batch
 	completion replica.Completion
 	onComplete func(replica.Completion) // may be nil; called under lockedCore.mu, so it must not block
 }
@@ -64,11 +64,11 @@ func (w *inflightOp) finish(completion replica.Completion) {
 // inflightOps tracks the operations that wait for the core's Completion. lockedCore.mu guards it.
 type inflightOps struct {
 	byTicket map[replica.Ticket]*inflightOp
-	// bytes is the sum over byTicket.
-	// Invariant: it exceeds maxInflightBytes only if a single operation has all of it.
+	// bytes is the total size of all in-flight operations. It exceeds maxInflightBytes only if a single operation
+	// accounts for all of it.
 	bytes int64
-	// partitionBytes is the same for each partition, with maxPartitionBytes.
-	// Invariant: its sum is bytes.
+	// partitionBytes is the size of each partition's in-flight operations, and sums to bytes. An element exceeds
+	// maxPartitionBytes only if a single operation accounts for all of it.
 	partitionBytes []int64
 	lastTicket     replica.Ticket // only rises, so a ticket is never reused
 
@@ -100,7 +100,7 @@ func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, writ
 	return w, nil
 }
 
-// add registers w for the Completion of its ticket.
+// add tracks an operation that the core has accepted, and counts its bytes against the limits until it completes.
 func (ops *inflightOps) add(w *inflightOp, done *sync.WaitGroup) {
 	w.done = done
 	done.Add(1)

@@ -26,7 +26,7 @@ func (c *Config) keepsJournals() bool {
 // boundJournals trims the journals that are over their limit, or deletes all journals if keepsJournals is false.
 func (h *Host) boundJournals(ctx context.Context) {
 	switch {
-	case !h.router.Routes().Up: // Raft's state may still be from before the first backup
+	case !h.router.Routes().Up: // Raft's state may be stale, and wrongly say that no backup needs the journals
 	case h.cfg.keepsJournals():
 		h.replicas.forEach(ctx, h.cfg.Store.BoundJournal)
 	default:
@@ -52,7 +52,7 @@ func (c *committer) journal(slot storage.Slot, w *replica.Write) {
 	}
 }
 
-// journalCursor is how far a transfer has read the journal, which it sends before the values.
+// journalCursor is a transfer's position in the change journal. A transfer sends the journal before the values.
 type journalCursor struct {
 	hasMore bool
 	after   partition.Seq

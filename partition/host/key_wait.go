@@ -53,7 +53,7 @@ func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition
 	defer kw.leave(pw, waiter)
 
 	if !known {
-		caller.Start = time.Now() // the client may have waited elsewhere for hours
+		caller.Start = time.Now() // restart the timeout, because the client may already have waited for hours
 		res, err := kw.executor.readCommitted(caller, routes, p, w.Key, 0)
 		stamp, expires := res.Record.Stamp, res.Record.Expires
 		res.Close()
@@ -84,10 +84,9 @@ type partitionWaiters struct {
 	keys map[string]*awaitedKey
 }
 
-// awaitedKey is a key with waiters.
 type awaitedKey struct {
-	known   bool            // stamp is current
-	stamp   partition.Stamp // 0: no value
+	known   bool            // stamp has been set by a read or a commit
+	stamp   partition.Stamp // version of the key's value; 0 if there is no value
 	waiters []*keyWaiter    // by queue position
 	turn    *time.Timer     // runs while a woken writer has not written yet; otherwise nil
 
@@ -99,8 +98,8 @@ type awaitedKey struct {
 
 type keyWaiter struct {
 	wait  *partition.Wait
-	key   *awaitedKey // set by join
-	woken chan error  // capacity 1, so the sender never blocks
+	key   *awaitedKey
+	woken chan error // capacity 1, so the sender never blocks
 }
 
 // join adds w to the queue for its key. If known is false, the caller must read the key and call recordRead.
@@ -209,7 +208,6 @@ func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 	pw.deleteIfUnused(string(e.Key))
 }
 
-// setExpiry records when a key's value expires, and sets its timer.
 func (pw *partitionWaiters) setExpiry(k *awaitedKey, expires partition.Time) {
 	k.expires = expires
 	if expires == 0 {
@@ -232,7 +230,8 @@ func (pw *partitionWaiters) termEnded() {
 	clear(pw.keys)
 }
 
-// wake wakes the waiters whose condition holds: all readers, and the first writer unless another writer has its turn.
+// wake wakes the waiters whose condition holds. It wakes all such readers but at most one writer, and no writer while a
+// previously woken writer still has time to write.
 func (pw *partitionWaiters) wake(k *awaitedKey) {
 	k.waiters = slices.DeleteFunc(k.waiters, func(w *keyWaiter) bool {
 		awaitsTurn := w.wait.Writes && k.turn != nil

@@ -14,10 +14,10 @@ import (
 // therefore gives up its leases whenever the wall clock jumps forward. If the jump was an ordinary time correction,
 // this costs one message to each other node.
 type leaseClock struct {
-	monotonic  func() health.Instant // Config.MonotonicClock
-	rawWall    func() time.Time      // Config.RawWallClock
-	wallOffset atomic.Int64          // raw wall minus monotonic at the last reading, in nanoseconds
-	stalls     atomic.Int64          // clock stalls detected
+	monotonic  func() health.Instant
+	rawWall    func() time.Time
+	wallOffset atomic.Int64 // raw wall minus monotonic at the last reading, in nanoseconds
+	stalls     atomic.Int64 // clock stalls detected
 }
 
 // clockStallThreshold is the forward jump of the raw wall clock that counts as a stall. It is well below the 0.4 s

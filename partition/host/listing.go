@@ -121,7 +121,6 @@ func bytesReadForSizes(items []partition.Listed) (bytes int) {
 // partitionErrors says why some partitions cannot be read. It is nil until there is an error.
 type partitionErrors map[partition.ID]error
 
-// add records err, unless it is nil.
 func (errs *partitionErrors) add(p partition.ID, err error) {
 	if err == nil {
 		return
@@ -150,8 +149,10 @@ type pageReader struct {
 }
 
 // newPageReader returns a reader, which the caller must close. It returns nil after an error, or if no key can follow
-// the cursor. A nonzero ledAt must equal the map's version, and sets l.Partitions to all partitions where this node is
-// the primary.
+// the cursor.
+//
+// A request may send a map version (ledAt) instead of a list of partitions. That version must match routes, and
+// l.Partitions is then set to all partitions where this node is the primary.
 func (ls *listings) newPageReader(
 	caller rpc.Caller, routes *router.Routes, l *partition.Listing, ledAt partition.Version,
 ) (*pageReader, error) {
@@ -218,8 +219,8 @@ func (r *pageReader) acquireWorker() error {
 	return nil
 }
 
-// contended returns the partitions that need individual checks of their leases, pending writes and intents. It omits
-// the partitions that replica.Node.Contended can check in a single call.
+// contended returns the listing's partitions whose leases, pending writes and intents must be checked individually. If
+// the listing covers all of this node's primaries, one call to the core can rule out the partitions that need no check.
 func (r *pageReader) contended(now health.Instant) []partition.ID {
 	partitions := r.listing.Partitions
 	if r.hasAllPrimaries {
@@ -245,8 +246,8 @@ func (r *pageReader) wants(p partition.ID) bool {
 	return found
 }
 
-// merge builds a page from streams whose first read is done. The scan and time limits restart here; otherwise slow
-// first reads would end the page after one key.
+// merge builds a page from streams that already hold their first keys. It restarts the scan and time limits, because
+// slow initial reads would otherwise end the page after one key.
 func (r *pageReader) merge(streams []*merge.Stream, readMore func(*merge.Stream) error) partition.Page {
 	r.scanned = 0
 	start := time.Now()
@@ -297,7 +298,8 @@ func listedOf(key []byte, rec partition.Record, ttl time.Duration, maxBytes int)
 	return item
 }
 
-// itemFor is listedOf, with the length of the value if the listing wants it.
+// itemFor converts a record to an item of listing l, including the value's length if l.Sizes is set. See listedOf for
+// maxBytes.
 func itemFor(l *partition.Listing, key []byte, rec partition.Record, ttl time.Duration, maxBytes int) partition.Listed {
 	item := listedOf(key, rec, ttl, maxBytes)
 	if l.Sizes {
@@ -306,7 +308,8 @@ func itemFor(l *partition.Listing, key []byte, rec partition.Record, ttl time.Du
 	return item
 }
 
-// readListed fetches a value that was left out, unless it is too large. It returns false if the key is gone.
+// readListed fetches the value of an item that was scanned without it, unless the value exceeds maxListedValue. It
+// returns false if the key no longer exists.
 func (r *pageReader) readListed(item *partition.Listed) bool {
 	res, err := r.readKey(item.Key, maxListedValue)
 	if err != nil {
@@ -317,7 +320,8 @@ func (r *pageReader) readListed(item *partition.Listed) bool {
 	return res.Found
 }
 
-// rangeRead is a range of keys as read from the store, before the core has checked it.
+// rangeRead is a range of keys read from the store. It may be served only after the core has checked the leases and
+// pending writes.
 type rangeRead struct {
 	items   []partition.Listed
 	expired [][]byte // keys whose values have expired, and may be gone by now

@@ -21,9 +21,8 @@ import (
 // key exists, unless the key has an intent or a pending write.
 
 const (
-	// entriesPerSeek is the number of index entries that cost as much to scan as one seek in a partition. One index
-	// read is limited to entriesPerSeek entries per listed partition. A page that needs more is cheaper to read by
-	// partition.
+	// Scanning entriesPerSeek index entries costs about as much as one seek in a partition. If an index read needs more
+	// than this many entries per listed partition, it stops, because scanning the partitions directly is cheaper.
 	entriesPerSeek = 64
 	// maxLookups limits the record lookups per index read, so that a page on a slow disk can end at pageTimeout. A page
 	// that reaches the limit, as in an export, is cheaper to read by partition.
@@ -34,9 +33,11 @@ const (
 	usualCandidates = 32
 )
 
-// estimatePageEnd implements router.Config.EstimatePageEnd. It skips the page's keys in the index, and one more key
-// that shows whether another page follows, and returns the key after those. Long pages get no estimate: the scan would
-// need one of listings.workers, and their primaries read proportionally few surplus keys.
+// estimatePageEnd implements router.Config.EstimatePageEnd. It returns the key that follows the first l.Limit+1 keys in
+// this node's index; the extra key shows whether another page follows.
+//
+// It returns nil for long pages. Their scan would need one of listings.workers, and would save the primaries
+// proportionally little reading.
 func (ls *listings) estimatePageEnd(l *partition.Listing) (end []byte) {
 	if l.Limit >= unthrottledWork {
 		return nil
@@ -81,7 +82,7 @@ type candidates struct {
 	tooMany bool        // the scan hit its entry limit before it found enough keys
 }
 
-// candidate is a key in the index.
+// candidate is a key found in the index, which may still turn out to be deleted or expired.
 type candidate struct {
 	key []byte
 	// needsLookup is set if the listing shows the key's record, or if the value may have expired.
@@ -94,8 +95,8 @@ func (r *pageReader) openIndex() (*indexReader, error) {
 	ir := &indexReader{pageReader: r}
 	found, err := ir.findCandidates(r.keys)
 
-	// Reverse exports keep using the index. They bypass readAhead, so reading by partition would seek in every
-	// partition for every page.
+	// A page that needs many lookups is cheaper to read by partition, but only in ascending order. Descending scans
+	// bypass the readAhead cache, so they would seek in every partition for every page.
 	isForwardExport := found.lookups == maxLookups && !r.listing.Reverse
 	if errors.Is(err, storage.ErrNoIndex) || found.tooMany || isForwardExport {
 		return nil, nil
@@ -149,8 +150,8 @@ func (ir *indexReader) yield(read rangeRead) {
 	}
 }
 
-// findCandidates calls scanIndex. It first tries a short scan without a worker. If that is not enough, it acquires a
-// worker and scans again.
+// findCandidates scans the key index for the page's next keys. It tries a short scan first, which needs no permit from
+// listings.workers. If that finds too few keys, it acquires a permit and scans again.
 func (ir *indexReader) findCandidates(rest keyRange) (candidates, error) {
 	maxEntries := entriesPerSeek * len(ir.listing.Partitions)
 	if !ir.hasWorker && ir.scanned < unthrottledWork {
@@ -166,9 +167,11 @@ func (ir *indexReader) findCandidates(rest keyRange) (candidates, error) {
 }
 
 // scanIndex collects candidates from the start of a range. It stops one key after the page would be full; the extra key
-// tells the merge that another page follows. It also stops inside a folder, because the merge skips the rest of the
-// folder. If the previous read had misses, it collects more keys, so that a run of deleted or expired keys needs few
-// reads.
+// tells the merge that another page follows. It also stops inside a folder (keys listed as one common prefix), because
+// the merge skips the rest of the folder.
+//
+// If the previous read found deleted or expired keys, scanIndex collects extra candidates, so that a long run of such
+// keys needs few reads.
 func (ir *indexReader) scanIndex(rest keyRange, maxEntries int) (candidates, error) {
 	l := ir.listing
 	extra := 2 * ir.misses
@@ -216,8 +219,8 @@ func (ir *indexReader) scanIndex(rest keyRange, maxEntries int) (candidates, err
 		found.last = nil
 	}
 
-	// Early releases could store user keys that start with the hidden prefix. A lookup would miss their records, so
-	// fall back to scanning the partitions.
+	// Early releases could store user keys with the prefix now reserved for intents and receipts. A lookup would miss
+	// their records, so fall back to scanning the partitions.
 	if slices.ContainsFunc(found.keys, func(c candidate) bool { return txn.IsHidden(c.key) }) {
 		err = storage.ErrNoIndex
 	}

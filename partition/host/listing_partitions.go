@@ -61,7 +61,7 @@ func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
 	return served, nil
 }
 
-// maxKeysOf returns the limit on one read of a partition.
+// maxKeysOf returns the maximum number of keys to read from one partition at a time.
 func maxKeysOf(l *partition.Listing) int {
 	return max(2, min(maxKeysPerRead, maxReadAhead/len(l.Partitions)))
 }
@@ -94,7 +94,6 @@ func (r *pageReader) readPartition(s *merge.Stream, budget int) error {
 	return r.confirm(s, read, r.core.clock())
 }
 
-// partitionRead is a rangeRead of one partition.
 type partitionRead struct {
 	rangeRead
 	exhausted bool // the stream was at its end already
@@ -163,7 +162,8 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) 
 				budget -= len(r.Value) + r.LeftOut
 			}
 
-			// The merge drops the rest of a folder, and continues after it.
+			// Stop at the second key with the same common prefix. The merge lists the prefix once and skips its other
+			// keys.
 			if folder != nil && bytes.HasPrefix(r.key, folder) {
 				return false
 			}

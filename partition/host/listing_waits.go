@@ -21,7 +21,7 @@ import (
 // maxEnqueued limits the waits that a page starts at once, because starting them holds the core's lock.
 const maxEnqueued = 512
 
-// pageWaits is the state of a page's waits.
+// pageWaits tracks the transaction intents and pending writes that a page of a listing waits for.
 type pageWaits struct {
 	locked   map[partition.ID][][]byte // the keys that had an intent when the page began
 	barriers map[string]*inflightOp    // intent wait for each key in locked; nil until the wait is started
@@ -86,7 +86,8 @@ func (r *pageReader) passBarrier(key []byte) error {
 	return barrierError(err)
 }
 
-// enqueueAtBarriers starts waits for the intents on first and the locked keys that follow it.
+// enqueueAtBarriers starts non-blocking waits for the intents on up to maxEnqueued locked keys, beginning with the
+// given key.
 func (r *pageReader) enqueueAtBarriers(first []byte) error {
 	var keys [][]byte
 	for key, w := range r.barriers {
@@ -148,8 +149,8 @@ func (r *pageReader) tryReadKey(p partition.ID, key []byte, maxBytes int) (parti
 	return res, err
 }
 
-// enqueueForWrites starts waits for the pending writes of first and the keys that follow it. It ignores errors, because
-// reading the affected key reports them.
+// enqueueForWrites starts non-blocking waits for the pending writes of up to maxEnqueued keys, beginning with the given
+// key. It ignores errors, because reading the affected key reports them.
 func (r *pageReader) enqueueForWrites(first []byte) {
 	now := r.core.clock()
 	partitions := r.contended(now)
@@ -182,21 +183,22 @@ func (r *pageReader) enqueueForWrites(first []byte) {
 	})
 }
 
-// hasPassedBarrierLocked reports whether a key may be read. The caller holds the core's lock.
+// hasPassedBarrierLocked reports whether a key had no intent when the page began, or that intent has since been
+// resolved. The caller holds the core's lock.
 func (r *pageReader) hasPassedBarrierLocked(key []byte) bool {
 	w, wasLocked := r.barriers[string(key)]
 	return !wasLocked || (w != nil && w.finished && w.completion.Err == nil)
 }
 
-// nextToEnqueue returns up to maxEnqueued of keys in listing order, starting at first. Keys before first come last,
-// because a page needs them only when it reads by partition.
+// nextToEnqueue sorts keys in listing order, rotates them to begin at the given key, and returns up to maxEnqueued of
+// them. Earlier keys go to the end, because a page needs them only when it reads partition by partition.
 func (r *pageReader) nextToEnqueue(keys [][]byte, first []byte) [][]byte {
 	merge.Sort(r.listing, keys)
 	i, _ := slices.BinarySearchFunc(keys, first, func(a, b []byte) int { return merge.Compare(r.listing, a, b) })
 	return slices.Concat(keys[i:], keys[:i])[:min(len(keys), maxEnqueued)]
 }
 
-// await is like inflightOp.wait, but releases the page's worker while it blocks.
+// await waits for w to finish. If it has to block, it releases the page's permit from listings.workers meanwhile.
 func (r *pageReader) await(w *inflightOp) (replica.Completion, error) {
 	isFinished := false
 	_ = r.core.query(func(*replica.Node) error { // a core that has stopped finishes all operations
@@ -214,7 +216,8 @@ func (r *pageReader) await(w *inflightOp) (replica.Completion, error) {
 	return w.completion, err
 }
 
-// withoutWorker lets other listings have the reader's worker during a wait (P14 in docs/internals/guarantees.md).
+// withoutWorker releases the reader's permit from listings.workers while it calls wait, so that a blocked page does not
+// delay other listings (P14 in docs/internals/guarantees.md).
 func (r *pageReader) withoutWorker(wait func() error) error {
 	if !r.hasWorker {
 		return wait()
@@ -234,7 +237,7 @@ func (r *pageReader) dropWaits() {
 		return
 	}
 
-	_ = r.core.query(func(*replica.Node) error { // a core that has stopped has no limits
+	_ = r.core.query(func(*replica.Node) error { // fails only if the core has stopped, which has already ended the waits
 		for _, waits := range []map[string]*inflightOp{r.barriers, r.writes} {
 			for _, w := range waits {
 				if w != nil {

@@ -19,11 +19,11 @@ import (
 // most queries through query. Hot paths, such as propose and checkRead, have their own methods.
 type lockedCore struct {
 	cfg        *Config
-	clock      func() health.Instant // leaseClock.read
+	clock      func() health.Instant // reads the monotonic clock through leaseClock, which detects stalls
 	leaseClock *leaseClock
 	// initialTTLTime estimates the TTL clock from the trusted wall clock, as a node that started now would.
 	initialTTLTime func() partition.Time
-	// deliver is Host.dispatch.
+	// deliver passes the core's output to the I/O workers (Host.dispatch).
 	deliver func(replica.Ready)
 
 	// mu guards the fields below, and the state of all watchers. It is held for microseconds, never across I/O or a
@@ -83,8 +83,8 @@ func (c *lockedCore) do(input func(core *replica.Node, now health.Instant)) bool
 	return true
 }
 
-// checkClockStallLocked makes the core give up its leases if there was a clock stall. Call it after reading the clock,
-// and before the core relies on a lease.
+// checkClockStallLocked makes the core give up its leases if the monotonic clock may have stopped, as in a paused
+// virtual machine. Call it after reading the clock, and before the core relies on a lease.
 func (c *lockedCore) checkClockStallLocked() {
 	stalls := c.leaseClock.stalls.Load()
 	if stalls != c.seenStalls {
@@ -159,7 +159,6 @@ func (c *lockedCore) writes() []replica.Write {
 	return c.node.Writes(c.clock())
 }
 
-// coreStatus is the status of the core, and the number and size of the operations that wait for it.
 type coreStatus struct {
 	replica.Status
 	waiting      int
@@ -186,7 +185,6 @@ func (c *lockedCore) blockedSince(since time.Time) []blockedOp {
 	return c.inflight.blocked(c.node, func(w *inflightOp) bool { return !w.finished && w.caller.Start.Before(since) })
 }
 
-// jobDone gives the core the result of a job.
 func (c *lockedCore) jobDone(job replica.Job, result replica.JobResult) {
 	c.do(func(core *replica.Node, now health.Instant) { core.JobDone(job, result, now) })
 }
@@ -206,8 +204,9 @@ func (c *lockedCore) checkRead(routes *router.Routes, p partition.ID, key []byte
 	return c.node.CheckRead(p, routes.Table[p].Term, key, now)
 }
 
-// pending is like checkRead for a key range, and returns the keys that have a pending write. If err is nil, the range's
-// other keys may be served. The caller must read the store first, and then the clock.
+// pending checks that this node is still the primary with valid leases, and returns the keys in a range that have a
+// pending write. If err is nil, the range's other keys may be served. The caller must read the store first, and then
+// the clock.
 func (c *lockedCore) pending(routes *router.Routes, p partition.ID, within keyRange, now health.Instant) (keys [][]byte, err error) {
 	err = c.query(func(core *replica.Node) error {
 		// Check only term and leases. No key is empty, so the empty key has no pending write.
@@ -291,12 +290,12 @@ func (c *lockedCore) proposeBlind(caller rpc.Caller, p partition.ID, op *partiti
 	return w != nil
 }
 
-// wallStamp returns the trusted wall clock as a timestamp.
 func (c *lockedCore) wallStamp() partition.Stamp {
 	return partition.Stamp(c.cfg.TrustedWallClock().UnixMicro())
 }
 
-// proposeLocked is propose without dispatchLocked, which the caller must call. An accepted operation is added to done.
+// proposeLocked passes a write to the core, with the same results as propose, and adds an accepted operation to done.
+// The caller must call dispatchLocked afterwards.
 func (c *lockedCore) proposeLocked(
 	caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Lookup, now health.Instant, wall partition.Stamp, done *sync.WaitGroup,
 ) (*inflightOp, partition.Outcome, error) {

@@ -17,7 +17,8 @@ import (
 
 const (
 	rescueConcurrency = 16
-	// rescueBatch is the number of imports between two checkpoints. Up to that many may be repeated after a restart.
+	// rescueBatch is the number of lost records that are rewritten between two checkpoints. Up to that many may be
+	// written again after a restart.
 	rescueBatch = 4 * rescueConcurrency
 )
 
@@ -47,7 +48,8 @@ type rescuer struct {
 	superseded atomic.Int64 // keys for which the cluster has a later write, which stays
 }
 
-// reportRollbacks logs each detected rollback, even if it needs no rescue.
+// reportRollbacks logs each time that the cluster is found to have lost acknowledged writes, even if this node has
+// nothing to rewrite.
 func (r *rescuer) reportRollbacks(ctx context.Context) {
 	for at := range r.rollbacks.all(ctx) {
 		r.rollbackAt.Store(&at)
@@ -57,7 +59,7 @@ func (r *rescuer) reportRollbacks(ctx context.Context) {
 	}
 }
 
-// run rescues one replica after the other, and reports to the operator.
+// run rewrites the lost writes of one replica at a time, and logs a summary whenever the queue is empty.
 func (r *rescuer) run(ctx context.Context) {
 	for job := range r.jobs.all(ctx) {
 		r.rewritten.Add(1)
@@ -78,7 +80,8 @@ func (r *rescuer) run(ctx context.Context) {
 	}
 }
 
-// rescue rewrites the records of a replica that are newer than job.After, or all of them.
+// rescue rewrites the records that a replica changed after log entry job.After. If the job calls for a snapshot, it
+// rewrites all records.
 func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 	t := &transferReader{job: *job}
 	defer t.view.Close() // the view was only read
@@ -175,7 +178,8 @@ func (r *rescuer) rescueReceipts(ctx context.Context, p partition.ID, hidden []p
 	})
 }
 
-// deletesOf returns imports for the users' keys whose last log record is a delete.
+// deletesOf returns a delete operation, with the original timestamp, for each user key whose last log record is a
+// delete.
 func deletesOf(records []partition.LogRecord) (ops []partition.Op) {
 	last := make(map[string]*partition.LogRecord)
 	for i := range records {

@@ -6,9 +6,11 @@ import (
 	"time"
 )
 
-// overrun runs a periodic cleanup job, and measures how much longer than its interval a round takes. A round consists
-// of one or more turns. The overrun is the delay with which the job removes items. The age of the removed items would
-// be a worse measure: it is known only afterwards, and is large after any downtime.
+// overrun runs a periodic cleanup job and measures how far it is behind schedule. One round of the job consists of one
+// or more calls (turns), and should fit in interval. The excess time is reported as the job's lag.
+//
+// The age of the removed items would be a worse measure of lag: it is known only afterwards, and is large after any
+// downtime.
 type overrun struct {
 	interval time.Duration
 
@@ -22,7 +24,8 @@ func newOverrun(interval time.Duration, turns int) *overrun {
 	return &overrun{interval: interval, took: make([]time.Duration, turns)}
 }
 
-// loop returns a function that calls f for each turn, until its context is done.
+// loop returns a function that calls f at even intervals, once per turn, and times each call. The function returns when
+// its context is done.
 func (o *overrun) loop(f func(context.Context)) func(context.Context) {
 	return every(o.interval/time.Duration(len(o.took)), func(ctx context.Context) {
 		o.beginTurn()

@@ -31,9 +31,9 @@ type pacer struct {
 	written   atomic.Int64 // bytes written through this primary in the current interval
 
 	mu          sync.Mutex
-	fixed       leakyBucket    // Config.BackgroundRate
+	fixed       leakyBucket    // enforces Config.BackgroundRate
 	adaptive    leakyBucket    // follows the clients' latency
-	fairShare   leakyBucket    // charged only for incremental backups, at half the rate
+	fairShare   leakyBucket    // the half of the rate that is guaranteed to incremental backups
 	charged     int            // bytes charged in the current interval
 	rate        float64        // moving average of the bytes charged a second
 	meanWritten float64        // moving average of written
@@ -51,9 +51,9 @@ const (
 	latencySlack = time.Millisecond
 	// maxAdaptiveDebt limits the wait after a large value, because the adaptive rate soon changes again.
 	maxAdaptiveDebt = time.Second
-	// maxSharedDebt is the debt against Config.BackgroundRate above which incremental backups lose their guaranteed
-	// share. pace waits for at most half of Config.Timeout, so other work cannot compensate for an unlimited debt, and
-	// the cap would be exceeded.
+	// Incremental backups get their guaranteed share of the rate by making other work wait longer. However, a request
+	// waits for at most half of Config.Timeout, so an unlimited debt would exceed Config.BackgroundRate. The guarantee
+	// is therefore suspended while the debt against that rate is maxSharedDebt or more.
 	maxSharedDebt = DefaultTimeout / 2
 )
 
@@ -61,7 +61,7 @@ const (
 const (
 	degradedFactor  = 2     // latency above this multiple of the baseline is degraded
 	slowDownDivisor = 1.5   // cuts the rate by a third
-	speedUpFactor   = 1.125 // raises it by an eighth
+	speedUpFactor   = 1.125 // raises the rate by an eighth
 
 	// Below idleRate, background work counts as idle. The adaptive limit is then removed once it has risen above
 	// recoveredRate.
@@ -74,7 +74,6 @@ const (
 	writeSmoothing   = 16 // longer, to spread the credit from a burst of writes over several intervals
 )
 
-// workKind separates work that the pacer treats differently.
 type workKind int
 
 const (
@@ -84,7 +83,7 @@ const (
 	workKinds
 )
 
-// latencyKind separates latencies that are not comparable.
+// latencyKind groups requests with comparable latencies. Each kind has its own baseline.
 type latencyKind int
 
 const (
@@ -118,8 +117,8 @@ func (p *pacer) observe(kind latencyKind, took time.Duration) {
 	p.latencies[kind].count.Add(1)
 }
 
-// observeRequest is observe for a request that has just ended. It skips failures and large values, whose latency says
-// nothing about the load.
+// observeRequest records the latency of a request that has just ended. It skips failures and large values, whose
+// latency says nothing about the load.
 func (p *pacer) observeRequest(kind latencyKind, start time.Time, valueBytes int, err error) {
 	if kind != untimed && err == nil && valueBytes <= rpc.MaxBatchedValue {
 		p.observe(kind, time.Since(start))
@@ -136,17 +135,18 @@ func (p *pacer) pace(caller rpc.Caller, timeout time.Duration, kind workKind) {
 	p.wait(ctx, kind)
 }
 
-// pacePage is like pace, for a page of a snapshot. A request for a single large value does not wait, because it holds
-// reserved memory on both nodes. The preceding request, which discovered the value's size, has already waited.
+// pacePage waits for the pacer before a page of a snapshot is read. A request for a single large value does not wait,
+// because it holds reserved memory on both nodes. The preceding request, which discovered the value's size, has already
+// waited.
 func (p *pacer) pacePage(caller rpc.Caller, maxBytes int, timeout time.Duration, kind workKind) {
 	if maxBytes <= rpc.SnapshotPageBytes {
 		p.pace(caller, timeout, kind)
 	}
 }
 
-// stepsPerSecond returns how many steps of stepBytes fit in one second of Config.BackgroundRate, at least 1. Requests
-// limit their work to this amount. pace waits only for a limited time, so much larger requests would build up a debt
-// that delays transfers.
+// stepsPerSecond returns how many steps of stepBytes fit in one second of Config.BackgroundRate, at least 1. A request
+// should do no more steps than that. Requests wait for the pacer only for a limited time, so much larger ones would
+// outrun the rate, and transfers would have to wait for the excess.
 func (p *pacer) stepsPerSecond(stepBytes int) int {
 	return int(min(max(p.fixed.rate/float64(stepBytes), 1), math.MaxInt32))
 }
@@ -197,7 +197,6 @@ func (p *pacer) charge(bytes int, kind workKind) {
 	}
 }
 
-// run adjusts the rate until ctx is done.
 func (p *pacer) run(ctx context.Context) {
 	ticker := time.NewTicker(paceInterval)
 	defer ticker.Stop()
@@ -250,7 +249,6 @@ func (p *pacer) adjust(late time.Duration) {
 	}
 }
 
-// latencyTracker follows the latency of one kind of request.
 type latencyTracker struct {
 	sum, count atomic.Int64  // total latency and number of requests in the current interval
 	baseline   time.Duration // moving average of the intervals without background work; guarded by pacer.mu
@@ -277,7 +275,7 @@ func (l *latencyTracker) endInterval(learn bool) (degraded bool) {
 // leakyBucket limits a rate. It may go into debt, because a step's bytes are known only after the step.
 type leakyBucket struct {
 	rate   float64   // bytes a second; infinite: no limit
-	paidAt time.Time // when the debt is paid
+	paidAt time.Time // when the bytes added so far will have drained at that rate
 }
 
 func (b *leakyBucket) add(bytes int, now time.Time) {
@@ -289,7 +287,7 @@ func (b *leakyBucket) add(bytes int, now time.Time) {
 	b.paidAt = b.paidAt.Add(time.Duration(float64(bytes) / b.rate * float64(time.Second)))
 }
 
-// limitDebt caps the debt, so that it is paid off by latest.
+// limitDebt forgives any debt that would remain after the given time.
 func (b *leakyBucket) limitDebt(latest time.Time) {
 	if b.paidAt.After(latest) {
 		b.paidAt = latest

@@ -12,7 +12,8 @@ import (
 // Map returns the latest partition map that the Host has adopted, or nil before the first one.
 func (h *Host) Map() *partition.Map { return h.router.Map() }
 
-// NextStamp is router.Router.NextStamp. Call it only when Map is not nil.
+// NextStamp returns the value to propose as the map's next closed timestamp; see router.Router.NextStamp. Call it only
+// when Map is not nil.
 func (h *Host) NextStamp() partition.Stamp { return h.router.NextStamp() }
 
 // watchMap adopts every map that the cluster publishes.

@@ -40,7 +40,6 @@ func (q *queue[T]) all(ctx context.Context) iter.Seq[T] {
 	}
 }
 
-// take removes the first item, if there is one.
 func (q *queue[T]) take() (item T, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

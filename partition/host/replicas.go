@@ -20,7 +20,7 @@ type replicas struct {
 	core          *lockedCore // for reportCorruption
 	currentMap    func() *partition.Map
 	keepsJournals func() bool
-	afterRead     func() // Config.AfterRead
+	afterRead     func() // lets simulations inject a delay after each read
 	logger        *slog.Logger
 
 	corruptCount atomic.Uint64     // replicas found corrupt since Open
@@ -30,15 +30,14 @@ type replicas struct {
 	states []replicaState
 }
 
-// replicaState is the in-memory state of one replica.
 type replicaState struct {
 	slot        atomic.Uint64 // storage.Slot; 0: no replica. After init only the committer changes it
 	nextExpiry  nextExpiry
 	expiryScan  *expiryScan // unfinished scan, or nil; only expirer.run uses it
-	nextStale   nextExpiry  // like nextExpiry, for entries of the expiry index that may be stale
-	nextReceipt nextExpiry  // like nextExpiry, for transaction receipts
-	// rewritten holds the hidden keys written during the current step of the receipt sweep, and is nil between steps.
-	// Only the committer's goroutine uses it.
+	nextStale   nextExpiry  // lower bound on the expiry index entries that may need pruning
+	nextReceipt nextExpiry  // lower bound on the expiries of transaction receipts
+	// rewritten holds the intent and receipt keys written while the receipt sweep is scanning, so that the sweep does
+	// not delete them. It is nil between scans. Only the committer's goroutine uses it.
 	rewritten map[string]bool
 	clearTerm clearTerm
 	readAhead readAhead
@@ -109,17 +108,17 @@ func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error
 	}
 }
 
-// storeMaintenanceInterval is how often maintainStore runs.
 const storeMaintenanceInterval = 2 * time.Second
 
-// maintainStore bounds the compacted logs, and refreshes the filter of receipts.
+// maintainStore enforces the size limit of the compacted logs, and refreshes the filter that saves disk lookups of
+// absent receipts.
 func (rs *replicas) maintainStore(ctx context.Context) {
 	rs.store.BoundCompacted()
 	_ = rs.store.RefreshReceiptFilter(ctx) // the old filter stays valid, and lookups report any corruption
 }
 
-// refreshSegmentFilter rebuilds the store's segment filter if needed. It runs separately from maintainStore, because it
-// may take minutes.
+// refreshSegmentFilter rebuilds, if needed, the store's filter of the keys that may have a large value. It runs
+// separately from maintainStore, because it may take minutes.
 func (rs *replicas) refreshSegmentFilter(ctx context.Context) {
 	_ = rs.store.RefreshSegmentFilter(ctx) // the old filter stays valid, and the scrub reports any corruption
 }

@@ -13,8 +13,8 @@ import (
 
 // replyMemory limits the memory for large values that are being sent to other nodes or renewed.
 type replyMemory struct {
-	limit   int64         // Config.ReplyBytes
-	timeout time.Duration // Config.Timeout
+	limit   int64         // in bytes
+	timeout time.Duration // longest wait for memory, from the start of the request
 	free    *semaphore.Weighted
 }
 

@@ -26,7 +26,7 @@ const (
 // Clients never read a follower's data, so they would not find it.
 type scrubber struct {
 	store      *storage.Store
-	verifyRaft func() error // Config.VerifyRaft
+	verifyRaft func() error
 	pacer      *pacer
 	logger     *slog.Logger
 
@@ -35,7 +35,6 @@ type scrubber struct {
 	raftCorruptCount atomic.Uint64             // number of passes that found Raft's file corrupt
 }
 
-// run scrubs until ctx is done.
 func (s *scrubber) run(ctx context.Context) {
 	if s.store.InMemory() {
 		return

@@ -18,7 +18,6 @@ type sender struct {
 	woken  chan struct{} // signalled when the core has messages to send
 }
 
-// run sends the core's messages until ctx is done.
 func (s *sender) run(ctx context.Context) {
 	for {
 		select {

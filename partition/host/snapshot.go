@@ -136,7 +136,8 @@ func (ss *snapshots) recordSteps(steps []*txn.Step) {
 	}
 }
 
-// txnAge returns the time since the last multi-key transaction step, encoded as partition.Page.TxnAge specifies.
+// txnAge returns the time since the last multi-key transaction step. It returns partition.NoTxn if there was none, and
+// 0 if the cluster's feature level does not support transactions.
 func (ss *snapshots) txnAge() time.Duration {
 	last := health.Instant(ss.lastTxn.Load())
 	switch {
@@ -148,7 +149,6 @@ func (ss *snapshots) txnAge() time.Duration {
 	return max(ss.core.clock().Sub(last), 1)
 }
 
-// read reads the next records of a view into req.
 func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err error) {
 	states, last, err := v.next(req.After, beginPage(req))
 	if err != nil {

@@ -25,7 +25,6 @@ const (
 	maxChangeCursors = 16
 )
 
-// cutView is a partition's view in a cut.
 type cutView struct {
 	replicaView
 	// log is the replica's log position. Until locate is called, it may be slightly older than the view.
@@ -42,8 +41,9 @@ func (rs *replicas) cutView(p partition.ID) *cutView {
 	return &cutView{replicaView{View: rs.store.View(slot), slot: slot}, log}
 }
 
-// locate updates v.log to the view's exact position. If the replica has not changed since v.log was taken, this needs
-// no read. The user writes in the view must already be committed, so that the store's cached position includes them.
+// locate sets v.log to the view's exact log position. It reads the view only if the store's cached position has moved
+// since v.log was set. Call it only after the view's user writes have committed, because the cached position may not
+// include them earlier.
 func (v *cutView) locate(store *storage.Store) error {
 	if v.slot == noSlot {
 		return nil
@@ -90,7 +90,8 @@ type changeCursor struct {
 	isLoaded bool     // keys holds all remaining changed keys
 }
 
-// next is like replicaView.next. A key that the view does not have is returned as a tombstone.
+// next returns the next changed records in key order, until fits rejects one (see replicaView.next). A deleted key is
+// returned as a tombstone. last means that no more records follow.
 func (c *changeCursor) next(fits func(size, value int) bool) (states []partition.KeyState, last bool, err error) {
 	if len(c.keys) == 0 {
 		if err := c.load(); err != nil {

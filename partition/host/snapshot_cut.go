@@ -23,16 +23,16 @@ import (
 // that no transaction is partly included. Package txn describes the protocol and why it is correct.
 
 const (
-	// maxPause is the timeout of a reservation or transaction pause, in case the cut's coordinator has died. It is half
-	// of DefaultTimeout, so paused transactions do not fail. It also leaves time to finish an abandoned intent, which
-	// takes about 1.5 s.
+	// maxPause limits how long a node stays reserved for a starting cut, and how long it pauses transactions, in case
+	// the cut's coordinator has died. It is half of DefaultTimeout, so paused transactions do not fail. It also leaves
+	// time to resolve an abandoned transaction's intents, which takes about 1.5 s.
 	maxPause = 5 * time.Second
 	// After a pause, a node rejects new cuts for cooldownFactor times the pause's duration, and for at least minCooldown.
 	// However many cuts clients request, transactions can therefore run three quarters of the time, in periods long
 	// enough to finish.
 	cooldownFactor = 3
 	minCooldown    = time.Second
-	// drainInterval is how often a paused node looks for intents.
+	// drainInterval is how often a node that has paused transactions checks whether all intents are resolved.
 	drainInterval = 2 * time.Millisecond
 
 	// maxCuts limits the open cuts on a node. At the limit, a new cut evicts a cut that has been idle for
@@ -41,7 +41,7 @@ const (
 	cutEvictableAfter = time.Minute
 	// cutIdleTimeout is how long a cut stays open without being read or renewed.
 	cutIdleTimeout = 10 * time.Minute
-	// cutSweepInterval is how often cuts are checked against these timeouts, and against the free space.
+	// cutSweepInterval is how often cuts are checked against maxPause, cutIdleTimeout and the free space.
 	cutSweepInterval = 100 * time.Millisecond
 )
 
@@ -71,10 +71,11 @@ type cuts struct {
 	snapshots *snapshots
 	core      *lockedCore
 	replicas  *replicas
-	hasSpace  func() bool // Config.HasSpareSpace
+	hasSpace  func() bool // false when clients and urgent repairs need the free space
 	logger    *slog.Logger
 
-	// views holds the open cuts, which are added under mu. Invariant: there are at most maxCuts, including starting.
+	// views holds the open cuts, which are added under mu. Invariant: the open cuts and the starting cut together
+	// number at most maxCuts.
 	views viewRegistry[txn.CutID, *cut]
 
 	mu            sync.Mutex   // guards the fields below; taken before lockedCore.mu
@@ -83,7 +84,7 @@ type cuts struct {
 	dropped       []droppedCut // the last maxCuts cuts that this node has evicted
 }
 
-// startingCut is a cut between Reserve and Open. A node has at most one.
+// startingCut is a cut that has reserved this node, but has not opened its views yet. A node has at most one.
 type startingCut struct {
 	id         txn.CutID
 	routes     *router.Routes // the partitions must keep these terms until the views are open
@@ -92,7 +93,7 @@ type startingCut struct {
 	pauseEnd   health.Instant // when the pause times out; 0 before the pause
 }
 
-// cut holds this node's views for one open cut.
+// cut holds this node's share of a consistent backup: one view of each partition for which it was the primary.
 type cut struct {
 	mu      viewLock                  // held for reading while a page is read
 	views   map[partition.ID]*cutView // nil: closed
@@ -104,7 +105,8 @@ type droppedCut struct {
 	why string
 }
 
-// step executes an rpc.CutStep. After an error the coordinator releases the cut.
+// step executes one of the coordinator's requests to open, renew or release a cut. After an error the coordinator
+// releases the cut.
 func (cs *cuts) step(caller rpc.Caller, routes *router.Routes, req *rpc.CutStep) error {
 	switch req.Kind {
 	case rpc.ReserveCut:
@@ -206,7 +208,8 @@ func (cs *cuts) startingLocked(id txn.CutID) *startingCut {
 	return cs.starting
 }
 
-// resumeLocked ends the reservation, and the pause if there is one.
+// resumeLocked ends the starting cut's reservation of this node. If transactions were paused, it resumes them and
+// starts the cooldown.
 func (cs *cuts) resumeLocked() {
 	s := cs.starting
 	if s.pauseEnd != 0 {
@@ -325,7 +328,6 @@ func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 	return nil
 }
 
-// read reads the next records of a view into req.
 func (cs *cuts) read(c *cut, view *cutView, req *rpc.CutPage) (last bool, err error) {
 	if req.Changes {
 		return cs.readChanges(c, view, req)
@@ -362,8 +364,8 @@ func (cs *cuts) sweep(context.Context) {
 	cs.drop(lostIdle, 0, cutIdleTimeout)
 }
 
-// drop closes cuts that have been idle for at least minIdle, until only keep remain. It records the reason for later
-// requests.
+// drop closes cuts that have been idle for at least minIdle, as long as the number of open cuts exceeds keep. It
+// records the reason for later requests.
 func (cs *cuts) drop(why string, keep int, minIdle time.Duration) {
 	cs.mu.Lock()
 	evicted := cs.views.evict(keep, func(_ *cut, idle time.Duration) bool { return idle >= minIdle })

@@ -14,27 +14,27 @@ import (
 
 // Status describes this node's replicas, for operators. It omits information that is in the partition map.
 type Status struct {
-	Up           bool               // the map shows this incarnation of the node
-	Serving      int                // partitions that this node serves as primary
-	Stalled      int                // partitions that this node leads but has not served for a while
-	Damaged      int                // replicas that are corrupt or incomplete, and not being replaced yet
-	Irreparable  int                // subset of Damaged that has no other in-sync replica
-	DamagedTotal uint64             // replicas found corrupt since Open
-	Damage       storage.Damage     // corruption in the node's files
-	ScrubbedAt   *time.Time         // when the last scrub finished; nil if none has
-	Comparison   Comparison         // state of the replica comparison
-	Transfers    []TransferStatus   // running outgoing transfers
-	Waiting      int                // in-flight operations, which wait for other replicas
-	WaitingBytes int64              // total size of the Waiting operations
-	Intents      int                // keys that transactions have locked at this node's primaries
-	StuckLocks   int                // subset of Intents that one transaction has held for a second or more
-	OldestLock   replica.StuckLock  // oldest of StuckLocks, preferring locks that block reads; zero if none
-	ExpiryLag    time.Duration      // worst delay in deleting expired values, expiry index entries or receipts
-	LongestBatch time.Duration      // the slowest commit of a batch of writes
-	Index        storage.IndexState // state of the key index
-	RollbackAt   *time.Time         // when a peer was last found to run on an old disk image; nil if never
-	Rewritten    int                // partitions whose lost writes this node has rescued
-	Totals       Totals             // since Open
+	Up           bool           // the map shows this incarnation of the node
+	Serving      int            // partitions that this node serves as primary
+	Stalled      int            // partitions that this node leads but has not served for a while
+	Damaged      int            // replicas that are corrupt or incomplete, and not being replaced yet
+	Irreparable  int            // subset of Damaged that has no other in-sync replica
+	DamagedTotal uint64         // replicas found corrupt since Open
+	Damage       storage.Damage // corruption in the node's files
+	ScrubbedAt   *time.Time     // when the last scrub finished; nil if none has
+	Comparison   Comparison
+	Transfers    []TransferStatus  // running outgoing transfers
+	Waiting      int               // in-flight operations, which wait for other replicas
+	WaitingBytes int64             // total size of the Waiting operations
+	Intents      int               // keys that transactions have locked at this node's primaries
+	StuckLocks   int               // subset of Intents that one transaction has held for a second or more
+	OldestLock   replica.StuckLock // oldest of StuckLocks, preferring locks that block reads; zero if none
+	ExpiryLag    time.Duration     // worst delay in deleting expired values, expiry index entries or receipts
+	LongestBatch time.Duration     // the slowest commit of a batch of writes
+	Index        storage.IndexState
+	RollbackAt   *time.Time // when a peer was last found to run on an old disk image; nil if never
+	Rewritten    int        // partitions in which this node has rewritten writes that the cluster had lost
+	Totals       Totals     // since Open
 
 	Fsyncs     latency.Counts            // how long the store has taken to make writes durable
 	Acks       map[string]latency.Counts // acknowledgement latencies, by follower name
@@ -98,10 +98,9 @@ type Totals struct {
 	LongestStall  int64 // the longest gap between ticks, in milliseconds; above 100, the process could not run
 
 	TransactionRetries   int64 // failed steps that this node has retried as coordinator
-	TransactionsFinished int64 // attempts that this node has finished in place of their coordinators
+	TransactionsFinished int64 // transaction attempts that this node has completed for their absent coordinators
 }
 
-// totals are the running counters for Totals.
 type totals struct {
 	entriesSent, transferKeys, transferBytes, takenOver atomic.Int64
 
@@ -143,7 +142,6 @@ func (t *totals) countTick(now health.Instant) {
 	t.lastTick = now
 }
 
-// countEntries counts the log entries in outgoing messages.
 func (t *totals) countEntries(messages []replica.Outbound) {
 	for _, m := range messages {
 		if batch, ok := m.Message.(*replica.AppendBatch); ok {

@@ -22,7 +22,7 @@ const (
 // tombstones are not needed, unless Config.KeepTombstonesUpTo applies.
 type sweeper struct {
 	self     partition.NodeID
-	maxPeers int // Config.KeepTombstonesUpTo
+	maxPeers int // tombstones are kept while the cluster has at most this many peers
 	store    *storage.Store
 	replicas *replicas
 	routes   func() *router.Routes

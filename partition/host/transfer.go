@@ -17,7 +17,6 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// chunkBytes is the usual size of a chunk.
 const chunkBytes = 256 << 10
 
 // transfers reads the data that replicas on other nodes lack from the store, chunk by chunk. The core sends the chunks.
@@ -33,7 +32,7 @@ type transfers struct {
 	pacer    *pacer
 	totals   *totals
 
-	chunkBytes int // Config.ChunkBytes
+	chunkBytes int
 
 	chunked  *queue[replica.Job] // jobs of transfers with several chunks
 	recovery *queue[replica.Job] // recovery jobs, which need a single read each
@@ -51,7 +50,8 @@ func (ts *transfers) add(job replica.Job) {
 	}
 }
 
-// runRecovery executes the jobs of recoveries, until ctx is done.
+// runRecovery reads the log records, keys, intents and single-chunk transfers that the core requests, for example after
+// a failover. These reads are not throttled. It returns when ctx is done.
 func (ts *transfers) runRecovery(ctx context.Context) {
 	for job := range ts.recovery.all(ctx) {
 		switch job.Kind {
@@ -183,7 +183,6 @@ func (ts *transfers) sendNext(ctx context.Context, t *transferReader, limit int)
 	return bytes, more
 }
 
-// find returns an open transfer, or nil.
 func (ts *transfers) find(id uint64) *transferReader {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()

@@ -27,8 +27,8 @@ type cursor struct {
 
 	// A delta merges two sorted lists of keys that it has yet to send.
 	logged    [][]byte // from the log's records
-	compacted [][]byte // the next page of the compacted log
-	// since selects the compacted keys that changed after this sequence. It is 0 once all of them are loaded.
+	compacted [][]byte // next page of the keys that the compacted log retains from trimmed records
+	// Only the compacted log's keys that changed after this sequence are sent. It is 0 once all of them are loaded.
 	since partition.Seq
 }
 
@@ -88,7 +88,7 @@ func (t *transferReader) verifyRest(ctx context.Context, from *replicas) error {
 	return ctx.Err()
 }
 
-// nextSnapshotValues reads the next records of a snapshot: first the users' keys, then the hidden ones.
+// nextSnapshotValues reads the next records of a snapshot: first the user keys, then the intents and receipts.
 func (t *transferReader) nextSnapshotValues(limit int) (values []partition.KeyState, last bool, err error) {
 	values, last, err = t.view.next(t.after, func(size, _ int) bool { return size < limit })
 	if len(values) > 0 {

@@ -25,7 +25,7 @@ const (
 // ttlClock stores its offset from the wall clock, so that it can resume after a restart.
 type ttlClock struct {
 	store       *storage.Store
-	trustedWall func() time.Time // Config.TrustedWallClock
+	trustedWall func() time.Time
 	core        *lockedCore
 	savedOffset int64 // the value of ttlOffsetKey; only save uses it
 }
@@ -76,9 +76,11 @@ func loadTTLOffset(s *storage.Store) (int64, error) {
 	return offset, nil
 }
 
-// save stores the TTL clock's offset from the wall clock if the offset has drifted. If the drift comes from a forward
-// correction of the wall clock, the stored offset may be the correct one. save therefore first lets the core advance
-// the TTL clock to match, and stores the new offset only if the core declines.
+// save stores the TTL clock's offset from the wall clock if the offset has drifted.
+//
+// The offset also changes when a slow wall clock is corrected, and then it may be the TTL clock that is behind. save
+// therefore first asks the core to advance the TTL clock to the stored offset, and stores the new offset only if the
+// core declines.
 func (c *ttlClock) save(context.Context) {
 	now, err := c.now()
 	if err != nil {

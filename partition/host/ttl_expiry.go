@@ -58,7 +58,6 @@ func (e *expirer) remove(ctx context.Context, key []byte) error {
 	return nil
 }
 
-// removeAll is remove for many keys in parallel.
 func (e *expirer) removeAll(ctx context.Context, keys [][]byte) error {
 	return forEachParallel(ctx, expiryConcurrency, keys, e.remove)
 }

@@ -32,7 +32,8 @@ const never = ^partition.Time(0)
 
 func (n *nextExpiry) load() partition.Time { return partition.Time(n.at.Load()) }
 
-// lower lowers the bound to expiry. Call it once a value with that expiry is in the store.
+// lower reduces the bound to expiry, if that is earlier. Call it only after the value is in the store, where a scan can
+// find it.
 func (n *nextExpiry) lower(expiry partition.Time) {
 	for {
 		first := n.at.Load()
@@ -42,8 +43,8 @@ func (n *nextExpiry) lower(expiry partition.Time) {
 	}
 }
 
-// take returns the bound and resets it to never. The caller then scans from there, and calls lower for the values that
-// remain.
+// take returns the bound and resets it to the maximum time. The caller must scan from the returned time, and call lower
+// for the values that it leaves in the store.
 func (n *nextExpiry) take() partition.Time { return partition.Time(n.at.Swap(uint64(never))) }
 
 // dueKey is an expiry index entry whose expiry has passed.
@@ -64,7 +65,6 @@ const (
 	isStale            // the value was replaced, renewed or deleted
 )
 
-// dueKeys is a batch of expired index entries.
 type dueKeys struct {
 	keys  []dueKey
 	bytes int

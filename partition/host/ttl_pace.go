@@ -81,7 +81,8 @@ func (p *expiryPace) saturatesDisk(diskWait time.Duration) bool {
 		return false
 	}
 	if p.readers() == p.lastReaders {
-		// Only a change in readers gives a measurement, and at the maximum the only possible change is a decrease.
+		// Without a change in readers there is nothing to compare. At the maximum, report saturation anyway: the
+		// resulting decrease gives a new measurement.
 		return p.readers() == maxExpiryReaders
 	}
 

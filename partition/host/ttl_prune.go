@@ -39,8 +39,8 @@ func (e *expirer) pruneIndex(ctx context.Context) {
 
 // pruneReplica prunes one replica's expiry index, and returns the time from which to resume.
 //
-// It stops at the first expired value that still exists. The later entries belong to the primary's expiry backlog,
-// which every replica would otherwise read once a minute. For the same reason, the first batch has a single key.
+// It stops at the first expired value that the primary has not deleted yet. Otherwise every replica would read the
+// primary's whole expiry backlog once a minute. For the same reason, the first batch has a single key.
 //
 // It does not stop at a key that a transaction has locked. The lock can last for hours, and every attempt to expire
 // that key would rescan the unpruned entries after it.

@@ -33,7 +33,7 @@ func (ex *executor) awaitIntent(caller rpc.Caller, routes *router.Routes, p part
 	return ex.awaitIntents(caller, routes, p, keyRange{key, append(key[:len(key):len(key)], 0)})
 }
 
-// awaitIntents is like awaitIntent, for a range of keys in a partition.
+// awaitIntents waits until the current intents (transaction locks) in a key range of a partition are resolved.
 func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, p partition.ID, keys keyRange) error {
 	var waiters []*inflightOp
 	err := ex.core.query(func(core *replica.Node) error {

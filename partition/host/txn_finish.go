@@ -24,8 +24,9 @@ type finisher struct {
 	finished atomic.Int64 // attempts finished since Open
 }
 
-// run finishes each attempt in its own goroutine, so that an attempt whose home partition is unreachable does not delay
-// the others. The coordinators' Limits.Requests bounds the number of goroutines.
+// run commits or aborts each overdue transaction attempt in its own goroutine, so that an attempt whose deciding
+// partition is unreachable does not delay the others. The coordinators' Limits.Requests bounds the number of
+// goroutines.
 func (s *finisher) run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()

@@ -11,8 +11,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// optimisticRead executes one round of an optimistic read, in which a read-only transaction takes no locks. The read round also
-// reads the records. The validation round only queries the core.
+// optimisticRead executes one of the two rounds of a read-only transaction that takes no locks. Both rounds ask the
+// core for the state of the keys. The first round also reads their records, and the second only serves to confirm that
+// they are unchanged.
 func (ex *executor) optimisticRead(routes *router.Routes, req *rpc.Looks) error {
 	now := ex.core.clock() // reading the clock is a system call, so do it outside the lock
 	err := ex.core.query(func(core *replica.Node) error {

@@ -19,11 +19,13 @@ const (
 	// receiptSweepInterval is how often expired receipts are deleted. Each pass reads all receipts of a replica that has
 	// an expired one, so a shorter interval would save space and cost CPU.
 	receiptSweepInterval = time.Minute
-	// receiptSweepTurns spreads the replicas over that interval, so that clients see an even load.
+	// receiptSweepTurns is the number of groups in which the replicas are swept. The groups are spread over
+	// receiptSweepInterval, so that clients see an even load.
 	receiptSweepTurns = 20
 	// Deleting receipts blocks commits, so a sweep step normally deletes only minReceiptsPerStep. However, each step
-	// waits twice for running commits, which add new receipts. To keep up, the step's size grows with its first wait,
-	// by one receipt per waitPerReceipt. That allows 100,000 deletes a second, more receipts than a node can write.
+	// waits for the committer twice, and new receipts accumulate meanwhile. To keep up, a step may delete one receipt
+	// for every waitPerReceipt of its first wait. That allows 100,000 deletes a second, more receipts than a node can
+	// write.
 	minReceiptsPerStep, maxReceiptsPerStep = 512, 32 << 10
 	waitPerReceipt                         = 5 * time.Microsecond
 )
@@ -40,7 +42,7 @@ type receiptSweeper struct {
 	ttlClock       *ttlClock
 	routes         func() *router.Routes
 	oldestIntents  func(context.Context) []partition.Time
-	betweenCommits func(context.Context, func()) bool // committer.betweenCommits
+	betweenCommits func(context.Context, func()) bool // runs a function while no batch is being built or stored
 
 	turn int // selects the next subset of partitions; only sweep uses it
 }
@@ -76,12 +78,11 @@ func (rs *receiptSweeper) sweep(ctx context.Context) {
 	}
 }
 
-// receiptPass is one pass over the receipts of a replica.
 type receiptPass struct {
 	*receiptSweeper
 	p      partition.ID
 	now    partition.Time
-	oldest []partition.Time // deadline of each partition's oldest intent, fetched after now was read
+	oldest []partition.Time // deadline of each partition's oldest intent; fetched after the clock reading in rp.now
 	from   []byte           // the next key; nil at the end
 }
 

@@ -133,7 +133,8 @@ func (ex *executor) readForStep(s *txn.Step) (lookups replica.StepLookups, err e
 	return lookups, err
 }
 
-// readValue is readForWrite with a copy of the value, unless that is longer than maxBytes.
+// readValue reads a key's current record for the core to evaluate a step. It includes a copy of the value, unless the
+// value is longer than maxBytes.
 func (ex *executor) readValue(p partition.ID, key []byte, maxBytes int) (replica.Lookup, error) {
 	seen := replica.Lookup{Read: true}
 	err := ex.core.query(func(core *replica.Node) error {
@@ -154,7 +155,8 @@ func (ex *executor) readValue(p partition.ID, key []byte, maxBytes int) (replica
 	return seen, errors.Join(err, res.Close())
 }
 
-// oldestIntents responds to an rpc.OldestIntents.
+// oldestIntents reports the deadline of the oldest intent in each requested partition. The receipt sweep uses the
+// deadlines to keep the receipts that an intent may still need.
 func (ex *executor) oldestIntents(routes *router.Routes, req *rpc.OldestIntents) error {
 	if err := routes.CheckPartitions(req.Partitions...); err != nil {
 		return err

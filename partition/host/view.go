@@ -15,8 +15,8 @@ import (
 type replicaView struct {
 	*storage.View              // nil if slot is 0
 	slot          storage.Slot // 0: there is no replica, which reads like an empty one
-	from, to      []byte       // key range for the next method; nil means no bound
-	hidden        bool         // the next method reads intents and receipts instead of user keys
+	from, to      []byte       // key range that replicaView.next reads; nil means no bound
+	hidden        bool         // replicaView.next reads intents and receipts instead of user keys
 }
 
 // view opens a view of a partition's replica. The caller closes it.
@@ -28,8 +28,9 @@ func (rs *replicas) view(p partition.ID) replicaView {
 	return replicaView{View: rs.store.View(slot), slot: slot}
 }
 
-// next reads the records after a key, in byte order, tombstones included. It stops before the first record that does
-// not fit. fits gets the size of the records so far, and the length of the next value. last means that no more follow.
+// next returns the records after a key, in byte order, including tombstones. Before each record it calls fits with the
+// size collected so far and the length of the record's value, and stops if fits returns false. The result last is true
+// if no more records follow.
 func (v *replicaView) next(after []byte, fits func(size, value int) bool) (states []partition.KeyState, last bool, err error) {
 	if v.slot == noSlot {
 		return nil, true, nil
@@ -80,7 +81,6 @@ func (v *replicaView) state(key []byte, maxBytes int) (partition.KeyState, error
 // warm brings a key's record into the cache. The read that follows reports any error.
 func (v *replicaView) warm(key []byte) { _, _ = v.state(key, 0) }
 
-// logAfter returns the log records after a sequence.
 func (v *replicaView) logAfter(after partition.Seq) ([]partition.LogRecord, error) {
 	if v.slot == noSlot {
 		return nil, nil

@@ -38,7 +38,7 @@ func (r *viewRegistry[ID, V]) add(id ID, view V) bool {
 	return true
 }
 
-// use returns a view, which stays registered and is no longer idle.
+// use returns a view and resets its idle time. The view stays registered.
 func (r *viewRegistry[ID, V]) use(id ID) (view V, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -61,7 +61,8 @@ func (r *viewRegistry[ID, V]) take(id ID) (view V, idle time.Duration, ok bool) 
 	return found.view, time.Since(found.lastUsed), true
 }
 
-// evict removes matching views, in arbitrary order, until at most keep views remain. It returns the removed views.
+// evict removes matching views, in arbitrary order, as long as the number of views exceeds keep. It returns the removed
+// views.
 func (r *viewRegistry[ID, V]) evict(keep int, matches func(view V, idle time.Duration) bool) (evicted map[ID]V) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -54,7 +54,7 @@ func (c *lockedCore) watchLocked(p partition.ID, term partition.Term, w watcher)
 	return nil
 }
 
-// unwatchLocked undoes watchLocked. It may also be called after watcher.termEnded.
+// unwatchLocked stops notifying w of a partition's commits. It is safe to call after watcher.termEnded.
 func (c *lockedCore) unwatchLocked(p partition.ID, w watcher) {
 	t := c.watched[p]
 	if t == nil {
@@ -67,7 +67,6 @@ func (c *lockedCore) unwatchLocked(p partition.ID, w watcher) {
 	}
 }
 
-// committed passes an entry to the partition's watchers.
 func (ws watched) committed(c replica.CommittedEntry) {
 	t := ws[c.Partition]
 	if t != nil {

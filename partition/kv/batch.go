@@ -37,7 +37,6 @@ type Batch struct {
 	uncertainKeys map[string]bool
 }
 
-// BatchOptions are the options of a Batch.
 type BatchOptions struct {
 	Background bool // the node may delay the batch in favour of other clients
 	Reserved   bool // the caller has reserved memory for large values; otherwise Execute does
@@ -136,7 +135,7 @@ func (s *Service) slotsFor(ops int) int { return min(1+ops/opsPerSlot, s.limits.
 
 // ReadLarge reads a large value that Execute omitted. The caller must close the Value.
 func (b *Batch) ReadLarge(ctx context.Context, op *BatchOp) (Value, error) {
-	if op.Result.Record.LeftOut == 0 { // a non-zero LeftOut proves that Execute checked the permission
+	if op.Result.Record.LeftOut == 0 { // only a read that passed Execute's permission check can have left a value out
 		return Value{}, errorf(Invalid, "no value was left out")
 	}
 	return b.service.read(ctx, op.Key, nil)

@@ -53,7 +53,7 @@ func CheckCluster(ctx context.Context, current partition.ClusterID) error {
 	return &Error{Code: WrongCluster, Err: &WrongClusterError{expected, current}}
 }
 
-// WrongClusterError has the details of WrongCluster.
+// WrongClusterError reports that a request expected a different cluster than the one this node is in.
 type WrongClusterError struct{ Expected, Current partition.ClusterID }
 
 func (e *WrongClusterError) Error() string {

@@ -15,7 +15,8 @@ type Cutter interface {
 	// RenewCut resets a cut's idle timeout, and ReleaseCut closes the cut. Neither fails if the cut no longer exists.
 	RenewCut(ctx context.Context, id txn.CutID) error
 	ReleaseCut(ctx context.Context, id txn.CutID) error
-	// ReadCut is like PrefixSnapshotter.SnapshotOf, but reads one view of a cut. It may also return txn.ErrViewLost.
+	// ReadCut passes the records under prefix in one partition's view to f, page by page, in the manner of
+	// Table.Snapshot. It may also return txn.ErrViewLost.
 	ReadCut(
 		ctx context.Context, view txn.View, p partition.ID, prefix []byte,
 		reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
@@ -24,8 +25,9 @@ type Cutter interface {
 
 // IncrementalCutter is a Cutter that can tell what has changed between two cuts.
 type IncrementalCutter interface {
-	// OpenIncrement is like OpenCut, but also compares the new cut with since, the position of an earlier cut, unless
-	// since is empty. ReadCut then accepts views with Changes set, and may return txn.ErrChangesLost for them.
+	// OpenIncrement opens a cut for an incremental backup. The argument since is the position of the earlier cut to
+	// compare with, or empty for none. ReadCut then accepts views with Changes set, and may return txn.ErrChangesLost
+	// for them.
 	OpenIncrement(ctx context.Context, since string) (txn.Increment, error)
 }
 
@@ -44,7 +46,7 @@ func (s *Service) Cuts(c Caller) (Cutter, error) {
 	return table, nil
 }
 
-// IncrementalCuts is like Cuts, but returns an IncrementalCutter.
+// IncrementalCuts authorizes the caller to read all keys, and returns the Table's interface for incremental backups.
 func (s *Service) IncrementalCuts(c Caller) (IncrementalCutter, error) {
 	cuts, err := s.Cuts(c)
 	if err != nil {

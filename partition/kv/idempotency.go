@@ -47,8 +47,8 @@ func cannotHonour(what string) error {
 	return errorf(Invalid, "%s takes no idempotency key: nothing was changed", what)
 }
 
-// writeOnceWhenReady is the long-poll version of writeOnce. A result returned without an error has been stored, so
-// every duplicate of the request gets the same result.
+// writeOnceWhenReady executes a write with an idempotency key as a long poll, which waits for the write's condition to
+// hold. A result returned without an error has been stored, so every duplicate of the request gets the same result.
 func (k *Key) writeOnceWhenReady(ctx context.Context, op *partition.Op, opts *WriteOptions) (WriteResult, error) {
 	result, err := k.writeOnce(ctx, op, opts, txn.Arrived)
 	if !errors.Is(err, txn.ErrNoReceipt) {

@@ -28,7 +28,6 @@ func (s *Service) Key(c Caller, name string, need Permission) (Key, error) {
 	return k, err
 }
 
-// Name returns the key itself.
 func (k *Key) Name() string { return k.name }
 
 // Authorize checks a further permission for the key, ahead of the operation that needs it.
@@ -57,8 +56,8 @@ func (k *Key) Get(ctx context.Context, wanted func(partition.Stamp) bool) (Value
 	return k.service.read(ctx, k.name, wanted)
 }
 
-// GetWhen is the long-poll version of Get. It first waits for the key to reach the state given by state.Absent and
-// state.Not.
+// GetWhen is the long-poll version of Get. It first waits until the key has no value, if state.Absent is set, and
+// otherwise until the key's version is not listed in state.Not.
 func (k *Key) GetWhen(ctx context.Context, state partition.Wait, poll *LongPoll, wanted func(partition.Stamp) bool) (v Value, err error) {
 	if err := k.check(ReadKeys, false); err != nil {
 		return Value{}, err
@@ -133,7 +132,6 @@ func (k *Key) Renew(ctx context.Context, opts WriteOptions) (WriteResult, error)
 	return k.write(ctx, partition.Op{Kind: partition.OpRenew, Key: []byte(k.name)}, opts)
 }
 
-// Delete removes the value.
 func (k *Key) Delete(ctx context.Context, opts WriteOptions) (WriteResult, error) {
 	if err := k.check(WriteKeys, false); err != nil {
 		return WriteResult{}, err

@@ -102,7 +102,6 @@ func (r *Reservation) Grow(ctx context.Context, n int) error {
 	return nil
 }
 
-// Bytes returns the size of the Reservation.
 func (r *Reservation) Bytes() int { return r.bytes }
 
 // Release gives all bytes back. The Reservation can grow again afterwards.

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/latency"
 )
 
-// Verb says what an operation does.
+// Verb is the type of a client operation, as shown in metrics and logs.
 type Verb uint8
 
 const (

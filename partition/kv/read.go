@@ -19,7 +19,8 @@ func (v *Value) Close() {
 	v.memory.Release()
 }
 
-// read gets a key from the Table, in two steps if its value is large. See Key.Get for the wanted argument.
+// read gets a key from the Table, in two steps if its value is large. If wanted is not nil, a large value is fetched
+// only if wanted accepts its version.
 //
 // The size of a value is not known in advance, so the first attempt omits a large value and returns its size. read then
 // reserves that much memory and tries again. If the value has grown, read at least doubles the reservation, up to the

@@ -105,14 +105,13 @@ func (sc *Scan) Next(ctx context.Context) (partition.Page, error) {
 	return page, nil
 }
 
-// Close ends the Scan.
 func (sc *Scan) Close() {
 	sc.large.Release()
 	sc.large = nil
 }
 
-// readPage calls Table.List while holding one of the maxPages slots. If started is set, it waits for the slot without a
-// timeout.
+// readPage lists one page, waiting if maxPages reads are already in progress. For a scan that has already started, it
+// waits without a timeout.
 func (s *Service) readPage(ctx context.Context, l partition.Listing, started bool) (partition.Page, error) {
 	slot, err := admitStream(ctx, s.pages, 1, started)
 	if err != nil {
@@ -147,7 +146,8 @@ func (s *Service) Count(ctx context.Context, c Caller, l partition.Listing, add 
 	return s.forEachPage(ctx, l, func(items []partition.Listed) error { return add(len(items)) })
 }
 
-// Sizes passes the keys with a prefix to add, in byte order, with the length of each value in Record.LeftOut.
+// Sizes lists the keys under prefix in byte order, calling add for each page. Each item's Record.LeftOut holds the
+// length of its value.
 func (s *Service) Sizes(ctx context.Context, c Caller, prefix []byte, add func([]partition.Listed) error) error {
 	if err := s.Authorize(c, ReadKeys, string(prefix)); err != nil {
 		return err

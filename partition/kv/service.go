@@ -14,13 +14,12 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Config configures a Service.
 type Config struct {
 	Table   Table
 	Cluster Cluster
 	Access  Access // nil allows every request
 	Limits  Limits
-	Retired func() error // implements Service.Retired; must be cheap, and may be nil
+	Retired func() error // fails if the node has left its cluster and serves no keys; must be cheap; may be nil
 
 	AccessLog AccessLog
 	Logger    *slog.Logger // for the access log and the slow log; nil means slog.Default()

@@ -68,5 +68,4 @@ func (sn *Snapshot) Read(ctx context.Context, onLarge func(bool), f func(partiti
 	return errorf(Unsupported, "this server takes no prefix for a snapshot: leave it out")
 }
 
-// Close ends the Snapshot.
 func (sn *Snapshot) Close() { sn.slot.Release() }

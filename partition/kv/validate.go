@@ -17,8 +17,7 @@ const (
 	// MaxLegacyKey is the maximum length of keys stored by release 0.1.0, which can still be read, deleted and
 	// restored. A replication log holds only a few such keys, so it stays small enough.
 	MaxLegacyKey = 64 << 10
-	// MaxTTL is about 100 years.
-	MaxTTL = 100 * 365 * 24 * time.Hour
+	MaxTTL       = 100 * 365 * 24 * time.Hour
 )
 
 var errEmptyKey = errorf(Invalid, "empty key")

@@ -18,7 +18,6 @@ type Histogram struct {
 	micros  atomic.Int64 // nanoseconds would overflow within weeks under large batches
 }
 
-// Observe counts one duration.
 func (h *Histogram) Observe(took time.Duration) {
 	seconds := took.Seconds()
 	i := 0
@@ -35,7 +34,6 @@ type Counts struct {
 	Buckets []uint64 `json:"buckets"` // one count for each of Bounds, plus an overflow bucket
 }
 
-// Counts returns what has been counted so far.
 func (h *Histogram) Counts() Counts {
 	c := Counts{Seconds: float64(h.micros.Load()) / 1e6, Buckets: make([]uint64, len(h.buckets))}
 	for i := range h.buckets {

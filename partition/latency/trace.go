@@ -23,7 +23,7 @@ const (
 	AtPrimary              // at the primary; this time is part of an InCall wait
 )
 
-// Lock is the Cause.What of a request whose key a transaction has locked.
+// Lock describes the wait of a request whose key is locked by a transaction. It is a value for Cause.What.
 const Lock = "the lock of another transaction"
 
 // Unexplained is the Cause.What for the time that no recorded wait accounts for.
@@ -86,7 +86,6 @@ func (t *Trace) Reset() {
 	t.waits = nil
 }
 
-// Waits returns the waits so far.
 func (t *Trace) Waits() []Wait {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -128,7 +128,7 @@ func LogRecord(seq partition.Seq, v []byte) (rec partition.LogRecord, commit par
 	return rec, commit, r.end("a log record")
 }
 
-// Data decodes a data record.
+// Data verifies and decodes the stored value or tombstone of a key.
 func Data(v []byte) (rec partition.Record, err error) {
 	if len(v) < 4 || binary.BigEndian.Uint32(v) != crc32.Checksum(v[4:], castagnoli) {
 		return rec, fmt.Errorf("%w: a data record of %d bytes fails its checksum", ErrDamaged, len(v))

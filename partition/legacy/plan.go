@@ -63,7 +63,6 @@ func (rng *prng) next() uint64 {
 	return z ^ z>>31
 }
 
-// intn returns a number from 0 to n-1.
 func (rng *prng) intn(n int) int { return int(rng.next() >> 32 * uint64(n) >> 32) }
 
 // planner is the working state of Plan: the partition map with dense node indexes. A row is a partition.
@@ -79,7 +78,7 @@ type planner struct {
 	anyOutOfSync bool        // some replica of the previous target is not in sync
 }
 
-// spot is a node in a row.
+// spot identifies one replica, by partition and node.
 type spot struct {
 	row  int
 	node node
@@ -98,7 +97,7 @@ func newPlanner(m *partition.Map, ids []partition.NodeID, replicas int) *planner
 	return b
 }
 
-// readRow returns the places of a row, filled with its previous target.
+// readRow returns a node for each replica of partition p, taken from its previous target and padded with noNode.
 func (b *planner) readRow(p, replicas int) (row []node) {
 	target, inSync := b.table[p].Target, b.table[p].InSync
 	b.oldPrimary[p] = noNode
@@ -155,7 +154,6 @@ func (b *planner) targets() [][]partition.NodeID {
 	return targets
 }
 
-// planReplicas places the replicas of all partitions.
 func (b *planner) planReplicas() {
 	a := b.replicas
 	all := slices.Clone(a.load.order)
@@ -174,8 +172,8 @@ func (b *planner) planReplicas() {
 	a.balance()
 }
 
-// useSpare gives places to replicas that already exist. It fills holes, or takes places from overloaded nodes,
-// preferably from those whose own replica is not in sync.
+// useSpare adds in-sync replicas from outside the previous target to the plan. They fill unassigned places, or replace
+// overloaded nodes, preferably nodes whose own replica is not in sync.
 func (b *planner) useSpare() {
 	if len(b.spare) == 0 {
 		return
@@ -206,7 +204,6 @@ func (b *planner) useSpare() {
 	}
 }
 
-// inSync reports whether the node's replica of the partition is in sync.
 func (b *planner) inSync(p int, n node) bool { return slices.Contains(b.table[p].InSync, b.ids[n]) }
 
 // planPrimaries chooses each partition's preferred primary among its replicas. If the previous preferred primary is
@@ -258,7 +255,8 @@ func (b *planner) candidate(p int, replicas []node) node {
 	return best
 }
 
-// load counts the places that each node holds. When balanced, extra nodes hold floor+1, and the others floor.
+// load counts the places (replicas or primary roles) that each node holds. When balanced, each node holds floor or
+// floor+1 places, and extra is the number of nodes with floor+1.
 type load struct {
 	floor, extra int
 	count        []int  // by node
@@ -330,7 +328,7 @@ func (l *load) remove(n node) {
 	l.count[n]--
 }
 
-// swap exchanges the node with the one at index to of order.
+// swap exchanges node n with l.order[to].
 func (l *load) swap(n node, to int) {
 	l.order[slices.Index(l.order, n)], l.order[to] = l.order[to], n
 }
@@ -362,7 +360,7 @@ func newAssignment(held [][]node, nodes int, rng prng) *assignment {
 	return a
 }
 
-// replace gives the place of from in row p to a node. If from is noNode, it fills a hole.
+// replace moves a place in row p from one node to another. If from is noNode, it fills an unassigned place.
 func (a *assignment) replace(p int, from, to node) {
 	if from == noNode {
 		a.holes--
@@ -515,7 +513,8 @@ func (a *assignment) augment(maxPrice int) bool {
 	return done
 }
 
-// follow makes the moves of the path to end, as often as possible, and reports whether it made any.
+// follow applies the augmenting path that ends at the given node as often as possible, and reports whether it did so at
+// all.
 func (s *search) follow(end node) (done bool) {
 	for s.load.hasCapacity(end) && s.prepare(end) {
 		for n := end; n != noNode; n = s.via[n].from {
@@ -559,7 +558,7 @@ func (s *search) prepare(n node) bool {
 	}
 }
 
-// movable reports whether to can replace from in row p for at most that price.
+// movable reports whether a place in row p can move between the two nodes for at most the given price.
 func (s *search) movable(p int, from, to node, price int) bool {
 	row := s.held[p]
 	return slices.Contains(row, from) && !slices.Contains(row, to) && slices.Contains(s.allowed[p], to) &&
@@ -605,8 +604,8 @@ func (s *search) relaxRow(p int) {
 	}
 }
 
-// relaxExtra extends a path that ends at a node with floor places when no more nodes may exceed floor. The path
-// continues to the nodes with floor+1 places, one of which must give up a place.
+// relaxExtra extends the search by changing which node's share is rounded up. A node with floor places may take one
+// more, if a node with floor+1 places gives one up.
 func (s *search) relaxExtra() {
 	cheapest := noNode
 	for n, price := range s.price {

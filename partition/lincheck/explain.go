@@ -69,7 +69,6 @@ func relevantOperations(before []porcupine.Operation, wrong *porcupine.Operation
 	return before[from:]
 }
 
-// describe formats one operation as a line.
 func describe(op *porcupine.Operation) string {
 	in, out := op.Input.(Input), op.Output.(Output)
 	request := in.Kind.Unconditional().String()
@@ -133,7 +132,7 @@ func reason(before []porcupine.Operation, wrong *porcupine.Operation) string {
 	return "No order of the requests explains the last answer."
 }
 
-// isLater reports whether tag has a higher version than the other one.
+// isLater reports whether the first ETag is a higher version than the second.
 func isLater(tag, than string) bool {
 	a, b := strings.Trim(tag, `"`), strings.Trim(than, `"`)
 	return len(a) > len(b) || (len(a) == len(b) && a > b)

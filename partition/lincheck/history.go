@@ -88,7 +88,6 @@ func (h *History) Keys() []string {
 	return slices.Sorted(maps.Keys(h.byKey))
 }
 
-// operations returns the history of a key so far.
 func (h *History) operations(key string) []porcupine.Operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -43,7 +43,6 @@ func NewLists(prefix string, count int) *Lists {
 	return l
 }
 
-// Keys returns the keys of the lists.
 func (l *Lists) Keys() []string { return slices.Clone(l.keys) }
 
 // Step reads some random lists, in one transaction or one by one. Then it usually updates them.
@@ -113,7 +112,6 @@ func (l *Lists) History() []*Txn {
 // O(n log n) time. No transaction may be in flight.
 func (l *Lists) Check() error { return CheckLists(l.History()) }
 
-// listVersion is one state of one list.
 type listVersion struct{ key, text string }
 
 // CheckLists returns an error unless a history of list-append transactions is strictly serializable.

@@ -42,7 +42,7 @@ type event struct {
 	// An operation is open if its outcome is unknown and no read saw its value. class groups interchangeable open
 	// operations, and position orders them from 0. For other operations, class is notOpen.
 	class, position int
-	totalClosed     int // number of operations in the history that are not open
+	totalClosed     int // number of operations in the history whose outcome is known or whose value was read
 }
 
 const notOpen = -1
@@ -51,9 +51,9 @@ const notOpen = -1
 type searchState struct {
 	register
 	versioned  int    // operations that observe an acknowledged version
-	closed     int    // operations that are not open
+	closed     int    // operations whose outcome is known or whose value was read
 	openCounts string // open operations of each class, one byte each; a string keeps the state comparable
-	lastOpen   bool   // the last operation was an open one
+	lastOpen   bool   // the last operation was open: its outcome is unknown, and no read saw its value
 }
 
 // model is the Porcupine model for the prepared history of one key.

@@ -6,21 +6,21 @@ import "time"
 type Kind uint8
 
 const (
-	Read        Kind = iota
-	Write            // set the value, which must be unique in the history
-	Remove           // delete the key
-	Create           // Write if the key has no value
-	Replace          // Write if the key's value has a certain ETag
-	RemoveMatch      // Remove if the key's value has a certain ETag
-	Renew            // set the value's TTL; with a Tag, only if it has that ETag
-	Add              // add to a counter
+	Read  Kind = iota
+	Write      // set the value, which must be unique in the history
+	Remove
+	Create      // Write if the key has no value
+	Replace     // Write if the key's value has a certain ETag
+	RemoveMatch // Remove if the key's value has a certain ETag
+	Renew       // set the value's TTL; with a Tag, only if it has that ETag
+	Add         // add to a counter
 )
 
 func (k Kind) String() string {
 	return [...]string{"read", "write", "remove", "create", "replace", "remove match", "renew", "add"}[k]
 }
 
-// Unconditional returns the kind without its condition.
+// Unconditional maps a conditional write or delete to Write or Remove, and leaves other kinds unchanged.
 func (k Kind) Unconditional() Kind {
 	switch k {
 	case Create, Replace:
@@ -60,7 +60,6 @@ func (in Input) waitTimedOut(out Output) bool {
 	return out.Refused
 }
 
-// Unconditional returns the request without its condition.
 func (in Input) Unconditional() Input {
 	in.Kind = in.Kind.Unconditional()
 	in.Tag = ""

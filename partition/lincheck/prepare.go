@@ -12,7 +12,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// prepare replaces the Input of each operation of one key with an event. See model.go for the reasoning.
+// prepare annotates the history of one key, so that the linearizability search can prune equivalent orders (see
+// model.go). It replaces each operation's Input with an event.
 func prepare(history []porcupine.Operation, expiryOf func(*porcupine.Operation) expiry) ([]porcupine.Operation, error) {
 	events, err := rankByVersion(history, expiryOf)
 	if err == nil {
@@ -74,7 +75,8 @@ func observedTag(in Input, out Output) string {
 	return out.Tag
 }
 
-// unreadValue replaces the values of all open writes. Nothing has read them, so they are interchangeable.
+// unreadValue replaces the value of each write that has an unknown outcome and was never read, which makes these writes
+// interchangeable.
 const unreadValue = "(never read)"
 
 // classifyOpen sets the class and position of each open operation: one with an unknown outcome whose value was never

@@ -11,7 +11,7 @@ import (
 type register struct {
 	found      bool
 	value, tag string // tag is "" if it is not known
-	expiry     expiry // when the value expires
+	expiry     expiry
 	// expiredAt is the earliest time at which the last value can have expired. No operation later in the order
 	// may have returned before it.
 	expiredAt int64
@@ -43,7 +43,7 @@ func (r register) step(e event, out Output) (bool, register) {
 	case Write:
 		return true, written
 	case Add:
-		number, _ := strconv.ParseInt(r.value, 10, 64) // 0 if there is none
+		number, _ := strconv.ParseInt(r.value, 10, 64) // a missing value counts as 0
 		sum := strconv.FormatInt(number+e.By, 10)
 		return out.Unknown || out.Value == sum, register{true, sum, out.Tag, never, r.expiredAt}
 	case Remove:

@@ -15,7 +15,7 @@ type Txn struct {
 
 	// An Executor sets these:
 	Status  Status
-	Results []Value // if it is Committed, one for each operation
+	Results []Value // one for each operation; set only if Status is Committed
 	Node    string  // name of the node that got the request; may be empty
 
 	Called, Returned time.Duration
@@ -30,7 +30,8 @@ type Op struct {
 	Key   string
 	Value string // for Write
 	By    int64  // for Add; the sum must not become negative
-	// If, when set, requires that the key still has this value. A Read with If is only a check, and returns no result.
+	// If is an optional precondition: the key must still have this value. A Read with a precondition is only a check,
+	// and returns no result.
 	If *Value
 }
 
@@ -41,15 +42,14 @@ type Value struct{ Text, Tag string }
 type Status uint8
 
 const (
-	Failed    Status = iota // the transaction certainly had no effect
-	Committed               // the transaction took effect
-	Refused                 // a condition or bound did not hold
-	Unknown                 // the transaction may take effect at any time, or never
+	Failed Status = iota // the transaction certainly had no effect
+	Committed
+	Refused // a condition or bound did not hold
+	Unknown // the transaction may take effect at any time, or never
 )
 
 func (s Status) String() string { return [...]string{"failed", "committed", "refused", "unknown"}[s] }
 
-// TxnCounts counts transactions by their outcome.
 type TxnCounts struct{ Committed, Refused, Failed, Unknown int }
 
 // Count counts a transaction, unless it is a plain request.

@@ -11,7 +11,7 @@ import (
 // Limiter allows one line per interval for each key. The zero value is ready, and safe for concurrent use.
 type Limiter[K comparable] struct {
 	mu         sync.Mutex
-	suppressed map[K]int // suppressed lines for each key whose interval is running
+	suppressed map[K]int // number of suppressed lines, for each key that is being rate-limited
 }
 
 // Allow reports whether a line may be logged now. If so, further lines with this key are suppressed for interval.

@@ -67,7 +67,6 @@ func (q *Queue[Line]) drain() {
 	q.mu.Unlock()
 }
 
-// Dropped returns how many lines have been dropped in all.
 func (q *Queue[Line]) Dropped() int64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()

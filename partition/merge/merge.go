@@ -102,7 +102,7 @@ func SizeOf(item *partition.Listed) int {
 	return size
 }
 
-// IsFull reports whether a page with the given item count and total size is full.
+// IsFull reports whether a page has reached the listing's item or byte limit. An empty page is never full.
 func IsFull(l *partition.Listing, items, size int) bool {
 	isAtLimit := l.Limit > 0 && items >= l.Limit
 	return items > 0 && (isAtLimit || size >= l.Bytes)

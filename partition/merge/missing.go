@@ -6,9 +6,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// Missing returns keys in unread that could change page, in listing order. It skips keys beyond the page's end, and
-// keys under a common prefix that the page already has. To keep the result short, it returns one key per common prefix,
-// and stops after the first key that would be listed individually.
+// Missing takes the keys that could not be read for a page, and returns those that could change the page, in listing
+// order. It skips keys beyond the page's end, and keys under a common prefix that the page already has. To keep the
+// result short, it returns one key per common prefix, and stops after the first key that would be listed individually.
 func Missing(l *partition.Listing, page *partition.Page, unread [][]byte) (keys [][]byte) {
 	Sort(l, unread)
 	var lastFolder []byte

@@ -16,7 +16,6 @@ func (n *Node) Watch(id partition.ID, term partition.Term) error {
 	return nil
 }
 
-// Unwatch ends Watch.
 func (n *Node) Unwatch(id partition.ID) {
 	r := n.replica(id)
 	if r != nil && r.primary != nil {

@@ -14,7 +14,7 @@ type waiter struct {
 	seq     partition.Seq // the entry to wait for
 	ticket  Ticket
 	kind    waitKind
-	outcome partition.Outcome // the outcome of a waitUnchanged; a waitWrite uses only the TTL
+	outcome partition.Outcome // what to return if the request changes nothing; a write uses only the TTL
 	reply   *txn.Reply        // set if the request is a transaction step
 }
 
@@ -84,7 +84,6 @@ func (p *primary) advanceCommit() {
 	p.shrinkLogTail()
 }
 
-// completeCommitted completes a waiter whose entry has been committed.
 func (p *primary) completeCommitted(e *partition.Entry, w waiter) {
 	completion := Completion{Ticket: w.ticket, Reply: w.reply}
 	switch {
@@ -152,7 +151,8 @@ func (p *primary) releaseBuffers() {
 	}
 }
 
-// retryPersistCommit repeats a recent persistCommit, whose messages may have been lost with a connection.
+// retryPersistCommit asks the replicas again to persist the commit sequence, because a recent request may have been
+// lost with a connection.
 func (p *primary) retryPersistCommit() {
 	if p.commitPersistedAt != 0 && p.node.now.Sub(p.commitPersistedAt) < 2*persistCommitInterval {
 		p.commitDirtyAt = p.commitPersistedAt

@@ -92,7 +92,7 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 
 // newLogRecords returns the minimum number of log records that a transfer gives a new replica, if available.
 //
-// Catching up a replica that falls behind later needs no older records. Neither does deduplicating an in-flight write
-// if the new replica becomes primary, because broadcastCommits keeps Op.MadeAfter within half this many entries of the
-// commit sequence.
+// The replica needs no older records to catch up if it later falls behind. If it becomes primary, it also needs none to
+// deduplicate in-flight writes: broadcastCommits keeps their Op.MadeAfter within half this many entries of the commit
+// sequence.
 func (c *Config) newLogRecords() partition.Seq { return partition.Seq(c.LogRecords / 8) }

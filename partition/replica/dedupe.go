@@ -42,7 +42,7 @@ type dedupe struct {
 	// highest holds the highest operation counter seen from each origin. An operation with a higher counter is new, so
 	// find can skip the search.
 	highest map[origin]highWater
-	loading bool // a JobLog is running
+	loading bool // older operations are being read from the stored log
 	// unchanged records the retries that completed without appending an entry.
 	unchanged map[partition.OpID]unchangedAttempt
 }
@@ -76,7 +76,6 @@ type unchangedAttempt struct {
 	last    partition.Seq // end of the log when the retry was evaluated
 }
 
-// newDedupe returns a dedupe for a term whose first entry comes after last.
 func newDedupe(last partition.Seq) dedupe {
 	return dedupe{from: last, highest: make(map[origin]highWater), unchanged: make(map[partition.OpID]unchangedAttempt)}
 }
@@ -88,7 +87,6 @@ func (d *dedupe) remember(r *partition.LogRecord) executedOp {
 	return executedOp{id: r.Op, stamp: r.Stamp, sum: r.Sum, kind: r.Kind, existed: r.Existed}
 }
 
-// add appends the record of the next entry.
 func (d *dedupe) add(r *partition.LogRecord) { d.ops = append(d.ops, d.remember(r)) }
 
 // find returns the sequence of the entry that an operation made, and its outcome.
@@ -110,7 +108,7 @@ func (d *dedupe) find(op *partition.Op, commit partition.Seq) (partition.Seq, pa
 	return 0, partition.Outcome{}, false
 }
 
-// verdict classifies an operation that dedupe.find did not find.
+// verdict says whether it is safe to execute an operation that is not among the remembered operations.
 type verdict uint8
 
 const (

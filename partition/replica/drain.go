@@ -61,10 +61,12 @@ func (n *Node) shedRoles() {
 	}
 }
 
-// isDrained is Node.IsDrained for one in-sync replica.
+// isDrained reports whether this in-sync replica's partition would gain nothing from delaying the node's shutdown any
+// longer.
 func (r *localReplica) isDrained() bool {
 	if r.primary != nil {
-		return !r.primary.hasSuccessor() || r.primary.isBlocked() // a blocked primary cannot hand over
+		// A primary cannot hand over while it is blocked by a suspect follower that it may not drop.
+		return !r.primary.hasSuccessor() || r.primary.isBlocked()
 	}
 	n := r.node
 	p := n.peer(r.row.Primary)

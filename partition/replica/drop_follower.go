@@ -62,8 +62,9 @@ func (p *primary) dropFailed() bool {
 	return p.drop(drops, proposal{urgent: true, forced: isForced})
 }
 
-// forcesChange reports whether a follower's failure should make the primary step down if it cannot drop the follower. A
-// stuck disk does not: all storage may be stalling, including Raft's, and the follower still grants read leases.
+// forcesChange reports whether a follower's failure should make the primary step down if it cannot drop the follower.
+// It returns false for a stuck disk, because all storage may be stalling, including Raft's, and the follower still
+// grants read leases.
 func forcesChange(failure health.Reason) bool {
 	return failure != health.OK && failure != health.DiskStuck
 }
@@ -129,7 +130,7 @@ func (r *localReplica) worksWithout(ids ...partition.NodeID) bool {
 	return len(set) >= r.row.MinInSync && r.keepsZones(set)
 }
 
-// drop proposes to remove drops from the in-sync set. It returns false if drops is empty.
+// drop proposes to remove the given replicas from the in-sync set. It returns false if there are none.
 func (p *primary) drop(drops []DroppedReplica, prop proposal) bool {
 	if len(drops) > 0 {
 		p.proposeWithout(drops, prop)

@@ -64,7 +64,8 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 	return e, out
 }
 
-// nextTimestamp returns the timestamp of the next entry.
+// nextTimestamp returns the timestamp for the next entry: the wall clock, raised if necessary above the log's highest
+// timestamp and the map's closed timestamp.
 func (p *primary) nextTimestamp(wall partition.Stamp) partition.Stamp {
 	if failpoint.On(failpoint.AssignClosed) {
 		return max(wall, p.log.Stamp+1)

@@ -67,7 +67,6 @@ func (r *localReplica) maybeTakeOver() {
 	})
 }
 
-// takeoverReason returns why this follower takes over from its primary.
 func (r *localReplica) takeoverReason(old *peer) health.Reason {
 	if r.steppedDownTerm == r.row.Term {
 		return health.SteppedDown

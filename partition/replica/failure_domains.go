@@ -50,9 +50,9 @@ func (r *localReplica) keepsSpread(set []partition.NodeID) bool {
 	return spread.Of(n.m, spread.Up(n.m, set, n.cfg.Self)) >= r.requiredSpread()
 }
 
-// keepsZones is like keepsSpread, but enforces only the two-zone requirement. It is used to drop replicas that report
-// themselves as stopping, full or slow. Their report confirms the problem, but does not justify acknowledging writes in
-// a single zone.
+// keepsZones reports whether set spans two zones, or does not have to. This weaker form of keepsSpread is used to drop
+// replicas that report themselves as stopping, full or slow. Their report confirms the problem, but does not justify
+// acknowledging writes in a single zone.
 func (r *localReplica) keepsZones(set []partition.NodeID) bool {
 	return r.requiredSpread() < spread.TwoZones || r.keepsSpread(set)
 }
@@ -64,9 +64,13 @@ func (r *localReplica) spares(set []partition.NodeID) []partition.NodeID {
 	})
 }
 
-// breaksTie is called when set spans too few failure domains. It marks the replica as blocked, and reports whether the
-// in-sync set may shrink to set anyway. That is allowed after Config.AckTimeout if at most two in-sync replicas are up,
-// no learner can step in, two zones are not required, and this node reaches the rest of the cluster.
+// breaksTie reports whether the in-sync set may shrink to set, although set spans too few failure domains. It also
+// marks the replica as blocked. Shrinking is allowed after Config.AckTimeout if all of these hold:
+//
+//   - At most two in-sync replicas are up.
+//   - No learner can step in.
+//   - Two zones are not required.
+//   - This node reaches the rest of the cluster.
 func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	n := r.node
 	if r.blockedSince == 0 {
@@ -165,8 +169,10 @@ func (r *localReplica) onSuspect(from partition.NodeID) {
 // failureConfirmation is a replica's per-term state for sending and awaiting confirmation that another replica has
 // failed.
 type failureConfirmation struct {
-	blockedSince    health.Instant                      // when a drop or takeover became blocked; 0 if none is
-	reachedOthersAt health.Instant                      // set by reachesOtherNodes; stale if before blockedSince
+	blockedSince health.Instant // when a drop or takeover became blocked; 0 if none is
+	// reachedOthersAt is when this replica, while blocked, first saw a response from outside the in-sync set. It is
+	// stale if it precedes blockedSince.
+	reachedOthersAt health.Instant
 	suspects        map[partition.NodeID]health.Instant // when each node last sent Suspect
 	suspectSentAt   health.Instant                      // when this node last sent Suspect
 }

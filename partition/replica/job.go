@@ -18,12 +18,13 @@ const (
 	JobNextChunk
 	// JobCancel closes a transfer's view. No result.
 	JobCancel
-	// JobKeys lists the distinct keys of the log records after After. Result: Keys.
+	// JobKeys lists the distinct keys of the log records that follow the entry Job.After. Result: Keys.
 	JobKeys
 	// JobLog lists all log records, oldest first. Result: Records.
 	JobLog
-	// JobRescue restores records that the partition lost in a disk rollback. It imports this replica's records that
-	// changed since the entry Job.After, or all records if Snapshot is set, and ends when they are written. No result.
+	// JobRescue restores records that the partition lost in a disk rollback. It writes back to the partition this
+	// replica's records that changed after the entry Job.After, or all records if Snapshot is set. The job ends when
+	// they are written. No result.
 	JobRescue
 	// JobIntents reads all intents, with their values. Result: Intents.
 	JobIntents
@@ -41,7 +42,7 @@ type Job struct {
 	SingleChunk bool              // JobTransfer: everything in one chunk
 	Urgent      bool              // JobTransfer, JobNextChunk: do not throttle; see transfer.isUrgent
 	After       partition.EntryID // start after this entry; for JobIntents, the end of the log
-	Keys        [][]byte          // JobTransfer: keys to send in addition to those changed after After
+	Keys        [][]byte          // JobTransfer: keys to send even if they have not changed since the entry After
 	Tail        partition.Seq     // JobTransfer: a receiver that starts a new log gets the records after Tail
 	Snapshots   int               // JobTransfer: snapshots started since the receiver was last in sync
 	Overwrites  bool              // JobTransfer: the receiver has data, which is incomplete until the last chunk
@@ -80,8 +81,8 @@ func (j *Job) MustVerify(c *Chunk) bool {
 	return j.Overwrites && c.Head != nil && !c.Last && (c.Head.Reset || j.Damaged)
 }
 
-// JobResult is the result of a Job. JobKind lists the field that each kind sets. If Err is set, the other fields are
-// invalid.
+// JobResult is the result of a Job. The JobKind constants say which field each kind of job sets. If Err is set, the
+// other fields are invalid.
 type JobResult struct {
 	Chunk   *Chunk
 	Keys    [][]byte
@@ -90,7 +91,6 @@ type JobResult struct {
 	Err     error
 }
 
-// JobDone handles the result of a Job.
 func (n *Node) JobDone(job Job, result JobResult, now health.Instant) {
 	n.setTime(now)
 	if job.Kind == JobRescue {

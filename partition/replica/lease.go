@@ -141,7 +141,8 @@ func (p *peer) onGrant(g *LeaseGrant) {
 
 // ReportClockStall records that the monotonic clock may have stood still, so any lease may have expired unnoticed. This
 // node then serves no reads until its followers respond to a new heartbeat. Its takeover delays remain safe, because a
-// stall only lengthens them. t replaces Config.Time, which does not account for the stall.
+// stall only lengthens them. t is a new estimate of the TTL clock, and replaces Config.Time, which does not account for
+// the stall.
 func (n *Node) ReportClockStall(t partition.Time, now health.Instant) {
 	n.cfg.Time = t
 	n.cfgTimeAt = now
@@ -155,7 +156,8 @@ func (n *Node) ReportClockStall(t partition.Time, now health.Instant) {
 	n.nextHeartbeat = 0
 }
 
-// hasLeases reports whether the primary holds a lease from every required replica.
+// hasLeases reports whether the primary holds a lease from every follower, and from every learner that is being
+// promoted.
 func (p *primary) hasLeases() bool {
 	for _, pr := range p.required {
 		if !pr.hasLease(p.row.Term) && !failpoint.On(failpoint.ReadWithoutLease) {

@@ -69,10 +69,11 @@ func (w *logTail) next(after partition.Seq, largeBytes int) (prev partition.Entr
 	return prev, rest[:n:n], bytes
 }
 
-// The log tail is reallocated when logTail.garbage exceeds both maxGarbage and half the size of the live entries.
+// The log tail is reallocated when the dropped entries in its backing array exceed both maxGarbage bytes and half the
+// size of the live entries.
 const maxGarbage = 64 << 10
 
-// drop drops the entries up to and including upto.
+// drop removes the entries with sequences <= upto.
 func (w *logTail) drop(upto partition.Seq) {
 	upto = min(upto, w.last())
 	if upto <= w.base.Seq {

@@ -72,13 +72,13 @@ type LeaseGrant struct {
 	// might not know that it has lost a partition. It is the version of the sender's last takeover from the receiver or
 	// of the sender's last start, whichever is later.
 	MinVersion  partition.Version
-	Time        partition.Time       // as in Heartbeat
-	Stopping    bool                 // as in Heartbeat
-	Full        bool                 // as in Heartbeat
+	Time        partition.Time       // the TTL clock's time; 0 if the sender does not know it
+	Stopping    bool                 // the sender is about to stop
+	Full        bool                 // the sender's disk is nearly full
 	DiskStuck   bool                 // the sender's store hangs: see health/stuck.go
-	Slow        bool                 // as in Heartbeat
-	BadPath     bool                 // as in Heartbeat
-	DiskLatency health.LatencyBucket // as in Heartbeat
+	Slow        bool                 // the sender is a slow node
+	BadPath     bool                 // the sender measures a bad network path to the receiver
+	DiskLatency health.LatencyBucket // usual latency of the sender's store
 }
 
 func (m *LeaseGrant) code(c *wire.Coder) {
@@ -96,7 +96,7 @@ type Query struct {
 	Partition partition.ID
 	Term      partition.Term
 	Number    uint64
-	Log       partition.Position // the History of the sender's log, without Missing
+	Log       partition.Position // position of the sender's log, including its compacted part; Missing is nil
 }
 
 func (m *Query) code(c *wire.Coder) {
@@ -150,8 +150,8 @@ func (m *Ahead) code(c *wire.Coder) {
 	codeID(c, &m.Of)
 }
 
-// NotAhead is a detached former replica's response to a Query if it has no committed entries that the primary lacks. A
-// detached replica sends no Report.
+// NotAhead tells a primary that the sender has no committed entries that the primary lacks. A former replica that is
+// neither in sync nor in the target sends it in response to a Query, instead of a Report.
 type NotAhead struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -323,12 +323,13 @@ func (m *Detached) code(c *wire.Coder) {
 	wire.Number(c, &m.Since)
 }
 
-// Drop is the response to Detached: no open proposal includes the replica, so it may be deleted.
+// Drop allows the receiver to delete a replica that the map no longer lists. The primary sends it in response to
+// Detached, if no pending proposal includes the replica.
 type Drop struct {
 	Partition partition.ID
 	Term      partition.Term
 	Since     partition.Version  // copied from the Detached message
-	Log       partition.Position // as in Query
+	Log       partition.Position // position of the primary's log, including its compacted part
 }
 
 func (m *Drop) code(c *wire.Coder) {
@@ -337,10 +338,11 @@ func (m *Drop) code(c *wire.Coder) {
 	codePosition(c, &m.Log)
 }
 
-// Commits carries commit sequences of partitions that the sender leads. Nodes that route writes need them for
-// partition.Op.MadeAfter: see dedupe.go.
+// Commits carries commit sequences of partitions that the sender leads. Other nodes attach them to the writes that they
+// route (partition.Op.MadeAfter), so that retries can be deduplicated; see dedupe.go.
 type Commits struct {
-	// Version is the version of the sender's map. A partition's sequence must be ignored if its Row.LostAt is higher.
+	// Version is the version of the sender's map. The receiver must ignore a partition's sequence if the partition was
+	// reset or rolled back after this version (Row.LostAt).
 	Version    partition.Version
 	Partitions []Committed
 }

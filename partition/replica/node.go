@@ -17,7 +17,7 @@ type Node struct {
 	m         *partition.Map // nil before SetMap; its version only rises
 	now       health.Instant // time of the latest input; never decreases
 	startedAt health.Instant
-	// cfgTimeAt is the instant to which Config.Time refers.
+	// cfgTimeAt is the monotonic time at which the TTL clock was estimated to read Config.Time.
 	cfgTimeAt health.Instant
 	// changefeedSeenAt is when a changefeed last advanced the map's closed timestamp, which happens every 15 s while
 	// the cluster has changefeeds.
@@ -31,10 +31,10 @@ type Node struct {
 
 	clock         ttlClock
 	hadEntries    bool // the store had entries at the start
-	stopping      bool // set by Drain
+	stopping      bool // the node is about to stop; set by Drain
 	stoppingSince health.Instant
 	full          bool // the disk is nearly full; set by SetFull
-	isStuck       bool // health.Monitor.IsStuckAlone at the last tick
+	isStuck       bool // at the last tick, this node's disk hung while most peers' disks worked
 
 	replicas       []*localReplica                     // by partition; nil where this node has none
 	foundAtStart   map[partition.ID]partition.Position // replicas in the store at startup; nil once the node is up
@@ -91,7 +91,7 @@ func (n *Node) setTime(now health.Instant) {
 	n.now = max(n.now, now)
 }
 
-// SetMap adopts a newer map. It ignores an older one.
+// SetMap adopts a partition map if it is newer than the current map.
 func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 	n.setTime(now)
 	if n.m != nil && m.Version <= n.m.Version {

@@ -22,7 +22,6 @@ type outbox struct {
 	acks     map[partition.NodeID]*AckBatch // queued AckBatches that can still grow
 }
 
-// destination is one lane to one node.
 type destination struct {
 	to   partition.NodeID
 	lane partition.Lane
@@ -56,7 +55,7 @@ func (o *outbox) send(to partition.NodeID, lane partition.Lane, m Message) {
 	o.messages = append(o.messages, Outbound{to, lane, m})
 }
 
-// sendNow puts a message into the next Ready, whatever its lane.
+// sendNow bypasses the message queue by putting the message into the next Ready, whatever its lane.
 func (o *outbox) sendNow(to partition.NodeID, lane partition.Lane, m Message) {
 	o.ready.Control = append(o.ready.Control, Outbound{to, lane, m})
 }

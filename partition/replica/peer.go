@@ -21,7 +21,7 @@ type peer struct {
 	uncertainty     time.Duration  // how far the peer's TTL clock may be ahead; see ttlClock.uncertainty
 
 	// The lease that the peer has granted this node, for terms up to leaseVersion.
-	leaseStart   health.Instant // when the granted heartbeat was sent
+	leaseStart   health.Instant // send time of the heartbeat that obtained the lease
 	leaseUntil   health.Instant
 	leaseVersion partition.Version // 0 if the lease is denied
 

@@ -40,8 +40,8 @@ type primary struct {
 	// dedupe remembers the operations of recent entries, to recognize retries.
 	// Invariant: while serving, dedupe.from + len(dedupe.ops) == log.Last.Seq.
 	dedupe  dedupe
-	unsent  bool // this primary is listed in Node.unsent
-	watched bool // set by Node.Watch
+	unsent  bool // there are entries to send, and this primary is listed in Node.unsent
+	watched bool // committed entries are reported in Ready.Committed; set by Node.Watch
 
 	// locks holds the intents (transaction locks), indexed by the locked key; see txn_intents.go.
 	// Invariant: while serving, it reflects the whole log, including uncommitted entries (T2 in package txn). Otherwise
@@ -96,7 +96,8 @@ func (r *localReplica) endTerm() {
 	p.failWaiters()
 }
 
-// updateProgress brings others and required in line with the row and the open proposal.
+// updateProgress recomputes which replicas the primary tracks (p.others), and which of them commits must wait for
+// (p.required), from the partition's row and the pending proposal.
 func (p *primary) updateProgress() {
 	p.others = slices.Clone(p.others) // a caller may be ranging over the old slice
 	former := p.formerToQuery()

@@ -28,7 +28,8 @@ type progress struct {
 	// that the primary lacks. It sends no Report, so recovery must not wait for one (see rollback.go).
 	reportedNotAhead bool
 
-	// The number of the last Query, and the fields of the replica's Report. A finished transfer also advances last.
+	// The number of the last Query sent to the replica, and the log position from the replica's Report. A finished
+	// transfer also advances pr.last.
 	queryNumber   uint64
 	last          partition.EntryID
 	needsSnapshot bool
@@ -44,8 +45,8 @@ type progress struct {
 	retryAt health.Instant
 	backoff time.Duration
 
-	// acked is the last sequence that is durable at the replica. It never decreases while replicating. The commit
-	// sequence never advances past a required replica's acked.
+	// acked is the last sequence that is durable at the replica. It never decreases while replicating. If commits wait
+	// for this replica (primary.required), the commit sequence never advances past it.
 	// Invariant: acked <= sent.
 	acked partition.Seq
 	// sent is the last sequence sent to the replica while replicating. A resend rewinds it.
@@ -59,7 +60,7 @@ type progress struct {
 	// Invariant: all of them travel on lane, so none overtakes another. There are none unless replicating.
 	inflights   []inflight
 	lane        partition.Lane
-	isThrottled bool // listed in peer.throttled
+	isThrottled bool // waiting for flow control, and listed in peer.throttled
 
 	requestSentAt health.Instant // when the last message that needs a response was sent
 	waitingSince  health.Instant // when the wait for a response began; zero if none is outstanding
@@ -103,7 +104,7 @@ func (pr *progress) probeLater() {
 	pr.waitingSince = 0
 }
 
-// probe goes back to probing, and sends the Query at once.
+// probe returns to the probing state, and immediately queries the replica's log position.
 func (pr *progress) probe() {
 	pr.probeLater()
 	pr.sendQuery()
@@ -128,8 +129,9 @@ func (p *peer) probeReplicas(restarted bool) {
 	}
 }
 
-// sendQuery requests a Report. Learners are queried only after recovery, unless recovery needs them. Before that the
-// primary may lack committed entries, which holdForRescue would mistake for a disk rollback.
+// sendQuery asks the replica for its log position. Learners are queried only after recovery, unless recovery needs
+// them. Until recovery ends, the primary may lack committed entries, which a learner would mistake for a disk rollback
+// (see holdForRescue).
 func (pr *progress) sendQuery() {
 	p := pr.primary
 	if p.phase == recovering && !pr.inSync() && !p.isBlocked() && !p.queriesLearners() {

@@ -45,8 +45,8 @@ func (n *Node) AwaitRead(t Ticket, id partition.ID, term partition.Term, key []b
 	return nil
 }
 
-// Pending returns the keys with an uncommitted write in a partition that this node leads, in any order. It covers the
-// keys between from and upto, inclusive. An empty upto means no upper bound.
+// Pending returns the keys in [from, upto] that have an uncommitted write in a partition led by this node, in any
+// order. If upto is empty, the range has no upper bound.
 func (n *Node) Pending(id partition.ID, from, upto []byte) (keys [][]byte) {
 	r := n.replica(id)
 	if r == nil || r.primary == nil {

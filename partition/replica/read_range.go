@@ -12,7 +12,8 @@ import (
 // calling CheckRead in each partition would cost many times more than the read itself. Leases are per node, however,
 // and few partitions have a write in flight, so the Node keeps a summary that checks all idle partitions at once.
 
-// ledSummary summarizes the partitions that this node leads.
+// ledSummary caches which leases this node's primaries need, and which of their partitions have writes in flight, so
+// that a listing need not check every partition.
 type ledSummary struct {
 	// mapVersion is the map version for which leases was computed, or 0 if the summary is invalid.
 	// Invariant: if it is the current version, all partitions that this node leads are serving, and leases covers all
@@ -48,9 +49,9 @@ func (s *ledSummary) markActive(id partition.ID) {
 	}
 }
 
-// Contended returns the partitions led by this node that have an uncommitted write or an intent in the key range [from,
-// to). An empty to means no upper bound. The caller must check these partitions individually. In all other partitions,
-// the whole range has passed the equivalent of AwaitIntent and CheckRead.
+// Contended returns the partitions led by this node that have an uncommitted write or a transaction's lock in the key
+// range [from, to). An empty upper bound means no limit. The caller must check these partitions individually. In all
+// other partitions, the whole range has passed the equivalent of AwaitIntent and CheckRead.
 //
 // ok is false, and nothing was checked, if version is not the current map version or some partition is not being
 // served.
@@ -127,7 +128,7 @@ func (p *primary) isContended(from, to []byte) bool {
 	return len(p.node.Locked(p.id, from, to)) > 0 && !failpoint.On(failpoint.ListLocked)
 }
 
-// isInRange reports whether key is in [from, to). An empty to means no upper bound.
+// isInRange reports whether key is in [from, to). An empty upper bound means no limit.
 func isInRange(key string, from, to []byte) bool {
 	return key >= string(from) && (len(to) == 0 || key < string(to))
 }

@@ -56,7 +56,7 @@ type Write struct {
 	Keep Keep
 
 	replica *localReplica    // nil for a Drop
-	resets  int              // localReplica.resets when the write was made
+	resets  int              // the replica's reset count when the write was queued; detects obsolete writes
 	last    partition.Seq    // where the log ends after the write
 	from    partition.NodeID // the node that gets the ChunkAck, or 0
 }

@@ -98,7 +98,7 @@ func (p *proposal) onResolved(n *Node) {
 	}
 }
 
-// proposeChange queues the proposal pr, with to as the primary and inSync as the set.
+// proposeChange queues a proposal to give the partition the specified primary and in-sync set.
 func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, pr proposal) {
 	p.assertInTerm()
 	assert(p.proposed == nil, "a primary has one open proposal at most")
@@ -116,7 +116,8 @@ func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, 
 	p.updateProgress()
 }
 
-// reconfigure proposes the next step, if there is one and no proposal is open.
+// reconfigure proposes the next change of the partition's primary or in-sync set, if a change is needed and no proposal
+// is pending.
 func (p *primary) reconfigure() {
 	switch {
 	case p.proposed != nil:
@@ -165,9 +166,9 @@ func (p *primary) confirmUncleanElection() {
 // maxLearnerLag is how many entries a learner may lack when its promotion begins.
 const maxLearnerLag = 512
 
-// grow promotes learners that have caught up. It first adds them to required, so that commits wait for them, and only
-// then proposes the larger in-sync set. This order ensures that the new members have every acknowledged write, no
-// matter when Raft applies the proposal.
+// grow promotes learners that have caught up. It first makes commits wait for them (p.required), and only then proposes
+// the larger in-sync set. This order ensures that the new members have every acknowledged write, no matter when Raft
+// applies the proposal.
 func (p *primary) grow() bool {
 	var ids []partition.NodeID
 	changed := false

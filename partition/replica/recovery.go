@@ -16,7 +16,8 @@ import (
 // A Report in the new term also fences the old one. The follower has seen the term, so it acknowledges nothing of an
 // older term. If it was the primary, it no longer serves.
 
-// advanceRecovery takes recovery as far as it can go now.
+// advanceRecovery continues a new primary's recovery, which makes the logs of all in-sync replicas equal, until it has
+// to wait or can start serving.
 func (p *primary) advanceRecovery() {
 	if p.phase != recovering || p.pendingWrites > 0 || p.proposed != nil || p.row.Unclean {
 		return

@@ -29,7 +29,7 @@ func (p *primary) sendEntries() {
 	}
 }
 
-// scheduleSend makes the next Node.Messages call sendEntries.
+// scheduleSend arranges for the primary's unsent entries to go out with the next call of Node.Messages.
 func (p *primary) scheduleSend() {
 	if !p.unsent {
 		p.unsent = true
@@ -129,7 +129,8 @@ func (pr *progress) freeInflights(seq partition.Seq) (largest int) {
 	return largest
 }
 
-// onAck advances acked and the commit sequence, or resends after a gap.
+// onAck records a replica's acknowledgement and advances the commit sequence. If the replica reports a gap, it resends
+// entries or probes the replica.
 func (pr *progress) onAck(m *Ack) {
 	p := pr.primary
 	n := p.node
@@ -187,8 +188,9 @@ func (pr *progress) discardInflights() {
 	pr.freeInflights(pr.sent)
 }
 
-// isOverdue reports whether a message sent at since should be considered lost, which is the case after timeout plus the
-// transit time. A peer that is acknowledging other messages may just have a backlog, so it gets up to maxTimeout.
+// isOverdue reports whether a message with the given send time should be considered lost, which is the case after
+// timeout plus the transit time. A peer that is acknowledging other messages may just have a backlog, so it gets up to
+// maxTimeout.
 func (pr *progress) isOverdue(since health.Instant, timeout, maxTimeout time.Duration) bool {
 	now := pr.primary.node.now
 	waited := now.Sub(since) - pr.transitTime()

@@ -36,7 +36,7 @@ import (
 //   - A key may also come back if it is deleted between two imports of it. That happens when two replicas return, or
 //     when one restarts and repeats its last batch.
 
-// rescues is the rescue state shared by all replicas of a node.
+// rescues tracks a node's restoration of writes that its partitions lost in a disk rollback.
 type rescues struct {
 	provenAt health.Instant // when a replica last proved a rollback
 	running  int            // number of running JobRescue jobs
@@ -51,9 +51,10 @@ func (r *rescues) hasProof(now health.Instant) bool {
 	return r.provenAt != 0 && now.Sub(r.provenAt) <= rescueWindow
 }
 
-// holdForRescue reports whether the replica must stay unchanged for now, because it has entries that are missing from
-// log, the primary's log. If a rollback is proven, it also asks to rejoin the in-sync set or starts to rescue the
-// entries. Entries of the current term are ignored, because they may have been written after log was sent.
+// holdForRescue reports whether the replica must stay unchanged for now, because it has entries that the primary's log
+// (the argument) lacks. If it is proven that the primary's disk was rolled back, the replica also asks to rejoin the
+// in-sync set, or starts to write the lost records back. Entries of the current term are ignored, because they may have
+// been written after the primary sent its log position.
 func (r *localReplica) holdForRescue(log *partition.Position) bool {
 	n := r.node
 	if r.inSync() || r.isUnusable() || r.log.Last.Term == r.row.Term || !log.Lacks(r.log.Last) ||
@@ -93,8 +94,9 @@ func (r *localReplica) holdForRescue(log *partition.Position) bool {
 	return true
 }
 
-// passesLock reports whether a write is part of a rescue and may bypass the intent on its key. Waiting would deadlock:
-// the old disk image may contain intents, which cannot be resolved until the rescuing replica is back in sync.
+// passesLock reports whether a write restores a record lost in a disk rollback, and may therefore bypass the intent
+// (transaction lock) on its key. Waiting would deadlock: the old disk image may contain intents, which cannot be
+// resolved until the restoring replica is back in sync.
 //
 // A record at least as new as the intent proves that the intent was resolved before the rollback, and replaces it. An
 // older record passes only if the write would change nothing.

@@ -87,7 +87,7 @@ func (r *localReplica) resetRetention() {
 	r.changefeedRetention.reset(&r.log, r.node.now)
 }
 
-// mark records that the log now ends at last, unless the newest mark is younger than keep.
+// mark records the current end of the log, unless the previous mark is younger than the retention period.
 func (r *retention) mark(keep time.Duration, now health.Instant, last partition.Seq) {
 	if now.Sub(r.newer.at) >= keep {
 		r.older = r.newer
@@ -95,7 +95,8 @@ func (r *retention) mark(keep time.Duration, now health.Instant, last partition.
 	}
 }
 
-// lastExpired returns a sequence up to which all records are at least keep old. last is the current end of the log.
+// lastExpired returns a sequence up to which all records have outlived the retention period, keep. The argument last is
+// the current end of the log.
 func (r *retention) lastExpired(keep time.Duration, now health.Instant, last partition.Seq) partition.Seq {
 	r.mark(keep, now, last)
 	return r.older.last

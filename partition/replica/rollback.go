@@ -34,7 +34,8 @@ func (p *primary) queriesLearners() bool {
 	return isSole && isInDoubt && n.m.Level >= partition.RollbackLevel
 }
 
-// formerToQuery returns the former replicas that count as learners until recovery ends.
+// formerToQuery returns the stale replicas (Row.Former) that recovery must query to detect a rollback of this node's
+// disk. They count as learners until recovery ends.
 func (p *primary) formerToQuery() []partition.NodeID {
 	if p.phase == recovering && p.queriesLearners() {
 		return p.row.Former
@@ -79,7 +80,8 @@ func (n *Node) isDetachedFormer(id partition.ID) bool {
 	return slices.Contains(row.Former, n.cfg.Self) && !row.HasCopy(n.cfg.Self)
 }
 
-// respondAsFormer responds to a Query for a detached replica.
+// respondAsFormer handles a Query for a replica that the row lists only in Row.Former. It responds NotAhead, unless the
+// replica may have entries that the primary lost in a disk rollback.
 func (n *Node) respondAsFormer(from partition.NodeID, q *Query) {
 	row := &n.m.Table[q.Partition]
 	if q.Term != row.Term || from != row.Primary || n.m.Level < partition.RollbackLevel {
@@ -92,7 +94,8 @@ func (n *Node) respondAsFormer(from partition.NodeID, q *Query) {
 	}
 }
 
-// canBeReadmitted reports whether this replica can replace a rolled-back primary whose log position is log.
+// canBeReadmitted reports whether this replica can replace a primary whose disk was rolled back to the given log
+// position.
 func (r *localReplica) canBeReadmitted(log *partition.Position) bool {
 	m := r.node.m
 	self, _ := m.Peer(r.node.cfg.Self)

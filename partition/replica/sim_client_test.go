@@ -124,7 +124,7 @@ func (k *simCall) newID(committed partition.Seq) {
 	k.op.ID = partition.OpID{Node: partition.NodeID(1000 + k.client.id), Incarnation: 1, Counter: k.client.w.nextOp}
 	if k.op.Kind == partition.OpImport || k.op.Kind == partition.OpImportDelete {
 		k.op.ID.Node = k.client.w.raft.latest().Peers[0].ID // only peers may import
-		k.op.Since = 1                                      // marks a join's import; 0 would make it a rescue
+		k.op.Since = 1                                      // marks a join's import, not a rollback's repair
 	}
 	k.op.Attempt, k.op.MadeAfter = 0, committed
 	if k.op.TTL != 0 {
@@ -201,7 +201,6 @@ func (k *simCall) attempt() {
 	})
 }
 
-// onResponse handles the response to one attempt.
 func (k *simCall) onResponse(out partition.Outcome, rec partition.KeyState, err error, id partition.OpID) {
 	w := k.client.w
 	if k.done || id != k.op.ID {
@@ -331,7 +330,8 @@ func (n *simNode) get(id partition.ID, term partition.Term, key []byte, done fun
 	})
 }
 
-// readStore reads the store and then calls CheckRead.
+// readStore reads a key from the simulated disk, and after a random delay asks the Node whether the value may be
+// returned.
 func (n *simNode) readStore(id partition.ID, term partition.Term, key []byte, done func(partition.Outcome, partition.KeyState, error)) {
 	if n.unreadable(id) {
 		done(partition.Outcome{}, partition.KeyState{}, partition.ErrUnavailable)

@@ -38,12 +38,12 @@ type simulation struct {
 	lastArrival        map[simConn]time.Duration             // arrival time of each connection's last message
 	faulty             faults
 	restore            restore
-	skipped            time.Duration // total time added by skipTime
+	skipped            time.Duration // how far skipTime has advanced the TTL clocks in total
 
 	chunkTime    time.Duration // delay before a non-urgent chunk is read
 	maxCompacted int           // limit on the entries in a log's compacted part, unless it is pinned
-	windowBytes  int           // Config.WindowBytes
-	slowCooldown time.Duration // Config.SlowCooldown for starting nodes; 0 selects a short default
+	windowBytes  int           // size limit of each primary's in-memory log tail
+	slowCooldown time.Duration // extra time for which a relapsed node counts as slow; 0 selects a short default
 
 	oracle   *oracle
 	clients  []*simClient
@@ -65,8 +65,8 @@ const (
 	simBreak = time.Second // time until a blocked connection breaks
 
 	maxMapDelay = 3 * time.Second
-	// maxSlowTime is how long a node may still count as slow after its faults end, while its slow rounds expire and its
-	// cooldown runs.
+	// maxSlowTime is how long a node may still count as slow after its faults end, until its bad measurements have aged
+	// out and its cooldown is over.
 	maxSlowTime = 50 * time.Second
 )
 
@@ -238,7 +238,7 @@ func (w *simulation) runUntil(t time.Duration) error {
 	return nil
 }
 
-// step runs one event; a panic is a failure of the history.
+// step runs one event. A panic fails the simulation run.
 func (w *simulation) step(fn func()) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -82,7 +82,8 @@ func (d *diskReplica) put(s partition.KeyState) {
 	}
 }
 
-// begin applies the head of a transfer.
+// begin starts an incoming transfer: it empties the replica or truncates its log, and appends the transfer's log
+// records.
 func (d *diskReplica) begin(h *partition.TransferHead) {
 	if h.Reset {
 		*d = diskReplica{base: h.After, data: map[string]partition.Record{}}
@@ -101,7 +102,8 @@ func (d *diskReplica) begin(h *partition.TransferHead) {
 	d.stamp = max(d.stamp, h.Position.Stamp)
 }
 
-// trim applies the Trim of a write. limit bounds the compacted part.
+// trim drops or compacts the log records up to w.Trim. A compacted part with more than limit entries is dropped, unless
+// it is pinned.
 func (d *diskReplica) trim(w *Write, limit int) {
 	if w.Trim == 0 {
 		return
@@ -238,7 +240,7 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 	case job.SingleChunk:
 		size = len(v.values)
 	case m.Head != nil && job.Transfer%2 == 0:
-		size = 0 // simulate a head that fills the whole chunk
+		size = 0 // simulate log records that fill the whole first chunk
 	}
 	size = min(size, len(v.values))
 
@@ -249,7 +251,7 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 	return m, nil
 }
 
-// read adds the records to the head, and finds the values to send.
+// read adds the transfer's log records to h, and collects the values to send.
 func (v *simView) read(job Job, h *partition.TransferHead) {
 	keys := map[string]bool{}
 	if h.Reset {

@@ -24,7 +24,6 @@ func (q *eventQueue) push(e event) {
 	all[i] = e
 }
 
-// pop removes the next event.
 func (q *eventQueue) pop() event {
 	all, n := *q, len(*q)-1
 	next, last, i := all[0], all[n], 0

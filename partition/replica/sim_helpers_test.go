@@ -71,7 +71,6 @@ func withSpareReplicas(t *testing.T, seed uint64) *simulation {
 	return w
 }
 
-// runFor runs the simulation for d.
 func (w *simulation) runFor(t *testing.T, d time.Duration) {
 	t.Helper()
 	if err := w.runUntil(w.now + d); err != nil {

@@ -78,8 +78,8 @@ func (w *simulation) checkRow(id partition.ID, row *partition.Row) {
 	}
 }
 
-// checkNode verifies that a node cannot serve stale reads, and that takeover delays cover its leases (invariants 4 and
-// 5).
+// checkNode verifies that a node cannot serve stale reads, and that no peer may take over while the node holds an
+// unexpired lease from it (invariants 4 and 5).
 func (w *simulation) checkNode(n *simNode) {
 	t := w.oracle
 	now := n.clock()

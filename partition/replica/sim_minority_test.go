@@ -138,7 +138,7 @@ func (m *minority) breakLink(link [2]partition.NodeID, d time.Duration, holds bo
 	})
 }
 
-// play returns the longest time for which a partition was not served.
+// play runs the simulation, and returns the longest time for which a partition was not served.
 func (m *minority) play() (longest time.Duration, err error) {
 	// Wait for every node's first map, so that its delay is not counted as an outage.
 	if err := m.runUntil(maxMapDelay); err != nil {

@@ -49,7 +49,7 @@ type simNode struct {
 	lastTicket     Ticket
 
 	sessions  []*simSession           // transaction coordinators running on this node
-	finishing map[partition.OpID]bool // overdue attempts that this node is finishing
+	finishing map[partition.OpID]bool // overdue transaction attempts that this node is committing or aborting
 	nextSweep time.Duration
 }
 
@@ -133,7 +133,7 @@ func (n *simNode) startClock() {
 	}
 }
 
-// proposeUp retries "peer up" until Raft has applied it.
+// proposeUp announces the node's start with the Raft command "peer up", and retries until it is applied.
 func (n *simNode) proposeUp(runID int) {
 	n.w.after(time.Duration(1+n.w.rng.IntN(100))*time.Millisecond, func() {
 		if n.runID != runID || n.core == nil {

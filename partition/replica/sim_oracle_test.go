@@ -125,7 +125,8 @@ func (t *oracle) recordStored(id partition.ID, prev partition.EntryID, e partiti
 	}
 }
 
-// replay returns the data after an entry. It goes backwards, because only the newest entry of each key counts.
+// replay returns a partition's data as of the given entry. It walks the log backwards, because only the newest entry of
+// each key counts.
 func (t *oracle) replay(id partition.ID, at partition.EntryID) (map[string]partition.Record, bool) {
 	d := &diskReplica{data: map[string]partition.Record{}}
 	isReplayed := map[string]bool{}
@@ -143,7 +144,8 @@ func (t *oracle) replay(id partition.ID, at partition.EntryID) (map[string]parti
 	return d.data, true
 }
 
-// isReplay reports whether data equals replayed, ignoring receipts that have been deleted. It modifies replayed.
+// isReplay reports whether a replica's data equals the result of replaying its log, ignoring receipts that have been
+// deleted. It modifies the replayed map.
 func (t *oracle) isReplay(data, replayed map[string]partition.Record) bool {
 	for key := range t.swept {
 		if _, ok := data[key]; !ok {

@@ -80,7 +80,8 @@ func (a *simRaft) peerUp(id partition.NodeID, inc partition.Incarnation) bool {
 	return true
 }
 
-// change applies a ChangeCopies command. Each partition's change succeeds or fails independently.
+// change applies a node's proposed changes of primaries and in-sync sets. Each partition's change succeeds or fails
+// independently.
 func (a *simRaft) change(id partition.NodeID, inc partition.Incarnation, changes []partition.Change) {
 	m := a.next()
 	if p, _ := m.Peer(id); p.Incarnation != inc {
@@ -160,7 +161,8 @@ func (a *simRaft) setState(id partition.NodeID, state partition.PeerState) {
 	}
 }
 
-// toggleImport begins or ends an import of a peer. Meanwhile deletes leave tombstones.
+// toggleImport marks the first peer as importing its data, or clears that mark. While a peer is importing, deletes
+// leave tombstones.
 func (a *simRaft) toggleImport() {
 	m := a.next()
 	m.Peers[0].Importing = !m.Peers[0].Importing

@@ -17,7 +17,7 @@ import (
 // as committed must survive, and so must all puts after the rollback.
 type restore struct {
 	node     *simNode                      // nil if no disk is rolled back in this history
-	disk     map[partition.ID]*diskReplica // the image
+	disk     map[partition.ID]*diskReplica // the old disk image that the node restarts from
 	done     bool                          // the rollback has happened
 	minStamp map[string]partition.Stamp    // the lowest timestamp that each key may have in the end
 }
@@ -62,7 +62,8 @@ func (r *restore) rollBack(w *simulation) {
 	r.node.start()
 }
 
-// recordWrite records an acknowledged write.
+// recordWrite remembers the timestamp of a put acknowledged after the rollback, so that the final check can verify that
+// the put was not lost.
 func (r *restore) recordWrite(op *partition.Op, out partition.Outcome) {
 	if op.Kind == partition.OpPut && !out.Failed {
 		r.minStamp[string(op.Key)] = max(r.minStamp[string(op.Key)], out.Stamp)
@@ -80,7 +81,7 @@ func (r *restore) check(w *simulation, id partition.ID, d *diskReplica) error {
 	return nil
 }
 
-// rescue executes a JobRescue: it imports one record after the other.
+// rescue writes the records that a partition lost in a disk rollback back to its primary, one at a time.
 func (n *simNode) rescue(job Job) {
 	d := n.disk[job.Partition].clone()
 	var keys []string

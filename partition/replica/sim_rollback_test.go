@@ -45,7 +45,6 @@ func rollBackSoleReplica(t *testing.T, seed uint64) (w *simulation, restored *si
 	return w, restored, last
 }
 
-// startAllBut starts the nodes that are stopped, except for one.
 func (w *simulation) startAllBut(except *simNode) {
 	for _, n := range w.nodes {
 		if n.core == nil && n != except {

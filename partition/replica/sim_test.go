@@ -60,8 +60,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// playHistories runs simulations with consecutive seeds in parallel. It runs N/every of them, where N is the -histories
-// flag, and returns that count.
+// playHistories runs simulations with consecutive seeds in parallel, and returns how many it ran. That count is the
+// -histories flag divided by the argument every.
 func playHistories(t *testing.T, every int64, play func(seed uint64) (*simulation, error)) int64 {
 	first := soak.Seed(t)
 	histories := int64(cmp.Or(*simHistories, soak.Size(200, 1000)))

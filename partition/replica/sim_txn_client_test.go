@@ -15,18 +15,18 @@ import (
 type simRequest struct {
 	txn.Request
 	start, end  time.Duration
-	skipped     time.Duration // value of simulation.skipped at the start
+	skipped     time.Duration // how far the TTL clocks had been advanced artificially at the start
 	sends       []*simSend
 	response    *txn.Response // the first response; nil if there is none yet
 	then        func(*simRequest)
 	wasAnswered bool // the response arrived before the client stopped retrying
 	reuses      bool // the request reuses another request's idempotency key
 
-	mayReorder  bool // all nodes were at partition.ReceiptLevel before the first send
+	mayReorder  bool // retries may reorder the operations, because all nodes were at partition.ReceiptLevel
 	wasFinished bool // a primary has sent Abort for one of the request's attempts
 
 	// Facts from the committed history:
-	startedAt   int // value of txnOracle.commits when the request began
+	startedAt   int // number of committed entries in all partitions when the request began
 	isDecided   bool
 	committedBy partition.OpID
 	committedAt time.Duration
@@ -67,7 +67,7 @@ func (r *simRequest) line(key []byte) *txn.Line {
 	return &r.Lines[slices.IndexFunc(r.Lines, func(l txn.Line) bool { return bytes.Equal(l.Op.Key, key) })]
 }
 
-// newRequest returns an unsent request. then is called when the response arrives or the client stops retrying.
+// newRequest returns an unsent request. The callback runs when the response arrives or the client stops retrying.
 func (x *simTxns) newRequest(lines []txn.Line, hasIdempotencyKey bool, then func(*simRequest)) *simRequest {
 	r := &simRequest{Request: txn.Request{Lines: lines}, start: x.w.now, skipped: x.w.skipped, then: then, startedAt: x.oracle.commits}
 	r.mayReorder = x.w.raft.latest().Level >= partition.ReceiptLevel && !slices.ContainsFunc(x.w.nodes, func(n *simNode) bool {
@@ -110,7 +110,7 @@ func (x *simTxns) send(r *simRequest) {
 	x.sendTo(s, r)
 }
 
-// sendTo has a session coordinate a request.
+// sendTo sends request r once, with session s as its coordinator.
 func (x *simTxns) sendTo(s *simSession, r *simRequest) {
 	w, n := x.w, s.n
 	s.send = &simSend{request: r}
@@ -151,7 +151,7 @@ func (x *simTxns) mayRetry(r *simRequest) bool {
 	return x.w.elapsed()-r.start-r.skipped <= txn.RetryWindow
 }
 
-// onResponse handles the end of one send.
+// onResponse verifies the result of one send, and then retries or completes the request.
 func (x *simTxns) onResponse(send *simSend, resp *txn.Response, err error) {
 	w, r := x.w, send.request
 	x.open--

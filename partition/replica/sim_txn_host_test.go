@@ -212,7 +212,7 @@ func (n *simNode) expiredReceipts(now partition.Time) map[string]*diskReplica {
 	return expired
 }
 
-// intents executes a JobIntents.
+// intents returns the replica's stored intents (transaction locks), which a new primary loads before it serves.
 func (d *diskReplica) intents() (intents []partition.KeyState) {
 	for key, rec := range d.data {
 		if strings.HasPrefix(key, txn.IntentPrefix) {

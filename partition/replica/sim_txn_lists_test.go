@@ -53,7 +53,8 @@ func (l *lists) next(c *simClient, done func()) {
 	})
 }
 
-// record adds a request to the history. t has its operations.
+// record adds request r to the history. t describes its operations for the checker, and gets its outcome when the run
+// ends.
 func (l *lists) record(r *simRequest, t *lincheck.Txn) {
 	t.Called = r.start
 	l.history = append(l.history, func() *lincheck.Txn {

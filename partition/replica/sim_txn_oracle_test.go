@@ -59,7 +59,8 @@ func (o *txnOracle) fail(format string, args ...any) {
 	}
 }
 
-// startsPair reports whether an entry is the write of a transaction, which a hidden entry must follow.
+// startsPair reports whether an entry is a transaction's write of a user key. The next entry must then store a receipt
+// or remove an intent.
 func startsPair(e *partition.Entry) bool {
 	return e.Kind != 0 && e.Op == partition.OpID{} && !txn.IsHidden(e.Key)
 }
@@ -68,7 +69,7 @@ func startsPair(e *partition.Entry) bool {
 func (o *txnOracle) recordCommit(history []committedEntry) {
 	o.commits++
 	e := &history[len(history)-1].entry
-	var write *partition.Entry // if e ends a pair, the pair's first entry
+	var write *partition.Entry // the transactional write that is stored atomically with e, if any
 	if len(history) > 1 && startsPair(&history[len(history)-2].entry) {
 		write = &history[len(history)-2].entry
 	}
@@ -307,7 +308,8 @@ func (o *txnOracle) recordSwept(key string, receipt *txn.Receipt) {
 	}
 }
 
-// checkLogEnd verifies that a stored log does not end inside a pair (T8). This must hold even after a disk rollback.
+// checkLogEnd verifies that a stored log does not end between a transaction's write and the receipt or intent removal
+// that belongs to it (T8). This must hold even after a disk rollback.
 func (o *txnOracle) checkLogEnd(n *simNode, id partition.ID, last partition.EntryID) {
 	if l := o.w.oracle.entries[id][last]; startsPair(&l.entry) && !o.isMuted {
 		o.w.oracle.fail("T8: the log of node %d, partition %d, ends inside a pair, at %v", n.id, id, last)

@@ -18,7 +18,7 @@ const simTimeout = 4 * time.Second
 // only events resume, so the history stays deterministic.
 type simSession struct {
 	n       *simNode
-	start   time.Duration // value of simulation.elapsed at the start
+	start   time.Duration // when the session started, including time skipped by skipTime
 	backoff time.Duration
 	send    *simSend       // nil if the session runs txn.Finish
 	attempt partition.OpID // the running attempt; zero between attempts
@@ -40,8 +40,8 @@ type simSession struct {
 // sessionKilled is the panic that unwinds the coroutine of a session.
 type sessionKilled struct{}
 
-// run starts body as the session's coroutine. Afterwards it calls finished outside the coroutine, or killed if the
-// session was killed.
+// run starts body as the session's coroutine. When body returns, the finished callback runs outside the coroutine. If
+// the session is killed, the killed callback runs instead.
 func (s *simSession) run(body, finished, killed func()) {
 	n := s.n
 	s.start, s.killed = n.w.elapsed(), killed
@@ -64,7 +64,7 @@ func (s *simSession) remove() {
 	s.n.sessions = slices.DeleteFunc(s.n.sessions, func(other *simSession) bool { return other == s })
 }
 
-// suspend waits until an event calls next.
+// suspend pauses the coroutine until an event resumes it by calling s.next.
 func (s *simSession) suspend() {
 	if !s.yield(struct{}{}) {
 		panic(sessionKilled{})
@@ -244,8 +244,8 @@ func transmit(w *simulation, encode, decode func(*wire.Coder)) int {
 	return len(out.Whole())
 }
 
-// call simulates an RPC with a request of size bytes. done is called once, unless from crashes. A request may still be
-// executed after its caller has timed out, but never twice.
+// call simulates an RPC whose request has the given size. done is called once, unless the calling node crashes. A
+// request may still be executed after its caller has timed out, but never twice.
 func call[R any](from, to *simNode, size int, serve func(respond func(R, error)), done func(R, error)) {
 	w, runID, isOver := from.w, from.runID, false
 	finish := func(resp R, err error) {

@@ -11,8 +11,8 @@ import (
 // A read-only request without an idempotency key leaves no receipt, so the committed history does not show its commit
 // point. The oracle instead searches for a point at which all its results were true.
 
-// keyVersion is a write, with the value of txnOracle.commits at which it took effect. A transactional write takes
-// effect at the commit point.
+// keyVersion is a write, with its position in the commit order of all partitions. A transactional write takes effect at
+// its transaction's commit point.
 type keyVersion struct {
 	at    int
 	write partition.Entry

@@ -31,7 +31,7 @@ var workloads = []workloadKind{
 	{"shared keys", newSharedKeys},
 }
 
-// someKeys returns at least atLeast keys, in any order.
+// someKeys returns a random subset of the workload's keys with the given minimum size, in random order.
 func (x *simTxns) someKeys(atLeast int) []string {
 	keys := slices.Clone(x.keys)
 	x.w.rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })

@@ -53,7 +53,6 @@ type Status struct {
 	Acks map[string]latency.Counts
 }
 
-// Status returns the current state.
 func (n *Node) Status() (s Status) {
 	s.LongestBatch = n.health.LongestBatch()
 	s.DiskDelay = n.health.DiskDelay()
@@ -85,8 +84,8 @@ func (n *Node) Status() (s Status) {
 // handover.
 const reportStallAfter = 5 * time.Second
 
-// trackStall updates r.stalledAt. A new term does not reset it, since a primary that cannot recover may keep starting
-// new terms.
+// trackStall records since when this node has been the partition's primary without being able to serve it. A new term
+// does not reset that time, since a primary that cannot recover may keep starting new terms.
 func (r *localReplica) trackStall() {
 	isServing := r.primary != nil && r.primary.phase == serving && r.primary.hasLeases()
 	if isServing || r.row.Primary != r.node.cfg.Self {

@@ -38,7 +38,7 @@ type transfer struct {
 
 	to       *progress
 	number   uint64
-	started  bool              // true if in transfers.running, false if in transfers.queue
+	started  bool              // false while the transfer is queued
 	building bool              // a Job for the next chunk is running
 	startSeq partition.Seq     // durable sequence at the start; the view includes at least this entry
 	viewLast partition.EntryID // the last entry in the view; known with the first chunk
@@ -50,9 +50,12 @@ type transfer struct {
 	resentAt health.Instant
 }
 
-// isUrgent reports whether the transfer is exempt from throttling: client writes are waiting for it, or it is a
-// follow-up, which carries only the writes made during the previous transfer. A repeated snapshot is also urgent below
-// partition.CapacityLevel: logs are not compacted at those levels, so it must finish before the log tail overflows.
+// isUrgent reports whether the transfer is exempt from throttling. That applies in three cases:
+//
+//   - Client writes are waiting for the transfer.
+//   - It is a follow-up, which carries only the writes made during the previous transfer.
+//   - It is a repeated snapshot below partition.CapacityLevel. Logs are not compacted at those levels, so the snapshot
+//     must finish before the in-memory log tail overflows.
 func (t *transfer) isUrgent() bool {
 	p := t.to.primary
 	mustOutrunLogTail := t.to.snapshots > 1 && p.node.m.Level < partition.CapacityLevel
@@ -271,8 +274,8 @@ func (pr *progress) onChunkAck(m *ChunkAck) {
 	pr.releaseTransfer()
 }
 
-// releaseTransfer removes a finished transfer from the running set, unless the replica still needs the enlarged log
-// tail.
+// releaseTransfer removes a finished transfer from the running set. It waits while the replica still needs the entries
+// written during the transfer, because a running transfer keeps the in-memory log tail large enough for them.
 func (pr *progress) releaseTransfer() {
 	if pr.transfer == nil || pr.state == transferring {
 		return

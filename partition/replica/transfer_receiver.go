@@ -97,7 +97,8 @@ func (r *localReplica) commonWith(log *partition.Position) (common partition.Ent
 // maxReportKeyBytes limits the keys of a Report, so that it fits the Small lane. A learner with more gets a snapshot.
 const maxReportKeyBytes = 512 << 10
 
-// onKeysListed adds the result of a JobKeys to the pending Report, and sends it.
+// onKeysListed completes the pending Report with the keys that this replica changed after its last entry in common with
+// the primary, and sends it.
 func (r *localReplica) onKeysListed(number uint64, keys [][]byte) {
 	if r.report == nil || r.report.Number != number || r.primary != nil || r.incoming != nil {
 		return
@@ -227,7 +228,7 @@ func (r *localReplica) reset(h *partition.TransferHead) {
 // restartLog empties the log, so that it can continue with h.Records.
 func (r *localReplica) restartLog(h *partition.TransferHead) {
 	r.log.Restart(h.After)
-	if h.After.Seq > 0 { // holdForRescue on other nodes needs to know where this term began
+	if h.After.Seq > 0 { // other nodes need to know where this term began, to detect disk rollbacks
 		r.log.Terms[0].First = h.Position.TermAt(h.After.Seq).First
 	}
 }

@@ -109,9 +109,10 @@ func (n *Node) requestTime() {
 // be waiting for it.
 func (pr *progress) awaitsTime() bool { return pr.lacksTime && !pr.primary.row.HasData(pr.id) }
 
-// allowForPeersAhead sets the initial uncertainty when this node first learns the time, which may derive from some
-// node's Config.Time. A peer's time may be later if the peer started at the same moment, or kept running in isolation
-// while all other nodes restarted. The peer's response reduces the uncertainty.
+// allowForPeersAhead assumes that each peer's TTL clock may be slightly ahead, when this node first learns the time.
+// That time may derive from some node's wall clock (Config.Time). A peer may be ahead of it if the peer started at the
+// same moment, or kept running in isolation while all other nodes restarted. The peer's response reduces the
+// uncertainty.
 func (n *Node) allowForPeersAhead() {
 	for i := range n.m.Peers {
 		if id := n.m.Peers[i].ID; id != n.cfg.Self {
@@ -121,9 +122,9 @@ func (n *Node) allowForPeersAhead() {
 	n.updateUncertainty()
 }
 
-// maybeEndStall trusts the TTL clock again after a stall, once every peer has responded, lacks the time, or is suspect.
-// The last two states may date from before the stall, so if no peer has confirmed the time, such peers get
-// timeRequestTimeout to respond.
+// maybeEndStall trusts the TTL clock again after a clock stall, once every peer has responded, does not know the time,
+// or is suspect. A peer may have learned the time or recovered during the stall, so if no peer has confirmed the time,
+// those that have not responded get timeRequestTimeout to do so.
 func (n *Node) maybeEndStall() {
 	var isConfirmed, mayRespond bool
 	for i := range n.m.Peers {

@@ -25,8 +25,8 @@ func (n *Node) IsClear(id partition.ID, term partition.Term) (bool, error) {
 	return err == nil && len(p.locks)+len(p.resolving) == 0, err
 }
 
-// Locked returns the keys in [from, to) that AwaitIntent may wait for, in any order. An empty to means no upper bound.
-// IsClear must have returned no error.
+// Locked returns the keys in [from, to) whose reads may have to wait for a transaction's lock, in any order. An empty
+// upper bound means no limit. Call it only after IsClear has returned no error for the partition.
 func (n *Node) Locked(id partition.ID, from, to []byte) (keys [][]byte) {
 	p := n.replicas[id].primary
 	add := func(key string) {

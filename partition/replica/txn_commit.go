@@ -208,7 +208,7 @@ func (as *abortedAttempts) prune(now partition.Time) {
 // not exhaust the reserved space.
 const maxReceiptsWhenFull = 100_000
 
-// receiptQuota counts receipts against maxReceiptsWhenFull.
+// receiptQuota counts the receipts written in partitions that are out of space, to enforce maxReceiptsWhenFull.
 type receiptQuota struct {
 	since health.Instant
 	used  int

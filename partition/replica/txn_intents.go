@@ -40,9 +40,9 @@ type queuedWrite struct {
 	op      partition.Op // unused if step is set
 	step    *txn.Step
 	lookups StepLookups
-	// dueAt becomes keyLock.dueAt when a queued Prepare acquires the lock. Time in the queue counts, because the
-	// coordinator may time out meanwhile. Otherwise each abandoned attempt in the queue would block the key for
-	// intentOverdue.
+	// dueAt is when a queued Prepare's lock, once acquired, counts as overdue, so that the primary checks on its
+	// coordinator. Time in the queue counts, because the coordinator may time out meanwhile. Otherwise each abandoned
+	// attempt in the queue would block the key for intentOverdue.
 	dueAt health.Instant
 }
 
@@ -267,8 +267,8 @@ func (p *primary) dropQueued(l *keyLock, err error, matches func(attempt partiti
 	})
 }
 
-// removeIntent unlocks a key and appends the removal of its intent. If write has a Kind, it is appended atomically with
-// the removal.
+// removeIntent unlocks a key and appends the removal of its intent. Unless write is the zero entry, it is appended
+// atomically with the removal.
 func (p *primary) removeIntent(done waiter, key []byte, write partition.Entry, wall partition.Stamp) {
 	l := p.locks[string(key)]
 	p.unlock(string(key))
@@ -428,7 +428,8 @@ func (p *primary) ensureIntentsLoaded() bool {
 	return false
 }
 
-// onIntentsRead handles the result of a JobIntents. After an error, the next tick tries again.
+// onIntentsRead continues recovery once the partition's intents (transaction locks) have been read from the store.
+// After an error, the next tick tries again.
 func (p *primary) onIntentsRead(job Job, result JobResult) {
 	p.stored = storedIntents{loaded: result.Err == nil, at: job.After, records: result.Intents}
 	if result.Err == nil {
@@ -436,7 +437,8 @@ func (p *primary) onIntentsRead(job Job, result JobResult) {
 	}
 }
 
-// adoptIntents locks the keys of the loaded intents. They are overdue at once, since a failover has taken seconds.
+// adoptIntents locks the keys of the intents loaded during recovery. Their coordinators are checked immediately, since
+// a failover has already taken seconds.
 func (p *primary) adoptIntents() {
 	for _, rec := range p.stored.records {
 		key, _ := txn.LockedKey(rec.Key)
@@ -489,7 +491,7 @@ func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
 	return overdue
 }
 
-// NoIntent is later than the deadline of any intent.
+// NoIntent is OldestIntent's result for a partition without intents. It is later than any real deadline.
 const NoIntent = ^partition.Time(0)
 
 // OldestIntent returns the earliest deadline among the intents of a partition, or NoIntent. An intent counts until its

@@ -10,8 +10,9 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Lookup is the result of reading an operation's key from the store. Read is false if the caller has not read it.
-// Applied is what Node.Applied returned before the read.
+// Lookup is the result of reading an operation's key from the store. The Read field is false if the caller has not read
+// the key. Applied is the last stored sequence before the read (Node.Applied), from which the primary can tell whether
+// the result may be stale.
 type Lookup struct {
 	Read    bool
 	Applied partition.Seq
@@ -100,7 +101,7 @@ func (p *primary) propose(
 	isPending := latest != 0
 	oldExpiry := lookup.Record.Expires
 	if !isPending && !op.NeedsRecord() {
-		lookup = Lookup{} // the lookup may be stale, so use it only for Entry.Ended
+		lookup = Lookup{} // the lookup may be stale, so keep only oldExpiry, a hint for the expiry index
 	}
 	if err := p.checkTime(op, &lookup); err != nil {
 		return false, out, err

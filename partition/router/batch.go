@@ -66,8 +66,8 @@ func (r *Router) executeOne(retry retrier, req *partition.Request, budget *rpc.V
 	budget.Keep(&req.Result)
 }
 
-// BatchNow is like WriteNow for several writes to distinct keys. A write fails with partition.ErrNotPrimary unless this
-// node is its key's primary.
+// BatchNow executes writes to distinct keys on this node, without waiting for an unavailable partition. A write fails
+// with partition.ErrNotPrimary unless this node is its key's primary.
 func (r *Router) BatchNow(ctx context.Context, writes []*partition.Request) {
 	routes := r.routes.Load()
 	var own []*partition.Request
@@ -114,7 +114,7 @@ func (r *Router) sendBatch(caller rpc.Caller, routes *Routes, requests []*partit
 	}
 }
 
-// attemptBatch calls sendBatch, and then retries each failed operation individually.
+// attemptBatch sends operations that share a primary in one RPC, and then retries each failed operation individually.
 func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partition.Request, budget *rpc.ValueBudget) {
 	r.sendBatch(retry.Caller, routes, requests)
 

@@ -113,7 +113,6 @@ func (cs *callSet) add(c *inflightCall) {
 	cs.open[c] = struct{}{}
 }
 
-// finish releases the call's context and removes it from the set.
 func (cs *callSet) finish(c *inflightCall) {
 	c.cancel()
 	cs.mu.Lock()
@@ -150,8 +149,8 @@ func (r *Router) Awaited() (nodes []partition.NodeID) {
 	return nodes
 }
 
-// SetSuspects sets the peers that have stopped responding. The next Tick reports calls to these peers to admission
-// control as waiting.
+// SetSuspects sets the peers that have stopped responding. The next Tick tells admission control that the calls to
+// these peers are waiting.
 func (r *Router) SetSuspects(nodes []partition.NodeID) { r.suspects.Store(&nodes) }
 
 // cancelStale cancels the calls whose partition has a different term in m.
@@ -165,8 +164,8 @@ func (cs *callSet) cancelStale(m *partition.Map) {
 	}
 }
 
-// Tick cancels calls to former primaries, so that their operations are retried at the new ones, and calls in
-// unserved partitions. It is called about every 100 ms.
+// Tick cancels calls to former primaries, so that their operations are retried at the new primaries. It also cancels
+// calls for partitions that no node can serve. Tick runs about every 100 ms.
 func (r *Router) Tick() {
 	routes := r.routes.Load()
 	r.inflight.mu.Lock()

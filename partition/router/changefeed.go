@@ -79,7 +79,7 @@ func (r *Router) Feed(ctx context.Context, spec partition.Feed, f func([]partiti
 	return cf.run(ctx)
 }
 
-// changefeed is the state of one call of Router.Feed.
+// changefeed is the state of one client's watch, for the duration of a Router.Feed call.
 type changefeed struct {
 	r        *Router
 	shared   *sharedFeed

@@ -33,16 +33,18 @@ type poll struct {
 	subscriptions []*subscription // subscriptions waiting for the response
 	sentAt        time.Time
 	cancel        context.CancelFunc
-	isAnswered    bool // the poller has the response
+	isAnswered    bool
 	req           rpc.Poll
-	parts         []*rpc.Part // req.Parts, indexed like from.parts; nil where not polled, or if the call failed
+	// parts points into req.Parts, in the order of poller.partitions. An element is nil if its partition was not
+	// polled, or the call failed.
+	parts []*rpc.Part
 
 	fetchedAt time.Time
 	bytes     int // estimated memory use
 	events    []*fetchedEvent
 	refused   []partition.ID          // partitions that the primary could not read
 	end       *position               // position at the end of all logs; nil if the poll did not reach it
-	advanced  map[*position]*position // cached results of advance
+	advanced  map[*position]*position // maps a position before this response to the position after it
 }
 
 // fetchedEvent is an event from a poll's response, shared by all changefeeds that receive it.
@@ -155,7 +157,6 @@ func (q *poll) estimateBytes() int {
 	return size
 }
 
-// appendEvents appends the events for one partition of the response.
 func (q *poll) appendEvents(i int, cluster partition.ClusterID) {
 	part := q.parts[i]
 	if part.State == rpc.Truncated {
@@ -177,7 +178,6 @@ func (q *poll) appendEvents(i int, cluster partition.ClusterID) {
 	}
 }
 
-// deliver passes the response to its subscriptions.
 func (q *poll) deliver(wasLive bool) {
 	// Deliver first to the subscriptions that were ahead of the poll. If the poll did not reach them, they are then
 	// first in the queue, and the next poll starts at their position.

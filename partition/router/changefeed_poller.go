@@ -44,7 +44,7 @@ type poller struct {
 	stop       context.CancelFunc
 
 	live     []*subscription // subscriptions waiting for the next live poll
-	livePoll *poll           // the live poll in flight, or nil
+	livePoll *poll           // the long poll shared by caught-up subscriptions; nil if none is in flight
 	behind   []*subscription // subscriptions waiting for a catch-up poll, in order of arrival
 	catchUps int             // open polls other than livePoll
 	recent   recentPolls
@@ -75,7 +75,6 @@ func (p *poller) unsubscribe(s *subscription) {
 	p.behind = slices.DeleteFunc(p.behind, (*subscription).hasEnded)
 }
 
-// startPolls starts all polls that are due.
 func (p *poller) startPolls() {
 	if p.ctx.Err() != nil {
 		return
@@ -122,7 +121,7 @@ func (p *poller) startLivePoll() {
 // change ends a live poll, so each change would otherwise resend the prefixes of all idle watches.
 func (p *poller) omitKnownPrefixes() {
 	f := p.feed
-	isMainFeed := f.topic == topic{} // a primary remembers only one set for this node
+	isMainFeed := f.topic == topic{} // a primary caches only one prefix set for this node
 	if f.routes.Level < partition.PrefixSetLevel || !isMainFeed {
 		return
 	}

@@ -21,7 +21,8 @@ const (
 	maxRecentBytes       = 8 << 20
 )
 
-// recentPolls has a poller's open polls and its latest responses. sharedFeed.mu guards it.
+// recentPolls indexes a poller's in-flight polls and latest responses, so that other subscriptions can reuse them.
+// sharedFeed.mu guards it.
 type recentPolls struct {
 	byStart  map[*position][]*poll // each poll is indexed under every position in poll.starts
 	answered []*poll               // completed polls, oldest first
@@ -38,7 +39,6 @@ func (r *recentPolls) add(q *poll) {
 	}
 }
 
-// remove undoes add.
 func (r *recentPolls) remove(q *poll) {
 	for _, at := range q.starts {
 		r.byStart[at] = slices.DeleteFunc(r.byStart[at], func(other *poll) bool { return other == q })

@@ -11,15 +11,14 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// maxPrefixFeeds limits how many prefixes get their own sharedFeed below partition.SharedPollLevel, where a poll
-// carries only one prefix. All further prefixes share one sharedFeed, which fetches every key with their common prefix.
-// That costs the primaries less than hundreds of polls after each map change.
+// maxPrefixFeeds limits how many prefixes are polled separately. It applies below partition.SharedPollLevel, where a
+// poll can carry only one prefix. All further prefixes share one sharedFeed, which fetches every key with their common
+// prefix. That costs the primaries less than hundreds of polls after each map change.
 const maxPrefixFeeds = 32
 
 // topic identifies a sharedFeed: changefeeds with equal topics share their polls. Most nodes use only the zero topic.
 type topic struct{ prefix, partitions string }
 
-// sharedFeeds has the shared feeds of a node.
 type sharedFeeds struct {
 	mu      sync.Mutex
 	byTopic map[topic]*sharedFeed
@@ -66,7 +65,7 @@ func (r *Router) acquireFeed(spec *partition.Feed) *sharedFeed {
 	return f
 }
 
-// releaseFeed undoes acquireFeed. The last user stops the feed, and waits for its polls.
+// releaseFeed drops a reference to f. Dropping the last reference stops f, and waits for its polls to end.
 func (r *Router) releaseFeed(f *sharedFeed) {
 	r.feeds.mu.Lock()
 	f.users--

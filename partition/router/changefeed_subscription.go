@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition/failpoint"
 )
 
-// subscription connects one changefeed to one poller. It is parked, behind or live, as changefeed_poller.go describes.
-// sharedFeed.mu guards it.
+// subscription connects one changefeed to one primary's poller. It is parked (waiting for its client), behind (catching
+// up) or live (sharing the long poll); see changefeed_poller.go. sharedFeed.mu guards it.
 type subscription struct {
 	changefeed *changefeed
 	poller     *poller

@@ -27,13 +27,15 @@ const (
 	maxCutJitter = 100 * time.Millisecond
 )
 
-// OpenCut opens a consistent cut. The caller renews it while it reads, and then releases it.
+// OpenCut opens a cut: a transactionally consistent view of every partition. The caller must renew the cut while
+// reading it, and release it afterwards.
 func (r *Router) OpenCut(ctx context.Context) (txn.Cut, error) {
 	opened, err := r.openCut(ctx, partition.TxnLevel, rpc.OpenCut)
 	return opened.Cut, err
 }
 
-// OpenLocatedCut is OpenCut for incremental backups. It also returns the cut's position, without a Mark.
+// OpenLocatedCut is like OpenCut, but also returns the log position of each partition's view, for incremental backups.
+// It leaves Position.Mark unset.
 func (r *Router) OpenLocatedCut(ctx context.Context) (txn.Increment, error) {
 	return r.openCut(ctx, partition.IncrementLevel, rpc.OpenCut, rpc.LocateCut)
 }
@@ -161,7 +163,8 @@ func (r *Router) callNode(caller rpc.Caller, to partition.NodeID, req rpc.Call) 
 	return rpc.DecodeResponse(req, resp)
 }
 
-// ReadCut is SnapshotOf for a partition's view in a cut. It may be repeated, unless it has returned txn.ErrViewLost.
+// ReadCut passes one partition's view in a cut to f, page by page, as SnapshotOf does for a new snapshot. The view can
+// be read again, unless ReadCut has returned txn.ErrViewLost.
 func (r *Router) ReadCut(
 	ctx context.Context, view txn.View, p partition.ID, prefix []byte,
 	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,

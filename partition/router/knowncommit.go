@@ -19,11 +19,11 @@ import (
 // primaries also broadcast the commit sequences of their partitions (replica.Commits).
 type knownCommit struct {
 	mu      sync.Mutex
-	resetAt partition.Version // Row.LostAt: the ring version at which the sequence last went back
+	resetAt partition.Version // ring version at which the log was last reset or rolled back (Row.LostAt)
 	seq     partition.Seq
 }
 
-// get returns the highest sequence seen since the reset at resetAt, or 0.
+// get returns the highest commit sequence seen since the partition's log was reset at ring version resetAt, or 0.
 func (k *knownCommit) get(resetAt partition.Version) partition.Seq {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -33,7 +33,8 @@ func (k *knownCommit) get(resetAt partition.Version) partition.Seq {
 	return k.seq
 }
 
-// learn records a sequence that was valid after the reset at resetAt. Those from before a later reset are ignored.
+// learn records a commit sequence. resetAt is the ring version of the last log reset before that sequence. If a later
+// reset is already known, the sequence is obsolete and is ignored.
 func (k *knownCommit) learn(resetAt partition.Version, seq partition.Seq) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -82,7 +82,7 @@ func (r *Router) listFreshPage(retry *retrier, l *partition.Listing, divide bool
 	for i := 0; page.hasWaited && i < maxRereads; i++ {
 		fresh, err := r.listPage(retry, l, divide)
 		if err != nil {
-			break // the older page still has every key that has existed throughout
+			break // keep the previous page, which has every key that existed throughout the request
 		}
 		page = fresh
 	}

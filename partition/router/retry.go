@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Bounds of the exponential backoff between attempts. A new map cuts the wait short.
+// Bounds of the exponential backoff between attempts. A new partition map ends the wait early.
 const (
 	minBackoff = 5 * time.Millisecond
 	maxBackoff = 100 * time.Millisecond

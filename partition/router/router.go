@@ -28,7 +28,8 @@ type Net interface {
 	// if the request never reached the node, and with wire.ErrTooLarge if the response does not fit the lane.
 	// After any other error the request may have been executed.
 	Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error)
-	// Wait is Call for a long poll, which may take minutes. Cancelling ctx also cancels it at the other node.
+	// Wait is like Call, but for a long poll, which may take minutes. Cancelling ctx also cancels the poll at the other
+	// node.
 	Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error)
 }
 
@@ -41,8 +42,8 @@ type Config struct {
 	Local interface {
 		Execute(by rpc.Caller, req rpc.Call) error
 	}
-	// CloseStamp advances the map's closed timestamp (partition.Map.Stamp) to s. It returns after Adopt has been
-	// called with that map.
+	// CloseStamp advances the partition map's closed timestamp (partition.Map.Stamp) to s. It returns once the updated
+	// map has been passed to Router.Adopt.
 	CloseStamp func(ctx context.Context, s partition.Stamp) error
 	// EstimatePageEnd returns an exclusive bound, in the listing's direction, within which the listing probably has more
 	// than l.Limit keys. It returns nil if it has no estimate. A wrong bound only costs time.

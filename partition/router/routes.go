@@ -25,17 +25,18 @@ type Routes struct {
 	next    chan struct{} // closed when these Routes are replaced
 	// led returns all partitions by their primary. It groups them on first use. Callers must not change the result.
 	led func() map[partition.NodeID][]partition.ID
-	// usesPageHints caches benefitsFromPageHints for this node.
+	// usesPageHints reports whether this node estimates where a listing's page ends from its own key index
+	// (list_hint.go). The result is cached.
 	usesPageHints func() bool
 }
 
-// Routes returns the latest Routes.
 func (r *Router) Routes() *Routes { return r.routes.Load() }
 
 // Map returns the latest partition map, or nil before the first one.
 func (r *Router) Map() *partition.Map { return r.routes.Load().Map }
 
-// Adopt installs a newer map, which Config.Local must have already. up becomes Routes.Up.
+// Adopt installs a newer partition map, which Config.Local must have already. up says whether this map or an earlier
+// one shows this node's current incarnation.
 func (r *Router) Adopt(m *partition.Map, up bool) {
 	old := r.routes.Load()
 	routes := &Routes{Map: m, Up: up, commits: old.commits, next: make(chan struct{})}
@@ -74,7 +75,6 @@ func (r *Router) WaitFor(ctx context.Context, ready func(*Routes) bool) (*Routes
 	}
 }
 
-// PartitionOf returns the partition of a key.
 func (routes *Routes) PartitionOf(key []byte) partition.ID {
 	return partition.Of(key, len(routes.Table))
 }
@@ -111,8 +111,8 @@ func (routes *Routes) primaryName(p partition.ID) string {
 // LedBy returns the partitions of which a node is the primary, ascending. The caller must not change them.
 func (routes *Routes) LedBy(node partition.NodeID) []partition.ID { return routes.led()[node] }
 
-// ledAt returns the value of rpc.List.LedAt for a request that covers all partitions of a primary. It returns 0 if any
-// node is too old to support that field.
+// ledAt returns the ring version that a request can send instead of listing all of a primary's partitions
+// (rpc.List.LedAt). It returns 0 if any node is too old to support that.
 func (routes *Routes) ledAt() partition.Version {
 	if routes.Level < partition.IndexLevel {
 		return 0
@@ -120,7 +120,6 @@ func (routes *Routes) ledAt() partition.Version {
 	return routes.Version
 }
 
-// all returns the IDs of all partitions.
 func (routes *Routes) all() []partition.ID {
 	ids := make([]partition.ID, len(routes.Table))
 	for i := range ids {

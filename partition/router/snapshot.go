@@ -12,9 +12,11 @@ import (
 // snapshotPrefixLevel is the first feature level at which primaries know rpc.SnapshotPage.Prefix.
 const snapshotPrefixLevel partition.Level = 4
 
-// SnapshotOf passes a point-in-time snapshot of a partition's keys with a prefix to f, page by page, in key order. It
-// calls f at least once, and each call may take up to a minute. Before it reads a large value it calls reserve to
-// account for the memory, and release once f is done with the value, or reserve has failed.
+// SnapshotOf reads a point-in-time snapshot of the keys in partition p that start with prefix, and passes it to f page
+// by page, in key order. It calls f at least once, and each call may take up to a minute.
+//
+// Before reading a large value, SnapshotOf calls reserve to account for the memory. It calls the returned release
+// function once f is done with the value, and also if reserve fails.
 //
 // After an error that wraps partition.ErrUnavailable, f has not received all records.
 func (r *Router) SnapshotOf(

@@ -167,7 +167,8 @@ func (s *Session) send(steps []*txn.Step) {
 	}
 }
 
-// stepError makes err wrap partition.ErrUnknown unless it rules out an effect.
+// stepError marks a failed step's outcome as unknown (partition.ErrUnknown), unless err guarantees that the step had no
+// effect.
 func stepError(err error) error {
 	if err == nil || hadNoEffect(err) || errors.Is(err, partition.ErrUnknown) {
 		return err
@@ -175,8 +176,8 @@ func stepError(err error) error {
 	return fmt.Errorf("%w: %w", partition.ErrUnknown, err)
 }
 
-// call sends steps of one kind to their primary. Check steps only explain why a transaction failed, so they do not wait
-// for an unresponsive primary.
+// call sends steps of one kind to their primary. A txn.Check step only explains why a transaction failed, so it does
+// not wait for an unresponsive primary.
 func (s *Session) call(steps []*txn.Step) error {
 	p := steps[0].Partition
 	caller := s.caller

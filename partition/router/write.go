@@ -27,8 +27,8 @@ func (r *Router) write(retry *retrier, op partition.Op) (partition.Outcome, part
 	return w.run(retry)
 }
 
-// WriteNow is Write, but fails at once if the primary cannot execute the operation now. The Router must have a
-// map. Its callers work on replicas, which exist only after the first map.
+// WriteNow is like Write, but fails immediately if the primary cannot execute the operation now. The Router must
+// already have a partition map. That holds for callers that work on replicas, which exist only after the first map.
 func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
 	routes := r.routes.Load()
 	w := writeAttempts{r: r, Write: rpc.Write{Op: op}}
@@ -58,7 +58,7 @@ type writeAttempts struct {
 	// ambiguous is set once some attempt may have been executed.
 	// Invariant: from then on it stays set, Op.ID does not change, and Op.MadeAfter does not rise.
 	ambiguous bool
-	resetAt   partition.Version // the partition's Row.LostAt when Op.MadeAfter was set
+	resetAt   partition.Version // ring version of the log's last reset or rollback, as of when Op.MadeAfter was set
 }
 
 // run retries until the outcome is known or the deadline has passed.
@@ -113,7 +113,7 @@ func (w *writeAttempts) prepare(routes *Routes, p partition.ID) {
 		op.Attempt = 1
 		op.MadeAfter = routes.commits[p].get(row.LostAt())
 		w.resetAt = row.LostAt()
-	case w.resetAt != row.LostAt(): // the log has gone back, so the old sequence is meaningless
+	case w.resetAt != row.LostAt(): // the log was reset or rolled back, so the old sequence is meaningless
 		op.MadeAfter = 0
 		w.resetAt = row.LostAt()
 	}

@@ -24,7 +24,7 @@ func (q *Batch) opcode() byte { return 'b' }
 // Lane implements Call.
 func (q *Batch) Lane() (lane partition.Lane, longPoll bool) { return partition.Small, false }
 
-// request codes each operation like a single Read or Write.
+// request encodes or decodes each operation in the format of a single Read or Write.
 func (q *Batch) request(c *wire.Coder) {
 	count := c.Count(len(q.Requests), 1)
 	if count > MaxBatchRequests {
@@ -96,8 +96,8 @@ func (s *ValueBudget) Fit(res *partition.Result) {
 	res.LeaveOut(0)
 }
 
-// Keep is Fit for a value that is held until the rest of the batch is done. It copies the value, so that the
-// result does not pin the store's memory meanwhile.
+// Keep charges the value to the budget as Fit does, and then copies it, so that the result does not pin the store's
+// memory until the rest of the batch is done.
 func (s *ValueBudget) Keep(res *partition.Result) {
 	s.Fit(res)
 	res.Detach(nil)

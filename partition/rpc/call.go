@@ -33,7 +33,6 @@ type Caller struct {
 	Start   time.Time       // when the client's request arrived
 }
 
-// NewCaller returns the Caller of a request that starts now.
 func NewCaller(ctx context.Context) Caller { return Caller{Context: ctx, Start: time.Now()} }
 
 // WithTimeout returns a context whose deadline is c.Start plus timeout. Call it only where a request has to wait: most
@@ -90,7 +89,6 @@ func newCall(opcode byte) Call {
 // minBulkBytes is the size from which a message travels on the Bulk lane, where it does not delay small ones.
 const minBulkBytes = 256 << 10
 
-// laneFor returns the lane for a message of that size.
 func laneFor(bytes int) partition.Lane {
 	if bytes >= minBulkBytes {
 		return partition.Bulk

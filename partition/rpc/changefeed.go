@@ -45,7 +45,8 @@ type Poll struct {
 	Closed partition.Stamp
 }
 
-// IsShared reports whether the poll has the fields of partition.SharedPollLevel.
+// IsShared reports whether the poll selects keys by a set of prefixes, so that several watches can share it. Such polls
+// need partition.SharedPollLevel.
 func (q *Poll) IsShared() bool { return len(q.Prefixes) > 0 || q.SetID != 0 }
 
 // Wants reports whether the poll fetches the changes of a key.
@@ -56,10 +57,10 @@ func (q *Poll) Wants(key []byte) bool {
 // Part is one partition's share of a Poll and of its response.
 type Part struct {
 	Partition partition.ID
-	At        Cursor // the response advances it
+	At        Cursor // where to start reading the log; the response advances the cursor
 
 	// Response only:
-	Moved   bool // At has changed
+	Moved   bool // the cursor At has changed
 	State   PartState
 	Changes []Change
 }
@@ -76,7 +77,6 @@ func (p *Part) MoveTo(entry partition.EntryID) {
 // PartState says how many of a partition's changes a response has.
 type PartState uint8
 
-// States of a Part.
 const (
 	Complete  PartState = iota // all committed changes
 	Partial                    // some; poll again for the rest
@@ -94,10 +94,9 @@ type Cursor struct {
 // CursorKind says how a Cursor names its position.
 type CursorKind uint8
 
-// Kinds of cursors.
 const (
 	AtEnd      CursorKind = iota // at the current end of the log
-	AfterEntry                   // after an entry
+	AfterEntry                   // after the log entry Cursor.Entry
 	AfterStamp                   // after all writes up to a closed timestamp
 )
 
@@ -176,7 +175,7 @@ func codeEntry(c *wire.Coder, id *partition.EntryID) {
 	wire.Number(c, &id.Seq)
 }
 
-// response codes only the partitions that have an update.
+// response encodes or decodes the response, omitting partitions that have nothing to report.
 func (q *Poll) response(c *wire.Coder) {
 	if q.SetID != 0 {
 		c.Flags(&q.SetUnknown)
@@ -201,7 +200,7 @@ func (q *Poll) response(c *wire.Coder) {
 	}
 }
 
-// code codes the response for one partition.
+// code encodes or decodes the response for one partition.
 func (p *Part) code(c *wire.Coder, isShared bool) {
 	moved := p.Moved
 	entry := p.At.Entry

@@ -56,7 +56,7 @@ func DecodeResponse(call Call, body []byte) (err error) {
 	return err
 }
 
-// codeResponse codes a response, or the error that takes its place.
+// codeResponse encodes or decodes a response, or the error that takes its place.
 func codeResponse(c *wire.Coder, call Call, err *error) {
 	var commit *partition.Seq
 	if w, ok := call.(*Write); ok {

@@ -8,10 +8,11 @@ import (
 // CountLevel is the first feature level at which nodes serve Count.
 const CountLevel partition.Level = 4
 
-// Count counts the keys of some partitions, one partition after the other. The primary stops after a bounded
-// amount of work, or at a partition that it cannot read. The caller then sends another Count for the rest.
+// Count counts the keys of some partitions, one partition after the other. The primary stops after a bounded amount of
+// work, or at a partition that it cannot read. The caller then sends another Count for the rest.
 //
-// With LedAt, the primary may count in all partitions at once, by its index. The response then advances After.
+// If LedAt is set, the request covers all of the primary's partitions, which the primary may count together using its
+// node-wide key index. The response then advances the cursor in After.
 type Count struct {
 	Partitions []partition.ID    // ascending
 	LedAt      partition.Version // if not 0, a ring version that is sent instead of Partitions; see List.LedAt

@@ -9,7 +9,6 @@ import (
 // These RPCs open and read a cut, the set of partition views behind a consistent backup (see cut.go in package txn).
 // They need partition.TxnLevel.
 
-// CutStepKind says what a CutStep does.
 type CutStepKind uint8
 
 const (

@@ -36,7 +36,6 @@ func (r *KeyRange) Contains(key []byte) bool {
 	return txn.IsHidden(key) == r.Hidden && bytes.Compare(key, r.From) >= 0 && isBelowEnd
 }
 
-// Hashed is a record's key, timestamp and hash.
 type Hashed struct {
 	Key   []byte
 	Stamp partition.Stamp

@@ -7,13 +7,13 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// SkipLevel introduces List.MaySkip.
+// SkipLevel is the feature level from which a primary may skip a key with a stuck lock in a listing (List.MaySkip).
 const SkipLevel partition.Level = 8
 
-// SizesLevel introduces partition.Listing.Sizes.
+// SizesLevel is the feature level from which listings can report the sizes of values.
 const SizesLevel partition.Level = 8
 
-// RangeLevel introduces partition.Listing.Before and Reverse, and Count.Before.
+// RangeLevel is the feature level that introduces reverse listings, and upper bounds for listings and counts.
 const RangeLevel partition.Level = 9
 
 // List fetches one primary's share of a page of a listing.
@@ -28,12 +28,13 @@ type List struct {
 	MaySkip bool
 
 	Page       partition.Page // covers all partitions but those in Refused
-	Skipped    [][]byte       // keys that Page may lack, as merge.Missing returns them
+	Skipped    [][]byte       // skipped keys that may belong in Page; see merge.Missing
 	Refused    []partition.ID // partitions that the primary cannot read now
-	RefusedErr error          // the reason; nil if Refused is empty
+	RefusedErr error          // why the partitions in Refused cannot be read; nil if there are none
 }
 
-// errRefused stands in for List.RefusedErr of a remote primary, which is not sent.
+// errRefused is the generic reason given when a remote primary cannot read some partitions of a listing. The response
+// does not carry the actual error.
 var errRefused = fmt.Errorf("%w: some partitions cannot be read at present", partition.ErrUnavailable)
 
 func (q *List) opcode() byte { return 'l' }
@@ -58,7 +59,8 @@ func (q *List) request(c *wire.Coder) {
 	c.Check(hasBefore == (len(q.Before) > 0 || q.Reverse))
 }
 
-// codeShare codes a list of partitions, or else an empty list and ledAt.
+// codeShare encodes or decodes the partitions that a request covers. If ledAt is not 0, it sends an empty list and that
+// ring version, which stands for all of the primary's partitions in that version of the map.
 func codeShare(c *wire.Coder, partitions *[]partition.ID, ledAt *partition.Version) {
 	if *ledAt != 0 {
 		partitions = new([]partition.ID)

@@ -12,7 +12,8 @@ type Progress struct {
 	Version partition.Version // the primary waits until it has at least this ring version
 	Polls   []uint64          // poll IDs; the response keeps those that have seen no change
 
-	// Closed, in the response, is a closed timestamp for the partitions of these polls, like Poll.Closed.
+	// Closed is set in the response. Every later change in the partitions of these polls has a higher timestamp, except
+	// for imports.
 	Closed partition.Stamp
 }
 

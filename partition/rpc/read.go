@@ -35,7 +35,8 @@ func codeResult(c *wire.Coder, r *partition.Result) {
 	c.Rest(&r.Record.Value)
 }
 
-// DecodeRead is DecodeRequest for a Read, without allocations. It returns false if body is not a valid Read.
+// DecodeRead decodes a Read request without the allocations of DecodeRequest. It returns false if body is not a valid
+// Read.
 func DecodeRead(body []byte) (q Read, ok bool) {
 	c := wire.Decoder(body)
 	var opcode byte
@@ -47,7 +48,7 @@ func DecodeRead(body []byte) (q Read, ok bool) {
 	return q, c.End() == nil
 }
 
-// EncodeReadResponse is EncodeResponse for a successful Read, in a single buffer.
+// EncodeReadResponse encodes the response to a successful Read into a single buffer.
 func EncodeReadResponse(res *partition.Result) []byte {
 	c := wire.Encoder(len(res.Record.Value) + overheadBytes)
 	var noError byte

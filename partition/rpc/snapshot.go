@@ -23,7 +23,7 @@ type SnapshotPage struct {
 	// Response only:
 	NeededBytes int // if not 0, the size of the next value, which exceeds MaxBytes: retry with this as MaxBytes
 	Items       []partition.Listed
-	TxnAge      time.Duration // see partition.Page.TxnAge; always 0 below partition.TxnLevel
+	TxnAge      time.Duration // time since the node's last multi-key transaction; 0 below partition.TxnLevel
 }
 
 func (q *SnapshotPage) opcode() byte { return 's' }
@@ -48,7 +48,7 @@ func (q *SnapshotPage) response(c *wire.Coder) {
 	c.Bytes(&q.After)
 	wire.List(c, &q.Items, minListedBytes)
 	for i := range q.Items {
-		codeListed(c, &q.Items[i].Record.Tombstone, &q.Items[i]) // only CutPage.Changes has tombstones
+		codeListed(c, &q.Items[i].Record.Tombstone, &q.Items[i]) // only incremental backups have tombstones
 	}
 	if c.Optional(q.TxnAge != 0) {
 		wire.Number(c, &q.TxnAge)

@@ -11,7 +11,7 @@ import (
 // waitsMarker starts a response that has a list of waits. Other responses start with their status byte.
 const waitsMarker byte = 0xff
 
-// PrependWaits returns the head of a response with waits in front of it.
+// PrependWaits prefixes an encoded response with the list of what the request waited for at the primary.
 func PrependWaits(head []byte, waits []latency.Wait) []byte {
 	c := wire.Borrow(wire.Encoder(overheadBytes))
 	defer c.Return()
@@ -19,7 +19,8 @@ func PrependWaits(head []byte, waits []latency.Wait) []byte {
 	return append(c.Whole(), head...)
 }
 
-// CutWaits is the inverse of PrependWaits. It returns a malformed body unchanged, for DecodeResponse to reject.
+// CutWaits splits body into the list of waits at the primary, if any, and the response itself. It returns a malformed
+// body unchanged, for DecodeResponse to reject.
 func CutWaits(body []byte) (waits []latency.Wait, response []byte) {
 	if len(body) == 0 || body[0] != waitsMarker {
 		return nil, body

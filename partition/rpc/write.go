@@ -81,7 +81,7 @@ func codeOutcome(c *wire.Coder, kind partition.OpKind, out *partition.Outcome) {
 	}
 }
 
-// DecodeWrite is DecodeRequest for a Write. It returns false if body is not a valid Write.
+// DecodeWrite decodes a Write request. It returns false if body is malformed or is another kind of request.
 func DecodeWrite(body []byte) (q *Write, ok bool) {
 	if len(body) == 0 || body[0] != q.opcode() {
 		return nil, false

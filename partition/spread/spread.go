@@ -49,8 +49,8 @@ func Up(m *partition.Map, nodes []partition.NodeID, self partition.NodeID) []par
 	return slices.DeleteFunc(slices.Clone(nodes), func(id partition.NodeID) bool { return id != self && m.IsSilent(id) })
 }
 
-// Required returns the width that an in-sync set must keep after a change that self proposes: its current width
-// without down peers, but no more than that of the target.
+// Required returns how many failure domains an in-sync set must still span after a change proposed by the node self.
+// That is the set's current width, ignoring down peers, but no more than the width of the partition's target.
 func Required(m *partition.Map, row *partition.Row, self partition.NodeID) Width {
 	if m.Level < partition.SpreadLevel {
 		return OneNode

@@ -24,9 +24,11 @@ type Batch struct {
 	staged []stagedReplica
 	bySlot map[Slot]int // index in staged
 
-	// segmentedLens holds the segmentedLen of keys that this batch has written, by segment key prefix.
+	// segmentedLens records the lengths of the segmented values that this batch has written, by segment key prefix. A
+	// later write of the same key cannot read them from the store yet.
 	segmentedLens map[string]int
-	// marks holds the segment filter marks of this batch's segmented values. Commit adds them to the filter.
+	// marks identifies the key groups in which this batch stores a value in segments. Commit adds them to the segment
+	// filter.
 	marks map[segmentMark]bool
 
 	// large holds large values for the memory engine by reference, which saves a copy. The nth value belongs to the nth
@@ -56,7 +58,6 @@ const (
 	batchHeaderLen = 12
 )
 
-// NewBatch returns an empty batch.
 func (s *Store) NewBatch() *Batch {
 	return &Batch{
 		store: s, b: s.engine.newBatch(), bySlot: make(map[Slot]int),
@@ -64,13 +65,11 @@ func (s *Store) NewBatch() *Batch {
 	}
 }
 
-// Empty reports whether the batch has nothing to commit.
 func (b *Batch) Empty() bool { return b.b.Empty() && b.err == nil }
 
 // Size returns the bytes collected so far. Pebble's limit for a batch is 4 GiB; stay far below it.
 func (b *Batch) Size() int { return b.b.Len() + b.largeBytes }
 
-// Reset empties the batch for reuse.
 func (b *Batch) Reset() {
 	buf := b.b.Repr()
 	b.b.Reset() // retains a buffer of only up to 1 MiB

@@ -22,7 +22,8 @@ const numLevels = len(pebble.Options{}.Levels)
 // filterBudget limits the number of keys in Bloom filters.
 type filterBudget struct {
 	maxKeys int64
-	// cumulativeEntries counts the entries in each level and all levels above it. The inventory updates it.
+	// cumulativeEntries counts the entries in each level and all levels above it. diskEngine.inventory recomputes it
+	// when the sstables have changed.
 	cumulativeEntries [numLevels]atomic.Int64
 }
 

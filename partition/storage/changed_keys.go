@@ -34,8 +34,8 @@ func (v *View) ChangedKeys(s Slot, log *partition.Position, q ChangeQuery) (keys
 	return found.keys, found.more, nil
 }
 
-// followLog calls f with the user key of each log entry after since. It returns txn.ErrChangesLost if the log does not
-// contain all of these entries.
+// followLog calls f with the user key of each log entry that follows the given entry. It returns txn.ErrChangesLost if
+// the log does not contain all of these entries.
 func (v *View) followLog(s Slot, log *partition.Position, since partition.EntryID, f func(key []byte)) error {
 	id, ok := log.IDAt(since.Seq)
 	if !ok || id != since {
@@ -59,8 +59,8 @@ func (v *View) followLog(s Slot, log *partition.Position, since partition.EntryI
 	return err
 }
 
-// followJournal calls f with the keys that the journal records after since, up to the first gap, and returns the last
-// entry covered. An unreadable block counts as a gap.
+// followJournal calls f with the keys that the journal records after the given entry, up to the first gap, and returns
+// the last entry covered. An unreadable block counts as a gap.
 func (v *View) followJournal(s Slot, since partition.EntryID, f func(key []byte)) (reached partition.EntryID) {
 	reached = since
 	_ = v.JournalBlocks(s, since.Seq, func(_ partition.Seq, encoded []byte) bool {

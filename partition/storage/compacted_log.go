@@ -28,9 +28,9 @@ const (
 	compactedOverhead = 8
 )
 
-// Compact is like Trim, but moves the records' keys to the compacted part of the log. The records must have been
-// written by an earlier batch. If the compacted part is over its limit and not pinned, Compact calls Trim instead,
-// which discards the compacted part.
+// Compact deletes the log records with sequence <= upto, but keeps their keys in the compacted part of the log. The
+// records must have been written by an earlier batch. If the compacted part is over its size limit and pinned is false,
+// Compact calls Trim instead, which discards the compacted part.
 func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 	c := b.stage(s)
 	if c == nil || upto < c.pos.LogStart {
@@ -69,16 +69,16 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 	b.putBase(s, &c.pos)
 }
 
-// measurement is the result of measuring a log's compacted part. Compacted.Bytes alone is only an upper bound, because
-// each Compact call counts a repeatedly written key again.
+// measurement is the result of scanning a log's compacted part for its real size. Compacted.Bytes alone is only an
+// upper bound, because each Compact call counts a repeatedly written key again.
 type measurement struct {
 	logStart  partition.Seq // first sequence of the measured part, to detect that it was replaced
 	overcount int64         // Compacted.Bytes minus the real size
 	overLimit bool
 }
 
-// BoundCompacted marks the compacted parts that are over their limit, so that the next Compact discards them. It reads
-// from disk. Call it every few seconds.
+// BoundCompacted measures the compacted part of each replica's log, and marks those over their size limit, so that the
+// next Compact discards them. It reads from disk. Call it every few seconds.
 func (s *Store) BoundCompacted() {
 	for slot, pos := range s.positions.largeCompacted() {
 		_, size := s.Usage(slot)
@@ -156,7 +156,8 @@ func (v *View) Compacted(s Slot, since partition.Seq, after []byte, limit int) (
 	return keys, err
 }
 
-// codeCompacted encodes or decodes the tail of a base record, which is empty unless the log has a compacted part.
+// codeCompacted encodes or decodes the size and terms of a log's compacted part, which end the replica's base record.
+// They are omitted if the log has no compacted part.
 func codeCompacted(c *wire.Coder, pos *partition.Position) {
 	if !c.Optional(pos.Compacted.Entries > 0) {
 		return

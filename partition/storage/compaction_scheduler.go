@@ -136,7 +136,7 @@ func (s *compactionScheduler) Done() {
 func (s *compactionScheduler) UpdateGetAllowedWithoutPermission() {
 	select {
 	case s.woken <- struct{}{}:
-	default: // a wake-up is already pending
+	default:
 	}
 }
 

@@ -34,7 +34,6 @@ func asCorruption(err error) (cause error, corrupt bool) {
 // SlotRange is the slots from First to Last, inclusive.
 type SlotRange struct{ First, Last Slot }
 
-// Contains reports whether a slot is in the range.
 func (r SlotRange) Contains(s Slot) bool { return r.First <= s && s <= r.Last }
 
 func (r SlotRange) overlaps(o SlotRange) bool { return r.First <= o.Last && o.First <= r.Last }
@@ -61,7 +60,7 @@ type corruptManifest struct {
 }
 
 type corruptTable struct {
-	isSuspect bool    // a read failed outside extent, so Repair must examine the file
+	isSuspect bool    // a read failed outside the known bad blocks, so Repair must examine the file
 	extent    *extent // nil until Repair has found bad blocks
 }
 
@@ -136,7 +135,8 @@ func (f *failure) reportCorruptFile(path string, cause error) {
 // blockInError extracts the offset of a bad block, which Pebble exposes only in the error's text.
 var blockInError = regexp.MustCompile(`block (\d+)/\d+`)
 
-// explains reports whether err concerns a block within e. It returns false if e is nil or the answer is uncertain.
+// explains reports whether err concerns a block that is already known to be corrupt. It returns false if e is nil or
+// the answer is uncertain.
 func (e *extent) explains(err error) bool {
 	if e == nil {
 		return false

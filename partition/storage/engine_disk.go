@@ -33,14 +33,14 @@ type diskEngine struct {
 	scheduler *compactionScheduler
 	repairMu  fairMutex // held by Store.Repair
 
-	awaitSync func() error // Options.AwaitSync; never nil
+	awaitSync func() error // lets simulations add fsync latency; never nil
 
 	indexSteps atomic.Uint64 // internal Pebble keys visited by key index scans; read by tests
 
 	// Inputs of reclaim: bytes written since its last call, and garbage created since its last flush.
 	written, unflushedGarbage atomic.Int64
-	// markedTables holds the sstables that markForRewrite has marked, so that it does not mark them again while their
-	// compaction waits for free space.
+	// markedTables holds the sstables for which markForRewrite has already requested a rewrite. It prevents repeated
+	// requests while their compaction waits for free space.
 	markedTables map[pebble.TableNum]bool
 
 	usageCache    usageCache
@@ -113,7 +113,8 @@ func (d *diskEngine) onBackgroundError(err error) {
 	}
 }
 
-// openError translates an error of pebble.Open. exists is the result of checkDirectory.
+// openError converts an error from pebble.Open to ErrUnfinished or ErrCorrupt, if either applies. exists says whether a
+// database was ever fully created in the directory.
 func openError(err error, exists bool) error {
 	cause, corrupt := asCorruption(err)
 	// Pebble returns untyped errors for an sstable of the wrong size and for an unparsable OPTIONS file. Treat any
@@ -318,7 +319,7 @@ func (d *diskEngine) space() (free, total uint64, err error) {
 
 // close flushes the memtables and closes Pebble. The next Open would flush anyway, and flushing now is safer:
 // corruption in an sstable is detected, whereas corruption at the end of a WAL looks like a torn write. If there is no
-// space to flush, close records the WAL's length in a witness file instead.
+// space to flush, close records the WAL's length instead, so that the next Open can detect lost records.
 func (d *diskEngine) close() error {
 	flushErr := d.flushIfSafe()
 	needsWAL := d.db.Metrics().WAL.Size > 0

@@ -20,7 +20,7 @@ import (
 // slot prefix.
 type memoryEngine struct {
 	arena memory.Arena
-	limit uint64 // Options.Memory; math.MaxUint64 if there is no limit
+	limit uint64 // capacity in bytes; math.MaxUint64 if there is no limit
 
 	// The key index has an arena to itself, so that dropping it frees all its memory at once.
 	index      *memory.Map
@@ -270,7 +270,7 @@ func (s slotSnapshot) scan(lower, upper []byte, order Order, f func(k, v []byte)
 	return scanMap(s.snap, lower, upper, order, f)
 }
 
-// orderedMap is a map or a snapshot.
+// orderedMap is implemented by *memory.Map and *memory.Snapshot.
 type orderedMap interface {
 	Ascend(lower, upper []byte, f func(k, v []byte) bool)
 	Descend(lower, upper []byte, f func(k, v []byte) bool)

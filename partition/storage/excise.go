@@ -29,8 +29,8 @@ type excisions struct {
 
 var errExcised = fmt.Errorf("%w: the replica has been replaced meanwhile", ErrCorrupt)
 
-// checkAfterRead returns an error if an excise may have hidden keys from a read of slot s. Call it once the read's set
-// of sstables is fixed, that is, after Get or NewIter has returned.
+// checkAfterRead returns an error if Pebble's Excise, which also affects open views, may have hidden keys from a read
+// of slot s. Call it once the read's set of sstables is fixed, that is, after Get or NewIter has returned.
 func (f *failure) checkAfterRead(s Slot) error {
 	excised := f.excisions.slots.Load()
 	if excised == nil {
@@ -42,8 +42,8 @@ func (f *failure) checkAfterRead(s Slot) error {
 	return f.err()
 }
 
-// abortExcise is called after a read error. It fails the store if an excise is running, because the read may have been
-// one of the excise's seeks.
+// abortExcise is called after a read error, and fails the store if Pebble's Excise is running. The read may have been
+// one of Excise's seeks, and a failed seek makes Pebble drop intact keys.
 func (f *failure) abortExcise(cause error) {
 	if f.excisions.isRunning.Load() {
 		f.fail(cause)

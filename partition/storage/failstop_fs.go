@@ -65,7 +65,7 @@ func (f failStopFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	return readFile{file, name, f.failure}, nil
 }
 
-// readFile is a file open for reading.
+// readFile wraps a file that Pebble reads, to time its reads and retry media errors.
 type readFile struct {
 	vfs.File
 	path    string
@@ -107,7 +107,6 @@ func badBlockError(off int64, length int, cause error) error {
 	return fmt.Errorf("%w: block %d/%d: %v", pebble.ErrCorruption, off, length, cause)
 }
 
-// syncDir fsyncs a directory.
 func syncDir(fsys vfs.FS, dir string) error {
 	d, err := fsys.OpenDir(dir)
 	if err != nil {
@@ -163,7 +162,7 @@ func (f failStopFS) Remove(name string) error {
 	return f.FS.Remove(name)
 }
 
-// RemoveAll is like Remove.
+// RemoveAll passes its error on instead of failing the store, because leftover files do no harm.
 func (f failStopFS) RemoveAll(name string) error {
 	f.failure.checkPath()
 	if f.failure.err() != nil {
@@ -183,7 +182,7 @@ func (f failStopFS) Lock(name string) (io.Closer, error) {
 // Unwrap is used by vfs.Root.
 func (f failStopFS) Unwrap() vfs.FS { return f.FS }
 
-// failStopFile is a file open for writing, or a directory.
+// failStopFile wraps a writable file or a directory. A write or sync error fails the store, and is hidden from Pebble.
 type failStopFile struct {
 	vfs.File
 	failure *failure

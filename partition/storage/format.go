@@ -63,7 +63,6 @@ func appendPrefix(buf []byte, s Slot, kind byte) []byte {
 	return append(binary.BigEndian.AppendUint64(buf, uint64(s)), kind)
 }
 
-// appendKey appends the engine's key for a user's key under a kind.
 func appendKey(buf []byte, s Slot, kind byte, key []byte) []byte {
 	return append(appendPrefix(buf, s, kind), key...)
 }
@@ -110,7 +109,8 @@ func codeBase(c *wire.Coder, pos *partition.Position) {
 	codeCompacted(c, pos)
 }
 
-// everythingFlag encodes partition.Missing.Everything. It is the only flag of that record.
+// everythingFlag marks an incomplete replica that lacks all of its data. It is the only flag in an encoded
+// partition.Missing.
 const everythingFlag = 1 << 0
 
 // codeMissing encodes or decodes the record that says which data an incomplete replica lacks. Decoded keys alias the
@@ -289,7 +289,8 @@ func expiryOf(buf []byte) partition.Time {
 	return partition.Time(binary.BigEndian.Uint64(buf[dataHeaderLen:]))
 }
 
-// indexValue is the value of an entry in the key index.
+// indexValue is the value of a key index entry: the slot of the replica that has the key, shifted left by one. The low
+// bit is set if the key's value may expire.
 type indexValue uint64
 
 func newIndexValue(s Slot, mayExpire bool) indexValue {

@@ -14,7 +14,8 @@ import (
 // reading the record.
 const hiddenRecordBytes = 64
 
-// appendRecordKey appends the engine's key for the record of a key.
+// appendRecordKey appends the engine key under which a key's record is stored. Intents and receipts use a different
+// kind than user keys.
 func appendRecordKey(buf []byte, s Slot, key []byte) []byte {
 	if txn.IsHidden(key) {
 		return appendKey(buf, s, kindHidden, key[len(txn.HiddenPrefix):])
@@ -22,7 +23,9 @@ func appendRecordKey(buf []byte, s Slot, key []byte) []byte {
 	return appendKey(buf, s, kindData, key)
 }
 
-// Hidden is KeysBetween for hidden keys. from and to are hidden keys, or nil for no bound.
+// Hidden calls f with a replica's transaction intents and receipts in [from, to), in key order, until f returns false.
+// Each bound must be nil or start with txn.HiddenPrefix. As in Keys, large values may be omitted, and f must not retain
+// its arguments.
 func (r reader) Hidden(s Slot, from, to []byte, f func(key []byte, rec partition.Record) bool) error {
 	if from != nil {
 		from = from[len(txn.HiddenPrefix):]

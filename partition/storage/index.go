@@ -41,10 +41,11 @@ const (
 	IndexWaiting  IndexState = "waiting" // the cluster has not reached partition.IndexLevel
 )
 
-// keyIndex is the store's key index. Store.indexMu guards the fields that change and are not atomic.
+// keyIndex is the state of the key index, which lists the keys of all replicas in a single order. Store.indexMu guards
+// the fields that change and are not atomic.
 type keyIndex struct {
 	generation Generation
-	slot       Slot // holds the entries; a replica predates the index if and only if its slot is lower
+	slot       Slot // prefix of the entries; exactly the replicas with lower slots predate the index
 
 	// The build resumes at buildKey in the replica with buildSlot. buildSlot equals slot once the build has finished.
 	buildSlot    Slot
@@ -88,7 +89,6 @@ func (b *Batch) putIndexRecord(x *keyIndex) {
 	b.set(appendPrefix(b.key[:0], nodeSlot, kindIndex), b.value.Whole())
 }
 
-// loadIndex opens the stored index, if there is one.
 func (s *Store) loadIndex() error {
 	v, found, err := s.nodeValue(appendPrefix(nil, nodeSlot, kindIndex))
 	if err != nil || !found {
@@ -208,7 +208,8 @@ func (x *keyIndex) info() IndexInfo {
 	}
 }
 
-// NeedsUpkeep reports whether AdvanceIndex has work to do.
+// NeedsUpkeep reports whether the index is still being built, or may have entries of dropped replicas to sweep.
+// AdvanceIndex does that work.
 func (i IndexInfo) NeedsUpkeep() bool { return i.Exists && (!i.IsBuilt || i.NeedsSweep) }
 
 // covers reports whether the index has all keys of a generation.
@@ -217,7 +218,7 @@ func (i IndexInfo) covers(g Generation) bool {
 	return i.Exists && i.Generation == g && isComplete && !i.IsDamaged
 }
 
-// HasIndex reports whether IndexedKeys can list a generation.
+// HasIndex reports whether generation g has a fully built key index with no known corruption.
 func (s *Store) HasIndex(g Generation) bool { return s.Index().covers(g) }
 
 // IndexedKeys calls f, in order, with the keys in [from, to) that have a value in any replica of generation g, until f

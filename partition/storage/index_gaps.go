@@ -39,7 +39,8 @@ const (
 	minGapKeys = 64
 )
 
-// scanIndex implements scan for the key index. It skips the known gaps, and may record a new gap.
+// scanIndex scans the key index, seeking past the ranges known to hold only deleted keys (gaps). If it crosses a long
+// run of deleted keys, it may record a new gap.
 func (d *diskEngine) scanIndex(lower, upper []byte, order Order, f func(k, v []byte) (more bool, err error)) error {
 	run, err := d.scanAroundGaps(lower, upper, order, f)
 	if err != nil || !d.gaps.propose(run) {
@@ -122,7 +123,7 @@ type uncoveredRanges struct {
 	order        Order
 }
 
-// next returns nil after the last part.
+// next returns the next range that must be scanned, in scan order, or nil if none is left.
 func (s *uncoveredRanges) next() (from, to []byte) {
 	if s.order == Descending {
 		from, to = s.gaps.lastUncoveredRange(s.lower, s.upper)
@@ -153,7 +154,8 @@ func (r *deletedRuns) endAt(key []byte, it *pebble.Iterator) {
 	}
 }
 
-// measure attributes the iterator's latest steps to the run [start, end).
+// measure counts the iterator's steps since the previous call as deleted keys in [start, end). It remembers that run if
+// it is the longest so far and has at least minGapKeys.
 func (r *deletedRuns) measure(start, end []byte, it *pebble.Iterator) {
 	steps := it.Stats().InternalStats.PointCount
 	deleted := steps - r.steps

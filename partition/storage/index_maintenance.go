@@ -24,7 +24,8 @@ const (
 	maxStepEntries = 2048
 )
 
-// indexStep is one step of the build or of a sweep.
+// indexStep is a bounded piece of work on the key index. A build step adds the entries of existing keys, and a sweep
+// step deletes the entries of dropped replicas.
 type indexStep struct {
 	index    *keyIndex
 	replicas []Slot // sorted slots of the generation's replicas when the step began

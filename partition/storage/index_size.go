@@ -2,7 +2,7 @@ package storage
 
 import "pipelinedht/partition"
 
-// IndexBytes returns the part of Sizes that DropIndex would free.
+// IndexBytes returns the disk space or memory that the key index uses, or 0 if there is no index.
 func (s *Store) IndexBytes() int64 {
 	x := s.index.Load()
 	if x == nil {

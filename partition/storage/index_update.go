@@ -53,7 +53,6 @@ func (b *Batch) updateIndex(x *keyIndex) {
 	}
 }
 
-// indexChange sets or deletes the entry of a key.
 type indexChange struct {
 	key      []byte
 	value    indexValue

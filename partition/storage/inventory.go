@@ -79,8 +79,8 @@ func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
 	}
 
 	records, segments := c.records.sets, c.segments.sets
-	// Pebble does not show values to the collector, so the split between records and segments is a guess. The sum is
-	// right in any case, and since keys are hashed to partitions, all slots have much the same mix.
+	// Pebble does not pass values to tallyCollector, so the division of the bytes between records and segments is a
+	// guess. The total does not depend on the guess, and hash partitioning gives all replicas much the same mix.
 	data := max(c.rawBytes-(int64(p.NumEntries)-records-segments)*otherEntryBytes-c.hidden.sets*hiddenRecordBytes, 0)
 	inSegments := min(segments*SegmentBytes, max(data-records*otherEntryBytes, 0))
 	c.recordBytes = (data - inSegments) / max(records, 1)

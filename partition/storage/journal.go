@@ -109,9 +109,9 @@ func (b *Batch) putJournalBlock(s Slot, last partition.Seq, block []byte) {
 	b.store.positions.journals.add(s, len(block))
 }
 
-// Journal adds the keys of the log records up to upto to the change journal. Call it before trimming the records.
-// Unreadable records do not fail the batch. They leave a gap in the journal, so the next backup copies the whole
-// partition.
+// Journal adds the keys of the log records with sequence <= upto to the change journal, which incremental backups read.
+// Call it before trimming the records. Unreadable records do not fail the batch. They leave a gap in the journal, so
+// the next backup copies the whole partition.
 func (b *Batch) Journal(s Slot, upto partition.Seq) {
 	c := b.stage(s)
 	if c == nil || upto < c.pos.LogStart {
@@ -172,8 +172,8 @@ func (w *journalWriter) resume(base partition.EntryID) {
 	})
 }
 
-// withStoredBlock calls f with the stored block that ends at last, if it exists and is readable. The block's keys are
-// valid only during the call.
+// withStoredBlock calls f with the stored block that ends at the given entry, if it exists and is readable. The block's
+// keys are valid only during the call.
 func (w *journalWriter) withStoredBlock(last partition.EntryID, f func(block journalBlock, size int)) {
 	encoded, closer, _, err := w.batch.store.from.get(appendJournalKey(nil, w.slot, last.Seq))
 	if err != nil {
@@ -258,7 +258,7 @@ func (s *Store) BoundJournal(slot Slot) error {
 	return s.shrinkJournal(slot, int(min(max(size/journalDivisor, minJournalLimit), maxJournalLimit)))
 }
 
-// DeleteJournal is BoundJournal with a limit of 0.
+// DeleteJournal deletes a replica's whole change journal. Call it from the goroutine that calls BoundJournal.
 func (s *Store) DeleteJournal(slot Slot) error { return s.shrinkJournal(slot, 0) }
 
 func (s *Store) shrinkJournal(slot Slot, limit int) error {

@@ -47,9 +47,11 @@ type DamagedReplica struct {
 	slot Slot
 }
 
-// ConvertLegacy creates a store in o.Dir from the legacy store in the directory from. Both are in o.FS, which must be
-// set. The old store is only read; ErrLocked means that it is in use. convertMeta converts one metadata value, or
-// returns nil to omit it. The caller must not use the new store unless other nodes have the damaged replicas.
+// ConvertLegacy creates a store in o.Dir with the contents of a legacy store, whose directory is the first argument.
+// Both are in o.FS, which must be set. The old store is only read; ErrLocked means that it is in use. convertMeta
+// converts one metadata value, or returns nil to omit it.
+//
+// If any replicas are returned as damaged, the caller may use the new store only if other nodes have their data.
 func ConvertLegacy(
 	from string, o Options, convertMeta func(name string, value []byte) ([]byte, error),
 ) (damaged []DamagedReplica, err error) {
@@ -207,7 +209,6 @@ func (c *converter) convertKey(k, v []byte) error {
 	return c.b.err
 }
 
-// convertNodeKey converts a key of nodeSlot.
 func (c *converter) convertNodeKey(kind byte, rest, v []byte) error {
 	switch kind {
 	case kindFormat: // the new store has its own format version

@@ -32,8 +32,8 @@ func IsLegacy(fsys vfs.FS, dir string) (bool, error) {
 	return witness != "", err
 }
 
-// checkWitness returns ErrCorrupt if the newest WAL or manifest is shorter than the witness says. Pebble would not
-// notice.
+// checkWitness returns ErrCorrupt if a legacy store's newest WAL or manifest is shorter than the durable length that
+// its witness marker records. Pebble would not notice the loss.
 func checkWitness(fsys vfs.FS, dir string) error {
 	text, err := atomicfs.ReadMarker(fsys, dir, "witness")
 	if err != nil {

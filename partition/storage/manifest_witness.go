@@ -42,7 +42,6 @@ func witnessName(file string, synced int64) string {
 	return fmt.Sprintf("%s%s.%d", witnessPrefix, file, synced)
 }
 
-// parseWitnessName is the inverse of witnessName.
 func parseWitnessName(name string) (file string, synced int64, isWitness bool) {
 	rest, isWitness := strings.CutPrefix(name, witnessPrefix)
 	suffix := filepath.Ext(rest)
@@ -50,7 +49,8 @@ func parseWitnessName(name string) (file string, synced int64, isWitness bool) {
 	return strings.TrimSuffix(rest, suffix), synced, isWitness
 }
 
-// witnessedBytes returns how much of a file was synced, or 0 if it has no witness.
+// witnessedBytes returns a file's synced length, as recorded in the name of its witness file, or 0 if there is no
+// witness.
 func witnessedBytes(fsys vfs.FS, dir, file string) (synced int64, err error) {
 	names, err := fsys.List(dir)
 	for _, name := range names {
@@ -66,8 +66,8 @@ func (w *manifestWitness) verify(manifest io.Reader) error {
 	return verifyRecords(record.NewReader(io.LimitReader(manifest, w.synced), 0), w.synced, 0)
 }
 
-// verifyRecords returns a corruption error unless valid records fill the first synced bytes of a file, except for a
-// trailer of up to maxTrailer bytes.
+// verifyRecords returns a corruption error unless a file has valid records up to its synced length. A trailer of up to
+// maxTrailer bytes is allowed.
 func verifyRecords(records *record.Reader, synced, maxTrailer int64) error {
 	end, err := readRecords(records)
 	if err == nil && end+maxTrailer < synced {
@@ -97,7 +97,8 @@ func readRecords(records *record.Reader) (end int64, err error) {
 	}
 }
 
-// checkManifest compares the current manifest with its witness, if it has one.
+// checkManifest verifies that the current manifest is readable up to the synced length that its witness file records,
+// if it has one.
 func checkManifest(fsys vfs.FS, dir, manifest string) error {
 	synced, err := witnessedBytes(fsys, dir, manifest)
 	if err != nil {
@@ -119,7 +120,8 @@ func checkManifest(fsys vfs.FS, dir, manifest string) error {
 // isCurrentManifest reports whether name is the manifest that was synced most recently.
 func (f *failure) isCurrentManifest(name string) bool { return f.witness.Load().manifest == name }
 
-// witnessedManifest is a manifest that is being written. Pebble uses it from one goroutine at a time.
+// witnessedManifest wraps a manifest that is being written, and records its length in a witness file's name after each
+// Sync. Pebble uses it from one goroutine at a time.
 type witnessedManifest struct {
 	vfs.File
 	fs      failStopFS

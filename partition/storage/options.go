@@ -112,8 +112,8 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 		},
 	}
 
-	// Make excises synchronous. Otherwise Pebble could defer an excise to a later flush or the next Open, where
-	// abortExcise would not catch its read errors.
+	// Make excises synchronous. A read error during an excise can drop intact keys, and abortExcise could not catch the
+	// error if Pebble deferred the excise to a later flush or the next Open.
 	p.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	p.Experimental.TombstoneDenseCompactionThreshold = denseDeletesShare
 

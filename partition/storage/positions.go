@@ -42,8 +42,9 @@ func (p *positionCache) get(s Slot) (partition.Position, error) {
 	return pos, err
 }
 
-// getOrIncomplete is like get, but gives a corrupt replica an empty position with Missing.Everything set, so that the
-// replica can be dropped. The read error is then returned as corruption instead of err.
+// getOrIncomplete returns a replica's position. If the position is corrupt or absent, it caches and returns an empty
+// one with Missing.Everything set, so that the replica can be dropped. The cause is then the second result, and err is
+// nil.
 func (p *positionCache) getOrIncomplete(s Slot) (pos partition.Position, corruption, err error) {
 	pos, err = p.get(s)
 	if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNoReplica) {
@@ -72,7 +73,7 @@ func (p *positionCache) set(staged []stagedReplica) {
 	}
 }
 
-// position computes a replica's position from its base record, its missing record and its log.
+// position computes a replica's position by replaying its stored log records on top of positionBeforeLog.
 func (r reader) position(s Slot) (partition.Position, error) {
 	pos, err := r.positionBeforeLog(s)
 	if err != nil {
@@ -89,13 +90,14 @@ func (r reader) position(s Slot) (partition.Position, error) {
 	return pos, err
 }
 
-// positionBeforeLog reads the base record and the missing record.
+// positionBeforeLog returns the position that a replica would have with an empty log. It reads where the log starts
+// (kindBase), and which data the replica lacks (kindMissing).
 func (r reader) positionBeforeLog(s Slot) (partition.Position, error) {
 	var pos partition.Position
 	var missing *partition.Missing
 	known := false
 	err := r.scan(appendPrefix(nil, s, kindBase), appendPrefix(nil, s, kindLog), func(k, v []byte) (bool, error) {
-		c := wire.Decoder(bytes.Clone(v)) // the keys of missing alias the buffer
+		c := wire.Decoder(bytes.Clone(v)) // the decoded missing.Keys alias the buffer
 		if k[prefixLen-1] == kindBase {
 			known = true
 			codeBase(&c, &pos)

@@ -17,7 +17,6 @@ type readWatch struct {
 	took       atomic.Int64 // in nanoseconds
 }
 
-// watchedRead is a read in flight.
 type watchedRead struct {
 	running *atomic.Int64
 	start   time.Time

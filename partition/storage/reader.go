@@ -34,7 +34,8 @@ func (r reader) nodeValue(key []byte) ([]byte, bool, error) {
 	return append([]byte{}, v...), true, nil
 }
 
-// scan is an ascending source.scan, unless the store has failed.
+// scan calls f with the engine keys in [lower, upper), in ascending order. It returns ErrFailed if the store has
+// failed.
 func (r reader) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
 	if err := r.failure.err(); err != nil {
 		return err
@@ -88,7 +89,8 @@ func (r reader) getRecord(s Slot, key []byte, maxValueLen int) (rec partition.Re
 	return partition.Record{}, false, noCloser{}, err
 }
 
-// Get is reader.Get, made safe against a concurrent overwrite of a segmented value.
+// Get reads the record of a key; see reader.Get for the arguments and results. It returns a consistent value even if a
+// large value is overwritten during the read.
 func (s *Store) Get(slot Slot, key []byte, maxValueLen int) (rec partition.Record, found bool, closer io.Closer, err error) {
 	rec, found, closer, err = s.reader.Get(slot, key, maxValueLen)
 	if !errors.Is(err, ErrCorrupt) {
@@ -120,7 +122,7 @@ func (r reader) KeysBetween(s Slot, from, to []byte, f func(key []byte, rec part
 	return r.KeysInOrder(s, from, to, Ascending, f)
 }
 
-// KeysInOrder is KeysBetween in either direction.
+// KeysInOrder calls f with the records in [from, to), in ascending or descending order. Otherwise it behaves like Keys.
 func (r reader) KeysInOrder(s Slot, from, to []byte, order Order, f func(key []byte, rec partition.Record) bool) error {
 	return r.scanKindInOrder(s, kindData, from, to, order, func(key, v []byte) (bool, error) {
 		rec, err := decodeData(v, 0)
@@ -164,7 +166,8 @@ func (r reader) Log(s Slot, after partition.Seq, f func(partition.LogRecord) boo
 	return r.scanLog(s, after, func(rec partition.LogRecord, _ partition.Seq) (bool, error) { return f(rec), nil })
 }
 
-// scanLog is Log with the commit sequence of each record.
+// scanLog calls f with each log record that follows the given sequence, and the commit sequence that was stored with
+// it.
 func (r reader) scanLog(s Slot, after partition.Seq, f func(partition.LogRecord, partition.Seq) (bool, error)) error {
 	return r.scan(appendLogKey(nil, s, after+1), appendPrefix(nil, s, kindLog+1), func(k, v []byte) (bool, error) {
 		rec, commit, err := decodeLogRecord(s, k, v)

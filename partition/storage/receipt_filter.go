@@ -43,7 +43,8 @@ func isReceipt(key []byte) bool {
 	return len(key) > prefixLen && string(key[slotLen:prefixLen+1]) == receiptMarker
 }
 
-// mayHave reports whether a receipt may exist. If the lookup then finds nothing, call missed.
+// mayHave reports whether a receipt may exist. If the lookup then finds nothing, the caller must count the false
+// positive with f.missed.
 func (f *receiptFilter) mayHave(key []byte) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

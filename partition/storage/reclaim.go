@@ -35,7 +35,8 @@ const (
 	// With more than busyBytes written between two calls of reclaim, Pebble's own flushes and compactions take care of
 	// overwritten data.
 	busyBytes = 8 << 20
-	// A trim of longTrimRecords or more probably deletes records that have left the memtable.
+	// A log trim of longTrimRecords or more counts as garbage, because its records have probably been flushed to
+	// sstables already.
 	longTrimRecords = 4096
 	// One compaction by reclaim rewrites maxStepBytes of the last level, and needs as much space until it finishes. On
 	// a small disk it rewrites 1/stepDivisor of the free space.
@@ -232,7 +233,6 @@ func rangesOf(lastLevel []pebble.SSTableInfo, step uint64) []keyRange {
 	return append(ranges, keyRange{end: bytes.Repeat([]byte{0xff}, prefixLen), lastLevel: raw, bytes: raw})
 }
 
-// rangeOf returns the index of the range that contains key.
 func rangeOf(ranges []keyRange, key []byte) int {
 	i, _ := slices.BinarySearchFunc(ranges, key, func(r keyRange, key []byte) int { return bytes.Compare(r.end, key) })
 	return i

@@ -16,7 +16,7 @@ import (
 
 // markForRewrite forces the next compaction that covers the given sstables to rewrite them, even in the last level.
 func (d *diskEngine) markForRewrite(tables []pebble.SSTableInfo) error {
-	if len(tables) == 0 || !d.mayFlush() { // the compaction will have to flush the marker deletes
+	if len(tables) == 0 || !d.mayFlush() { // the compaction would have to flush the deletes written below
 		return nil
 	}
 
@@ -50,8 +50,8 @@ func (d *diskEngine) rewriteVirtualTables(ctx context.Context) error {
 	}
 
 	for _, t := range virtualTables {
-		// Compact only the sstable's first key and the marker that follows it, because an L0 sstable may span the whole
-		// store.
+		// An L0 sstable may span the whole store, so compact only its first key and the delete that markForRewrite
+		// wrote just after that key.
 		if err := d.compact(ctx, t.Smallest.UserKey, slices.Concat(t.Smallest.UserKey, []byte{1})); err != nil {
 			return err
 		}

@@ -138,7 +138,6 @@ type cachedValue struct{ bytes []byte }
 
 var cachedValuePool = sync.Pool{New: func() any { return new(cachedValue) }}
 
-// Close returns the buffer to the pool.
 func (v *cachedValue) Close() error {
 	cachedValuePool.Put(v)
 	return nil

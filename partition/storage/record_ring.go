@@ -62,7 +62,6 @@ func (r *recordRing) holds(e *ringEntry) bool {
 	return e.keyLen != 0 && r.head-e.position <= uint64(len(r.buffer))
 }
 
-// from returns the buffer from a position to its end.
 func (r *recordRing) from(position uint64) []byte { return r.buffer[position%uint64(len(r.buffer)):] }
 
 func (r *recordRing) key(e *ringEntry) []byte   { return r.from(e.position)[:e.keyLen] }

@@ -98,8 +98,8 @@ func (s *Store) scrubTables(d *diskEngine, state *scrubState, pace PaceFunc) err
 }
 
 func (d *diskEngine) scrubTable(path string, pace PaceFunc) error {
-	// A clean pass can only clear corruption that was known before the pass began. Corruption reported later may be in
-	// a block that was already checked.
+	// If the file now verifies, clear only the corruption that was known before this check began. Corruption reported
+	// later may be in a block that was already checked.
 	isIntactAgain := d.failure.damage.has(path)
 	err := d.checkTable(path, pace, func(c *tableCheck) error {
 		return c.verifyData(func(_ block.Handle, cause error) {

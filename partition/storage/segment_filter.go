@@ -28,7 +28,7 @@ import (
 // startup. A mark is stored atomically with its value, and only a rebuild deletes unused marks.
 type segmentFilter struct {
 	current atomic.Pointer[segmentMarks]
-	waste   atomic.Int64 // cost of the false positives since the last rebuild, as a read budget in bytes
+	waste   atomic.Int64 // estimated cost of the false positives since the last rebuild, in bytes read
 
 	mu   sync.Mutex    // held to add marks, and to replace current
 	next *segmentMarks // not nil during a rebuild
@@ -37,9 +37,9 @@ type segmentFilter struct {
 const (
 	keyGroupBits = 20
 
-	// lookupWaste and blindDeleteWaste are the bytes that one false positive adds to the rebuild's read budget, for a
-	// large and a medium mark. A lookup reads one block but adds only a quarter of that, because a rebuild gains
-	// nothing if the marked values still exist.
+	// lookupWaste and blindDeleteWaste are the estimated costs, in bytes read, of a false positive for a large and for
+	// a medium value. The filter is rebuilt once their sum exceeds the cost of a rebuild. A lookup reads a whole block
+	// but counts as only a quarter, because a rebuild gains nothing if the marked values still exist.
 	lookupWaste      = dataBlockBytes / 4
 	blindDeleteWaste = lookupWaste / sizeSampling
 	// minRebuildWaste is the fixed cost of a rebuild, which seeks once per replica.
@@ -49,7 +49,8 @@ const (
 	marksPerStep = 1024
 )
 
-// segmentMark says that a group of keys has large values, or medium ones.
+// segmentMark records that a key in one hash group may have a large value (several segments) or a medium value (one
+// segment).
 type segmentMark struct {
 	kind  byte // kindLarge or kindMedium
 	group uint32
@@ -95,7 +96,6 @@ func (f *segmentFilter) add(m segmentMark) {
 	}
 }
 
-// scanSegmentMarks calls f with the stored marks.
 func (s *Store) scanSegmentMarks(f func(segmentMark)) error {
 	return s.scan(appendPrefix(nil, nodeSlot, kindLarge), appendPrefix(nil, nodeSlot, kindMedium+1), func(k, _ []byte) (bool, error) {
 		group := k[prefixLen:]
@@ -189,8 +189,8 @@ func (s *Store) deleteUnusedMarks(marks []segmentMark) error {
 	return b.apply(false)
 }
 
-// markFromSegments marks the keys of a replica's segments. The first segment of a large value also sets the medium
-// mark, which is harmless.
+// markFromSegments scans a replica's value segments, and adds a mark for each of their keys. The first segment of a
+// large value also sets the mark for medium values, which is harmless.
 func (s *Store) markFromSegments(ctx context.Context, slot Slot, marks *segmentMarks) error {
 	const indexLen = 4
 	return s.scan(appendPrefix(nil, slot, kindSegments), appendPrefix(nil, slot, kindSegments+1), func(k, _ []byte) (bool, error) {

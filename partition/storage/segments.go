@@ -16,7 +16,6 @@ import (
 // segmentHeaderLen is the length of a segment's checksum and timestamp.
 const segmentHeaderLen = checksumLen + stampLen
 
-// putSegment encodes a segment with its header into buf.
 func putSegment(buf []byte, stamp partition.Stamp, segment []byte) {
 	binary.BigEndian.PutUint64(buf[stampOffset:], uint64(stamp))
 	copy(buf[segmentHeaderLen:], segment)
@@ -37,7 +36,7 @@ func decodeSegment(buf []byte, want partition.Stamp) ([]byte, error) {
 const (
 	// segmentOverhead bounds the bytes that a segment takes in a batch beyond its data and key.
 	segmentOverhead = 64
-	// maxValueBytes is longer than any value.
+	// maxValueBytes is an upper bound on the length of a value. It stands in for the length in a corrupt record.
 	maxValueBytes = 64 << 20
 )
 
@@ -66,8 +65,8 @@ func (b *Batch) putSegments(s Slot, key []byte, rec *partition.Record) {
 		}
 	}
 
-	// If the old value may have been medium, delete its single segment, unless the code above has replaced or deleted
-	// it.
+	// The old value may have been stored in a single segment. Delete that segment without reading the record, unless it
+	// was replaced or deleted above.
 	if written == 0 && oldLen == 0 && b.mayHave(segmentMark{kindMedium, group}) {
 		b.store.segmented.waste.Add(blindDeleteWaste)
 		b.deleteSampled(appendSegmentKey(b.key[:0], s, key, 0))

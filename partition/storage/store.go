@@ -26,7 +26,6 @@ const SegmentBytes = 64 << 10
 // A value stays inline, in its record, up to 1/inlineDivisor of a segment. A longer one would fill a data block.
 const inlineDivisor = SegmentBytes / dataBlockBytes
 
-// Options configures a Store.
 type Options struct {
 	// Dir is the database directory, which is created if missing. If Dir is empty, the store is in memory.
 	Dir string
@@ -69,8 +68,8 @@ type Store struct {
 	catalogMu fairMutex
 	nextSlot  Slot
 
-	// indexMu is held from deciding on a change of the key index, or of the segment marks, until it is applied. It is
-	// taken after catalogMu.
+	// indexMu serializes changes to the key index and to the stored segment filter. It is held from computing a change
+	// until the change is applied, and is taken after catalogMu.
 	indexMu fairMutex
 	index   atomic.Pointer[keyIndex] // nil if there is none; replaced only under indexMu
 }
@@ -128,8 +127,8 @@ func (s *Store) openDisk(o Options) error {
 	return d.db.Flush()
 }
 
-// attach makes e the store's engine. It checks the format version and loads the node's counters and filters, or
-// initializes an empty database and reports that as created.
+// attach makes e the store's engine. For an existing database, it checks the format version and loads the node's
+// counters and filters. It initializes an empty database, and then returns true.
 func (s *Store) attach(e engine) (created bool, err error) {
 	s.engine = e
 	s.from = e

@@ -48,8 +48,8 @@ func slotsOf(t *pebble.SSTableInfo) SlotRange {
 // extent is the corrupt part of an sstable, from the first bad block to the last.
 type extent struct {
 	bytes byteRange
-	// slots spans from the last key before the bad blocks to the first key after them. A seek to the start of a slot
-	// can therefore hit a bad block only if both that slot and the preceding slot are in the range.
+	// slots runs from the slot of the last intact key before the bad blocks to the slot of the first intact key after
+	// them. Seeking to either boundary of this range, as an excise does, therefore reads no bad block.
 	slots SlotRange
 }
 

@@ -90,7 +90,7 @@ func (e *entryCount) add(kind pebble.InternalKeyKind, value []byte) {
 	}
 }
 
-// tallyCollector computes the property while Pebble writes a table.
+// tallyCollector counts each slot's entries while Pebble writes an sstable, and stores the counts as tallyProperty.
 type tallyCollector struct{ tallies []tally }
 
 func newTallyCollector() pebble.BlockPropertyCollector { return new(tallyCollector) }
@@ -167,8 +167,8 @@ type keepOpen struct{ sstable.ReadableFile }
 
 func (keepOpen) Close() error { return nil }
 
-// talliesOf returns the tallies of a table. For a table of an earlier release it estimates: all entries count as
-// records, spread evenly over the slots that the table spans.
+// talliesOf returns an sstable's entry counts for each slot. Sstables of earlier releases have no counts, so it
+// estimates them: all entries count as records, spread evenly over the slots that the sstable spans.
 func talliesOf(t *pebble.SSTableInfo, p *sstable.Properties) (tallies []tally) {
 	if property := p.UserProperties[tallyProperty]; property != "" {
 		in := wire.Decoder([]byte(property[1:])) // Pebble prefixes the collector's ID
@@ -194,5 +194,5 @@ func talliesOf(t *pebble.SSTableInfo, p *sstable.Properties) (tallies []tally) {
 	return tallies
 }
 
-// maxSpannedSlots bounds the estimated tallies of one table, and so their memory.
+// maxSpannedSlots limits the slots over which talliesOf spreads an sstable's entries, to bound the estimate's memory.
 const maxSpannedSlots = 1 << 16

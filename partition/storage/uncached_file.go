@@ -29,7 +29,8 @@ type uncachedFile struct {
 	path    string
 	failure *failure
 	pace    PaceFunc
-	// knownBad is not read again, because a disk may take seconds to fail, or may succeed this time.
+	// knownBad is a corrupt range in which ReadAt fails without touching the disk. The disk might take seconds to fail
+	// again, or might succeed this time.
 	knownBad byteRange
 
 	window []byte

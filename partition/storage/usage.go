@@ -130,7 +130,7 @@ func (c *usageCache) forget(s Slot) {
 	delete(c.bySlot, s)
 }
 
-// record adds the changes of a batch.
+// record adds a committed batch's changes to the per-replica totals that decide when to count a replica again.
 func (c *usageCache) record(changes []slotChange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -79,7 +79,6 @@ func (v *View) PrefetchValues(s Slot, first, last []byte, maxBytes int) {
 	})
 }
 
-// Close releases the snapshot.
 func (v *View) Close() error {
 	if err := v.closer.Close(); err != nil {
 		return fmt.Errorf("close view: %w", err)

@@ -43,7 +43,8 @@ func removeWALWitness(fsys vfs.FS, path string) {
 	}
 }
 
-// checkWALs compares the WALs that Pebble is going to replay with their witnesses.
+// checkWALs verifies that each WAL that Pebble will replay is readable up to the length that its witness file records,
+// if it has one.
 func checkWALs(fsys vfs.FS, dir, manifest string) error {
 	first, err := firstUnflushedWAL(fsys, fsys.PathJoin(dir, manifest))
 	if err != nil {
@@ -68,7 +69,7 @@ func checkWALs(fsys vfs.FS, dir, manifest string) error {
 	return nil
 }
 
-// verifyWAL returns an error unless all records in the first bytes of a WAL can be read.
+// verifyWAL returns an error unless a WAL's records are readable up to its synced length.
 func verifyWAL(fsys vfs.FS, path string, number wal.NumWAL, synced int64) error {
 	file, err := fsys.Open(path)
 	if err != nil {

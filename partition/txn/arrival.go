@@ -17,19 +17,18 @@ type Arrival interface {
 	IsStale() bool
 }
 
-// ErrStale rejects a request that has an idempotency key and a stale Arrival. It has no error code, so the Go client
-// recognizes it by the start of its text.
+// ErrStale rejects a request that has an idempotency key and may have waited through a long pause of this node (see
+// Arrival). It has no error code, so the Go client recognizes it by the start of its text.
 var ErrStale = fmt.Errorf("%w: this node was paused, and the request may have waited too long to be recognized as a retry: "+
 	"send it again with the same idempotency key", partition.ErrUnavailable)
 
 type arrivalKey struct{}
 
-// WithArrival returns a context for requests with that arrival.
 func WithArrival(ctx context.Context, a Arrival) context.Context {
 	return context.WithValue(ctx, arrivalKey{}, a)
 }
 
-// ArrivalOf returns what WithArrival has put into ctx, or nil.
+// ArrivalOf returns the Arrival stored in ctx, or nil if there is none.
 func ArrivalOf(ctx context.Context) Arrival {
 	a, _ := ctx.Value(arrivalKey{}).(Arrival)
 	return a

@@ -117,7 +117,8 @@ func (co *coordinator) abort(fingerprint uint64, outcome error) (Reply, error) {
 	}
 }
 
-// commitIntents resolves the intents of a committed attempt, and retries until all are gone (T10).
+// commitIntents turns the intents (locks with pending writes) of a committed attempt into ordinary records. It retries
+// until all are gone, because the client must not see success earlier (T10 in doc.go).
 func (co *coordinator) commitIntents(r *Receipt) error {
 	steps := make([]*Step, len(co.prepared))
 	for i, line := range co.prepared {

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// Sender carries steps to primaries.
+// Sender sends transaction messages (steps) to the partitions' primaries.
 type Sender interface {
 	PartitionOf(key []byte) partition.ID
 	// Send makes one attempt at each step, concurrently. It sets Term, and returns when each has its Reply or Err.
@@ -18,7 +18,8 @@ type Sender interface {
 // Cluster is the coordinator's view of the cluster, for one request.
 type Cluster interface {
 	Sender
-	// Look is like Send, for one round of an optimistic read. All elements must belong to the same round.
+	// Look sends one round of an optimistic (lock-free) read to the keys' primaries, and waits for the results. All
+	// elements must belong to the same round.
 	Look(looks []Look)
 	// Level returns the feature level in this node's map.
 	Level() partition.Level
@@ -94,8 +95,8 @@ type coordinator struct {
 	// results holds the result of each operation's last Prepare.
 	// Invariant: len(results) == len(held) == len(prepared).
 	results []Result
-	// held marks the keys that may have an intent which the coordinator has not tried to release.
-	// Invariant: while a Prepare waits at some position, no later position is held (T7).
+	// held marks the keys on which this attempt may have an intent (a lock) that it has not tried to release.
+	// Invariant: while a Prepare waits for a key, no key later in lock order is held. This prevents deadlock (T7).
 	held []bool
 }
 
@@ -231,7 +232,6 @@ func (co *coordinator) onlyReads() bool {
 
 func (co *coordinator) keyOf(line int) []byte { return co.req.Lines[line].Op.Key }
 
-// step returns a step of the current attempt.
 func (co *coordinator) step(kind StepKind, line Line) *Step {
 	return &Step{Kind: kind, Partition: co.cluster.PartitionOf(line.Op.Key), Attempt: co.attempt, Line: line, MaxBytes: co.maxBytes}
 }

@@ -36,7 +36,7 @@ import (
 // CutID names a cut. It is random, and never 0.
 type CutID uint64
 
-// Cut is an open cut.
+// Cut is an open set of partition views that includes every transaction completely or not at all.
 type Cut struct {
 	ID      CutID
 	Holders []partition.NodeID // by partition: the node that has its view

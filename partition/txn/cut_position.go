@@ -20,7 +20,8 @@ type CutPosition struct {
 	// rollback of the whole cluster, which reuses entry IDs but also loses the mark.
 	Mark uint64
 	Last []partition.EntryID // by partition: the last entry in its view
-	// LostAt is the highest partition.Row.LostAt. It is 0 before partition.LossLevel.
+	// LostAt is the latest ring version at which an operator discarded acknowledged writes of any partition. It is 0 if
+	// that never happened, or below partition.LossLevel.
 	LostAt partition.Version
 }
 
@@ -47,17 +48,19 @@ func (p CutPosition) IsBehind(earlier CutPosition) bool {
 	})
 }
 
-// Increment is an open cut, compared with an earlier one.
+// Increment is an open cut (a consistent set of partition views) for an incremental backup, with the log positions from
+// which its changes start.
 type Increment struct {
 	Cut
 	Position CutPosition
-	// Since is CutPosition.Last of the earlier cut. It is nil if there is no earlier cut, or if that cut is unusable
-	// for the reason in WhyFull.
+	// Since holds the last entry of each partition in the earlier backup's cut. It is nil if there is no earlier cut,
+	// or if that cut is unusable for the reason in WhyFull.
 	Since   []partition.EntryID
 	WhyFull string
 }
 
-// WhyRolledBack is the Increment.WhyFull of a cluster whose backup marks prove a rollback. Backups recognize this text.
+// WhyRolledBack is the reason given for a full backup (Increment.WhyFull) when the cluster's backup marks prove that it
+// was rolled back. Backups recognize this text.
 const WhyRolledBack = "the cluster was rolled back to before the earlier backup"
 
 // ErrChangesLost means that a view cannot tell what has changed since an entry. The whole view can still be read.
@@ -85,7 +88,6 @@ func (p *CutPosition) code(c *wire.Coder) {
 	}
 }
 
-// CodeEntryIDs encodes or decodes a list of entry IDs.
 func CodeEntryIDs(c *wire.Coder, ids *[]partition.EntryID) {
 	wire.List(c, ids, 2)
 	for i := range *ids {

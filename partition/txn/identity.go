@@ -50,8 +50,8 @@ func (co *coordinator) nameFor(idempotencyKey string) Name {
 	return nameOf([]byte(co.req.Client), []byte(idempotencyKey), co.keyOf(co.anchor))
 }
 
-// hasReceipt reports whether a receipt exists under an old-style name. It begins a dummy attempt and aborts it, since
-// Abort returns any existing receipt.
+// hasReceipt reports whether a receipt exists under name, which was derived from an idempotency key with its quotes. It
+// begins a dummy attempt and aborts it, since Abort returns any existing receipt.
 func (co *coordinator) hasReceipt(name Name) (bool, error) {
 	attempt := co.cluster.Begin(co.home)
 	defer co.cluster.End(attempt.ID)

@@ -30,7 +30,7 @@ func IsHidden[K string | []byte](key K) bool {
 // IntentKey returns the hidden key of the intent on a user's key.
 func IntentKey(key []byte) []byte { return hiddenKey(IntentPrefix, key) }
 
-// LockedKey is the inverse of IntentKey.
+// LockedKey returns the user key that an intent locks. ok is false if intentKey is not the key of an intent.
 func LockedKey(intentKey []byte) (key []byte, ok bool) {
 	return bytes.CutPrefix(intentKey, []byte(IntentPrefix))
 }
@@ -38,7 +38,6 @@ func LockedKey(intentKey []byte) (key []byte, ok bool) {
 // Name identifies a receipt.
 type Name [16]byte
 
-// ReceiptKey returns the hidden key of the receipt.
 func (n *Name) ReceiptKey() []byte { return hiddenKey(ReceiptPrefix, n[:]) }
 
 func hiddenKey(prefix string, rest []byte) []byte {

@@ -18,7 +18,7 @@ const LookLevel partition.Level = 9
 // validation round confirms that the key is unchanged. It stores nothing, and never waits for a write or a lock.
 type Look struct {
 	Key []byte
-	Get bool // the Value is wanted
+	Get bool // return the key's value, not only its version
 
 	// AtRest is set by the primary if the key has no pending write and is unchanged since the read round. It is false
 	// if the primary cannot tell, or the values in one message exceed MaxValueBytes.

@@ -74,14 +74,14 @@ func (in *Intent) code(c *wire.Coder) {
 	c.Check(in.Write.Kind <= partition.EntryTombstone)
 }
 
-// Value returns the intent as the value of its record.
+// Value encodes the intent for storage.
 func (in *Intent) Value() []byte {
 	c := wire.Encoder(len(in.Write.Value) + 96)
 	in.code(&c)
 	return c.Whole()
 }
 
-// IntentOf is the inverse of Intent.Value. The result aliases value.
+// IntentOf decodes a stored intent. The result aliases value.
 func IntentOf(value []byte) (in Intent, err error) {
 	c := wire.Decoder(value)
 	in.code(&c)
@@ -124,14 +124,14 @@ func (r *Receipt) code(c *wire.Coder) {
 	r.Anchor.code(c)
 }
 
-// Value returns the receipt as the value of its record.
+// Value encodes the receipt for storage.
 func (r *Receipt) Value() []byte {
 	c := wire.Encoder(64 + len(r.Anchor.Value) + 24*len(r.Prepared))
 	r.code(&c)
 	return c.Whole()
 }
 
-// ReceiptOf is the inverse of Receipt.Value. The result aliases value.
+// ReceiptOf decodes a stored receipt. The result aliases value.
 func ReceiptOf(value []byte) (r Receipt, err error) {
 	c := wire.Decoder(value)
 	r.code(&c)

@@ -11,7 +11,8 @@ import (
 // conditions reported to a client would thus depend on the order of its keys. To avoid that, a rejected attempt checks
 // the remaining operations without locking them.
 
-// CheckLevel introduces the Check step, and receipts of rejected requests that contain its result.
+// CheckLevel is the feature level that introduces the Check step, which evaluates an operation without locking its key.
+// From this level on, the receipt of a rejected request may contain a Check's result.
 const CheckLevel partition.Level = 9
 
 // CheckTimeout is how long a Sender waits for a Check. It allows for a round trip to a far zone and a pending write, but

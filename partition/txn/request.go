@@ -21,9 +21,10 @@ const (
 	// MaxValueBytes is MaxReadBytes plus the metadata overhead of a stored value.
 	MaxValueBytes = MaxReadBytes + partition.MaxFields
 
-	// Timeout is how long after its start a request can be decided.
+	// Timeout is the time limit for deciding a transaction, counted from its first attempt.
 	Timeout = 30 * time.Second
-	// RetryWindow is how long after the first send a retry with the same idempotency key finds the receipt.
+	// RetryWindow is how long after the first send a client may retry with the same idempotency key and still get the
+	// original response.
 	RetryWindow = 5 * time.Minute
 	// clockMargin lengthens the life of a receipt, because the TTL clocks of two nodes differ by a message delay.
 	clockMargin = 30 * time.Second
@@ -113,7 +114,7 @@ type Result struct {
 
 	// These fields are never returned to a client.
 	AwaitsCommit bool // Expires is provisional, because the intent's TTL will run from the commit
-	LacksValue   bool // a receipt has left the Value out
+	LacksValue   bool // Value is missing, because the stored receipt omits it
 }
 
 // fingerprintAt returns the fingerprint for a new receipt at the given feature level. From partition.ReceiptLevel on,

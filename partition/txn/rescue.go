@@ -7,8 +7,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// RescueReceipt restores a receipt of partition home that was lost in a disk rollback; see rescue.go in package
-// replica. Without the receipt, a retry would apply the rescued writes a second time.
+// RescueReceipt restores a receipt (a request's stored decision) that was lost in a disk rollback; see rescue.go in
+// package replica. home is the receipt's partition. Without the receipt, a retry would apply the rescued writes a
+// second time.
 //
 // It does nothing unless rec is a receipt that a retry may still look up. It makes one attempt, and is idempotent.
 func RescueReceipt(c Cluster, home partition.ID, key []byte, rec *partition.Record) error {

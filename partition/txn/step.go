@@ -38,18 +38,20 @@ type Step struct {
 	MaxBytes int
 
 	Wait bool // Prepare: queue for a locked key, instead of responding Busy
-	// Receipt is the receipt for a Decide to store. If it is Committed, the primary evaluates Line and fills in Anchor;
-	// otherwise it leaves Anchor unchanged. An Abort sets only Fingerprint.
+	// Receipt is the decision record for a Decide to store. If Receipt.Committed is set, the primary evaluates Line and
+	// stores the result in Receipt.Anchor; otherwise it leaves that field unchanged. An Abort sets only
+	// Receipt.Fingerprint.
 	Receipt Receipt
 	Commit  bool // Resolve: execute the intent's write
-	// DecidedAt is Receipt.DecidedAt, set in a Resolve that commits.
+	// DecidedAt is the transaction's commit time, at which the write's TTL starts. It is set in a Resolve that commits.
 	DecidedAt partition.Time
 	// Orphaned is set in a Resolve if the coordinator does not respond. The coordinator's other attempts are then
 	// removed from the key's queue, since each would block the key in turn.
 	Orphaned bool
 	// AtReceiptLevel is set in a Decide or Abort if the sender uses the receipt names of partition.ReceiptLevel.
 	AtReceiptLevel bool
-	// WaitsAgain tells a Decide to store no receipt if the operation fails; see Woken.
+	// WaitsAgain tells a Decide to store no receipt if the operation fails, because the write will go back to waiting
+	// for its condition.
 	WaitsAgain bool
 
 	Reply Reply
@@ -63,7 +65,6 @@ func resolveStep(c Sender, a Attempt, key []byte, commit bool) *Step {
 
 func abortStep(a Attempt) *Step { return &Step{Kind: Abort, Partition: a.Home, Attempt: a} }
 
-// Status classifies a Reply.
 type Status uint8
 
 const (
@@ -85,7 +86,7 @@ type Reply struct {
 	Receipt Receipt
 }
 
-// HasKey reports whether the step has a Line. Otherwise it is about a receipt alone.
+// HasKey reports whether the step operates on a key. Abort and Rescue steps access only a receipt.
 func (s *Step) HasKey() bool { return s.Kind != Abort && s.Kind != Rescue }
 
 // HasReceipt reports whether the step carries a Receipt, and needs to look up the stored receipt.
@@ -122,7 +123,6 @@ func (s *Step) Code(c *wire.Coder) {
 	c.Check(s.Kind >= Prepare && s.Kind <= Check && s.Term != 0)
 }
 
-// Code encodes or decodes the reply.
 func (r *Reply) Code(c *wire.Coder) {
 	wire.Byte(c, &r.Status)
 	switch r.Status {

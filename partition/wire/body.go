@@ -5,7 +5,6 @@ import "sync"
 // MaxCopied is the largest part of a body, in bytes, that is copied for sending. A larger one is sent in place.
 const MaxCopied = 64 << 10
 
-// Length returns the total length of the parts of a body.
 func Length(body [][]byte) (n int) {
 	for _, part := range body {
 		n += len(part)

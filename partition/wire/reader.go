@@ -26,7 +26,7 @@ func (r *Reader) Fail() {
 	r.failed = true
 }
 
-// Uint reads a number.
+// Uint reads an unsigned varint.
 func (r *Reader) Uint() uint64 {
 	v, n := binary.Uvarint(r.in[r.offset:])
 	if n <= 0 {
@@ -37,13 +37,12 @@ func (r *Reader) Uint() uint64 {
 	return v
 }
 
-// Int reads a signed number; see Coder.Int.
+// Int reads a zigzag-encoded varint.
 func (r *Reader) Int() int64 {
 	n := r.Uint()
 	return int64(n>>1) ^ -int64(n&1)
 }
 
-// Byte reads one byte.
 func (r *Reader) Byte() byte {
 	if r.offset == len(r.in) {
 		r.Fail()

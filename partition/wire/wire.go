@@ -37,8 +37,8 @@ type Coder struct {
 	reading bool
 	in      Reader
 	out     []byte
-	parts   [][]byte // the output before out, if there was a large Value
-	rest    []byte   // the output after out, by reference; see Rest
+	parts   [][]byte // output that precedes c.out, including large values held by reference
+	rest    []byte   // output that follows c.out, held by reference; see Rest
 	depth   int      // nesting depth of Open
 }
 
@@ -145,7 +145,6 @@ func (c *Coder) Int(v *int64) {
 	}
 }
 
-// Byte encodes or decodes one byte.
 func Byte[T ~uint8](c *Coder, v *T) {
 	if c.reading {
 		*v = T(c.in.Byte())

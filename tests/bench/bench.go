@@ -12,7 +12,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// bench is the context of one running part. Its nodes and directories are removed when the part ends.
+// bench holds the settings and test context of one running benchmark. The nodes and directories created through it are
+// removed when that benchmark ends.
 type bench struct {
 	harness.T
 	settings

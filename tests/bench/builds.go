@@ -11,7 +11,7 @@ import (
 // several percent for their whole lifetime, so only restarts average that difference out.
 const pairsPerStart = 2
 
-// buildCost is a row of measureBuilds. It measures microseconds of CPU time.
+// buildCost is an operation whose cost is compared between two builds. measure returns microseconds of CPU time.
 type buildCost struct {
 	name    string
 	measure func(*build) float64

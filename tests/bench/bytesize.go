@@ -46,7 +46,6 @@ func (s *byteSize) Set(text string) error {
 	return errors.New("give a size such as 30kB, 500MB or 2.7GB")
 }
 
-// per returns the ratio of two sizes.
 func (s byteSize) per(other byteSize) float64 { return float64(s) / float64(other) }
 
 // byteSizes is a comma-separated list of sizes.

@@ -21,8 +21,8 @@ var clientParts = []part{
 	{"crowd", withFewKeys(measureManyCallers)}, {"surge", withFewKeys(measureSurge)}, {"scale", withFewKeys(measureScale)},
 }
 
-// fewKeys caps the number of accounts and small values. It also caps the number of keys in parts that would otherwise
-// spend most of their time loading data.
+// fewKeys caps the number of accounts and small values. It also caps the number of keys in benchmarks that would
+// otherwise spend most of their time loading data.
 const fewKeys = 10_000
 
 // The small-value loads use a separate set of documents.
@@ -89,7 +89,7 @@ func parseClientsFlags(args []string) (settings, error) {
 	return s, err
 }
 
-// measureCalls compares all kinds of calls from Go.
+// measureCalls compares our Go client with those of etcd, PostgreSQL and Redis on reads, scans, writes and transfers.
 func measureCalls(b *bench) {
 	loads := slices.Concat(
 		b.singleKeyLoads(app.Get),
@@ -197,7 +197,7 @@ func (b *bench) appLoad(op app.Op, callers int) app.Load {
 	return load
 }
 
-// singleKeyLoads returns the variants of Get or Put.
+// singleKeyLoads returns four loads for Get or Put: uniform keys, Zipfian keys, small values and a single caller.
 func (b *bench) singleKeyLoads(op app.Op) []app.Load {
 	uniform := b.appLoad(op, 64)
 

@@ -41,7 +41,7 @@ func (b *bench) startApp(cluster app.Cluster) *rpc.Client {
 	return application
 }
 
-// startAppFor is startApp in the load's language.
+// startAppFor starts the load-generating application for load.Language, and connects it to the cluster.
 func (b *bench) startAppFor(load app.Load, cluster app.Cluster) *rpc.Client {
 	b.Helper()
 	var script *rpc.Client
@@ -119,7 +119,7 @@ func (b *bench) awaitCall(call *rpc.Call) {
 	}
 }
 
-// storeApp is an application, and the store that it calls.
+// storeApp pairs the RPC connection to a load-generating application with the store that receives the load.
 type storeApp struct {
 	*rpc.Client
 	store *store
@@ -143,7 +143,8 @@ func (b *bench) runLoad(load app.Load, applications ...storeApp) []app.Report {
 	return reports
 }
 
-// appRow starts a new application for a row, so that rows share no connections.
+// appRow returns a table row that runs load against s. Each row gets a new application process, so that rows share no
+// connections.
 func (b *bench) appRow(name string, s *store, load app.Load) *row {
 	b.Helper()
 	if s.Store == ourStore {

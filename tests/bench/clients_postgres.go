@@ -46,7 +46,7 @@ CREATE TABLE accounts (key text PRIMARY KEY, balance bigint NOT NULL CHECK (bala
 CREATE TABLE receipts (key text PRIMARY KEY, balances bigint[] NOT NULL);
 `
 
-// nobody is the user and group that run PostgreSQL if the benchmark runs as root, which PostgreSQL refuses.
+// nobody is the user and group ID for PostgreSQL when the benchmark runs as root. PostgreSQL refuses to run as root.
 const nobody = 65534
 
 // startPostgres starts a primary, which it returns first, and two synchronous standbys.
@@ -101,7 +101,6 @@ func (b *bench) startPostgresIn(dir string) server {
 	return server{address: b.remote("127.0.0.1:" + port), pid: p.PID(), forks: true}
 }
 
-// runPostgresTool runs one of PostgreSQL's programs, and returns its output.
 func (b *bench) runPostgresTool(name string, args ...string) string {
 	b.Helper()
 	line := b.postgresCommand(name, args...)

@@ -17,7 +17,8 @@ import (
 // control group of four independent three-node clusters under the same total load. It suffers the same contention, but
 // has none of the overhead of a larger cluster.
 
-// Each unit of three nodes adds -keys keys, and an application with 64 callers.
+// The load grows with the cluster: every unitNodes nodes add one application with unitCallers callers, and the number
+// of keys set by -keys.
 const (
 	unitNodes   = 3
 	unitCallers = 64
@@ -77,7 +78,8 @@ func (b *bench) compareFleets(nodes int, other string, ops []app.Op) {
 	}
 }
 
-// fleet is a number of our nodes, in one cluster or in several of equal size.
+// fleet is one side of a scaling comparison: a set of our nodes that form one cluster, or several clusters of equal
+// size.
 type fleet struct {
 	clusters []*store
 	servers  []server // the nodes of all clusters
@@ -122,7 +124,7 @@ func (b *bench) measureIdleFleets(fleets ...*fleet) {
 		rows = append(rows, &row{servers: f.servers, run: rest, countsSyscalls: true})
 	}
 	resting := *b
-	resting.rounds = min(b.rounds, 3) // idle nodes are steady
+	resting.rounds = min(b.rounds, 3) // idle usage varies little, so few rounds suffice
 	resting.takeTurns(rows)
 
 	for i, f := range fleets {

@@ -34,7 +34,7 @@ type link string
 const (
 	plainLink link = "plain"
 	tlsLink   link = "TLS"   // our nodes then have tokens and a cluster secret too, as in production
-	cloudLink link = "cloud" // plain, with the delays below
+	cloudLink link = "cloud" // no TLS; adds cloudRoundTrip and cloudFsync
 )
 
 // Latency that cloudLink adds to each round trip, including those between servers, and to each fsync.
@@ -51,13 +51,12 @@ type store struct {
 	balances app.Ledger      // expected account balances
 }
 
-// withPool returns a copy of s with the given PostgreSQL connection pool size.
 func (s store) withPool(size int) *store {
 	s.Pool = size
 	return &s
 }
 
-// startStore starts three servers, and fills them.
+// startStore starts a three-server cluster of the named store, and loads the standard documents.
 func (b *bench) startStore(name string, over link) *store { return b.startStoreOf(3, name, over) }
 
 // startStoreOf is like startStore, but sets the cluster size. Third-party stores always have three servers.

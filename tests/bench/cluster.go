@@ -51,7 +51,6 @@ func (b *bench) preload(keys loadgen.Keys, dst ...server) {
 	})
 }
 
-// The limits of a batch in forEachBatch.
 const (
 	preloadBatchKeys  = 1000
 	preloadBatchBytes = 4 << 20
@@ -69,7 +68,6 @@ func (b *bench) forEachBatch(count int, f func(batch, from, end int) error) {
 	b.must(group.Wait())
 }
 
-// batchKeys returns how many keys a batch of forEachBatch has.
 func (b *bench) batchKeys() int { return min(preloadBatchKeys, max(1, preloadBatchBytes/b.valueBytes)) }
 
 // putBatch writes the keys in [from, end) with one request.

@@ -61,7 +61,8 @@ func (b *bench) printGrowthRow(nodes []*harness.Node, joins []cpuUsage) {
 		cpu = append(cpu, j.aboveIdle(idle))
 	}
 
-	// Poll every node as an open console does. The cost of a single console would be lost in the noise.
+	// Poll the status as if the web console were open on every node. The cost of a single console would be lost in the
+	// noise.
 	const pollInterval = 2 * time.Second
 	requests := 0
 	status := b.cpuDuring(nodes, func() {

@@ -24,7 +24,6 @@ func (b *bench) reportImpact(baseline *row, others ...*row) {
 	}
 }
 
-// sampleFor runs the clients for a given time.
 func (b *bench) sampleFor(clients loadgen.Load, duration time.Duration) sample {
 	b.Helper()
 	return b.runRound(&row{load: clients}, duration)

@@ -42,7 +42,8 @@ func (b *bench) startServer(argv func(port string) []string) server {
 	return server{address: address, pid: p.PID()}
 }
 
-// remote returns the address at which clients and other servers must reach a server.
+// remote returns the address that clients and peers should use for a server: that of a latency-adding proxy if b.cloud
+// is set, and otherwise the server's own.
 func (b *bench) remote(address string) string {
 	if b.cloud == nil {
 		return address

@@ -2,13 +2,13 @@ package main
 
 import "pipelinedht/tests/harness"
 
-// measureRequests measures GET and PUT in clusters of three nodes, against the bare server: at the primary and
-// forwarded, with one replica and with three, in memory and fsynced.
+// measureRequests compares GET and PUT on three-node clusters with a bare HTTP server that has no store. It covers
+// direct and forwarded requests, one and three replicas, and in-memory and fsynced writes.
 func measureRequests(b *bench) {
 	bare, logging := []server{b.startBare(false)}, []server{b.startBare(true)}
 	memory, disk := b.startPreloaded(false), b.startPreloaded(true)
 	one, oneOnDisk := b.startPreloaded(false, "--replicas", "1"), b.startPreloaded(true, "--replicas", "1")
-	// at returns a row that sends requests for the keys of primary to target.
+	// at returns a row that sends its requests to the node target, using only keys that the node primary serves.
 	at := func(name string, reads float64, target, primary *harness.Node, all []*harness.Node, baselines ...*row) *row {
 		return &row{name: name, load: b.load(b.keysServedBy(primary), reads, servers(target)...), servers: servers(all...), baselines: baselines}
 	}

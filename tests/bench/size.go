@@ -14,7 +14,7 @@ import (
 // sizeCommand is the subcommand for large datasets. Its nodes are on disk, with a memory limit far below their data.
 const sizeCommand = "size"
 
-// sizeBench is the context of one running part of the size benchmark.
+// sizeBench extends bench with the flags and preloaded clusters of the size subcommand.
 type sizeBench struct {
 	*bench
 	sizeSettings
@@ -27,7 +27,8 @@ type sizePart struct {
 	diskBytes func(sizeSettings) byteSize // peak, for all replicas together
 }
 
-// sizeStages lists the parts in the order in which they run. The parts of a stage share fixtures, which are loaded once.
+// sizeStages lists the size benchmarks in the order in which they run. Those in one stage share their preloaded
+// clusters.
 var sizeStages = []struct {
 	name  string
 	parts []sizePart
@@ -101,7 +102,7 @@ func (ss sizeSettings) checkDisk(only []string, free byteSize) error {
 	return errors.Join(errs...)
 }
 
-// scope is bench.scope for a sizeBench.
+// scope runs f like a subtest, with its own cleanups but the same settings and fixtures.
 func (s *sizeBench) scope(name string, f func(*sizeBench)) {
 	s.bench.scope(name, func(b *bench) { f(&sizeBench{b, s.sizeSettings, s.fixtures}) })
 }

@@ -14,7 +14,8 @@ import (
 // minute. The small-value dataset is a third of this size, and its pass takes just as long.
 const maxComparedData = 300 * megabyte
 
-// comparisonBench has two clusters with the same data. The reference runs the other build.
+// comparisonBench has two clusters with the same data: nodes runs this build, and reference runs the build given by
+// -other.
 type comparisonBench struct {
 	*sizeBench
 	keys             dataset

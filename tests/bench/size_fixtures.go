@@ -17,7 +17,8 @@ type fixture struct {
 	data    dataset
 }
 
-// fixtureCache has the fixtures of a stage. Each is loaded on first use, and lives as long as owner.
+// fixtureCache holds the preloaded clusters that several benchmarks share. Each cluster is loaded on first use, and is
+// stopped when owner's scope ends.
 type fixtureCache struct {
 	owner    *sizeBench
 	clusters []fixture
@@ -111,7 +112,7 @@ func (s *sizeBench) awaitIndex(n *harness.Node) {
 	}))
 }
 
-// buildPrefix returns the prefix that marks the rows of the other build.
+// buildPrefix returns the label for output rows that measure the build given by -other, or "" for this build.
 func buildPrefix(program string) string {
 	if program == "" {
 		return ""

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// repository is a directory with restore points of a fixture.
+// repository is a backup directory, together with the cluster whose restore points it holds.
 type repository struct {
 	fixture
 	dir    string
@@ -86,7 +86,8 @@ func (s *sizeBench) reportClientsWithPoint(repo *repository, clients loadgen.Loa
 	s.printf("rate with a point every %v / without points: %.2f, / between points: %.2f\n", s.pointInterval, mean/rate(without), mean/rate(between))
 }
 
-// reportCommandMemory compares a full backup and its restore with those of a tenth of the data.
+// reportCommandMemory shows how the peak memory of dht backup and dht restore depends on the data size, by repeating
+// both commands with a tenth of the data.
 func (s *sizeBench) reportCommandMemory(backup, restore commandResult) {
 	tenth := &repository{fixture: s.fixture(s.pointNodes, "", s.data/10), dir: s.dataDir("repository")}
 	compare := func(name string, large, small commandResult) {
@@ -97,7 +98,8 @@ func (s *sizeBench) reportCommandMemory(backup, restore commandResult) {
 	compare("restore", restore, s.restoreIntoNewNode(tenth))
 }
 
-// reportChain adds points that together change a tenth of the keys, and compares their restore with that of the full backup.
+// reportChain adds incremental backups that together change a tenth of the keys. It then compares the time to restore
+// the whole chain with the time to restore only the full backup.
 func (s *sizeBench) reportChain(repo *repository, full commandResult) {
 	start := time.Now()
 	for repo.points < s.chainPoints {
@@ -134,7 +136,7 @@ func (s *sizeBench) restoreIntoNewNode(repo *repository) (result commandResult) 
 	return result
 }
 
-// overwrite writes count random keys again, and at least one. It returns their size.
+// overwrite rewrites about count random keys, and at least one. It returns the total size of those keys and values.
 func (s *sizeBench) overwrite(f fixture, count int) byteSize {
 	s.Helper()
 	numbers := make([]int, max(count, 1))

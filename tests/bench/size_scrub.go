@@ -86,7 +86,7 @@ func checkScrubbed(n *harness.Node, since time.Time) error {
 	return err
 }
 
-// takeTurn adds a round of each node to a phase.
+// takeTurn measures one round on node and one on reference, and adds both samples to phase.
 func (s *sizeBench) takeTurn(phase *scrubPhase, node, reference loadedNode) {
 	runAlone := func(running, frozen loadedNode) sample {
 		return s.runTurn(scrubTurn, running.clients, []*harness.Node{running.Node}, frozen.Node)

@@ -151,8 +151,8 @@ func scan(ctx context.Context, n *harness.Node, key string, records int) error {
 	return nil
 }
 
-// workloadRunner returns a row.run for what loadgen cannot send: scans, and calls within this process. do executes one
-// operation; its value is nil for a read.
+// workloadRunner returns a function that runs w in a closed loop. It is for operations that loadgen cannot send: scans
+// and in-process calls. do executes one operation, and receives a nil value for a read.
 func (s *sizeBench) workloadRunner(
 	w workload, d dataset, clients int, do func(ctx context.Context, client int, key string, value []byte) error,
 ) func(context.Context, time.Duration) (*loadgen.Result, error) {

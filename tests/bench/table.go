@@ -31,10 +31,10 @@ type sample struct {
 	memory        int64 // resident bytes of all servers, after the round
 }
 
-// rate is the metric of operations per second.
+// rate returns the operations per second.
 func rate(s sample) float64 { return float64(s.Done()*s.opsPerRequest) / s.Elapsed.Seconds() }
 
-// cpuPerOp is the metric of the servers' CPU time per operation, in microseconds.
+// cpuPerOp returns the servers' CPU time per operation, in microseconds.
 func cpuPerOp(s sample) float64 { return s.perOp(s.cpu) }
 
 // clientCPUPerOp returns the client's CPU time per operation, in microseconds.
@@ -44,7 +44,7 @@ func (s sample) perOp(total time.Duration) float64 {
 	return float64(total.Microseconds()) / float64(max(s.Done(), 1)*s.opsPerRequest)
 }
 
-// latency returns the metric of a latency quantile, in milliseconds.
+// latency returns a function that gives a sample's latency at quantile q, in milliseconds.
 func latency(q float64) func(sample) float64 {
 	return func(s sample) float64 { return s.Latencies().Quantile(q).Seconds() * 1000 }
 }
@@ -135,7 +135,6 @@ func (r *row) values(metric func(sample) float64) []float64 {
 	return values
 }
 
-// median returns the median of a metric over the rounds.
 func (r *row) median(metric func(sample) float64) float64 { return median(r.values(metric)) }
 
 // ratio returns the median of the per-round ratios of a metric between r and other.

@@ -55,7 +55,6 @@ func (b *bench) childrenCPUTime(s server) (total time.Duration) {
 	return total
 }
 
-// residentBytes returns the servers' total resident memory.
 func (b *bench) residentBytes(all []server) (total int64) {
 	b.Helper()
 	for _, s := range all {
@@ -84,7 +83,6 @@ func (b *bench) procSum(all []server, file, field string) (total int64) {
 	return total
 }
 
-// procBytes is procSum for a field that counts bytes.
 func (b *bench) procBytes(all []server, file, field string) byteSize {
 	b.Helper()
 	return byteSize(b.procSum(all, file, field))

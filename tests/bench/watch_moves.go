@@ -145,7 +145,8 @@ func (b *bench) startWatcherGroup(ctx context.Context, n *harness.Node, count in
 	return a
 }
 
-// currentCheckpoint watches a prefix without keys up to its first checkpoint, and returns that.
+// currentCheckpoint returns a checkpoint from which a watch resumes at the present. It opens a watch on an unused
+// prefix to obtain one.
 func (b *bench) currentCheckpoint(n *harness.Node) string {
 	b.Helper()
 	request, err := http.NewRequestWithContext(b.ctx, http.MethodGet, "http://"+n.Address()+"/db?watch&since=now&prefix=quiet/", nil)

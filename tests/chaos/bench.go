@@ -15,7 +15,7 @@ import (
 // system is the store that a benchmark row measures: etcd, or one or two versions of this project.
 type system struct {
 	name                  string
-	program, otherProgram string // server binaries for shape.program and shape.otherProgram
+	program, otherProgram string // server binaries; otherProgram is for a cluster of mixed versions
 }
 
 func (s system) isEtcd() bool { return s.name == "etcd" }
@@ -164,7 +164,6 @@ func (c *cluster) loadBenchKeys(mebibytes int) error {
 	})
 }
 
-// awaitLeader returns the Raft leader, once there is one.
 func (c *cluster) awaitLeader() (leader *member) {
 	c.t.Helper()
 	findLeader := c.leader

@@ -15,8 +15,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// control is a benchmark row that stresses the cluster without making any one machine faulty. No node should be
-// bypassed.
+// control is a benchmark row that stresses the cluster without making any one machine faulty. It checks for false
+// positives: the cluster should not bypass any node as slow.
 type control struct {
 	name string
 	// run applies the stress until ctx is done, and returns a note for the results table.

@@ -126,7 +126,6 @@ func newOpenLoad(t harness.T) *openLoad {
 	return l
 }
 
-// stop ends the load, and returns what it has recorded.
 func (l *openLoad) stop() *recording {
 	l.cancel()
 	l.running.Wait()

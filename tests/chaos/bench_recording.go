@@ -66,8 +66,8 @@ func (r *recording) late() interval { return interval{r.during.from.Add(reaction
 // steady returns the period of the fault after steadyTime, when PUT latency should be back to normal.
 func (r *recording) steady() interval { return interval{r.during.from.Add(steadyTime), r.during.to} }
 
-// count returns how many calls in r.calls[via] were scheduled in the interval and satisfy matches, and how many were
-// scheduled there in total.
+// count looks at the calls of client via that were scheduled within the interval. It returns how many satisfy matches,
+// and their total number.
 func (r *recording) count(via string, in interval, matches func(callResult) bool) (matching, all int) {
 	for _, c := range r.calls[via] {
 		if !in.contains(c.due) {
@@ -193,7 +193,8 @@ func (r *recording) detectionTime() (longest time.Duration, byAll bool) {
 	return longest, true
 }
 
-// bypasses counts the new bypasses in each node's statuses, and returns the highest count.
+// bypasses returns how many times the cluster began to bypass a slow node. Each polled node gives its own count, and
+// the highest is returned.
 func (r *recording) bypasses() (most int) {
 	for _, statuses := range r.statuses {
 		count := 0

@@ -32,7 +32,6 @@ type trial struct {
 	before, length time.Duration       // how long the load runs before and during the incident
 }
 
-// rowPrefix returns the common prefix of the trial's row names.
 func (tr trial) rowPrefix() string {
 	if tr.deadline == 0 {
 		return tr.name + "/patient/"

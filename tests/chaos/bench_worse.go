@@ -31,7 +31,7 @@ var (
 	finalLatency = measure{"ms, at the end", 30}
 )
 
-// figure names one measure of one row.
+// figure identifies one number in the results, such as the mean latency of the Go client's gets.
 type figure struct {
 	row string
 	measure
@@ -135,11 +135,13 @@ func worseInAtLeast(count int, runs []comparison) []figure {
 }
 
 const (
-	// confirmingRuns is the number of runs in which a figure must be worse to count as a regression. A figure that depends
-	// on a race is worse in up to a quarter of all runs, and there are thousands of figures, so one rerun is not enough.
+	// confirmingRuns is the number of runs in which a figure must be worse than the release's to count as a regression.
+	// A figure that depends on a race is worse in up to a quarter of all runs, and there are thousands of figures, so
+	// one rerun is not enough.
 	confirmingRuns = 4
 
-	// suspectRuns is the number of runs in which a figure must be worse to be listed as a suspect.
+	// suspectRuns is the number of runs in which a figure must be worse than the release's to be listed as a possible
+	// regression.
 	suspectRuns = 2
 )
 

@@ -61,7 +61,6 @@ func (r *run) check() {
 		r.Done, r.Failed, r.Unknown, count.failedHealthy, r.Once)
 }
 
-// recordResult records the result of a workload's Check.
 func (r *run) recordResult(violations []string, summary string) {
 	for _, text := range violations {
 		r.violation("%s", text)

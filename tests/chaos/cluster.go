@@ -23,8 +23,8 @@ const (
 	settleTimeout = 6 * time.Minute // a node that was slow repeatedly stays bypassed for up to four minutes
 )
 
-// retryInterval is the wait before retrying a request such as a join or leave. For example, a join fails until the
-// other nodes know that the former node of that name is down.
+// retryInterval is the wait before retrying a request such as a join or leave. For example, a node that reuses a dead
+// node's name cannot join until the cluster has marked the dead node down.
 const retryInterval = 250 * time.Millisecond
 
 // cluster manages the processes of a run. Only the run's goroutine injects faults; clients use the members from any
@@ -85,7 +85,6 @@ func (c *cluster) bootstrap() {
 	}
 }
 
-// joinFlags returns a --join flag for each contact.
 func joinFlags(contacts ...string) []string {
 	var flags []string
 	for _, contact := range contacts {
@@ -180,7 +179,7 @@ func (c *cluster) args(m *member, withZone bool) []string {
 	return append(args, c.flags...)
 }
 
-// admit adds a node that has joined to the members, and opens it to clients.
+// admit adds a newly joined node to c.members, and lets the workload's clients use it.
 func (c *cluster) admit(m *member) {
 	c.members = append(c.members, m)
 	m.setAllowed(true)
@@ -216,7 +215,8 @@ func (c *cluster) withdraw(m *member) {
 	c.members = slices.DeleteFunc(c.members, func(other *member) bool { return other == m })
 }
 
-// leave makes a withdrawn member leave. It retries until the node is standalone.
+// leave makes a member leave the cluster, and retries until the node is standalone. Call withdraw first, to stop its
+// clients.
 func (c *cluster) leave(m *member) error {
 	if err := harness.PollEvery(retryInterval, changeTimeout, m.Leave); err != nil {
 		return fmt.Errorf("%s leaves: %w", m.Name, err)
@@ -298,7 +298,6 @@ func (c *cluster) restartOnNewPorts() error {
 	return nil
 }
 
-// setDisks applies a rule to the disks of all members.
 func (c *cluster) setDisks(r faultinject.DiskRule) {
 	for _, m := range c.members {
 		m.disk.Set(r)
@@ -327,7 +326,6 @@ func (c *cluster) leader() (*member, error) {
 	return nil, errors.New("no healthy member is the Raft leader")
 }
 
-// maxVoters is the maximum number of Raft voters.
 const maxVoters = 5
 
 // awaitSettled waits until all members agree on a settled partition map that lists exactly those members, all active

@@ -33,7 +33,7 @@ const (
 	faultClient = 1_000_000
 )
 
-// faultFailure is the value with which must panics.
+// faultFailure is the panic value with which faultState.must aborts a fault.
 type faultFailure struct{ error }
 
 // must aborts the fault by panicking if err is not nil. run.inject recovers the panic and records a violation.
@@ -56,7 +56,6 @@ func (s *faultState) shuffled() []*member {
 	return all
 }
 
-// mustLeader returns the Raft leader.
 func (s *faultState) mustLeader() *member {
 	leader, err := s.leader()
 	s.must(err)

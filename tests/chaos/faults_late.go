@@ -19,7 +19,8 @@ var lateFaults = []fault{
 const (
 	// lateKeys is large enough that every node is probably the primary for some of the keys.
 	lateKeys = 32
-	// lateTTL outlasts the fault, so that a key that gets a delayed renewal still exists and shows the TTL.
+	// lateTTL is longer than the fault, so that a wrongly applied renewal shows up as a TTL instead of expiring the
+	// key.
 	lateTTL = time.Hour
 	// lateCallTimeout bounds calls that do not fail over, which would otherwise block for as long as traffic is held.
 	lateCallTimeout = 8 * time.Second
@@ -27,9 +28,8 @@ const (
 
 // deliverLate holds the requests that clients send to one node, and delivers them after the clients have failed over.
 //
-// The hold also affects runCrowd's callers, but they overwrite their keys too quickly to expose most delayed renewals.
-// The fault therefore renews its own keys and then removes their TTLs. A delayed duplicate of a renewal must not bring
-// a TTL back.
+// It checks that a delayed duplicate of a TTL renewal does not restore a TTL that was removed in the meantime. It uses
+// its own keys, because runCrowd's callers overwrite theirs too quickly to expose most such duplicates.
 func deliverLate(s *faultState) {
 	victim := s.randomMember()
 	var others []string

@@ -100,7 +100,7 @@ func (s *faultState) roundRobin() func() string {
 	}
 }
 
-// longResponse holds the arguments of one call to harness.Proxy.OnLongResponse.
+// longResponse identifies a large response that a node is currently sending through the proxy.
 type longResponse struct {
 	node string // host:port
 	path string // with the query

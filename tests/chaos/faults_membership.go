@@ -102,8 +102,9 @@ func (s *faultState) restartLeaver() {
 	s.admit(leaver)
 }
 
-// readIfOpen writes a new register to the cluster and reads it through the leaver, if the leaver is open to clients. On
-// a busy machine, the regular workload might send no request during that short period.
+// readIfOpen checks that a node that has left does not serve clients as a standalone store. If clients may currently
+// use the leaver, it writes a new key to the cluster and reads it through the leaver. On a busy machine, the regular
+// workload might send no request during that short period.
 func (s *faultState) readIfOpen(leaver *member) {
 	done, isOpen := leaver.tryAcquire()
 	if !isOpen {
@@ -183,8 +184,8 @@ func (s *faultState) killDuring(request func() error, victim *member) {
 	s.must(err)
 }
 
-// leaveAndRejoin makes a withdrawn member leave, unless it has left already. The standalone node gets some keys and
-// rejoins.
+// leaveAndRejoin makes a member leave, unless it has left already. It then writes some keys to the standalone node and
+// rejoins it. Call withdraw first, to stop the member's clients.
 func (s *faultState) leaveAndRejoin(leaver *member) {
 	s.must(s.leave(leaver))
 	s.sleep(0, time.Second)

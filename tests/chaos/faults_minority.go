@@ -72,7 +72,8 @@ func (s *faultState) holdOneWay(sent bool, victims ...*member) {
 	s.disturbUntilServed(faultinject.Rule{Hold: true}, routes, victims...)
 }
 
-// cutData cuts all connections but Raft's, so the Raft leader never marks the victims down.
+// cutData blocks all traffic between the victims and the other nodes except Raft's. Replication then fails, but the
+// Raft leader never marks the victims down.
 func (s *faultState) cutData(victims ...*member) {
 	r := s.cutOrHold()
 	r.Filter = faultinject.AllButRaft

@@ -78,8 +78,8 @@ func (s *faultState) transferred(members []*member) (bytes int) {
 	return bytes
 }
 
-// leaveFullCluster makes a member leave whose replicas barely fit on the others. The leave may be rejected, wait for
-// space or complete, but clients must be able to write.
+// leaveFullCluster asks a member to leave when the other nodes barely have space for its replicas. The leave may be
+// rejected, wait for space or complete, but clients must be able to write.
 func (s *faultState) leaveFullCluster() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)

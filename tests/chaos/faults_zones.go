@@ -55,7 +55,6 @@ func canLoseZone(c *cluster) bool {
 	return len(sizes) == zones && voters >= min(len(c.members), maxVoters)
 }
 
-// randomZone returns the members in a random zone.
 func (s *faultState) randomZone() []*member {
 	zone := s.randomMember().zone
 	return slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m.zone != zone })

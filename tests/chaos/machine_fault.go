@@ -83,7 +83,7 @@ func killed(ctx context.Context, v victim) error {
 	return nil
 }
 
-// crashed is like killed, but starts the victim again.
+// crashed kills the victim, and restarts it when ctx is done.
 func crashed(ctx context.Context, v victim) error {
 	v.cluster.kill(v.member)
 	<-ctx.Done()

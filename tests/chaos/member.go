@@ -14,7 +14,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// contacts returns the members' entries for a join list.
+// contacts returns the value to pass to --join for each member.
 func contacts(members ...*member) []string {
 	var contacts []string
 	for _, m := range members {
@@ -48,7 +48,7 @@ type member struct {
 
 	inUse         sync.RWMutex    // read-locked during each client request
 	allowed       context.Context // cancelled when clients must stop using the node; guarded by inUse
-	cancelAllowed func()          // cancels allowed
+	cancelAllowed func()
 }
 
 // newClient returns a client with its own connections, which follows the node to a new port after a restart.
@@ -90,7 +90,6 @@ func (m *member) beginFault() {
 	m.healthy.Store(false)
 }
 
-// endFault marks the node as healthy.
 func (m *member) endFault() { m.healthy.Store(true) }
 
 // trackHealth returns a function that reports whether the node has stayed healthy since trackHealth was called.

@@ -47,7 +47,6 @@ type faultReport struct {
 	FailedWell int           // requests that failed through healthy nodes
 }
 
-// newReport returns the empty report of a run.
 func newReport(seed uint64, s shape) *report {
 	r := &report{Seed: seed, Nodes: s.nodes, Storage: "memory", Network: "direct", Partitions: s.partitions, Size: s.size}
 	if s.zoned {
@@ -89,7 +88,6 @@ func (r *report) save(path string) error {
 	return err
 }
 
-// readReports returns the reports of a file.
 func readReports(path string) ([]*report, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	clientsPerNode = 3 // register clients
+	clientsPerNode = 3 // clients that read and write the keys checked for linearizability
 	// preloadedKeys is the number of write-once keys before the first fault.
 	preloadedKeys = 2000
 	// minResponses is how many requests must complete before each fault and after the last. If that takes longer
@@ -152,7 +152,6 @@ func (r *run) awaitTraffic(when string) bool {
 	return err == nil
 }
 
-// awaitResponses waits until the count has risen by minResponses.
 func awaitResponses(responses func() int) error {
 	from := responses()
 	return harness.PollEvery(50*time.Millisecond, trafficTimeout, func() error {

@@ -27,10 +27,12 @@ type shape struct {
 	brief            bool         // short run: skip faults that may leave a node bypassed for minutes
 	env              []string     // extra environment variables for every node
 	failpointProgram string       // a failpoints build for clock and pause faults; "" disables them
-	// faultyEnv plants bugs in the environment: the load balancer ignores /readyz, the clients' proxy hides
-	// truncation, and zones fail although the nodes were not configured with them.
+	// faultyEnv deliberately breaks the nodes' environment, to show that the checks notice: the load balancer ignores
+	// /readyz, the clients' proxy hides truncated responses, and whole zones fail although the nodes run without
+	// --zone.
 	faultyEnv bool
-	// failOnDataLoss aborts a fault at the first dataLossAdvice, instead of retrying until the timeout.
+	// failOnDataLoss aborts a fault as soon as a write reports that all in-sync replicas of its partition are down,
+	// instead of retrying until the timeout.
 	failOnDataLoss bool
 }
 

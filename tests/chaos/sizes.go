@@ -12,7 +12,8 @@ import (
 type size string
 
 const (
-	// large makes the hot counter's partition so large that its transfer is slow compared with the writes.
+	// large fills the partition of the constantly incremented hotCounter key, so that many writes arrive during a
+	// transfer of that partition.
 	large size = "large partition"
 	// full fills in-memory nodes so far that they have no space for the replicas of a lost node.
 	full size = "nearly full"
@@ -24,8 +25,8 @@ const (
 	// An in-memory node can store half of its memory limit.
 	fullMemoryLimit = "GOMEMLIMIT=256MiB"
 	fullSpace       = 128 << 20
-	// targetUsage is the fraction of fullSpace to fill on each node. At 0.77, a node reaches its repair reserve and
-	// accepts no new replicas.
+	// targetUsage is the fraction of fullSpace to fill on each node. It is just below 0.77, at which a node stops
+	// accepting new replicas.
 	targetUsage    = 0.7
 	usageTolerance = 0.05
 	// maxFillRounds bounds fillEvenly. Five nodes need less than half as many rounds.

@@ -149,7 +149,7 @@ func (t *target) startLoop(through *member, f func(client *harness.Client, n int
 	}
 }
 
-// writeNew writes a new register of the partition.
+// writeNew writes n to a new key in the partition, and records the write in the history.
 func (t *target) writeNew(client *harness.Client, n int) {
 	t.write(client, t.newKey("register"), fmt.Sprint(n))
 }

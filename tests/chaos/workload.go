@@ -23,7 +23,7 @@ const (
 	roamingClient  = 500_000
 	lockTTL        = 2 * time.Second
 	clientsPerLock = 3
-	waitedKeys     = 3 // keys that are long-polled at a time
+	waitedKeys     = 3 // number of keys that are long-polled concurrently
 	// notifyTimeout is how soon after a change all its waiters must be notified.
 	notifyTimeout = 60 * time.Second
 )

@@ -24,13 +24,14 @@ const (
 	groupSize       = 3
 	maxGroupOps     = 300
 	maxGroupUnknown = 3
-	// groupTimeout bounds the search for one group. A correct history takes milliseconds.
+	// groupTimeout bounds the linearizability check of one group of keys. A correct history takes milliseconds.
 	groupTimeout = 20 * time.Second
 	// groupContextLines is how many responses a violation shows before the wrong one.
 	groupContextLines = 5
 )
 
-// keyGroups is a workload on groups of keys, with its history. It is safe for concurrent use.
+// keyGroups runs transactions and plain requests on groups of three keys, and checks each group's history for
+// linearizability. It is safe for concurrent use.
 type keyGroups struct {
 	prefix string
 	start  time.Time
@@ -47,7 +48,6 @@ type keyGroup struct {
 	latest  map[string]lincheck.Value // the last value seen for each key, used to build conditions
 }
 
-// newKeyGroups returns a workload whose keys have a prefix.
 func newKeyGroups(prefix string) *keyGroups { return &keyGroups{prefix: prefix, start: time.Now()} }
 
 // Keys returns the keys of each group so far.

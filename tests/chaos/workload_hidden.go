@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// hiddenPrefix is the first byte of the keys under which nodes store intents and receipts. No client writes such a key.
+	// hiddenPrefix is the first byte of the nodes' internal keys: intents (a transaction's pending writes) and receipts
+	// (results saved for retries). No client writes such a key.
 	hiddenPrefix = "\xff"
 	// hiddenInterval is how often a client probes for hidden keys while transactions run.
 	hiddenInterval = 3 * time.Second
@@ -23,7 +24,8 @@ const (
 // Such keys are not valid UTF-8, so they appear as "" in a harness.Record.
 func isHidden(key string) bool { return key == "" || strings.HasPrefix(key, hiddenPrefix) }
 
-// hiddenKeys checks that no watch, listing or count shows an intent or a receipt. It is safe for concurrent use.
+// hiddenKeys checks that no watch, listing or count exposes the internal keys that transactions store. It is safe for
+// concurrent use.
 type hiddenKeys struct {
 	mirror *harness.Mirror // watches hiddenPrefix
 
@@ -63,8 +65,9 @@ func (w *workload) probeHiddenKeys(ctx context.Context, c *clients.Client) {
 	}
 }
 
-// checkHiddenKeys checks that a count and a backup contain exactly as many keys as listed, whose contents other checks
-// verify. The nodes still store recent receipts at this point, so a leak would show.
+// checkHiddenKeys checks that internal keys do not leak into counts or backups: both must have exactly len(listed)
+// keys. Other checks verify listed itself. The nodes still store the receipts of recent requests at this point, so a
+// leak would show.
 func (r *run) checkHiddenKeys(listed map[string]string) {
 	m := r.cluster.members[0]
 	r.workload.hidden.probe(m.Client)

@@ -47,7 +47,8 @@ func (h *hotKeys) sum() int64 {
 	return h.maxSum
 }
 
-// recordAdd records the outcome of an add. before is what sum returned before the add was sent.
+// recordAdd records the outcome of an add to the hot counter. before is the highest sum acknowledged before the add was
+// sent, so the add must return a higher one.
 func (h *hotKeys) recordAdd(before int64, body string, outcome harness.Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -64,7 +65,6 @@ func (h *hotKeys) recordAdd(before int64, body string, outcome harness.Outcome) 
 	}
 }
 
-// recordWrite records the outcome of a write to a skewed key.
 func (h *hotKeys) recordWrite(key, value string, outcome harness.Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

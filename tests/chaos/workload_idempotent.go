@@ -62,7 +62,7 @@ func newIdempotentCounters() *idempotentCounters {
 	return c
 }
 
-// begin returns a new request.
+// begin returns a new increment with the idempotency key id, and counts it as sent to each counter.
 func (c *idempotentCounters) begin(id string, counters ...string) *increment {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,7 +72,8 @@ func (c *idempotentCounters) begin(id string, counters ...string) *increment {
 	return &increment{id: id, counters: counters, sent: time.Now()}
 }
 
-// record checks a successful response.
+// record checks a successful response to inc. All responses to one request must be identical, and at most one may lack
+// DHT-Repeated.
 func (c *idempotentCounters) record(inc *increment, resp harness.Response) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -66,8 +66,8 @@ func (s *faultState) readRepeatedly(ctx context.Context, r *reader) error {
 	return nil
 }
 
-// checkComplete checks a result that looked complete. written has the outcomes of the write-once keys as of the start
-// of the read. Each register goes into the history as a read.
+// checkComplete verifies a listing or backup that returned no error. written holds the outcomes of the write-once keys
+// as of the start of the read. Keys that are checked for linearizability go into the history as reads.
 func (s *faultState) checkComplete(r *reader, called time.Duration, written map[string]writeOutcome, records []harness.Record) error {
 	byKey := make(map[string]harness.Record)
 	var violations []string

@@ -79,7 +79,8 @@ func (w *workload) addPoints(ctx context.Context, c *clients.Client) {
 	}
 }
 
-// cutRecorder is a repository.Cluster that takes a full backup of each cut, before the repository reads it.
+// cutRecorder is a repository.Cluster that takes a full backup of each cut (a consistent view of all partitions) before
+// the repository reads it. The restore point is later compared with that backup.
 type cutRecorder struct {
 	client *client.Client
 	file   bytes.Buffer // full backup of the latest cut

@@ -13,8 +13,8 @@ import (
 
 const (
 	registerPrefix = "register-"
-	// Clients move on to new registers after each window, because every operation of unknown outcome makes a key's
-	// history more expensive to check.
+	// A register is a key whose history is checked for linearizability. Clients move on to new registers after each
+	// registerWindow, because every operation of unknown outcome makes a history more expensive to check.
 	registersPerWindow = 6
 	registerWindow     = 8 * time.Second
 )

@@ -44,7 +44,8 @@ const (
 	firstRetryClient = 1_500_000
 )
 
-// retryClient is a register client behind its own retrying proxy.
+// retryClient reads and writes keys through its own retrying proxy, and records every attempt for the linearizability
+// check.
 type retryClient struct {
 	history       *lincheck.History
 	id            int

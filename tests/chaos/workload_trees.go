@@ -18,7 +18,8 @@ import (
 
 const (
 	treePrefix = "tree/"
-	// treeCount is the number of trees in use at a time. It is large enough that most trees survive several faults.
+	// treeCount is the number of modelled folder trees in use at a time. A tree is abandoned after a write of unknown
+	// outcome; with this many, most survive several faults.
 	treeCount = 6
 	// writesPerListing limits the rate of listings, which are expensive while nodes have no key index.
 	writesPerListing = 4

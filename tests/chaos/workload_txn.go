@@ -28,10 +28,12 @@ const (
 	// simultaneously. This produces many conflicts with little load.
 	burstInterval = 300 * time.Millisecond
 	burstSteps    = 3
-	// maxAuditLead bounds how long before a burst an audit starts. It is roughly an audit's latency over a slow link.
+	// maxAuditLead is how early a read of all bank accounts may start before a burst of transactions. It is roughly
+	// that read's latency over a slow link.
 	maxAuditLead = 32 * time.Millisecond
 
-	// unlockTimeout is how long intents may remain in a settled cluster without clients.
+	// unlockTimeout is how long transactions' locks (intents) may remain once the cluster has settled and the clients
+	// have stopped.
 	unlockTimeout = 60 * time.Second
 )
 
@@ -60,9 +62,9 @@ func (w *workload) throughRandomMember(rng *rand.Rand) lincheck.Executor {
 	}
 }
 
-// runAuditor audits the bank just before each burst, to exercise optimistic reads. Audits during a burst mostly fall
-// back to locking. These earlier audits find no pending writes, and some race with the first transfers between their
-// read round and validation round.
+// runAuditor reads all bank accounts just before each burst of transactions, to exercise optimistic (lock-free) reads.
+// Reads during a burst mostly fall back to locking. A read that starts just before finds no pending writes, and
+// sometimes a transfer lands between its read round and its validation round.
 func (w *workload) runAuditor(ctx context.Context, c *clients.Client) {
 	for {
 		burst := time.Now().Add(maxAuditLead).Truncate(burstInterval).Add(burstInterval)

@@ -13,7 +13,7 @@ import (
 const (
 	// maxWatchDuration is how long a client watches before it closes the connection.
 	maxWatchDuration = 10 * time.Second
-	// mirrorTimeout is how long a mirror may lag behind the last write.
+	// mirrorTimeout is how long a mirror (a client-side cache fed by a watch) may lag behind the last write.
 	mirrorTimeout = 60 * time.Second
 )
 

@@ -43,14 +43,12 @@ type writeOnceKeys struct {
 	bytes    int // total size of the values that may exist
 }
 
-// size returns the total size of the values that may exist.
 func (o *writeOnceKeys) size() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.bytes
 }
 
-// snapshot returns a copy of the outcomes so far.
 func (o *writeOnceKeys) snapshot() map[string]writeOutcome {
 	o.mu.Lock()
 	defer o.mu.Unlock()

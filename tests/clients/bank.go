@@ -11,7 +11,6 @@ import (
 )
 
 const (
-	// OpeningBalance is what each account of a Bank starts with.
 	OpeningBalance = 100
 	// maxTransfer is high enough that some transfers are rejected for insufficient funds.
 	maxTransfer = 60
@@ -101,7 +100,8 @@ func (b *Bank) Audit(execute lincheck.Executor) (balances []string, err error) {
 	return balances, b.CheckSnapshot("a transaction through "+t.Node, balances)
 }
 
-// CheckSnapshot checks the balances of all accounts.
+// CheckSnapshot returns an error unless the balances cover all accounts, add up to the opening total and show no
+// overdraft. source names the snapshot in the error.
 func (b *Bank) CheckSnapshot(source string, balances []string) error {
 	total := 0
 	isValid := len(balances) == len(b.accounts)

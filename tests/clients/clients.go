@@ -34,7 +34,6 @@ type Client struct {
 	Send func(ctx context.Context, c *Client, in lincheck.Input) (lincheck.Output, harness.Outcome)
 }
 
-// do is Send without cancellation.
 func (c *Client) do(in lincheck.Input) (lincheck.Output, harness.Outcome) {
 	return c.Send(context.Background(), c, in)
 }

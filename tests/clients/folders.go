@@ -20,7 +20,6 @@ type Folders struct {
 	NameBytes, ValueBytes int // sizes of a key (without its folder) and of a value; multiples of 4
 }
 
-// KeysPerFolder is how many keys Folders.Load writes into each folder.
 const KeysPerFolder = 10
 
 func folderPrefix(folder int) string { return fmt.Sprintf("folder/%07d/", folder) }

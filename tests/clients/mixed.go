@@ -23,7 +23,6 @@ type MixedWorkload struct {
 	lock    Lock
 }
 
-// StartMixedWorkload starts the clients against a cluster.
 func StartMixedWorkload(t harness.T, nodes []*harness.Node) *MixedWorkload {
 	t.Helper()
 	w := &MixedWorkload{
@@ -121,7 +120,8 @@ func (w *MixedWorkload) useLock(rng *rand.Rand) {
 	}})
 }
 
-// Verify extends RegisterWorkload.Verify to the other clients.
+// Verify stops the clients and runs the checks of RegisterWorkload.Verify. It also checks the stable keys, the lock,
+// and the events that each watch received.
 func (w *MixedWorkload) Verify() {
 	t := w.t
 	t.Helper()

@@ -15,8 +15,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// RegisterWorkload runs clients that read and write registers through the current members of a cluster, and records
-// the history. Verify checks that every key was linearizable and that no request failed.
+// RegisterWorkload runs clients that read and write a few keys (registers) through the current members of a cluster,
+// and records the history. Verify checks that every key was linearizable and that no request failed.
 type RegisterWorkload struct {
 	t       harness.T
 	history *lincheck.History
@@ -34,7 +34,6 @@ type RegisterWorkload struct {
 	failures   []string
 }
 
-// StartRegisterWorkload starts clients against a cluster.
 func StartRegisterWorkload(t harness.T, nodes []*harness.Node) *RegisterWorkload {
 	t.Helper()
 	seed := soak.Seed(t)
@@ -83,7 +82,6 @@ func (w *RegisterWorkload) runClient(id int, rng *rand.Rand) {
 	}
 }
 
-// fail records a request that has failed.
 func (w *RegisterWorkload) fail(what string, through *harness.Node, err error) {
 	w.failuresMu.Lock()
 	defer w.failuresMu.Unlock()

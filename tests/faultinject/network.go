@@ -43,7 +43,6 @@ type Rule struct {
 // ConnFilter selects the connections to which a rule applies.
 type ConnFilter uint8
 
-// The values of ConnFilter.
 const (
 	AllConns   ConnFilter = iota
 	OnlyRaft              // Raft's streams

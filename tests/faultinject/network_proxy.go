@@ -24,7 +24,8 @@ type Proxy struct {
 	ln net.Listener
 }
 
-// SetPID records the process ID of the node, which an opaque Network needs to recognize the connections that the node opens.
+// SetPID records the node's process ID. If Network.Opaque is set, the proxies need it to tell which node opened a
+// connection.
 func (p *Proxy) SetPID(pid int) { p.pid.Store(int64(pid)) }
 
 // Serve starts forwarding connections to target, the node's real address.

@@ -12,7 +12,7 @@ import (
 // T gains a field that the codec drops.
 func Filled[T any]() T { return *filled(reflect.TypeFor[T]()).(*T) }
 
-// filled is Filled for a reflect.Type. It returns a pointer to the value.
+// filled returns a pointer to a new value of type t with every exported field set, recursively.
 func filled(t reflect.Type) any {
 	v := reflect.New(t)
 	new(filler).fill(v.Elem(), t.Name())

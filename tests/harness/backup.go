@@ -23,7 +23,8 @@ func Backup(address, dir string) ([]Record, error) {
 	return BackupContext(context.Background(), address, dir)
 }
 
-// BackupContext is Backup with more arguments. When ctx is done, it interrupts the command as Ctrl-C does.
+// BackupContext runs dht backup with extra arguments, and returns the records that it wrote. When ctx is done, it
+// interrupts the command as Ctrl-C does.
 func BackupContext(ctx context.Context, address, dir string, args ...string) ([]Record, error) {
 	work, err := os.MkdirTemp(dir, "backup-")
 	if err != nil {

@@ -31,7 +31,6 @@ func NewCA(t T) *CA {
 	return ca
 }
 
-// File returns the path of a file in the CA's directory.
 func (ca *CA) File(name string) string { return filepath.Join(ca.Dir, name) }
 
 // Issue writes a certificate for localhost, and its key. The first one issued is the CA's own, self-signed.
@@ -92,7 +91,8 @@ func (ca *CA) TLS(certName string) *tls.Config {
 	return cfg
 }
 
-// Client returns a client that connects to n with the configuration TLS(certName).
+// Client returns a client that connects to n over TLS and trusts the CA. It presents the certificate certName, unless
+// that is empty.
 func (ca *CA) Client(n *Node, certName string) *Client {
 	ca.t.Helper()
 	c := NewClientVia((&tls.Dialer{Config: ca.TLS(certName)}).DialContext, n.Address())

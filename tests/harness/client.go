@@ -49,7 +49,6 @@ func NewClientVia(dial Dial, address string) *Client {
 	}
 }
 
-// Address returns the node's host:port.
 func (c *Client) Address() string { return c.address }
 
 // Close closes the client's idle connections.
@@ -181,7 +180,6 @@ func KeyPath(key string) string {
 	return path.String()
 }
 
-// Get reads a key.
 func (c *Client) Get(key string) (value string, found bool, err error) {
 	res, err := c.Do("GET", KeyPath(key), nil)
 	if err != nil {
@@ -197,13 +195,11 @@ func (c *Client) Get(key string) (value string, found bool, err error) {
 	return res.Body, found, nil
 }
 
-// Put writes a key.
 func (c *Client) Put(key, value string) error {
 	_, err := c.Do("PUT", KeyPath(key), []byte(value))
 	return err
 }
 
-// Delete removes a key.
 func (c *Client) Delete(key string) error {
 	_, err := c.Do("DELETE", KeyPath(key), nil)
 	return err
@@ -251,13 +247,11 @@ func (c *Client) JoinBody(body string) (Response, error) {
 	return c.do(changeTimeout, "POST", "/dht/join", []byte(body), nil)
 }
 
-// Leave makes the node leave its cluster.
 func (c *Client) Leave() error {
 	_, err := c.do(changeTimeout, "POST", "/dht/leave", nil, nil)
 	return err
 }
 
-// CancelLeave cancels a leave that is in progress.
 func (c *Client) CancelLeave() error {
 	_, err := c.Do("DELETE", "/dht/leave", nil)
 	return err

@@ -16,19 +16,19 @@ func StartAll(t T, count int, args ...string) []*Node {
 	return startAll(t, count, Spec{Args: args})
 }
 
-// Cluster is StartAll followed by JoinAll.
+// Cluster starts count in-memory nodes named peer1, peer2 and so on, and joins them into one cluster.
 func Cluster(t T, count int, args ...string) []*Node {
 	t.Helper()
 	return ClusterOf(t, count, Spec{Args: args})
 }
 
-// DurableCluster is Cluster with data directories.
+// DurableCluster starts a cluster of count nodes that have data directories.
 func DurableCluster(t T, count int, args ...string) []*Node {
 	t.Helper()
 	return ClusterOf(t, count, Spec{Durable: true, Args: args})
 }
 
-// ClusterOf is Cluster with a full Spec, whose Name is ignored.
+// ClusterOf starts a cluster of count nodes configured by spec. It ignores spec.Name.
 func ClusterOf(t T, count int, spec Spec) []*Node {
 	t.Helper()
 	return JoinAll(t, startAll(t, count, spec))
@@ -55,7 +55,8 @@ func JoinAll(t T, nodes []*Node) []*Node {
 	return nodes
 }
 
-// AwaitSettled polls Settled until it succeeds, and returns the partition map.
+// AwaitSettled waits until the nodes agree on a partition map that lists exactly them and has no pending moves. It
+// returns that map.
 func AwaitSettled(t T, nodes []*Node) *Ring {
 	t.Helper()
 	var ring *Ring

@@ -24,7 +24,6 @@ func Exec(t T, stdin string, args ...string) Result {
 	return ExecWithTimeout(t, execTimeout, stdin, args...)
 }
 
-// ExecWithTimeout is Exec for a command that may take longer.
 func ExecWithTimeout(t T, timeout time.Duration, stdin string, args ...string) Result {
 	t.Helper()
 	return execute(t, timeout, stdin, program, args...)

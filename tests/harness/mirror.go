@@ -41,7 +41,6 @@ type mirrorEntry struct {
 	deleted   bool // if set, ETag belongs to the deleted value
 }
 
-// NewMirror returns an empty mirror.
 func NewMirror(prefix string) *Mirror {
 	return &Mirror{prefix: prefix, keys: make(map[string]mirrorEntry)}
 }
@@ -88,8 +87,8 @@ func (m *Mirror) Follow(ctx context.Context, from *Client) error {
 	}
 }
 
-// clearStale undoes a reset that was interrupted before its "synced". The next watch sends the changes since the
-// last resume token, or starts its own reset.
+// clearStale unmarks the keys that a "reset" event marked as stale, in case the watch broke before the matching
+// "synced" event. The next watch sends the changes since the last resume token, or starts its own reset.
 func (m *Mirror) clearStale() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

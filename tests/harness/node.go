@@ -72,7 +72,7 @@ func StartDurable(t T, name string, args ...string) *Node {
 	return StartSpec(t, Spec{Name: name, Durable: true, Args: args})
 }
 
-// StartSpec is Start with a full Spec.
+// StartSpec starts a node configured by spec on a free port, and waits until it is ready.
 func StartSpec(t T, spec Spec) *Node {
 	t.Helper()
 	n := NewNode(t, spec)
@@ -120,7 +120,7 @@ func NewNode(t T, spec Spec) *Node {
 // Contact returns the node's entry in a join list: name:host:port.
 func (n *Node) Contact() string { return n.ContactAt(n.Port) }
 
-// ContactAt returns what Contact will be once the node is started on port.
+// ContactAt returns the name:host:port by which other nodes can join this node once it runs on port.
 func (n *Node) ContactAt(port int) string {
 	return n.Name + ":" + cmp.Or(n.spec.Advertise, n.addressAt(port))
 }
@@ -187,7 +187,8 @@ func (n *Node) AwaitReady() {
 	Must(n.t, n.WaitReady(readyTimeout))
 }
 
-// WaitReady is AwaitReady with a timeout and an error result, so any goroutine may call it.
+// WaitReady waits until the launched node responds to GET / with 200. It returns an error instead of failing the test,
+// so any goroutine may call it.
 func (n *Node) WaitReady(timeout time.Duration) error {
 	start := time.Now()
 	err := Poll(timeout, func() error {
@@ -325,8 +326,8 @@ func (n *Node) Dump(dir string) error {
 	return nil
 }
 
-// DivergedMessage is the message that a node logs when its partition map conflicts with another node's. A node logs it
-// before being fenced.
+// DivergedMessage is what a node logs when its partition map conflicts with another node's. A node logs it before it is
+// fenced (stops serving).
 const DivergedMessage = "partition maps diverged"
 
 // cleanup kills the process, and checks its log for crashes and diverged maps. If the test has failed, it prints

@@ -61,7 +61,6 @@ func (p *Process) waitFor(d time.Duration) bool {
 	}
 }
 
-// PID returns the id of the process.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
 // Wait waits for the process to exit, and returns its exit status; -1 if it was killed.

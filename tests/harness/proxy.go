@@ -43,7 +43,6 @@ func NewProxy(next func() string) *Proxy {
 	return p
 }
 
-// Address returns the proxy's host:port.
 func (p *Proxy) Address() string { return p.server.Listener.Addr().String() }
 
 // Close closes all connections and waits for the requests in flight.

@@ -17,7 +17,6 @@ type Ring struct {
 	Table    []RingRow // indexed by partition
 }
 
-// RingPeer is a peer in the map.
 type RingPeer struct {
 	ID, Name, Address, State string
 	Importing                bool

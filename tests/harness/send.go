@@ -23,7 +23,7 @@ const (
 
 func (v Outcome) String() string { return [...]string{"done", "failed", "unknown", "invalid"}[v] }
 
-// Reply is the result of an operation on a register.
+// Reply is the result of a single-key operation, in the form that the linearizability checker uses.
 type Reply struct {
 	lincheck.Output
 	RingVersion uint64 // version of the partition map that served the request

@@ -68,7 +68,6 @@ type RaftStatus struct {
 	Voters []string // node ids
 }
 
-// Raft returns the node's Raft status.
 func (c *Client) Raft() (s RaftStatus, err error) { return s, c.JSON("/dht/raft", &s) }
 
 // describe summarizes the node's view of its cluster, for the log of a failed test.

@@ -41,7 +41,7 @@ func (l *Listener) offer(ctx context.Context, c net.Conn) error {
 	return syscall.ECONNREFUSED
 }
 
-// Accept waits for the next connection.
+// Accept implements net.Listener.
 func (l *Listener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.arrived:

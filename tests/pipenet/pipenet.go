@@ -25,7 +25,6 @@ type Net struct {
 	delay     func() time.Duration // returns the delay for each write; may be nil
 }
 
-// New returns a network without nodes.
 func New() *Net {
 	return &Net{listeners: make(map[string]*Listener), cut: make(map[link]bool), conns: make(map[*Conn]struct{})}
 }
@@ -123,7 +122,6 @@ func (c *Conn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// Close closes this end.
 func (c *Conn) Close() error {
 	c.net.mu.Lock()
 	delete(c.net.conns, c)

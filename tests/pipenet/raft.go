@@ -66,7 +66,7 @@ func (n *Net) Cut(a, b raft.ServerAddress, cut bool) {
 // Split partitions a group of nodes from all others.
 func (n *Net) Split(group ...raft.ServerAddress) { n.cutFromOthers(group, true) }
 
-// Join undoes Split.
+// Join restores the links between a group of nodes and all others.
 func (n *Net) Join(group ...raft.ServerAddress) { n.cutFromOthers(group, false) }
 
 func (n *Net) cutFromOthers(group []raft.ServerAddress, cut bool) {

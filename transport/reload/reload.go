@@ -44,7 +44,7 @@ type Files[T any] struct {
 
 	mu       sync.Mutex // held while the files are read
 	files    []File     // the contents from which value was parsed
-	parseErr error      // the error from parsing files
+	parseErr error
 }
 
 // Parser parses files. If they are invalid, it returns an error together with the value that should be in effect, built

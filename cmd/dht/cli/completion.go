@@ -54,7 +54,8 @@ var completers = map[string]completer{
 // completer returns the possible completions of a partly typed word.
 type completer func(ctx context.Context, c *client.Client, typed string) []string
 
-// RegisterCompletion completes the operands of cmd, and its --prefix, by querying the node.
+// RegisterCompletion sets up shell completion of cmd's operands and --prefix, with keys or node names fetched from the
+// node.
 func (p *Program) RegisterCompletion(cmd *cobra.Command, node *Remote) {
 	if cmd.Flags().Lookup("prefix") != nil {
 		_ = cmd.RegisterFlagCompletionFunc("prefix", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
@@ -111,7 +112,8 @@ func (p *Program) safeCandidates(candidates []string) (safe []string) {
 		case !term.IsSafe(word): // the shell would print its control characters to the terminal
 		case p.quotesCandidates:
 			safe = append(safe, url.PathEscape(word)) // escaped because cobra trims spaces; suggest decodes it
-		// Cobra's own scripts quote unsafely. PowerShell uses one, and users may have saved others from older releases.
+		// Cobra's stock scripts quote unsafely, so offer them only words that need no quoting. PowerShell uses a stock
+		// script, and users of other shells may have saved one from an older release.
 		case shell.IsPlain(word):
 			safe = append(safe, word)
 		}
@@ -135,7 +137,6 @@ func completeKeys(ctx context.Context, c *client.Client, typed string) (keys []s
 	return keys
 }
 
-// completePeers returns the names of the cluster's nodes.
 func completePeers(ctx context.Context, c *client.Client, _ string) []string {
 	names, _ := c.Peers(ctx) // on an error there are no candidates
 	return names

@@ -65,18 +65,18 @@ func (p *Program) readEnvironment(cmd *cobra.Command) error {
 	return firstErr
 }
 
-// trimEnvValue strips what an environment file may leave around a value: a carriage return, spaces and a
-// byte-order mark (BOM).
+// trimEnvValue strips what an environment file may leave around a value: a carriage return, spaces and a byte-order
+// mark (BOM).
 //
-// Earlier releases used paths verbatim, and kept the quotes that "docker run --env-file" passes on. Such values
-// keep their meaning, with a warning.
+// For compatibility with earlier releases, spaces around the data directory or an existing path remain part of the
+// value, as do the quotes that "docker run --env-file" passes on. Both cause a warning.
 func (p *Program) trimEnvValue(f *pflag.Flag, value string) string {
 	trimmed := strings.TrimSpace(value)
 	if f.Value.Type() != "string" || f.Name == "addr" || trimmed == "" {
 		return strings.TrimPrefix(trimmed, "\uFEFF")
 	}
 
-	// A BOM stays, because it may already be part of a name or a secret.
+	// Keep a byte-order mark in a string flag, because it may already be part of a name or a secret.
 	if f.Name == "secret" || (f.Name != "data-dir" && !exists(value)) {
 		value = trimmed
 	}

@@ -44,7 +44,6 @@ func DescribeError(err error, verbose bool) string {
 	return strings.Replace(text, reqErr.Error(), plain, 1)
 }
 
-// describeFileError says why a file cannot be used.
 func describeFileError(e *fs.PathError) string {
 	switch {
 	case errors.Is(e, fs.ErrNotExist):

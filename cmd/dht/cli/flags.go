@@ -16,7 +16,6 @@ type FlagGroup struct {
 	*pflag.FlagSet
 }
 
-// NewFlagGroup returns an empty group with that heading.
 func NewFlagGroup(title string) FlagGroup {
 	return FlagGroup{title, pflag.NewFlagSet(title, pflag.ContinueOnError)}
 }

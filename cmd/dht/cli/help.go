@@ -17,7 +17,6 @@ import (
 const ExitHelp = "Exit status: 0 success; 1 error (nothing changed unless the message says so); 2 wrong usage; 3 key not found; " +
 	"4 condition failed; 5 outcome unknown (read before you retry)."
 
-// helpWriter lays out help text.
 type helpWriter struct {
 	out   io.Writer
 	width int // maximum line length
@@ -68,7 +67,6 @@ func (h helpWriter) text(text string) {
 	flush()
 }
 
-// printHelp prints the help of a command with these flags.
 func printHelp(cmd *cobra.Command, flags []FlagGroup) {
 	out := cmd.OutOrStdout()
 	h := helpWriter{out, term.TextWidth(out)}

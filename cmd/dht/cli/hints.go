@@ -74,7 +74,9 @@ func (p *Program) HintGlob(typed, command string) {
 	case !hasStar:
 	case rest == "":
 		p.Warnf("a star is an ordinary character here. Type: %s", p.withPrefix(command, prefix))
-	default: // suggest no prefix: it would match more keys than the pattern, and command may delete them
+	// The star is not at the end. Do not suggest --prefix, which would match more keys than the pattern: the command
+	// may delete them.
+	default:
 		p.Warnf("a star is an ordinary character here, and only a prefix selects keys. To find others, filter the output of dht keys")
 	}
 }

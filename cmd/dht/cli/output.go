@@ -51,7 +51,6 @@ func (p *Program) Print(outFormat OutputFormat, v any, format string, args ...an
 	return err
 }
 
-// PrintJSON prints v indented.
 func (p *Program) PrintJSON(v any) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {

@@ -39,7 +39,6 @@ func (f *PrefixFlag) Set(text string) error {
 // Type implements pflag.Value.
 func (f *PrefixFlag) Type() string { return "string" }
 
-// IsSet reports whether the flag was given.
 func (f *PrefixFlag) IsSet() bool { return f.given != nil }
 
 // InsteadOf returns an operand validator for a command in which --prefix replaces the operand called name. With

@@ -13,7 +13,6 @@ func (r *Range) AddTo(g FlagGroup) {
 	g.BoolVar(&r.Reverse, "reverse", false, "list keys in descending order")
 }
 
-// IsSet reports whether any of the flags was given.
 func (r *Range) IsSet() bool { return *r != Range{} }
 
 // decode returns the range with its bounds percent-decoded if --encoded was given.

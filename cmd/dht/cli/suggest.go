@@ -34,7 +34,8 @@ func useOwnScript(cmd *cobra.Command) {
 	}
 }
 
-// suggestCommand prints the kind of the candidates, and then one candidate per line.
+// suggestCommand builds dht __suggest, which our completion scripts call. It prints the kind of completion (words,
+// prefixes or files), and then one candidate per line.
 //
 //	dht __suggest bash DESCRIPTIONS LINE TAIL COMP_TYPE    TAIL is the end of LINE that readline replaces
 //	dht __suggest zsh  DESCRIPTIONS LINE
@@ -68,7 +69,7 @@ func suggestCommand(p *Program) *cobra.Command {
 	}
 }
 
-// The kinds of candidates.
+// The kinds of completion candidates. dht __suggest prints the kind first, to tell the shell script how to treat them.
 const (
 	wholeWords   = "words"
 	wordPrefixes = "prefixes" // the shell must not append a space
@@ -81,7 +82,7 @@ type candidate struct{ word, description string }
 // forReadline returns the text that readline inserts after head. It includes the description if compType (bash's
 // COMP_TYPE) shows that readline will only list the candidates.
 func (c candidate) forReadline(head shell.Line, compType string) string {
-	const onlyLists = "63" // '?'
+	const onlyLists = "63" // the ASCII code of '?'
 	text := head.Continue(strings.TrimPrefix(c.word, head.Last()))
 	if compType == onlyLists && c.description != "" {
 		return fmt.Sprintf("%-18s (%s)", text, c.description)

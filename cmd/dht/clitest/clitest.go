@@ -23,7 +23,6 @@ type CLI []cli.Group
 // With returns a CLI that has only the given commands.
 func With(commands ...cli.Constructor) CLI { return CLI{{Title: "Commands", Commands: commands}} }
 
-// Result is the outcome of one command line.
 type Result struct {
 	Status         int
 	Stdout, Stderr string
@@ -153,7 +152,6 @@ func (n *Node) RunUntil(t *testing.T, want string, args ...string) (shown string
 	return out.String()
 }
 
-// CommandLine returns a command line for messages.
 func CommandLine(args []string) string { return fmt.Sprintf("dht %q", args) }
 
 // SplitArgs splits a line at spaces outside single quotes.

@@ -29,7 +29,6 @@ const configHelp = `Show the cluster's settings, or change one while the cluster
 The cluster's name and the number of partitions are fixed at bootstrap. You need not restart the nodes after a change, or
 update their --replicas and --missing flags: any value that the cluster has had before is accepted.`
 
-// Config builds dht config.
 func Config(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	outFormat := flags.OutputFlag()
@@ -178,7 +177,6 @@ func printSettings(p *cli.Program, s *client.Settings, args []string) (err error
 	return err
 }
 
-// completeSetting completes the operands of dht config.
 func completeSetting(_ *cobra.Command, args []string, _ string) (words []string, _ cobra.ShellCompDirective) {
 	switch {
 	case len(args) == 0:

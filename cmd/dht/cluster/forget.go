@@ -12,7 +12,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Forget builds dht forget.
 func Forget(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	loseData := flags.Bool("lose-data", false, "give up the data that only this node has")

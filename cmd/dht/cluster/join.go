@@ -12,7 +12,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Join builds dht join.
 func Join(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	outFormat := flags.OutputFlag()

@@ -19,7 +19,6 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// Leave builds dht leave.
 func Leave(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	alone := flags.Bool("alone", false, "make the node ready for clients as a standalone node")
@@ -97,7 +96,6 @@ func warnIfStillServing(ctx context.Context, p *cli.Program, c *client.Client) {
 	}
 }
 
-// cancelLeave cancels the leave of the node that c talks to.
 func cancelLeave(ctx context.Context, p *cli.Program, c *client.Client) error {
 	if err := c.CancelLeave(ctx); err != nil {
 		return err

@@ -10,7 +10,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Peers builds dht peers.
 func Peers(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	outFormat := flags.OutputFlag()

@@ -10,7 +10,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Ready builds dht ready.
 func Ready(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	wait := flags.Bool("wait", false, "wait until the node is ready, for up to --timeout")

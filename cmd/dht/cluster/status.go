@@ -14,7 +14,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Status builds dht status.
 func Status(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	outFormat := flags.OutputFlag()

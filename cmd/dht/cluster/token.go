@@ -10,7 +10,6 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// Token builds dht token.
 func Token(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "token NAME [PERMISSION...]",

@@ -25,7 +25,6 @@ const (
 	topTimeout = 3 * time.Second
 )
 
-// Top builds dht top.
 func Top(p *cli.Program) *cobra.Command {
 	return p.ClientCommand(&cobra.Command{
 		Use:   "top",

@@ -42,8 +42,8 @@ func comparableCounts(r, prev *status.NodeReport) (now, then map[string]*httpapi
 	return r.Operations, prev.Operations
 }
 
-// loadSince returns the combined load of the given nodes since an earlier status. If any reporting node lacks a
-// baseline, the load is unknown, because a partial sum would be misleading.
+// loadSince returns the combined load of the given nodes since an earlier status. If any reporting node has no earlier
+// report to compare with, the load is unknown, because a partial sum would be misleading.
 func loadSince(s, before *status.Status, nodes ...status.NodeStatus) (l workload) {
 	for _, n := range nodes {
 		if n.NodeReport == nil {

@@ -10,7 +10,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Where builds dht where.
 func Where(p *cli.Program) *cobra.Command {
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")

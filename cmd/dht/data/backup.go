@@ -33,7 +33,6 @@ type backup struct {
 	full        bool
 }
 
-// Backup builds dht backup.
 func Backup(p *cli.Program) *cobra.Command {
 	b := backup{Program: p}
 	var encoded cli.EncodedFlag

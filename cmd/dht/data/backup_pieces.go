@@ -12,10 +12,12 @@ import (
 )
 
 const (
-	// minPieceTime is the lower bound of pieceTime. Each piece needs a new cut (a consistent view of the partitions),
-	// so this must stay well above the one second for which nodes reject another cut.
+	// minPieceTime is the shortest time budget for a piece, a separately saved part of a full backup. Each piece needs
+	// a new cut (a consistent view of the partitions), so this must stay well above the one second that nodes require
+	// between cuts.
 	minPieceTime = 2 * time.Second
-	// maxPieceTime limits the work that an interruption loses, and how long nodes must retain overwritten values.
+	// maxPieceTime is the longest time budget for a piece of a full backup. It limits the work that an interruption
+	// loses, and how long nodes must retain overwritten values.
 	maxPieceTime = 30 * time.Second
 	// progressStep is the progress of a background full backup, in per cent, between two log lines.
 	progressStep = 10
@@ -57,7 +59,8 @@ func (r *repositoryBackup) startFill(ctx context.Context) {
 	go func() { filled <- r.keepFilling(ctx, &c, options) }()
 }
 
-// keepFilling retries Fill until it succeeds, or fails in a way that may end the command.
+// keepFilling saves the remaining pieces of a full backup, and retries after errors. It returns early if ctx is done,
+// the repository's lock is lost, or the backup does not match the repository.
 func (r *repositoryBackup) keepFilling(ctx context.Context, c *client.Client, options repository.AddOptions) error {
 	defer c.Close() // after a certificate rotation, c no longer shares r.client's connections
 	for {

@@ -90,7 +90,8 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 
 		before := r.points
 		err := r.addPoint(ctx)
-		// After a successful point, a cluster mismatch may come from one stray node, so it is retried.
+		// A mismatch between the cluster and the repository is fatal only before the first restore point. Later it may
+		// come from one stray node, so it is retried.
 		isMisconfigured := errors.Is(err, repository.ErrMismatch) && r.points == 0
 		switch {
 		case err == nil, ctx.Err() != nil:
@@ -230,8 +231,8 @@ func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
 	}
 
 	var timeout <-chan time.Time
-	// Expire waits for the chain's verification. Limit that wait, which would delay the next point and this point's
-	// output.
+	// Expire deletes old points only after a newer chain of points has been verified. Limit the wait for that
+	// verification, which would delay the next point and this point's output.
 	if r.every != 0 {
 		timeout = time.After(min(time.Until(r.nextPoint), r.pieceTime()))
 	}

@@ -9,7 +9,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Export builds dht export.
 func Export(p *cli.Program) *cobra.Command {
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")

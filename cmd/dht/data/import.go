@@ -37,7 +37,6 @@ type importer struct {
 // maxKeyBytes is the longest key that any release has stored.
 const maxKeyBytes = 64 << 10
 
-// Import builds dht import.
 func Import(p *cli.Program) *cobra.Command {
 	f := newImportFlags()
 	return p.ClientCommand(&cobra.Command{
@@ -161,7 +160,6 @@ func (i *importer) countResult(at importfile.Position, err error) {
 	}
 }
 
-// acknowledge counts the result of a row.
 func (i *importer) acknowledge(at importfile.Position, result *record.Answer) {
 	var err error
 	if result.Status != http.StatusOK {
@@ -171,7 +169,6 @@ func (i *importer) acknowledge(at importfile.Position, result *record.Answer) {
 	i.countResult(at, err)
 }
 
-// write sends all rows.
 func (i *importer) write(ctx context.Context) error {
 	defer i.rows.wait()
 

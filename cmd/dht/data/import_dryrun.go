@@ -36,7 +36,6 @@ func checkWithoutNode(op *record.Operation) error {
 	return cmp.Or(kv.CheckKey(op.Key, isNew), kv.CheckTTL(op.TTL), kv.CheckMediaType(op.Type))
 }
 
-// previewOf returns one line that shows an operation.
 func previewOf(op *record.Operation) string {
 	show := func(text string) string {
 		text = cli.Truncate(text)

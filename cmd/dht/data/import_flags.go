@@ -8,7 +8,6 @@ import (
 	"pipelinedht/cmd/dht/importfile"
 )
 
-// importFlags are the flags of dht import.
 type importFlags struct {
 	cli.FlagGroup
 	given             importfile.Options
@@ -38,7 +37,7 @@ func newImportFlags() *importFlags {
 	return f
 }
 
-// options validates the flags.
+// options validates the flags and converts them to the parser's options.
 func (f *importFlags) options() (o importfile.Options, err error) {
 	o = f.given
 	switch {

@@ -43,8 +43,9 @@ type batchFunc func(context.Context, iter.Seq[record.Operation]) iter.Seq2[recor
 type pipeline struct {
 	ctx         context.Context
 	batch       batchFunc
-	reachesNode func() bool                               // reports that there is no proxy; evaluated lazily
-	report      func(importfile.Position, *record.Answer) // called within add, flush and finishUntil
+	reachesNode func() bool // reports that there is no proxy; evaluated lazily
+	// report receives each row's result. It is called from within add, flush and finishUntil.
+	report func(importfile.Position, *record.Answer)
 
 	next     *importBatch            // the batch being filled
 	inFlight []*importBatch          // sent and not reported yet, oldest first
@@ -124,7 +125,7 @@ func (p *pipeline) flush() error {
 	return p.finishAllBut(0)
 }
 
-// send starts the next batch. It first waits until len(p.inFlight) <= others.
+// send waits until len(p.inFlight) <= others, and then sends the collected rows as a batch in the background.
 func (p *pipeline) send(others int) error {
 	if err := p.finishAllBut(others); err != nil {
 		return err

@@ -47,13 +47,12 @@ type restore struct {
 	confirm *cli.Confirmation
 
 	point string // time of the selected restore point; "" for a file
-	// beforeLoss is the time of the last restore point before a data loss. It refers to the latest loss that precedes
-	// the selected point, and is "" if there is no such loss.
+	// beforeLoss is set if the cluster lost data before the selected restore point. It is the time of the last point
+	// that precedes the most recent such loss.
 	beforeLoss string
 	previewed  map[string]int // number of keys that a dry run has printed, per entry of previewVerbs
 }
 
-// Restore builds dht restore.
 func Restore(p *cli.Program) *cobra.Command {
 	r := restore{Program: p, previewed: make(map[string]int)}
 	r.options = client.Restoring{Parallel: true, ReportExpired: true, RetryFor: restoreRetryMinutes * time.Minute}
@@ -110,7 +109,6 @@ dht restore backups/ --at 10m --prefix users/ --exact --dry-run`,
 	return r.cmd
 }
 
-// selectKey applies the values of --key.
 func (r *restore) selectKey(keys []string, encoded cli.EncodedFlag) (err error) {
 	if len(keys) > 1 {
 		return fmt.Errorf("%w: --key takes one key: run the command once for each", cli.ErrUsage)
@@ -128,7 +126,6 @@ type verifiedBackup struct {
 	fraction func() float64 // returns the current pass's progress from 0 to 1; may be nil
 }
 
-// write restores the backup.
 func (r *restore) write(b verifiedBackup) error {
 	r.warnIfLeft(b.OpenedBackup)
 	if !strings.HasPrefix(r.options.Prefix, b.Prefix) {
@@ -174,7 +171,6 @@ func (r *restore) newCounter(b verifiedBackup) *cli.KeyCounter {
 	return count
 }
 
-// printResult prints what a restore has done, as JSON or as text.
 func (r *restore) printResult(counts map[string]any, expired int, text string) error {
 	counts["expired"] = expired
 	if expired > 0 {

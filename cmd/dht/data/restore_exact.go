@@ -21,7 +21,7 @@ type exactRestore struct {
 	cluster string // the cluster ID that the first pass saw
 }
 
-// exactCounts are the results of one pass.
+// exactCounts counts keys by outcome in one pass of dht restore --exact: the dry run or the real restore.
 type exactCounts struct {
 	*cli.KeyCounter
 	written, deleted, unchanged, expired int

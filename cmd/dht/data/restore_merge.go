@@ -43,7 +43,7 @@ func (r *restore) merge(b verifiedBackup) error {
 	return cmp.Or(r.printMergeCounts(count), count.Err())
 }
 
-// mergeCounts are the results of a merge.
+// mergeCounts counts keys by outcome in a restore without --exact.
 type mergeCounts struct {
 	*cli.KeyCounter
 	unchanged int // keys that already equal the backup; only a dry run finds them
@@ -51,10 +51,9 @@ type mergeCounts struct {
 	expired   int // keys whose TTL in the backup has run out
 
 	otherTTL    int    // keys with the backup's value but a different expiry
-	otherTTLKey string // an example of such a key
+	otherTTLKey string // one of the keys counted in otherTTL, for the warning
 }
 
-// tally counts the results by outcome.
 func (r *restore) tally(c *mergeCounts, results iter.Seq2[record.Answer, error]) error {
 	for result, err := range results {
 		if err != nil {

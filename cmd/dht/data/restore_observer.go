@@ -25,7 +25,8 @@ type restoreObserver struct {
 	lateWrites map[string]private.LateHarm // per node address, the worst effect that abandoned writes could have
 }
 
-// observe returns the context for a pass, and the function to call after it.
+// observe attaches a restoreObserver to c and to the returned context, for one pass over the backup. Call finish
+// afterwards to warn about abandoned writes.
 func (r *restore) observe(ctx context.Context, c *client.Client, count *cli.KeyCounter) (_ context.Context, finish func()) {
 	o := &restoreObserver{Program: r.Program, count: count, lateWrites: make(map[string]private.LateHarm)}
 	c.Waits = o.waits

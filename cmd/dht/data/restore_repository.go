@@ -90,7 +90,7 @@ func (r *restore) selectPoint(ctx context.Context, store objstore.Store) (reposi
 	return point, nil
 }
 
-// openPoint verifies all objects that a point needs.
+// openPoint verifies all objects that a restore point needs, showing progress, and returns a reader for its keys.
 func (r *restore) openPoint(ctx context.Context, store objstore.Store, point repository.Point) (*repository.Reader, error) {
 	count := r.NewKeyCounter()
 	defer count.Progress.Clear()

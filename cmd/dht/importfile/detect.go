@@ -21,7 +21,7 @@ import (
 // arrayStart matches the start of a JSON array, but not a title such as "[INFO] keys".
 var arrayStart = regexp.MustCompile(`^\[\s*($|[{\["\]])`)
 
-// detect chooses the reader for a text.
+// detect determines a file's format from its first bytes and the flags, and returns the parser for that format.
 func detect(h head, o *Options) (Format, reader, error) {
 	text := bytes.TrimSpace(h.text)
 	switch {
@@ -59,7 +59,8 @@ func detectText(h head, o *Options) (Format, reader, error) {
 	switch {
 	case isEnv && (recordAt < 0 || isInEnvValue(h, o, recordAt)):
 		return Env, readEnv, rejectBinary(h.text)
-	case recordAt >= 0, statement == nil && !h.whole: // records may start after the first headBytes
+	// If the sampled start of the file (h) has only comments, JSON records may still follow it.
+	case recordAt >= 0, statement == nil && !h.whole:
 		return Records, readRecords, nil
 	case statement == nil && o.Key == "":
 		if commentsMayBeTable(h, o) {
@@ -69,7 +70,7 @@ func detectText(h head, o *Options) (Format, reader, error) {
 	}
 
 	format, read, err := detectTable(h, o)
-	if errors.Is(err, errUnknownFormat) && !h.whole { // records may start after the first headBytes
+	if errors.Is(err, errUnknownFormat) && !h.whole { // JSON records may follow the sampled start
 		return Records, readRecords, nil
 	}
 	return format, read, err
@@ -129,7 +130,8 @@ func explainNoTable(h head, o *Options, err error) error {
 	return err
 }
 
-// firstRecord returns the offset of the first line that is a row of the format Records, or -1.
+// firstRecord returns the offset of the first line that can be imported as a row of JSON Lines (the Records format), or
+// -1.
 func firstRecord(h head, o *Options) int {
 	o = o.trial()
 	offset := 0

@@ -99,7 +99,7 @@ type outline struct {
 	names      []string
 	lists      []string // the members that are arrays of objects
 	keyedLists []string // the subset of lists in which some object has the key field
-	isWhole    bool     // the object is valid and ends within the head
+	isWhole    bool     // the object is valid and ends within the sampled text
 	isLine     bool     // the object is alone on a single line
 	hasSibling bool     // more text follows the object
 }
@@ -129,7 +129,7 @@ func outlineObject(h head, key string) (o outline) {
 	})
 
 	lastLine := s.line
-	if err != nil { // either the head ends here, or the format's reader will report the error
+	if err != nil { // the sample ends mid-object, or has a syntax error that the real parse will report
 		o.isLine = lastLine == firstLine
 		o.hasSibling = o.isLine && bytes.ContainsRune(bytes.TrimSpace(h.text), '\n')
 		return o

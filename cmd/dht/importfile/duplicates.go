@@ -13,11 +13,11 @@ import (
 	"pipelinedht/httpapi/client/tempfile"
 )
 
-// Duplicates counts the keys that repeat an earlier one, in a few MiB of memory.
+// Duplicates counts the keys that repeat an earlier key, in a few MiB of memory.
 //
-// It keeps a 64-bit hash of each key. Whenever it has runLength of them, it sorts them and appends them to a
-// temporary file. Count merges these runs, as an external sort does. So the count is exact unless two hashes
-// collide, which happens in one of 3,700 imports of 100 million keys.
+// It collects a 64-bit hash of each key. Each batch of runLength hashes is sorted and appended to a temporary file, and
+// Count merges these runs, as an external sort does. The count is exact unless two hashes collide, which happens in one
+// of 3,700 imports of 100 million keys.
 type Duplicates struct {
 	seed      maphash.Seed
 	runLength int

@@ -39,7 +39,6 @@ const (
 
 var errNeverClosed = errors.New("never closed")
 
-// envReader reads a .env file.
 type envReader struct {
 	*lineReader
 	options *Options

@@ -72,8 +72,8 @@ func mayBeEscaped(text, plain, known string) bool {
 	return literalBackslashes == 0 && decoded != plain
 }
 
-// looksEscaped is like mayBeEscaped for unquoted text, where a final backslash may escape the following separator or
-// line ending.
+// looksEscaped reports whether unquoted text has backslashes, and all of them could start an escape. A final backslash
+// qualifies, because it may escape the following separator or line ending.
 func looksEscaped(text string) bool {
 	return strings.Contains(text, `\`) && mayBeEscaped(text+"\n", text+"\n", allEscapes)
 }

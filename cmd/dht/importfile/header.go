@@ -121,9 +121,11 @@ func (h *header) isDataOf(found *header, key string) bool {
 	return h.isBelow(found) && found.fitsData && found.fits(h.cells) && h.onlyResembles(key, found)
 }
 
-// isRaggedDataOf reports whether h is a data row under the given header, even if their widths differ. That header could
-// then be a title, so this needs more evidence than isDataOf: either h has a number in the key column, or h follows a
-// row of its own width and spells the key column's name in a different case.
+// isRaggedDataOf reports whether h is a data row below a candidate header (above), in a file whose rows differ in
+// width. The candidate might be only a title, so one of these must hold:
+//
+//   - h has a number in the key column.
+//   - h follows a row of its own width, and spells the key column's name in a different case.
 func (h *header) isRaggedDataOf(above *header, key string) bool {
 	if !h.isBelow(above) || len(above.names) == 1 {
 		return false
@@ -139,8 +141,8 @@ func (h *header) isBelow(other *header) bool {
 	return h.line > other.line && h.separator == other.separator
 }
 
-// onlyResembles reports whether h's matching cell differs in case from both key and the header above. An example is the
-// state code "ID" in a file with the column "id".
+// onlyResembles reports whether h names the key column only by coincidence: its matching cell differs in case from both
+// key and the header above. An example is the state code "ID" in a file with the column "id".
 func (h *header) onlyResembles(key string, above *header) bool {
 	cell := h.names[findName(h.names, key)]
 	return cell != key && !slices.Contains(above.names, cell)
@@ -182,8 +184,8 @@ func headerCandidates(h head, o *Options) (rows []*header, scanErr error) {
 		return cmp.Or(oneColumnLast, a.line-b.line, len(b.names)-len(a.names))
 	})
 
-	// Keep one candidate for a line without separators. Otherwise the line would always qualify as a single-column
-	// header, using a separator that the file does not contain.
+	// A line without separators parses the same way with each separator. Keep only the first of these candidates.
+	// Otherwise a separator that the file never uses would always make the line look like a single-column header.
 	isSame := func(a, b *header) bool { return a.line == b.line && slices.Equal(a.cells, b.cells) }
 	return slices.CompactFunc(rows, isSame), scanErr
 }

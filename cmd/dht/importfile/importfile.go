@@ -36,7 +36,6 @@ type Position struct {
 	Line int    // starts at 1; 0 if the row is the whole file
 }
 
-// String returns the position for a message.
 func (p Position) String() string {
 	switch {
 	case p.File == "":
@@ -132,7 +131,7 @@ func open(in io.Reader, o Options) (_ *Source, err error) {
 	}, nil
 }
 
-// errEndOfHead is returned instead of io.EOF at the end of a head, if the input continues beyond it.
+// errEndOfHead replaces io.EOF at the end of the sample used for format detection, if the input continues beyond it.
 var errEndOfHead = errors.New("end of the head")
 
 // bufferSize returns the read buffer's size. Small files get small buffers, because a folder may contain many of them.
@@ -150,7 +149,8 @@ type failingReader struct{ err error }
 // Read implements io.Reader.
 func (r failingReader) Read([]byte) (int, error) { return 0, r.err }
 
-// precheck reads the head, so that a wrong encoding or a broken structure is found before anything is written.
+// precheck parses the start of the file as a trial, so that a wrong encoding or a broken structure is found before
+// anything is written.
 func precheck(h head, read reader, o *Options) error {
 	var warnings []string
 	trial := o.trial()

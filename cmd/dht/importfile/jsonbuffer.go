@@ -31,12 +31,12 @@ type jsonBuffer struct {
 	name    []byte   // the first bytes of the last string, which may be a member's name
 }
 
-// maxNameBytes bounds jsonBuffer.name.
 const maxNameBytes = 256
 
 func newJSONBuffer(o *Options) jsonBuffer { return jsonBuffer{options: o, maxContent: maxRowBytes} }
 
-// startMember adjusts maxContent for the member whose name has just been read.
+// startMember adjusts the row's size limit after a member's name has been read. Members that are not stored, and base64
+// values, may exceed the usual limit.
 func (b *jsonBuffer) startMember() {
 	o := b.options
 	b.path = b.path[:b.depth-1]
@@ -140,5 +140,4 @@ func (b *jsonBuffer) finish(last []byte) ([]byte, error) {
 	return b.text.bytes()
 }
 
-// close frees the text that was collected.
 func (b *jsonBuffer) close() { b.text.reset() }

@@ -154,8 +154,8 @@ func (s *jsonScanner) atArrayOfObjects() bool {
 	return bytes.HasPrefix(bytes.TrimSpace(start[1:]), []byte("{"))
 }
 
-// value returns the next value. It is valid JSON, and may be used until the scanner's next call. After errTooLarge the
-// value is consumed, and the scanner can go on.
+// value returns the next JSON value, validated. The bytes may be overwritten by the scanner's next call. After
+// errTooLarge the value has been skipped, and scanning can continue.
 func (s *jsonScanner) value() ([]byte, error) {
 	if _, err := s.peekInside(); err != nil {
 		return nil, err
@@ -191,7 +191,8 @@ func (s *jsonScanner) consumeValue() ([]byte, error) {
 			return nil, err
 		}
 
-		chunk, _ := s.in.Peek(s.in.Buffered()) // neither this nor Discard reads, so the chunk stays valid
+		// Neither this Peek nor the Discard below refills the buffer, so chunk stays valid.
+		chunk, _ := s.in.Peek(s.in.Buffered())
 		n, isLast := end.find(chunk)
 		chunk = chunk[:n]
 		_, _ = s.in.Discard(n)

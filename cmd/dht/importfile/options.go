@@ -5,7 +5,6 @@ import (
 	"strings"
 )
 
-// Format is a kind of file.
 type Format string
 
 // The supported formats. Folder cannot be selected with --format.
@@ -19,7 +18,6 @@ const (
 	Folder  Format = "folder"
 )
 
-// ParseFormat parses the name of a format.
 func ParseFormat(name string) (Format, error) {
 	switch f := Format(strings.ToLower(name)); f {
 	case Records, JSON, Map, CSV, TSV, Env:
@@ -42,7 +40,6 @@ const (
 	No    Choice = "no"
 )
 
-// IsValid reports whether c is Unset, Yes or No.
 func (c Choice) IsValid() bool { return c == Unset || c == Yes || c == No }
 
 // topLevel is the value of Options.Rows that selects the outermost objects as rows. The syntax follows jq.

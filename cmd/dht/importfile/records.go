@@ -59,7 +59,8 @@ func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	return nil
 }
 
-// readJSONLine is in.ReadBytes('\n') with the limits of a jsonBuffer. The line is valid until the next read.
+// readJSONLine is like in.ReadBytes('\n'), but bounds memory use: an oversized line yields errTooLarge or
+// lines.ErrTooLong. The line is valid until the next read.
 func readJSONLine(in *bufio.Reader, o *Options) ([]byte, error) {
 	buffer := newJSONBuffer(o)
 	defer buffer.close()
@@ -159,8 +160,8 @@ func reportIgnored(text []byte, op *record.Operation, o *Options) {
 	}
 }
 
-// parseRecord parses a record. It is more lenient than a node, and also accepts the forms that normalizeRecord
-// converts.
+// parseRecord parses a record. Unlike a node, it also accepts a number as the key, any JSON as the value, and a TTL
+// such as "30s".
 func parseRecord(text []byte, o *Options) (op record.Operation, err error) {
 	obj, needsNormalizing := recordWithDocument(text)
 	if !needsNormalizing {
@@ -180,8 +181,8 @@ func parseRecord(text []byte, o *Options) (op record.Operation, err error) {
 	return op, err
 }
 
-// recordWithDocument cheaply recognizes most records whose "value" is an object or array. These need normalizeRecord,
-// and trying package record first would waste two slow passes on each.
+// recordWithDocument cheaply recognizes most records whose "value" is an object or array. The strict parser,
+// record.ParseOperation, rejects them, so trying it before normalizeRecord would waste two slow passes on each.
 func recordWithDocument(text []byte) (obj object, ok bool) {
 	_, value, _ := bytes.Cut(text, []byte(`"value":`))
 	value = trimJSON(value)

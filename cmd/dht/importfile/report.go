@@ -32,7 +32,9 @@ type report struct {
 	note   func(text string)
 	warned map[string]bool // format strings of the warnings already given
 
-	lastUnused []string // the unused fields that reportUnusedTTL checked last; most rows have the same
+	// lastUnused holds the field names that reportUnusedTTL checked last. Most rows have the same fields, and can skip
+	// the check.
+	lastUnused []string
 }
 
 func newReport(tally Tally, note func(string)) *report {
@@ -42,7 +44,7 @@ func newReport(tally Tally, note func(string)) *report {
 	return &report{tally: tally, note: note, warned: make(map[string]bool)}
 }
 
-// forFile returns the report on one file of a folder.
+// forFile returns a report for one file of a folder. It shares r's Tally, and prefixes warnings with the file's name.
 func (r *report) forFile(name string) *report {
 	return newReport(r.tally, func(text string) { r.note(fmt.Sprintf("%q: %s", name, text)) })
 }

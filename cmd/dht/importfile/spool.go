@@ -41,7 +41,6 @@ func (s *spool) createFile() {
 	s.rest = file
 }
 
-// bytes returns all that was added.
 func (s *spool) bytes() ([]byte, error) {
 	text := make([]byte, s.length)
 	n := 0
@@ -55,7 +54,6 @@ func (s *spool) bytes() ([]byte, error) {
 	return text, err
 }
 
-// reset empties the spool.
 func (s *spool) reset() {
 	if s.rest != nil {
 		_ = s.rest.Close()

@@ -25,8 +25,8 @@ const (
 	zstdHeadroom = 64 << 20
 )
 
-// openZstd returns a zstd decompressor whose window fits into memory. obtainable is memlimit.Obtainable, except in
-// tests.
+// openZstd returns a zstd decompressor whose window fits into memory. obtainable returns how many of the wanted bytes
+// the process can allocate.
 func openZstd(in io.Reader, obtainable func(wanted int64) int64) (unpacked, error) {
 	start, in, err := peek(in, zstd.HeaderMaxSize+1)
 	if err != nil {

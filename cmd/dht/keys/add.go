@@ -14,7 +14,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Add builds dht add.
 func Add(p *cli.Program) *cobra.Command {
 	f := newKeyFlags(false)
 	var low, high int64

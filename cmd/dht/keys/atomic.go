@@ -20,7 +20,6 @@ import (
 // maxTransactionBytes is the largest transaction that a node accepts.
 const maxTransactionBytes = 1 << 20
 
-// Atomic builds dht atomic.
 func Atomic(p *cli.Program) *cobra.Command {
 	var node cli.Remote
 	var retry retryFlags

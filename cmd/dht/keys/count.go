@@ -9,7 +9,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Count builds dht count.
 func Count(p *cli.Program) *cobra.Command {
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")

@@ -26,7 +26,6 @@ type del struct {
 	deleted int // number of keys deleted so far
 }
 
-// Del builds dht del.
 func Del(p *cli.Program) *cobra.Command {
 	d := del{Program: p, flags: newKeyFlags(true)}
 	d.flags.BoolVar(&d.strict, "strict", false, "exit with status 3 if a key had no value")

@@ -19,7 +19,6 @@ import (
 	"pipelinedht/httpapi/record/sizes"
 )
 
-// Du builds dht du.
 func Du(p *cli.Program) *cobra.Command {
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")

@@ -29,7 +29,6 @@ func (t *ttlFlag) Type() string { return "time" }
 // limitFlag is the flag --limit: how many keys a listing prints, or 0 for all.
 type limitFlag int
 
-// addLimitFlag adds --limit to the group.
 func addLimitFlag(g cli.FlagGroup, usage string) *limitFlag {
 	l := new(limitFlag)
 	g.Var(l, "limit", usage)

@@ -30,7 +30,6 @@ type get struct {
 	format       *cli.OutputFormat
 }
 
-// Get builds dht get.
 func Get(p *cli.Program) *cobra.Command {
 	g := get{Program: p, flags: newKeyFlags(false)}
 	g.flags.StringVarP(&g.file, "file", "f", "", "`FILE` write the value to this file instead of standard output")

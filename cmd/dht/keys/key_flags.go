@@ -13,10 +13,9 @@ import (
 // keyFlags are the flags of the commands that get, put or delete keys.
 type keyFlags struct {
 	cli.FlagGroup
-	node    cli.Remote
-	encoded cli.EncodedFlag
-	retry   retryFlags
-	// Conditions of a conditional write.
+	node                cli.Remote
+	encoded             cli.EncodedFlag
+	retry               retryFlags
 	ifAbsent, ifPresent bool
 	ifVersion           uint64
 }
@@ -43,8 +42,8 @@ func (f *keyFlags) addTo(cmd *cobra.Command, p *cli.Program) {
 	}
 }
 
-// keyCommand is ClientCommand for a command whose first operand is a key. body gets the decoded key and the
-// remaining operands.
+// keyCommand sets cmd up as a command that talks to a node and takes a key as its first operand. body gets the decoded
+// key and the remaining operands.
 func (f *keyFlags) keyCommand(
 	p *cli.Program, cmd *cobra.Command, body func(ctx context.Context, c *client.Client, key string, rest []string) error,
 ) *cobra.Command {

@@ -10,7 +10,6 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// Keys builds dht keys.
 func Keys(p *cli.Program) *cobra.Command {
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")

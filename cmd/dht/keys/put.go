@@ -17,7 +17,6 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Put builds dht put.
 func Put(p *cli.Program) *cobra.Command {
 	f := newKeyFlags(true)
 	var file, mediaType string

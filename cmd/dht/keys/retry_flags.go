@@ -38,7 +38,6 @@ func (f *retryFlags) apply(ctx context.Context, c *client.Client) context.Contex
 	return client.WithIdempotencyKey(ctx, string(f.key))
 }
 
-// idempotencyKey is the value of --idempotency-key.
 type idempotencyKey string
 
 // Set implements pflag.Value. It rejects leading and trailing spaces, which HTTP would strip, making distinct keys

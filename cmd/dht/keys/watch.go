@@ -14,7 +14,6 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// Watch builds dht watch.
 func Watch(p *cli.Program) *cobra.Command {
 	var watch client.Watching
 	var encoded cli.EncodedFlag

@@ -14,13 +14,11 @@ type Histogram struct {
 
 const subBits = 5 // 32 buckets per power of two
 
-// Add counts one latency.
 func (h *Histogram) Add(d time.Duration) {
 	h.count++
 	h.buckets[bucketOf(uint64(max(d, 0)))]++
 }
 
-// Merge adds the counts of other.
 func (h *Histogram) Merge(other *Histogram) {
 	if other.count == 0 {
 		return
@@ -31,7 +29,6 @@ func (h *Histogram) Merge(other *Histogram) {
 	}
 }
 
-// Count returns how many latencies there are.
 func (h *Histogram) Count() int { return h.count }
 
 // Quantile returns the upper bound of the bucket with the q-quantile, or 0 if the histogram is empty.

@@ -67,7 +67,8 @@ func (r *httpRequest) prepare(op Op, c *httpCodec) {
 // Response implements Codec.
 func (c *httpCodec) Response(r *bufio.Reader) (int, error) { return ReadResponse(r) }
 
-// ReadResponse reads one HTTP/1.1 response to a request other than HEAD, as Codec.Response specifies.
+// ReadResponse reads one HTTP/1.1 response to a request other than HEAD, discards its body and returns its status. It
+// also returns ErrClosing if the server closes the connection after this response.
 func ReadResponse(r *bufio.Reader) (status int, err error) { return ReadBody(r, nil) }
 
 // ReadBody is like ReadResponse, but appends the response body to body. If body is nil, it discards the bytes.

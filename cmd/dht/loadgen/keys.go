@@ -32,7 +32,6 @@ func (k numbered) Append(dst []byte, number int) []byte {
 	return append(append(dst, k.prefix...), digits[:]...)
 }
 
-// Listed returns the keys of a slice.
 func Listed(keys []string) Keys { return listed(keys) }
 
 type listed []string

@@ -97,8 +97,8 @@ func (l *Load) Run(ctx context.Context, d time.Duration) (*Result, error) {
 	return &Result{total, elapsed}, nil
 }
 
-// Each executes op once on every key of the first target, through all targets, to preload or delete the keys. Once
-// a second it calls progress with the number of finished keys. It stops at the first failure.
+// Each preloads or deletes keys: it executes op once on every key of the first target, spreading the requests over all
+// targets. Once a second it calls progress with the number of finished keys. It stops at the first failure.
 func (l *Load) Each(ctx context.Context, op Op, progress func(done int)) error {
 	if err := l.validate(); err != nil {
 		return err

@@ -7,15 +7,13 @@ import (
 	"math/rand/v2"
 )
 
-// Op is the operation of a request on its key.
 type Op uint8
 
-// The operations.
 const (
 	Get Op = iota
 	Put
 	Delete
-	numOps // the number of operations
+	numOps
 )
 
 var opNames = [numOps]string{Get: "GET", Put: "PUT", Delete: "DELETE"}
@@ -28,8 +26,8 @@ const NonceBytes = 8
 
 // Every Protocol reports outcomes as HTTP status codes.
 const (
-	StatusOK   = 200 // success
-	NoResponse = 0   // the connection broke, or could not be made
+	StatusOK   = 200
+	NoResponse = 0 // the connection broke, or could not be made
 )
 
 // ErrClosing accompanies the last response before a server closes its connection gracefully.

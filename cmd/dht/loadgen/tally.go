@@ -2,7 +2,7 @@ package loadgen
 
 import "time"
 
-// Tally has the results of requests.
+// Tally accumulates the latencies and failures of requests.
 type Tally struct {
 	Reads, Writes Histogram   // latencies of the requests that got StatusOK
 	Failed        map[int]int // number of all other requests, by status
@@ -12,7 +12,6 @@ type Tally struct {
 // Done returns how many requests succeeded.
 func (t *Tally) Done() int { return t.Reads.Count() + t.Writes.Count() }
 
-// Failures returns how many requests failed.
 func (t *Tally) Failures() int {
 	n := 0
 	for _, count := range t.Failed {
@@ -49,7 +48,6 @@ func (t *Tally) fail(status, times int) {
 	t.Failed[status] += times
 }
 
-// Merge adds another tally.
 func (t *Tally) Merge(other *Tally) {
 	t.Reads.Merge(&other.Reads)
 	t.Writes.Merge(&other.Writes)

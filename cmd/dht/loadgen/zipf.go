@@ -39,7 +39,7 @@ func NewZipf(n int, skew float64) *Zipf {
 	return z
 }
 
-// Choose returns a random number.
+// Choose draws a number in [0, n) from the distribution.
 func (z *Zipf) Choose(rng *rand.Rand) int {
 	if z.skew == 0 {
 		return rng.IntN(z.n)

@@ -27,7 +27,6 @@ const (
 	unlockTimeout = 5 * time.Second
 )
 
-// Command builds dht lock.
 func Command(p *cli.Program) *cobra.Command {
 	var node cli.Remote
 	var encoded cli.EncodedFlag

@@ -14,7 +14,7 @@ import (
 	"pipelinedht/cmd/dht/term"
 )
 
-// lockStopHelp is the part of dht lock's help that describes supervise.
+// lockStopHelp is the platform-specific part of dht lock's help: how COMMAND is stopped and signalled.
 const lockStopHelp = `If the lock
 is lost, COMMAND and its child processes get SIGTERM, and are killed 5 seconds later. Signals are forwarded to COMMAND.
 If SIGTERM ends COMMAND, its remaining children are stopped in the same way before the lock is released.`

@@ -14,7 +14,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 )
 
-// lockStopHelp is the part of dht lock's help that describes supervise.
+// lockStopHelp is the platform-specific part of dht lock's help: how COMMAND is stopped and signalled.
 const lockStopHelp = `If the lock is
 lost, COMMAND and its child processes are killed at once, since Windows has no SIGTERM. Ctrl-C goes to COMMAND.`
 

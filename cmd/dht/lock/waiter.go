@@ -25,7 +25,7 @@ type lockWaiter struct {
 	key         string
 	held        bool // a poll has seen the lock held
 	hasNoTTL    bool // the last poll found a value without a TTL, which never expires
-	warnedNoTTL bool // the warning about the missing TTL has been printed
+	warnedNoTTL bool
 }
 
 const (
@@ -33,8 +33,8 @@ const (
 	lockPollTimeout  = 3 * time.Second
 )
 
-// acquire waits for the lock until waitCtx is done or timeout has passed (0: no limit). The lock outlives waitCtx,
-// which the first signal cancels: once the lock is held, signals are for COMMAND.
+// acquire waits for the lock until waitCtx is done or timeout has passed (0 means no limit). A signal cancels waitCtx,
+// but that does not release an acquired lock, because signals are then meant for COMMAND.
 func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration) (*client.Lock, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(waitCtx))
 	limitCtx := waitCtx

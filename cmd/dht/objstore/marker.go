@@ -2,8 +2,9 @@ package objstore
 
 import "context"
 
-// Marker lets a reader of a Store create empty objects, such as pins, for the writer to see. Marker names contain no
-// slash. Markers need no lock, and need not be durable. Both directories and buckets implement Marker.
+// Marker lets a reader of a Store signal the writer by creating empty objects, for example to keep a backup from
+// expiring during a restore. Marker names contain no slash. Markers need no lock, and need not be durable. Both
+// directories and buckets implement Marker.
 type Marker interface {
 	Mark(ctx context.Context, name string) error
 	Unmark(ctx context.Context, name string) error

@@ -53,14 +53,13 @@ type Store interface {
 	io.Closer
 }
 
-// Writer holds the lock of a Store.
+// Writer modifies a Store while holding its lock.
 type Writer interface {
 	// Put creates or replaces an object, atomically and durably. If reading content fails, nothing is stored. After any
 	// other error the object may exist, but is never partial.
 	Put(ctx context.Context, name string, content io.Reader) error
 	// Delete removes an object durably. Deleting a missing object is not an error.
 	Delete(ctx context.Context, name string) error
-	// Unlock releases the lock.
 	Unlock() error
 }
 
@@ -70,7 +69,6 @@ type Object struct {
 	Size int64
 }
 
-// Options are the options of Open.
 type Options struct {
 	// Create creates a missing directory. A bucket is never created.
 	Create bool

@@ -18,7 +18,6 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// s3Config says how to reach S3.
 type s3Config struct {
 	endpoint    *url.URL
 	region      string // "" means look up the bucket's region

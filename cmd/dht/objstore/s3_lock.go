@@ -44,7 +44,7 @@ const (
 
 var errLeaseExpired = errors.New("S3 responds too slowly to keep the repository's lock")
 
-// bucketWriter is the Writer of a bucket.
+// bucketWriter implements Writer for an S3 bucket, and renews its lease in the background.
 type bucketWriter struct {
 	*bucket
 	claim, heartbeat string // names of this writer's lock objects
@@ -148,8 +148,8 @@ func (b *bucket) removeLocks(ctx context.Context, locks map[string]string, suffi
 	return nil
 }
 
-// acquire stores the claim and checks for other writers. After a tie it withdraws the claim and retries with a random
-// backoff, so that one writer wins.
+// acquire stores this writer's claim object and checks for other writers. If it finds one, it withdraws the claim and
+// retries after a random backoff, so that one of the racing writers wins.
 func (w *bucketWriter) acquire(ctx context.Context) error {
 	return retryBriefly(ctx, func() error {
 		w.renewed.Store(new(time.Now()))

@@ -33,8 +33,8 @@ const (
 	// uploadPrefix is the folder for notes: small objects that each record one of our multipart uploads in progress.
 	// S3's own list of uploads would include those of other programs, and of repositories in subfolders.
 	uploadPrefix = ".uploads/"
-	// uploadMetadata is an object metadata key that identifies the multipart upload that created the object. Its value
-	// is the name of that upload's note below uploadPrefix.
+	// uploadMetadata is an object metadata key that identifies the multipart upload that created the object. It lets a
+	// retry recognize that the upload has already completed.
 	uploadMetadata = "Dht-Upload"
 )
 
@@ -97,7 +97,7 @@ func (w *bucketWriter) putMultipart(ctx context.Context, name string, first *byt
 		return w.describe("write", name, err)
 	}
 
-	defer func() { // if the cleanup fails, the next writer finds the note and retries
+	defer func() { // if the cleanup fails, the next writer finds the upload below uploadPrefix and aborts it
 		cleanup, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 		defer cancel()
 		if err == nil || w.abort(cleanup, u) == nil {
@@ -118,7 +118,7 @@ func (w *bucketWriter) putMultipart(ctx context.Context, name string, first *byt
 	return w.describe("write", name, err)
 }
 
-// putParts reads the next part while earlier ones are sent.
+// putParts uploads all parts of a multipart upload. It reads the next part while earlier parts are being sent.
 func (w *bucketWriter) putParts(ctx context.Context, u upload, next *bytes.Buffer, rest io.Reader) ([]minio.CompletePart, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	senders, ctx := errgroup.WithContext(ctx)
@@ -220,7 +220,7 @@ func (w *bucketWriter) abortNoted(ctx context.Context, note string) error {
 
 	var u upload
 	if json.Unmarshal(text, &u) != nil || checkName(u.Name) != nil || u.ID == "" {
-		return nil // not one of our notes
+		return nil // not an upload record that we wrote
 	}
 
 	if err := w.checkLock(ctx); err != nil {

@@ -79,7 +79,6 @@ func parseName(name string) (p Point, ext string, ok bool) {
 	return Point{ID: parts[1], Time: at, Full: index == 0 && !isPiece, chain: chain, index: index, isPiece: isPiece}, parts[5], err == nil
 }
 
-// Kind returns "full" or "increment".
 func (p Point) Kind() string {
 	if p.Full {
 		return "full"
@@ -166,14 +165,14 @@ type catalog struct {
 	lastChain int      // the highest chain number in use, including garbage
 	trash     []*trash // objects to delete, one entry per chain
 
-	// pieces holds the pieces of lastChain if that chain has no point yet. Their garbage is tracked separately in
-	// pieceTrash, because Fill may still be writing an unfinished piece.
+	// pieces holds the saved parts of a full backup in progress, if lastChain has no restore point yet. Uncommitted
+	// pieces go to pieceTrash instead of trash, because Fill may still be writing one.
 	pieces     chain
 	pieceTrash *trash
 }
 
-// trash lists objects to delete. The markers must be deleted last, because garbage without its marker looks like a
-// corrupt point.
+// trash lists objects to delete. The .pending and .expired markers must be deleted last, because without them the
+// remaining objects would look like a corrupt restore point.
 type trash struct{ garbage, markers []string }
 
 // collectGarbage returns the live points, and adds the objects of unfinished points to t. If allGarbage is set, all points are
@@ -210,7 +209,7 @@ func readCatalog(ctx context.Context, store objstore.Store, prefix string) (*cat
 	return c, nil
 }
 
-// pointsOf groups the objects of a listing by their IDs.
+// pointsOf groups the objects of a sorted listing by the restore point or piece that they belong to.
 func pointsOf(objects []objstore.Object) (points []Point) {
 	for _, object := range objects {
 		p, ext, ok := parseName(object.Name)

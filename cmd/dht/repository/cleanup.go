@@ -12,8 +12,9 @@ import (
 	"pipelinedht/cmd/dht/objstore"
 )
 
-// Leftover garbage is harmless, because its markers remain until it is gone. An object that cannot be deleted, for
-// example under a legal hold, therefore blocks neither new points nor other deletions.
+// A failed cleanup is harmless, because a .pending or .expired marker identifies leftover objects as garbage until they
+// are gone. An object that cannot be deleted, for example under a legal hold, therefore blocks neither new restore
+// points nor other deletions.
 
 // maxFailedDeletes is the number of failures after which deleteAll stops. The store is then probably down, or rejects
 // all deletes.
@@ -28,8 +29,8 @@ func (w *Writer) sweep(ctx context.Context, prefix string) (*catalog, error) {
 	return c, w.warnIfCleanupFailed(ctx, w.emptyTrash(ctx, c.trash...))
 }
 
-// sweepPieces is like sweep, but deletes only unfinished pieces. Fill uses it, because points may be written
-// concurrently.
+// sweepPieces lists the objects with a prefix, and deletes only the uncommitted pieces of a full backup. It leaves
+// unfinished restore points alone, because they may be written concurrently with Fill.
 func (w *Writer) sweepPieces(ctx context.Context, prefix string) (*catalog, error) {
 	c, err := readCatalog(ctx, w.store, prefix)
 	if err != nil {

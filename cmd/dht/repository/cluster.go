@@ -20,7 +20,8 @@ type cutData interface {
 	Close()
 }
 
-// openFunc opens a cut. It returns the cut's metadata and data separately, so that tests can fake the data.
+// openFunc opens a cut, a consistent view of all partitions. It returns the cut's metadata and data separately, so that
+// tests can fake the data.
 type openFunc func(context.Context, client.CutOptions) (*client.Cut, cutData, error)
 
 func cutsOf(cluster Cluster) openFunc {
@@ -30,8 +31,8 @@ func cutsOf(cluster Cluster) openFunc {
 	}
 }
 
-// cannotBaseIncrement reports whether a cut cannot be the base of an increment. That happens if a node runs too old a release, or
-// Raft has no quorum.
+// cannotBaseIncrement reports whether a later incremental backup would be unable to start from this cut (a consistent
+// view of all partitions). That happens if a node's release is too old, or Raft has no quorum.
 func cannotBaseIncrement(cut *client.Cut) bool {
 	position, ok := txn.ParseCutPosition(cut.Position)
 	return cut.Position == "" || (ok && position.Mark == 0)

@@ -43,7 +43,9 @@ func (w *Writer) Expire(ctx context.Context, keep time.Duration, timeout <-chan 
 	}
 
 	points, err = w.deleteChains(ctx, expired)
-	if points > 0 { // only after progress, so that a failing deletion does not trigger a reread each time
+	// Require a fresh verification before the next expiry, but only if something was deleted. Otherwise a deletion that
+	// keeps failing would reread the whole chain each time.
+	if points > 0 {
 		w.reverifyingChain = 0
 	}
 	if err != nil && w.verifyResultOf(newest).verifiedPoints > 0 {
@@ -124,7 +126,7 @@ func (w *Writer) isVerified(c chain) bool {
 // deleteChains deletes the chains, continuing after errors. It returns the number of points deleted and the first
 // error.
 func (w *Writer) deleteChains(ctx context.Context, chains []chain) (points int, first error) {
-	w.activeChain = 0 // make the next point sweep all chains, in case this deletion fails
+	w.activeChain = 0 // if this deletion fails, the next restore point must clean up all chains
 	for _, old := range chains {
 		err := w.beginDeletion(ctx, old)
 		if err == nil {
@@ -163,7 +165,9 @@ func countOld(chains []chain, keep time.Duration) int {
 			gap := max(later.Sub(p.Time), 0)
 			later = p.Time
 			if p.Loss != "" {
-				later = time.Time{} // ignore the gap before a data loss, to retain the point that can undo it
+				// The gap before a data loss does not count as age, so that the point that can undo the loss is
+				// retained.
+				later = time.Time{}
 			}
 
 			otherGaps += min(gap, longestGap)

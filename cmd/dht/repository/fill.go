@@ -47,7 +47,7 @@ func (w *Writer) fill(ctx context.Context, open openFunc, o AddOptions) error {
 	}
 }
 
-// tryFill adds pieces until the first error, and counts them.
+// tryFill writes the missing pieces of a full backup, stopping at the first error. It returns how many it wrote.
 func (w *Writer) tryFill(ctx context.Context, open openFunc, o AddOptions) (pieces int, err error) {
 	c, err := w.sweepPieces(ctx, chainPrefix)
 	if err != nil {
@@ -91,7 +91,8 @@ func (w *Writer) verifyResumedPieces(ctx context.Context, next *plan) error {
 	return v.err
 }
 
-// addPiece adds a piece to the repository and to the plan.
+// addPiece saves the next part of a full backup from a new cut (a consistent view of the partitions), and records it in
+// next.
 func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error {
 	var since string
 	switch {
@@ -125,8 +126,8 @@ func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error 
 	return nil
 }
 
-// planPieces decides whether the next chain resumes from the existing pieces. If not, the chain gets a higher number,
-// which turns those pieces into garbage.
+// planPieces decides whether the next full backup can resume from the pieces already saved. If not, its chain gets a
+// higher number, which turns those pieces into garbage.
 func (w *Writer) planPieces(ctx context.Context, next *plan) error {
 	last, err := w.lastReadable(ctx, next.pieces)
 	if err != nil || last == nil || w.mustTakeOneStep {

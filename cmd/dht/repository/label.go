@@ -15,8 +15,8 @@ import (
 // A copy taken after that point is accepted with a warning, because it is indistinguishable from production restarted
 // with a new label. Labels seen before are always accepted, so that such a copy cannot lock production out.
 
-// checkLabel rejects a cut that appears to come from a drill: it has a new label, and does not continue the latest
-// point.
+// checkLabel rejects a backup that appears to come from a recovery drill: the cluster's label is new to the repository,
+// and the cluster lacks history up to the latest restore point.
 func (p *plan) checkLabel(cut *client.Cut) error {
 	former := p.labelBefore(cut.Label)
 	if p.Full || former == "" || lossBetween(p.latest, cut) == "" {
@@ -40,7 +40,8 @@ func (p *plan) labelBefore(label string) string {
 	return known[len(known)-1]
 }
 
-// labelsWith returns manifest.Labels for the next point.
+// labelsWith returns the cluster labels to record in the next restore point: all labels seen so far, plus label if it
+// is new.
 func (p *plan) labelsWith(label string) (labels []string) {
 	if p.latest != nil {
 		labels = slices.Clone(p.latest.Labels)

@@ -11,7 +11,7 @@ import (
 // earlier point. To show this, the first point after a loss gets a marker. The marker is an empty object, so it is
 // visible in a listing, and older releases ignore it.
 
-// Loss is the reason why a point may lack data from the previous point that no client deleted.
+// Loss is a kind of data loss that the cluster may have suffered between two consecutive restore points.
 type Loss string
 
 // The kinds of Loss. The values are the markers' file extensions, and also appear in command output.
@@ -46,7 +46,8 @@ func (p Point) markedLoss() Loss {
 	return ""
 }
 
-// lossBetween compares a cut with the previous point, which may be nil. It returns "" if it finds no loss.
+// lossBetween detects data loss between the previous restore point, which may be nil, and the cluster's state at cut.
+// It returns "" if it finds no loss.
 func lossBetween(previous *manifest, cut *client.Cut) Loss {
 	if previous == nil {
 		return ""

@@ -25,7 +25,8 @@ const (
 	maxManifestBytes = 8 << 20
 )
 
-// manifest describes a point or a piece. It is stored as a line of JSON, followed by the line {"sha256":"…of the first line"}.
+// manifest describes a restore point, or a piece (one part of a large full backup). It is stored as a line of JSON,
+// followed by the line {"sha256":"…of the first line"}.
 type manifest struct {
 	Format     int    `json:"format"`
 	ID         string `json:"id"`

@@ -21,9 +21,9 @@ type merger struct {
 	cursors   []*cursor // newest run first; reused for each partition
 
 	partition int
-	isWhole   bool       // the runs replace the full backup's records for this partition
+	isWhole   bool       // the runs include a complete snapshot of this partition, so skip the full backup's records
 	open      cursorHeap // the cursors that have not ended
-	lastKey   []byte     // the last key processed
+	lastKey   []byte
 	line      []byte
 }
 
@@ -54,8 +54,8 @@ func (m *merger) add(key, line []byte, snapshot *backupfile.Marker) error {
 	return m.emit(line, snapshot)
 }
 
-// finish emits the remaining records, including partitions that add never saw. It calls progress before each such
-// partition.
+// finish emits the remaining records. That includes the partitions for which add received no record of the full backup,
+// and progress is called before each of these.
 func (m *merger) finish(progress func(partition int)) error {
 	for p, isStarted := range m.isStarted {
 		if isStarted {

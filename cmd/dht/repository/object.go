@@ -80,7 +80,8 @@ func (r dataReader) read(m *manifest, parse func(io.Reader) error) error {
 	defer object.Close()
 	in := &meteredReader{dataReader: r, object: object}
 	if m.followsPieces() {
-		// Skip the notice. The meteredReader still checksums it, and records any error.
+		// Skip the backupfile.PiecesNotice that precedes the data. The meteredReader still checksums it, and records
+		// any error.
 		_, _ = io.CopyN(io.Discard, in, int64(len(backupfile.PiecesNotice)))
 	}
 
@@ -96,7 +97,8 @@ func (r dataReader) read(m *manifest, parse func(io.Reader) error) error {
 	return err
 }
 
-// scan is backupfile.Scan for the data of a point.
+// scan reads and verifies a restore point's data, passing its lines to fn if that is not nil. It also checks that the
+// data is the backup that m describes.
 func (r dataReader) scan(m *manifest, fn backupfile.LineFunc) (c *backupfile.Contents, err error) {
 	err = r.read(m, func(file io.Reader) error {
 		c, err = backupfile.Scan(file, fn)

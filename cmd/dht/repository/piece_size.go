@@ -17,12 +17,12 @@ import (
 const (
 	// maxPieceBytes is the size at which a piece stops adding partitions.
 	maxPieceBytes = 1 << 30
-	// A one-step backup's total size and duration are extrapolated once it has written sampleBytes, and has run for
-	// PieceTime/sampleTimeShare.
+	// To decide whether to split a full backup, its total size and duration are extrapolated once it has written
+	// sampleBytes and has run for PieceTime/sampleTimeShare.
 	sampleBytes     = 256 << 10
 	sampleTimeShare = 8
-	// oneStepGrace is how long a one-step backup may exceed PieceTime, so that a busy machine does not split a small
-	// backup.
+	// oneStepGrace is how long an unsplit full backup may exceed PieceTime, so that a small backup is not split just
+	// because the machine is busy.
 	oneStepGrace = 10 * time.Second
 )
 

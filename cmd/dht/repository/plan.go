@@ -61,7 +61,7 @@ func (w *Writer) planNext(ctx context.Context, o AddOptions, onlyIncrement bool)
 	return w.planFrom(ctx, chainPrefix, o, onlyIncrement)
 }
 
-// planFrom is like planNext, but lists only the objects with the given name prefix.
+// planFrom deletes garbage and plans the next restore point, considering only the objects with the given name prefix.
 func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, onlyIncrement bool) (*plan, error) {
 	c, err := w.sweep(ctx, prefix)
 	if err != nil {
@@ -74,7 +74,8 @@ func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, only
 
 	if next.newest != nil {
 		next.damage = cmp.Or(w.verifyResultOf(next.newest).damage, next.newest.checkSizes(next.latest))
-		// The nodes' change journals may not reach back this far, so an increment could contain all keys.
+		// If the last point is this old, the nodes' journals of changed keys may not reach back to it, and an increment
+		// could contain all keys.
 		isStale := w.now().Sub(next.newest.last().Time) >= maxChainAge
 		if !o.Full && !isStale && next.damage == nil {
 			next.since = next.latest.Position
@@ -134,8 +135,8 @@ func (w *Writer) lastReadable(ctx context.Context, points []Point) (*manifest, e
 	return nil, nil
 }
 
-// checkSizes detects missing, duplicate and truncated objects without reading any data. latest is the result of
-// lastReadable.
+// checkSizes detects missing, duplicate and truncated objects without reading any data. It compares the listed sizes
+// with those in latest, the newest intact manifest, which may be nil.
 func (c chain) checkSizes(latest *manifest) error {
 	for i, p := range c {
 		if p.Err != nil {
@@ -171,8 +172,8 @@ func (c chain) needsNewFullBackup(now time.Time) bool {
 	return increments >= c.fullSize() || len(c[1:]) >= maxIncrements || now.Sub(c[0].Time) >= maxChainAge
 }
 
-// checkCluster rejects a cut from a different cluster. Otherwise a wrong address, or an empty replacement for a lost
-// cluster, would produce the latest restore point.
+// checkCluster rejects a backup of a different cluster than the repository's. Otherwise a wrong address, or an empty
+// replacement for a lost cluster, would produce the latest restore point.
 func (p *plan) checkCluster(cut *client.Cut) error {
 	switch {
 	case p.latest == nil:

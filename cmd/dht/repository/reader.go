@@ -14,7 +14,6 @@ import (
 	"pipelinedht/httpapi/record/backupfile"
 )
 
-// OpenOptions configures Open.
 type OpenOptions struct {
 	// Prefix limits the Reader to the keys that start with it.
 	Prefix string
@@ -39,7 +38,7 @@ type Reader struct {
 	runs   *runFile      // holds the copied prefix and the increments; nil if there are none
 
 	// Progress of the current call to Records.
-	streamedBytes    int64        // total size of the bases that each pass reads from the store
+	streamedBytes    int64        // total size of the full backup's objects that each pass reads from the store
 	bytesRead        atomic.Int64 // how much of streamedBytes has been read
 	partitionsMerged atomic.Int64
 }
@@ -49,7 +48,7 @@ type Reader struct {
 type base struct {
 	*manifest
 	contents *backupfile.Contents
-	isCopied bool // the base's records with Reader.prefix are all in Reader.runs
+	isCopied bool // all records under Reader.prefix were copied to the temporary file
 }
 
 // Open verifies every object that a point needs. The Reader works until ctx ends. The caller closes it.
@@ -97,7 +96,8 @@ func readLineage(ctx context.Context, store objstore.Store, p Point) (lineage []
 	return lineage, err
 }
 
-// load verifies the next point or piece of the lineage.
+// load verifies one of the objects that the restore point depends on, and copies its incremental changes to the
+// temporary file. Objects must be loaded oldest first.
 func (r *Reader) load(data dataReader, m *manifest) (err error) {
 	if m.followsPieces() && len(r.baseOf) != m.Partitions {
 		return lacksPartitions(m)
@@ -122,8 +122,8 @@ func (r *Reader) load(data dataReader, m *manifest) (err error) {
 // backup.
 var errNoCopy = errors.New("the prefix is not copied")
 
-// loadBase verifies a base, and tries to copy its records with the prefix to the temporary file. The copy is only an
-// optimization, so failing to make it is not an error.
+// loadBase verifies a full backup or one of its pieces, and tries to copy the records under r.prefix to the temporary
+// file. The copy is only an optimization, so failing to make it is not an error.
 func (r *Reader) loadBase(data dataReader, b *base) (err error) {
 	copyErr := r.beginCopy(b)
 	b.contents, err = data.scan(b.manifest, func(line []byte, snapshot *backupfile.Marker) error {

@@ -19,8 +19,8 @@ const maxAttempts = 4
 type Writer struct {
 	// ReadsBack enables background verification of the chain after each new point.
 	ReadsBack bool
-	// TrustsUploads restricts ReadsBack to a single verification of the chain from an earlier run. Set it for stores
-	// that check each upload's checksum and charge for downloads.
+	// TrustsUploads skips the background verification of this Writer's own uploads. A chain left by an earlier run is
+	// still verified once. Set it for stores that check each upload's checksum and charge for downloads.
 	TrustsUploads bool
 	// Warn, if not nil, receives non-fatal errors. It may be called from any goroutine.
 	Warn func(error)
@@ -29,8 +29,8 @@ type Writer struct {
 	lock  objstore.Writer
 	now   func() time.Time
 
-	// activeChain is the last point's chain if no other chain can contain garbage. The next point then need not list
-	// older chains. 0 means list all.
+	// activeChain lets the next restore point skip listing the older chains. It is the number of the chain last
+	// written, or 0 if other chains may contain garbage and must be listed too.
 	activeChain      int
 	lastOwnChain     int                  // the last chain whose full point this Writer has added, or 0
 	verifyResults    map[int]verifyResult // verification results, by chain number
@@ -72,7 +72,8 @@ type AddOptions struct {
 	Full bool
 	// PieceTime is how long one piece of a full backup keeps adding partitions. If it is 0, full backups are not split.
 	PieceTime time.Duration
-	// TempDir and Progress are as in client.BackupOptions.
+	// TempDir is the directory for temporary files. Progress, if not nil, receives the number of partitions and keys
+	// saved so far.
 	TempDir  string
 	Progress func(partitions, of, keys int)
 	// Retrying, if not nil, is called with the cause before a point or piece is restarted.
@@ -108,7 +109,6 @@ type Added struct {
 // FullError wraps the failure of a full point when the newest chain can still be extended with AddIncrement.
 type FullError struct{ error }
 
-// Unwrap returns the cause.
 func (e FullError) Unwrap() error { return e.error }
 
 // Add adds a point: a full one if that is due, and otherwise an increment. After ErrNeedsPieces, call Fill and then Add.
@@ -188,7 +188,8 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 	return added, nil
 }
 
-// openCut opens a cut, and checks that it fits the plan.
+// openCut opens a consistent view of all partitions. It fails if the cluster is not the repository's, or cannot supply
+// the changes since the last saved piece of an unfinished full backup.
 func (w *Writer) openCut(ctx context.Context, open openFunc, next *plan, since string) (*client.Cut, cutData, error) {
 	cut, data, err := open(ctx, client.CutOptions{Prefix: next.Prefix, Since: since})
 	if err != nil {

@@ -35,7 +35,6 @@ var deprecatedFlags = []struct{ name, instead string }{
 	{"stall", "a client has 10 s for each 256 KiB of a large value"},
 }
 
-// addDeprecatedFlags adds deprecatedFlags to the flags of dht serve.
 func addDeprecatedFlags(flags *pflag.FlagSet) {
 	for _, f := range deprecatedFlags {
 		flags.String(f.name, "", "")
@@ -45,7 +44,6 @@ func addDeprecatedFlags(flags *pflag.FlagSet) {
 	}
 }
 
-// warnDeprecatedFlags prints a warning for each deprecated flag that is set.
 func warnDeprecatedFlags(p *cli.Program, flags *pflag.FlagSet) {
 	flags.Visit(func(f *pflag.Flag) {
 		for _, instead := range f.Annotations[cli.DeprecatedAnnotation] {

@@ -209,7 +209,6 @@ func (f *serveFlags) config(log io.Writer) (node.Config, error) {
 	return c, nil
 }
 
-// validate returns an error for each invalid flag.
 func (f *serveFlags) validate() (errs []error) {
 	c := &f.node
 	check := func(ok bool, format string, args ...any) {

@@ -14,7 +14,6 @@ import (
 	"pipelinedht/partition/logsample"
 )
 
-// The flag --log-format, and its values.
 const (
 	logFormatFlag = "log-format"
 	logText       = "text"

@@ -17,7 +17,6 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-// Command builds dht serve.
 func Command(p *cli.Program) *cobra.Command {
 	f := new(serveFlags)
 	cmd := &cobra.Command{

@@ -13,7 +13,6 @@ type Progress struct {
 	shown    atomic.Bool // atomic because the client's retry callback clears the line from another goroutine
 }
 
-// NewProgress returns a status line on a stream.
 func NewProgress(to io.Writer) *Progress { return &Progress{To: to, Terminal: IsTerminal(to)} }
 
 // Show updates the line. text is not escaped, so it must not contain untrusted input.
@@ -26,7 +25,6 @@ func (p *Progress) Show(text string) {
 	fmt.Fprintln(p.To, text)
 }
 
-// Clear erases the line.
 func (p *Progress) Clear() {
 	if p.Terminal && p.shown.Load() {
 		fmt.Fprint(Unfiltered(p.To), "\r\x1b[K")

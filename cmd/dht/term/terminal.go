@@ -87,5 +87,4 @@ func Width(stream any) int {
 	return 0
 }
 
-// IsTerminal reports whether a reader or writer leads to a terminal.
 func IsTerminal(stream any) bool { return Width(stream) > 0 }

@@ -62,7 +62,6 @@ type bench struct {
 	addresses []string // the nodes that receive load
 }
 
-// Bench builds dht bench.
 func Bench(p *cli.Program) *cobra.Command {
 	b := bench{program: p, valueSize: 100}
 	cmd := &cobra.Command{
@@ -250,7 +249,6 @@ func (b *bench) run(ctx context.Context) error {
 	return err
 }
 
-// load returns the load that the flags describe.
 func (b *bench) load() *loadgen.Load {
 	l := &loadgen.Load{
 		Protocol:    loadgen.HTTP{Token: b.client.Token},
@@ -327,7 +325,6 @@ func (b *bench) forEachKey(ctx context.Context, op loadgen.Op, done string) erro
 	})
 }
 
-// cleanupCommand is the command line that removes the keys.
 func (b *bench) cleanupCommand() string {
 	return fmt.Sprintf("dht bench --addr %s --remove %s --keys %d", shell.Quote(b.node.Address), b.prefix, b.keys)
 }
@@ -352,7 +349,6 @@ func (b *bench) printPlan() {
 	b.noticef("the keys start with %s-, and are deleted at the end; if some are left: %s", b.prefix, b.cleanupCommand())
 }
 
-// print prints the final table.
 func (b *bench) print(r *loadgen.Result) {
 	out := b.program.Stdout
 	fmt.Fprintf(out, "%-6s %10s %12s %9s %9s %9s %9s\n",

@@ -48,7 +48,6 @@ const (
 	verifyRefreshInterval = 5 * time.Second
 )
 
-// Verify builds dht verify.
 func Verify(p *cli.Program) *cobra.Command {
 	duration := time.Minute
 	f := cli.NewFlagGroup("Flags")
@@ -103,12 +102,12 @@ type verification struct {
 	seed      *client.Client // the client for --addr
 	hosts     []string       // the host names in --addr
 	nodes     atomic.Pointer[verifiedNodes]
-	certified sync.Map // caches certifiedAddress, keyed by the peer's advertised address
+	certified sync.Map // maps a peer's advertised address to an address that matches its certificate
 
 	mu              sync.Mutex
-	failed          int                       // requests that certainly had no effect
-	lastErr         error                     // the most recent request error
-	lastResponse    [verifyKeys]time.Duration // for each key, on the history's clock
+	failed          int // requests that certainly had no effect
+	lastErr         error
+	lastResponse    [verifyKeys]time.Duration // time of each key's last response, by history.Now
 	longestGap      time.Duration             // the longest time without a response for one key
 	longestGapStart time.Duration
 	hasEnded        bool
@@ -262,7 +261,7 @@ func (v *verification) runClient(ctx context.Context, key, client int) {
 	}
 }
 
-// recordResponse ends the current gap between two responses for a key.
+// recordResponse notes that a request for key got a response, and updates the longest observed outage.
 func (v *verification) recordResponse(key int) {
 	now := v.history.Now()
 	v.mu.Lock()

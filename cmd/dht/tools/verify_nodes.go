@@ -46,7 +46,7 @@ func (v *verification) findNodes(ctx context.Context, from *client.Client) error
 	}
 	probes.Wait()
 
-	first := v.seed.At(v.seed.Address()) // the seed itself would fail over to its other addresses
+	first := v.seed.At(v.seed.Address()) // pin one address; v.seed would fail over to the others in --addr
 	nodes := &verifiedNodes{usable: []verifiedNode{{first.Address(), first}}}
 	for i, peer := range ring.Peers {
 		switch other := v.seed.At(addresses[i]); {

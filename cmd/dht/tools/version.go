@@ -8,7 +8,6 @@ import (
 	"pipelinedht/cmd/dht/cli"
 )
 
-// Version builds dht version.
 func Version(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",

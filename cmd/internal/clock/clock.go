@@ -36,7 +36,7 @@ type Clock struct {
 	lastTrusted atomic.Int64
 
 	mu        sync.Mutex
-	known     bool          // false while the floor is based only on Earliest
+	known     bool          // false until a saved time, a peer or a trusted reading has set the floor
 	floor     time.Time     // the lower bound on the real time, as of floorAt
 	floorAt   time.Duration // this and the other fields named ...At are on the monotonic clock
 	lastRaw   time.Time     // the raw wall clock at lastRawAt
@@ -58,15 +58,16 @@ const (
 	saveInterval = time.Minute
 	// evaluateInterval is how long Now skips the plausibility check after a trusted reading.
 	evaluateInterval = 10 * time.Millisecond
-	// maxDowntime is how far above the floor the raw wall clock is trusted at once.
+	// maxDowntime is how far the system clock may be ahead of the last known time, and still be trusted immediately.
 	maxDowntime = 30 * 24 * time.Hour
 	// probation is how long an implausible raw wall clock must run without a step to be trusted.
 	probation = 10 * time.Minute
-	// bootWindow is the machine uptime after which AwaitCorrection stops waiting. It is also the timeout of Compare.
+	// bootWindow is how long after the machine's boot a node waits for an implausible wall clock to be corrected. It
+	// also limits how long Compare waits for the peers' times.
 	bootWindow = 2 * time.Minute
-	// pollInterval is the mean time between the checks of AwaitCorrection.
+	// pollInterval is the mean time between checks for a corrected wall clock.
 	pollInterval = 200 * time.Millisecond
-	// compareInterval is the mean time between the queries of Compare.
+	// compareInterval is the mean time between attempts to get the peers' times.
 	compareInterval = time.Second
 	// maxVersionLead is how far versions may be ahead of the real time, as after a restore.
 	maxVersionLead = 48 * time.Hour
@@ -81,9 +82,10 @@ func New(rawWall func() time.Time, monotonic func() time.Duration) *Clock {
 	return &Clock{rawWall: rawWall, monotonic: monotonic, floor: Earliest, floorAt: now, lastRaw: rawWall(), lastRawAt: now, steppedAt: now, waiting: true}
 }
 
-// Open loads the floor (a lower bound on the real time) from the store. Stores written by release 0.2.0 have no saved
-// time. For those, the highest timestamp in the generation's replicas becomes the floor if the raw wall clock is more
-// than maxVersionLead behind that timestamp.
+// Open loads the time at which the node last ran, as a lower bound on the real time.
+//
+// Stores written by release 0.2.0 lack that time. Open then uses the highest timestamp in the generation's replicas,
+// but only if the system clock is more than maxVersionLead behind that timestamp.
 func (c *Clock) Open(store *storage.Store, generation storage.Generation) error {
 	text, found, err := store.Meta(metaKey)
 	if err != nil {
@@ -135,7 +137,8 @@ func (c *Clock) Now() time.Time {
 	return t
 }
 
-// evaluate returns the raw wall time and true if that is trusted, and otherwise the floor and false.
+// evaluate returns the system clock's time and true if that time is trusted. Otherwise it returns the floor, a lower
+// bound on the real time, and false.
 func (c *Clock) evaluate() (t time.Time, trusted bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -232,7 +235,8 @@ func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(c
 	}
 }
 
-// SavePeriodically stores the time, as the floor for the next start, once in saveInterval until ctx is cancelled.
+// SavePeriodically stores the current time every saveInterval until ctx is cancelled, so that the next start has a
+// lower bound on the real time.
 func (c *Clock) SavePeriodically(ctx context.Context, store *storage.Store) {
 	ticker := time.NewTicker(saveInterval)
 	defer ticker.Stop()

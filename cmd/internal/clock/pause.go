@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	// longPause is the shortest pause that starts a new PauseWatch generation. Shorter pauses are harmless, because the
-	// stored result of an idempotent request outlives its last permitted retry by 30 s.
+	// longPause is the shortest process pause after which waiting requests with an idempotency key are rejected as too
+	// old. Shorter pauses are harmless, because the stored result of such a request outlives its last permitted retry
+	// by 30 s.
 	longPause = 20 * time.Second
 	// pauseTick is how often a PauseWatch reads its clocks. A gap of more than two ticks is a pause.
 	pauseTick = 500 * time.Millisecond
@@ -35,7 +36,7 @@ type PauseWatch struct {
 	clocks          []func() time.Duration
 	readings        []time.Duration // the last reading of each clock
 	paused          time.Duration   // the sum of the pauses since the process last ran for backlogTicks
-	ticksSincePause int             // ticks since the last pause
+	ticksSincePause int
 	hasBacklog      bool
 }
 
@@ -59,7 +60,7 @@ func (w *PauseWatch) Epoch() uint64 { return w.generation.Load() }
 func (w *PauseWatch) IsCurrent(generation uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.observeLocked() // after a pause, a request may run before Run does
+	w.observeLocked() // the background ticker may not have noticed the pause yet
 	return !w.hasBacklog && generation == w.generation.Load()
 }
 

@@ -68,7 +68,6 @@ func (c *Client) Info(ctx context.Context, address string, req Request) (*Info, 
 	return resp.Info, nil
 }
 
-// InfoResult is the result of Client.Info for one address.
 type InfoResult struct {
 	Info *Info
 	Err  error
@@ -111,8 +110,8 @@ func (c *Client) CheckReachable(ctx context.Context, other partition.NodeID, add
 	return ""
 }
 
-// ProvesSecret reports whether this node and a peer can authenticate each other with a real secret, without relying on
-// a comment in the secret file.
+// ProvesSecret reports whether this node and a peer can authenticate each other with a real secret. Comment lines in
+// the secret file, which a node may also accept as secrets, do not count.
 func (c *Client) ProvesSecret(ctx context.Context, p partition.Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)
 	defer cancel()

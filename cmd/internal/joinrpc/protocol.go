@@ -23,11 +23,11 @@ const (
 	Timeout = DecisionTimeout + 2*time.Second
 	// InfoTimeout limits the GetInfo requests that go to many nodes at once.
 	InfoTimeout = time.Second
-	// callbackTimeout limits Client.CheckReachable and Client.ProvesSecret.
+	// callbackTimeout limits the RPCs that test another node's address or secret.
 	callbackTimeout = 3 * time.Second
 )
 
-// Request is a request of any Kind. Nodes of different releases exchange it, so its JSON form must stay compatible.
+// Request is the body of a join RPC. Nodes of different releases exchange it, so its JSON form must stay compatible.
 type Request struct {
 	Kind Kind `json:"kind"`
 	// Cluster is the cluster that the request is about. With GetInfo, it is the cluster whose peer the caller is
@@ -56,7 +56,7 @@ const (
 	Follow  Kind = "follow" // join the cluster of the node at Contact
 )
 
-// Response is the response to a Request. A missing response means the same as Unknown.
+// Response is the reply to a join RPC. If no reply arrives, the outcome is Unknown.
 type Response struct {
 	Result Result `json:"result"`
 	Text   string `json:"text,omitempty"` // for the user, if Result is not Done
@@ -86,8 +86,8 @@ type Info struct {
 	Settled  bool                `json:"settled"` // the map has no pending moves, ignoring unavailable peers
 	// Departing is true if the cluster's last node is about to join another one, and admits no other nodes.
 	Departing bool `json:"departing,omitempty"`
-	// Joining is the address of the node that this node is about to join, or of the seed that it waits for in
-	// discovery. It may be empty.
+	// Joining is the address of the node that this node is about to join or, while this node looks for a cluster, of
+	// the --join contact that it expects to bootstrap one. It may be empty.
 	Joining string `json:"joining,omitempty"`
 	// Discovering is true if the node is in discovery: it stands alone, serves no clients and looks for a cluster.
 	Discovering bool `json:"waiting,omitempty"`
@@ -98,7 +98,7 @@ type Info struct {
 	KnowsCluster bool `json:"knows_cluster,omitempty"`
 	// Left is true if the node left its cluster on request, and has stood alone since.
 	Left bool `json:"left,omitempty"`
-	// Follows is true if the node is in its cluster through discovery, not an operator's command, so that it may be
+	// Follows is true if the node found its cluster automatically. Unlike a node that an operator has placed, it may be
 	// redirected to another cluster.
 	Follows   bool `json:"follows,omitempty"`
 	HasLeader bool `json:"led"` // the cluster has a Raft leader, so it can admit nodes
@@ -110,10 +110,10 @@ type Info struct {
 	// CallbackError says why this node cannot reach Request.CallbackAddress. It is empty if the check succeeded or was
 	// not requested.
 	CallbackError string `json:"unreached,omitempty"`
-	// Recovered lists the clusters that were abandoned by a recovery with this node's data.
+	// Recovered lists the IDs of former clusters that dht raft recover has replaced, using this node's data.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
-	// Stamp is the timestamp of router.Router.NextStamp, or an estimate of it until the replicas are open. A joiner derives
-	// Request.Stamp from it. Members compare their clocks with it.
+	// Stamp is the current time on this node as a version timestamp, or an estimate until its replicas are open. A
+	// joiner derives Request.Stamp from it, and members compare their clocks with it.
 	Stamp partition.Stamp `json:"stamp"`
 	// AwaitingClock is true while the node waits for its wall clock to be set. Stamp may be old then.
 	AwaitingClock bool `json:"clock_waits,omitempty"`

@@ -80,9 +80,9 @@ func (c *Client) queryPeers(ctx context.Context, peers []partition.Peer, req Req
 	return slices.DeleteFunc(infos, func(info *Info) bool { return info == nil })
 }
 
-// queryPeer sends GetInfo over the Bulk lane, which is much cheaper than the new connection of a join RPC. It falls back
-// to a join RPC if that call fails, for example because it is queued behind large data, or if the peer's release is
-// older than partition.ZoneLevel and does not know the call.
+// queryPeer sends GetInfo over the Bulk lane, the existing connection for large messages, which is much cheaper than
+// the new connection of a join RPC. It falls back to a join RPC if that call fails, for example because it is queued
+// behind large data, or if the peer's release is older than partition.ZoneLevel and does not know the call.
 //
 // The response is too large for the lanes of heartbeats and small operations. A path with an MTU black hole would drop
 // it, and everything sent after it would wait.

@@ -21,8 +21,9 @@ const (
 	pollInterval, fastPollInterval = 250 * time.Millisecond, 25 * time.Millisecond
 	// reclaimInterval is how often the space of deleted data is reclaimed.
 	reclaimInterval = 2 * time.Second
-	// A reclaim is followed by a backoff of reclaimBackoff times its duration, so reclaiming takes 2 % of the time.
-	// maxReclaimBackoff keeps a long compaction from delaying the next one for hours. A full node does not back off.
+	// After reclaiming space, the node waits reclaimBackoff times as long as that took, so it spends 2 % of its time
+	// reclaiming. maxReclaimBackoff keeps a long compaction from delaying the next one for hours. A full node does not
+	// wait.
 	reclaimBackoff    = 50
 	maxReclaimBackoff = time.Minute
 )

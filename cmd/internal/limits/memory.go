@@ -51,9 +51,9 @@ const (
 
 // Each budget is the memory limit divided by one of these divisors.
 const (
-	clientsDivisor     = 4 // Memory.Clients, at most
-	peersDivisor       = 8 // Memory.Peers, at most
-	diskStoreDivisor   = 8 // a store on disk, at least
+	clientsDivisor     = 4 // upper bound for clients' large values
+	peersDivisor       = 8 // upper bound for large values from or to other nodes
+	diskStoreDivisor   = 8 // lower bound for the caches and memtables of a store on disk
 	memoryStoreDivisor = 2 // a store in memory
 	connectionsDivisor = 4 // all busy connections
 	waitingDivisor     = 8 // all long polls
@@ -162,7 +162,8 @@ const (
 // ForClients never lowers the limit on concurrent requests below minRequests, which is enough for a few batches.
 const minRequests = 64
 
-// ForClients lowers limits to what the memory and the open files of the process allow.
+// ForClients lowers the limits on client connections, requests and large values to fit the process's memory and open
+// file limits.
 func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	within := func(wanted int, limit int64) int { return int(max(min(int64(wanted), limit), 1)) } // 0 would stand for the default
 	limits.LargeBytes = within(limits.LargeBytes, m.Clients)

@@ -21,7 +21,8 @@ type AddressBook struct {
 	entries map[partition.NodeID]partition.Peer
 }
 
-// add records peers. An entry with a higher incarnation is not overwritten.
+// add records the peers' addresses. It keeps an existing entry that is from a later start (incarnation) of the same
+// peer.
 func (b *AddressBook) add(peers []partition.Peer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -14,7 +14,6 @@ type downtime struct {
 	downSince map[partition.NodeID]time.Time // lacks peers that were already down in the first map
 }
 
-// observe updates downSince from a new map.
 func (d *downtime) observe(m *partition.Map) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

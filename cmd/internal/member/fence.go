@@ -35,8 +35,9 @@ func (mb *Member) stopWhenFenced() {
 	}
 }
 
-// appliedVersion returns the newest ring version that the stored replicas depend on. A partition's term is the ring version
-// at which the term began, and a replica accepts entries of a term only after the node has applied that map.
+// appliedVersion returns the newest version of the partition map that the stored replicas show this node to have
+// applied. A partition's term is the map version at which the term began, and a replica accepts entries of a term only
+// after the node has applied that map.
 func (cfg *Config) appliedVersion() (version partition.Version) {
 	replicas, _ := cfg.Host.Store.Replicas(cfg.Record.Generation) // host.Open reports the same error
 	for _, r := range replicas {

@@ -51,7 +51,8 @@ func (mb *Member) watchRemoval() {
 	}
 }
 
-// removalCheckInterval is how often a node without a leader checks with other peers that it is still a peer.
+// removalCheckInterval is how often a node without a Raft leader asks its peers whether it has been removed from the
+// cluster.
 const removalCheckInterval = 2 * time.Second
 
 // waitForRemoval returns ErrRemoved when the node is no longer a peer, according to its own map or, while it has no

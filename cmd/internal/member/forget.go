@@ -25,7 +25,7 @@ const (
 )
 
 // Forget forcibly removes a peer that is gone for good, and so cannot leave by itself. loseData permits giving up data
-// that only this peer has. The name may also be that of a founder that has never joined.
+// that only this peer has. name may also be a founder (a node listed in --bootstrap-expect) that has never joined.
 func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
 	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()

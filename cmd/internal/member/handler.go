@@ -31,9 +31,9 @@ func (h handler) CallAtOnce(ctx context.Context, lane partition.Lane, body []byt
 	return replicas.ServeAtOnce(ctx, body, replyLater)
 }
 
-// Call serves the RPCs that may block. It dispatches join RPCs to Visit, RPCs on the control lane to Raft, and all
-// others to the replicas, once those are open. The caller retries after an empty response. ctx ends with the
-// connection, so Close need not wait for these RPCs.
+// Call serves the RPCs that may block. It dispatches join RPCs to Visit, RPCs on the control connection to Raft, and
+// all others to the replicas, once those are open. An empty response makes the sender retry. ctx is cancelled when the
+// connection closes, so Close need not wait for these RPCs.
 func (h handler) Call(ctx context.Context, from partition.NodeID, lane partition.Lane, body []byte) (reply [][]byte, sent func()) {
 	if len(body) > 0 && body[0] == '{' { // a joinrpc.Request; Raft's RPCs start with a format version, replicas' with an opcode
 		return [][]byte{h.Visit(ctx, transport.Identity{Cluster: h.Record.Cluster, Node: from}, body)}, nil

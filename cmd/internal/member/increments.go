@@ -12,14 +12,16 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Incremental backups add a few marks a day to Raft's state (fsm.BackupMark). The marks have two purposes:
+// Incremental backups record a few backup marks a day in Raft's state. A mark (fsm.BackupMark) has a random ID, a time
+// and a ring version, and serves two purposes:
 //
-//   - While the newest mark is recent, all nodes keep change journals, including nodes that start or join later.
+//   - While the newest mark is recent, all nodes keep journals of changed keys, including nodes that start or join
+//     later.
 //   - A mark proves that an earlier backup's position belongs to the cluster's current history. See txn.CutPosition.
 
 const (
-	// journalLifetime is how long nodes keep change journals after the newest backup mark. It allows for weekly
-	// backups.
+	// journalLifetime is how long nodes keep their journals of changed keys after a backup was last recorded in Raft.
+	// It allows for weekly backups.
 	journalLifetime = 8 * 24 * time.Hour
 	// A backup adds a new mark if the newest mark is at least markInterval old.
 	markInterval = 12 * time.Hour
@@ -56,8 +58,8 @@ func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Incremen
 	return increment, nil
 }
 
-// explainMissingMark says why the cluster lacks an earlier backup's mark. Marks are evicted oldest first, so if an
-// older mark still exists, the cluster must have been rolled back.
+// explainMissingMark says why Raft's state lacks the mark that an earlier backup recorded there. Marks are evicted
+// oldest first, so if an older mark still exists, the cluster must have been rolled back.
 func (mb *Member) explainMissingMark(earlier txn.CutPosition) string {
 	marks := mb.Raft.BackupMarks()
 	if len(marks) > 0 && marks[0].Version < earlier.BegunAt() {

@@ -53,7 +53,7 @@ func (mb *Member) proposeRemoval(ctx context.Context) error {
 	err := mb.Raft.Propose(memberCtx, &fsm.RemovePeer{ID: mb.Record.Node})
 	switch {
 	case mb.IsFenced():
-		return nil // WaitUntilRemoved returns ErrFenced
+		return nil // the caller learns of the fencing from WaitUntilRemoved
 	case mb.IsRecovered():
 		return fmt.Errorf("%w: %s", admin.ErrConflict, recoveredText)
 	case mb.HasEnded(), errors.Is(err, fsm.ErrUnknownPeer):

@@ -14,8 +14,8 @@ type longPoll struct {
 	cancel context.CancelCauseFunc
 }
 
-// Await is host.Host.Await, but fails if a quorum loss leaves the key's partition unserved. A primary that is cut off
-// never learns that it was deposed, so its waiters would miss the changes that its successor makes.
+// Await serves a long poll on a key, and fails it if a quorum loss makes the key's partition unavailable. A primary
+// that is cut off never learns that it was deposed, so its waiters would miss the changes that its successor makes.
 func (mb *Member) Await(ctx context.Context, w *partition.Wait) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -32,7 +32,7 @@ func (mb *Member) Await(ctx context.Context, w *partition.Wait) error {
 }
 
 // endUnservedLongPolls fails the long polls whose partitions are unavailable because of a quorum loss. The other long
-// polls keep their places in their queues. It runs after each roll call during the loss.
+// polls keep their places in their queues. It runs each time a check of the peers confirms the loss.
 func (q *Quorum) endUnservedLongPolls(l *quorumLoss) {
 	m := q.raft.Map()
 	if m == nil {

@@ -30,8 +30,8 @@ type Config struct {
 	HandleJoinRPC func(ctx context.Context, m *Member, from transport.Identity, req joinrpc.Request) joinrpc.Response
 	// Contacts returns further addresses at which peers may be found, besides those in the address book.
 	Contacts func(context.Context) []string
-	// OnQuorumChange is called with the error for users when the quorum is lost, and after each roll call that confirms
-	// the loss. It is called with nil when there is a quorum, or an election may still succeed.
+	// OnQuorumChange is called with a user-facing error when the quorum is lost, and each time a check of the peers
+	// confirms the loss. It is called with nil when there is a quorum, or an election may still succeed.
 	OnQuorumChange func(error)
 	// OnEnd is called when the membership ends, with ErrRemoved, ErrRecovered or ErrFenced.
 	OnEnd func(m *Member, reason error)
@@ -53,7 +53,8 @@ type Member struct {
 	Quorum  *Quorum
 	JoinRPC *joinrpc.Client
 	Log     *slog.Logger
-	// clearOriginStamps must be called before the replicas get records with old versions: see origin_timestamps.go.
+	// clearOriginStamps must be called before the replicas receive records with old versions. Otherwise a rejoin of the
+	// node's former cluster would skip those records as already known. See origin_timestamps.go.
 	clearOriginStamps func() error
 
 	cfg        Config
@@ -61,7 +62,7 @@ type Member struct {
 	started    atomic.Bool                           // true once Raft is set; the transport and the logger may ask for the map earlier
 	host       atomic.Pointer[host.Host]             // the replicas; nil before Start
 	hostOpened chan struct{}                         // closed when host is set
-	keep       atomic.Pointer[map[partition.ID]bool] // see KeepOnly; nil unless the node is leaving
+	keep       atomic.Pointer[map[partition.ID]bool] // the partitions whose replicas a leaving node keeps; nil unless it is leaving
 	downtime
 	caughtUp atomic.Bool // stays true once the node has caught up; see IsCaughtUp
 	hasMoved atomic.Bool // the node's address differs from that in its stored map
@@ -151,8 +152,8 @@ func (cfg *Config) raftConfig(net *transport.Transport, log *slog.Logger) fsm.Co
 	return c
 }
 
-// Start opens the replicas, and returns when the map has the node's current incarnation. If the membership ends
-// first, it returns the cause: see WhileMember.
+// Start opens the replicas, and returns once the partition map records this start (incarnation) of the node. If the
+// membership ends first, it returns ErrRemoved, ErrRecovered, ErrFenced or ErrClosed.
 func (mb *Member) Start(ctx context.Context) error {
 	if mb.IsFenced() {
 		return ErrFenced
@@ -255,8 +256,8 @@ func (mb *Member) IsStandalone() bool {
 	return m != nil && len(m.Peers) == 1 && m.Peers[0].ID == mb.Record.Node
 }
 
-// followMap updates the state that derives from the map, until Close. It skips maps without this incarnation, because
-// just after a restart the map may be older than the address book.
+// followMap updates the address book and other derived state with each new partition map, until Close. It skips maps
+// that predate this start of the node, because they may be older than the address book.
 func (mb *Member) followMap() {
 	last := new(partition.Map)
 	for {
@@ -283,5 +284,5 @@ func (mb *Member) followMap() {
 
 func (mb *Member) Name() string { return mb.cfg.Raft.Name }
 
-// Host returns the host of the replicas; nil before Start has opened it.
+// Host returns the component that runs this node's replicas, or nil before Start has opened it.
 func (mb *Member) Host() *host.Host { return mb.host.Load() }

@@ -16,8 +16,9 @@ import (
 // and lose. The origin timestamps are therefore cleared before such writes. The cost is that a rejoin then merges all
 // of this node's records, including keys that the former cluster has since deleted.
 
-// PrepareRestores clears the origin timestamps if the requests restore values, so that a later rejoin does not skip
-// those values.
+// PrepareRestores keeps restored values from being lost if this node later rejoins its former cluster. A rejoin skips
+// the records up to each replica's origin timestamp, and restored values have old timestamps, so PrepareRestores clears
+// the origin timestamps.
 //
 // Clearing can resurrect any deleted key at a rejoin, so a client without permission for all keys must not cause it.
 // That client's restores have Condition.IfAbsent. On a node that has left a cluster, they become ordinary puts with new

@@ -71,10 +71,10 @@ type Quorum struct {
 	self        partition.Peer
 	raft        raftNode
 	runRollCall func(context.Context) rollCall
-	report      func(error) // Config.OnQuorumChange
+	report      func(error) // called with the error while the quorum is lost, and otherwise with nil
 	log         *slog.Logger
 
-	mu   sync.Mutex                 // serializes set
+	mu   sync.Mutex                 // serializes calls of Quorum.set
 	lost atomic.Pointer[quorumLoss] // nil while there is a leader, or an election may still succeed
 
 	longPolls sync.Map // the set of *longPoll for the Member.Await calls in flight
@@ -103,14 +103,15 @@ func (q *Quorum) watch(ctx context.Context, recovered func()) {
 			q.evaluate(detector, call)
 		}
 
-		// This also delays the first roll call, so that an ordinary election causes none.
+		// This wait also delays the first poll of the peers, so that an ordinary election causes no polling.
 		if err := q.awaitLeader(ctx, rollCallInterval); err != nil && !errors.Is(err, errNoLeader) {
 			return
 		}
 	}
 }
 
-// evaluate passes a roll call to the detector, and records its verdict.
+// evaluate decides from one poll of the peers whether the quorum is lost or this node is cut off, and records the
+// result.
 func (q *Quorum) evaluate(detector *health.QuorumDetector, call rollCall) {
 	l := q.countVoters(call)
 	switch detector.Observe(l == nil, time.Now()) {
@@ -140,11 +141,11 @@ func (q *Quorum) awaitLeaderLoss(ctx context.Context) error {
 	return q.raft.WaitUntil(ctx, func() bool { return !q.hasLeader() })
 }
 
-// countVoters returns nil if a quorum has responded to the roll call and accepts this node. Otherwise it returns the
-// loss, with advice for operators.
+// countVoters returns nil if a majority of the voters has responded and accepts this node. Otherwise it describes the
+// quorum loss, with advice for operators.
 //
-// A recovery takes this node out of its cluster permanently. The advice therefore omits it if enough voters are merely
-// slow, or if a peer rejects this node, which may mean that only this node is misconfigured.
+// dht raft recover takes this node out of its cluster permanently. It is therefore not suggested if enough voters are
+// merely slow, or if a peer rejects this node, which may mean that only this node is misconfigured.
 func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 	l := &quorumLoss{rollCall: call, cutOff: call.superseded, since: time.Now().Add(-health.ElectionTimeout)}
 	voters := q.raft.Status().Voters
@@ -192,8 +193,8 @@ func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
 	return l
 }
 
-// set records a loss, or clears it if l is nil. It ignores a loss if a leader has appeared since the roll call, because
-// watch would then never clear it.
+// set records a quorum loss, or clears it if l is nil. It ignores a loss if a leader has appeared since the peers were
+// polled, because Quorum.watch would then never clear it.
 func (q *Quorum) set(l *quorumLoss) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -235,8 +236,8 @@ func (q *Quorum) Err() error {
 	return nil
 }
 
-// Refresh re-evaluates the quorum now, because a join request may have brought new addresses. The first roll call
-// collects addresses, and the second uses them.
+// Refresh re-evaluates the quorum now, because a join request may have brought new addresses. It polls the peers twice:
+// first to collect addresses, and then to try them.
 func (q *Quorum) Refresh(ctx context.Context) {
 	q.runRollCall(ctx)
 	q.set(q.countVoters(q.runRollCall(ctx)))

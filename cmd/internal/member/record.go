@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// Record is the durable state of a membership.
+// Record is the durable state of a node's membership in one cluster.
 type Record struct {
 	Generation  storage.Generation    `json:"generation"` // identifies the membership's replicas and Raft directory
 	Node        partition.NodeID      `json:"node"`
@@ -24,9 +24,9 @@ type Record struct {
 	Bootstrap *Bootstrap `json:"bootstrap,omitempty"`
 }
 
-// RaiseIncarnation picks the incarnation for a new start. It uses the wall clock, because a rolled-back data directory
-// does not record the latest incarnations. If the node reused an incarnation, its new operations would be mistaken for
-// retries, and not executed.
+// RaiseIncarnation picks a higher incarnation, the number that identifies this start of the node. It uses the wall
+// clock, because a rolled-back data directory does not record the latest incarnations. If the node reused an
+// incarnation, its new operations would be mistaken for retries, and not executed.
 func (r *Record) RaiseIncarnation() {
 	r.Incarnation = max(r.Incarnation+1, partition.Incarnation(time.Now().UnixMilli()))
 }

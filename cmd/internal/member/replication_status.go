@@ -37,7 +37,6 @@ func CountUnwritable(v health.View) int {
 	return CountRows(v.Map, func(row *partition.Row) bool { return row.IsShort() && countLive(v, row) > 0 })
 }
 
-// CountRows counts the partitions whose row matches.
 func CountRows(m *partition.Map, match func(*partition.Row) bool) (count int) {
 	for i := range m.Table {
 		if match(&m.Table[i]) {

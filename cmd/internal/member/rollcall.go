@@ -26,8 +26,8 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 
 	results := mb.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{Cluster: mb.Record.Cluster})
 	for _, result := range results {
-		// Check this before learning addresses: once enough nodes of the old cluster know each other, they elect a
-		// leader.
+		// Check whether the cluster was recovered without this node before learning any addresses. Once enough nodes of
+		// the old cluster know each other, they would elect a leader.
 		if result.Info != nil && slices.Contains(result.Info.Recovered, mb.Record.Cluster) {
 			return rollCall{recovered: true}
 		}

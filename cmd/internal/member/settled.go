@@ -39,7 +39,8 @@ func settledAt(v health.View, version partition.Version) bool {
 	return v.Map != nil && v.Map.Version >= version && SettledExceptDown(v)
 }
 
-// SettledExceptDown is like partition.Map.Settled, but ignores unavailable peers and the rows that involve them.
+// SettledExceptDown reports whether rebalancing is done: no peer is leaving or importing keys, and every partition has
+// reached its target placement. It ignores unavailable peers and the partitions that involve them.
 func SettledExceptDown(v health.View) bool {
 	for _, p := range v.Map.Peers {
 		if !v.IsUnavailable(p.ID) && (p.State == partition.Leaving || p.Importing) {
@@ -118,7 +119,7 @@ func (mb *Member) IsCaughtUp() bool {
 	if mb.caughtUp.Load() {
 		return true
 	}
-	// A map from before this incarnation proves nothing, because the node may have no replicas in it.
+	// A map from before this start of the node proves nothing, because the node may have no replicas in it.
 	if m := mb.HostMap(); m != nil && m.IsUpIn(mb.Record.Node, mb.Record.Incarnation) && mb.isSettled(m) {
 		mb.caughtUp.Store(true)
 	}
@@ -137,7 +138,8 @@ func (mb *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID
 	}
 }
 
-// othersSettled polls the peers once. Unreachable peers are ignored.
+// othersSettled polls the peers once, and reports whether each uses a map of at least the given version with no pending
+// moves. Unreachable peers are ignored.
 func (mb *Member) othersSettled(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) bool {
 	if mb.Record.Cluster == cluster && !settledAt(mb.SettlingView(mb.HostMap()), version) {
 		return false

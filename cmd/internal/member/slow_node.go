@@ -32,7 +32,7 @@ func (mb *Member) DiskStall() time.Duration {
 func (mb *Member) stepAsideWhileSlow() {
 	for {
 		changed := mb.Host().SicknessChanged()
-		var again <-chan time.Time // a nil channel never fires
+		var again <-chan time.Time
 		slowness := mb.Sickness()
 		mb.Raft.SetStuck(slowness.Own == health.DiskStuck)
 		if slowness.Own != health.OK {

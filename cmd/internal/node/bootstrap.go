@@ -48,7 +48,8 @@ func (d *discovery) bootstrap(ctx context.Context) {
 		return
 	}
 
-	// Skip the change lock, which a join may hold for a long time while clients wait.
+	// Without --join, do not take the lock for membership changes. A join may hold it for a long time, while clients
+	// would wait.
 	if !d.hasJoinFlag() {
 		d.update(func(st *discoveryStatus) {
 			if st.state != stateDone {
@@ -69,8 +70,9 @@ func (d *discovery) bootstrap(ctx context.Context) {
 	}
 }
 
-// recordBootstrap durably records that the node now serves its own single-node cluster. A retired node stays retired,
-// because it may merely be cut off from its former cluster, whose clients can still reach it.
+// recordBootstrap durably records that the node now serves its own single-node cluster. A node that has left with
+// --retire-on-leave keeps rejecting requests, because it may merely be cut off from its former cluster, whose clients
+// can still reach it.
 func (n *Node) recordBootstrap() error {
 	s := n.state.Get()
 	if n.isRetiredIn(s.Membership.Cluster) {

@@ -50,9 +50,9 @@ func ParseFounders(text string) (Founders, error) {
 	return Founders{Count: len(names), Names: names}, nil
 }
 
-// blocker returns why the node named self must not bootstrap, or "" if it may. contacts has the resolved addresses of
-// each --join entry. Only nodes at those addresses count as founders. Every address must respond, founder or not,
-// because an unresponsive node may belong to an existing cluster.
+// blocker returns why --bootstrap-expect forbids the node named self to bootstrap, or "" if it may. contacts has the
+// resolved addresses of each --join entry, and only nodes at those addresses count towards the expected nodes. Every
+// address must respond, because an unresponsive node may belong to an existing cluster.
 func (f Founders) blocker(self string, contacts [][]string, results map[string]joinrpc.InfoResult) string {
 	if f.Count == 0 {
 		return ""
@@ -86,8 +86,8 @@ func (f Founders) blocker(self string, contacts [][]string, results map[string]j
 	return ""
 }
 
-// awaited returns the founders that a cluster bootstrapped now must wait for, or nil if there are none. If f is only a
-// count, it uses the names of the contacts that are looking for a cluster.
+// awaited returns the nodes that --bootstrap-expect requires to join a newly bootstrapped cluster, or nil if there are
+// none. If the flag gives only a count, the names are those of the contacts that are looking for a cluster.
 func (f Founders) awaited(contacts [][]string, results map[string]joinrpc.InfoResult) *fsm.AwaitedFounders {
 	switch {
 	case f.Count < 2:
@@ -106,8 +106,9 @@ func (f Founders) awaited(contacts [][]string, results map[string]joinrpc.InfoRe
 	return &fsm.AwaitedFounders{Names: slices.Compact(names), Enough: f.Count}
 }
 
-// bootstrapWith records the founders in Raft, if there are any, and then bootstraps. The record lets the status report
-// founders that never join: this node has reached them, but they may be unable to reach this node.
+// bootstrapWith records the founders (the nodes of --bootstrap-expect), if any, in Raft, and then bootstraps. The
+// record lets the status report founders that never join: this node has reached them, but they may be unable to reach
+// this node.
 func (d *discovery) bootstrapWith(ctx context.Context, mbr *member.Member, founders *fsm.AwaitedFounders) {
 	if founders != nil && mbr.Raft.Map().Level >= partition.FoundersLevel {
 		if err := mbr.Raft.Propose(ctx, founders); err != nil {

@@ -21,7 +21,7 @@ type changeLock struct {
 	// quorumErr returns nil unless the cluster has lost its quorum.
 	quorumErr     func() error
 	quorumChanged notify.Signal // fires when quorumErr may have a new result
-	// fencedErr returns nil unless the node is fenced, which rules out every change.
+	// fencedErr returns an error if the node is fenced because its partition map diverged. That rules out every change.
 	fencedErr func() error
 }
 

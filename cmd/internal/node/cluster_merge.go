@@ -24,7 +24,8 @@ type redirect struct {
 	address string              // the address of a node in the older cluster
 }
 
-// inviteContacts calls the contacts that are not in this node's cluster.
+// inviteContacts calls the --join contacts that are outside this node's cluster, so that two clusters that should be
+// one can find each other and merge.
 func (d *discovery) inviteContacts(ctx context.Context) {
 	mbr := d.node.membership()
 	m := mbr.Raft.Map()

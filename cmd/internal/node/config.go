@@ -37,7 +37,8 @@ const (
 // The clocks of the machine. Only a build with the tag failpoints replaces them.
 var rawWallClock, monotonicClock = time.Now, host.BootTime
 
-// compareEvery is the default of Config.CompareEvery. Only a build with the tag failpoints sets it.
+// compareEvery, if not 0, overrides the daily interval between replica comparisons. Only a build with the tag
+// failpoints sets it.
 var compareEvery time.Duration
 
 // requestTimeout is how long a request for a key may wait for the cluster. It must exceed a failover, which takes a
@@ -46,7 +47,9 @@ const requestTimeout = 30 * time.Second
 
 // Config configures a Node. A zero field means the default, where there is one.
 type Config struct {
-	Name string // see admin.CheckName and MachineName; default: the stored name, or else nameOfAddress
+	// Name must pass admin.CheckName, or be MachineName. It defaults to the stored name, or else to a name derived from
+	// the address.
+	Name string
 	Host string // the address to listen on; default: DefaultHost
 	Port int    // 0 picks a free port
 	// Advertise is the host:port at which others reach this node, if it differs from the listen address. It is needed
@@ -75,10 +78,10 @@ type Config struct {
 	Partitions int    // 1 to 65,536; 0 uses the cluster's value, or DefaultPartitions in a new cluster
 	Missing    int    // HTTP status for a missing key, 200 or 404; 0 uses the cluster's value, or 200 in a new cluster
 
-	Join []admin.Contact // contacts for discovery
+	Join []admin.Contact // nodes through which to find the cluster (--join)
 	// Founders delays bootstrapping until all these nodes are found among the contacts, and none has a cluster.
 	Founders Founders
-	// ClusterLabel names the deployment, and is never stored. See transport.Config.Label.
+	// ClusterLabel names the deployment. Nodes with different labels reject each other. The label is never stored.
 	ClusterLabel string
 
 	// Authentication between nodes; set at most one. See transport.CredentialsConfig.
@@ -131,22 +134,22 @@ type Config struct {
 	// For tests.
 	Listener       net.Listener                                                 // replaces listening on Host and Port
 	FS             vfs.FS                                                       // the store's file system; default: vfs.Default
-	AwaitSync      func() error                                                 // see storage.Options
-	StoreMemory    int64                                                        // overrides storage.Options.Memory
-	ManifestBytes  int64                                                        // see storage.Options
-	WrapRaftCommit func(commit func() error) error                              // see fsm.Config.WrapCommit
+	AwaitSync      func() error                                                 // adds latency after each fsync
+	StoreMemory    int64                                                        // overrides the store's memory budget, in bytes
+	ManifestBytes  int64                                                        // size at which Pebble rotates its manifest
+	WrapRaftCommit func(commit func() error) error                              // delays or fails Raft's disk writes
 	Dial           func(ctx context.Context, address string) (net.Conn, error)  // nil: TCP
-	MonotonicClock func() time.Duration                                         // see host.Config
-	CPUTime        func() time.Duration                                         // see host.Config; used only with MonotonicClock
+	MonotonicClock func() time.Duration                                         // default: the time since boot
+	CPUTime        func() time.Duration                                         // used CPU time per CPU; needs MonotonicClock
 	RawWallClock   func() time.Time                                             // default: time.Now
 	Lookup         func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
 	Level          partition.Level                                              // simulates another release; default: partition.NewestLevel
-	IndexStepDelay time.Duration                                                // see host.Config
-	CompareEvery   time.Duration                                                // see host.Config; default: daily
-	ChunkBytes     int                                                          // see host.Config
-	FeedBytes      int                                                          // see host.Config
-	AfterRead      func()                                                       // see host.Config
-	ShortLogs      bool                                                         // as in host.Config and fsm.Config
+	IndexStepDelay time.Duration                                                // slows down key index builds and sweeps
+	CompareEvery   time.Duration                                                // replica comparison interval; default: daily
+	ChunkBytes     int                                                          // shrinks the chunks of a transfer
+	FeedBytes      int                                                          // shrinks a changefeed's queue
+	AfterRead      func()                                                       // injects delays after a key is read
+	ShortLogs      bool                                                         // trims the replica and Raft logs early
 }
 
 // ErrConfig is returned by Open for a Config that cannot work. Its text says what to do.

@@ -27,13 +27,15 @@ import (
 // join or recovery need not delete it, and a crash between two steps cannot leave a stale mark.
 type departed struct {
 	store   *storage.Store
-	cluster atomic.Uint64 // the mark; 0 if there is none
+	cluster atomic.Uint64 // ID of the single-node cluster created by the leave; 0 if none
 }
 
-// departedKey is the metadata key of the departed mark, a cluster ID in hexadecimal.
+// departedKey is the metadata key that marks a node as having left its cluster. The value is the ID of the single-node
+// cluster that the leave created, in hexadecimal.
 const departedKey = "departed"
 
-// open loads the mark. s is the state before this start has raised the incarnation.
+// open reads from the store whether the node has left its cluster. s must be the state as stored, before this start
+// raises its incarnation.
 func (d *departed) open(store *storage.Store, s datadir.State) error {
 	d.store = store
 	text, found, err := store.Meta(departedKey)
@@ -59,8 +61,8 @@ func (d *departed) open(store *storage.Store, s datadir.State) error {
 	return nil
 }
 
-// standaloneMeta returns the metadata to store when the node becomes standalone with state s. If leaving is true it
-// sets the departed mark, which keeps the node unready. Otherwise it clears the mark.
+// standaloneMeta returns the metadata to store when the node becomes standalone with state s. If leaving is true, it
+// marks the node as having left its cluster, which keeps the node unready. Otherwise it clears that mark.
 func standaloneMeta(s datadir.State, leaving bool) map[string][]byte {
 	meta := s.Meta()
 	meta[departedKey] = []byte("0")
@@ -70,13 +72,14 @@ func standaloneMeta(s datadir.State, leaving bool) map[string][]byte {
 	return meta
 }
 
-// set updates the mark in memory, after standaloneMeta was stored.
+// set records in memory that the node has left its cluster. The caller must have stored the result of standaloneMeta
+// first.
 func (d *departed) set(s datadir.State) { d.cluster.Store(uint64(s.Membership.Cluster)) }
 
 // appliesTo reports whether c is the single-node cluster that was created when this node left its former cluster.
 func (d *departed) appliesTo(c partition.ClusterID) bool { return d.cluster.Load() == uint64(c) }
 
-// clear durably removes the mark.
+// clear durably forgets that the node has left its cluster, so that the node can become ready.
 func (d *departed) clear() error {
 	if d.cluster.Load() == 0 {
 		return nil
@@ -88,7 +91,8 @@ func (d *departed) clear() error {
 	return nil
 }
 
-// clearWhenJoined removes the mark once another node has joined this one and finished its merge.
+// clearWhenJoined lets a node that has left its cluster become ready again, once another node has joined it and has
+// merged its keys.
 func (d *departed) clearWhenJoined(ctx context.Context, mbr *member.Member, fatal func(error)) {
 	if !d.appliesTo(mbr.Record.Cluster) {
 		return

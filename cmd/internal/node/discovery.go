@@ -47,14 +47,14 @@ type discovery struct {
 
 	mu      sync.Mutex // guards current and callers
 	current discoveryStatus
-	callers map[string]caller // keyed by address
+	callers map[string]caller // nodes of other clusters that have called this node, by address
 
 	// memberContacts has the contacts that turned out to be peers, with the ring version at that time. They need no
 	// invitation until the map changes. Only run uses it.
 	memberContacts map[string]partition.Version
 
 	redirects chan redirect // requests to move to an older cluster; see cluster_merge.go
-	newCaller chan struct{} // wakes run in stateBootstrapped
+	newCaller chan struct{} // triggers an early poll if a new node calls after the bootstrap
 
 	target atomic.Pointer[joinTarget] // nil unless a join is running
 }
@@ -65,7 +65,7 @@ type discoveryStatus struct {
 	reason         string          // why discovery keeps the node from being ready; "" if it does not
 	contacts       []admin.Contact // the --join contacts; nil once they no longer apply
 	latestContacts []admin.Contact // from --join or the last join request; used to find peers that have moved
-	seed           string          // address of the node that this one defers to; "" if not known yet
+	seed           string          // address of the contact that is expected to bootstrap; "" if not known yet
 	bootstraps     bool            // this node will bootstrap if it finds no cluster
 	// knowsCluster is true if the last poll found a cluster, or if this node will resume serving its own cluster (see
 	// skipsFounderWait).
@@ -81,7 +81,7 @@ type discoveryNode struct {
 	gate        *gate
 	credentials *transport.Credentials
 
-	membership  func() *member.Member // returns the current membership
+	membership  func() *member.Member
 	state       func() datadir.State
 	onBootstrap func() error // called under the change lock
 	hasDeparted func(partition.ClusterID) bool
@@ -141,9 +141,9 @@ func (d *discovery) contactAddresses(ctx context.Context) (all []string) {
 	return all
 }
 
-// destination returns the address of the node that this node is joining. If no join is running and discovery is
-// waiting, it returns the seed's address instead. Other nodes follow these addresses to detect a cycle. bootstraps is
-// true if this node will bootstrap unless it finds a cluster.
+// destination returns the address of the node that this node is joining or, if no join is running, of the contact that
+// it expects to bootstrap a cluster. Other nodes follow these addresses to detect nodes that wait for each other in a
+// cycle. bootstraps is true if this node will bootstrap unless it finds a cluster.
 func (d *discovery) destination() (address string, bootstraps bool) {
 	if st := d.status(); st.state == stateWaiting {
 		address, bootstraps = st.seed, st.bootstraps
@@ -206,7 +206,8 @@ func (d *discovery) enterCluster(r member.Record) {
 	})
 }
 
-// run polls until the node is in its cluster. From then on it sends invitations and follows redirects.
+// run polls until the node is in its cluster. From then on it keeps calling the --join contacts outside that cluster,
+// and moves to an older cluster if a peer redirects it (cluster_merge.go).
 func (d *discovery) run(ctx context.Context) {
 	select {
 	case <-time.After(holdDuration):

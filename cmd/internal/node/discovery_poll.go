@@ -28,8 +28,8 @@ type pollResult struct {
 	founders *fsm.AwaitedFounders // the founders to wait for if this node bootstraps; may be nil
 }
 
-// poll calls each contact and each recent caller once. It finds the cluster that this node should join, or else a
-// reason not to bootstrap. Contacts take precedence over callers, because an operator has named them.
+// poll queries each --join contact, and each node that has recently called this node. It finds the cluster that this
+// node should join, or else a reason not to bootstrap. Contacts take precedence, because an operator has named them.
 func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	st := d.status()
 	waiting := st.state == stateWaiting
@@ -55,9 +55,9 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	skipsFounderWait := d.skipsFounderWait(mbr)
 	switch {
 	case !waiting:
-	case skipsFounderWait: // do not wait for the seed, which may be an empty node waiting for this node
+	case skipsFounderWait: // do not wait for the first contact, which may be empty and waiting for this node
 		d.update(func(st *discoveryStatus) { st.seed, st.bootstraps = d.node.address, true })
-	case founders.Names == nil: // named founders need no seed: the first of them bootstraps
+	case founders.Names == nil: // if --bootstrap-expect lists names, the first one bootstraps instead
 		found.blocker = d.bootstrapBlocker(ctx, mbr, contacts, results)
 	}
 
@@ -80,8 +80,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		case waiting && d.isOriginal(mbr, res.Info):
 			d.original = address
 		case res.Info.Cluster == mbr.Record.Cluster:
-			// The contact is this node itself, or a peer. A waiting node keeps polling it, because a node can be its
-			// own seed.
+			// The contact is this node itself, or a peer. A node that is still looking for a cluster keeps polling it,
+			// because the contact that should bootstrap may be this node.
 			d.seenInCluster[address] = !waiting
 		case res.Info.Left && !(waiting && targetsDepartedNodes(mbr, slices.Concat(contacts...), results)):
 			// The contact has left its cluster on request. Joining it would revive its stale values.

@@ -78,7 +78,8 @@ func (g *gate) enter(ctx context.Context) (*member.Member, error) {
 	return mbr, err
 }
 
-// tryEnter is a non-blocking enter. If the request must wait, it returns a channel that signals when to retry.
+// tryEnter admits or rejects a request without blocking. If the request must wait, it returns a channel that signals
+// when to retry.
 func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -113,7 +114,8 @@ func (g *gate) open(mbr *member.Member) { g.set(mbr, "", false) }
 // refuse fails all requests from now on, including those that are held.
 func (g *gate) refuse(reason string) { g.set(nil, reason, true) }
 
-// fence is like refuse, but permanent. A start, join or leave that is still running cannot open the gate again.
+// fence makes the gate reject all requests permanently. A start, join or leave that is still running cannot open it
+// again.
 func (g *gate) fence(reason string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -142,8 +144,8 @@ func (g *gate) hold(ctx context.Context, reason string) {
 	}
 }
 
-// holdRequests is hold for a membership change. It waits at most a third of requestTimeout, so that one hung request
-// does not make the held requests time out.
+// holdRequests makes new requests wait during a membership change, and lets those in flight finish. It waits for at
+// most a third of requestTimeout, so that one hung request does not make the held requests time out.
 func (g *gate) holdRequests(ctx context.Context, reason string) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout/3)
 	defer cancel()
@@ -239,15 +241,16 @@ func (g *gate) beginRejoinHold(ctx context.Context) {
 
 func (g *gate) isHoldingForRejoin() bool { return g.rejoinHold.Err() == nil }
 
-// isOpenButForRejoin reports whether requests are waiting only because of beginRejoinHold.
+// isOpenButForRejoin reports whether requests are held only because the node started empty, and is waiting for a former
+// cluster to contact it.
 func (g *gate) isOpenButForRejoin() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.current != nil && g.isHoldingForRejoin()
 }
 
-// awaitRejoinHold waits until the hold started by beginRejoinHold ends. It returns partition.ErrUnavailable if ctx is
-// done first.
+// awaitRejoinHold blocks while a node that started empty is waiting for a former cluster to contact it. It returns
+// partition.ErrUnavailable if ctx is done first.
 func (g *gate) awaitRejoinHold(ctx context.Context) error {
 	if !g.isHoldingForRejoin() { // cheaper than the select, and this is on the request path
 		return nil

@@ -24,8 +24,8 @@ var (
 	ErrOtherSettings = errors.New("the data directory belongs to a cluster with other settings")
 )
 
-// loadState adopts the stored identity, or creates one in a new cluster if the store is new. The new incarnation is
-// stored before anything is sent under it.
+// loadState adopts the node's stored identity or, if the store is new, creates one in a new cluster. It stores the new
+// incarnation, the number that identifies this start, before any message carries it.
 func (n *Node) loadState(s datadir.State, found bool) error {
 	name, err := n.cfg.resolveName(s.Name)
 	if err != nil {

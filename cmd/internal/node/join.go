@@ -50,8 +50,8 @@ import (
 const (
 	// retryInterval is the approximate time between two attempts of a join.
 	retryInterval = 200 * time.Millisecond
-	// followTimeout applies if other nodes join this node while it is trying to join a target. The target may be about
-	// to join this cluster too, so the node waits this long before it leaves to continue its own join. See joinTarget.
+	// followTimeout is how long a joining node waits before it leaves other nodes that have joined it in the meantime.
+	// Its target may be about to join this cluster too. See joinTarget.
 	followTimeout = 5 * time.Second
 	// bootstrapWaitTimeout is how long a join waits for a target that is still in discovery.
 	bootstrapWaitTimeout = 2 * bootstrapDelay
@@ -70,8 +70,8 @@ type joinRequest struct {
 	byOperator      bool      // false if discovery started the join
 	wasStandalone   bool      // the node was standalone when the request arrived
 	hasLeft         bool      // the node has left its former cluster for this join
-	since           time.Time // when the request arrived, or the node last won a cycle (see joinTarget)
-	cancelledLeaves uint64    // Node.cancelledLeaves when the request arrived
+	since           time.Time // when the request arrived, or the node was last chosen to stay in a cycle of joins
+	cancelledLeaves uint64    // number of leaves cancelled before this request, to detect a later cancellation
 }
 
 // joinFunc runs a join. ctx is the node's context. Once client is done, the join stops waiting for other nodes.

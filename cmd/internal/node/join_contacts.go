@@ -26,9 +26,11 @@ type remoteCluster struct {
 	askedAt   time.Time // when the request for Info was sent
 }
 
-// joinTimestamp returns the join's timestamp (S in join.go). Call it after the joiner has stopped accepting writes. The
-// argument is the joiner's next timestamp, which is clamped to the range that the cluster's clock can have reached
-// since c.Info was fetched. That keeps a joiner's wrong clock from spreading to the cluster.
+// joinTimestamp returns the join's timestamp, which caps the versions of the joiner's merged records. Call it after the
+// joiner has stopped accepting writes.
+//
+// The result is own, the joiner's next timestamp, clamped to the range that the cluster's clock can have reached since
+// c.Info was fetched. That keeps a joiner's wrong clock from spreading to the cluster.
 func (c *remoteCluster) joinTimestamp(own partition.Stamp) partition.Stamp {
 	latest := c.Stamp + partition.Stamp(time.Since(c.askedAt).Microseconds())
 	return min(max(own, c.Stamp), latest)

@@ -26,7 +26,8 @@ type joinTarget struct {
 	winsCycle bool // this node stays, and admits joiners
 }
 
-// maxCycleLength bounds the search for a cycle. In a longer one, the joins wait until one of them times out.
+// maxCycleLength bounds the search for a cycle of nodes that are joining each other. In a longer cycle, the joins wait
+// until one of them times out.
 const maxCycleLength = 64
 
 // refusesJoiners reports whether this node is standalone and about to join others.

@@ -61,7 +61,8 @@ func (n *Node) fateOf(p partition.ID, since partition.Version) merger.Fate {
 	return merger.Undecided
 }
 
-// mergeAll merges all remaining records, and deletes the old generation.
+// mergeAll writes the remaining records from before the join into the current cluster, and then deletes the old
+// replicas and Raft directory.
 func (n *Node) mergeAll(ctx context.Context, mbr *member.Member, mg *merger.Merger) error {
 	if !mg.IsFinished() {
 		if err := mg.Run(ctx); err != nil {

@@ -33,7 +33,8 @@ type joinSwitch struct {
 // drainForJoin holds new requests, and waits for the last writes of the old membership.
 func (n *Node) drainForJoin(ctx context.Context, old *member.Member) {
 	n.gate.holdRequests(ctx, "the node is joining another cluster")
-	// The merge reads only records, so it would miss transactional writes that a crash has left in unresolved intents.
+	// Wait for pending transactional writes (intents), which a crash may have left unresolved. The merge into the new
+	// cluster reads only ordinary records, and would miss them.
 	if err := old.Host().AwaitNoIntents(ctx); err != nil && ctx.Err() == nil {
 		n.log.Warn("the join goes on although a transaction is not finished: it may take effect in part")
 	}
@@ -76,7 +77,8 @@ func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
 	return cause
 }
 
-// admitJoiners reverts any fsm.Departing, so that other nodes can join this node again.
+// admitJoiners lets other nodes join this node again, after its own attempt to join another cluster has blocked them
+// with fsm.Departing.
 func admitJoiners(ctx context.Context, mbr *member.Member) error {
 	joinID := mbr.Raft.Map().Departing
 	if joinID == 0 {

@@ -77,7 +77,8 @@ func (t *table) Transact(ctx context.Context, req *txn.Request) (txn.Response, e
 	return mbr.Host().Transact(ctx, req)
 }
 
-// mergeKeys concurrently merges key(0) to key(n-1), unless they have been merged already.
+// mergeKeys concurrently writes a joining node's old records for key(0) to key(n-1) into its new cluster, unless that
+// has been done already.
 func (t *table) mergeKeys(ctx context.Context, n int, key func(i int) []byte) error {
 	mg := t.merger()
 	if mg == nil {
@@ -133,7 +134,7 @@ func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, 
 // ListsRanges implements kv.RangeLister.
 func (t *table) ListsRanges() {}
 
-// Count may take minutes, so a join or leave does not wait for it.
+// Count implements kv.KeyCounter. Counting may take minutes, so a join or leave does not wait for it.
 func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
 	mbr, err := t.enterMerged(ctx)
 	if err != nil {
@@ -142,8 +143,8 @@ func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys in
 	return mbr.Host().Count(ctx, l, add)
 }
 
-// enterMerged returns the current membership for a long read, after waiting for any merge to finish. Unlike enter, it
-// has already left the request gate when it returns.
+// enterMerged returns the current membership for a long read, once a joining node has merged all its keys. It leaves
+// the request gate before returning, so that the read does not block a join or leave.
 func (t *table) enterMerged(ctx context.Context) (*member.Member, error) {
 	mbr, err := t.enter(ctx, nil)
 	if err != nil {
@@ -156,14 +157,14 @@ func (t *table) enterMerged(ctx context.Context) (*member.Member, error) {
 	return mbr, err
 }
 
-// Snapshot fails if the node joins or leaves meanwhile.
+// Snapshot implements kv.Table. It fails if the node joins or leaves a cluster meanwhile.
 func (t *table) Snapshot(
 	ctx context.Context, p partition.ID, reserve func(bytes int) (func(), error), f func(partition.Page) error,
 ) error {
 	return t.SnapshotOf(ctx, p, nil, reserve, f)
 }
 
-// SnapshotOf is Snapshot for the keys with a prefix.
+// SnapshotOf implements kv.PrefixSnapshotter.
 func (t *table) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (func(), error), f func(partition.Page) error,
 ) error {
@@ -184,8 +185,9 @@ func (t *table) Feed(ctx context.Context, feed partition.Feed, f func([]partitio
 	return mbr.Host().Feed(ctx, feed, f)
 }
 
-// enter enters the request gate, and merges key if the node has not merged it yet. key is nil if the request has no
-// single key. On success, the caller must leave the gate.
+// enter admits a request through the request gate. On a joining node, it then merges the old record of key into the new
+// cluster, so that the request sees it. key is nil if the request has no single key. On success, the caller must leave
+// the gate.
 func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 	mbr, err := t.gate.enter(ctx)
 	if err != nil {

@@ -79,8 +79,8 @@ func (n *Node) ForgetBackup(ctx context.Context) error {
 	return n.proposeBackup(ctx, mbr, func(ctx context.Context) error { return mbr.Raft.Propose(ctx, &fsm.LastBackup{}) })
 }
 
-// ForgetBackupOf is ForgetBackup for one repository. It keeps the change journals, because other repositories may need
-// them.
+// ForgetBackupOf stops expecting backups in one repository. The nodes keep their journals of changed keys, because
+// incremental backups to other repositories may need them.
 func (n *Node) ForgetBackupOf(ctx context.Context, repository string) error {
 	mbr, err := n.backupMember(ctx)
 	if err != nil {

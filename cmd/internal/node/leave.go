@@ -34,8 +34,8 @@ import (
 
 // Leave leaves the current cluster. It returns when the other nodes have settled and this node is standalone.
 //
-// Afterwards the node stays unready (see departed), unless alone is true, as with dht leave --alone. That option is
-// implied for a node that is still in discovery, has no --bootstrap-expect and is not retired.
+// Afterwards the node stays unready, unless alone is true (dht leave --alone). alone is implied for a node that is
+// still looking for a cluster, unless it has --bootstrap-expect or has already left with --retire-on-leave.
 func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
 	return n.changes.run(client, func(ctx, client context.Context) error {
@@ -47,8 +47,8 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 
 		alone = alone || (isDiscovering && n.retiredErr() == nil)
 		intent := datadir.LeaveIntent{Alone: alone, Retire: n.cfg.RetireOnLeave && !alone && !isRemoved(n.membership())}
-		// A retiring node sheds its clients before it requests its removal. The leave is then visibly under way, so it
-		// must continue even if its caller disconnects.
+		// With --retire-on-leave, the node moves its clients to other nodes before it requests its removal. The leave
+		// is then visibly under way, so it must continue even if its caller disconnects.
 		if intent.Retire {
 			var cancel context.CancelFunc
 			client, cancel = n.changes.whileQuorum(ctx)
@@ -70,7 +70,7 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 		}
 
 		n.discovery.stop()
-		if alone { // an earlier leave may have set the departed mark
+		if alone { // an earlier leave may still be keeping the node unready
 			return n.departed.clear()
 		}
 		return nil
@@ -178,7 +178,8 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 	return nil
 }
 
-// requestRemoval asks the cluster to mark this node as leaving (step 2). A retiring node sheds its clients first.
+// requestRemoval asks the cluster to mark this node as leaving (step 2). With --retire-on-leave, it first moves the
+// node's clients to other nodes.
 func (n *Node) requestRemoval(ctx, client context.Context, mbr *member.Member) error {
 	if n.state.Get().Leave.Retire && !isRemoved(mbr) {
 		if err := n.shedClients(ctx); err != nil {

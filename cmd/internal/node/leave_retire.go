@@ -44,12 +44,12 @@ func (n *Node) shedClients(ctx context.Context) error {
 	}
 }
 
-// isRetiredIn reports whether c is the cluster of one into which the node has retired.
+// isRetiredIn reports whether the node must reject key requests in cluster c, because c is the single-node cluster
+// created by a leave with --retire-on-leave.
 func (n *Node) isRetiredIn(c partition.ClusterID) bool {
 	return n.departed.appliesTo(c) && n.state.Get().Retired == c
 }
 
-// retiredErr returns errRetired if the node is retired now, and otherwise nil.
 func (n *Node) retiredErr() error {
 	if n.isRetiredIn(n.membership().Record.Cluster) {
 		return errRetired

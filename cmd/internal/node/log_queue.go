@@ -8,7 +8,8 @@ import (
 	"pipelinedht/partition/logsample"
 )
 
-// queuedLog is a slog.Handler that passes records to the wrapped handler in the background. See Config.QueueLog.
+// queuedLog is a slog.Handler that passes records to the wrapped handler in the background, so that a blocked handler
+// cannot stall the node.
 type queuedLog struct {
 	slog.Handler
 	queue *logsample.Queue[queuedRecord]

@@ -100,7 +100,8 @@ func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
 	return nil
 }
 
-// startReplicas starts the replicas, and returns once the map has the node's current incarnation.
+// startReplicas starts the replicas and the membership's background tasks. It returns once the partition map records
+// this start of the node.
 func (n *Node) startReplicas(ctx context.Context, mbr *member.Member) error {
 	if err := mbr.Start(ctx); err != nil {
 		if !errors.Is(err, partition.ErrUnavailable) && ctx.Err() == nil {

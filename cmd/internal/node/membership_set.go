@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// membershipSet has the node's open memberships. Only a joining node has two.
+// membershipSet holds the node's open memberships, one for each cluster that it is in. Only a joining node has two.
 type membershipSet struct {
 	current atomic.Pointer[member.Member] // serves requests
 

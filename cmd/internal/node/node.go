@@ -60,7 +60,7 @@ type Node struct {
 	cancelShedding   chan struct{}                         // unbuffered; CancelLeave sends on it to interrupt shedClients
 	stalledLeave     atomic.Pointer[error]                 // why the running leave cannot finish; nil if it can
 	mergeConflicts   atomic.Pointer[status.MergeConflicts] // nil if no join by discovery has had conflicts
-	warnOutdatedOnce sync.Once                             // for the warning about outdated flags
+	warnOutdatedOnce sync.Once
 
 	ctx    context.Context // the context of all background work
 	cancel context.CancelFunc
@@ -79,7 +79,6 @@ func (n *Node) Name() string { return n.cfg.Name }
 // Address returns the advertised host:port.
 func (n *Node) Address() string { return n.port.address }
 
-// membership returns the current membership.
 func (n *Node) membership() *member.Member { return n.memberships.current.Load() }
 
 // Done returns a channel that is closed when the node has failed or is closed.
@@ -92,8 +91,9 @@ func (n *Node) Wait() error {
 	return n.failure
 }
 
-// Started is like Ready, but returns nil as well if the node serves and only an operator can make it ready: it has
-// left its cluster, or it is full. A fenced node counts as started too, because restarting it would not help.
+// Started is like Ready, but also returns nil if the node is serving and only an operator can make it ready, because it
+// has left its cluster or is full. A node that is fenced because its partition map diverged counts as started too,
+// since a restart would not help.
 func (n *Node) Started() error {
 	err := n.Ready()
 	if errors.Is(err, ErrLeft) || n.membership().IsFenced() || (n.disk.Err() != nil && n.Serving() == nil) {
@@ -335,7 +335,7 @@ func (n *Node) Close(ctx context.Context) error {
 	return err
 }
 
-// closeParts closes what open has opened, in reverse.
+// closeParts closes the memberships, the store and the listener, in the reverse order of Node.open.
 func (n *Node) closeParts() error {
 	// Discard all logs after closing. A rate-limited logger reports suppressed lines seconds later, when the
 	// destination, such as a test's log, may be gone.

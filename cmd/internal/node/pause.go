@@ -29,8 +29,8 @@ func (n *Node) watchPauses() *clock.PauseWatch {
 	return watch
 }
 
-// ttlStopwatch measures elapsed time on the TTL clock. Each cluster has its own TTL clock, so the jump at a join or
-// leave is ignored.
+// ttlStopwatch measures elapsed time on the TTL clock, the cluster-wide clock by which values expire. Each cluster has
+// its own, so the jump at a join or leave is ignored.
 type ttlStopwatch struct {
 	node    *Node
 	host    *host.Host // the host that gave the last reading

@@ -40,7 +40,7 @@ type recoveryPlan struct {
 	removed  bool // the cluster had removed this node, and continues without it if the others return
 }
 
-// Recovery returns what Recover would keep.
+// Recovery previews a recovery from quorum loss: it reports which data the node would keep, and changes nothing.
 func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membership()) }
 
 // planRecovery returns the node's recovery plan. It fails if the node is fenced, the cluster has a quorum, or there is
@@ -120,9 +120,9 @@ func highestTimestamp(closed partition.Stamp, replicas []storage.Replica) partit
 	return closed
 }
 
-// keptOrigins returns an origin for each complete replica that the callback selects. An origin states that the cluster
-// has all of the replica's records up to stamp. If m shows that the partition has since been reset to empty, the
-// origin's timestamp is 0. m may be nil.
+// keptOrigins returns an origin for each complete replica that the callback selects. An origin records that the cluster
+// already has the replica's records up to stamp, so that a rejoin can skip them. If m shows that the partition has
+// since been reset to empty, the origin's timestamp is 0. m may be nil.
 func keptOrigins(cluster partition.ClusterID, m *partition.Map, stamp partition.Stamp, replicas []storage.Replica,
 	keeps func(*storage.Replica) bool) map[partition.ID]partition.Origin {
 	kept := make(map[partition.ID]partition.Origin)

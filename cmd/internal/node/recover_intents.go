@@ -24,7 +24,8 @@ type inDoubt struct {
 	err error
 }
 
-// findInDoubt reads the intents of the complete replicas, which are those that a recovery keeps.
+// findInDoubt finds the pending transactional writes whose outcome this node cannot determine. It reads only the
+// complete replicas, because a recovery keeps no others.
 func findInDoubt(store *storage.Store, replicas []storage.Replica) (d inDoubt) {
 	slots := make(map[partition.ID]storage.Slot)
 	for _, r := range replicas {
@@ -55,8 +56,8 @@ func findInDoubt(store *storage.Store, replicas []storage.Replica) (d inDoubt) {
 	return d
 }
 
-// isOutcomeKnown reports whether the replicas in slots determine the final value of a locked key. They do if its intent
-// writes nothing, or if they contain the transaction's receipt.
+// isOutcomeKnown reports whether the replicas in slots determine the final value of a key that a transaction has
+// locked. They do if the transaction does not write the key, or if they contain its stored decision (receipt).
 func isOutcomeKnown(store *storage.Store, slots map[partition.ID]storage.Slot, slot storage.Slot, key []byte) (bool, error) {
 	rec, found, closer, err := store.Get(slot, txn.IntentKey(key), math.MaxInt)
 	defer closer.Close()

@@ -45,8 +45,9 @@ func (n *Node) resumeChange(ctx context.Context) error {
 	return err
 }
 
-// endMergeIfDone handles a crash just after the cluster has committed fsm.ImportDone. From then on deletes leave no
-// tombstones, so merging again could resurrect keys. The membership's map must be up to date.
+// endMergeIfDone keeps a restarted joiner from merging its keys again if the cluster recorded the end of the merge
+// (fsm.ImportDone) just before the crash. From then on deletes leave no tombstones, so a second merge could resurrect
+// keys. The membership's map must be up to date.
 func (n *Node) endMergeIfDone(mbr *member.Member) {
 	mg := n.merger.Load()
 	if mg == nil || !mg.Intent.Announced {

@@ -79,7 +79,8 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 	return joinrpc.Response{Result: joinrpc.Done, Info: info}
 }
 
-// nextTimestamp is router.Router.NextStamp, or an estimate of it until the replicas are open. mbr must have a map.
+// nextTimestamp returns the current time as a version timestamp, above the last closed timestamp in the map. It is only
+// an estimate until the replicas are open. mbr must have a map.
 func (n *Node) nextTimestamp(mbr *member.Member) partition.Stamp {
 	next := max(mbr.Raft.Map().Stamp+1, partition.Stamp(n.clock.Now().UnixMicro()))
 	if h := mbr.Host(); h != nil && h.Map() != nil {

@@ -25,11 +25,13 @@ import (
 // and every peer has authenticated with a real secret. Each node decides for itself, and stores the decision in
 // datadir.State.IgnoresComments.
 
-// proofInterval is the approximate interval between checks that all peers can authenticate with a real secret.
+// proofInterval is the approximate interval between checks that no peer still authenticates with a comment line of the
+// secret file.
 const proofInterval = 5 * time.Second
 
-// loadCommentRule applies the stored decision on whether comments count as secrets. If the file contains only comments,
-// it overrides that decision and accepts them. It runs before the node has any connection.
+// loadCommentRule applies the stored decision on whether comment lines in the secret file count as secrets, as they did
+// in older releases. A file with only comments overrides that decision, and its comments are accepted. It runs before
+// the node has any connection.
 func (n *Node) loadCommentRule() error {
 	credentials := n.security.Credentials
 	if credentials.Comments().Only {
@@ -49,7 +51,7 @@ func (n *Node) storeCommentRule(ignore bool) error {
 	return nil
 }
 
-// retireComments stops accepting comments as secrets once no peer depends on them.
+// retireComments stops accepting comment lines in the secret file as secrets, once no peer depends on them.
 func (n *Node) retireComments(ctx context.Context, mbr *member.Member) {
 	_, err := mbr.Raft.WaitFor(ctx, func(m *partition.Map) bool { return m.Level >= partition.CommentLevel })
 	for err == nil && !n.state.Get().IgnoresComments {

@@ -103,7 +103,6 @@ func (n *Node) report() *status.NodeReport {
 	return r
 }
 
-// reportCorruption adds the node's corruption and scrub status to r.
 func reportCorruption(r *status.NodeReport, replicas *host.Status) {
 	r.Damaged = replicas.Damaged
 	r.Irreparable = replicas.Irreparable
@@ -115,7 +114,6 @@ func reportCorruption(r *status.NodeReport, replicas *host.Status) {
 	}
 }
 
-// reportComparison adds the results of the node's replica comparisons to r.
 func reportComparison(r *status.NodeReport, c *host.Comparison) {
 	r.ComparedAt = c.Oldest
 	for _, d := range c.Differences {

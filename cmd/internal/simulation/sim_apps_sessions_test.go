@@ -112,7 +112,7 @@ func (a *apps) extendAtLastMoment(ctx context.Context, c *client.Client, key str
 	}
 }
 
-// extend removes the TTL of a key that exists.
+// extend removes the TTL of an existing key, either with a renewal or by rewriting the key in a transaction.
 func extend(ctx context.Context, c *client.Client, key string, byRenewal bool) error {
 	if byRenewal {
 		return c.Renew(ctx, key, 0, client.Condition{})

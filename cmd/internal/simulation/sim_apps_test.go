@@ -83,8 +83,8 @@ func (a *apps) assertFinalValue(key, want, why string) {
 	})
 }
 
-// failUnlessExplained fails the test at the end, unless the excuses callback accepts an incident from shortly before
-// the failure.
+// failUnlessExplained reports failure at the end of the test, unless a recent fault explains it. The excuses callback
+// selects the faults that count as an explanation.
 func (a *apps) failUnlessExplained(failure error, excuses func(*incident) bool) {
 	at := a.timeline.now()
 	a.assertAtEnd(func() error {

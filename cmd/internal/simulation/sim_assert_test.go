@@ -76,7 +76,6 @@ func (c *cluster) expectPeers(names ...string) {
 	}
 }
 
-// errIs fails the test unless err is want.
 func errIs(t *testing.T, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
@@ -219,7 +218,6 @@ func expectWords(t *testing.T, got any, words ...string) {
 	}
 }
 
-// logBuffer collects a node's log.
 type logBuffer struct {
 	mu   sync.Mutex
 	text string
@@ -232,7 +230,6 @@ func (l *logBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// read returns what was logged so far.
 func (l *logBuffer) read() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

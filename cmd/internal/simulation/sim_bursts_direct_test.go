@@ -59,7 +59,6 @@ func (d *directClient) withSession(bursts *loadBursts, f func(txn.Cluster) error
 	})
 }
 
-// Sum reads a counter.
 func (d *directClient) Sum(ctx context.Context, key string) (sum int, found bool, err error) {
 	err = d.serve(ctx, func(ctx context.Context, t kv.Table) error {
 		result, err := t.Get(ctx, []byte(key), 64)

@@ -22,8 +22,8 @@ func (s *loadBursts) raceExpiry(r *rand.Rand) {
 	}
 }
 
-// leaveToExpire creates a key that checkNoSessionsStored later expects to be gone. Half of the time it sends a second
-// add, which must preserve the TTL.
+// leaveToExpire creates a key with a short TTL, which must be gone from all stores at the end. Half of the time it
+// sends a second add, which must preserve the TTL.
 func (s *loadBursts) leaveToExpire(r *rand.Rand, via *directClient) {
 	key, ttl := fmt.Sprint(unreadSessions, r.Uint64()), between(r, time.Millisecond, 2*time.Second)
 	for range oneOf(r, 1, 2) {

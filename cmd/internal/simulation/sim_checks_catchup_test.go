@@ -7,7 +7,6 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// replicaOf names a node's replica of a partition.
 type replicaOf struct {
 	node      string
 	partition partition.ID
@@ -59,8 +58,9 @@ func justifiesSnapshot(before, after partition.Row) bool {
 	return slices.ContainsFunc(before.Target, hasLeft) || len(after.Target)-len(after.InSync) > 1
 }
 
-// slotsWithEntries returns the storage slot of each replica. It omits replicas whose stored commit position is 0, because
-// a replica with an empty log cannot catch up by a delta.
+// slotsWithEntries returns each replica's storage slot (its key prefix in the store), which changes when it receives a
+// snapshot. It omits replicas whose stored commit position is 0, because a replica with an empty log cannot catch up by
+// a delta.
 func (c *cluster) slotsWithEntries(members []string) map[replicaOf]storage.Slot {
 	slots := make(map[replicaOf]storage.Slot)
 	for _, name := range members {

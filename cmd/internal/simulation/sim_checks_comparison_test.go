@@ -60,7 +60,8 @@ func (c *cluster) expectMapsCompared(members ...string) {
 }
 
 // awaitComparison waits until the nodes have compared the replicas of every partition again. It returns the number of
-// pages compared since the nodes last started, which must be 0 below partition.CompareLevel.
+// pages compared since the nodes last started. If the feature level is below partition.CompareLevel, no page may have
+// been compared.
 func (c *cluster) awaitComparison(members []string) (pages int64) {
 	c.t.Helper()
 	start := time.Now()

@@ -21,7 +21,7 @@ type churn struct {
 	w     *workload
 	f     *faults
 	names []string
-	r     *rand.Rand // random source for the current call of turn
+	r     *rand.Rand // random source for the current round of joins and leaves
 
 	mu                      sync.Mutex
 	joins, leaves, kills    int
@@ -46,7 +46,7 @@ const (
 	joinerTTL     = 24 * time.Hour
 )
 
-// run calls turn at random intervals for about the given duration.
+// run starts a round of joins and leaves at random intervals, for about the given duration.
 func (h *churn) run(length time.Duration) {
 	start := time.Now()
 	turns := h.f.world.random("turns")

@@ -35,18 +35,15 @@ type (
 
 // cluster holds all nodes of one test. They run in a synctest bubble, on an in-memory network.
 type cluster struct {
-	t         *testing.T
-	net       *network
-	startedAt time.Time
-	log       *slog.Logger
-	mu        sync.Mutex // guards nodes during concurrent access
-	nodes     map[string]*Node
-	// partitions is Config.Partitions of new nodes.
-	partitions int
-	// replicas and shortLogs set the corresponding Config fields of new nodes.
-	replicas  int
-	shortLogs bool
-	// indexStepDelay and compareEvery set the corresponding Config fields of new nodes.
+	t                            *testing.T
+	net                          *network
+	startedAt                    time.Time
+	log                          *slog.Logger
+	mu                           sync.Mutex // guards nodes during concurrent access
+	nodes                        map[string]*Node
+	partitions                   int
+	replicas                     int
+	shortLogs                    bool
 	indexStepDelay, compareEvery time.Duration
 	// hasFixedMembers means that no node joins during the workload, so no join can merge older versions of its keys.
 	hasFixedMembers bool
@@ -90,7 +87,7 @@ func runSimUnchecked(t *testing.T, f func(c *cluster)) (violations []lincheck.Vi
 	return runSeed(t, soak.Seed(t), f)
 }
 
-// runSeed is runSimUnchecked with a given seed.
+// runSeed runs f with an empty cluster in simulated time, and returns the workloads' linearizability violations.
 func runSeed(t *testing.T, seed uint64, f func(c *cluster)) (violations []lincheck.Violation) {
 	t.Helper()
 	var histories []*lincheck.History
@@ -284,7 +281,6 @@ func (c *cluster) node(name string) *Node {
 	return c.nodes[name]
 }
 
-// take removes a node from c.nodes and returns it.
 func (c *cluster) take(name string) *Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -349,7 +345,6 @@ func timeout(d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), d)
 }
 
-// put writes through a node.
 func (c *cluster) put(name, key, value string) {
 	c.t.Helper()
 	op := partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(value)}
@@ -358,7 +353,6 @@ func (c *cluster) put(name, key, value string) {
 	}
 }
 
-// putAll writes the same value to all keys through a node.
 func (c *cluster) putAll(name string, keys []string, value string) {
 	c.t.Helper()
 	for _, k := range keys {
@@ -366,7 +360,6 @@ func (c *cluster) putAll(name string, keys []string, value string) {
 	}
 }
 
-// del deletes through a node.
 func (c *cluster) del(name, key string) {
 	c.t.Helper()
 	op := partition.Op{Kind: partition.OpDelete, Key: []byte(key)}
@@ -385,7 +378,6 @@ func (c *cluster) get(name, key string) string {
 	return value
 }
 
-// kind says what a request does.
 type kind uint8
 
 const (
@@ -393,19 +385,16 @@ const (
 	put
 )
 
-// request is one operation on a key.
 type request struct {
 	kind       kind
 	key, value string
 }
 
-// outcome is what a request has returned.
 type outcome struct {
 	value string // set only for a get
 	err   error
 }
 
-// execute sends a request through n.
 func execute(n *Node, s request) outcome {
 	if s.kind == get {
 		value, err := read(context.Background(), n, s.key)
@@ -592,7 +581,8 @@ func (c *cluster) keyOfEach() []string {
 	return keys
 }
 
-// asOneOf returns an option that configures the named nodes as the cluster's founders and as join targets.
+// asOneOf returns an option that configures the named nodes as join targets, and as founders (the nodes that create a
+// new cluster together).
 func asOneOf(names ...string) func(*Config) {
 	return func(cfg *Config) {
 		cfg.Founders = node.Founders{Count: len(names), Names: names}

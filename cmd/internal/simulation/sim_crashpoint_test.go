@@ -95,7 +95,7 @@ func (p *crashPoint) step(name string) {
 
 var everyStepFlag = flag.Bool("every-step", false, "crash at every step of joins, leaves and take-overs, not only at some")
 
-// someSteps is the number of steps at which each role is killed, without -every-step.
+// someSteps is how many crash points a soak run tries for each group of nodes (role), unless -every-step is set.
 const someSteps = 2
 
 // scenario describes a change, such as a join, to a cluster of nodes with disks and one-letter names. It runs
@@ -113,7 +113,7 @@ type scenario struct {
 	after func(*machines)
 }
 
-// downTime is the default of scenario.down.
+// downTime is how long killed nodes stay down by default.
 const downTime = 3 * time.Second
 
 // role selects the nodes to crash, based on the cluster's state before the change.
@@ -122,12 +122,10 @@ type role struct {
 	nodes func(*cluster) []string
 }
 
-// fixedRole returns a role that always selects the given nodes.
 func fixedRole(name string, nodes ...string) role {
 	return role{name, func(*cluster) []string { return nodes }}
 }
 
-// leaderRole returns a role that selects the Raft leader.
 func leaderRole(members ...string) role {
 	return role{"the leader", func(c *cluster) []string {
 		for _, name := range members {

@@ -59,7 +59,7 @@ type disk struct {
 	wals       sync.Map // set of open *walFile
 	powered    context.Context
 	cutPower   func() // fails all pending and future writes
-	beforeSync func() // calls machines.beforeSync; may be nil
+	beforeSync func() // hook that runs before each durable operation; may be nil
 }
 
 var errKilled = errors.New("killed")
@@ -98,7 +98,8 @@ func (d *disk) commitRaft(commit func() error) error {
 	return d.fsync(true)
 }
 
-// syncWALs implements Config.AwaitSync.
+// syncWALs implements Config.AwaitSync. It waits for the disk's fsync latency, and then completes the pending fsyncs of
+// all open WALs.
 func (d *disk) syncWALs() error {
 	if err := d.fsync(false); err != nil {
 		return err

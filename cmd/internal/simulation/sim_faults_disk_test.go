@@ -118,7 +118,8 @@ func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) 
 	}
 }
 
-// noteOutsider records a lacksPeers incident if n has left the cluster or has not joined it yet.
+// noteOutsider adds a timeline entry if n has left the cluster or has not joined it yet. checkExits does not require
+// such a node to exit when its disk hangs.
 func (f *faults) noteOutsider(n *Node) {
 	if f.world.churn && !f.bursts.counters.stored.isMember(n) {
 		f.timeline.begin(incident{what: "is no member", nodes: []string{n.Name()}, effect: lacksPeers})()

@@ -28,7 +28,7 @@ var pauseKinds = map[string]pauseKind{
 	"a virtual machine whose clock is not set": {},
 }
 
-// pausableClocks are the clocks of one machine.
+// pausableClocks simulates a machine's monotonic and wall clocks, which stop during a pause and may lag afterwards.
 type pausableClocks struct {
 	mu                    sync.Mutex
 	pausedAt              time.Time // zero unless paused

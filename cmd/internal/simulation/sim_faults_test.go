@@ -15,7 +15,7 @@ type faults struct {
 	workload *workload
 	bursts   *loadBursts
 	machines *machines // the nodes with disks
-	timeline *timeline // records each injected fault
+	timeline *timeline
 	stop     chan struct{}
 	wg       sync.WaitGroup
 	// active is a semaphore with one token per fault in progress. It is a channel because simulated time does not
@@ -29,7 +29,7 @@ const maxConcurrentFaults = 2
 type fault struct {
 	name                    string
 	calmChance, stormChance float64           // probability of being enabled, without and with world.storm
-	share                   int               // relative frequency among the enabled faults, or permanent
+	share                   int               // relative frequency among the enabled faults; 0 for a permanent fault
 	needs                   func(*world) bool // precondition; may be nil
 	inject                  func(*faults, *rand.Rand)
 }
@@ -88,7 +88,7 @@ func startFaults(w *world, s *loadBursts, m *machines) *faults {
 	return f
 }
 
-// spawn runs a task that end waits for.
+// spawn runs task in a goroutine. faults.end waits for it to return.
 func (f *faults) spawn(task func()) {
 	f.wg.Add(1)
 	f.c.tasks.Go(func() {

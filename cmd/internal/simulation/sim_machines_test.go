@@ -22,8 +22,8 @@ type machines struct {
 	names []string
 	dir   string // holds the Raft directories, on the real file system
 
-	replaceAfter  time.Duration // Config.ReplaceAfter of all nodes; 0 means the default
-	retireOnLeave bool          // Config.RetireOnLeave of all nodes
+	replaceAfter  time.Duration // downtime after which a node's replicas are rebuilt; 0 means the default
+	retireOnLeave bool          // a node stops serving keys after it leaves
 	coldReads     bool          // use small caches and the read latency of a cloud disk
 
 	mu    sync.Mutex
@@ -67,7 +67,7 @@ func newMachines(c *cluster, dir string, names ...string) *machines {
 	return m
 }
 
-// setDisk gives a node a disk with these files.
+// setDisk replaces a node's files, but keeps its device's latency and fault state.
 func (m *machines) setDisk(name string, files *vfs.MemFS) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

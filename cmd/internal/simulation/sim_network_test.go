@@ -291,7 +291,6 @@ func (nw *network) powerOff(address string) (back func()) {
 	}
 }
 
-// dial opens a connection to another endpoint.
 func (s *endpoint) dial(ctx context.Context, to string) (net.Conn, error) {
 	if err := s.awaitRoute(ctx, to); err != nil {
 		return nil, err
@@ -388,7 +387,7 @@ type flow struct {
 	end          error        // returned to the reader after the last packet; nil while open
 	endAt        time.Time    // earliest time at which the reader sees end
 	readerClosed bool         // the receiver has closed the connection
-	holds        int          // number of active holdOpen calls
+	holds        int          // number of holdOpen faults that are suspending this flow
 	window       int          // receive window in bytes; 0 means network.window
 	changed      *sync.Cond
 	// alarm wakes blocked readers and writers at alarmAt, which is zero when no alarm is pending. The timer is shared

@@ -47,7 +47,7 @@ const (
 	maxOpenCalls = 64
 )
 
-// start observes until the workload halts.
+// start begins sending calls and polling readiness and status, until the workload halts.
 func (o *observer) start(world *world) {
 	w := o.w
 	names := world.names()

@@ -263,7 +263,7 @@ func (c *cluster) snapshot(name string) (map[string]string, error) {
 	return all, nil
 }
 
-// background runs f as a task, and returns a channel for its result.
+// background runs f in a goroutine that the test waits for at its end, and returns a channel for f's result.
 func background[T any](c *cluster, f func() T) chan T {
 	result := make(chan T, 1)
 	c.tasks.Go(func() { result <- f() })

@@ -43,8 +43,8 @@ type restorePointStats struct {
 	whole, changed int // counts of partitions saved in full, and of partitions with changes
 	lines          int // records read from the changed partitions
 
-	// hasGivenUp and isBehind report data loss since the previous restore point. They are the results of
-	// txn.CutPosition's HasGivenUpSince and IsBehind.
+	// hasGivenUp and isBehind report data loss since the previous restore point: an operator gave up data, or a
+	// partition lost log entries, respectively.
 	hasGivenUp, isBehind bool
 }
 
@@ -190,8 +190,8 @@ func (ch *backupChain) numbers(keys []string) (all []int) {
 	return all
 }
 
-// backups takes two chains of restore points during the bank workload. The points of the rare chain are too far apart
-// for the replication logs to cover.
+// backups takes a frequent and a rare series of incremental backups during the bank workload. The rare backups are too
+// far apart for the replication logs to hold all changes between them.
 type backups struct {
 	bank           *bank
 	frequent, rare *backupChain

@@ -29,7 +29,6 @@ type lateTxn struct {
 	err           error // result returned to the client
 }
 
-// startLateDecides starts the workload if world.lateDecides is set.
 func startLateDecides(bursts *loadBursts) *lateDecides {
 	l := &lateDecides{bursts: bursts, deliverNow: make(chan struct{})}
 	if !bursts.world.lateDecides {

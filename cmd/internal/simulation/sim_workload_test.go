@@ -50,7 +50,6 @@ type workload struct {
 	once   []string // keys whose write was acknowledged; the value is the key
 }
 
-// usedNode is a node that clients use.
 type usedNode struct {
 	name   string
 	inUse  context.Context // canceled when clients must stop using the node
@@ -96,7 +95,7 @@ func newWorkload(c *cluster, pause time.Duration, nodes ...string) *workload {
 	return w
 }
 
-// startWorkload is newWorkload with the usual clients.
+// startWorkload starts clients that use registers, write-once keys, listings, a lock, long polls and watches.
 func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string) *workload {
 	w := newWorkload(c, pause, nodes...)
 	next := uint64(0)
@@ -172,7 +171,7 @@ func (w *workload) next(r *rand.Rand, longest time.Duration) bool {
 	return w.sleep(between(r, 0, longest))
 }
 
-// spawn runs a client that halt waits for.
+// spawn runs client in a goroutine. workload.halt waits for it to return.
 func (w *workload) spawn(client func()) {
 	w.wg.Add(1)
 	w.c.tasks.Go(func() {
@@ -268,7 +267,6 @@ func nonMemberEntry(in lincheck.Input, out lincheck.Output) (_ lincheck.Input, _
 	return in.Unconditional(), lincheck.Output{Unknown: true}, true
 }
 
-// useRegisters reads and writes registers.
 func (w *workload) useRegisters(_ context.Context, c *clients.Client) {
 	tags := make(map[string]string) // last ETag seen for each key
 	name := c.Rand.Uint64()

@@ -196,10 +196,9 @@ func (ws *watchers) edit(key string, change func(*watchedKey)) {
 	change(ws.model[key])
 }
 
-// watcherBehavior configures how a watcher behaves until the workload halts.
 type watcherBehavior struct {
 	stalls, hangsUp bool
-	connectsBriefly bool // call straddleCheckpoint before connecting, and disconnect at the first checkpoint
+	connectsBriefly bool // force a checkpoint during writes, connect, and disconnect at the first checkpoint
 }
 
 // watch records events until ctx is done. It resumes as docs/guides/watch.md tells an application to.

@@ -167,8 +167,8 @@ func (w *world) hasPlainReads() bool {
 	return !w.coldReads && !slices.ContainsFunc(w.faults, func(f fault) bool { return f.name == "files damaged" })
 }
 
-// allowsColdReads is the precondition for cold reads. It excludes heavy load, because cold reads shrink the
-// memtables too much for that load.
+// allowsColdReads reports whether the simulation may use small caches and slow disk reads. It excludes heavy load,
+// because the memtables would then be too small for that load.
 func allowsColdReads(w *world) bool { return w.sessions && hasDisks(w) && w.loadRate == 0 }
 
 // addChurn makes seven nodes, three of them in memory, join and leave under all applicable transient faults.

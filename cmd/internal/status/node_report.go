@@ -24,7 +24,7 @@ type NodeReport struct {
 	Irreparable int                 `json:"irreparable,omitempty"` // the subset of Damaged that no other node has in sync
 	Slow        string              `json:"slow,omitempty"`        // why the node is slow: disk, network, pauses, link or clock
 	BadLinks    []partition.NodeID  `json:"bad_links,omitempty"`   // peers to which the link is broken or slow
-	Index       string              `json:"index,omitempty"`       // a storage.IndexState; absent in older releases
+	Index       string              `json:"index,omitempty"`       // state of the key index; absent in older releases
 	Storage     string              `json:"storage,omitempty"`     // OnDisk or InMemory; absent in older releases
 	Stored      uint64              `json:"stored"`                // size of the stored data, in bytes
 	Disk        *Disk               `json:"disk,omitempty"`        // disk space; for an in-memory node, the memory for records, if limited
@@ -54,10 +54,12 @@ type NodeReport struct {
 	ComparedAt  *time.Time   `json:"compared_at,omitempty"`
 	Differences []Difference `json:"differences,omitempty"`
 
-	// Diverged lists the diverged nodes that this node has found. A fenced node lists only itself.
+	// Diverged lists the nodes whose partition maps this node has found to diverge. A node that is itself fenced for
+	// that reason lists only itself.
 	Diverged []DivergedNode `json:"diverged,omitempty"`
 
-	// SecretComment says where a comment counts as a cluster secret: "line 1 of FILE".
+	// SecretComment is the location of a comment line that the node still accepts as a cluster secret, such as "line 1
+	// of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`
 
 	// StuckLocks is sent only between nodes, because it names a key. Clients get a reason in the status.
@@ -83,8 +85,8 @@ const (
 type ReplicaReport struct {
 	Keys int64 `json:"keys"` // keys in the partitions for which the node is primary
 	Used int64 `json:"used"` // bytes of its in-sync replicas
-	// Capacity is how many bytes the replicas may use before they reach the repair reserve. It is absent if there is no
-	// limit.
+	// Capacity is how many bytes the replicas may use before they reach the repair reserve, the space kept free for
+	// client writes. It is absent if there is no limit.
 	Capacity      *int64   `json:"capacity,omitempty"`
 	RepairReserve int64    `json:"repair_reserve"`
 	Backlog       *Backlog `json:"backlog,omitempty"` // absent if it has nothing to send

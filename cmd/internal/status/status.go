@@ -37,7 +37,7 @@ type Status struct {
 	Usage       kv.Usage            `json:"usage"`            // summed over all nodes
 	Events      []Event             `json:"events,omitempty"` // membership events, oldest first
 	Nodes       []NodeStatus        `json:"nodes"`            // sorted by name
-	Latencies   []float64           `json:"latencies"`        // the bounds of kv.Load.Buckets, in seconds
+	Latencies   []float64           `json:"latencies"`        // the bucket bounds of the latency histograms, in seconds
 
 	// ReplaceAfter is the downtime, in seconds, after which a node's replicas are rebuilt. It is the cluster's setting,
 	// or else the responding node's flag.
@@ -57,7 +57,7 @@ const (
 type SlowNode struct {
 	Node     string `json:"node"`
 	Peer     string `json:"peer,omitempty"` // the other end of a link
-	Cause    string `json:"cause"`          // one of the values of NodeReport.Slow
+	Cause    string `json:"cause"`          // disk, network, pauses, link or clock
 	Bypassed bool   `json:"bypassed"`       // writes do not wait for the node's replicas
 }
 
@@ -85,7 +85,7 @@ type Shortfall struct {
 // Replicating is the work that remains until all replicas are on their targets.
 type Replicating struct {
 	Replicas    int     `json:"copies"`                 // replicas still to be built
-	BytesLeft   int64   `json:"bytes_left,omitempty"`   // estimated; see Backlog.Bytes
+	BytesLeft   int64   `json:"bytes_left,omitempty"`   // estimated; a lagging replica counts at its full size
 	SecondsLeft float64 `json:"seconds_left,omitempty"` // estimated; absent if that is not possible
 	Stalled     bool    `json:"stalled,omitempty"`      // some primary's transfers have made no recent progress
 }
@@ -135,14 +135,13 @@ type NodeStatus struct {
 	ReplicaCount int              `json:"copies"` // in-sync replicas, including primaries
 	Target       int              `json:"target"` // the number of replicas that the node should have
 	Weight       int              `json:"weight"`
-	Limit        *int             `json:"limit,omitempty"` // the replica limit; absent until the node reaches its repair reserve
+	Limit        *int             `json:"limit,omitempty"` // how many replicas fit on the node; absent until space runs low
 	// Only is set for a node that is down. It counts the partitions whose sole in-sync replica is on that node. They
 	// are unavailable until the node returns, or until dht forget --lose-data.
 	Only        int `json:"only,omitempty"`
 	*NodeReport     // nil if the node does not respond
 }
 
-// NodeState is what a node does, in one word.
 type NodeState string
 
 const (

@@ -10,7 +10,6 @@ const OtherExpiry = "the key keeps its expiry, which is not that in the backup"
 // worse.
 type LateHarm int
 
-// The kinds of harm.
 const (
 	Harmless   LateHarm = iota
 	Resurrects          // it brings back a key that has been deleted since
@@ -20,7 +19,7 @@ const (
 // RestoreObserver receives events that do not appear in a restore's results. Its methods are called concurrently, and
 // often.
 type RestoreObserver interface {
-	// Abandoned reports a write whose outcome at the node with that address is unknown.
+	// Abandoned reports a write that was sent to the node at address, and whose outcome is unknown.
 	Abandoned(address string, harm LateHarm)
 	// AwaitsSpace reports a write that will be retried, because the cluster is full.
 	AwaitsSpace(cause error)

@@ -21,7 +21,8 @@ type clientConn struct {
 	server *Server
 
 	// state is an http.ConnState: StateNew before the first request, StateActive during a request, and StateIdle
-	// between requests. StateClosed is final: the connection has been dismissed, and executes no more requests.
+	// between requests. StateClosed is final: the server is closing ("dismissing") the connection, and executes no more
+	// of its requests.
 	state     atomic.Int32
 	idleSince atomic.Int64 // when the connection became new or idle, in Unix nanoseconds
 	// writingSince and readingSince hold the start of the current response write or body read, in Unix nanoseconds, or
@@ -51,8 +52,8 @@ type clientConn struct {
 	fallback
 }
 
-// setState updates the state, unless the connection has been dismissed. Dismissal is the only state change that can
-// race with setState.
+// setState updates the state, unless dismissIf has already marked the connection for closing. That is the only state
+// change that can race with setState.
 func (c *clientConn) setState(state http.ConnState) {
 	if state != http.StateActive {
 		c.idleSince.Store(time.Now().UnixNano())

@@ -25,7 +25,7 @@ import (
 // its connection counts again, and is closed after the response if the server is then over the limit.
 type connections struct {
 	limit      int
-	isShedding atomic.Bool // see Server.Shed
+	isShedding atomic.Bool // every response closes its connection; see Server.Shed
 
 	mu         sync.Mutex
 	open       map[*clientConn]bool // false for an aborted connection whose handler is still running
@@ -133,13 +133,14 @@ func (c *connections) evictLocked(newest *clientConn) {
 	}
 }
 
-// oldest finds the connection that has been in a certain state for the longest time.
+// oldest tracks the eviction candidate that has been idle or blocked the longest.
 type oldest struct {
 	conn  *clientConn
 	since int64
 }
 
-// consider adds a connection to the search. since is 0 if the connection is not in that state.
+// consider keeps conn if it is the oldest candidate so far. since is when conn became idle or blocked, in Unix
+// nanoseconds, or 0 if it is not.
 func (o *oldest) consider(conn *clientConn, since int64) {
 	if since != 0 && (o.conn == nil || since < o.since) {
 		o.conn = conn

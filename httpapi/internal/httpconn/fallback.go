@@ -22,11 +22,11 @@ type fallback struct {
 	rest []byte // bytes read from the client but not yet passed to net/http
 	eof  bool   // the connection is closing, so nothing more is read from the client
 
-	inHeader   bool      // net/http is waiting for or reading a request head
-	lines      int       // lines in the head so far, to enforce maxHeaderLines before net/http parses them
-	line       lineState // state of the current line
-	bodyLeft   int64     // body bytes that net/http has yet to read; not positive if unknown
-	bodyFailed bool      // the last body read returned an error and no data
+	inHeader   bool // net/http is waiting for or reading a request head
+	lines      int  // lines in the head so far, to enforce maxHeaderLines before net/http parses them
+	line       lineState
+	bodyLeft   int64 // body bytes that net/http has yet to read; not positive if unknown
+	bodyFailed bool  // the last body read returned an error and no data
 
 	// readsAhead means that net/http may have buffered part of a later request, for example after a chunked body. The
 	// connection then never returns to the fast path.
@@ -52,7 +52,6 @@ func (c *clientConn) ConnectionState() tls.ConnectionState {
 	return *c.tlsState
 }
 
-// headWasRead is called when net/http has read the head of a request.
 func (c *clientConn) headWasRead() {
 	if c.inHeader { // net/http and countLines disagree on where the head ends
 		c.readsAhead = true
@@ -80,7 +79,8 @@ func (c *clientConn) responseWasSent() {
 	}
 }
 
-// Read is called by net/http.
+// Read gives net/http the bytes of the current request. Where possible it withholds later requests, so that the fast
+// path can take the connection back.
 func (c *clientConn) Read(p []byte) (n int, err error) {
 	switch {
 	case c.inHeader:

@@ -67,7 +67,6 @@ type fastBody struct{ bytes.Reader }
 
 func (*fastBody) Close() error { return nil }
 
-// newFastPath returns the fast path of a connection that has just been accepted.
 func newFastPath(c *clientConn) *fastPath {
 	f := &fastPath{server: c.server, conn: c, buffer: make([]byte, fastBuffer), detectorDone: make(chan struct{}, 1)}
 	f.detector = time.AfterFunc(time.Hour, f.detectDisconnect)

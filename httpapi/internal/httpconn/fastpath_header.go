@@ -22,7 +22,7 @@ const maxFastFields = 64
 // request may come from another user.
 type fastHeader struct {
 	fields    []headerField
-	isDerived bool // derive has succeeded since fields last changed
+	isDerived bool // header, host, contentLength and wantsClose are up to date
 
 	header        http.Header // handlers must not modify or retain this map
 	host          string
@@ -30,7 +30,6 @@ type fastHeader struct {
 	wantsClose    bool
 }
 
-// headerField is a parsed header line.
 type headerField struct {
 	line  string // the raw line, including CR LF
 	name  string // in canonical form

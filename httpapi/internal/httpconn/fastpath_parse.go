@@ -11,12 +11,12 @@ import (
 	"pipelinedht/httpapi/internal/syntax"
 )
 
-// form is how the fast path classifies a request.
+// form is the result of parsing a request on the fast path. Only a plain request is served there.
 type form uint8
 
 const (
 	plain         form = iota
-	partial            // plain so far, but incomplete
+	partial            // supported so far, but incomplete
 	unsupported        // only net/http can parse it
 	invalidEscape      // the key contains a '%' that is not followed by two hexadecimal digits
 )
@@ -36,7 +36,8 @@ const (
 	// maxFastHead is the maximum size in bytes of the request line and headers on the fast path. It allows for several
 	// kilobytes of cookies.
 	maxFastHead = 8 << 10
-	// maxSingleDeleteBytes is the size of the largest batch body that is tested with isSingleDelete.
+	// maxSingleDeleteBytes is the largest batch body that the fast path inspects for a single delete. Larger batches go
+	// straight to net/http.
 	maxSingleDeleteBytes = 1 << 10
 )
 

@@ -53,7 +53,6 @@ func newWorker(pool *workerPool) *worker {
 	return w
 }
 
-// start gives an idle worker a request.
 func (w *worker) start(s *muxConn, request frame.Frame) {
 	if w.mux != s || w.request.Context().Err() != nil {
 		w.connect(s)

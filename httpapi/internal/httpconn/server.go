@@ -31,7 +31,8 @@ type Config struct {
 	// requests run at a time.
 	MaxConnections int
 
-	// WithArrival adds a txn.Arrival, if the node needs one, to the context of a new connection.
+	// WithArrival adds a txn.Arrival, if the node needs one, to the context of a new connection. Handlers use it to
+	// detect requests that may have waited through a long pause of the node.
 	WithArrival func(context.Context) context.Context
 
 	// PrepareRequest returns a copy of r whose context is derived from ctx. The fast path and the multiplexing workers
@@ -62,7 +63,6 @@ type Server struct {
 // errClosed is the cause with which Close cancels the requests in flight.
 var errClosed = errors.New("the node is stopping")
 
-// NewServer returns a Server that is ready to Serve.
 func NewServer(cfg Config) *Server {
 	s := &Server{cfg: cfg, conns: newConnections(cfg.MaxConnections), workers: &workerPool{freeSlots: cfg.MaxConnections / 2}}
 	s.base, s.cancel = context.WithCancelCause(context.Background())
@@ -100,7 +100,8 @@ func (s *Server) Serve(ln net.Listener) error {
 	return nil
 }
 
-// Shed makes IsShedding return true until finish is called. finish also closes all idle connections.
+// Shed makes clients reconnect. Until finish is called, IsShedding tells the handler to close each connection after its
+// response. finish also closes all idle connections.
 func (s *Server) Shed() (finish func()) {
 	s.conns.isShedding.Store(true)
 	return func() {
@@ -120,7 +121,6 @@ func (s *Server) BeginLongPoll(ctx context.Context) (end func() (withinLimit boo
 	return func() bool { return s.conns.endWaiting(conn) }
 }
 
-// NumConnections returns the number of open client connections.
 func (s *Server) NumConnections() int { return s.conns.count() }
 
 // NumLongPolls returns the number of connections that are waiting in a long poll.

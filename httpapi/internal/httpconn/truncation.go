@@ -17,7 +17,8 @@ import (
 // A clean close is allowed again once the handler has returned and the kernel has the whole response. HTTP/1.1 needs no
 // such guard, because a terminating chunk marks the end of the response.
 
-// truncationGuard is the ResponseWriter of an HTTP/1.0 response.
+// truncationGuard wraps the ResponseWriter of an HTTP/1.0 response, so that an incomplete response aborts the
+// connection instead of looking complete.
 type truncationGuard struct {
 	http.ResponseWriter
 	client  *clientConn

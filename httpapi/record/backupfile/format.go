@@ -111,7 +111,6 @@ func parseMarker(line []byte) (*Marker, error) {
 	return m, nil
 }
 
-// parseHeader parses the first line.
 func parseHeader(line []byte) (*Marker, error) {
 	m, err := parseMarker(line)
 	switch {

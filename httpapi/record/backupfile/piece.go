@@ -17,7 +17,8 @@ type Piece interface {
 	Took(partition, keys int)
 }
 
-// ErrNoPieces means that the cluster is below partition.PieceLevel.
+// ErrNoPieces means that the cluster's feature level is too low (below partition.PieceLevel) to split a full backup
+// into pieces.
 var ErrNoPieces = errors.New("the cluster cannot be backed up in pieces yet")
 
 // PiecesNotice starts the final file of a backup that was written in pieces. That file is only an increment, but is

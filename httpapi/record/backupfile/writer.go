@@ -115,7 +115,6 @@ func (w *Writer) EndLine() {
 	}
 }
 
-// WriteMarker writes m as a line.
 func (w *Writer) WriteMarker(m *Marker) {
 	line, err := json.Marshal(m)
 	w.err = errors.Join(w.err, err)

@@ -18,7 +18,7 @@ type Tally struct {
 	name     []byte // name of the current folder or key
 	isFolder bool
 	size     Size
-	deeper   majority // tracks subfolders, for Report.Most
+	deeper   majority // finds the subfolder with over half of all bytes
 }
 
 // Add counts a key, which must start with t.Prefix.

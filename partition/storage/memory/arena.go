@@ -35,7 +35,7 @@ type Arena struct {
 	retainedBytes int              // bytes of unused chunks that are still resident
 	detached      []*node          // trees that belong to no map, with records to be freed
 	freeing       bool             // freeDetached is running
-	closing       atomic.Bool      // freeDetached need not pause
+	closing       atomic.Bool      // set by Close, so that freeDetached stops throttling itself
 	freeWG        sync.WaitGroup   // waits for freeDetached
 }
 
@@ -95,13 +95,12 @@ const (
 	headerLen      = 12
 )
 
-// at returns the memory from the start of a record on.
+// at returns a record's chunk, and the chunk's bytes starting at the record.
 func (a *Arena) at(r ref) (*chunk, []byte) {
 	c := (*a.table.Load())[r>>refOffsetBits]
 	return c, c.bytes[uint32(r):]
 }
 
-// key returns the key of a record.
 func (a *Arena) key(r ref) []byte {
 	_, b := a.at(r)
 	return b[headerLen : headerLen+binary.LittleEndian.Uint32(b)&maxKeyLen]
@@ -113,7 +112,6 @@ func (a *Arena) version(r ref) uint64 {
 	return binary.LittleEndian.Uint64(b) >> keyLenBits
 }
 
-// record returns key and value of a record.
 func (a *Arena) record(r ref) (key, val []byte) {
 	_, b := a.at(r)
 	keyLen := binary.LittleEndian.Uint32(b) & maxKeyLen
@@ -191,7 +189,7 @@ func (a *Arena) alloc(n int) (ref, []byte, error) {
 	return ref(c.number)<<refOffsetBits | ref(at), c.bytes[at : at+c.slotSize], nil
 }
 
-// markResident records that the first n bytes of a chunk are about to be written.
+// markResident counts the first n bytes of a chunk as resident memory. Call it when they are about to be written.
 func (a *Arena) markResident(c *chunk, n int) {
 	if n > c.residentBytes {
 		a.residentBytes.Add(int64(n - c.residentBytes))

@@ -138,7 +138,8 @@ func (t *tree) ascend(n *node, lower, upper []byte, f func(ref) bool) bool {
 	return true
 }
 
-// descend is ascend from the highest key down.
+// descend calls f with the records below n whose keys are in [lower, upper), highest key first. It stops and returns
+// false if f does.
 func (t *tree) descend(n *node, lower, upper []byte, f func(ref) bool) bool {
 	if n == nil {
 		return true
@@ -195,7 +196,8 @@ func (t *tree) put(key []byte, r ref) (old ref) {
 	return old
 }
 
-// putBelow is put for the subtree n. If n had to be split, right is its new sibling.
+// putBelow inserts r into the subtree n, and returns the record that it replaces, or 0. If n had to be split, right is
+// its new sibling.
 func (t *tree) putBelow(n *node, key []byte, r ref) (old ref, right *node) {
 	if n.children == nil {
 		i, found := n.search(t.arena, key)
@@ -251,7 +253,7 @@ func (t *tree) remove(key []byte) (old ref) {
 	return old
 }
 
-// removeBelow is remove for the subtree n, which may become empty.
+// removeBelow removes and returns the record of key from the subtree n, which may become empty.
 func (t *tree) removeBelow(n *node, key []byte) (old ref) {
 	if n.children == nil {
 		i, _ := n.search(t.arena, key)
@@ -375,7 +377,6 @@ func (n *node) setHeads(a *Arena) {
 	}
 }
 
-// commonLen returns the length of the common prefix.
 func commonLen(x, y []byte) int {
 	for i := range min(len(x), len(y)) {
 		if x[i] != y[i] {

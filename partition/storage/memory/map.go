@@ -85,7 +85,6 @@ func (s *shards) ascend(lower, upper []byte, f func(ref) bool) {
 	}
 }
 
-// descend is ascend from the highest key down.
 func (s *shards) descend(lower, upper []byte, f func(ref) bool) {
 	trees := s.between(lower, upper)
 	for i := range slices.Backward(trees) {
@@ -187,7 +186,7 @@ func (m *Map) Empty() bool {
 	return !slices.ContainsFunc(m.shards[:], func(t tree) bool { return t.root != nil })
 }
 
-// HasKeys reports whether any key starts with the byte first, which must be below 8. The map must be locked.
+// HasKeys reports whether any key starts with the given byte, which must be below 8. The map must be locked.
 func (m *Map) HasKeys(first byte) bool { return m.shards[first].root != nil }
 
 // Peek returns the value of key without copying it, or nil if there is no such key. The map must be locked, and the value
@@ -201,8 +200,8 @@ func (m *Map) Peek(key []byte) []byte {
 	return val
 }
 
-// Size returns the number of keys that start with the byte first, which must be below 8, and the bytes of these keys
-// and their values.
+// Size returns the number of keys that start with the given byte, which must be below 8, and the total size of these
+// keys and their values.
 func (m *Map) Size(first byte) (records, bytes int64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -231,7 +230,7 @@ func (m *Map) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 	m.scan(lower, upper, false, f)
 }
 
-// Descend is Ascend from the highest key down.
+// Descend is like Ascend, but visits the keys in descending order.
 func (m *Map) Descend(lower, upper []byte, f func(key, val []byte) bool) {
 	m.scan(lower, upper, true, f)
 }

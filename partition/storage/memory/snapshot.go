@@ -38,7 +38,7 @@ func (s *Snapshot) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 	s.shards.ascend(lower, upper, func(r ref) bool { return f(s.m.arena.record(r)) })
 }
 
-// Descend is Ascend from the highest key down.
+// Descend is like Ascend, but visits the keys in descending order.
 func (s *Snapshot) Descend(lower, upper []byte, f func(key, val []byte) bool) {
 	s.shards.descend(lower, upper, func(r ref) bool { return f(s.m.arena.record(r)) })
 }

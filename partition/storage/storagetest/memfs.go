@@ -43,7 +43,7 @@ func (fs shortWALFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (v
 
 type shortWAL struct{ vfs.File }
 
-// WriteAt is used only for the zeros.
+// WriteAt writes at most one page. The store calls it only to preallocate the WAL with zeros.
 func (w shortWAL) WriteAt(zeros []byte, offset int64) (int, error) {
 	const pageBytes = 4096
 	_, err := w.File.WriteAt(zeros[:min(len(zeros), pageBytes)], offset)

@@ -16,7 +16,7 @@ type AccountClient interface {
 	Add(ctx context.Context, account string, amount int64) error
 	// Transfer moves an amount between two accounts atomically. It refuses an overdraft.
 	Transfer(ctx context.Context, from, to string, amount int64) error
-	// Balances returns the balances of accounts, which are given in order.
+	// Balances returns the balance of each account. accounts must be sorted.
 	Balances(ctx context.Context, accounts []string) ([]int64, error)
 }
 
@@ -37,7 +37,7 @@ type bookkeeper struct {
 	changes Ledger
 }
 
-// accountCall returns the operation of a load on accounts.
+// accountCall returns the call that performs op on the accounts, and records acknowledged changes in a.changes.
 func (a *App) accountCall(op Op, accounts []string) call {
 	a.changes = Ledger{}
 	b := &bookkeeper{client: a.client.(AccountClient), changes: a.changes}

@@ -35,7 +35,7 @@ type PrefixClient interface {
 
 // Cluster says how to reach a store.
 type Cluster struct {
-	Store     string   // name of the store
+	Store     string
 	Addresses []string // host:port
 	CAFile    string   // empty without TLS
 	Token     string   // for our store
@@ -47,7 +47,6 @@ type Cluster struct {
 // Op is what the callers of a Load do.
 type Op string
 
-// The operations.
 const (
 	Fill  Op = "Fill"  // write each key once, however long that takes
 	Warm  Op = "Warm"  // read each key once, so that the store's caches are as full as they will get
@@ -76,7 +75,7 @@ const (
 // SetManyKeys is the number of keys that one SetMany call writes.
 const SetManyKeys = 500
 
-// IsOnAccounts reports whether the operation's keys have balances, and not documents.
+// IsOnAccounts reports whether the operation works on account balances instead of JSON documents.
 func (op Op) IsOnAccounts() bool {
 	return slices.Contains([]Op{Open, Transfer, HotCounter, HotFirst, HotLast}, op)
 }
@@ -90,7 +89,7 @@ type Load struct {
 	Prefix     string
 	Keys       int
 	ValueBytes int
-	Zipfian    bool // Get and Put prefer some keys
+	Zipfian    bool // Get and Put choose keys with a Zipfian instead of a uniform distribution
 	Duration   time.Duration
 	Profile    string // a file for a CPU profile; empty for none
 }
@@ -112,7 +111,7 @@ type App struct {
 	// applications.
 	keys     []string
 	values   [][]byte
-	choose   func() int // the index of a random key
+	choose   func() int // returns the index of a random key
 	watchers *watchers  // started by the first Load that needs them
 	changes  Ledger     // balance changes made by the last Load on accounts
 }
@@ -130,14 +129,12 @@ func Main(connect func(Cluster) (Client, error)) {
 	rpc.Accept(listener)
 }
 
-// Connect creates the client.
 func (a *App) Connect(cluster Cluster, _ *struct{}) (err error) {
 	a.cluster = cluster
 	a.client, err = a.connect(cluster)
 	return err
 }
 
-// Run runs a load.
 func (a *App) Run(load Load, report *Report) error {
 	call, err := a.prepare(load)
 	if err != nil {

@@ -148,7 +148,7 @@ func document(id, size int) []byte {
 	random := rand.New(rand.NewPCG(uint64(id), 0))
 	doc := fmt.Appendf(make([]byte, 0, size+len(noteEnd)), `{"id":%d,`, id)
 	for i := 0; len(doc)+memberBytes+len(noteStart) <= size; i++ {
-		// With fmt, each application would take a second to start.
+		// Avoid fmt here: it would add a second to each application's start-up.
 		var value [8]byte
 		binary.BigEndian.PutUint64(value[:], random.Uint64())
 		doc = hex.AppendEncode(append(doc, `"field`...), []byte{byte(i)})

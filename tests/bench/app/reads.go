@@ -62,7 +62,7 @@ func (a *App) warm(ctx context.Context, n int, keys []string) error {
 	return err
 }
 
-// getMany reads random keys.
+// getMany reads keysPerRead distinct random keys in one request, and checks their values.
 func (a *App) getMany(ctx context.Context, keys []string, values [][]byte, atomic bool) error {
 	chosen := make([]int, 0, keysPerRead)
 	for len(chosen) < keysPerRead {
@@ -130,7 +130,6 @@ func (a *App) scanOrInsert(ctx context.Context, n int, keys []string, values [][
 	return nil
 }
 
-// insert writes a new key.
 func (a *App) insert(ctx context.Context, key string, value []byte) error {
 	if client, ok := a.client.(Inserter); ok {
 		return client.Insert(ctx, key, value)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// watchers watch one prefix until the process ends.
+// watchers is a group of clients that all watch one prefix until the process exits.
 type watchers struct {
 	prefix  string
 	count   int
@@ -20,7 +20,7 @@ type watchers struct {
 
 // delivery tracks which watchers have received the event for one write.
 type delivery struct {
-	seen    []bool // by watcher, since an event may come twice
+	seen    []bool // indexed by watcher; filters out duplicate events
 	reached atomic.Int64
 	done    chan struct{}
 }

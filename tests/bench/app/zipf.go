@@ -9,8 +9,8 @@ import (
 // zipfSkew is the exponent that YCSB uses. rand.Zipf supports only exponents above 1.
 const zipfSkew = 0.99
 
-// newZipf returns a function that chooses numbers below n with a Zipfian distribution. The popular ones are scattered, or
-// they would share a few pages in a store that keeps its keys in order.
+// newZipf returns a function that chooses numbers below n with a Zipfian distribution. It scatters the popular numbers
+// over the range, so that hot keys do not share a few pages in an ordered store.
 func newZipf(n int) func() int {
 	ranks := rand.New(rand.NewPCG(0, 0)).Perm(n)
 	cumulative := make([]float64, n)

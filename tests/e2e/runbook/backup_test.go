@@ -11,7 +11,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// The shop keeps writing beside the restored prefix.
+// An operator deletes a prefix by mistake and restores it from an earlier restore point. Meanwhile the application
+// keeps writing other keys, which must be unaffected.
 func TestUndoMistake(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
@@ -39,10 +40,11 @@ func TestRestoreAfterLosingCluster(t *testing.T) {
 	p.audit()
 }
 
-// restoreIntoNewCluster begins only after the backup service has met the new cluster, which it must not save.
+// restoreIntoNewCluster restores the last restore point into a cluster that has replaced the original, and reconnects
+// the application. It first checks that the backup service refuses to back up the new cluster without --full.
 func (p *production) restoreIntoNewCluster() {
 	p.t.Helper()
-	p.backup.stop() // a point that is under way would wait a minute for the old cluster
+	p.backup.stop() // a backup in progress would wait a minute for the old cluster
 	p.backup.start()
 	p.backup.awaitLog("--full")
 
@@ -53,7 +55,8 @@ func (p *production) restoreIntoNewCluster() {
 	p.shop.connect(p.deployment)
 }
 
-// leavePieces stands in for a backup service that has stopped in a large full backup, after some partitions.
+// leavePieces leaves an unfinished full backup in the repository, as if the backup service had stopped partway. It
+// interrupts the backup once the number of partitions read exceeds saved.
 func (p *production) leavePieces(saved int) {
 	p.t.Helper()
 	store, err := objstore.Open(p.repository, objstore.Options{})

@@ -16,19 +16,19 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The readiness probe of the Helm chart.
+// These settings match the Helm chart's readiness probe.
 const (
 	probePeriod      = 2 * time.Second
 	probeTimeout     = time.Second
 	failureThreshold = 2
 )
 
-// balancer is one TCP address for all nodes, like a Service of Kubernetes. New connections go to the ready nodes in turn.
-// An open connection stays where it is.
+// balancer is a TCP load balancer that imitates a Kubernetes Service. It assigns new connections round robin to the
+// ready nodes, and never moves or closes a connection because of a failed probe.
 type balancer struct {
 	t       *testing.T
 	address string
-	probes  map[*node]func() // each ends a node's probe
+	probes  map[*node]func() // the function that stops each node's readiness probe
 
 	mu    sync.Mutex
 	ready []*node
@@ -49,7 +49,7 @@ func startBalancer(t *testing.T) *balancer {
 	return b
 }
 
-// add begins to probe the nodes, and waits until they get connections.
+// add starts a readiness probe for each node, and waits until the nodes are ready for connections.
 func (b *balancer) add(nodes ...*node) {
 	b.t.Helper()
 	for _, n := range nodes {
@@ -58,7 +58,7 @@ func (b *balancer) add(nodes ...*node) {
 	}
 }
 
-// remove sends a node no new connections, as when its pod is being deleted.
+// remove stops sending new connections to n, as Kubernetes does when a pod is being deleted.
 func (b *balancer) remove(n *node) {
 	b.probes[n]()
 	b.setReady(n, false)
@@ -129,7 +129,7 @@ func (b *balancer) forward(client net.Conn) {
 
 	go func() {
 		_, _ = io.Copy(server, client)
-		_ = server.(*net.TCPConn).CloseWrite() // the node's last response must still arrive
+		_ = server.(*net.TCPConn).CloseWrite() // half-close, so that the node's last response still arrives
 	}()
 	_, _ = io.Copy(client, server)
 }

@@ -10,7 +10,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The node that leaves keeps running, and stays the first address of the shop and of the backup service.
+// The decommissioned node keeps running, and is still first in the address lists of the application and the backup
+// service. Both must continue to use the cluster.
 func TestAddAndDecommissionNodes(t *testing.T) {
 	t.Parallel()
 	for _, retire := range []string{"true", "false"} {
@@ -37,7 +38,7 @@ func addAndDecommission(t *testing.T, retire string) {
 	p.audit()
 }
 
-// The leave is slow, so that the cancel finds some replicas moved, and others under way.
+// The leave is throttled, so that it is cancelled when some replicas have moved and others are still in transfer.
 func TestCancelLeave(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
@@ -72,7 +73,8 @@ func TestCancelLeave(t *testing.T) {
 	p.audit()
 }
 
-// A node is away for longer than its flag allows. Its replicas are rebuilt only once the override is gone.
+// A node is down for longer than --replace-after, but "dht config replace-after" overrides that flag. The node's
+// replicas must be rebuilt elsewhere only after the override is removed.
 func TestMaintenance(t *testing.T) {
 	const replaceAfter = 3 * time.Second
 	t.Parallel()
@@ -131,7 +133,8 @@ func TestChangeAllAddresses(t *testing.T) {
 	p.audit()
 }
 
-// The merged keys keep their versions, which are older than the last point. The next increment must have them anyway.
+// Keys merged from another cluster keep their versions, which are older than the last restore point. The next
+// incremental backup must include them anyway.
 func TestMergeClusters(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 2})
@@ -176,7 +179,8 @@ func TestChangeLabel(t *testing.T) {
 	p.audit()
 }
 
-// The drill has copies of two nodes. Its map lists the third at its address in production.
+// A recovery drill runs on disk copies of two production nodes, under another cluster label. Its partition map still
+// has the production address of the third node, but commands sent to the drill must not affect production.
 func TestDrillBesideProduction(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
@@ -190,7 +194,8 @@ func TestDrillBesideProduction(t *testing.T) {
 		harness.ExpectExit(t, drill.try(args...), harness.ExitFailure, "another deployment")
 	}
 
-	// Without a quorum, the drill makes a restore look for other nodes.
+	// The drill has no quorum yet, so dht restore looks for other nodes. It must not restore the deleted key in
+	// production.
 	p.shop.pause()
 	before := p.awaitPoint()
 	must(t, p.shop.delete(catalogKey(0)))
@@ -204,7 +209,8 @@ func TestDrillBesideProduction(t *testing.T) {
 	drill.startNodes()
 	restore.awaitLog("0 failed")
 
-	// A cloned backup service gets the repository's lock while production's restarts, and its unit tries again.
+	// While production's backup service is stopped, the drill's clone of that service can lock the repository. The
+	// clone's backup must be rejected, including when it retries.
 	p.backup.stop()
 	for range 2 {
 		harness.ExpectExit(t, drill.try("backup", p.repository), harness.ExitFailure, "may be a drill")

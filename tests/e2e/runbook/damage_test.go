@@ -12,7 +12,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The operator first tries to decommission the node, which is also how the damage is found.
+// The only replica of a partition is corrupt. The corruption is discovered when the operator tries to decommission its
+// node.
 func TestOnlyReplicaIsDamaged(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
@@ -34,7 +35,7 @@ func TestOnlyReplicaIsDamaged(t *testing.T) {
 	p.run("leave", "--addr", damaged.address)
 	p.joinDamaged(damaged, p.nodes[1])
 
-	p.awaitPoint() // the service saves the gap
+	p.awaitPoint() // the latest restore point now lacks the lost key
 	p.run("restore", p.repository, "--at", beforeLoss, "--exact", "--yes")
 	p.shop.resume()
 	p.decommissionFirstNode()
@@ -64,18 +65,20 @@ func TestOnlyNodeIsDamaged(t *testing.T) {
 	p.audit()
 }
 
-// damageDisk flips a bit in one value that the node has on disk, and that is in the last point. The shop does not use it.
+// damageDisk writes some large values, waits until they are backed up, and flips a bit in one of them on n's disk. The
+// application never reads these values.
 func (p *production) damageDisk(n *node) {
 	p.t.Helper()
 	p.shop.pause()
 	photos := p.shop.addPhotos(8 * partitions)
 	p.awaitPoint()
-	p.roll([]*node{n}, func(*node) {}) // flushes the WAL into a table
+	p.roll([]*node{n}, func(*node) {}) // the restart flushes the WAL into an sstable
 	p.roll([]*node{n}, func(*node) { flipBitInOneOf(p.t, n.dataDir, photos) })
 	p.shop.resume()
 }
 
-// flipBitInOneOf finds a value by some bytes from its middle. They are random, so compression has left them as they are.
+// flipBitInOneOf searches the sstables for 16 bytes from the middle of each value, and flips a bit in the first match.
+// The values must be random, so that compression leaves them unchanged.
 func flipBitInOneOf(t *testing.T, dataDir string, values []string) {
 	t.Helper()
 	tables, err := filepath.Glob(filepath.Join(dataDir, "store", "*.sst"))
@@ -95,7 +98,8 @@ func flipBitInOneOf(t *testing.T, dataDir string, values []string) {
 	t.Fatalf("none of %q has one of the values", tables)
 }
 
-// joinDamaged expects a join to lose only the damaged value, and to say so.
+// joinDamaged joins a node that has one corrupt value to member's cluster. It checks that exactly one key is lost, and
+// that dht join reports the loss.
 func (p *production) joinDamaged(damaged, member *node) {
 	p.t.Helper()
 	join := p.try("join", "--addr", damaged.address, member.address)

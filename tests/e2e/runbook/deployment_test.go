@@ -19,7 +19,7 @@ const (
 	partitions = 16
 )
 
-// deployment is a set of nodes with one label.
+// deployment is a set of nodes that share a cluster label, a secret and tokens.
 type deployment struct {
 	t          *testing.T
 	label      string
@@ -51,14 +51,14 @@ func (d *deployment) addNode() *node {
 	return n
 }
 
-// takeNewAddress takes effect at the node's next start.
+// takeNewAddress assigns the node a new port, which it uses from its next start.
 func (n *node) takeNewAddress() {
 	port := strconv.Itoa(harness.FreePort(n.t))
 	n.env["DHT_PORT"] = port
 	n.address = "127.0.0.1:" + port
 }
 
-// startNodes starts all nodes that are stopped, with the founders in DHT_JOIN.
+// startNodes starts all stopped nodes, with the addresses of the first three nodes in DHT_JOIN.
 func (d *deployment) startNodes() {
 	contacts := d.addresses()[:min(founders, len(d.nodes))]
 	for _, n := range d.nodes {
@@ -76,14 +76,14 @@ func (d *deployment) addresses() (all []string) {
 	return all
 }
 
-// try runs a command in the operator's shell, which has the admin token and all addresses.
+// try runs a dht command as the operator, with the admin token and all node addresses. The command may fail.
 func (d *deployment) try(args ...string) harness.Result {
 	d.t.Helper()
 	settings := []string{d.tokens.ByName["admin"], strings.Join(d.addresses(), ",")}
 	return harness.Shell(d.t, `export DHT_TOKEN="$1" DHT_ADDR="$2"; shift 2; exec "$0" "$@"`, append(settings, args...)...)
 }
 
-// run is try for a command that must succeed. It returns the output.
+// run runs a dht command as the operator and returns its stdout. It fails the test if the command fails.
 func (d *deployment) run(args ...string) string {
 	d.t.Helper()
 	r := d.try(args...)
@@ -91,7 +91,7 @@ func (d *deployment) run(args ...string) string {
 	return r.Stdout
 }
 
-// begin is try in a second terminal.
+// begin starts a dht command in the background, as the operator. The channel receives its result.
 func (d *deployment) begin(args ...string) <-chan harness.Result {
 	result := make(chan harness.Result, 1)
 	go func() {
@@ -99,7 +99,7 @@ func (d *deployment) begin(args ...string) <-chan harness.Result {
 		result <- d.try(args...)
 	}()
 	d.t.Cleanup(func() {
-		if r, isUnread := <-result; isUnread { // it may say why the test has failed
+		if r, isUnread := <-result; isUnread { // an unread result may explain a test failure
 			d.t.Logf("dht %q: %+v", args, r)
 		}
 	})
@@ -119,7 +119,8 @@ func (d *deployment) awaitOutput(text string, args ...string) {
 	}))
 }
 
-// awaitSettled waits until the nodes are the cluster's only members, have all their replicas, and vote.
+// awaitSettled waits until all nodes are ready, the cluster has no other members, every replica is in place, and Raft
+// has the expected number of voters.
 func (d *deployment) awaitSettled() {
 	d.t.Helper()
 	for _, n := range d.nodes {
@@ -127,7 +128,6 @@ func (d *deployment) awaitSettled() {
 	}
 }
 
-// awaitLeader waits until a node knows a Raft leader.
 func (d *deployment) awaitLeader(n *node) {
 	d.t.Helper()
 	c := d.adminClient(n)
@@ -175,14 +175,14 @@ func (d *deployment) checkSettled(n *node) error {
 		return err
 	}
 
-	voters := len(d.nodes) - 1 + len(d.nodes)%2 // an odd number
+	voters := len(d.nodes) - 1 + len(d.nodes)%2 // rounded down to an odd number
 	if len(ring.Peers) != len(d.nodes) || len(raft.Voters) < voters {
 		return fmt.Errorf("%s has the members %v, and %d voters", n.name, ring.Names(), len(raft.Voters))
 	}
 	return ring.Unsettled()
 }
 
-// roll restarts one node at a time, with a change while it is stopped.
+// roll performs a rolling restart, and calls change for each node while it is stopped.
 func (d *deployment) roll(nodes []*node, change func(*node)) {
 	d.t.Helper()
 	for _, n := range nodes {
@@ -193,7 +193,7 @@ func (d *deployment) roll(nodes []*node, change func(*node)) {
 	}
 }
 
-// destroy cuts the power of the nodes, and empties their disks.
+// destroy kills the nodes and deletes their data directories.
 func destroy(nodes ...*node) {
 	for _, n := range nodes {
 		n.powerOff()

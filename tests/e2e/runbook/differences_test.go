@@ -18,7 +18,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// One node has three wrong values, and a key that nobody has written. The test fixes them in each of the runbook's ways.
+// One node has three wrong values, and an extra key that no client wrote. The test uses each of the runbook's repairs:
+// restoring single keys, exporting and importing a key, and rebuilding the node.
 func TestReplicasDiffer(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
@@ -35,9 +36,9 @@ func TestReplicasDiffer(t *testing.T) {
 
 	p.awaitSettled()
 	p.awaitDifferingKeys(4)
-	p.takeFullBackup() // it contains the wrong value of servedByOdd
+	p.takeFullBackup() // this backup contains the wrong value of servedByOdd
 	p.awaitOutput(odd.name+" differs from", "status")
-	p.run("status") // its exit status stays 0
+	p.run("status") // exits with 0 even though replicas differ
 	logs := p.nodes[0].log() + p.nodes[1].log() + p.nodes[2].log()
 
 	for _, key := range []string{catalogKey(1), "shop/surplus%20%FF"} {
@@ -66,7 +67,7 @@ func TestReplicasDiffer(t *testing.T) {
 	p.audit()
 }
 
-// catalogKeyOf returns a key from the end of the catalog whose primary is n.
+// catalogKeyOf returns the highest-numbered catalog key whose primary is n.
 func (p *production) catalogKeyOf(n *node) string {
 	ring := p.ringAt(n)
 	for i := catalogItems - 1; ; i-- {
@@ -76,7 +77,8 @@ func (p *production) catalogKeyOf(n *node) string {
 	}
 }
 
-// awaitDifferingKeys waits until each node has compared all its partitions, and they have found that many keys.
+// awaitDifferingKeys waits until every node has compared the replicas of all its partitions, and the number of
+// differing keys in dht status equals want.
 func (p *production) awaitDifferingKeys(want int) {
 	p.t.Helper()
 	must(p.t, harness.PollEvery(300*time.Millisecond, patience, func() error {
@@ -102,7 +104,8 @@ func (p *production) awaitDifferingKeys(want int) {
 	}))
 }
 
-// plantValues gives keys a wrong value in the store of a stopped node, with valid checksums. No fault of a disk does that.
+// plantValues writes a wrong value for each key directly into a stopped node's store. Unlike disk corruption, this
+// leaves the checksums valid.
 func plantValues(t *testing.T, dataDir string, keys ...string) {
 	store, err := storage.Open(storage.Options{Dir: filepath.Join(dataDir, "store"), Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)

@@ -36,7 +36,7 @@ func TestRunbookRecoversWritesOfFencedNodes(t *testing.T) {
 	for name, c := range map[string]struct {
 		shape
 		fenced   int
-		rebuilds bool // follow the steps for all nodes, as the runbook says if none is fenced
+		rebuilds bool // salvage and rebuild every node, as the runbook advises when no node is fenced
 	}{
 		"one of three": {shape: shape{nodes: 3, replicas: 3}, fenced: 1},
 		"two of five":  {shape: shape{nodes: 5, replicas: 3}, fenced: 2},
@@ -47,7 +47,7 @@ func TestRunbookRecoversWritesOfFencedNodes(t *testing.T) {
 			p := startProduction(t, c.shape)
 			majority, fenced := p.nodes[:c.nodes-c.fenced], p.nodes[c.nodes-c.fenced:]
 			p.diverge(majority, fenced)
-			if c.nodes == c.replicas { // a later write must win over the fenced node's
+			if c.nodes == c.replicas { // a later write must not be overwritten by the value salvaged from the fenced node
 				must(t, p.shop.put(catalogKey(0), "written after the split"))
 			}
 
@@ -87,8 +87,8 @@ func TestRunbookRecoversWritesOfFencedNodes(t *testing.T) {
 	}
 }
 
-// salvageScript returns the runbook's commands that save the keys of a fenced node, for harness.Shell. Its argument is the
-// working directory.
+// salvageScript extracts from recovery.md the commands that save the keys of a fenced node (a node that stopped serving
+// because its partition map diverged). The script is for harness.Shell, and takes the working directory as $1.
 func salvageScript(t *testing.T, name string) string {
 	page, err := os.ReadFile("../../../docs/operations/recovery.md")
 	must(t, err)
@@ -101,8 +101,9 @@ func salvageScript(t *testing.T, name string) string {
 	return `set -e; cd "$1"; trap 'kill $! 2>/dev/null || true' EXIT` + "\n" + adapt.Replace(string(commands))
 }
 
-// diverge rolls back the majority, and lets it elect a leader before the other nodes start. It returns when every status
-// names those nodes as fenced, and they have been restarted once.
+// diverge makes the partition maps diverge: it rolls the majority back to old disk images, and lets it elect a leader
+// before the other nodes start. It then waits until the majority reports those nodes as fenced, and checks that they
+// stay fenced after a restart.
 func (p *production) diverge(majority, fenced []*node) {
 	p.rollBackAllExcept(fenced...)
 	for _, n := range p.nodes {
@@ -126,8 +127,9 @@ func (p *production) diverge(majority, fenced []*node) {
 	}
 }
 
-// rollBackAllExcept stops everything, and restores old images of all nodes but the newest. The images lack a Raft snapshot,
-// and writes to the partitions that the newest nodes store.
+// rollBackAllExcept stops the deployment, and rolls back every node that is not in newest to an old disk image. After
+// the images are taken, the nodes take a Raft snapshot and accept more writes. Those writes go only to partitions with
+// a replica in newest, so they can all be recovered.
 func (p *production) rollBackAllExcept(newest ...*node) {
 	p.shop.pause()
 	p.backup.stop()

@@ -16,26 +16,27 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// driver is a program from tests/e2e/sdk/testdata, which calls the client of one language. driver.py has the protocol.
+// driver controls a subprocess that makes calls through the Go, Python or JavaScript client. The programs are in
+// tests/e2e/sdk/testdata, where driver.py describes their protocol.
 type driver struct {
-	table args // the options of the client
+	table args // client options, sent with every call
 
 	mu       sync.Mutex
 	requests *json.Encoder
-	calls    []func(reply) // by ID
+	calls    []func(reply) // reply callbacks, indexed by call ID
 }
 
 type args map[string]any
 
-// reply is a result of a call, or its end.
+// reply is a message from a driver subprocess. It carries either one result of a call, or the call's completion.
 type reply struct {
 	ID    int
 	Value json.RawMessage
-	End   *string // the error, or "" after a success
+	End   *string // set on completion: the error text, or "" for success
 }
 
-// driverCommands returns a command line for each language. They use the Go client of a module, and the scripts that
-// read returns.
+// driverCommands returns the command line of each language's driver program. The Go client comes from the source tree
+// at module. read returns the source of the other two clients, dht.py and dht.js.
 func driverCommands(t *testing.T, module string, read func(name string) string) map[string][]string {
 	harness.Need(t, "python3")
 	harness.Need(t, "node")
@@ -61,7 +62,7 @@ func startDriver(t *testing.T, line []string, table args) *driver {
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	must(t, errors.Join(inErr, outErr, cmd.Start()))
-	t.Cleanup(func() { _ = cmd.Wait() }) // it was killed
+	t.Cleanup(func() { _ = cmd.Wait() }) // an error is expected: the end of the test kills the process
 
 	d := &driver{table: table, requests: json.NewEncoder(in)}
 	go d.deliver(json.NewDecoder(out))
@@ -89,7 +90,8 @@ func (d *driver) start(method string, with args, receive func(reply)) error {
 	return d.requests.Encode(args{"id": len(d.calls) - 1, "table": d.table, "call": method, "args": with})
 }
 
-// call runs a method that has at most one result to its end. It passes that result to use.
+// call invokes a client method and waits for it to complete. The method must produce at most one result, which is
+// passed to use.
 func (d *driver) call(method string, with args, use func(reply)) error {
 	replies := make(chan reply, 2)
 	if err := d.start(method, with, func(r reply) { replies <- r }); err != nil {

@@ -1,10 +1,10 @@
 //go:build e2e
 
-// Package runbook_test follows the procedures of docs/operations while all other parts of a deployment run: the backup
-// service, an application that retries, and units that restart by themselves. The nodes have the settings of
-// production.md, except for TLS and zones, which tests/rehearsal adds.
+// Package runbook_test follows the procedures in docs/operations on a complete deployment, which includes the backup
+// service and an application that retries its writes. Processes restart automatically, as under systemd. The nodes have
+// the settings from production.md, except for TLS and zones, which tests/rehearsal adds.
 //
-// Each test ends by comparing all keys with what was acknowledged, in the cluster and in a restore of its last point.
+// Each test ends by checking that both the cluster and its last restore point contain exactly the acknowledged writes.
 package runbook_test
 
 import (
@@ -16,14 +16,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// patience bounds each wait.
+// patience is the timeout for each wait in these tests.
 const patience = time.Minute
 
 var must = harness.Must
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// inBackground runs f until stop is called, or the test ends. stop waits for f, and may be repeated.
+// inBackground runs f until stop is called or the test ends. stop waits for f to return, and is idempotent.
 func inBackground(t *testing.T, f func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// The last node is added when no founder is left. The test runs alone, because it has six nodes.
+// Three new nodes replace the three that founded the cluster, and then one more node joins. The test is not parallel,
+// because it runs six nodes at once.
 func TestMoveByJoinsAndLeaves(t *testing.T) {
 	p := startProduction(t, shape{nodes: founders, replicas: 3})
 	for range founders {
@@ -15,7 +16,7 @@ func TestMoveByJoinsAndLeaves(t *testing.T) {
 	}
 	p.startNodes()
 	p.awaitSettled()
-	later := p.addNode() // now, while its name is still the next one
+	later := p.addNode() // configure it now, because addNode derives the name from len(p.nodes)
 	p.nodes = p.nodes[:2*founders]
 
 	newSite := &deployment{t: t, tokens: p.tokens, nodes: p.nodes[founders:]}

@@ -27,8 +27,8 @@ type production struct {
 
 type shape struct {
 	nodes, replicas int
-	program         string            // of the nodes and the backup service; "": the one under test
-	env             map[string]string // further settings of the nodes
+	program         string            // binary for the nodes and the backup service; "" means the binary under test
+	env             map[string]string // extra environment variables for the nodes
 }
 
 func startProduction(t *testing.T, s shape) *production {
@@ -59,8 +59,9 @@ func startProduction(t *testing.T, s shape) *production {
 	return p
 }
 
-// awaitPoint returns the time of a restore point that has all writes from before the call. A point gets its time just
-// after its cut, so that is the second one with a later time.
+// awaitPoint waits for a restore point that contains all writes made before the call, and returns its time. A restore
+// point is timestamped just after its snapshot is taken, so the first one with a later time could still miss a write.
+// awaitPoint therefore returns the second.
 func (p *production) awaitPoint() string {
 	p.t.Helper()
 	called := time.Now()
@@ -82,7 +83,8 @@ func (p *production) awaitPoint() string {
 	return later[1]
 }
 
-// awaitRecord waits until the cluster knows of a new point. Otherwise its alert would fire.
+// awaitRecord waits until dht status shows a restore point newer than the call. If the cluster did not record new
+// restore points, the backup alert would fire.
 func (p *production) awaitRecord() {
 	p.t.Helper()
 	called := time.Now()
@@ -96,7 +98,8 @@ func (p *production) awaitRecord() {
 	}))
 }
 
-// takeFullBackup starts a new chain, and then the backup service.
+// takeFullBackup stops the backup service, takes a full backup as the base for later increments, and starts the service
+// again.
 func (p *production) takeFullBackup() {
 	p.t.Helper()
 	p.backup.stop()
@@ -104,7 +107,8 @@ func (p *production) takeFullBackup() {
 	p.backup.start()
 }
 
-// audit compares the cluster with what was acknowledged, and so the backup, by the steps of "Rehearse a restore".
+// audit checks that both the cluster and its latest backup contain exactly the acknowledged writes. It restores the
+// backup into a spare node, following "Rehearse a restore" in the manual.
 func (p *production) audit() {
 	p.t.Helper()
 	p.shop.pause()

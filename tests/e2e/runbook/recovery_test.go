@@ -25,7 +25,7 @@ func TestReplaceAndForgetDeadNodes(t *testing.T) {
 	forgotten := p.nodes[3]
 	forgotten.powerOff()
 	p.run("forget", forgotten.name)
-	p.awaitPoint() // meanwhile the shop deletes keys that the node has
+	p.awaitPoint() // meanwhile the application deletes keys that the forgotten node still stores
 
 	forgotten.start()
 	p.awaitOutput("removed", "ready", "--addr", forgotten.address)
@@ -36,7 +36,7 @@ func TestReplaceAndForgetDeadNodes(t *testing.T) {
 	p.audit()
 }
 
-// The unit starts the node on its new disk before the operator has done anything.
+// The node with the only replica of some partitions loses its disk, and restarts empty before the operator intervenes.
 func TestAllReplicasDestroyed(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
@@ -46,17 +46,19 @@ func TestAllReplicasDestroyed(t *testing.T) {
 	lost := p.nodes[0]
 	destroy(lost)
 	lost.start()
-	p.awaitOutput("--lose-data", "status", "--addr", lost.address) // it gets the next command, and must have found its cluster
+	// The restarted node receives the next command, so wait until it has found its cluster.
+	p.awaitOutput("--lose-data", "status", "--addr", lost.address)
 
 	p.run("forget", lost.name, "--lose-data", "--yes")
-	p.awaitPoint() // the service saves the emptied partitions
+	p.awaitPoint() // the backup service now saves the lost partitions as empty
 	p.run("restore", p.repository, "--at", beforeLoss)
 	p.awaitSettled()
 
 	p.audit()
 }
 
-// The pieces have more partitions than the survivors, so some of theirs are given up.
+// A node's data is lost during an unfinished full backup. The backup already covers more partitions than the surviving
+// nodes hold, so --lose-data empties some partitions that it has saved.
 func TestAllReplicasDestroyedDuringFullBackup(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
@@ -69,7 +71,8 @@ func TestAllReplicasDestroyedDuringFullBackup(t *testing.T) {
 	destroy(lost)
 	lost.start()
 	p.backup.start()
-	p.awaitOutput("--lose-data", "status", "--addr", lost.address) // it gets the next command, and must have found its cluster
+	// The restarted node receives the next command, so wait until it has found its cluster.
+	p.awaitOutput("--lose-data", "status", "--addr", lost.address)
 
 	p.run("forget", lost.name, "--lose-data", "--yes")
 	p.awaitPoint()
@@ -80,7 +83,8 @@ func TestAllReplicasDestroyedDuringFullBackup(t *testing.T) {
 	p.audit()
 }
 
-// The backup service has saved the emptied partitions by the time that their keys come back.
+// A node rejoins with its keys after dht forget --lose-data. The backup service has saved its partitions without those
+// keys in the meantime, and must pick them up again.
 func TestNodeReturnsAfterItsDataWasGivenUp(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
@@ -104,7 +108,7 @@ func TestNodeReturnsAfterItsDataWasGivenUp(t *testing.T) {
 	p.audit()
 }
 
-// The units start the lost nodes empty, and the backup service keeps trying.
+// A majority of the nodes lose their disks and restart empty. The backup service keeps retrying during the recovery.
 func TestQuorumLoss(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{3, 5} {
@@ -123,7 +127,9 @@ func recoverFromQuorumLoss(p *production) {
 	survivors := p.nodes[len(lost):]
 	destroy(lost...)
 	p.startNodes()
-	for _, n := range p.nodes { // each survivor notices by itself, while its status may pass on the advice of another
+	// Wait until each node has detected the quorum loss itself. dht status is not enough, because it may relay another
+	// node's advice.
+	for _, n := range p.nodes {
 		p.awaitOutput("dht raft recover", "ready", "--addr", n.address)
 	}
 
@@ -140,7 +146,8 @@ func recoverFromQuorumLoss(p *production) {
 	p.audit()
 }
 
-// The other nodes were only down. The recovered one is the first address of the backup service, which must not save it.
+// The operator runs dht raft recover on one node although the others are only temporarily down. That node is first in
+// the backup service's address list, but the service must not back up its new cluster.
 func TestRecoveryByMistake(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 2})
@@ -152,7 +159,8 @@ func TestRecoveryByMistake(t *testing.T) {
 	p.awaitOutput("dht raft recover", "status", "--addr", recovered.address)
 	p.run("raft", "recover", "--yes", "--addr", recovered.address)
 
-	// The others must not hear of the recovery, as if the node were cut off.
+	// Stop the recovered node while the others start, so that they do not learn of the recovery, as in a network
+	// partition.
 	recovered.stop()
 	for _, n := range p.nodes[1:] {
 		n.start()
@@ -169,7 +177,7 @@ func TestRecoveryByMistake(t *testing.T) {
 	p.audit()
 }
 
-// No other node has the data, and the unit keeps restarting the node.
+// A node that holds the only replica of its partitions loses its Raft directory, and goes into a restart loop.
 func TestDamagedRaftDirectory(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
@@ -196,7 +204,8 @@ func TestDamagedRaftDirectory(t *testing.T) {
 	p.audit()
 }
 
-// The node that stopped last is the only one in sync for some partitions. Their logs no longer have the deletes.
+// The node that stopped last, and so has the only in-sync replica of some partitions, is rolled back to an old disk
+// image. Keys deleted since the image must stay deleted, even though the deletes have been trimmed from the logs.
 func TestRestoreDiskImage(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 2})
@@ -215,7 +224,7 @@ func TestRestoreDiskImage(t *testing.T) {
 	}
 
 	copyDisk(t, image, restored.dataDir)
-	p.shop.resume() // its write waits for the first moment at which the cluster serves
+	p.shop.resume() // the application retries, so it writes as soon as the cluster serves again
 	for _, n := range p.nodes[1:] {
 		n.start()
 		p.awaitOutput(restored.name, "status", "--addr", n.address)
@@ -227,8 +236,8 @@ func TestRestoreDiskImage(t *testing.T) {
 	p.awaitOutput("started from an old disk image", "status")
 }
 
-// trimLogs writes until no partition's log has what was written before. A log keeps 256 records, and those of the last
-// two periods of retention.
+// trimLogs writes enough to push all earlier records out of every partition's log. A log keeps its last 256 records,
+// and all records from the last two retention periods.
 func (p *production) trimLogs() {
 	const keys, retention = partitions * 200, 2 * time.Second
 	var lines strings.Builder

@@ -14,8 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The steps are those of kubernetes.md, and the applications know only the Service's address (P19). The test runs
-// alone, because its six nodes and seven applications are enough for two cores.
+// The test follows kubernetes.md, with applications that know only the Service's address (guarantee P19). It is not
+// parallel, because its six nodes and seven applications keep two cores busy.
 func TestGrowRestartAndShrinkBehindOneAddress(t *testing.T) {
 	p := startProduction(t, shape{nodes: founders, replicas: 3})
 	service := startBalancer(t)
@@ -29,7 +29,7 @@ func TestGrowRestartAndShrinkBehindOneAddress(t *testing.T) {
 	service.add(added...)
 	p.awaitSettled()
 
-	// This order leaves most connections at the nodes that will leave.
+	// Restart in reverse order, so that most connections end up on the nodes that will be decommissioned.
 	for _, n := range slices.Backward(p.nodes) {
 		p.t.Log("restarting", n.name)
 		service.remove(n)
@@ -41,7 +41,7 @@ func TestGrowRestartAndShrinkBehindOneAddress(t *testing.T) {
 		p.t.Log("decommissioning", n.name)
 		p.run("leave", n.name)
 		service.awaitReady(n, false)
-		awaitSales(t, tills) // the pod runs on until Helm removes it
+		awaitSales(t, tills) // clients must make progress while the pod still runs, before Helm removes it
 		n.stop()
 		p.nodes = p.nodes[:len(p.nodes)-1]
 		p.awaitSettled()
@@ -51,8 +51,8 @@ func TestGrowRestartAndShrinkBehindOneAddress(t *testing.T) {
 	p.auditWith(tills)
 }
 
-// newTills returns a till with plain HTTP, and one for each client of today and of 0.21.0, the last release that knew
-// nothing of retirement.
+// newTills returns seven sample applications. One uses plain HTTP. The others use the three client libraries, both in
+// their current version and in 0.21.0, the last release whose clients cannot recognize a retired node.
 func (p *production) newTills(address string) []*till {
 	const releasedLevel = 9
 	t := p.t
@@ -81,7 +81,8 @@ func (p *production) newTills(address string) []*till {
 	return tills
 }
 
-// runTills has all tills sell until ctx is done. Those with one of our clients also share a lock, and follow the totals.
+// runTills runs the sample applications until ctx is done. Those that use a client library also contend for one lock,
+// and watch the sales totals.
 func runTills(ctx context.Context, tills []*till) {
 	var running sync.WaitGroup
 	var holders atomic.Int32
@@ -95,7 +96,7 @@ func runTills(ctx context.Context, tills []*till) {
 	running.Wait()
 }
 
-// awaitSales waits until each till has begun and finished a sale.
+// awaitSales waits until each sample application has completed a sale that began after this call.
 func awaitSales(t *testing.T, tills []*till) {
 	t.Helper()
 	for _, tl := range tills {
@@ -109,7 +110,8 @@ func awaitSales(t *testing.T, tills []*till) {
 	}
 }
 
-// auditWith is audit with the writes of tills that have closed. It also checks that each follow ends with those.
+// auditWith adds the writes of the tills, which must have stopped, to the expected data, and checks the cluster and its
+// backup. It also checks that each till's watch reaches the final sales totals.
 func (p *production) auditWith(tills []*till) {
 	p.t.Helper()
 	p.shop.pause()

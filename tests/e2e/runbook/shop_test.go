@@ -26,9 +26,9 @@ const (
 type shop struct {
 	t      *testing.T
 	client *client.Client
-	pause  func() // waits for the current order, and may be repeated
+	pause  func() // stops the background writes after the current order; idempotent
 
-	// A test may use these only during a pause.
+	// Tests may access these fields only while the shop is paused.
 	acknowledged map[string]string
 	orders       int
 }
@@ -47,7 +47,7 @@ func openShop(d *deployment) *shop {
 	return s
 }
 
-// connect gives the shop a new client, as a start of its process does.
+// connect creates a new client for d's nodes, as if the application had restarted.
 func (s *shop) connect(d *deployment) {
 	addresses := d.addresses()
 	s.client = client.New(addresses[0], addresses[1:]...)
@@ -56,7 +56,7 @@ func (s *shop) connect(d *deployment) {
 	s.t.Cleanup(s.client.Close)
 }
 
-// resume takes orders in the background, at least one.
+// resume writes orders in the background until pause is called. It always writes at least one.
 func (s *shop) resume() {
 	s.pause = inBackground(s.t, func(running context.Context) {
 		err := s.order()
@@ -70,7 +70,7 @@ func (s *shop) resume() {
 	})
 }
 
-// order creates a key, and counts it. Every other order also deletes an old one.
+// order writes a new order key and increments the order counter. Every second call also deletes an old order.
 func (s *shop) order() error {
 	s.orders++
 	if err := s.put(orderKey(s.orders), "open"); err != nil {
@@ -88,7 +88,7 @@ func (s *shop) order() error {
 	return nil
 }
 
-// addPhotos writes large random values during a pause, and returns them.
+// addPhotos writes large random values and returns them. The shop must be paused.
 func (s *shop) addPhotos(count int) (values []string) {
 	photo := make([]byte, photoBytes)
 	for i := range count {

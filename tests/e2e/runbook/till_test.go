@@ -18,31 +18,31 @@ import (
 
 const (
 	salePause = 200 * time.Millisecond
-	totals    = "shop/totals/" // has the number of each till's sales
+	totals    = "shop/totals/" // prefix of the keys that hold each till's number of sales
 	safeKey   = "shop/safe"    // the lock for which all tills contend
 	safeTTL   = 15 * time.Second
 )
 
-// keyValueClient is what plain HTTP and the drivers have in common.
+// keyValueClient is implemented by harness.Client, for plain HTTP, and by driver, for the client libraries.
 type keyValueClient interface {
 	Put(key, value string) error
 	Get(key string) (value string, found bool, err error)
 }
 
-// till is an application beside the shop, in any language.
+// till is a sample application, a cash register, that records sales through plain HTTP or any client library.
 type till struct {
 	t       *testing.T
 	name    string
 	client  keyValueClient
 	mayFail bool // its calls may return errors, but never wrong results
 
-	sales    atomic.Int64          // that were acknowledged
-	followed atomic.Pointer[reply] // the latest from follow
+	sales    atomic.Int64          // number of acknowledged sales
+	followed atomic.Pointer[reply] // the latest result of the watch on the sales totals
 }
 
 func (tl *till) saleKey(i int64) string { return fmt.Sprint("shop/sales/", tl.name, "/", i) }
 
-// sell records sales until ctx is done. It repeats a failed one, so that no outcome is unknown in the end.
+// sell records sales until ctx is done. It retries a failed sale, so that every write's outcome is known in the end.
 func (tl *till) sell(ctx context.Context) {
 	for notify.Sleep(ctx, salePause) {
 		err := harness.PollEvery(salePause, patience, func() error { return tl.report(tl.recordSale()) })
@@ -74,7 +74,8 @@ func (tl *till) recordSale() error {
 	return nil
 }
 
-// contend takes the lock again and again, until ctx is done. holders counts the tills that have it.
+// contend acquires and releases the shared lock until ctx is done. holders counts the lock's current holders, to check
+// mutual exclusion.
 func (tl *till) contend(ctx context.Context, d *driver, holders *atomic.Int32) {
 	turns := 0
 	for notify.Sleep(ctx, salePause) {
@@ -92,9 +93,9 @@ func (tl *till) contend(ctx context.Context, d *driver, holders *atomic.Int32) {
 	}
 }
 
-// report logs the error of a call, if any, and returns it.
+// report logs and returns a call's error, and fails the test unless mayFail is set.
 func (tl *till) report(err error) error {
-	if err == nil || tl.t.Context().Err() != nil { // the end of the test kills the drivers
+	if err == nil || tl.t.Context().Err() != nil { // errors are expected once the test has ended and killed the drivers
 		return nil
 	}
 
@@ -105,7 +106,7 @@ func (tl *till) report(err error) error {
 	return err
 }
 
-// checkFollowed returns nil if the till's follow shows these totals.
+// checkFollowed returns an error unless the till's watch is still running and shows the sales totals in want.
 func (tl *till) checkFollowed(want map[string]string) error {
 	latest := tl.followed.Load()
 	if latest == nil {

@@ -15,7 +15,8 @@ import (
 
 const restartDelay = 300 * time.Millisecond
 
-// unit runs a command as the units in deploy/ do: it restarts it after any exit but a usage error.
+// unit supervises a command like the systemd units in deploy/: it restarts the command after any exit except a usage
+// error.
 type unit struct {
 	t       *testing.T
 	program string
@@ -25,7 +26,8 @@ type unit struct {
 
 	mayDiverge bool // the test makes partition maps diverge on purpose
 
-	// These are nil while the unit is stopped.
+	// end receives the function that terminates the process, and ended is closed when supervise returns. Both are nil
+	// while the unit is stopped.
 	end   chan func(*harness.Process)
 	ended chan struct{}
 }

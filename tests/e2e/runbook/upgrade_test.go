@@ -9,9 +9,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The backup service shares its package with the first node, so it is upgraded and rolled back with that.
+// The backup service is installed from the same package as the first node, so the two are upgraded and rolled back
+// together.
 func TestUpgradeAndRollBack(t *testing.T) {
-	const previousLevel = partition.NewestLevel - 1 // so that the level rises in the end
+	const previousLevel = partition.NewestLevel - 1 // so that completing the upgrade raises the feature level
 	t.Parallel()
 	old := harness.BuildCommit(t, harness.Releases(t)[previousLevel-1])
 	p := startProduction(t, shape{nodes: 3, replicas: 3, program: old})

@@ -37,7 +37,8 @@ func (p *readyPeers) areBetterOff(caughtUp bool) bool {
 	return p.haveSpace || (p.areAhead && !caughtUp)
 }
 
-// watchReadyPeers keeps mgr.readyPeers up to date until ctx is done, while mbr is the current membership.
+// watchReadyPeers polls the other nodes while this node is full, to learn whether a ready node could serve clients
+// better. It runs until ctx is done, and polls only while mbr is the current membership.
 func (mgr *Manager) watchReadyPeers(ctx context.Context, mbr *member.Member, current func() *member.Member) {
 	for clock.SleepWithJitter(ctx, readyPeersInterval) == nil {
 		view := mbr.Quorum.View()

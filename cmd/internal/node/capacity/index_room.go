@@ -10,8 +10,8 @@ import (
 // half the default repair reserve. When the node reports its capacity to the cluster, it counts the index's space as
 // free.
 
-// indexYieldTime is how long IndexRoom stays negative after a transfer chunk was rejected for lack of space. This makes
-// the host drop the index for a chunk that is larger than Manager.indexMargin.
+// indexYieldTime is how long the key index is denied any space after a transfer chunk did not fit. This forces the
+// index to be dropped even if the chunk is larger than the margin that the index leaves free.
 const indexYieldTime = 5 * time.Second
 
 // IndexRoom returns how many more bytes the key index may use. A negative result asks the host to drop the index. It
@@ -29,7 +29,8 @@ func (mgr *Manager) IndexRoom() int64 {
 	return room
 }
 
-// headroomWithoutIndex returns the headroom that the node would have after dropping its key index.
+// headroomWithoutIndex returns the free bytes above the disk and repair reserves, counting the key index's space as
+// free.
 func (mgr *Manager) headroomWithoutIndex() (bytes int64, bounded bool) {
 	bytes, bounded = mgr.headroom()
 	if bounded {

@@ -17,7 +17,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// Manager measures the space that replicas take, enforces the repair reserve, and proposes the replica limit.
+// Manager measures the space that replicas take, and tells the cluster how many fit on this node. It also keeps new
+// replicas out of the repair reserve, the free space that is set aside for client writes.
 type Manager struct {
 	store             *storage.Store
 	disk              *limits.Disk
@@ -27,7 +28,7 @@ type Manager struct {
 	sizes               sizeCache
 	backlog             atomic.Pointer[status.Backlog] // nil if there is none
 	repairReserve       atomic.Int64                   // in bytes; set by updateRepairReserve
-	indexMargin         atomic.Int64                   // in bytes; set by updateRepairReserve for IndexRoom
+	indexMargin         atomic.Int64                   // bytes that the key index leaves free above the repair reserve
 	chunkRejectedAt     atomic.Pointer[time.Time]      // when a transfer chunk was last rejected; nil if never
 	chunkRejected       atomic.Bool                    // a new replica's chunk was rejected since the last adjustLimit
 	urgentChunkRejected atomic.Bool                    // like chunkRejected, for a replica that writes are waiting for
@@ -46,8 +47,8 @@ func New(store *storage.Store, disk *limits.Disk, repairReserve int64, log *slog
 // RepairReserve returns the repair reserve in effect, in bytes.
 func (mgr *Manager) RepairReserve() int64 { return mgr.repairReserve.Load() }
 
-// Watch keeps the repair reserve up to date until ctx is done. While mbr is the current membership, it does the same
-// for the replica limit, the backlog and the ready peers.
+// Watch recomputes the repair reserve until ctx is done. While mbr is the current membership, it also adjusts the
+// node's replica limit, measures the transfer backlog, and tracks which peers are ready.
 func (mgr *Manager) Watch(ctx context.Context, mbr *member.Member, current func() *member.Member) {
 	var polling sync.WaitGroup // poll in a separate goroutine, because a hung peer delays each poll
 	defer polling.Wait()

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// spaceInterval is how often a node compares its headroom with its replica limit.
+	// spaceInterval is how often a node checks whether its free space requires a new limit on its number of replicas.
 	spaceInterval = 500 * time.Millisecond
-	// limitTimeout bounds the proposal of a limit.
+	// limitTimeout is the timeout for committing a new replica limit through Raft.
 	limitTimeout = 5 * time.Second
 	// limitDelay is how long spare capacity must persist before the limit rises. After moving replicas away, the node
 	// also waits this long for their deletion before it lowers the limit again.
@@ -79,7 +79,8 @@ func (o *occupancy) capacity() int {
 	return int(max(0, min(float64(o.placed)+more, math.MaxInt32)))
 }
 
-// next returns the limit that should replace the given one. It may exceed the number of partitions.
+// next returns the node's new replica limit, given the current limit and its use of space. The result may exceed the
+// number of partitions.
 func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 	if o.placed > limit {
 		l.shedAt = now

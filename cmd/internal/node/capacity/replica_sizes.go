@@ -95,7 +95,7 @@ type replicaUsage struct {
 	pending int // new replicas that the node has yet to receive
 	stale   int // placed replicas that are out of sync and may be discarded
 
-	footprint     int64   // the sum of replicaSize.footprint over all replicas
+	footprint     int64   // estimated bytes of all replicas, ignoring compression and garbage
 	amplification float64 // bytes in the store for each byte of footprint
 
 	inSyncBytes int64

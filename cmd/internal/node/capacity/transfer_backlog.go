@@ -27,7 +27,6 @@ const (
 
 func workOf(b *status.Backlog) int64 { return b.Bytes + int64(b.Replicas)*workPerReplica }
 
-// replicaKey names the replica of a partition on a node.
 type replicaKey struct {
 	partition partition.ID
 	node      partition.NodeID
@@ -96,8 +95,8 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 	return b
 }
 
-// unsentOf returns what a host has yet to send. It reads the sizes from the store, because sizeCache may have
-// refreshed only some of them since the data was written.
+// unsentOf returns the bytes that this node, as primary, has yet to send to each out-of-sync replica. It reads the
+// sizes from the store, because some entries of sizeCache may predate the data.
 func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes {
 	left := make(unsentBytes)
 	for p := range m.Table {
@@ -125,7 +124,8 @@ func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes
 	return left
 }
 
-// SumBacklogs sums the backlogs. It returns nil if no responding node is waiting for a replica.
+// SumBacklogs estimates the cluster's remaining replication work from the nodes' reports: replicas, bytes and time. It
+// returns nil if no responding node is waiting for a replica.
 func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport) *status.Replicating {
 	c := &status.Replicating{Replicas: member.CountMissingReplicas(v)}
 	if c.Replicas == 0 || !isAnyNodeWaiting(v.Map, reports) {

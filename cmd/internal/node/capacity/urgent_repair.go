@@ -15,8 +15,9 @@ import (
 // the fewest replicas first. So a node raises its limit by the number of urgent replicas that fit, and admits only
 // their chunks into the reserve.
 
-// urgentReserve returns the part of the repair reserve that urgent replicas may use. The rest stays free, because a
-// node filled right up to its disk reserve would be full after the next write, and reject writes to all its partitions.
+// urgentReserve returns how much of the repair reserve a new replica may use if writes are waiting for it. The rest
+// stays free, because a node filled right up to its disk reserve would be full after the next write, and reject writes
+// to all its partitions.
 func urgentReserve(repairReserve int64) int64 { return repairReserve - repairReserve/4 }
 
 // awaitsReplica reports whether a partition has too few in-sync replicas for writes, and a live primary from which to
@@ -55,9 +56,8 @@ type urgentDemand struct {
 	// node.
 	unplaced int
 	incoming int // urgent replicas that the targets give this node
-	// preferred counts the node's new replicas that placement may rank as high as an urgent replica. It includes the
-	// urgent replicas themselves. For example, placement cannot tell an urgent replica from the replacement for a
-	// leaving node's replica.
+	// preferred counts the node's new replicas that writes are waiting for, plus those that placement may rank equally
+	// high, such as the replacement for a leaving node's replica. The replica limit must cover all of them.
 	preferred int
 }
 
@@ -83,8 +83,8 @@ func urgentDemandOn(m *partition.Map, self partition.NodeID) (d urgentDemand) {
 	return d
 }
 
-// urgentLimiter raises the replica limit for urgent replicas. If such a replica does not fit, the node backs off, so
-// that other nodes can try.
+// urgentLimiter raises the replica limit for urgent replicas, which a partition needs before it can accept writes. If
+// such a replica does not fit, the node backs off, so that other nodes can try.
 type urgentLimiter struct {
 	retryAt    time.Time
 	retryDelay time.Duration // 0 until an urgent replica fails to fit

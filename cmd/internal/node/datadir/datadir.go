@@ -43,10 +43,8 @@ func dataPath(dataDir, name string) string {
 	return filepath.Join(dataDir, name)
 }
 
-// StoreDir returns the directory of the store.
 func StoreDir(dataDir string) string { return dataPath(dataDir, storeName) }
 
-// RaftDir returns the Raft directory of a membership.
 func RaftDir(dataDir string, g storage.Generation) string {
 	return dataPath(dataDir, fmt.Sprintf("%s%d", raftPrefix, g))
 }
@@ -106,7 +104,7 @@ func CheckRaft(dataDir string, r member.Record) error {
 	return fmt.Errorf("%w: %s", ErrNoRaft, dir)
 }
 
-// RaftGenerations returns the generations that have a Raft directory.
+// RaftGenerations returns the generation (membership number) of each Raft directory in dataDir.
 func RaftGenerations(dataDir string) ([]storage.Generation, error) {
 	if dataDir == "" {
 		return nil, nil

@@ -33,10 +33,12 @@ type State struct {
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
 	// Founded is the cluster that this node has bootstrapped under --bootstrap-expect, if any.
 	Founded partition.ClusterID `json:"founded,omitempty"`
-	// Retired is the single-node cluster created by the last leave with LeaveIntent.Retire. After a rollback, an older
-	// release discards Retired and LeaveIntent.Retire at startup, and serves as after an ordinary leave.
+	// Retired is the single-node cluster created by the last leave with --retire-on-leave. In it the node rejects key
+	// requests. After a downgrade, an older release discards this field and LeaveIntent.Retire at startup, and serves
+	// as after an ordinary leave.
 	Retired partition.ClusterID `json:"retired,omitempty"`
-	// Legacy is true if the directory was upgraded from the legacy format. See node.Config.enforced.
+	// Legacy is true if the directory was converted from the format of release 0.1.0. The node's --replicas and
+	// --partitions then need not match the cluster's.
 	Legacy bool `json:"first_release,omitempty"`
 	// IgnoresComments is true once comments in the secret file no longer count as secrets. An older release drops the
 	// field at startup, which is correct, because that release accepts comments again.
@@ -59,7 +61,7 @@ type JoinIntent struct {
 // LeaveIntent is an unfinished leave.
 type LeaveIntent struct {
 	Keep   []partition.ID `json:"keep"`             // partitions whose replicas the node keeps
-	Alone  bool           `json:"alone,omitempty"`  // the node will be used alone; see node.departed
+	Alone  bool           `json:"alone,omitempty"`  // the node will be ready for clients as a standalone node
 	Retire bool           `json:"retire,omitempty"` // the node will refuse requests for keys
 }
 
@@ -80,9 +82,10 @@ func (s State) IsRecovered() bool {
 	return b != nil && b.Left && s.Recovered != nil
 }
 
-// HasJustLeft reports whether the node has left its cluster and has not restarted since. Release 0.2.0 did not store
-// the mark that keeps such a node unready (node.departed), so the mark is inferred from this. In that release a restart
-// made the node ready, so a restarted node may be in use. State.Recovered distinguishes a recovery from a leave.
+// HasJustLeft reports whether the node has left its cluster, other than by a recovery, and has not restarted since.
+//
+// A node that has left must stay unready, but release 0.2.0 stored no mark for that, so the mark is inferred from this
+// result. Restarted nodes are excluded because a restart made them ready in that release, and they may be in use.
 func (s State) HasJustLeft() bool {
 	b := s.Membership.Bootstrap
 	return b != nil && b.Left && b.Version != 0 && s.Membership.Incarnation == 1 && s.Recovered == nil
@@ -131,7 +134,6 @@ func (st *StateStore) Update(change func(*State)) error {
 // Set caches a state that is stored already.
 func (st *StateStore) Set(s State) { st.current.Store(&s) }
 
-// Get returns the current state.
 func (st *StateStore) Get() (s State) {
 	if saved := st.current.Load(); saved != nil {
 		s = *saved

@@ -101,7 +101,8 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	return s.Status
 }
 
-// OfLoneNode is OfCluster for a node that has no map, is not in its map, or is fenced.
+// OfLoneNode returns a status that describes only one node, because that node has no partition map, is not in its map,
+// or is fenced.
 func OfLoneNode(cluster partition.ClusterID, node status.NodeStatus, mayRead func(key string) bool) *status.Status {
 	s := newEvaluation(cluster, node.Name)
 	node.State = status.NodeAlone
@@ -132,7 +133,8 @@ func (s *evaluation) addNodes(o *Observation) {
 	}
 }
 
-// takeUsage moves the usage out of the nodes' reports, and adds it up.
+// takeUsage sums the nodes' hot keys and clients into s.Usage, and removes them from the individual reports. It keeps
+// only the keys that mayRead allows.
 func (s *evaluation) takeUsage(mayRead func(key string) bool) {
 	for _, node := range s.Nodes {
 		if node.Responsive && node.Usage != nil {

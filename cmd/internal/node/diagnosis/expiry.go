@@ -11,7 +11,7 @@ import (
 // restart.
 const noteExpiryLagAbove = time.Minute
 
-// noteExpiryLag notes the nodes that are behind with deleting expired keys or receipts.
+// noteExpiryLag adds a note about nodes that are late in deleting expired keys or stored results of requests.
 func (s *evaluation) noteExpiryLag() {
 	var behind []status.NodeStatus
 	var longest time.Duration

@@ -240,8 +240,8 @@ func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, pro
 	p, _ := m.Peer(node.ID)
 	switch {
 	case !node.Responsive:
-		// A node that has just joined responds in a moment, or is soon marked down. Without a leader, problem names
-		// the unreachable nodes.
+		// Skip a node that has just joined, which will respond or be marked down shortly. Also skip this during quorum
+		// loss, whose message already names the unreachable nodes.
 		if !p.Importing && !noLeader {
 			s.addReason("%s does not answer %s", node.Name, s.AnsweredBy)
 		}
@@ -305,7 +305,8 @@ func downPhrase(node *status.NodeStatus) string {
 }
 
 // downRemedy says what will happen to a down node, or what the operator should do. It returns "" if there is a
-// cluster-wide problem, whose description has its own advice. shortfall is the result of shortfallPhrase.
+// cluster-wide problem, whose description has its own advice. shortfall is a warning that the node's replicas will not
+// fit elsewhere, or "".
 func downRemedy(node *status.NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration, shortfall string) string {
 	up := 0
 	for _, p := range m.Peers {

@@ -35,8 +35,8 @@ var slowCauses = map[string]struct{ symptom, advice string }{
 	},
 }
 
-// findSlowNodes fills Status.SlowNodes with slow nodes and bad links. A node's own report takes precedence over seen, the
-// responding node's observations.
+// findSlowNodes fills Status.SlowNodes with slow nodes and bad links. seen lists the nodes that this node considers
+// slow, but a node's report about itself takes precedence.
 func (s *evaluation) findSlowNodes(seen map[partition.NodeID]health.Reason) {
 	for _, node := range s.Nodes {
 		cause := seen[node.ID].SlowComponent()

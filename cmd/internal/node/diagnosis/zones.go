@@ -147,14 +147,13 @@ func (s *evaluation) isWholeZone(down []status.NodeStatus) bool {
 	})
 }
 
-// reportZoneDown reports that a whole zone is down, with advice.
 func (s *evaluation) reportZoneDown(down []status.NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration) {
 	zone := down[0] // stands in for the zone, to reuse the phrases for a node
 	zone.Name = "zone " + zone.Zone
 	downFor := downPhrase(&zone)
 	zone.Name = "NAME" // the placeholder in "dht forget NAME"
 	remedy := downRemedy(&zone, m, problem, replaceAfter, s.shortfallPhrase("", zone.Zone))
-	if problem != "" { // problem says what to do if its data is lost
+	if problem != "" { // the text in problem already has the advice for lost data
 		remedy = "; if only the network to it is cut, mend that: its data is not lost"
 	}
 	s.addReason("%s, with %s%s", downFor, formatNames(down), remedy)

@@ -5,11 +5,11 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// Intent describes a merge in progress: the records of an old generation are being written into the current cluster.
-// The node stores it, so that the merge resumes after a restart.
+// Intent describes a merge in progress: the records that the node had before a join are being written into the current
+// cluster. The node stores it, so that the merge resumes after a restart.
 type Intent struct {
 	From       storage.Generation  `json:"from"`
-	Partitions int                 `json:"partitions"` // the old generation's partition count
+	Partitions int                 `json:"partitions"` // the partition count of the node's former cluster
 	Stamp      partition.Stamp     `json:"stamp"`      // the join's timestamp; later writes get higher ones
 	Cluster    partition.ClusterID `json:"cluster"`    // the cluster that was joined
 	// TimeAhead is how many microseconds the old cluster's TTL clock was ahead of this node's trusted wall clock. The

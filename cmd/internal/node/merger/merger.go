@@ -28,7 +28,8 @@ const (
 	// maxEarlyBytes limits the memory for remembering keys that were merged ahead of the scan. Beyond the limit, the
 	// scan merges such keys again, which affects only the counts.
 	maxEarlyBytes = 64 << 20
-	// retryInterval is the mean wait after a failed write, and between checks of an undecided Fate.
+	// retryInterval is the mean wait after a failed write, and between checks of a partition whose in-sync replicas are
+	// all down.
 	retryInterval = 500 * time.Millisecond
 )
 
@@ -47,7 +48,7 @@ const (
 //   - The old generation is deleted only when the cluster has every record.
 type Merger struct {
 	Config
-	replicas map[partition.ID]storage.Replica // the replicas of the old generation
+	replicas map[partition.ID]storage.Replica // the node's replicas from before the join
 
 	ctx context.Context // cancels the writes that MergeKey starts
 	wg  sync.WaitGroup  // tracks MergeKey's goroutines
@@ -67,7 +68,6 @@ type record struct {
 	value  partition.Record
 }
 
-// Config configures a Merger.
 type Config struct {
 	Store  *storage.Store
 	Intent Intent
@@ -124,7 +124,8 @@ func (mg *Merger) Run(ctx context.Context) error {
 	}
 }
 
-// awaitFates waits until it is decided for each record whether the cluster needs it.
+// awaitFates waits while a record that originally came from this cluster belongs to a partition whose in-sync replicas
+// are all down. Such a record must be merged only if the cluster gives up that partition's data.
 func (mg *Merger) awaitFates(ctx context.Context, records []record) error {
 	for i := range records {
 		for logged := false; !mg.applyFate(&records[i]); logged = true {
@@ -141,8 +142,9 @@ func (mg *Merger) awaitFates(ctx context.Context, records []record) error {
 	return nil
 }
 
-// applyFate clears a record's origin timestamp if the record came from this cluster and the cluster has since lost its
-// partition, so that the record is merged. It returns false while the partition's Fate is undecided.
+// applyFate marks a record for merging if it originally came from this cluster, and the cluster has since lost its
+// partition. Such records are otherwise skipped. It returns false while that is undecided, because all in-sync replicas
+// are down.
 func (mg *Merger) applyFate(r *record) bool {
 	fromThisCluster := r.origin.Cluster == mg.Intent.Cluster && r.value.Stamp <= r.origin.Stamp
 	if !fromThisCluster || !mg.Intent.Announced || mg.Intent.Version == 0 {
@@ -266,7 +268,7 @@ func (mg *Merger) writeKey(c storage.Replica, key []byte) error {
 		return err
 	}
 	r := record{pos: storage.Cursor{Partition: c.Partition, Key: key}, origin: c.Origin, value: value}
-	mg.applyFate(&r) // if the Fate is undecided, the request fails anyway, and names the down nodes
+	mg.applyFate(&r) // if all in-sync replicas are down, the request fails anyway, and names their nodes
 	return mg.writeIfPending(mg.ctx, r)
 }
 

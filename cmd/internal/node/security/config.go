@@ -15,7 +15,7 @@ type Config struct {
 	Plain, PlainNodes, Insecure    bool
 }
 
-// Validate checks combinations of fields.
+// Validate rejects conflicting or incomplete combinations of the secret and TLS settings.
 func (c *Config) Validate() error {
 	hasCert, hasKey := c.TLSCert != "", c.TLSKey != ""
 	switch {

@@ -1,4 +1,4 @@
-// Command dht is the benchmark's application with our Go client. It must also build with the last release's.
+// Command dht runs the benchmark's loads through our Go client. It must also build against the last release's client.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Command peers is the benchmark's application with the Go clients of etcd, NATS, PostgreSQL and Redis.
+// Command peers runs the benchmark's loads through the Go clients of etcd, NATS, PostgreSQL and Redis.
 package main
 
 import (

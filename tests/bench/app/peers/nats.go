@@ -16,7 +16,7 @@ type natsClient struct{ bucket jetstream.KeyValue }
 func connectNATS(cluster app.Cluster) (app.Client, error) {
 	var options []nats.Option
 	if cluster.CAFile != "" {
-		options = append(options, nats.RootCAs(cluster.CAFile)) // with this, the client insists on TLS
+		options = append(options, nats.RootCAs(cluster.CAFile)) // this option also makes TLS mandatory
 	}
 	conn, err := nats.Connect(strings.Join(cluster.Addresses, ","), options...)
 	if err != nil {

@@ -56,8 +56,8 @@ func (c postgresClient) Add(ctx context.Context, account string, amount int64) e
 	return err
 }
 
-// Transfer cannot deadlock, since an index scan locks the rows in the order of their keys. A constraint refuses overdrafts.
-// Like ours, it stores a receipt under a random key, so that a retry could not apply it twice.
+// Transfer cannot deadlock, because the index scan locks the rows in key order. A constraint rejects overdrafts. To do
+// the same work as our store, Transfer also saves its result under a random idempotency key.
 func (c postgresClient) Transfer(ctx context.Context, from, to string, amount int64) error {
 	const transfer = `
 		WITH changed AS (

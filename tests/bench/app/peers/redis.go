@@ -22,8 +22,8 @@ end
 redis.call('DECRBY', KEYS[1], ARGV[1])
 return redis.call('INCRBY', KEYS[2], ARGV[1])`
 
-// redisClient talks to the primary. Concurrent reads are pipelined. A write takes a connection from a pool, because
-// WAIT holds up all that follows it.
+// redisClient talks to the primary. Concurrent reads are pipelined. A write takes a connection from a pool, because its
+// WAIT blocks all later commands on that connection.
 type redisClient struct {
 	client      rueidis.Client
 	transferSHA string

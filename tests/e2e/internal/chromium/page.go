@@ -15,7 +15,6 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Page is a page in a real browser.
 type Page struct {
 	t       *testing.T
 	browser context.Context
@@ -37,7 +36,6 @@ func OpenBrowser(t *testing.T) *Page {
 	return &Page{t, browser}
 }
 
-// Navigate loads the given URL.
 func (p *Page) Navigate(address string) { p.t.Helper(); p.Do(chromedp.Navigate(address)) }
 
 // OpenPage opens an address in a new browser. The test fails if the page throws an exception or violates its
