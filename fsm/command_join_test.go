@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestAddPeerReplans(t *testing.T) {
+func TestAddPeerAddsJoinerToPartitionTargets(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2)
 	p, _ := l.Map.Peer(2)
@@ -85,7 +85,7 @@ func TestAddPeerIsIdempotent(t *testing.T) {
 	}
 }
 
-func TestAddPeerTakesOverName(t *testing.T) {
+func TestJoinerTakesOverNameOfPeerThatIsDownOrAtSameAddress(t *testing.T) {
 	cases := []struct {
 		name    string
 		changes []peerChange
@@ -150,7 +150,7 @@ func TestAbortJoin(t *testing.T) {
 	l.mustPropose(1, &AbortJoin{103})
 }
 
-func TestImportDoneClearsImportingOfProposer(t *testing.T) {
+func TestImportDoneCommandClearsOnlyProposersImportingFlag(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2, 3)
 	l.mustPropose(2, &ImportDone{})

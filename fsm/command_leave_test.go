@@ -149,7 +149,7 @@ func TestForgetPeer(t *testing.T) {
 	}
 }
 
-func TestForgetPeerResetsGivenUpPartitions(t *testing.T) {
+func TestPartitionIsResetWhenItsOnlyInSyncPeerIsForgotten(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2, 3)
 	l.syncTargets()
@@ -191,7 +191,7 @@ func TestForgottenPeerThatReturnsKeepsLeaving(t *testing.T) {
 	}
 }
 
-func TestRemovePeerNeedsAnotherPeerThatCameUp(t *testing.T) {
+func TestPeerCannotLeaveUntilAnotherPeerHasStarted(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2)
 	if got := l.propose(1, &RemovePeer{1}); got != ErrLastPeer {

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestPeerUpBeginsNewTerms(t *testing.T) {
+func TestPeerRestartBeginsNewTermInPartitionsItLeads(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2, 3)
 	l.syncTargets()

@@ -57,7 +57,7 @@ func TestSettingsRememberFormerValues(t *testing.T) {
 	}
 }
 
-func TestReplaceAfterRequiresFeatureLevelAndSurvivesSnapshot(t *testing.T) {
+func TestReplacementDelaySettingIsStoredOnlyAfterUpgrade(t *testing.T) {
 	l := newSettledLog(t, shape{partitions: 1, nodes: 1})
 	change := &ChangeSettings{ReplaceAfter: new(2 * time.Hour)}
 	l.Map.Level = partition.ReplaceAfterLevel - 1

@@ -18,7 +18,7 @@ func TestMapChecksumNeverChanges(t *testing.T) {
 	}
 }
 
-func TestCompareWithResponse(t *testing.T) {
+func TestDigestComparisonDistinguishesDivergedPeerFromLaggingPeer(t *testing.T) {
 	type incarnations = map[partition.NodeID]partition.Incarnation
 	own := &digest{Checksums: []mapChecksum{{50, 1}, {52, 2}}, Incarnations: incarnations{1: 5}, Term: 4}
 	farBehind, farAhead := []mapChecksum{{10, 7}}, []mapChecksum{{90, 7}}

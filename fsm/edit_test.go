@@ -92,7 +92,7 @@ func (l *testLog) upgrade(id partition.NodeID, level partition.Level) {
 }
 
 // Nodes of the earlier release apply the same log, so the rule changes only with the command that raises the level.
-func TestMinInSyncFallsToHalfWhenLevelRises(t *testing.T) {
+func TestMinInSyncFallsToHalfOfReplicasAfterUpgrade(t *testing.T) {
 	const nodes = partition.MaxReplicas
 	for _, c := range []struct{ replicas, before, after int }{
 		{1, 1, 1}, {2, 1, 1}, {3, 2, 2}, {4, 3, 2}, {5, 4, 3}, {6, 5, 3}, {7, 6, 4},

@@ -219,7 +219,7 @@ func TestLeaderWithoutQuorumMarksNobodyDown(t *testing.T) {
 	}
 }
 
-func TestIsolatedPeerIsMarkedDownReplacedAndBack(t *testing.T) {
+func TestIsolatedPeerIsMarkedDownThenReplacedUntilItReconnects(t *testing.T) {
 	for _, votes := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, 6)

@@ -33,7 +33,7 @@ func TestLeadershipHandover(t *testing.T) {
 	})
 }
 
-func TestWithdrawOneOfTwoVoters(t *testing.T) {
+func TestClusterKeepsQuorumWhenOneOfTwoVotersStopsGracefully(t *testing.T) {
 	for _, leads := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, 2)
@@ -68,7 +68,7 @@ func TestWithdrawOneOfTwoVoters(t *testing.T) {
 
 // A node that stops just after its join is not a voter yet. It must not be promoted, because the other node would then
 // have no quorum without it.
-func TestWithdrawPreventsPromotion(t *testing.T) {
+func TestStoppingJoinerIsNotPromotedToVoter(t *testing.T) {
 	for _, delay := range []time.Duration{0, 100, 200, 300, 400} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, 1)
@@ -86,7 +86,7 @@ func TestWithdrawPreventsPromotion(t *testing.T) {
 	}
 }
 
-func TestWithdrawOneOfThreeVoters(t *testing.T) {
+func TestLeaderOfThreeVotersHandsOverBeforeStopping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		old := c.leader()

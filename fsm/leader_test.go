@@ -33,7 +33,7 @@ func TestSevenNodesConvergeWithFiveVoters(t *testing.T) {
 	})
 }
 
-func TestLeaderLeaves(t *testing.T) {
+func TestLeavingLeaderIsRemovedOnceItsReplicasHaveMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 4)
 		c.settle()

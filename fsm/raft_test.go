@@ -76,7 +76,7 @@ func TestClusterRestartLosesNothing(t *testing.T) {
 	}
 }
 
-func TestUpRefusesStaleIncarnation(t *testing.T) {
+func TestNodeStartingWithStaleIncarnationIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1)
 		c.restart(1)

@@ -75,7 +75,7 @@ func TestFormerReplicasAreClearedWhenInSyncSetIsComplete(t *testing.T) {
 }
 
 // Nodes of the previous release apply the same log, and must get the same map.
-func TestFormerReplicasWaitForFeatureLevel(t *testing.T) {
+func TestFormerReplicasAreNotRecordedBeforeUpgrade(t *testing.T) {
 	l := failedInTurn(t, partition.SpreadLevel-1)
 	l.mustPropose(4, &ForgetPeer{ID: 1, GiveUp: true})
 	if row := l.Map.Table[0]; row.Unclean || row.Former != nil || row.GivenUp != 0 || row.ResetAt != l.Map.Version {

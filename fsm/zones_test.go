@@ -43,7 +43,7 @@ func (l *testLog) zones() (all []string) {
 }
 
 // Older releases drop zones. If only some nodes applied them, the maps would diverge.
-func TestZonesWaitForFeatureLevel(t *testing.T) {
+func TestZonesAreIgnoredUntilEveryNodeSupportsThem(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.joinAtLevel(partition.ZoneLevel-1, 2, 3)
 	l.reportZone(1, "a")

@@ -19,7 +19,7 @@ func TestPeersAreListedOnePerLine(t *testing.T) {
 	a.expectHeader(t, "Content-Type", "application/json")
 }
 
-func TestJoinPassesContactsAndReports(t *testing.T) {
+func TestJoinEndpointReportsImportCountsInHeaders(t *testing.T) {
 	for _, method := range []string{"POST", "PUT"} {
 		f := start(t, httpapi.Limits{})
 		f.cluster.report = httpapi.JoinReport{Imported: 12, Replaced: 4, Lost: 3, Waiting: 5, Damaged: 2}
@@ -68,7 +68,7 @@ func TestMembershipErrorsMapToStatuses(t *testing.T) {
 	}
 }
 
-func TestLeaveAcceptsGetAndPostAndParsesAlone(t *testing.T) {
+func TestLeaveEndpointValidatesMethodAndParameters(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for i, method := range []string{"GET", "POST"} {
 		f.do(t, method, "/dht/leave", "").expect(t, 200, "")
@@ -118,7 +118,7 @@ func TestForgetValidatesRequestAndReportsLostPartitions(t *testing.T) {
 	f.do(t, "POST", "/dht/forget", "peer9").expectLine(t, 404, "no peer is named peer9")
 }
 
-func TestRecoverByGetOnlyShowsThePlan(t *testing.T) {
+func TestRecoveryEndpointOnlyShowsPlanOnGET(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "GET", "/dht/recover", "").expect(t, 200, `{"Name":"peer3"}`+"\n")
 	if f.cluster.recovered != 0 {
@@ -132,7 +132,7 @@ func TestRecoverByGetOnlyShowsThePlan(t *testing.T) {
 	f.do(t, "POST", "/dht/recover", "").expectLine(t, 409, "the majority is there")
 }
 
-func TestLeaveByDeleteCancelsAndNeverStarts(t *testing.T) {
+func TestLeaveEndpointCancelsLeaveOnDELETE(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "DELETE", "/dht/leave", "").expect(t, 200, "")
 	f.do(t, "DELETE", "/dht/leave?alone=true", "").expectLine(t, 400, "unknown parameter")

@@ -66,7 +66,7 @@ func TestAuditLogNamesClientOfMembershipRequest(t *testing.T) {
 	})
 }
 
-func TestAuditPassesClientToCluster(t *testing.T) {
+func TestMembershipChangeIsAttributedToTokenNameAndAddress(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"ops": "membership"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	f.do(t, "POST", "/dht/leave", "", "Authorization: Bearer "+file.tokens["ops"]).expect(t, 200, "")

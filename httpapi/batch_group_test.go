@@ -19,7 +19,7 @@ func bulkRequest(op string, count, valueBytes int) string {
 	return fmt.Sprintf("POST /db HTTP/1.1\r\nHost: x\r\n%s\r\nContent-Length: %d\r\n\r\n%s", asBatch, lines.Len(), &lines)
 }
 
-func TestLongBatchOfWritesMakesLargeGroups(t *testing.T) {
+func TestLongBatchOfWritesIsExecutedInLargeGroups(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 128}, func(t *testing.T, f *fixture) { // each group needs the only place
 		for _, c := range []struct {
 			op                        string
@@ -38,7 +38,7 @@ func TestLongBatchOfWritesMakesLargeGroups(t *testing.T) {
 	})
 }
 
-func TestBatchMakesOrdinaryGroupsWhileLargeOnesAreInUse(t *testing.T) {
+func TestBatchUsesSmallerGroupsWhenLimitOnLargeGroupsIsReached(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 128}, func(t *testing.T, f *fixture) {
 		request := bulkRequest("put", 500, 1000)
 		f.dial(t).send(request[:100_000])

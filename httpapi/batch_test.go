@@ -288,7 +288,7 @@ func TestBatchSkipsKeyAfterUnknownOutcome(t *testing.T) {
 	}
 }
 
-func TestBatchReturnMinimalReportsOnlyGetsAndFailures(t *testing.T) {
+func TestMinimalBatchResponseOmitsSuccessfulWrites(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	lines := "{\"key\":\"a\",\"value\":\"v\"}\nbad\n{\"op\":\"delete\",\"key\":\"b\"}\n{\"op\":\"get\",\"key\":\"a\"}\n"
 	results := f.batch(t, "", lines, "Prefer: return=minimal")
@@ -483,7 +483,7 @@ func TestRestoresAndLowPriorityBatchesRunInBackground(t *testing.T) {
 }
 
 // An audit log has a member "event" too. Its lines must be neither skipped nor replayed as deletes.
-func TestBatchAcceptsOnlyWatchAndBackupEvents(t *testing.T) {
+func TestBatchRejectsEventLinesNotProducedByWatchOrBackup(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("a", "old", 5)
 	for _, line := range []string{

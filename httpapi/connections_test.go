@@ -74,7 +74,7 @@ func (f *fixture) unread(t *testing.T, target string) *client {
 	return c
 }
 
-func TestConnectionLimitEvictsNonReaderBeforeIdle(t *testing.T) {
+func TestConnectionLimitEvictsStalledReaderBeforeIdleClient(t *testing.T) {
 	for _, target := range []string{"/ui", "/db/k"} { // by net/http, and by the fast path
 		simulated(t, httpapi.Limits{Connections: 2}, func(t *testing.T, f *fixture) {
 			f.table.set("k", "v", 5)

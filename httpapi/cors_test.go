@@ -9,7 +9,7 @@ import (
 
 const friend = "Origin: https://app.example.com"
 
-func TestCORSAllowedOriginsUseKeys(t *testing.T) {
+func TestAllowedOriginsCanAccessKeysButNotAdminEndpoints(t *testing.T) {
 	f := startWith(t, httpapi.Config{AllowOrigins: []string{"https://App.example.com:443/", "http://10.0.0.1:3000"}})
 	f.table.set("k", "v", 5)
 	for _, path := range []string{"/db/k", "/db", "/client/dht.js"} {

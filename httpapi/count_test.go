@@ -82,7 +82,7 @@ func TestCountSendsKeepalives(t *testing.T) {
 	}
 }
 
-func TestCountsDoNotUseLargeScanSlots(t *testing.T) {
+func TestConcurrentCountRequestsDoNotBlockSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fixture{table: newFakeTable(), served: make(chan error, 1)}
 		f.table.set("a", "v", 1)

@@ -63,7 +63,7 @@ func (f *fixture) expectUnchanged(t *testing.T) {
 	}
 }
 
-func TestLeaveByGetRejectsBrowsers(t *testing.T) {
+func TestLeaveEndpointRejectsGETFromBrowsers(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	for way, headers := range map[string][]string{
@@ -156,7 +156,7 @@ func TestBrowserChecksDoNotApplyToOtherClients(t *testing.T) {
 	c.receive("OPTIONS").expect(t, 200, "")
 }
 
-func TestLeaveByGetRejectsPrefetchers(t *testing.T) {
+func TestLeaveEndpointRejectsGETFromPrefetchers(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, header := range []string{
 		"Sec-Purpose: prefetch", "Sec-Purpose: prefetch;prerender", "Purpose: prefetch", "X-Purpose: preview", "X-Moz: prefetch",

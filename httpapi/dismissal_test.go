@@ -57,7 +57,7 @@ func TestWriteRacingWithIdleCloseIsRejected(t *testing.T) {
 	}
 }
 
-func TestIdleCloseResponseDependsOnClient(t *testing.T) {
+func TestResponseSentWhenClosingIdleConnectionDependsOnClientType(t *testing.T) {
 	for _, test := range []struct{ path, headers, want string }{
 		{"/db/k", lenient, ""},
 		{"/db/k", pinsCluster, ""},
@@ -108,7 +108,7 @@ func TestIdleCloseResponseIsSafeForAllClientsBehindProxy(t *testing.T) {
 	}
 }
 
-func TestShutdownDoesNotWaitForDismissalToBeRead(t *testing.T) {
+func TestShutdownDoesNotWaitForIdleClientToReadFinalResponse(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.idle(t, "/db/k", ownClient)
 

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestTableErrorsMapToStatuses(t *testing.T) {
+func TestReadAndWriteErrorsMapToHTTPStatuses(t *testing.T) {
 	plain := errors.New("the disk is on fire")
 	for _, c := range []struct {
 		name   string

@@ -101,7 +101,7 @@ func servedBy(node, key string) string {
 	return fmt.Sprintf("%s; partition=%d; ring=7", node, partition.Of([]byte(key), fakePartitions))
 }
 
-func TestServedByIsOnEveryKeyResponse(t *testing.T) {
+func TestEveryKeyResponseNamesNodeThatServedIt(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, c := range []struct{ name, method, header, node string }{
 		{"a read", "GET", "X: y", "peer2"},

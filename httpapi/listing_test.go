@@ -124,7 +124,7 @@ func TestListingErrorsNameTheBadParameter(t *testing.T) {
 }
 
 // Generated clients write a boolean as true or false, and Python's requests as True or False.
-func TestListingSwitchesTakeBooleans(t *testing.T) {
+func TestListingParametersAcceptCommonBooleanSpellings(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("a", "v", 1)
 	f.table.set("b", "v", 1)
@@ -298,7 +298,7 @@ func TestPaginationByLinkCoversAllKeys(t *testing.T) {
 }
 
 // A client that passes next as after sees all keys once, also those that are not UTF-8.
-func TestPaginationByNextCoversAllKeys(t *testing.T) {
+func TestPaginationWithJSONCursorCoversAllKeys(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	want := []string{"\x00", "a", "b\u0085", "b\xff", "c", "\uFDD0YQ", "\xff", "\xff\xff"}
 	for _, key := range want {
@@ -386,7 +386,7 @@ func TestJSONListingPreservesKeyBytes(t *testing.T) {
 	}
 }
 
-func TestListingByHeadReadsNoKeys(t *testing.T) {
+func TestHEADRequestForListingReadsNoKeys(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.fail = errors.New("the disk is on fire")
 	f.do(t, "HEAD", "/db", "").expect(t, 200, "")

@@ -21,7 +21,7 @@ func (f *fixture) startPoll(t *testing.T, method, target string, headers ...stri
 
 const waitTenMinutes = "Prefer: wait=600"
 
-func TestPollWaitsForAwaitedState(t *testing.T) {
+func TestLongPollReturnsWhenConditionHoldsOrTimeoutExpires(t *testing.T) {
 	for _, c := range []struct {
 		name, method, condition string
 		before, after           string // values; empty for none

@@ -176,7 +176,7 @@ func TestMultiplexedConnectionDeclinesUnsupportedAndExcessRequests(t *testing.T)
 	})
 }
 
-func TestMultiplexedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
+func TestMultiplexedBatchWithOversizedResponseIsRetryableOnlyIfReadOnly(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("half", strings.Repeat("v", frame.MaxBody/2), 5)
 		f.table.set("large", strings.Repeat("v", frame.MaxBody+1), 5)
@@ -200,7 +200,7 @@ func TestMultiplexedBatchThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T)
 }
 
 // The first result fills the frame, so that not even an error would fit.
-func TestMultiplexedConnectionSurvivesBatchOverflowingFullFrame(t *testing.T) {
+func TestMultiplexedConnectionStaysUsableWhenFirstBatchResultFillsFrame(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const line, contentType = `{"key":"k"}` + "\n", "Content-Type: application/x-ndjson"
 		f.table.set("k", "v", 5)
@@ -268,7 +268,7 @@ func TestRetiredNodeRejectsRequestAndClosesMultiplexedConnection(t *testing.T) {
 	})
 }
 
-func TestIdleMultiplexedConnectionIsDismissed(t *testing.T) {
+func TestIdleMultiplexedConnectionIsClosedWithGoAwayFrame(t *testing.T) {
 	timeout := func(*testing.T, *fixture) {}
 	shutdown := func(t *testing.T, f *fixture) { f.beginShutdown(t) }
 	eviction := func(t *testing.T, f *fixture) {

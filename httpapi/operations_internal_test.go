@@ -10,7 +10,7 @@ import (
 )
 
 // Behind a proxy, the requests of a connection come from different clients.
-func TestReusedObservationIsResetWithoutAllocating(t *testing.T) {
+func TestMetricsStateIsResetBetweenRequestsWithoutAllocating(t *testing.T) {
 	s := new(Server)
 	r := s.newObservation(t.Context(), httptest.NewRequest(http.MethodGet, "/db/k", nil)).request
 	latency.Record(r.Context(), latency.Cause{What: latency.Lock}, time.Now())

@@ -145,7 +145,7 @@ func TestUsageCountsOperationsAndRanksClientsByRate(t *testing.T) {
 	})
 }
 
-func TestSlowLogHasOnlyFirstFolderAndIsRateLimited(t *testing.T) {
+func TestRepeatedSlowRequestIsLoggedOnceWithoutItsFullKey(t *testing.T) {
 	withObserved(t, kv.LogOff, func(t *testing.T, o *observed) {
 		const line = `put took=2s waited_for="its client, or its own work" waited=2s primary="" folder=a/ result=ok`
 		for _, c := range []struct{ why, prefer, want string }{

@@ -179,7 +179,7 @@ func TestErrorHasTheSameCodeOnEveryRoute(t *testing.T) {
 }
 
 // A lost view restarts the whole backup, whereas lost changes only require reading one partition in full.
-func TestLostViewAndLostChangesHaveTheirOwnCodes(t *testing.T) {
+func TestErrorCodesDistinguishLostSnapshotFromLostChangeHistory(t *testing.T) {
 	for err, code := range map[error]string{txn.ErrViewLost: errcode.ViewLost, txn.ErrChangesLost: errcode.ChangesLost} {
 		f := start(t, httpapi.Limits{})
 		f.table.fail = err

@@ -42,7 +42,7 @@ func TestRawValuesAreSentOnlyWhenAccepted(t *testing.T) {
 	})
 }
 
-func TestMultiplexedTransactionThatOverflowsIsDeclinedUnlessItHasWritten(t *testing.T) {
+func TestMultiplexedTransactionWithOversizedResponseIsRetryableOnlyIfReadOnly(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dialMux(t)
 		transact := func(body string) uint64 {

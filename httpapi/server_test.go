@@ -90,7 +90,7 @@ func TestShutdownServesClientThatHasJustConnected(t *testing.T) {
 	})
 }
 
-func TestDrainRespondsAndClosesConnections(t *testing.T) {
+func TestDrainingServerClosesConnectionAfterResponding(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	c := f.dial(t)

@@ -43,7 +43,7 @@ func (s slowLister) List(ctx context.Context, l partition.Listing) (partition.Pa
 	return s.Table.List(ctx, l)
 }
 
-func TestSizesSendProgressAndNeverPartialReport(t *testing.T) {
+func TestSizeReportSendsOnlyProgressUntilScanCompletes(t *testing.T) {
 	const progress = `{"keys":1,"bytes":4}` + "\n"
 	for fails, want := range map[bool]string{
 		true: progress,

@@ -42,7 +42,7 @@ func TestSnapshotPrefixIsNeverIgnored(t *testing.T) {
 	f.do(t, "GET", "/db?partition=0&snapshot&prefix=a", "").expectLine(t, 501, "prefix")
 }
 
-func TestMalformedViewOfChangesIsRejected(t *testing.T) {
+func TestIncrementalSnapshotWithMalformedPositionIsRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	const view = "/db?partition=0&snapshot&view=0000000000000001-0000000000000002"
 	for _, since := range []string{".", ".7", ".7.", ".7.-1", ".7.1.1", ".7.18446744073709551615"} {

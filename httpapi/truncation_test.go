@@ -164,7 +164,7 @@ func certificate(t *testing.T) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-func TestHTTP10TruncatedListingBreaksTLS(t *testing.T) {
+func TestHTTP10ClientDetectsTruncatedListingOverTLS(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

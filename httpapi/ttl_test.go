@@ -49,7 +49,7 @@ func TestTTLIsSetByWrites(t *testing.T) {
 	a.expectHeader(t, "DHT-TTL", "")
 }
 
-func TestPatchRenews(t *testing.T) {
+func TestPatchRenewsTTLWithoutChangingVersion(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	version := f.do(t, "PUT", "/db/k", "v", "DHT-TTL: 5").header.Get("ETag")
 	a := f.do(t, "PATCH", "/db/k", "", "DHT-TTL: 60", "If-Match: "+version)
@@ -79,7 +79,7 @@ func TestPatchRenews(t *testing.T) {
 	}
 }
 
-func TestPatchRenewsAndReads(t *testing.T) {
+func TestTTLRenewalReturnsValueWhenRequested(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"all": "read: write:", "writer": "write:"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	both, representation := file.header("all"), "Prefer: return=representation"

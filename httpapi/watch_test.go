@@ -83,7 +83,7 @@ func TestResumedWatchReportsMissingNodesInStream(t *testing.T) {
 }
 
 // A thousand clients who read nothing must not take all memory.
-func TestWatchesAreLimitedByLargeBytes(t *testing.T) {
+func TestWatchIsRejectedWhenMemoryBudgetIsExhausted(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: 1000, LargeBytes: 300 << 10}, func(t *testing.T, f *fixture) {
 		for range 2 {
 			f.dial(t).get("/db?watch&since=now")
@@ -178,7 +178,7 @@ func TestWatchAsSSEBeginsWithReset(t *testing.T) {
 }
 
 // With since=now, no listing would follow a reset, so the page would lose its keys.
-func TestWatchAsSSESinceNowHasNoReset(t *testing.T) {
+func TestSSEWatchOfOnlyNewChangesSendsNoResetEvent(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	go func() { f.table.events <- []partition.Event{syncedEvent(7)} }()
 	expectLines(t, f.dial(t).watch(t, "/db?watch&since=now", acceptSSE), "id: 00000000000000c1-7")

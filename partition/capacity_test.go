@@ -10,7 +10,7 @@ import (
 )
 
 // Shortfall is 0 exactly if the plan places all replicas. Rationing is greedy, and may place a few less than fit.
-func TestShortfallPredictsThePlan(t *testing.T) {
+func TestSpaceShortfallIsZeroExactlyWhenPlanPlacesAllReplicas(t *testing.T) {
 	const size = 1000
 	soak.Check(t, func(t *rapid.T) {
 		w := newTestMap(shape{
@@ -41,7 +41,7 @@ func TestShortfallPredictsThePlan(t *testing.T) {
 }
 
 // Without a quorum, nodes stay down without being replaced. What is lacking then is nodes, not space.
-func TestShortfallExcludesReplicasLackingNodes(t *testing.T) {
+func TestTooFewNodesDoNotCountAsSpaceShortfall(t *testing.T) {
 	const size, partitions = 1000, 100
 	w := newTestMap(shape{nodes: 5, partitions: partitions, replicas: 3})
 	w.plan()

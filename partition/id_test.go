@@ -13,7 +13,7 @@ import (
 
 // The partition of a key must never change, or nodes would no longer find their data. The sums are from the
 // reference implementation of xxhash64.
-func TestOfIsXXHash64ModuloQ(t *testing.T) {
+func TestPartitionOfKeyIsXXHash64ModuloPartitionCount(t *testing.T) {
 	for _, x := range []struct {
 		key string
 		sum uint64
@@ -30,7 +30,7 @@ func TestOfIsXXHash64ModuloQ(t *testing.T) {
 	}
 }
 
-func TestOfSpreadsKeysEvenly(t *testing.T) {
+func TestKeysSpreadEvenlyOverPartitions(t *testing.T) {
 	const q, keys = 64, 64_000
 	var count [q]int
 	for i := range keys {

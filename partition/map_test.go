@@ -30,7 +30,7 @@ func TestPeerIsFoundByID(t *testing.T) {
 	}
 }
 
-func TestPeerNamedPrefersPeerThatIsNotLeaving(t *testing.T) {
+func TestLookupByNamePrefersPeerThatIsNotLeaving(t *testing.T) {
 	const active, leaving = partition.Active, partition.Leaving
 	for _, x := range []struct {
 		name   string
@@ -83,7 +83,7 @@ func peersOf(n int, s partition.PeerState) []partition.PeerState {
 	return states
 }
 
-func TestRowIsSettledAtItsTarget(t *testing.T) {
+func TestPartitionIsSettledWhenPrimaryAndReplicasMatchTarget(t *testing.T) {
 	ids := func(ids ...partition.NodeID) []partition.NodeID { return ids }
 	for _, x := range []struct {
 		name string
@@ -130,7 +130,7 @@ func TestMapIsSettledWhenNothingMoves(t *testing.T) {
 	}
 }
 
-func TestHasCopiesCountsInSyncSetsAndTargets(t *testing.T) {
+func TestNodeHasReplicasIfInAnyInSyncSetOrTarget(t *testing.T) {
 	m := partition.Map{Table: []partition.Row{
 		{InSync: []partition.NodeID{1}, Target: []partition.NodeID{1}},
 		{InSync: []partition.NodeID{2}, Target: []partition.NodeID{3}},

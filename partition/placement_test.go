@@ -215,7 +215,7 @@ var sizes = []shape{
 	{10, 1024, 2}, {8, 1024, 7}, {30, 1000, 3}, {100, 4096, 5},
 }
 
-func TestPlanMovesOnlyToTheJoiner(t *testing.T) {
+func TestPlanMovesReplicasOnlyToJoiningNode(t *testing.T) {
 	for _, size := range sizes {
 		t.Run(size.String(), func(t *testing.T) {
 			w := size.settled()
@@ -297,7 +297,7 @@ func TestPlanPromotesInSyncFollowers(t *testing.T) {
 }
 
 // If a joiner gives up before anything has moved, the old plan comes back.
-func TestPlanUndoesAJoin(t *testing.T) {
+func TestPlanRestoresPlacementWhenJoinIsAborted(t *testing.T) {
 	w := shape{nodes: 10, partitions: 1024, replicas: 3}.settled()
 	before := w.targets()
 	joiner := w.join()
@@ -330,7 +330,7 @@ func TestPlanGivesReturningNodeItsReplicasBack(t *testing.T) {
 
 // A joiner takes replicas from nodes that have not fetched them yet. So after a leave and a join, little more
 // than the joiner's share is fetched.
-func TestPlanRedirectsPendingMoves(t *testing.T) {
+func TestPlanRedirectsPendingMovesToJoiningNode(t *testing.T) {
 	w := shape{nodes: 10, partitions: 1024, replicas: 3}.settled()
 	w.set(w.Peers[3].ID, partition.Leaving)
 	w.plan()
@@ -376,7 +376,7 @@ func TestPlanKeepsCurrentPrimary(t *testing.T) {
 
 // Many nodes take over the load of a lost node, because each node shares partitions with nearly all others.
 // This is also true for nodes that joined at the same time or later.
-func TestPlanScattersReplicas(t *testing.T) {
+func TestEveryPairOfNodesSharesSimilarNumberOfPartitions(t *testing.T) {
 	check := func(t *testing.T, w *testMap) {
 		t.Helper()
 		shared := map[[2]partition.NodeID]int{}

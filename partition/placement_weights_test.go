@@ -133,7 +133,7 @@ func TestPlanIgnoresEqualWeights(t *testing.T) {
 	})
 }
 
-func TestPlanMovesOnlyToAHeavyJoiner(t *testing.T) {
+func TestPlanMovesOnlyWeightedShareOfReplicasToJoiningNode(t *testing.T) {
 	w := newTestMap(shape{nodes: 6, partitions: 1024, replicas: 3})
 	w.plan()
 	w.settle(every)

@@ -260,7 +260,7 @@ func TestPlanMovesFewReplicasWhenZonesAreEnabled(t *testing.T) {
 }
 
 // A node that joins gets replicas from others, and only as many as it should have.
-func TestPlanMovesOnlyToTheJoinerOfAZone(t *testing.T) {
+func TestPlanWithZonesMovesLittleMoreThanJoiningNodesShare(t *testing.T) {
 	for _, zones := range [][]int{{3, 3, 3}, {5, 5}, {3, 3, 3, 3, 3}, {5, 5, 5, 5, 5, 5, 5, 5}} {
 		w := shape{nodes: len(zones) * zones[0], partitions: 1024, replicas: 3}.settled()
 		w.setZones(zones...)
@@ -306,7 +306,7 @@ func TestPlanCapsQuotaOfSmallZone(t *testing.T) {
 }
 
 // If a zone is lost, its primaries are spread over all other zones. The second node of a target takes over.
-func TestPlanSpreadsFailoverOfZone(t *testing.T) {
+func TestPrimariesOfZoneFailOverToAllOtherZones(t *testing.T) {
 	w := newTestMap(shape{nodes: 9, partitions: 1024, replicas: 3})
 	w.setZones(3, 3, 3)
 	w.plan()

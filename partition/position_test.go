@@ -39,7 +39,7 @@ func positionOf(t *rapid.T, log []partition.EntryID, trimmed int) partition.Posi
 }
 
 // Two logs diverge after some entry. The result is compared with a linear search.
-func TestPositionCommonIsLastSharedEntry(t *testing.T) {
+func TestPositionFindsLastSharedEntryOfDivergedLogs(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		shared := history(t, "shared", nil, 1)
 		// Two primaries never have the same term, so the terms after the fork differ.
@@ -62,7 +62,7 @@ func TestPositionCommonIsLastSharedEntry(t *testing.T) {
 	})
 }
 
-func TestPositionIDAtAfterTruncation(t *testing.T) {
+func TestPositionReturnsOnlyRetainedEntryIDsAfterTruncation(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		log := history(t, "log", nil, 1)
 		trimmed := rapid.IntRange(0, len(log)).Draw(t, "trimmed")
@@ -110,7 +110,7 @@ func TestPositionExtendDoesNotAliasTerms(t *testing.T) {
 }
 
 // Two logs diverge after some entry. Each entry of one is looked up in the other.
-func TestPositionLacksDetectsDivergedEntries(t *testing.T) {
+func TestPositionReportsDivergedEntriesAsMissing(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		shared := history(t, "shared", nil, 1)
 		log, other := history(t, "log", shared, 100), history(t, "other", shared, 200)

@@ -24,7 +24,7 @@ func TestEntryStateKeepsEveryRecordField(t *testing.T) {
 	}
 }
 
-func TestImportOfKeepsEveryRecordField(t *testing.T) {
+func TestImportOperationKeepsEveryRecordField(t *testing.T) {
 	const now = partition.Time(1)
 	want := wholeRecord()
 	want.Expires += now

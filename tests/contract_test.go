@@ -12,9 +12,9 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// TestOriginalContract checks that the first release's API still works byte for byte. The nodes are started with only a
+// TestAPIOfFirstReleaseStillWorks checks that the first release's API still works byte for byte. The nodes are started with only a
 // name and a port. There are more nodes than replicas per partition, so joins and leaves move data.
-func TestOriginalContract(t *testing.T) {
+func TestAPIOfFirstReleaseStillWorks(t *testing.T) {
 	t.Parallel()
 	c := &contract{nodes: harness.StartAll(t, soak.Size(4, 10))}
 	for _, step := range []struct {
@@ -36,7 +36,7 @@ func TestOriginalContract(t *testing.T) {
 	}
 }
 
-// contract is the state that the steps of TestOriginalContract share.
+// contract is the state that the steps of TestAPIOfFirstReleaseStillWorks share.
 type contract struct {
 	nodes []*harness.Node
 	pairs harness.Pairs // all that the cluster has

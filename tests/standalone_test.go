@@ -9,8 +9,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestStandaloneNode shares one node among its subtests, and deletes all keys before each.
-func TestStandaloneNode(t *testing.T) {
+// TestStandaloneNodeServesBasicAPI shares one node among its subtests, and deletes all keys before each.
+func TestStandaloneNodeServesBasicAPI(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	for _, part := range []struct {

@@ -207,7 +207,7 @@ func TestCallsStillQueuedFailAsNotSent(t *testing.T) {
 	})
 }
 
-func TestVisitReachesAnyCluster(t *testing.T) {
+func TestCallByAddressReachesNodeOfAnyCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		b := newAddressBook()
@@ -235,7 +235,7 @@ func TestVisitReachesAnyCluster(t *testing.T) {
 	})
 }
 
-func TestWaitBypassesRequestLimitAndPropagatesCancel(t *testing.T) {
+func TestLongPollsAreCancellableAndExemptFromRequestLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		b := newAddressBook()

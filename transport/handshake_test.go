@@ -193,7 +193,7 @@ func TestHandshakeWithOlderSerialDoesNotReplaceConnection(t *testing.T) {
 	})
 }
 
-func TestTargetReturnsHandshakeTargetAndSender(t *testing.T) {
+func TestOnlyValidHandshakeYieldsTargetAndSender(t *testing.T) {
 	cases := []struct {
 		target, kind string
 		node, from   partition.NodeID

@@ -26,7 +26,7 @@ func callOne(t *testing.T, from *node) error {
 	return err
 }
 
-func TestCopyOfLiveNodeIsRejectedAndWithdrawsIfAddressChanged(t *testing.T) {
+func TestCloneOfLiveNodeIsRejectedAndStaysOutIfItsAddressChanged(t *testing.T) {
 	for _, hasMoved := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			network := pipenet.New()

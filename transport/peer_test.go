@@ -56,7 +56,7 @@ func TestRestartedPeerIsFoundAtNewAddress(t *testing.T) {
 	})
 }
 
-func TestMapAddressWinsWithLaterIncarnation(t *testing.T) {
+func TestDialPrefersAddressFromMapAfterPeerRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		b := newAddressBook()
@@ -149,7 +149,7 @@ func TestRefusedDialIsReportedAndRetriedOnDemand(t *testing.T) {
 }
 
 // Messages that are queued for a dial are lost if it fails.
-func TestFailedDialIsReportedAsLostOnReconnect(t *testing.T) {
+func TestMessageLossFromFailedDialIsReportedOnReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		b := newAddressBook()

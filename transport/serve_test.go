@@ -20,7 +20,7 @@ import (
 )
 
 // In both directions there is more data than the pipe holds. Neither side may stop reading because it cannot write.
-func TestCallAtOnceWithLargeBodiesDoesNotDeadlock(t *testing.T) {
+func TestLargeCallsServedInlineDoNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		b := newAddressBook()
@@ -116,7 +116,7 @@ func TestSentCallbackRunsAfterReplyIsWritten(t *testing.T) {
 }
 
 // The callee holds its replies back until it rejects further requests.
-func TestRequestBytesLimitsRequestsInFlight(t *testing.T) {
+func TestRequestsInFlightAreLimitedByTotalSize(t *testing.T) {
 	for name, newHandler := range map[string]func(release chan struct{}) *handler{
 		"with a goroutine for each": func(release chan struct{}) *handler {
 			return &handler{call: func(context.Context, partition.NodeID, partition.Lane, []byte) []byte {

@@ -38,7 +38,7 @@ func TestErrorsSuggestNextStep(t *testing.T) {
 	}
 }
 
-func TestBulkCommandsSuggestMaxValue(t *testing.T) {
+func TestImportAndRestoreSuggestRaisingLimitWhenValueIsTooLarge(t *testing.T) {
 	large := dht.StartNode(t, nil, "--name", "peer1")
 	large.Run(t, "", "put", "k", strings.Repeat("v", 2000)).Expect(t, "put", cli.ExitOK, "")
 	small := dht.StartNode(t, nil, "--name", "peer2", "--max-value", "1KiB")
@@ -66,7 +66,7 @@ func TestFileErrorsNameThePath(t *testing.T) {
 	}
 }
 
-func TestNodeErrorsOmitKindPrefix(t *testing.T) {
+func TestErrorsFromNodeArePrintedWithoutTheirCategory(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(tokens, []byte("anybody - membership\n"), 0o600); err != nil {
 		t.Fatal(err)

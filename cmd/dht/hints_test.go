@@ -10,7 +10,7 @@ import (
 )
 
 // Users of Redis or a shell expect a star to be a wildcard.
-func TestHintForGlobPattern(t *testing.T) {
+func TestGlobPatternGetsHintWithEquivalentCommand(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "users:7", "Ada").Expect(t, "put", cli.ExitOK, "")
 	for line, want := range map[string]string{
@@ -37,7 +37,7 @@ func TestHintQuotesSuggestedCommand(t *testing.T) {
 	}
 }
 
-func TestHintForFolderAsKey(t *testing.T) {
+func TestFolderGivenAsKeyGetsHintToUsePrefixFlag(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "users/7", "Ada").Expect(t, "put", cli.ExitOK, "")
 	for line, want := range map[string]string{
@@ -55,7 +55,7 @@ func TestHintForFolderAsKey(t *testing.T) {
 	}
 }
 
-func TestHintForDashes(t *testing.T) {
+func TestArgumentParsedAsFlagGetsHintToUseDoubleDash(t *testing.T) {
 	for line, want := range map[string]string{
 		"get -k": "dht get -- KEY...\n", "lock k ls -l": "dht lock KEY -- COMMAND [ARG...]\n",
 		"forget -5": "dht forget -- NAME\n", "join -a:localhost:1": "dht join -- HOST:PORT...\n",

@@ -51,7 +51,7 @@ func withVoter(t *testing.T, path string, isPlain bool, f func(rpcs chan<- raft.
 	return commits
 }
 
-func TestVoteTakesOneCommitAndSurvivesRestart(t *testing.T) {
+func TestVoteIsPersistedInOneStoreCommit(t *testing.T) {
 	for name, earlier := range map[string][]pair{
 		"a new term": nil,
 		"a term that an older release has stored": {{keyTerm, binary.BigEndian.AppendUint64(nil, 10)}},

@@ -629,7 +629,7 @@ func (l *hangingLog) StoreLogs(entries []*raft.Log) error {
 	return l.InmemStore.StoreLogs(entries)
 }
 
-func TestLeaderThatHangsInAWriteAbdicatesOnce(t *testing.T) {
+func TestLeaderWithHungLogWriteHandsOverOnlyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		logs := make(map[raft.ServerID]*hangingLog)

@@ -10,7 +10,7 @@ import (
 )
 
 // A truncated sum would parse as a different number.
-func TestAddWithTruncatedSumIsUnknown(t *testing.T) {
+func TestCounterUpdateHasUnknownOutcomeWhenResponseIsTruncated(t *testing.T) {
 	c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "4")
 		io.WriteString(w, "12")

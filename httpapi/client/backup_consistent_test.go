@@ -54,7 +54,7 @@ func (n *viewsNode) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestConsistentBackupNeverMixesCuts(t *testing.T) {
+func TestConsistentBackupNeverMixesDifferentPointsInTime(t *testing.T) {
 	for name, c := range map[string]struct {
 		node     *viewsNode
 		rewinds  bool
@@ -106,7 +106,7 @@ func TestConsistentBackupNeverMixesCuts(t *testing.T) {
 	}
 }
 
-func TestPlainBackupReportsOnlyTransactionsSinceItsStart(t *testing.T) {
+func TestPlainBackupReportsWhetherTransactionsRanDuringIt(t *testing.T) {
 	for lastTxn, want := range map[string]bool{"0": true, "3600000": false, "none": false, "": false} {
 		node, saw := &viewsNode{level: 5, lastTxn: lastTxn}, false
 		_, err := fakeNodeClient(t, node.serve).BackupWith(t.Context(), io.Discard, client.BackupOptions{SawTransactions: func() { saw = true }})

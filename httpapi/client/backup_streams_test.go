@@ -43,7 +43,7 @@ func TestBackupAndRestoreWorkThroughOneNodeAlone(t *testing.T) {
 	}
 }
 
-func TestSlowCallerKeepsNoRequestOpen(t *testing.T) {
+func TestBackupAndRestoreKeepNoRequestOpenWhileCallerStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
 		c := f.start(t)
@@ -65,7 +65,7 @@ func TestSlowCallerKeepsNoRequestOpen(t *testing.T) {
 }
 
 // The node times out on the partition that is being written, and the backup reads it again.
-func TestSlowCallerSucceedsWithoutTempFiles(t *testing.T) {
+func TestBackupAndRestoreTolerateSlowCallerWithoutTempFiles(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
@@ -77,7 +77,7 @@ func TestSlowCallerSucceedsWithoutTempFiles(t *testing.T) {
 
 // If a stream waited for the writer with its request open, the node would time out, and the file would fill up with
 // incomplete snapshots.
-func TestBackupWritesUnspooledPartitionOnce(t *testing.T) {
+func TestSlowBackupWritesEachPartitionOnceWithoutTempFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

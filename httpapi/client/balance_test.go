@@ -152,7 +152,7 @@ func TestClientReturnsToPreferredNodeAfterItRecovers(t *testing.T) {
 	})
 }
 
-func TestWatchGetsPastNearNodesThatFailSlowly(t *testing.T) {
+func TestWatchMovesToDistantNodeWhenNearbyNodesFailSlowly(t *testing.T) {
 	for code, firstEvent := range map[string]string{
 		errcode.Unavailable:  "",
 		errcode.NodesMissing: `{"event":"synced","id":"near"}` + "\n",

@@ -147,7 +147,7 @@ func TestBatchWithWriteIsNotResumed(t *testing.T) {
 	}
 }
 
-func TestFailedBatchOfGetsIsNotDone(t *testing.T) {
+func TestBatchOfReadsReturnsErrNotDoneWhenNodeIsDown(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(behavior{down: true})
 

@@ -42,7 +42,7 @@ func incrementNode(level int) http.HandlerFunc {
 	}
 }
 
-func TestIncrementReadsWholePartitionOnlyIfChangesAreUnknown(t *testing.T) {
+func TestIncrementalBackupReadsWholePartitionOnlyIfChangesAreUnknown(t *testing.T) {
 	for _, c := range []struct {
 		level                          int
 		since, position, whyFull, read string

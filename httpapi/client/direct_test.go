@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestDirectSendsTokenInPlaintextOnlyWithinThisMachine(t *testing.T) {
+func TestDirectConnectionSendsPlaintextTokenOnlyToLocalNode(t *testing.T) {
 	t.Parallel()
 	requests := make(chan *http.Request, 1)
 	node := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { requests <- r }))
@@ -43,7 +43,7 @@ func TestDirectSendsTokenInPlaintextOnlyWithinThisMachine(t *testing.T) {
 	}
 }
 
-func TestDirectRefusesCertificateForAnotherName(t *testing.T) {
+func TestDirectConnectionRejectsCertificateForAnotherHost(t *testing.T) {
 	t.Parallel()
 	node := httptest.NewUnstartedServer(http.NotFoundHandler()) // its certificate is for example.com and 127.0.0.1
 	node.Config.ErrorLog = log.New(io.Discard, "", 0)

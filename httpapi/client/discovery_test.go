@@ -62,7 +62,7 @@ func TestWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 }
 
 // In the ring of 0.16.0 this setting is a number, while /dht/config has it as text.
-func TestBackupReadsRingWithReplaceAfter(t *testing.T) {
+func TestBackupAcceptsNumericDurationInClusterSettings(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("DHT-Cluster", "c")

@@ -60,12 +60,12 @@ func TestErrorsDistinguishNotDoneFromUnknown(t *testing.T) {
 	}
 }
 
-func TestConnectionRefusedIsNotDone(t *testing.T) {
+func TestWriteReturnsErrNotDoneWhenConnectionIsRefused(t *testing.T) {
 	_, err := client.New(harness.DeadAddress(t)).Put(t.Context(), "k", nil, client.PutOptions{})
 	expectKind(t, "put", err, client.ErrNotDone)
 }
 
-func TestCancelledWriteIsUnknown(t *testing.T) {
+func TestWriteCancelledInFlightHasUnknownOutcome(t *testing.T) {
 	arrived := make(chan struct{})
 	c := fakeNodeClient(t, func(_ http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)

@@ -206,7 +206,7 @@ func TestWritesWaitOutLongPauseOfOnlyNode(t *testing.T) {
 	})
 }
 
-func TestHedgesDoNotDelayErrorOfOnlyNode(t *testing.T) {
+func TestHedgingDoesNotDelayErrorWhenClientHasOneNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(behavior{keys: respondAfter(5*time.Second, http.StatusServiceUnavailable)})
 		start := time.Now()

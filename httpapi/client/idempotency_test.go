@@ -29,7 +29,7 @@ func idempotentNodeClient(t *testing.T, h func(w http.ResponseWriter, request in
 }
 
 // If net/http resent the write on a new connection, the Client would see only the refusal.
-func TestTransportDoesNotHideFirstAttempt(t *testing.T) {
+func TestWriteOutcomeStaysUnknownWhenRetryAfterDisconnectIsRejected(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		c := idempotentNodeClient(t, func(w http.ResponseWriter, request int32) {
 			if request == 1 {
@@ -73,7 +73,7 @@ func TestWriteIsNotRetriedAfterMachineHasSlept(t *testing.T) {
 	})
 }
 
-func TestUpdateDoesNotReplaceCondition(t *testing.T) {
+func TestReadModifyWriteRejectsOperationWithItsOwnCondition(t *testing.T) {
 	c := idempotentNodeClient(t, func(w http.ResponseWriter, _ int32) { io.WriteString(w, `{"status":200,"value":"v","etag":"7"}`+"\n") })
 	err := c.Update(t.Context(), []string{"k"}, func(map[string]client.Value) ([]record.Operation, error) {
 		return []record.Operation{{Op: "delete", Record: record.Record{Key: "k"}, IfMatch: "5"}}, nil
@@ -138,7 +138,7 @@ func TestWriteWithIdempotencyKeyIsNotResentInAnotherCluster(t *testing.T) {
 }
 
 // However often one node says 421, the other one is still in the cluster.
-func TestWriteWithIdempotencyKeyOutlastsNodeThatHasLeft(t *testing.T) {
+func TestIdempotentWriteKeepsRetryingWhenOneNodeHasLeftCluster(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		left := idempotentNodeClient(t, func(w http.ResponseWriter, _ int32) { w.WriteHeader(http.StatusMisdirectedRequest) })
 		busy := idempotentNodeClient(t, func(w http.ResponseWriter, request int32) {
@@ -308,7 +308,7 @@ func TestRenewalOutlastsAPauseOfItsOnlyNode(t *testing.T) {
 	})
 }
 
-func TestRetryAllWritesRetriesRenewalOnlyIfClusterDeduplicatesIt(t *testing.T) {
+func TestOptInRetriesApplyToTTLRenewalOnlyIfClusterDeduplicatesIt(t *testing.T) {
 	for _, level := range []int{4, 8, 9} {
 		simulated(t, func(t *testing.T) {
 			var executed []string

@@ -111,7 +111,7 @@ func TestRenewRequiresExistingKey(t *testing.T) {
 	}
 }
 
-func TestIfUnchangedLetsOnlyFirstWriterSucceed(t *testing.T) {
+func TestCompareAndSwapLetsOnlyFirstWriterSucceed(t *testing.T) {
 	c := fakeNodeClient(t, new(lockNode).ServeHTTP)
 	for _, read := range []client.Value{{}, {Found: true, Version: 1}} {
 		options := client.PutOptions{Condition: read.IfUnchanged()}

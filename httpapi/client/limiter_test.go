@@ -187,7 +187,7 @@ func TestLimiterDoesNotFailCallsQueuedForHotKey(t *testing.T) {
 	})
 }
 
-func TestHotKeyIsForgottenWithItsLastCall(t *testing.T) {
+func TestLimiterStopsTrackingHotKeyWhenItsLastCallEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientOfSlowNode(t, func(*http.Request) { time.Sleep(time.Millisecond) })
 
@@ -253,7 +253,7 @@ func clientWithHangingHandshakes(t *testing.T) *Client {
 	return c
 }
 
-func TestHandshakesDoNotPileUpOrHoldUpALongPoll(t *testing.T) {
+func TestConcurrentHandshakesAreLimitedExceptForLongPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientWithHangingHandshakes(t)
 

@@ -371,7 +371,7 @@ func TestOnlySmallCallsAreMultiplexedToDistantNode(t *testing.T) {
 	}
 }
 
-func TestReadOnlyTransactionIsMultiplexedFromItsLevelUntilDeclined(t *testing.T) {
+func TestReadOnlyTransactionUsesHTTPIfNodeCannotMultiplexIt(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		// start begins a transaction, and returns once its first attempt has been sent.

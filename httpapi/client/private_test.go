@@ -7,7 +7,7 @@ import (
 	"pipelinedht/httpapi/frame"
 )
 
-func TestReachesNodeNeedsAnnouncementAndPreface(t *testing.T) {
+func TestClientDistinguishesNodeFromProxyByMultiplexingHandshake(t *testing.T) {
 	for name, c := range map[string]struct {
 		isOld bool
 		reply string

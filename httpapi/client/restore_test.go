@@ -77,7 +77,7 @@ func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
 	})
 }
 
-func TestRestoreOutlastsAnOutageAndCountsItAgainstTTLs(t *testing.T) {
+func TestRestoreResumesAfterOutageWithoutExtendingTTLs(t *testing.T) {
 	for _, retryFor := range []time.Duration{0, 10 * time.Minute} {
 		simulated(t, func(t *testing.T) {
 			const outage = 8 * time.Minute
@@ -112,7 +112,7 @@ func TestRestoreOutlastsAnOutageAndCountsItAgainstTTLs(t *testing.T) {
 
 // The node never responds to listings or conditional writes, like release 0.18.0 when its only replica is corrupt. A
 // stall with any other cause must not make the restore drop its conditions.
-func TestOverwriteDropsConditionsOnlyIfReadyOlderNodeStalls(t *testing.T) {
+func TestRestoreWritesUnconditionallyWhenOlderNodeHangsOnConditions(t *testing.T) {
 	const keys = 3
 	for name, node := range map[string]struct {
 		level        int

@@ -36,7 +36,7 @@ func TestWriteIsNotRetriedAfterProxy503(t *testing.T) {
 }
 
 // While only the probes fail, the write is not sent, so no earlier attempt can have changed the key.
-func TestConditionFailureIsDefiniteAfterFailedProbes(t *testing.T) {
+func TestFailedProbesDoNotMakeOutcomeOfConditionalWriteUnknown(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		var probes atomic.Int32
 		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -55,7 +55,7 @@ func TestConditionFailureIsDefiniteAfterFailedProbes(t *testing.T) {
 	})
 }
 
-func TestRenewalStaysUnknownIfItsRetriesFail(t *testing.T) {
+func TestOutcomeOfTTLRenewalStaysUnknownIfRetriesFail(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		var renewals atomic.Int32
 		node := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -125,7 +125,7 @@ func unavailable(code string) http.HandlerFunc {
 	}
 }
 
-func TestNoSpaceIsFinalWithOneAddress(t *testing.T) {
+func TestWriteIsNotRetriedWhenOnlyKnownNodeIsFull(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "add": callAdd}, func(t *testing.T, m *machines, call clientCall) {
 		c := m.network.Client(m.a.address)
 		m.a.set(behavior{keys: unavailable(errcode.NoSpace)})

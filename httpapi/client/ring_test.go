@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-func TestRingPlaceAndStatus(t *testing.T) {
+func TestClientFetchesPartitionMapKeyLocationAndStatus(t *testing.T) {
 	var got recordedRequest
 	c := fakeNodeClient(t, recordRequest(&got, func(_ http.Header, w io.Writer) {
 		fmt.Fprint(w, `{"cluster":"c1","version":7,"settings":{"partitions":2,"replicas":3},"peers":[{"id":"1","name":"peer1","state":"active"}],

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestUpdateDependsOnEveryKeyThatItHasRead(t *testing.T) {
+func TestReadModifyWriteChecksVersionOfEveryKeyItRead(t *testing.T) {
 	var got []string
 	c := fakeRingClient(t, 6, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

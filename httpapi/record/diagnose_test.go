@@ -23,7 +23,7 @@ func TestParseRejectsInvalidLines(t *testing.T) {
 }
 
 // In these inputs no line is a record, or it is unclear how much would be executed.
-func TestErrNotLinesSuggestsAFix(t *testing.T) {
+func TestErrorSuggestsFixWhenInputIsNotNDJSON(t *testing.T) {
 	for text, command := range map[string]string{
 		"[": "jq -c '.[]' FILE", `[{"key":"k","value":"v"}]`: "jq -c '.[]' FILE", `{`: "jq -c . FILE", `{"key":"k",`: "jq -c . FILE", "[1, 2]": "an array",
 		"\xff\xfe{\x00\"\x00": "iconv -f UTF-16", "\x00{\x00\"": "iconv -f UTF-16", "{\"key\":\"k\"}\r{\"key\":\"l\"}": `tr '\r' '\n'`,

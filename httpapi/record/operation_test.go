@@ -49,7 +49,7 @@ func TestOperationKeepsTTL(t *testing.T) {
 	}
 }
 
-func TestHasETagIsTrueForAnyETagValue(t *testing.T) {
+func TestETagFieldIsDetectedWhateverItsValue(t *testing.T) {
 	for text, want := range map[string]bool{
 		`{"key":"k","etag":"7"}`:        true,
 		`{"key":"k","etag":"\"7\""}`:    true,
@@ -79,7 +79,7 @@ func TestHasEmptyCondition(t *testing.T) {
 	}
 }
 
-func TestCodeMemberIsAcceptedOnlyInBatchResults(t *testing.T) {
+func TestErrorCodeFieldIsAcceptedOnlyInBatchResults(t *testing.T) {
 	if _, err := record.ParseOperation([]byte(`{"status":503,"code":"unavailable","key":"k"}`)); err != nil {
 		t.Errorf("a result that is sent again: got %v", err)
 	}

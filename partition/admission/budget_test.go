@@ -61,7 +61,7 @@ func expectShed(t *testing.T, requests []*request, want ...int) {
 	}
 }
 
-func TestStarvedBudgetShedsNewestWaitersDownToHalfCapacity(t *testing.T) {
+func TestExhaustedBudgetShedsNewestWaitersUntilHalfIsFree(t *testing.T) {
 	for name, wait := range waits {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestBudgetDoesNotShedWhileQueueAdvances(t *testing.T) {
 	})
 }
 
-func TestNewWaiterOfStarvedBudgetIsShedAtOnce(t *testing.T) {
+func TestRequestIsShedWhenItStartsWaitingWhileBudgetIsStarved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := admission.NewBudget(2)
 		first, second := hold(t, b, 1), hold(t, b, 1)

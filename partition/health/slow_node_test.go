@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestDegradedNodes(t *testing.T) {
+func TestSlowNodesAreReportedWithTheirCause(t *testing.T) {
 	type nodes = map[partition.NodeID]Reason
 	const fast, slow = 2 * time.Millisecond, 700 * time.Millisecond
 	slowDisk, blackhole := behavior{report: Report{Disk: bucketOf(slow)}}, behavior{losesProbes: true}
@@ -210,7 +210,7 @@ func TestNodeStaysSlowUntilFastSampleArrives(t *testing.T) {
 	}
 }
 
-func TestRelapsesLengthenTheBypass(t *testing.T) {
+func TestRepeatedlySlowNodeIsBypassedForLonger(t *testing.T) {
 	c := newCluster(2)
 	for _, cooldown := range []time.Duration{0, time.Minute, 2 * time.Minute, 4 * time.Minute, 4 * time.Minute} {
 		c.store(15*time.Second, 700*time.Millisecond, 0)
@@ -225,7 +225,7 @@ func TestRelapsesLengthenTheBypass(t *testing.T) {
 	}
 }
 
-func TestCooldownEndsEarlyWhenPeerBecomesSlow(t *testing.T) {
+func TestBypassOfRecoveredNodeEndsEarlyWhenPeerBecomesSlow(t *testing.T) {
 	c := newCluster(4)
 	for range 2 {
 		c.store(15*time.Second, 700*time.Millisecond, 0)
@@ -262,7 +262,7 @@ func TestStableLongDistanceLatencyDoesNotMarkPathBad(t *testing.T) {
 }
 
 // Older releases would hand partitions back to a node that merely steps aside.
-func TestOneBadPathReportMarksNodeSlowBelowLinkLevel(t *testing.T) {
+func TestOneBadPathReportMarksNodeSlowBeforeUpgrade(t *testing.T) {
 	c := newCluster(2)
 	c.agreed.Level = partition.LinkLevel - 1
 	c.run(time.Second, behavior{report: Report{BadPath: true}})
@@ -335,7 +335,7 @@ func TestJustReturnedPeerIsNotConfirmedAlive(t *testing.T) {
 
 // A peer that gets no regular heartbeats from this node first loses its partitions, and misses a probe only later. Both
 // events must count as one outage.
-func TestOutageCountsAsOneSlowRound(t *testing.T) {
+func TestPeerOutageCountsOnlyOnceTowardsMarkingPathBad(t *testing.T) {
 	c := newCluster(2)
 	p := c.peers[0]
 	c.run(3*time.Second, behavior{mute: true}) // it has not started yet
@@ -365,7 +365,7 @@ func TestRecoveredDiskIsNotMarkedSlowWhenPeersRecover(t *testing.T) {
 	}
 }
 
-func TestSlowPeerIsDetectedAfterOtherPeersSlowRoundsExpire(t *testing.T) {
+func TestSlowPeerIsDetectedOnlyAfterOtherPeersLatencySpikeAgesOut(t *testing.T) {
 	late := behavior{roundTrip: 150 * time.Millisecond}
 	c := newCluster(2)
 	c.run(10 * time.Second)

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestFollowerBacklogRejectsOnlyWritesToSameQueue(t *testing.T) {
+func TestWriteIsRejectedOnlyIfItsOwnReplicationQueueIsBacklogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const small, large = 100, 2 << 20
 		w := newWorld(t, shape{partitions: 4, replicas: 2, nodes: 3})

@@ -54,7 +54,7 @@ func bytesOfBurst(t *testing.T, watchers int) (bytes int) {
 	return bytes
 }
 
-func TestChangeCostsNoBytesForIdleWatches(t *testing.T) {
+func TestIdleWatchesAddLittleTrafficPerChange(t *testing.T) {
 	alone := bytesOfChange(t, 0)
 	beside := bytesOfChange(t, 1000)
 	t.Logf("%d bytes for a change, and %d beside 1,000 idle watches", alone, beside)

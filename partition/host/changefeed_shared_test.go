@@ -132,7 +132,7 @@ func TestNodeFetchesChangeOnceForNewAndResumedWatchers(t *testing.T) {
 }
 
 // A poll for several prefixes must not fetch unwatched keys that merely share their common prefix.
-func TestNodeFetchesOnlyWatchedKeysAtEachLevel(t *testing.T) {
+func TestNodeFetchesOnlyWatchedKeysAtEachFeatureLevel(t *testing.T) {
 	for _, level := range []partition.Level{1, partition.SharedPollLevel - 1, partition.SharedPollLevel, partition.NewestLevel} {
 		synctest.Test(t, func(t *testing.T) {
 			tap := new(pollTap)
@@ -323,7 +323,7 @@ func TestResumeReadsOnlyTheEndOfTheLog(t *testing.T) {
 	})
 }
 
-func TestRepeatedResumeIsResetOnceLogIsTruncated(t *testing.T) {
+func TestWatchReusingCheckpointIsResetOnceLogIsTruncated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()

@@ -481,7 +481,7 @@ func TestDifferenceIsLoggedAgainWhenMajorityChanges(t *testing.T) {
 }
 
 // The follower has more than a page of keys in a range where the primary has none.
-func TestFindingsAreBoundedAndNoneIsSkipped(t *testing.T) {
+func TestComparisonPausesAtLimitOfDifferingKeysUntilTheyAreFixed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const surplus = maxFindings + 20
 		w := startComparing(t, threeOfOne, time.Second)
@@ -533,7 +533,7 @@ func TestLongComparisonIsThrottledAndClearsFixedKeys(t *testing.T) {
 	})
 }
 
-func TestComparisonYieldsToPacedWork(t *testing.T) {
+func TestComparisonPausesWhileBackgroundRateLimitIsExceeded(t *testing.T) {
 	for _, busy := range twoOfOne.ids() {
 		synctest.Test(t, func(t *testing.T) {
 			w := startComparing(t, twoOfOne, time.Second)

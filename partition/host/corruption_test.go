@@ -277,7 +277,7 @@ func (w *world) countReadableCopies(key string, nodes []id) (copies int) {
 	return copies
 }
 
-func TestClusterCanOperateWithoutNode(t *testing.T) {
+func TestNodeIsDispensableUnlessNeededForQuorumMinInSyncOrImport(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*partition.Map)
 		want   bool
@@ -322,7 +322,7 @@ func TestBackupOfCorruptReplicaFailsAndNextBackupSucceeds(t *testing.T) {
 	}
 }
 
-func TestTransferSourceDetectsOwnCorruptionBeforeReplacingReplica(t *testing.T) {
+func TestFollowerKeepsReplicaWhenTransferSourceTurnsOutCorrupt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := worldWithTables(t, 1, 2)
 		defer w.close()

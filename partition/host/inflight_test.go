@@ -16,7 +16,7 @@ import (
 )
 
 //test:race
-func TestInflightWriteIsUnknownAfterClose(t *testing.T) {
+func TestInflightWriteHasUnknownOutcomeWhenHostCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(0)
 		h, closeAll := openOn(t, d, nil)
@@ -96,7 +96,7 @@ func TestInflightLimitExemptsOnlyStepsThatUnlockKeys(t *testing.T) {
 // The follower may have the entry, and commit it when it takes over.
 //
 //test:race
-func TestInflightWriteIsUnknownWhenAbandoned(t *testing.T) {
+func TestAbandonedInflightWriteHasUnknownOutcome(t *testing.T) {
 	for name, giveUp := range map[string]func(w *world, cancel func()){
 		"timeout":            func(*world, func()) {},
 		"the client is gone": func(_ *world, cancel func()) { cancel() },

@@ -122,7 +122,7 @@ func TestListingsAndCountsMatchModel(t *testing.T) {
 
 // The cursor "a/" means that the whole folder has been listed. A read that ends at a removed key named "a/" must not
 // return that cursor.
-func TestListingKeepsFolderWhoseOwnKeyIsGone(t *testing.T) {
+func TestListingKeepsCommonPrefixWhenKeyOfSameNameHasExpired(t *testing.T) {
 	withAndWithoutIndex(t, standaloneWithTombstones, func(t *testing.T, w *world) {
 		var want []string
 		for i := range 40 {
@@ -142,7 +142,7 @@ func TestListingKeepsFolderWhoseOwnKeyIsGone(t *testing.T) {
 	})
 }
 
-func TestShortListingsReadLittleAndNeedNoWorker(t *testing.T) {
+func TestShortListingsCompleteCheaplyWhileAllWorkersAreBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, disk := meteredNode(t, 256)
 		defer w.close()
@@ -278,7 +278,7 @@ func TestListingRejectsOnlyPartitionsOfOtherPrimaries(t *testing.T) {
 }
 
 // The node that takes the request is cut off from Raft, so the primaries do not have its map.
-func TestListingThroughNodeWithOlderMap(t *testing.T) {
+func TestListingIsCompleteThroughNodeWithOlderMap(t *testing.T) {
 	withAndWithoutIndex(t, threeNodesInMemory, func(t *testing.T, w *world) {
 		for i := range 20 {
 			w.put(1, fmt.Sprint(i), "v")

@@ -36,7 +36,7 @@ func itemsBetween(l partition.Listing, exists map[string]bool) (items []string) 
 	return slices.Compact(items)
 }
 
-func TestRangesMatchModel(t *testing.T) {
+func TestRangeListingsMatchModel(t *testing.T) {
 	for engine, start := range map[string]func(testing.TB) *world{"memory": threeNodesInMemory, "disk": threeNodes} {
 		t.Run(engine, func(t *testing.T) { withAndWithoutIndex(t, start, compareRangesWithModel) })
 	}
@@ -100,7 +100,7 @@ func TestReverseExportReadsEachValueAboutOnce(t *testing.T) {
 	})
 }
 
-func TestRangeWaitsOnlyForStuckLocksThatCouldChangeIt(t *testing.T) {
+func TestRangeListingWaitsOnlyForLocksThatAffectItsResult(t *testing.T) {
 	withAndWithoutRoomForIndex(t, func(t *testing.T, w *world) {
 		for _, key := range []string{"a", "c", "d/1", "e", "f"} {
 			w.put(1, key, "v")
@@ -165,7 +165,7 @@ func TestPageIncludesKeyWrittenDuringFailoverWait(t *testing.T) {
 }
 
 // A key outside the covered range would be listed without checking for its pending write or lock.
-func TestReadCoversItsLastKeyInBothDirections(t *testing.T) {
+func TestScannedRangeIncludesLastKeyReadInEitherDirection(t *testing.T) {
 	read := rangeRead{rest: keyRange{[]byte("b"), []byte("e")}, last: []byte("c")}
 	for reverse, want := range map[bool]string{false: "bc", true: "cd"} {
 		covered := read.covered(&partition.Listing{Reverse: reverse})

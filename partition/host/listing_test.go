@@ -29,7 +29,7 @@ func (w *world) list(id id) []string {
 	return keys
 }
 
-func TestListingOfOwnKeysHasEachKeyAtItsPrimaryOnly(t *testing.T) {
+func TestLocalListingReturnsExactlyTheKeysThatNodeLeads(t *testing.T) {
 	withAndWithoutIndex(t, threeNodes, func(t *testing.T, w *world) {
 		var want []string
 		for i := range 1000 {

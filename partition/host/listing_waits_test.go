@@ -112,7 +112,7 @@ func TestListingHoldsNoWorkerWhileItWaits(t *testing.T) {
 	})
 }
 
-func TestPageWaitsOnlyForStuckLocksThatCouldChangeIt(t *testing.T) {
+func TestListingWaitsOnlyForLocksThatAffectItsPage(t *testing.T) {
 	withAndWithoutRoomForIndex(t, func(t *testing.T, w *world) {
 		for _, key := range []string{"a", "b", "c", "d/9", "e", "f/1"} {
 			w.put(1, key, "v")
@@ -177,7 +177,7 @@ func TestStuckLockFailsRequestsThatCannotSkipKeys(t *testing.T) {
 	})
 }
 
-func TestPageLeavesNoWaitsBehind(t *testing.T) {
+func TestListingLeaksNoLockWaitsAfterReturningPage(t *testing.T) {
 	withAndWithoutIndex(t, standaloneWithTombstones, func(t *testing.T, w *world) {
 		w.writeAll(200, func(i int) partition.Op { return putLine(fmt.Sprint("k", i), "v").Op })
 		defer w.lock(1, putLine("z", "v"))()

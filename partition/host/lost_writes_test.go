@@ -30,7 +30,7 @@ func countImports(h *Host, primaryLog partition.Position, limit int) int {
 }
 
 // A second import would bring back a key that a client has deleted since the first.
-func TestRescueIsNotRepeatedAfterRestart(t *testing.T) {
+func TestLostWritesAreNotImportedAgainAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 2*rescueBatch + 10
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})

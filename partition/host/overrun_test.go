@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestOverrunSumsDurationsOfAllTurns(t *testing.T) {
+func TestMaintenanceLagIsTotalPassTimeBeyondItsInterval(t *testing.T) {
 	for turnTakes, want := range map[time.Duration]time.Duration{14 * time.Second: 0, 25 * time.Second: 40 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			o := newOverrun(time.Minute, 4)
@@ -52,7 +52,7 @@ func TestStatusReportsABacklogOfReceipts(t *testing.T) {
 	})
 }
 
-func TestStatusReportsPruningThatOverruns(t *testing.T) {
+func TestStatusReportsExpiryLagWhenIndexPruningRunsLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := meteredNode(t, 1)
 		defer w.close()

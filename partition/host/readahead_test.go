@@ -106,7 +106,7 @@ func TestReadAheadScansDeletedKeysOnce(t *testing.T) {
 	})
 }
 
-func TestReadAheadServesDeletesOfListedKeys(t *testing.T) {
+func TestDeletingJustListedKeysReadsLittleFromDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, disk := meteredNode(t, 64)
 		defer w.close()

@@ -43,7 +43,7 @@ func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 }
 
 // The goroutine that reads a connection must not wait for writes, and must not execute any twice.
-func TestServeAtOnceTakesOnlyBlindWrites(t *testing.T) {
+func TestFastPathDeclinesWritesWithConditionTTLOrOldTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()
@@ -103,7 +103,7 @@ func (w *world) readsAtOnce() bool {
 	return taken
 }
 
-func TestServeAtOnceChecksLeaseAndPendingWrite(t *testing.T) {
+func TestFastPathDeclinesReadWithoutLeaseOrWithPendingWrite(t *testing.T) {
 	for name, spoil := range map[string]func(w *world){
 		"with a pending write": func(w *world) { w.writeWhileIsolated(context.Background()) },
 		"without a lease":      func(w *world) { w.isolate(1, true); time.Sleep(1300 * time.Millisecond) },

@@ -147,7 +147,7 @@ func (w *world) stepCut(at id, kinds ...rpc.CutStepKind) (err error) {
 	return err
 }
 
-func TestCutContainsNoPartialTransaction(t *testing.T) {
+func TestConsistentCutContainsNoPartialTransaction(t *testing.T) {
 	for name, start := range map[string]func(testing.TB) *world{"disk": threeNodes, "memory": threeNodesInMemory} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -225,7 +225,7 @@ func (w *world) leaveIntents(diesAt txn.StepKind) {
 	}
 }
 
-func TestCutWaitsForIntentsOfDeadCoordinator(t *testing.T) {
+func TestConsistentCutWaitsForTransactionOfDeadCoordinator(t *testing.T) {
 	for diesAt, wantAccounts := range map[txn.StepKind]int{txn.Decide: 1, txn.Resolve: 7} {
 		synctest.Test(t, func(t *testing.T) {
 			w := threeNodesInMemory(t)
@@ -241,7 +241,7 @@ func TestCutWaitsForIntentsOfDeadCoordinator(t *testing.T) {
 	}
 }
 
-func TestCutIsOpenedAnewAfterFailoverDuringPause(t *testing.T) {
+func TestCutIsConsistentWhenNodeDiesWhileItOpens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -274,7 +274,7 @@ func TestCutIsOpenedAnewAfterFailoverDuringPause(t *testing.T) {
 	})
 }
 
-func TestCutFailsToOpenAfterPauseOrLeadershipEnds(t *testing.T) {
+func TestConsistentCutFailsIfTransactionPauseOrLeadershipHasEnded(t *testing.T) {
 	for name, meanwhile := range map[string]func(*world){
 		"pause has run out": func(w *world) { time.Sleep(maxPause) },
 		"pause has run out, and is not swept yet": func(w *world) {
@@ -305,7 +305,7 @@ func TestCutFailsToOpenAfterPauseOrLeadershipEnds(t *testing.T) {
 	}
 }
 
-func TestAbandonedPauseFailsNoTransactionAndDelaysNoWrite(t *testing.T) {
+func TestAbandonedConsistentCutOnlyDelaysTransactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()
@@ -331,7 +331,7 @@ func TestAbandonedPauseFailsNoTransactionAndDelaysNoWrite(t *testing.T) {
 	})
 }
 
-func TestRepeatedPausesLeaveTransactionsMostOfTheTime(t *testing.T) {
+func TestRepeatedCutsPauseTransactionsAtMostAQuarterOfTheTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := twoNodes(t, nil)
 		defer w.close()
@@ -411,7 +411,7 @@ func TestCutStaysOpenUntilIdleTimeout(t *testing.T) {
 }
 
 //test:race
-func TestCutOutlivesWritesAndMoves(t *testing.T) {
+func TestConsistentCutIsUnchangedByLaterWritesAndRebalancing(t *testing.T) {
 	for name, start := range map[string]func(testing.TB) *world{"disk": threeNodes, "memory": threeNodesInMemory} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -444,7 +444,7 @@ func TestCutOutlivesWritesAndMoves(t *testing.T) {
 	}
 }
 
-func TestReleaseOfCutWaitsForPageOnSlowDisk(t *testing.T) {
+func TestReleasingConsistentCutWaitsForReadInProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startColdNode(t, sessionSet{sessions: 300, partitions: 1, ttl: time.Hour}, vfs.NewMem(), "data")
 		defer n.close()
@@ -470,7 +470,7 @@ func TestReleaseOfCutWaitsForPageOnSlowDisk(t *testing.T) {
 	})
 }
 
-func TestCutIsLostWithItsNode(t *testing.T) {
+func TestConsistentCutIsLostWhenNodeCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -502,7 +502,7 @@ func TestCutIsClosedWhenSpaceIsLow(t *testing.T) {
 	})
 }
 
-func TestCutErrorNamesImportingOrOutdatedNode(t *testing.T) {
+func TestErrorNamesNodeThatPreventsConsistentCut(t *testing.T) {
 	for want, edit := range map[string]func(*partition.Map){
 		"peer2 still imports":        func(m *partition.Map) { m.Peers[1].Importing = true },
 		"peer2 has an older release": func(m *partition.Map) { m.Level, m.Peers[1].Level = 4, 4 },

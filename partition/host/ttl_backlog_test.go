@@ -22,7 +22,7 @@ func nodeWithBacklog(t *testing.T, sessions int, ttl time.Duration) *coldNode {
 	return n
 }
 
-func TestBacklogExpiresAtTheDisksRate(t *testing.T) {
+func TestBacklogOfExpiredKeysIsDeletedNearDiskSpeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := nodeWithBacklog(t, 15_000, time.Hour)
 		defer n.close()
@@ -131,7 +131,7 @@ func TestTransactionTreatsExpiredKeysAsAbsent(t *testing.T) {
 	})
 }
 
-func TestWaiterExpiresLockThatWasShortened(t *testing.T) {
+func TestWaiterWakesOnTimeAfterLockTTLIsShortened(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := meteredNode(t, 1)
 		defer w.close()

@@ -11,7 +11,7 @@ import (
 )
 
 // A transaction keeps its locks for as long as its deciding partition is away.
-func TestPruningContinuesPastLockedKey(t *testing.T) {
+func TestExpiryIndexPruningContinuesPastLockedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()
@@ -47,7 +47,7 @@ func TestPruningContinuesPastLockedKey(t *testing.T) {
 
 // A delayed write, for example on a lagging follower, may recreate an index entry that pruning has just found stale. If
 // pruning deleted the entry, the expirer would never find the value.
-func TestPruningKeepsEntryWhoseValueMayStillArrive(t *testing.T) {
+func TestPruningKeepsExpiryEntryThatDelayedWriteMayNeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()

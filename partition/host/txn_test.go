@@ -50,7 +50,7 @@ func putLine(key, value string) txn.Line {
 
 // The old image has intents. They can be finished only when another replica is in sync, and the others get in sync only
 // after their rescue. So the rescue must not wait for the intents.
-func TestRescueDoesNotWaitForIntentsOfOldDiskImage(t *testing.T) {
+func TestWritesAreRecoveredAfterDiskRollbackDespiteStaleIntents(t *testing.T) {
 	for name, c := range map[string]struct {
 		laterWrites int
 		rescues     bool

@@ -78,7 +78,7 @@ func TestTraceAndHistogramsNameTheSlowDisk(t *testing.T) {
 	}
 }
 
-func TestTraceAndStatusNameTheLock(t *testing.T) {
+func TestLockWaitAppearsInTraceAndStatus(t *testing.T) {
 	withDisks(t, func(t *testing.T, w *world, _ map[id]*disk) {
 		release := w.lock(3, putLine("k", "locked"))
 		go w.expectWait(1, latency.Lock)

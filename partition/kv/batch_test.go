@@ -26,7 +26,7 @@ func TestBatchSkipsKeyAfterUnknownOutcome(t *testing.T) {
 	}
 }
 
-func TestBatchEndsOnDrainAfterItsFirstGroup(t *testing.T) {
+func TestDrainingServiceExecutesOnlyFirstGroupOfBatch(t *testing.T) {
 	s, _ := newService(kv.Config{})
 	s.Drain()
 	batch := s.NewBatch(kv.Caller{}, kv.BatchOptions{})

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-func TestLargeValueIsReadInTwoStepsIfWanted(t *testing.T) {
+func TestLargeValueIsFetchedOnlyIfCallerWantsThatVersion(t *testing.T) {
 	for wanted, want := range map[bool][]int{true: {kv.SmallValue, large}, false: {kv.SmallValue}} {
 		s, table := newService(kv.Config{})
 		table.value = make([]byte, large)

@@ -7,7 +7,7 @@ import (
 )
 
 // A long poll that times out reports the state at its end, so it must not miss a write during the wait.
-func TestTimedOutWaitLinearizesAtItsEnd(t *testing.T) {
+func TestTimedOutLongPollThatMissesWriteIsViolation(t *testing.T) {
 	for changed, want := range map[bool]int{false: 0, true: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			h := NewHistory()

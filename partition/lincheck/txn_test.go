@@ -31,7 +31,7 @@ func txnOf(called, returned time.Duration, status Status, ops string) *Txn {
 	return t
 }
 
-func TestListsDetectAnomalies(t *testing.T) {
+func TestListAppendCheckerDetectsTransactionAnomalies(t *testing.T) {
 	const ok = Committed
 	for _, c := range []struct {
 		name    string

@@ -166,7 +166,7 @@ func TestPagesCoverWholeListing(t *testing.T) {
 
 // The page ends where the failed stream ends, even though other streams have more keys. The next page starts after that
 // cursor, so this page must include the cursor's key if any stream has it.
-func TestPageEndsAtFailedRefill(t *testing.T) {
+func TestMergedPageEndsAtCursorOfFailedStream(t *testing.T) {
 	items := func(keys ...string) (items []partition.Listed) {
 		for _, key := range keys {
 			items = append(items, partition.Listed{Key: []byte(key)})

@@ -41,7 +41,7 @@ func putIfAbsent(counter uint64) *partition.Op {
 }
 
 // A condition that fails writes nothing, so it is a read. Without a lease, a new primary may have deleted the key.
-func TestFailedConditionNeedsLease(t *testing.T) {
+func TestPrimaryReportsFailedConditionOnlyWhileHoldingLease(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	seen, end := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start.Add(n.cfg.LeaseDuration)
 	if _, out, err := n.Propose(1, putIfAbsent(1), seen, end-1, 1000); err != nil || !out.Failed {
@@ -99,7 +99,7 @@ func TestPendingWriteAtTermEndHasUnknownOutcome(t *testing.T) {
 }
 
 // Each round of persistCommits costs every node an fsync, which delays client writes.
-func TestPersistCommitsBatchesPartitions(t *testing.T) {
+func TestCommitSequencesOfManyPartitionsArePersistedTogether(t *testing.T) {
 	const partitions = 64
 	m := onePartition(1)
 	m.Settings.Partitions = partitions
@@ -137,7 +137,7 @@ func TestPersistCommitsBatchesPartitions(t *testing.T) {
 }
 
 // The message with the commit sequence may be lost with its connection.
-func TestPersistCommitIsRetriedAfterMessageLoss(t *testing.T) {
+func TestCommitSequenceIsPersistedAgainAfterMessageLoss(t *testing.T) {
 	n := newServingPrimary(onePartition(1, 2))
 	now := start
 	if accepted, _, err := n.Propose(1, putOp(1), Lookup{}, now, 1000); !accepted {

@@ -232,7 +232,7 @@ func TestCommitBroadcastOmitsUncommittedEntries(t *testing.T) {
 
 // A write that is in flight when a new replica becomes primary is retried there. That replica must be able to tell
 // that the write is new.
-func TestNewReplicaLogReachesBackToBroadcastCommit(t *testing.T) {
+func TestNewReplicaGetsAllEntriesAfterLastAnnouncedCommit(t *testing.T) {
 	for _, pause := range []int{1, 2, 5, 20} { // ticks between two entries
 		m := onePartition(1)
 		m.Peers = append(m.Peers, partition.Peer{ID: 4})
@@ -254,7 +254,7 @@ func TestNewReplicaLogReachesBackToBroadcastCommit(t *testing.T) {
 	}
 }
 
-func TestDedupeTrimRemovesObsoleteOrigins(t *testing.T) {
+func TestDedupeForgetsSendersWhoseEntriesAreAllTrimmed(t *testing.T) {
 	const starts = 100
 	d := newDedupe(0)
 	idOf := func(seq partition.Seq) partition.OpID {

@@ -41,8 +41,8 @@ func failpointSeed(t *testing.T) uint64 {
 	return cmp.Or(luckySeeds[subtest], 1)
 }
 
-// TestBrokenRulesAreCaught enables one failpoint at a time. The simulation must notice.
-func TestBrokenRulesAreCaught(t *testing.T) {
+// TestSimulationDetectsInjectedReplicationBugs enables one failpoint at a time. The simulation must notice.
+func TestSimulationDetectsInjectedReplicationBugs(t *testing.T) {
 	for _, rule := range replicationRules {
 		t.Run(string(rule), func(t *testing.T) {
 			failpoint.Set(t, rule)
@@ -65,7 +65,7 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 }
 
 // Each invariant of transactions has a failpoint, which the histories with transactions must notice.
-func TestBrokenRulesOfTransactionsAreCaught(t *testing.T) {
+func TestSimulationDetectsInjectedTransactionBugs(t *testing.T) {
 	for _, rule := range txnRules {
 		t.Run(string(rule), func(t *testing.T) {
 			catchTxnFailpoint(t, rule, "", func(w *simulation) { w.addTransactions(workloads[w.seed%uint64(len(workloads))]) })
@@ -73,7 +73,7 @@ func TestBrokenRulesOfTransactionsAreCaught(t *testing.T) {
 	}
 }
 
-func TestBrokenRulesAreCaughtByAudits(t *testing.T) {
+func TestSimulationDetectsSkippedReadValidation(t *testing.T) {
 	failpoint.Set(t, failpoint.SkipSecondLook)
 	const maxHistories = 2000 // it is caught within 100
 	first := failpointSeed(t)
@@ -88,7 +88,7 @@ func TestBrokenRulesAreCaughtByAudits(t *testing.T) {
 
 // The oracle normally detects a bug first. With the oracle disabled, each workload must detect it from the responses
 // alone.
-func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
+func TestWorkloadsDetectInjectedBugsWithoutOracle(t *testing.T) {
 	for _, c := range []struct {
 		workload string
 		rule     failpoint.Rule
@@ -135,7 +135,7 @@ func catchTxnFailpoint(t *testing.T, rule failpoint.Rule, prefix string, prepare
 }
 
 // Trimming the log while a replica is offline loses no writes, but forces repeated snapshots.
-func TestBrokenRulesAreCaughtByCatchUp(t *testing.T) {
+func TestSimulationDetectsLogTrimmedWhileReplicaIsOffline(t *testing.T) {
 	failpoint.Set(t, failpoint.KeepNothing)
 	const maxHistories = 200 // it is caught within 5
 	first := failpointSeed(t)
@@ -149,7 +149,7 @@ func TestBrokenRulesAreCaughtByCatchUp(t *testing.T) {
 }
 
 // A node that drops its peers without confirmation loses no writes, but its death makes partitions unavailable.
-func TestBrokenRulesAreCaughtByMinority(t *testing.T) {
+func TestSimulationDetectsFollowerDroppedWithoutConfirmation(t *testing.T) {
 	failpoint.Set(t, failpoint.DropAnyone)
 	const maxHistories = 2000 // it is caught within 10
 	first := failpointSeed(t)

@@ -125,7 +125,7 @@ func TestConnectedReplicaContinuesWhenOtherReplicaIsIsolated(t *testing.T) {
 }
 
 // The network comes back, but not on all links in the same instant.
-func TestReconnectedNodeWaitsForItsPartnerBeforeBreakingTie(t *testing.T) {
+func TestBothReplicasStayInSyncWhenLinksRecoverOneByOne(t *testing.T) {
 	for first, partner := range map[partition.NodeID]partition.NodeID{1: 2, 2: 1} {
 		w := zonedCluster(t, "---", 2)
 		w.cut(1, 2, 3)
@@ -228,7 +228,7 @@ func TestBlackholedZoneHandsOverItsPartitions(t *testing.T) {
 
 // Node 1 is the preferred primary but cannot serve, because it does not reach node 3, the only replica in the other
 // zone.
-func TestDeposedPrimaryBacksOff(t *testing.T) {
+func TestPartitionStaysMostlyWritableWhenPreferredPrimaryCannotReachOtherZone(t *testing.T) {
 	for _, level := range []partition.Level{partition.SpreadLevel, partition.NewestLevel} {
 		w := zonedCluster(t, "aab", 3)
 		w.raft.latest().Level = level

@@ -52,7 +52,7 @@ func TestUncleanElectionIsConfirmedOnlyByCompleteReplica(t *testing.T) {
 }
 
 // The replication factor has fallen from five to three while node 5 is down.
-func TestShrinkWaitsForTargetThatIsDown(t *testing.T) {
+func TestSurplusReplicasStayInSyncWhileTargetNodeIsDown(t *testing.T) {
 	for state, want := range map[partition.PeerState]int{partition.Active: 0, partition.Leaving: 1} {
 		m := inSync(1, 2, 3, 4, 5)
 		m.Table[0].InSync, m.Table[0].Target = []partition.NodeID{1, 2, 3, 4}, []partition.NodeID{1, 2, 5}

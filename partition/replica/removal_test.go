@@ -90,7 +90,7 @@ func TestStaleDropDoesNotDeleteReplica(t *testing.T) {
 	}
 }
 
-func TestRemovalKeepsFormerReplica(t *testing.T) {
+func TestReplicaIsNotDeletedWhileMapListsItAsFormerlyInSync(t *testing.T) {
 	for _, former := range [][]partition.NodeID{nil, {3}} {
 		m := inSync(1, 2, 3)
 		m.Table[0].InSync, m.Table[0].Target, m.Table[0].Former = []partition.NodeID{1}, []partition.NodeID{1, 2}, former

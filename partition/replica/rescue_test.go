@@ -28,7 +28,7 @@ func TestDelayedQueryIsNotMistakenForDiskRollback(t *testing.T) {
 
 // The replica has committed entries that its primary lacks. After a disk rollback it rescues them. After an operator's
 // rollback it must not, because clients may have deleted these keys since.
-func TestRescueSkipsEntriesDiscardedByOperator(t *testing.T) {
+func TestEntriesRolledBackByOperatorAreNotReimported(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	ahead := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, Commit: 50, LogStart: 1, Terms: terms}
 	behind := partition.Position{Last: partition.EntryID{Term: 5, Seq: 40}, Commit: 40, LogStart: 1, Terms: terms}

@@ -24,7 +24,7 @@ func restarted(id partition.NodeID, level partition.Level, log partition.Positio
 	return n
 }
 
-func TestRescueIsOnlyForDivergedLogs(t *testing.T) {
+func TestFollowerReimportsLostWritesOnlyIfLogsDivergedOrBeforeUpgrade(t *testing.T) {
 	written := committedLog(40)
 	written.Extend(&partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: 41}})
 	writtenInRepeatedTerm := committedLog(40)
@@ -96,7 +96,7 @@ func TestRolledBackPrimaryStopsServingOnlyWithoutNewWrites(t *testing.T) {
 	}
 }
 
-func TestDetachedReplicaSaysWhetherItIsAhead(t *testing.T) {
+func TestFormerReplicaReportsWhetherItIsAheadOfPrimary(t *testing.T) {
 	for name, stored := range map[string]map[partition.ID]partition.Position{
 		"empty": nil, "behind": {0: committedLog(30)}, "ahead": {0: committedLog(500)},
 	} {

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestSuspectsListsOnlyFailedPeersStillInMap(t *testing.T) {
+func TestUnreachablePeerIsSuspectUntilItRespondsOrIsRemoved(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2, 3))
 	want := func(suspects ...partition.NodeID) {
 		t.Helper()

@@ -88,7 +88,7 @@ func TestReceiptWithoutIdempotencyKeyOmitsLargeValue(t *testing.T) {
 
 // A retry queued behind another transaction must see the receipt that the original request has created in the meantime,
 // even once that receipt is committed.
-func TestQueuedDecideSeesNewReceipt(t *testing.T) {
+func TestQueuedRetryDetectsThatOriginalTransactionCommitted(t *testing.T) {
 	s := newStepper(t)
 	keyed := func(attempt uint64) *txn.Step {
 		step := stepOf(txn.Decide, attempt, partition.OpPut)
@@ -109,7 +109,7 @@ func TestQueuedDecideSeesNewReceipt(t *testing.T) {
 }
 
 // Without a tombstone, a node that joins would import an older value of the deleted key.
-func TestResolvedDeleteLeavesTombstone(t *testing.T) {
+func TestTransactionalDeleteLeavesTombstone(t *testing.T) {
 	s := newStepper(t)
 	s.n.cfg.Tombstones = 0
 	s.start(stepOf(txn.Prepare, 1, partition.OpDelete), partition.Record{})
@@ -138,7 +138,7 @@ func TestStepIsRejectedWhenFeatureLevelsDiffer(t *testing.T) {
 	}
 }
 
-func TestPauseRejectsDecideWithIntents(t *testing.T) {
+func TestPausedPrimaryRejectsCommitOnlyIfTransactionHasIntents(t *testing.T) {
 	s := newStepper(t)
 	s.n.PauseTransactions(start.Add(tick))
 	step := stepOf(txn.Decide, 1, partition.OpPut)
@@ -149,7 +149,7 @@ func TestPauseRejectsDecideWithIntents(t *testing.T) {
 	s.start(stepOf(txn.Decide, 2, partition.OpPut), partition.Record{})
 }
 
-func TestIntentKeepsExpiry(t *testing.T) {
+func TestTransactionalPutCanKeepExistingExpiry(t *testing.T) {
 	s := newStepper(t)
 	old := partition.Record{Expires: partition.Time(simTime).After(txn.RetryWindow)}
 	step := stepOf(txn.Prepare, 1, partition.OpPut)

@@ -35,7 +35,7 @@ func firstTakeovers(self partition.NodeID, m *partition.Map) (ids []partition.ID
 	return ids, at
 }
 
-func TestSuccessionSharesPrimariesByWeight(t *testing.T) {
+func TestFailoverDistributesPrimariesByNodeWeight(t *testing.T) {
 	for weight, want := range map[int]int{1: 30, 2: 40} {
 		m := ledByNode1(60, partition.CapacityLevel)
 		m.Peers[0].State, m.Peers[1].Weight = partition.Down, weight
@@ -49,7 +49,7 @@ func TestSuccessionSharesPrimariesByWeight(t *testing.T) {
 	}
 }
 
-func TestSuccessionUsesTargetOrderBelowCapacityLevel(t *testing.T) {
+func TestFailoverPromotesFirstFollowerBeforeUpgrade(t *testing.T) {
 	if ids, _ := firstTakeovers(2, ledByNode1(60, partition.CapacityLevel-1)); len(ids) != 60 {
 		t.Errorf("the second of the target takes %d of 60 partitions", len(ids))
 	}

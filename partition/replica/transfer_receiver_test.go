@@ -98,7 +98,7 @@ func TestRepeatedDeltaStillRepairsDivergedKeys(t *testing.T) {
 
 // Node 3 was offline while the primary's disk was rolled back to entry 100. Its later entries are rescued when it
 // returns. So the next primary, whose log is short, must know that term 10 began with entry 101.
-func TestSnapshotKeepsTermStartForRescue(t *testing.T) {
+func TestReplicaBuiltFromSnapshotRecognizesEntriesLostInRollback(t *testing.T) {
 	lost := partition.EntryID{Term: 7, Seq: 110}
 	from := partition.Position{
 		Last: partition.EntryID{Term: 10, Seq: 200}, LogStart: 50, Commit: 200,
@@ -113,7 +113,7 @@ func TestSnapshotKeepsTermStartForRescue(t *testing.T) {
 	}
 }
 
-func TestUnstoredChunkBytes(t *testing.T) {
+func TestReceivedChunkBytesCountAsPendingUntilStored(t *testing.T) {
 	n := New(DefaultConfig(2, 1), nil, start)
 	n.SetMap(onePartition(1, 2), start)
 	values := []partition.KeyState{{Key: []byte("k"), Found: true, Record: partition.Record{Value: make([]byte, 999)}}}

@@ -112,7 +112,7 @@ func wantSums(t *testing.T, x *simTxns, r *simRequest, when string) {
 }
 
 // The receipt is on too few disks. Returning it would report a commit that the next failure could undo.
-func TestReceiptBelowMinInSyncHasUnknownOutcome(t *testing.T) {
+func TestCommittedTransactionReportsUnknownOutcomeBelowMinInSync(t *testing.T) {
 	for _, kind := range []txn.StepKind{txn.Decide, txn.Abort} {
 		s := newStepper(t)
 		s.n.SetMap(nextMap(s.n, func(row *partition.Row) { row.MinInSync = 2 }), start)

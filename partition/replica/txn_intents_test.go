@@ -48,7 +48,7 @@ func (k lockedKey) holder(now health.Instant) uint64 {
 }
 
 // A coordinator whose Prepare has timed out releases the key. The queued Prepare must not take the lock later.
-func TestReleaseRemovesWaitingPrepare(t *testing.T) {
+func TestAbortedTransactionLeavesLockQueue(t *testing.T) {
 	k := newLockedKey(t)
 	isRefused := func(r Completion) bool { return r.Ticket == 2 && errors.Is(r.Err, partition.ErrUnavailable) }
 	if responses := k.step(10, txn.Resolve, 2, start); !slices.ContainsFunc(responses, isRefused) {

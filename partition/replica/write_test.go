@@ -98,7 +98,7 @@ func TestFullDiskAcceptsDeletesButNoPuts(t *testing.T) {
 }
 
 // Releases below partition.TxnLevel cannot decode an outcome with a TTL.
-func TestWriteThatKeepsExpiryReportsTTLOnlyFromTxnLevel(t *testing.T) {
+func TestWriteThatKeepsExpiryReportsTTLOnlyAfterUpgrade(t *testing.T) {
 	for level, want := range map[partition.Level]time.Duration{partition.TxnLevel - 1: 0, partition.TxnLevel: time.Minute} {
 		m := onePartition(1)
 		m.Level = level

@@ -85,7 +85,7 @@ func TestSubscriptionReceivesOnlyEventsThatFollowItsCursorWithoutGap(t *testing.
 	}
 }
 
-func TestSubscriptionParksWhenQueueIsFullOrClientMustRead(t *testing.T) {
+func TestSubscriptionPausesWhenQueueIsFullOrValueIsOmitted(t *testing.T) {
 	large := partition.Listed{Record: partition.Record{Value: make([]byte, changefeedBufferBytes)}}
 	for _, item := range []partition.Listed{large, {LeftOut: true}} {
 		s := subscriptionAt(afterEntry(1, 10))
@@ -105,7 +105,7 @@ func TestSubscriptionWithFullQueueAdvancesOnlyOnEmptyResponses(t *testing.T) {
 	s.expect(t, "[] cursor 20 closed 2 parked")
 }
 
-func TestPollOfLongestPrefixesFitsItsLane(t *testing.T) {
+func TestPollForManyLongPrefixesFitsMessageSizeLimit(t *testing.T) {
 	var all []*subscription
 	for i := range 1000 {
 		s := subscriptionAt(afterEntry(1, 10))

@@ -43,7 +43,7 @@ func TestKnownCommitIgnoresSequencesFromBeforeReset(t *testing.T) {
 
 // A primary looks for a duplicate only among the entries after MadeAfter. Raising it after an attempt that may have
 // been executed could apply the write twice.
-func TestMadeAfterRisesOnlyIfNoAttemptWasAmbiguous(t *testing.T) {
+func TestRetryAdvancesDedupeStartOnlyIfNoAttemptWasAmbiguous(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		first     []reply

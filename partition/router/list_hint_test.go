@@ -55,7 +55,7 @@ func fullyReplicatedMap(primaries ...partition.NodeID) *partition.Map {
 	return m
 }
 
-func TestPageIsTheSameWithAnyHint(t *testing.T) {
+func TestPageEndHintDoesNotChangeListingResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, stop := startRouter(letterPrimaries{}, fullyReplicatedMap(1, 2))
 		defer stop()
@@ -84,7 +84,7 @@ func TestPageIsTheSameWithAnyHint(t *testing.T) {
 	})
 }
 
-func TestHintIsUsedOnlyWhereItCanHelp(t *testing.T) {
+func TestPageEndHintIsIgnoredForUnsuitableListingOrPlacement(t *testing.T) {
 	older, partial := fullyReplicatedMap(1, 2), fullyReplicatedMap(1, 2)
 	older.Level--
 	partial.Table[1].InSync = []partition.NodeID{2, 3}

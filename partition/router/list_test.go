@@ -13,7 +13,7 @@ func pageWith(key string) reply {
 	return replyWith(&rpc.List{Page: partition.Page{Items: []partition.Listed{{Key: []byte(key)}}}}, nil)
 }
 
-func TestListRereadsPageAfterRetryUpToLimit(t *testing.T) {
+func TestListingRereadsDelayedPageALimitedNumberOfTimes(t *testing.T) {
 	other, wanted := pageWith("other"), pageWith("wanted")
 	for name, replies := range map[string][]reply{
 		"no wait":            {wanted, other},
@@ -33,7 +33,7 @@ func TestListRereadsPageAfterRetryUpToLimit(t *testing.T) {
 	}
 }
 
-func TestRangesAreNotSentToOlderNodes(t *testing.T) {
+func TestRangeListingsAreNotSentToOlderNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := mapWithPrimary(1, 2)
 		m.Level = rpc.RangeLevel - 1

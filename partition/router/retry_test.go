@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestCancellationIsUnknownForWritesOnly(t *testing.T) {
+func TestCancellationGivesUnknownOutcomeForWritesButNotReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, stop := startRouter(&scriptedNet{replies: []reply{hang}}, mapWithPrimary(1, 2))
 		defer stop()

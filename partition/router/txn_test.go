@@ -12,7 +12,7 @@ import (
 )
 
 // The partition may have lost the receipt of a transaction that was committed, so an operator must learn of its keys.
-func TestFinishNamesKeysWhoseDecisionMayBeLost(t *testing.T) {
+func TestTransactionRecoveryLogsKeysIfDecisionMayHaveBeenLost(t *testing.T) {
 	replyOf := func(status txn.Status) reply {
 		return replyWith(&rpc.Steps{Steps: []*txn.Step{{Reply: txn.Reply{Status: status}}}}, nil)
 	}

@@ -82,7 +82,7 @@ func checkAttempts(t *testing.T, got []sentRequest, ids, attempts []int, madeAft
 	}
 }
 
-func TestWriteHasUniqueIDAndLatestCommit(t *testing.T) {
+func TestWriteCarriesUniqueIDAndLatestKnownCommitSequence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := &scriptedNet{replies: []reply{done}}
 		r, stop := startRouter(net, mapWithPrimary(1, 2))

@@ -44,7 +44,7 @@ func TestSharedPollKeepsItsFormat(t *testing.T) {
 	}
 }
 
-func TestPollWithSetIDKeepsItsFormat(t *testing.T) {
+func TestPollWithPrefixSetIDHasStableWireFormat(t *testing.T) {
 	var messages []string
 	for _, prefixes := range []Prefixes{{[]byte("ab")}, nil} {
 		sent := &Poll{Version: 41, Prefix: []byte("a"), Prefixes: prefixes, Sender: 3, SetID: 9, KnownClosed: 7, Parts: []Part{{}}}

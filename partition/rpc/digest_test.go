@@ -33,7 +33,7 @@ func TestDigestKeepsItsWireFormat(t *testing.T) {
 }
 
 // The store strips the hidden-key prefix from these bounds, so they must have it.
-func TestDigestOfHiddenKeysNeedsHiddenBounds(t *testing.T) {
+func TestDigestRequestForInternalKeysRejectsUserKeyAsBound(t *testing.T) {
 	for bound, want := range map[string]error{"": nil, txn.ReceiptPrefix: nil, "k": ErrMalformed} {
 		q := &Digest{Range: KeyRange{Hidden: true, To: []byte(bound)}}
 		if _, err := DecodeRequest(join(EncodeRequest(q))); err != want {

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestEndsWaitIsTrueOnlyForRequestsThatUnblockOthers(t *testing.T) {
+func TestRequestsThatUnblockWaitersAreRecognized(t *testing.T) {
 	step := func(kind txn.StepKind, intentsIn ...partition.ID) Call {
 		return &Steps{Steps: []*txn.Step{{Kind: kind, Term: 1, Receipt: txn.Receipt{Partitions: intentsIn}}}}
 	}

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestLedAtReplacesPartitionsOnTheWire(t *testing.T) {
+func TestListRequestWithMapVersionOmitsPartitionIDs(t *testing.T) {
 	led := []partition.ID{3, 700}
 	for _, c := range []struct {
 		sent, received Call
@@ -32,7 +32,7 @@ func TestLedAtReplacesPartitionsOnTheWire(t *testing.T) {
 	}
 }
 
-func TestListIsMalformedIfFlagsContradictBeforeField(t *testing.T) {
+func TestListRequestIsRejectedIfFlagsContradictUpperBound(t *testing.T) {
 	for name, request := range map[string]string{
 		"reverse without the field": "6c2000000009000000",
 		"forward with an empty end": "6c100000000900000000",

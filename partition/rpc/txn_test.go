@@ -113,7 +113,7 @@ func TestTxnWireFormat(t *testing.T) {
 }
 
 // A new field of an attempt, an operation or a receipt must be encoded too, or be listed here.
-func TestStepsKeepEveryField(t *testing.T) {
+func TestTransactionStepEncodingKeepsEveryField(t *testing.T) {
 	s := txn.Step{
 		Kind: txn.Decide, Term: 1,
 		Attempt: golden.Filled[txn.Attempt](), Line: golden.Filled[txn.Line](), Receipt: golden.Filled[txn.Receipt](),

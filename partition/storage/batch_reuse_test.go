@@ -11,7 +11,7 @@ import (
 
 // A batch caches the lengths of the values that it writes. Reset must clear them, because another batch may replace the
 // values.
-func TestReusedBatchDeletesSegmentsOfAnotherBatch(t *testing.T) {
+func TestReusedBatchLeaksNoSegmentsWhenOverwritingLargeValue(t *testing.T) {
 	const segmentPrefix = "\n" + "0000000000000001" + "07" // of slot 1
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)

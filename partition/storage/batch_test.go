@@ -163,7 +163,7 @@ var transferSteps = []struct {
 	}, "log 1 to 0/0 terms [] stamp 0 commit 0", ""},
 }
 
-func TestTransferIntoReplica(t *testing.T) {
+func TestEachTransferStepUpdatesReplicaDataAndLogPosition(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)

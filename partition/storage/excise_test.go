@@ -166,7 +166,7 @@ func checkRepair(t *testing.T, fs *vfs.MemFS, table string) {
 	}
 }
 
-func TestViewOfExcisedReplicaFails(t *testing.T) {
+func TestOpenViewFailsAfterRepairRemovesItsReplica(t *testing.T) {
 	fs := sixReplicas(t, 1)
 	flipBitIn(t, fs, valueIn(3, 6))
 	s := open(t, fs)
@@ -216,7 +216,7 @@ func TestExciseLosesNoKeysNextToOtherCorruption(t *testing.T) {
 	}
 }
 
-func TestCorruptionPausesCompactionsAndStopsWritesBeforeStall(t *testing.T) {
+func TestCorruptionThatBlocksCompactionIsReportedBeforeWritesStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := sixReplicas(t, 1)
 		flipBitIn(t, fs, valueIn(3, 6))
@@ -244,7 +244,7 @@ func TestCorruptionPausesCompactionsAndStopsWritesBeforeStall(t *testing.T) {
 	})
 }
 
-func TestCorruptionInNodeSlotIsNotRepairable(t *testing.T) {
+func TestCorruptNodeMetadataIsNotRepairable(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	must(t, s.SetMeta(map[string][]byte{"a": []byte(noise(5000, 1)), "b": []byte(noise(5000, 2))}))

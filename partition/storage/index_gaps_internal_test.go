@@ -6,7 +6,7 @@ import (
 )
 
 // A commit comes between a scan's second read and its confirmation of the gap.
-func TestGapNeverCoversConcurrentEntry(t *testing.T) {
+func TestCachedEmptyRangeExcludesConcurrentlyWrittenKey(t *testing.T) {
 	for written, want := range map[string]string{"a": "x", "b": "b", "c": "c", "p": "p", "y": "x"} {
 		var g indexGaps
 		run := indexGap{start: []byte("b"), end: []byte("z"), deleted: 10 * minGapKeys}

@@ -95,7 +95,7 @@ func TestScanOfQueueSkipsConsumedJobs(t *testing.T) {
 	}
 }
 
-func TestScansAroundGapsMatchModel(t *testing.T) {
+func TestScansOverDeletedRangesMatchModel(t *testing.T) {
 	const jobs = 600
 	r := rand.New(rand.NewPCG(1, 2))
 	q := newQueue(t, jobs)

@@ -95,7 +95,7 @@ func TestIndexServesOnlyItsGeneration(t *testing.T) {
 	})
 }
 
-func TestIndexReplacedDuringScanOrStepIsNotUsed(t *testing.T) {
+func TestScanAndBuildStopUsingIndexThatIsReplacedOrDropped(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		load(t, s, createSlots(t, s, 2), "k/", 40, 1)
 		buildIndex(t, s)
@@ -218,7 +218,7 @@ func TestCorruptIndexIsNotUsedAndCanBeRebuilt(t *testing.T) {
 	}
 }
 
-func TestIndexBuildMarksCorruptRecordForLookup(t *testing.T) {
+func TestIndexBuildFlagsCorruptRecordSoListingsReadIt(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
 	load(t, s, createSlots(t, s, 1), "k/", 1, 1)

@@ -100,7 +100,7 @@ func (j *journaled) expectLost(since partition.EntryID) {
 
 func longKey(i int) string { return fmt.Sprint(i, strings.Repeat(".", 500)) }
 
-func TestChangedKeysAreExactAndRejectEntryOfOtherHistory(t *testing.T) {
+func TestJournalListsChangedKeysOnlySinceEntriesOfItsOwnLog(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		r := rand.New(rand.NewPCG(soak.Seed(t), 0))
 		j := newJournaled(t, s, 0)
@@ -195,7 +195,7 @@ func TestOneBatchJournalsSeveralReplicas(t *testing.T) {
 }
 
 // The bytes are stored and sent, so they must never change.
-func TestJournalHasHotKeyOnce(t *testing.T) {
+func TestJournalStoresRepeatedlyWrittenKeyOnce(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		j := newJournaled(t, s, 0)
 		j.write(7, "a")
@@ -258,7 +258,7 @@ func TestJournalIsNotTrimmedDuringSlowSnapshot(t *testing.T) {
 }
 
 // The position may be older than the view. An increment without the trimmed entries would silently lack their keys.
-func TestChangedKeysNoticeLogThatWasTrimmedMeanwhile(t *testing.T) {
+func TestListingChangedKeysFailsIfNeededEntriesWereJustTrimmed(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) {

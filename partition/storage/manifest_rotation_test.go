@@ -26,7 +26,7 @@ import (
 
 // A node with 256 MiB gives its store 32 MiB. Startup may use another 32 MiB, which garbage collection overhead
 // doubles.
-func TestStartWithLongestManifestFitsSmallNode(t *testing.T) {
+func TestOpeningLargestManifestFitsMemoryOfSmallNode(t *testing.T) {
 	const storeMemory = 32 << 20
 	mem := sixReplicas(t, 1)
 	meter := &heapMeterFS{FS: mem}
@@ -181,7 +181,7 @@ func expectNoAlarm(t *testing.T, s *storage.Store) {
 }
 
 // Power is lost before each change of the disk, and none, some or all of what was not synced survives.
-func TestCrashDuringRotationLosesNoKeyAndRaisesNoAlarm(t *testing.T) {
+func TestStoreIsIntactAfterCrashDuringManifestRotation(t *testing.T) {
 	type crash struct {
 		files *vfs.MemFS
 		keys  int // that were committed before it

@@ -83,7 +83,7 @@ func TestCleanStopLeavesNothingInTheWAL(t *testing.T) {
 
 // Power is lost before each write during startup, flushes, a repair, compactions and shutdown, and any part of the
 // unsynced data may survive. The store must open, with each replica either complete or absent.
-func TestPowerLossDuringRepairRaisesNoAlarm(t *testing.T) {
+func TestStoreOpensAfterPowerLossDuringRepair(t *testing.T) {
 	rng := rand.New(rand.NewPCG(soak.Seed(t), 0))
 	losses := 0
 	for losses < soak.Size(1, 2000) && !t.Failed() {

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestPositionFollowsTheLog(t *testing.T) {
+func TestStoredPositionReflectsEveryLogChange(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)

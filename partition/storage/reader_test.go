@@ -16,7 +16,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-func TestKeysResumeAndStop(t *testing.T) {
+func TestPagedKeyScanReturnsEachKeyOnce(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	keys := []string{"a", "a\x00", "a\x00\x00", "ab", "b", "\xff", "\xff\xff"}

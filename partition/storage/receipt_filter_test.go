@@ -41,7 +41,7 @@ func refreshFilter(t *testing.T, s *storage.Store) {
 	}
 }
 
-func TestAbsentReceiptsCostNoSearch(t *testing.T) {
+func TestFilterAvoidsLookupsOfAbsentTransactionReceipts(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	expectMisses := func(when string, from, to, want int) {

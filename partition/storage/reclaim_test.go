@@ -11,7 +11,7 @@ import (
 )
 
 // The deleted keys are few, and have nine tenths of the bytes.
-func TestReclaimWeighsGarbageByBytes(t *testing.T) {
+func TestSpaceIsReclaimedWhenFewKeysHoldMostGarbage(t *testing.T) {
 	const small, smallBytes, deleted = 20_000, 20, 12 << 20
 	for _, c := range []struct {
 		name    string
@@ -130,7 +130,7 @@ func (f onCreate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 
 // 30 % of the disk is free. Client writes are rejected once the free space falls below the reserve, an eighth of the
 // disk.
-func TestReclaimStaysOutOfReserveOnDisk70PercentFull(t *testing.T) {
+func TestCompactionUsesNoReservedSpaceOnDisk70PercentFull(t *testing.T) {
 	const disk, values, size = 128 << 20, 90, 1 << 20
 	const available = disk - values*size - disk/8
 	m := newMeasured(t)
@@ -156,7 +156,7 @@ func TestReclaimStaysOutOfReserveOnDisk70PercentFull(t *testing.T) {
 }
 
 // Pebble's own compactions do not wait for a view, and take both versions of a key to the last level.
-func TestReclaimFreesWhatViewHasPinned(t *testing.T) {
+func TestSpacePinnedByViewIsReclaimedAfterViewCloses(t *testing.T) {
 	const keys, size = 4000, 1000
 	for _, restart := range []bool{false, true} {
 		m := newMeasured(t)

@@ -93,7 +93,7 @@ func TestScrubReadsEachKindOfBlock(t *testing.T) {
 }
 
 // Direct I/O is available only on a real file system.
-func TestScrubOfRealFiles(t *testing.T) {
+func TestScrubDetectsTruncatedOrMissingSSTableOnRealFileSystem(t *testing.T) {
 	for name, damage := range map[string]func(path string) error{
 		"short":   func(path string) error { return os.Truncate(path, 5000) },
 		"missing": os.Remove,

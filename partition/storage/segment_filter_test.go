@@ -39,7 +39,7 @@ func censusOf(t *testing.T, fs vfs.FS) storagetest.Census {
 	return census
 }
 
-func TestFormerLargeValueStopsCostingReads(t *testing.T) {
+func TestOverwriteNeedsNoReadOnceLargeValueHasShrunk(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)
@@ -104,7 +104,7 @@ func unpackStore(t *testing.T, archive string) vfs.FS {
 	return fs
 }
 
-func TestRebuiltFilterLeaksNoSegments(t *testing.T) {
+func TestOverwrittenLargeValuesLeakNoSegmentsAfterFilterRebuild(t *testing.T) {
 	for _, tt := range []struct{ fromRecords, restarts bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		fs := vfs.NewMem()
 		s := openNoCleanup(t, fs)

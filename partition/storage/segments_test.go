@@ -64,7 +64,7 @@ func TestReplacedMediumValueLeavesNoSegment(t *testing.T) {
 	}
 }
 
-func TestKeysDoesNotReadMediumValues(t *testing.T) {
+func TestKeyScanDoesNotReadMediumSizedValues(t *testing.T) {
 	const values, size = 400, 30_000
 	m := newMeasured(t)
 	m.load("a/", values, size)

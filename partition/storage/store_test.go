@@ -146,7 +146,7 @@ func TestCloseLeaksNoGoroutines(t *testing.T) {
 	}
 }
 
-func TestMetadata(t *testing.T) {
+func TestMetadataChangesSurviveRestart(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
 	set := func(m map[string][]byte) {
@@ -170,7 +170,7 @@ func TestMetadata(t *testing.T) {
 	}
 }
 
-func TestFreeSpaceAndSizes(t *testing.T) {
+func TestStoreReportsFreeSpaceAndItsOwnSize(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	if free, _, err := s.Space(); err != nil || free != math.MaxUint64 {

@@ -29,7 +29,7 @@ func TestDeleteSkipsEmptyTombstoneIndex(t *testing.T) {
 	})
 }
 
-func TestTombstonesListsOnlyCurrentTombstones(t *testing.T) {
+func TestTombstoneScanOmitsRewrittenAndSweptKeys(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	keys := []string{"a", "a\x00", "b", "c", "d", "e"}

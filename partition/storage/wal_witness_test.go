@@ -154,7 +154,7 @@ func TestWALMayEndAnywhereInABlock(t *testing.T) {
 }
 
 // If a manifest begins with a compaction, only its first record says which WALs are flushed.
-func TestNewManifestNeedsNoFlushedWAL(t *testing.T) {
+func TestStoreOpensWithoutFlushedWALsAfterManifestRotation(t *testing.T) {
 	fs := sixReplicas(t, 3)
 	db, err := pebble.Open(dir, &pebble.Options{FS: fs, Logger: quietLogger{}, MaxManifestFileSize: 1})
 	must(t, err)
@@ -180,7 +180,7 @@ func TestWitnessIsDeletedWithItsWAL(t *testing.T) {
 }
 
 // To a second process, the files of a running store may look damaged. It must not advise moving them.
-func TestRunningStoreIsLockedRatherThanCorrupt(t *testing.T) {
+func TestOpeningStoreInUseReportsLockRatherThanCorruption(t *testing.T) {
 	fs := sixReplicas(t, 0)
 	open(t, fs)
 	rewriteFile(t, fs, "synced."+newestFile(t, fs, "*.log")+".1000000", nil)

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestCommit(t *testing.T) {
+func TestCoordinatorHandlesEachOutcomeOfCommitPhase(t *testing.T) {
 	runScenarios(t, []scenario{
 		{name: "one line takes one round", keys: "a", idempotencyKey: "k", want: "committed 1", rounds: []round{
 			expect("decide a1", result(version(1))),
@@ -48,7 +48,7 @@ func TestCommit(t *testing.T) {
 	})
 }
 
-func TestCommitWithIdempotencyKey(t *testing.T) {
+func TestTransactionWithIdempotencyKeyCommitsAtMostOnce(t *testing.T) {
 	runScenarios(t, []scenario{
 		{name: "a refusal with an idempotency key is recorded", keys: "ab", idempotencyKey: "k", want: "refused 0 failed", rounds: []round{
 			expect("lock b1", failed), expect("refuse a1"),
@@ -72,7 +72,7 @@ func TestCommitWithIdempotencyKey(t *testing.T) {
 }
 
 // The sweeper relies on the receipt to name all partitions with intents (T6).
-func TestDecideNamesTheParticipants(t *testing.T) {
+func TestCommitDecisionListsParticipatingPartitions(t *testing.T) {
 	c := &script{T: t, now: 1, rounds: []round{expect("try d1, try b1"), expect("decide a1"), expect("commit d1, commit b1")}}
 	if _, err := c.execute("dab", "k"); err != nil || !slices.Equal(c.sent[2].Receipt.Partitions, []partition.ID{1, 3}) {
 		t.Errorf("got the partitions %v, %v, want 1 and 3", c.sent[2].Receipt.Partitions, err)

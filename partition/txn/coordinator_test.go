@@ -8,7 +8,7 @@ import (
 )
 
 // All attempts use the first attempt's deadline (T5). They share a receipt only if the request has an idempotency key.
-func TestAttemptsShareDeadlineAndIdempotentReceipt(t *testing.T) {
+func TestAttemptsShareDeadlineButShareReceiptOnlyWithIdempotencyKey(t *testing.T) {
 	for _, key := range []string{"", "k"} {
 		c := &script{T: t, now: 1, rounds: []round{expect("decide a1", status(Aborted)), expect("decide a2")}}
 		if _, err := c.execute("a", key); err != nil {

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestFinish(t *testing.T) {
+func TestRecoveryCommitsIntentsOnlyIfTheirAttemptCommitted(t *testing.T) {
 	refused := func(s *Step) {
 		found(1)(s)
 		s.Reply.Receipt.Committed = false

@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestPrepare(t *testing.T) {
+func TestCoordinatorHandlesConflictsAndFailuresInPreparePhase(t *testing.T) {
 	half := result(Result{Value: make([]byte, MaxReadBytes/2+partition.MaxFields)})
 	runScenarios(t, []scenario{
 		{name: "it waits only while it holds no lower key", keys: "abcde", want: "committed 0 0 0 0 0", rounds: []round{

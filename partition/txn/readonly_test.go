@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestReadsWithoutLocks(t *testing.T) {
+func TestReadOnlyTransactionTakesLocksOnlyAsFallback(t *testing.T) {
 	first := expect("look a, look b", result(version(7)), result(version(8)))
 	second := expect("confirm a, confirm b")
 	thenLocks := func(rounds ...round) []round {

@@ -52,7 +52,7 @@ func TestReceiptEncodingIsStable(t *testing.T) {
 	checkStored(t, storedReceipt, sampleReceipt, sampleReceipt.Value(), ReceiptOf)
 }
 
-func TestReceiptLevelFieldsKeepTheirEncoding(t *testing.T) {
+func TestNewerIntentAndReceiptFieldsHaveStableEncoding(t *testing.T) {
 	intent := Intent{Attempt: sampleAttempt, Write: sampleIntent.Write, TTL: 7}
 	const attempt = "03028407" + "1030313233343536373839616263646566" + "808080808020" + "4dbc0526"
 	checkStored(t, attempt+"010307ac0205036e6577", intent, intent.Value(), IntentOf)
@@ -113,7 +113,7 @@ func TestIsHiddenRequiresFullPrefix(t *testing.T) {
 	}
 }
 
-func TestReceiptNameDependsOnPartBoundaries(t *testing.T) {
+func TestReceiptNamesDifferForInputsWithSameConcatenation(t *testing.T) {
 	if nameOf([]byte("ab"), []byte("c")) == nameOf([]byte("a"), []byte("bc")) {
 		t.Error("a client can choose a key that gives it the receipt of another")
 	}

@@ -70,7 +70,7 @@ func TestOnlyIncompatibleChangesAreReported(t *testing.T) {
 	}
 }
 
-func TestTypeBehindAliasMayMoveAgain(t *testing.T) {
+func TestMovingAliasedTypeAgainIsCompatible(t *testing.T) {
 	behindAlias := func(name string, more ...string) map[string]*types.Package {
 		return loadChanged(t, append(more, "// import", `import "pipelinedht/partition/below"`, "Operation", name,
 			"type Op struct{ Key string }; func (Op) Size() int { return 0 }", "type Op = below."+name)...)

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 	harness.Main(m)
 }
 
-func TestPartsPrintTheirTables(t *testing.T) {
+func TestBenchmarksPrintResultTables(t *testing.T) {
 	patterns := map[string][]string{
 		"requests": {`GET through another node +\d+ .* GET at the primary  \d.* bare`, `PUT, three replicas, fsynced +\d+ .* bare PUT, fsynced`},
 		"join":     {`a fourth node joins +\d.* s`, `during the leave +[1-9]`},
@@ -52,7 +52,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 }
 
 // The other stores are left out, because they take minutes to build.
-func TestClientsPrintTheirTables(t *testing.T) {
+func TestClientBenchmarksPrintResultTables(t *testing.T) {
 	harness.Need(t, "node", "npm", "python3", "django-admin")
 	bin := t.TempDir()
 	built, err := exec.Command("go", "build", "-o", bin+"/"+appPrograms[ourStore], "./app/dht").CombinedOutput()

@@ -20,7 +20,7 @@ func TestFlagsRejectInvalidArguments(t *testing.T) {
 	}
 }
 
-func TestCheckDiskRejectsOversizedPart(t *testing.T) {
+func TestBenchmarkIsRejectedWhenDiskIsTooSmall(t *testing.T) {
 	s, ss, err := parseSizeFlags(nil)
 	harness.Must(t, err)
 	if err := ss.checkDisk(s.only, 20*gigabyte); !strings.Contains(fmt.Sprint(err), "get needs 30GB of disk") {

@@ -24,7 +24,7 @@ func newTinyBench(t *testing.T, args ...string) (*sizeBench, *bytes.Buffer) {
 	return &sizeBench{bench: &bench{T: t, settings: s, ctx: t.Context(), out: out}, sizeSettings: ss}, out
 }
 
-func TestSizePartsPrintTheirTables(t *testing.T) {
+func TestSizeBenchmarksPrintResultTables(t *testing.T) {
 	for only, patterns := range map[string][]string{
 		"get,single": {`CPU of a GET, 2MB / 1MB: \d`, `other build: 1MB +[1-9]`, `YCSB E, uniform.*\nbare Pebble +[1-9].*\none node +[1-9]`},
 		"backup,ycsb,rebuild": {
@@ -49,7 +49,7 @@ func TestSizePartsPrintTheirTables(t *testing.T) {
 	}
 }
 
-func TestKeepReusesLoadedNodes(t *testing.T) {
+func TestKeepFlagReusesDataFromPreviousRun(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	for _, want := range []string{"loaded 1MB", "reusing"} {
 		s, out := newTinyBench(t, "-only", "get", "-single-data", "1MB", "-keep")

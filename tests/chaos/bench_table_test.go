@@ -31,7 +31,7 @@ func statusAt(t *testing.T, second float64, text string) timedStatus {
 	return s
 }
 
-func TestBenchLineCountsCallsByScheduledTime(t *testing.T) {
+func TestResultsCountCallsByScheduledStartTime(t *testing.T) {
 	put := call{size: 1}
 	timeout := context.DeadlineExceeded
 	r := emptyRecording()
@@ -56,7 +56,7 @@ func TestBenchLineCountsCallsByScheduledTime(t *testing.T) {
 	}
 }
 
-func TestPutGapLastsUntilTheEndIfNoPutSucceedsAgain(t *testing.T) {
+func TestWriteOutageLastsUntilFaultEndsIfPutsNeverRecover(t *testing.T) {
 	r := emptyRecording()
 	r.calls[viaHTTP] = []callResult{{call: call{size: 1}, due: atSecond(1)}}
 	if got := r.longestPutGap(); got != 24*time.Second {
@@ -107,7 +107,7 @@ func TestFaultIsDetectedOnceEveryHealthyNodeReportsVictim(t *testing.T) {
 	}
 }
 
-func TestEachBypassCountsOnce(t *testing.T) {
+func TestSlowNodeBypassCountsOnceAcrossStatusPolls(t *testing.T) {
 	bypassed := statusAt(t, 1, `{"sick":[{"node":"peer1","bypassed":true}]}`)
 	suspected := statusAt(t, 1, `{"sick":[{"node":"peer1"},{"node":"peer3"}]}`)
 	r := emptyRecording()
@@ -152,7 +152,7 @@ func TestMapChangesAndMissingReplicasCountOnlyDuringTheFault(t *testing.T) {
 	}
 }
 
-func TestIncidentIsTimedFromItsEvent(t *testing.T) {
+func TestRecoveryTimesExcludeCallsBeforeIncident(t *testing.T) {
 	put := call{size: 1}
 	r := emptyRecording()
 	r.calls[viaPatient] = []callResult{

@@ -36,7 +36,7 @@ func TestRegressionMustReachRelativeAndAbsoluteThresholds(t *testing.T) {
 	}
 }
 
-func TestRerunMustConfirmTheSameMeasureOfTheSameRow(t *testing.T) {
+func TestRerunConfirmsRegressionOnlyIfSameMetricIsWorse(t *testing.T) {
 	both, once := figure{"Go/put", failedCalls}, figure{"Go/get", failedCalls}
 	onlyInRerun := figure{"Go/get", unknownOutcomes}
 	release := figures{both: 1, once: 2, onlyInRerun: 3}
@@ -54,7 +54,7 @@ func TestRerunMustConfirmTheSameMeasureOfTheSameRow(t *testing.T) {
 	}
 }
 
-func TestFigureThatIsWorseInTwoOrThreeRunsIsSuspect(t *testing.T) {
+func TestMetricWorseInTwoOrThreeRunsIsOnlySuspectedRegression(t *testing.T) {
 	always, first, last := figure{"always", failedCalls}, figure{"first three", failedCalls}, figure{"last two", failedCalls}
 	once := figure{"once", failedCalls}
 	runs := []comparison{

@@ -117,9 +117,9 @@ func txnViolations(t *testing.T, seed uint64, s shape) []string {
 	return r.Violations
 }
 
-// TestPlantedDropByMinorityIsCaught runs primaries that drop a follower without confirmation by another node. The
+// TestChecksCatchPrimaryDroppingFollowerWithoutConfirmation runs primaries that drop a follower without confirmation by another node. The
 // history stays linearizable, but a node that flaps and dies leaves its partitions unavailable.
-func TestPlantedDropByMinorityIsCaught(t *testing.T) {
+func TestChecksCatchPrimaryDroppingFollowerWithoutConfirmation(t *testing.T) {
 	seed := soak.Seed(t)
 	r := newFailingRun(t, seed, shape{
 		nodes: 3, partitions: 64, durable: true, proxied: true, startTogether: true, zoned: true, zonesConfigured: true, failOnDataLoss: true,
@@ -132,9 +132,9 @@ func TestPlantedDropByMinorityIsCaught(t *testing.T) {
 	t.Logf("caught by fault %d: %.500s", len(r.Faults), r.Violations[0])
 }
 
-// TestPlantedIdentityFaultsAreCaught runs nodes that bootstrap without the other founders, or that let a clone replace
+// TestChecksCatchLoneBootstrapAndCloneReplacingLiveNode runs nodes that bootstrap without the other founders, or that let a clone replace
 // a live node.
-func TestPlantedIdentityFaultsAreCaught(t *testing.T) {
+func TestChecksCatchLoneBootstrapAndCloneReplacingLiveNode(t *testing.T) {
 	t.Parallel()
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for _, p := range []struct{ rule, fault, symptom string }{
@@ -154,10 +154,10 @@ func TestPlantedIdentityFaultsAreCaught(t *testing.T) {
 	}
 }
 
-// TestFaultyEnvironmentIsCaught runs correct nodes with a load balancer that ignores /readyz, a proxy that hides
+// TestChecksCatchMisconfiguredBalancerProxyOrZones runs correct nodes with a load balancer that ignores /readyz, a proxy that hides
 // truncation, or an operator who configures no zones. The checks must notice each. Otherwise the faults that involve
 // them would prove nothing.
-func TestFaultyEnvironmentIsCaught(t *testing.T) {
+func TestChecksCatchMisconfiguredBalancerProxyOrZones(t *testing.T) {
 	seed := soak.Seed(t)
 
 	for _, p := range []struct {
@@ -188,9 +188,9 @@ func TestFaultyEnvironmentIsCaught(t *testing.T) {
 	}
 }
 
-// TestPlantedIgnoredPauseIsCaught injects the same pause into correct nodes and into nodes with pause detection
+// TestChecksCatchNodeExecutingStaleRequestAfterPause injects the same pause into correct nodes and into nodes with pause detection
 // disabled.
-func TestPlantedIgnoredPauseIsCaught(t *testing.T) {
+func TestChecksCatchNodeExecutingStaleRequestAfterPause(t *testing.T) {
 	t.Parallel()
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for name, env := range map[string][]string{"correct": nil, "planted": {"DHT_FAILPOINT=ignore pauses"}} {
@@ -210,8 +210,8 @@ func TestPlantedIgnoredPauseIsCaught(t *testing.T) {
 	}
 }
 
-// TestPlantedWrongIncrementIsCaught runs a node that omits deletions from incremental backups.
-func TestPlantedWrongIncrementIsCaught(t *testing.T) {
+// TestChecksCatchIncrementalBackupThatOmitsDeletes runs a node that omits deletions from incremental backups.
+func TestChecksCatchIncrementalBackupThatOmitsDeletes(t *testing.T) {
 	t.Parallel()
 	r := newFailingRun(t, soak.Seed(t), shape{nodes: 1, partitions: 8, program: harness.Build(t, "failpoints"), env: []string{"DHT_FAILPOINT=omit deletes"}})
 	r.workload.stop()

@@ -33,7 +33,7 @@ func txnOf(called, returned time.Duration, status lincheck.Status, ops string) *
 	return t
 }
 
-func TestGroupsDetectAnomalies(t *testing.T) {
+func TestGroupCheckerDetectsTransactionAnomalies(t *testing.T) {
 	const ok, refused, unknown = lincheck.Committed, lincheck.Refused, lincheck.Unknown
 	for _, c := range []struct {
 		name      string
@@ -61,7 +61,7 @@ func TestGroupsDetectAnomalies(t *testing.T) {
 	}
 }
 
-func TestGroupsShowTheFirstWrongResponse(t *testing.T) {
+func TestGroupCheckerReportsFirstWrongResponse(t *testing.T) {
 	wrong := txnOf(2, 3, lincheck.Refused, "a?1 b>2")
 	g := &keyGroup{keys: []string{"a", "b", "c"}, history: []*lincheck.Txn{txnOf(0, 1, lincheck.Committed, "a>1"), wrong, txnOf(4, 5, lincheck.Committed, "a=1")}}
 	if err := g.check(); err == nil || !strings.HasSuffix(err.Error(), "> "+wrong.String()) {

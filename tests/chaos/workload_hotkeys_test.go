@@ -6,7 +6,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestHotKeysDetectLostAndDuplicateWrites(t *testing.T) {
+func TestHotKeyCheckerDetectsLostAndDuplicateWrites(t *testing.T) {
 	h, key := newHotKeys(), skewedKey(0)
 	h.recordAdd(0, "2", harness.Done)
 	h.recordAdd(0, "1", harness.Done)

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestWrongListingsOfATreeAreViolations(t *testing.T) {
+func TestListingThatDiffersFromModelIsViolation(t *testing.T) {
 	model := &tree{keys: map[string]bool{"a": true, "a/b": true, "a/c": true, "b/a": true}}
 	for _, c := range []struct{ query, right, wrong string }{
 		{"prefix=a/", "a/b a/c", "a/b"},

@@ -107,7 +107,7 @@ func TestIdempotentCountersDetectDuplicateExecution(t *testing.T) {
 	}
 }
 
-func TestHiddenKeysAreDetected(t *testing.T) {
+func TestCheckerDetectsLeakedInternalKeys(t *testing.T) {
 	for leak, want := range map[string]string{"none": "", "values": "lists 1", "count": "counts 1", "watch": "a watch has shown 1"} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch query := r.URL.Query(); {

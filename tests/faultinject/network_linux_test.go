@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestOpaqueNetworkIdentifiesCallersByProcess(t *testing.T) {
+func TestNetworkIdentifiesCallerByProcessWhenHeadersAreUnreadable(t *testing.T) {
 	n := NewNetwork()
 	n.Opaque = true
 	t.Cleanup(n.Close)

@@ -107,7 +107,7 @@ func startProxy(t *testing.T, n *Network, name string) *Proxy {
 	}
 }
 
-func TestNetworkHoldDeliversAfterHeal(t *testing.T) {
+func TestHeldTrafficIsDeliveredWhenNetworkHeals(t *testing.T) {
 	t.Parallel()
 	for _, rt := range []Route{{"a", "b"}, {"b", "a"}} {
 		n, a, b := startProxyPair(t)

@@ -14,7 +14,7 @@ type outcomeRecorder struct {
 func (rec *outcomeRecorder) Skipf(string, ...any)  { rec.outcome = "skips"; runtime.Goexit() }
 func (rec *outcomeRecorder) Fatalf(string, ...any) { rec.outcome = "fails"; runtime.Goexit() }
 
-func TestNeedFailsOnlyInCI(t *testing.T) {
+func TestMissingProgramSkipsTestLocallyButFailsItInCI(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		need          func(Skipper)

@@ -3,7 +3,7 @@ package harness
 import "testing"
 
 // Other goroutines read the field Client while a node restarts, so replacing it would be a data race.
-func TestClientIsReplacedOnlyForAnotherPort(t *testing.T) {
+func TestNodeKeepsItsClientUnlessPortChanges(t *testing.T) {
 	var n Node
 	n.pointClientAt(1)
 	first := n.Client

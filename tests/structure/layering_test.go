@@ -203,7 +203,7 @@ var (
 	impureImports = []string{"os", "net", "net/http", "sync", "sync/atomic", "log", "log/slog", "syscall", "os/signal", "math/rand"}
 )
 
-func TestImportsPointDown(t *testing.T) {
+func TestPackagesImportOnlyAllowedLayers(t *testing.T) {
 	t.Parallel()
 	for name, imports := range readImports(t) {
 		l, ok := layerOf(name)
@@ -222,7 +222,7 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
-func TestLibrariesAreImportedOnlyByTheirOwners(t *testing.T) {
+func TestRestrictedLibrariesAreImportedOnlyByAllowedPackages(t *testing.T) {
 	t.Parallel()
 	for name, imports := range readImports(t) {
 		for _, lib := range libraries {

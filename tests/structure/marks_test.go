@@ -10,7 +10,7 @@ import (
 )
 
 // A failpoint proves nothing unless the product code contains its bug and a test enables it.
-func TestEveryFailpointIsPlantedAndTested(t *testing.T) {
+func TestEveryFailpointIsUsedInProductCodeAndInTest(t *testing.T) {
 	t.Parallel()
 	sources := readSources(t)
 	use := regexp.MustCompile(`failpoint\.(\w+)`)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestFileWithBOMOrUTF16(t *testing.T) {
+func TestBOMIsStrippedAndUTF16IsRejected(t *testing.T) {
 	for stored, want := range map[string]struct{ text, err string }{
 		"a\r\nb":                    {"a\r\nb", ""},
 		"\uFEFFa":                   {"a", ""},

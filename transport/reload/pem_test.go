@@ -9,7 +9,7 @@ import (
 )
 
 // pem.Decode skips a damaged certificate without an error. That must be reported, and not look like a removal.
-func TestCertificatesReportsDamagedPEMBlock(t *testing.T) {
+func TestCorruptPEMBlockIsReportedWithItsLineNumber(t *testing.T) {
 	first := string(harness.NewCA(t).Read("ca.crt"))
 	second := string(harness.NewCA(t).Read("ca.crt"))
 	lines := strings.Count(first, "\n")

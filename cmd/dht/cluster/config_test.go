@@ -9,7 +9,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 )
 
-func TestConfigAndLeaveCancelDetectOlderRelease(t *testing.T) {
+func TestCommandsReportOlderReleaseWhenNodeLacksTheirEndpoint(t *testing.T) {
 	t.Parallel()
 	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/leave" {

@@ -65,7 +65,7 @@ func TestLeaveWarnsIfNodeStillAcceptsWrites(t *testing.T) {
 	}
 }
 
-func TestLeaveCancelNamesNode(t *testing.T) {
+func TestCancellingLeavePrintsWhichNodeStays(t *testing.T) {
 	t.Parallel()
 	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/peers" {
@@ -79,7 +79,7 @@ func TestLeaveCancelNamesNode(t *testing.T) {
 }
 
 // A pod's certificate names its Service, and the cluster knows the pod by its IP address.
-func TestLeaveByNameAcceptsCertificateForTheCluster(t *testing.T) {
+func TestLeaveAcceptsNodeCertificateIssuedForClusterHostName(t *testing.T) {
 	ca := harness.NewCA(t)
 	t.Setenv("DHT_CA", ca.File("ca.crt"))
 	ca.Issue("node", time.Hour) // only for localhost

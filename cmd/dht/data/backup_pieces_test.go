@@ -41,7 +41,7 @@ func leaveOnePiece(t *testing.T, address, dir string) {
 	}
 }
 
-func TestContinuousBackupAddsPointsWhileResumingFullBackup(t *testing.T) {
+func TestIncrementalBackupsContinueWhileFullBackupResumes(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil), t.TempDir()
 	for i := range 20 {

@@ -137,7 +137,7 @@ func TestPipelineKeepsOrderPerKey(t *testing.T) {
 	}
 }
 
-func TestPipelineReportsUpToFirstFailure(t *testing.T) {
+func TestPipelineReportsOnlyLinesBeforeFirstFailure(t *testing.T) {
 	for line := 1; line <= 30; line += 3 {
 		c := &slowCluster{t: t, failAt: line}
 
@@ -149,7 +149,7 @@ func TestPipelineReportsUpToFirstFailure(t *testing.T) {
 	}
 }
 
-func TestPipelineIsSerialFromFirstAddOrCondition(t *testing.T) {
+func TestPipelineBecomesSerialAtFirstWriteThatDependsOnStoredValue(t *testing.T) {
 	const first = 18
 	for _, special := range []record.Operation{{Op: "add"}, {Op: "restore"}, {IfMatch: "7"}, {IfNoneMatch: "*"}, {KeepTTL: true}} {
 		c := &slowCluster{t: t}
@@ -168,7 +168,7 @@ func TestPipelineIsSerialFromFirstAddOrCondition(t *testing.T) {
 	}
 }
 
-func TestPipelineHoldsOneLargeValue(t *testing.T) {
+func TestPipelineSendsLargeValuesOneAtATime(t *testing.T) {
 	c := &slowCluster{t: t}
 
 	_, err := c.importRows(10, func(_ int, op *record.Operation) { op.Value = op.Value[:importBatchBytes] })

@@ -125,7 +125,7 @@ func TestWatchSeesExactRestoreAsNewWrites(t *testing.T) {
 	t.Errorf("the watch has ended without %v", awaited)
 }
 
-func TestExactRestoreFencesTheHoldersOfChangedLocks(t *testing.T) {
+func TestExactRestoreRevokesLocksThatChangedSinceBackup(t *testing.T) {
 	n, file := dht.StartNode(t, nil), filepath.Join(t.TempDir(), "backup")
 	c := client.New(n.Address)
 	defer c.Close()

@@ -88,7 +88,7 @@ func TestExactRestoreCountsConcurrentlyDeletedKey(t *testing.T) {
 	expectMessages(t, proxy.Run(t, "", "restore", "--exact", "--yes", dir), cli.ExitOK, "1 deleted")
 }
 
-func TestRestoreReportsFullClusterAndUnconfirmedWritesAfterOtherError(t *testing.T) {
+func TestRestoreReportsEachNewReasonForRetrying(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	runAll(t, n, "put k v", "backup "+dir)

@@ -206,7 +206,7 @@ func TestRetentionKeepsChainDuringRestore(t *testing.T) {
 	expectMessages(t, expire(), cli.ExitOK, "old point")
 }
 
-func TestRestoreReplacesTheValuesOfAnEarlierPoint(t *testing.T) {
+func TestRestoreOverwritesValuesRestoredFromOlderBackup(t *testing.T) {
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	spare := dht.StartNode(t, nil, "--partitions", "1")
 	runAll(t, n, "put a "+strings.Repeat("v", 32<<10)) // so that the versions of later keys are compared

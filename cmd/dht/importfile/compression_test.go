@@ -148,7 +148,7 @@ func TestTruncatedZipIsDetectedAtEveryOffset(t *testing.T) {
 	}
 }
 
-func TestZstdWithALongWindow(t *testing.T) {
+func TestZstdFileWith256MiBWindowCanBeRead(t *testing.T) {
 	const frame = "\x28\xb5\x2f\xfd\x00\x90\x19\x00\x00A=1" // of zstd --long=28 --no-check
 	expect(t, "256 MiB", read(frame, Options{}), "A=1")
 }

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestDuplicatesAreCountedAcrossRuns(t *testing.T) {
+func TestDuplicateCountIsExactWhenKeysSpillToDisk(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	rapid.Check(t, func(t *rapid.T) {

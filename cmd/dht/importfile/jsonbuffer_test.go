@@ -55,7 +55,7 @@ func TestOversizedRowIsRejectedInBoundedMemory(t *testing.T) {
 	}
 }
 
-func TestJSONBufferLimitsTheMemberThatIsStored(t *testing.T) {
+func TestValueSizeLimitAppliesOnlyToImportedJSONField(t *testing.T) {
 	byValue := Options{Key: "id", Value: "v"}
 	byPath := Options{Key: "id", Value: "v.w"}
 	chunk := bytes.Repeat([]byte("a"), 1<<20)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRecordsAcceptOtherProgramsSyntax(t *testing.T) {
+func TestRecordFieldsAreConvertedFromOtherJSONTypes(t *testing.T) {
 	for line, want := range map[string]string{
 		`{"key":"k","value":5}`:                      "k=5",
 		`{"key":7,"value":false}`:                    "7=false",
@@ -27,7 +27,7 @@ func TestRecordsAcceptOtherProgramsSyntax(t *testing.T) {
 }
 
 // Earlier releases skip the lines that are not records, whatever format these look like.
-func TestRecordsAreFoundBelowAnyTitle(t *testing.T) {
+func TestRecordsAreImportedAfterLeadingLinesInOtherFormats(t *testing.T) {
 	long := strings.Repeat("x", headBytes)
 	for _, title := range []string{
 		"a,b\n1,2", "key,value", "A=1", "[keys]", "// keys", "```", `{"a":"1"}`, `{"key":"cut`, "BZh9", "caf\xe9",

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestEachRecordParsesLayoutsAndReportsErrorLines(t *testing.T) {
+func TestTransactionParserReportsLineNumbersInEveryJSONLayout(t *testing.T) {
 	const both = "1: a=1 0s\n2: 7={\"n\":2} 30s"
 	records := strings.NewReplacer("A", `{"key":"a","value":"1"}`, "B", `{"key":7,"value":{"n":2},"ttl":"30s"}`)
 	for layout, want := range map[string]string{
@@ -34,7 +34,7 @@ func TestEachRecordParsesLayoutsAndReportsErrorLines(t *testing.T) {
 	}
 }
 
-func TestEachRecordWarnsOfRoundedTTL(t *testing.T) {
+func TestTransactionParserWarnsWhenItRoundsTTLUp(t *testing.T) {
 	var got string
 	warnf := func(format string, args ...any) { got += fmt.Sprintf(format, args...) }
 	if err := EachRecord([]byte(`{"key":"k","value":"v","ttl":0.5}`), warnf, func(int, []byte, record.Operation) error { return nil }); err != nil {
@@ -43,7 +43,7 @@ func TestEachRecordWarnsOfRoundedTTL(t *testing.T) {
 	expect(t, "half a second", got, "line 1: the ttl is rounded up to 1s…")
 }
 
-func TestRecordsOfLongArrayStayValid(t *testing.T) {
+func TestParsingLongArrayDoesNotOverwriteEarlierRecords(t *testing.T) {
 	var items, want []string
 	for i := range 128 {
 		want = append(want, strings.Repeat(fmt.Sprint(i), 2000))

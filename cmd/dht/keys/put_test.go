@@ -47,7 +47,7 @@ func TestPutReadsValueFromArgumentFileOrStdin(t *testing.T) {
 }
 
 // Other commands take '-' for standard input.
-func TestPutStoresDashAndWarnsOfUnreadPipe(t *testing.T) {
+func TestPutWarnsThatDashIsLiteralValueWhenStdinIsPiped(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	in, out, err := os.Pipe()
 	if err != nil {
@@ -106,7 +106,7 @@ func TestPutNeverParsesValueAsFlag(t *testing.T) {
 	}
 }
 
-func TestPutCompareAndSwapWithPrintedVersion(t *testing.T) {
+func TestPrintedVersionCanBeUsedForCompareAndSwap(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	first := strings.TrimSpace(n.Run(t, "", "put", "k", "v", "--print-version").Stderr)
 	if got := strings.TrimSpace(n.Run(t, "", "get", "k", "--print-version").Stderr); got != first || got == "" {

@@ -61,7 +61,7 @@ func (s *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestRunSendsMixToAllTargets(t *testing.T) {
+func TestLoadGeneratorSpreadsRequestsOverAllTargets(t *testing.T) {
 	t.Parallel()
 	var tables [2]fakeStore
 	var targets []Target
@@ -244,7 +244,7 @@ func TestRunRejectsInvalidLoad(t *testing.T) {
 	}
 }
 
-func TestEachVisitsEveryKeyOnce(t *testing.T) {
+func TestBulkOperationVisitsEveryKeyOnce(t *testing.T) {
 	t.Parallel()
 	all := fakeStore{values: make(map[string]string)}
 	addresses := []string{serve(t, all.ServeHTTP), serve(t, all.ServeHTTP)}
@@ -268,7 +268,7 @@ func TestEachVisitsEveryKeyOnce(t *testing.T) {
 	}
 }
 
-func TestEachStopsOnFirstErrorOrCancel(t *testing.T) {
+func TestBulkOperationStopsOnFirstErrorOrCancellation(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	var n atomic.Int64

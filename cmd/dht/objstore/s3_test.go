@@ -131,7 +131,7 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestFailedUploadIsAbortedByItsWriterOrTheNext(t *testing.T) {
+func TestFailedMultipartUploadIsCleanedUpByCurrentOrNextWriter(t *testing.T) {
 	withS3(t, func(t *testing.T, f *fakeS3) {
 		// The first note pins the format. The second would reach an upload outside the store.
 		f.objects["prod/.uploads/A"], f.uploads["ours"] = `{"name":"a","id":"ours"}`, map[string]string{"1": ""}
@@ -208,7 +208,7 @@ func TestLockSurvivesOutageUnlessTakenOver(t *testing.T) {
 	})
 }
 
-func TestTakeoverYieldsToLastMomentRenewal(t *testing.T) {
+func TestLockTakeoverFailsIfHolderRenewsAtLastMoment(t *testing.T) {
 	withS3(t, func(t *testing.T, f *fakeS3) {
 		holder, taker := f.open(), f.open()
 		w := lock(t, holder)

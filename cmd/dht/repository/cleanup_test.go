@@ -71,7 +71,7 @@ func TestBackupsContinueWhenStoreRejectsDeletes(t *testing.T) {
 	w.expectWhole()
 }
 
-func TestMarkersLeftByOlderReleaseCountAsGarbage(t *testing.T) {
+func TestBackupDeletesMarkerFilesLeftByOlderRelease(t *testing.T) {
 	w := newWorld(t)
 	id := newPoint(1, 0, w.cut.Time).ID
 	w.store.objects[id+verifiedExt] = nil
@@ -84,7 +84,7 @@ func TestMarkersLeftByOlderReleaseCountAsGarbage(t *testing.T) {
 	}
 }
 
-func TestAddFailsWhenLockIsLostDuringCleanup(t *testing.T) {
+func TestBackupFailsWhenLockIsLostDuringCleanup(t *testing.T) {
 	w := newWorld(t)
 	w.store.intercept = func(apply func()) error {
 		if len(w.store.objects) == 3 { // only the marker's delete is left
@@ -99,7 +99,7 @@ func TestAddFailsWhenLockIsLostDuringCleanup(t *testing.T) {
 	expectError(t, err, objstore.ErrLockLost.Error())
 }
 
-func TestFailedPutThatAppliesLaterCorruptsNoPoint(t *testing.T) {
+func TestBackupsStayIntactWhenTimedOutUploadCompletesLater(t *testing.T) {
 	for failAt := 1; failAt <= 3; failAt++ { // the marker, the data and the manifest
 		w := newWorld(t)
 		w.grow("f")

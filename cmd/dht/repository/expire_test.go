@@ -63,7 +63,7 @@ func TestRetentionToleratesClockJumps(t *testing.T) {
 	}
 }
 
-func TestMirrorWithoutDeletesKeepsExpiredChains(t *testing.T) {
+func TestExpiredBackupsStayRestorableInMirrorThatIgnoresDeletes(t *testing.T) {
 	w := newWorld(t)
 	replica := make(map[string][]byte)
 	w.store.intercept = func(apply func()) error {
@@ -85,7 +85,7 @@ func TestMirrorWithoutDeletesKeepsExpiredChains(t *testing.T) {
 	}
 }
 
-func TestBackupsContinueWhileExpireVerifiesChain(t *testing.T) {
+func TestBackupsContinueWhileRetentionWaitsForVerification(t *testing.T) {
 	w := newWorld(t)
 	w.grow("fF")
 	resume := make(chan struct{})
@@ -105,7 +105,7 @@ func TestBackupsContinueWhileExpireVerifiesChain(t *testing.T) {
 	w.expectExpires(time.Second, 1)
 }
 
-func TestExpireDoesNotRelyOnEarlierChainsVerification(t *testing.T) {
+func TestRetentionKeepsVerifiedBackupWhenNewestBackupIsCorrupt(t *testing.T) {
 	w := newWorld(t)
 	verified := w.grow("fF")
 	w.writer.startReadBack(t.Context(), chain{w.expectWhole()[1]})
@@ -130,7 +130,7 @@ func TestExpireKeepsOldChainWhenNewerChainsAreCorrupt(t *testing.T) {
 	w.expectRestores(old.Point, "")
 }
 
-func TestExpireReverifiesSoleRemainingChain(t *testing.T) {
+func TestRetentionDetectsNewCorruptionInOnlyBackupItWouldKeep(t *testing.T) {
 	w := newWorld(t)
 	w.flip(w.grow("fF").ID + dataExt) // a damaged chain is no spare
 	w.flip(w.serve("if").ID + dataExt)
@@ -140,7 +140,7 @@ func TestExpireReverifiesSoleRemainingChain(t *testing.T) {
 	expectError(t, err, "the older chains stay")
 }
 
-func TestExpireReverifiesSoleChainBeforeEachDeletion(t *testing.T) {
+func TestRetentionReverifiesLastBackupBeforeEachDeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.serve("fFF")
@@ -161,7 +161,7 @@ func TestExpireReverifiesSoleChainBeforeEachDeletion(t *testing.T) {
 	})
 }
 
-func TestExpireKeepsChainPinnedDuringVerification(t *testing.T) {
+func TestRetentionKeepsBackupWhoseRestoreStartsDuringVerification(t *testing.T) {
 	w := newWorld(t)
 	w.grow("fF")
 	w.onData(func(string) error {

@@ -148,7 +148,7 @@ func TestFullBackupResumesOnlyUsablePieces(t *testing.T) {
 	}
 }
 
-func TestFillRejectsOtherClusterUnlessForced(t *testing.T) {
+func TestResumableBackupRejectsDifferentClusterUnlessForced(t *testing.T) {
 	w := newWorld(t)
 	w.grow("f")
 	w.cut.Cluster = "two"

@@ -35,7 +35,7 @@ func TestDataLossIsDetectedBetweenRestorePoints(t *testing.T) {
 	}
 }
 
-func TestLossMarkerLivesAsLongAsItsPoint(t *testing.T) {
+func TestDataLossMarkerIsKeptUntilItsBackupExpires(t *testing.T) {
 	w := newWorld(t)
 	old := w.grow("fi")
 	w.cut.Cluster = "two"
@@ -59,7 +59,7 @@ func TestLossMarkerLivesAsLongAsItsPoint(t *testing.T) {
 	w.expectWhole()
 }
 
-func TestRetentionIgnoresOutageBeforeDataLoss(t *testing.T) {
+func TestLastBackupBeforeDataLossDoesNotExpireDuringOutage(t *testing.T) {
 	var chains []chain
 	for i, minute := range []time.Duration{0, 120, 125, 131} {
 		chains = append(chains, chain{newPoint(i+1, 0, endOfCentury.Add(minute*time.Minute))})

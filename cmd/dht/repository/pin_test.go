@@ -14,7 +14,7 @@ func (s *memoryStore) Mark(ctx context.Context, name string) error {
 
 func (s *memoryStore) Unmark(ctx context.Context, name string) error { return s.Delete(ctx, name) }
 
-func TestPinLastsAsLongAsItsRestore(t *testing.T) {
+func TestExpiredBackupIsKeptUntilItsRestoreEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		running, killed := w.grow("f"), w.grow("Fi")

@@ -58,7 +58,7 @@ func TestContinuousBackupVerifiesEachObjectOnce(t *testing.T) {
 	}
 }
 
-func TestWriterWithTrustedUploadsVerifiesOnlyAtStartAndBeforeDeleting(t *testing.T) {
+func TestRoutineVerificationIsSkippedWhenStoreChecksumsUploads(t *testing.T) {
 	w := newWorld(t)
 	w.grow("fi")
 	w.restart()
@@ -141,7 +141,7 @@ func TestWriterContinuesWithoutReadPermission(t *testing.T) {
 	expectError(t, err, "permission denied") // the sizes do not vouch for an only chain
 }
 
-func TestExpireWithoutReadPermissionFailsWhenSpareChainIsTruncated(t *testing.T) {
+func TestRetentionNeedsReadPermissionWhenPreviousBackupIsTruncated(t *testing.T) {
 	w := newWorld(t)
 	w.onData(func(string) error { return fs.ErrPermission })
 	short := w.serve("fiF").ID + dataExt

@@ -44,7 +44,7 @@ func TestEachPointRestoresStateAtBackupTime(t *testing.T) {
 }
 
 // The objects are gone after Open, so only a Reader that has copied the prefix can go on.
-func TestPrefixIsReadFromTheStoreOnce(t *testing.T) {
+func TestRestoreOfPrefixDownloadsBackupOnlyOnce(t *testing.T) {
 	w := newWorld(t)
 	w.keys["ballast"] = w.noise(30_000)
 	w.keys["a/kept"], w.keys["a/deleted"] = "1", "2"
@@ -62,7 +62,7 @@ func TestPrefixIsReadFromTheStoreOnce(t *testing.T) {
 	}
 }
 
-func TestPrefixIsStreamedWithoutTemporarySpace(t *testing.T) {
+func TestRestoreOfLargePrefixStaysWithinTemporarySpaceLimit(t *testing.T) {
 	const copyLimit = 20_000
 	w := newWorld(t)
 	for i := range 20 {
@@ -126,7 +126,7 @@ func TestOpenSuggestsTMPDIRWhenTemporaryFileFails(t *testing.T) {
 	expectError(t, err, "set TMPDIR")
 }
 
-func TestFindReachesEachPointAfterTheClockHasGoneBack(t *testing.T) {
+func TestEveryBackupCanBeSelectedByTimeAfterClockStepsBack(t *testing.T) {
 	w := newWorld(t)
 	first, second := w.grow("f"), w.grow("i")
 	w.cut.Time = w.cut.Time.Add(-90 * time.Second)
@@ -146,7 +146,7 @@ func TestFindReachesEachPointAfterTheClockHasGoneBack(t *testing.T) {
 
 // Release 0.9.0 wrote testdata/format-1 from a real node. Its empty files simulate the leftovers of a killed run. Never
 // regenerate it, because users have repositories in this format.
-func TestStoredRepositoryRestores(t *testing.T) {
+func TestRepositoryWrittenByOlderReleaseCanBeRestored(t *testing.T) {
 	store, err := objstore.Open("testdata/format-1", objstore.Options{})
 	must(t, err)
 	defer store.Close()

@@ -126,7 +126,7 @@ func (d fullDisk) Put(ctx context.Context, name string, content io.Reader) error
 	return d.Writer.Put(ctx, name, content)
 }
 
-func TestFailedPointNamesItsCauseAndLeavesOnlyItsMarker(t *testing.T) {
+func TestFailedBackupLeavesNoPartialData(t *testing.T) {
 	w := newWorld(t)
 	w.grow("f")
 	expect := func(got, want error) {
@@ -151,7 +151,7 @@ func TestFailedPointNamesItsCauseAndLeavesOnlyItsMarker(t *testing.T) {
 	expectRecovers(w, nil)
 }
 
-func TestNewChainStartsAtLimitsOrOnRejectedPosition(t *testing.T) {
+func TestFullBackupIsTakenWhenIncrementalChainCannotBeExtended(t *testing.T) {
 	w := newWorld(t)
 	w.grow("fi")
 	w.keys["as large as the rest"] = w.noise(3000)

@@ -27,7 +27,7 @@ func (w *steppedWatch) run(ticks int) {
 	}
 }
 
-func TestPauseWatchDetectsPauseInAnyClock(t *testing.T) {
+func TestProcessPauseIsDetectedWhenEitherClockJumps(t *testing.T) {
 	for clock := range 2 {
 		w := newSteppedWatch()
 		before := w.Epoch()

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestDiskReserveHasHysteresisAndIsAtMostAnEighth(t *testing.T) {
+func TestFullDiskStaysReadOnlyUntilFreeSpaceIsWellAboveReserve(t *testing.T) {
 	fs := vfs.NewMem()
 	store, err := storage.Open(storage.Options{Dir: "store", FS: fs})
 	if err != nil {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestStoreShareGrowsWithMemory(t *testing.T) {
+func TestStoreGetsLargerBudgetWhenMoreMemoryIsAvailable(t *testing.T) {
 	const none, mib, gib = math.MaxInt64, 1 << 20, 1 << 30
 	for _, c := range []struct{ limit, machine, want int64 }{
 		{256 * mib, 64 * gib, 32 * mib},

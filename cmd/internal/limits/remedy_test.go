@@ -8,7 +8,7 @@ import (
 )
 
 // Shared folders of virtual machines return these errnos when a file is synced, mapped or locked.
-func TestRemedyForUnsuitableFileSystem(t *testing.T) {
+func TestErrorAdvisesLocalDiskWhenFileSystemIsUnsuitable(t *testing.T) {
 	for _, number := range []syscall.Errno{syscall.EINVAL, syscall.ENODEV, syscall.ENOLCK, syscall.ENOTSUP} {
 		err := WithRemedy(fmt.Errorf("raft store: %w", number))
 		if !strings.Contains(err.Error(), "the data is not damaged; keep the data on a local disk") {

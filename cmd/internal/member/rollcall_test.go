@@ -12,7 +12,7 @@ import (
 	"pipelinedht/transport"
 )
 
-func TestRollCallClassifiesErrors(t *testing.T) {
+func TestUnreachablePeersAreDistinguishedFromPeersThatRejectNode(t *testing.T) {
 	for _, tt := range []struct {
 		err                   error
 		unreachable, refusing bool

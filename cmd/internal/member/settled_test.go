@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-func TestSettledFor(t *testing.T) {
+func TestNodeIsSettledOnceItsReplicasFinishMoving(t *testing.T) {
 	type ids = []partition.NodeID
 	peers := []partition.Peer{{ID: 1}, {ID: 2}, {ID: 3, State: partition.Down}, {ID: 4, State: partition.Replaced}, {ID: 5}}
 
@@ -38,7 +38,7 @@ func TestSettledFor(t *testing.T) {
 	}
 }
 
-func TestSettledAt(t *testing.T) {
+func TestClusterIsSettledOnceLiveNodesFinishMovingData(t *testing.T) {
 	type ids = []partition.NodeID
 	whole := partition.Row{Primary: 1, InSync: ids{2, 1}, Target: ids{1, 2}}
 	moving := partition.Row{Primary: 1, InSync: ids{1}, Target: ids{1, 2}}

@@ -42,7 +42,7 @@ func TestGateTimesOutWithReason(t *testing.T) {
 	})
 }
 
-func TestRefusingGateFailsHeldAndNewRequests(t *testing.T) {
+func TestGateFailsWaitingAndNewRequestsOnceSetToReject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate("starting")
 		waiting := make(chan error, 1)
@@ -59,7 +59,7 @@ func TestRefusingGateFailsHeldAndNewRequests(t *testing.T) {
 }
 
 //test:race
-func TestGateHoldWaitsForInflightUntilTimeout(t *testing.T) {
+func TestClosingGateWaitsForRunningRequestsUntilTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate("starting")
 		g.open(new(member.Member))

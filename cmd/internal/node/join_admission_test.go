@@ -14,7 +14,7 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-func TestAdmissionHandlesResponses(t *testing.T) {
+func TestJoinCompletesRetriesOrAbortsDependingOnResponses(t *testing.T) {
 	type event struct {
 		result  joinrpc.Result
 		err     error

@@ -11,7 +11,7 @@ import (
 )
 
 // Joiners compare their clocks with Info.Stamp, and their merges get timestamps up to it.
-func TestInfoHasTimestampBeforeReplicasOpen(t *testing.T) {
+func TestNodeReportsCurrentTimeBeforeItsReplicasAreOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t, pipenet.New(), "a")
 		mbr, err := n.openMembership(newCluster(n.clock, 7, n.Ring().Settings, member.Bootstrap{}))

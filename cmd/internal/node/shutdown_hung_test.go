@@ -28,7 +28,7 @@ func (n *hungNode) Close(context.Context) error {
 	return nil
 }
 
-func TestWaitAndCloseReturnsAfterFailureIfCloseHangs(t *testing.T) {
+func TestFailedNodeExitsEvenIfShutdownHangs(t *testing.T) {
 	const never = time.Duration(1<<63 - 1)
 	for _, tt := range []struct {
 		name            string

@@ -32,7 +32,7 @@ func TestLowDiskSpaceCancelsConsistentBackupBeforeRejectingWrites(t *testing.T) 
 	})
 }
 
-func TestTTLsOfSlowSnapshotCountFromItsFirstLine(t *testing.T) {
+func TestSlowSnapshotReportsTTLsRelativeToItsStart(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.partitions = 1
 		c.start("a", func(cfg *Config) { cfg.BackgroundRate = 16 << 10 })

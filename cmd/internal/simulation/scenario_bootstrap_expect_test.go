@@ -38,7 +38,7 @@ func TestBootstrapWaitsForAllFounders(t *testing.T) {
 	}
 }
 
-func TestLeaveDoesNotMakeWaitingFounderServeAlone(t *testing.T) {
+func TestLeaveIsRejectedWhileNodeWaitsToBootstrap(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		n := c.open("a", asOneOf("a", "b", "c"))
 		time.Sleep(time.Second)

@@ -37,7 +37,7 @@ func (c *cluster) expectAccurateEstimates(what string) {
 	}
 }
 
-func TestBacklogEstimateFollowsBusiestPrimary(t *testing.T) {
+func TestTransferTimeEstimateIsAccurateWithUnequalNodeWeights(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.partitions = 128
 		for name, weight := range map[string]int{"a": 3, "b": 1, "c": 1, "d": 1} {

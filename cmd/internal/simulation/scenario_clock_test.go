@@ -172,7 +172,7 @@ func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
 }
 
 // The nodes restart after a long outage, and one node's clock is far behind. The others must not adopt its time.
-func TestClockBehindDoesNotOutvoteOthers(t *testing.T) {
+func TestNodesKeepCorrectTimeWhenOnePeerClockIsFarBehind(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, booted := range []string{"", "a", "b", "c"} { // the machine that has just booted
 		t.Run("booted="+booted, func(t *testing.T) {

@@ -24,7 +24,7 @@ func TestClusterLabelKeepsDeploymentsApart(t *testing.T) {
 }
 
 // A rolling upgrade, and its rollback, mix nodes with and without a label.
-func TestClusterLabelAdmitsNodesWithoutOne(t *testing.T) {
+func TestNodesWithAndWithoutLabelFormOneCluster(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.open("a", withJoin("a:1"), withLabel("production"))
 		c.open("b", withJoin("a:1"))

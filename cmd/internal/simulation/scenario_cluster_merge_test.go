@@ -202,7 +202,7 @@ func TestClusterDoesNotMergeAfterOperatorMovesNode(t *testing.T) {
 // A node that has bootstrapped keeps looking for an older cluster after a restart.
 //
 //test:race
-func TestSecondClusterOnDiskMergesAfterRestart(t *testing.T) {
+func TestAccidentalSecondClusterMergesWithOriginalAfterRestart(t *testing.T) {
 	dirs := map[string]string{"a": memoryDir(t), "d": memoryDir(t)}
 	runSim(t, func(c *cluster) {
 		onDisk := func(cfg *Config) { cfg.DataDir = dirs[cfg.Name] }

@@ -80,7 +80,7 @@ func TestCloneAdvertisingOriginalAddressIsRejected(t *testing.T) {
 }
 
 // A clone that starts while the original is down is indistinguishable from a moved volume.
-func TestCloneOfStoppedNodeServesUntilCloneStops(t *testing.T) {
+func TestNodeReplacedByCloneReturnsOnlyAfterCloneStops(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

@@ -144,7 +144,7 @@ func TestLeaveStalledByCorruptionReportsTheCause(t *testing.T) {
 	})
 }
 
-func TestForgottenNodeNamesReplicaThatItCannotKeep(t *testing.T) {
+func TestRemovedNodeLogsThatItDiscardsCorruptReplica(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		var log logBuffer
 		c.log = slog.New(slog.NewTextHandler(&log, nil))

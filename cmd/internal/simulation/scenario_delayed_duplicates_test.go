@@ -71,7 +71,7 @@ func TestWriteThatWaitsTakesEffectOnce(t *testing.T) {
 	})
 }
 
-func TestIdempotentRenewalsAndWaitsNeedOptInAndFeatureLevel(t *testing.T) {
+func TestRenewalsAndWaitingWritesIgnoreIdempotencyKeyUnlessRequired(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[partition.Level]int{partition.RenewalLevel - 1: 503, partition.RenewalLevel: 200} {
 		runSim(t, func(c *cluster) {

@@ -107,7 +107,7 @@ func (c *cluster) leaveAndCrash(m *machines, name string, alone bool) {
 }
 
 // An operator runs a leave with --alone, and the node crashes before the leave completes.
-func TestNodeKilledDuringLeaveAloneBecomesReady(t *testing.T) {
+func TestNodeKilledWhileBecomingStandaloneIsReadyAfterRestart(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")

@@ -81,7 +81,7 @@ func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 	}
 }
 
-func TestDiscoveryWaitsAndNamesItsSeed(t *testing.T) {
+func TestNodeWaitingForSeedReportsSeedAddress(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		b := c.open("b", withJoin("a:1"))
 		time.Sleep(10 * manyPolls)
@@ -134,7 +134,7 @@ func TestDiscoveryStopsOnOperatorCommand(t *testing.T) {
 	})
 }
 
-func TestDiscoveryIsSkippedByMemberOnDisk(t *testing.T) {
+func TestRestartedNodeWithStoredMembershipSkipsDiscovery(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		onDisk := func(cfg *Config) { cfg.DataDir = dir }

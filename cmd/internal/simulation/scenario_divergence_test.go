@@ -329,7 +329,7 @@ func TestNodeIsFencedWhenLeaderReplacesItsAppliedEntries(t *testing.T) {
 	}
 }
 
-func TestTwoOfFiveNodesAreFenced(t *testing.T) {
+func TestUpToDateMinorityIsFencedWhenStaleNodesFormQuorum(t *testing.T) {
 	t.Parallel()
 	runWithImages(t, 5, func(ic *imageCluster) {
 		ic.form()
@@ -350,7 +350,7 @@ func TestDivergedNonVoterIsFenced(t *testing.T) {
 	})
 }
 
-func TestNodeThatJoinedAfterTheImagesIsFenced(t *testing.T) {
+func TestNodeIsFencedWhenPeersAreRolledBackToBeforeItJoined(t *testing.T) {
 	t.Parallel()
 	runWithImages(t, 3, func(ic *imageCluster) {
 		ic.c.join("n2", "n1")
@@ -369,7 +369,7 @@ func TestNodeThatJoinedAfterTheImagesIsFenced(t *testing.T) {
 }
 
 // The leader reaches the restored node with entries if its log is short, and otherwise with a snapshot.
-func TestFirstNodeIsFencedWhenItsImageHasNoPeers(t *testing.T) {
+func TestFirstNodeIsFencedWhenRolledBackToBeforePeersJoined(t *testing.T) {
 	t.Parallel()
 	for _, entries := range []int{0, 2 * entriesPerSnapshot} {
 		runWithImages(t, 3, func(ic *imageCluster) {
@@ -391,7 +391,7 @@ func TestFirstNodeIsFencedWhenItsImageHasNoPeers(t *testing.T) {
 	}
 }
 
-func TestDivergedPairOnlyReports(t *testing.T) {
+func TestTwoNodeClusterReportsDivergenceWithoutFencingEitherNode(t *testing.T) {
 	t.Parallel()
 	runWithImages(t, 2, func(ic *imageCluster) {
 		ic.restoreFirstNode(0)

@@ -45,7 +45,7 @@ func (ic *imageCluster) expectFenceToStopLeave(reached func(*partition.Map, part
 	ic.expectFenced("n3")
 }
 
-func TestFenceStopsLeaveWhileReplicasMove(t *testing.T) {
+func TestLeaveStopsIfNodeIsFencedWhileReplicasMove(t *testing.T) {
 	t.Parallel()
 	runWithImages(t, 3, func(ic *imageCluster) {
 		ic.expectFenceToStopLeave(func(m *partition.Map, id partition.NodeID) bool { return !member.IsStaying(m, id) })
@@ -67,7 +67,7 @@ func TestNewNodeJoinsAlthoughItsFirstContactIsFenced(t *testing.T) {
 	})
 }
 
-func TestFenceStopsLeaveAfterRemoval(t *testing.T) {
+func TestLeaveStopsIfNodeIsFencedAfterRemovalFromMap(t *testing.T) {
 	t.Parallel()
 	runWithImages(t, 3, func(ic *imageCluster) {
 		ic.expectFenceToStopLeave(func(m *partition.Map, id partition.NodeID) bool { return !m.HasPeer(id) })

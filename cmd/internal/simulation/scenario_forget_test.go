@@ -53,7 +53,7 @@ func TestForgetRemovesDownPeer(t *testing.T) {
 	})
 }
 
-func TestForgetOfLastReplicaNeedsLoseData(t *testing.T) {
+func TestRemovingNodeWithLastReplicaRequiresConsentToDataLoss(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()
 		lost := c.keys("c")
@@ -91,7 +91,7 @@ func TestForgetOfLastReplicaNeedsLoseData(t *testing.T) {
 }
 
 // The other nodes have rejoined with new IDs, so the forgotten peer can recognize them only by address.
-func TestForgottenPeerLearnsOfRemovalFromNewIDs(t *testing.T) {
+func TestNodeLearnsOfItsRemovalAfterAllPeersChangeIDs(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		others := []string{"a", "b", "d"}
 		c.startCluster("a", "b", "c", "d")
@@ -189,7 +189,7 @@ func (c *cluster) startOutOfSync() (older, newer string, rest, keys []string, he
 	return older, newer, rest, keys, func(name string) { heals[name]() }
 }
 
-func TestForgetContinuesFromAnOlderReplica(t *testing.T) {
+func TestPartitionRollsBackToStaleReplicaWhenUpToDateNodeIsRemoved(t *testing.T) {
 	t.Parallel()
 	for _, isBack := range []bool{true, false} {
 		runSim(t, func(c *cluster) {
@@ -216,7 +216,7 @@ func TestForgetContinuesFromAnOlderReplica(t *testing.T) {
 	}
 }
 
-func TestForgetResetsPartitionOnlyWithoutStaleReplicas(t *testing.T) {
+func TestPartitionIsEmptiedOnlyAfterLastStaleReplicaIsRemoved(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		older, newer, rest, keys, _ := c.startOutOfSync()

@@ -186,7 +186,7 @@ func TestBackupIsFullAfterRollbackOfWholeCluster(t *testing.T) {
 
 // The primary starts from an old disk image while its follower is down. The follower then returns and restores the lost
 // writes.
-func TestBackupsStayCorrectAcrossDiskRollbackAndRescue(t *testing.T) {
+func TestBackupsStayCorrectWhenFollowerRestoresWritesLostByPrimary(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -328,7 +328,7 @@ func TestJournalStaysBoundedWhenBackupsStop(t *testing.T) {
 	})
 }
 
-func TestIncrementalBackupsContinueInsideRepairReserve(t *testing.T) {
+func TestBackupStaysIncrementalWhenDiskIsNearlyFull(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.partitions = 1

@@ -107,7 +107,7 @@ func TestConcurrentJoinsLoseNothing(t *testing.T) {
 
 // Two nodes join each other. The first has already added the second, which is slow to come up. The first must wait,
 // because leaving would strand the second.
-func TestJoinCycleWaitsForAddedPeer(t *testing.T) {
+func TestNodesJoiningEachOtherFormOneClusterDespiteRaftOutage(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		cut := &raftCut{open: make(map[*raftCutConn]bool)}
 		names := []string{"a", "b"}

@@ -313,7 +313,7 @@ func (c *cluster) cutOffInMerge(brought int, others ...string) (joined <-chan er
 }
 
 // The only replica has a corrupt log, so it may be incomplete. A join still merges the keys that it contains.
-func TestJoinMergesOnlyReplicaDespiteCorruptLog(t *testing.T) {
+func TestJoinKeepsKeysOfSoleReplicaWithCorruptLog(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		files := vfs.NewMem()
 		disk := c.diskOf(files)

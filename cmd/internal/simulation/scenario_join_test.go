@@ -185,7 +185,7 @@ func TestJoinRollsBackIfTargetIsUnreachable(t *testing.T) {
 	})
 }
 
-func TestJoinInterruptedByStopReportsUnknownAndResumes(t *testing.T) {
+func TestJoinInterruptedByCrashResumesAfterRestart(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = dir }

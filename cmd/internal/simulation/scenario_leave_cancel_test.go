@@ -35,7 +35,7 @@ func awaitLeaveStep(n *Node, version partition.Version, left <-chan error) {
 }
 
 // Each round cancels the leave one partition map version later, until the cancellation comes too late.
-func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
+func TestLeaveCanBeCancelledUntilPointOfNoReturn(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.partitions = 8
 		names, keys := []string{"a", "b", "c", "d"}, numbered("k", 40)
@@ -92,7 +92,7 @@ func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
 }
 
 // A leaver keeps some replicas that it has handed over. After a cancel, placement need not give them back to it.
-func TestCancelLeaveDeletesKeptReplicas(t *testing.T) {
+func TestCancellingLeaveDeletesReplicasNoLongerAssignedToNode(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.partitions = 4
 		c.startCluster("a", "b")
@@ -112,7 +112,7 @@ func TestCancelLeaveDeletesKeptReplicas(t *testing.T) {
 }
 
 // An operator has interrupted dht leave, and has run it again. That request waits for the first one.
-func TestCancelLeaveFailsQueuedRequests(t *testing.T) {
+func TestCancellingLeaveAlsoCancelsQueuedMembershipRequests(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c", "d")
 		c.start("x")

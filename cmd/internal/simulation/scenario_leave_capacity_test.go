@@ -36,7 +36,7 @@ func (c *cluster) startWithDisks(names ...string) (m *machines, keys []string, s
 	return m, keys, setFree
 }
 
-func TestLeaveAndConfigThatDoNotFitAreRejected(t *testing.T) {
+func TestClusterChangesAreRejectedWhenNodesLackSpaceForNewReplicas(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		_, keys, setFree := c.startWithDisks("a", "b", "c", "d")
 		c.start("x")
@@ -71,7 +71,7 @@ func TestLeaveAndConfigThatDoNotFitAreRejected(t *testing.T) {
 }
 
 // The other nodes already hold all the data, so their free space does not matter.
-func TestLeaveThatMovesNothingAlwaysFits(t *testing.T) {
+func TestLeaveNeedsNoFreeSpaceWhenNoReplicasMove(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		_, keys, setFree := c.startWithDisks("a", "b", "c")
 		setFree(tightDisk)

@@ -58,7 +58,7 @@ func TestNewClientDoesNotAdoptClusterOfRetiredNode(t *testing.T) {
 	})
 }
 
-func TestWaitsAndLocksOutlastRetirementOfTheirNode(t *testing.T) {
+func TestLongPollsWatchesAndLocksSurviveWhenTheirNodeLeaves(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, _ *machines) {
 		var backend atomic.Value
 		backend.Store("c")

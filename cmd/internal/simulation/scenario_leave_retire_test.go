@@ -121,7 +121,7 @@ func TestRetiredNodeRejectsAllKeyAccess(t *testing.T) {
 	})
 }
 
-func TestRetiringNodeRejectsRequestsThatWaitDuringTheSwitch(t *testing.T) {
+func TestPendingRequestsAreRejectedOnceNodeRetires(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, _ *machines) {
 		n := c.node("c")
 		pin := "DHT-Cluster: " + n.Ring().Cluster.String()
@@ -153,7 +153,7 @@ func TestRetiringNodeRejectsRequestsThatWaitDuringTheSwitch(t *testing.T) {
 	})
 }
 
-func TestRetiringNodeShedsClientsWhileItServesThem(t *testing.T) {
+func TestRetiringNodeDrainsConnectionsWithoutFailingRequests(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, _ *machines) {
 		busy, idle := c.connect("c"), c.connect("c")
 		busy.expectServed(false)
@@ -181,7 +181,7 @@ func TestRetiringNodeShedsClientsWhileItServesThem(t *testing.T) {
 	})
 }
 
-func TestRetiringNodeShedsClientsAgainAfterKill(t *testing.T) {
+func TestRetiringNodeResumesDrainingAfterCrash(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, m *machines) {
 		m.retireOnLeave = false // the leave goes on as it began
 		c.leaveAndCrash(m, "c", false)
@@ -210,7 +210,7 @@ func TestRetiringNodeStaysInServiceIfLeaveIsCancelled(t *testing.T) {
 	})
 }
 
-func TestRetiringNodeStaysInServiceIfQuorumIsLostWhileItSheds(t *testing.T) {
+func TestRetirementIsAbortedIfQuorumIsLostWhileDraining(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, _ *machines) {
 		left := c.beginLeave("c")
 		time.Sleep(time.Second)
@@ -271,7 +271,7 @@ func TestNodeStaysRetiredUntilMadeStandaloneOrJoined(t *testing.T) {
 	})
 }
 
-func TestNodeRetiresOnlyAfterPlainLeaveWithRetireOnLeave(t *testing.T) {
+func TestNodeKeepsServingAfterDeparturesThatDoNotRequestRetirement(t *testing.T) {
 	for name, depart := range map[string]func(*cluster, *machines){
 		"alone": func(c *cluster, _ *machines) { c.standAlone("c") },
 		"joiner": func(c *cluster, _ *machines) {

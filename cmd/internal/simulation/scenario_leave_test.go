@@ -79,7 +79,7 @@ func TestLeaverDoesNotMergeRecordsTwice(t *testing.T) {
 }
 
 // Records that a leaver gets from a joiner or a backup may be older than its leave, but are new to its former cluster.
-func TestLeaverMergesWhatWasMergedOrRestoredSince(t *testing.T) {
+func TestRejoiningNodeMergesKeysImportedWhileItWasAway(t *testing.T) {
 	keys, restored := numbered("k", 60), numbered("r", 60)
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "x")
@@ -120,7 +120,7 @@ func TestLeaverMergesWhatWasMergedOrRestoredSince(t *testing.T) {
 }
 
 // A node has left, and its former cluster was restored to a time before it joined. Only this node has the writes since.
-func TestLeaverMergesWhatRolledBackClusterLacks(t *testing.T) {
+func TestRejoiningNodeRestoresKeysThatClusterLostInRollback(t *testing.T) {
 	dir, image := memoryDir(t), memoryDir(t)
 	runSim(t, func(c *cluster) {
 		start := func(dir string) { c.start("a", func(cfg *Config) { cfg.DataDir = dir }) }
@@ -169,7 +169,7 @@ func TestLeaverResurrectsNothingWhileReplicaIsDown(t *testing.T) {
 
 // A node that has left keeps tombstones in case it rejoins. Once other nodes join it instead, it must drop the
 // tombstones, or they would accumulate forever.
-func TestLeaverDropsTombstonesOnceJoined(t *testing.T) {
+func TestDepartedNodeDropsTombstonesOnceAnotherNodeJoinsIt(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		c.leave("b")

@@ -72,7 +72,7 @@ func TestQuorumLossFailsRequestsFast(t *testing.T) {
 
 // The cluster continues without a node that its leader cannot reach. Others still respond to that node, so it must
 // not report quorum loss.
-func TestCutOffNodeReportsWhy(t *testing.T) {
+func TestIsolatedNodeReportsWhyItIsNotReady(t *testing.T) {
 	expect := func(c *cluster, name string, words ...string) {
 		c.t.Helper()
 		time.Sleep(15 * time.Second)
@@ -217,7 +217,7 @@ func TestErrorForUnavailablePartitionListsItsNodes(t *testing.T) {
 }
 
 // A load balancer must not send clients to nodes that can serve no key at all.
-func TestQuorumWithoutDataIsNotReady(t *testing.T) {
+func TestNodesAreNotReadyWhenNoPartitionIsAvailableDespiteQuorum(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.partitions = 1
 		c.startUnreplicated()
@@ -255,7 +255,7 @@ func TestStatusShowsMissingReplicaAfterReplacement(t *testing.T) {
 
 // A leave returns even if the quorum was lost just before. If a leader may have received the proposal, the error says
 // that the node may yet leave.
-func TestQuorumLossFailsLeaveAndForget(t *testing.T) {
+func TestRemovingNodeFailsPromptlyWithoutQuorum(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startThree()
 		c.kill("b", "c")
@@ -275,7 +275,7 @@ func TestQuorumLossFailsLeaveAndForget(t *testing.T) {
 }
 
 // A node that restarts without a quorum is reachable, but cannot come up, because the map cannot change.
-func TestQuorumLossFailsFastIfPrimaryCannotStart(t *testing.T) {
+func TestRequestsFailFastWhenPrimaryRestartsWithoutQuorum(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := newMachines(c, dir, "a", "b", "c", "d", "e")

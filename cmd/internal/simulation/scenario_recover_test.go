@@ -168,7 +168,7 @@ func TestInMemoryNodeIsRecoveredOnline(t *testing.T) {
 
 // A quorum of the old nodes returns, and learns that the cluster was recovered without them. They are then recovered
 // too, and join.
-func TestReturningNodesAreRecoveredToo(t *testing.T) {
+func TestLostNodesCanRejoinClusterThatWasRecoveredWithoutThem(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
@@ -206,7 +206,7 @@ func TestReturningNodesAreRecoveredToo(t *testing.T) {
 }
 
 // The node was removed, and stopped. When it restarts the others are gone, so no peer confirms the removal.
-func TestRecoveryOfRemovedNode(t *testing.T) {
+func TestRemovedNodeCanRecoverItsDataWhenAllPeersAreDown(t *testing.T) {
 	for name, remove := range map[string]func(c *cluster){
 		"while it runs": func(c *cluster) { c.remove("a", c.node("c").Membership().Record.Node) },
 		"while it is cut off, so that its log lacks it": func(c *cluster) {

@@ -238,7 +238,7 @@ func TestJoinEndsStartupDelayEarly(t *testing.T) {
 	})
 }
 
-func TestJoinOfRejoiningNodeEndsInItsCluster(t *testing.T) {
+func TestNewNodeCanJoinClusterThroughNodeThatIsStillRejoining(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
 		c.kill("c")
@@ -250,7 +250,7 @@ func TestJoinOfRejoiningNodeEndsInItsCluster(t *testing.T) {
 	})
 }
 
-func TestRejoinYieldsToOperator(t *testing.T) {
+func TestAutomaticRejoinDoesNotOverrideOperatorActions(t *testing.T) {
 	t.Parallel()
 	for name, run := range map[string]func(c *cluster, dir string){
 		"it joins another cluster": func(c *cluster, _ string) {
@@ -396,7 +396,7 @@ func TestRejoinIsAbandonedWhenNoFormerMemberRemains(t *testing.T) {
 	})
 }
 
-func TestRejoinThroughCallerIfSeedIsDown(t *testing.T) {
+func TestNodeRejoinsThroughAnotherPeerWhenSeedIsDown(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 5)
 		c.startMembers(names)

@@ -58,7 +58,7 @@ func (c *cluster) restorers() (with func(*Config), restore func(client, key stri
 
 // A client that may write only a prefix restores values with tomorrow's timestamps. If that raised the timestamps of
 // other keys, later values from a joiner or a backup would lose to them.
-func TestRestoreWithPrefixPermissionRaisesNoOtherVersions(t *testing.T) {
+func TestRestoreWithScopedTokenCannotMoveVersionsIntoFuture(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		with, restore := c.restorers()
 		c.start("a", with)

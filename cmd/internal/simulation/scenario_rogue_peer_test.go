@@ -122,7 +122,7 @@ func TestRoguePeerCannotRedirectNode(t *testing.T) {
 
 // A rogue peer claims an impossibly high incarnation (restart count) for a member. The claim must count only while the
 // rogue peer is connected.
-func TestRoguePeerCannotLockOutByHigherIncarnation(t *testing.T) {
+func TestRoguePeerCannotLockMemberOutByForgingItsRestartCount(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 3)

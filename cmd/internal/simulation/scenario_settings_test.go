@@ -128,7 +128,7 @@ func TestReplicationFactorAboveNodeCountWaitsForJoins(t *testing.T) {
 }
 
 // The only replica that will remain may be an outdated one on the node that is down.
-func TestReplicationFactorLoweredWhileNodeIsDown(t *testing.T) {
+func TestLoweringReplicationFactorLosesNoWritesWhileNodeIsDown(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		c.awaitVoters([]string{"a", "b", "c"})
@@ -147,7 +147,7 @@ func TestReplicationFactorLoweredWhileNodeIsDown(t *testing.T) {
 	})
 }
 
-func TestMissingKeyStatusSettingAppliesOnAllNodesOnceAcknowledged(t *testing.T) {
+func TestChangingHTTPStatusForMissingKeysTakesEffectOnAllNodes(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		defer c.net.delay("a:1", "c:1", 100*time.Millisecond)()
@@ -295,7 +295,7 @@ func (c *cluster) awaitWeights(name string, want ...int) {
 	})
 }
 
-func TestReplaceAfterChangesForNodeThatIsDown(t *testing.T) {
+func TestNewReplacementDelayAppliesToNodeThatIsAlreadyDown(t *testing.T) {
 	const flag = 15 * time.Second
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 4)

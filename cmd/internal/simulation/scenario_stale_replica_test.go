@@ -136,7 +136,7 @@ func TestLeaveKeepsStaleReplicasOfUnservedPartitions(t *testing.T) {
 }
 
 // c has left with the keys that it was primary for. It joins again while the nodes that took them over are down.
-func TestJoinKeepsOldDataUntilPartitionIsServedOrReset(t *testing.T) {
+func TestRejoiningNodeKeepsOldKeysWhileTheirPartitionIsUnavailable(t *testing.T) {
 	for _, givenUp := range []bool{true, false} {
 		t.Run(fmt.Sprint("given up: ", givenUp), func(t *testing.T) {
 			dir := memoryDir(t)

@@ -98,7 +98,7 @@ func balancesAfterAbsence(t *testing.T) (balances string) {
 	return balances
 }
 
-func TestExpiredReceiptWaitsForAbsentParticipant(t *testing.T) {
+func TestCommitRecordIsKeptPastExpiryWhileParticipantIsDown(t *testing.T) {
 	t.Parallel()
 	if got := balancesAfterAbsence(t); got != afterTransfer {
 		t.Errorf("balances: got %q, want %q", got, afterTransfer)
@@ -197,7 +197,7 @@ func TestReturningReplicaCatchesUpOnIntents(t *testing.T) {
 
 // A node that leaves resolves its pending intents locally. Those outcomes must not be merged into the cluster when it
 // rejoins.
-func TestLeaverSettlesIntentsOfKeptReplicas(t *testing.T) {
+func TestLeavingNodeResolvesPendingTransactionsLocally(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, _ string, steps int) {
 		c.startCluster("a", "b", "c", "d")
 		accounts := c.openAccounts("account", "d", "d", "d")
@@ -265,7 +265,7 @@ func TestTransactionCommittedDuringJoinWinsOverEarlierWrite(t *testing.T) {
 }
 
 // The joiner's value is newer than the account's, and older than the intent's.
-func TestMergeWaitsForIntent(t *testing.T) {
+func TestMergeWaitsForPendingTransactionOnSameKey(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, _ string, steps int) {
 		c.startCluster("a", "b")
 		c.start("c")

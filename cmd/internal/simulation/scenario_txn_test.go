@@ -25,7 +25,7 @@ func putOf(key, value string) txn.Line {
 }
 
 // The transaction's write to its anchor key is already visible, so no reader may miss its other write.
-func TestEveryReaderWaitsForIntent(t *testing.T) {
+func TestEveryKindOfReadWaitsForPartlyAppliedTransaction(t *testing.T) {
 	t.Parallel()
 	for _, store := range []string{"memory", "disk"} {
 		t.Run(store, func(t *testing.T) {
@@ -90,7 +90,7 @@ func TestEveryReaderWaitsForIntent(t *testing.T) {
 }
 
 // The transaction on m and z waits for m, whose lock is stuck. It must not keep z locked meanwhile.
-func TestStuckLockDoesNotSpread(t *testing.T) {
+func TestTransactionWaitingForStuckLockDoesNotBlockItsOtherKeys(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
@@ -368,7 +368,7 @@ func TestHotAccountsStarveNoClient(t *testing.T) {
 	})
 }
 
-func TestIdempotentWriteOfLargestValue(t *testing.T) {
+func TestRetriedWriteOfLargestValueTakesEffectOnce(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")

@@ -106,7 +106,7 @@ func TestInjectedFullDiskIsReportedInStatus(t *testing.T) {
 }
 
 // checkWaits tolerates long waits during an outage, so recording an outage that did not happen would weaken the check.
-func TestNoOutageIsRecordedForSkippedNodes(t *testing.T) {
+func TestSimulatorRecordsNoOutageWhenFaultStopsNoNode(t *testing.T) {
 	seen := runScript(t, idleWorld, func(f *faults, _ string, _ []string) {
 		for _, name := range f.machines.reserve(f.machines.names) {
 			defer f.machines.release(name)

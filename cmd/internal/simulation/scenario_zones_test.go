@@ -60,7 +60,7 @@ func TestZonesArePublishedWhenFeatureLevelRises(t *testing.T) {
 	})
 }
 
-func TestZoneChangesOnRestartOnlyIfGiven(t *testing.T) {
+func TestRestartedNodeKeepsItsZoneUnlessGivenAnother(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	runSim(t, func(c *cluster) {

@@ -282,7 +282,7 @@ func predecessor(calls []counterCall, i int) int {
 	return -1
 }
 
-func TestSerializeFindsAnomalies(t *testing.T) {
+func TestSerializabilityCheckerDetectsAnomalies(t *testing.T) {
 	type sums = map[string]int
 	early, late, long := span{1, 2}, span{3, 4}, span{0, 9}
 	both := counterCall{long, sums{"a": 1, "b": 1}, true}

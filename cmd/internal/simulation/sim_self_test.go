@@ -71,7 +71,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 	}
 }
 
-func TestExitCheckCountsOnlyMembers(t *testing.T) {
+func TestCheckerOfNodeExitsIgnoresNodesOutsideCluster(t *testing.T) {
 	on := func(node string, e effect, members ...string) *incident {
 		i := &incident{span: span{0, time.Minute}, nodes: []string{node}, effect: e, members: make(map[string]bool)}
 		for _, name := range members {

@@ -423,7 +423,7 @@ func (w *workload) expectOnce(names ...string) {
 	}
 }
 
-func TestHistoryModelsMergedWrites(t *testing.T) {
+func TestLinearizabilityCheckerAllowsWritesMergedFromOutsideCluster(t *testing.T) {
 	type one struct {
 		in         lincheck.Input
 		out        lincheck.Output

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTallyNamesDeepestFolderWithMostBytes(t *testing.T) {
+func TestSizeReportNamesDeepestFolderHoldingMajorityOfBytes(t *testing.T) {
 	for keys, want := range map[string]string{
 		"a/b/c/1 a/b/c/2 a/d/1":       "a/b/c/",
 		"a/a/1 a/b/c/1 a/b/d/1 a/b/e": "a/b/",

@@ -39,7 +39,7 @@ func TestSnapshotPinsOnlyItsOwnRecords(t *testing.T) {
 }
 
 // Ascend stops when f returns false, also between two shards.
-func TestAscendStops(t *testing.T) {
+func TestIterationStopsWhenCallbackReturnsFalse(t *testing.T) {
 	m := New(new(Arena))
 	m.Lock()
 	for _, key := range []string{"", "\x00", "\x01", "\x01b", "b", "\xff"} {

@@ -26,7 +26,7 @@ func expectStatus(t *testing.T, what string, c *harness.Client, path string, wan
 	return resp.Body
 }
 
-func TestClientTLSWithToken(t *testing.T) {
+func TestTokenAuthenticatesClientOverTLS(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	ca.Issue("node", 90*24*time.Hour)
@@ -136,8 +136,8 @@ func TestClientCAMustDifferFromNodeCA(t *testing.T) {
 	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--tls-cert", ca.File("ca.crt"), "--tls-key", ca.File("tls.key")), "private key does not match")
 }
 
-// TestCertificateRotationUnderLoad replaces certificates while clients open a new connection for each request.
-func TestCertificateRotationUnderLoad(t *testing.T) {
+// TestCertificateRotationFailsNoRequest replaces certificates while clients open a new connection for each request.
+func TestCertificateRotationFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	first := ca.Issue("node", time.Hour)

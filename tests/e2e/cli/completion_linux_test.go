@@ -113,7 +113,7 @@ func startWithShellSyntaxKeys(t *testing.T, keys ...string) *harness.Node {
 	return n
 }
 
-func TestCompletionNeverExecutesNames(t *testing.T) {
+func TestCompletionNeverRunsShellCodeInKeys(t *testing.T) {
 	t.Parallel()
 	awkward := []string{
 		"a b  c ", "bit's", `c"d"`, `d\e\`, "e`touch MARK`", "f;touch MARK;", "g!!", "h:=@x", "i*?[a]{b,c}", "j-$(touch MARK)=x", "ké ü",
@@ -150,8 +150,8 @@ func TestCompletionNeverExecutesNames(t *testing.T) {
 	}
 }
 
-// TestCompletionScriptOfEarlierReleaseNeverExecutesNames uses cobra's bash script, which those releases printed.
-func TestCompletionScriptOfEarlierReleaseNeverExecutesNames(t *testing.T) {
+// TestOldCompletionScriptNeverRunsShellCodeInKeys uses cobra's bash script, which those releases printed.
+func TestOldCompletionScriptNeverRunsShellCodeInKeys(t *testing.T) {
 	t.Parallel()
 	n := startWithShellSyntaxKeys(t)
 	s := startSession(t, "bash", n)

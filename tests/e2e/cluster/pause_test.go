@@ -15,7 +15,7 @@ import (
 // Requests wait for a frozen node, and do not fail. One pause is shorter than a lease, and the other about as long.
 // A busy machine stretches both, so only simulated time can show that the shorter one changes no roles:
 // see TestOutageBelowFailureTimeoutDoesNotChangePartitionMap.
-func TestPauseFailsNoRequest(t *testing.T) {
+func TestRequestsSucceedWhenNodeFreezesBriefly(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)
 	harness.AwaitSettled(t, nodes)

@@ -17,9 +17,9 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// TestRebalanceKeepsGoSourceTreeReadable loads real files of many sizes. It reads files
+// TestValuesOfManySizesStayReadableDuringRebalance loads real files of many sizes. It reads files
 // continuously while two nodes join and two leave, and compares all of them afterwards.
-func TestRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
+func TestValuesOfManySizesStayReadableDuringRebalance(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)
 	files := goSource(t)

@@ -188,7 +188,7 @@ func TestSecretWithBOMSurvivesUpgrade(t *testing.T) {
 
 // A standalone node runs at the newest feature level, so it has a key index. After joining an older cluster, it can be
 // rolled back to a release that does not maintain the index.
-func TestIndexIsNotTrustedAfterJoinOfOlderCluster(t *testing.T) {
+func TestKeyIndexIsInvalidatedWhenNodeJoinsOlderCluster(t *testing.T) {
 	const lastWithoutIndex = 6
 	old := buildRelease(t, lastWithoutIndex)
 	t.Parallel()

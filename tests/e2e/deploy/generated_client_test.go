@@ -9,8 +9,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestGeneratedClientKeepsBytes generates a TypeScript client from a node's /openapi.json, and uses it.
-func TestGeneratedClientKeepsBytes(t *testing.T) {
+// TestGeneratedClientRoundTripsBinaryValues generates a TypeScript client from a node's /openapi.json, and uses it.
+func TestGeneratedClientRoundTripsBinaryValues(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "node", "tsc", "openapi-ts")
 	n := harness.Start(t, "peer1")
@@ -36,7 +36,7 @@ count 1
 	}
 }
 
-func TestGeneratedClientTransfersBetweenKeysOnce(t *testing.T) {
+func TestGeneratedClientAppliesRetriedTransactionOnce(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "node", "tsc", "openapi-ts")
 	tokens := harness.NewTokenFile(t)

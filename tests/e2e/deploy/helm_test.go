@@ -108,7 +108,7 @@ func TestHelmChartPassesLint(t *testing.T) {
 	}
 }
 
-func TestHelmValuesReachTheirObjects(t *testing.T) {
+func TestHelmValuesAppearInRenderedManifests(t *testing.T) {
 	t.Parallel()
 	objects := renderChart(t, "shop", allChartFeatures)
 
@@ -387,7 +387,7 @@ func startChartPod(t *testing.T, objects manifest, secrets map[string]map[string
 	return n
 }
 
-func TestHelmPodRunsWithItsSettings(t *testing.T) {
+func TestNodeRunsWithSettingsFromHelmChart(t *testing.T) {
 	t.Parallel()
 	certificate := func(name string) map[string][]byte {
 		ca := harness.NewCA(t)

@@ -119,7 +119,7 @@ func TestPipUpgradesFromLastRelease(t *testing.T) {
 }
 
 // pip sorts 1.3.0rc1.dev… before 1.3.0rc1, and would not upgrade to it.
-func TestClientPackagesSortAfterReleaseCandidate(t *testing.T) {
+func TestPythonDevVersionSortsAfterItsReleaseCandidate(t *testing.T) {
 	t.Parallel()
 	needPythonBuildTools(t)
 	script, err := filepath.Abs(filepath.Join(moduleRoot, "deploy", "package-clients.sh"))
@@ -130,7 +130,7 @@ func TestClientPackagesSortAfterReleaseCandidate(t *testing.T) {
 }
 
 // Whoever runs make dist for a binary or an image may have nothing but Go.
-func TestClientPackagesAreLeftOutWithoutTheirTools(t *testing.T) {
+func TestClientPackagesAreSkippedWithoutPythonAndNpm(t *testing.T) {
 	t.Parallel()
 	script, err := filepath.Abs(filepath.Join(moduleRoot, "deploy", "package-clients.sh"))
 	must(t, err)

@@ -111,7 +111,7 @@ func fromRedis(t *testing.T, address string) harness.Result {
 
 // from_redis.py must not export a truncated value, or drop the TTL of a key that is about to expire. A stub plays
 // Redis.
-func TestFromRedisPrintsNoWrongRecord(t *testing.T) {
+func TestRedisExportNeverTruncatesValueOrDropsTTL(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "python3")
 	for what, c := range map[string]struct {

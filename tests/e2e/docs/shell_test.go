@@ -41,7 +41,7 @@ func (m portMap) Replace(text string) string {
 	return manualPort.ReplaceAllStringFunc(text, func(port string) string { return strconv.Itoa(m[port[3]-'6']) })
 }
 
-func TestPortMapSkipsLongerNumbers(t *testing.T) {
+func TestPortReplacementIgnoresDigitsInsideLongerNumbers(t *testing.T) {
 	t.Parallel()
 	got := portMap{1, 2, 3}.Replace("reader-1299876/dht --port 9878 --join localhost:9876")
 	if want := "reader-1299876/dht --port 3 --join localhost:1"; got != want {

@@ -96,7 +96,7 @@ $`, `{"op":"check","key":"lock","if-match":`+etag+`}`, `{"op":"add","key":"a","b
 	exchange(t, c, 200, `dht_transactions_total{outcome="committed"} 3\n.*"failed"} 7\n.*"refused"} 1\n`, "GET", "/metrics", "")
 }
 
-func TestIdempotencyKeyOverHTTP(t *testing.T) {
+func TestRetryWithIdempotencyKeyReturnsOriginalResponse(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "16")
 	c := nodes[0].Client
@@ -180,7 +180,7 @@ func TestRetryMayQuoteIdempotencyKeyAndReorderOperations(t *testing.T) {
 
 // The two keys cover both write paths: the lowest key is written together with the commit decision, and the other
 // through an intent (a locked, pending write).
-func TestTransactionKeepsExpiries(t *testing.T) {
+func TestTransactionPreservesExpiryWhenTTLIsKeep(t *testing.T) {
 	t.Parallel()
 	c := harness.Start(t, "peer1", "--partitions", "4").Client
 	atomically(t, c, 200, "", `{"key":"a","value":"old","ttl":3600}`, `{"key":"b","value":"old","ttl":7200}`)

@@ -85,8 +85,8 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	}
 }
 
-// TestBatchAcceptsListingForDeleteAndImport posts the lines of a listing back, as a user does with curl.
-func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
+// TestListingOutputCanBePostedAsBatchToDeleteOrImportKeys posts the lines of a listing back, as a user does with curl.
+func TestListingOutputCanBePostedAsBatchToDeleteOrImportKeys(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2, "--partitions", "32")
 	n := nodes[0]

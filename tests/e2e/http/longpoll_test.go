@@ -13,7 +13,7 @@ import (
 
 // Clients long-poll keys through two nodes while a fourth node joins and the third is killed. A restart and a leave
 // follow. Each client must get exactly the change that it waits for.
-func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
+func TestLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	more := harness.Start(t, "peer4")

@@ -34,8 +34,8 @@ func startInterceptingProxy(t *testing.T, n *harness.Node, intercept func(w http
 
 const loginPage = "<html><body>Please log in</body></html>"
 
-// TestCLIRejectsResponsesOfProxy uses a proxy that responds to everything itself, like a captive portal.
-func TestCLIRejectsResponsesOfProxy(t *testing.T) {
+// TestCLIFailsWhenProxyRespondsInsteadOfNode uses a proxy that responds to everything itself, like a captive portal.
+func TestCLIFailsWhenProxyRespondsInsteadOfNode(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	for _, status := range []int{http.StatusOK, http.StatusForbidden, http.StatusBadGateway, http.StatusGatewayTimeout} {

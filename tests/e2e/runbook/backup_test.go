@@ -13,7 +13,7 @@ import (
 
 // An operator deletes a prefix by mistake and restores it from an earlier restore point. Meanwhile the application
 // keeps writing other keys, which must be unaffected.
-func TestUndoMistake(t *testing.T) {
+func TestRestoreUndoesAccidentalDeleteOfPrefix(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
 	before := p.awaitPoint()
@@ -26,7 +26,7 @@ func TestUndoMistake(t *testing.T) {
 	p.audit()
 }
 
-func TestRestoreAfterLosingCluster(t *testing.T) {
+func TestBackupRestoresAllDataAfterClusterIsLost(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
 	p.shop.pause()

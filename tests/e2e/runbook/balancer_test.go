@@ -94,7 +94,7 @@ func (b *balancer) setReady(n *node, isReady bool) {
 
 func (b *balancer) awaitReady(n *node, want bool) {
 	b.t.Helper()
-	harness.Await(b.t, patience, "the probe has noticed", func() error {
+	harness.Await(b.t, waitTimeout, "the probe has noticed", func() error {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if slices.Contains(b.ready, n) != want {

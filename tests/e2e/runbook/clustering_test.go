@@ -12,7 +12,7 @@ import (
 
 // The decommissioned node keeps running, and is still first in the address lists of the application and the backup
 // service. Both must continue to use the cluster.
-func TestAddAndDecommissionNodes(t *testing.T) {
+func TestAddingAndDecommissioningNodesLosesNoWrites(t *testing.T) {
 	t.Parallel()
 	for _, retire := range []string{"true", "false"} {
 		t.Run("retire="+retire, func(t *testing.T) { addAndDecommission(t, retire) })
@@ -39,7 +39,7 @@ func addAndDecommission(t *testing.T, retire string) {
 }
 
 // The leave is throttled, so that it is cancelled when some replicas have moved and others are still in transfer.
-func TestCancelLeave(t *testing.T) {
+func TestNodeRegainsReplicasWhenLeaveIsCancelled(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
 	leaving := p.nodes[0]
@@ -52,7 +52,7 @@ func TestCancelLeave(t *testing.T) {
 	countReplicas := func() int { return p.ringAt(leaving).Replicas()[leaving.name] }
 	before := countReplicas()
 	leave := p.begin("leave", leaving.name)
-	harness.Await(t, patience, "a replica has moved", func() error {
+	harness.Await(t, waitTimeout, "a replica has moved", func() error {
 		if countReplicas() == before {
 			return fmt.Errorf("%s still has all %d", leaving.name, before)
 		}
@@ -75,7 +75,7 @@ func TestCancelLeave(t *testing.T) {
 
 // A node is down for longer than --replace-after, but "dht config replace-after" overrides that flag. The node's
 // replicas must be rebuilt elsewhere only after the override is removed.
-func TestMaintenance(t *testing.T) {
+func TestNodeIsNotReplacedDuringMaintenance(t *testing.T) {
 	const replaceAfter = 3 * time.Second
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 4, replicas: 3, env: map[string]string{"DHT_REPLACE_AFTER": replaceAfter.String()}})
@@ -91,14 +91,14 @@ func TestMaintenance(t *testing.T) {
 	}
 
 	p.run("config", "replace-after", "unset")
-	harness.Await(t, patience, "the node is replaced", checkReplaced)
+	harness.Await(t, waitTimeout, "the node is replaced", checkReplaced)
 	away.start()
 	p.awaitSettled()
 
 	p.audit()
 }
 
-func TestRestartWholeCluster(t *testing.T) {
+func TestRestartingWholeClusterLosesNoWrites(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
 
@@ -113,7 +113,7 @@ func TestRestartWholeCluster(t *testing.T) {
 	p.audit()
 }
 
-func TestChangeAllAddresses(t *testing.T) {
+func TestClusterRecoversWhenAllAddressesChange(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 2})
 	p.shop.pause()
@@ -135,7 +135,7 @@ func TestChangeAllAddresses(t *testing.T) {
 
 // Keys merged from another cluster keep their versions, which are older than the last restore point. The next
 // incremental backup must include them anyway.
-func TestMergeClusters(t *testing.T) {
+func TestBackupIncludesKeysMergedFromAnotherCluster(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 2})
 	other := *p.deployment
@@ -165,10 +165,10 @@ func TestMergeClusters(t *testing.T) {
 	p.audit()
 }
 
-func TestChangeLabel(t *testing.T) {
+func TestChangingClusterLabelKeepsDataAndLocks(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
-	lock, err := p.shop.client.Lock(t.Context(), "shop/lock", patience/4)
+	lock, err := p.shop.client.Lock(t.Context(), "shop/lock", waitTimeout/4)
 	must(t, err)
 
 	p.roll(p.nodes, func(n *node) { delete(n.env, "DHT_CLUSTER_LABEL") })
@@ -181,7 +181,7 @@ func TestChangeLabel(t *testing.T) {
 
 // A recovery drill runs on disk copies of two production nodes, under another cluster label. Its partition map still
 // has the production address of the third node, but commands sent to the drill must not affect production.
-func TestDrillBesideProduction(t *testing.T) {
+func TestRecoveryDrillOnClonedDisksDoesNotAffectProduction(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
 	drill := &deployment{t: t, label: "drill", replicas: 3, secretFile: p.secretFile, tokens: p.tokens}

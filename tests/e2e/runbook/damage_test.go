@@ -14,11 +14,11 @@ import (
 
 // The only replica of a partition is corrupt. The corruption is discovered when the operator tries to decommission its
 // node.
-func TestOnlyReplicaIsDamaged(t *testing.T) {
+func TestRunbookRecoversDataWhenSoleReplicaIsCorrupt(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
 	damaged := p.nodes[0]
-	p.damageDisk(damaged)
+	p.corruptDisk(damaged)
 	leave := p.begin("leave", damaged.name)
 	p.awaitOutput("dht leave --cancel", "status")
 
@@ -43,11 +43,11 @@ func TestOnlyReplicaIsDamaged(t *testing.T) {
 	p.audit()
 }
 
-func TestOnlyNodeIsDamaged(t *testing.T) {
+func TestRunbookRecoversDataOfCorruptSingleNodeCluster(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 1, replicas: 3, env: map[string]string{"DHT_BOOTSTRAP_EXPECT": "peer1"}})
 	damaged := p.nodes[0]
-	p.damageDisk(damaged)
+	p.corruptDisk(damaged)
 	p.shop.pause()
 	p.awaitPoint()
 
@@ -65,9 +65,9 @@ func TestOnlyNodeIsDamaged(t *testing.T) {
 	p.audit()
 }
 
-// damageDisk writes some large values, waits until they are backed up, and flips a bit in one of them on n's disk. The
+// corruptDisk writes some large values, waits until they are backed up, and flips a bit in one of them on n's disk. The
 // application never reads these values.
-func (p *production) damageDisk(n *node) {
+func (p *production) corruptDisk(n *node) {
 	p.t.Helper()
 	p.shop.pause()
 	photos := p.shop.addPhotos(8 * partitions)

@@ -109,7 +109,7 @@ func (d *deployment) begin(args ...string) <-chan harness.Result {
 // awaitOutput repeats a command until it prints text.
 func (d *deployment) awaitOutput(text string, args ...string) {
 	d.t.Helper()
-	must(d.t, harness.PollEvery(200*time.Millisecond, patience, func() error {
+	must(d.t, harness.PollEvery(200*time.Millisecond, waitTimeout, func() error {
 		r := d.try(args...)
 		words := strings.Fields(r.Stdout + r.Stderr) // lines may be wrapped
 		if !strings.Contains(strings.Join(words, " "), text) {
@@ -124,7 +124,7 @@ func (d *deployment) awaitOutput(text string, args ...string) {
 func (d *deployment) awaitSettled() {
 	d.t.Helper()
 	for _, n := range d.nodes {
-		must(d.t, harness.PollEvery(50*time.Millisecond, patience, func() error { return d.checkSettled(n) }))
+		must(d.t, harness.PollEvery(50*time.Millisecond, waitTimeout, func() error { return d.checkSettled(n) }))
 	}
 }
 
@@ -133,7 +133,7 @@ func (d *deployment) awaitLeader(n *node) {
 	c := d.adminClient(n)
 	defer c.Close()
 
-	must(d.t, harness.PollEvery(50*time.Millisecond, patience, func() error {
+	must(d.t, harness.PollEvery(50*time.Millisecond, waitTimeout, func() error {
 		raft, err := c.Raft()
 		if err == nil && raft.Leader == "" {
 			return fmt.Errorf("%s knows no Raft leader", n.name)

@@ -20,7 +20,7 @@ import (
 
 // One node has three wrong values, and an extra key that no client wrote. The test uses each of the runbook's repairs:
 // restoring single keys, exporting and importing a key, and rebuilding the node.
-func TestReplicasDiffer(t *testing.T) {
+func TestRunbookRepairsKeysThatDifferBetweenReplicas(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
 	odd := p.nodes[1]
@@ -81,7 +81,7 @@ func (p *production) catalogKeyOf(n *node) string {
 // differing keys in dht status equals want.
 func (p *production) awaitDifferingKeys(want int) {
 	p.t.Helper()
-	must(p.t, harness.PollEvery(300*time.Millisecond, patience, func() error {
+	must(p.t, harness.PollEvery(300*time.Millisecond, waitTimeout, func() error {
 		type node struct {
 			ComparedAt *time.Time `json:"compared_at"`
 		}

@@ -16,7 +16,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestRestoreWholeClusterFromSnapshots(t *testing.T) {
+func TestRestoreFromDiskSnapshotsKeepsWritesIfNewestNodeStartsFirst(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 3})
 	newest := p.nodes[2]

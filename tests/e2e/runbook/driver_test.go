@@ -109,7 +109,7 @@ func (d *driver) call(method string, with args, use func(reply)) error {
 			default:
 				return fmt.Errorf("%s: %s", method, *r.End)
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			return fmt.Errorf("%s hangs", method)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // patience is the timeout for each wait in these tests.
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 var must = harness.Must
 

@@ -9,7 +9,7 @@ import (
 
 // Three new nodes replace the three that founded the cluster, and then one more node joins. The test is not parallel,
 // because it runs six nodes at once.
-func TestMoveByJoinsAndLeaves(t *testing.T) {
+func TestMovingClusterToNewNodesLosesNoWrites(t *testing.T) {
 	p := startProduction(t, shape{nodes: founders, replicas: 3})
 	for range founders {
 		p.addNode()
@@ -26,7 +26,7 @@ func TestMoveByJoinsAndLeaves(t *testing.T) {
 	p.backup.stop()
 	p.backup.env["DHT_ADDR"] = strings.Join(newSite.addresses(), ",")
 	p.backup.start()
-	lock, err := p.shop.client.Lock(t.Context(), "shop/lock", patience)
+	lock, err := p.shop.client.Lock(t.Context(), "shop/lock", waitTimeout)
 	must(t, err)
 
 	for _, n := range p.nodes[:founders] {

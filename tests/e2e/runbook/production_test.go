@@ -66,7 +66,7 @@ func (p *production) awaitPoint() string {
 	p.t.Helper()
 	called := time.Now()
 	var later []string
-	must(p.t, harness.PollEvery(300*time.Millisecond, patience, func() error {
+	must(p.t, harness.PollEvery(300*time.Millisecond, waitTimeout, func() error {
 		later = nil
 		list := p.try("restore", p.repository, "--list")
 		for line := range strings.Lines(list.Stdout) {
@@ -88,7 +88,7 @@ func (p *production) awaitPoint() string {
 func (p *production) awaitRecord() {
 	p.t.Helper()
 	called := time.Now()
-	must(p.t, harness.PollEvery(300*time.Millisecond, patience, func() error {
+	must(p.t, harness.PollEvery(300*time.Millisecond, waitTimeout, func() error {
 		var status struct{ Backup struct{ At time.Time } }
 		err := json.Unmarshal([]byte(p.try("status", "-o", "json").Stdout), &status)
 		if err == nil && status.Backup.At.Before(called) {

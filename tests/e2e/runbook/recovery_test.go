@@ -14,7 +14,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestReplaceAndForgetDeadNodes(t *testing.T) {
+func TestReplacingOrRemovingDeadNodesLosesNoWrites(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 4, replicas: 3})
 
@@ -37,7 +37,7 @@ func TestReplaceAndForgetDeadNodes(t *testing.T) {
 }
 
 // The node with the only replica of some partitions loses its disk, and restarts empty before the operator intervenes.
-func TestAllReplicasDestroyed(t *testing.T) {
+func TestBackupRestoresPartitionsThatLostAllReplicas(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
 	p.shop.pause()
@@ -59,7 +59,7 @@ func TestAllReplicasDestroyed(t *testing.T) {
 
 // A node's data is lost during an unfinished full backup. The backup already covers more partitions than the surviving
 // nodes hold, so --lose-data empties some partitions that it has saved.
-func TestAllReplicasDestroyedDuringFullBackup(t *testing.T) {
+func TestPartitionsLostDuringFullBackupCanBeRestored(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
 	p.shop.pause()
@@ -85,7 +85,7 @@ func TestAllReplicasDestroyedDuringFullBackup(t *testing.T) {
 
 // A node rejoins with its keys after dht forget --lose-data. The backup service has saved its partitions without those
 // keys in the meantime, and must pick them up again.
-func TestNodeReturnsAfterItsDataWasGivenUp(t *testing.T) {
+func TestRejoiningNodeBringsBackKeysDeclaredLost(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
 	p.shop.pause()
@@ -109,7 +109,7 @@ func TestNodeReturnsAfterItsDataWasGivenUp(t *testing.T) {
 }
 
 // A majority of the nodes lose their disks and restart empty. The backup service keeps retrying during the recovery.
-func TestQuorumLoss(t *testing.T) {
+func TestRunbookRecoversAllDataAfterQuorumLoss(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{3, 5} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
@@ -148,7 +148,7 @@ func recoverFromQuorumLoss(p *production) {
 
 // The operator runs dht raft recover on one node although the others are only temporarily down. That node is first in
 // the backup service's address list, but the service must not back up its new cluster.
-func TestRecoveryByMistake(t *testing.T) {
+func TestMistakenRaftRecoveryIsUndoneByRejoining(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 2})
 	p.shop.pause()
@@ -178,7 +178,7 @@ func TestRecoveryByMistake(t *testing.T) {
 }
 
 // A node that holds the only replica of its partitions loses its Raft directory, and goes into a restart loop.
-func TestDamagedRaftDirectory(t *testing.T) {
+func TestRunbookRecoversKeysOfNodeThatLostRaftDirectory(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 1})
 	p.shop.pause()
@@ -206,7 +206,7 @@ func TestDamagedRaftDirectory(t *testing.T) {
 
 // The node that stopped last, and so has the only in-sync replica of some partitions, is rolled back to an old disk
 // image. Keys deleted since the image must stay deleted, even though the deletes have been trimmed from the logs.
-func TestRestoreDiskImage(t *testing.T) {
+func TestOldDiskImageDoesNotResurrectDeletedKeys(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 3, replicas: 2})
 	restored := p.nodes[0]

@@ -16,7 +16,7 @@ import (
 
 // The test follows kubernetes.md, with applications that know only the Service's address (guarantee P19). It is not
 // parallel, because its six nodes and seven applications keep two cores busy.
-func TestGrowRestartAndShrinkBehindOneAddress(t *testing.T) {
+func TestClientsBehindLoadBalancerSurviveScalingAndRestarts(t *testing.T) {
 	p := startProduction(t, shape{nodes: founders, replicas: 3})
 	service := startBalancer(t)
 	service.add(p.nodes...)
@@ -101,7 +101,7 @@ func awaitSales(t *testing.T, tills []*till) {
 	t.Helper()
 	for _, tl := range tills {
 		want := tl.sales.Load() + 2
-		harness.Await(t, patience, tl.name+" sells", func() error {
+		harness.Await(t, waitTimeout, tl.name+" sells", func() error {
 			if got := tl.sales.Load(); got < want {
 				return fmt.Errorf("got %d sales, want %d", got, want)
 			}
@@ -131,7 +131,7 @@ func (p *production) auditWith(tills []*till) {
 
 	for _, tl := range tills {
 		if _, follows := tl.client.(*driver); follows {
-			harness.Await(p.t, patience, "the follow of "+tl.name, func() error { return tl.checkFollowed(wantTotals) })
+			harness.Await(p.t, waitTimeout, "the follow of "+tl.name, func() error { return tl.checkFollowed(wantTotals) })
 		}
 	}
 }

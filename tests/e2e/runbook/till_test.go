@@ -45,7 +45,7 @@ func (tl *till) saleKey(i int64) string { return fmt.Sprint("shop/sales/", tl.na
 // sell records sales until ctx is done. It retries a failed sale, so that every write's outcome is known in the end.
 func (tl *till) sell(ctx context.Context) {
 	for notify.Sleep(ctx, salePause) {
-		err := harness.PollEvery(salePause, patience, func() error { return tl.report(tl.recordSale()) })
+		err := harness.PollEvery(salePause, waitTimeout, func() error { return tl.report(tl.recordSale()) })
 		if err != nil {
 			tl.t.Errorf("%s gives up: %v", tl.name, err)
 			return

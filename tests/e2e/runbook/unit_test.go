@@ -113,7 +113,7 @@ func (u *unit) log() string {
 
 func (u *unit) awaitLog(text string) {
 	u.t.Helper()
-	harness.Await(u.t, patience, "the log has the line", func() error {
+	harness.Await(u.t, waitTimeout, "the log has the line", func() error {
 		if !strings.Contains(u.log(), text) {
 			return fmt.Errorf("%s lacks %q", u.logFile.Name(), text)
 		}

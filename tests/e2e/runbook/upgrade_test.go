@@ -11,7 +11,7 @@ import (
 
 // The backup service is installed from the same package as the first node, so the two are upgraded and rolled back
 // together.
-func TestUpgradeAndRollBack(t *testing.T) {
+func TestUpgradeAndRollbackLoseNoWrites(t *testing.T) {
 	const previousLevel = partition.NewestLevel - 1 // so that completing the upgrade raises the feature level
 	t.Parallel()
 	old := harness.BuildCommit(t, harness.Releases(t)[previousLevel-1])

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-func TestSDKAtomic(t *testing.T) {
+func TestSDKReportsTransactionResultsAndErrors(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	dst := target{Nodes: []string{n.Address()}}

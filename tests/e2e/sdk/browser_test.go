@@ -116,7 +116,7 @@ func (b *balancer) openDriver(t *testing.T, url string) *driver {
 
 // A browser opens at most six connections per host. Calls must still progress when a page has more watches and lock
 // waiters than that.
-func TestBrowserSDKSharesSixConnections(t *testing.T) {
+func TestBrowserSDKMakesProgressDespiteSixConnectionLimit(t *testing.T) {
 	t.Parallel()
 	var front balancer
 	front.node.Store(harness.Start(t, "peer1", "--partitions", "4"))

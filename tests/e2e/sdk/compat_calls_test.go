@@ -112,7 +112,7 @@ func (c correction) explains(call, today string) bool {
 }
 
 // A job in a queue may hold a Table, and the worker that takes it may have an older or a newer client.
-func TestPickledTableLoadsAcrossClientVersions(t *testing.T) {
+func TestPickledPythonClientLoadsInOtherVersions(t *testing.T) {
 	t.Parallel()
 	releases := releasedClients(t)
 	clients := []string{packagedClients(t), servedClients(t)}

@@ -241,7 +241,7 @@ func TestSDKSkipsNodeThatLeft(t *testing.T) {
 }
 
 // A client follows its nodes into another cluster only if all of them move, and a lock does not move with it.
-func TestSDKFollowsAllNodesIntoAnotherCluster(t *testing.T) {
+func TestSDKSwitchesClusterWhenAllItsNodesHaveMoved(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		nodes := newFakeCluster(t, "200")

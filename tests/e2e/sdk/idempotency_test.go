@@ -220,9 +220,9 @@ func (f *fakeCluster) awaitAttempt(t *testing.T, want string) {
 	})
 }
 
-// TestSDKCountsExactlyWhileNodesAreKilled has 20 workers count to 400 (10,000 in a soak). Each sum must come once,
+// TestSDKIncrementsExactlyOnceWhileNodesAreKilled has 20 workers count to 400 (10,000 in a soak). Each sum must come once,
 // and no call may fail.
-func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
+func TestSDKIncrementsExactlyOnceWhileNodesAreKilled(t *testing.T) {
 	t.Parallel()
 	const workers = 20
 	rounds, addsPerRound := soak.Size(1, 5), soak.Size(20, 100)
@@ -270,7 +270,7 @@ func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
 }
 
 // A client caches a feature level that is too low only briefly, so it starts using idempotency keys after an upgrade.
-func TestSDKNoticesUpgrade(t *testing.T) {
+func TestSDKStartsSendingIdempotencyKeysAfterClusterUpgrade(t *testing.T) {
 	t.Parallel()
 	add := args{"key": "k", "by": 1}
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {

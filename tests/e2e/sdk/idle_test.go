@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestAsyncTableReusesOnlyOpenConnections(t *testing.T) {
+func TestAsyncPythonClientReusesOnlyOpenConnections(t *testing.T) {
 	t.Parallel()
 	const debianPython = "/usr/bin/python3" // It has uvloop, and may not be the first in PATH.
 	harness.Need(t, debianPython)

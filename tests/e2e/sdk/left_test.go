@@ -12,7 +12,7 @@ import (
 
 // A read may go to a node that is not ready, but never to a node that has left the cluster, whose keys are missing or
 // stale.
-func TestSDKReadSkipsNodeThatLeftIfNoneIsReady(t *testing.T) {
+func TestSDKNeverReadsFromFormerMemberEvenIfNoNodeIsReady(t *testing.T) {
 	t.Parallel()
 	unready := func(t *testing.T, cluster, code, reason string, status int) string {
 		server := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

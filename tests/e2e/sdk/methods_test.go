@@ -21,8 +21,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// TestSDKMethods calls every method against a node that requires a token and TLS.
-func TestSDKMethods(t *testing.T) {
+// TestEverySDKMethodWorksWithTokenAndTLS calls every method against a node that requires a token and TLS.
+func TestEverySDKMethodWorksWithTokenAndTLS(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
@@ -170,8 +170,8 @@ func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 	})
 }
 
-// TestSDKLanguageSpecificFeatures runs the clients' tests for features such as fork, pickle, BigInt and URL.
-func TestSDKLanguageSpecificFeatures(t *testing.T) {
+// TestPythonAndJavaScriptClientSuitesPass runs the clients' tests for features such as fork, pickle, BigInt and URL.
+func TestPythonAndJavaScriptClientSuitesPass(t *testing.T) {
 	t.Parallel()
 	withEachScript(t, "python_test.py", "javascript_test.mjs", func(t *testing.T, clients, script string) {
 		n := harness.Start(t, "peer1", "--partitions", "4")
@@ -180,7 +180,7 @@ func TestSDKLanguageSpecificFeatures(t *testing.T) {
 }
 
 // With --preload, gunicorn imports the application before gevent patches the socket and TLS classes.
-func TestPythonTableWorksWhenCreatedBeforeGeventPatch(t *testing.T) {
+func TestPythonClientWorksWhenCreatedBeforeGeventPatch(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "gunicorn")
 	ca := harness.NewCA(t)
@@ -236,7 +236,7 @@ func TestSDKRejectsUnboundedResponse(t *testing.T) {
 
 // If only some branches of an update function return a key, TypeScript infers undefined for that key in the other
 // branches. The client's types must accept this.
-func TestTypeScriptAcceptsUpdatesWithBranches(t *testing.T) {
+func TestTypeScriptAcceptsUpdateCallbackReturningDifferentKeys(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "tsc")
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -248,7 +248,7 @@ func TestTypeScriptAcceptsUpdatesWithBranches(t *testing.T) {
 	}
 }
 
-func TestSDKsListRangesAndWatchAlike(t *testing.T) {
+func TestAllSDKsReturnSameRangeListingsAndWatchEvents(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	for _, key := range []string{"a", "b", "c", "d"} {

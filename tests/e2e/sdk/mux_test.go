@@ -81,7 +81,7 @@ func TestMultiplexedCallFailsOverFromFrozenNode(t *testing.T) {
 	d.expect(t, dst, "add", add, "3")
 }
 
-func TestMergeOptionIsIgnoredWhereUnsupported(t *testing.T) {
+func TestMultiplexingOptionIsIgnoredWhereUnsupported(t *testing.T) {
 	t.Parallel()
 	const level4 = "329308d1a48a61e9252433f7f655deb6b75d5aa1" // it knows no shared connections
 	old := harness.StartSpec(t, harness.Spec{Name: "peer1", Program: harness.BuildCommit(t, level4), Args: []string{"--partitions", "4"}})

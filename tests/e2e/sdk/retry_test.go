@@ -149,7 +149,7 @@ func TestSDKRetriesTruncatedPage(t *testing.T) {
 }
 
 // The fake nodes complete only some of the operations in each attempt.
-func TestSDKRetriesRestOfBatch(t *testing.T) {
+func TestSDKRetriesUnfinishedBatchOperations(t *testing.T) {
 	t.Parallel()
 	operation := func(op, key string) args { return args{"op": op, "key": key} }
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {

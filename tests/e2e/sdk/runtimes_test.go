@@ -13,16 +13,16 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestSDKFailoverInEachRuntime runs the tests of failover that depend on a language, such as those of forks and of
+// TestPythonAndJavaScriptFailoverSuitesPass runs the tests of failover that depend on a language, such as those of forks and of
 // event loops. The scripts bring their own fake nodes.
-func TestSDKFailoverInEachRuntime(t *testing.T) {
+func TestPythonAndJavaScriptFailoverSuitesPass(t *testing.T) {
 	t.Parallel()
 	withEachScript(t, "failover_test.py", "failover_test.mjs", func(t *testing.T, clients, script string) {
 		runScript(t, clients, []string{"PYTHONWARNINGS=error"}, script)
 	})
 }
 
-func TestJavaScriptBalancerAndQueue(t *testing.T) {
+func TestJavaScriptModuleUnitTestsPass(t *testing.T) {
 	t.Parallel()
 	runScript(t, packagedClients(t), nil, "modules_test.mjs")
 }

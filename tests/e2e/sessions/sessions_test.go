@@ -19,7 +19,7 @@ import (
 )
 
 // The subtests share a deployment, which takes longer to set up than most of them to run.
-func TestSessions(t *testing.T) {
+func TestDjangoAndExpressStoresWork(t *testing.T) {
 	d := deploy(t)
 
 	t.Run("Django's engine", func(t *testing.T) { d.run(t, d.python, "engine_test.py") })

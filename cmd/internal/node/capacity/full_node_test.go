@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestFullNodeIsUnreadyOnlyIfReadyPeerHasSpaceOrIsAhead(t *testing.T) {
+func TestFullNodeStaysReadyUnlessPeerCanServeClientsBetter(t *testing.T) {
 	type ids = []partition.NodeID
 	const self, other = 1, 2
 	full := &status.NodeReport{Disk: &status.Disk{ReadOnly: true}}

@@ -29,7 +29,7 @@ func TestReplicaLimitIgnoresCompactions(t *testing.T) {
 }
 
 // The replicas move for ten minutes. Then an open view keeps their files for four more.
-func TestReplicaLimitShedsOnceWhileSpaceIsReclaimed(t *testing.T) {
+func TestReplicaLimitIsNotLoweredTwiceForSameSpaceShortage(t *testing.T) {
 	for growth, want := range map[int64][]int{0: {44}, 600: {44, 38}} { // growth is the bytes that clients write in the meantime
 		limits := runLimiter(100, 900, func(second, _ int) occupancy {
 			o := occupancy{replicaUsage: replicaUsage{placed: 50, footprint: 5000, amplification: 1}, headroom: -600}
@@ -51,7 +51,7 @@ func TestReplicaLimitShedsOnceWhileSpaceIsReclaimed(t *testing.T) {
 }
 
 // The next replica is far larger than the typical one.
-func TestReplicaLimitBacksOffAfterFailedRaise(t *testing.T) {
+func TestReplicaLimitIsRaisedLessOftenWhenNewReplicaDoesNotFit(t *testing.T) {
 	limits := runLimiter(50, 3600, func(_, limit int) occupancy {
 		return occupancy{replicaUsage: replicaUsage{placed: 50, pending: limit - 50}, headroom: 150, chunkRejected: limit > 50}
 	})

@@ -23,7 +23,7 @@ func replicatingAfter(seconds int, megabytesLeft func(second int) int) *status.R
 	return SumBacklogs(health.View{Map: m}, map[partition.NodeID]*status.NodeReport{1: {Replicas: report}, 2: {Replicas: new(status.ReplicaReport)}})
 }
 
-func TestBacklogEstimateFollowsBytesAndProgress(t *testing.T) {
+func TestTimeLeftIsEstimatedFromRecentTransferRate(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		seconds int
@@ -43,7 +43,7 @@ func TestBacklogEstimateFollowsBytesAndProgress(t *testing.T) {
 	}
 }
 
-func TestBacklogIgnoresHandover(t *testing.T) {
+func TestChangeOfPrimaryDoesNotCountAsTransferProgress(t *testing.T) {
 	var meter backlogMeter
 	m := &partition.Map{Table: []partition.Row{{InSync: []partition.NodeID{1, 2}}, {}, {}, {}}}
 	meter.observe(unsentBytes{{0, 2}: 100 - workPerReplica, {1, 2}: 1000, {2, 2}: 5000}, m, time.Unix(0, 0))

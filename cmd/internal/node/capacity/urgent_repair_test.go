@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestUrgentDemand(t *testing.T) {
+func TestPartitionsWithTooFewReplicasForWritesCountAsUrgent(t *testing.T) {
 	type ids = []partition.NodeID
 	const self, leaving, dead = 3, 4, 5
 	for name, test := range map[string]struct {
@@ -35,7 +35,7 @@ func TestUrgentDemand(t *testing.T) {
 }
 
 // From HalfInSyncLevel on, three of five replicas are enough for writes, so placement does not prefer the fourth.
-func TestUrgentDemandFollowsFeatureLevel(t *testing.T) {
+func TestFourthOfFiveReplicasIsUrgentOnlyAtOlderFeatureLevel(t *testing.T) {
 	type ids = []partition.NodeID
 	for level, want := range map[partition.Level]int{partition.HalfInSyncLevel - 1: 1, partition.HalfInSyncLevel: 0} {
 		m := &partition.Map{Level: level, Settings: partition.Settings{Replicas: 5}}

@@ -118,7 +118,7 @@ func TestStalledPrimariesAreNotHealthy(t *testing.T) {
 	}
 }
 
-func TestHealthAdvisesOnceForAllFullNodes(t *testing.T) {
+func TestStatusGroupsFullNodesInOneMessage(t *testing.T) {
 	s := healthOf([]string{"a", "b", "c"}, "", func(_ *partition.Map, s *status.Status) {
 		for _, node := range s.Nodes {
 			node.Disk = &status.Disk{ReadOnly: true}

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestStatusAdvisesLoweringRepairReserveAtMaximum(t *testing.T) {
+func TestStatusAdvisesLoweringRepairReserveThatTakesHalfOfDisk(t *testing.T) {
 	disk := &status.Disk{Total: 1000}
 	s := healthOf([]string{"a", "b", "c"}, "", func(_ *partition.Map, s *status.Status) {
 		s.Shortfalls = []status.Shortfall{{Node: "a", Bytes: 1}}

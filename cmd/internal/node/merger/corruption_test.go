@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-func TestCorruptionSearchFindsExactEnd(t *testing.T) {
+func TestSearchFindsFirstReadableKeyAfterCorruptRange(t *testing.T) {
 	longest := strings.Repeat("k", kv.MaxKey-1)
 	for _, tt := range []struct{ name, start, end string }{
 		{"at the first key", "", "users/17"},

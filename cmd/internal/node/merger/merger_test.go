@@ -116,7 +116,7 @@ func newTestMerger(t *testing.T, store *storage.Store, from storage.Generation, 
 	return mg
 }
 
-func TestMergeSelectsRecordsByOrigin(t *testing.T) {
+func TestMergeSkipsRecordsThatCameFromTargetCluster(t *testing.T) {
 	kept := partition.Origin{Cluster: formerCluster, Stamp: 100}
 	entries := []partition.Entry{entry("kept", 90, "v"), entry("own", 110, "v"), entry("late", 900, "v"), entry("gone", 120, ""), entry("gone before", 80, "")}
 
@@ -157,7 +157,7 @@ func TestMergeCountsSupersededKeysAsLost(t *testing.T) {
 	}
 }
 
-func TestMergeOnDemandWritesKeyEarlyAndOnce(t *testing.T) {
+func TestRequestedKeyIsMergedOnceAheadOfOtherKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var entries []partition.Entry
 		for i := range 100 {
