@@ -164,6 +164,8 @@ var layers = []layer{
 		"chaos sees what a client sees: use the node over HTTP"},
 	{"tests/rehearsal", []string{"httpapi/client", "httpapi/record", "tests/harness"},
 		"the rehearsal has what an operator and an application have: the binary, the manual and the clients"},
+	{"tests/e2e/compat/multiread", []string{"httpapi/client", "httpapi/record"},
+		"multiread must also build with an earlier release: use only the public API of the Go client"},
 	{"tests/e2e/runbook", []string{"cmd/dht/objstore", "cmd/dht/repository", "httpapi/client", "httpapi/record",
 		"partition", "partition/storage", "tests/harness"},
 		"a runbook has what an operator and an application have: the binary and a client; the store is only for planting faults"},
@@ -177,7 +179,7 @@ var allowedEverywhere = []string{"partition/excerpt", "partition/failpoint", "pa
 // allowedInTests lists the packages that the tests of any layer may import.
 var allowedInTests = []string{
 	"partition/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
-	"tests/clients/crowd", "tests/soak", "httpapi/client", "httpapi/client/private",
+	"tests/clients/crowd", "tests/e2e/compat/multiread", "tests/soak", "httpapi/client", "httpapi/client/private",
 }
 
 // library is a dependency that only some packages may import.
