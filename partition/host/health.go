@@ -23,7 +23,7 @@ type Sickness struct {
 	// The other fields are about this node, and are set only if it is among Nodes.
 	Own      health.Reason
 	BadLinks []partition.NodeID
-	CaughtUp bool // this node's replicas have caught up with their primaries
+	CaughtUp bool // this node's replicas have caught up, except those whose primary is unresponsive
 }
 
 // publishedSlowness lets any goroutine read the Sickness of the last tick without a lock.

@@ -68,7 +68,8 @@ func (ix *indexer) state() storage.IndexState {
 	return storage.IndexBuilding
 }
 
-// noteStored counts the bytes of a committed batch, and triggers a free space check after every indexCheckBytes.
+// noteStored counts the bytes of a committed batch, and triggers a free space check after every indexCheckBytes. Only
+// the committer's goroutine may call it.
 func (ix *indexer) noteStored(bytes int) {
 	ix.uncheckedBytes += bytes
 	if ix.uncheckedBytes >= indexCheckBytes {

@@ -24,9 +24,9 @@ type finisher struct {
 	finished atomic.Int64 // attempts finished since Open
 }
 
-// run commits or aborts each overdue transaction attempt in its own goroutine, so that an attempt whose deciding
-// partition is unreachable does not delay the others. The coordinators' Limits.Requests bounds the number of
-// goroutines.
+// run commits or aborts overdue transaction attempts, unless their coordinators are still running them. Each attempt
+// gets its own goroutine, so that an unreachable deciding partition does not delay other attempts. The coordinators'
+// Limits.Requests bounds the number of goroutines.
 func (s *finisher) run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()

@@ -10,8 +10,8 @@ import (
 type Access interface {
 	// Restricts reports whether any caller can be denied access. The result never changes.
 	Restricts() bool
-	// Authorize returns an *Error if the caller lacks the permission for key. NameOf returns the caller's authenticated
-	// name.
+	// Authorize returns an *Error if the caller lacks the permission for key. NameOf returns the caller's name, or ""
+	// if the caller is not authenticated.
 	Authorize(c Caller, need Permission, key string) error
 	NameOf(c Caller) string
 	// OnRevoke calls cancel if the caller loses a permission before stop is called.

@@ -11,9 +11,9 @@ import (
 // This file is the primary's side of optimistic reads, which let a read-only transaction run without locks. Package txn
 // explains why they are correct.
 
-// Look handles one key of an optimistic (lock-free) read. It sets l.AtRest if the key is unchanged and has no pending
-// write. In the read round it also records the log position in l.Since, and the caller then reads the key from the
-// store. That read needs no CheckRead, because the validation round covers it.
+// Look handles one key of an optimistic (lock-free) read. It sets l.AtRest only if the key is unchanged and an ordinary
+// read would succeed without waiting. In the read round it also records the log position in l.Since, and the caller
+// then reads the key from the store. That read needs no CheckRead, because the validation round covers it.
 func (n *Node) Look(l *txn.Look, now health.Instant) {
 	n.setTime(now)
 	n.usedAt = n.now

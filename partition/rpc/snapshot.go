@@ -23,7 +23,9 @@ type SnapshotPage struct {
 	// Response only:
 	NeededBytes int // if not 0, the size of the next value, which exceeds MaxBytes: retry with this as MaxBytes
 	Items       []partition.Listed
-	TxnAge      time.Duration // time since the node's last multi-key transaction; 0 below partition.TxnLevel
+	// TxnAge is the time since the node's last multi-key transaction, or partition.NoTxn if there was none. It is
+	// always 0 below partition.TxnLevel.
+	TxnAge time.Duration
 }
 
 func (q *SnapshotPage) opcode() byte { return 's' }

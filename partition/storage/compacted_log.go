@@ -77,8 +77,9 @@ type measurement struct {
 	overLimit bool
 }
 
-// BoundCompacted measures the compacted part of each replica's log, and marks those over their size limit, so that the
-// next Compact discards them. It reads from disk. Call it every few seconds.
+// BoundCompacted measures the compacted parts of logs that may be over their size limit. It marks the parts that are
+// near or over the limit, so that the next Compact discards them unless they are pinned. It reads from disk. Call it
+// every few seconds.
 func (s *Store) BoundCompacted() {
 	for slot, pos := range s.positions.largeCompacted() {
 		_, size := s.Usage(slot)

@@ -109,7 +109,7 @@ func codeBase(c *wire.Coder, pos *partition.Position) {
 	codeCompacted(c, pos)
 }
 
-// everythingFlag marks an incomplete replica that lacks all of its data. It is the only flag in an encoded
+// everythingFlag marks an incomplete replica that has no usable data. It is the only flag in an encoded
 // partition.Missing.
 const everythingFlag = 1 << 0
 

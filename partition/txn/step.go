@@ -43,7 +43,8 @@ type Step struct {
 	// Receipt.Fingerprint.
 	Receipt Receipt
 	Commit  bool // Resolve: execute the intent's write
-	// DecidedAt is the transaction's commit time, at which the write's TTL starts. It is set in a Resolve that commits.
+	// DecidedAt is the transaction's commit time, at which the write's TTL starts. It is set in a Resolve that commits,
+	// and is 0 below partition.ReceiptLevel.
 	DecidedAt partition.Time
 	// Orphaned is set in a Resolve if the coordinator does not respond. The coordinator's other attempts are then
 	// removed from the key's queue, since each would block the key in turn.

@@ -173,7 +173,8 @@ func (c chain) needsNewFullBackup(now time.Time) bool {
 }
 
 // checkCluster rejects a backup of a different cluster than the repository's. Otherwise a wrong address, or an empty
-// replacement for a lost cluster, would produce the latest restore point.
+// replacement for a lost cluster, would produce the latest restore point. --full overrides this, except for a node that
+// has left its cluster.
 func (p *plan) checkCluster(cut *client.Cut) error {
 	switch {
 	case p.latest == nil:

@@ -188,8 +188,8 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 	return added, nil
 }
 
-// openCut opens a consistent view of all partitions. It fails if the cluster is not the repository's, or cannot supply
-// the changes since the last saved piece of an unfinished full backup.
+// openCut opens a consistent view of all partitions. It fails if plan.checkCluster rejects the cluster, or if the
+// cluster cannot supply the changes since the last saved piece of an unfinished full backup.
 func (w *Writer) openCut(ctx context.Context, open openFunc, next *plan, since string) (*client.Cut, cutData, error) {
 	cut, data, err := open(ctx, client.CutOptions{Prefix: next.Prefix, Since: since})
 	if err != nil {

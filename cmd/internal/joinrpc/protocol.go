@@ -112,8 +112,9 @@ type Info struct {
 	CallbackError string `json:"unreached,omitempty"`
 	// Recovered lists the IDs of former clusters that dht raft recover has replaced, using this node's data.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
-	// Stamp is the current time on this node as a version timestamp, or an estimate until its replicas are open. A
-	// joiner derives Request.Stamp from it, and members compare their clocks with it.
+	// Stamp is this node's next version timestamp: normally its current time, but always above the last closed
+	// timestamp. It is an estimate until the replicas are open. A joiner derives Request.Stamp from it, and members
+	// compare their clocks with it.
 	Stamp partition.Stamp `json:"stamp"`
 	// AwaitingClock is true while the node waits for its wall clock to be set. Stamp may be old then.
 	AwaitingClock bool `json:"clock_waits,omitempty"`

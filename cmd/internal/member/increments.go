@@ -20,8 +20,8 @@ import (
 //   - A mark proves that an earlier backup's position belongs to the cluster's current history. See txn.CutPosition.
 
 const (
-	// journalLifetime is how long nodes keep their journals of changed keys after a backup was last recorded in Raft.
-	// It allows for weekly backups.
+	// journalLifetime is how long nodes keep their journals of changed keys after the newest fsm.BackupMark. It allows
+	// for weekly backups.
 	journalLifetime = 8 * 24 * time.Hour
 	// A backup adds a new mark if the newest mark is at least markInterval old.
 	markInterval = 12 * time.Hour

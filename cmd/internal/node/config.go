@@ -81,7 +81,8 @@ type Config struct {
 	Join []admin.Contact // nodes through which to find the cluster (--join)
 	// Founders delays bootstrapping until all these nodes are found among the contacts, and none has a cluster.
 	Founders Founders
-	// ClusterLabel names the deployment. Nodes with different labels reject each other. The label is never stored.
+	// ClusterLabel names the deployment, and is never stored. Nodes with different labels reject each other, but a node
+	// without a label accepts any.
 	ClusterLabel string
 
 	// Authentication between nodes; set at most one. See transport.CredentialsConfig.

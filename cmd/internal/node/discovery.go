@@ -141,9 +141,10 @@ func (d *discovery) contactAddresses(ctx context.Context) (all []string) {
 	return all
 }
 
-// destination returns the address of the node that this node is joining or, if no join is running, of the contact that
-// it expects to bootstrap a cluster. Other nodes follow these addresses to detect nodes that wait for each other in a
-// cycle. bootstraps is true if this node will bootstrap unless it finds a cluster.
+// destination returns the address of the node that this node is joining. If no join is running and this node is still
+// waiting for a cluster, it returns the contact that is expected to bootstrap one. Other nodes follow these addresses
+// to detect nodes that wait for each other in a cycle. bootstraps is true if this node will bootstrap unless it finds a
+// cluster.
 func (d *discovery) destination() (address string, bootstraps bool) {
 	if st := d.status(); st.state == stateWaiting {
 		address, bootstraps = st.seed, st.bootstraps

@@ -139,7 +139,7 @@ func (t *tree) ascend(n *node, lower, upper []byte, f func(ref) bool) bool {
 }
 
 // descend calls f with the records below n whose keys are in [lower, upper), highest key first. It stops and returns
-// false if f does.
+// false if f does. A nil bound means no bound.
 func (t *tree) descend(n *node, lower, upper []byte, f func(ref) bool) bool {
 	if n == nil {
 		return true

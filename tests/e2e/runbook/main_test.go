@@ -16,7 +16,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// patience is the timeout for each wait in these tests.
+// waitTimeout is the timeout for each wait in these tests.
 const waitTimeout = time.Minute
 
 var must = harness.Must

@@ -17,8 +17,9 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// Manager measures the space that replicas take, and tells the cluster how many fit on this node. It also keeps new
-// replicas out of the repair reserve, the free space that is set aside for client writes.
+// Manager measures the space that replicas take, and tells the cluster how many fit on this node. It also enforces the
+// repair reserve, free space set aside for client writes. A new replica may use that space only if writes are waiting
+// for the replica.
 type Manager struct {
 	store             *storage.Store
 	disk              *limits.Disk
