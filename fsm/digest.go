@@ -83,7 +83,9 @@ func (m *machine) recordChecksumLocked(index uint64) {
 	if m.state.Map != nil {
 		m.checksums = append(m.checksums, mapChecksum{index, checksumOf(m.state.Map)})
 		m.checksums = m.checksums[max(0, len(m.checksums)-maxChecksums):]
-		m.checkKnownCommitLocked()
+	}
+	if known := m.knownCommit.Load(); known != nil && index >= known.appliedIndex() {
+		m.knownCommit.Store(nil)
 	}
 }
 
@@ -93,19 +95,14 @@ func (m *machine) recordChecksumLocked(index uint64) {
 func (m *machine) digest(nodes ...partition.NodeID) *digest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.knownCommit != nil {
-		d := *m.knownCommit
+	if known := m.knownCommit.Load(); known != nil {
+		d := *known
 		d.Incarnations, d.UpAt = maps.Clone(d.Incarnations), maps.Clone(d.UpAt)
 		return &d
 	}
 
 	d := digestOf(m.state.Map, slices.Clone(m.checksums))
 	d.Voters = m.voters
-	if m.lostCommit {
-		for i := range d.Checksums {
-			d.Checksums[i].Sum = ^d.Checksums[i].Sum
-		}
-	}
 	for _, id := range nodes {
 		if !m.state.Map.HasPeer(id) && !m.state.isGone(id) {
 			d.Incarnations[id] = 0
@@ -208,14 +205,15 @@ func (d *digest) hasMajorityAgainst(opponent *digest, all map[partition.NodeID]*
 	return supporters > 1 && 2*supporters > len(d.Voters)
 }
 
-// isOutvoted reports whether a majority of voters contradicts this node (self), and no majority supports it. The
-// digests must include this node's own, and the others must have been fetched after it was taken.
-func isOutvoted(self partition.NodeID, all map[partition.NodeID]*digest) bool {
-	own := all[self]
-	for _, other := range all {
-		if own.compareWithResponse(other) == conflict && other.hasMajorityAgainst(own, all) && !own.hasMajorityAgainst(other, all) {
-			return true
+// isOutvoted reports whether one of a node's opponents has a majority of its voters behind it, while no other node has a
+// majority against that opponent. all contains the digests of the node, its opponents and the other nodes.
+func isOutvoted(own *digest, opponents []*digest, all map[partition.NodeID]*digest) bool {
+	return slices.ContainsFunc(opponents, func(opponent *digest) bool {
+		for _, other := range all {
+			if other.hasMajorityAgainst(opponent, all) {
+				return false
+			}
 		}
-	}
-	return false
+		return opponent.hasMajorityAgainst(own, all)
+	})
 }

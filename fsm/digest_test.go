@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"maps"
+	"slices"
 	"testing"
 
 	"pipelinedht/partition"
@@ -59,18 +61,20 @@ func TestNodeIsOutvotedOnlyByUncontestedMajority(t *testing.T) {
 		all  nodes // node 1 compares
 		want bool
 	}{
-		"two of three":              {nodes{1: with(1, 1, 2, 3), 2: ofThree, 3: ofThree}, true},
-		"node that votes alone":     {nodes{1: with(1, 1), 2: ofThree, 3: ofThree}, true},
-		"three different maps":      {nodes{1: with(1, 1, 2, 3), 2: ofThree, 3: with(3, 1, 2, 3)}, false},
-		"third voter lags":          {nodes{1: with(1, 1, 2, 3), 2: ofThree, 3: lagging}, false},
-		"third voter is fenced":     {nodes{1: with(1, 1, 2, 3), 2: ofThree, 3: {Fenced: true}}, false},
-		"one voter and a non-voter": {nodes{1: with(1, 1, 2, 3), 2: ofThree, 4: ofThree}, false},
-		"two of five":               {nodes{1: with(1, 1, 2, 3), 2: ofFive, 3: ofFive}, false},
-		"cluster of two":            {nodes{1: with(1, 1, 2), 2: with(2, 1, 2)}, false},
-		"opponent votes alone":      {nodes{1: with(1, 1, 2, 3), 2: with(2, 2)}, false},
-		"two majorities":            {nodes{1: with(1, 1, 2), 2: with(1, 1, 2), 3: ofFive, 4: ofFive, 5: ofFive}, false},
+		"two of three":               {nodes{1: with(1, 1, 2, 3), 2: ofThree, 3: ofThree}, true},
+		"node that votes alone":      {nodes{1: with(1, 1), 2: ofThree, 3: ofThree}, true},
+		"three different maps":       {nodes{1: with(1, 1, 2, 3), 2: ofThree, 3: with(3, 1, 2, 3)}, false},
+		"third voter lags":           {nodes{1: with(1, 1, 2, 3), 2: ofThree, 3: lagging}, false},
+		"third voter is fenced":      {nodes{1: with(1, 1, 2, 3), 2: ofThree, 3: {Fenced: true}}, false},
+		"one voter and a non-voter":  {nodes{1: with(1, 1, 2, 3), 2: ofThree, 4: ofThree}, false},
+		"two of five":                {nodes{1: with(1, 1, 2, 3), 2: ofFive, 3: ofFive}, false},
+		"cluster of two":             {nodes{1: with(1, 1, 2), 2: with(2, 1, 2)}, false},
+		"opponent votes alone":       {nodes{1: with(1, 1, 2, 3), 2: with(2, 2)}, false},
+		"two majorities, restarting": {nodes{1: with(1), 2: with(1, 1, 2), 3: ofFive, 4: ofFive, 5: ofFive}, false},
+		"two majorities":             {nodes{1: with(1, 1, 2), 2: with(1, 1, 2), 3: ofFive, 4: ofFive, 5: ofFive}, false},
 	} {
-		if got := isOutvoted(1, c.all); got != c.want {
+		opponents := slices.DeleteFunc(slices.Collect(maps.Values(c.all)), func(d *digest) bool { return compareDigests(c.all[1], d) != conflict })
+		if got := isOutvoted(c.all[1], opponents, c.all); got != c.want {
 			t.Errorf("%s: outvoted is %t, want %t", name, got, c.want)
 		}
 	}

@@ -70,37 +70,61 @@ func (r *Raft) Divergence() Divergence { return *r.guard.found.Load() }
 // diverged map before the divergence is reported.
 type guardedMachine struct {
 	*machine
+	log   raft.LogStore
 	found atomic.Pointer[Divergence] // immutable; after Open, only Raft.watchDivergence replaces it
 
-	// contacts contains the nodes to include in the next comparison, although this node's map may not list them. The value
-	// is true for a leader that sent a conflicting snapshot, and false for a node that requested a digest.
-	contacts sync.Map
+	// rejected is the latest leader whose entries or snapshot contradicted this node's committed state, or nil.
+	rejected atomic.Pointer[leadership]
+}
+
+// leadership identifies the leader of a Raft term.
+type leadership struct {
+	leader partition.NodeID
+	term   uint64
 }
 
 // CheckEntries implements raftfix.Guard.
-func (g *guardedMachine) CheckEntries() error {
+func (g *guardedMachine) CheckEntries(request *raft.AppendEntriesRequest) error {
 	if g.found.Load().Outvoted {
+		return errDiverged
+	}
+	if g.replacesKnownCommit(request.Entries) {
+		g.rejected.Store(&leadership{senderOf(request.RPCHeader), request.Term})
 		return errDiverged
 	}
 	return nil
 }
 
 // CheckSnapshot implements raftfix.Guard.
-func (g *guardedMachine) CheckSnapshot(leader raft.ServerID, index uint64, content []byte) error {
-	id, _ := partition.ParseNodeID(string(leader))
-	if _, hasDiverged := g.found.Load().Peers[id]; hasDiverged {
-		return errDiverged
-	}
-
+func (g *guardedMachine) CheckSnapshot(request *raft.InstallSnapshotRequest, content []byte) error {
+	leader := senderOf(request.RPCHeader)
 	s, err := readState(bytes.NewReader(content))
 	if err == nil && s.Map != nil { // Restore reports an unreadable snapshot
-		offered := digestOf(s.Map, []mapChecksum{{index, checksumOf(s.Map)}})
+		offered := digestOf(s.Map, []mapChecksum{{request.LastLogIndex, checksumOf(s.Map)}})
 		if compareDigests(g.digest(), offered) == conflict {
-			g.contacts.Store(id, true)
+			g.rejected.Store(&leadership{leader, request.Term})
 			return errDiverged
 		}
 	}
-	return g.CheckEntries()
+
+	found := g.found.Load()
+	if _, hasDiverged := found.Peers[leader]; hasDiverged || found.Outvoted {
+		return errDiverged
+	}
+	return nil
+}
+
+// hasRejected reports whether the given node is the leader of the current term, and has contradicted this node. That proves
+// a divergence even if the leader is too far ahead for a comparison, or runs an older release. Leaders of earlier terms
+// prove nothing, because their last entries may never have been committed.
+func (g *guardedMachine) hasRejected(id partition.NodeID, currentTerm uint64) bool {
+	rejected := g.rejected.Load()
+	return rejected != nil && *rejected == leadership{id, currentTerm}
+}
+
+func senderOf(header raft.RPCHeader) partition.NodeID {
+	id, _ := partition.ParseNodeID(string(header.ID))
+	return id
 }
 
 // digest returns this node's digest, for a comparison with the given nodes.
@@ -125,7 +149,9 @@ func (r *Raft) digest(nodes ...partition.NodeID) *digest {
 // serveDigest returns this node's digest for another node. It omits the incarnations of other non-voters, so that its size
 // does not grow with the cluster.
 func (r *Raft) serveDigest(caller partition.NodeID) *digest {
-	r.guard.contacts.LoadOrStore(caller, false)
+	if !r.Map().HasPeer(caller) {
+		r.unknownCallers.Store(caller, nil)
+	}
 
 	d := r.digest(caller)
 	for id := range d.Incarnations {
@@ -168,15 +194,21 @@ func (r *Raft) watchDivergence() {
 // compareMaps compares this node's partition map with those of other nodes, and returns the updated Divergence. A
 // diverged peer stays listed until it agrees with this node, or is both unreachable and absent from the map.
 func (r *Raft) compareMaps(previous Divergence) Divergence {
-	targets := r.comparisonTargets(previous)
-	ids := slices.Collect(maps.Keys(targets))
+	ids := r.comparisonTargets(previous)
 	own := r.digest(ids...)
 	digests := r.fetchDigests(ids)
 
 	found := Divergence{Peers: make(map[partition.NodeID]DivergedPeer), Comparisons: previous.Comparisons}
-	for id, sentConflictingSnapshot := range targets {
+	var opponents []*digest
+	for _, id := range ids {
 		other := cmp.Or(digests[id], new(digest))
 		result := own.compareWithResponse(other)
+		if r.guard.hasRejected(id, own.Term) {
+			result = conflict
+		}
+		if result == conflict {
+			opponents = append(opponents, other)
+		}
 		if result != inconclusive {
 			found.Comparisons++
 		}
@@ -184,7 +216,7 @@ func (r *Raft) compareMaps(previous Divergence) Divergence {
 		known, wasDiverged := previous.Peers[id]
 		switch {
 		case result == agree:
-		case result == conflict, other.Fenced, sentConflictingSnapshot:
+		case result == conflict, other.Fenced:
 			found.Peers[id] = DivergedPeer{cmp.Or(other.Name, known.Name, id.String()), other.Fenced}
 			if found.Peers[id] != known {
 				r.log.Error("partition maps diverged", "peer", found.Peers[id].Name, "peer_fenced", other.Fenced,
@@ -196,13 +228,13 @@ func (r *Raft) compareMaps(previous Divergence) Divergence {
 	}
 
 	digests[r.cfg.Self] = own
-	found.Outvoted = isOutvoted(r.cfg.Self, digests)
+	found.Outvoted = isOutvoted(own, opponents, digests)
 	return found
 }
 
-// comparisonTargets returns the nodes to compare with. A node's value is true if it sent a conflicting snapshot. A
-// voter compares with all peers, and a non-voter with the voters, so the cost grows only linearly with the cluster.
-func (r *Raft) comparisonTargets(previous Divergence) map[partition.NodeID]bool {
+// comparisonTargets returns the nodes to compare with. A voter compares with all peers, and a non-voter with the voters,
+// so the cost grows only linearly with the cluster.
+func (r *Raft) comparisonTargets(previous Divergence) []partition.NodeID {
 	status := r.Status()
 	ids := slices.Concat(status.Voters, slices.Collect(maps.Keys(previous.Peers)))
 	if slices.Contains(status.Voters, r.cfg.Self) {
@@ -211,20 +243,13 @@ func (r *Raft) comparisonTargets(previous Divergence) map[partition.NodeID]bool 
 	if status.Leader != nil {
 		ids = append(ids, *status.Leader)
 	}
+	for id := range r.unknownCallers.Range {
+		r.unknownCallers.Delete(id)
+		ids = append(ids, id.(partition.NodeID))
+	}
 
-	targets := make(map[partition.NodeID]bool)
-	for _, id := range ids {
-		targets[id] = false
-	}
-	for key, value := range r.guard.contacts.Range {
-		r.guard.contacts.Delete(key)
-		id, sentConflictingSnapshot := key.(partition.NodeID), value.(bool)
-		if sentConflictingSnapshot || !r.Map().HasPeer(id) {
-			targets[id] = sentConflictingSnapshot
-		}
-	}
-	delete(targets, r.cfg.Self)
-	return targets
+	slices.Sort(ids)
+	return slices.DeleteFunc(slices.Compact(ids), func(id partition.NodeID) bool { return id == r.cfg.Self })
 }
 
 // fetchDigests requests digests concurrently. It omits nodes that are unreachable or run an older release.

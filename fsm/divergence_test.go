@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"pipelinedht/partition"
 )
 
@@ -58,7 +60,8 @@ func (c *cluster) expectNoDivergence() {
 
 // offerSnapshot returns the result of the follower's check of a snapshot of the leader's state, said to end at index.
 func offerSnapshot(follower, leader *Raft, from partition.NodeID, index uint64) error {
-	return follower.guard.CheckSnapshot(serverID(from), index, seal(&State{Map: leader.Map()}))
+	request := &raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{ID: []byte(serverID(from))}, LastLogIndex: index}
+	return follower.guard.CheckSnapshot(request, seal(&State{Map: leader.Map()}))
 }
 
 func TestNodeIsNotFencedUnlessSecondComparisonConfirms(t *testing.T) {
@@ -155,5 +158,38 @@ func TestLaggingNodeIsNotReportedWhenItCatchesUpFromSnapshot(t *testing.T) {
 			c.expectNoDivergence()
 		}
 		c.requireConverged()
+	})
+}
+
+// The restored nodes send no digests here, like releases up to 0.24.0, so the newest node cannot fence itself.
+func TestRestartedNodeKeepsAppliedEntriesThatTheLeaderLacks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		c.stop(2)
+		imageIndex := c.up[1].Status().LastIndex
+		if err := c.up[3].CloseStamp(c.ctx(time.Minute), 1000); err != nil {
+			t.Fatal(err)
+		}
+		applied := c.up[3].Map().Version
+		c.stop(1)
+		c.stop(3)
+
+		if err := c.stores[1].DeleteRange(imageIndex+1, imageIndex+1); err != nil {
+			t.Fatal(err)
+		}
+		c.callsCut = 3
+		c.start(1, nil)
+		if err := c.start(2, nil).Up(c.ctx(time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+
+		for range 2 {
+			newest := c.start(3, func(cfg *Config) { cfg.AppliedVersion = applied })
+			c.eventually(20*time.Second, "a reported divergence", func() bool { return len(newest.Divergence().Peers) > 0 })
+			if stored, err := newest.Inspect(); err != nil || stored.Map.Stamp != 1000 {
+				t.Errorf("stored map: got %+v, %v; want the timestamp 1000", stored.Map, err)
+			}
+			c.stop(3)
+		}
 	})
 }

@@ -1,13 +1,19 @@
 package fsm
 
-import "pipelinedht/partition"
+import (
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"pipelinedht/partition"
+)
 
 // Raft does not store its commit index, so a restarted node has forgotten which entries after its snapshot it had applied.
 // If the other nodes were restored from old images, their leader could silently replace those entries. Partition terms are
 // ring versions, so they would repeat, and this node's writes would be mistaken for other writes with the same entry IDs.
 //
-// The node therefore finds an entry in its stored log that is certainly committed, and checks that it arrives at the same
-// map again. Until then, that map represents the node in comparisons, even if it never finds a leader.
+// The node therefore finds an entry in its stored log that is certainly committed, and lets no leader replace its log up
+// to there. Until the node has applied that entry again, it uses the entry's map in comparisons.
 
 // knownCommit finds the latest stored map that is certainly committed. Three kinds qualify: the snapshot, the map with
 // Config.AppliedVersion, and the first map that lists this node, because a leader replicates only to nodes in its map.
@@ -15,8 +21,7 @@ type knownCommit struct {
 	self           partition.NodeID
 	appliedVersion partition.Version
 
-	digest  *digest // nil if no map qualifies
-	version partition.Version
+	digest *digest // nil if no map qualifies
 }
 
 // visit is called with each stored map, in log order.
@@ -24,25 +29,16 @@ func (k *knownCommit) visit(index uint64, m *partition.Map) {
 	if !m.HasPeer(k.self) {
 		return
 	}
-	if k.digest == nil || (m.Version == k.appliedVersion && m.Version > k.version) {
+	if k.digest == nil || (m.Version == k.appliedVersion && m.Version > k.digest.Version) {
 		k.digest = digestOf(m, []mapChecksum{{index, checksumOf(m)}})
-		k.version = m.Version
 	}
 }
 
-// checkKnownCommitLocked verifies that the log still leads to a map that this node knew to be committed before it
-// restarted (m.knownCommit). The check ends once the node has caught up with that map.
-//
-// After a conflict, the machine publishes no more maps, so the replicas never act on the replaced log. It also inverts
-// the checksums that it reports, so that all other nodes contradict this node, which then fences itself.
-func (m *machine) checkKnownCommitLocked() {
-	if m.knownCommit == nil {
-		return
-	}
-
-	applied := digestOf(m.state.Map, m.checksums)
-	m.lostCommit = compareDigests(applied, m.knownCommit) == conflict
-	if m.lostCommit || applied.appliedIndex() >= m.knownCommit.appliedIndex() {
-		m.knownCommit = nil
-	}
+// replacesKnownCommit reports whether appending the entries would replace a stored entry that is known to be committed.
+func (g *guardedMachine) replacesKnownCommit(entries []*raft.Log) bool {
+	known := g.knownCommit.Load()
+	return known != nil && slices.ContainsFunc(entries, func(entry *raft.Log) bool {
+		var stored raft.Log
+		return entry.Index <= known.appliedIndex() && g.log.GetLog(entry.Index, &stored) == nil && stored.Term != entry.Term
+	})
 }

@@ -34,10 +34,10 @@ type machine struct {
 	ownLast   lastCommand
 	checksums []mapChecksum      // map checksums after the latest entries, oldest first
 	voters    []partition.NodeID // the committed voters; replaced, never modified
-	// knownCommit describes a map that was committed before this start, or is nil once the node has caught up with it.
-	// lostCommit is true if the log has led to a conflicting map instead. See known_commit.go.
-	knownCommit *digest
-	lostCommit  bool
+
+	// knownCommit describes a map that was committed before this start, or is nil once the node has applied that map again.
+	// See known_commit.go.
+	knownCommit atomic.Pointer[digest]
 
 	mapChanged notify.Signal // fires at each change of the map
 	applied    notify.Signal // fires after each batch and restore
@@ -98,10 +98,6 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 
 // publishLocked publishes the backup marks, and a copy of the map if it has changed.
 func (m *machine) publishLocked() {
-	if m.lostCommit {
-		return
-	}
-
 	defer m.applied.Fire()
 	m.backupMarks.Store(new(m.state.BackupMarks))
 

@@ -41,9 +41,6 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	m.resetSnapshotBudget()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.lostCommit { // the published map is outdated
-		return nil, errDiverged
-	}
 	return &snapshot{State{
 		Map: m.published.Load(), Last: maps.Clone(m.state.Last), LastBackup: m.state.LastBackup, BackupMarks: m.state.BackupMarks,
 		BackupSchedules: m.state.BackupSchedules,

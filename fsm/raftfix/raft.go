@@ -39,10 +39,10 @@ type Raft struct {
 // Guard is an optional interface that lets the state machine reject updates from a leader. Raft does not see a rejected
 // RPC, and the leader retries it.
 type Guard interface {
-	// CheckEntries is called before an AppendEntries RPC that is not a heartbeat.
-	CheckEntries() error
-	// CheckSnapshot is called before installing a snapshot that ends at index.
-	CheckSnapshot(leader raft.ServerID, index uint64, content []byte) error
+	// CheckEntries is called before an AppendEntries RPC that is not a heartbeat. The request has only unapplied entries.
+	CheckEntries(request *raft.AppendEntriesRequest) error
+	// CheckSnapshot is called before installing a snapshot.
+	CheckSnapshot(request *raft.InstallSnapshotRequest, content []byte) error
 }
 
 // Start starts a Raft node from the content of the store. The node's address in the configuration is its conf.LocalID;
@@ -242,13 +242,13 @@ func (r *Raft) handle(rpc raft.RPC) {
 		r.background.Go(func() { r.install(rpc, c) })
 		return
 	case *raft.AppendEntriesRequest:
+		trimApplied(c, r.AppliedIndex())
 		if r.guard != nil && !isHeartbeat(c) {
-			if err := r.guard.CheckEntries(); err != nil {
+			if err := r.guard.CheckEntries(c); err != nil {
 				rpc.Respond(nil, err)
 				return
 			}
 		}
-		trimApplied(c, r.AppliedIndex())
 	case *raft.RequestVoteRequest:
 		r.prepareVote(c)
 	case *raft.RequestPreVoteRequest:
@@ -315,7 +315,7 @@ func (r *Raft) install(rpc raft.RPC, c *raft.InstallSnapshotRequest) {
 		err = fmt.Errorf("%w: %d of %d bytes", errBadSnapshotSize, n, c.Size)
 	}
 	if err == nil && r.guard != nil {
-		err = r.guard.CheckSnapshot(raft.ServerID(c.ID), c.LastLogIndex, content.Bytes())
+		err = r.guard.CheckSnapshot(c, content.Bytes())
 	}
 	if err != nil {
 		rpc.Respond(nil, err)
