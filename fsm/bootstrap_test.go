@@ -31,7 +31,7 @@ func TestBootstrapGivesAllPartitionsToFirstNode(t *testing.T) {
 	}
 }
 
-func TestBootstrapMustComeFirst(t *testing.T) {
+func TestStateMachineRejectsCommandsUntilValidBootstrap(t *testing.T) {
 	l := &testLog{t: t, State: &State{}}
 	if got := l.apply(header{1, 1, 1}, joiner(2)); got != ErrUnknownPeer || l.Map != nil {
 		t.Fatalf("got %v, map %v", got, l.Map)

@@ -177,7 +177,7 @@ func TestPartitionIsResetWhenItsOnlyInSyncPeerIsForgotten(t *testing.T) {
 	}
 }
 
-func TestForgottenPeerThatReturnsKeepsLeaving(t *testing.T) {
+func TestForgottenPeerIsStillMarkedLeavingAfterItRestarts(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2, 3)
 	l.syncTargets()

@@ -17,7 +17,7 @@ func (l *testLog) dropNode3() {
 	}
 }
 
-func TestLimitDiscardsStaleReplicasOnlyOnFullNode(t *testing.T) {
+func TestReplicaLimitDiscardsStaleReplicasOnlyOnFullNode(t *testing.T) {
 	l := newSettledLog(t, shape{partitions: 12, nodes: 3})
 	l.dropNode3()
 	expect := func(what string, want int) {
@@ -45,7 +45,7 @@ func TestLimitDiscardsStaleReplicasOnlyOnFullNode(t *testing.T) {
 }
 
 // The last node of a rolling upgrade leaves its in-sync sets before the map records former replicas.
-func TestReplicaLimitKeepsStaleReplicasAfterRollingUpgrade(t *testing.T) {
+func TestLastUpgradedNodeKeepsItsReplicasDespiteReplicaLimit(t *testing.T) {
 	l := newSettledLog(t, shape{partitions: 12, nodes: 3})
 	l.Map.Level, l.Map.Peers[2].Level = partition.ZoneLevel, partition.ZoneLevel
 	l.dropNode3()

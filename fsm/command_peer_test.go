@@ -31,7 +31,7 @@ func TestPeerRestartBeginsNewTermInPartitionsItLeads(t *testing.T) {
 	}
 }
 
-func TestPeerUpInSameIncarnationChangesOnlyAddress(t *testing.T) {
+func TestPeerAnnouncementWithoutRestartUpdatesOnlyItsAddress(t *testing.T) {
 	l := newTestLog(t, 8)
 	before := l.cloneMap()
 	l.mustPropose(1, &peerUp{Address: "h1:1"})
@@ -94,7 +94,7 @@ func TestPeerStateTransitions(t *testing.T) {
 	}
 }
 
-func TestPeerStateAppliesToOneIncarnation(t *testing.T) {
+func TestPeerIsNotMarkedDownIfUnknownLeavingOrOfAnotherIncarnation(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2)
 	if got := l.propose(1, &peerState{2, 2, peerDown}); got != ErrStale {

@@ -83,7 +83,7 @@ func TestChangeReplicasIsValidated(t *testing.T) {
 	}
 }
 
-func TestChangesSucceedOrFailIndependently(t *testing.T) {
+func TestRejectedReplicaChangeDoesNotAffectOthersInSameCommand(t *testing.T) {
 	l := newTestLog(t, 4)
 	l.join(2)
 	both := ids{1, 2}
@@ -133,7 +133,7 @@ func TestMinInSyncRisesWhenInSyncSetIsComplete(t *testing.T) {
 	}
 }
 
-func TestTooManyChangesAreRefused(t *testing.T) {
+func TestCommandWithTooManyReplicaChangesIsRejected(t *testing.T) {
 	l := newTestLog(t, 1)
 	if got := l.propose(1, &changeReplicas{make([]partition.Change, maxChanges+1)}); got != ErrInvalid {
 		t.Fatalf("got %v", got)

@@ -49,7 +49,7 @@ func TestDigestComparisonDistinguishesDivergedPeerFromLaggingPeer(t *testing.T) 
 	}
 }
 
-func TestNodeIsOutvotedOnlyByUncontestedMajority(t *testing.T) {
+func TestNodeIsOutvotedOnlyIfSoleMajorityAgreesOnAnotherMap(t *testing.T) {
 	type nodes = map[partition.NodeID]*digest
 	with := func(sum uint32, voters ...partition.NodeID) *digest {
 		return &digest{Checksums: []mapChecksum{{49, 0}, {50, sum}}, Voters: voters}

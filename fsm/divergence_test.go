@@ -64,7 +64,7 @@ func offerSnapshot(follower, leader *Raft, from partition.NodeID, index uint64) 
 	return follower.guard.CheckSnapshot(request, seal(&State{Map: leader.Map()}))
 }
 
-func TestNodeIsNotFencedUnlessSecondComparisonConfirms(t *testing.T) {
+func TestNodeIsNotFencedForTransientChecksumMismatch(t *testing.T) {
 	runIdleCluster(t, func(t *testing.T, c *cluster) {
 		for range 2 {
 			c.outvote(c.up[3])
@@ -75,7 +75,7 @@ func TestNodeIsNotFencedUnlessSecondComparisonConfirms(t *testing.T) {
 	})
 }
 
-func TestOutvotedNodeRejectsEntriesAndSnapshots(t *testing.T) {
+func TestNodeThatDivergedFromMajorityRejectsEntriesAndSnapshots(t *testing.T) {
 	runIdleCluster(t, func(t *testing.T, c *cluster) {
 		leader, outvoted := c.up[1], c.up[3]
 		c.outvote(outvoted)
@@ -133,7 +133,7 @@ func TestFencedNodeRejectsMembershipQueries(t *testing.T) {
 	})
 }
 
-func TestStoppedFencedNodeStaysReported(t *testing.T) {
+func TestFencedNodeIsStillReportedAsDivergedAfterItStops(t *testing.T) {
 	runIdleCluster(t, func(t *testing.T, c *cluster) {
 		c.outvote(c.up[3])
 		time.Sleep(detectedWithin)

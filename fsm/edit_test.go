@@ -28,7 +28,7 @@ func TestDownPeersAreReplacedAtOnceBelowMinInSync(t *testing.T) {
 	}
 }
 
-func TestDownPeersAreReplacedAtOnceWhenLiveReplicaIsDropped(t *testing.T) {
+func TestDownPeerIsReplacedImmediatelyWhenOneLiveReplicaRemains(t *testing.T) {
 	l := newTestLog(t, 1)
 	l.join(2, 3, 4)
 	l.syncTargets()

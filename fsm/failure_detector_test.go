@@ -187,7 +187,7 @@ func TestPeerRestartResetsFailureDetector(t *testing.T) {
 
 // With three nodes in three zones, the short UrgentDownTimeout applies only if a partition is blocked until the node is
 // marked down.
-func TestPeerIsDownSoonerIfPartitionWaitsForIt(t *testing.T) {
+func TestUnresponsivePeerIsMarkedDownSoonerIfItBlocksPartition(t *testing.T) {
 	for _, c := range []struct {
 		inSync, silent []partition.NodeID
 		want           bool
@@ -312,7 +312,7 @@ func TestPeerThatNeverCameUpIsRemoved(t *testing.T) {
 
 // A node that has restarted into a running cluster becomes leader soon after. The cluster is not starting, so a peer
 // that has never replied to it gets no start grace.
-func TestRestartedLeaderDetectsDownPeerWithoutStartGrace(t *testing.T) {
+func TestRestartedLeaderMarksPeerDownWithoutStartupGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		old := c.leader()

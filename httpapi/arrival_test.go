@@ -14,7 +14,7 @@ func (p *fakePauses) IsCurrent(generation uint64) bool { return generation == p.
 
 // If a busy connection stayed open after a pause, a write with an idempotency key could be rejected as stale hours
 // later.
-func TestConnectionFromBeforeAPauseEndsAfterItsNextResponse(t *testing.T) {
+func TestConnectionOpenedBeforeProcessPauseClosesAfterNextResponse(t *testing.T) {
 	for _, path := range []string{"/db/k", "/healthz"} { // the fast path, and net/http
 		pauses := new(fakePauses)
 		simulatedWith(t, func() httpapi.Config { return httpapi.Config{Pauses: pauses} }, func(t *testing.T, f *fixture) {

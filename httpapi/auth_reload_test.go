@@ -191,7 +191,7 @@ func TestTokensFileReloadsWithinASecond(t *testing.T) {
 }
 
 // An editor empties a file before it writes it. No client may lose its permissions because of that.
-func TestTokensFileBeingWrittenRevokesNothing(t *testing.T) {
+func TestBrieflyEmptyTokensFileRevokesNoPermissions(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"admin": "read:"})
 	simulatedWith(t, func() httpapi.Config { return httpapi.Config{Access: file.open()} }, func(t *testing.T, f *fixture) {
 		whole, err := os.ReadFile(file.path)

@@ -278,7 +278,7 @@ func TestAuthAnonymousClientsLearnNothing(t *testing.T) {
 
 // A connection is closed soon if the client delays a body that no handler reads. Otherwise a few thousand anonymous
 // clients could lock everyone out by sending one byte a minute.
-func TestAuthAnonymousClientsDoNotLockOthersOut(t *testing.T) {
+func TestSlowAnonymousClientsCannotExhaustConnections(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read:"})
 	for _, head := range []string{"GET /healthz", "PUT /db/k", "POST /dht/leave", "POST /nothing", "POST /db", "GET /dht/peer"} {
 		for _, length := range []string{"Content-Length: 100000", "Transfer-Encoding: chunked", "Content-Length: 100000\r\nExpect: 100-continue"} {

@@ -9,7 +9,7 @@ import (
 )
 
 // The manual lists what a token with write permission alone can learn. Released clients depend on each item.
-func TestWriteOnlyTokenLearnsWhatIsDocumented(t *testing.T) {
+func TestResponsesToWriteOnlyTokenRevealDocumentedKeyDetails(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"writer": "write:"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	writer := file.header("writer")

@@ -54,7 +54,7 @@ func TestBatchUsesSmallerGroupsWhenLimitOnLargeGroupsIsReached(t *testing.T) {
 	})
 }
 
-func TestBatchOnSlowLinkDoesNotWaitForLargeGroup(t *testing.T) {
+func TestSlowlyArrivingBatchStartsExecutingBeforeBodyEnds(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		request := bulkRequest("put", 500, 1000)
 		conn := f.dial(t)
@@ -70,7 +70,7 @@ func TestBatchOnSlowLinkDoesNotWaitForLargeGroup(t *testing.T) {
 	})
 }
 
-func TestFailedBatchReleasesItsLargeGroup(t *testing.T) {
+func TestFailedBatchDoesNotReduceGroupSizeOfNextBatch(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 128}, func(t *testing.T, f *fixture) {
 		request := bulkRequest("put", 500, 1000)
 		asArray := strings.Replace(request, `{"op"`, `["op"`, 1)

@@ -191,7 +191,7 @@ func TestBatchErrorDoesNotEchoItsLine(t *testing.T) {
 
 // Restoring a future version would raise the versions of other keys. Such a version also does not show whether the
 // restored value is newer than the current value.
-func TestRestoreDropsFutureVersion(t *testing.T) {
+func TestRestoreAssignsNewVersionIfSavedVersionIsInFuture(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, version := range []uint64{uint64(time.Now().Add(25 * time.Hour).UnixMicro()), 1<<64 - 1} {
 		line := fmt.Sprintf(`{"op":"restore","key":"k%d","value":"v","etag":"%[1]d"}`, version)
@@ -254,7 +254,7 @@ func TestBatchExecutesLinesInGroups(t *testing.T) {
 	}
 }
 
-func TestBatchShortResponseIsSentAtOnce(t *testing.T) {
+func TestShortBatchResponseIsNotChunked(t *testing.T) {
 	a := start(t, httpapi.Limits{}).do(t, "POST", "/db", "{\"key\":\"a\",\"value\":\"v\"}\n{\"key\":\"b\",\"value\":\"v\"}", asBatch)
 	a.expectHeader(t, "Content-Length", strconv.Itoa(len(a.body))) // otherwise they would be chunked
 	a.expect(t, 200, "{\"status\":200,\"etag\":\"1001\"}\n{\"status\":200,\"etag\":\"1002\"}\n")
@@ -273,7 +273,7 @@ func TestBatchKeepsOrderPerKey(t *testing.T) {
 	}
 }
 
-func TestBatchSkipsKeyAfterUnknownOutcome(t *testing.T) {
+func TestBatchSkipsLaterWritesToKeyAfterWriteWithUnknownOutcome(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.failures = map[string]error{"k": partition.ErrUnknown, "busy": partition.ErrUnavailable}
 	lines := ""
@@ -302,7 +302,7 @@ func TestMinimalBatchResponseOmitsSuccessfulWrites(t *testing.T) {
 }
 
 // Pipes have no buffers, so the server must keep what the client does not read.
-func TestBatchClientMayReadAfterSendingAll(t *testing.T) {
+func TestBatchCompletesIfClientSendsWholeBodyBeforeReading(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const count = 20_000
 		lines := strings.Repeat("{\"op\":\"get\",\"key\":\"k\"}\n{\"op\":\"get\",\"key\":\"l\"}\n", count/2)
@@ -483,7 +483,7 @@ func TestRestoresAndLowPriorityBatchesRunInBackground(t *testing.T) {
 }
 
 // An audit log has a member "event" too. Its lines must be neither skipped nor replayed as deletes.
-func TestBatchRejectsEventLinesNotProducedByWatchOrBackup(t *testing.T) {
+func TestBatchRejectsEventFieldUnlessLineHasWatchOrBackupFormat(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("a", "old", 5)
 	for _, line := range []string{

@@ -15,7 +15,7 @@ import (
 
 const large = 1 << 20 // bytes of a large value, for servers that have memory for one
 
-func TestSlowSenderHoldsMemoryForTenSeconds(t *testing.T) {
+func TestStalledUploadTimesOutAndReleasesItsMemory(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
 		slow := f.dial(t)
 		slow.send(putHead("slow", large) + strings.Repeat("v", large/2+1))
@@ -104,7 +104,7 @@ func TestSlowChunkedSenderHoldsOnlyWhatItHasSent(t *testing.T) {
 	})
 }
 
-func TestSlowReaderHoldsMemoryForTenSeconds(t *testing.T) {
+func TestSlowReaderIsDisconnectedWhenOtherRequestsNeedItsMemory(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
 		value := strings.Repeat("v", large)
 		f.table.set("k", value, 5)
@@ -281,7 +281,7 @@ func TestErrorReachesClientThatSendsWholeBodyBeforeReading(t *testing.T) {
 }
 
 // Without this limit, 4,096 clients that request the partition map and do not read it take 850 MB.
-func TestAdminResponsesHoldMemoryUntilRead(t *testing.T) {
+func TestUnreadAdminResponsesCountAgainstMemoryLimit(t *testing.T) {
 	for _, path := range []string{"/dht/ring", "/dht/status", "/dht/raft", "/dht/recover"} {
 		t.Run(path, func(t *testing.T) {
 			simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {

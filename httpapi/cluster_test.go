@@ -48,7 +48,7 @@ func TestClusterHeaderReportsTheClusterID(t *testing.T) {
 }
 
 // The node leaves its cluster while requests wait for a lock.
-func TestPollEndsWhenClusterChanges(t *testing.T) {
+func TestLongPollGets421WhenNodeLeavesCluster(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.cluster = f.cluster.ring.Cluster
 		f.table.set("k.lock", "bert", 5)

@@ -32,7 +32,7 @@ func TestPaginationLinkWorksWhenAppendedToHost(t *testing.T) {
 	f.do(t, "POST", "/?after=k2", "").expectLine(t, 405)
 }
 
-func TestListingAtRootPathGetsListingAccessChecks(t *testing.T) {
+func TestListingAtRootPathChecksTokenAndBrowserHost(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"reader": "read:k"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	f.table.set("k1", "v", 5)

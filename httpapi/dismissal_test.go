@@ -84,7 +84,7 @@ func TestResponseSentWhenClosingIdleConnectionDependsOnClientType(t *testing.T) 
 }
 
 // A proxy would pass the response on to whichever client comes next.
-func TestIdleCloseResponseIsSafeForAllClientsBehindProxy(t *testing.T) {
+func TestResponseOnClosingIdleConnectionSuitsAllClientsThatUsedIt(t *testing.T) {
 	const goClient = "User-Agent: dht-go\r\n"
 	for _, test := range []struct{ first, later, want string }{
 		{"", ownClient, ""},

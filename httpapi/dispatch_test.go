@@ -72,7 +72,7 @@ func TestReadingResponseLateDoesNotCancelNextRequest(t *testing.T) {
 }
 
 // A client that has read a response late then waits for a lock, and disconnects. It must not get the lock.
-func TestDisconnectIsDetectedAfterResponseWasReadLate(t *testing.T) {
+func TestSlowReaderThatDisconnectsWhileWaitingDoesNotGetLock(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.putAndReadLate(t, "lock")
 		c.send("PUT /db/lock HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nIf-None-Match: *\r\n" + waitTenMinutes + "\r\n\r\n")

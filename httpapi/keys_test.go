@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestKeysArriveAsTheyWereEncoded(t *testing.T) {
+func TestKeyInURLIsDecodedOnceAndNotNormalized(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, c := range []struct{ name, target, key string }{
 		{"a plain key", "/db/k", "k"},

@@ -441,7 +441,7 @@ func TestPaginationAcceptsAnyKeyAsCursor(t *testing.T) {
 }
 
 // A Table implemented for an earlier release would ignore the range, and list the wrong keys.
-func TestRangeListingIsRejectedWithoutRangeLister(t *testing.T) {
+func TestRangeListingIsRejectedIfBackendDoesNotSupportRanges(t *testing.T) {
 	for _, query := range []string{"reverse", "before=k&count"} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fixture{table: newFakeTable(), served: make(chan error, 1)}

@@ -72,7 +72,7 @@ func TestWriteWithLockKeepsItsOwnConditions(t *testing.T) {
 }
 
 // The lock changes hands after it was read, and before the transaction checks it.
-func TestWriteWithLockChecksItAtomically(t *testing.T) {
+func TestWriteUnderLockFailsIfLockChangesHolderBeforeCommit(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k.lock", annsLock, 4)
 	nothing, bertLocks := func() {}, func() { f.table.set("k.lock", bertsLock, 6) }

@@ -122,7 +122,7 @@ func (f *fixture) whileRequesting(t *testing.T, method, target, body string, ste
 	}
 }
 
-func TestLockSurvivesConcurrentChanges(t *testing.T) {
+func TestLockAndUnlockNoticeHolderChangingDuringRequest(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	nothing := func() {}
 	f.table.set("k.lock", "bert", 5)
@@ -190,7 +190,7 @@ func TestLockWaitHasOneDeadline(t *testing.T) {
 }
 
 // A client whose response was lost does not wait for itself.
-func TestLockHolderDoesNotWait(t *testing.T) {
+func TestRepeatedLockRequestFromHolderSucceedsAtOnce(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const anna = `{"ID":"anna"}`
 		f.do(t, "LOCK", "/db/k", anna).expect(t, 200, "")

@@ -177,7 +177,7 @@ func TestPollEndsOnDisconnect(t *testing.T) {
 }
 
 // A long poll keeps its headers in memory.
-func TestPollHeadersCountTowardsLimit(t *testing.T) {
+func TestLongPollHeadersCountTowardsMemoryLimit(t *testing.T) {
 	simulated(t, httpapi.Limits{Waiting: 50}, func(t *testing.T, f *fixture) { // 200 KiB
 		long := "X: " + strings.Repeat("x", 90<<10)
 		for range 2 {

@@ -200,7 +200,7 @@ func TestMultiplexedBatchWithOversizedResponseIsRetryableOnlyIfReadOnly(t *testi
 }
 
 // The first result fills the frame, so that not even an error would fit.
-func TestMultiplexedConnectionStaysUsableWhenFirstBatchResultFillsFrame(t *testing.T) {
+func TestBatchResponseOverFrameLimitLeavesMultiplexedConnectionUsable(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const line, contentType = `{"key":"k"}` + "\n", "Content-Type: application/x-ndjson"
 		f.table.set("k", "v", 5)

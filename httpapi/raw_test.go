@@ -9,7 +9,7 @@ import (
 	"pipelinedht/httpapi/internal/raw"
 )
 
-func TestRawValuesAreSentOnlyWhenAccepted(t *testing.T) {
+func TestRawValuesAreSentOnlyIfAcceptHeaderNamesThem(t *testing.T) {
 	const lines = "application/x-ndjson"
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		value := strings.Repeat("\x00\"\xff\n", 250)

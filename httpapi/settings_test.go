@@ -49,7 +49,7 @@ func TestBadSettingsChangeNothing(t *testing.T) {
 }
 
 // A program that embeds the server may have a Cluster without the newer interfaces.
-func TestClusterWithoutOptionalMethodsGets501(t *testing.T) {
+func TestServerReturns501IfClusterLacksOptionalMethod(t *testing.T) {
 	server := httpapi.New(httpapi.Config{Cluster: struct{ httpapi.Cluster }{newFakeCluster()}})
 	defer server.Close()
 	for method, path := range map[string]string{"POST": "/dht/config?replicas=5", "DELETE": "/dht/leave"} {

@@ -37,7 +37,7 @@ func TestSnapshotTruncationIsDetectable(t *testing.T) {
 
 // A Table implemented for an earlier release cannot filter by prefix, and would return keys that the client may not
 // read.
-func TestSnapshotPrefixIsNeverIgnored(t *testing.T) {
+func TestSnapshotReturns501IfBackendCannotFilterByPrefix(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "GET", "/db?partition=0&snapshot&prefix=a", "").expectLine(t, 501, "prefix")
 }

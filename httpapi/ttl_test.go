@@ -11,7 +11,7 @@ import (
 
 // A write may have been executed long before its response arrives, as when the primary dies in between. The holder of
 // a lock must not overestimate its TTL.
-func TestTTLCountsFromTheRequest(t *testing.T) {
+func TestTTLInResponseIsReducedByRequestDuration(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.block = make(chan struct{})
 		time.AfterFunc(5*time.Second, func() { close(f.table.block) })

@@ -65,7 +65,7 @@ func TestWatchTellsEventSourceToRetry(t *testing.T) {
 }
 
 // Clients up to 0.15.0 fail after a minute of 503s, but keep retrying if each attempt returns a stream.
-func TestResumedWatchReportsMissingNodesInStream(t *testing.T) {
+func TestResumedWatchSendsNodesMissingErrorInBodyOf200Response(t *testing.T) {
 	const resumed, pinned = "/db?watch&since=00000000000000c1-7", "DHT-Cluster: *"
 	f := start(t, httpapi.Limits{})
 	f.table.fail = partition.ErrNodesMissing

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestContentNumber(t *testing.T) {
+func TestCounterValueParsesOnlyAsDecimalInt64(t *testing.T) {
 	for text, want := range map[string]int64{
 		"": 0, "\n": 0, "0": 0, "-0": 0, "007": 7, " 42\r\n": 42, "\t-42 ": -42,
 		"9223372036854775807": 1<<63 - 1, "-9223372036854775808": -1 << 63,

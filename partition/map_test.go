@@ -103,7 +103,7 @@ func TestPartitionIsSettledWhenPrimaryAndReplicasMatchTarget(t *testing.T) {
 	}
 }
 
-func TestMapIsSettledWhenNothingMoves(t *testing.T) {
+func TestMapIsSettledUnlessPeerLeavesOrImportsOrReplicaIsMissing(t *testing.T) {
 	settled := func() *partition.Map {
 		w := shape{nodes: 3, partitions: 8, replicas: 2}.settled()
 		return &w.Map

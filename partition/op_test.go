@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestConditionHolds(t *testing.T) {
+func TestConditionMatchesOnKeyPresenceAndTimestamp(t *testing.T) {
 	const stamp = 7
 	for _, x := range []struct {
 		condition         partition.Condition

@@ -96,7 +96,7 @@ func (w *testMap) checkStable(t failer) {
 	}
 }
 
-func TestPlanFollowsWeightsThroughAnyHistory(t *testing.T) {
+func TestPlacementFollowsNodeWeightsAfterRandomClusterChanges(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.IntRange(1, 8).Draw(t, "nodes")
 		w := newTestMap(shape{

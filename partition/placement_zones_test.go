@@ -374,8 +374,8 @@ func BenchmarkPlanZones1000x65536(b *testing.B) {
 	}
 }
 
-// TestPlanWithZonesNeverChanges is TestPlanNeverChanges for clusters with zones.
-func TestPlanWithZonesNeverChanges(t *testing.T) {
+// TestPlacementWithZonesIsStableAcrossReleases is TestPlanNeverChanges for clusters with zones.
+func TestPlacementWithZonesIsStableAcrossReleases(t *testing.T) {
 	w := newTestMap(shape{nodes: 12, partitions: 512, replicas: 3})
 	w.plan()
 	w.settle(every)

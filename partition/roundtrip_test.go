@@ -15,7 +15,7 @@ func wholeRecord() partition.Record {
 	return rec
 }
 
-func TestEntryStateKeepsEveryRecordField(t *testing.T) {
+func TestConvertingLogEntryToKeyStateKeepsEveryRecordField(t *testing.T) {
 	want := wholeRecord()
 	e := partition.Entry{Value: want.Value, Expires: want.Expires}
 	e.Kind, e.Stamp = partition.EntryPut, want.Stamp

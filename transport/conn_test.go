@@ -178,7 +178,7 @@ func TestWriteTimeoutClosesConnectionToStuckReader(t *testing.T) {
 
 // Calls fill the send queue when a node forwards the writes of many clients. A caller learns that its request was not
 // sent, and retries. A message has no such caller, so it must still fit.
-func TestMessagesFitWhenCallsFillSendQueue(t *testing.T) {
+func TestOneWayMessagesAreAcceptedWhenRPCsFillSendQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		b := newAddressBook()

@@ -169,7 +169,7 @@ func TestHandshakeRejectsMalformedRequests(t *testing.T) {
 	}
 }
 
-func TestHandshakeWithOlderSerialDoesNotReplaceConnection(t *testing.T) {
+func TestDelayedHandshakeDoesNotReplaceNewerConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := pipenet.New()
 		serveNode(t, newAddressBook(), network.Listen("one:1"), 1, &handler{}, nil)

@@ -103,7 +103,7 @@ func TestCommitIndexIsLimitedToLastNewEntry(t *testing.T) {
 
 // A node may have a stale configuration, in which the candidate is not a voter. Raft would refuse its vote. If the vote
 // is needed for a quorum, no leader could ever be elected.
-func TestVoteIgnoresStaleConfiguration(t *testing.T) {
+func TestVoteIsGrantedToCandidateMissingFromLocalConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		leader := c.leader()

@@ -68,7 +68,7 @@ func TestTransactionIsMultiplexedOnlyIfSmallAndSupported(t *testing.T) {
 	}
 }
 
-func TestOnlyShortReadOnlyTransactionsAreMultiplexedReads(t *testing.T) {
+func TestOnlySmallTransactionsWithoutWritesAreSentAsMultiplexedReads(t *testing.T) {
 	c := New("http://node:1")
 	defer c.Close()
 

@@ -184,7 +184,7 @@ func TestIdleWatchMovesToNodeThatRecoveredFromSlowness(t *testing.T) {
 	})
 }
 
-func TestNonRetryableWriteStaysAtUnresponsiveNodeWhileNewWritesAvoidIt(t *testing.T) {
+func TestOnlyNewWritesFailOverWhileNonRetryableWriteHangs(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "batch": callBatch}, func(t *testing.T, m *machines, call clientCall) {
 		c := m.clientAtA()
 		m.a.set(behavior{delay: 20 * time.Second})

@@ -138,7 +138,7 @@ type failingWriter struct{}
 func (failingWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
 // synctest fails the test if a goroutine leaks.
-func TestBackupAndRestoreStopWithTheirCaller(t *testing.T) {
+func TestBackupAndRestoreStopWhenCallerStopsConsumingOutput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
 		c := f.start(t)

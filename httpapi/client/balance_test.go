@@ -252,7 +252,7 @@ func TestRoutingAvoidsPrimaryUntilHealthyForAMinute(t *testing.T) {
 	}
 }
 
-func TestClientsLeaveFarNodeForTheNearest(t *testing.T) {
+func TestClientsMoveFromDistantNodeToNearestNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		const clients = 10
 		m.a.set(behavior{delay: 40 * time.Millisecond})
@@ -270,7 +270,7 @@ func TestClientsLeaveFarNodeForTheNearest(t *testing.T) {
 	})
 }
 
-func TestShortProgramOpensOneConnection(t *testing.T) {
+func TestClientOpensOneConnectionForAFewSequentialCalls(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address, m.b.address, m.c.address)
 

@@ -22,7 +22,7 @@ func summarize(records map[string]record.Record) (text string) {
 	return text
 }
 
-func TestFollowYieldsOnlyCompleteAndNewStates(t *testing.T) {
+func TestFollowingPrefixNeverYieldsPartialOrUnchangedSnapshot(t *testing.T) {
 	put := func(partition int, key string) string {
 		return fmt.Sprintf(`{"event":"put","partition":%d,"key":%q,"value":"v","etag":"7"}`, partition, key)
 	}

@@ -122,7 +122,7 @@ func TestNonRetryableWriteIsNotHedged(t *testing.T) {
 	})
 }
 
-func TestRejectedHedgeLeavesOutcomeUnknown(t *testing.T) {
+func TestWriteOutcomeStaysUnknownIfHedgedAttemptIsRejected(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.set(hangFirst(1))
@@ -245,7 +245,7 @@ func TestFirstCallMeetsShortDeadlineDespiteFrozenNode(t *testing.T) {
 	})
 }
 
-func TestLockIsKeptWhenRenewalAndItsHedgesHang(t *testing.T) {
+func TestLockIsKeptWhenSeveralRenewalAttemptsHang(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		lock, err := m.network.Client(m.a.address).Lock(t.Context(), "k", time.Minute)
 		mustSucceed(t, err)
@@ -257,7 +257,7 @@ func TestLockIsKeptWhenRenewalAndItsHedgesHang(t *testing.T) {
 	})
 }
 
-func TestHedgesDoNotUseUpTheTimeForRetries(t *testing.T) {
+func TestWriteIsStillRetriedAfterHedgedAttemptsHangAndFail(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		restart := time.Now().Add(100 * time.Second)
 		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {

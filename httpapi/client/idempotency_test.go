@@ -169,7 +169,7 @@ func TestWriteWithCallersIdempotencyKeyRetriesThroughOutage(t *testing.T) {
 	})
 }
 
-func TestCallersIdempotencyKeyDoesNotChangeErrors(t *testing.T) {
+func TestErrorsAreTheSameWithAndWithoutIdempotencyKey(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		guarded := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "wrong token", http.StatusUnauthorized) })
 		for _, c := range []*client.Client{guarded, newClient(t, "down:1")} {
@@ -183,7 +183,7 @@ func TestCallersIdempotencyKeyDoesNotChangeErrors(t *testing.T) {
 	})
 }
 
-func TestWriteHasIdempotencyKeyAsSoonAsItsTokenIsValid(t *testing.T) {
+func TestWriteHasIdempotencyKeyAfterWrongAuthTokenIsCorrected(t *testing.T) {
 	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Header.Get("Authorization") != "Bearer right":
@@ -308,7 +308,7 @@ func TestRenewalOutlastsAPauseOfItsOnlyNode(t *testing.T) {
 	})
 }
 
-func TestOptInRetriesApplyToTTLRenewalOnlyIfClusterDeduplicatesIt(t *testing.T) {
+func TestTTLRenewalIsRetriedOnlyIfClusterCanDeduplicateIt(t *testing.T) {
 	for _, level := range []int{4, 8, 9} {
 		simulated(t, func(t *testing.T) {
 			var executed []string

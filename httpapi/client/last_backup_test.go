@@ -27,7 +27,7 @@ func TestRecordBackupFailsOver(t *testing.T) {
 	}
 }
 
-func TestRecordBackupStaysAtChosenNode(t *testing.T) {
+func TestClientPinnedToNodeRecordsBackupAtThatNode(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		if err := m.clientAtA().At(m.c.address).RecordBackup(t.Context(), time.Now(), 0); err != nil {
 			t.Error(err)

@@ -269,7 +269,7 @@ func TestConcurrentHandshakesAreLimitedExceptForLongPolls(t *testing.T) {
 	})
 }
 
-func TestLimitForNearbyNodeDoesNotExceedMultiplexingCapacity(t *testing.T) {
+func TestConcurrencyLimitForNearbyNodeDoesNotGrowPastInitialLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &limiter{limit: initialLimit - 1}
 

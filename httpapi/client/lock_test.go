@@ -117,7 +117,7 @@ func TestLockFailsOnPermanentError(t *testing.T) {
 }
 
 // Without its version the lock could not be renewed, and its fencing token would lock out all later holders.
-func TestLockFailsWithoutFencingToken(t *testing.T) {
+func TestLockFailsIfResponseHasNoFencingToken(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		c := fakeNodeClient(t, func(http.ResponseWriter, *http.Request) {})
 		if lock, err := c.Lock(t.Context(), "lock", time.Minute); err == nil {
@@ -175,7 +175,7 @@ func TestTryLockGivesUpAfterItsWait(t *testing.T) {
 	}
 }
 
-func TestTryLockKeepsLockAfterWaitHasElapsed(t *testing.T) {
+func TestLockAcquiredByTryLockOutlivesAcquisitionTimeout(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		n := &lockNode{value: "another holder", version: 1}
 		c := fakeNodeClient(t, n.ServeHTTP)
@@ -227,7 +227,7 @@ func TestTryLockReleasesLockGrantedWithoutResponse(t *testing.T) {
 	})
 }
 
-func TestLockIsRenewedIfRetryMayHaveReturnedOldGrant(t *testing.T) {
+func TestLockAcquiredAfterLongRetriesIsRenewedAtOnce(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		answersAt := time.Now().Add(2 * time.Minute) // soon after the first request has run out of retries
 		var renewals atomic.Int32
@@ -264,7 +264,7 @@ func TestRetriedLockRequestWaitsOnlyForRemainingTime(t *testing.T) {
 }
 
 // Behind a proxy, the request that is sent as the wait ends may meet a failed node, too.
-func TestTryLockRetriesItsLastRequest(t *testing.T) {
+func TestTryLockRetriesRequestThatFailsAsItsWaitEnds(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		m.a.set(inTurn(respondAfter(2*time.Second, http.StatusGatewayTimeout), respondAfter(0, http.StatusBadGateway), serveKeys))
 

@@ -182,7 +182,7 @@ func TestMultiplexedWriteIsRetriedOnlyIfItHadNoEffect(t *testing.T) {
 	})
 }
 
-func TestDeclinedWriteReturnsErrNotDoneIfFallbackDialFails(t *testing.T) {
+func TestWriteReturnsErrNotDoneIfFallbackToHTTPCannotConnect(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		transport := n.client.cluster.pool.transport
@@ -264,7 +264,7 @@ func TestUnresponsiveMultiplexedConnectionIsReplaced(t *testing.T) {
 	})
 }
 
-func TestDeadlinesHoldWhileTheNodeDoesNotRead(t *testing.T) {
+func TestCallsEndAtTheirDeadlineWhenNodeStopsReading(t *testing.T) {
 	withMuxNode(t, func(t *testing.T, n *muxNode) {
 		n.open()
 		start := time.Now()

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-func TestWriteWithIdempotencyKeyFollowsNodesThatHaveRestartedEmpty(t *testing.T) {
+func TestIdempotentWriteSucceedsAfterNodesRestartAsNewCluster(t *testing.T) {
 	for reads := range 2 { // a read opens the new connection before the write does
 		withMachines(t, func(t *testing.T, m *machines) {
 			clients := []*client.Client{m.network.Client(m.a.address), m.clientAtA()}
@@ -26,7 +26,7 @@ func TestWriteWithIdempotencyKeyFollowsNodesThatHaveRestartedEmpty(t *testing.T)
 	}
 }
 
-func TestClusterIsConfirmedOncePerConnection(t *testing.T) {
+func TestClientChecksClusterIDOncePerConnection(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address)
 

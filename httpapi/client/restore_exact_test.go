@@ -101,7 +101,7 @@ func (f *fakeStore) restore(t *testing.T, opts client.ExactOptions, header strin
 
 func keyLine(key string) string { return fmt.Sprintf(`{"key":%q,"value":"v"}`, key) }
 
-func TestExactRestoreComparesExpiries(t *testing.T) {
+func TestExactRestoreRevertsTTLsThatChangedSinceBackup(t *testing.T) {
 	const missing = -1
 	for name, c := range map[string]struct{ saved, current, status, after int }{
 		"unchanged":                 {1000, 900, 304, 900},

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestRestoreWorkerFillsRequestsInBoundedMemory(t *testing.T) {
+func TestRestoreWorkerBatchesRecordsInBoundedMemory(t *testing.T) {
 	const keys, valueBytes = 300, 16 << 10
 	for primaries, maxRequests := range map[int]int{1: 19, 3: 24, 16: 90} {
 		segments := make(chan *spool, keys)

@@ -73,7 +73,7 @@ func TestOutcomeOfTTLRenewalStaysUnknownIfRetriesFail(t *testing.T) {
 }
 
 // Heartbeats and locks rely on ErrCondition to learn that their key is gone, whatever became of an earlier attempt.
-func TestRetriedRenewalReportsThatVersionIsGone(t *testing.T) {
+func TestRetriedRenewalReturnsErrConditionOnVersionMismatch(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		var renewals atomic.Int32
 		node := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {

@@ -149,7 +149,7 @@ func TestRoutesAvoidHungPrimary(t *testing.T) {
 }
 
 // A token may have no permission to read the ring.
-func TestRoutesAreOptionalIfRingIsForbidden(t *testing.T) {
+func TestClientUsesGivenAddressesIfItMayNotReadRing(t *testing.T) {
 	var primary atomic.Int32
 	primary.Store(2)
 	nodes := startMembers(t, shape{nodes: 3, ringForbidden: true}, &primary)

@@ -29,7 +29,7 @@ func (d *fakeDisk) spooled(t *testing.T) (bytes int64) {
 	return bytes
 }
 
-func TestSpoolsShareASmallPartOfTheFreeSpace(t *testing.T) {
+func TestSpoolFilesTogetherUseAtMostFivePercentOfFreeSpace(t *testing.T) {
 	const chunk = spoolMemory
 	disk := &fakeDisk{size: 5 * chunk * 20} // spools may take a twentieth
 	budget := newSpoolBudget(t.TempDir())
@@ -117,7 +117,7 @@ func TestSpoolsReuseTheirBuffers(t *testing.T) {
 	t.Errorf("each of %d spools has got a new buffer", len(seen))
 }
 
-func TestSpoolsShareNoBufferAfterASecondClose(t *testing.T) {
+func TestClosingSpoolTwiceDoesNotMakeNewSpoolsShareBuffer(t *testing.T) {
 	closed := newRoomySpool(t)
 	addRandom(closed, 10)
 	closed.close()
@@ -147,7 +147,7 @@ func TestSpoolLosesNothingIfItsFileFails(t *testing.T) {
 	expectSpooled(t, s, added)
 }
 
-func TestSpoolsAreLimitedOnALargeDisk(t *testing.T) {
+func TestSpoolFilesAreCappedAt4GiBEvenOnLargeDisk(t *testing.T) {
 	budget := newSpoolBudget("")
 	budget.free = func(string) int64 { return 1 << 50 }
 	const maxSpooled = 4 << 30

@@ -62,7 +62,7 @@ func TestWatchResumesAtAnotherNode(t *testing.T) {
 
 // A watch that breaks before its first ID starts over. Keys that were deleted meanwhile are not sent again, so the
 // caller needs a reset to drop them.
-func TestWatchRestartsWithReset(t *testing.T) {
+func TestWatchEmitsResetIfDisconnectedBeforeFirstEventID(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		watches := 0
 		s := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -183,7 +183,7 @@ var withoutQuorum = map[string]http.HandlerFunc{
 	"line":   func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, quorumLost) },
 }
 
-func TestWatchSurvivesLostQuorumOnlyAfterFirstEvent(t *testing.T) {
+func TestQuorumLossFailsNewWatchButNotEstablishedWatch(t *testing.T) {
 	for name, refuse := range withoutQuorum {
 		t.Run(name, func(t *testing.T) {
 			withMachines(t, func(t *testing.T, m *machines) {

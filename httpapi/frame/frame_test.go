@@ -11,7 +11,7 @@ import (
 	"testing/iotest"
 )
 
-func TestFormatIsFixed(t *testing.T) {
+func TestFrameWireFormatIsStable(t *testing.T) {
 	head := AppendField([]byte("POST /db/k\n"), "A", "b\nc")
 	got := Preface + string(Append(nil, Request, 258, head, []byte("v")))
 

@@ -35,7 +35,7 @@ func TestOperationWithExpiredTTLIsRejected(t *testing.T) {
 	}
 }
 
-func TestOperationKeepsTTL(t *testing.T) {
+func TestKeepTTLOptionSurvivesEncodingAndParsing(t *testing.T) {
 	var text bytes.Buffer
 	w := bufio.NewWriter(&text)
 	o := record.Operation{Record: record.Record{Key: "k", Value: []byte("v"), TTL: time.Minute}, KeepTTL: true}

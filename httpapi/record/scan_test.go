@@ -67,7 +67,7 @@ func TestScannerParsesOrdinaryLinesWithoutFallback(t *testing.T) {
 	}
 }
 
-func TestScannerAgreesWithJSONAfterEachSmallEdit(t *testing.T) {
+func TestScannerAgreesWithJSONParserOnMutatedLines(t *testing.T) {
 	edits := strings.Split("\"\\{}[,: \t\n\v\x00\x1f\x7f\xa2\xdc019-+.eudK/", "")
 	for text := range ordinaryLines {
 		for i := range len(text) {

@@ -116,7 +116,7 @@ func TestBudgetDoesNotShedWhileQueueAdvances(t *testing.T) {
 	})
 }
 
-func TestRequestIsShedWhenItStartsWaitingWhileBudgetIsStarved(t *testing.T) {
+func TestRequestThatBlocksIsShedIfOthersAreStarvedOfBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := admission.NewBudget(2)
 		first, second := hold(t, b, 1), hold(t, b, 1)

@@ -177,7 +177,7 @@ func TestDiskThatHangsBeforeWritesStartIsStuck(t *testing.T) {
 }
 
 // A node with a stuck disk must not pass the Raft leadership to a peer whose disk is stuck too.
-func TestNodeWithStuckDiskAlsoReportsStuckPeer(t *testing.T) {
+func TestStuckPeerDiskIsReportedEvenIfLocalDiskIsStuck(t *testing.T) {
 	c := newCluster(4)
 	c.OnWritesQueued(c.now)
 
@@ -225,7 +225,7 @@ func TestRepeatedlySlowNodeIsBypassedForLonger(t *testing.T) {
 	}
 }
 
-func TestBypassOfRecoveredNodeEndsEarlyWhenPeerBecomesSlow(t *testing.T) {
+func TestRecoveredNodeIsMarkedHealthyEarlyWhenPeerBecomesSlow(t *testing.T) {
 	c := newCluster(4)
 	for range 2 {
 		c.store(15*time.Second, 700*time.Millisecond, 0)
@@ -239,7 +239,7 @@ func TestBypassOfRecoveredNodeEndsEarlyWhenPeerBecomesSlow(t *testing.T) {
 	}
 }
 
-func TestStableLongDistanceLatencyDoesNotMarkPathBad(t *testing.T) {
+func TestHighButStableLatencyIsNotReportedAsBadLink(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tt := range []struct {
 		first, later time.Duration
@@ -262,7 +262,7 @@ func TestStableLongDistanceLatencyDoesNotMarkPathBad(t *testing.T) {
 }
 
 // Older releases would hand partitions back to a node that merely steps aside.
-func TestOneBadPathReportMarksNodeSlowBeforeUpgrade(t *testing.T) {
+func TestOneReportOfBadLinkMarksNodeSlowAtOlderFeatureLevel(t *testing.T) {
 	c := newCluster(2)
 	c.agreed.Level = partition.LinkLevel - 1
 	c.run(time.Second, behavior{report: Report{BadPath: true}})
@@ -271,7 +271,7 @@ func TestOneBadPathReportMarksNodeSlowBeforeUpgrade(t *testing.T) {
 	}
 }
 
-func TestSaturatedNodeKeepsItsRoles(t *testing.T) {
+func TestCPUSaturatedNodeIsNotMarkedSlowByPeerReports(t *testing.T) {
 	reportsBadPath := behavior{report: Report{BadPath: true}}
 	for busy, want := range map[time.Duration]Fitness{950 * time.Millisecond: Fit, 100 * time.Millisecond: Slow} {
 		c := newCluster(2)
@@ -306,7 +306,7 @@ func TestCPUSaturationDoesNotMarkDiskSlow(t *testing.T) {
 }
 
 // A peer that restarts forgets its bad-path report, which must not end the bypass.
-func TestOneBadPathReportKeepsSlowNodeSlow(t *testing.T) {
+func TestNodeStaysMarkedSlowWhileOnePeerReportsBadNetworkPath(t *testing.T) {
 	reportsBadPath := behavior{report: Report{BadPath: true}}
 	c := newCluster(2)
 	c.run(time.Second, reportsBadPath, reportsBadPath)
@@ -319,7 +319,7 @@ func TestOneBadPathReportKeepsSlowNodeSlow(t *testing.T) {
 }
 
 // If this node confirmed that the peer is alive, a node that the peer has not reached yet would report a bad link.
-func TestJustReturnedPeerIsNotConfirmedAlive(t *testing.T) {
+func TestNodeWaitsBeforeConfirmingThatReconnectedPeerIsAlive(t *testing.T) {
 	c := newCluster(2)
 	c.run(10*time.Second, behavior{mute: true})
 
@@ -335,7 +335,7 @@ func TestJustReturnedPeerIsNotConfirmedAlive(t *testing.T) {
 
 // A peer that gets no regular heartbeats from this node first loses its partitions, and misses a probe only later. Both
 // events must count as one outage.
-func TestPeerOutageCountsOnlyOnceTowardsMarkingPathBad(t *testing.T) {
+func TestDroppedPeerThatAlsoMissesProbesCountsAsOneOutage(t *testing.T) {
 	c := newCluster(2)
 	p := c.peers[0]
 	c.run(3*time.Second, behavior{mute: true}) // it has not started yet
@@ -365,7 +365,7 @@ func TestRecoveredDiskIsNotMarkedSlowWhenPeersRecover(t *testing.T) {
 	}
 }
 
-func TestSlowPeerIsDetectedOnlyAfterOtherPeersLatencySpikeAgesOut(t *testing.T) {
+func TestLatencySpikeOnAnotherPeerDelaysDetectionOfSlowPeer(t *testing.T) {
 	late := behavior{roundTrip: 150 * time.Millisecond}
 	c := newCluster(2)
 	c.run(10 * time.Second)

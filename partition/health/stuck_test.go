@@ -8,7 +8,7 @@ import (
 )
 
 // The map cannot change while most disks hang, so it may still list a returned peer as replaced.
-func TestStuckDiskCheckCountsReplacedPeerOnlyIfAlive(t *testing.T) {
+func TestReplacedPeerCountsTowardMajorityOfDisksOnlyIfAlive(t *testing.T) {
 	works, hangs, dead := behavior{}, behavior{stuck: true}, behavior{mute: true}
 
 	for name, tt := range map[string]struct {

@@ -91,7 +91,7 @@ func TestBatchOmitsLargeValues(t *testing.T) {
 
 // While a batch waits for another node, the values that it has already read pin nothing in the store. So the node can
 // stop, and a long wait retains no old files.
-func TestBatchPinsNothingInStoreWhileWaiting(t *testing.T) {
+func TestBatchHoldsNoStoreReaderWhileWaitingForAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/failpoint"
 )
 
-func TestModelOfWatchersCatchesPlantedBugs(t *testing.T) {
+func TestWatchSimulationDetectsInjectedBugs(t *testing.T) {
 	for rule, want := range map[failpoint.Rule]string{
 		failpoint.ShareWithGap:   "lost event",
 		failpoint.ShareStale:     "step back",

@@ -18,7 +18,7 @@ import (
 )
 
 //test:race
-func TestEveryWatcherAgreesWithModel(t *testing.T) {
+func TestWatchersReceiveTheEventsThatReferenceModelExpects(t *testing.T) {
 	seed := soak.Seed(t)
 	for i := range uint64(soak.Size(1, 30)) {
 		violation := simulateWatchers(t, seed+i)

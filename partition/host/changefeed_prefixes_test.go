@@ -35,7 +35,7 @@ func TestNodeResendsPrefixesWhenPrimaryHasLostThem(t *testing.T) {
 	})
 }
 
-func TestPrimaryKeepsOneSetOfPrefixesForEachPeer(t *testing.T) {
+func TestPrimaryKeepsOneSetOfWatchedPrefixesPerPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()

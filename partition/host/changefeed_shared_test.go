@@ -275,7 +275,7 @@ func TestStalledWatcherDoesNotDelayOthersAndRejoinsSharedPoll(t *testing.T) {
 	})
 }
 
-func TestSharedCheckpointAdvancesWhileIdle(t *testing.T) {
+func TestIdleWatchCheckpointAdvancesWhenChangefeedIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -293,7 +293,7 @@ func TestSharedCheckpointAdvancesWhileIdle(t *testing.T) {
 	})
 }
 
-func TestResumeReadsOnlyTheEndOfTheLog(t *testing.T) {
+func TestResumedWatchReadsOnlyEndOfLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, disk := meteredNode(t, 1)
 		defer w.close()
@@ -323,7 +323,7 @@ func TestResumeReadsOnlyTheEndOfTheLog(t *testing.T) {
 	})
 }
 
-func TestWatchReusingCheckpointIsResetOnceLogIsTruncated(t *testing.T) {
+func TestWatchIsResetIfLogNoLongerCoversPreviouslyUsedCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()

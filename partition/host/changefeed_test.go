@@ -87,7 +87,7 @@ func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 
 // Renewals keep their old timestamps, so a log with only renewals cannot show whether changes after the checkpoint were
 // trimmed.
-func TestChangefeedResetsPartitionWithOnlyRenewals(t *testing.T) {
+func TestResumedWatchIsResetWhenTrimmedLogHasOnlyTTLRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
@@ -202,7 +202,7 @@ func TestChangefeedPollRespectsByteLimit(t *testing.T) {
 }
 
 // The poll reads its keys while they are written again. Its cursor must not pass a key that the response lacks.
-func TestPollEndsBeforePendingWriteThatFailsOrDoesNotFit(t *testing.T) {
+func TestChangefeedCursorDoesNotPassKeyMissingFromResponse(t *testing.T) {
 	for state, changes := range map[rpc.PartState]int{rpc.Partial: 3, rpc.Refused: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			w := twoNodes(t, nil)
@@ -232,7 +232,7 @@ func TestPollEndsBeforePendingWriteThatFailsOrDoesNotFit(t *testing.T) {
 }
 
 // Older releases keep a poll open until there is a change, and ask for its progress meanwhile.
-func TestPollWithIDStaysOpenAndReportsProgress(t *testing.T) {
+func TestChangefeedPollOfOlderReleaseStaysOpenAndReportsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()

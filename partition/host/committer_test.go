@@ -149,7 +149,7 @@ func TestWriteStallIsNotAHungDisk(t *testing.T) {
 	})
 }
 
-func TestKeepReplicaOptionRetainsDetachedReplica(t *testing.T) {
+func TestKeepReplicaOptionRetainsDataAfterPartitionMovesAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 4, replicas: 1, nodes: 2})
 		defer w.close()

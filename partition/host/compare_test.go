@@ -228,7 +228,7 @@ func TestComparisonReportsBothNodesWhenTwoReplicasDiffer(t *testing.T) {
 
 // The follower's log is sometimes behind the primary's view, and sometimes ahead. The sums must match in both cases,
 // without a key-by-key comparison.
-func TestComparisonSumsMatchDespiteInflightWrites(t *testing.T) {
+func TestReplicaChecksumsMatchDespiteInflightWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, threeOfOne, 100*time.Millisecond)
 		defer w.close()
@@ -252,7 +252,7 @@ func TestComparisonSumsMatchDespiteInflightWrites(t *testing.T) {
 	})
 }
 
-func TestFollowerRejectsDigestWhenStateIsNotComparable(t *testing.T) {
+func TestFollowerRejectsComparisonIfIncompleteOrLogOrClockDiffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startComparing(t, twoOfOne, 0)
 		defer w.close()
@@ -481,7 +481,7 @@ func TestDifferenceIsLoggedAgainWhenMajorityChanges(t *testing.T) {
 }
 
 // The follower has more than a page of keys in a range where the primary has none.
-func TestComparisonPausesAtLimitOfDifferingKeysUntilTheyAreFixed(t *testing.T) {
+func TestReplicaComparisonPausesWhileTooManyKeysDiffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const surplus = maxFindings + 20
 		w := startComparing(t, threeOfOne, time.Second)

@@ -277,7 +277,7 @@ func (w *world) countReadableCopies(key string, nodes []id) (copies int) {
 	return copies
 }
 
-func TestNodeIsDispensableUnlessNeededForQuorumMinInSyncOrImport(t *testing.T) {
+func TestClusterNeedsNodeOnlyForQuorumMinInSyncOrUnmergedKeys(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*partition.Map)
 		want   bool

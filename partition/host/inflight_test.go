@@ -78,7 +78,7 @@ func TestInflightLimitRejectsWritesAndRecovers(t *testing.T) {
 }
 
 // The writes that fill the limits may all be waiting for the locked key.
-func TestInflightLimitExemptsOnlyStepsThatUnlockKeys(t *testing.T) {
+func TestOnlyTransactionStepsThatUnlockKeysBypassInflightLimit(t *testing.T) {
 	full := inflightOps{bytes: maxInflightBytes, partitionBytes: []int64{maxPartitionBytes}}
 	for kind, want := range map[txn.StepKind]error{
 		txn.Prepare: errPartitionFull,

@@ -45,7 +45,7 @@ func (w *world) addKeys(count, length int) []string {
 	return keys
 }
 
-func TestChangedKeysAreCompleteBeyondMemoryLimit(t *testing.T) {
+func TestAllChangedKeysAreListedEvenIfTheyExceedMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := twoNodes(t, nil)
 		defer w.close()

@@ -194,7 +194,7 @@ func (w *world) leadOnlyFirstAtNode2() {
 }
 
 // Node 2 has all keys in its index, and leads a sixteenth of them.
-func TestListingWorksWhenNodeIsPrimaryForFewIndexedKeys(t *testing.T) {
+func TestIndexedListingIsCompleteWhenNodeLeadsOnlyOnePartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()
@@ -214,7 +214,7 @@ func TestListingWorksWhenNodeIsPrimaryForFewIndexedKeys(t *testing.T) {
 
 // Node 2 cannot get a worker while it skips index entries of node 1's partitions, so its page ends at one of node 1's
 // keys.
-func TestListingIncludesKeyThatEndsAnotherPrimarysPage(t *testing.T) {
+func TestListingSkipsNoKeyWhenOnePrimaryEndsItsPageEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()
@@ -254,7 +254,7 @@ func TestListingIncludesKeyThatEndsAnotherPrimarysPage(t *testing.T) {
 	})
 }
 
-func TestListingRejectsOnlyPartitionsOfOtherPrimaries(t *testing.T) {
+func TestNodeListsPartitionsItLeadsAndRejectsTheRest(t *testing.T) {
 	withAndWithoutIndex(t, threeNodesInMemory, func(t *testing.T, w *world) {
 		var want []string
 		for i := range 50 {
@@ -407,7 +407,7 @@ func withUncommittedKey(t *testing.T, test func(w *world)) {
 	})
 }
 
-func TestShortPageReadsOneSurplusRecordWhenNodeStoresEveryPartition(t *testing.T) {
+func TestSmallPageReadsOnlyOneExtraRecordIfNodeStoresAllPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()

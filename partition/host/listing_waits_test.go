@@ -160,7 +160,7 @@ func TestListingWaitsOnlyForLocksThatAffectItsPage(t *testing.T) {
 }
 
 // Neither a count nor a listing for an older release can report a skipped key.
-func TestStuckLockFailsRequestsThatCannotSkipKeys(t *testing.T) {
+func TestStuckLockFailsCountsAndListingsThatCannotSkipKeys(t *testing.T) {
 	withAndWithoutIndex(t, standaloneWithTombstones, func(t *testing.T, w *world) {
 		defer w.lock(1, putLine("new", "v"))()
 		time.Sleep(1500 * time.Millisecond)

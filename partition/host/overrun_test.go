@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestMaintenanceLagIsTotalPassTimeBeyondItsInterval(t *testing.T) {
+func TestMaintenanceLagIsTimeByWhichFullPassExceedsInterval(t *testing.T) {
 	for turnTakes, want := range map[time.Duration]time.Duration{14 * time.Second: 0, 25 * time.Second: 40 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			o := newOverrun(time.Minute, 4)

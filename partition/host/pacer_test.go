@@ -267,7 +267,7 @@ func TestPacerCapLimitsBackupAndRestore(t *testing.T) {
 }
 
 // A page request times out after Config.Timeout.
-func TestPacerCapCausesNoBackupTimeout(t *testing.T) {
+func TestBackupDoesNotTimeOutUnderVeryLowRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openFilled(t, filling{values: 3, maxRate: 1})
 		defer closeAll()

@@ -127,7 +127,7 @@ func TestImportWithTTLsReadsFewKeys(t *testing.T) {
 	})
 }
 
-func TestOverwriteNeedsNoReadOnceLargeValueIsReplaced(t *testing.T) {
+func TestOverwritesStopReadingKeyOnceItsValueIsNoLongerLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := meteredNode(t, 1)
 		defer w.close()

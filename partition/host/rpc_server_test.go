@@ -43,7 +43,7 @@ func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 }
 
 // The goroutine that reads a connection must not wait for writes, and must not execute any twice.
-func TestFastPathDeclinesWritesWithConditionTTLOrOldTerm(t *testing.T) {
+func TestFastPathDeclinesConditionalExpiringAndOldTermWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()

@@ -351,7 +351,7 @@ func TestRepeatedCutsPauseTransactionsAtMostAQuarterOfTheTime(t *testing.T) {
 }
 
 //test:race
-func TestConcurrentCutsAllOpenUpToTheLimit(t *testing.T) {
+func TestConsistentSnapshotsCanBeOpenedConcurrentlyUpToLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()

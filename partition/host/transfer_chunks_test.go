@@ -134,7 +134,7 @@ func TestDeltaHasCurrentStateOfChangedKeys(t *testing.T) {
 	}
 }
 
-func TestDeltaForRecoveryIsOneChunk(t *testing.T) {
+func TestLogRecoverySendsAllChangesInOneChunk(t *testing.T) {
 	h := openTransferSource(t)
 	for i := range 10 {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes/2))
@@ -147,7 +147,7 @@ func TestDeltaForRecoveryIsOneChunk(t *testing.T) {
 	}
 }
 
-func TestFirstChunkWithManyLogRecordsHasNoValues(t *testing.T) {
+func TestValuesMoveToLaterChunksWhenLogRecordsFillFirstChunk(t *testing.T) {
 	h := openTransferSource(t)
 	h.do(t, partition.OpPut, "a huge one", make([]byte, 2*chunkBytes))
 	for i := range 5 {
@@ -202,7 +202,7 @@ func TestTransferOfEmptyReplicaIsOneEmptyChunk(t *testing.T) {
 	}
 }
 
-func TestDeltaFromBeforeLogStartBecomesSnapshot(t *testing.T) {
+func TestTransferSendsSnapshotWhenNeededLogEntriesAreTruncated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := openTransferSource(t)
 		for i := range 700 {

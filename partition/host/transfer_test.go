@@ -105,7 +105,7 @@ func TestTransferStatusReportsSnapshotProgress(t *testing.T) {
 }
 
 // With this cap a chunk waits for longer than the core waits for any acknowledgement.
-func TestTransferUnderLowCapIsSentOnce(t *testing.T) {
+func TestLowBandwidthLimitDoesNotMakeTransferResendKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const values, rate = 8, chunkBytes / 16
 		w := &world{t: t, shared: newSharedMap(shape{partitions: 1, replicas: 2, nodes: 2}), net: newNetwork(7), nodes: make(map[id]*node)}

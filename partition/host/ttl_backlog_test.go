@@ -157,7 +157,7 @@ func refuseWritesWhile(isRefusing *atomic.Bool) func(*Config) {
 	}
 }
 
-func TestWaiterRetriesFailedExpiry(t *testing.T) {
+func TestRequestWaitingForKeyToExpireRetriesFailedDeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var isRefusing atomic.Bool
 		w := twoNodes(t, refuseWritesWhile(&isRefusing))

@@ -47,7 +47,7 @@ func TestExpiryIndexPruningContinuesPastLockedKey(t *testing.T) {
 
 // A delayed write, for example on a lagging follower, may recreate an index entry that pruning has just found stale. If
 // pruning deleted the entry, the expirer would never find the value.
-func TestPruningKeepsExpiryEntryThatDelayedWriteMayNeed(t *testing.T) {
+func TestExpiryIndexKeepsStaleEntryThatDelayedWriteMayNeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()

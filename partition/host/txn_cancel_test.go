@@ -41,7 +41,7 @@ func orderHedged(h *Host, key string, copies *sync.WaitGroup) (succeeded bool) {
 }
 
 // The hot key can keep up with the orders, but not with all the hedged duplicates that a disk stall causes.
-func TestHotKeyRecoversFromStall(t *testing.T) {
+func TestTransactionsOnHotKeySucceedAgainAfterDiskStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const programs, orders, interval = 30, 12, 800 * time.Millisecond
 		const fsync, stall = 12 * time.Millisecond, 900 * time.Millisecond

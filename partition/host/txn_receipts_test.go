@@ -50,7 +50,7 @@ func TestSweepKeepsConcurrentlyReplacedReceipt(t *testing.T) {
 }
 
 // One commit can add any number of receipts, so the sweep must delete as many for each commit that it waits for.
-func TestSweepKeepsUpWithLargeCommits(t *testing.T) {
+func TestDeletionOfExpiredTransactionReceiptsKeepsUpWithCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const commitTime, receiptsPerCommit, commits = 20 * time.Millisecond, 1000, 8
 		h, closeAll := openTest(t, nil)

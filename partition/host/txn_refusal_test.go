@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestFailedTransactionChecksLowestKeyUnlessLockedOrUnreachable(t *testing.T) {
+func TestFailedTransactionReportsLowestKeyConflictIfKeyIsAvailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 2, replicas: 1, nodes: 2})
 		defer w.close()

@@ -130,7 +130,7 @@ func TestWritesAreRecoveredAfterDiskRollbackDespiteStaleIntents(t *testing.T) {
 }
 
 // The intent cannot be removed without a second replica. Its attempt is aborted, so the old value is the right one.
-func TestKeyOfAbortedTransactionIsReadBelowMinInSync(t *testing.T) {
+func TestKeyOfAbortedTransactionStaysReadableWithTooFewReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 3, nodes: 3})
 		defer w.close()
@@ -210,7 +210,7 @@ func flushWAL(t *testing.T, fs *vfs.MemFS) {
 }
 
 // A node that has just started fails each try before the first step, until it has learned the TTL clock.
-func TestTransactionBacksOffAfterNewMap(t *testing.T) {
+func TestTransactionRetriesStillBackOffAfterPartitionMapChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()

@@ -37,7 +37,7 @@ func TestViewRegistryEvictsOnlyIdleViewsAboveLimit(t *testing.T) {
 	})
 }
 
-func TestClosedViewRegistryKeepsNoView(t *testing.T) {
+func TestClosingRegistryClosesItsViewsAndRejectsNewViews(t *testing.T) {
 	var r viewRegistry[int, *countedView]
 	var registered, taken countedView
 	r.add(1, &registered)

@@ -51,7 +51,7 @@ func (n *node) unwatchFirst(w watcher) {
 	n.core.withWatchers(func() { n.core.unwatchLocked(0, w) })
 }
 
-func TestWatcherSeesEveryCommitAndEndOfTerm(t *testing.T) {
+func TestWatcherIsNotifiedOfEachCommitAndOfPrimaryChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})
 		defer w.close()

@@ -12,7 +12,7 @@ func put(key string) *kv.BatchOp {
 	return &kv.BatchOp{Key: key, Request: partition.Request{Op: partition.Op{Kind: partition.OpPut}}}
 }
 
-func TestBatchSkipsKeyAfterUnknownOutcome(t *testing.T) {
+func TestBatchSkipsLaterWritesToKeyAfterWriteWithUnknownOutcome(t *testing.T) {
 	s, table := newService(kv.Config{})
 	batch := s.NewBatch(kv.Caller{}, kv.BatchOptions{})
 	first, again, other := put("k"), put("k"), put("other")

@@ -117,7 +117,7 @@ func execute(s register, in Input, out Output, tag string) (register, Output) {
 }
 
 // The search must reach the same verdict with and without classifyOpen.
-func TestPruningOpenOperationsKeepsVerdict(t *testing.T) {
+func TestPruningOperationsWithUnknownOutcomeDoesNotChangeVerdict(t *testing.T) {
 	histories := soak.Size(2000, 10000)
 	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))

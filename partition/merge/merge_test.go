@@ -188,7 +188,7 @@ func TestMergedPageEndsAtCursorOfFailedStream(t *testing.T) {
 
 // One primary returns the common prefix a/ for its key a/z. The other has stopped at a/m. No key under a/ sorts before
 // a/m, so the next page could not list the prefix.
-func TestReversePageKeepsCommonPrefixWhenStreamStopsInsideIt(t *testing.T) {
+func TestReversePageListsFolderThatOnePrimaryHasOnlyPartlyScanned(t *testing.T) {
 	page := Page(&partition.Listing{Reverse: true, Delimiter: []byte("/"), Bytes: 1 << 20}, []*Stream{
 		{After: []byte("a/m")},
 		{Items: []partition.Listed{{Key: []byte("a/"), IsPrefix: true}}, Done: true},

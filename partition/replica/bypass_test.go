@@ -118,7 +118,7 @@ func TestVerySlowPrimaryIsBypassedWhenCutOffFromRaft(t *testing.T) {
 	}
 }
 
-func TestNearlyStuckPrimaryStaysInSyncWhereItIsNeeded(t *testing.T) {
+func TestSlowPrimaryHandsOverButStaysInSyncWithOnlyTwoReplicas(t *testing.T) {
 	w := runningCluster(t, "---", 2)
 
 	w.node(1).lag = 700 * time.Millisecond
@@ -129,7 +129,7 @@ func TestNearlyStuckPrimaryStaysInSyncWhereItIsNeeded(t *testing.T) {
 	}
 }
 
-func TestStallOfAllDisksChangesNoRole(t *testing.T) {
+func TestSimultaneousStallOfAllDisksLeavesPartitionMapUnchanged(t *testing.T) {
 	w := runningCluster(t, "---", 3)
 	version := w.raft.latest().Version
 
@@ -252,7 +252,7 @@ func TestBypassedNodeKnowsWhenItHasCaughtUp(t *testing.T) {
 }
 
 // A follower sends an unsolicited Report at the start of a term, so it may never receive a Query.
-func TestBypassedFollowerCountsAsCaughtUpWithoutQuery(t *testing.T) {
+func TestBypassedFollowerCountsAsCaughtUpUntilTermChanges(t *testing.T) {
 	n := New(DefaultConfig(3, 1), nil, start)
 	n.SetMap(inSync(1, 2, 3), start)
 	n.Receive(1, 1, &Heartbeat{Version: 10, Sent: start}, start)

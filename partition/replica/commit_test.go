@@ -53,7 +53,7 @@ func TestPrimaryReportsFailedConditionOnlyWhileHoldingLease(t *testing.T) {
 }
 
 // The Ack that commits an entry may have been sent before the follower took over, so it cannot replace a lease.
-func TestReadAfterPendingWriteNeedsLease(t *testing.T) {
+func TestReadThatWaitedForCommitIsRejectedIfLeaseExpired(t *testing.T) {
 	for name, wait := range map[string]func(n *Node) bool{
 		"a failed condition": func(n *Node) bool {
 			accepted, _, _ := n.Propose(2, putIfAbsent(2), Lookup{}, start, 1000)

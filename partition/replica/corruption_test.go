@@ -206,7 +206,7 @@ func restartedInSync(id partition.NodeID, log partition.Position) *Node {
 	return n
 }
 
-func TestRolledBackFollowerIsDroppedBeforeCommitIsKnown(t *testing.T) {
+func TestRestartedPrimaryDropsRolledBackFollowerFromInSyncSet(t *testing.T) {
 	image, current := divergedLogs(5)
 	n := restartedInSync(1, current)
 

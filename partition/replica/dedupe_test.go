@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestDedupeRejectsOldIDAndAcceptsNewOne(t *testing.T) {
+func TestWriteTooOldToDeduplicateIsAcceptedOnlyWithNewID(t *testing.T) {
 	n := newSuccessorPrimary()
 	op := putOp(1)
 	op.MadeAfter = 149
@@ -28,7 +28,7 @@ func TestDedupeRejectsOldIDAndAcceptsNewOne(t *testing.T) {
 }
 
 // A distant node knows a commit sequence that is 1,000 entries old. Its write is still executed, and only once.
-func TestDedupeAcceptsLaggingNodeOnHotPartition(t *testing.T) {
+func TestWriteFromLaggingNodeIsAppliedOnceOnBusyPartition(t *testing.T) {
 	n, now := newServingPrimary(onePartition(1)), start
 	f := filler{T: t, n: n}
 	f.write(1500, now)
@@ -172,7 +172,7 @@ func commitsSent(n *Node) (to []partition.NodeID, last *Commits) {
 }
 
 // Peers without a replica also need the commit sequences, because clients may write through them.
-func TestCommitBroadcastReachesAllPeers(t *testing.T) {
+func TestCommitPositionsAreBroadcastToPeersWithoutReplica(t *testing.T) {
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 4}, partition.Peer{ID: 5}, partition.Peer{ID: 6, State: partition.Down})
 	n, now := newServingPrimary(m), start

@@ -85,7 +85,7 @@ func TestDrainOfAllNodesDoesNotDeadlock(t *testing.T) {
 }
 
 // The new primary is still recovering when the old one is gone, and when it is asked to stop itself.
-func TestDrainEndsDuringRecoveryWithDeadFollower(t *testing.T) {
+func TestNewPrimaryCanDrainRightAfterOldPrimaryDies(t *testing.T) {
 	for seed := range uint64(40) {
 		w := faultFreeCluster(4000 + seed)
 		w.waitUntil(t, "settled", w.settled)

@@ -9,7 +9,7 @@ import (
 
 // The node that accepted a restore may have a clock that is ahead of the primary's. The restore must not raise the
 // timestamps of other keys more than a put does, unless the client may write all keys.
-func TestPartialRestoreDoesNotAdoptFutureTimestamp(t *testing.T) {
+func TestRestoreOfOnlyAbsentKeysDoesNotAdoptFutureTimestamp(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	restore := func(ticket Ticket, ifAbsent bool, seen Lookup) (partition.Entry, partition.Outcome) {
 		op := putOp(uint64(ticket))

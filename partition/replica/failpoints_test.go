@@ -88,7 +88,7 @@ func TestSimulationDetectsSkippedReadValidation(t *testing.T) {
 
 // The oracle normally detects a bug first. With the oracle disabled, each workload must detect it from the responses
 // alone.
-func TestWorkloadsDetectInjectedBugsWithoutOracle(t *testing.T) {
+func TestWorkloadsDetectInjectedBugsFromResponsesAlone(t *testing.T) {
 	for _, c := range []struct {
 		workload string
 		rule     failpoint.Rule

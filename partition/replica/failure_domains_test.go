@@ -116,7 +116,7 @@ func TestCorruptPrimaryIsReplacedByOnlyFollower(t *testing.T) {
 	w.waitForWrite(t, 2)
 }
 
-func TestConnectedReplicaContinuesWhenOtherReplicaIsIsolated(t *testing.T) {
+func TestOneOfTwoReplicasAcceptsWritesWhenTheOtherIsIsolated(t *testing.T) {
 	for cutOff, stays := range map[partition.NodeID]partition.NodeID{1: 2, 2: 1} {
 		w := zonedCluster(t, "---", 2)
 		w.cut(cutOff, stays, 3)
@@ -244,7 +244,7 @@ func TestPartitionStaysMostlyWritableWhenPreferredPrimaryCannotReachOtherZone(t 
 	}
 }
 
-func TestDownPrimaryIsReplacedByIsolatedFollower(t *testing.T) {
+func TestFailoverSucceedsWhenFollowersCannotReachEachOther(t *testing.T) {
 	w := zonedCluster(t, "abcab", 3)
 	w.cut(2, 3)
 	w.node(1).dead = true
@@ -255,7 +255,7 @@ func TestDownPrimaryIsReplacedByIsolatedFollower(t *testing.T) {
 
 // The primary proposes to add node 3 back, and then loses contact with both Raft and node 3. Its heartbeats still reach
 // node 2.
-func TestPrimaryStepsDownWhenOpenProposalBlocksWrites(t *testing.T) {
+func TestPrimaryStepsDownWhenPendingInSyncSetChangeBlocksWrites(t *testing.T) {
 	w := zonedCluster(t, "abc", 3)
 	w.cut(1, 3)
 	w.waitForWrite(t, 1, 2)

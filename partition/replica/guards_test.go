@@ -96,7 +96,7 @@ func TestReplicaRespondsOnlyToItsPrimary(t *testing.T) {
 }
 
 // The response to a Fetch is read from the store, and would miss an entry that is not stored yet.
-func TestFetchWaitsUntilLogIsStored(t *testing.T) {
+func TestFollowerServesFetchOnlyOnceItsLogIsStored(t *testing.T) {
 	n := newNodeAt40(2, inSync(1, 2))
 	n.Receive(1, 1, appendAfter(logUpTo(40).Last), start)
 	isServed := func() bool {
@@ -171,7 +171,7 @@ func TestLearnerRequestsSnapshotWhenDivergedKeysCannotBeListed(t *testing.T) {
 }
 
 // A snapshot would make an in-sync replica incomplete.
-func TestRecoveryNeverFallsBackToSnapshot(t *testing.T) {
+func TestLogRecoveryFailsInsteadOfSendingSnapshotIfLogIsTrimmed(t *testing.T) {
 	trimmed := logUpTo(40)
 	trimmed.LogStart = 31
 	job := Job{After: logUpTo(20).Last}
@@ -198,7 +198,7 @@ func TestSetMapIgnoresOlderMap(t *testing.T) {
 }
 
 // The pending write that the read saw has already committed, so waiting for it would hang.
-func TestAwaitReadReturnsErrRetryWhenWriteHasCommitted(t *testing.T) {
+func TestReadIsToldToRetryIfAwaitedWriteHasAlreadyCommitted(t *testing.T) {
 	f := &filler{T: t, n: newServingPrimary(onePartition(1))}
 	f.write(1, start)
 
@@ -208,7 +208,7 @@ func TestAwaitReadReturnsErrRetryWhenWriteHasCommitted(t *testing.T) {
 }
 
 // If the loaded records left a gap, a retry of an operation in the gap would look new and be applied twice.
-func TestDedupeLoadsNoRecordsBeforeGap(t *testing.T) {
+func TestDedupeIgnoresLoadedRecordsThatWouldLeaveGapInHistory(t *testing.T) {
 	for last, want := range map[partition.Seq]partition.Seq{40: 30, 38: 40} {
 		d := newDedupe(40)
 
@@ -220,7 +220,7 @@ func TestDedupeLoadsNoRecordsBeforeGap(t *testing.T) {
 	}
 }
 
-func TestPrimaryRejectsUnsafeDecideStep(t *testing.T) {
+func TestPrimaryRejectsCommitIfMisroutedUnsupportedOrUnverifiable(t *testing.T) {
 	none := Lookup{Read: true}
 	unreadable := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 1, Value: []byte{0xff}}}
 

@@ -31,7 +31,7 @@ func TestProposalsAreBatchedUnlessUrgent(t *testing.T) {
 	expect("one is urgent", 2)
 }
 
-func TestUncleanElectionIsConfirmedOnlyByCompleteReplica(t *testing.T) {
+func TestNodeDeclinesUncleanElectionUnlessItsReplicaIsComplete(t *testing.T) {
 	complete := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
 	incomplete := complete
 	incomplete.Missing = &partition.Missing{After: 20}

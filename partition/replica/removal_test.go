@@ -8,7 +8,7 @@ import (
 )
 
 // Raft may still commit the proposal, which would put a deleted replica into the in-sync set.
-func TestRemovalWaitsForProposalThatIncludesReplica(t *testing.T) {
+func TestReplicaIsKeptWhileProposalToMarkItInSyncIsPending(t *testing.T) {
 	n := newServingPrimary(onePartition(1, 2))
 	for _, out := range n.Messages() {
 		if q, ok := out.Message.(*Query); ok {
@@ -34,7 +34,7 @@ func TestRemovalWaitsForProposalThatIncludesReplica(t *testing.T) {
 	}
 }
 
-func TestRecreatedReplicaReportsOnlyAfterDeletionIsDurable(t *testing.T) {
+func TestRecreatedReplicaReportsPositionOnlyAfterDeletionIsDurable(t *testing.T) {
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 	without := onePartition(1, 2)
@@ -62,7 +62,7 @@ func TestRecreatedReplicaReportsOnlyAfterDeletionIsDurable(t *testing.T) {
 }
 
 // The map takes a replica away and gives it back within one term, while the primary's Drop is on its way.
-func TestStaleDropDoesNotDeleteReplica(t *testing.T) {
+func TestReplicaIgnoresOutdatedRequestToDeleteIt(t *testing.T) {
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 	n.SetMap(inSync(1, 2), start)

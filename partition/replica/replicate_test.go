@@ -159,7 +159,7 @@ func TestPrimaryResendsImmediatelyAfterGap(t *testing.T) {
 	}
 }
 
-func TestResendComesBeforeFollowerIsDropped(t *testing.T) {
+func TestLostEntriesAreResentBeforeFollowerIsDropped(t *testing.T) {
 	p := newPair(t, 64)
 	p.lose = func(*Append) bool { return true }
 	for range 16 {
@@ -172,7 +172,7 @@ func TestResendComesBeforeFollowerIsDropped(t *testing.T) {
 }
 
 // Large values sent after a lost entry must not extend that entry's timeout.
-func TestResendIsNotDelayedByLaterValues(t *testing.T) {
+func TestResendOfLostEntryIsNotDelayedByLaterLargeValue(t *testing.T) {
 	p := newPair(t, 1024)
 	p.rates[partition.Bulk] = 50 << 20
 	p.lose = func(*Append) bool { return p.sent == 1 }
@@ -217,7 +217,7 @@ func TestLostAcksAreResent(t *testing.T) {
 }
 
 // Both lanes share one slow link. So a value that is sent later still delays earlier entries.
-func TestReplicationToleratesLanesSharingSlowLink(t *testing.T) {
+func TestEntriesAreNotResentWhenLargeValueCongestsSlowLink(t *testing.T) {
 	p := newPair(t, 256)
 	p.rates[partition.Small], p.rates[partition.Bulk] = 300<<10, 300<<10
 	for range 60 {

@@ -69,7 +69,7 @@ func TestRetentionKeepsRecordsForChangefeeds(t *testing.T) {
 }
 
 // The first chunk of a transfer has the whole log, so the log must have a limit.
-func TestRetentionIsLimitedToWhatFitsOneChunk(t *testing.T) {
+func TestLogIsTrimmedToFitInOneTransferChunk(t *testing.T) {
 	n := newSuccessorPrimary()
 	f := filler{T: t, n: n}
 	if upto := f.write(7900, start); upto != 0 {

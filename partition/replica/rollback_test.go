@@ -24,7 +24,7 @@ func restarted(id partition.NodeID, level partition.Level, log partition.Positio
 	return n
 }
 
-func TestFollowerReimportsLostWritesOnlyIfLogsDivergedOrBeforeUpgrade(t *testing.T) {
+func TestFollowerReimportsOrOffersWritesThatPrimaryLost(t *testing.T) {
 	written := committedLog(40)
 	written.Extend(&partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: 41}})
 	writtenInRepeatedTerm := committedLog(40)
@@ -51,7 +51,7 @@ func TestFollowerReimportsLostWritesOnlyIfLogsDivergedOrBeforeUpgrade(t *testing
 	}
 }
 
-func TestRestartedSoleReplicaWaitsOnlyForLiveLearners(t *testing.T) {
+func TestRestartedPrimaryWaitsUntilLearnerRespondsOrIsUnreachable(t *testing.T) {
 	for name, event := range map[string]func(*Node){
 		"reports":     func(n *Node) { n.Receive(2, 1, &Report{Term: 10, Number: 1}, start) },
 		"is detached": func(n *Node) { n.Receive(2, 1, &NotAhead{Term: 10}, start) },
@@ -76,7 +76,7 @@ func TestRestartedSoleReplicaWaitsOnlyForLiveLearners(t *testing.T) {
 }
 
 // A write that the primary accepts before or after Ahead arrives must not be lost with its replica.
-func TestRolledBackPrimaryStopsServingOnlyWithoutNewWrites(t *testing.T) {
+func TestRolledBackPrimaryStopsServingUnlessItAcceptedNewWrites(t *testing.T) {
 	for _, writesFirst := range []bool{false, true} {
 		m := onePartition(1, 2)
 		n := newServingPrimary(m)

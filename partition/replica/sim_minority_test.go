@@ -176,7 +176,7 @@ func (m *minority) play() (longest time.Duration, err error) {
 }
 
 // To replay a failing history: -seed N -histories 1 -events.
-func TestEveryHistoryWithFaultyMinorityIsServed(t *testing.T) {
+func TestEveryHistoryWithFaultyMinorityKeepsClusterAvailable(t *testing.T) {
 	longest := make(chan time.Duration, 1)
 	longest <- 0
 	playHistories(t, 4, func(seed uint64) (*simulation, error) {

@@ -53,7 +53,7 @@ func TestSlowDisksOnAllNodesDropNobody(t *testing.T) {
 }
 
 // A slow replica is better than none.
-func TestSlowNodeRejoinsWhenReplicasAreMissing(t *testing.T) {
+func TestSlowReplicaRejoinsInSyncSetWhenAnotherReplicaDies(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	row := w.raft.latest().Table[0]
 	slow, dead := w.node(row.Target[1]), w.node(row.Target[2])
@@ -70,7 +70,7 @@ func TestSlowNodeRejoinsWhenReplicasAreMissing(t *testing.T) {
 
 // During a rolling restart, nodes of the last release know nothing of slow nodes. A partition must not go back and
 // forth between a slow node and one of them.
-func TestSlowNodeDoesNotFlapWithOldRelease(t *testing.T) {
+func TestPartitionsDoNotFlapBetweenSlowNodeAndNodesOfOldRelease(t *testing.T) {
 	for seed := range uint64(6) {
 		w := withSpareReplicas(t, 3001+2*seed)
 		slow := w.node(w.raft.latest().Table[0].Target[0])
@@ -101,7 +101,7 @@ func TestBatchSizeIncludesTransferChunks(t *testing.T) {
 }
 
 // No write waits for a slow node, so under load it may fall behind, and need a transfer, again and again.
-func TestSlowNodeRecoversWhileItGetsTransfers(t *testing.T) {
+func TestSlowNodeIsMarkedHealthyAgainDespiteIncomingTransfers(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	slow := w.node(w.raft.latest().Table[0].Target[0])
 	runWithChunks := func(d time.Duration) {
@@ -122,7 +122,7 @@ func TestSlowNodeRecoversWhileItGetsTransfers(t *testing.T) {
 }
 
 // A client's write arrives between two ticks. The time since the last tick must not count as disk latency.
-func TestDiskLatencyExcludesTimeSinceLastTick(t *testing.T) {
+func TestDiskLatencyIsMeasuredFromWriteStartNotFromLastTick(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	row := w.raft.latest().Table[0]
 	n := w.node(row.Primary).core

@@ -210,7 +210,7 @@ func TestBlackholeBetweenTwoNodesIsAvoided(t *testing.T) {
 // The path to a node drops large messages, then all messages, and then recovers. While isolated, the node cannot know
 // whether its network is healthy. If it assumed so, it would be found slow again on reconnecting, and have to wait out
 // a cooldown.
-func TestNodeWithSlowNetworkStaysSlowWhileIsolated(t *testing.T) {
+func TestNodeStaysMarkedSlowWhileCutOffFromAllPeers(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 5001+2*seed)
 		bad := w.node(w.raft.latest().Table[0].Primary)

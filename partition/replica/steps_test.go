@@ -123,7 +123,7 @@ func TestTransactionalDeleteLeavesTombstone(t *testing.T) {
 
 // If coordinator and primary could disagree on the feature level, a request and its retry could each create a receipt,
 // under different names.
-func TestStepIsRejectedWhenFeatureLevelsDiffer(t *testing.T) {
+func TestPrimaryRejectsTransactionStepFromDifferentFeatureLevel(t *testing.T) {
 	for _, c := range []struct {
 		kind    txn.StepKind
 		primary partition.Level
@@ -138,7 +138,7 @@ func TestStepIsRejectedWhenFeatureLevelsDiffer(t *testing.T) {
 	}
 }
 
-func TestPausedPrimaryRejectsCommitOnlyIfTransactionHasIntents(t *testing.T) {
+func TestPausingTransactionsRejectsOnlyMultiKeyCommits(t *testing.T) {
 	s := newStepper(t)
 	s.n.PauseTransactions(start.Add(tick))
 	step := stepOf(txn.Decide, 1, partition.OpPut)

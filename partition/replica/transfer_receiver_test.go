@@ -9,7 +9,7 @@ import (
 
 // Entry 2 waits for a follower's disk when a snapshot takes the follower back to entry 1. The primary resends entry 2
 // once it has the ChunkAck, and would count an older Ack for it.
-func TestStaleAckNeverFollowsChunkAck(t *testing.T) {
+func TestFollowerSendsNoStaleAckAfterAcknowledgingSnapshot(t *testing.T) {
 	entry := func(seq partition.Seq) partition.Entry {
 		return partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: seq}, Kind: partition.EntryPut, Key: []byte("k")}}
 	}
@@ -72,7 +72,7 @@ func TestDeltaDoesNotCompleteInterruptedSnapshot(t *testing.T) {
 }
 
 // The first chunk of a delta cuts the diverged entries from the log, but their values stay until their own chunk comes.
-func TestRepeatedDeltaStillRepairsDivergedKeys(t *testing.T) {
+func TestFollowerStillReportsDivergedKeysAfterInterruptedTransfer(t *testing.T) {
 	interrupted := logUpTo(40)
 	interrupted.Missing = &partition.Missing{After: 35, Keys: [][]byte{[]byte("diverged")}}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: interrupted}, start)

@@ -48,7 +48,7 @@ func withEmptyLearner(partitions int) (*Node, *partition.Map) {
 }
 
 // A new replica does not need entries that are older than 2 s and not among the last 32.
-func TestSnapshotCarriesShortLog(t *testing.T) {
+func TestSnapshotIncludesOnlyRecentLogEntries(t *testing.T) {
 	n, _ := withEmptyLearner(1)
 	f := filler{T: t, n: n}
 	f.write(200, start)
@@ -103,7 +103,7 @@ func TestQueuedTransferStartsWhenItBecomesUrgent(t *testing.T) {
 	}
 }
 
-func TestRepeatedSnapshotIsUrgentDuringUpgrade(t *testing.T) {
+func TestRetriedSnapshotIgnoresRateLimitDuringUpgrade(t *testing.T) {
 	for level, want := range map[partition.Level][]bool{3: {false, true}, partition.CapacityLevel: {false, false}} {
 		n, m := withEmptyLearner(1)
 		m.Level = level

@@ -11,7 +11,7 @@ import (
 
 // All nodes were off for two hours. They start with clocks that go on where they stopped. NTP sets the clock of
 // node 2 first, and the clock of node 1 a second later.
-func TestTTLClockStepsOnceWhenWallClocksAreSetInTurn(t *testing.T) {
+func TestTTLClockDoesNotJumpTwiceWhenNTPCorrectsNodesOneByOne(t *testing.T) {
 	const off = 2 * time.Hour
 	trueTime := func(now health.Instant) partition.Time {
 		return partition.Time(time.Duration(now.Add(1_000_000*time.Second)) / time.Microsecond)
@@ -125,7 +125,7 @@ func TestTTLClockWaitsForPeerResponsesAfterClockStall(t *testing.T) {
 
 // The first response with the time was slow, so the clock may still jump ahead by that delay. A fast response from the
 // same peer must remove this uncertainty, or values would outlive their TTL for as long as the node runs.
-func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
+func TestFastPeerResponseRemovesTTLPaddingCausedBySlowResponse(t *testing.T) {
 	const delay, ttl = 3 * time.Second, 10 * time.Second
 	trueTime := func(now health.Instant) partition.Time {
 		return partition.Time(time.Duration(now.Add(time.Hour)) / time.Microsecond)
@@ -148,7 +148,7 @@ func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
 
 // A TTL clock that was restored from a wall clock may be slightly behind. Node 3's time is later, because it started at
 // the same moment, or kept running in isolation while the others restarted.
-func TestTTLIsNotShortenedWhenLatePeerClockIsAhead(t *testing.T) {
+func TestTTLIsNotShortenedWhenClockJumpsForwardToMatchPeer(t *testing.T) {
 	const ttl, resumed = 2 * time.Second, partition.Time(5_000_000)
 	for source, ofNode2 := range map[string]partition.Time{"its wall clock": 0, "node 2": resumed} {
 		cfg := DefaultConfig(1, 1)

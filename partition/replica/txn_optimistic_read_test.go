@@ -67,7 +67,7 @@ func TestOptimisticReadFailsForExpiredValue(t *testing.T) {
 	}
 }
 
-func TestOptimisticReadFailsAfterWriteThatKeepsVersion(t *testing.T) {
+func TestOptimisticReadFailsValidationAfterTTLRenewal(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	l := readRound(t, n, "k")
 

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-func TestReadsIgnoreAbortedIntentBelowMinInSync(t *testing.T) {
+func TestAbortedTransactionDoesNotBlockReadsWithTooFewReplicas(t *testing.T) {
 	for _, commit := range []bool{false, true} {
 		s := newStepper(t)
 		s.start(stepOf(txn.Prepare, 1, partition.OpPut), partition.Record{})

@@ -44,7 +44,7 @@ func TestImportFromRemovedNodeIsRejected(t *testing.T) {
 
 // A rescue imports lost records while only one replica is in sync, too few to commit an expiry. If the import waited
 // for that, neither would ever happen.
-func TestImportDoesNotWaitForExpiry(t *testing.T) {
+func TestImportOverExpiredValueIsAcceptedWithTooFewReplicas(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	m := onePartition(1, 7)
 	m.Table[0].MinInSync = 2

@@ -57,7 +57,7 @@ func TestCachedResponseIsReusedOnlyIfFreshAndCoveringPrefix(t *testing.T) {
 }
 
 // The replacement subscription starts at the same position, so the events would be delivered twice.
-func TestReplacedSubscriptionIgnoresCachedResponse(t *testing.T) {
+func TestReplacedSubscriptionDoesNotDeliverCachedEvents(t *testing.T) {
 	s := subscriptionAt(afterEntry(1, 10))
 	cf := s.changefeed
 	cf.prefix = []byte("k")

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestKnownCommitIgnoresSequencesFromBeforeReset(t *testing.T) {
+func TestRouterIgnoresCommitPositionsFromBeforePartitionReset(t *testing.T) {
 	r := New(t.Context(), Config{})
 	r.Adopt(&partition.Map{Version: 1, Table: make([]partition.Row, 2)}, true)
 	learn := func(by partition.Version, seqs ...partition.Seq) {
@@ -43,7 +43,7 @@ func TestKnownCommitIgnoresSequencesFromBeforeReset(t *testing.T) {
 
 // A primary looks for a duplicate only among the entries after MadeAfter. Raising it after an attempt that may have
 // been executed could apply the write twice.
-func TestRetryAdvancesDedupeStartOnlyIfNoAttemptWasAmbiguous(t *testing.T) {
+func TestRetrySearchesSameLogRangeForDuplicateAfterUnknownOutcome(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		first     []reply

@@ -30,7 +30,7 @@ func TestTransactionRecoveryLogsKeysIfDecisionMayHaveBeenLost(t *testing.T) {
 	}
 }
 
-func TestCheckStepIsNotSentToSuspectedPrimary(t *testing.T) {
+func TestTransactionSkipsCheckStepIfPrimaryIsSuspectedDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := mapWithPrimary(1, 2)
 		m.Level = txn.CheckLevel

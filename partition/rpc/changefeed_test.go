@@ -9,7 +9,7 @@ import (
 )
 
 // testdata/release.txt has no samples of these messages: the release that wrote it does not know them.
-func TestPollWithIDAndProgressRoundTrip(t *testing.T) {
+func TestPollIDsAndProgressMessagesSurviveEncoding(t *testing.T) {
 	withID := samplePoll(0, Part{})
 	withID.ID = 1 << 63
 	for _, q := range []Call{withID, &Progress{Version: 41, Polls: []uint64{1, 1 << 63}}} {
@@ -23,7 +23,7 @@ func TestPollWithIDAndProgressRoundTrip(t *testing.T) {
 	}
 }
 
-func TestSharedPollKeepsItsFormat(t *testing.T) {
+func TestPollWithSeveralPrefixesHasStableWireFormat(t *testing.T) {
 	sent := &Poll{Version: 41, Prefix: []byte("a"), Prefixes: Prefixes{[]byte("ab"), []byte("ac")}, KnownClosed: 7, Parts: []Part{{}}}
 	request := join(EncodeRequest(sent))
 	got, err := DecodeRequest(request)

@@ -52,7 +52,7 @@ func FuzzDecodeResponse(f *testing.F) {
 }
 
 // A buffer that has to grow while a message is encoded doubles the memory and the time.
-func TestSizeHintFitsLargeMessages(t *testing.T) {
+func TestEstimatedBufferSizeIsEnoughToEncodeLargeMessages(t *testing.T) {
 	var items []partition.Listed
 	var ops []*partition.Request
 	for i := range 1000 {

@@ -26,7 +26,7 @@ func dumpCatalog(t testing.TB, s *storage.Store, g storage.Generation) string {
 	return out.String()
 }
 
-func TestCatalogKeepsGenerationsApart(t *testing.T) {
+func TestCatalogListsReplicasSeparatelyForEachDataGeneration(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
 	for _, p := range []partition.ID{300, 2, 65535} {

@@ -193,7 +193,7 @@ func TestOpenViewFailsAfterRepairRemovesItsReplica(t *testing.T) {
 }
 
 // Pebble would drop all keys of a table beyond a block that the excise cannot read.
-func TestExciseLosesNoKeysNextToOtherCorruption(t *testing.T) {
+func TestRemovingCorruptRangeLosesNoKeysIfNeighborIsAlsoCorrupt(t *testing.T) {
 	for _, isKnown := range []bool{true, false} {
 		fs := sixReplicas(t, 2)
 		s := openNoCleanup(t, fs)

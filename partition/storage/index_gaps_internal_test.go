@@ -25,7 +25,7 @@ func TestCachedEmptyRangeExcludesConcurrentlyWrittenKey(t *testing.T) {
 	}
 }
 
-func TestRecentlyUsedIndexGapIsNotEvicted(t *testing.T) {
+func TestCacheOfEmptyIndexRangesKeepsRecentlyUsedRange(t *testing.T) {
 	var g indexGaps
 	for i := range 2 * maxIndexGaps {
 		run := indexGap{start: fmt.Append(nil, i, "a"), end: fmt.Append(nil, i, "b"), deleted: minGapKeys}

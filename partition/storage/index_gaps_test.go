@@ -60,7 +60,7 @@ func (q *queue) scan(from, to, limit int) (steps uint64) {
 	return q.IndexSteps() - before
 }
 
-func TestScanOfQueueSkipsConsumedJobs(t *testing.T) {
+func TestScanStaysCheapOverDeletedKeysInQueueWorkload(t *testing.T) {
 	const jobs, batch, maxMeanSteps = 3000, 10, 300
 	for name, c := range map[string]struct {
 		stuck   []int

@@ -82,7 +82,7 @@ func TestIndexBuildResumesAfterRestart(t *testing.T) {
 	}
 }
 
-func TestIndexServesOnlyItsGeneration(t *testing.T) {
+func TestIndexBelongsToOneDataGenerationAndIsDroppedWithIt(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		buildIndex(t, s)
 		if !s.HasIndex(1) || s.HasIndex(2) {
@@ -218,7 +218,7 @@ func TestCorruptIndexIsNotUsedAndCanBeRebuilt(t *testing.T) {
 	}
 }
 
-func TestIndexBuildFlagsCorruptRecordSoListingsReadIt(t *testing.T) {
+func TestIndexBuildDoesNotHideCorruptRecordFromListings(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
 	load(t, s, createSlots(t, s, 1), "k/", 1, 1)

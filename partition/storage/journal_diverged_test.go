@@ -9,7 +9,7 @@ import (
 
 // The copied block ends at the sequence where this replica's log begins, but in another term. If the journal continued
 // it, an incremental backup would get the keys of the other history, and miss those of this one.
-func TestJournalDoesNotExtendBlockFromDivergedLog(t *testing.T) {
+func TestJournalDoesNotContinueHistoryCopiedFromDivergedReplica(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		other := newJournaled(t, s, 0)
 		other.write(1, "x", "y")

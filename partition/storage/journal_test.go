@@ -100,7 +100,7 @@ func (j *journaled) expectLost(since partition.EntryID) {
 
 func longKey(i int) string { return fmt.Sprint(i, strings.Repeat(".", 500)) }
 
-func TestJournalListsChangedKeysOnlySinceEntriesOfItsOwnLog(t *testing.T) {
+func TestJournalListsChangedKeysOnlyIfStartEntryIsInItsHistory(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		r := rand.New(rand.NewPCG(soak.Seed(t), 0))
 		j := newJournaled(t, s, 0)
@@ -121,7 +121,7 @@ func TestJournalListsChangedKeysOnlySinceEntriesOfItsOwnLog(t *testing.T) {
 	})
 }
 
-func TestGapInJournalLosesChangesUntilAnotherReplicaFillsIt(t *testing.T) {
+func TestJournalReportsLostChangesUntilGapIsFilledFromReplica(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		j, other := newJournaled(t, s, 0), newJournaled(t, s, 1)
 		j.write(1, strings.Fields("a b c d e f g")...)
@@ -142,7 +142,7 @@ func TestGapInJournalLosesChangesUntilAnotherReplicaFillsIt(t *testing.T) {
 }
 
 // A delta that skips records journals the receiver's log. After an unfinished delta that log may stay, and is journaled again.
-func TestJournalingRecordsAgainLeavesNoGap(t *testing.T) {
+func TestJournalHasNoGapAfterSameRecordsAreAddedTwice(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		j := newJournaled(t, s, 0)
 		j.write(1, "a", "b", "c", "d")
@@ -156,7 +156,7 @@ func TestJournalingRecordsAgainLeavesNoGap(t *testing.T) {
 }
 
 // After an unfinished delta transfer, a block copied from the sender may end within the receiver's remaining log.
-func TestJournalKeepsLongerBlockFromOtherReplica(t *testing.T) {
+func TestTrimmingLogKeepsOverlappingJournalBlockCopiedFromPeer(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		j, sender := newJournaled(t, s, 0), newJournaled(t, s, 1)
 		for _, replica := range []*journaled{j, sender} {
@@ -231,7 +231,7 @@ func TestBoundedJournalKeepsItsNewestBlocks(t *testing.T) {
 }
 
 // A snapshot brings the journal first, when the replica has no data yet that would justify its size.
-func TestJournalIsNotTrimmedDuringSlowSnapshot(t *testing.T) {
+func TestJournalIsNotTrimmedWhileReplicaReceivesSnapshot(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		sender, receiver := newJournaled(t, s, 0), newJournaled(t, s, 1)
 		var keys []string

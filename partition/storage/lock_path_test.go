@@ -10,7 +10,7 @@ import (
 )
 
 // A disk that is mounted late has a store of its own, whose files have the same names.
-func TestStoreDoesNotModifyOtherDirectoryAtItsPath(t *testing.T) {
+func TestStoreFailsWritesAfterItsDirectoryIsReplaced(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
 	s, err := storage.Open(storage.Options{Dir: dir})
 	if err != nil {

@@ -85,7 +85,7 @@ func TestReceiptFilterHasAllGenerationsAfterRestart(t *testing.T) {
 	}
 }
 
-func TestReceiptFilterKeepsWhatIsWrittenDuringRebuild(t *testing.T) {
+func TestReceiptFilterKeepsReceiptsWrittenDuringRebuild(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	first, last := create(t, s, 1, 0), create(t, s, 1, 1)
 	setReceipts(t, s, last, 0, 5000, true) // so that a rebuild goes on for long after it has scanned the first

@@ -30,7 +30,7 @@ func TestRecordCacheRejectsStaleFillAfterCommit(t *testing.T) {
 	}
 }
 
-func TestRecordCacheLeavesValueIntactUntilClosed(t *testing.T) {
+func TestRecordCacheUpdateDoesNotChangeValueHeldByReader(t *testing.T) {
 	cache := newRecordCache(baseRecordCacheBytes)
 	key := []byte("k")
 	_, _, miss := cache.get(key)

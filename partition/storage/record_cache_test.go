@@ -185,7 +185,7 @@ func TestRecordThatIsReadAndWrittenStaysCached(t *testing.T) {
 }
 
 // To look up a deleted key, Pebble steps over all of its versions, so each use of a lock would be slower than the last.
-func TestReusedLockNeedsNoPebbleLookups(t *testing.T) {
+func TestRepeatedlyCreatedAndDeletedKeyIsServedFromCache(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	seq := partition.Seq(0)

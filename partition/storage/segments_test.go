@@ -37,7 +37,7 @@ func TestReplacedLargeValueLeavesNoSegments(t *testing.T) {
 	}
 }
 
-func TestReplacedMediumValueLeavesNoSegment(t *testing.T) {
+func TestOverwritingOrDeletingMediumSizedValueLeaksNoSegment(t *testing.T) {
 	const segmentPrefix = "\n" + "0000000000000001" + "07" // of slot 1
 	medium, large := strings.Repeat("m", 30_000), strings.Repeat("l", 3*storage.SegmentBytes)
 	fs := vfs.NewMem()

@@ -244,7 +244,7 @@ func TestProbeIsSkippedOnFullDisk(t *testing.T) {
 }
 
 // A node without writes still probes its disk, and a start after a crash reads the whole WAL.
-func TestProbesDoNotLengthenWALWithoutBound(t *testing.T) {
+func TestWALStaysBoundedUnderRepeatedDiskProbes(t *testing.T) {
 	const probeBytes, memTableBytes = 38, 64 << 10
 	o := options(storagetest.ShortWALs(vfs.NewMem()))
 	o.Memory = 6 * memTableBytes

@@ -17,7 +17,7 @@ func expectUsage(t *testing.T, s *storage.Store, slot storage.Slot, wantKeys, wa
 	}
 }
 
-func TestUsageOfSmallStoreIsCounted(t *testing.T) {
+func TestSmallStoreReportsKeyCountAndBytesPerReplica(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slots := createSlots(t, s, 2)
 		expectUsage(t, s, slots[0], 0, 0, 0)

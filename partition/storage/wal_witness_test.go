@@ -133,7 +133,7 @@ func TestWALIsVerifiedAfterStopWithoutRoomToFlush(t *testing.T) {
 }
 
 // Pebble pads a block that has no room for another header, so what follows the last record varies.
-func TestWALMayEndAnywhereInABlock(t *testing.T) {
+func TestStoreReopensWhenWALEndsNearBlockBoundary(t *testing.T) {
 	const block = 32 << 10
 	var lengths []int
 	for size := block - 250; size < block; size++ {
@@ -164,7 +164,7 @@ func TestStoreOpensWithoutFlushedWALsAfterManifestRotation(t *testing.T) {
 	must(t, readKey(open(t, fs), 1, 1))
 }
 
-func TestWitnessIsDeletedWithItsWAL(t *testing.T) {
+func TestSyncMarkerFileIsDeletedWithItsWAL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := sixReplicas(t, 3)
 		closeStore(t, openNoCleanup(t, fs))

@@ -12,7 +12,7 @@ type fakeArrival struct{ stale bool }
 
 func (a fakeArrival) IsStale() bool { return a.stale }
 
-func TestStaleRequestIsRejectedOnlyWithIdempotencyKey(t *testing.T) {
+func TestStaleRequestIsRejectedOnlyIfItHasIdempotencyKey(t *testing.T) {
 	for _, c := range []struct {
 		idempotencyKey string
 		stale          bool

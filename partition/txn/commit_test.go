@@ -79,7 +79,7 @@ func TestCommitDecisionListsParticipatingPartitions(t *testing.T) {
 	}
 }
 
-func TestReadWithoutIdempotencyKeyListsNoParticipants(t *testing.T) {
+func TestReceiptOfReadWithoutIdempotencyKeyListsNoPartitions(t *testing.T) {
 	c := &script{T: t, now: 1, rounds: []round{expect("lock b1"), expect("decide a1"), expect("commit b1")}}
 	_, err := c.execute("ab", "")
 	if got := c.sent[1].Receipt.Partitions; err != nil || len(got) > 0 {

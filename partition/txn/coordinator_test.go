@@ -8,7 +8,7 @@ import (
 )
 
 // All attempts use the first attempt's deadline (T5). They share a receipt only if the request has an idempotency key.
-func TestAttemptsShareDeadlineButShareReceiptOnlyWithIdempotencyKey(t *testing.T) {
+func TestRetryReusesDeadlineAndReusesReceiptOnlyWithIdempotencyKey(t *testing.T) {
 	for _, key := range []string{"", "k"} {
 		c := &script{T: t, now: 1, rounds: []round{expect("decide a1", status(Aborted)), expect("decide a2")}}
 		if _, err := c.execute("a", key); err != nil {
@@ -20,7 +20,7 @@ func TestAttemptsShareDeadlineButShareReceiptOnlyWithIdempotencyKey(t *testing.T
 	}
 }
 
-func TestRetryIsRecognizedAcrossFeatureLevelsAndOperationOrders(t *testing.T) {
+func TestRetryIsRecognizedAfterUpgradeOrWithReorderedOperations(t *testing.T) {
 	const before, after = partition.TxnLevel, partition.ReceiptLevel
 	for _, c := range []struct {
 		name          string
@@ -63,7 +63,7 @@ func TestRetryIsRecognizedAcrossFeatureLevelsAndOperationOrders(t *testing.T) {
 }
 
 // Resending such a retry with a new idempotency key would apply it a second time.
-func TestReorderedRetryErrorDoesNotSuggestNewIdempotencyKey(t *testing.T) {
+func TestErrorDoesNotAdviseNewIdempotencyKeyIfRequestMayBeARetry(t *testing.T) {
 	for name, c := range map[string]struct {
 		receipt Receipt
 		want    error

@@ -16,7 +16,7 @@ func TestUnquote(t *testing.T) {
 	}
 }
 
-func TestIdempotencyKeyIsUnquotedUnlessFirstSentBeforeUpgrade(t *testing.T) {
+func TestIdempotencyKeyKeepsItsQuotesOnlyIfFirstSentBeforeUpgrade(t *testing.T) {
 	for name, c := range map[string]struct {
 		level  partition.Level
 		rounds []round

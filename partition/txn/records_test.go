@@ -150,7 +150,7 @@ func TestFingerprintCoversEveryField(t *testing.T) {
 }
 
 // T5: a receipt outlives the deadline of every attempt that may ask for it, also by a clock that is behind.
-func TestReceiptOutlivesItsRetries(t *testing.T) {
+func TestReceiptExpiresAfterDeadlineOfLastPossibleRetry(t *testing.T) {
 	const first = partition.Time(1 << 40)
 	deadline, lastDeadline := first.After(Timeout), first.After(RetryWindow).After(Timeout)
 	if got := deadline.Until(new(Receipt).Expiry(deadline)); got < Timeout/2 {

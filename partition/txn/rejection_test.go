@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestRejectedTransactionChecksRemainingOperations(t *testing.T) {
+func TestRejectedTransactionAlsoReportsItsOtherFailedConditions(t *testing.T) {
 	noNumber := result(Result{Outcome: partition.Outcome{Failed: true, NoNumber: true}})
 	for _, c := range []struct {
 		name, want string
@@ -41,7 +41,7 @@ func TestRejectedTransactionChecksRemainingOperations(t *testing.T) {
 	}
 }
 
-func TestRejectedTransactionChecksCounterBoundsOfLowestKey(t *testing.T) {
+func TestRejectedTransactionAlsoReportsOutOfBoundsAddOnFirstKey(t *testing.T) {
 	bound := int64(0)
 	for _, c := range []struct {
 		name, want string

@@ -68,7 +68,7 @@ func fails(t *testing.T, s *sizeBench, f func(*sizeBench)) bool {
 	return p.Failed()
 }
 
-func TestScopeCleansUpAfterFailureOrInterrupt(t *testing.T) {
+func TestBenchmarkRemovesNodesAndFilesAfterFailureOrInterrupt(t *testing.T) {
 	for _, interrupted := range []bool{false, true} {
 		s, _ := newTinyBench(t)
 		ctx, interrupt := context.WithCancel(t.Context())

@@ -132,7 +132,7 @@ func TestRejectedPutsDoNotLowerMedianLatency(t *testing.T) {
 	}
 }
 
-func TestMapChangesAndMissingReplicasCountOnlyDuringTheFault(t *testing.T) {
+func TestBenchmarkIgnoresMapChangesAndMissingReplicasBeforeFault(t *testing.T) {
 	r := emptyRecording()
 	r.statuses["peer2"] = []timedStatus{
 		statusAt(t, -1, `{"lacking":{"1":3}}`),

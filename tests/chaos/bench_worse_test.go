@@ -77,7 +77,7 @@ func TestMetricWorseInTwoOrThreeRunsIsOnlySuspectedRegression(t *testing.T) {
 	}
 }
 
-func TestFiguresCountOnlyCallsScheduledDuringFault(t *testing.T) {
+func TestBenchmarkCountsOnlyCallsScheduledDuringFault(t *testing.T) {
 	r := emptyRecording()
 	r.calls["Go/put"] = []callResult{
 		{due: atSecond(-1), took: time.Minute, err: errUnknown},

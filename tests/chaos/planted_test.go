@@ -132,9 +132,9 @@ func TestChecksCatchPrimaryDroppingFollowerWithoutConfirmation(t *testing.T) {
 	t.Logf("caught by fault %d: %.500s", len(r.Faults), r.Violations[0])
 }
 
-// TestChecksCatchLoneBootstrapAndCloneReplacingLiveNode runs nodes that bootstrap without the other founders, or that let a clone replace
+// TestChecksDetectNodeThatBootstrapsAloneOrDisplacesLiveNode runs nodes that bootstrap without the other founders, or that let a clone replace
 // a live node.
-func TestChecksCatchLoneBootstrapAndCloneReplacingLiveNode(t *testing.T) {
+func TestChecksDetectNodeThatBootstrapsAloneOrDisplacesLiveNode(t *testing.T) {
 	t.Parallel()
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for _, p := range []struct{ rule, fault, symptom string }{

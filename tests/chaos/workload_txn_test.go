@@ -75,7 +75,7 @@ func TestBankDetectsAnInconsistentBackup(t *testing.T) {
 	}
 }
 
-func TestIdempotentCountersDetectDuplicateExecution(t *testing.T) {
+func TestCounterCheckerDetectsIdempotentRequestExecutedTwice(t *testing.T) {
 	type response struct {
 		request       int
 		sum, repeated string

@@ -49,7 +49,7 @@ func TestTopShowsLoadSinceLastFrame(t *testing.T) {
 }
 
 // In a large cluster a node caches the others' reports for some seconds. Their load must not vanish meanwhile.
-func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
+func TestTopKeepsShowingRatesWhileNodeReportIsCached(t *testing.T) {
 	statusAt := func(second int64, requests uint64) *status.Status {
 		report := &status.NodeReport{At: time.Unix(second, 0), Requests: map[string]*httpapi.Load{"read": {Requests: requests}}}
 		return &status.Status{Nodes: []status.NodeStatus{{ID: 1, NodeReport: report}}}
@@ -68,7 +68,7 @@ func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
 }
 
 // In a large cluster, the first frames include only the queried node's load, which must not be shown as the total.
-func TestTopOmitsPartialTotal(t *testing.T) {
+func TestTopOmitsTotalWhileLoadOfSomeNodesIsUnknown(t *testing.T) {
 	statusAt := func(second int64) *status.Status {
 		return &status.Status{Nodes: []status.NodeStatus{
 			{Name: "a", ID: 1, NodeReport: &status.NodeReport{At: time.Unix(second, 0)}},

@@ -149,7 +149,7 @@ func TestPipelineReportsOnlyLinesBeforeFirstFailure(t *testing.T) {
 	}
 }
 
-func TestPipelineBecomesSerialAtFirstWriteThatDependsOnStoredValue(t *testing.T) {
+func TestImportStopsPipeliningAtFirstWriteThatDependsOnStoredValue(t *testing.T) {
 	const first = 18
 	for _, special := range []record.Operation{{Op: "add"}, {Op: "restore"}, {IfMatch: "7"}, {IfNoneMatch: "*"}, {KeepTTL: true}} {
 		c := &slowCluster{t: t}

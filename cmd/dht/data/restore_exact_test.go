@@ -69,7 +69,7 @@ func expectState(t *testing.T, n *clitest.Node, want string) (versions map[strin
 	return versions
 }
 
-func TestExactRestoreAsksAndThenWritesOnlyWhatDiffers(t *testing.T) {
+func TestExactRestoreWritesOnlyChangedKeysAfterConfirmation(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	file := filepath.Join(t.TempDir(), "backup")
 	runAll(t, n, "put same v", "put rewritten v", "put value v", "put type v", "put renewed v --ttl 1h", "put empty ''", "put --encoded %FE%0A v")

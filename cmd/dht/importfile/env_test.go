@@ -55,7 +55,7 @@ func TestMessagesNeverQuoteEnvValues(t *testing.T) {
 	}
 }
 
-func TestCommentOnlyFileWarnsIfItCouldBeCSV(t *testing.T) {
+func TestImportWarnsIfFileOfOnlyCommentsCouldBeCSV(t *testing.T) {
 	const colors = "#hex,name\n#f00,red\n"
 	check(t, map[string]example{
 		"two columns":       {colors, Options{}, "note: …--format env…--key FIELD"},

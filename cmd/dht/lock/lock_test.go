@@ -116,7 +116,7 @@ func TestLockStopsChildrenOfCommand(t *testing.T) {
 	(<-result).Expect(t, "the lock is lost", cli.ExitError, "child stopped\n")
 }
 
-func TestLockWithOnlyWritePermissionSeesThatItIsHeld(t *testing.T) {
+func TestLockCommandDetectsHeldLockWithWriteOnlyToken(t *testing.T) {
 	token := dht.Run(t, "", nil, "token", "job", "write:")
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(tokens, []byte(token.Stdout), 0o600); err != nil {

@@ -62,7 +62,7 @@ func TestCorruptObjectsAreReportedAndNeverRestored(t *testing.T) {
 	}
 }
 
-func TestMissingPointIsReported(t *testing.T) {
+func TestCheckReportsBackupMissingFromIncrementalChain(t *testing.T) {
 	w := newWorld(t)
 	lost := w.grow("fi")
 	w.grow("i")

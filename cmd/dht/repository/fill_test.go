@@ -42,7 +42,7 @@ func (w *world) pieceObjects() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.store.objects)), func(name string) bool { return !strings.Contains(name, piecesFolder) })
 }
 
-func TestKilledFullBackupLosesAtMostOnePiece(t *testing.T) {
+func TestKilledFullBackupRereadsAtMostOnePartitionOnResume(t *testing.T) {
 	const steps = 5*4 - 1 // the requests of four pieces and their point, up to its manifest
 	for step := range steps {
 		w := newWorld(t)
@@ -188,7 +188,7 @@ func TestPieceFilesAreRejectedAsStandaloneBackups(t *testing.T) {
 	}
 }
 
-func TestRestoreStreamsPieces(t *testing.T) {
+func TestRestoreOfPiecewiseBackupNeedsLittleTemporarySpace(t *testing.T) {
 	w := newWorld(t)
 	for i := range 100 {
 		w.keys[fmt.Sprint("k", i)] = w.noise(1000)
@@ -223,7 +223,7 @@ func TestChainSupportsFiveDigitIndexes(t *testing.T) {
 }
 
 // A repository without a point does not belong to a prefix yet.
-func TestPiecesOfAnotherPrefixAreNotResumed(t *testing.T) {
+func TestFullBackupDoesNotResumePartialBackupOfAnotherPrefix(t *testing.T) {
 	w := newWorld(t)
 	w.fillHalf(AddOptions{Prefix: "users/"})
 
@@ -233,7 +233,7 @@ func TestPiecesOfAnotherPrefixAreNotResumed(t *testing.T) {
 	w.expectWhole()
 }
 
-func TestCompletePiecesFromEarlierRunAreVerified(t *testing.T) {
+func TestCorruptBackupPieceFromEarlierRunIsDetected(t *testing.T) {
 	w := newWorld(t)
 	must(t, w.fill(AddOptions{}))
 	w.restart()

@@ -40,7 +40,7 @@ func TestRepositoryRejectsStaleCloneButAcceptsRelabelledCluster(t *testing.T) {
 }
 
 // A clone that has every write is indistinguishable from production with a new label.
-func TestUpToDateCloneWithNewLabelIsAcceptedAndReported(t *testing.T) {
+func TestBackupAcceptsUpToDateCloneAndReportsChangedLabel(t *testing.T) {
 	position := txn.CutPosition{Last: []partition.EntryID{{Term: 1, Seq: 2}}}.String()
 	for label, want := range map[string]string{"drill": "production", "production": "", "": ""} {
 		next := &plan{isFullDue: true}

@@ -54,7 +54,7 @@ func TestOnlyLargeBackupIsSplitIntoPieces(t *testing.T) {
 	}
 }
 
-func TestBackupPieceGetsMoreTimeWhenCopyingChangesWasSlow(t *testing.T) {
+func TestTimeLimitOfBackupPieceGrowsWithTimeSpentCopyingChanges(t *testing.T) {
 	for changes, want := range map[time.Duration]int{0: 5, time.Minute: 60} {
 		synctest.Test(t, func(t *testing.T) {
 			piece := newPieceWriter(io.Discard, &manifest{Fill: new(fillState)}, AddOptions{PieceTime: 5 * time.Second})

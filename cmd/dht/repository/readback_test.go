@@ -111,7 +111,7 @@ func TestBadSectorInIncrementStartsNewChain(t *testing.T) {
 	w.serve("if")
 }
 
-func TestOutageDuringVerificationDelaysOnlyDeletion(t *testing.T) {
+func TestOldBackupsAreNotDeletedWhileOutagePreventsVerification(t *testing.T) {
 	w := newWorld(t)
 	w.onData(func(string) error { return errKilled })
 	w.serve("fiFF")
@@ -141,7 +141,7 @@ func TestWriterContinuesWithoutReadPermission(t *testing.T) {
 	expectError(t, err, "permission denied") // the sizes do not vouch for an only chain
 }
 
-func TestRetentionNeedsReadPermissionWhenPreviousBackupIsTruncated(t *testing.T) {
+func TestRetentionFailsIfTruncatedBackupCannotBeRead(t *testing.T) {
 	w := newWorld(t)
 	w.onData(func(string) error { return fs.ErrPermission })
 	short := w.serve("fiF").ID + dataExt

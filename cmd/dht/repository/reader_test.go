@@ -107,7 +107,7 @@ func TestMergeHoldsOneValueAtATime(t *testing.T) {
 	}
 }
 
-func TestIncrementIsRejectedAsStandaloneBackup(t *testing.T) {
+func TestIncrementalBackupFileCannotBeRestoredOnItsOwn(t *testing.T) {
 	w := newWorld(t)
 	_, err := backupfile.OpenFile(bytes.NewReader(w.store.objects[w.grow("f").ID+dataExt]))
 	must(t, err)

@@ -127,7 +127,7 @@ func TestEachPointRestoresCorrectlyUnderFaults(t *testing.T) {
 	must(t, simulate(t, soak.Seed(t), soak.Size(8, 100), nil))
 }
 
-func TestPlantedBugsInPiecesAreCaught(t *testing.T) {
+func TestPlantedBugsInPiecewiseBackupAreCaught(t *testing.T) {
 	for name, bug := range map[string]func(*modelCut){
 		"earlier partitions get no changes": func(c *modelCut) { c.before = c.keys },
 		"deletes are left out": func(c *modelCut) {

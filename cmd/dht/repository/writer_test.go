@@ -90,7 +90,7 @@ func TestBackupRecoversFromLostResponseAtEachStep(t *testing.T) {
 	}, expectRecovers)
 }
 
-func TestDelayedRequestFromFormerWriterCorruptsNoPoint(t *testing.T) {
+func TestDelayedRequestFromFormerLockHolderCorruptsNoBackup(t *testing.T) {
 	var late []func()
 	atEachStep(t, func(isFirst bool, apply func()) error {
 		if isFirst {

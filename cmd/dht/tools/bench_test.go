@@ -114,7 +114,7 @@ func TestBenchReportsFailedPreload(t *testing.T) {
 	}
 }
 
-func TestBenchLoadsEveryAddressOfItsCluster(t *testing.T) {
+func TestBenchSendsRequestsToEveryGivenAddressInSameCluster(t *testing.T) {
 	t.Parallel()
 	var addresses []string
 	var requests [3]atomic.Int64

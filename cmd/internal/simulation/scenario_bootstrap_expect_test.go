@@ -115,7 +115,7 @@ func TestIntentionallyStandaloneNodeDoesNotWaitForFounders(t *testing.T) {
 	}
 }
 
-func TestDepartedNodeOfRecoveredClusterWaitsForFounders(t *testing.T) {
+func TestNodeThatLeftRecoveredClusterWaitsForPeersBeforeBootstrap(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a")
@@ -139,7 +139,7 @@ func TestDepartedNodeOfRecoveredClusterWaitsForFounders(t *testing.T) {
 // Two of three founders have lost their data. The third has a map only if it has kept running.
 //
 //test:race
-func TestErrorsAdviseRecoveryWhenMostFoundersRestartEmpty(t *testing.T) {
+func TestErrorsAdviseRecoveryWhenMajorityOfInitialNodesLoseData(t *testing.T) {
 	deployed := asOneOf(abc...)
 	for _, restarts := range []bool{false, true} {
 		dir := memoryDir(t)

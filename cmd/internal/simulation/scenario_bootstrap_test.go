@@ -126,7 +126,7 @@ func TestBootstrapWaitsWhileFormerClusterLacksQuorum(t *testing.T) {
 
 // The seed node has been removed, so the cluster no longer contacts it as a peer, and knows it only from --join. The
 // seed restarts with the command line that originally bootstrapped the cluster.
-func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
+func TestRemovedSeedNodeRejoinsInsteadOfBootstrappingAgain(t *testing.T) {
 	t.Run("at once, and the others start again", func(t *testing.T) {
 		dirs := map[string]string{"b": memoryDir(t), "c": memoryDir(t)}
 		runSim(t, func(c *cluster) {

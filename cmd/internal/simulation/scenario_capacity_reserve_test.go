@@ -131,7 +131,7 @@ func (c *cluster) startNearlyFull(partitions int) map[string]*sizedDisk {
 	return disks
 }
 
-func TestRepairStopsAtRepairReserve(t *testing.T) {
+func TestRebuildingReplicasStopsBeforeUsingReservedDiskSpace(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		// As on a real disk, a chunk is far smaller than the repair reserve.
 		disks := c.startNearlyFull(256)

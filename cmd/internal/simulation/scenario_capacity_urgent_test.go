@@ -61,7 +61,7 @@ func (c *cluster) expectNeverFull(disks map[string]*sizedDisk) {
 	}
 }
 
-func TestPartitionBelowMinimumIsRepairedFromRepairReserve(t *testing.T) {
+func TestRepairUsesReservedSpaceForPartitionBelowMinInSync(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		disks := c.loseTwoOfFive(138)
 		c.awaitStatus("all keys can be read and written", "for room for a replica")

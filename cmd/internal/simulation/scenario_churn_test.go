@@ -52,7 +52,7 @@ func TestChurnFailsNoRequest(t *testing.T) {
 }
 
 //test:race
-func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
+func TestKilledNodesComeBackWithAllAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
 	dir := memoryDir(t)

@@ -34,7 +34,7 @@ func TestNodesWithAndWithoutLabelFormOneCluster(t *testing.T) {
 }
 
 // A clone of a peer connects to an address that now belongs to an empty node of another deployment.
-func TestCallerWithAnotherLabelDoesNotHoldUpBootstrap(t *testing.T) {
+func TestNodeOfAnotherDeploymentDoesNotBlockBootstrap(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("a", withLabel("drill"))
 		c.start("b", withLabel("drill"))

@@ -174,7 +174,7 @@ func TestSecondClusterMergesByInvitation(t *testing.T) {
 }
 
 // An operator has moved node n to another cluster. Node m is still in n's --join list, but n must not invite m.
-func TestClusterDoesNotMergeAfterOperatorMovesNode(t *testing.T) {
+func TestMovingNodeToAnotherClusterDoesNotMergeTheClusters(t *testing.T) {
 	dirs := map[string]string{"m": memoryDir(t), "n": memoryDir(t)}
 	runSim(t, func(c *cluster) {
 		open := func(name string) {

@@ -43,7 +43,7 @@ func TestDelayedDuplicateOfRenewalHasNoEffect(t *testing.T) {
 	})
 }
 
-func TestWriteThatWaitsTakesEffectOnce(t *testing.T) {
+func TestRetriedWriteThatWaitsForItsConditionTakesEffectOnce(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
@@ -95,7 +95,7 @@ func TestRenewalsAndWaitingWritesIgnoreIdempotencyKeyUnlessRequired(t *testing.T
 
 // A waiting write wakes up, but another client has already recreated the key. The failed attempt must not be stored as
 // the result for its idempotency key.
-func TestWaitingWriteKeepsWaitingAfterLosingRace(t *testing.T) {
+func TestConditionalWriteKeepsWaitingIfAnotherClientCreatesKeyFirst(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")

@@ -191,7 +191,7 @@ func TestDiscoverySkipsDepartedNodes(t *testing.T) {
 }
 
 // A new node whose only contact has left its cluster is meant to join that contact.
-func TestDiscoveryJoinsDepartedNodeIfOnlyContact(t *testing.T) {
+func TestNewNodeJoinsItsOnlySeedEvenIfSeedHasLeftItsCluster(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		c.put("a", "k", "v")
@@ -204,7 +204,7 @@ func TestDiscoveryJoinsDepartedNodeIfOnlyContact(t *testing.T) {
 
 // A node is recovered after all other nodes are lost. It must serve after a restart, although its --join list still
 // names the lost nodes. If another node is recovered later, the two merge.
-func TestRecoverySurvivesRestartWithLostContacts(t *testing.T) {
+func TestRecoveredNodeServesAfterRestartWithDeadNodesInJoinList(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m, join := c.startWithJoin(dir, "n1:1", "n2:1", "n3:1")

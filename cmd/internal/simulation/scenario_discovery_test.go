@@ -102,7 +102,7 @@ func TestNodeWaitingForSeedReportsSeedAddress(t *testing.T) {
 	})
 }
 
-func TestDiscoveryJoinsOnceNameIsFree(t *testing.T) {
+func TestReplacementNodeJoinsThroughDiscoveryUnderDeadNodesName(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		c.put("a", "k", "v")
@@ -147,7 +147,7 @@ func TestRestartedNodeWithStoredMembershipSkipsDiscovery(t *testing.T) {
 }
 
 // A former cluster may still have the node in its map, because it never left.
-func TestDiscoveryPrefersContactsToFormerCluster(t *testing.T) {
+func TestNodeJoinsConfiguredAddressesRatherThanItsFormerCluster(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "c", "x")
 		c.join("b", "a")

@@ -410,7 +410,7 @@ func TestTwoNodeClusterReportsDivergenceWithoutFencingEitherNode(t *testing.T) {
 
 // In any scenario and start order, the cluster ends with one map or reports the divergence, and some node still has each of
 // the newest writes.
-func TestRestoredImagesConvergeOrAreReportedAtRandom(t *testing.T) {
+func TestNodesRestoredAtRandomConvergeOrReportDivergence(t *testing.T) {
 	first := soak.Seed(t)
 	for i := range uint64(*worldsFlag) {
 		r := rand.New(rand.NewPCG(first+i, 0))

@@ -399,7 +399,7 @@ func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 	})
 }
 
-func TestDownPeersAreReplacedAtOnceBelowMinInSync(t *testing.T) {
+func TestDownPeersAreReplacedImmediatelyIfTooFewReplicasAreInSync(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 5)
 		for _, name := range names {

@@ -33,7 +33,7 @@ func TestPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint aff
 	}
 }
 
-func TestPlantedFaultsInIdentityAreCaught(t *testing.T) {
+func TestPlantedFaultsInBootstrapAndCloneDetectionAreCaught(t *testing.T) {
 	for rule, inject := range map[failpoint.Rule]func(*workload, *machines) error{
 		failpoint.BootstrapAlone: func(w *workload, _ *machines) error { return w.startEmptyAndCutOff("c") },
 		failpoint.AdmitCopies:    func(w *workload, m *machines) error { return w.runCopy(m, "b") },

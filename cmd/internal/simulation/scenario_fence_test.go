@@ -76,7 +76,7 @@ func TestLeaveStopsIfNodeIsFencedAfterRemovalFromMap(t *testing.T) {
 
 // The leader's snapshot is older than the late node's in the first case, and newer in the second. In the third, the late
 // node has no snapshot.
-func TestLateNodeIsFencedWhenRestoredNodesHaveTheLongerLog(t *testing.T) {
+func TestUnrestoredNodeIsFencedWhenRestoredPeersHaveLongerLog(t *testing.T) {
 	t.Parallel()
 	for _, entries := range []struct{ lost, added int }{{entriesPerSnapshot, 290}, {entriesPerSnapshot, 700}, {3, 500}} {
 		runWithImages(t, 3, func(ic *imageCluster) {

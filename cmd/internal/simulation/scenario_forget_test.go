@@ -233,7 +233,7 @@ func TestPartitionIsEmptiedOnlyAfterLastStaleReplicaIsRemoved(t *testing.T) {
 }
 
 // The forgotten node returns. Whether Raft still replicates the removal to it depends on timing.
-func TestForgottenPeerMergesRolledBackWrites(t *testing.T) {
+func TestRolledBackWritesAreRecoveredWhenForgottenPeerRejoins(t *testing.T) {
 	t.Parallel()
 	for _, hearsOfIt := range []bool{false, true} {
 		runSim(t, func(c *cluster) {

@@ -176,7 +176,7 @@ func pointAfterRollback(t *testing.T) (cost restorePointStats, err error) {
 	return cost, err
 }
 
-func TestBackupIsFullAfterRollbackOfWholeCluster(t *testing.T) {
+func TestFullBackupIsTakenAfterWholeClusterIsRolledBack(t *testing.T) {
 	t.Parallel()
 	cost, err := pointAfterRollback(t)
 	if err != nil || cost.whyFull != txn.WhyRolledBack {
@@ -225,7 +225,7 @@ func TestBackupsStayCorrectWhenFollowerRestoresWritesLostByPrimary(t *testing.T)
 
 // Node a restarts empty while it is cut off, and bootstraps a second cluster. Both clusters are backed up before they
 // merge.
-func TestBackupStaysIncrementalOnlyForSurvivingClusterAfterMerge(t *testing.T) {
+func TestClusterMergeForcesFullBackupOnlyForAbsorbedCluster(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.partitions = 2

@@ -166,7 +166,7 @@ func (c *cluster) stamp(name, key string) partition.Stamp {
 
 // A node that has left and its former cluster must assign different versions, although both continue from the same
 // timestamp because their clocks are behind a former peer's clock.
-func TestVersionsDifferBetweenLeaverAndFormerCluster(t *testing.T) {
+func TestNodeThatLeftNeverAssignsSameVersionAsItsFormerCluster(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.clockOffsets["ahead"] = time.Hour
@@ -234,7 +234,7 @@ func TestMergeInterruptedByRemovalLosesNothing(t *testing.T) {
 }
 
 // When the node rejoins, writes made on either side since its removal win over the values from the first merge.
-func TestMergeInterruptedByRemovalKeepsLaterWrites(t *testing.T) {
+func TestNewerWritesWinWhenNodeRemovedDuringJoinRejoins(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		few := func(cfg *Config) { cfg.Replicas = 2 } // so that c has no replica of most partitions
 		for _, name := range []string{"a", "b", "d", "c"} {

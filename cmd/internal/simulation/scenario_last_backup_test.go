@@ -72,7 +72,7 @@ func TestLastBackupShowsUntilItIsCleared(t *testing.T) {
 
 // A node proposes one Raft command at a time. If clients with read access could queue commands, they would delay its
 // failovers.
-func TestRecordsOfBackupsDoNotQueueUpInRaft(t *testing.T) {
+func TestConcurrentReportsOfSameBackupAddFewRaftEntries(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		n := c.node("b")

@@ -81,7 +81,7 @@ func TestLeaveNeedsNoFreeSpaceWhenNoReplicasMove(t *testing.T) {
 	})
 }
 
-func TestForgetSucceedsWithoutSpace(t *testing.T) {
+func TestDeadNodeCanBeRemovedEvenIfOtherNodesLackSpace(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m, keys, setFree := c.startWithDisks("a", "b", "c", "d")
 		setFree(tightDisk)

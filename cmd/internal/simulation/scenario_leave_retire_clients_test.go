@@ -24,7 +24,7 @@ func (c *cluster) balancedClient(pick func() string) *client.Client {
 }
 
 // A slow load balancer may still send new clients to the node after it has finished draining.
-func TestNewClientDoesNotAdoptClusterOfRetiredNode(t *testing.T) {
+func TestNewClientRetriesElsewhereIfItFirstReachesRetiredNode(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, _ *machines) {
 		c.leave("c")
 

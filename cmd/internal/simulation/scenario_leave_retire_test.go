@@ -226,7 +226,7 @@ func TestRetirementIsAbortedIfQuorumIsLostWhileDraining(t *testing.T) {
 	})
 }
 
-func TestRepeatedLeaveKeepsNodeRetiredDuringDiscovery(t *testing.T) {
+func TestNodeStaysRetiredIfToldToLeaveAgainWhileTryingToJoin(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, m *machines) {
 		c.leave("c")
 		c.stop("c")
@@ -271,7 +271,7 @@ func TestNodeStaysRetiredUntilMadeStandaloneOrJoined(t *testing.T) {
 	})
 }
 
-func TestNodeKeepsServingAfterDeparturesThatDoNotRequestRetirement(t *testing.T) {
+func TestNodeThatLeavesWithoutRetiringKeepsServing(t *testing.T) {
 	for name, depart := range map[string]func(*cluster, *machines){
 		"alone": func(c *cluster, _ *machines) { c.standAlone("c") },
 		"joiner": func(c *cluster, _ *machines) {

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-func TestJoinAfterLeaveResurrectsNothing(t *testing.T) {
+func TestRejoinAfterLeaveDoesNotUndoNewerWritesOrDeletes(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		c.putAll("a", numbered("k", 60), "old")
@@ -47,7 +47,7 @@ func TestJoinAfterLeaveResurrectsNothing(t *testing.T) {
 	})
 }
 
-func TestLeaverMergesEverythingIntoAnotherCluster(t *testing.T) {
+func TestNodeThatLeftBringsAllItsKeysWhenJoiningAnotherCluster(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "x")
 		c.join("b", "a")
@@ -144,7 +144,7 @@ func TestRejoiningNodeRestoresKeysThatClusterLostInRollback(t *testing.T) {
 
 // A node has left, and the keys that it kept were since deleted in its former cluster. It joins again while the only
 // replica of some of them is down.
-func TestLeaverResurrectsNothingWhileReplicaIsDown(t *testing.T) {
+func TestRejoinDoesNotResurrectDeletedKeysWhileTheirReplicaIsDown(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()
 		c.start("d")

@@ -72,7 +72,7 @@ func TestResumedWatchReportsQuorumLossPromptly(t *testing.T) {
 	}
 }
 
-func TestLongPollInServedPartitionOutlastsQuorumLoss(t *testing.T) {
+func TestLongPollSurvivesQuorumLossIfItsPartitionStaysAvailable(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()
 		c.awaitVoters(abc)

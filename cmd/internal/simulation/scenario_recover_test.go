@@ -325,7 +325,7 @@ func TestNodeRecoveredByMistakeCanRejoin(t *testing.T) {
 
 // An operator recovers a node that was only cut off, and that has the only replica of some partitions. The other nodes
 // forget its old ID, and merge the data when it joins with its new ID.
-func TestNodeRecoveredByMistakeMergesUnreplicatedData(t *testing.T) {
+func TestMistakenlyRecoveredNodeBringsBackUnreplicatedKeysOnRejoin(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		all := c.startUnreplicated()
 		was := c.node("c").Membership().Record.Node

@@ -124,7 +124,7 @@ func TestUpgradeStopsAcceptingCommentAsSecret(t *testing.T) {
 	})
 }
 
-func TestCommentIsAcceptedAsSecretUntilRealSecretsMatch(t *testing.T) {
+func TestSecretFileCommentAuthenticatesUntilNodesShareRealSecret(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	seed := soak.Seed(t)
@@ -152,7 +152,7 @@ func TestCommentIsAcceptedAsSecretUntilRealSecretsMatch(t *testing.T) {
 	})
 }
 
-func TestCommentStopsBeingSecretOnceMismatchedNodeIsReplaced(t *testing.T) {
+func TestCommentStopsAuthenticatingOnceNodeWithOtherSecretIsReplaced(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -171,7 +171,7 @@ func TestCommentStopsBeingSecretOnceMismatchedNodeIsReplaced(t *testing.T) {
 
 // The cluster still uses a comment line of the secret file as its secret. If the empty node became ready, a rolling
 // upgrade of in-memory nodes would continue and lose all keys.
-func TestEmptyNodeIsNotReadyIfItSharesOnlyCommentAsSecret(t *testing.T) {
+func TestEmptyNodeIsNotReadyIfSecretFilesMatchOnlyInAComment(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -224,7 +224,7 @@ func TestCommentUsedAsSecretIsLogged(t *testing.T) {
 }
 
 // A commented-out secret is indistinguishable from a generated secret that starts with "#".
-func TestCommentThatMayBeSecretIsLogged(t *testing.T) {
+func TestSecretThatLooksLikeCommentCausesWarning(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		var log logBuffer
 		c.start("a", withSecrets(sharedSecret, "#"+otherSecret), func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) })

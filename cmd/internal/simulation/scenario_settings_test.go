@@ -165,7 +165,7 @@ func TestChangingHTTPStatusForMissingKeysTakesEffectOnAllNodes(t *testing.T) {
 	})
 }
 
-func TestOutdatedFlagsAreAccepted(t *testing.T) {
+func TestNodeAcceptsFlagsThatMatchFormerClusterSettings(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")

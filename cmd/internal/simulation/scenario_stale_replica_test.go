@@ -43,7 +43,7 @@ func TestRecoveryKeepsStaleReplicas(t *testing.T) {
 	})
 }
 
-func TestRecoverDirectoryKeepsStaleReplicas(t *testing.T) {
+func TestRecoveryOfDataDirectoryKeepsStaleReplicas(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = filepath.Join(dir, "c") }
@@ -101,7 +101,7 @@ func keysOnlyAt(m *partition.Map, name string, keys []string) []string {
 
 // With two replicas, node d is down while node a serves their shared partitions alone. Then a dies, and d is told to
 // leave.
-func TestLeaveKeepsStaleReplicasOfUnservedPartitions(t *testing.T) {
+func TestLeavingNodeKeepsStaleReplicasOfUnavailablePartitions(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := newMachines(c, dir, "a", "b", "c", "d", "e")
@@ -186,7 +186,7 @@ func TestRejoiningNodeKeepsOldKeysWhileTheirPartitionIsUnavailable(t *testing.T)
 
 // Node c holds the only replica of some partitions. It is mistakenly started without its data directory, and the empty
 // node takes over the name.
-func TestNameReuseResetsNoPartition(t *testing.T) {
+func TestNoDataIsLostWhenEmptyNodeTakesOverPeerName(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := newMachines(c, dir, abc...)

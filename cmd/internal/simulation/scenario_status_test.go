@@ -14,7 +14,7 @@ import (
 
 // Status requests share cached node reports, so many consoles cost no more than one. Reports from before a change are
 // not reused.
-func TestStatusRequestsShareReports(t *testing.T) {
+func TestConcurrentStatusRequestsReuseCachedNodeReports(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startThree()
 		time.Sleep(5 * time.Second)

@@ -219,7 +219,7 @@ func TestLeavingNodeResolvesPendingTransactionsLocally(t *testing.T) {
 	})
 }
 
-func TestJoinerSettlesItsIntentsBeforeTheMerge(t *testing.T) {
+func TestJoiningNodeResolvesPendingTransactionsBeforeMergingKeys(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, _ string, steps int) {
 		c.startCluster("a", "b")
 		c.start("c")
@@ -233,7 +233,7 @@ func TestJoinerSettlesItsIntentsBeforeTheMerge(t *testing.T) {
 	})
 }
 
-func TestResumedJoinSettlesItsIntentsBeforeTheMerge(t *testing.T) {
+func TestResumedJoinResolvesPendingTransactionsBeforeMergingKeys(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, dir string, steps int) {
 		m := startMachines(c, dir, "a", "c")
 		accounts := c.openAccounts("account", "c", "c", "c")

@@ -117,7 +117,7 @@ func TestTransactionWaitingForStuckLockDoesNotBlockItsOtherKeys(t *testing.T) {
 }
 
 // The time between Prepare and Decide must not count against the TTL, no matter which node resolves the intent.
-func TestTTLsRunFromTheCommit(t *testing.T) {
+func TestTTLSetInTransactionStartsAtCommit(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")

@@ -88,7 +88,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	runWorld(t, w, nil)
 }
 
-func TestSessionsExpireOnColdDisks(t *testing.T) {
+func TestSessionKeysExpireWhenDiskReadsAreUncached(t *testing.T) {
 	t.Parallel()
 	w := worldWith(soak.Seed(t), "applications", "sessions", "cold reads")
 	w.length = sessionTTL + 20*time.Second

@@ -97,7 +97,7 @@ func TestCheckerOfNodeExitsIgnoresNodesOutsideCluster(t *testing.T) {
 	}
 }
 
-func TestMinorityCheckFailsWhenHealthyReplicasAreDropped(t *testing.T) {
+func TestSimulationReportsPrimaryThatDropsAllItsHealthyFollowers(t *testing.T) {
 	lastTwo := loneReplica{stays: "n1", dropped: []string{"n2"}, learners: []string{"n3"}}
 	allThree := loneReplica{stays: "n1", dropped: []string{"n2", "n3"}}
 	for _, tt := range []struct {

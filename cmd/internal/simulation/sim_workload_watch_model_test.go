@@ -229,7 +229,7 @@ func TestWatchModelDetectsViolations(t *testing.T) {
 	}
 }
 
-func TestWatchModelRequiresTransactionEventsOnceResolved(t *testing.T) {
+func TestWatchCheckerReportsMissingEventOfResolvedTransaction(t *testing.T) {
 	model := map[string]*watchedKey{"k": {values: map[partition.Stamp]string{10: "v"}, resolvedBy: 30}}
 	cache := &watchCache{model: model}
 

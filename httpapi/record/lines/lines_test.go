@@ -19,7 +19,7 @@ func TestReadReturnsLinesUnchanged(t *testing.T) {
 	}
 }
 
-func TestReadAllReturnsDataWithError(t *testing.T) {
+func TestReadAllReturnsPartialDataWhenReaderFails(t *testing.T) {
 	for _, size := range []int{0, 1, 1 << 20, 2<<20 + 1} {
 		want := strings.Repeat("abc", size)[:size]
 		got, err := ReadAll(io.MultiReader(strings.NewReader(want), iotest.ErrReader(io.ErrUnexpectedEOF)))

@@ -232,7 +232,7 @@ func (t *tree) check(r *rapid.T, n *node) int {
 	return depth + 1
 }
 
-func TestDescendContinuesFromBatchToBatch(t *testing.T) {
+func TestReverseScanVisitsEveryKeyAcrossBatches(t *testing.T) {
 	var arena Arena
 	defer arena.Close()
 	m := New(&arena)

@@ -46,7 +46,7 @@ func containsAll(text string, words []string) bool {
 }
 
 // Clients without TLS need --plain, and nodes without the secret need --plain-nodes. These are separate decisions.
-func TestPlainFlagDoesNotAdmitNodesWithoutSecret(t *testing.T) {
+func TestAllowingPlaintextClientsDoesNotAdmitNodesWithoutSecret(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)

@@ -141,7 +141,7 @@ func (c *receiptChecker) sendAndRepeat(when string) {
 // A receipt is the stored result of an idempotent request. Its key and fingerprint changed after the last release of
 // feature level 5. Old and new nodes must find receipts from either release, including after a rollback and after the
 // level rises.
-func TestRetriesAreRecognizedThroughoutUpgrade(t *testing.T) {
+func TestRetriedTransactionsApplyOnceThroughoutUpgrade(t *testing.T) {
 	old := buildRelease(t, txnLevel)
 	t.Parallel()
 	nodes := harness.ClusterOf(t, 3, harness.Spec{Durable: true, Program: old, Args: []string{"--partitions", "16"}})

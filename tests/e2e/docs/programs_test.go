@@ -109,9 +109,9 @@ func TestExamplesPrintUsage(t *testing.T) {
 	}
 }
 
-// TestExampleCronLockClosesItsOutput reads the output through a pipe, as cron and $(...) do. The renewal loop
+// TestExampleCronLockDoesNotHoldStdoutOpenAfterExit reads the output through a pipe, as cron and $(...) do. The renewal loop
 // sleeps for 20 s, and must not keep the pipe open.
-func TestExampleCronLockClosesItsOutput(t *testing.T) {
+func TestExampleCronLockDoesNotHoldStdoutOpenAfterExit(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl")
 	node := harness.Start(t, "peer1", "--partitions", "4").Address()

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestIndexTakesNoSpaceFromReplicas(t *testing.T) {
+func TestKeyIndexYieldsSpaceWhenReplicasNeedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		must := func(err error) {
 			t.Helper()

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/cmd/internal/status"
 )
 
-func TestRepairReserveAboveCapIsLogged(t *testing.T) {
+func TestWarningIsLoggedWhenRepairReserveExceedsHalfOfDisk(t *testing.T) {
 	log := new(strings.Builder)
 	space := &Manager{configuredReserve: 501, log: slog.New(slog.NewTextHandler(log, nil))}
 	disk := &status.Disk{Total: 1000}

@@ -35,7 +35,7 @@ func TestPartitionsWithTooFewReplicasForWritesCountAsUrgent(t *testing.T) {
 }
 
 // From HalfInSyncLevel on, three of five replicas are enough for writes, so placement does not prefer the fourth.
-func TestFourthOfFiveReplicasIsUrgentOnlyAtOlderFeatureLevel(t *testing.T) {
+func TestRepairingFourthOfFiveReplicasIsUrgentOnlyAtOlderFeatureLevel(t *testing.T) {
 	type ids = []partition.NodeID
 	for level, want := range map[partition.Level]int{partition.HalfInSyncLevel - 1: 1, partition.HalfInSyncLevel: 0} {
 		m := &partition.Map{Level: level, Settings: partition.Settings{Replicas: 5}}

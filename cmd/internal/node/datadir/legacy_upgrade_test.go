@@ -343,7 +343,7 @@ func TestLegacyUpgradeKeepsRaftDirIfStoreCannotMove(t *testing.T) {
 }
 
 // After a crash before the first move, the old release may run again, and make the converted files stale.
-func TestLegacyUpgradeRestartsIfNothingMoved(t *testing.T) {
+func TestLegacyUpgradeStartsOverAfterCrashBeforeFirstFileMove(t *testing.T) {
 	t.Parallel()
 	dir := unpackLegacy(t)
 	harness.Must(t, writeConverted(dir, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))

@@ -31,7 +31,7 @@ func TestSearchFindsFirstReadableKeyAfterCorruptRange(t *testing.T) {
 	}
 }
 
-func TestCorruptionSearchStopsBeforeLaterCorruptRange(t *testing.T) {
+func TestSearchForEndOfCorruptionDoesNotSkipReadableRange(t *testing.T) {
 	got := endOfCorruption([]byte("orders/17"), func(key []byte) bool { return string(key) >= "orders/23" && string(key) < "users/" })
 
 	if string(got) != "orders/23" {
@@ -40,7 +40,7 @@ func TestCorruptionSearchStopsBeforeLaterCorruptRange(t *testing.T) {
 }
 
 // A failing disk may read a sector at one try, and not at the next.
-func TestCorruptionSearchAdvancesDespiteFlakyReads(t *testing.T) {
+func TestSearchForEndOfCorruptRangeAdvancesDespiteFlakyReads(t *testing.T) {
 	for _, start := range []string{"", "users/17", strings.Repeat("k", kv.MaxKey)} {
 		for good := range 40 {
 			scans := 0

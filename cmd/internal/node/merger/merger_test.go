@@ -147,7 +147,7 @@ func TestMergeSkipsRecordsThatCameFromTargetCluster(t *testing.T) {
 	}
 }
 
-func TestMergeCountsSupersededKeysAsLost(t *testing.T) {
+func TestMergeCountsKeyAsLostIfClusterHasNewerValue(t *testing.T) {
 	mg := newTestMerger(t, oldStore(t, partition.Origin{}, entry("a", 1, "v"), entry("b", 2, "v")), 1, anotherCluster, &sink{hasNewer: true})
 	if err := mg.Run(t.Context()); err != nil {
 		t.Fatal(err)
