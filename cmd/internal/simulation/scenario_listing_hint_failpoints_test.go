@@ -20,7 +20,7 @@ func TestListingsAreCorrectWhenPageEndHintIsWrong(t *testing.T) {
 		c.join("c", "a")
 
 		w := newWorkload(c, workInterval, "a", "b", "c")
-		keys := startTree(w, seed, 200)
+		keys := startListingWorkload(w, seed, 200)
 		time.Sleep(2 * time.Minute)
 		w.halt()
 		keys.check()
