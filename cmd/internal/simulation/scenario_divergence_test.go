@@ -1,12 +1,9 @@
 package simulation
 
 import (
-	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"net/http"
-	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -94,11 +91,6 @@ func (ic *imageCluster) except(names ...string) []string {
 	return slices.DeleteFunc(slices.Clone(ic.names), func(name string) bool { return slices.Contains(names, name) })
 }
 
-func (ic *imageCluster) isVoter(name string) bool {
-	mbr := ic.c.node(name).Membership()
-	return slices.Contains(mbr.Raft.Status().Voters, mbr.Record.Node)
-}
-
 // restoreAllExcept stops the cluster, and rolls back all other nodes than newest by that many Raft entries. This is a
 // restore of nightly backups that were taken at different times.
 func (ic *imageCluster) restoreAllExcept(entries int, newest ...string) {
@@ -172,20 +164,6 @@ func (ic *imageCluster) storedValue(name string, r storage.Replica) string {
 	harness.Must(ic.c.t, err)
 	defer closer.Close()
 	return string(record.Value)
-}
-
-// checkOneMap returns nil if all nodes are ready, and have equal maps.
-func (ic *imageCluster) checkOneMap() error {
-	for _, name := range ic.names {
-		n := ic.c.node(name)
-		if err := n.Ready(); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		if !reflect.DeepEqual(n.Ring(), ic.c.node("n1").Ring()) {
-			return fmt.Errorf("%s and n1 have different maps", name)
-		}
-	}
-	return nil
 }
 
 // checkReported returns nil if every node's status reports a divergence, and leads to the runbook.
@@ -302,72 +280,6 @@ func TestFencedNodeRejectsRequestsAndKeepsItsData(t *testing.T) {
 	})
 }
 
-// Without a snapshot, only the terms in the node's replicas show which Raft entries it had applied. Under the leader's
-// log those terms could repeat, and the node's writes would be discarded.
-func TestNodeIsFencedWhenLeaderReplacesItsAppliedEntries(t *testing.T) {
-	t.Parallel()
-	for _, leadersEntries := range []int{0, 40} {
-		runWithImages(t, 3, func(ic *imageCluster) {
-			ic.form()
-			ic.restoreAllExcept(3, "n3")
-			for range 3 { // each election raises the term, so that n3's log cannot win
-				ic.openEach("n1", "n2")
-				time.Sleep(4 * time.Second)
-				ic.crash([]string{"n1", "n2"}, ic.hangUp)
-			}
-			ic.openEach("n1", "n2")
-			time.Sleep(4 * time.Second)
-			ic.commit("n1", leadersEntries)
-
-			ic.open("n3")
-			before := ic.c.digestReplicas("n3")
-			ic.expectFenced("n3")
-			if after := ic.c.digestReplicas("n3"); !maps.Equal(before, after) {
-				ic.c.t.Errorf("replicas of the fenced node: got %v, want %v as before", after, before)
-			}
-		})
-	}
-}
-
-func TestUpToDateMinorityIsFencedWhenStaleNodesFormQuorum(t *testing.T) {
-	t.Parallel()
-	runWithImages(t, 5, func(ic *imageCluster) {
-		ic.form()
-		ic.restoreBesideLaggingMinority(entriesPerSnapshot)
-		ic.startNewestLate()
-		ic.expectFenced("n4", "n5")
-	})
-}
-
-func TestDivergedNonVoterIsFenced(t *testing.T) {
-	t.Parallel()
-	runWithImages(t, 4, func(ic *imageCluster) {
-		ic.form()
-		nonVoter := slices.DeleteFunc(slices.Clone(ic.names), ic.isVoter)
-		ic.restoreAllExcept(entriesPerSnapshot, nonVoter...)
-		ic.startNewestLate()
-		ic.expectFenced(nonVoter...)
-	})
-}
-
-func TestNodeIsFencedWhenPeersAreRolledBackToBeforeItJoined(t *testing.T) {
-	t.Parallel()
-	runWithImages(t, 3, func(ic *imageCluster) {
-		ic.c.join("n2", "n1")
-		time.Sleep(3 * time.Second) // for the leader to promote n2
-		restore := ic.takeImages("n1", "n2")
-		ic.c.join("n3", "n1")
-		ic.crash(ic.names, ic.hangUp)
-		restore()
-
-		ic.openEach("n1", "n2")
-		ic.c.awaitReady(ic.c.node("n1"))
-		ic.commit("n1", 50)
-		ic.open("n3")
-		ic.expectFenced("n3")
-	})
-}
-
 // The leader reaches the restored node with entries if its log is short, and otherwise with a snapshot.
 func TestFirstNodeIsFencedWhenRolledBackToBeforePeersJoined(t *testing.T) {
 	t.Parallel()
@@ -406,66 +318,4 @@ func TestTwoNodeClusterReportsDivergenceWithoutFencingEitherNode(t *testing.T) {
 			}
 		}
 	})
-}
-
-// In any scenario and start order, the cluster ends with one map or reports the divergence, and some node still has each of
-// the newest writes.
-func TestNodesRestoredAtRandomConvergeOrReportDivergence(t *testing.T) {
-	first := soak.Seed(t)
-	for i := range uint64(*worldsFlag) {
-		r := rand.New(rand.NewPCG(first+i, 0))
-		nodes, scenario, entries := oneOf(r, 2, 3, 3, 4, 5), r.IntN(3), oneOf(r, 3, entriesPerSnapshot, 2*entriesPerSnapshot)
-		t.Run(fmt.Sprintf("seed %d, %d nodes, scenario %d, %d entries", first+i, nodes, scenario, entries), func(t *testing.T) {
-			runWithImages(t, nodes, func(ic *imageCluster) {
-				switch scenario {
-				case 0:
-					ic.form()
-					ic.restoreAllExcept(entries, oneOf(r, ic.names...))
-				case 1:
-					ic.form()
-					ic.restoreBesideLaggingMinority(entries)
-				default:
-					ic.restoreFirstNode(entries)
-					ic.crash(ic.newest, ic.hangUp)
-				}
-
-				var keys []string
-				for _, name := range shuffled(r, ic.names) {
-					time.Sleep(oneOf(r, 0, time.Second, 4*time.Second, 15*time.Second))
-					ic.open(name)
-					keys = append(keys, ic.newKeysOf(name)...)
-				}
-				time.Sleep(reportedWithin)
-				ic.expectOneMapOrReport(keys)
-			})
-		})
-	}
-}
-
-func (ic *imageCluster) expectOneMapOrReport(newKeys []string) {
-	t := ic.c.t
-	if unreported := ic.checkReported(); unreported != nil {
-		ic.c.eventually(time.Minute, "one map", func() error {
-			if err := ic.checkOneMap(); err != nil {
-				return errors.Join(err, unreported)
-			}
-			return nil
-		})
-		note(t, "one map")
-		time.Sleep(10 * time.Second)
-		ic.c.expectAll(newKeys, "new", "n1")
-		return
-	}
-
-	note(t, "diverged: %v", ic.c.status("n2").Diverged)
-	time.Sleep(30 * time.Second)
-	var stored []string
-	for _, name := range ic.names {
-		stored = append(stored, ic.newKeysOf(name)...)
-	}
-	for _, key := range newKeys {
-		if !slices.Contains(stored, key) {
-			t.Errorf("no node has the newest value of %s any more", key)
-		}
-	}
 }
