@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/node/diagnosis"
 	"pipelinedht/partition"
 )
@@ -41,8 +42,11 @@ func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
 	defer cancel()
 
 	m, err := n.membership().Raft.WaitFor(ctx, func(*partition.Map) bool { return true })
-	if err != nil {
-		return nil, fmt.Errorf("%w: this node has no partition map yet: %w", partition.ErrUnavailable, context.Cause(ctx))
+	switch {
+	case err != nil && n.membership().IsFenced():
+		return nil, member.ErrFenced
+	case err != nil:
+		return nil, fmt.Errorf("%w: this node has no partition map yet: %w", partition.ErrUnavailable, err)
 	}
 	return m, nil
 }

@@ -299,6 +299,15 @@ func TestFirstNodeIsFencedWhenRolledBackToBeforePeersJoined(t *testing.T) {
 			}
 			_, _, err := ic.c.node("n1").Table().Write(ic.c.ctx, partition.Op{Kind: partition.OpPut, Key: []byte("k")})
 			errIs(ic.c.t, err, partition.ErrUnavailable)
+			if reasons := ic.c.status("n2").Reasons; slices.Contains(reasons, "the nodes are rebuilding the missing replicas") {
+				ic.c.t.Errorf("got the reasons %q, although no node is left to rebuild on", reasons)
+			}
+
+			// Without a snapshot, the node has no map after a restart.
+			ic.crash([]string{"n1"}, ic.hangUp)
+			ic.open("n1")
+			_, err = ic.c.node("n1").AwaitRing(ic.c.ctx)
+			expectWords(ic.c.t, err, "this node is fenced")
 		})
 	}
 }

@@ -57,7 +57,7 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 	s.reportSlowNodes(m, replaceAfter)
 	s.reportStuckLocks()
 	s.evaluateSpace()
-	if s.Health == status.Degraded && len(s.Reasons) == 0 {
+	if s.Health == status.Degraded && len(s.Reasons) == 0 && len(s.Diverged) == 0 {
 		s.addReason("the nodes are rebuilding the missing replicas")
 	}
 
