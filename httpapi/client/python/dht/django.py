@@ -49,6 +49,9 @@ _FAILURE_TTL = 5  # seconds: enough for the rest of a request, while a WebSocket
 _MIN_TTL = 0.001  # seconds; a shorter one could be rounded to 0, which nodes refuse
 _MAX_OPERATIONS = 128  # of a transaction
 _MAX_GROUP_BYTES = 512 << 10  # keys and values per transaction; in base64 they stay below the 1 MiB limit
+_MIN_OPERATIONS = 8  # For fewer writes, a transaction saves too little to justify locking their keys.
+_SLOW_TRANSACTION = 0.25  # seconds; a slower transaction has probably waited for locks
+_PAUSE_FACTOR = 10  # After a slow transaction, transactions are avoided for this multiple of its duration.
 _PICKLE_PROTOCOL = 5  # A newer Python must write what an older one in the same site can read.
 _HASH = re.compile(r"[0-9a-f]{64}")
 
@@ -185,15 +188,16 @@ class Cache(BaseCache):
         ttl = self._ttl(timeout)
         # Keys such as 1 and "1" map to the same stored key, which a transaction may contain only once.
         values = {self._key(key, version): value for key, value in data.items()}
-        puts = (Op("put", key, _encode(value), ttl=ttl) for key, value in values.items())
+        keys = sorted(values)
+        puts = (Op("put", key, _encode(values[key]), ttl=ttl) for key in keys)
 
         with _table() as table:
             if ttl == 0:
-                _delete_all(table, values)
+                _bulk_writer.write(table, (Op("delete", key) for key in keys))
             elif ttl and ttl % 1:  # A transaction would round the TTL up to whole seconds.
                 _write_each(table, puts)
             else:
-                _write_all(table, puts)
+                _bulk_writer.write(table, puts)
         return []
 
     def add(self, key: object, value: object, timeout: Optional[float] = DEFAULT_TIMEOUT,
@@ -271,12 +275,16 @@ class Cache(BaseCache):
     async def adelete_many(self, keys: Iterable[object], version: Optional[int] = None) -> None:
         if self._overrides("delete", "adelete"):
             await super().adelete_many(keys, version)
-        else:
-            await sync_to_async(self.delete_many)(keys, version)
+            return
+
+        deletes = [Op("delete", key) for key in sorted({self._key(key, version) for key in keys})]
+        with _table() as table:
+            await sync_to_async(_bulk_writer.write)(table, deletes)
 
     def _overrides(self, *methods: str) -> bool:
-        """Reports whether a subclass replaces one of these methods, which a bulk request would bypass."""
-        return any(getattr(type(self), name) is not getattr(Cache, name) for name in methods)
+        """Reports whether one of these methods was replaced or patched. A bulk request would bypass it."""
+        return any(getattr(getattr(self, name), "__func__", None) is not _ORIGINAL_METHODS[name]
+                   for name in methods)
 
     def _key(self, key: object, version: Optional[int]) -> str:
         return self._prefix + _hash(self.make_and_validate_key(key, version))
@@ -292,6 +300,11 @@ class Cache(BaseCache):
         return min(max(timeout, _MIN_TTL), _MAX_TTL) if timeout > 0 else 0
 
 
+_ORIGINAL_METHODS = {
+    name: getattr(Cache, name) for name in ("get", "aget", "set", "aset", "delete", "adelete")
+}
+
+
 def _encode(value: object) -> bytes:
     is_counter = type(value) is int and -2**63 <= value < 2**63  # A bool or an enum must keep its type.
     return str(value).encode() if is_counter else pickle.dumps(value, _PICKLE_PROTOCOL)
@@ -299,6 +312,39 @@ def _encode(value: object) -> bytes:
 
 def _decode(value: bytes) -> Any:
     return pickle.loads(value) if value.startswith(pickle.PROTO) else int(value)
+
+
+class _BulkWriter:
+    """Writes many keys in transactions, or individually while transactions are slow.
+
+    Transactions are several times faster than individual writes, but they lock their keys. When many workers
+    refill the same expired keys, large transactions would queue behind each other until they time out. So
+    each call starts with a small transaction, and a slow transaction switches the process to individual
+    writes for a while.
+    """
+
+    _paused_until = 0.0  # by time.monotonic
+
+    def write(self, table: Table, writes: Iterable[Op]) -> None:
+        """Writes distinct keys. If they are sorted, competing calls conflict in the small transaction."""
+        pending = iter(writes)
+        limit = _MIN_OPERATIONS
+        while chunk := list(itertools.islice(pending, limit)):
+            started = time.monotonic()
+            if len(chunk) < _MIN_OPERATIONS or started < self._paused_until:
+                _write_each(table, chunk)
+                limit = _MIN_OPERATIONS
+                continue
+
+            _write_all(table, chunk)
+            limit = _MAX_OPERATIONS
+
+            elapsed = time.monotonic() - started
+            if elapsed > _SLOW_TRANSACTION:
+                self._paused_until = time.monotonic() + _PAUSE_FACTOR * elapsed
+
+
+_bulk_writer = _BulkWriter()  # shared, because Django creates a Cache for each thread or request
 
 
 def _delete_all(table: Table, keys: Iterable[str]) -> None:
@@ -309,7 +355,7 @@ def _write_all(table: Table, writes: Iterable[Op]) -> None:
     """Writes distinct keys in transactions, which unlike batches are retried through a failover."""
     groups = _groups(writes)
     for group in groups:
-        if len(group) == 1:  # A plain write is cheaper, and allows a larger value.
+        if len(group) == 1 and group[0].op == "put":  # A plain put is cheaper, and allows a larger value.
             _write_each(table, group)
         elif not _try_atomic(table, group):
             _write_each(table, itertools.chain(group, itertools.chain.from_iterable(groups)))

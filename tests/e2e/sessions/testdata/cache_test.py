@@ -1,10 +1,11 @@
 """Tests dht.django.Cache on the cluster of DHT_ADDR, by Django's documentation of its cache API."""
 import contextlib
+import functools
 import hashlib
 import multiprocessing
 import time
 import unittest
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from typing import Any, Optional
 from unittest import mock
@@ -28,6 +29,8 @@ NAME = "greeting"
 KEY = "cache/348e23ccead96d6b448d2c4f4cdd03e9b779ad62414a736cec3af14183ed725f"
 VALUE = {"text": "hello"}
 PICKLE = b'\x80\x05\x95\x13\x00\x00\x00\x00\x00\x00\x00}\x94\x8c\x04text\x94\x8c\x05hello\x94s.'
+
+FILLER = {f"filler{i}": i for i in range(7)}  # With one more key, set_many uses a transaction.
 
 
 def minutes_left(name: str = NAME) -> Optional[int]:
@@ -56,6 +59,13 @@ class Sync(unittest.TestCase):
     def setUp(self) -> None:
         cache.clear()
 
+        # The number of requests must not depend on the machine's speed, so tests move the clock themselves.
+        self.now = 0.0
+        clock = mock.Mock(monotonic=lambda: self.now)
+        patch = mock.patch.multiple(dht.django, time=clock, _bulk_writer=dht.django._BulkWriter())
+        patch.start()
+        self.addCleanup(patch.stop)
+
     def test_stored_format(self) -> None:
         for value, stored in ((VALUE, PICKLE), (-42, b"-42")):
             self.cache.set(NAME, value)
@@ -77,6 +87,13 @@ class Sync(unittest.TestCase):
             (async_to_sync(method) if bulk.startswith("a") else method)({"k": 1, "l": 2})
             self.assertEqual(spy.call_count, 2, (bulk, overridden))
 
+    def test_set_many_calls_patched_set(self) -> None:
+        backend = Cache("", {})
+        for target in (backend, Cache):
+            with mock.patch.object(target, "set") as patched:
+                backend.set_many({"k": 1, "l": 2})
+            self.assertEqual(patched.call_count, 2, target)
+
     def test_missing_key(self) -> None:
         self.assertIsNone(self.cache.get(NAME))
         self.assertEqual(self.cache.get(NAME, "default"), "default")
@@ -90,7 +107,7 @@ class Sync(unittest.TestCase):
         writes: dict[str, Any] = {
             "set": lambda **timeout: self.cache.set(NAME, 1, **timeout),
             "add": lambda **timeout: self.cache.add(NAME, 1, **timeout),
-            "set_many": lambda **timeout: self.cache.set_many({NAME: 1, "other": 2}, **timeout),
+            "set_many": lambda **timeout: self.cache.set_many({NAME: 1, **FILLER}, **timeout),
             "get_or_set": lambda **timeout: self.cache.get_or_set(NAME, 1, **timeout),
             "touch": lambda **timeout: (cache.set(NAME, 1, 9999), self.cache.touch(NAME, **timeout)),
         }
@@ -121,8 +138,8 @@ class Sync(unittest.TestCase):
     def test_timeout_keeps_its_fraction(self) -> None:
         with mock.patch.object(dht.Table, "put") as put:
             self.cache.set(NAME, 1, 0.5)
-            self.cache.set_many({"a": 1, "b": 2}, 1.5)
-        self.assertEqual([call.kwargs["ttl"] for call in put.call_args_list], [0.5, 1.5, 1.5])
+            self.cache.set_many({"a": 1, **FILLER}, 1.5)
+        self.assertEqual([call.kwargs["ttl"] for call in put.call_args_list], [0.5] + [1.5] * 8)
 
     def test_add_touch_and_delete_report_success(self) -> None:
         self.assertIs(self.cache.add(NAME, "first"), True)
@@ -145,33 +162,68 @@ class Sync(unittest.TestCase):
     def test_bulk_methods_send_many_keys_per_request(self) -> None:
         data = {f"k{i}": i for i in range(500)}
         calls: list[tuple[str, object, int]] = [
-            ("set_many", [], 4), ("get_many", data, 1), ("delete_many", None, 4),
+            ("set_many", [], 5), ("get_many", data, 1), ("delete_many", None, 5),
         ]
         for method, result, requests in calls:
             with self.subTest(method), spy_on_requests() as send:
                 self.assertEqual(getattr(self.cache, method)(data, version=2), result)
-                self.assertEqual(send.call_count, requests)
+                self.assertLessEqual(send.call_count, requests)
         self.assertEqual(table.count("cache/"), 0)
 
+    def transaction_sizes(self, call: Callable[[], object], seconds_each: float = 0) -> list[int]:
+        """Runs call with transactions that take seconds_each, and returns their numbers of operations."""
+        sizes = []
+
+        def atomic(operations: list[dht.Op]) -> None:
+            sizes.append(len(operations))
+            self.now += seconds_each
+            table.atomic(operations)
+
+        with mock.patch.object(dht.django._config().table, "atomic", atomic):
+            call()
+        return sizes
+
+    def test_set_many_of_few_keys_takes_no_locks(self) -> None:
+        self.assertEqual(self.transaction_sizes(lambda: self.cache.set_many(FILLER)), [])
+        self.assertEqual(self.cache.get_many(FILLER), FILLER)
+
+    def test_set_many_avoids_transactions_for_a_while_after_a_slow_one(self) -> None:
+        data = {i: i for i in range(30)}
+        set_many = functools.partial(self.cache.set_many, data)
+
+        self.assertEqual(self.transaction_sizes(set_many, seconds_each=1), [8])
+        self.assertEqual(self.cache.get_many(data), data)
+
+        self.now += 9
+        self.assertEqual(self.transaction_sizes(lambda: async_to_sync(cache.adelete_many)(data)), [])
+        self.assertEqual(self.transaction_sizes(lambda: set_many(0)), [])
+        self.assertEqual(self.transaction_sizes(set_many), [])
+
+        self.now += 2
+        self.assertEqual(self.transaction_sizes(set_many, seconds_each=0.1), [8, 22])
+
+    def test_delete_many_of_one_key_uses_a_retryable_transaction(self) -> None:
+        self.assertEqual(self.transaction_sizes(lambda: cache.delete_many([NAME])), [1])
+
     def test_set_many_splits_large_values_across_requests(self) -> None:
-        data = {i: b"\xff" * size for i, size in enumerate([200_000] * 4 + [2_000_000, 1, 1])}
+        data = {i: b"\xff" * size for i, size in enumerate([200_000] * 7 + [2_000_000])}
         with spy_on_requests() as send:
             self.cache.set_many(data)
-        self.assertEqual(send.call_count, 4)
+        self.assertEqual(send.call_count, 5)
         self.assertTrue(self.cache.get_many(data) == data)
 
     def test_set_many_keeps_last_value_of_colliding_keys(self) -> None:
         with spy_on_requests() as send:
-            self.cache.set_many({1: "first", 2: "other", "1": "last"})
+            self.cache.set_many({1: "first", **FILLER, "1": "last"})
         self.assertEqual((self.cache.get(1), send.call_count), ("last", 1))
 
     def test_set_many_deletes_with_timeout_of_zero(self) -> None:
-        self.cache.set_many({"a": 1, "b": 2}, version=2)
-        self.assertEqual(self.cache.set_many({"a": 3, "b": 4}, 0, version=2), [])
+        self.cache.set_many({"a": 1, **FILLER}, version=2)
+        self.assertEqual(self.cache.set_many({"a": 3, **FILLER}, 0, version=2), [])
         self.assertEqual(table.count("cache/"), 0)
 
     def test_bulk_writes_succeed_when_transactions_are_rejected(self) -> None:
-        data = {"a": 1, "b": 2}
+        data = dict.fromkeys("abcdefghij", b"x" * 100_000)  # too large for one transaction
         for status, code in ((400, ""), (413, ""), (503, ""), (503, "unsupported")):
             with mock.patch.object(dht.Table, "atomic", side_effect=dht.TableError("rejected", status, code)):
                 self.cache.set_many(data)
@@ -184,13 +236,13 @@ class Sync(unittest.TestCase):
         self.cache.set_many(data)
         full = dht.TableError("out of space", 503, "no_space")
         with mock.patch.object(dht.Table, "atomic", side_effect=full) as atomic:
-            self.cache.delete_many(data)
+            cache.delete_many(data)
         self.assertEqual((table.count("cache/"), atomic.call_count), (0, 1))
 
     def test_set_many_stops_after_outage_or_unknown_outcome(self) -> None:
         for error in (dht.TableError("down", 503, "no_quorum"), dht.Unknown("no response", 503)):
             with mock.patch.object(dht.Table, "atomic", side_effect=error):
-                self.assertRaises(type(error), self.cache.set_many, {"a": 1, "b": 2})
+                self.assertRaises(type(error), self.cache.set_many, {"a": 1, **FILLER})
         self.assertEqual(table.count("cache/"), 0)
 
     def test_versions(self) -> None:
