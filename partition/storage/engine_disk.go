@@ -201,14 +201,18 @@ func (d *diskEngine) getReceipt(key []byte) (val []byte, closer io.Closer, found
 
 func (d *diskEngine) getCached(key []byte) (val []byte, closer io.Closer, found bool, err error) {
 	val, closer, miss := d.cache.get(key)
-	if closer != nil && len(val) == 0 { // the key was deleted
+	if closer != nil && len(val) == 0 { // the key does not exist
 		return nil, noCloser{}, false, closer.Close()
 	}
 	if closer != nil {
 		return val, closer, true, nil
 	}
-	if val, closer, found, err = d.pebbleSource.get(key); found {
+
+	val, closer, found, err = d.pebbleSource.get(key)
+	if found {
 		miss.put(key, val)
+	} else if err == nil {
+		miss.putAbsent(key)
 	}
 	return val, closer, found, err
 }

@@ -11,6 +11,9 @@ import (
 // with all blocks cached, that search is a third of a GET. It stores keys and values as Pebble has them, without
 // decoding them.
 //
+// A key that does not exist is cached with an empty value. To look up a deleted key, Pebble steps over all of its
+// versions, so a lock would otherwise get slower with each use until the next flush.
+//
 // A reader must never get a value that a finished commit has replaced. The race to prevent:
 //
 //	reader                      committer
@@ -57,8 +60,8 @@ type cacheMiss struct {
 	commits uint64
 }
 
-// get returns the value of key, which is valid until closer is closed, and is empty if the key was deleted. On a miss
-// closer is nil, and the caller passes the value that it reads from Pebble to miss.put.
+// get returns the value of key, which is valid until closer is closed, and is empty if the key does not exist. On a miss
+// closer is nil, and the caller passes the result of reading Pebble to miss.put or miss.putAbsent.
 func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheMiss) {
 	shard, hash := c.locate(key)
 	shard.mu.Lock()
@@ -76,10 +79,19 @@ func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheM
 
 // put caches the value that was read after the miss, unless it is not cacheable or may be stale.
 func (m cacheMiss) put(key, val []byte) {
-	if !isCacheable(key, val) {
-		return
+	if isCacheable(key, val) {
+		m.add(key, val)
 	}
+}
 
+// putAbsent is like put, for a key that Pebble did not find.
+func (m cacheMiss) putAbsent(key []byte) {
+	if len(key) <= maxCachedRecordBytes {
+		m.add(key, nil)
+	}
+}
+
+func (m cacheMiss) add(key, val []byte) {
 	m.shard.mu.Lock()
 	defer m.shard.mu.Unlock()
 
@@ -92,9 +104,6 @@ func (m cacheMiss) put(key, val []byte) {
 
 // update applies a committed set or delete to a key's cache entry, if it has one. Call it after the write to Pebble. A key
 // that is read and written in turn, such as a counter, stays cached. A key that is only written is never added.
-//
-// A deleted key stays cached with an empty value. To look up a deleted key, Pebble steps over all of its versions, so a
-// lock would otherwise get slower with each use until the next flush.
 func (c *recordCache) update(key, val []byte, isSet bool) {
 	shard, hash := c.locate(key)
 	shard.mu.Lock()
@@ -116,7 +125,7 @@ func (c *recordCache) update(key, val []byte, isSet bool) {
 	}
 }
 
-// isCacheable reports whether a record is small enough to cache and has a nonempty value. The cache represents deleted
+// isCacheable reports whether a record is small enough to cache and has a nonempty value. The cache represents absent
 // keys by empty values, so it cannot hold empty metadata or a record truncated to zero bytes.
 func isCacheable(key, val []byte) bool {
 	return len(val) > 0 && len(key)+len(val) <= maxCachedRecordBytes

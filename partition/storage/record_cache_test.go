@@ -214,6 +214,31 @@ func TestRepeatedlyCreatedAndDeletedKeyIsServedFromCache(t *testing.T) {
 	}
 }
 
+// A lock that is created if absent and deleted unconditionally is never read while it exists.
+func TestKeyThatIsOnlyReadWhileAbsentIsServedFromCache(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	slot := create(t, s, 1, 0)
+	write := func(e *partition.Entry) { commit(t, s, func(b *storage.Batch) { b.Append(slot, e, 0) }) }
+
+	lookups := s.CountLookups(func() {
+		for seq := partition.Seq(1); seq < 200; seq += 2 {
+			if got := valueOf(t, s, slot, "lock"); got != "-" {
+				t.Fatalf("before entry %d: got %q, want no value", seq, got)
+			}
+			write(put(1, seq, "lock", "owner"))
+			write(remove(1, seq+1, "lock", false))
+		}
+	})
+	if lookups != 1 {
+		t.Errorf("100 uses of a lock made %d lookups in Pebble, want 1", lookups)
+	}
+
+	write(put(1, 201, "lock", "last owner"))
+	if got := valueOf(t, s, slot, "lock"); got != "last owner" {
+		t.Errorf("after the key was created: got %q, want %q", got, "last owner")
+	}
+}
+
 func TestEmptyRecordIsNotCachedAsDeleted(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
