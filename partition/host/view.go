@@ -3,7 +3,6 @@ package host
 import (
 	"bytes"
 	"errors"
-	"io"
 	"math"
 
 	"pipelinedht/partition"
@@ -38,7 +37,6 @@ func (v *replicaView) next(after []byte, fits func(size, value int) bool) (state
 
 	size := 0
 	last = true
-	var valueErr error
 	from := storage.KeyAfter(after)
 	if bytes.Compare(from, v.from) < 0 {
 		from = v.from
@@ -54,18 +52,39 @@ func (v *replicaView) next(after []byte, fits func(size, value int) bool) (state
 			return false
 		}
 
-		if rec.LeftOut != 0 {
-			var closer io.Closer
-			rec, _, closer, valueErr = v.Get(v.slot, key, math.MaxInt)
-			defer closer.Close()
-		}
-
 		rec.Value = bytes.Clone(rec.Value)
 		states = append(states, partition.KeyState{Key: bytes.Clone(key), Found: true, Record: rec})
-		size += stateSize(&states[len(states)-1])
-		return valueErr == nil
+		size += stateSize(&states[len(states)-1]) + rec.LeftOut
+		return true
 	})
-	return states, last, errors.Join(err, valueErr)
+	if err == nil {
+		err = v.loadLargeValues(states)
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	return states, last, nil
+}
+
+// loadLargeValues reads the values that a scan of records has left out, because they are stored separately. It
+// prefetches them with one sequential scan, which saves a disk read per value. states must be sorted.
+func (v *replicaView) loadLargeValues(states []partition.KeyState) (err error) {
+	var large []*partition.KeyState
+	for i := range states {
+		if states[i].LeftOut != 0 {
+			large = append(large, &states[i])
+		}
+	}
+	if len(large) > 1 {
+		v.PrefetchValues(v.slot, large[0].Key, large[len(large)-1].Key, chunkBytes)
+	}
+
+	for _, s := range large {
+		if *s, err = v.state(s.Key, math.MaxInt); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // state returns a copy of a key's record. A value above maxBytes may be left out.
