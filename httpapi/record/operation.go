@@ -170,9 +170,12 @@ func HasETag(text []byte) bool { return hasMember(text, "etag") }
 // HasEmptyCondition reports whether a line has an "if-match" or "if-none-match" that is empty or null, as a script
 // with an unset variable writes it. text must be a line that ParseOperation accepts.
 func HasEmptyCondition(text []byte) bool {
-	if !bytes.Contains(bytes.ToLower(text), []byte(`match"`)) { // saves decoding most lines again
+	// These searches save decoding most lines again.
+	mayHaveEmptyMember := bytes.Contains(text, []byte(`""`)) || bytes.Contains(text, []byte("null"))
+	if !mayHaveEmptyMember || !bytes.Contains(bytes.ToLower(text), []byte(`match"`)) {
 		return false
 	}
+
 	var l struct {
 		IfMatch     json.RawMessage `json:"if-match"`
 		IfNoneMatch json.RawMessage `json:"if-none-match"`
