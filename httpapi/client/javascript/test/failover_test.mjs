@@ -269,9 +269,9 @@ test("lets no writes at a silent node hold up the calls behind them", patience, 
 		let stuck = 0
 		first.serve = ({ method }) => (stuck += method === "POST")
 
-		const calls = Array.from({ length: 200 }, (_, i) => write(table, i).catch(() => {}))
+		const calls = Array.from({ length: 300 }, (_, i) => write(table, i).catch(() => {}))
 
-		assert.deepEqual(await Promise.all(calls.slice(192)), Array(8).fill(2), name)
+		assert.deepEqual(await Promise.all(calls.slice(192)), Array(108).fill(2), name)
 		assert.equal(stuck, 192, name)
 	}
 })

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync"
 	"time"
 
 	"pipelinedht/httpapi/client"
@@ -34,7 +35,24 @@ func Check(ctx context.Context, writeAddress, readAddress string, largest int) e
 	c := client.New(readAddress)
 	defer c.Close()
 	fitTransaction := want[:len(want)-1]
-	return errors.Join(checkListing(ctx, c, want), checkBatch(ctx, c, want), checkTransaction(ctx, c, fitTransaction))
+	fitFrame := want[:len(want)-2]
+	return errors.Join(checkListing(ctx, c, want), checkBatch(ctx, c, want), checkTransaction(ctx, c, fitTransaction),
+		checkConcurrently(ctx, c, fitFrame))
+}
+
+// checkConcurrently makes overlapping calls, which the client multiplexes if it reaches the node without an HTTP proxy.
+func checkConcurrently(ctx context.Context, c *client.Client, want []record.Record) error {
+	errs := make([]error, 4)
+	var callers sync.WaitGroup
+	for i := range errs {
+		callers.Go(func() {
+			for n := 0; n < 25 && errs[i] == nil; n++ {
+				errs[i] = errors.Join(checkBatch(ctx, c, want), checkTransaction(ctx, c, want))
+			}
+		})
+	}
+	callers.Wait()
+	return errors.Join(errs...)
 }
 
 // write stores the records, and sets their versions.
