@@ -29,7 +29,7 @@ func (rs *replicas) view(p partition.ID) replicaView {
 
 // next returns the records after a key, in byte order, including tombstones. Before each record it calls fits with the
 // size collected so far and the length of the record's value, and stops if fits returns false. The result last is true
-// if no more records follow.
+// if no more records follow. After an error, states holds the records before the first unreadable one.
 func (v *replicaView) next(after []byte, fits func(size, value int) bool) (states []partition.KeyState, last bool, err error) {
 	if v.slot == noSlot {
 		return nil, true, nil
@@ -57,34 +57,32 @@ func (v *replicaView) next(after []byte, fits func(size, value int) bool) (state
 		size += stateSize(&states[len(states)-1]) + rec.LeftOut
 		return true
 	})
-	if err == nil {
-		err = v.loadLargeValues(states)
-	}
-	if err != nil {
-		return nil, false, err
-	}
-	return states, last, nil
+
+	states, valueErr := v.loadLargeValues(states)
+	return states, last, errors.Join(err, valueErr)
 }
 
-// loadLargeValues reads the values that a scan of records has left out, because they are stored separately. It
-// prefetches them with one sequential scan, which saves a disk read per value. states must be sorted.
-func (v *replicaView) loadLargeValues(states []partition.KeyState) (err error) {
-	var large []*partition.KeyState
+// loadLargeValues fills in the values that a scan of records has left out, because they are stored separately. It
+// prefetches up to chunkBytes of them with one sequential scan, which saves a disk read per value. states must be
+// sorted. If a value is unreadable, loadLargeValues returns the records before it, and the error.
+func (v *replicaView) loadLargeValues(states []partition.KeyState) (loaded []partition.KeyState, err error) {
+	var large []int // indexes in states
 	for i := range states {
 		if states[i].LeftOut != 0 {
-			large = append(large, &states[i])
+			large = append(large, i)
 		}
 	}
 	if len(large) > 1 {
-		v.PrefetchValues(v.slot, large[0].Key, large[len(large)-1].Key, chunkBytes)
+		first, last := large[0], large[len(large)-1]
+		v.PrefetchValues(v.slot, states[first].Key, states[last].Key, chunkBytes)
 	}
 
-	for _, s := range large {
-		if *s, err = v.state(s.Key, math.MaxInt); err != nil {
-			return err
+	for _, i := range large {
+		if states[i], err = v.state(states[i].Key, math.MaxInt); err != nil {
+			return states[:i], err
 		}
 	}
-	return nil
+	return states, nil
 }
 
 // state returns a copy of a key's record. A value above maxBytes may be left out.

@@ -2,7 +2,10 @@ package host
 
 import (
 	"bytes"
+	"fmt"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/rpc"
@@ -29,6 +32,41 @@ func TestBackupsAndTransfersReadSegmentedValuesSequentially(t *testing.T) {
 					t.Fatalf("%s: got %d bytes with %d left out, want the stored value", s.Key, len(s.Value), s.LeftOut)
 				}
 			}
+		})
+	}
+}
+
+// A primary with the only replica must still resolve the intents that it can read.
+func TestIntentsBeforeCorruptOneAreLoaded(t *testing.T) {
+	for name, valueBytes := range map[string]int{"inline values": 3000, "segmented values": 5000} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const count = 100
+				w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
+				defer w.close()
+				w.shared.place(spread(1))
+				w.waitUntilPlaced(10 * time.Second)
+				for i := range count {
+					w.lock(1, putLine(fmt.Sprint("key", i), string(randomBytes(i, valueBytes))))
+				}
+
+				fs := w.kill(1)
+				flushWAL(t, fs)
+				flipBit(t, fs)
+				w.start(1, fs, 2)
+				synctest.Wait()
+				intents, err := w.node(1).transfers.readIntents(0)
+				succeed(t, err)
+
+				if len(intents) == 0 || len(intents) == count {
+					t.Errorf("got %d of %d intents, want those before the corrupt block", len(intents), count)
+				}
+				for _, intent := range intents {
+					if len(intent.Value) < valueBytes {
+						t.Fatalf("%q: got %d bytes, want at least %d", intent.Key, len(intent.Value), valueBytes)
+					}
+				}
+			})
 		})
 	}
 }

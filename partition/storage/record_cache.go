@@ -12,7 +12,8 @@ import (
 // decoding them.
 //
 // A key that does not exist is cached with an empty value. To look up a deleted key, Pebble steps over all of its
-// versions, so a lock would otherwise get slower with each use until the next flush.
+// versions. A key that is repeatedly created and deleted, such as a lock, would otherwise get slower to read until the
+// next flush.
 //
 // A reader must never get a value that a finished commit has replaced. The race to prevent:
 //
