@@ -252,7 +252,7 @@ class Pool {
 		const host = this.#address.hostname ?? ""
 		const port = Number(this.#address.port ?? (isSecure ? 443 : 80))
 		if (!isSecure) return net.connect({ host, port })
-		return tls.connect({ host, port, servername: net.isIP(host) ? undefined : host, ...filesForTLS() })
+		return tls.connect({ host, port, servername: net.isIP(host) ? undefined : host, ...optionsForTLS() })
 	}
 
 	/** Closes idle connections until the newest, which the agent takes, is usable. A write on a stale one would end with Unknown. */
@@ -305,8 +305,21 @@ function newAgent(isSecure) {
 class SecureAgent extends https.Agent {
 	/** @param {https.RequestOptions} options */
 	createConnection(options) {
-		return Reflect.get(https.Agent.prototype, "createConnection").call(this, { ...options, ...filesForTLS() })
+		return Reflect.get(https.Agent.prototype, "createConnection").call(this, { ...options, ...optionsForTLS() })
 	}
+}
+
+/** @type {{pem: string, secureContext: tls.SecureContext} | undefined} */
+let lastParsed
+
+/** Parses the TLS files only when their contents change. Parsing a large CA bundle blocks the event loop for about 0.1 s. */
+function optionsForTLS() {
+	const files = filesForTLS()
+	if (!files.ca) return files // The program may change Node's default CAs at any time.
+
+	const pem = [files.ca, files.cert, files.key].join("\0")
+	if (lastParsed?.pem !== pem) lastParsed = { pem, secureContext: tls.createSecureContext(files) }
+	return { ...files, secureContext: lastParsed.secureContext }
 }
 
 function filesForTLS() {

@@ -9,6 +9,7 @@ import http, { createServer } from "node:http"
 import { createServer as createSecureServer } from "node:https"
 import { test } from "node:test"
 import { setImmediate as nextTurn } from "node:timers/promises"
+import tls from "node:tls"
 import { promisify } from "node:util"
 import { gzipSync } from "node:zlib"
 
@@ -192,6 +193,22 @@ test("shows a renewed certificate on its next connection", patience, async t => 
 
 	assert.equal((await table.get("k")).text, "renewed")
 	assert.equal(sockets.length, 2)
+})
+
+test("parses DHT_CA only once for many connections", patience, async t => {
+	const file = name => `${process.env.CERTIFICATES}/${name}`
+	process.env.DHT_CA = file("ca.crt")
+	t.after(() => (process.env.DHT_CA = ""))
+
+	const [cert, key] = ["node.crt", "node.key"].map(name => readFileSync(file(name)))
+	const serve = (_, response) => response.setHeader("Connection", "close").end("v")
+	const { server, sockets } = await startNode(t, serve, createSecureServer({ cert, key }))
+	const table = new Table(`https://localhost:${server.address().port}`)
+	const parse = t.mock.method(tls, "createSecureContext")
+
+	for (let i = 0; i < 3; i++) await table.get("k")
+
+	assert.deepEqual([sockets.length, parse.mock.callCount()], [3, 1])
 })
 
 // OpenTelemetry adds its header in this way.
