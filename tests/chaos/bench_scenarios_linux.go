@@ -11,7 +11,9 @@ import (
 )
 
 const (
-	sparseRate = 5 // calls per second for each kind of call
+	// sparseRate is the number of calls per second for each kind of call. It must leave spare CPU: calls that pile up
+	// open more connections, whose TLS handshakes then keep two cores saturated.
+	sparseRate = 2
 
 	// Dense load is a call rate high enough to fill a client's queue. Two cores cannot sustain it, so it applies to one
 	// kind of call, and only for the first denseTime of an incident.
@@ -79,6 +81,15 @@ var scenarios = []scenario{
 	{name: "rolling restart", instances: 1, denseKind: "put", roundTrips: equallyFar, incident: restartAll},
 	{name: "locked key", instances: 1, denseKind: "atomic", denseKey: "hot", roundTrips: equallyFar, incident: prolongLocks},
 	{name: "burst", instances: manyInstances, watches: manyInstances, roundTrips: equallyFar, incident: importWatchedKeys},
+}
+
+// clientGroups returns the sets of clients that run together. Under dense load JavaScript runs alone, because the TLS
+// handshakes for its hundreds of connections need a whole core.
+func (s scenario) clientGroups() [][]string {
+	if s.denseKind == "" {
+		return [][]string{comparedClients}
+	}
+	return [][]string{{viaJavaScript}, {viaGo, viaPython, viaThreads}}
 }
 
 // rowKinds returns the kinds of call that the scenario measures. Each is the last component of a row name.

@@ -39,6 +39,11 @@ func (tr trial) rowPrefix() string {
 	return tr.name + "/deadline/"
 }
 
+// title names the trial in progress messages.
+func (tr trial) title() string {
+	return tr.rowPrefix() + strings.Join(slices.Sorted(maps.Keys(tr.kinds)), ",")
+}
+
 // chooseTrials returns the trials needed to measure the rows whose names match. Each trial makes calls only for those
 // rows.
 func chooseTrials(matches func(row string) bool, before, length time.Duration) (trials []trial) {
@@ -48,20 +53,29 @@ func chooseTrials(matches func(row string) bool, before, length time.Duration) (
 				continue
 			}
 
-			tr := trial{scenario: s, deadline: deadline, kinds: make(map[string][]string), before: before, length: length}
-			for _, via := range comparedClients {
-				for _, kind := range s.rowKinds() {
-					if matches(tr.rowPrefix() + via + "/" + kind) {
-						tr.kinds[via] = append(tr.kinds[via], kind)
-					}
+			for _, clients := range s.clientGroups() {
+				tr := trial{scenario: s, deadline: deadline, before: before, length: length}
+				tr.kinds = tr.matchingKinds(clients, matches)
+				if len(tr.kinds) > 0 {
+					trials = append(trials, tr)
 				}
-			}
-			if len(tr.kinds) > 0 {
-				trials = append(trials, tr)
 			}
 		}
 	}
 	return trials
+}
+
+// matchingKinds returns, for each client, the kinds of call whose row names match.
+func (tr trial) matchingKinds(clients []string, matches func(row string) bool) map[string][]string {
+	kinds := make(map[string][]string)
+	for _, via := range clients {
+		for _, kind := range tr.rowKinds() {
+			if matches(tr.rowPrefix() + via + "/" + kind) {
+				kinds[via] = append(kinds[via], kind)
+			}
+		}
+	}
+	return kinds
 }
 
 // measure runs the trial for one side on a new cluster that requires TLS and a token. It leaves the logs in dir.

@@ -77,18 +77,18 @@ func compareWhileWorse(t *testing.T, tr trial, release, today side) (runs []comp
 
 // measureSide measures one version in a subtest. It returns nil if the measurement was aborted.
 func measureSide(t *testing.T, tr trial, version side) (f figures) {
-	t.Run(tr.rowPrefix()+version.name, func(t *testing.T) { f = tr.measure(t, version, rowDir(t)) })
+	t.Run(tr.title()+"/"+version.name, func(t *testing.T) { f = tr.measure(t, version, rowDir(t)) })
 	return f
 }
 
 // reportComparison prints the progress, and reports whether both sides were measured.
 func reportComparison(tr trial, c comparison) bool {
 	if c.release == nil || c.today == nil {
-		fmt.Printf("%s FAILED: see below\n", tr.rowPrefix())
+		fmt.Printf("%s FAILED: see below\n", tr.title())
 		return false
 	}
 
-	fmt.Printf("%s has %d of %d figures worse in this run\n", tr.rowPrefix(), len(worseInAll(c)), len(c.today))
+	fmt.Printf("%s has %d of %d figures worse in this run\n", tr.title(), len(worseInAll(c)), len(c.today))
 	if testing.Verbose() {
 		for _, f := range c.today.sorted() {
 			fmt.Print(f.line(tr.rowPrefix(), c))
