@@ -277,6 +277,7 @@ class Cache(BaseCache):
             await super().adelete_many(keys, version)
             return
 
+        # delete_many always takes locks, so it could time out where Django's default method succeeds.
         deletes = [Op("delete", key) for key in sorted({self._key(key, version) for key in keys})]
         with _table() as table:
             await sync_to_async(_bulk_writer.write)(table, deletes)
@@ -318,27 +319,36 @@ class _BulkWriter:
     """Writes many keys in transactions, or individually while transactions are slow.
 
     Transactions are several times faster than individual writes, but they lock their keys. When many workers
-    refill the same expired keys, large transactions would queue behind each other until they time out. So
-    each call starts with a small transaction, and a slow transaction switches the process to individual
-    writes for a while.
+    refill the same expired keys, large transactions would queue behind each other until they time out. So a
+    call's first transaction is small, and a slow transaction switches the process to individual writes for
+    a while.
     """
 
     _paused_until = 0.0  # by time.monotonic
 
     def write(self, table: Table, writes: Iterable[Op]) -> None:
-        """Writes distinct keys. If they are sorted, competing calls conflict in the small transaction."""
-        pending = iter(writes)
+        """Writes distinct keys. Pass them sorted, so that competing calls tend to conflict early."""
         limit = _MIN_OPERATIONS
-        while chunk := list(itertools.islice(pending, limit)):
-            started = time.monotonic()
-            if len(chunk) < _MIN_OPERATIONS or started < self._paused_until:
-                _write_each(table, chunk)
-                limit = _MIN_OPERATIONS
-                continue
+        was_rejected = False
+        for pending in _groups(writes):
+            while pending:
+                group, pending = pending[:limit], pending[limit:]
+                if was_rejected or len(group) < _MIN_OPERATIONS:
+                    _write_each(table, group)
+                elif time.monotonic() < self._paused_until:
+                    _write_each(table, group)
+                    limit = _MIN_OPERATIONS
+                elif self._try_timed(table, group):
+                    limit = _MAX_OPERATIONS
+                else:
+                    _write_each(table, group)
+                    was_rejected = True
 
-            _write_all(table, chunk)
-            limit = _MAX_OPERATIONS
-
+    def _try_timed(self, table: Table, group: list[Op]) -> bool:
+        started = time.monotonic()
+        try:
+            return _try_atomic(table, group)
+        finally:
             elapsed = time.monotonic() - started
             if elapsed > _SLOW_TRANSACTION:
                 self._paused_until = time.monotonic() + _PAUSE_FACTOR * elapsed
@@ -348,18 +358,11 @@ _bulk_writer = _BulkWriter()  # shared, because Django creates a Cache for each 
 
 
 def _delete_all(table: Table, keys: Iterable[str]) -> None:
-    _write_all(table, (Op("delete", key) for key in keys))
-
-
-def _write_all(table: Table, writes: Iterable[Op]) -> None:
-    """Writes distinct keys in transactions, which unlike batches are retried through a failover."""
-    groups = _groups(writes)
-    for group in groups:
-        if len(group) == 1 and group[0].op == "put":  # A plain put is cheaper, and allows a larger value.
-            _write_each(table, group)
-        elif not _try_atomic(table, group):
-            _write_each(table, itertools.chain(group, itertools.chain.from_iterable(groups)))
-            return
+    """Deletes distinct keys in transactions, which unlike batches are retried through a failover."""
+    deletes = (Op("delete", key) for key in keys)
+    while transaction := list(itertools.islice(deletes, _MAX_OPERATIONS)):
+        if not _try_atomic(table, transaction):
+            _write_each(table, itertools.chain(transaction, deletes))
 
 
 def _groups(writes: Iterable[Op]) -> Iterator[list[Op]]:

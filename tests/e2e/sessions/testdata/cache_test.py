@@ -202,14 +202,22 @@ class Sync(unittest.TestCase):
         self.now += 2
         self.assertEqual(self.transaction_sizes(set_many, seconds_each=0.1), [8, 22])
 
+    def test_set_many_avoids_transactions_after_one_has_timed_out(self) -> None:
+        def time_out(_: object) -> None:
+            self.now += 10
+            raise dht.Unknown("no response")
+
+        with mock.patch.object(dht.Table, "atomic", side_effect=time_out) as atomic:
+            self.assertRaises(dht.Unknown, self.cache.set_many, {"a": 1, **FILLER})
+            self.cache.set_many({"a": 2, **FILLER})
+        self.assertEqual((self.cache.get("a"), atomic.call_count), (2, 1))
+
     def test_delete_many_of_one_key_uses_a_retryable_transaction(self) -> None:
         self.assertEqual(self.transaction_sizes(lambda: cache.delete_many([NAME])), [1])
 
     def test_set_many_splits_large_values_across_requests(self) -> None:
-        data = {i: b"\xff" * size for i, size in enumerate([200_000] * 7 + [2_000_000])}
-        with spy_on_requests() as send:
-            self.cache.set_many(data)
-        self.assertEqual(send.call_count, 5)
+        data = {i: b"\xff" * size for i, size in enumerate([50_000] * 40 + [2_000_000])}
+        self.assertEqual(max(self.transaction_sizes(lambda: self.cache.set_many(data))), 10)
         self.assertTrue(self.cache.get_many(data) == data)
 
     def test_set_many_keeps_last_value_of_colliding_keys(self) -> None:
@@ -223,7 +231,7 @@ class Sync(unittest.TestCase):
         self.assertEqual(table.count("cache/"), 0)
 
     def test_bulk_writes_succeed_when_transactions_are_rejected(self) -> None:
-        data = dict.fromkeys("abcdefghij", b"x" * 100_000)  # too large for one transaction
+        data = dict.fromkeys("abcdefghijklmnop", 1)  # enough for two transactions
         for status, code in ((400, ""), (413, ""), (503, ""), (503, "unsupported")):
             with mock.patch.object(dht.Table, "atomic", side_effect=dht.TableError("rejected", status, code)):
                 self.cache.set_many(data)
@@ -236,7 +244,7 @@ class Sync(unittest.TestCase):
         self.cache.set_many(data)
         full = dht.TableError("out of space", 503, "no_space")
         with mock.patch.object(dht.Table, "atomic", side_effect=full) as atomic:
-            cache.delete_many(data)
+            self.cache.delete_many(data)
         self.assertEqual((table.count("cache/"), atomic.call_count), (0, 1))
 
     def test_set_many_stops_after_outage_or_unknown_outcome(self) -> None:
