@@ -222,7 +222,7 @@ class Sync(unittest.TestCase):
 
     def test_set_many_keeps_last_value_of_colliding_keys(self) -> None:
         with spy_on_requests() as send:
-            self.cache.set_many({1: "first", **FILLER, "1": "last"})
+            self.cache.set_many(dict([(1, "first"), *FILLER.items(), ("1", "last")]))
         self.assertEqual((self.cache.get(1), send.call_count), ("last", 1))
 
     def test_set_many_deletes_with_timeout_of_zero(self) -> None:
