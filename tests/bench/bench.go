@@ -20,6 +20,7 @@ type bench struct {
 	ctx   context.Context
 	out   io.Writer
 	cloud *faultinject.Cloud // adds network and disk latency to this scope's servers; nil adds none
+	core  string             // the only core on which new processes run; empty for all cores
 }
 
 // runPart runs one part and prints how long it took.

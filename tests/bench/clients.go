@@ -19,6 +19,7 @@ var clientParts = []part{
 	{"scripts", withFewKeys(measureScripts)}, {"pages", withFewKeys(measurePages)}, {"cloud", withFewKeys(measureCloud)},
 	{"documents", withFewKeys(measureDocuments)}, {"watchers", withFewKeys(measureWatchers)},
 	{"crowd", withFewKeys(measureManyCallers)}, {"surge", withFewKeys(measureSurge)}, {"scale", withFewKeys(measureScale)},
+	{"recovery", withFewKeys(measureRecovery)},
 }
 
 // fewKeys caps the number of accounts and small values. It also caps the number of keys in benchmarks that would
@@ -152,6 +153,9 @@ func measureCloud(b *bench) {
 		b.appLoads(64, app.HotCounter, app.HotFirst, app.HotLast),
 	)
 	b.compareClients(cloudLink, loads, etcdStore, postgresStore, redisStore)
+
+	loads = slices.Concat(loads, b.appLoads(1, app.PutFew), b.appLoads(8, app.PutMany))
+	b.compareClients(cloudTLSLink, loads, releaseStore)
 }
 
 // measureDocuments lists a folder of 50 documents of 1 kB, among the other keys.
@@ -175,8 +179,9 @@ func measureWatchers(b *bench) {
 // measureRelease compares the current Go client and nodes with the last release.
 func measureRelease(b *bench) {
 	loads := slices.Concat(b.singleKeyLoads(app.Get), b.appLoads(64, app.GetBatch, app.GetAtomic), b.appLoads(8, app.Scan),
-		b.singleKeyLoads(app.Put), b.appLoads(64, app.Transfer))
+		b.singleKeyLoads(app.Put), b.appLoads(64, app.Transfer, app.PutFew, app.PutMany))
 	b.compareClients(plainLink, loads, releaseStore)
+	b.compareClients(tlsLink, loads, releaseStore)
 }
 
 // measureManyCallers checks whether the cost of a call grows with the number of callers, as it would with connection churn.

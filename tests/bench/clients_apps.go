@@ -24,6 +24,10 @@ const (
 	inPython  = "Python"
 	inExpress = "Express"
 	inDjango  = "Django"
+
+	inNodeMerging   = "Node with merge"
+	inNodeFetch     = "Node with fetch"
+	inPythonThreads = "Python threads"
 )
 
 // Minimum warm-up for a script. Some drivers are slow to fill their connection pools, and Node has to compile its hot
@@ -46,9 +50,9 @@ func (b *bench) startAppFor(load app.Load, cluster app.Cluster) *rpc.Client {
 	b.Helper()
 	var script *rpc.Client
 	switch load.Language {
-	case inNode:
+	case inNode, inNodeMerging, inNodeFetch:
 		script = b.startRPC(jsonrpc.Dial, scriptCommand(cluster, "node", b.script("load.mjs"), b.clientDir(cluster))...)
-	case inPython, inDjango:
+	case inPython, inPythonThreads, inDjango:
 		ourClient := "PYTHONPATH=" + filepath.Join(b.clientDir(cluster), "python")
 		script = b.startRPC(jsonrpc.Dial, scriptCommand(cluster, ourClient, b.pythonFor(load), "-B", b.script("load.py"))...)
 	default:
@@ -69,7 +73,8 @@ func (b *bench) startAppFor(load app.Load, cluster app.Cluster) *rpc.Client {
 
 // scriptCommand returns a command line that runs argv with the cluster's CA and token in its environment.
 func scriptCommand(cluster app.Cluster, argv ...string) []string {
-	return append([]string{"env", "DHT_CA=" + cluster.CAFile, "DHT_TOKEN=" + cluster.Token}, argv...)
+	forFetch := "NODE_EXTRA_CA_CERTS=" + cluster.CAFile
+	return append([]string{"env", "DHT_CA=" + cluster.CAFile, forFetch, "DHT_TOKEN=" + cluster.Token}, argv...)
 }
 
 // pythonFor returns the interpreter for a load. Django needs the one that is installed beside django-admin.

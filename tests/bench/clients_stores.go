@@ -35,6 +35,8 @@ const (
 	plainLink link = "plain"
 	tlsLink   link = "TLS"   // our nodes then have tokens and a cluster secret too, as in production
 	cloudLink link = "cloud" // no TLS; adds cloudRoundTrip and cloudFsync
+
+	cloudTLSLink link = "cloud with TLS"
 )
 
 // Latency that cloudLink adds to each round trip, including those between servers, and to each fsync.
@@ -47,6 +49,7 @@ const (
 type store struct {
 	app.Cluster
 	servers  []server
+	nodes    []*harness.Node // nil for a third-party store
 	filled   map[string]bool // key prefixes that have been loaded
 	balances app.Ledger      // expected account balances
 }
@@ -64,7 +67,7 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 	b.Helper()
 	s := &store{Cluster: app.Cluster{Store: name}, filled: map[string]bool{}, balances: app.Ledger{}}
 	var ca *harness.CA
-	if over == tlsLink {
+	if over == tlsLink || over == cloudTLSLink {
 		ca = harness.NewCA(b)
 		ca.Issue("node", 24*time.Hour)
 		s.CAFile = ca.File("ca.crt")
@@ -83,7 +86,7 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 		s.servers = b.startReplicatedRedis()
 	default:
 		spec := b.nodeSpec(name, ca)
-		s.servers = b.startNodes(nodes, spec)
+		s.nodes, s.servers = b.startNodes(nodes, spec)
 		s.Token = spec.Token
 	}
 	for _, member := range s.servers {
@@ -96,16 +99,15 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 }
 
 // startNodes starts a cluster of our nodes. If b.cloud is set, each node advertises the proxy that delays its traffic.
-func (b *bench) startNodes(count int, spec harness.Spec) []server {
+func (b *bench) startNodes(count int, spec harness.Spec) (nodes []*harness.Node, members []server) {
 	b.Helper()
+	spec.Start = b.starter()
 	if b.cloud == nil {
-		return servers(b.formCluster(count, spec)...)
+		nodes = b.formCluster(count, spec)
+		return nodes, servers(nodes...)
 	}
 
 	spec.Dir = b.dataDir("nodes")
-	spec.Start = b.starter()
-	var nodes []*harness.Node
-	var members []server
 	for i := range count {
 		port := harness.FreePort(b)
 		spec.Name = fmt.Sprint("peer", i+1)
@@ -119,7 +121,7 @@ func (b *bench) startNodes(count int, spec harness.Spec) []server {
 	}
 
 	harness.JoinAll(b, nodes)
-	return members
+	return nodes, members
 }
 
 // formCluster is like harness.ClusterOf, but joins all nodes concurrently. Sequential joins would rebalance the

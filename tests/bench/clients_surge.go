@@ -46,12 +46,15 @@ func measureSurge(b *bench) {
 
 func (b *bench) reportSurge(title string, s *store) {
 	b.throttle(s.servers[0], surgeCores)
-	capacity := b.capacity(s)
-	phase := func(load float64, seconds int) []int { return slices.Repeat([]int{int(load * capacity)}, seconds) }
+	// The best number of callers depends on the client.
+	capacity := max(b.closedLoopRate(s, b.appLoad(app.Get, 64)), b.closedLoopRate(s, b.appLoad(app.Get, 512)))
+	phase := func(load float64, seconds int) []int { return steadyRates(load*capacity, seconds) }
 	rates := slices.Concat(phase(calmLoad, calmSeconds), phase(surgeLoad, surgeSeconds), phase(calmLoad, recoverySeconds+calmSeconds))
 
+	load := b.appLoad(app.Get, 0)
+	load.Deadline = time.Second
 	var goodput []int64
-	b.callApp(b.startApp(s.Cluster), "App.Offer", app.Schedule{Load: b.appLoad(app.Get, 0), Rates: rates}, &goodput)
+	b.callApp(b.startApp(s.Cluster), "App.Offer", app.Schedule{Load: load, Rates: rates, Attempts: 3}, &goodput)
 
 	// Use the best second as the baseline. The surge also fails calls that began just before it, which would lower a
 	// mean and overstate the recovery.
@@ -62,7 +65,7 @@ func (b *bench) reportSurge(title string, s *store) {
 	}
 
 	b.printf("\n%s: one node with %.2f cores has a capacity of %.0f Gets/s\n", title, surgeCores, capacity)
-	b.printf("offered each second %6d\ngoodput             %6d\n", rates, goodput)
+	b.printGoodput(rates, goodput)
 	if before == 0 {
 		b.printf("no call has succeeded before the surge, so there is no ratio\n")
 		return
@@ -70,17 +73,20 @@ func (b *bench) reportSurge(title string, s *store) {
 	b.printf("goodput %d s after the surge / before: %.2f\n", recoverySeconds, after/before)
 }
 
-// capacity returns the best rate of Gets in a closed loop. It tries two numbers of callers, because the best number
-// depends on the client.
-func (b *bench) capacity(s *store) (best float64) {
-	for _, callers := range []int{64, 512} {
-		b.scope("capacity", func(b *bench) {
-			r := b.appRow("", s, b.appLoad(app.Get, callers))
-			b.runRound(r, time.Second/2) // to warm up
-			best = max(best, rate(b.runRound(r, time.Second)))
-		})
-	}
-	return best
+func steadyRates(rate float64, seconds int) []int { return slices.Repeat([]int{int(rate)}, seconds) }
+
+func (b *bench) printGoodput(offered []int, goodput []int64) {
+	b.printf("offered each second %6d\ngoodput             %6d\n", offered, goodput)
+}
+
+// closedLoopRate returns the calls per second that a new application reaches after a warm-up.
+func (b *bench) closedLoopRate(s *store, load app.Load) (calls float64) {
+	b.scope("capacity", func(b *bench) {
+		r := b.appRow("", s, load)
+		b.runRound(r, time.Second/2)
+		calls = rate(b.runRound(r, time.Second))
+	})
+	return calls
 }
 
 // throttle limits a server to a fraction of one core until the scope ends. Like a container's CPU limit, it pauses the

@@ -24,7 +24,7 @@ func (b *bench) compareClients(over link, loads []app.Load, others ...string) {
 	}
 
 	b.scope(string(over), func(b *bench) {
-		if over == cloudLink {
+		if over == cloudLink || over == cloudTLSLink {
 			b.cloud = faultinject.NewCloud(b, os.TempDir(), cloudRoundTrip, cloudFsync)
 		}
 

@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -52,10 +53,17 @@ func (b *bench) remote(address string) string {
 }
 
 func (b *bench) starter() harness.Starter {
-	if b.cloud == nil {
+	if b.cloud != nil {
+		return b.cloud.StartProcess
+	}
+	if b.core == "" {
 		return harness.StartProcess
 	}
-	return b.cloud.StartProcess
+
+	pin := []string{"taskset", "--cpu-list", b.core}
+	return func(argv, env []string, output *os.File) (*harness.Process, error) {
+		return harness.StartProcess(slices.Concat(pin, argv), env, output)
+	}
 }
 
 // startProcess starts a program that is killed when the scope ends.

@@ -60,6 +60,9 @@ const (
 	Latest    Op = "Latest 20 of a prefix"
 	Scan      Op = "Short scan" // YCSB's workload E: read up to 100 keys in order, or now and then insert one
 
+	PutFew  Op = "Write 5 keys" // in one transaction
+	PutMany Op = "Write 20 keys"
+
 	View Op = "View" // request a page that reads its session
 	Save Op = "Save" // request a page that changes its session
 
@@ -91,7 +94,8 @@ type Load struct {
 	ValueBytes int
 	Zipfian    bool // Get and Put choose keys with a Zipfian instead of a uniform distribution
 	Duration   time.Duration
-	Profile    string // a file for a CPU profile; empty for none
+	Deadline   time.Duration // of each call; 0 means callTimeout in Go, and none in a script
+	Profile    string        // a file for a CPU profile; empty for none
 }
 
 // Report is the result of a Load in which every call succeeded.
@@ -141,17 +145,11 @@ func (a *App) Run(load Load, report *Report) error {
 		return err
 	}
 
-	if load.Profile != "" {
-		file, err := os.Create(load.Profile)
-		if err != nil {
-			return err
-		}
-		defer file.Close()
-		if err := pprof.StartCPUProfile(file); err != nil {
-			return err
-		}
-		defer pprof.StopCPUProfile()
+	stopProfile, err := startProfile(load.Profile)
+	if err != nil {
+		return err
 	}
+	defer stopProfile()
 
 	start := time.Now()
 	before := cpuTime()
@@ -163,6 +161,23 @@ func (a *App) Run(load Load, report *Report) error {
 		return fmt.Errorf("%s at %s: %w", load.Op, a.cluster.Store, err)
 	}
 	return nil
+}
+
+// startProfile writes a CPU profile to path until stop is called. It does nothing if path is empty.
+func startProfile(path string) (stop func(), err error) {
+	if path == "" {
+		return func() {}, nil
+	}
+	file, err := os.Create(path)
+	if err != nil {
+		return nil, err
+	}
+
+	stop = func() {
+		pprof.StopCPUProfile()
+		file.Close()
+	}
+	return stop, pprof.StartCPUProfile(file)
 }
 
 func cpuTime() time.Duration {

@@ -69,7 +69,13 @@ func (a *App) prepare(load Load) (call, error) {
 		}, nil
 
 	case GetBatch, GetAtomic:
-		return func(ctx context.Context, _ int) error { return a.getMany(ctx, keys, values, load.Op == GetAtomic) }, nil
+		return func(ctx context.Context, _ int) error { return a.getMany(ctx, load.Op == GetAtomic) }, nil
+
+	case PutFew:
+		return a.putMany(5), nil
+
+	case PutMany:
+		return a.putMany(20), nil
 
 	case Latest:
 		return func(ctx context.Context, _ int) error { return a.readLatest(ctx, keys, values) }, nil
@@ -94,6 +100,25 @@ func (a *App) prepare(load Load) (call, error) {
 	return nil, fmt.Errorf("unknown operation %q", load.Op)
 }
 
+// sample returns count distinct random keys in order, and their values.
+func (a *App) sample(count int) (keys []string, values [][]byte) {
+	chosen := make([]int, 0, count)
+	for len(chosen) < count {
+		if i := rand.IntN(len(a.keys)); !slices.Contains(chosen, i) {
+			chosen = append(chosen, i)
+		}
+	}
+	slices.Sort(chosen)
+
+	keys = make([]string, count)
+	values = make([][]byte, count)
+	for n, i := range chosen {
+		keys[n] = a.keys[i]
+		values[n] = a.values[i]
+	}
+	return keys, values
+}
+
 // Loop runs the callers, and returns the latencies of their calls. A caller stops at its first error.
 func (l Load) Loop(do call) ([]time.Duration, error) {
 	end := time.Now().Add(l.Duration)
@@ -116,7 +141,7 @@ func (l Load) Loop(do call) ([]time.Duration, error) {
 				if isOver(n, start) {
 					return
 				}
-				errs[i] = do.within(callTimeout, n)
+				errs[i] = do.within(cmp.Or(l.Deadline, callTimeout), n)
 				latencies[i] = append(latencies[i], time.Since(start))
 			}
 		})

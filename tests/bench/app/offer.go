@@ -6,19 +6,14 @@ import (
 	"time"
 )
 
-// Retry policy of the open-loop callers.
-const (
-	attemptTimeout = time.Second
-	maxAttempts    = 3
-)
-
 // maxOutstanding bounds the memory of an open loop. Further calls fail without an attempt.
 const maxOutstanding = 200_000
 
 // Schedule is an open loop: calls begin on time, whether or not the earlier ones have ended.
 type Schedule struct {
-	Load  Load  // Callers and Duration are ignored
-	Rates []int // how many calls begin in each second
+	Load     Load  // Callers and Duration are ignored
+	Rates    []int // how many calls begin in each second
+	Attempts int   // per call, each with Load.Deadline; the scripts always make one
 }
 
 // Offer runs a schedule and returns the goodput. For each second, that is the number of calls scheduled in that second
@@ -28,6 +23,12 @@ func (a *App) Offer(schedule Schedule, goodput *[]int64) error {
 	if err != nil {
 		return err
 	}
+
+	stopProfile, err := startProfile(schedule.Load.Profile)
+	if err != nil {
+		return err
+	}
+	defer stopProfile()
 
 	*goodput = make([]int64, len(schedule.Rates))
 	var calls sync.WaitGroup
@@ -44,7 +45,7 @@ func (a *App) Offer(schedule Schedule, goodput *[]int64) error {
 			outstanding.Add(1)
 			calls.Go(func() {
 				defer outstanding.Add(-1)
-				if do.retry(due, n) {
+				if schedule.try(do, due, n) {
 					atomic.AddInt64(&(*goodput)[second], 1)
 				}
 			})
@@ -55,13 +56,13 @@ func (a *App) Offer(schedule Schedule, goodput *[]int64) error {
 	return nil
 }
 
-// retry makes up to maxAttempts attempts and reports whether one succeeded. The deadline counts from the scheduled
+// try makes up to s.Attempts attempts and reports whether one succeeded. The deadline counts from the scheduled
 // start, so it includes any time by which the application has fallen behind.
-func (do call) retry(due time.Time, n int) bool {
-	end := due.Add(maxAttempts * attemptTimeout)
-	for range maxAttempts {
+func (s Schedule) try(do call, due time.Time, n int) bool {
+	end := due.Add(time.Duration(s.Attempts) * s.Load.Deadline)
+	for range s.Attempts {
 		left := time.Until(end)
-		if left > 0 && do.within(min(left, attemptTimeout), n) == nil {
+		if left > 0 && do.within(min(left, s.Load.Deadline), n) == nil {
 			return true
 		}
 	}

@@ -63,22 +63,8 @@ func (a *App) warm(ctx context.Context, n int, keys []string) error {
 }
 
 // getMany reads keysPerRead distinct random keys in one request, and checks their values.
-func (a *App) getMany(ctx context.Context, keys []string, values [][]byte, atomic bool) error {
-	chosen := make([]int, 0, keysPerRead)
-	for len(chosen) < keysPerRead {
-		if i := rand.IntN(len(keys)); !slices.Contains(chosen, i) {
-			chosen = append(chosen, i)
-		}
-	}
-	slices.Sort(chosen)
-
-	asked := make([]string, keysPerRead)
-	want := make([][]byte, keysPerRead)
-	for n, i := range chosen {
-		asked[n] = keys[i]
-		want[n] = values[i]
-	}
-
+func (a *App) getMany(ctx context.Context, atomic bool) error {
+	asked, want := a.sample(keysPerRead)
 	got, err := a.client.(MultiClient).GetMany(ctx, asked, atomic)
 	if err == nil && !slices.EqualFunc(got, want, bytes.Equal) {
 		return fmt.Errorf("the values of %q differ from those written", asked)

@@ -95,6 +95,15 @@ func (c dhtClient) GetMany(ctx context.Context, keys []string, atomic bool) ([][
 	return values, nil
 }
 
+func (c dhtClient) PutMany(ctx context.Context, keys []string, values [][]byte) error {
+	puts := make([]record.Operation, len(keys))
+	for i, key := range keys {
+		puts[i] = record.Operation{Op: "put", Record: record.Record{Key: key, Value: values[i]}}
+	}
+	_, err := c.client.Atomic(ctx, puts)
+	return err
+}
+
 func (c dhtClient) Add(ctx context.Context, account string, amount int64) error {
 	_, _, err := c.client.Add(ctx, account, amount, client.AddOptions{})
 	return err

@@ -4,10 +4,16 @@
 import { createRequire } from "node:module"
 import { createServer } from "node:net"
 import { createInterface } from "node:readline"
+import { setTimeout as sleep } from "node:timers/promises"
 
-/** @typedef {{Store: string, Addresses: string[], Pool: number, Tuned: boolean}} Cluster */
-/** @typedef {{Op: "Get" | "Put", Callers: number, Duration: number}} Load */
-/** @typedef {{get(key: string): Promise<Uint8Array | undefined>, put(key: string, value: Uint8Array): Promise<unknown>}} Client */
+/** @typedef {{Store: string, Addresses: string[], Pool: number, Tuned: boolean, Language: string}} Cluster */
+/** @typedef {{Op: "Get" | "Put", Callers: number, Duration: number, Deadline: number}} Load */
+/**
+ * @typedef {{
+ *     get(key: string, signal?: AbortSignal): Promise<Uint8Array | undefined>,
+ *     put(key: string, value: Uint8Array, signal?: AbortSignal): Promise<unknown>,
+ * }} Client
+ */
 
 const [clientDir, port] = process.argv.slice(2)
 
@@ -20,13 +26,15 @@ const redisReplicas = 2
 const connectors = {
 	release: cluster => connectors.dht(cluster),
 
-	async dht({ Addresses, Tuned }) {
+	async dht({ Addresses, Tuned, Language }) {
+		const usesFetch = Language === "Node with fetch"
 		/** @type {typeof import("../../../../httpapi/client/javascript/node.js")} */
-		const { Table } = await import(`${clientDir}/javascript/node.js`)
-		const table = new Table(Addresses, Tuned ? { merge: true } : {})
+		const { Table } = await import(`${clientDir}/javascript/${usesFetch ? "dht" : "node"}.js`)
+		const nodes = usesFetch ? Addresses.map(address => `https://${address}`) : Addresses // fetch ignores DHT_CA
+		const table = new Table(nodes, Tuned || Language === "Node with merge" ? { merge: true } : {})
 		return {
-			get: async key => (await table.get(key))?.bytes,
-			put: (key, value) => table.put(key, value),
+			get: async (key, signal) => (await table.get(key, { signal }))?.bytes,
+			put: (key, value, signal) => table.put(key, value, { signal }),
 		}
 	},
 
@@ -72,11 +80,15 @@ async function connect(setup) {
 	return {}
 }
 
-/** @param {Load["Op"]} op */
-async function call(op) {
+/**
+ * @param {Load["Op"]} op
+ * @param {number} timeout in nanoseconds; 0 for none
+ */
+async function call(op, timeout) {
+	const signal = timeout ? AbortSignal.timeout(Math.ceil(timeout / 1e6)) : undefined
 	const [key, value] = documents[Math.floor(Math.random() * documents.length)]
-	if (op === "Put") await client.put(key, value)
-	else if (!value.equals(await client.get(key) ?? Buffer.of())) throw new Error(`${key} differs from what was written`)
+	if (op === "Put") await client.put(key, value, signal)
+	else if (!value.equals(await client.get(key, signal) ?? Buffer.of())) throw new Error(`${key} differs from what was written`)
 }
 
 const nanoseconds = () => Math.round(performance.now() * 1e6)
@@ -90,7 +102,7 @@ async function run(load) {
 
 	async function caller() {
 		for (let began = nanoseconds(); began < start + load.Duration; began = nanoseconds()) {
-			await call(load.Op)
+			await call(load.Op, load.Deadline)
 			latencies.push(nanoseconds() - began)
 		}
 	}
@@ -100,12 +112,46 @@ async function run(load) {
 	return { Latencies: latencies, Elapsed: nanoseconds() - start, CPU: 1000 * (user + system) }
 }
 
+/**
+ * Runs an open loop and returns each second's goodput, like Offer in ../offer.go.
+ * @param {{Load: Load, Rates: number[]}} schedule
+ */
+async function offer({ Load: load, Rates: rates }) {
+	const goodput = rates.map(() => 0)
+	const start = nanoseconds()
+	let now = start // updated only after a sleep, so that the loop yields even when it is behind
+	let open = 0
+
+	for (const [second, rate] of rates.entries()) {
+		for (let n = 0; n < rate; n++) {
+			const due = start + (second + n / rate) * 1e9
+			for (; now < due; now = nanoseconds()) await sleep(1)
+
+			const end = due + load.Deadline
+			const left = end - nanoseconds()
+			if (left <= 0) continue
+			open++
+			const finish = (/** @type {boolean} */ succeeded) => {
+				open--
+				if (succeeded && nanoseconds() <= end) goodput[second]++
+			}
+			call(load.Op, left).then(() => finish(true), () => finish(false))
+		}
+	}
+
+	while (open > 0) await sleep(10)
+	return goodput
+}
+
+/** @type {{[name: string]: (argument: any) => Promise<unknown>}} */
+const methods = { "App.Connect": connect, "App.Run": run, "App.Offer": offer }
+
 /** @param {import("node:net").Socket} socket */
 async function serve(socket) {
 	for await (const line of createInterface({ input: socket })) {
 		const { id, method, params: [argument] } = JSON.parse(line)
 		try {
-			const result = method === "App.Connect" ? await connect(argument) : await run(argument)
+			const result = await methods[method](argument)
 			socket.write(JSON.stringify({ id, result }))
 		} catch (error) {
 			socket.write(JSON.stringify({ id, error: String(error) }))

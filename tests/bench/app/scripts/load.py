@@ -5,17 +5,20 @@
 
 import asyncio
 import base64
+import contextlib
 import importlib
 import json
 import random
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol
 
 import dht
 
 REDIS_REPLICAS = 2
 SET_MANY_KEYS = 500
+THREADS = 64
 
 
 class Client(Protocol):
@@ -61,6 +64,20 @@ class Redis:
             raise RuntimeError(f"{replicas} replicas have the write")
 
 
+class Threads:
+    """Calls a Table from a pool of threads, as a web server does. A running call cannot be cancelled."""
+
+    def __init__(self, addresses: list[str]) -> None:
+        self._table = dht.Table(*addresses)
+        self._pool = ThreadPoolExecutor(THREADS)
+
+    async def get(self, key: str) -> object:
+        return await asyncio.wrap_future(self._pool.submit(self._table.get, key))
+
+    async def put(self, key: str, value: bytes) -> object:
+        return await asyncio.wrap_future(self._pool.submit(self._table.put, key, value))
+
+
 async def open_client(store: str, addresses: list[str], pool: int) -> Client:
     if store == "PostgreSQL":
         asyncpg = importlib.import_module("asyncpg")
@@ -84,6 +101,8 @@ class App:
     async def connect(self, setup: dict[str, Any]) -> dict[str, object]:
         if setup["Language"] == "Django":
             self._cache = open_django_cache(setup["Addresses"])
+        elif setup["Language"] == "Python threads":
+            self._client = Threads(setup["Addresses"])
         else:
             self._client = await open_client(setup["Store"], setup["Addresses"], setup["Pool"])
         self._documents = list(zip(setup["Keys"], map(base64.b64decode, setup["Values"])))
@@ -96,13 +115,42 @@ class App:
 
         async def caller() -> None:
             while (began := time.monotonic_ns()) < start + load["Duration"]:
-                await self._call(load["Op"])
+                await asyncio.wait_for(self._call(load["Op"]), load["Deadline"] / 1e9 or None)
                 latencies.append(time.monotonic_ns() - began)
 
         await asyncio.gather(*(caller() for _ in range(load["Callers"])))
 
         cpu = time.process_time_ns() - cpu_before
         return {"Latencies": latencies, "Elapsed": time.monotonic_ns() - start, "CPU": cpu}
+
+    async def offer(self, schedule: dict[str, Any]) -> list[int]:
+        """Runs an open loop and returns each second's goodput, like Offer in ../offer.go."""
+        load = schedule["Load"]
+        goodput = [0] * len(schedule["Rates"])
+        calls: set[asyncio.Task[None]] = set()
+
+        async def attempt(second: int, end: float) -> None:
+            with contextlib.suppress(asyncio.TimeoutError, dht.TableError):
+                await asyncio.wait_for(self._call(load["Op"]), end - time.monotonic())
+                goodput[second] += time.monotonic() <= end
+
+        start = time.monotonic()
+        now = start  # updated only after a sleep, so that the loop yields even when it is behind
+        for second, rate in enumerate(schedule["Rates"]):
+            for n in range(rate):
+                due = start + second + n / rate
+                if now < due:
+                    await asyncio.sleep(due - time.monotonic())
+                    now = time.monotonic()
+
+                end = due + load["Deadline"] / 1e9
+                if now < end:
+                    call = asyncio.create_task(attempt(second, end))
+                    calls.add(call)
+                    call.add_done_callback(calls.discard)
+
+        await asyncio.gather(*calls)
+        return goodput
 
     async def _call(self, op: str) -> None:
         if op == f"Set {SET_MANY_KEYS} keys":
@@ -119,7 +167,7 @@ class App:
 
 async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     app = App()
-    methods = {"App.Connect": app.connect, "App.Run": app.run}
+    methods = {"App.Connect": app.connect, "App.Run": app.run, "App.Offer": app.offer}
     async for line in reader:
         request = json.loads(line)
         response = {"id": request["id"]}
