@@ -29,26 +29,33 @@ type Listener struct {
 	net.Listener
 	// Credentials are this node's. If they are nil, nodes connect without TLS.
 	Credentials *Credentials
-	// Clients returns the TLS configuration for a client. If it is nil, clients connect without TLS.
+	// Clients returns the TLS configuration for a client. If it is nil, clients connect without TLS. To let
+	// clients resume sessions, the configuration must manage its own session tickets.
 	Clients func(*tls.ClientHelloInfo) (*tls.Config, error)
 	Logger  *slog.Logger // logs failed handshakes, which anyone who reaches the port can cause
 
 	// handshakeMu lets only one TLS handshake use the CPU at a time. Each takes 0.3 ms, and anyone can start thousands.
 	// If all could run, they would delay the heartbeats to other nodes, and this node would lose its primaries.
 	handshakeMu sync.Mutex
-	// clientsMu queues clients before they compete for handshakeMu. During a flood of clients, a reconnecting node then
+	// clientQueue holds clients before they compete for handshakeMu. During a flood of clients, a reconnecting node then
 	// waits for one client at each handshake step, instead of for all of them.
-	clientsMu sync.Mutex
+	clientQueue handshakeQueue
 }
 
 const (
 	// tlsHandshakeByte is the first byte of a TLS connection.
 	tlsHandshakeByte = 22
-	// acceptTimeout limits the wait for the first byte and the TLS handshake, together.
+	// firstByteTimeout equals the HTTP server's idle timeout, because connection pools keep spare connections that
+	// they have not used yet.
+	firstByteTimeout = 3 * time.Minute
+	// acceptTimeout limits a TLS handshake, from its first byte.
 	acceptTimeout = 10 * time.Second
 )
 
-var errNoClientTLS = errors.New("clients are served without TLS here")
+var (
+	errNoClientTLS = errors.New("clients are served without TLS here")
+	errHungUp      = errors.New("the client disconnected while it waited for the handshake")
+)
 
 // Accept implements net.Listener. The connection is an *Accepted.
 func (l *Listener) Accept() (net.Conn, error) {
@@ -74,15 +81,6 @@ func (l *Listener) isFromNode(hello *tls.ClientHelloInfo) bool {
 	return l.Credentials != nil && slices.Contains(hello.SupportedProtos, nodeProtocol)
 }
 
-// awaitTurn locks handshakeMu for the key exchange and the signature.
-func (l *Listener) awaitTurn(hello *tls.ClientHelloInfo) {
-	if !l.isFromNode(hello) {
-		l.clientsMu.Lock()
-		defer l.clientsMu.Unlock()
-	}
-	l.handshakeMu.Lock()
-}
-
 // Accepted is a connection that a Listener has accepted. net/http calls ConnectionState first and puts the
 // result into http.Request.TLS. Without TLS, HandshakeComplete is false there.
 type Accepted struct {
@@ -103,9 +101,7 @@ type Accepted struct {
 func (a *Accepted) ConnectionState() tls.ConnectionState {
 	if !a.sniffed {
 		a.sniffed = true
-		deadline := time.Now().Add(acceptTimeout)
-		a.SetDeadline(deadline)
-		a.readErr = a.sniff(deadline)
+		a.readErr = a.sniff()
 		a.SetDeadline(time.Time{})
 	}
 	if s := a.tls.Load(); s != nil {
@@ -115,7 +111,8 @@ func (a *Accepted) ConnectionState() tls.ConnectionState {
 }
 
 // sniff reads the first byte, and performs the TLS handshake if that byte starts one.
-func (a *Accepted) sniff(deadline time.Time) error {
+func (a *Accepted) sniff() error {
+	a.SetDeadline(time.Now().Add(firstByteTimeout))
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(a.Conn, first); err != nil {
 		return err
@@ -125,11 +122,12 @@ func (a *Accepted) sniff(deadline time.Time) error {
 		return nil
 	}
 
+	deadline := time.Now().Add(acceptTimeout)
+	a.SetDeadline(deadline)
 	configFor := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		a.listener.handshakeMu.Unlock() // configFor may reload files, which must not block other handshakes
 		cfg, err := a.listener.configFor(hello)
-		a.listener.awaitTurn(hello)
-		return cfg, cmp.Or(err, a.checkOpen(deadline))
+		return cfg, cmp.Or(err, a.awaitTurn(hello, deadline))
 	}
 	raw := &rawConn{Conn: a.Conn, peeked: first}
 	s := &tlsConn{Conn: tls.Server(raw, &tls.Config{GetConfigForClient: configFor}), raw: raw}
@@ -155,11 +153,25 @@ func (a *Accepted) sniff(deadline time.Time) error {
 	return nil
 }
 
-// checkOpen returns an error if the connection timed out or was evicted while it was queued. Otherwise an overloaded
-// node would spend its time on handshakes for dead connections, and the queue would never shrink.
+// awaitTurn locks handshakeMu for the key exchange and the signature, and returns the result of checkOpen.
+func (a *Accepted) awaitTurn(hello *tls.ClientHelloInfo, deadline time.Time) (err error) {
+	l := a.listener
+	if !l.isFromNode(hello) {
+		l.clientQueue.enter()
+		defer func() { l.clientQueue.leave(err == nil) }()
+	}
+	l.handshakeMu.Lock()
+	return a.checkOpen(deadline)
+}
+
+// checkOpen returns an error if the connection timed out, was evicted or lost its client while it was queued. Otherwise
+// an overloaded node would spend its time on handshakes for dead connections, and the queue would never shrink.
 func (a *Accepted) checkOpen(deadline time.Time) error {
 	if time.Now().After(deadline) {
 		return os.ErrDeadlineExceeded
+	}
+	if hasHungUp(a.Conn) {
+		return errHungUp
 	}
 	return a.SetDeadline(deadline) // fails on a closed connection
 }

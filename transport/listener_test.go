@@ -34,19 +34,30 @@ func TestListenerIsNotBlockedByStalledTLSHandshakes(t *testing.T) {
 		if took := time.Since(start); took > 0 { // simulated time
 			t.Errorf("the nodes were blocked for %v", took)
 		}
-
-		c, err := network.Dial(t.Context(), one.id.Address)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
-		start = time.Now()
-		io.WriteString(c, "\x16\x03")
-		io.Copy(io.Discard, c)
-		if took := time.Since(start); took > 10*time.Second {
-			t.Errorf("half a ClientHello times out after %v", took)
-		}
 	})
+}
+
+// Each case sends its bytes on a connection that has been silent for a minute since it was opened.
+func TestHandshakeTimeoutStartsAtFirstByte(t *testing.T) {
+	for sends, want := range map[string]time.Duration{"": 2 * time.Minute, "\x16\x03": 10 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			network := pipenet.New()
+			one := startPiped(t, network, newAddressBook(), 1, 1, &handler{})
+			c, err := network.Dial(t.Context(), one.id.Address)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+
+			time.Sleep(time.Minute)
+			start := time.Now()
+			io.WriteString(c, sends)
+			io.Copy(io.Discard, c)
+			if took := time.Since(start); took != want { // simulated time
+				t.Errorf("after %q the connection lasted %v, want %v", sends, took, want)
+			}
+		})
+	}
 }
 
 func TestListenerServesPlainHTTPBesideTLS(t *testing.T) {

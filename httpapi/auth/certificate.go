@@ -45,6 +45,10 @@ func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 		MinVersion: tls.VersionTLS12,
 		NextProtos: []string{"http/1.1", "http/1.0"}, // curl --http1.0 offers only "http/1.0"
 	}}
+	// Each version of the files gets its own ticket keys, which crypto/tls rotates daily. So a session cannot be resumed
+	// after the certificate or the client CAs have changed.
+	cfg.WrapSession = cfg.EncryptTicket
+	cfg.UnwrapSession = cfg.resumableSession
 
 	own, loadErr := tls.X509KeyPair(files[0].Text, files[1].Text)
 	if loadErr != nil {
@@ -71,6 +75,15 @@ func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 		cfg.ClientCAs.AddCert(ca)
 	}
 	return cfg, loadErr
+}
+
+// resumableSession returns the session in a ticket, or nil to require a full handshake. crypto/tls then checks that the
+// client's certificates have not expired. The server's is checked here, because a resuming client does not see it.
+func (c *clientTLS) resumableSession(ticket []byte, state tls.ConnectionState) (*tls.SessionState, error) {
+	if time.Now().After(c.Certificates[0].Leaf.NotAfter) {
+		return nil, nil
+	}
+	return c.DecryptTicket(ticket, state)
 }
 
 // For returns the current TLS configuration, for use as tls.Config.GetConfigForClient.

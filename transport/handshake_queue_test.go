@@ -1,0 +1,64 @@
+package transport
+
+import (
+	"crypto/tls"
+	"io"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+// recordingListener returns a Listener that appends the server name of each handshake that it computes to names.
+func recordingListener(names *[]string) *Listener {
+	cfg := &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		*names = append(*names, hello.ServerName)
+		return nil, io.EOF
+	}}
+	return &Listener{
+		Logger:  slog.New(slog.DiscardHandler),
+		Clients: func(*tls.ClientHelloInfo) (*tls.Config, error) { return cfg, nil },
+	}
+}
+
+func TestQueuedHandshakesAlternateBetweenNewestAndOldestLiveClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var order []string
+		l := recordingListener(&order)
+		l.clientQueue.enter()
+		for name := range strings.FieldsSeq("dead a b c d dead e") {
+			near, far := net.Pipe()
+			go tls.Client(near, &tls.Config{ServerName: name}).Handshake()
+			go (&Accepted{Conn: far, listener: l}).ConnectionState()
+			synctest.Wait()
+			if name == "dead" {
+				far.Close()
+			}
+		}
+
+		l.clientQueue.leave(true)
+		synctest.Wait()
+		if want := strings.Fields("e a d b c"); !slices.Equal(order, want) {
+			t.Errorf("got handshakes in the order %v, want %v", order, want)
+		}
+	})
+}
+
+func TestNodeHandshakeDoesNotWaitInClientQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		credentials, err := NewCredentials(CredentialsConfig{Secret: "the secret of this test's cluster"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		l := &Listener{Credentials: credentials, Logger: slog.New(slog.DiscardHandler)}
+		l.clientQueue.enter()
+
+		near, far := net.Pipe()
+		go tls.Client(near, credentials.dialConfig(true)).Handshake()
+		if !(&Accepted{Conn: far, listener: l}).ConnectionState().HandshakeComplete {
+			t.Error("the node's handshake failed while a client had the turn")
+		}
+	})
+}
