@@ -159,3 +159,45 @@ func TestConnectionLimitEvictsStalledAnonymousClients(t *testing.T) {
 		})
 	}
 }
+
+func TestSheddingClosesUnusedConnectionsUnlessJustOpened(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		spare := f.dial(t)
+		finish := f.server.Shed()
+		time.Sleep(time.Second)
+		fresh := f.dial(t)
+		synctest.Wait()
+
+		finish()
+		finished := time.Now()
+		spare.expectEnd()
+		if took := time.Since(finished); took > 0 { // simulated time
+			t.Errorf("the unused connection stayed open for %v", took)
+		}
+		fresh.get("/healthz")
+		fresh.receive("GET").expect(t, 200, "")
+	})
+}
+
+// Each case sends its bytes on a connection that has been silent for a minute since it was opened.
+func TestHeaderTimeoutOfFirstRequestStartsAtItsFirstByte(t *testing.T) {
+	for sends, want := range map[string]time.Duration{
+		"":                                      2 * time.Minute,
+		"G":                                     10 * time.Second,
+		"GET /db/k HTTP/1.1\r\nX: ":             10 * time.Second,
+		"GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n": 3 * time.Minute,
+	} {
+		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+			c := f.dial(t)
+			time.Sleep(time.Minute)
+			started := time.Now()
+			if sends != "" {
+				c.send(sends)
+			}
+			_, _ = io.ReadAll(c.reader)
+			if took := time.Since(started); took < want || took > want+time.Second {
+				t.Errorf("after %q the connection lasted %v, want %v", sends, took, want)
+			}
+		})
+	}
+}

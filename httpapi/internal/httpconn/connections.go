@@ -106,31 +106,47 @@ const (
 
 // evictLocked closes one connection after newest has exceeded the limit.
 func (c *connections) evictLocked(newest *clientConn) {
-	now := time.Now().UnixNano()
-	var idle, unread, stalled oldest
+	for evicted := false; !evicted; {
+		evicted = c.tryEvictLocked(c.candidatesLocked(newest))
+	}
+}
+
+// candidates holds the best connection to evict of each kind.
+type candidates struct {
+	unread, idle, stalled oldest
+	newest                *clientConn
+}
+
+func (c *connections) candidatesLocked(newest *clientConn) candidates {
+	found := candidates{newest: newest}
 	for conn, counts := range c.open {
 		switch {
 		case !counts || conn == newest:
 		case !conn.inState(http.StateActive):
-			idle.consider(conn, conn.idleSince.Load())
+			found.idle.consider(conn, conn.idleSince.Load())
 		default:
-			unread.consider(conn, conn.writingSince.Load())
-			stalled.consider(conn, conn.writingSince.Load())
-			stalled.consider(conn, conn.readingSince.Load())
+			found.unread.consider(conn, conn.writingSince.Load())
+			found.stalled.consider(conn, conn.writingSince.Load())
+			found.stalled.consider(conn, conn.readingSince.Load())
 		}
 	}
+	return found
+}
 
-	switch {
-	case unread.olderThan(now, unreadEvictAfter):
-		c.abortLocked(unread.conn)
-	case idle.conn != nil:
-		idle.conn.dismissIf(http.StateIdle)
-		c.closeLocked(idle.conn)
-	case stalled.olderThan(now, stalledEvictAfter):
-		c.abortLocked(stalled.conn)
+// tryEvictLocked closes one of the candidates. It returns false if its choice was idle, but has since begun a request.
+func (c *connections) tryEvictLocked(found candidates) bool {
+	now := time.Now().UnixNano()
+	switch idle := found.idle.conn; {
+	case found.unread.olderThan(now, unreadEvictAfter):
+		c.abortLocked(found.unread.conn)
+	case idle != nil:
+		return c.closeIfInactiveLocked(idle)
+	case found.stalled.olderThan(now, stalledEvictAfter):
+		c.abortLocked(found.stalled.conn)
 	default:
-		c.closeLocked(newest)
+		return c.closeIfInactiveLocked(found.newest)
 	}
+	return true
 }
 
 // oldest tracks the eviction candidate that has been idle or blocked the longest.
@@ -152,9 +168,15 @@ func (o *oldest) olderThan(now int64, d time.Duration) bool {
 	return o.conn != nil && now-o.since >= int64(d)
 }
 
-func (c *connections) closeLocked(conn *clientConn) {
+// closeIfInactiveLocked closes conn unless it has a request in flight, and reports whether it did so. It dismisses the
+// connection first, so that no request can start before the close.
+func (c *connections) closeIfInactiveLocked(conn *clientConn) bool {
+	if !conn.dismissIf(http.StateNew) && !conn.dismissIf(http.StateIdle) && !conn.isDismissed() {
+		return false
+	}
 	delete(c.open, conn)
 	go conn.Close() // TLS sends close_notify, which blocks for up to 5 s if the client does not read
+	return true
 }
 
 // abortLocked resets a connection that has a request in flight.
@@ -219,4 +241,14 @@ func (c *connections) closeIdle(includeNew bool) (busy bool) {
 		busy = busy || conn.inState(http.StateActive)
 	}
 	return busy
+}
+
+// closeUnused closes the connections that have not sent their first request within firstRequestGrace.
+func (c *connections) closeUnused() {
+	cutoff := time.Now().Add(-firstRequestGrace).UnixNano()
+	for _, conn := range c.list() {
+		if conn.idleSince.Load() <= cutoff && conn.dismissIf(http.StateNew) {
+			go conn.Close()
+		}
+	}
 }

@@ -46,7 +46,7 @@ func (c *clientConn) ConnectionState() tls.ConnectionState {
 			*c.tlsState = tlsConn.ConnectionState()
 		}
 		c.fast = newFastPath(c)
-		c.rest, c.eof = c.fast.run(nil, headerTimeout)
+		c.rest, c.eof = c.fast.run(nil)
 		c.serveIfMultiplexed()
 	}
 	return *c.tlsState
@@ -75,7 +75,7 @@ func (c *clientConn) responseWasSent() {
 		c.readsAhead = true
 	}
 	if !c.readsAhead && !c.eof {
-		c.rest, c.eof = c.fast.run(c.rest, idleTimeout)
+		c.rest, c.eof = c.fast.run(c.rest)
 	}
 }
 

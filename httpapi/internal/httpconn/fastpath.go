@@ -82,14 +82,14 @@ func newFastPath(c *clientConn) *fastPath {
 var fastWriters = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, fastBuffer) }}
 
 // run serves requests until the connection closes or a request needs net/http. In the second case, rest holds the bytes
-// read but not served. start is input that was read earlier, and timeout limits the wait for the first request.
-func (f *fastPath) run(start []byte, timeout time.Duration) (rest []byte, closed bool) {
+// read but not served. start is input that was read earlier.
+func (f *fastPath) run(start []byte) (rest []byte, closed bool) {
 	f.in = append(f.buffer[:0], start...)
 	f.out = fastWriters.Get().(*bufio.Writer)
 	f.out.Reset(fastWriter{f})
 
 	defer f.detector.Stop() // in case a handler panics
-	closed = f.serve(timeout)
+	closed = f.serve()
 
 	f.out.Reset(nil)
 	fastWriters.Put(f.out)
@@ -103,7 +103,8 @@ func (f *fastPath) run(start []byte, timeout time.Duration) (rest []byte, closed
 	return rest, closed
 }
 
-func (f *fastPath) serve(timeout time.Duration) (closed bool) {
+func (f *fastPath) serve() (closed bool) {
+	timeout := idleTimeout
 	hasServed := false
 	for {
 		f.skipLineEnds()

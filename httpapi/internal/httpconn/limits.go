@@ -12,7 +12,7 @@ const (
 	maxHeaderLines = 256
 
 	headerTimeout = 10 * time.Second // from the first byte of a request to the end of its headers
-	idleTimeout   = 3 * time.Minute  // between two requests
+	idleTimeout   = 3 * time.Minute  // before the first request, and between requests
 
 	// RequestTimeout is the time allowed for receiving a request with a small body; slower requests get 408. The
 	// timeout also cancels the request's context, so it must exceed the 30 s timeout of kv.Table calls.

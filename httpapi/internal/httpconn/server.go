@@ -101,11 +101,12 @@ func (s *Server) Serve(ln net.Listener) error {
 }
 
 // Shed makes clients reconnect. Until finish is called, IsShedding tells the handler to close each connection after its
-// response. finish also closes all idle connections.
+// response. finish also closes all idle connections, including the spare ones that pools have not used yet.
 func (s *Server) Shed() (finish func()) {
 	s.conns.isShedding.Store(true)
 	return func() {
 		s.conns.closeIdle(false)
+		s.conns.closeUnused()
 		s.conns.isShedding.Store(false)
 	}
 }

@@ -28,6 +28,6 @@ func (s *Server) FastPath(nc net.Conn) (rest []byte, inFlight bool) {
 	c := &clientConn{Conn: nc, server: s, tlsState: new(tls.ConnectionState)}
 	c.connected, c.markDisconnected = context.WithCancel(s.base)
 	defer c.markDisconnected()
-	rest, _ = newFastPath(c).run(nil, headerTimeout)
+	rest, _ = newFastPath(c).run(nil)
 	return rest, c.inState(http.StateActive)
 }
