@@ -88,6 +88,9 @@ func (m *Monitor) SetPeers(agreed *partition.Map) {
 // Advance records the time of an input and of the previous one, to detect pauses of this process.
 func (m *Monitor) Advance(last, now Instant) { m.pauses.Observe(last, now) }
 
+// Resumed returns when the last pause of this process ended.
+func (m *Monitor) Resumed() Instant { return m.pauses.Resumed() }
+
 // awakeSince returns the time since t, or since the last pause of this process if that ended later.
 func (m *Monitor) awakeSince(t, now Instant) time.Duration {
 	return now.Sub(max(t, m.pauses.Resumed()))

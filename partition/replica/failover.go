@@ -28,7 +28,7 @@ import (
 func (r *localReplica) maybeTakeOver() {
 	n := r.node
 	old := n.peer(r.row.Primary)
-	due := r.earliestTakeover(old)
+	due := r.extendAfterPause(r.earliestTakeover(old), old)
 	if r.steppedDownTerm == r.row.Term {
 		due = 0 // a primary that has stepped down needs no takeover delay
 	}
@@ -88,6 +88,19 @@ func (r *localReplica) earliestTakeover(old *peer) health.Instant {
 		until = until.Add(-n.cfg.TakeoverDelay / 2)
 	}
 	return until
+}
+
+// extendAfterPause postpones a takeover that is due during or just after a pause of this process. The primary's
+// heartbeats may still be unread, or the primary may have been paused too. Each takeover delay is extended only once, so
+// a follower that pauses constantly still takes over from a dead primary.
+func (r *localReplica) extendAfterPause(due health.Instant, old *peer) health.Instant {
+	if old.health.IsUnreachable() {
+		return due
+	}
+	if n := r.node; r.pauseGraceUntil <= due {
+		r.pauseGraceUntil = n.health.Resumed().Add(2 * n.cfg.HeartbeatInterval)
+	}
+	return max(due, r.pauseGraceUntil)
 }
 
 // heartbeatFollowers sends heartbeats to the other followers to detect any that failed together with the primary, so

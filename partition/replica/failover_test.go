@@ -73,3 +73,61 @@ func TestTakeoverBeginsAfterTakeoverDelay(t *testing.T) {
 		t.Errorf("proposed %+v at %v, want itself as primary in [%v, %v)", change, at, due, due.Add(tick))
 	}
 }
+
+// newFirstFollower returns node 1 as the follower that takes over first. It has just had a heartbeat from node 2, the
+// primary.
+func newFirstFollower() *Node {
+	m := inSync(1, 2, 3)
+	m.Table[0].Primary, m.Table[0].Target = 2, []partition.NodeID{2, 1, 3}
+	n := New(DefaultConfig(1, 1), nil, start)
+	n.SetMap(m, start)
+	lastHeartbeat := start.Add(2 * time.Second)
+	runUntilProposal(n, true, lastHeartbeat, lastHeartbeat+1)
+	return n
+}
+
+// proposesAfter lets the duration pass without any input, and reports whether the next tick proposes a change.
+func proposesAfter(n *Node, d time.Duration) bool {
+	n.Tick(n.now.Add(d))
+	return len(n.Ready().Changes) > 0
+}
+
+func TestFollowerDoesNotCountItsOwnPauseAsPrimarysSilence(t *testing.T) {
+	n := newFirstFollower()
+	for _, pause := range []time.Duration{2 * time.Second, 1500 * time.Millisecond, time.Minute} {
+		if proposesAfter(n, pause) || proposesAfter(n, 400*time.Millisecond) {
+			t.Fatalf("the follower took over after its own pause of %v", pause)
+		}
+		n.Receive(2, 1, &Heartbeat{Version: 10, Sent: n.now}, n.now)
+	}
+}
+
+func TestConstantlyPausingFollowerTakesOverFromDeadPrimary(t *testing.T) {
+	for pause, want := range map[time.Duration]int{600 * time.Millisecond: 3, 5 * time.Second: 2} {
+		n := newFirstFollower()
+		pauses := 1
+		for pauses < 100 && !proposesAfter(n, pause) {
+			pauses++
+		}
+		if pauses != want {
+			t.Errorf("the takeover needed %d pauses of %v, want %d", pauses, pause, want)
+		}
+	}
+}
+
+func TestEarlyPauseDoesNotDelayTakeover(t *testing.T) {
+	n := newFirstFollower()
+	due := n.now.Add(n.cfg.TakeoverDelay)
+	n.Tick(n.now.Add(time.Second))
+	if _, at := runUntilProposal(n, false, due, due.Add(time.Minute)); at < due || at >= due.Add(tick) {
+		t.Errorf("took over at %v, want %v", at, due)
+	}
+}
+
+func TestPauseDoesNotDelayTakeoverFromPrimaryThatRefusesConnections(t *testing.T) {
+	n := newFirstFollower()
+	n.peer(2).health.OnRefused()
+	if !proposesAfter(n, 2*time.Second) {
+		t.Error("the follower waited for a primary whose process is gone")
+	}
+}
