@@ -36,7 +36,35 @@ func checkIdempotentWrite(ctx context.Context, write *call) error {
 	return nil
 }
 
+func checkOperation(request string, o *Op) error {
+	if o.Op == opWithWait {
+		return badArgument(request, "the operation on %.200q has a Condition.Wait, but only a single call can wait", o.Key)
+	}
+	return nil
+}
+
+// checkBatchAll validates a whole batch before any of it is sent. It also rejects operations that look like conditions
+// but would protect no write.
+func checkBatchAll(ctx context.Context, operations []Op) error {
+	for i := range operations {
+		o := &operations[i]
+		switch {
+		case o.Op == "check":
+			return badArgument(batchAllName, "the check of %.200q cannot stop the other operations of a batch: use Atomic", o.Key)
+		case o.Version != 0 && o.IfMatch+o.IfNoneMatch == "" && o.Op != "get" && o.Op != "restore":
+			return badArgument(batchAllName, "the operation on %.200q has a Version, which is not a condition: use Condition.IfVersion", o.Key)
+		}
+		if err := checkBatchOperation(ctx, o); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func checkBatchOperation(ctx context.Context, o *record.Operation) error {
+	if err := checkOperation("Batch", o); err != nil {
+		return err
+	}
 	if o.Op == "get" || o.Op == "restore" { // safe to retry
 		return nil
 	}

@@ -32,15 +32,19 @@ func (e *CheckError) Error() string { return e.err.Error() }
 func (e *CheckError) Unwrap() error { return e.err }
 
 // Atomic executes up to 128 operations on distinct keys as one transaction: either all take effect, or none does. It
-// returns one result per operation. Op is "put" (the default), "delete", "add", "get" or "check", which only tests its
-// condition. TTLs are rounded up to whole seconds.
+// returns one result per operation. Build the operations with [OpGet], [OpPut], [OpDelete], [OpAdd] and [OpCheck].
 //
 // If a condition or bound fails, the error is a *CheckError. In that case, or if an add finds a value that is not a
 // number, Atomic returns the results along with the error, and the operations that did not fail have status 424. The
 // other errors are ErrNotDone and ErrUnknown.
-func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]record.Answer, error) {
+func (c *Client) Atomic(ctx context.Context, operations []Op) ([]record.Answer, error) {
 	if len(operations) == 0 {
 		return nil, nil
+	}
+	for i := range operations {
+		if err := checkOperation("Atomic", &operations[i]); err != nil {
+			return nil, err
+		}
 	}
 
 	var answers []record.Answer
@@ -129,7 +133,7 @@ func parseAnswers(body []byte, operations []record.Operation) ([]record.Answer, 
 // failedOperation returns the error of the first operation that has failed, or nil.
 func (c *call) failedOperation(answers []record.Answer) error {
 	for i, a := range answers {
-		if a.Status == http.StatusOK || (a.Missing && a.Status == http.StatusNotFound) || a.Status == http.StatusFailedDependency {
+		if hasSucceeded(&a) || a.Status == http.StatusFailedDependency {
 			continue
 		}
 

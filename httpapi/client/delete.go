@@ -94,7 +94,9 @@ func (s session) deleteNow(ctx context.Context, key string, condition Condition)
 		}
 
 		failure := operationError(batch.name(), &a)
-		failure.Unknown = a.Status >= http.StatusInternalServerError && a.Status != http.StatusServiceUnavailable
+		if isUnknownStatus(a.Status) {
+			failure.markUnknown("")
+		}
 		return failure
 	}
 

@@ -6,7 +6,8 @@
 //	value, err := c.Get(ctx, "greeting")
 //
 // Reads and writes are linearizable per key. A [Condition] makes a write conditional; for compare-and-swap, use
-// [Value.IfUnchanged]. [Client.Atomic] and [Client.Update] change several keys in one transaction.
+// [Value.IfUnchanged]. [Client.Atomic] and [Client.Update] change several keys in one transaction, and
+// [Client.BatchAll] executes many independent operations. All three take a list of [Op].
 //
 // # Failover
 //
@@ -31,7 +32,8 @@
 //
 // A failed request returns an [*Error] that says whether the request may have taken effect: see [ErrNotDone] and
 // [ErrUnknown]. A Client retries a write only if the write certainly had no effect, or is idempotent. Otherwise it
-// returns ErrUnknown and leaves the decision to the caller. Error.Code identifies the reason for a failure.
+// returns ErrUnknown, and the write may still take effect later. The same two outcomes apply to a call that is cancelled
+// or times out. To retry a write yourself, use [WithIdempotencyKey]. Error.Code identifies the reason for a failure.
 //
 // The Client adds a random idempotency key to transactions, adds, locks and conditional writes, and with
 // [Client.RetryAllWrites] to all puts, deletes and renewals. These writes are retried for a minute and take effect

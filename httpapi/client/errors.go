@@ -1,12 +1,12 @@
 package client
 
 import (
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 
@@ -14,12 +14,15 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// A failed request returns an *Error. Use errors.Is to classify it: it matches either ErrNotDone or ErrUnknown.
+// A failed request returns an *Error. Use errors.Is to classify it: it matches either ErrNotDone or ErrUnknown,
+// never both. If the call's context has ended, the error also matches its context.Cause, such as
+// context.DeadlineExceeded. That match does not say whether a write took effect.
 var (
-	// ErrNotDone means that nothing took effect, and nothing will, so it is safe to retry. Every failed read
+	// ErrNotDone means that this call had no effect, and never will, so it is safe to retry. Every failed read
 	// matches it.
 	ErrNotDone = errors.New("nothing took effect")
-	// ErrUnknown means that the request may have taken effect, or may still do so. Read the key before you retry.
+	// ErrUnknown means that the request may have taken effect, or may still do so. A read cannot prove that
+	// it failed. Retry the write only if you gave it a key with WithIdempotencyKey, and use the same key.
 	ErrUnknown = errors.New("outcome unknown")
 	// ErrCondition means that the condition of a write did not hold. Such an error also matches ErrNotDone.
 	ErrCondition = errors.New("condition failed")
@@ -38,7 +41,7 @@ type Error struct {
 	// Code is one of the constants in package errcode, or empty if no node responded. Releases before 0.9.0 send no
 	// codes, so the Client derives the code from their message where it can.
 	Code       string
-	Line       int    // position of the failed operation in a transaction, from 1; otherwise 0
+	Line       int    // position of the failed operation in Atomic or BatchAll, from 1; otherwise 0
 	Permission string // with status 401 or 403, the missing permission; empty if any valid token suffices
 
 	fromProxy bool   // the response came from a proxy, not from a node
@@ -59,8 +62,33 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s: %v", request, e.Err)
 }
 
-// Unwrap returns Err.
-func (e *Error) Unwrap() error { return e.Err }
+// Unwrap returns Err. If Err contains the error of another call, the result hides that call's outcome.
+func (e *Error) Unwrap() error {
+	if errors.Is(e.Err, ErrNotDone) || errors.Is(e.Err, ErrUnknown) || errors.Is(e.Err, ErrCondition) {
+		return foreignCause{e.Err}
+	}
+	return e.Err
+}
+
+// foreignCause is a context's cause that contains another call's error. An errgroup and a lost Lock both cancel with
+// such a cause. It matches everything that the cause matches, except what would classify the cancelled call.
+type foreignCause struct{ error }
+
+func (c foreignCause) Is(target error) bool {
+	switch target {
+	case ErrNotDone, ErrUnknown, ErrCondition, errIdle, errTooLate, errWrongCluster:
+		return false
+	}
+	return errors.Is(c.error, target)
+}
+
+func (c foreignCause) As(target any) bool {
+	switch target.(type) {
+	case **Error, **CheckError, **wrongConnection, *invalidRequest:
+		return false
+	}
+	return errors.As(c.error, target)
+}
 
 // Is makes errors.Is work with ErrNotDone, ErrUnknown and ErrCondition.
 func (e *Error) Is(target error) bool {
@@ -73,6 +101,29 @@ func (e *Error) Is(target error) bool {
 		return !e.Unknown
 	}
 	return false
+}
+
+// retryAdvice matches the advice in the messages of current and older nodes.
+var retryAdvice = regexp.MustCompile(`[;:] (try again|send (it|the request) again|read (the key )?before you|continue on another node)[^;]*`)
+
+// markUnknown records that the call may have taken effect, and appends why to the message unless why is empty.
+//
+// It removes the node's advice to retry. The node knows nothing of earlier attempts, and a caller's retry would get a
+// new random idempotency key, so following that advice could apply the write twice.
+func (e *Error) markUnknown(why string) {
+	e.Unknown = true
+	e.Detail = retryAdvice.ReplaceAllString(e.Detail, "")
+	if why != "" && e.Detail != "" {
+		e.Detail += "; " + why
+	}
+}
+
+// copyError returns a copy of the *Error in err. If there is none, it wraps err as a failure of request.
+func copyError(request string, err error) *Error {
+	if reqErr, ok := errors.AsType[*Error](err); ok {
+		return new(*reqErr)
+	}
+	return &Error{Request: request, Err: err}
 }
 
 // errNoNode means that a proxy or another server has responded with content of its own.
@@ -118,11 +169,14 @@ func (c *call) responseError(resp *http.Response) error {
 	}
 
 	e := &Error{
-		Request: c.name(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.isWrite(),
+		Request: c.name(), Status: resp.StatusCode, Detail: detail,
 		Version: versionOf(resp.Header), TTL: ttlOf(resp.Header), fromProxy: fromProxy, cluster: resp.Header.Get("DHT-Cluster"),
 		Code: p.Code, Line: p.Line, Permission: p.Permission,
 	}
 	e.deriveCode()
+	if unknown && c.isWrite() {
+		e.markUnknown("")
+	}
 	return e
 }
 
@@ -166,6 +220,11 @@ func operationError(request string, a *record.Answer) *Error {
 	return e
 }
 
+// isUnknownStatus reports whether a write in a batch may have taken effect although it failed with this status.
+func isUnknownStatus(status int) bool {
+	return status >= http.StatusInternalServerError && status != http.StatusServiceUnavailable
+}
+
 func hasCode(err error, code string) bool {
 	reqErr, ok := errors.AsType[*Error](err)
 	return ok && reqErr.Code == code
@@ -196,7 +255,7 @@ func isRejection(err error) bool {
 
 // isPermanent reports whether retrying after err is pointless.
 func isPermanent(err error) bool {
-	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted || isInvalidRequest(err) {
+	if certificateErrorOf(err) != nil || isInvalidRequest(err) {
 		return !errors.Is(err, errTooLate)
 	}
 	isBadRequest := isRejection(err) && statusOf(err) >= 400 && !errors.Is(err, ErrCondition)

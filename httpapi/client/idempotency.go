@@ -31,8 +31,11 @@ type idempotencyContextKey struct{}
 // constant: a second, identical write with the same key is treated as a retry, and reports success without taking
 // effect.
 //
+// Create the key outside your retry loop, as in the example of [Client.Atomic]. After ErrUnknown, only success or
+// ErrCondition settles the outcome. Any other ErrNotDone describes just the call that returned it.
+//
 // Calls that cannot honour the key fail with ErrNotDone: writes below feature level 5, writes with Condition.Wait,
-// Update, Lock, and a Batch that writes. Reads, Renew and Restore ignore the key.
+// Update, Lock, and a batch that writes. Reads, Renew and Restore ignore the key.
 func WithIdempotencyKey(ctx context.Context, key string) context.Context {
 	return context.WithValue(ctx, idempotencyContextKey{}, key)
 }

@@ -133,8 +133,8 @@ func nextPage(h http.Header, parameter string) (cursor string, more bool) {
 	return u.Query().Get(parameter), true
 }
 
-// Keys yields, in byte order, only the keys for which this node is the primary. List covers the whole cluster.
-// An error ends the sequence.
+// Keys yields only one node's share of the keys; use [Client.List] for the whole cluster. It yields, in byte order, the
+// keys for which the Client's first node is the primary. An error ends the sequence.
 func (c *Client) Keys(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		listing := call{method: http.MethodGet, path: "/db"}

@@ -32,7 +32,7 @@ type Lock struct {
 	// pendingIdempotencyKey identifies a lock request whose outcome is unknown. It is empty if there is no such
 	// request.
 	pendingIdempotencyKey string
-	mayHold               bool // the lock was or may have been granted since the last ErrCondition
+	mayHold               bool // the lock was or may have been granted, and no other holder was seen since
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -50,6 +50,9 @@ func (l *Lock) Context() context.Context { return l.ctx }
 // renewed until Unlock is called or ctx is done, and expires if it is not renewed for ttl. While the cluster is
 // unavailable, Lock retries until ctx is done. It fails at once if retrying cannot help, as with a wrong token or an
 // untrusted certificate.
+//
+// To limit the wait, call [Client.TryLock]. A deadline on ctx would also stop the renewals, and so let another client
+// acquire the lock while you work.
 func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock, error) {
 	return c.TryLock(ctx, key, ttl, waitForever)
 }
@@ -89,7 +92,7 @@ func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duratio
 	err := l.acquire(waitCtx, c.session(), owner, until)
 	if err != nil {
 		if reqErr, ok := errors.AsType[*Error](err); ok && l.mayHold {
-			reqErr.Unknown = true
+			reqErr.markUnknown("the lock may have been granted")
 			go l.abandon(context.WithoutCancel(ctx), owner)
 		}
 		return nil, err
@@ -166,7 +169,9 @@ func (l *Lock) request(ctx context.Context, owner string, wait time.Duration) (V
 
 	if err == nil || errors.Is(err, ErrCondition) {
 		l.pendingIdempotencyKey = ""
-		l.mayHold = err == nil
+		// If acquire could not confirm an earlier grant, the lock that fails the condition may be our own.
+		refusal, _ := errors.AsType[*Error](err)
+		l.mayHold = err == nil || (l.token != 0 && refusal.Version == l.token)
 	} else if errors.Is(err, ErrUnknown) {
 		l.pendingIdempotencyKey = put.idempotencyKey
 		l.mayHold = true
@@ -183,12 +188,39 @@ func (l *Lock) tokenOf(ctx context.Context, owner string) Version {
 	return value.Version
 }
 
-// Unlock releases the lock. It returns ErrCondition if the lock had already been lost.
+// unlockTimeout limits the release of a lock after the caller's context has ended.
+const unlockTimeout = 5 * time.Second
+
+// Unlock releases the lock. It returns ErrCondition if the lock had already been lost. Always call it when the work has
+// stopped: cancelling a context only ends the renewals, so the lock would stay until it expires.
+//
+// If ctx is already done, as in a deferred call after a cancellation, Unlock still tries for up to 5 s. If ctx ends
+// during the call, Unlock returns ErrUnknown, and keeps trying in the background for that long.
 func (l *Lock) Unlock(ctx context.Context) error {
 	l.cancel(nil)
 	<-l.done
+	if ctx.Err() != nil {
+		return l.releaseDetached(ctx)
+	}
+
+	err := l.release(ctx)
+	if reqErr, ok := errors.AsType[*Error](err); ok && ctx.Err() != nil && !isRejection(err) {
+		reqErr.markUnknown("the release continues in the background")
+		go l.releaseDetached(ctx) // on error, the lock expires
+	}
+	return err
+}
+
+func (l *Lock) release(ctx context.Context) error {
 	_, err := l.session.delete(ctx, l.key, Condition{IfVersion: l.token})
 	return err
+}
+
+// releaseDetached releases the lock although ctx is done.
+func (l *Lock) releaseDetached(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unlockTimeout)
+	defer cancel()
+	return l.release(ctx)
 }
 
 // abandon releases a lock that may have been granted although TryLock failed. If the release fails, the lock expires.

@@ -271,3 +271,96 @@ func TestTryLockRetriesRequestThatFailsAsItsWaitEnds(t *testing.T) {
 		mustSucceed(t, errorOf(m.network.Client(m.a.address).TryLock(t.Context(), "k", time.Hour, 2*time.Second)))
 	})
 }
+
+func TestCancellationKeepsLockUntilUnlock(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		n := &lockNode{}
+		ctx, cancel := context.WithCancel(t.Context())
+		lock, err := fakeNodeClient(t, n.ServeHTTP).Lock(ctx, "lock", time.Hour)
+		cancel()
+		time.Sleep(time.Minute)
+		if owner, _ := n.read(); err != nil || owner == "" {
+			t.Fatalf("the lock is not held after the cancellation: %v", err)
+		}
+
+		err = lock.Unlock(ctx)
+		if owner, _ := n.read(); err != nil || owner != "" {
+			t.Errorf("Unlock returned %v and left the owner %q, want a release", err, owner)
+		}
+	})
+}
+
+func TestUnlockAtFrozenNodeEndsAtDeadlineOrAfterFiveSeconds(t *testing.T) {
+	for timeout, want := range map[time.Duration]time.Duration{0: 5 * time.Second, time.Second: time.Second, 20 * time.Second: 20 * time.Second} {
+		simulated(t, func(t *testing.T) {
+			n := &lockNode{}
+			lock, err := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.Method == http.MethodDelete {
+					time.Sleep(time.Minute)
+				}
+				n.ServeHTTP(w, r)
+			}).Lock(t.Context(), "lock", time.Hour)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			start := time.Now()
+			expectKind(t, "Unlock", lock.Unlock(ctx), client.ErrUnknown)
+			if took := time.Since(start); took != want {
+				t.Errorf("with a timeout of %v, Unlock took %v, want %v", timeout, took, want)
+			}
+		})
+	}
+}
+
+// The grant is too slow to be used without a renewal. That renewal fails, so TryLock asks again and meets its own lock.
+func TestTryLockReleasesItsOwnUnconfirmedLock(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		n := &lockNode{}
+		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPatch {
+				w.WriteHeader(http.StatusServiceUnavailable)
+				return
+			}
+			if owner, _ := n.read(); owner == "" && r.Method == http.MethodPost {
+				time.Sleep(3 * time.Second)
+			}
+			n.ServeHTTP(w, r)
+		})
+
+		ctx, cancel := context.WithTimeout(t.Context(), 3500*time.Millisecond)
+		defer cancel()
+		_, err := c.TryLock(ctx, "lock", 10*time.Second, time.Minute)
+		expectKind(t, "TryLock", err, client.ErrUnknown)
+		time.Sleep(time.Second)
+		if owner, _ := n.read(); owner != "" {
+			t.Errorf("the lock is still held by %q", owner)
+		}
+	})
+}
+
+func TestUnlockFinishesInBackgroundIfCancelledMidway(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		n := &lockNode{}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		lock, err := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodDelete && ctx.Err() == nil {
+				cancel()
+				panic(http.ErrAbortHandler)
+			}
+			n.ServeHTTP(w, r)
+		}).Lock(ctx, "lock", time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		expectKind(t, "Unlock", lock.Unlock(ctx), client.ErrUnknown)
+		time.Sleep(time.Second)
+		if owner, _ := n.read(); owner != "" {
+			t.Errorf("the lock is still held by %q", owner)
+		}
+	})
+}

@@ -109,7 +109,8 @@ func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error 
 // the writes, Overwrite assumes corruption and writes the remaining keys unconditionally, so any of them may be
 // reverted in that way.
 //
-// An error ends the sequence. Keys that were already restored stay, and it is safe to call Restore again.
+// An error ends the sequence. Keys that were already restored stay, and it is safe to call Restore again. With
+// ErrUnknown, keys that have no result may have been written too.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
 	b = b.only(opts.Key)
 	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, s session, report reportFunc) error {

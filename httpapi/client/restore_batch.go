@@ -60,11 +60,19 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 	}
 
 	isRetry := false
-	return stream.run(ctx, func(attemptCtx context.Context, node *attempt) (lastErr error) {
+	inDoubt := make(map[int]bool) // writes that had an unknown outcome, and have no result yet
+	err := stream.run(ctx, func(attemptCtx context.Context, node *attempt) (lastErr error) {
 		ctx, idle := withIdleTimeout(attemptCtx, idleTimeout)
 		defer idle.stop()
 		attempt := &batchAttempt{ctx, node, time.Now(), isRetry}
 		isRetry = true
+
+		fail := func(i int, err error) {
+			attempt.observeFailure(&operations[i], err)
+			if operations[i].Op != "get" && (errors.Is(err, ErrUnknown) || isUnknownStatus(statusOf(err))) {
+				inDoubt[i] = true
+			}
+		}
 
 		var retries []int
 		received := 0
@@ -73,7 +81,7 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 			if err != nil {
 				lastErr = err
 				for _, i := range pending[received:] {
-					attempt.observeFailure(&operations[i], err)
+					fail(i, err)
 				}
 				break
 			}
@@ -81,9 +89,10 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 			hasFailed := a.Status >= http.StatusInternalServerError || a.Status == http.StatusMisdirectedRequest
 			if hasFailed && !isUnreadable(&a) {
 				lastErr = operationError("POST /db", &a)
-				attempt.observeFailure(&operations[pending[received]], lastErr)
+				fail(pending[received], lastErr)
 				retries = append(retries, pending[received])
 			} else {
+				delete(inDoubt, pending[received])
 				done(attempt, pending[received], a)
 			}
 			received++
@@ -98,6 +107,20 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 		}
 		return lastErr
 	})
+	if len(inDoubt) > 0 {
+		return withUnknownWrites(err)
+	}
+	return err
+}
+
+// withUnknownWrites turns a restore's ErrNotDone, which describes only one request, into ErrUnknown.
+func withUnknownWrites(err error) error {
+	if !errors.Is(err, ErrNotDone) {
+		return err
+	}
+	failure := copyError("POST /db", err)
+	failure.markUnknown("other writes may have taken effect")
+	return failure
 }
 
 func hasCondition(o record.Operation) bool { return o.IfMatch != "" || o.IfNoneMatch != "" }

@@ -6,10 +6,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -47,9 +49,16 @@ func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, 
 		defer close(segments)
 		return b.split(ctx, segments)
 	})
+	var inDoubt atomic.Bool // the group keeps only its first error, but cancels the writes of all workers
 	for range min(streamsPerPrimary*len(plan.partitions), maxStreams) {
 		r := restoreWorker{restoreJob: job, plan: plan, results: results, streams: make(map[*member]*restoreStream)}
-		group.Go(func() error { return r.run(ctx, segments) })
+		group.Go(func() error {
+			err := r.run(ctx, segments)
+			if errors.Is(err, ErrUnknown) {
+				inDoubt.Store(true)
+			}
+			return err
+		})
 	}
 
 	var err error
@@ -67,6 +76,9 @@ func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, 
 		if err := report(batch); err != nil {
 			return err
 		}
+	}
+	if inDoubt.Load() {
+		return withUnknownWrites(err)
 	}
 	return err
 }

@@ -82,6 +82,8 @@ type retrier struct {
 	hadUnknownOutcome bool           // an earlier attempt had an unknown outcome
 	lastReached       error          // the last error other than a dial failure
 
+	untrusted certificateFailure // the target of session.untrusted, unless this call is part of another call
+
 	// Only the longRunning policy uses these fields.
 	reason   error // the most informative error since the last progress
 	notified bool  // Client.Waits has been called since the last progress
@@ -93,6 +95,7 @@ type attemptFunc func(context.Context, *attempt) error
 
 func (s session) newRetrier(call *call) *retrier {
 	r := &retrier{session: s, call: call, policy: s.policyFor(call), start: time.Now()}
+	r.session.untrusted = cmp.Or(s.untrusted, &r.untrusted)
 	if call.idempotencyKey != "" {
 		r.age = s.cluster.pool.startStopwatch()
 	}
@@ -122,7 +125,7 @@ func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 		}
 		r.recordFailure(err)
 		if !r.mayRetry(ctx, err) || !r.backOff(ctx, err) {
-			return r.finalError(ctx, err)
+			return r.untrusted.addTo(r.finalError(ctx, err))
 		}
 	}
 }
@@ -147,6 +150,7 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 	a.timeLeft = effectiveTimeout(ctx, noTimeout)
 	h := r.armHedge(ctx, a, f)
 	err := f(a.ctx, a)
+	a.untrusted.observe(a, err)
 
 	isAnswered := !isTransient(err) || (takesAnyResponse && statusOf(err) != 0)
 	if !isAnswered {
@@ -210,7 +214,8 @@ func (r *retrier) avoidFailedNode(ctx context.Context, a *attempt, err error) {
 	if a.isRouted && !a.nodeWasBusy && !errors.Is(ctx.Err(), context.Canceled) {
 		a.node.avoid()
 	}
-	if turn := a.cluster.turn.Load(); !a.isRouted && a.cluster.nodeAt(turn) == a.node {
+	// Stay with a busy node too, because moving would need new connections.
+	if turn := a.cluster.turn.Load(); !a.isRouted && !a.nodeWasBusy && a.cluster.nodeAt(turn) == a.node {
 		a.cluster.turn.CompareAndSwap(turn, turn+1) // unless another call has already moved on
 	}
 }
@@ -306,7 +311,7 @@ func (r *retrier) backOff(ctx context.Context, err error) bool {
 	}
 	if !r.notified && (endsRound || statusOf(err) != 0) {
 		r.notified = true
-		r.session.reportWait(r.reason)
+		r.session.reportWait(r.untrusted.addTo(r.reason))
 	}
 	notify.Sleep(ctx, failoverBackoff) // if ctx is done, the next attempt reports that
 	return true
@@ -330,11 +335,9 @@ func (r *retrier) finalError(ctx context.Context, err error) error {
 	isRemembered := conditionFailed || reqErr.Status == http.StatusConflict
 	switch {
 	case r.hadUnknownOutcome && !isRemembered:
-		reqErr.Unknown = true
-		reqErr.Detail += "; an earlier attempt may have taken effect"
+		reqErr.markUnknown("an earlier attempt may have taken effect")
 	case conditionFailed && r.mayHaveArrived && !r.call.isRetryable():
-		reqErr.Unknown = true
-		reqErr.Detail += "; an earlier attempt may have changed it"
+		reqErr.markUnknown("an earlier attempt may have changed it")
 	}
 	return err
 }

@@ -27,6 +27,8 @@ type session struct {
 	background       bool          // calls have low priority
 	extraRetry       time.Duration // how much longer than retryTimeout a long-running operation retries
 	toleratesUnknown bool          // the operation handles unknown outcomes, so any write to an unresponsive node may be aborted
+
+	untrusted *certificateFailure // shared by a call and its lookups; nil outside a retry loop
 }
 
 func (c *Client) session() session {

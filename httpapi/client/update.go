@@ -22,12 +22,15 @@ const minConflictBackoff, maxConflictBackoff = 4 * time.Millisecond, 250 * time.
 // again, so f may run several times and should have no side effects. After a minute of conflicts, or when ctx is done,
 // Update returns the last *CheckError.
 //
+// List every key that f reads. Any other key is absent from values, so it looks missing even if it exists. After
+// ErrUnknown, calling Update again could apply the change twice.
+//
 // Operations on the keys that were read must not have a condition, because Update sets one. As with Put, a put replaces
 // the media type, and also the TTL unless it has KeepTTL. Operations on other keys are sent unchanged.
 //
 // The values passed to f may have been read at different moments. So Update returns an error from f only after
 // verifying that the values were consistent.
-func (c *Client) Update(ctx context.Context, keys []string, f func(values map[string]Value) ([]record.Operation, error)) error {
+func (c *Client) Update(ctx context.Context, keys []string, f func(values map[string]Value) ([]Op, error)) error {
 	if err := checkUpdate(ctx); err != nil {
 		return err
 	}
@@ -80,7 +83,7 @@ func (c *Client) readAll(ctx context.Context, keys []string) (readSet, error) {
 
 	gets := make([]record.Operation, len(keys))
 	for i, key := range keys {
-		gets[i] = record.Operation{Op: "get", Record: record.Record{Key: key}}
+		gets[i] = OpGet(key)
 	}
 
 	batch := linesCall(gets)

@@ -27,6 +27,9 @@ const watchIdleTimeout = 45 * time.Second
 // Watch yields the changes in the cluster until ctx is done. The latest state of each key is delivered at least once,
 // and intermediate states may be skipped. See record.EventKind for the events, and docs/guides/watch.md.
 //
+// The watch starts when you range over it, not when Watch returns. With Since "now", wait for the first EventSynced
+// before you make a write that the watch must see.
+//
 // If its node stops or fails, Watch resumes through another node of the cluster. An error ends the sequence. It means
 // that ctx is done, the request is invalid, or no node has served the watch for a minute. Once Watch has received an
 // event, it also keeps retrying for as long as a node reports a lost quorum, and passes that error to Client.Waits.

@@ -16,8 +16,11 @@ import (
 //
 //	{"op":"put","if-match":"1795…","key":"users/7","value":"hello"}
 //	{"op":"add","key":"hits","by":1,"max":100}
+//
+// In a program, build operations with client.OpPut and its siblings.
 type Operation struct {
-	Record
+	Record // its Version is not a condition: see IfMatch
+
 	Op string // "put", "add", "delete", "get", "restore" or "check"; empty if the line has none
 	// For "add": the increment and the bounds of the sum; nil if the line has none.
 	By, Min, Max *int64

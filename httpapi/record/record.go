@@ -32,7 +32,7 @@ type Record struct {
 	Key      string
 	IsPrefix bool          // Key is a common prefix, and the line has nothing else
 	Value    []byte        // nil if the line has no value; an empty value is not nil
-	Version  uint64        // the value's ETag
+	Version  uint64        // the value's ETag; in an Operation, it does not make the write conditional
 	Modified time.Time     // when the value was written
 	Type     string        // the value's media type
 	TTL      time.Duration // remaining time to live, in whole seconds; 0 means no expiry
