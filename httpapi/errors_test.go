@@ -26,8 +26,8 @@ func TestReadAndWriteErrorsMapToHTTPStatuses(t *testing.T) {
 		{"a write that took no effect", partition.ErrUnavailable, "PUT", 503, "nothing took effect; try again"},
 		{"a write at the wrong node", partition.ErrNotPrimary, "PUT", 503, "try again"},
 		{"a write whose id is too old", partition.ErrOldID, "PUT", 503, "try again"},
-		{"a write that may have taken effect", fmt.Errorf("%w: peer2 was lost", partition.ErrUnknown), "PUT", 504, "outcome unknown: peer2 was lost; read before you try again"},
-		{"a delete that may have taken effect", partition.ErrUnknown, "DELETE", 504, "read before"},
+		{"a write that may have taken effect", fmt.Errorf("%w: peer2 was lost", partition.ErrUnknown), "PUT", 504, "outcome unknown: peer2 was lost; the request may have taken effect, or may still do so"},
+		{"a delete that may have taken effect", partition.ErrUnknown, "DELETE", 504, "may still do so"},
 		{"a write with an error that says nothing", plain, "PUT", 504, "outcome unknown: the disk is on fire"},
 		{"a read with an error that says nothing", plain, "GET", 500, "the disk is on fire"},
 	} {

@@ -73,7 +73,7 @@ var sentinels = []struct {
 	code   string
 	advice string
 }{
-	{partition.ErrUnknown, http.StatusGatewayTimeout, errcode.OutcomeUnknown, "; read before you try again"},
+	{partition.ErrUnknown, http.StatusGatewayTimeout, errcode.OutcomeUnknown, "; the request may have taken effect, or may still do so"},
 	{admin.ErrLeft, http.StatusServiceUnavailable, errcode.LeftCluster, ""},
 	{admin.ErrLeaveStalled, http.StatusServiceUnavailable, errcode.LeaveStalled, ""},
 	{partition.ErrNoSpace, http.StatusServiceUnavailable, errcode.NoSpace, ""},

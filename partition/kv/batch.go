@@ -22,7 +22,7 @@ const (
 // ErrBatchDrained ends a batch after Service.Drain.
 var ErrBatchDrained = fmt.Errorf("%w: this node is shutting down: continue on another node", partition.ErrUnavailable)
 
-var errSkipped = errorf(Skipped, "not tried: the outcome of an earlier line for this key is unknown; read the key before you retry")
+var errSkipped = errorf(Skipped, "not tried: the outcome of an earlier line for this key is unknown, and that line may still take effect")
 
 // Batch is a non-atomic stream of independent operations from one client. The caller passes the operations to Execute
 // in groups, so a batch of any length needs memory for only one group. A Batch is not safe for concurrent use.

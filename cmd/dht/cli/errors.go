@@ -54,17 +54,17 @@ func describeFileError(e *fs.PathError) string {
 	return fmt.Sprintf("cannot %s %s: %v", e.Op, e.Path, e.Err)
 }
 
-const (
-	readFirstAdvice = ": read before you retry"
-	maxValueAdvice  = ". For larger values, restart the nodes one at a time with --max-value SIZE, up to 32MiB"
-)
+const maxValueAdvice = ". For larger values, restart the nodes one at a time with --max-value SIZE, up to 32MiB"
+
+// unsafeAdvice removes the advice of nodes before 0.26.0. A read cannot prove that a write has failed.
+var unsafeAdvice = strings.NewReplacer("; read before you try again", "", "; read the key before you retry", "")
 
 // DescribeResult says why an operation of a batch has failed.
 func DescribeResult(result *record.Answer) string {
 	if result.Code == errcode.ValueTooLarge {
 		return result.Detail + maxValueAdvice
 	}
-	return result.Detail
+	return unsafeAdvice.Replace(result.Detail)
 }
 
 // describeRequestError explains why a request failed. It strips the machine-readable prefix from the node's message.
@@ -73,6 +73,8 @@ func describeRequestError(e *client.Error) string {
 	text = strings.TrimPrefix(text, httpapi.ErrNoPeer.Error()+": ")
 
 	switch {
+	case e.Unknown && errors.Is(e.Err, context.DeadlineExceeded) && !IsBadTLS(e.Err):
+		text = "timed out: see 'dht status'" // a rerun with a longer --timeout could apply the write twice
 	case e.Status == 0:
 		text = describeConnError(e.Err)
 	case e.Code == errcode.NoToken: // the node's own advice is for curl
@@ -90,19 +92,21 @@ func describeRequestError(e *client.Error) string {
 	}
 
 	if e.Unknown && !strings.Contains(text, "may have taken effect") { // avoid repeating the warning
-		text = fmt.Sprintf("%s. The request may have taken effect%s", strings.TrimSuffix(text, "."), readFirstAdvice)
+		text = strings.TrimSuffix(text, ".") + ". The request may have taken effect, or may still do so"
 	}
 	return text
 }
 
-// describeConnError says why there was no response.
+// describeConnError says why there was no response. If err also has the failures of other nodes, an unverified
+// certificate takes precedence, because that node is running.
 func describeConnError(err error) string {
 	var unknownHost *net.DNSError
 	var untrusted *tls.CertificateVerificationError
-	var wrongName x509.HostnameError
 	var dial *net.OpError
 
 	switch {
+	case errors.As(err, &untrusted):
+		return describeCertificateError(untrusted)
 	case errors.Is(err, errConnRefused) && errors.As(err, &dial) && dial.Addr != nil:
 		return fmt.Sprintf("no node responds at %s. If your cluster has other nodes, name one: --addr HOST:PORT. "+
 			"If there was a node, restart it. To bootstrap a new, empty cluster: dht serve --data-dir DIR", dial.Addr)
@@ -110,16 +114,22 @@ func describeConnError(err error) string {
 		return fmt.Sprintf("there is no host named %q: check --addr", unknownHost.Name)
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "this node speaks http, not https: write --addr http://HOST:PORT"
-	case errors.As(err, &wrongName):
-		return fmt.Sprintf("the node's certificate is not valid for %q: use a name or address that it has, or add this one to it", wrongName.Host)
-	case errors.As(err, &untrusted):
-		return fmt.Sprintf("the node's certificate is not trusted: %v. Set DHT_CA to the file of the CA that signed it", untrusted.Err)
 	case errors.Is(err, context.DeadlineExceeded):
 		return "timed out: see 'dht status', or raise --timeout"
 	case errors.Is(err, context.Canceled):
 		return "interrupted"
 	}
 	return err.Error()
+}
+
+func describeCertificateError(e *tls.CertificateVerificationError) string {
+	if wrongName, ok := errors.AsType[x509.HostnameError](e); ok {
+		return fmt.Sprintf("the node's certificate is not valid for %q: use a name or address that it has, or add this one to it", wrongName.Host)
+	}
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](e); ok && invalid.Reason == x509.Expired {
+		return fmt.Sprintf("the node's certificate is not trusted: %v. Renew the certificate, or check this machine's clock", e.Err)
+	}
+	return fmt.Sprintf("the node's certificate is not trusted: %v. Set DHT_CA to the file of the CA that signed it", e.Err)
 }
 
 // IsBadTLS reports whether a request has failed because the node and this program disagree about TLS.
@@ -137,11 +147,11 @@ func HTTPStatus(err error) int {
 	return 0
 }
 
-// adviseRerun rewrites the message for an unknown outcome if --idempotency-key was given. A retry is safe then, so it
-// advises running the command again instead of reading first.
+// adviseRerun adds retry advice to the message for an unknown outcome. A rerun is safe only if --idempotency-key was
+// given, because the client's own random key ends with the process.
 func adviseRerun(cmd *cobra.Command, message string) string {
 	if !cmd.Flags().Changed("idempotency-key") {
 		return message
 	}
-	return strings.TrimSuffix(message, readFirstAdvice) + ": run this again within 5 minutes, with the same --idempotency-key"
+	return message + ": run this again within 5 minutes of the first run, with the same --idempotency-key"
 }

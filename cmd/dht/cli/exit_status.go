@@ -22,15 +22,20 @@ type ExitStatus int
 
 func (e ExitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
+// afterUnknownWrites is an error that stopped a command after some of its writes had an unknown outcome.
+type afterUnknownWrites struct{ error }
+
+func (e afterUnknownWrites) Unwrap() error { return e.error }
+
 // ExitCode returns the exit status for the error that has ended a command.
 func (p *Program) ExitCode(err error) int {
 	switch {
 	case !p.parsed, errors.Is(err, ErrUsage):
 		return ExitUsage
+	case errors.Is(err, client.ErrUnknown), errors.As(err, new(afterUnknownWrites)):
+		return ExitUnknownOutcome
 	case errors.Is(err, client.ErrCondition):
 		return ExitConditionFailed
-	case errors.Is(err, client.ErrUnknown):
-		return ExitUnknownOutcome
 	}
 	return ExitError
 }

@@ -15,7 +15,7 @@ import (
 
 // ExitHelp ends the help of every command.
 const ExitHelp = "Exit status: 0 success; 1 error (nothing changed unless the message says so); 2 wrong usage; 3 key not found; " +
-	"4 condition failed; 5 outcome unknown (read before you retry)."
+	"4 condition failed; 5 outcome unknown (the write may still take effect)."
 
 type helpWriter struct {
 	out   io.Writer

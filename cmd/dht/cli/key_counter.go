@@ -19,7 +19,7 @@ type KeyCounter struct {
 	Progress *term.Progress
 	Keys     int
 	Failed   int            // number of failures; callers normally count them in Keys too
-	unknown  bool           // some failed write has an unknown outcome
+	Unknown  int            // number of writes with an unknown outcome, which are not counted in Failed
 	Total    int            // expected number of keys; 0 if unknown
 	Fraction func() float64 // returns the progress from 0 to 1; used if Total is 0; may be nil
 
@@ -106,24 +106,54 @@ func FractionRead(stream io.Reader) func() float64 {
 	}
 }
 
-// Fail counts a failure, and prints it if it is one of the first few.
+// Fail counts a failure that had no effect, and prints it if it is one of the first few.
 func (c *KeyCounter) Fail(what, detail string) {
-	const maxShown = 10
-	if c.Failed <= maxShown {
-		c.Progress.Clear()
-	}
 	c.Failed++
-	if c.Failed <= maxShown {
+	c.showFailure(what, detail)
+}
+
+// FailResult is like Fail for an operation of a batch, whose outcome may be unknown.
+func (c *KeyCounter) FailResult(what string, result *record.Answer) {
+	if isUnknownOutcome(result) {
+		c.Unknown++
+	} else {
+		c.Failed++
+	}
+	c.showFailure(what, DescribeResult(result))
+}
+
+// FailKey is like FailResult, and names the operation by its key.
+func (c *KeyCounter) FailKey(result *record.Answer) {
+	c.FailResult(Truncate(string(httpapi.AppendLine(nil, []byte(result.Key)))), result)
+}
+
+func (c *KeyCounter) showFailure(what, detail string) {
+	const maxShown = 10
+	switch n := c.Failed + c.Unknown; {
+	case n <= maxShown:
+		c.Progress.Clear()
 		fmt.Fprintf(&term.Writer{To: c.Progress.To}, "dht: %s: %s\n", what, detail)
-	} else if c.Failed == maxShown+1 {
+	case n == maxShown+1:
+		c.Progress.Clear()
 		fmt.Fprintln(c.Progress.To, "dht: further failures are not shown")
 	}
 }
 
-// FailKey records a failed operation of a batch, including whether its outcome is unknown.
-func (c *KeyCounter) FailKey(result *record.Answer) {
-	c.unknown = c.unknown || isUnknownOutcome(result)
-	c.Fail(Truncate(string(httpapi.AppendLine(nil, []byte(result.Key)))), DescribeResult(result))
+// Failures returns a phrase such as "2 failed", or "2 failed, 1 with an unknown outcome".
+func (c *KeyCounter) Failures() string {
+	if c.Unknown == 0 {
+		return fmt.Sprintf("%d failed", c.Failed)
+	}
+	return fmt.Sprintf("%d failed, %d with an unknown outcome", c.Failed, c.Unknown)
+}
+
+// StoppedBy returns err, which has stopped the command early. If any write had an unknown outcome, the result sets the
+// exit status accordingly.
+func (c *KeyCounter) StoppedBy(err error) error {
+	if c.Unknown > 0 {
+		return afterUnknownWrites{err}
+	}
+	return err
 }
 
 // isUnknownOutcome reports whether a failed operation of a batch may still have taken effect.
@@ -134,7 +164,7 @@ func isUnknownOutcome(result *record.Answer) bool {
 // Err returns an ExitStatus if anything has failed, and otherwise nil.
 func (c *KeyCounter) Err() error {
 	switch {
-	case c.unknown:
+	case c.Unknown > 0:
 		return ExitStatus(ExitUnknownOutcome)
 	case c.Failed > 0:
 		return ExitStatus(ExitError)

@@ -111,12 +111,26 @@ func probeAddress(ctx context.Context, address string) *client.Error {
 }
 
 // firstResponding returns a client that starts with the first node that responds and has not left its cluster. If no
-// node qualifies, the client uses the addresses in the given order.
+// node qualifies, it starts with a node that fails the TLS handshake, so that the command reports that error instead of
+// a cluster that is down. Otherwise the client uses the addresses in the given order.
 func (p *Program) firstResponding(ctx context.Context, addresses []string) *client.Client {
+	var failures []*client.Error // of the addresses before first
 	first := slices.IndexFunc(addresses, func(address string) bool {
 		notReady := probeAddress(ctx, address)
-		return notReady == nil || (notReady.Status != 0 && !hasLeft(notReady))
+		isMember := notReady == nil || (notReady.Status != 0 && !hasLeft(notReady))
+		if !isMember {
+			failures = append(failures, notReady)
+		}
+		return isMember
 	})
+
+	badTLS := slices.IndexFunc(failures, func(e *client.Error) bool { return IsBadTLS(e) })
+	if first < 0 {
+		first = badTLS
+	} else if badTLS >= 0 {
+		p.Warnf("warning: %s: %s", addresses[badTLS], describeRequestError(failures[badTLS]))
+	}
+
 	if first > 0 {
 		p.Warnf("no response from a member at %s, so this goes to %s", strings.Join(addresses[:first], ", "), addresses[first])
 		addresses = slices.Concat(addresses[first:], addresses[:first])

@@ -88,7 +88,7 @@ dht export --addr other:9876 | dht import -`,
 		}
 		i.count.Progress.Clear()
 		if err != nil {
-			return err
+			return i.count.StoppedBy(err)
 		}
 		return errors.Join(i.summarize(*f.output, f.dryRun), i.count.Err())
 	}, f.FlagGroup)
@@ -161,12 +161,11 @@ func (i *importer) countResult(at importfile.Position, err error) {
 }
 
 func (i *importer) acknowledge(at importfile.Position, result *record.Answer) {
-	var err error
-	if result.Status != http.StatusOK {
-		err = errors.New(cli.DescribeResult(result))
-	}
 	i.lastAcked = at
-	i.countResult(at, err)
+	i.count.Add()
+	if result.Status != http.StatusOK {
+		i.count.FailResult(at.String(), result)
+	}
 }
 
 func (i *importer) write(ctx context.Context) error {
@@ -186,36 +185,46 @@ func (i *importer) write(ctx context.Context) error {
 	case readErr == nil:
 		return nil
 	case isLong && i.source.Plain:
-		return fmt.Errorf("%w. %s before it done, %d failed; to resume after it, import the output of tail -n +%d FILE with the same flags",
-			readErr, i.done(), i.count.Failed, long.Line+1)
+		return fmt.Errorf("%w. %s before it done, %s; to resume after it, import the output of tail -n +%d FILE with the same flags",
+			readErr, i.done(), i.count.Failures(), long.Line+1)
 	case i.count.Keys == 0:
 		return fmt.Errorf("nothing was written: %w", readErr)
 	}
-	return fmt.Errorf("%w; %s before it done, %d failed, and the rest was not read", readErr, i.done(), i.count.Failed)
+	return fmt.Errorf("%w; %s before it done, %s, and the rest was not read", readErr, i.done(), i.count.Failures())
 }
 
-// interrupted wraps a request error with advice on resuming the import. Rows after lastAcked may or may not have been
-// written. The cause comes last in the message, because it may end with a command to copy.
+// interrupted wraps a request error with the counts so far. It advises how to continue only if that writes no row twice.
+// The cause comes last in the message, because it may end with a command to copy.
 func (i *importer) interrupted(err error) error {
-	if i.rows.sentAdds {
-		return fmt.Errorf("%s done, %d failed, and some after them may be done too. A second run would repeat the adds, "+
-			"so check their counters first; the import stopped: %w", i.done(), i.count.Failed, err)
+	line, counted := i.lastAcked.Line, i.count.Keys
+	unanswered := i.rows.drain()
+	i.count.Keys += unanswered
+	i.count.Unknown += unanswered
+	hasGap := i.count.Keys > counted // rows after line may have been written
+
+	summary := fmt.Sprintf("%s done, %s", i.done(), i.count.Failures())
+	switch {
+	case i.succeeded()+i.count.Unknown == 0:
+		summary += ", and you can run this again"
+	case i.rows.sentAdds:
+		summary += ". A second run would repeat the adds"
+	case i.source.Format == importfile.Records && i.source.Plain && !hasGap && i.count.Unknown == 0:
+		if i.count.Failed == 0 {
+			summary = fmt.Sprintf("all lines up to %d are done", line)
+		}
+		summary += fmt.Sprintf(": resume after them with tail -n +%d", line+1)
 	}
-	if i.source.Format == importfile.Records && i.source.Plain && i.lastAcked.Line > 0 {
-		return fmt.Errorf("all lines up to %d are done: run this again, or resume after them with tail -n +%d; the import stopped: %w",
-			i.lastAcked.Line, i.lastAcked.Line+1, err)
-	}
-	return fmt.Errorf("%s done, %d failed, and you can run this again; the import stopped: %w", i.done(), i.count.Failed, err)
+	return fmt.Errorf("%s; the import stopped: %w", summary, err)
 }
 
-func (i *importer) done() string {
-	return english.Count(i.count.Keys-i.count.Failed, i.singular, i.plural)
-}
+func (i *importer) succeeded() int { return i.count.Keys - i.count.Failed - i.count.Unknown }
+
+func (i *importer) done() string { return english.Count(i.succeeded(), i.singular, i.plural) }
 
 func (i *importer) summarize(output cli.OutputFormat, dryRun bool) error {
 	duplicates, err := i.duplicates.Count()
 	repeat := english.Count(duplicates, i.singular+" repeats", i.plural+" repeat")
-	result := map[string]any{"done": i.count.Keys - i.count.Failed, "failed": i.count.Failed, "duplicates": duplicates}
+	result := map[string]any{"done": i.succeeded(), "failed": i.count.Failed, "duplicates": duplicates}
 	switch {
 	case err != nil:
 		result["duplicates"] = nil
@@ -224,7 +233,10 @@ func (i *importer) summarize(output cli.OutputFormat, dryRun bool) error {
 		i.note(fmt.Sprintf("%s an earlier key%s: the later one wins", repeat, i.example))
 	}
 
-	summary := fmt.Sprintf("%s done, %d failed", i.done(), i.count.Failed)
+	summary := fmt.Sprintf("%s done, %s", i.done(), i.count.Failures())
+	if i.count.Unknown > 0 {
+		result["unknown"] = i.count.Unknown
+	}
 	if dryRun {
 		result["format"] = i.source.Format
 		summary = fmt.Sprintf("dry run, format %s: %s would be written, %d failed", i.source.Format, i.done(), i.count.Failed)

@@ -20,8 +20,8 @@ import (
 // the same as sending one batch at a time:
 //
 //   - A batch waits for any earlier batch that shares a key with it, so the later row wins.
-//   - Results are reported in file order, up to the first failed request. Later rows may have been written too, but
-//     importing them again produces the same values.
+//   - Results are reported in file order, up to the first failed request. Later rows may have been written too, and
+//     drain reports those.
 //   - Adds and conditional writes are not safe to repeat, so the first such row switches to one batch at a time.
 //
 // If an overloaded node rejects a batch, the import retries it and also switches to one batch at a time. It never
@@ -39,12 +39,13 @@ const (
 // batchFunc is the signature of Client.Batch.
 type batchFunc func(context.Context, iter.Seq[record.Operation]) iter.Seq2[record.Answer, error]
 
-// pipeline sends the rows of an import. It is not safe for concurrent use, and after an error only wait may be called.
+// pipeline sends the rows of an import. It is not safe for concurrent use, and after an error only wait and drain
+// may be called.
 type pipeline struct {
 	ctx         context.Context
 	batch       batchFunc
 	reachesNode func() bool // reports that there is no proxy; evaluated lazily
-	// report receives each row's result. It is called from within add, flush and finishUntil.
+	// report receives each row's result. It is called from within add, flush, finishUntil and drain.
 	report func(importfile.Position, *record.Answer)
 
 	next     *importBatch            // the batch being filled
@@ -54,6 +55,8 @@ type pipeline struct {
 	sentAdds bool                    // an add has been sent, so a rerun would apply it twice
 	isSerial bool                    // send one batch at a time from now on
 	err      error                   // the error of the first failed batch
+
+	unanswered int // rows of finished batches that have no result, but may have been written
 }
 
 // importBatch holds consecutive rows that are sent together.
@@ -197,12 +200,30 @@ func (p *pipeline) finishOldest() error {
 		b.err = p.execute(b)
 	}
 
+	p.reportResults(b)
+	p.err = b.err
+	return p.err
+}
+
+func (p *pipeline) reportResults(b *importBatch) {
 	for i := range b.results {
 		p.report(b.positions[i], &b.results[i])
 		delete(p.batchOf, b.ops[i].Key)
 	}
-	p.err = b.err
-	return p.err
+	if errors.Is(b.err, client.ErrUnknown) {
+		p.unanswered += len(b.ops) - len(b.results)
+	}
+}
+
+// drain reports the results of the batches that were in flight when a batch failed. It returns the number of rows that
+// have no result, but may have been written.
+func (p *pipeline) drain() (unanswered int) {
+	p.wait()
+	for _, b := range p.inFlight {
+		p.reportResults(b)
+	}
+	p.inFlight = nil
+	return p.unanswered
 }
 
 // isOverload reports whether a request was rejected with 503 or 429, and certainly had no effect.

@@ -133,3 +133,27 @@ func TestImportCountsOmittedAndChangedData(t *testing.T) {
 		}
 	}
 }
+
+func TestImportCountsUnknownOutcomesSeparately(t *testing.T) {
+	const (
+		done    = `{"status":200}` + "\n"
+		failed  = `{"status":503,"detail":"busy"}` + "\n"
+		ended   = `{"status":503,"ended":true,"detail":"the node stops"}` + "\n"
+		unknown = `{"status":504,"outcome":"unknown","detail":"outcome unknown; read before you try again"}` + "\n"
+	)
+	for _, c := range []struct{ response, output, want string }{
+		{done + failed + unknown, "text", "1 line done, 1 failed, 1 with an unknown outcome"},
+		{done + unknown + unknown, "json", `"unknown": 2`},
+		{unknown + ended, "text", "0 lines done, 0 failed, 1 with an unknown outcome"},
+		{done, "text", "1 line done, 0 failed, 2 with an unknown outcome"},
+	} {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, c.response) }))
+		got := dht.At(node.URL).Run(t, strings.Repeat(`{"key":"k","value":"v"}`+"\n", 3), "import", "-", "-o", c.output)
+		node.Close()
+
+		advisesRetry := strings.Contains(got.Stderr, "again") || strings.Contains(got.Stderr, "resume")
+		if got.Status != cli.ExitUnknownOutcome || !strings.Contains(got.Stdout+got.Stderr, c.want) || advisesRetry {
+			t.Errorf("got %+v, want exit status 5, %q and no advice to retry", got, c.want)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package keys
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 
@@ -10,7 +11,6 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
-	"pipelinedht/httpapi/record"
 )
 
 // del holds the state of one dht del invocation.
@@ -144,10 +144,10 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 	}
 
 	var listErr error
-	deletes := func(yield func(record.Operation) bool) {
+	deletes := func(yield func(client.Op) bool) {
 		for r, err := range c.List(ctx, client.Listing{Prefix: prefix}) {
 			listErr = err
-			if err != nil || !yield(record.Operation{Op: "delete", Record: record.Record{Key: r.Key}}) {
+			if err != nil || !yield(client.OpDelete(r.Key, client.Condition{})) {
 				return
 			}
 		}
@@ -155,7 +155,7 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 
 	for result, err := range c.Batch(ctx, deletes) {
 		if err != nil {
-			return true, fmt.Errorf("%w; run this again for the rest", err)
+			return true, stoppedDeleting(count, err)
 		}
 		count.Add()
 		if result.Status == http.StatusOK {
@@ -169,15 +169,26 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 	switch {
 	case count.Keys == 0:
 		return false, listErr
-	case count.Failed == 0 && listErr != nil:
-		return true, fmt.Errorf("%w; run this again for the rest", listErr)
-	case count.Failed > 0: // print the details here, because count.Err only sets the exit status
-		if listErr != nil {
-			d.Warnf("%s", cli.DescribeError(listErr, false))
-		}
-		d.Warnf("%s deleted, %d failed: run this again for the rest", cli.FormatKeyCount(d.deleted), count.Failed)
+	case listErr != nil:
+		return true, stoppedDeleting(count, listErr)
+	case count.Unknown > 0: // print the details here, because count.Err only sets the exit status
+		d.Warnf("%s deleted, %s", cli.FormatKeyCount(d.deleted), count.Failures())
+	case count.Failed > 0:
+		d.Warnf("%s deleted, %s: run this again for the rest", cli.FormatKeyCount(d.deleted), count.Failures())
 	default:
 		d.Warnf("%s deleted", cli.FormatKeyCount(count.Keys))
 	}
 	return true, count.Err()
+}
+
+// stoppedDeleting describes an error that has stopped the deletion of a prefix. It advises no rerun after an unknown
+// outcome: the rerun would succeed, and a delayed delete could then still remove a key that was written afterwards.
+func stoppedDeleting(count *cli.KeyCounter, err error) error {
+	if count.Err() != nil {
+		err = fmt.Errorf("%s; %w", count.Failures(), err)
+	}
+	if count.Unknown > 0 || errors.Is(err, client.ErrUnknown) {
+		return count.StoppedBy(err)
+	}
+	return fmt.Errorf("%w; run this again for the rest", err)
 }

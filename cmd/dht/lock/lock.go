@@ -105,7 +105,7 @@ func runLocked(p *cli.Program, lock *client.Lock, argv []string) error {
 		fmt.Fprintln(p.Stderr, "dht:", err)
 		return cli.ExitStatus(exitNotStarted)
 	case unlockErr != nil:
-		p.Warnf("cannot release the lock, so it is held until it expires: %s", cli.DescribeError(unlockErr, false))
+		p.Warnf("cannot release the lock, so it may be held until it expires: %s", cli.DescribeError(unlockErr, false))
 	}
 
 	status := cmd.ProcessState.ExitCode()
