@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"strconv"
 	"strings"
 	"sync"
@@ -100,10 +101,11 @@ func (c *Crowd) runCaller(ctx context.Context, shared *client.Client, id int, rn
 // call makes one call and records it in the history, unless the client returns ErrNotDone. If such a call took effect
 // anyway, a later read exposes the violation.
 func (c *Crowd) call(ctx context.Context, shared *client.Client, id int, rng *rand.Rand, in lincheck.Input) lincheck.Output {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	if rng.IntN(cancelOneIn) == 0 {
-		defer time.AfterFunc(time.Microsecond<<rng.IntN(cancelScales), cancel).Stop()
+		cause := RandomCause(rng)
+		defer time.AfterFunc(time.Microsecond<<rng.IntN(cancelScales), func() { cancel(cause) }).Stop()
 	}
 
 	called := c.History.Now()
@@ -121,6 +123,18 @@ func (c *Crowd) call(ctx context.Context, shared *client.Client, id int, rng *ra
 		c.History.Record(firstCaller+id, in, out, called)
 	}
 	return out
+}
+
+// RandomCause returns a cause for cancelling a call. Most causes contain another call's error, as in an errgroup.
+func RandomCause(rng *rand.Rand) error {
+	refused := &client.Error{Request: "another call", Status: http.StatusPreconditionFailed}
+	unknown := &client.Error{Request: "another call", Status: http.StatusGatewayTimeout, Unknown: true}
+	causes := []error{
+		context.Canceled, context.DeadlineExceeded, errors.New("the application stops"),
+		client.ErrNotDone, client.ErrUnknown, client.ErrCondition,
+		refused, unknown, errors.Join(refused, unknown), fmt.Errorf("%w: %w", client.ErrLockLost, refused),
+	}
+	return causes[rng.IntN(len(causes))]
 }
 
 func execute(ctx context.Context, c *client.Client, in lincheck.Input) (out lincheck.Output, err error) {
@@ -149,7 +163,7 @@ func execute(ctx context.Context, c *client.Client, in lincheck.Input) (out linc
 
 	refusal, ok := errors.AsType[*client.Error](err)
 	switch {
-	case ok && refusal.Is(client.ErrCondition):
+	case ok && errors.Is(err, client.ErrCondition):
 		out = lincheck.Output{Refused: true}
 		version = refusal.Version
 	case err != nil:
