@@ -24,9 +24,9 @@ type Result struct {
 // BatchAll executes operations, many per request, and returns an error if any of them fails. A missing key is not a
 // failure. Unlike in [Client.Atomic], each operation succeeds or fails on its own.
 //
-// BatchAll always returns one result per operation, in order. The error describes the first failure. It matches
-// ErrUnknown if any write of the batch took effect or may do so, and otherwise ErrNotDone. After ErrUnknown, retry only
-// the operations whose own Result.Err matches ErrNotDone.
+// BatchAll always returns one result per operation, in order. The error matches ErrUnknown if any write of the batch
+// took effect or may do so. In that case, retry only the operations whose own Result.Err matches ErrNotDone. Otherwise
+// the error matches ErrNotDone, and also ErrCondition if only conditions failed.
 func (c *Client) BatchAll(ctx context.Context, operations []Op) ([]Result, error) {
 	results := make([]Result, 0, len(operations))
 	consumed := 0
@@ -74,9 +74,13 @@ func unansweredResult(o *Op, err error, mayBeSent bool) Result {
 	return Result{record.Answer{Record: record.Record{Key: o.Key}, Unknown: failure.Unknown}, failure}
 }
 
-// batchError returns the first failure in results with the outcome of the whole batch, or nil if there is no failure.
+// batchError returns one failure in results with the outcome of the whole batch, or nil if there is no failure.
 func batchError(operations []Op, results []Result) error {
-	first := slices.IndexFunc(results, func(r Result) bool { return r.Err != nil })
+	// Callers often ignore ErrCondition, so it must not hide another failure.
+	first := slices.IndexFunc(results, func(r Result) bool { return r.Err != nil && !errors.Is(r.Err, ErrCondition) })
+	if first < 0 {
+		first = slices.IndexFunc(results, func(r Result) bool { return r.Err != nil })
+	}
 	if first < 0 {
 		return nil
 	}

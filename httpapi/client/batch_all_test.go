@@ -31,6 +31,7 @@ func TestBatchAllReportsOutcomeOfBatchAndOfEachOperation(t *testing.T) {
 		{"only a get succeeds", []client.Op{get, put}, []int{200, 412}, refused, []error{nil, refused}},
 		{"a later write succeeds", []client.Op{put, put}, []int{412, 200}, unknown, []error{refused, nil}},
 		{"a later write is unknown", []client.Op{put, put}, []int{503, 500}, unknown, []error{notDone, unknown}},
+		{"not only conditions fail", []client.Op{put, put}, []int{412, 503}, notDone, []error{refused, notDone}},
 		{"a get times out", []client.Op{get, put}, []int{504, 503}, notDone, []error{notDone, notDone}},
 		{"a truncated response", []client.Op{put, get, fullRequest(), put}, []int{412}, unknown, []error{refused, notDone, unknown, notDone}},
 	} {
@@ -41,7 +42,8 @@ func TestBatchAllReportsOutcomeOfBatchAndOfEachOperation(t *testing.T) {
 			}
 		}).BatchAll(t.Context(), c.ops)
 
-		if !errors.Is(err, c.want) || (c.want == unknown && (errors.Is(err, notDone) || errors.Is(err, refused))) || len(results) != len(c.ops) {
+		matchesMore := (c.want == unknown && errors.Is(err, notDone)) || (c.want != refused && errors.Is(err, refused))
+		if !errors.Is(err, c.want) || matchesMore || len(results) != len(c.ops) {
 			t.Fatalf("%s: got %d results and %v, want %d and %v", c.name, len(results), err, len(c.ops), c.want)
 		}
 		for i, want := range c.wantEach {

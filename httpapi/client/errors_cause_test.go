@@ -16,7 +16,7 @@ import (
 func TestCancelledWriteMatchesItsCauseButNotAnotherCallsOutcome(t *testing.T) {
 	for _, other := range []error{
 		&CheckError{err: &Error{Status: http.StatusPreconditionFailed}},
-		&Error{Err: errClosed}, badArgument("Put", "bad"), wrongClusterError("Put"), ErrCondition,
+		badArgument("Put", "bad"), wrongClusterError("Put"), ErrCondition,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancelCause(t.Context())

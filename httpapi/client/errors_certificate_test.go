@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,4 +44,28 @@ func TestErrorNamesUnverifiedCertificateIfOtherNodesAreDown(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTimeoutAtReachedNodeDoesNotBlameAnotherNodesCertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := NewPipeNetwork(t)
+		slow := network.Serve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPost {
+				time.Sleep(time.Minute)
+			}
+		}))
+		c := network.Client("untrusted:1", slow)
+		c.cluster.pool.transport.DialContext = func(ctx context.Context, kind, address string) (net.Conn, error) {
+			if address == slow {
+				return network.dial(ctx, kind, address)
+			}
+			return nil, &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		if _, err := c.Put(ctx, "k", nil, PutOptions{}); !errors.Is(err, ErrUnknown) || errors.As(err, new(x509.UnknownAuthorityError)) {
+			t.Errorf("got %v, want a plain timeout", err)
+		}
+	})
 }

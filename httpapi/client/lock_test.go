@@ -287,6 +287,11 @@ func TestCancellationKeepsLockUntilUnlock(t *testing.T) {
 		if owner, _ := n.read(); err != nil || owner != "" {
 			t.Errorf("Unlock returned %v and left the owner %q, want a release", err, owner)
 		}
+
+		if _, err := fakeNodeClient(t, n.ServeHTTP).Lock(t.Context(), "lock", time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		expectKind(t, "a second Unlock, under the next holder", lock.Unlock(ctx), client.ErrCondition)
 	})
 }
 

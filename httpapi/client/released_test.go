@@ -179,6 +179,17 @@ var _ = []any{
 	record.Record{Key: text, IsPrefix: yes, Value: []byte{}, Version: large, Modified: time.Time{}, Type: text, TTL: time.Second},
 }
 
+// The typed operations of 0.26.0.
+var (
+	_    func(string) record.Operation                     = client.OpGet
+	_    func(string, []byte, client.PutOptions) client.Op = client.OpPut
+	_    func(string, int64, client.AddOptions) client.Op  = client.OpAdd
+	_, _ func(string, client.Condition) client.Op          = client.OpDelete, client.OpCheck
+
+	_ func(*client.Client, context.Context, []client.Op) ([]client.Result, error) = (*client.Client).BatchAll
+	_                                                                             = client.Result{Answer: record.Answer{}, Err: client.ErrUnknown}
+)
+
 // Programs compare values with these errors and constants.
 func TestReleasedErrorsAndConstantsAreUnchanged(t *testing.T) {
 	all := []error{client.ErrNotDone, client.ErrUnknown, client.ErrCondition, client.ErrDamaged, client.ErrLockLost, client.ErrViewLost,

@@ -238,3 +238,20 @@ func TestImportReportsFailureWhileInputIsBlocked(t *testing.T) {
 		}
 	})
 }
+
+func TestInterruptedImportCountsLaterBatchesAndAdvisesNoResume(t *testing.T) {
+	later := &importBatch{
+		ops: make([]record.Operation, 1), positions: []importfile.Position{{Line: 9}},
+		results: []record.Answer{{Status: http.StatusOK}}, done: make(chan struct{}),
+	}
+	close(later.done)
+	i := &importer{source: &importfile.Source{Format: importfile.Records, Plain: true}, plural: "lines"}
+	i.count = (&cli.Program{Stderr: t.Output()}).NewKeyCounter()
+	i.rows = &pipeline{report: i.acknowledge, inFlight: []*importBatch{later}}
+	i.acknowledge(importfile.Position{Line: 1}, &record.Answer{Status: http.StatusOK})
+
+	const want = "2 lines done, 0 failed; the import stopped: rejected"
+	if got := i.interrupted(errors.New("rejected")); got.Error() != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

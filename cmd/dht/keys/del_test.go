@@ -51,7 +51,7 @@ func TestDelPrefixReportsPartialOutcome(t *testing.T) {
 		status        int
 		says          string
 	}{
-		{"an unknown outcome", `{"status":200}` + "\n" + `{"status":504}`, false, cli.ExitUnknownOutcome, "1 key deleted, 1 failed"},
+		{"an unknown outcome", `{"status":200}` + "\n" + `{"status":504}`, false, cli.ExitUnknownOutcome, "1 key deleted, 0 failed, 1 with an unknown outcome"},
 		{"a refusal", `{"status":200}` + "\n" + `{"status":503}`, false, cli.ExitError, "1 key deleted, 1 failed"},
 		{"a listing that breaks off", `{"status":200}` + "\n" + `{"status":200}`, true, cli.ExitError, "2 keys were deleted, but then: no page"},
 		{"both", `{"status":200}` + "\n" + `{"status":504}`, true, cli.ExitUnknownOutcome, "no page"},
