@@ -28,7 +28,7 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 	}
 	if m, ok := m.(*replica.Commits); ok {
 		for _, c := range m.Partitions {
-			h.router.LearnCommit(c.Partition, m.Version, c.Seq)
+			h.router.LearnCommit(from, c.Partition, m.Version, c.Seq)
 		}
 	}
 

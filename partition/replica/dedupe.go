@@ -20,6 +20,8 @@ import (
 //
 //	MadeAfter 950    The log has all later entries. If the ID is not there, the write is new. Execute it.
 //	MadeAfter 700    It could have been entry 800. Reject it with ErrOldID.
+//	MadeAfter 1,300  A disk rollback has shortened the log. The write would become entry 1,201, where its retry would
+//	                 not search for it. Reject it with ErrOldID.
 //
 // A rejected first attempt has had no effect. Its node makes a new ID, with the commit sequence that came with the
 // rejection, and tries again. A rejected retry ends with "outcome unknown", 504. To make that rare,
@@ -115,16 +117,20 @@ const (
 	isNew              verdict = iota // the operation was never executed
 	isDelayedDuplicate                // a delayed duplicate: a later attempt has already completed
 	isTooOld                          // the log does not reach back far enough to tell
+	isAheadOfLog                      // the log ends before Op.MadeAfter
 	isUnknown                         // the log must be loaded to tell
 )
 
-func (d *dedupe) verdict(op *partition.Op, logStart partition.Seq) verdict {
+func (d *dedupe) verdict(op *partition.Op, log *partition.Position) verdict {
 	later, ok := d.unchanged[op.ID]
 	switch {
 	case ok && op.Attempt < later.attempt:
 		return isDelayedDuplicate
-	case op.MadeAfter+1 < logStart:
+	case op.MadeAfter+1 < log.LogStart:
 		return isTooOld
+	// A sender that cannot rewind would repeat a rejected first attempt forever, so reject only its retries.
+	case op.MadeAfter > log.Last.Seq && (op.CanRewind || op.Attempt > 1):
+		return isAheadOfLog
 	case op.Attempt > 1 && op.MadeAfter < d.from:
 		return isUnknown
 	}

@@ -195,12 +195,17 @@ func (p *primary) checkImport(op *partition.Op) error {
 }
 
 // checkID is called for an operation that dedupe.find did not find. It returns nil only if the operation has certainly
-// never been executed.
+// never been executed, and a retry would find its entry.
 func (p *primary) checkID(op *partition.Op) error {
-	switch p.dedupe.verdict(op, p.log.LogStart) {
+	switch p.dedupe.verdict(op, &p.log) {
 	case isDelayedDuplicate:
 		return partition.ErrNotPrimary
 	case isTooOld:
+		return partition.ErrOldID
+	case isAheadOfLog:
+		if !p.hasLeases() { // MadeAfter may come from this primary's successor, which can execute the operation
+			return errNoLease
+		}
 		return partition.ErrOldID
 	case isUnknown:
 		if !p.dedupe.loading {

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// knownCommit is the highest commit sequence that this node has seen for one partition. It bounds how far back a
+// knownCommit is the newest commit sequence that this node has seen for one partition. It bounds how far back a
 // primary has to look to deduplicate a retried write.
 //
 // Every write carries it as Op.MadeAfter, which says "this write is none of the entries up to here". After a
@@ -18,51 +18,75 @@ import (
 // So the sequence must be recent even on a node that rarely writes. It comes with each response to a write, and
 // primaries also broadcast the commit sequences of their partitions (replica.Commits).
 type knownCommit struct {
-	mu      sync.Mutex
+	mu     sync.Mutex
+	newest commitReport
+}
+
+// commitReport is a commit sequence that a primary has reported.
+type commitReport struct {
 	resetAt partition.Version // ring version at which the log was last reset or rolled back (Row.LostAt)
+	term    partition.Term    // the reporting primary's term; 0 if it is not known
 	seq     partition.Seq
 }
 
-// get returns the highest commit sequence seen since the partition's log was reset at ring version resetAt, or 0.
-func (k *knownCommit) get(resetAt partition.Version) partition.Seq {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.resetAt != resetAt {
-		return 0
-	}
-	return k.seq
+// reportBy returns the report of seq by the primary that row names.
+func reportBy(row *partition.Row, seq partition.Seq) commitReport {
+	return commitReport{resetAt: row.LostAt(), term: row.Term, seq: seq}
 }
 
-// learn records a commit sequence. resetAt is the ring version of the last log reset before that sequence. If a later
-// reset is already known, the sequence is obsolete and is ignored.
-func (k *knownCommit) learn(resetAt partition.Version, seq partition.Seq) {
+// get returns the newest report since the partition's log was reset at ring version resetAt, or the zero report.
+func (k *knownCommit) get(resetAt partition.Version) commitReport {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	switch {
-	case resetAt > k.resetAt:
-		k.resetAt = resetAt
-		k.seq = seq
-	case resetAt == k.resetAt:
-		k.seq = max(k.seq, seq)
+	if k.newest.resetAt != resetAt {
+		return commitReport{}
+	}
+	return k.newest
+}
+
+// learn records a report, unless it is outdated. A later term may have a lower sequence, because the map does not show
+// that replicas were restored from disk images.
+func (k *knownCommit) learn(r commitReport) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	hasAdvanced := r.term > k.newest.term || r.seq > k.newest.seq
+	if r.resetAt > k.newest.resetAt || (r.resetAt == k.newest.resetAt && hasAdvanced) {
+		k.newest = r
 	}
 }
 
-// learnFrom records the commit sequence in the response to a write.
+// replace records a report even if it seems outdated.
+func (k *knownCommit) replace(r commitReport) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.newest = r
+}
+
+// learnFrom records the commit sequence in the response to a write. A primary responds only in the write's own term.
 func (routes *Routes) learnFrom(p partition.ID, out *partition.Outcome, err error) {
-	if err == nil || errors.Is(err, partition.ErrOldID) {
-		routes.commits[p].learn(routes.Table[p].LostAt(), out.Commit)
+	report := reportBy(&routes.Table[p], out.Commit)
+	switch {
+	case err == nil:
+		routes.commits[p].learn(report)
+	case errors.Is(err, partition.ErrOldID): // the known sequence was rejected, possibly for being too high
+		routes.commits[p].replace(report)
 	}
 }
 
 // LearnCommit records the commit sequence that a primary has broadcast for a partition. ringVersion is that of the
 // primary's map. The report is ignored if the partition has been reset since.
-func (r *Router) LearnCommit(p partition.ID, ringVersion partition.Version, seq partition.Seq) {
+func (r *Router) LearnCommit(from partition.NodeID, p partition.ID, ringVersion partition.Version, seq partition.Seq) {
 	routes := r.routes.Load()
-	if int(p) >= len(routes.commits) {
+	if int(p) >= len(routes.commits) || ringVersion < routes.Table[p].LostAt() {
 		return
 	}
-	resetAt := routes.Table[p].LostAt()
-	if resetAt <= ringVersion {
-		routes.commits[p].learn(resetAt, seq)
+
+	// A term is numbered with the ring version at which it began, and lasts at least until this node's version.
+	row := &routes.Table[p]
+	isInTerm := from == row.Primary && partition.Version(row.Term) <= ringVersion && ringVersion <= routes.Version
+	report := reportBy(row, seq)
+	if !isInTerm {
+		report.term = 0
 	}
+	routes.commits[p].learn(report)
 }

@@ -13,7 +13,7 @@ func TestRouterIgnoresCommitPositionsFromBeforePartitionReset(t *testing.T) {
 	r.Adopt(&partition.Map{Version: 1, Table: make([]partition.Row, 2)}, true)
 	learn := func(by partition.Version, seqs ...partition.Seq) {
 		for p, seq := range seqs {
-			r.LearnCommit(partition.ID(p), by, seq)
+			r.LearnCommit(2, partition.ID(p), by, seq)
 		}
 	}
 	learn(1, 300, 400, 1) // the cluster has no third partition
@@ -30,13 +30,13 @@ func TestRouterIgnoresCommitPositionsFromBeforePartitionReset(t *testing.T) {
 	now := r.routes.Load()
 	first, second := &now.commits[0], &now.commits[1]
 	w.prepare(now, 0)
-	if w.Op.MadeAfter != 0 || w.Op.Attempt != 2 || first.get(7) != 0 || second.get(0) != 410 {
+	if w.Op.MadeAfter != 0 || w.Op.Attempt != 2 || first.get(7).seq != 0 || second.get(0).seq != 410 {
 		t.Errorf("the write was made after %d, the partitions are at %d and %d; want 0, 0, 410",
-			w.Op.MadeAfter, first.get(7), second.get(0))
+			w.Op.MadeAfter, first.get(7).seq, second.get(0).seq)
 	}
 	learn(7, 3)
-	first.learn(0, 500) // a late response to a write from before the reset
-	if got := first.get(7); got != 3 {
+	first.learn(commitReport{seq: 500}) // a late response to a write from before the reset
+	if got := first.get(7).seq; got != 3 {
 		t.Errorf("the partition that was reset is at %d, want 3", got)
 	}
 }
@@ -62,8 +62,8 @@ func TestRetrySearchesSameLogRangeForDuplicateAfterUnknownOutcome(t *testing.T) 
 				net := &scriptedNet{replies: append(c.first, done)}
 				r, stop := startRouter(net, mapWithPrimary(1, 2))
 				defer stop()
-				r.LearnCommit(0, 1, 300)
-				time.AfterFunc(minBackoff/2, func() { r.LearnCommit(0, 1, 500) })
+				r.LearnCommit(2, 0, 1, 300)
+				time.AfterFunc(minBackoff/2, func() { r.LearnCommit(2, 0, 1, 500) })
 
 				if _, _, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k")}); err != nil {
 					t.Error(err)
@@ -77,4 +77,19 @@ func TestRetrySearchesSameLogRangeForDuplicateAfterUnknownOutcome(t *testing.T) 
 			})
 		})
 	}
+}
+
+// If Raft was rolled back together with the partition, the shorter log may even have the same term.
+func TestWriteRewindsToCommitSequenceOfRejection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := &scriptedNet{replies: []reply{oldID, done}}
+		r, stop := startRouter(net, mapWithPrimary(1, 2))
+		defer stop()
+		r.LearnCommit(2, 0, 1, 1000)
+
+		if _, _, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k")}); err != nil {
+			t.Error(err)
+		}
+		checkAttempts(t, net.sent, []int{1, 2}, []int{1, 1}, []partition.Seq{1000, 300})
+	})
 }

@@ -10,8 +10,8 @@ import (
 )
 
 // Write executes an operation at the primary of its key, at most once. It retries until the outcome is known,
-// Config.Timeout has passed or ctx is done. It sets op's ID, Attempt, MadeAfter and Term, and takes ownership of
-// Key and Value. The errors are:
+// Config.Timeout has passed or ctx is done. It sets op's ID, Attempt, MadeAfter, CanRewind and Term, and takes
+// ownership of Key and Value. The errors are:
 //
 //   - partition.ErrUnavailable: nothing took effect, and nothing will.
 //   - partition.ErrNoSpace: the same, and retrying soon is pointless.
@@ -101,6 +101,7 @@ func (w *writeAttempts) prepare(routes *Routes, p partition.ID) {
 	op := &w.Op
 	row := &routes.Table[p]
 	op.Term = row.Term
+	op.CanRewind = true
 	op.Attempt++
 	if op.ID == (partition.OpID{}) {
 		op.ID = partition.OpID{
@@ -111,7 +112,7 @@ func (w *writeAttempts) prepare(routes *Routes, p partition.ID) {
 	switch {
 	case !w.ambiguous:
 		op.Attempt = 1
-		op.MadeAfter = routes.commits[p].get(row.LostAt())
+		op.MadeAfter = routes.commits[p].get(row.LostAt()).seq
 		w.resetAt = row.LostAt()
 	case w.resetAt != row.LostAt(): // the log was reset or rolled back, so the old sequence is meaningless
 		op.MadeAfter = 0

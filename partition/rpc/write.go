@@ -26,7 +26,7 @@ func (q *Write) response(c *wire.Coder) { codeOutcome(c, q.Op.Kind, &q.Outcome) 
 func codeOp(c *wire.Coder, op *partition.Op) {
 	hasStamps := op.Condition.IfStamp != nil
 	wire.Byte(c, &op.Kind)
-	c.Flags(&op.Condition.IfAbsent, &op.Condition.IfPresent, &hasStamps, &op.KeepEnd)
+	c.Flags(&op.Condition.IfAbsent, &op.Condition.IfPresent, &hasStamps, &op.KeepEnd, &op.CanRewind)
 
 	wire.Number(c, &op.ID.Node)
 	wire.Number(c, &op.ID.Incarnation)
