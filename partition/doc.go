@@ -87,7 +87,8 @@
 //   - hidden key: the key under which an intent or a receipt is stored. Clients can neither access nor list it.
 //   - pair: two entries, a write and the change of a hidden key, that every replica stores atomically.
 //   - optimistic read: how a read-only transaction avoids intents. A read round reads each key, and a validation round
-//     confirms that no key has changed or has a pending write.
+//     confirms that no key has changed or has a pending write. The validation round is skipped if all keys are
+//     settled: unchanged since a commit that the coordinator knew before the read round.
 //   - barrier: a read's wait for the intent on its key.
 //   - finishing an attempt: a primary's completion of an attempt whose coordinator is gone.
 //

@@ -32,26 +32,31 @@ const (
 	ForgetVote       Rule = "forget vote"        // store Raft's term without the vote in it
 )
 
-// Failpoints in transactions. T1 to T13 name the broken invariants, which package txn documents.
+// Failpoints in transactions. T1 to T14 name the broken invariants, which package txn documents.
 const (
-	IgnoreLocks    Rule = "ignore locks"     // T1: execute a single write although its key is locked
-	CheckUnlocked  Rule = "check unlocked"   // T1: take no lock for a check or a get
-	ForgetIntents  Rule = "forget intents"   // T2: serve without loading the intents
-	SkipBarrier    Rule = "skip barrier"     // T3: read without waiting for an intent
-	ForgetAborts   Rule = "forget aborts"    // T4: decide an attempt that was aborted
-	DecideAnyTerm  Rule = "decide any term"  // T4: decide an attempt of an earlier term
-	IgnoreReceipts Rule = "ignore receipts"  // T4: decide a request again
-	IgnoreDeadline Rule = "ignore deadline"  // T5: decide an attempt after its deadline
-	HideIntents    Rule = "hide intents"     // T6: report no intents to the receipt sweeper and to backups
-	SweepNeeded    Rule = "sweep needed"     // T6: delete an expired receipt although an intent needs it
-	HoldAndWait    Rule = "hold and wait"    // T7: wait for a key without releasing the lower keys
-	SplitPairs     Rule = "split pairs"      // T8: send the entries of a pair in separate messages
-	ResolveAsNew   Rule = "resolve as new"   // T9: append an intent's write as if its timestamp were new
-	RespondEarly   Rule = "respond early"    // T10: respond although a Resolve has failed
-	WatchHidden    Rule = "watch hidden"     // T11: give hidden keys to watches
-	ListHidden     Rule = "list hidden"      // T11: give hidden keys to listings
-	WriteHidden    Rule = "write hidden"     // T11: let a client write a hidden key
-	SkipSecondLook Rule = "skip second look" // T13: skip the validation round of an optimistic read
+	IgnoreLocks      Rule = "ignore locks"       // T1: execute a single write although its key is locked
+	CheckUnlocked    Rule = "check unlocked"     // T1: take no lock for a check or a get
+	ForgetIntents    Rule = "forget intents"     // T2: serve without loading the intents
+	SkipBarrier      Rule = "skip barrier"       // T3: read without waiting for an intent
+	ForgetAborts     Rule = "forget aborts"      // T4: decide an attempt that was aborted
+	DecideAnyTerm    Rule = "decide any term"    // T4: decide an attempt of an earlier term
+	IgnoreReceipts   Rule = "ignore receipts"    // T4: decide a request again
+	IgnoreDeadline   Rule = "ignore deadline"    // T5: decide an attempt after its deadline
+	HideIntents      Rule = "hide intents"       // T6: report no intents to the receipt sweeper and to backups
+	SweepNeeded      Rule = "sweep needed"       // T6: delete an expired receipt although an intent needs it
+	HoldAndWait      Rule = "hold and wait"      // T7: wait for a key without releasing the lower keys
+	SplitPairs       Rule = "split pairs"        // T8: send the entries of a pair in separate messages
+	ResolveAsNew     Rule = "resolve as new"     // T9: append an intent's write as if its timestamp were new
+	RespondEarly     Rule = "respond early"      // T10: respond although a Resolve has failed
+	WatchHidden      Rule = "watch hidden"       // T11: give hidden keys to watches
+	ListHidden       Rule = "list hidden"        // T11: give hidden keys to listings
+	WriteHidden      Rule = "write hidden"       // T11: let a client write a hidden key
+	SkipSecondLook   Rule = "skip second look"   // T13: skip the validation round of an optimistic read
+	SettleNewEntry   Rule = "settle new entry"   // T14: call a key settled despite an entry after the known commit
+	SettleOldEntry   Rule = "settle old entry"   // T14: overlook the entries of earlier terms
+	SettleEarly      Rule = "settle early"       // T14: overlook entries that are appended while the store is read
+	SettleAnyTerm    Rule = "settle any term"    // T14: accept a known commit of another term
+	SettleAnyProcess Rule = "settle any process" // T14: accept a known commit of another incarnation of the primary
 )
 
 // Failpoints in key expiry.

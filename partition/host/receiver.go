@@ -27,12 +27,17 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 		return
 	}
 	if m, ok := m.(*replica.Commits); ok {
-		for _, c := range m.Partitions {
-			h.router.LearnCommit(from, c.Partition, m.Version, c.Seq)
-		}
+		h.learnCommits(from, m)
 	}
 
 	h.core.do(func(core *replica.Node, now health.Instant) { core.Receive(from, inc, m, now) })
+}
+
+// learnCommits passes a broadcast of commit sequences to the router. The sender may be this node.
+func (h *Host) learnCommits(from partition.NodeID, m *replica.Commits) {
+	for _, c := range m.Partitions {
+		h.router.LearnCommit(from, c.Partition, m.Version, c.Seq)
+	}
 }
 
 // Refused reports that a peer's address refused a connection, so its process is gone.

@@ -72,6 +72,11 @@ func (w *rollbackWorld) startFromImages() {
 	w.waitUntilPlaced(10 * time.Second)
 }
 
+func (w *rollbackWorld) restoreImages() {
+	w.killReplicas()
+	w.startFromImages()
+}
+
 func increment(by int64) partition.Op {
 	return partition.Op{Kind: partition.OpAdd, Key: []byte("counter"), Add: partition.Add{By: by}}
 }
@@ -79,8 +84,7 @@ func increment(by int64) partition.Op {
 // Node 3 remembers a commit sequence beyond the end of the restored log.
 func TestWriteAfterImageRestoreAppliesOnceIfResponseIsLost(t *testing.T) {
 	withRollbackWorld(t, func(w *rollbackWorld) {
-		w.killReplicas()
-		w.startFromImages()
+		w.restoreImages()
 
 		w.lossy.toLose.Store(1)
 		if sum := w.write(3, increment(1)).Sum; sum != 1 {
@@ -94,8 +98,7 @@ func TestWriteAfterImageRestoreAppliesOnceIfResponseIsLost(t *testing.T) {
 
 func TestBatchSucceedsAfterImageRestore(t *testing.T) {
 	withRollbackWorld(t, func(w *rollbackWorld) {
-		w.killReplicas()
-		w.startFromImages()
+		w.restoreImages()
 
 		req := &partition.Request{Op: increment(1)}
 		w.node(3).Batch(w.t.Context(), []*partition.Request{req})

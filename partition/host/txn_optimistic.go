@@ -5,29 +5,43 @@ import (
 	"errors"
 	"slices"
 
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/txn"
 )
 
-// optimisticRead executes one of the two rounds of a read-only transaction that takes no locks. Both rounds ask the
-// core for the state of the keys. The first round also reads their records, and the second only serves to confirm that
-// they are unchanged.
+// optimisticRead executes one round of a read-only transaction that takes no locks. Both rounds ask the core for the
+// state of the keys. The read round then reads their records, and checks whether the keys are settled, in which case
+// the coordinator may skip the validation round.
 func (ex *executor) optimisticRead(routes *router.Routes, req *rpc.Looks) error {
+	err := ex.checkLooks(req.Looks, (*replica.Node).Look)
+	if err != nil || !req.AreFirst || mustLock(req.Looks) {
+		return err
+	}
+
+	err = ex.readOptimisticRecords(routes, req.Looks)
+	if err != nil || mustLock(req.Looks) {
+		return err
+	}
+	return ex.checkLooks(req.Looks, (*replica.Node).CheckSettled)
+}
+
+// checkLooks calls check for each key, under the core's lock.
+func (ex *executor) checkLooks(looks []*txn.Look, check func(*replica.Node, *txn.Look, health.Instant)) error {
 	now := ex.core.clock() // reading the clock is a system call, so do it outside the lock
-	err := ex.core.query(func(core *replica.Node) error {
-		for _, l := range req.Looks {
-			core.Look(l, now)
+	return ex.core.query(func(core *replica.Node) error {
+		for _, l := range looks {
+			check(core, l, now)
 		}
 		return nil
 	})
+}
 
-	mustLock := slices.ContainsFunc(req.Looks, func(l *txn.Look) bool { return !l.AtRest })
-	if err != nil || !req.AreFirst || mustLock {
-		return err
-	}
-	return ex.readOptimisticRecords(routes, req.Looks)
+// mustLock reports whether the optimistic read has failed, so that the coordinator will lock the keys.
+func mustLock(looks []*txn.Look) bool {
+	return slices.ContainsFunc(looks, func(l *txn.Look) bool { return !l.AtRest })
 }
 
 // readOptimisticRecords reads the records for the read round of an optimistic read. It stops once the values exceed

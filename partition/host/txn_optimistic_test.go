@@ -87,11 +87,13 @@ func isSameResult(a, b txn.Result) bool {
 	return isSameTTL && a.Outcome == b.Outcome && a.Expires == b.Expires && bytes.Equal(a.Value, b.Value)
 }
 
-// interruptedLooks calls between before the second looks of a request.
+// interruptedLooks forces a validation round by knowing no commits, and calls between before that round.
 type interruptedLooks struct {
 	txn.Cluster
 	between func()
 }
+
+func (interruptedLooks) KnownCommit(partition.ID) txn.KnownCommit { return txn.KnownCommit{} }
 
 func (c interruptedLooks) Look(looks []txn.Look) {
 	if !looks[0].IsFirst() {

@@ -93,6 +93,5 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 // newLogRecords returns the minimum number of log records that a transfer gives a new replica, if available.
 //
 // The replica needs no older records to catch up if it later falls behind. If it becomes primary, it also needs none to
-// deduplicate in-flight writes: broadcastCommits keeps their Op.MadeAfter within half this many entries of the commit
-// sequence.
+// deduplicate in-flight writes, because broadcastCommits keeps their Op.MadeAfter recent.
 func (c *Config) newLogRecords() partition.Seq { return partition.Seq(c.LogRecords / 8) }

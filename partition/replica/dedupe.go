@@ -195,11 +195,10 @@ func outcomeOf(r *partition.LogRecord, commit partition.Seq) partition.Outcome {
 	return out
 }
 
-// broadcastCommits sends all peers the commit sequence of each partition that has advanced by half of newLogRecords (16
-// entries by default) since its last broadcast. If a peer may have missed a message, all partitions are included.
+// broadcastCommits sends all peers, and this node's own router, the commit sequence of each partition that has advanced
+// since its last broadcast. If a peer may have missed a message, all partitions are included.
 func (n *Node) broadcastCommits() {
 	all := n.broadcastAll
-	threshold := max(n.cfg.newLogRecords()/2, 1)
 	n.broadcastAll = false
 
 	var advanced []Committed
@@ -209,7 +208,7 @@ func (n *Node) broadcastCommits() {
 		}
 
 		p := r.primary
-		hasAdvanced := p.log.Commit-p.broadcastCommit >= threshold
+		hasAdvanced := p.log.Commit > p.broadcastCommit
 		mayBeMissed := all && p.log.Commit > 0
 		if hasAdvanced || mayBeMissed {
 			p.broadcastCommit = p.log.Commit
@@ -221,6 +220,7 @@ func (n *Node) broadcastCommits() {
 	}
 
 	m := &Commits{Version: n.m.Version, Partitions: advanced}
+	n.out.ready.Commits = m
 	for i := range n.m.Peers {
 		p := &n.m.Peers[i]
 		if p.ID != n.cfg.Self && p.State != partition.Down {

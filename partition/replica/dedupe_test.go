@@ -183,7 +183,7 @@ func TestCommitPositionsAreBroadcastToPeersWithoutReplica(t *testing.T) {
 		entries int
 		lost    bool          // a connection broke
 		want    partition.Seq // 0: no node gets one
-	}{{15, false, 0}, {1, false, 16}, {0, false, 0}, {15, false, 0}, {200, false, 231}, {1, true, 232}} {
+	}{{0, false, 0}, {1, false, 1}, {0, false, 0}, {200, false, 201}, {0, true, 201}, {0, false, 0}} {
 		f.write(c.entries, now)
 		if c.lost {
 			n.ReportMessageLoss(5, now)

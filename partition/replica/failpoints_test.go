@@ -74,16 +74,20 @@ func TestSimulationDetectsInjectedTransactionBugs(t *testing.T) {
 }
 
 func TestSimulationDetectsSkippedReadValidation(t *testing.T) {
-	failpoint.Set(t, failpoint.SkipSecondLook)
-	const maxHistories = 2000 // it is caught within 100
-	first := failpointSeed(t)
-	for i := range uint64(maxHistories) {
-		if _, err := playAudits(first + i); err != nil {
-			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
-			return
-		}
+	for _, rule := range []failpoint.Rule{failpoint.SkipSecondLook, failpoint.SettleNewEntry, failpoint.SettleEarly, failpoint.SettleOldEntry} {
+		t.Run(string(rule), func(t *testing.T) {
+			failpoint.Set(t, rule)
+			const maxHistories = 400 // each is caught within 100
+			first := failpointSeed(t)
+			for i := range uint64(maxHistories) {
+				if _, err := playAudits(first + i); err != nil {
+					t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
+					return
+				}
+			}
+			t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
+		})
 	}
-	t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
 }
 
 // The oracle normally detects a bug first. With the oracle disabled, each workload must detect it from the responses

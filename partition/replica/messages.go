@@ -339,7 +339,8 @@ func (m *Drop) code(c *wire.Coder) {
 }
 
 // Commits carries commit sequences of partitions that the sender leads. Other nodes attach them to the writes that they
-// route (partition.Op.MadeAfter), so that retries can be deduplicated; see dedupe.go.
+// route (partition.Op.MadeAfter), so that retries can be deduplicated; see dedupe.go. The sequences also let
+// read-only transactions finish in one round (txn.KnownCommit).
 type Commits struct {
 	// Version is the version of the sender's map. The receiver must ignore a partition's sequence if the partition was
 	// reset or rolled back after this version (Row.LostAt).

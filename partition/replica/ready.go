@@ -15,6 +15,8 @@ type Ready struct {
 	Changes     []partition.Change
 	// Committed has the newly committed entries of users' keys in watched partitions (Node.Watch), in log order.
 	Committed []CommittedEntry
+	// Commits is the broadcast that this node is sending to its peers, for its own router. It is usually nil.
+	Commits *Commits
 	// Dropped has the replicas that this node's proposals have removed from in-sync sets, once for each partition. It
 	// is only for logging.
 	Dropped []DroppedReplica

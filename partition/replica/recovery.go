@@ -84,6 +84,7 @@ func (p *primary) finishRecovery() {
 
 	p.logTail = logTail{base: p.log.Last}
 	p.dedupe = newDedupe(p.log.Last.Seq)
+	p.recent.from = p.log.Last.Seq
 	p.adoptIntents()
 	p.forgetDetachedReplicas()
 

@@ -32,7 +32,7 @@ type simulation struct {
 	cuts               map[[2]partition.NodeID]bool
 	held               map[[2]partition.NodeID]time.Duration // messages on a link are delayed until this time
 	blackholed         map[[2]partition.NodeID]bool          // links that drop large messages, as with a wrong MTU
-	oldRelease         map[partition.NodeID]bool             // nodes that act like a release without slow-node detection
+	oldRelease         map[partition.NodeID]bool             // nodes that act like a release without slow-node detection or one-round reads
 	rate               int                                   // bytes per second of each connection; 0 is unlimited
 	jammed             map[simConn]time.Duration             // a lost message blocks the connection until this time
 	lastArrival        map[simConn]time.Duration             // arrival time of each connection's last message

@@ -102,6 +102,9 @@ func playAudits(seed uint64) (*simulation, error) {
 	w := faultFreeCluster(seed)
 	defer w.stopSessions()
 	w.addTransactions(workloadKind{"audits", newAudits})
+	if seed%3 == 0 {
+		w.oldRelease = map[partition.NodeID]bool{w.raft.latest().Table[0].Primary: true}
+	}
 
 	// An audit needs many consecutive messages. Start without faults and keep loss rates low, or few audits would reach
 	// their validation round.
@@ -141,7 +144,7 @@ func TestAuditsSeeNoTornState(t *testing.T) {
 	})
 
 	t.Log(&counts)
-	if histories >= 50 && (counts.readUnlocked == 0 || counts.failedValidations == 0) {
+	if histories >= 50 && (counts.readInOneRound == 0 || counts.readInTwoRounds == 0 || counts.failedValidations == 0) {
 		t.Error("the histories did too little to show anything")
 	}
 }

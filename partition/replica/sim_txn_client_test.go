@@ -35,10 +35,11 @@ type simRequest struct {
 
 // simSend is one send of a request to a node.
 type simSend struct {
-	request     *simRequest
-	isOver      bool
-	hadNoEffect bool // the node reported that nothing took effect
-	wasFirst    bool // the response was not marked as Repeated
+	request      *simRequest
+	isOver       bool
+	hadNoEffect  bool // the node reported that nothing took effect
+	wasFirst     bool // the response was not marked as Repeated
+	wasValidated bool // the last optimistic read had a validation round
 }
 
 func (r *simRequest) String() string {
@@ -205,8 +206,10 @@ func (x *simTxns) checkSend(send *simSend, resp *txn.Response, err error) {
 		} else if !resp.Committed {
 			x.counts.refused++
 		}
-		if resp.Unlocked {
-			x.counts.readUnlocked++
+		if resp.Unlocked && !send.wasValidated {
+			x.counts.readInOneRound++
+		} else if resp.Unlocked {
+			x.counts.readInTwoRounds++
 		} else if r.onlyReads() && len(r.Lines) > 1 {
 			x.counts.readLocked++
 		}

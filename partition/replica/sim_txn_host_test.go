@@ -86,6 +86,7 @@ func (n *simNode) readOptimistically(l *txn.Look, respond func(*txn.Look, error)
 				l.Value = stored.Record.Value
 			}
 		}
+		n.core.CheckSettled(l, n.clock())
 		respond(l, nil)
 	})
 }

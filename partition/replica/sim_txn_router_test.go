@@ -119,6 +119,24 @@ func (s *simSession) stall(home partition.ID) {
 
 func (s *simSession) PartitionOf(key []byte) partition.ID { return partition.Of(key, simPartitions) }
 
+// KnownCommit usually returns the newest commit that a router could have learned, and sometimes an older one or none.
+func (s *simSession) KnownCommit(id partition.ID) txn.KnownCommit {
+	w, m := s.n.w, s.n.core.m
+	row := &m.Table[id]
+	peer, _ := m.Peer(row.Primary)
+	known := txn.KnownCommit{Term: row.Term, Incarnation: peer.Incarnation}
+
+	core := w.node(row.Primary).core
+	if core == nil || w.rng.IntN(8) == 0 {
+		return known
+	}
+	if p, err := core.servingPrimary(id, row.Term); err == nil {
+		lag := partition.Seq(w.rng.IntN(2) * w.rng.IntN(4))
+		known.Seq = p.log.Commit - min(lag, p.log.Commit)
+	}
+	return known
+}
+
 func (s *simSession) Level() partition.Level { return s.n.core.m.Level }
 
 func (s *simSession) Now() (partition.Time, error) {
@@ -190,11 +208,15 @@ func (s *simSession) Send(steps ...*txn.Step) {
 // Look sends each key of an optimistic read in its own message. Some are delayed for the duration of a few writes.
 func (s *simSession) Look(looks []txn.Look) {
 	w, open := s.n.w, len(looks)
+	s.send.wasValidated = !looks[0].IsFirst()
 	for i := range looks {
 		l, isFirst := &looks[i], looks[i].IsFirst()
 		to := w.node(s.n.core.m.Table[s.PartitionOf(l.Key)].Primary)
 		sent := new(txn.Look)
 		size := transmit(w, l.CodeRequest, sent.CodeRequest)
+		if w.oldRelease[s.n.id] || w.oldRelease[to.id] {
+			sent.HasKnown = false
+		}
 
 		serve := func(respond func(*txn.Look, error)) {
 			to.after(w.optimisticReadDelay(), func() { to.readOptimistically(sent, respond) })

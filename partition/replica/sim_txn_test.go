@@ -36,13 +36,13 @@ type simTxns struct {
 type txnCounts struct {
 	histories, committed, refused, repeats, reused, died, finishedCommits, finishedAborts, readsWaited, swept int
 
-	readUnlocked, readLocked, failedValidations int // for read-only requests with several keys
+	readInOneRound, readInTwoRounds, readLocked, failedValidations int // for read-only requests with several keys
 }
 
 func (c *txnCounts) all() []*int {
 	return []*int{
 		&c.histories, &c.committed, &c.refused, &c.repeats, &c.reused, &c.died, &c.finishedCommits, &c.finishedAborts,
-		&c.readsWaited, &c.swept, &c.readUnlocked, &c.readLocked, &c.failedValidations,
+		&c.readsWaited, &c.swept, &c.readInOneRound, &c.readInTwoRounds, &c.readLocked, &c.failedValidations,
 	}
 }
 
@@ -55,9 +55,9 @@ func (c *txnCounts) add(other *txnCounts) {
 func (c *txnCounts) String() string {
 	return fmt.Sprintf("%d histories with transactions: %d committed, %d refused, %d repeats got the first response, "+
 		"%d reused idempotency keys refused, %d coordinators killed at a step, %d attempts finished as committed and %d as aborted, "+
-		"%d reads waited for an intent, %d receipts swept, %d audits without locks and %d with, %d second looks refused",
+		"%d reads waited for an intent, %d receipts swept, %d audits in one round, %d in two and %d with locks, %d second looks refused",
 		c.histories, c.committed, c.refused, c.repeats, c.reused, c.died, c.finishedCommits, c.finishedAborts,
-		c.readsWaited, c.swept, c.readUnlocked, c.readLocked, c.failedValidations)
+		c.readsWaited, c.swept, c.readInOneRound, c.readInTwoRounds, c.readLocked, c.failedValidations)
 }
 
 // newMixedSimulation returns a random simulation, which includes transactions for half of the seeds.

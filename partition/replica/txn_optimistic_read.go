@@ -4,6 +4,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/txn"
 )
@@ -13,7 +14,8 @@ import (
 
 // Look handles one key of an optimistic (lock-free) read. It sets l.AtRest only if the key is unchanged and an ordinary
 // read would succeed without waiting. In the read round it also records the log position in l.Since, and the caller
-// then reads the key from the store. That read needs no CheckRead, because the validation round covers it.
+// then reads the key from the store and calls CheckSettled. That read needs no CheckRead, because CheckSettled or the
+// validation round covers it.
 func (n *Node) Look(l *txn.Look, now health.Instant) {
 	n.setTime(now)
 	n.usedAt = n.now
@@ -29,12 +31,35 @@ func (n *Node) Look(l *txn.Look, now health.Instant) {
 	if l.IsFirst() {
 		l.Since = partition.EntryID{Term: p.row.Term, Seq: p.log.Last.Seq}
 	}
-	l.AtRest = p.isUnchanged(l)
+	l.AtRest = p.isUnchanged(l, l.Since.Seq)
 }
 
-// isUnchanged reports whether the key has not been written since the read round, and an ordinary read of it would
-// succeed without waiting (T13 in package txn).
-func (p *primary) isUnchanged(l *txn.Look) bool {
+// CheckSettled ends the read round for one key, after the caller has read the store. It sets l.Commit and
+// l.IsUnchangedSinceKnown, from which the coordinator decides whether it needs a validation round (T14 in package txn).
+func (n *Node) CheckSettled(l *txn.Look, now health.Instant) {
+	n.setTime(now)
+	if !l.HasKnown { // an older coordinator could not decode l.Commit
+		return
+	}
+	p, err := n.servingPrimary(partition.Of(l.Key, len(n.replicas)), l.Since.Term)
+	if err != nil {
+		return
+	}
+
+	l.Commit = txn.KnownCommit{Term: p.row.Term, Incarnation: n.cfg.Incarnation, Seq: p.log.Commit}
+	l.IsUnchangedSinceKnown = p.isUnchanged(l, l.Known.Seq)
+
+	if failpoint.On(failpoint.SettleNewEntry) {
+		l.IsUnchangedSinceKnown = p.isUnchanged(l, l.Since.Seq)
+	}
+	if failpoint.On(failpoint.SettleEarly) {
+		l.IsUnchangedSinceKnown = !p.recent.mayHave(l.Key, l.Known.Seq, l.Since.Seq)
+	}
+}
+
+// isUnchanged reports whether the key has no entry after the sequence since, and an ordinary read of it would succeed
+// without waiting (T13 in package txn).
+func (p *primary) isUnchanged(l *txn.Look, since partition.Seq) bool {
 	lock := p.locks[string(l.Key)]
 	if lock != nil && lock.blocksReads() {
 		return false
@@ -46,7 +71,7 @@ func (p *primary) isUnchanged(l *txn.Look) bool {
 			return false
 		}
 	}
-	return p.checkRead(l.Key) == nil && !p.recent.mayHave(l.Key, l.Since.Seq, p.log.Last.Seq)
+	return p.checkRead(l.Key) == nil && !p.recent.mayHave(l.Key, since, p.log.Last.Seq)
 }
 
 // recentEntries is how many entries a partition may append between the two rounds of an optimistic read before
@@ -55,22 +80,28 @@ const recentEntries = 128
 
 // recentKeys is a ring buffer of the key hashes of a term's newest entries. It lets the primary validate an optimistic
 // read without reading the store, and without conflicts from writes to other keys.
-type recentKeys [recentEntries]uint32
+type recentKeys struct {
+	from   partition.Seq // entries up to and including this sequence are of earlier terms, and were not added
+	hashes [recentEntries]uint32
+}
 
-func (r *recentKeys) add(key []byte, seq partition.Seq) { r[seq%recentEntries] = recentHash(key) }
+func (r *recentKeys) add(key []byte, seq partition.Seq) {
+	r.hashes[seq%recentEntries] = recentHash(key)
+}
 
 // mayHave reports whether an entry in (after, last] may have the key. last is the newest entry that was added.
 func (r *recentKeys) mayHave(key []byte, after, last partition.Seq) bool {
 	if after == last {
 		return false
 	}
-	if last-after > recentEntries {
+	includesEarlierTerm := after < r.from && !failpoint.On(failpoint.SettleOldEntry)
+	if includesEarlierTerm || after > last || last-after > recentEntries {
 		return true
 	}
 
 	hash := recentHash(key)
 	for seq := after + 1; seq <= last; seq++ {
-		if r[seq%recentEntries] == hash {
+		if r.hashes[seq%recentEntries] == hash {
 			return true
 		}
 	}

@@ -84,3 +84,55 @@ func TestOptimisticReadFailsValidationAfterTTLRenewal(t *testing.T) {
 		t.Error("the look has passed a renewal")
 	}
 }
+
+func TestKeyIsNotSettledIfPrimaryChangesDuringStoreRead(t *testing.T) {
+	for name, c := range map[string]struct {
+		during func(n *Node)
+		want   bool
+	}{
+		"nothing happens":   {func(*Node) {}, true},
+		"the leases expire": {func(n *Node) { n.setTime(start.Add(time.Minute)) }, false},
+		"the term ends":     {func(n *Node) { n.SetMap(nextMap(n, func(row *partition.Row) { row.Term++ }), start) }, false},
+	} {
+		n := newServingPrimary(inSync(1, 2))
+		l := readRound(t, n, "k")
+		l.HasKnown = true
+
+		c.during(n)
+		if n.CheckSettled(l, start); l.IsUnchangedSinceKnown != c.want {
+			t.Errorf("%s: the key is settled: %t, want %t", name, l.IsUnchangedSinceKnown, c.want)
+		}
+	}
+}
+
+func TestReadRoundReportsOnlyCommittedEntriesAndOnlyIfAsked(t *testing.T) {
+	f := filler{T: t, n: newServingPrimary(onePartition(1))}
+	f.write(3, start)
+	if accepted, _, err := f.n.Propose(1, putOp(100), Lookup{}, start, 1000); !accepted {
+		t.Fatal(err)
+	}
+
+	l := readRound(t, f.n, "other")
+	if f.n.CheckSettled(l, start); l.Commit != (txn.KnownCommit{}) {
+		t.Errorf("an older coordinator gets %+v, which it cannot decode", l.Commit)
+	}
+	l.HasKnown = true
+	if f.n.CheckSettled(l, start); l.Commit.Seq != 3 {
+		t.Errorf("got the commit sequence %d, want 3", l.Commit.Seq)
+	}
+}
+
+// An entry of an earlier term may have been committed only by this term's recovery, after the read began.
+func TestKeyIsNotSettledIfKnownCommitPrecedesTerm(t *testing.T) {
+	f := filler{T: t, n: newServingPrimary(onePartition(1))}
+	f.write(3, start)
+	f.n.SetMap(nextMap(f.n, func(row *partition.Row) { row.Term++ }), start)
+
+	for known, want := range map[partition.Seq]bool{0: false, 2: false, 3: true, 4: false} {
+		l := readRound(t, f.n, "k")
+		l.HasKnown, l.Known.Seq = true, known
+		if f.n.CheckSettled(l, start); l.IsUnchangedSinceKnown != want {
+			t.Errorf("with the known commit %d, the key is settled: %t, want %t", known, l.IsUnchangedSinceKnown, want)
+		}
+	}
+}

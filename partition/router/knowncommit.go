@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // knownCommit is the newest commit sequence that this node has seen for one partition. It bounds how far back a
@@ -17,6 +18,9 @@ import (
 //
 // So the sequence must be recent even on a node that rarely writes. It comes with each response to a write, and
 // primaries also broadcast the commit sequences of their partitions (replica.Commits).
+//
+// A read-only transaction also sends the sequence, to avoid its validation round (txn.KnownCommit). A sequence of an
+// earlier term is good enough for a write, but not for such a read.
 type knownCommit struct {
 	mu     sync.Mutex
 	newest commitReport
@@ -60,6 +64,29 @@ func (k *knownCommit) replace(r commitReport) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.newest = r
+}
+
+// commitInTerm returns the newest commit that the partition's current primary has reported. Its Seq is 0 if there is none.
+func (routes *Routes) commitInTerm(p partition.ID) txn.KnownCommit {
+	row := &routes.Table[p]
+	primary, _ := routes.Peer(row.Primary) // a restart begins a new term, so a term has one incarnation
+	known := txn.KnownCommit{Term: row.Term, Incarnation: primary.Incarnation}
+	if report := routes.commits[p].get(row.LostAt()); report.term == row.Term {
+		known.Seq = report.seq
+	}
+	return known
+}
+
+// learnFromRead records the commit sequence in the response to an optimistic read. Without this, a node that has missed
+// a broadcast would need two rounds until the partition's next write.
+func (routes *Routes) learnFromRead(l *txn.Look) {
+	if l.Commit == l.Known {
+		return
+	}
+	p := routes.PartitionOf(l.Key)
+	if l.Commit.HasSamePrimary(routes.commitInTerm(p)) {
+		routes.commits[p].learn(reportBy(&routes.Table[p], l.Commit.Seq))
+	}
 }
 
 // learnFrom records the commit sequence in the response to a write. A primary responds only in the write's own term.

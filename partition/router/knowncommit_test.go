@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 func TestRouterIgnoresCommitPositionsFromBeforePartitionReset(t *testing.T) {
@@ -92,4 +93,39 @@ func TestWriteRewindsToCommitSequenceOfRejection(t *testing.T) {
 		}
 		checkAttempts(t, net.sent, []int{1, 2}, []int{1, 1}, []partition.Seq{1000, 300})
 	})
+}
+
+func TestOptimisticReadUsesOnlyCommitsOfCurrentPrimary(t *testing.T) {
+	for name, c := range map[string]struct {
+		from    partition.NodeID
+		version partition.Version
+		want    partition.Seq
+	}{
+		"from the start of the term": {2, 5, 300},
+		"from the current map":       {2, 7, 300},
+		"from an earlier term":       {2, 4, 0},
+		"from a later map":           {2, 8, 0},
+		"from a diverged node":       {3, 7, 0},
+	} {
+		r := New(t.Context(), Config{})
+		m := mapWithPrimary(5, 2)
+		m.Version = 7
+		r.Adopt(m, true)
+
+		r.LearnCommit(c.from, 0, c.version, 300)
+		if got := r.Routes().commitInTerm(0).Seq; got != c.want {
+			t.Errorf("after a broadcast %s, the known commit is %d, want %d", name, got, c.want)
+		}
+
+		r.Adopt(mapWithPrimary(9, 2), true)
+		r.Routes().learnFromRead(&txn.Look{Commit: txn.KnownCommit{Term: 5, Incarnation: 1, Seq: 400}})
+		if got := r.Routes().commitInTerm(0).Seq; got != 0 {
+			t.Errorf("%s: the next term starts with the known commit %d, want 0", name, got)
+		}
+
+		r.LearnCommit(2, 0, 9, 100)
+		if got := r.Routes().commitInTerm(0).Seq; got != 100 {
+			t.Errorf("%s: after a rollback, the known commit is %d, want 100", name, got)
+		}
+	}
 }

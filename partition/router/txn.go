@@ -81,6 +81,9 @@ func (r *Router) NewSession(ctx context.Context) (*Session, error) {
 // PartitionOf implements txn.Cluster.
 func (s *Session) PartitionOf(key []byte) partition.ID { return s.routes.PartitionOf(key) }
 
+// KnownCommit implements txn.Cluster.
+func (s *Session) KnownCommit(p partition.ID) txn.KnownCommit { return s.routes.commitInTerm(p) }
+
 // Level implements txn.Cluster.
 func (s *Session) Level() partition.Level { return s.routes.Level }
 
@@ -242,6 +245,9 @@ func (s *Session) sendReads(looks []*txn.Look) {
 	err := stepError(s.r.call(s.retry.Caller, s.routes, s.PartitionOf(looks[0].Key), req))
 	for _, l := range looks {
 		l.Err = err
+		if err == nil && req.AreFirst {
+			s.routes.learnFromRead(l)
+		}
 	}
 }
 

@@ -76,7 +76,7 @@ func (q *Looks) Lane() (lane partition.Lane, longPoll bool) {
 
 // size estimates the encoded size of the request or the response.
 func (q *Looks) size(response bool) (bytes int) {
-	const numberBytes = 32
+	const numberBytes = 40
 	for _, l := range q.Looks {
 		if response {
 			bytes += numberBytes + len(l.Value)

@@ -66,6 +66,19 @@ var txnSamples = map[string]txnSample{
 		},
 		request: "660101016b000000", response: "0003090507ac020176",
 	},
+	// Apart from a flag and the value of a number, the request is the one above, so older primaries can decode it.
+	"first looks with a known commit": {
+		new: func() Call {
+			return &Looks{AreFirst: true, Looks: []*txn.Look{{Key: []byte("k"), Get: true, HasKnown: true, Known: txn.KnownCommit{Seq: 3}}}}
+		},
+		respond: func(q Call) {
+			l := q.(*Looks).Looks[0]
+			l.AtRest, l.Since = true, partition.EntryID{Term: 9, Seq: 5}
+			l.Existed, l.Stamp, l.Expires, l.Value = true, 7, 300, []byte("v")
+			l.IsUnchangedSinceKnown, l.Commit = true, txn.KnownCommit{Term: 9, Incarnation: 2, Seq: 4}
+		},
+		request: "660103016b000300", response: "000f090507ac020176" + "090204",
+	},
 	"second looks": {
 		new: func() Call {
 			return &Looks{Looks: []*txn.Look{{Key: []byte("k"), Since: partition.EntryID{Term: 9, Seq: 5}, Expires: 300}}}

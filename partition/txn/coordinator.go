@@ -21,6 +21,9 @@ type Cluster interface {
 	// Look sends one round of an optimistic (lock-free) read to the keys' primaries, and waits for the results. All
 	// elements must belong to the same round.
 	Look(looks []Look)
+	// KnownCommit returns the newest commit that this node has learned from a partition's current primary. Its Seq is 0
+	// if there is none.
+	KnownCommit(p partition.ID) KnownCommit
 	// Level returns the feature level in this node's map.
 	Level() partition.Level
 	// Now reads the TTL clock.

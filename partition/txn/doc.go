@@ -51,6 +51,25 @@
 // rounds. A renewal keeps the version, and a join or restore can bring an old version back. Each of these appends an
 // entry, however. So does an expiry, which makes the argument independent of the TTL clock.
 //
+// # Optimistic reads in one round
+//
+// Before the read round, the coordinator samples the commit sequence that it knows for each key's partition. After
+// reading the store, the primary runs the validation round's checks at once, but counts every entry after that sequence
+// as new. A key that passes is settled. If all keys are settled, the validation round is skipped.
+//
+// The request then takes effect at an instant t after the last sample and before the first message. Again t is within
+// the call, and each key held the value read at t:
+//
+//   - The value read had taken effect before t. The key has no entry after the known commit, so the store returned the
+//     result of entries that were committed before t. A transaction's write becomes an entry only at or after its
+//     commit point.
+//   - No later write took effect before t. The primary ran its checks after t, so the argument above applies unchanged.
+//
+// The first point requires the sequence to refer to this primary's log. If a partition is restored from a disk image to
+// sequence 900 while the coordinator knows 1,000, a write that commits at 901 after t would look old. A log only grows
+// while one process serves one term, so a known commit counts only if the primary responds with the term and incarnation
+// from which it was learned. An outdated known commit is safe, because it only makes more entries count as new.
+//
 // # Failures
 //
 // After any failed step, the coordinator releases its intents and starts a new attempt. If it does not know whether a
@@ -78,6 +97,8 @@
 //	T11 Clients can neither access nor list intents and receipts.
 //	T12 All TTLs that a transaction sets start at its Decide, whose time is in the receipt (from partition.ReceiptLevel on).
 //	T13 An optimistic read succeeds only if no key had a pending write in either round, or a new entry between them.
+//	T14 The validation round is skipped only if every key, checked after its read, had no pending write and no entry after
+//	    a commit that the coordinator had learned from the same primary, in the same term, before it sent any read.
 //
 // # Files
 //

@@ -67,6 +67,8 @@ type script struct {
 
 func (c *script) PartitionOf(key []byte) partition.ID { return partition.ID(key[0] - 'a') }
 
+func (c *script) KnownCommit(partition.ID) KnownCommit { return KnownCommit{} }
+
 func (c *script) Level() partition.Level { return c.level }
 
 func (c *script) Now() (partition.Time, error) { return c.now, nil }

@@ -14,11 +14,31 @@ import (
 // LookLevel is the feature level that introduces optimistic reads.
 const LookLevel partition.Level = 9
 
-// Look is the optimistic read of one key. It is sent to the key's primary twice: the read round reads the key, and the
-// validation round confirms that the key is unchanged. It stores nothing, and never waits for a write or a lock.
+// KnownCommit is a partition's commit sequence, together with the primary that reported it. At any other primary the
+// sequence may name a different entry, because a partition reset or a disk rollback shortens the log.
+type KnownCommit struct {
+	Term partition.Term
+	// Incarnation identifies the primary's process. Terms can repeat if a disk rollback includes Raft's log.
+	Incarnation partition.Incarnation
+	Seq         partition.Seq
+}
+
+// HasSamePrimary reports whether both sequences were reported by the same process in the same term.
+func (k KnownCommit) HasSamePrimary(other KnownCommit) bool {
+	isSameTerm := k.Term == other.Term || failpoint.On(failpoint.SettleAnyTerm)
+	isSameProcess := k.Incarnation == other.Incarnation || failpoint.On(failpoint.SettleAnyProcess)
+	return isSameTerm && isSameProcess
+}
+
+// Look is the optimistic read of one key. It is sent to the key's primary once or twice: the read round reads the key,
+// and the validation round confirms that the key is unchanged. It stores nothing, and never waits for a write or a lock.
 type Look struct {
 	Key []byte
 	Get bool // return the key's value, not only its version
+	// Known is the partition's commit as the coordinator knew it before the read round. Only its Seq is sent.
+	Known KnownCommit
+	// HasKnown asks the primary for Commit and IsUnchangedSinceKnown. Releases up to 0.25.0 neither set nor read it.
+	HasKnown bool
 
 	// AtRest is set by the primary if the key has no pending write and is unchanged since the read round. It is false
 	// if the primary cannot tell, or the values in one message exceed MaxValueBytes.
@@ -33,17 +53,29 @@ type Look struct {
 	Stamp   partition.Stamp
 	Expires partition.Time
 	Value   []byte
+
+	// Commit is the primary's commit after it has read the store, or zero if the primary reports none.
+	Commit KnownCommit
+	// IsUnchangedSinceKnown is set if the key then had no pending write, and no entry after Known.Seq.
+	IsUnchangedSinceKnown bool
 }
+
+// isSettled reports whether the key already had the value read when the coordinator sampled Known (T14).
+func (l *Look) isSettled() bool { return l.IsUnchangedSinceKnown && l.Known.HasSamePrimary(l.Commit) }
 
 // IsFirst reports whether l is in the read round, as opposed to the validation round.
 func (l *Look) IsFirst() bool { return l.Since.Term == 0 }
 
 // CodeRequest encodes or decodes the fields sent to the primary.
 func (l *Look) CodeRequest(c *wire.Coder) {
-	c.Flags(&l.Get)
+	c.Flags(&l.Get, &l.HasKnown)
 	c.Bytes(&l.Key)
 	wire.Number(c, &l.Since.Term)
-	wire.Number(c, &l.Since.Seq)
+	if l.IsFirst() {
+		wire.Number(c, &l.Known.Seq) // an older primary reads this into Since, and overwrites it
+	} else {
+		wire.Number(c, &l.Since.Seq)
+	}
 	wire.Number(c, &l.Expires)
 }
 
@@ -54,12 +86,18 @@ func (l *Look) CodeResponse(c *wire.Coder, isFirst bool) {
 		return
 	}
 
-	c.Flags(&l.AtRest, &l.Existed)
+	hasCommit := l.Commit.Term != 0
+	c.Flags(&l.AtRest, &l.Existed, &hasCommit, &l.IsUnchangedSinceKnown)
 	wire.Number(c, &l.Since.Term)
 	wire.Number(c, &l.Since.Seq)
 	wire.Number(c, &l.Stamp)
 	wire.Number(c, &l.Expires)
 	c.Bytes(&l.Value)
+	if hasCommit {
+		wire.Number(c, &l.Commit.Term)
+		wire.Number(c, &l.Commit.Incarnation)
+		wire.Number(c, &l.Commit.Seq)
+	}
 }
 
 // mayReadOptimistically reports whether to try an optimistic read. A request with a single operation takes no lock
@@ -68,12 +106,14 @@ func (co *coordinator) mayReadOptimistically() bool {
 	return len(co.req.Lines) > 1 && co.onlyReads() && co.cluster.Level() >= LookLevel
 }
 
-// readOptimistically runs both rounds of an optimistic read. If ok is false and err is nil, the request must fall back
-// to locking.
+// readOptimistically runs an optimistic read. If ok is false and err is nil, the request must fall back to locking.
 func (co *coordinator) readOptimistically() (resp Response, ok bool, err error) {
+	// Sample all known commits before sending anything. A later sample could include a write that an earlier read missed.
 	looks := make([]Look, len(co.req.Lines))
 	for i := range looks {
-		looks[i] = Look{Key: co.keyOf(i), Get: co.req.Lines[i].Get}
+		key := co.keyOf(i)
+		known := co.cluster.KnownCommit(co.cluster.PartitionOf(key))
+		looks[i] = Look{Key: key, Get: co.req.Lines[i].Get, Known: known, HasKnown: true}
 	}
 
 	if ok, err := co.sendOptimisticRound(looks); !ok {
@@ -85,7 +125,9 @@ func (co *coordinator) readOptimistically() (resp Response, ok bool, err error) 
 		return Response{}, false, nil
 	}
 
-	if !failpoint.On(failpoint.SkipSecondLook) {
+	// Validation moves the request's instant past the read round, so it must cover the settled keys too.
+	needsValidation := slices.ContainsFunc(looks, func(l Look) bool { return !l.isSettled() })
+	if needsValidation && !failpoint.On(failpoint.SkipSecondLook) {
 		if ok, err := co.sendOptimisticRound(looks); !ok {
 			return Response{}, false, err
 		}
