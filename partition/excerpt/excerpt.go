@@ -1,4 +1,4 @@
-// Package excerpt shortens a user's text so that it fits into an error message.
+// Package excerpt shortens or escapes a user's text for an error message or a log line.
 //
 // It is implementation, not a public API.
 package excerpt

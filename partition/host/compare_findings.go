@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/txn"
 )
 
@@ -147,23 +148,7 @@ func (f *finding) logAttrs() []any {
 	} else if name, isReceipt := bytes.CutPrefix(key, []byte(txn.ReceiptPrefix)); isReceipt {
 		kind, key = "receipt", hex.AppendEncode(nil, name)
 	}
-	return []any{"partition", f.partition, kind, escapeForShell(key)}
-}
-
-// escapeForShell percent-encodes a key so that it can be pasted, without quotes, into a command such as "dht get --encoded".
-// url.PathEscape is not enough: it keeps "$", "&" and "~", which a shell interprets, and a leading "-", which starts a flag.
-func escapeForShell(key []byte) string {
-	var text []byte
-	for i, c := range key {
-		isAlphanumeric := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
-		isSafePunctuation := strings.IndexByte("/._:", c) >= 0 || (c == '-' && i > 0)
-		if isAlphanumeric || isSafePunctuation {
-			text = append(text, c)
-		} else {
-			text = fmt.Appendf(text, "%%%02X", c)
-		}
-	}
-	return string(text)
+	return []any{"partition", f.partition, kind, excerpt.ForShell(key)}
 }
 
 // versions lists the version of the key at each node.

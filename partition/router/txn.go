@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/txn"
 )
@@ -278,9 +280,18 @@ func (r *Router) Finish(ctx context.Context, a txn.Attempt, keys [][]byte) (fini
 	mayBeLost := a.Cluster == routes.Cluster && a.Term < partition.Term(routes.Table[a.Home].LostAt())
 	if err == nil && !committed && mayBeLost {
 		r.cfg.Logger.Warn("a transaction is given up, because its decision may have been among the writes that a partition has lost: "+
-			"check these keys, which may lack their part of it", "keys", fmt.Sprintf("%.100q", keys), "decided_in", a.Home)
+			"check these keys, which may lack their part of it", "keys", shellWords(keys), "decided_in", a.Home)
 	}
 	return err == nil, err
+}
+
+// shellWords formats keys so that an operator can paste them into commands such as "dht get --encoded".
+func shellWords(keys [][]byte) string {
+	words := make([]string, len(keys))
+	for i, key := range keys {
+		words[i] = excerpt.ForShell(key)
+	}
+	return strings.Join(words, " ")
 }
 
 // askRunning asks the attempt's coordinator whether the attempt is still running.

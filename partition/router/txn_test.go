@@ -22,9 +22,9 @@ func TestTransactionRecoveryLogsKeysIfDecisionMayHaveBeenLost(t *testing.T) {
 		r, stop := startRouter(&scriptedNet{replies: []reply{replyOf(txn.Aborted), replyOf(txn.Done)}}, m)
 		var log strings.Builder
 		r.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		finished, err := r.Finish(t.Context(), txn.Attempt{ID: partition.OpID{Node: 1}, Term: term}, [][]byte{[]byte("account")})
+		finished, err := r.Finish(t.Context(), txn.Attempt{ID: partition.OpID{Node: 1}, Term: term}, [][]byte{[]byte("$my account")})
 		stop()
-		if !finished || strings.Contains(log.String(), "account") != wantWarning {
+		if !finished || strings.Contains(log.String(), "keys=%24my%20account ") != wantWarning {
 			t.Errorf("an attempt of term %d: got %v, %v, and the log %q", term, finished, err, log.String())
 		}
 	}

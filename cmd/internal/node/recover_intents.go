@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/storage"
 	"pipelinedht/partition/txn"
 )
@@ -87,7 +88,8 @@ func isOutcomeKnown(store *storage.Store, slots map[partition.ID]storage.Slot, s
 // log names each key in a line of its own, so that the operator can repair them all.
 func (d inDoubt) log(log *slog.Logger) {
 	for _, key := range d.keys {
-		log.Warn("the recovery gives up a transaction's write of this key: its other keys may have been written", "key", key)
+		log.Warn("the recovery gives up a transaction's write of this key: its other keys may have been written",
+			"key", excerpt.ForShell([]byte(key)))
 	}
 	if d.err != nil {
 		log.Warn("the recovery may give up further writes of transactions, whose locks it cannot read", "error", d.err)
