@@ -2,7 +2,9 @@ package host
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pipelinedht/partition"
@@ -64,7 +66,7 @@ func TestOptimisticReadOfSettledKeysTakesOneRound(t *testing.T) {
 	})
 }
 
-// No broadcast is due between the two reads of a case, so the first read must teach node 2 the new commit.
+// The second read of each case follows at once, so node 2 must have learned the new commit from the first read.
 func TestOptimisticReadTakesTwoRoundsOnceAfterAnyKindOfWrite(t *testing.T) {
 	withLookWorld(t, func(w *world) {
 		for _, op := range []partition.Op{
@@ -105,8 +107,7 @@ var logLosses = map[string]logLoss{
 // again, and node 3 keeps a map that lacks the restarts.
 func (w *rollbackWorld) restoreImagesInSameTerm() {
 	old := w.shared.latest()
-	w.node(3).raft.cut(true)
-	w.shared.markDown(3)
+	w.isolate(3, true)
 	w.edit = func(*Config) {
 		w.shared.change(func(m *partition.Map) {
 			for p := range m.Table {
@@ -116,6 +117,8 @@ func (w *rollbackWorld) restoreImagesInSameTerm() {
 		time.Sleep(raftLatency)
 	}
 	w.restoreImages()
+	w.wait(10*time.Second, "node 1 knows the time", func() bool { return w.node(1).core.ttlTime() != 0 })
+	w.net.cut(3, false)
 }
 
 // resetPartition empties partition 1, whose primary keeps running.
@@ -177,6 +180,28 @@ func TestOptimisticReadTakesOneRoundAgainAfterLogLoss(t *testing.T) {
 			w.put(1, w.keyIn(1), "v")
 			time.Sleep(broadcastTime)
 			w.expectRounds(n3, 1, nil)
+		}
+	})
+}
+
+func TestOptimisticReadFallsBackToLocksIfKeyIsWrittenDuringStoreRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w *world
+		var isArmed atomic.Bool
+		w = twoNodes(t, func(c *Config) {
+			c.AfterRead = func() {
+				if isArmed.Swap(false) {
+					w.put(1, "k", "new")
+					w.put(1, "later", "new")
+				}
+			}
+		})
+		defer w.close()
+
+		isArmed.Store(true)
+		resp, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: getLines("k", "later")})
+		if err != nil || resp.Unlocked || string(resp.Results[0].Value) != "new" {
+			t.Errorf("got %+v, %v; want the new values, read with locks", resp, err)
 		}
 	})
 }

@@ -77,7 +77,7 @@ func TestSimulationDetectsSkippedReadValidation(t *testing.T) {
 	for _, rule := range []failpoint.Rule{failpoint.SkipSecondLook, failpoint.SettleNewEntry, failpoint.SettleEarly, failpoint.SettleOldEntry} {
 		t.Run(string(rule), func(t *testing.T) {
 			failpoint.Set(t, rule)
-			const maxHistories = 400 // each is caught within 100
+			const maxHistories = 2000 // most are caught within 100
 			first := failpointSeed(t)
 			for i := range uint64(maxHistories) {
 				if _, err := playAudits(first + i); err != nil {

@@ -87,6 +87,7 @@ func (n *simNode) readOptimistically(l *txn.Look, respond func(*txn.Look, error)
 			}
 		}
 		n.core.CheckSettled(l, n.clock())
+		n.w.txns.oracle.checkSettled(id, l)
 		respond(l, nil)
 	})
 }

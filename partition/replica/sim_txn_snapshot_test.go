@@ -38,6 +38,18 @@ func (o *txnOracle) checkSnapshot(r *simRequest, resp *txn.Response) {
 	o.fail("not serializable: %v got %+v, which was true at no moment", r, resp.Results)
 }
 
+// checkSettled verifies a primary's report that a key has no entry after the coordinator's known commit (T14).
+func (o *txnOracle) checkSettled(id partition.ID, l *txn.Look) {
+	if !l.IsUnchangedSinceKnown {
+		return
+	}
+	for _, f := range o.w.oracle.history[id] {
+		if f.entry.ID.Seq > l.Known.Seq && bytes.Equal(f.entry.Key, l.Key) {
+			o.fail("T14: %s is reported as unchanged since %d, but has the entry %v", l.Key, l.Known.Seq, f.entry.ID)
+		}
+	}
+}
+
 func (o *txnOracle) isSnapshot(r *simRequest, resp *txn.Response, at int) bool {
 	for i := range r.Lines {
 		line, res := &r.Lines[i], &resp.Results[i]

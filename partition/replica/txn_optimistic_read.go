@@ -31,22 +31,20 @@ func (n *Node) Look(l *txn.Look, now health.Instant) {
 	if l.IsFirst() {
 		l.Since = partition.EntryID{Term: p.row.Term, Seq: p.log.Last.Seq}
 	}
+	if l.HasKnown { // an older coordinator could not decode l.Commit
+		l.Commit = txn.KnownCommit{Term: p.row.Term, Incarnation: n.cfg.Incarnation, Seq: p.log.Commit}
+	}
 	l.AtRest = p.isUnchanged(l, l.Since.Seq)
 }
 
-// CheckSettled ends the read round for one key, after the caller has read the store. It sets l.Commit and
+// CheckSettled ends the read round for one key, after the caller has read the store. It sets
 // l.IsUnchangedSinceKnown, from which the coordinator decides whether it needs a validation round (T14 in package txn).
 func (n *Node) CheckSettled(l *txn.Look, now health.Instant) {
 	n.setTime(now)
-	if !l.HasKnown { // an older coordinator could not decode l.Commit
-		return
-	}
 	p, err := n.servingPrimary(partition.Of(l.Key, len(n.replicas)), l.Since.Term)
-	if err != nil {
+	if err != nil || !l.HasKnown {
 		return
 	}
-
-	l.Commit = txn.KnownCommit{Term: p.row.Term, Incarnation: n.cfg.Incarnation, Seq: p.log.Commit}
 	l.IsUnchangedSinceKnown = p.isUnchanged(l, l.Known.Seq)
 
 	if failpoint.On(failpoint.SettleNewEntry) {

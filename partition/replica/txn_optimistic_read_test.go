@@ -105,7 +105,7 @@ func TestKeyIsNotSettledIfPrimaryChangesDuringStoreRead(t *testing.T) {
 	}
 }
 
-func TestReadRoundReportsOnlyCommittedEntriesAndOnlyIfAsked(t *testing.T) {
+func TestOptimisticReadReportsOnlyCommittedEntriesAndOnlyIfAsked(t *testing.T) {
 	f := filler{T: t, n: newServingPrimary(onePartition(1))}
 	f.write(3, start)
 	if accepted, _, err := f.n.Propose(1, putOp(100), Lookup{}, start, 1000); !accepted {
@@ -113,11 +113,11 @@ func TestReadRoundReportsOnlyCommittedEntriesAndOnlyIfAsked(t *testing.T) {
 	}
 
 	l := readRound(t, f.n, "other")
-	if f.n.CheckSettled(l, start); l.Commit != (txn.KnownCommit{}) {
+	if l.Commit != (txn.KnownCommit{}) {
 		t.Errorf("an older coordinator gets %+v, which it cannot decode", l.Commit)
 	}
 	l.HasKnown = true
-	if f.n.CheckSettled(l, start); l.Commit.Seq != 3 {
+	if f.n.Look(l, start); l.Commit.Seq != 3 {
 		t.Errorf("got the commit sequence %d, want 3", l.Commit.Seq)
 	}
 }

@@ -247,7 +247,7 @@ func (s *Session) sendReads(looks []*txn.Look) {
 	err := stepError(s.r.call(s.retry.Caller, s.routes, s.PartitionOf(looks[0].Key), req))
 	for _, l := range looks {
 		l.Err = err
-		if err == nil && req.AreFirst {
+		if err == nil {
 			s.routes.learnFromRead(l)
 		}
 	}

@@ -43,6 +43,8 @@ type Look struct {
 	// AtRest is set by the primary if the key has no pending write and is unchanged since the read round. It is false
 	// if the primary cannot tell, or the values in one message exceed MaxValueBytes.
 	AtRest bool
+	// Commit is the primary's commit in the latest round, or zero if the primary reports none.
+	Commit KnownCommit
 	// Err is set if the call to the primary failed; see Step.Err.
 	Err error
 
@@ -53,10 +55,7 @@ type Look struct {
 	Stamp   partition.Stamp
 	Expires partition.Time
 	Value   []byte
-
-	// Commit is the primary's commit after it has read the store, or zero if the primary reports none.
-	Commit KnownCommit
-	// IsUnchangedSinceKnown is set if the key then had no pending write, and no entry after Known.Seq.
+	// IsUnchangedSinceKnown is set if, after the read, the key had no pending write and no entry after Known.Seq.
 	IsUnchangedSinceKnown bool
 }
 
@@ -81,18 +80,18 @@ func (l *Look) CodeRequest(c *wire.Coder) {
 
 // CodeResponse encodes or decodes the fields that the primary returns.
 func (l *Look) CodeResponse(c *wire.Coder, isFirst bool) {
-	if !isFirst {
-		c.Flags(&l.AtRest)
-		return
+	hasCommit := l.Commit.Term != 0
+	if isFirst {
+		c.Flags(&l.AtRest, &l.Existed, &hasCommit, &l.IsUnchangedSinceKnown)
+		wire.Number(c, &l.Since.Term)
+		wire.Number(c, &l.Since.Seq)
+		wire.Number(c, &l.Stamp)
+		wire.Number(c, &l.Expires)
+		c.Bytes(&l.Value)
+	} else {
+		c.Flags(&l.AtRest, &hasCommit)
 	}
 
-	hasCommit := l.Commit.Term != 0
-	c.Flags(&l.AtRest, &l.Existed, &hasCommit, &l.IsUnchangedSinceKnown)
-	wire.Number(c, &l.Since.Term)
-	wire.Number(c, &l.Since.Seq)
-	wire.Number(c, &l.Stamp)
-	wire.Number(c, &l.Expires)
-	c.Bytes(&l.Value)
 	if hasCommit {
 		wire.Number(c, &l.Commit.Term)
 		wire.Number(c, &l.Commit.Incarnation)
@@ -128,11 +127,26 @@ func (co *coordinator) readOptimistically() (resp Response, ok bool, err error) 
 	// Validation moves the request's instant past the read round, so it must cover the settled keys too.
 	needsValidation := slices.ContainsFunc(looks, func(l Look) bool { return !l.isSettled() })
 	if needsValidation && !failpoint.On(failpoint.SkipSecondLook) {
-		if ok, err := co.sendOptimisticRound(looks); !ok {
+		if ok, err := co.validate(looks); !ok {
 			return Response{}, false, err
 		}
 	}
 	return co.responseOf(looks), true, nil
+}
+
+// validate runs the validation round, and reports whether it succeeded for all keys. Each primary checks its term
+// itself, but cannot tell whether an earlier process served the read round in a term with the same number.
+func (co *coordinator) validate(looks []Look) (bool, error) {
+	atRead := make([]KnownCommit, len(looks))
+	for i := range looks {
+		atRead[i] = looks[i].Commit
+	}
+
+	ok, err := co.sendOptimisticRound(looks)
+	for i := range looks {
+		ok = ok && looks[i].Commit.HasSamePrimary(atRead[i])
+	}
+	return ok, err
 }
 
 // sendOptimisticRound sends one round of an optimistic read, and reports whether it succeeded for all keys.
