@@ -1,4 +1,4 @@
-package auth_test
+package security_test
 
 import (
 	"bufio"
