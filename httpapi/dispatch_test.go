@@ -13,14 +13,20 @@ import (
 func TestRequestIsCanceledOnDisconnect(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{})
-		for _, request := range []string{"GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n", putHead("k", 1) + "v", putHead("k", 100_000) + strings.Repeat("v", 100_000)} {
+		requests := []string{"GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n"}
+		fillsBuffer := 4096 - len(putHead("k", 4000))
+		for _, size := range []int{1, fillsBuffer, 24_000, 100_000} {
+			requests = append(requests, putHead("k", size)+strings.Repeat("v", size))
+		}
+
+		for _, request := range requests {
 			c := f.dial(t)
 			c.send(request)
 			<-f.table.entered
 			c.Close()
 			time.Sleep(time.Second)
 			if n := f.table.calls.Load(); n != 0 {
-				t.Errorf("%.20q: the table is still at work", request)
+				t.Errorf("%.60q: the table is still at work", request)
 			}
 		}
 	})

@@ -372,6 +372,14 @@ func isPlainValue(v string) bool {
 func (f *fastPath) detectDisconnect() {
 	defer func() { f.detectorDone <- struct{}{} }()
 	_ = f.out.Flush()
+
+	// The request may fill its buffer, but only a read can detect the disconnect. spare is less than any request's
+	// size, so a pipelining client cannot make the buffer grow.
+	const spare = 8
+	if cap(f.in)-len(f.in) < spare {
+		f.in = append(make([]byte, 0, len(f.in)+spare), f.in...)
+	}
+
 	for len(f.in) < cap(f.in) {
 		n, err := f.conn.Conn.Read(f.in[len(f.in):cap(f.in)])
 		f.in = f.in[:len(f.in)+n]
