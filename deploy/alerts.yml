@@ -138,6 +138,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use its {{ $labels.file }} file, or a line of it. 'dht status' names it, and its log says why."
+      - alert: DHTSettingsDiffer
+        # Nodes differ during every rolling change, so wait an hour. last_over_time covers a change of the Raft leader.
+        expr: max by (job, setting) (last_over_time(dht_setting_differs[5m])) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The setting '{{ $labels.setting }}' has differed between nodes for an hour, which can make requests fail after a failover. 'dht status' names the nodes. See docs/operations/monitoring.md#settings-that-differ"
       - alert: DHTLogLosesLines
         expr: increase(dht_log_lines_dropped_total[1h]) > 0
         labels: {severity: warning}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"pipelinedht/httpapi/auth"
 	"pipelinedht/partition/excerpt"
 )
 
@@ -57,8 +58,7 @@ func parseOrigin(text string) (string, error) {
 		return "", fmt.Errorf("%q is not an origin: give one such as https://app.example.com, or * for all origins", excerpt.Of(text))
 	}
 
-	defaultPort := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
-	return u.Scheme + "://" + strings.TrimSuffix(u.Host, defaultPort), nil
+	return auth.CanonicalOrigin(u.Scheme + "://" + u.Host), nil
 }
 
 // allow reports whether a request comes from an allowed origin. If so, it lets the page read the response.

@@ -45,6 +45,8 @@ type nodeKeys struct {
 	trust   *trustStore // nil if nodes have a secret
 	validAt time.Time   // when the files were loaded; the node's own certificate was valid then
 
+	secretKeys func() []string // the public keys of the secrets, in the file's order; nil with CertDir
+
 	comments    Comments
 	legacy      *nodeKeys          // the keys for legacy mode, where comments count as secrets; nil if they are the same
 	uncommented []*tls.Certificate // in legacy mode, the certificates of the non-comment lines
@@ -115,8 +117,8 @@ func (c *Credentials) isAuthenticated(r *http.Request) bool {
 // message.
 func (c *Credentials) logRefusal(from string) {
 	if c.refusals.Allow(struct{}{}, time.Minute) {
-		c.cfg.Logger.Warn("a node without the secret was refused: give it the secret; or, while you roll out the first secret, "+
-			"start this node with --plain-nodes", "from", from)
+		c.cfg.Logger.Warn("a node without the secret was refused: give it the cluster secret, or start this node with "+
+			"--plain-nodes while you add a secret to a running cluster", "from", from)
 	}
 }
 

@@ -139,7 +139,8 @@ func parseSecretLines(file reload.File) (lines []secretLine, _ error) {
 func keysOf(secrets []secretLine) *nodeKeys {
 	certificates := certificatesOf(secrets)
 	variants := sync.OnceValue(func() []*tls.Certificate { return bomVariants(secrets) }) // slow, and rarely needed
-	return &nodeKeys{own: *certificates[0], verify: func(chain []*x509.Certificate) error {
+	secretKeys := sync.OnceValue(func() []string { return publicKeysOfSecrets(secrets) })
+	return &nodeKeys{own: *certificates[0], secretKeys: secretKeys, verify: func(chain []*x509.Certificate) error {
 		if findKey(certificates, chain) == nil && findKey(variants(), chain) == nil {
 			return errors.New("it has another secret")
 		}

@@ -78,6 +78,7 @@ func OpenAccess(cfg AccessConfig) (a *Access, err error) {
 		a.file, err = reload.Open(logger, func(files []reload.File, previous **acl) (*acl, error) {
 			list, err := parseACL(files, previous)
 			list.warnOfEmptyToken(logger, cfg.Tokens)
+			list.warnOfWildcards(logger, cfg.Tokens)
 			return list, err
 		}, cfg.Tokens)
 	case cfg.Certificate != nil:

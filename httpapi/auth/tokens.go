@@ -34,6 +34,7 @@ type acl struct {
 	certificates   map[string]*token  // by common name
 	anyCertificate *token             // for every client with a valid certificate; may be nil
 	anonymous      *token             // for every client; may be nil
+	fingerprint    string             // see TokensFingerprint
 }
 
 // Keywords that may replace the hash in a line of the tokens file.
@@ -107,6 +108,7 @@ func parseACL(files []reload.File, previous **acl) (*acl, error) {
 		}
 	}
 
+	a.fingerprint = Fingerprint(a.grants())
 	switch {
 	case file.Err != nil:
 		return a, file.WrapError(0, file.Err)
@@ -227,6 +229,18 @@ func (a *acl) warnOfEmptyToken(logger *slog.Logger, path string) {
 	if t := a.tokens[[8]byte(empty[:])]; t != nil {
 		logger.Warn(`a line of the tokens file has the hash of an empty token, and lets no client in: replace it with "dht token NAME"`,
 			"file", path, "name", t.name)
+	}
+}
+
+// warnOfWildcards warns about prefixes such as "shop/*". They are valid, but the star is probably meant as a wildcard.
+func (a *acl) warnOfWildcards(logger *slog.Logger, path string) {
+	hasStar := func(prefix string) bool { return strings.Contains(prefix, "*") }
+	all := slices.AppendSeq(slices.Collect(maps.Values(a.tokens)), maps.Values(a.certificates))
+	for _, t := range append(all, a.anonymous) {
+		if t != nil && slices.ContainsFunc(slices.Concat(t.permissions[kv.ReadKeys], t.permissions[kv.WriteKeys]), hasStar) {
+			logger.Warn("a prefix in the tokens file contains * (%2A), which is not a wildcard and matches only a literal star; "+
+				"a prefix already covers all keys that start with it", "file", path, "name", t.name)
+		}
 	}
 }
 

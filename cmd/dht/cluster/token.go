@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -26,7 +27,7 @@ Permissions:
   read:PREFIX, write:PREFIX  for keys that start with PREFIX, percent-encoded; read: and write: for all keys
   membership                 to join, leave and forget nodes
   metrics                    for /metrics and /dht/status
-If you list no permissions, the token gets all permissions.`,
+A prefix has no wildcards. If you list no permissions, the token gets all permissions.`,
 		Example: `dht token web read:users/ write:users/ >> tokens
 DHT_TOKEN=... dht get users/7`,
 		Args: cli.Operands(1, -1),
@@ -34,6 +35,14 @@ DHT_TOKEN=... dht get users/7`,
 			token, line, err := httpapi.NewToken(args[0], args[1:])
 			if err != nil {
 				return fmt.Errorf("%w: %w", cli.ErrUsage, err)
+			}
+
+			// Warn only on a terminal, because scripts save standard error as the token. Nodes log the warning too.
+			for _, permission := range args[1:] {
+				if prefix, _, hasStar := strings.Cut(permission, "*"); hasStar {
+					p.Noticef("warning: the * in %q is not a wildcard, and matches only a literal star; "+
+						"%q covers all keys with that prefix", permission, prefix)
+				}
 			}
 
 			if term.IsTerminal(p.Stdout) {

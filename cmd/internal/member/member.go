@@ -68,6 +68,8 @@ type Member struct {
 	hasMoved atomic.Bool // the node's address differs from that in its stored map
 	hasLeft  atomic.Bool // WaitUntilRemoved has seen the removal, which the node's own map may never show
 
+	lastPings atomic.Pointer[map[string]joinrpc.InfoResult] // the latest results of pingMissing, by address
+
 	ended context.Context         // cancelled once the node is no longer part of the cluster
 	end   context.CancelCauseFunc // cancels ended, with ErrRemoved, ErrRecovered or ErrFenced
 

@@ -16,7 +16,7 @@ import (
 const pingInterval = 250 * time.Millisecond
 
 // pingMissing pings the peers that may have restarted empty, until ctx ends. A ping tells the new process at the peer's
-// address which cluster expects it. The response is ignored.
+// address which cluster expects it. The results are used only by Rejections.
 //
 // Heartbeats are not enough. A peer receives them only from the Raft leader and from the primaries of its partitions,
 // and they queue behind a dial that hangs for seconds if the peer's machine was off. Pings run concurrently to avoid
@@ -27,9 +27,29 @@ func pingMissing(ctx context.Context, mb *Member) {
 	mayBeMissing := func() bool { return !mb.Quorum.hasLeader() || missingAddresses(mb) != nil }
 	for mb.Raft.WaitUntil(ctx, mayBeMissing) == nil && clock.SleepWithJitter(ctx, pingInterval) == nil {
 		if addresses := missingAddresses(mb); addresses != nil {
-			pings.Go(func() { mb.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{Cluster: mb.Record.Cluster}) })
+			pings.Go(func() {
+				results := mb.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{Cluster: mb.Record.Cluster})
+				mb.lastPings.Store(&results)
+			})
 		}
 	}
+}
+
+// Rejections returns the peers that rejected the latest ping, each with an explanation for the operator. The result is
+// current only for peers that are down, because the other peers are not pinged.
+func (mb *Member) Rejections() map[partition.NodeID]string {
+	results := mb.lastPings.Load()
+	if results == nil {
+		return nil
+	}
+
+	reasons := make(map[partition.NodeID]string)
+	for _, p := range mb.Peers.Others() {
+		if reason := joinrpc.ExplainRefusal((*results)[p.Address].Err); reason != "" {
+			reasons[p.ID] = reason
+		}
+	}
+	return reasons
 }
 
 // missingAddresses returns the addresses of the peers that are down. Without a leader the map cannot mark peers down,

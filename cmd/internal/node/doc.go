@@ -19,6 +19,7 @@
 //	fence                                     what a node with a diverged partition map rejects and reports
 //	settings                                  dht config, and the flags that name settings
 //	status, readiness, ring, metrics          /dht/status, /readyz, /dht/ring, /metrics
+//	compared_settings                         the settings that should be equal on all nodes
 //	secret_comments                           when comments in the secret file stop counting as secrets
 //	reserved_keys                             the warning about old keys that are reserved now
 //	faulty_clocks                             wrong clocks for tests, only with the build tag failpoints

@@ -186,7 +186,10 @@ func (c Config) checkCluster(mbr *member.Member, info *joinrpc.Info) error {
 
 	m := partition.Map{Peers: info.Peers}
 	if p, taken := m.PeerNamed(c.Name); taken && p.State == partition.Active && p.Address != mbr.JoinRPC.Address {
-		return fmt.Errorf("%w: the cluster of %s has a peer named %q already, at %s: stop that one, or start this node under another --name; if it is dead, this node takes its place within seconds",
+		return fmt.Errorf("%w: the cluster of %s already has a node named %q, at %s; "+
+			"if that node is dead, this node can take its place within seconds; "+
+			"otherwise back up any keys on this node, start this node under another --name with an empty data directory, "+
+			`and restore the backup: see "A forgotten node returns" in the manual`,
 			admin.ErrConflict, info.Name, p.Name, p.Address)
 	}
 	if c.zoneIn(mbr.JoinRPC.Address, info) == "" && m.HasZones() {

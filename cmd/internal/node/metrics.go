@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/cmd/internal/build"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/capacity"
 	"pipelinedht/cmd/internal/node/diagnosis"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
@@ -145,8 +146,13 @@ func (c collector) collectCluster(s metricSink) {
 	s.gauge("dht_copies", "In-sync replicas on this node, primaries included.", float64(own.ReplicaCount))
 	s.gauge("dht_partitions_without_room", "Partitions for which a replica waits, because no node has room.", float64(member.CountRows(m, m.LacksRoom)))
 
-	if own.Leader {
-		c.collectShortfalls(s, mbr, view)
+	if own.Leader { // these metrics need a call to every node, so only one node reports them
+		reports := c.n.fetchReports(c.n.ctx, mbr, view)
+		c.collectShortfalls(s, view, capacity.Spaces(reports))
+		for _, compared := range diagnosis.CompareSettings(m.Peers, reports) {
+			s.flag("dht_setting_differs", "1 if a setting or credential differs between nodes. Only the Raft leader reports it.",
+				compared.Differs(), prometheus.Labels{"setting": string(compared.Setting)})
+		}
 	}
 }
 
@@ -156,11 +162,10 @@ func (c collector) collectDivergence(s metricSink) {
 	s.counter("dht_map_comparisons_total", "Comparisons of this node's partition map with another node's.", found.Comparisons)
 }
 
-// collectShortfalls reports the space that would be lacking after the loss of a node or zone. It calls all nodes, so
-// only the Raft leader runs it.
-func (c collector) collectShortfalls(s metricSink, mbr *member.Member, view health.View) {
+// collectShortfalls reports the space that would be lacking after the loss of a node or zone.
+func (c collector) collectShortfalls(s metricSink, view health.View, spaces map[partition.NodeID]partition.Space) {
 	worst := map[string]int64{"node": 0, "zone": 0}
-	for _, short := range diagnosis.Shortfalls(view, c.n.fetchSpaces(c.n.ctx, mbr, view)) {
+	for _, short := range diagnosis.Shortfalls(view, spaces) {
 		lost := "node"
 		if short.Zone != "" {
 			lost = "zone"
@@ -201,7 +206,7 @@ func (c collector) collectSlowness(s metricSink) {
 	slowness := mbr.Sickness()
 	for _, reason := range []health.Reason{health.SlowDisk, health.SlowNetwork, health.Pauses, health.BadLink, health.ClockStall} {
 		why := reason.SlowComponent()
-		s.flag("dht_slow", "1 if this node is sick because of its disk, its network, pauses, a bad link or a jumping clock.",
+		s.flag("dht_slow", "1 if this node is slow because of its disk, its network, pauses, a bad link or a jumping clock.",
 			slowness.Own.SlowComponent() == why, prometheus.Labels{"why": why})
 	}
 }
@@ -227,11 +232,11 @@ func (c collector) collectHost(s metricSink) {
 			replicas.Index == state, prometheus.Labels{"state": string(state)})
 	}
 
-	s.counter("dht_copies_found_damaged_total", "Replicas and files on this node that were found damaged.",
+	s.counter("dht_copies_found_damaged_total", "Replicas and files on this node that were found corrupt.",
 		int64(replicas.DamagedTotal+replicas.Damage.Files))
-	s.flag("dht_damage_irreparable", "1 while this node has a damaged file or replica that it cannot repair.",
+	s.flag("dht_damage_irreparable", "1 while this node has a corrupt file or replica that it cannot repair.",
 		replicas.Damage.Err != nil || replicas.Irreparable > 0, nil)
-	s.gauge("dht_scrub_last_success_timestamp_seconds", "When this node last finished reading all its files for damage; 0 if it never has.",
+	s.gauge("dht_scrub_last_success_timestamp_seconds", "When this node last finished checking all its files for corruption; 0 if it never has.",
 		unixSeconds(replicas.ScrubbedAt))
 
 	s.gauge("dht_differing_keys", "Keys in which replicas are known to differ, in the partitions for which this node is primary.",

@@ -35,6 +35,7 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	o.MissingFounders = mbr.Raft.MissingFounders()
 	o.Reports, o.DownFor = mbr.FetchReports(ctx, view)
 	o.Reports[mbr.Record.Node] = own
+	o.Rejections = mbr.Rejections()
 	o.Problem = mbr.Quorum.Problem()
 	o.NoLeader = mbr.Quorum.Err() != nil
 
@@ -57,6 +58,7 @@ func (n *Node) report() *status.NodeReport {
 	}
 
 	r.Diverged = divergedNodes(n.membership())
+	r.Settings = n.comparedSettings()
 	r.SecretComment = n.security.AcceptedComment()
 	usage, connections := n.server.Usage()
 	r.Usage = &usage
@@ -151,9 +153,14 @@ func reportSlowness(r *status.NodeReport, h *host.Host) {
 // fetchSpaces gets each node's space for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTimeout if a
 // node hangs.
 func (n *Node) fetchSpaces(ctx context.Context, mbr *member.Member, v health.View) map[partition.NodeID]partition.Space {
+	return capacity.Spaces(n.fetchReports(ctx, mbr, v))
+}
+
+// fetchReports returns the reports of all nodes that respond, including this one.
+func (n *Node) fetchReports(ctx context.Context, mbr *member.Member, v health.View) map[partition.NodeID]*status.NodeReport {
 	reports, _ := mbr.FetchReports(ctx, v)
 	reports[mbr.Record.Node] = n.report()
-	return capacity.Spaces(reports)
+	return reports
 }
 
 // reportLocksAfter is the age at which the status reports a transaction lock as stuck. A lock that only waits for a

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
@@ -87,12 +88,13 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 		}
 
 		for _, text := range []string{first + "\n" + second, second + "\n" + first, second} {
-			for _, name := range names {
+			for i, name := range names {
 				write(name, text)
 				time.Sleep(3 * time.Second) // until connections made with a removed secret are closed
 				for _, name := range names {
 					c.awaitReady(c.node(name))
 				}
+				c.expectDifferingSettings(names[:i+1], names[i+1:], status.SettingSecret)
 			}
 		}
 
@@ -133,10 +135,12 @@ func TestCARotationUnderLoad(t *testing.T) {
 		c.joinFirst(names)
 
 		w := startWorkload(c, s, soak.Size(3*workInterval, workInterval), names...)
-		for _, step := range [][]*harness.CA{{before, before, after}, {after, before, after}, {after, after}} {
-			for _, name := range names {
+		changed := []status.Setting{status.SettingNodeCA, status.SettingNodeCertIssuer, status.SettingNodeCA}
+		for number, step := range [][]*harness.CA{{before, before, after}, {after, before, after}, {after, after}} {
+			for i, name := range names {
 				give(name, step[0], step[1:]...)
 				time.Sleep(3 * time.Second) // until connections that are no longer trusted are closed
+				c.expectDifferingSettings(names[:i+1], names[i+1:], changed[number])
 			}
 		}
 

@@ -62,6 +62,9 @@ type NodeReport struct {
 	// of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`
 
+	// Settings is sent only between nodes, because it contains fingerprints. Clients get Status.DifferingSettings.
+	Settings Settings `json:"settings,omitempty"`
+
 	// StuckLocks is sent only between nodes, because it names a key. Clients get a reason in the status.
 	StuckLocks *StuckLocks `json:"stuck_locks,omitempty"`
 }

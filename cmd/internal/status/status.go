@@ -39,6 +39,9 @@ type Status struct {
 	Nodes       []NodeStatus        `json:"nodes"`            // sorted by name
 	Latencies   []float64           `json:"latencies"`        // the bucket bounds of the latency histograms, in seconds
 
+	// DifferingSettings lists the settings in which responding nodes differ. It does not affect Health.
+	DifferingSettings []SettingGroups `json:"differing_settings,omitempty"`
+
 	// ReplaceAfter is the downtime, in seconds, after which a node's replicas are rebuilt. It is the cluster's setting,
 	// or else the responding node's flag.
 	ReplaceAfter float64 `json:"replace_after_seconds,omitempty"`

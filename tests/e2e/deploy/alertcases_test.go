@@ -5,12 +5,13 @@ package deploy_test
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"testing"
 )
 
 // alertCases returns all scenarios. Each starts from a healthy cluster.
 func alertCases(t *testing.T, seen scrapes) []alertCase {
-	return append(outageCases(seen), append(requestCases(t), diskAndFileCases(t)...)...)
+	return slices.Concat(outageCases(seen), requestCases(t), diskAndFileCases(t), settingCases(t))
 }
 
 // outageCases are cases of nodes that are down or cut off.
@@ -119,5 +120,19 @@ func diskAndFileCases(t *testing.T) []alertCase {
 		{"writes pause during a repair", 2, func(h metricHistory) {
 			h.set(t, "peer3", map[string]string{"dht_partitions_unwritable": "0x60 7 0x539"})
 		}, nil},
+	}
+}
+
+// settingCases are cases of a setting that differs between nodes.
+func settingCases(t *testing.T) []alertCase {
+	const series = `dht_setting_differs{setting="max-value"}`
+	return []alertCase{
+		{"a rolling change takes 55 minutes", 2, func(h metricHistory) {
+			h.set(t, "peer1", map[string]string{series: "0x10 1x55 0x535"})
+		}, nil},
+		{"a rolling change misses a node, and the Raft leader changes", 2, func(h metricHistory) {
+			h.set(t, "peer1", map[string]string{series: "0x30 1x40 stale"})
+			h.set(t, "peer2", map[string]string{series: "_x74 1x500"})
+		}, []string{"DHTSettingsDiffer"}},
 	}
 }

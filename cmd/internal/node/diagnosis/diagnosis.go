@@ -26,9 +26,10 @@ type Observation struct {
 	Backup    fsm.LastBackup
 	Schedules []fsm.BackupSchedule
 
-	Reports   map[partition.NodeID]*status.NodeReport // from all responding nodes, including this member
-	DownFor   map[partition.NodeID]time.Duration
-	SlowNodes map[partition.NodeID]health.Reason // the nodes that this member considers slow
+	Reports    map[partition.NodeID]*status.NodeReport // from all responding nodes, including this member
+	DownFor    map[partition.NodeID]time.Duration
+	SlowNodes  map[partition.NodeID]health.Reason // the nodes that this member considers slow
+	Rejections map[partition.NodeID]string        // why missing peers reject this member's connections
 
 	Unserved     int    // the number of partitions that no node can serve
 	Problem      string // describes a quorum loss or unserved partitions; may be empty
@@ -41,7 +42,8 @@ type Observation struct {
 // evaluation is a Status under construction, together with findings that the Status reports only as text.
 type evaluation struct {
 	*status.Status
-	locks status.StuckLocks // summed over all nodes
+	locks      status.StuckLocks           // summed over all nodes
+	rejections map[partition.NodeID]string // see Observation.Rejections
 }
 
 func newEvaluation(cluster partition.ClusterID, by string) *evaluation {
@@ -74,6 +76,9 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 		s.Events = append(s.Events, status.Event(event))
 	}
 
+	if !o.NoLeader { // during quorum loss, o.Problem explains the rejections
+		s.rejections = o.Rejections
+	}
 	s.addNodes(&o)
 	s.findDivergence()
 	s.findSlowNodes(o.SlowNodes)
@@ -98,6 +103,8 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.noteIndexes()
 	s.noteExpiryLag()
 	s.noteAcceptedComments()
+	s.noteDifferingSettings(CompareSettings(m.Peers, o.Reports))
+	s.dropSettings()
 	return s.Status
 }
 
@@ -117,6 +124,7 @@ func OfLoneNode(cluster partition.ClusterID, node status.NodeStatus, mayRead fun
 
 	s.takeUsage(mayRead)
 	s.takeStuckLocks(mayRead)
+	s.dropSettings()
 	return s.Status
 }
 

@@ -27,8 +27,9 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 	s.Reasons = []string{}
 	s.evaluateKeys(m, noLeader)
 	s.reportStalls()
+	s.reportRejections()
 
-	down := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return n.State != status.NodeDown })
+	down := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return n.State != status.NodeDown || s.isRejecting(n) })
 	wholeZone := s.isWholeZone(down)
 	manyDown := len(down) > 2 && !wholeZone
 	if manyDown {
@@ -42,8 +43,8 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
-		if s.isFenced(node.Name) {
-			continue // reportDivergence gives the advice
+		if s.isFenced(node.Name) || s.isRejecting(*node) {
+			continue // reportDivergence or reportRejections gives the advice
 		}
 		if node.State != status.NodeDown {
 			s.evaluateNode(node, m, problem, noLeader)

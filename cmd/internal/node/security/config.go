@@ -36,6 +36,9 @@ func (c *Config) warnIfUnprotected(log *slog.Logger) {
 	if c.credentialSources() == 0 && c.Insecure && (c.Tokens != "" || c.TLSCA != "") {
 		log.Warn("tokens do not protect this node: without a secret, any program that reaches it can act as a node, with all permissions")
 	}
+	if c.TLSCA != "" && c.Tokens == "" {
+		log.Warn("every client certificate signed by --tls-ca has all permissions; to restrict them, add a tokens file with --tokens")
+	}
 	host, _, _ := net.SplitHostPort(c.Advertise)
 	if missing := c.missingAuth(); missing != nil && !c.Insecure && isLoopback(c.Host) && host != "" && !isLoopback(host) {
 		log.Warn("this node listens on this machine only, but advertises an address on the network", "advertised", c.Advertise, "risk", missing)

@@ -27,6 +27,7 @@ type Guard struct {
 	Certificate *httpapi.Certificate   // for clients; nil without TLS
 	Access      *httpapi.Access        // the permissions of clients
 
+	cfg           Config
 	log           *slog.Logger
 	worldReadable map[string]bool // keyed by secret file; true if it was world-readable at the last check
 	comments      commentLog
@@ -34,6 +35,7 @@ type Guard struct {
 
 // Open loads the secrets, certificates and tokens that c names.
 func Open(c *Config, log *slog.Logger) (g Guard, err error) {
+	g.cfg = *c
 	g.log = log
 	g.worldReadable = map[string]bool{c.SecretFile: false, c.TLSKey: false}
 	if c.NodeCerts != "" {

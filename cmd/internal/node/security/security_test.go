@@ -39,3 +39,27 @@ func TestWorldReadableSecretIsLogged(t *testing.T) {
 		expect("all can read it again", 2)
 	})
 }
+
+func TestSurprisingPermissionsAreLoggedAtStartup(t *testing.T) {
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	for tokens, want := range map[string]string{
+		"":                                    "has all permissions",
+		"web " + firstHash + " read:shop/":    "",
+		"web " + firstHash + " read:shop/%2A": "not a wildcard",
+		"web certificate write:*":             "not a wildcard",
+		"anybody - read:*/public":             "not a wildcard",
+	} {
+		c := Config{TLSCert: ca.File("node.crt"), TLSKey: ca.File("node.key"), TLSCA: ca.File("ca.crt")}
+		if tokens != "" {
+			c.Tokens = fileWith(t, tokens)
+		}
+		var log strings.Builder
+		_, err := Open(&c, slog.New(slog.NewTextHandler(&log, nil)))
+		harness.Must(t, err)
+
+		if got := log.String(); !strings.Contains(got, want) || (want == "" && got != "") {
+			t.Errorf("with the tokens %q: got the log %q, want %q", tokens, got, want)
+		}
+	}
+}
