@@ -258,7 +258,7 @@ async function change(key, request) {
 		} else tell(response.status === 412 ? "This key has a value already. Nothing was changed." : await refusal(response))
 	} catch (error) {
 		if (!(error instanceof NoAnswer)) throw error
-		tell("No response. The change may have been saved. You can safely try again.")
+		tell("No response. The change may have been saved, or may still be saved.")
 	}
 	editor.save.disabled = isOutdated // the user now needs the button beside it
 	editor.replace.disabled = false

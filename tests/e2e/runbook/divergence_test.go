@@ -4,12 +4,7 @@ package runbook_test
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 
 	"pipelinedht/partition"
@@ -44,6 +39,7 @@ func TestRunbookRecoversWritesOfFencedNodes(t *testing.T) {
 		"all nodes":    {shape: shape{nodes: 3, replicas: 3}, fenced: 1, rebuilds: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			c.tls = true
 			p := startProduction(t, c.shape)
 			majority, fenced := p.nodes[:c.nodes-c.fenced], p.nodes[c.nodes-c.fenced:]
 			p.diverge(majority, fenced)
@@ -51,33 +47,25 @@ func TestRunbookRecoversWritesOfFencedNodes(t *testing.T) {
 				must(t, p.shop.put(catalogKey(0), "written after the split"))
 			}
 
-			dir := harness.Dir(t, "operator")
-			backUp := []string{"backup", dir + "/before.dht", "--consistent", "--addr", majority[0].address}
 			if c.rebuilds {
 				fenced = p.nodes
-			} else if c.replicas > 1 {
-				p.run(backUp...)
 			}
-
 			for _, n := range fenced {
 				n.stop()
-				must(t, os.Rename(n.dataDir, filepath.Join(dir, n.name+".fenced")))
-				harness.ExpectExit(t, harness.Shell(t, salvageScript(t, n.name), dir), harness.ExitOK)
+				p.paste(n, moveAsideBlock, saveKeysBlock)
 			}
 
 			p.startNodes()
 			if c.replicas == 1 {
 				p.awaitOutput("--lose-data", "status", "--addr", fenced[0].address)
 				p.run("forget", fenced[0].name, "--lose-data", "--yes")
-				p.run(backUp...)
 			}
 			p.awaitSettled()
 			p.awaitOutput("healthy", "status")
 
 			for _, n := range fenced {
-				file := filepath.Join(dir, n.name+".dht")
-				p.run("restore", file, "--dry-run")
-				p.run("restore", file)
+				p.run("restore", p.home+"/"+n.name+".dht", "--dry-run")
+				p.paste(n, restoreKeysBlock)
 			}
 
 			p.takeFullBackup()
@@ -85,20 +73,6 @@ func TestRunbookRecoversWritesOfFencedNodes(t *testing.T) {
 			p.audit()
 		})
 	}
-}
-
-// salvageScript extracts from recovery.md the commands that save the keys of a fenced node (a node that stopped serving
-// because its partition map diverged). The script is for harness.Shell, and takes the working directory as $1.
-func salvageScript(t *testing.T, name string) string {
-	page, err := os.ReadFile("../../../docs/operations/recovery.md")
-	must(t, err)
-	commands := regexp.MustCompile("cp -a peer3.fenced[^`]+").Find(page)
-	if commands == nil {
-		t.Fatal("recovery.md has no commands that copy peer3.fenced")
-	}
-
-	adapt := strings.NewReplacer("peer3", name, "9877", strconv.Itoa(harness.FreePort(t)), " dht ", ` "$0" `)
-	return `set -e; cd "$1"; trap 'kill $! 2>/dev/null || true' EXIT` + "\n" + adapt.Replace(string(commands))
 }
 
 // diverge makes the partition maps diverge: it rolls the majority back to old disk images, and lets it elect a leader

@@ -4,11 +4,9 @@ package runbook_test
 
 import (
 	"cmp"
-	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,6 +18,7 @@ import (
 // production is a deployment with its backup service and an application.
 type production struct {
 	*deployment
+	home       string // the operator's directory, with the credentials
 	repository string
 	backup     *unit
 	shop       *shop
@@ -27,6 +26,7 @@ type production struct {
 
 type shape struct {
 	nodes, replicas int
+	tls             bool              // the nodes also serve TLS, which commands pasted from the manual need
 	program         string            // binary for the nodes and the backup service; "" means the binary under test
 	env             map[string]string // extra environment variables for the nodes
 }
@@ -35,22 +35,22 @@ func startProduction(t *testing.T, s shape) *production {
 	dir := harness.Dir(t, "production")
 	d := &deployment{
 		t: t, label: "production", replicas: s.replicas,
-		secretFile: filepath.Join(dir, "secret"), tokens: harness.NewTokenFile(t),
+		secretFile: filepath.Join(dir, "secret"), tokens: createCredentials(t, dir),
 	}
-	must(t, os.WriteFile(d.secretFile, []byte(rand.Text()), 0o600))
-	d.tokens.Add(t, "shop", "read:shop/", "write:shop/")
-	d.tokens.Add(t, "backup", "read:")
 
 	program := cmp.Or(s.program, harness.Program())
 	for range s.nodes {
 		n := d.addNode()
 		n.program = program
 		maps.Copy(n.env, s.env)
+		if s.tls {
+			n.issueCertificate(dir, "127.0.0.1")
+		}
 	}
 	d.startNodes()
 	d.awaitSettled()
 
-	p := &production{deployment: d, repository: dir + "/backups/", shop: openShop(d)}
+	p := &production{deployment: d, home: dir, repository: dir + "/backups/", shop: openShop(d)}
 	env := map[string]string{"DHT_ADDR": strings.Join(d.addresses(), ","), "DHT_TOKEN": d.tokens.ByName["backup"]}
 	p.backup = newUnit(t, "backup", env, "backup", p.repository, "--every=1s", "--keep=7d")
 	p.backup.program = program

@@ -16,7 +16,7 @@ import (
 
 func TestReplacingOrRemovingDeadNodesLosesNoWrites(t *testing.T) {
 	t.Parallel()
-	p := startProduction(t, shape{nodes: 4, replicas: 3})
+	p := startProduction(t, shape{nodes: 4, replicas: 3, tls: true})
 
 	destroy(p.nodes[0])
 	p.startNodes()
@@ -29,8 +29,7 @@ func TestReplacingOrRemovingDeadNodesLosesNoWrites(t *testing.T) {
 
 	forgotten.start()
 	p.awaitOutput("removed", "ready", "--addr", forgotten.address)
-	p.run("leave", "--addr", forgotten.address)
-	p.run("join", "--addr", forgotten.address, p.nodes[1].address)
+	p.paste(forgotten, readmitBlock)
 	p.awaitSettled()
 
 	p.audit()
@@ -87,7 +86,7 @@ func TestPartitionsLostDuringFullBackupCanBeRestored(t *testing.T) {
 // keys in the meantime, and must pick them up again.
 func TestRejoiningNodeBringsBackKeysDeclaredLost(t *testing.T) {
 	t.Parallel()
-	p := startProduction(t, shape{nodes: 3, replicas: 1})
+	p := startProduction(t, shape{nodes: 3, replicas: 1, tls: true})
 	p.shop.pause()
 
 	lost := p.nodes[2]
@@ -101,8 +100,7 @@ func TestRejoiningNodeBringsBackKeysDeclaredLost(t *testing.T) {
 
 	lost.start()
 	p.awaitOutput("removed", "ready", "--addr", lost.address)
-	p.run("leave", "--addr", lost.address)
-	p.run("join", "--addr", lost.address, p.nodes[0].address)
+	p.paste(lost, readmitBlock)
 	p.awaitSettled()
 
 	p.audit()

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -23,6 +25,7 @@ type unit struct {
 	args    []string
 	env     map[string]string // a change takes effect at the next start
 	logFile *os.File
+	process atomic.Pointer[harness.Process] // the latest process
 
 	mayDiverge bool // the test makes partition maps diverge on purpose
 
@@ -72,6 +75,7 @@ func (u *unit) supervise(line, env []string) {
 			u.t.Error(err)
 			return
 		}
+		u.process.Store(p)
 		exited := make(chan int, 1)
 		go func() { exited <- p.Wait() }()
 
@@ -101,6 +105,14 @@ func (u *unit) endBy(end func(*harness.Process)) {
 	<-u.ended
 	u.end = nil
 	u.ended = nil
+}
+
+// whileFrozen runs f while the process is suspended, so that its files do not change.
+func (u *unit) whileFrozen(f func()) {
+	pid := u.process.Load().PID()
+	must(u.t, syscall.Kill(pid, syscall.SIGSTOP))
+	f()
+	must(u.t, syscall.Kill(pid, syscall.SIGCONT))
 }
 
 func (u *unit) isActive() bool { return u.end != nil }

@@ -15,7 +15,7 @@ func TestUpgradeAndRollbackLoseNoWrites(t *testing.T) {
 	const previousLevel = partition.NewestLevel - 1 // so that completing the upgrade raises the feature level
 	t.Parallel()
 	old := harness.BuildCommit(t, harness.Releases(t)[previousLevel-1])
-	p := startProduction(t, shape{nodes: 3, replicas: 3, program: old})
+	p := startProduction(t, shape{nodes: 3, replicas: 3, program: old, tls: true})
 	install := func(program string, nodes []*node) {
 		p.backup.stop()
 		p.backup.program = program
@@ -25,6 +25,7 @@ func TestUpgradeAndRollbackLoseNoWrites(t *testing.T) {
 	}
 
 	install(harness.Program(), p.nodes[:2])
+	p.awaitDifferences() // none, although one node reports no settings
 	install(old, p.nodes[:2])
 	install(harness.Program(), p.nodes)
 
